@@ -2,10 +2,10 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help demo plinth build test test-system unit unit-root sim sim-faults sim-shrink programs soak sim-soak \
+.PHONY: help demo plinth build test test-system unit unit-root sim sim-faults sim-shrink programs soak sim-soak fuzz \
 	clients clients-shared clients-alone clients-system clients-ipv6 warehouse rust-clients interfaces \
 	faults faults-shared faults-alone faults-system faults-long alone system-alone commands vault terraform minio bench bench-peers \
-	chaos chaos-all chaos-bugs chaos-tool chaos-packages plinth-chaos monitoring monitoring-rules monitoring-scrape console deb release packaging \
+	chaos chaos-all chaos-bugs chaos-tool chaos-packages plinth-chaos monitoring monitoring-rules monitoring-scrape console deb release release-files packaging \
 	fmt fmt-check lint lint-scripts deny doc env this-clone tooling build-packages test-packages test-programs system-programs \
 	client-tools system-tools monitoring-tools console-tools packaging-tools
 # The stages of `make test` follow one another; cargo and the clusters use both cores as it is.
@@ -32,7 +32,7 @@ WORKERS ?= 4
 CARGO ?= cargo
 
 BUILD_PACKAGES := clang libclang-dev g++ make
-TEST_PACKAGES := awscli git jq openssl restic s3cmd shellcheck softhsm2 python3-venv xz-utils zstd
+TEST_PACKAGES := awscli git jq openssh-client openssl restic s3cmd shellcheck softhsm2 python3-venv xz-utils zstd
 SYSTEM_PACKAGES := fuse3 s3fs skopeo sqlite3 strace
 DENY_VERSION := 0.20.2
 
@@ -46,6 +46,7 @@ CHAOS := tests/as-root $(CARGO_TARGET_DIR)/debug/plinth-chaos
 CHAOS_OPTIONS = --binary $(TESTED) --report $(CARGO_TARGET_DIR)/chaos-reports
 SEEDS ?= 300
 HOURS ?= 1
+FUZZ_SECONDS ?= 300
 # Which suite caught which injected fault.
 CAUGHT := $(TOTALS)/caught.tsv
 # Which commands of the program the tests have carried out.
@@ -86,7 +87,8 @@ demo: build-packages ## Build, start a whole cluster in one process, prove it, p
 
 plinth: build-packages ## Build what ships: the fastest program, without injected faults
 	@# Only here: with the commit in them, the programs of the tests would be built anew after each one.
-	PLINTH_COMMIT=$$(git rev-parse --short=8 HEAD 2>/dev/null || echo unknown) $(WITH_JITTER) $(CARGO) build --release -p plinth -j $(JOBS)
+	PLINTH_COMMIT=$${PLINTH_COMMIT:-$$(git rev-parse --short=8 HEAD 2>/dev/null || echo unknown)} \
+		$(WITH_JITTER) $(CARGO) build --release -p plinth -j $(JOBS)
 
 build: build-packages ## Build every crate
 	$(CARGO) build $(AS_FOR_TESTS) --lib --bins -j $(JOBS)
@@ -140,8 +142,12 @@ sim-faults: programs ## See whether the simulator notices bugs of ours that it i
 sim-shrink: programs ## Find the smallest part of a failing run that still fails (SEED=7)
 	@$(SIM) shrink $(or $(SEED),$(error say which run: make sim-shrink SEED=7)) $(ARGS)
 
-soak: terraform chaos-tool chaos-bugs chaos-all ## What is too long for `make test`: Terraform, all of the chaos tool, then sim-soak
+soak: fuzz terraform chaos-tool chaos-bugs chaos-all ## What is too long for `make test`: fuzzing, Terraform, all of the chaos tool, then sim-soak
 	@$(MAKE) --no-print-directory sim-soak
+
+fuzz: build-packages ## Coverage-guided fuzzing of our parsers, FUZZ_SECONDS for each (ARGS: some of the targets)
+	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/tests/fuzz/rustc $(CARGO) build --workspace --example fuzz --features plinth-gateway/fuzzer -j $(JOBS)
+	@tests/fuzz/run $(CARGO_TARGET_DIR)/debug/examples/fuzz $(CARGO_TARGET_DIR)/fuzz $(FUZZ_SECONDS) $(ARGS)
 
 sim-soak: programs ## Simulate clusters with new seeds for HOURS=n, and add the totals to those of earlier runs
 	@$(SIM) swarm --first $$(date +%s%N) --hours $(HOURS) --results $(CARGO_TARGET_DIR)/soak.jsonl
@@ -329,9 +335,19 @@ deb: plinth $(CARGO_DEB) ## Build the Debian package (docs/operations/installing
 	@$(call pack,$(PLINTH),$(CARGO_TARGET_DIR)/debian)
 
 release: ## The package with its SBOM, sources and checksums (deploy/release/README.md)
-	PLINTH_RELEASE=1 PLINTH_SKIP_DENY= $(MAKE) --no-print-directory deny deb
-	rm -rf $(CARGO_TARGET_DIR)/release-files
-	deploy/release/gather $(CARGO_TARGET_DIR)/release-files $(CARGO_TARGET_DIR)/debian/*.deb
+	PLINTH_RELEASE=1 PLINTH_SKIP_DENY= $(MAKE) --no-print-directory deny release-files
+
+RELEASED := $(CARGO_TARGET_DIR)/release-files
+
+release-files: build-packages $(CARGO_DEB) ## The same without the check of advisories: to see that a second build gives the same files
+	@tests/debian-packages dpkg-dev xz-utils zstd
+	rm -rf $(RELEASED)
+	deploy/release/gather $(RELEASED)
+	deploy/release/build $(RELEASED)/plinth-sources.tar.zst $(RELEASED)/plinth
+	@export SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct); $(call pack,$(RELEASED)/plinth,$(RELEASED)/debian)
+	@# Packing strips the program, and an upgrade checks the one that is installed.
+	cd $(RELEASED) && mv debian/*.deb . && rmdir debian && set -o pipefail \
+		&& dpkg-deb --fsys-tarfile plinth_*.deb | tar -xO ./usr/bin/plinth >plinth && sha256sum plinth* | tee SHA256SUMS
 
 packaging: $(UNDER_TEST) packaging-tools ## Lint deploy/ and the package (PLINTH_FULL=1, as root: install and run it on booted Debian roots)
 	$(if $(PLINTH_FULL),@tests/debian-packages debootstrap iproute2 openssh-client procps)

@@ -17,6 +17,8 @@ mod call;
 mod config;
 mod error;
 mod fairness;
+#[doc(hidden)]
+pub mod fuzz;
 mod gateway;
 mod granted_store;
 mod hashing;

@@ -41,7 +41,7 @@ fn parameter(value: &str, wanted: &str) -> Option<String> {
 
 /// Where the fields of a form end.
 #[derive(Debug)]
-pub(super) enum Stop {
+pub(crate) enum Stop {
     /// At the first byte of the file, which has this name.
     File(String),
     /// At the last boundary.
@@ -58,7 +58,7 @@ enum Within {
 
 /// Reads fields, up to [`FIELDS_BYTES_MAX`].
 #[derive(Debug)]
-pub(super) struct FieldReader {
+pub(crate) struct FieldReader {
     /// What ends a part: a line break, two hyphens and the boundary.
     delimiter: Vec<u8>,
     buffer: Vec<u8>,

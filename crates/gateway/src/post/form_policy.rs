@@ -13,7 +13,7 @@ use crate::http::dates::Seconds;
 
 /// A policy whose signature has been verified.
 #[derive(Debug)]
-pub(super) struct Policy {
+pub(crate) struct Policy {
     pub expiration: Seconds,
     conditions: Vec<Condition>,
     /// The sizes of the file that all `content-length-range` conditions allow.
@@ -116,7 +116,7 @@ impl Policy {
     ///
     /// # Errors
     /// `AccessDenied`.
-    pub fn check(&self, fields: &Fields, bucket: &str, now: Seconds) -> S3Result<()> {
+    pub(super) fn check(&self, fields: &Fields, bucket: &str, now: Seconds) -> S3Result<()> {
         if now > self.expiration {
             return Err(denied("Policy expired."));
         }

@@ -6,8 +6,8 @@
 
 mod answer;
 mod fields;
-mod form_data;
-mod form_policy;
+pub(crate) mod form_data;
+pub(crate) mod form_policy;
 mod upload;
 
 pub(crate) use form_data::File;
