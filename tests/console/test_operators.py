@@ -33,6 +33,17 @@ def test_the_page_filters_an_accounts_records(cluster, console, tab):
     assert "wanted a time" in tab.text
 
 
+def test_a_sign_in_is_recorded_although_the_cluster_is_down_and_the_console_dies(cluster, console):
+    console.start()
+    cluster.stop_all()
+    console.session("technical", "kim")
+    console.process.kill()
+    console.process.wait()
+    cluster.start(cluster.nodes)
+    console.start()
+    until(lambda: records(cluster, actor="operator/kim", action="Console:SignIn"), "the sign-in is on the trail", 20)
+
+
 @pytest.mark.seconds(25)
 def test_an_idle_console_follows_the_replacement_of_the_ca(cluster, console, tmp_path):
     console.start()

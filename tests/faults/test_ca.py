@@ -16,6 +16,7 @@ import pytest
 from backups import Domain
 from people import add, approved, attempt, by, enforce_roles, is_admitted, records
 from polling import until
+from siem import Siem
 from test_kms import codes, connect, small_cluster
 
 
@@ -155,10 +156,11 @@ def test_a_node_that_was_away_and_a_cluster_whose_signers_are_gone_come_back(new
 
 
 @pytest.mark.seconds(30)
-def test_a_shreds_certificate_is_checked_under_the_new_root(new_cluster, tmp_path):
+def test_a_shreds_certificate_and_a_siems_copy_are_checked_under_the_new_root(new_cluster, request, tmp_path):
     cluster, root, file = small_cluster(new_cluster, meta=1), tmp_path / "root", tmp_path / "shred.json"
+    siem = Siem(request.config.getoption("tools"), cluster)
     for node in cluster.nodes:
-        node.settings = {"PLINTH__TEST__KEY_DAY_SECONDS": "1", "PLINTH__KMS__CACHE_SECONDS": "4"}
+        node.settings = siem.settings | {"PLINTH__TEST__KEY_DAY_SECONDS": "1", "PLINTH__KMS__CACHE_SECONDS": "4"}
     cluster.start(cluster.nodes)
     connect(cluster).make_bucket("lake")
     job = cluster.command("shred", "bucket", "lake", "--reason", "a test", "--confirm", "lake")["id"]
@@ -172,3 +174,7 @@ def test_a_shreds_certificate_is_checked_under_the_new_root(new_cluster, tmp_pat
     ]:
         subprocess.run(["openssl", *words], check=True, capture_output=True)
     assert json.loads(file.read_text())["cluster"]["ca_sha256"] == fingerprint
+    cluster.command("ca", "status", "--export", siem.folder / "clients.crt")
+    with siem.running():
+        until(lambda: any(it.get("action") == "BeginCaRotation" for it in siem.messages()), "the SIEM takes the new certificates")
+    assert cluster.offline("audit", "verify", siem.file, "--ca", siem.folder / "clients.crt")[1]["findings"] == []

@@ -117,8 +117,8 @@ impl Console {
         let (at_ms, address, action) = (self.now_ms(), caller.source.to_string(), action.into());
         let event =
             ConsoleEvent { at_ms, person: cut(person), address, action, detail: cut(detail), refusal: cut(refusal) };
-        if !self.world.commands.record(event) {
-            tracing::error!("an audit record is lost: the cluster has taken none for too long");
+        if let Err(error) = self.world.commands.record(event) {
+            tracing::error!(%error, "an audit record is lost");
         }
     }
 

@@ -26,8 +26,8 @@ pub trait Commands: Send + Sync + 'static {
     /// Returns whether the cluster is known to check each user's role itself.
     fn has_roles(&self) -> bool;
 
-    /// Queues an event for the audit trail. Returns whether there was room.
-    fn record(&self, event: ConsoleEvent) -> bool;
+    /// Keeps an event for the audit trail, durably. Blocks.
+    fn record(&self, event: ConsoleEvent) -> std::io::Result<()>;
 }
 
 /// Small files. The calls block.

@@ -36,8 +36,8 @@ impl Commands for Fake {
         false
     }
 
-    fn record(&self, _: plinth_protocol::audit::ConsoleEvent) -> bool {
-        true
+    fn record(&self, _: plinth_protocol::audit::ConsoleEvent) -> std::io::Result<()> {
+        Ok(())
     }
 
     fn run<'a>(

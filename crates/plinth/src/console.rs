@@ -2,6 +2,7 @@
 //! accounts.
 
 mod cluster;
+mod outbox;
 
 use crate::answers;
 use crate::operate::{self, Session};
@@ -138,10 +139,12 @@ impl ConfigArgs {
         let event = plinth_protocol::audit::ConsoleEvent { at_ms, person, action, detail, ..Default::default() };
         let report = async {
             let session = Session::open(&self.load()?.profile, false, OutputFormat::Json)?;
-            plinth_admin::security::audit::control::report(&session.operator, vec![event]).await
+            plinth_admin::security::audit::control::report(&session.operator, vec![event.clone()]).await
         };
-        if !matches!(tokio::time::timeout(REPORT_TIME_MAX, report).await, Ok(Ok(()))) {
-            eprintln!("note: the cluster has not taken the audit record of this change");
+        if !matches!(tokio::time::timeout(REPORT_TIME_MAX, report).await, Ok(Ok(())))
+            && !self.load().is_ok_and(|settings| outbox::Outbox::of(&settings.data).add(&event).is_ok())
+        {
+            eprintln!("note: the audit record of this change is lost");
         }
     }
 
@@ -261,8 +264,7 @@ async fn serve(settings: Settings) -> Result<(), Error> {
         ca_certificate: oidc.ca_certificate.clone(),
     });
     let issuers = Arc::new(PinnedIssuers::open(&issuer.collect::<Vec<_>>())?);
-    let (cluster, events) = cluster::Cluster::open(settings.profile.clone())?;
-    let cluster = Arc::new(cluster);
+    let cluster = Arc::new(cluster::Cluster::open(settings.profile.clone(), outbox::Outbox::of(&settings.data))?);
     let commands = cluster.clone();
     let (world, url) =
         (World { commands, files: Arc::new(OwnFiles), clock: Arc::new(wall_clock_ms), issuers }, settings.url.clone());
@@ -271,7 +273,7 @@ async fn serve(settings: Settings) -> Result<(), Error> {
     eprintln!("The console is at {url}");
     tokio::select! {
         () = server.run() => Ok(()),
-        () = cluster.relay(events) => Ok(()),
+        () = cluster.relay() => Ok(()),
         ended = crate::demo::wait_for_signal() => ended,
     }
 }

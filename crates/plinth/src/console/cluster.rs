@@ -1,6 +1,7 @@
 //! `Cluster`: runs the console's requests under its profile, each for the person who has signed in, and passes the
 //! console's events on to the audit trail.
 
+use super::outbox::Outbox;
 use crate::operate::Session;
 use crate::output::OutputFormat;
 use plinth_admin::error::Error;
@@ -16,7 +17,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::sync::{Mutex, mpsc};
+use tokio::sync::{Mutex, Notify};
 use tokio::time::Instant;
 
 /// After how long the profile is read anew: its certificate is renewed then, and its voters may have moved.
@@ -25,8 +26,6 @@ const PROFILE_AGE_MAX: Duration = Duration::from_secs(600);
 const FOLLOW_EVERY: Duration = Duration::from_secs(10);
 /// The user of the console's own work.
 const ITSELF: &str = "console";
-/// Events that wait for the cluster; each has less than 1 KiB. People can sign in while the cluster is down.
-const WAITING_MAX: usize = 16_384;
 /// Events in one report.
 const REPORTED_MAX: usize = 32;
 /// Pause before a report is sent again.
@@ -45,7 +44,8 @@ pub struct Cluster {
     profile: PathBuf,
     turn: Mutex<Turn>,
     has_roles: AtomicBool,
-    events: mpsc::Sender<ConsoleEvent>,
+    outbox: Outbox,
+    has_events: Notify,
 }
 
 impl Turn {
@@ -59,10 +59,10 @@ impl Turn {
 }
 
 impl Cluster {
-    /// Reads the profile. The events are for [`Cluster::relay`].
-    pub fn open(profile: PathBuf) -> Result<(Cluster, mpsc::Receiver<ConsoleEvent>), Error> {
-        let (turn, (events, waiting)) = (Mutex::new(Turn::begin(&profile)?), mpsc::channel(WAITING_MAX));
-        Ok((Cluster { profile, turn, has_roles: AtomicBool::new(false), events }, waiting))
+    /// Reads the profile.
+    pub fn open(profile: PathBuf, outbox: Outbox) -> Result<Cluster, Error> {
+        let turn = Mutex::new(Turn::begin(&profile)?);
+        Ok(Cluster { profile, turn, has_roles: AtomicBool::new(false), outbox, has_events: Notify::new() })
     }
 
     async fn operator(&self, user: &str) -> Result<Operator, Error> {
@@ -86,8 +86,8 @@ impl Cluster {
     }
 
     /// Reports the console's events, and follows the cluster's CAs, for ever.
-    pub async fn relay(&self, waiting: mpsc::Receiver<ConsoleEvent>) {
-        tokio::join!(self.report(waiting), self.follow());
+    pub async fn relay(&self) {
+        tokio::join!(self.report(), self.follow());
     }
 
     async fn follow(&self) {
@@ -103,20 +103,26 @@ impl Cluster {
     }
 
     /// Reports each event until the cluster has it.
-    async fn report(&self, mut waiting: mpsc::Receiver<ConsoleEvent>) {
-        let mut events = Vec::new();
-        while waiting.recv_many(&mut events, REPORTED_MAX).await > 0 {
-            let report = async || {
-                let operator = self.operator(ITSELF).await?;
-                plinth_admin::security::audit::control::report(&operator, events.clone())
-                    .await
-                    .inspect(|()| self.learn_from(&operator))
-            };
-            while report().await.is_err() {
-                tokio::time::sleep(RETRY_AFTER).await;
+    async fn report(&self) {
+        loop {
+            match self.empty_outbox().await {
+                // `plinth console user` adds events too.
+                Ok(()) => drop(tokio::time::timeout(FOLLOW_EVERY, self.has_events.notified()).await),
+                Err(_) => tokio::time::sleep(RETRY_AFTER).await,
             }
-            events.clear();
         }
+    }
+
+    async fn empty_outbox(&self) -> Result<(), Error> {
+        for some in self.outbox.list().chunks(REPORTED_MAX) {
+            let (operator, events) = (self.operator(ITSELF).await?, some.iter().map(|file| Outbox::read(file)));
+            plinth_admin::security::audit::control::report(&operator, events.collect()).await?;
+            self.learn_from(&operator);
+            for file in some {
+                plinth_local::files::remove(file).map_err(|error| plinth_admin::error::file_error(file, error))?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -142,7 +148,7 @@ impl Commands for Cluster {
         self.has_roles.load(Ordering::Relaxed)
     }
 
-    fn record(&self, event: ConsoleEvent) -> bool {
-        self.events.try_send(event).is_ok()
+    fn record(&self, event: ConsoleEvent) -> std::io::Result<()> {
+        self.outbox.add(&event).inspect(|()| self.has_events.notify_one())
     }
 }
