@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .PHONY: help demo plinth build test test-system unit unit-root sim sim-faults sim-shrink programs soak sim-soak fuzz \
 	clients clients-shared clients-alone clients-system clients-ipv6 warehouse rust-clients interfaces \
 	faults faults-shared faults-alone faults-system faults-long alone system-alone commands vault terraform minio bench bench-peers \
-	chaos chaos-all chaos-bugs chaos-tool chaos-packages plinth-chaos monitoring monitoring-rules monitoring-scrape console deb release release-files packaging \
+	chaos chaos-all chaos-bugs chaos-tool chaos-packages plinth-chaos monitoring monitoring-rules monitoring-scrape console deb release release-files luks packaging \
 	fmt fmt-check lint lint-scripts deny doc env this-clone tooling build-packages test-packages test-programs system-programs \
 	client-tools system-tools monitoring-tools console-tools packaging-tools
 # The stages of `make test` follow one another; cargo and the clusters use both cores as it is.
@@ -354,6 +354,10 @@ packaging: $(UNDER_TEST) packaging-tools ## Lint deploy/ and the package (PLINTH
 	@$(call pack,$(or $(PROGRAM),$(TESTED)),$(PACKAGING)/debian,--fast --compress-type gz)
 	PLINTH_PACKAGING=$(PACKAGING) $(PYTEST_OF_PROGRAM) tests/deploy/test_{packaging,pages,role_scripts}.py \
 		tests/deploy/test_installing.py$(if $(PLINTH_FULL),,::TestPackage)
+
+luks: $(UNDER_TEST) ## As root: an encrypted drive in an emulated machine, over a reboot (not part of `make test-system`)
+	@tests/debian-packages debootstrap e2fsprogs qemu-system-x86
+	tests/luks/run $(or $(PROGRAM),$(TESTED)) $(CARGO_TARGET_DIR)/luks
 
 packaging-tools: $(VENV)/ready $(PACKAGING)/venv/ready $(CARGO_DEB)
 	@tests/debian-unpack $(CLIENT_TOOLS)/proxies nginx haproxy

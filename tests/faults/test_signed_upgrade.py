@@ -24,7 +24,8 @@ def test_only_a_signed_program_is_run(new_cluster, plinth, tmp_path):
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", file], check=True)
     node = cluster.node("g1")
     node.plinth = shutil.copy(plinth, installed)
-    node.settings = {"PLINTH__SECURITY__RELEASE_KEY": pathlib.Path(f"{key}.pub").read_text(), "PLINTH__SECURITY__RELEASE_CHECKSUMS": str(sums)}
+    public = pathlib.Path(f"{key}.pub").read_text()
+    node.settings = {"PLINTH__SECURITY__RELEASE_KEY": public, "PLINTH__SECURITY__RELEASE_CHECKSUMS": str(sums)}
     cluster.start(cluster.nodes)
     program = f'#!/bin/sh\ntouch "{mark}"\nexec "{cluster.plinth}" "$@"\n'
 

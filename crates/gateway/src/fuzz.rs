@@ -78,8 +78,9 @@ fn signature(data: &[u8]) -> bool {
     let verifying = std::pin::pin!(verifier.verify(&head, Ipv4Addr::LOCALHOST.into(), now));
     let outcome = verifying.poll(&mut Context::from_waker(Waker::noop()));
     let is_signed = matches!(outcome, Poll::Ready(Ok(verified)) if verified.access_key() == ACCESS_KEY);
-    let asked = (head.method.as_str(), head.bucket(), head.key());
-    assert!(!is_signed || asked == ("GET", "examplebucket", "test.txt"), "{asked:?} passes as signed");
+    if is_signed {
+        assert_eq!((head.method.as_str(), head.bucket(), head.key()), ("GET", "examplebucket", "test.txt"));
+    }
     is_signed
 }
 

@@ -308,7 +308,7 @@ fn nobody(bootstrap: &[Peer], answers: &Answers) -> Error {
         let remedy = "The metadata nodes' certificates have ended. On one of them: plinth cert reissue --config \
                       ITS_PLINTH_TOML --node FOLDER [--node FOLDER]..., with each node's folder";
         (ErrorCode::CertificatesEnded, remedy)
-    } else if all_say("UnknownIssuer") || silent.iter().any(|why| why.contains("alert: UnknownCA")) {
+    } else if silent.iter().any(|why| why.contains("UnknownIssuer") || why.contains("alert: UnknownCA")) {
         let remedy = "What answers there is of another cluster than this profile, or its CA was replaced: then sign in again, \
                       or run plinth cert reissue on a metadata node";
         (ErrorCode::CertificateRefused, remedy)

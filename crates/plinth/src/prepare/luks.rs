@@ -71,6 +71,8 @@ impl Luks {
     /// Encrypts a blank drive, and opens it. Returns the device to put the file system on.
     pub fn format(&self, device: &str) -> Result<String, Error> {
         let key = &self.key_file;
+        // Debian leaves the target off, and no drive that waits for the network is unlocked without it.
+        run_program("systemctl", &["enable", "clevis-luks-askpass.path", "remote-cryptsetup.target"])?;
         run_program("cryptsetup", &["luksFormat", "--batch-mode", "--type", "luks2", "--key-file", key, device])?;
         run_program("clevis", &["luks", "bind", "-y", "-k", key, "-d", device, self.pin.0, &self.pin.1])?;
         let uuid = run_program("cryptsetup", &["luksUUID", device])?;
