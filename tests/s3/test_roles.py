@@ -129,6 +129,15 @@ def test_a_review_is_of_one_list(people):
     people["an"].command("access", "review", "--confirm", review["digest"], wanted=6)
 
 
+def test_less_parity_takes_four_eyes_and_more_does_not(plinth):
+    with Cluster(plinth, meta=1, storage=3, options=["--segment-mib", 16, "--code", "2+1"]) as cluster:
+        people = enforce_roles(cluster, long="operator")
+        people["long"].command("layout", "plan", "--code", "1+2", "--apply")
+        approved(people["long"], people["an"], "layout", "plan", "--code", "2+1", "--less-redundancy", "--apply")
+        [used] = people["an"].command("access", "proposals")["items"]
+        assert (used["statement"], used["state"]) == ("lower the code from 1+2 to 2+1", "USED")
+
+
 def test_roles_hold_on_a_node_that_starts_without_a_majority(plinth):
     with Cluster(plinth, storage=1, options=["--segment-mib", 16]) as cluster:
         old = by(cluster, cluster.command("cert", "operator", "veteran", "--dir", cluster.folder / "veteran")["profile"])
