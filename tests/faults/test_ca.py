@@ -98,7 +98,8 @@ def test_the_ca_is_replaced_under_load_and_the_old_one_is_refused(new_cluster, t
     assert cluster.command("audit", "verify")["is_whole"] and "A906" not in codes(cluster)
     cluster.command("ca", "status", "--export", tmp_path / "roots.pem")
     trail = cluster.command("audit", "export", "--to", tmp_path / "trail")["file"]
-    assert cluster.offline("audit", "verify", trail, "--ca", tmp_path / "roots.pem")[1]["findings"] == []
+    answer = cluster.offline("audit", "verify", trail, "--ca", tmp_path / "roots.pem")[1]
+    assert answer["findings"] == [] and answer["records"] > answer["unsigned_records"]
 
 
 @pytest.mark.seconds(60)
@@ -177,4 +178,5 @@ def test_a_shreds_certificate_and_a_siems_copy_are_checked_under_the_new_root(ne
     cluster.command("ca", "status", "--export", siem.folder / "clients.crt")
     with siem.running():
         until(lambda: any(it.get("action") == "BeginCaRotation" for it in siem.messages()), "the SIEM takes the new certificates")
-    assert cluster.offline("audit", "verify", siem.file, "--ca", siem.folder / "clients.crt")[1]["findings"] == []
+    answer = cluster.offline("audit", "verify", siem.file, "--ca", siem.folder / "clients.crt")[1]
+    assert answer["findings"] == [] and answer["records"] > 0
