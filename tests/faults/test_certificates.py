@@ -9,6 +9,7 @@ import os
 import ssl
 import subprocess
 import time
+import tomllib
 import urllib.error
 import urllib.request
 
@@ -212,3 +213,24 @@ class TestFilesThatWouldNotStart:
             node = cluster.admit("s2", "storage", options=["--disk", "drives/a"])
         cluster.start([node])
         assert (cluster.folder / "drives" / "a" / "superblock").exists()
+
+
+class TestJoining:
+    client = "plinth join"
+
+    def test_a_node_that_is_ready_admits_others(self, new_cluster):
+        """The gateway and the rest of a node find the cluster each by itself, after pauses of their own."""
+        cluster = new_cluster(meta=1, storage=1)
+        cluster.start(cluster.nodes)
+        both = cluster.admit("both", "meta", "gateway", options=["--s3", cluster.free_address()])
+        address = tomllib.loads((both.folder / "plinth.toml").read_text())["transport"]["listen"]
+        for name in [f"s{number}" for number in range(2, 8)]:
+            (token := cluster.folder / "token").write_text(cluster.command("cluster", "token", "create", "--roles", "storage")["token"])
+            cluster.node("m1").stop()
+            both.start()
+            until(both.readiness, "the node runs")
+            cluster.node("m1").start()
+            until(both.is_ready, "the node is ready", every=0.002)
+            own = ["--name", name, "--data", cluster.folder / name, "--listen", cluster.free_address(), "--health", cluster.free_address()]
+            cluster.command("join", "--token-file", token, "--meta", address, "--roles", "storage", "--segment-mib", 64, *own)
+            both.stop()

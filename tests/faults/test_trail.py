@@ -337,3 +337,24 @@ def test_a_drive_is_not_touched_unless_it_can_be_encrypted(new_cluster, tmp_path
         code, answer = cluster.offline(*words, "--encrypt", unlock)
         assert code == 6 and named in answer["message"] and "Nothing was changed" in answer["message"]
     assert drive.read_bytes() == (tmp_path / "fstab").read_bytes() == b"" and not (tmp_path / "d0").exists()
+
+
+@pytest.mark.seconds(25)
+def test_records_stay_searchable_while_their_lock_holds_after_a_jump_of_the_clock(new_cluster):
+    cluster = new_cluster(single=True)
+    node = cluster.nodes[0]
+    node.settings = {"PLINTH__TEST__CLOCK_OFFSET_MS": str(-403 * 86_400_000)}
+    cluster.start([node])
+    cluster.command("account", "create", "old")
+    archive(cluster)
+    node.stop()
+    node.settings = {}
+    cluster.start([node])
+    until(lambda: attempt(cluster, "clock", "confirm")[0] == 0, "the jump is confirmed")
+    node.stop()
+    cluster.start([node])
+    # A gateway's first round of archiving also looks for segments that have expired.
+    archive(cluster)
+    assert {it["expired"] for it in archive(cluster)["items"]} == {0}
+    assert records(cluster, account="old", since="500d ago")
+    cluster.command("audit", "verify")

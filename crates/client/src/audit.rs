@@ -146,6 +146,19 @@ impl Client {
             .map(drop)
     }
 
+    /// Takes the retention off a segment, and returns true, unless it still holds by the clock of its shard.
+    pub async fn unlock_segment(&self, segment: &Segment) -> Result<bool, Failure> {
+        let (bucket, key, view) = self.find_segment(segment).await?;
+        let (group, bucket, version) = (self.group_of(bucket.bucket, &key), bucket.bucket, view.row.version);
+        let change = ObjectChange::Retention(RetentionChange { retention: None, bypass: false });
+        let change = ObjectCommand::ChangeObject(ChangeObject { bucket, key, version, request: None, change });
+        match self.mutate(group, change.into(), None, deadline()).await? {
+            Outcome::Refused(refusal) if refusal.kind == RefusalKind::ObjectLocked => Ok(false),
+            Outcome::Refused(refusal) => Err(Failure::new(FailureKind::Conflict, refusal.text)),
+            _ => Ok(true),
+        }
+    }
+
     /// Deletes a segment. The shard refuses that while its lock holds.
     pub async fn delete_segment(&self, segment: &Segment) -> Result<(), Failure> {
         let (bucket, key, view) = self.find_segment(segment).await?;

@@ -314,14 +314,15 @@ impl Node {
         }
         self.tasks.push(tokio::spawn(async move {
             let Some(client) = connect(config, link, &measures, stop.clone()).await else { return };
-            measures.set_client(client.clone());
-            peers.set_client(client.clone());
             if own.has_role(RoleName::Meta) {
                 let signers = Signers::new(node, &security, authority);
                 let admission =
                     Admission::new(signers, client.clone(), wrapping_key, &security).passing_on(inheritance);
                 let _ = service.parts.admission.set(admission);
             }
+            // Either of these two makes the node ready, so they come after its parts.
+            peers.set_client(client.clone());
+            measures.set_client(client.clone());
             let announcing = announce(client.clone(), node, address, service.parts.clone(), stop.clone());
             let keeping = voters.keep(client.clone(), stop.clone());
             let denying = peers.keep(client.clone(), stop.clone());
@@ -360,6 +361,8 @@ impl Node {
             if matches!(self.network, Network::Local(_)) || config.deferred_delete_after < config.maintenance_every {
                 (config.fill_in_after, config.maintenance_every) = (EMBEDDED_FILL_IN_AFTER, EMBEDDED_MAINTENANCE_EVERY);
             }
+            // The gateway's client makes the node ready, so the node's other parts must serve before.
+            self.peers.connected().await;
             let Some(client) = connect(config, self.link.clone(), &self.measures, self.stop.subscribe()).await else {
                 return Ok(());
             };

@@ -50,11 +50,11 @@ impl Archiver {
 
     /// Does the work for ever.
     pub async fn run(&self) {
-        let (mut waiting, mut expired_at, mut worked_at) = (BTreeMap::new(), Instant::now(), Instant::now());
+        let (mut waiting, mut expired_at, mut worked_at) = (BTreeMap::new(), None::<Instant>, Instant::now());
         loop {
             let _ = tokio::time::timeout(LOOK_EVERY, self.audit.wake_archiver.notified()).await;
-            let expires = expired_at.elapsed() >= EXPIRE_EVERY;
-            expired_at = if expires { Instant::now() } else { expired_at };
+            let expires = expired_at.is_none_or(|at| at.elapsed() >= EXPIRE_EVERY);
+            expired_at = if expires { Some(Instant::now()) } else { expired_at };
             let failure = self.round(&mut waiting, expires).await.err();
             worked_at = if failure.is_none() { Instant::now() } else { worked_at };
             self.audit.work().archive_failure =
@@ -137,6 +137,10 @@ impl Archiver {
         let before_ms = self.client.now().millis().saturating_sub(u64::from(RETENTION_DAYS + 1) * DAY_MS);
         let segments = self.client.segments(&place(0)).await?;
         for segment in segments.iter().take_while(|it| it.stored.millis() < before_ms && it.last <= row.archived) {
+            // The lock does not count jumps of the clock, so it may outlast the date.
+            if !self.client.unlock_segment(segment).await? {
+                break;
+            }
             self.client.change_audit(AuditCommand::NoteExpired(place(segment.last))).await?;
             self.client.delete_segment(segment).await?;
             self.audit.record_own("ExpireSegment", &format!("{} {}-{}", segment.stream, segment.first, segment.last));

@@ -157,6 +157,11 @@ impl PeerCheck {
         let _ = self.client.set(client);
     }
 
+    /// Waits until the node knows the cluster.
+    pub async fn connected(&self) {
+        self.client.wait().await;
+    }
+
     /// Returns the client, once the node knows the cluster.
     pub fn client(&self) -> Option<&Client> {
         self.client.get()
