@@ -3,12 +3,11 @@
 
 use crate::auth::signature::{Credential, StaticKeys, Verifier};
 use crate::bucket::cors::Cors;
-use crate::error::S3Result;
 use crate::http::chunked::Decoder;
 use crate::http::dates::Seconds;
 use crate::http::head::Head;
 use crate::object::lock;
-use crate::post::form_data::FieldReader;
+use crate::post::form_data::read_in_pieces;
 use crate::post::form_policy;
 use crate::xml::{self, XmlLimits};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -91,33 +90,10 @@ fn document(data: &[u8]) -> bool {
     Cors::read(&root).is_ok() | lock::read_retention(&root).is_ok()
 }
 
-type Form = (Vec<(String, Vec<u8>)>, Vec<u8>);
-
-fn read_form(data: &[u8], step: usize) -> S3Result<Option<Form>> {
-    let mut reader = FieldReader::new("multipart/form-data; boundary=bb")?;
-    let mut pieces = data.chunks(step).map(Bytes::copy_from_slice);
-    let first = loop {
-        let Some(mut piece) = pieces.next() else { return Ok(None) };
-        if let Some(stop) = reader.handle_bytes(&mut piece)? {
-            stop.filename()?;
-            break piece;
-        }
-    };
-    let left_bytes = first.len() + pieces.clone().map(|piece| piece.len()).sum::<usize>();
-    let (mut file, mut content) = (reader.file(first, left_bytes as u64), Vec::new());
-    loop {
-        while let Some(piece) = file.poll_piece()? {
-            content.extend_from_slice(&piece);
-        }
-        let Some(piece) = pieces.next() else { break };
-        file.handle_bytes(piece);
-    }
-    file.finish().map(|()| Some((reader.fields, content)))
-}
-
 /// The body of a POST upload. How the network has cut it makes no difference.
 fn form(data: &[u8]) -> bool {
-    let [whole, cut] = [usize::MAX, 3].map(|step| read_form(data, step).ok().flatten());
+    let [whole, cut] =
+        [usize::MAX, 3].map(|step| read_in_pieces(data, step).ok().map(|(reader, file)| (reader.fields, file)));
     assert_eq!(whole, cut);
     whole.is_some()
 }

@@ -268,38 +268,38 @@ impl Stop {
     }
 }
 
+/// Returns the fields and the file of a body that comes in pieces of a size. For tests and the fuzzer.
+pub(crate) fn read_in_pieces(body: &[u8], step: usize) -> S3Result<(FieldReader, Vec<u8>)> {
+    let mut reader = FieldReader::new("Multipart/Form-Data; charset=x; boundary=bb")?;
+    let mut pieces = body.chunks(step).map(Bytes::copy_from_slice);
+    let first = loop {
+        let mut piece = pieces.next().ok_or_else(malformed)?;
+        if let Some(stop) = reader.handle_bytes(&mut piece)? {
+            stop.filename()?;
+            break piece;
+        }
+    };
+    let left_bytes = first.len() + pieces.clone().map(|piece| piece.len()).sum::<usize>();
+    let (mut file, mut content) = (reader.file(first, left_bytes as u64), Vec::new());
+    loop {
+        while let Some(piece) = file.poll_piece()? {
+            content.extend_from_slice(&piece);
+        }
+        let Some(piece) = pieces.next() else { break };
+        file.handle_bytes(piece);
+    }
+    file.finish()?;
+    assert!(file.possible_bytes().contains(&(content.len() as u64)));
+    Ok((reader, content))
+}
+
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{read_in_pieces as read, *};
     use proptest::prelude::*;
 
     fn part(name: &str, value: &str) -> String {
         format!("--bb\r\nContent-Disposition: form-data; name=\"{name}\"; filename=\"n\"\r\n\r\n{value}\r\n")
-    }
-
-    /// Returns the fields and the file of a body that comes in pieces of a size.
-    fn read(body: &[u8], step: usize) -> S3Result<(FieldReader, Vec<u8>)> {
-        let mut reader = FieldReader::new("Multipart/Form-Data; charset=x; boundary=bb")?;
-        let mut pieces = body.chunks(step).map(Bytes::copy_from_slice);
-        let first = loop {
-            let mut piece = pieces.next().ok_or_else(malformed)?;
-            if let Some(stop) = reader.handle_bytes(&mut piece)? {
-                stop.filename()?;
-                break piece;
-            }
-        };
-        let left_bytes = first.len() + pieces.clone().map(|piece| piece.len()).sum::<usize>();
-        let (mut file, mut content) = (reader.file(first, left_bytes as u64), Vec::new());
-        loop {
-            while let Some(piece) = file.poll_piece()? {
-                content.extend_from_slice(&piece);
-            }
-            let Some(piece) = pieces.next() else { break };
-            file.handle_bytes(piece);
-        }
-        file.finish()?;
-        assert!(file.possible_bytes().contains(&(content.len() as u64)));
-        Ok((reader, content))
     }
 
     #[test]

@@ -90,7 +90,15 @@ pub async fn client_answering(
     decide: impl Fn(Command) -> Result<Outcome, Failure> + Send + Sync + 'static,
     answer: impl Fn(Query) -> Result<Reply, Failure> + Send + Sync + 'static,
 ) -> Client {
-    let map = map(disks);
+    client_of(map(disks), decide, answer).await
+}
+
+/// As [`client_answering`], with any map.
+pub async fn client_of(
+    map: ClusterMap,
+    decide: impl Fn(Command) -> Result<Outcome, Failure> + Send + Sync + 'static,
+    answer: impl Fn(Query) -> Result<Reply, Failure> + Send + Sync + 'static,
+) -> Client {
     let network = LocalNetwork::new();
     network.attach(identity(VOTER, Role::Meta), Arc::new(Voter { map, decide, answer }));
     let link = Arc::new(network.link(identity(ASKER, Role::Storage)));

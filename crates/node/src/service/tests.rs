@@ -1,6 +1,11 @@
 //! Tests of a node's dispatcher over the real transport: which caller may send which request.
 
 use super::*;
+use plinth_protocol::access::{FIRST_OPERATOR, OperatorRole, OperatorRow, Security};
+use plinth_protocol::bucket::BucketRules;
+use plinth_protocol::cluster::map::ClusterMap;
+use plinth_protocol::meta::{BucketAttempt, BucketCommand, BucketsPage, LearnRules, Mutation, OpenWithRules, Reply};
+use plinth_protocol::object::{BucketRow, BucketState};
 use plinth_protocol::storage::{DeleteFragments, IoClass, ListDamaged, ListFragments, ReadFrames};
 use plinth_protocol::stripe::{Code, FragmentHeader, StripeRef};
 use plinth_protocol::*;
@@ -93,6 +98,56 @@ async fn no_storage_node_reads_lists_or_deletes_what_another_keeps() {
                 || roles == [Role::Backup] && matches!(request.action, StorageAction::Read(_));
             let wanted = if passes { FailureKind::Unavailable } else { FailureKind::Denied };
             assert_eq!(kind, wanted, "{:?} by {roles:?}", request.action);
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_operator_carries_only_the_rules_of_the_system_group_to_a_shard() {
+    let (role, name) = (OperatorRole::Emergency, FIRST_OPERATOR.into());
+    let operator = OperatorRow { name, role, key: [0; 32], ends_ms: u64::MAX, needs_login: false, is_revoked: false };
+    let security = Security { operators: vec![operator], has_roles: true, ..Security::default() };
+    let known = BucketRules { revision: 3, ..BucketRules::default() };
+    let row = BucketRow {
+        bucket: BucketId(5),
+        name: "lake".into(),
+        created: HybridTime(1),
+        state: BucketState::Active,
+        owner: "root".into(),
+        location: None,
+        attempt: None,
+        reopening: false,
+        rules: Some(Box::new(known.clone())),
+        documents: Vec::new(),
+        unsettled: true,
+    };
+    let map = ClusterMap { security: Some(security.into()), ..fake::map(Vec::new()) };
+    let page = move |_| Ok(Reply::Buckets(BucketsPage { buckets: vec![row.clone()], more: false }));
+    let (folder, parts) = (tempfile::tempdir().unwrap(), Parts::default());
+    let client = fake::client_of(map, |_| unreachable!(), page).await;
+    parts.peers.get_or_init(|| PeerCheck::of_node(folder.path())).set_client(client);
+
+    let caller = Identity { cluster: CLUSTER, node: NodeId(2), roles: vec![Role::Admin], incarnation: Incarnation(1) };
+    let (header, payload, deadline) = (Bytes::new(), Bytes::new(), Instant::now() + Duration::from_secs(30));
+    let request = Request { caller, certificate: None, source: None, method: Method::Meta, header, payload, deadline };
+    let forged = BucketRules { atomic: true, ..known.clone() };
+    let conflict = Some(FailureKind::Conflict);
+    for (bucket, rules, wanted) in [(5, &known, None), (5, &forged, conflict), (6, &known, conflict)] {
+        let (bucket, rules) = (BucketId(bucket), rules.clone());
+        let change = BucketAttempt { bucket, attempt: 1 };
+        let opening = BucketCommand::OpenWithRules(OpenWithRules { change, rules: rules.clone() });
+        for command in [opening, BucketCommand::LearnRules(LearnRules { bucket, rules })] {
+            let mut asked = MetaRequest::Mutate(Mutation {
+                group: GroupId(1),
+                request: RequestId(1),
+                writer: None,
+                token: None,
+                command: command.into(),
+                issued: None,
+                seen: None,
+                actor: None,
+            });
+            assert_eq!(parts.vouch(&mut asked, &request).await.err().map(|it| it.kind), wanted, "{asked:?}");
         }
     }
 }

@@ -114,7 +114,7 @@ pub async fn add(session: &Session, args: &AddOperator) -> Result<Report, Error>
     if !is_operator_name(name) {
         return Err(Error::new(
             ErrorCode::Invalid,
-            "an operator's name is 1 to 64 letters, digits, dots, dashes, underlines and @",
+            "an operator's name is 1 to 40 letters, digits, dots, dashes, underlines and @",
         ));
     }
     if *with_login && matches!(role, OperatorRole::Console | OperatorRole::Emergency) {
