@@ -139,6 +139,9 @@ sim-faults: programs ## See whether the simulator notices bugs of ours that it i
 	@mkdir -p $(TOTALS)
 	@PLINTH_CAUGHT=$(CAUGHT) $(SIM) faults
 
+rotating: programs ## Measure the engine and the read path on the model of a rotating drive (docs/operations/hardware.md)
+	@$(CARGO) test $(AS_FOR_TESTS) --test integration -j $(JOBS) -- rotating:: --include-ignored --nocapture --test-threads 1
+
 sim-shrink: programs ## Find the smallest part of a failing run that still fails (SEED=7)
 	@$(SIM) shrink $(or $(SEED),$(error say which run: make sim-shrink SEED=7)) $(ARGS)
 
@@ -334,19 +337,24 @@ deb: plinth $(CARGO_DEB) ## Build the Debian package (docs/operations/installing
 	@tests/debian-packages dpkg-dev xz-utils
 	@$(call pack,$(PLINTH),$(CARGO_TARGET_DIR)/debian)
 
+rpm: deb ## Build the RPM, with the same files
+	@tests/debian-packages rpm
+	@deploy/rpm/pack $(CARGO_TARGET_DIR)/debian/*.deb $(CARGO_TARGET_DIR)/rpm
+
 release: ## The package with its SBOM, sources and checksums (deploy/release/README.md)
 	PLINTH_RELEASE=1 PLINTH_SKIP_DENY= $(MAKE) --no-print-directory deny release-files
 
 RELEASED := $(CARGO_TARGET_DIR)/release-files
 
 release-files: build-packages $(CARGO_DEB) ## The same without the check of advisories: to see that a second build gives the same files
-	@tests/debian-packages dpkg-dev xz-utils zstd
+	@tests/debian-packages dpkg-dev rpm xz-utils zstd
 	rm -rf $(RELEASED)
 	deploy/release/gather $(RELEASED)
 	deploy/release/build $(RELEASED)/plinth-sources.tar.zst $(RELEASED)/plinth
 	@export SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct); $(call pack,$(RELEASED)/plinth,$(RELEASED)/debian)
+	SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct) deploy/rpm/pack $(RELEASED)/debian/*.deb $(RELEASED)/rpm
 	@# Packing strips the program, and an upgrade checks the one that is installed.
-	cd $(RELEASED) && mv debian/*.deb . && rmdir debian && set -o pipefail \
+	cd $(RELEASED) && mv debian/*.deb rpm/*.rpm . && rmdir debian rpm && set -o pipefail \
 		&& dpkg-deb --fsys-tarfile plinth_*.deb | tar -xO ./usr/bin/plinth >plinth && sha256sum plinth* | tee SHA256SUMS
 
 packaging: $(UNDER_TEST) packaging-tools ## Lint deploy/ and the package (PLINTH_FULL=1, as root: install and run it on booted Debian roots)
@@ -363,7 +371,7 @@ packaging-tools: $(VENV)/ready $(PACKAGING)/venv/ready $(CARGO_DEB)
 	@tests/debian-unpack $(CLIENT_TOOLS)/proxies nginx haproxy
 	@tests/debian-unpack $(CLIENT_TOOLS)/compose docker-compose
 	@tests/debian-unpack $(CLIENT_TOOLS)/systemd systemd
-	@tests/debian-packages dpkg-dev lintian
+	@tests/debian-packages dpkg-dev lintian rpm rpmlint
 
 $(PACKAGING)/venv/ready: tests/requirements-packaging.txt | test-packages
 	@echo "Installing Ansible and linters into $(@D)"

@@ -36,7 +36,7 @@ const RETIRED: [(&str, &str); 26] = [
 const EXEMPT: [&str; 1] = ["tests/words.rs"];
 
 /// Names that a library and a standard have chosen.
-const FOREIGN_NAMES: [&str; 3] = ["serde::de::Visitor", "SameSite", "sameSite"];
+const FOREIGN_NAMES: [&str; 4] = ["serde::de::Visitor", "zsh/site-functions", "SameSite", "sameSite"];
 
 /// Names in golden files, texts that users see, and the glossary's entry for those texts.
 const PUBLISHED: [&str; 5] = ["BucketTour", "KekLoan", "every loan of those", "the last loan ends", "key lease (loan)"];

@@ -162,6 +162,16 @@ class TestPackage:
     def test_lintian_finds_nothing(self, package):
         run("lintian", "--fail-on", "error,warning", package)
 
+    def test_the_rpm_has_the_same_program_and_rpmlint_finds_nothing(self, package, tmp_path):
+        folder = pathlib.Path(__file__).parents[2] / "deploy/rpm"
+        rpm = run(folder / "pack", package, tmp_path / "rpm", "w1.zstdio").splitlines()[-1]
+        run("rpmlint", "--strict", "--rpmlintrc", folder / "rpmlintrc", rpm)
+        files = {line.split()[0]: line.split()[3] for line in run("rpm", "--query", "--dump", "--package", rpm).splitlines()}
+        program = run("bash", "-c", f"dpkg-deb --fsys-tarfile {package} | tar -xO ./usr/bin/plinth | sha256sum")
+        assert files["/usr/bin/plinth"] == program.split()[0]
+        assert {f"/usr/lib/systemd/system/{name}" for name in ("plinth@.service", "plinth.target", "plinth-drives.timer")} <= set(files)
+        run("rm", rpm)
+
     def test_it_has_manual_pages_and_completion(self, package, tmp_path):
         run("dpkg-deb", "--extract", package, tmp_path)
         share = tmp_path / "usr/share"

@@ -113,6 +113,25 @@ resource "aws_s3_bucket_lifecycle_configuration" "lake" {
       days = 30
     }
   }
+  rule {
+    id     = "cold"
+    status = "Enabled"
+    filter {
+      prefix = "history/"
+    }
+    transition {
+      days          = 30 * var.generation
+      storage_class = "STANDARD_IA"
+    }
+    transition {
+      days          = 90
+      storage_class = "GLACIER_IR"
+    }
+    noncurrent_version_transition {
+      noncurrent_days = 30
+      storage_class   = "GLACIER_IR"
+    }
+  }
 }
 
 resource "aws_s3_bucket_logging" "lake" {
@@ -160,6 +179,13 @@ resource "aws_s3_bucket_replication_configuration" "lake" {
       bucket = "arn:aws:s3:::tf-copies"
     }
   }
+}
+
+resource "aws_s3_object" "cold" {
+  bucket        = aws_s3_bucket.reports.id
+  key           = "cold.txt"
+  content       = "generation ${var.generation}"
+  storage_class = "STANDARD_IA"
 }
 
 resource "aws_s3_object" "readme" {

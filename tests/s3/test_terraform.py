@@ -65,6 +65,8 @@ class TestTerraformBucket(OfOurOwn):
         s3 = boto3.Session(cluster.access_key, cluster.secret_key).client("s3", "us-east-1", endpoint_url=cluster.endpoint)
         s3.create_bucket(Bucket="tf-copies", ObjectLockEnabledForBucket=True)
         cluster.command("replication", "accept", "tf-copies", "--from", "root")
+        cluster.command("pool", "map", "STANDARD_IA", "default")
+        cluster.command("pool", "map", "GLACIER_IR", "default")
         shutil.copy(pathlib.Path(__file__).with_name("bucket.tf"), self.folder)
         terraform("init", f"-plugin-dir={plugins}")
         for generation in 1, 2:
@@ -72,5 +74,6 @@ class TestTerraformBucket(OfOurOwn):
             terraform("plan", "-detailed-exitcode", f"-var=generation={generation}")
         tags = s3.get_bucket_tagging(Bucket="tf-lake")["TagSet"]
         assert tags == [{"Key": "generation-2", "Value": "yes"}, {"Key": "owner", "Value": "team 2"}]
+        assert s3.head_object(Bucket="tf-reports", Key="cold.txt")["StorageClass"] == "STANDARD_IA"
         terraform("destroy", "-auto-approve", "-var=generation=2")
         assert [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]] == ["tf-copies"]

@@ -1,4 +1,4 @@
-//! The operators' view of nodes, disks, layout plans, voters, certificates and upgrades, and the operations on them.
+//! The operators' view of nodes, disks, pools, layout plans, voters, certificates and upgrades, and the operations on them.
 
 pub mod answers;
 pub mod certificates;
@@ -7,6 +7,7 @@ pub(crate) mod disks;
 pub(crate) mod layout;
 pub(crate) mod nodes;
 pub(crate) mod placement;
+pub(crate) mod pools;
 pub mod requests;
 pub(crate) mod upgrade;
 pub(crate) mod voters;

@@ -6,7 +6,7 @@
 
 use crate::answer::{Answer, Either};
 use crate::bucket::{answers::*, list as buckets, quotas, requests::*, snapshots};
-use crate::cluster::{answers::*, certificates, disks, layout, nodes, placement, requests::*, upgrade, voters};
+use crate::cluster::{answers::*, certificates, disks, layout, nodes, placement, pools, requests::*, upgrade, voters};
 use crate::error::Error;
 use crate::events::{answers::*, queues, requests::*};
 use crate::gc::{answers::*, condemned, requests::*, status as gc};
@@ -124,6 +124,13 @@ operations! { operator, it:
         LocateDisk => DiskPlace, disks::locate(operator, &it.name);
         WipeDisk => DiskChange, disks::wipe(operator, &it.name, it.confirm.as_deref());
         ReturnDisk => DiskChange, disks::change(operator, &it.name, AdminRequest::ReturnDisk(it.name.clone()));
+
+        ListPools => PoolList, pools::list(operator);
+        CreatePool => PoolChange, pools::create(operator, it);
+        AddToPool => PoolChange, pools::add(operator, it);
+        RemovePool => PoolChange, pools::remove(operator, &it.name);
+        MapClass => PoolChange, pools::map_class(operator, it);
+        UnmapClass => PoolChange, pools::unmap_class(operator, it.class);
 
         ShowLayout => Either<Layout, LayoutPlan>, layout::show(operator, it.plan);
         PlanLayout => Either<LayoutPlan, LayoutChange>, layout::plan(operator, it);

@@ -57,6 +57,7 @@ pub(crate) fn map() -> ClusterMap {
         next_pg: None,
         guards_replicas: false,
         security: None,
+        pools: None,
     }
 }
 

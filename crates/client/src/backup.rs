@@ -4,7 +4,7 @@ pub(crate) mod checking;
 pub(crate) mod import;
 
 use crate::client::{Client, unexpected};
-use crate::config::CHUNK_BYTES_MAX;
+use crate::config::piece_frames;
 use crate::geometry::{pieces, run_bytes};
 use crate::read::check_stripe;
 use crate::read::fetch::Rows;
@@ -112,7 +112,7 @@ impl Client {
         check_stripe(stripe)?;
         let seals = (stripe.payload_bytes as usize / FRAME_PAYLOAD_BYTES + usize::from(stripe.code.k)) * SEAL_BYTES;
         let mut payload = Vec::with_capacity(stripe.payload_bytes as usize + seals);
-        let pieces = pieces(stripe, 0..stripe.payload_bytes, CHUNK_BYTES_MAX / FRAME_BYTES);
+        let pieces = pieces(stripe, 0..stripe.payload_bytes, piece_frames(self.view().class_of(stripe)));
         let fetch = |piece: crate::geometry::Piece| async move {
             let rows = Rows::new(stripe, piece.index, piece.first, piece.count);
             self.fetch_in_background(rows).await.map(|frames| (rows, frames))

@@ -1,7 +1,8 @@
 //! The `Client` type and its start-up. A process has one client, which all its tasks share.
 
 use crate::bucket::cache::BucketCache;
-use crate::cluster::health::{ExtraShare, Percentile95, Uptime};
+use crate::cluster::health::{ExtraShare, Uptime};
+use crate::cluster::patience::Patience;
 use crate::cluster::view::ClusterView;
 use crate::config::{ClientConfig, META_CALLS_MAX, REBUILD_BYTES_MAX};
 use crate::counters::{CounterSnapshot, Counters};
@@ -18,6 +19,7 @@ use plinth_protocol::access::ActorDetails;
 use plinth_protocol::cluster::map::{ClusterMap, Feature};
 use plinth_protocol::iam::Actor;
 use plinth_protocol::meta::{Command, ObjectCommand};
+use plinth_protocol::storage::DeviceClass;
 use plinth_protocol::stripe::{Code, StripeRef};
 use plinth_protocol::{
     BucketId, ClusterId, Epoch, Failure, FailureKind, FragmentId, GROUP_SYSTEM, GroupId, HybridTime, NodeId, VersionId,
@@ -30,11 +32,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
-
-/// First guess of the time within which most reads are answered.
-const READ_LATENCY_FIRST: Duration = Duration::from_millis(50);
-/// First guess of the time within which most writes are durable.
-const WRITE_LATENCY_FIRST: Duration = Duration::from_millis(200);
 
 /// How often idle buffers are looked at.
 const POOL_TRIM_EVERY: Duration = Duration::from_secs(2);
@@ -90,8 +87,8 @@ pub(crate) struct Inner {
     /// Inputs of ranges that are being rebuilt, beside what their readers hold.
     pub(crate) rebuild_budget: Shared,
     pub(crate) pool: Arc<Pool>,
-    pub(crate) read_latency: Percentile95,
-    pub(crate) write_latency: Percentile95,
+    /// With flash drives, and with rotating ones.
+    patience: [Patience; 2],
     pub(crate) extra_reads: ExtraShare,
     /// Damaged fragments that reads have come across, each with its stripe.
     pub(crate) damaged: Mutex<BTreeMap<FragmentId, StripeRef>>,
@@ -193,6 +190,11 @@ impl Client {
         self.view().map.shard(bucket, key).map_or(GROUP_SYSTEM, |shard| shard.group)
     }
 
+    /// Returns how often this client has found a disk failing or stalled.
+    pub fn strikes(&self) -> u64 {
+        self.view().strikes()
+    }
+
     /// Returns the counters as they stand.
     pub fn counters(&self) -> CounterSnapshot {
         let mut snapshot = self.inner.counters.snapshot();
@@ -236,6 +238,10 @@ impl Client {
     pub fn clock_offset_ms(&self) -> Option<i64> {
         let time = self.group_time(GROUP_SYSTEM)?.millis();
         Some((self.inner.config.clock)() as i64 - time as i64)
+    }
+
+    pub(crate) fn patience(&self, class: DeviceClass) -> &Patience {
+        &self.inner.patience[usize::from(class == DeviceClass::Hdd)]
     }
 
     pub(crate) fn view(&self) -> Arc<ClusterView> {
@@ -287,8 +293,7 @@ impl Inner {
             silent_disks: Mutex::default(),
             rebuild_budget: Shared::new(REBUILD_BYTES_MAX),
             pool: Pool::new(config.pool_bytes_max),
-            read_latency: Percentile95::new(READ_LATENCY_FIRST),
-            write_latency: Percentile95::new(WRITE_LATENCY_FIRST),
+            patience: [DeviceClass::Nvme, DeviceClass::Hdd].map(Patience::new),
             extra_reads: ExtraShare::new(),
             damaged: Mutex::default(),
             unreadable: Mutex::default(),
@@ -316,6 +321,7 @@ fn empty_map() -> ClusterMap {
         next_pg: None,
         guards_replicas: false,
         security: None,
+        pools: None,
     }
 }
 

@@ -1,6 +1,9 @@
 //! The client's configuration and its default limits.
 
 use plinth_protocol::NodeId;
+use plinth_protocol::frame::FRAME_BYTES;
+use plinth_protocol::storage::DeviceClass;
+use plinth_protocol::stripe::FRAGMENT_BYTES_MAX;
 use plinth_transport::Peer;
 use std::fmt;
 use std::sync::Arc;
@@ -19,12 +22,16 @@ pub const POOL_BYTES_MAX: usize = WRITE_BYTES_MAX;
 pub const REBUILD_BYTES_MAX: usize = 64 << 20;
 /// Most stripes of one object on their way to the disks, beside the one that is being filled.
 pub const STRIPES_IN_FLIGHT_MAX: usize = 2;
-/// Objects up to this size are one data fragment; larger ones are split over up to k.
-pub const SPLIT_BYTES_MIN: u64 = 256 << 10;
-/// Most bytes on disk that one read asks of a fragment.
+/// Most bytes on disk that one read asks of a fragment on flash.
 pub const CHUNK_BYTES_MAX: usize = 1 << 20;
 /// Most bytes that one reader has asked for ahead of its caller.
 pub const READ_AHEAD_BYTES_MAX: usize = 4 << 20;
+/// The same on rotating disks: a whole stripe of eight, so that one reader keeps as many disks busy.
+pub const READ_AHEAD_BYTES_ROTATING: usize = 32 << 20;
+/// With rotating disks, readers and writers each get this part of the machine's memory, within their bounds.
+const ROTATING_MEMORY_PARTS: u64 = 16;
+const ROTATING_READ_BYTES_MAX: usize = 1 << 30;
+const ROTATING_WRITE_BYTES_MAX: usize = 2 << 30;
 /// What a reader asks for at a time where the memory of all readers is taken: it goes on at once, beyond the budget.
 pub const READ_LEAN_BYTES_MAX: usize = 128 << 10;
 /// A reader holds at most this part of what is free, so that whoever comes later finds some.
@@ -55,6 +62,11 @@ pub const WRITER_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Default of [`ClientConfig::deferred_delete_after`].
 pub const RETENTION: Duration = Duration::from_millis(plinth_protocol::meta::RETENTION_MS);
+
+/// Returns how many frames one read asks of a fragment. A rotating disk gives the whole fragment for one seek.
+pub(crate) fn piece_frames(class: DeviceClass) -> usize {
+    (if class == DeviceClass::Hdd { FRAGMENT_BYTES_MAX } else { CHUNK_BYTES_MAX }) / FRAME_BYTES
+}
 
 /// What a client is told at its start.
 #[derive(Clone)]
@@ -115,6 +127,15 @@ impl ClientConfig {
             maintenance_every: Duration::from_secs(5),
             writes_in_clear: false,
         }
+    }
+
+    /// Raises the budgets for a cluster with rotating disks, whose bytes are in flight for much longer.
+    pub fn fit_rotating_disks(&mut self, memory_bytes: u64) {
+        let part = (memory_bytes / ROTATING_MEMORY_PARTS) as usize;
+        self.read_bytes_max = part.clamp(READ_BYTES_MAX, ROTATING_READ_BYTES_MAX);
+        self.fetch_bytes_max = self.fetch_bytes_max.max(self.read_bytes_max);
+        self.write_bytes_max = part.clamp(WRITE_BYTES_MAX, ROTATING_WRITE_BYTES_MAX);
+        self.pool_bytes_max = self.write_bytes_max;
     }
 }
 

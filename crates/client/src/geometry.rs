@@ -4,14 +4,14 @@
 //!
 //! | bytes left in the object          | data fragments | F                                      |
 //! |-----------------------------------|----------------|----------------------------------------|
-//! | up to `SPLIT_BYTES_MIN`           | 1              | all of them                            |
+//! | up to the pool's `split_bytes`    | 1              | all of them                            |
 //! | up to k × the largest fragment    | up to k        | an even share, rounded up to whole frames |
 //! | more, or unknown                  | k              | the largest fragment                   |
 //!
 //! Spreading an object of middling size evenly keeps the bytes written near (k+m)/k of the payload;
 //! with one data fragment they would be 1+m times the payload.
 
-use crate::config::SPLIT_BYTES_MIN;
+use plinth_protocol::cluster::pools::Striping;
 use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES, fragment_bytes, frame_bytes, frame_count};
 use plinth_protocol::stripe::{Code, FRAGMENT_BYTES_MAX, StripeRef};
 use std::ops::Range;
@@ -27,14 +27,14 @@ pub(crate) struct StripeShape {
 
 impl StripeShape {
     /// Chooses the shape of an object's next stripe. `left` is how many bytes the object still has,
-    /// where known; `fragment_bytes_max` is the largest fragment on disk.
-    pub(crate) fn choose(code: Code, fragment_bytes_max: u32, left: Option<u64>) -> Self {
+    /// where known.
+    pub(crate) fn choose(Striping { code, fragment_bytes_max, split_bytes }: Striping, left: Option<u64>) -> Self {
         let frames_max = ((fragment_bytes_max as usize).min(FRAGMENT_BYTES_MAX) / FRAME_BYTES).max(1);
         let (k, largest) = (usize::from(code.k), frames_max * FRAME_PAYLOAD_BYTES);
         let whole = StripeShape { fragment_payload: largest, payload_max: k * largest };
         let Some(left) = left.filter(|&left| left > 0 && left <= whole.payload_max as u64) else { return whole };
         let payload_max = left as usize;
-        if left <= SPLIT_BYTES_MIN.min(largest as u64) {
+        if left <= u64::from(split_bytes).min(largest as u64) {
             return StripeShape { fragment_payload: payload_max, payload_max };
         }
         let frames = frame_count(payload_max).div_ceil(k);
@@ -118,6 +118,12 @@ pub(crate) fn pieces(stripe: &StripeRef, range: Range<u64>, frames_max: usize) -
     pieces
 }
 
+/// Returns the striping of a default pool.
+#[cfg(test)]
+pub(crate) fn striping(code: Code, fragment_bytes_max: u32) -> Striping {
+    Striping { code, fragment_bytes_max, split_bytes: plinth_protocol::cluster::pools::SPLIT_BYTES }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -145,18 +151,18 @@ mod tests {
 
     #[test]
     fn small_objects_are_one_fragment_and_middling_ones_an_even_split() {
-        let small = StripeShape::choose(CODE, MAX, Some(100_000));
+        let small = StripeShape::choose(striping(CODE, MAX), Some(100_000));
         assert_eq!((small.data_count(), small.fragment_payload), (1, 100_000));
-        let middling = StripeShape::choose(CODE, MAX, Some(1 << 20));
+        let middling = StripeShape::choose(striping(CODE, MAX), Some(1 << 20));
         assert_eq!((middling.data_count(), middling.fragment_payload), (3, 6 * FRAME_PAYLOAD_BYTES));
-        let unknown = StripeShape::choose(CODE, MAX, None);
+        let unknown = StripeShape::choose(striping(CODE, MAX), None);
         assert_eq!((unknown.data_count(), unknown.fragment_payload), (3, 64 * FRAME_PAYLOAD_BYTES));
     }
 
     #[test]
     fn middling_objects_are_amplified_little() {
         for size in (300_000..12_000_000u64).step_by(77_777) {
-            let written: usize = StripeShape::choose(CODE, MAX, Some(size)).fragment_sizes(CODE).sum();
+            let written: usize = StripeShape::choose(striping(CODE, MAX), Some(size)).fragment_sizes(CODE).sum();
             assert!(written as f64 <= size as f64 * 5.0 / 3.0 + 5.0 * FRAME_BYTES as f64, "{size} became {written}");
         }
     }
@@ -167,7 +173,7 @@ mod tests {
         #[test]
         fn shapes_hold_what_they_say(k in 1u8..11, m in 0u8..5, left in 1u64..60_000_000, max in 1u32..65) {
             let code = Code::new(k, m);
-            let shape = StripeShape::choose(code, max * FRAME_BYTES as u32, Some(left));
+            let shape = StripeShape::choose(striping(code, max * FRAME_BYTES as u32), Some(left));
             prop_assert!(shape.data_count() <= usize::from(k));
             prop_assert!(shape.payload_max as u64 <= left);
             prop_assert_eq!((0..shape.data_count()).map(|i| shape.fragment_payload_of(i)).sum::<usize>(), shape.payload_max);

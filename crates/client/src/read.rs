@@ -7,7 +7,8 @@ pub(crate) mod readers;
 
 use crate::client::{Client, unexpected};
 use crate::config::{
-    CHUNK_BYTES_MAX, READ_ACCOUNT_TIMES_FREE, READ_AHEAD_BYTES_MAX, READ_LEAN_BYTES_MAX, READ_SHARE_OF_FREE,
+    READ_ACCOUNT_TIMES_FREE, READ_AHEAD_BYTES_MAX, READ_AHEAD_BYTES_ROTATING, READ_LEAN_BYTES_MAX, READ_SHARE_OF_FREE,
+    piece_frames,
 };
 use crate::geometry::{Piece, pieces};
 use crate::keys::sealing::DataKey;
@@ -19,9 +20,11 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use opening::SealedStripe;
 use plinth_protocol::cluster::map::Feature;
+use plinth_protocol::cluster::pools::Striping;
 use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES};
 use plinth_protocol::meta::{LIST_ENTRIES_MAX, ObjectView, PartsPage, PartsQuery, Query, Reply};
 use plinth_protocol::object::{Body, COMPRESSED_CHUNK_BYTES, Compression, ObjectBody, PartRow, PartSpan};
+use plinth_protocol::storage::DeviceClass;
 use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::{BucketId, Failure, FailureKind, HybridTime, UploadId, VersionId};
 use plinth_transport::BoxFuture;
@@ -75,6 +78,7 @@ impl Client {
             fetches: FuturesOrdered::new(),
             fetching: VecDeque::new(),
             fetching_bytes: 0,
+            ahead_bytes_max: READ_AHEAD_BYTES_MAX,
             paging: None,
             current: None,
             ready: VecDeque::new(),
@@ -160,6 +164,8 @@ struct Window {
     /// What `fetches` are, in the same order.
     fetching: VecDeque<(Arc<SealedStripe>, Piece)>,
     fetching_bytes: usize,
+    /// By the disks of the last stripe.
+    ahead_bytes_max: usize,
     paging: Option<BoxFuture<'static, Result<Page, Failure>>>,
     /// The piece whose frames are in `ready`.
     current: Option<(Arc<SealedStripe>, Piece)>,
@@ -352,7 +358,7 @@ impl Window {
             let Client { inner, tenant, .. } = &self.client;
             let (free, own) = inner.read_budget.free_and_own(tenant);
             let left = free.saturating_mul(READ_ACCOUNT_TIMES_FREE).saturating_sub(own);
-            let share = (free / READ_SHARE_OF_FREE).min(READ_AHEAD_BYTES_MAX).min(left);
+            let share = (free / READ_SHARE_OF_FREE).min(self.ahead_bytes_max).min(left);
             if self.front_bytes() > share {
                 // Scarce: no more than the share, and that only after what is under way.
                 if self.fetching_bytes > 0 || share <= READ_LEAN_BYTES_MAX {
@@ -392,7 +398,10 @@ impl Window {
                 return false;
             }
             let Some(Source::Stripe(stripe, range)) = self.sources.pop_front() else { return false };
-            let cut = pieces(&stripe.reference, range, CHUNK_BYTES_MAX / FRAME_BYTES);
+            let class = self.client.view().class_of(&stripe.reference);
+            self.ahead_bytes_max =
+                if class == DeviceClass::Hdd { READ_AHEAD_BYTES_ROTATING } else { READ_AHEAD_BYTES_MAX };
+            let cut = pieces(&stripe.reference, range, piece_frames(class));
             self.pieces.extend(cut.into_iter().map(|piece| (stripe.clone(), piece)));
         }
         true
@@ -539,10 +548,11 @@ impl Parts {
 
     /// Asks for the next rows: as many as should fit into one page.
     fn page(&self, client: Client) -> impl Future<Output = Result<Page, Failure>> + Send + use<> {
-        let stripe_bytes = {
-            let view = client.view();
-            u64::from(view.map.fragment_bytes_max).max(FRAME_BYTES as u64) * u64::from(view.code().k)
+        let map = client.map();
+        let stripe_bytes = |Striping { code, fragment_bytes_max, .. }| {
+            u64::from(fragment_bytes_max).max(FRAME_BYTES as u64) * u64::from(code.k)
         };
+        let stripe_bytes = map.pools().ids().map(|pool| stripe_bytes(map.striping(pool))).min().unwrap_or(1);
         let mut page_bytes = 0u64;
         let fits = |(span, _): &&(PartSpan, Range<u64>)| {
             let stripes = span.size_bytes.div_ceil(stripe_bytes.max(1));

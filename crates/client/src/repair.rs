@@ -7,10 +7,11 @@ pub(crate) mod damage;
 pub(crate) mod examine;
 pub(crate) mod fill_in;
 pub(crate) mod repack;
+mod transition;
 
 use crate::client::Client;
 use crate::cluster::view::{ClusterView, Location};
-use crate::config::CHUNK_BYTES_MAX;
+use crate::config::piece_frames;
 use crate::geometry::{frame_range, run_bytes};
 use crate::read::fetch::Rows;
 use bytes::Bytes;
@@ -134,7 +135,7 @@ impl Client {
         let bytes = frame_range(payload, frames - 1).end;
         let _held = self.inner.write_budget.acquire(&self.tenant, bytes).await;
         let (mut whole, fragment) = (self.inner.pool.take(bytes), stripe.fragment(index));
-        let step = CHUNK_BYTES_MAX / FRAME_BYTES;
+        let step = piece_frames(location.class);
         for first in (0..frames).step_by(step) {
             let count = step.min(frames - first);
             let length = run_bytes(payload, first, count);
@@ -152,7 +153,7 @@ impl Client {
         let bytes = frame_range(payload, frames - 1).end;
         let _held = self.inner.write_budget.acquire(&self.tenant, bytes).await;
         let mut whole = self.inner.pool.take(bytes);
-        let step = CHUNK_BYTES_MAX / FRAME_BYTES;
+        let step = piece_frames(view.class_of(stripe));
         for first in (0..frames).step_by(step) {
             let rows = Rows::new(stripe, index, first, step.min(frames - first));
             let run = self.rebuild(&view, rows, IoClass::Repair).await?;

@@ -17,11 +17,13 @@ use bytes::Bytes;
 use compression::{Chunk, Compressing};
 use filling::{Filling, Seals};
 use plinth_memory::classes::Pool;
+use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::frame::SEAL_BYTES;
+use plinth_protocol::object::class::StorageClass;
 use plinth_protocol::object::{Body, COMPRESSED_CHUNK_BYTES, Content, INLINE_BYTES_MAX};
 use plinth_protocol::stripe::{Owner, Sealing, StripeRef};
 use plinth_protocol::{Failure, FailureKind};
-use send::Label;
+use send::{Destination, Label};
 use std::collections::VecDeque;
 
 /// What happens to an object's bytes before they are erasure-coded.
@@ -48,6 +50,8 @@ impl Client {
             compressing: (storing.compresses && !is_tiny).then(|| (Box::default(), size_hint)),
             key: storing.key.map(|key| (key, self.draw())),
             label: None,
+            class: StorageClass::Standard,
+            pool: None,
             client: self.clone(),
             owner: Owner { ordinal: 0, offset: 0, ..owner },
             size_hint,
@@ -75,6 +79,9 @@ pub struct ObjectWriter {
     key: Option<(DataKey, u128)>,
     /// Made for the first stripe, unless it is given.
     pub(crate) label: Option<Label>,
+    class: StorageClass,
+    /// Chosen by the class for the first stripe, unless it is given. All stripes of a row are in one pool.
+    pub(crate) pool: Option<PoolId>,
     /// Bytes that have come since the last stripe, while they are too few to open one for: all of them may yet go into
     /// the row, or their sender may be slow.
     staged: Vec<u8>,
@@ -105,6 +112,11 @@ impl ObjectWriter {
     /// Has even a few bytes go into a stripe: the command that commits them has no room.
     pub fn keep_out_of_row(&mut self) {
         self.inline_bytes_max = 0;
+    }
+
+    /// Has the bytes go to the pool of a storage class. Before the first of them.
+    pub fn store_as(&mut self, class: StorageClass) {
+        self.class = class;
     }
 
     /// Stores the chunk that waits to be compressed, if there is one.
@@ -164,8 +176,9 @@ impl ObjectWriter {
         let (taken, max) = match &self.open {
             Some((filling, _)) => (filling.payload(), filling.payload_max()),
             None => {
-                let view = self.client.view();
-                (self.staged.len(), StripeShape::choose(view.code(), view.map.fragment_bytes_max, None).payload_max)
+                let map = self.client.map();
+                let pool = self.pool.unwrap_or(map.pools().mapping_or_standard(self.class).pool);
+                (self.staged.len(), StripeShape::choose(map.striping(pool), None).payload_max)
             }
         };
         let start = self.compressing.as_ref().map_or(self.owner.offset + taken as u64, |(it, _)| it.taken_bytes());
@@ -213,10 +226,13 @@ impl ObjectWriter {
     /// Returns the open stripe; opens one, when its memory is free, where there is none.
     async fn open_stripe(&mut self) -> Result<&mut Filling, Failure> {
         if self.open.is_none() {
-            let view = self.client.view();
-            let (code, fragment_bytes_max) = (view.code(), view.map.fragment_bytes_max);
+            let (view, inner) = (self.client.view(), &self.client.inner);
+            // A short part belongs to a large object.
+            let size = self.size_hint.filter(|_| self.owner.part.is_none());
+            let choose = || view.choose_pool(self.class, size, &inner.rng, inner.uptime.ms());
+            let striping = view.map.striping(*self.pool.get_or_insert_with(choose));
             let left = self.size_hint.and_then(|size| size.checked_sub(self.owner.offset)).filter(|&left| left > 0);
-            let shape = StripeShape::choose(code, fragment_bytes_max, left);
+            let (code, shape) = (striping.code, StripeShape::choose(striping, left));
             let bytes = shape.fragment_sizes(code).map(Pool::capacity).sum();
             let held = self.client.inner.write_budget.acquire_or_reserve(&self.client.tenant, bytes).await;
             let stripe = self.client.new_stripe_id().await?;
@@ -247,13 +263,13 @@ impl ObjectWriter {
         Ok(())
     }
 
-    /// Returns owner and label of the stripe that is closed now, and moves on after it.
-    fn next_label(&mut self, payload: usize) -> (Owner, Label) {
+    /// Returns the destination of the stripe that is closed now, and moves on after it.
+    fn next_label(&mut self, payload: usize) -> Destination {
         let new = || Label::new(self.key.as_ref().map(|(key, _)| key), self.compressing.is_some());
-        let label = (self.owner.clone(), self.label.get_or_insert_with(new).clone());
+        let (owner, label) = (self.owner.clone(), self.label.get_or_insert_with(new).clone());
         self.owner.ordinal += 1;
         self.owner.offset += payload as u64;
-        label
+        Destination { pool: self.pool.expect("a stripe was opened"), owner, label }
     }
 
     /// Makes the rest durable; returns where the bytes are. Nothing refers to them until the caller

@@ -20,9 +20,13 @@ pub struct History(Vec<(u64, u64)>);
 
 /// Returns the bytes that a status has as used, and as usable. Both are without parity.
 pub fn figures(status: &Value) -> Option<(u64, u64)> {
-    let (k, m) = status["code"].as_str()?.split_once('+')?;
-    let (k, m): (u64, u64) = (k.parse().ok()?, m.parse().ok()?);
-    Some((status["used_bytes"].as_u64()?.checked_div(k + m)? * k, status["usable_bytes"].as_u64()?))
+    let without_parity = |pool: &Value| {
+        let (k, m) = pool["code"].as_str()?.split_once('+')?;
+        let (k, m): (u64, u64) = (k.parse().ok()?, m.parse().ok()?);
+        Some(pool["used_bytes"].as_u64()?.checked_div(k + m)? * k)
+    };
+    let pools = status["pools"].as_array().map_or(std::slice::from_ref(status), Vec::as_slice);
+    Some((pools.iter().map(without_parity).sum::<Option<u64>>()?, status["usable_bytes"].as_u64()?))
 }
 
 impl History {

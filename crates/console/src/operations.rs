@@ -209,15 +209,19 @@ pub const OPERATIONS: &[Operation] = operations! {
         command!("job resume", it => ResumeJob {
             job: it.read("job", str::parse)?, reason: it.read("reason", reason::any)?
         });
+    pools: "GET /pools", "", Some(Technical), PoolList,
+        "The pools, and the storage classes that use them.",
+        list!("pool list", _ => cluster::ListPools);
     plans: "GET /plans", "", Some(Technical), LayoutHistory,
         "The layout plans that were made.",
         list!("layout history", _ => cluster::ListPlans);
     plan: "GET /plans/{plan}", "", Some(Technical), LayoutPlan,
         "A plan and its consequences.",
         command!("layout show", it => cluster::ShowLayout { plan: Some(it.read("plan", str::parse)?) });
-    make_plan: "POST /plans", "code drain rebalance? reason", Some(Operator), LayoutPlan,
+    make_plan: "POST /plans", "code drain rebalance? reason pool", Some(Operator), LayoutPlan,
         "Makes a plan. Nothing else is changed.",
         command!("layout plan", it => cluster::PlanLayout {
+            pool: it.read_optional("pool", cluster::pool_name)?,
             code: it.read_optional("code", str::parse)?, drain: Vec::from_iter(it.optional("drain")),
             rebalance: it.text("rebalance") == "true", reason: it.read("reason", reason::any)?, ..Default::default()
         });

@@ -308,6 +308,7 @@ impl Gateway {
         let answer = match access.authorise().await {
             Ok(authorised) => {
                 let (operation, store) = (support::check(head, row)?, Store::new(client.clone()));
+                let store = store.counting(self.inner.metrics.written_sizes.clone());
                 access.check_bucket_exists()?;
                 let verified = &mut verified;
                 let mut call = Call {

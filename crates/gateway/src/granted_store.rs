@@ -19,6 +19,7 @@ use plinth_protocol::meta::{
     ObjectQuery, ObjectView, Outcome, PartsPage, PartsQuery, Query, RefusalKind, Reply, Step, Transaction, UploadQuery,
     UploadsPage, UploadsQuery,
 };
+use plinth_protocol::object::class::StorageClass;
 use plinth_protocol::object::versions::{VersionsPage, VersionsQuery};
 use plinth_protocol::object::{BucketRow, INLINE_BYTES_MAX, ObjectRow, Tags, UploadRow};
 use plinth_protocol::stripe::Owner;
@@ -78,20 +79,20 @@ fn actions_of(kind: DocumentKind) -> (Action, &'static [Action]) {
 #[derive(Clone, Copy)]
 pub(crate) enum Piece<'a> {
     /// An object, with the id that it has if its bucket needs one.
-    Object(Option<VersionId>),
+    Object(Option<VersionId>, StorageClass),
     /// An object whose bytes go into a stripe however few they are.
     Striped(VersionId),
     /// A part of an upload.
-    Part(UploadId, u16),
+    Part(UploadId, u16, StorageClass),
     /// A part that is appended to an object. The parts of a renamed one stand under the key that it was written to.
-    Appended { home: Option<&'a str>, upload: UploadId, number: u16 },
+    Appended { home: Option<&'a str>, upload: UploadId, number: u16, class: StorageClass },
 }
 
 impl Piece<'_> {
     fn part(self) -> Option<(UploadId, u16)> {
         match self {
-            Piece::Object(_) | Piece::Striped(_) => None,
-            Piece::Part(upload, number) | Piece::Appended { upload, number, .. } => Some((upload, number)),
+            Piece::Object(..) | Piece::Striped(_) => None,
+            Piece::Part(upload, number, _) | Piece::Appended { upload, number, .. } => Some((upload, number)),
         }
     }
 }
@@ -123,12 +124,19 @@ impl Found {
 #[derive(Clone)]
 pub(crate) struct Store {
     client: Client,
+    /// Takes the sizes of the objects that are written.
+    sizes: Option<prometheus::Histogram>,
 }
 
 impl Store {
     /// Hides a client that works and acts for the caller.
     pub fn new(client: Client) -> Self {
-        Store { client }
+        Store { client, sizes: None }
+    }
+
+    /// Has the sizes of written objects counted.
+    pub fn counting(self, sizes: prometheus::Histogram) -> Self {
+        Store { sizes: Some(sizes), ..self }
     }
 
     /// Draws the id of a new upload. Its first 48 bits are the time, so that a key's uploads are listed oldest first (M8).
@@ -184,7 +192,13 @@ impl Store {
         let granted = object_of(grant, actions)?;
         (*bucket, *key) = (granted.0, granted.1.to_owned());
         let group = self.client.group_of(*bucket, key);
-        Ok(self.client.mutate(group, Command::Object(command), token, Instant::now() + COMMIT_WAIT_MAX).await?)
+        let writes = matches!(command, ObjectCommand::PutObject(_) | ObjectCommand::CompleteUpload(_));
+        let outcome =
+            self.client.mutate(group, Command::Object(command), token, Instant::now() + COMMIT_WAIT_MAX).await?;
+        if let (true, Outcome::Object(row), Some(sizes)) = (writes, &outcome, &self.sizes) {
+            sizes.observe(row.size_bytes as f64);
+        }
+        Ok(outcome)
     }
 
     /// Commits several steps in the bucket of their grants.
@@ -264,6 +278,11 @@ impl Store {
     /// Returns whether the cluster's level has a feature.
     pub fn has_feature(&self, feature: Feature) -> bool {
         self.client.map().has(feature)
+    }
+
+    /// Reads the name of a storage class that the cluster offers.
+    pub fn class(&self, name: &str) -> S3Result<StorageClass> {
+        crate::object::class::offered(self.client.map().pools(), name)
     }
 
     /// Returns whether a bucket for which no senders are named refuses replicas.
@@ -352,13 +371,14 @@ impl Store {
         let (bucket, key) = object_of(grant, &[Action::PutObject])?;
         let (upload, part) = piece.part().unzip();
         let key = if let Piece::Appended { home: Some(home), .. } = piece { home } else { key };
-        let version = match piece {
-            Piece::Object(version) => version,
-            Piece::Striped(version) => Some(version),
-            Piece::Part(..) | Piece::Appended { .. } => None,
+        let (version, class) = match piece {
+            Piece::Object(version, class) => (version, class),
+            Piece::Striped(version) => (Some(version), StorageClass::Standard),
+            Piece::Part(_, _, class) | Piece::Appended { class, .. } => (None, class),
         };
         let owner = Owner { bucket, key: key.to_owned(), upload, part, ordinal: 0, offset: 0, version };
         let mut writer = self.client.write(owner, Some(size_bytes), Storing { key: data_key, compresses });
+        writer.store_as(class);
         if matches!(piece, Piece::Striped(_)) {
             writer.keep_out_of_row();
         }

@@ -11,6 +11,9 @@ pub(crate) const OVER_RATE: &str = "rate";
 const DURATION_BOUNDS_S: &[f64] =
     &[0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0];
 
+/// Bounds of sizes in KiB, closest where packing small objects would save most.
+const SIZE_BOUNDS_KIB: [u32; 12] = [4, 16, 64, 128, 256, 512, 1 << 10, 2 << 10, 4 << 10, 32 << 10, 256 << 10, 4 << 20];
+
 /// Counters and histograms; clones share them.
 #[derive(Clone)]
 pub struct Metrics {
@@ -22,6 +25,10 @@ pub struct Metrics {
     pub received: IntCounter,
     /// Bytes of response bodies.
     pub sent: IntCounter,
+    /// Sizes of the objects that were written.
+    pub written_sizes: Histogram,
+    /// Sizes of the bodies that GetObject has sent.
+    pub read_sizes: Histogram,
     /// Requests being answered.
     pub in_flight_requests: IntGauge,
     /// Reserved for request bodies being read.
@@ -72,7 +79,15 @@ impl Metrics {
         )?;
         // An alert subtracts these from the errors, and would miss the first ones of a series that does not begin at 0.
         rejected.with_label_values(&[OVER_RATE]);
+        let sizes = HistogramOpts::new("plinth_s3_object_size_bytes", "Sizes of objects written, and of bodies read.");
+        let sizes = HistogramVec::new(
+            sizes.buckets(SIZE_BOUNDS_KIB.map(|kib| f64::from(kib) * 1024.0).into()),
+            &["direction"],
+        )?;
+        registry.register(Box::new(sizes.clone()))?;
         Ok(Metrics {
+            written_sizes: sizes.with_label_values(&["written"]),
+            read_sizes: sizes.with_label_values(&["read"]),
             throttled_s,
             requests: counters("plinth_s3_requests_total", "S3 requests answered.", &["api", "status_class"])?,
             errors: counters("plinth_s3_errors_total", "S3 errors answered.", &["code"])?,

@@ -280,6 +280,9 @@ impl Drop for RequestTrace {
         }
         self.metrics.in_flight_requests.dec();
         self.metrics.sent.inc_by(self.sent);
+        if self.operation == "GetObject" && matches!(self.status, 200 | 206) {
+            self.metrics.read_sizes.observe(self.sent as f64);
+        }
         self.metrics.duration(self.operation).observe(duration.as_secs_f64());
         if let Some(watch) = &self.watch {
             watch.set_busy(false);

@@ -1,10 +1,11 @@
-//! The lifecycle job: expires object versions and aborts old uploads according to each bucket's lifecycle rules.
+//! The lifecycle job: expires object versions, moves them to colder classes and aborts old uploads according to each bucket's lifecycle rules.
 //!
 //! A step reads one page of versions or uploads, evaluates the rules, and commits the deletions that are due. The shard
 //! deletes a version only if neither the version nor the rules have changed since the evaluation, so a step may be
 //! repeated or arrive late.
 
 mod judge;
+mod transitions;
 
 use crate::bucket_scan::{self, META_TIMEOUT, Stop};
 use crate::runner::{Daily, Next, Progress, Step, Worker};
@@ -13,12 +14,14 @@ use futures_util::future::BoxFuture;
 use judge::Judge;
 use plinth_client::Client;
 use plinth_protocol::bucket::DocumentKind;
-use plinth_protocol::bucket::lifecycle::{JudgedVersion, Lifecycle, LifecycleCursor, LifecyclePlace, LifecycleRule};
+use plinth_protocol::bucket::lifecycle::{
+    JudgedVersion, Lifecycle, LifecycleCursor, LifecyclePlace, LifecycleRule, Transition,
+};
 use plinth_protocol::meta::{
     AbortUpload, Command, JobCommand, JobKind, LIST_ENTRIES_MAX, ObjectCommand, Outcome, RefusalKind, UploadsQuery,
 };
 use plinth_protocol::object::BucketRow;
-use plinth_protocol::object::versions::{EXPIRIES_MAX, Expire, Expiry, VersionsQuery};
+use plinth_protocol::object::versions::{EXPIRIES_MAX, Expire, Expiry, VersionEntry, VersionsQuery};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, GroupId, HybridTime};
 use tokio::time::Instant;
@@ -34,7 +37,12 @@ const COUNT_VALID_MS: u64 = 60_000;
 /// itself.
 const CHANGES_MAX: u32 = 20;
 
-/// Expires versions and aborts uploads.
+/// A page ends after the key with which so many bytes are due to move, so that the job's cursor keeps up.
+const MOVED_BYTES_MAX: u64 = 256 << 20;
+/// Stands for the time of the last version in a cursor once all versions of its key are done.
+const KEY_DONE: HybridTime = HybridTime(0);
+
+/// Expires and moves versions, and aborts uploads.
 pub struct LifecycleWorker {
     /// The length of a day in milliseconds. Only tests have another than `DAY_MS`.
     pub day_ms: u64,
@@ -125,7 +133,7 @@ impl LifecycleWorker {
 fn next_prefix<'a>(lifecycle: &'a Lifecycle, place: &LifecyclePlace) -> Option<&'a str> {
     let acts = |rule: &&LifecycleRule| match place.at_uploads {
         true => rule.abort_days.is_some(),
-        false => rule.expiration.is_some() || rule.noncurrent.is_some(),
+        false => rule.expiration.is_some() || rule.noncurrent.is_some() || rule.moves(),
     };
     let is_open =
         |prefix: &&str| place.prefix.as_deref().is_none_or(|done| *prefix > done && !prefix.starts_with(done));
@@ -134,6 +142,12 @@ fn next_prefix<'a>(lifecycle: &'a Lifecycle, place: &LifecyclePlace) -> Option<&
 
 fn result(cursor: &LifecycleCursor) -> String {
     let mut text = format!("{} versions expired, {} uploads aborted", cursor.expired, cursor.aborted);
+    if let Some(moved) = cursor.moved {
+        text += &format!(", {moved} versions with {} MiB moved", cursor.moved_bytes.unwrap_or(0) >> 20);
+    }
+    if let Some(unmoved) = cursor.unmoved {
+        text += &format!("; {unmoved} versions keep their class until the next job, see transition_failed in the log");
+    }
     if cursor.held > 0 {
         text += &format!("; {} buckets wait until their shard's time is confirmed, see plinth status", cursor.held);
     }
@@ -141,6 +155,24 @@ fn result(cursor: &LifecycleCursor) -> String {
         text += &format!("; {} buckets wait for the next job: their shard kept refusing, see the log", cursor.unsteady);
     }
     text
+}
+
+/// Judges versions until enough is due to move. Returns how many objects were among them, and whether some were left.
+async fn judge_page(judge: &mut Judge<'_>, entries: Vec<VersionEntry>) -> (u64, bool) {
+    let (mut objects, mut moved_bytes) = (0, 0u64);
+    for (index, entry) in entries.into_iter().enumerate() {
+        if entry.latest && moved_bytes >= MOVED_BYTES_MAX {
+            return (objects, true);
+        }
+        let (moves, bytes) = (judge.moves.len(), entry.row.size_bytes);
+        objects += u64::from(!entry.row.marker);
+        judge.handle_version(entry);
+        moved_bytes = moved_bytes.saturating_add(if judge.moves.len() > moves { bytes } else { 0 });
+        if (index + 1) % VERSIONS_AT_A_TIME == 0 {
+            tokio::task::yield_now().await;
+        }
+    }
+    (objects, false)
 }
 
 /// One bucket under one revision of its rules.
@@ -166,6 +198,7 @@ impl Pass<'_> {
             after_version: None,
             after_modified: last
                 .as_ref()
+                .filter(|last| last.modified != KEY_DONE)
                 .map(|last| if is_recent(last) { last.modified } else { HybridTime(u64::MAX) }),
             limit: LIST_ENTRIES_MAX,
         };
@@ -174,16 +207,16 @@ impl Pass<'_> {
         let in_shard = page.entries.partition_point(|entry| self.shard(&entry.key) == shard);
         let more = page.more || in_shard < page.entries.len();
         page.entries.truncate(in_shard);
-        let objects = page.entries.iter().filter(|entry| !entry.row.marker).count();
         let mut judge = Judge::new(self.lifecycle, bucket_scan::time_ms(self.client, shard)?, self.day_ms, last);
-        for (index, entry) in page.entries.into_iter().enumerate() {
-            judge.handle_version(entry);
-            if (index + 1) % VERSIONS_AT_A_TIME == 0 {
-                tokio::task::yield_now().await;
-            }
-        }
-        let (last, expiries) = judge.finish();
-        if !expiries.is_empty()
+        let (objects, is_cut) = judge_page(&mut judge, page.entries).await;
+        let (bucket, revision) = (self.bucket.bucket, self.bucket.rules().revision);
+        let moves = judge.moves.drain(..);
+        let moves = Vec::from_iter(
+            moves.map(|(version, class, bytes)| (Transition { bucket, revision, version, class }, bytes)),
+        );
+        let ((last, expiries), more) = (judge.finish(), more || is_cut);
+        let last = last.map(|last| if is_cut { JudgedVersion { modified: KEY_DONE, ..last } } else { last });
+        if !(expiries.is_empty() && moves.is_empty())
             && let Some(stop) = self.check(shard).await?
         {
             return Ok(stop);
@@ -194,7 +227,8 @@ impl Pass<'_> {
                 Err(stop) => return Ok(stop),
             }
         }
-        bucket_scan::advance(&mut cursor.bucket_scan, objects as u64, progress);
+        transitions::run(self.client, &moves, cursor, progress).await;
+        bucket_scan::advance(&mut cursor.bucket_scan, objects, progress);
         cursor.place.version = last.filter(|_| more);
         if !more {
             cursor.place.prefix = Some(prefix.into());

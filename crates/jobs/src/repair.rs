@@ -3,7 +3,7 @@
 //!
 //! A round handles stripes by their number of spare fragments, fewest first, with one pass over all shards for each
 //! number. Each page of stripes is divided among the storage nodes on which the fragments belong. These nodes work in
-//! parallel, each at its own [`Pace`]. Work for a disk that does not accept it is parked: shards leave it out of their
+//! parallel, each at its own [`Pace`], which counts for each rotating disk. Work for a disk that does not accept it is parked: shards leave it out of their
 //! pages.
 
 pub(crate) mod damage;
@@ -20,6 +20,7 @@ use plinth_client::{Client, Unfilled};
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{DueQuery, JobKind, LIST_ENTRIES_MAX, Query, Reply};
 use plinth_protocol::repair::{Foreground, RepairsPage, RepairsQuery, TOKEN_STRIPES_MAX};
+use plinth_protocol::storage::DeviceClass;
 use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::{DiskId, Failure, FailureKind, GroupId, HybridTime, NodeId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -41,12 +42,15 @@ const TURN_EVERY: Duration = Duration::from_secs(60);
 const BUSY_PAUSE: Duration = Duration::from_millis(50);
 /// Workers that one gateway directs at a time.
 const WORKERS_MAX: usize = 64;
+/// Fragments that one worker has under way.
+const WAVE_FRAGMENTS_MAX: usize = 32;
 
 /// One fragment to be written.
 struct Task<'a> {
     of: &'a (Owner, StripeRef),
     index: u8,
     disk: DiskId,
+    rotates: bool,
 }
 
 /// What has come of some tasks.
@@ -214,7 +218,8 @@ impl Repair {
             for index in query.writable(stripe) {
                 let disk = map.pg(stripe.pg).and_then(|pg| map.disk(*pg.disks.get(stripe.slot(index))?));
                 if let Some(disk) = disk {
-                    shares.entry(disk.node).or_default().push_back(Task { of, index, disk: disk.disk });
+                    let rotates = disk.class == Some(DeviceClass::Hdd);
+                    shares.entry(disk.node).or_default().push_back(Task { of, index, disk: disk.disk, rotates });
                 }
             }
         }
@@ -247,7 +252,7 @@ impl Repair {
                 continue;
             }
             let (effort, begun) = (self.effort(node, spare), Instant::now());
-            let wave: Vec<Task> = tasks.drain(..effort.at_a_time().min(tasks.len())).collect();
+            let wave = Self::next_wave(&mut tasks, effort.at_a_time());
             wave.iter().for_each(|task| self.controls.count_repaired(begun, task.of.1.payload_bytes));
             let results = wave.iter().map(|task| self.client.fill_in(group, task.of, task.index, worker.as_ref()));
             for (task, result) in wave.iter().zip(join_all(results).await) {
@@ -265,6 +270,18 @@ impl Repair {
         }
         tally.has_left |= !tasks.is_empty();
         tally
+    }
+
+    /// Takes the next tasks of a node: so many for each rotating disk, and so many for all its flash drives, where the
+    /// processor is the limit.
+    fn next_wave<'a>(tasks: &mut VecDeque<Task<'a>>, each: usize) -> Vec<Task<'a>> {
+        let (mut taken, mut wave) = (BTreeMap::<Option<DiskId>, usize>::new(), Vec::new());
+        for task in std::mem::take(tasks) {
+            let count = taken.entry(task.rotates.then_some(task.disk)).or_default();
+            *count += 1;
+            if *count <= each && wave.len() < WAVE_FRAGMENTS_MAX { wave.push(task) } else { tasks.push_back(task) }
+        }
+        wave
     }
 
     /// Returns how much a node may do now.

@@ -158,6 +158,7 @@ impl World {
             next_pg: None,
             guards_replicas: false,
             security: None,
+            pools: None,
         };
         let machine = Machine::open(MemoryStore::new(), GROUP_SYSTEM).unwrap();
         let system = Arc::new(SystemGroup { machine: Mutex::new((machine, 0)), started: Instant::now() });

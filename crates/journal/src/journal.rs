@@ -70,6 +70,8 @@ pub struct JournalOptions {
     pub floor_delay: Duration,
     /// Where the memory of batches and reads comes from; journals of one process may share it.
     pub pool: Arc<BufferPool>,
+    /// Whether a clean stop leaves a table for [`Recovery::start_quickly`](crate::Recovery::start_quickly).
+    pub leaves_table: bool,
 }
 
 impl Default for JournalOptions {
@@ -83,6 +85,7 @@ impl Default for JournalOptions {
             new_segments: NewSegments::Written,
             floor_delay: Duration::from_millis(100),
             pool: BufferPool::new(),
+            leaves_table: false,
         }
     }
 }
@@ -144,6 +147,7 @@ enum Purpose {
     Read { token: ReadToken, segment: SegmentIndex, bytes: usize },
     Create(SegmentIndex),
     Slot,
+    StopTable,
     Super,
     VerifyCopy(u8),
     RepairCopy(u8),
@@ -207,6 +211,8 @@ pub struct Journal {
     /// Since when a floor waits to be written to a slot.
     slot_due: Option<Instant>,
     stopping: bool,
+    /// The table of a clean stop has been begun, so nothing may change any more.
+    is_closed: bool,
     fenced: Option<String>,
     stats: JournalStats,
     /// The counters when the last segment was made.
@@ -244,6 +250,7 @@ impl Journal {
             slot_in_flight: false,
             slot_due: None,
             stopping: false,
+            is_closed: false,
             fenced: None,
             stats: JournalStats::default(),
             stats_at_create: JournalStats::default(),
@@ -253,13 +260,18 @@ impl Journal {
     /// Queues a record. It is durable once [`Event::Durable`] reaches the returned sequence.
     pub fn append(&mut self, append: Append<'_>) -> Result<Placed, Refused> {
         let payload_crc = crc32fast::hash(&append.payload);
-        self.append_summed(append, payload_crc)
+        self.append_unchecked(append, payload_crc)
     }
 
     /// As [`Journal::append`], for a caller that has computed the payload's CRC-32 already.
     pub fn append_summed(&mut self, append: Append<'_>, payload_crc: u32) -> Result<Placed, Refused> {
         // A wrong sum would make a recovery take the record for a torn one.
         debug_assert_eq!(payload_crc, crc32fast::hash(&append.payload));
+        self.append_unchecked(append, payload_crc)
+    }
+
+    /// As [`Journal::append_summed`], without a look at the payload in any build: for tools that fill simulated disks.
+    pub fn append_unchecked(&mut self, append: Append<'_>, payload_crc: u32) -> Result<Placed, Refused> {
         if append.kind < KIND_CONSUMER_MIN {
             return Err(Refused::Invalid("kinds below 16 are the journal's own"));
         }
@@ -400,8 +412,13 @@ impl Journal {
     pub fn release(&mut self, segment: SegmentIndex) -> Result<(), Refused> {
         self.check_fence()?;
         let row = self.table.row(segment).ok_or(Refused::Invalid("no such segment"))?;
+        // The end of the stream mostly spares a walk over all segments.
+        let is_newest = |stream: Stream| {
+            self.ends[stream.index()].is_none_or(|end| end.generation <= row.generation)
+                && self.table.is_newest(stream, row.generation)
+        };
         match row.state {
-            SegmentState::Finished(stream) if self.table.is_newest(stream, row.generation) => {
+            SegmentState::Finished(stream) if is_newest(stream) => {
                 return Err(Refused::Invalid("the newest segment of its stream"));
             }
             SegmentState::Finished(_) | SegmentState::Quarantined => {}
@@ -483,6 +500,7 @@ impl Journal {
             self.start_batch();
             self.start_create(now);
             self.start_slot(now);
+            self.start_stop_table();
         }
         if let Some(operation) = self.writes.pop_front() {
             return Some(operation);
@@ -550,6 +568,27 @@ impl Journal {
         let offset = SLOT_OFFSETS[(self.slot.counter % 2) as usize];
         let parts = vec![self.slot.encode().freeze()];
         self.submit(Purpose::Slot, Action::Write { area: Area::Super, offset, parts, durable: true });
+    }
+
+    /// Writes the table of a clean stop, once all else is durable.
+    fn start_stop_table(&mut self) {
+        if !self.owes_table() || self.slot_due.is_some() || !self.is_quiet() || self.in_flight() > 0 {
+            return;
+        }
+        self.is_closed = true;
+        let writes = crate::stop_table::encode(&self.superblock, self.durable, self.table.infos());
+        for (offset, blocks) in writes.into_iter().flatten() {
+            let action = Action::Write { area: Area::Super, offset, parts: vec![blocks], durable: true };
+            self.submit(Purpose::StopTable, action);
+        }
+    }
+
+    fn owes_table(&self) -> bool {
+        self.stopping && self.options.leaves_table && !self.is_closed
+    }
+
+    fn in_flight(&self) -> usize {
+        self.purposes.len() - self.purposes_free.len()
     }
 
     /// Whether a slot may be written: nothing is on its way that changes what it says.
@@ -638,7 +677,7 @@ impl Journal {
             }
             (Purpose::BatchWrite, Ok(_)) if self.fenced.is_none() => self.batch_written(now),
             (Purpose::BatchSync, Ok(_)) if self.fenced.is_none() => self.batch_synced(now),
-            (Purpose::Super | Purpose::BatchWrite | Purpose::BatchSync, Ok(_)) => {}
+            (Purpose::Super | Purpose::BatchWrite | Purpose::BatchSync | Purpose::StopTable, Ok(_)) => {}
         }
     }
 
@@ -721,6 +760,7 @@ impl Journal {
     fn check_fence(&self) -> Result<(), Refused> {
         match &self.fenced {
             Some(why) => Err(Refused::Fenced(why.clone())),
+            None if self.is_closed => Err(Refused::Fenced("the journal has stopped".into())),
             None => Ok(()),
         }
     }
@@ -737,12 +777,11 @@ impl Journal {
     }
 
     /// Returns whether nothing is queued or in flight; after [`Journal::stop`], also whether the
-    /// floor slot is written.
+    /// floor slot and the table are written.
     pub fn is_idle(&self) -> bool {
-        let in_flight = self.purposes.len() - self.purposes_free.len();
         let has_work =
             !self.gathering.is_empty() || self.flying.is_some() || (self.stopping && self.slot_due.is_some());
-        in_flight == 0 && (self.fenced.is_some() || !has_work)
+        self.in_flight() == 0 && (self.fenced.is_some() || !(has_work || self.owes_table()))
     }
 
     /// Asks for the floor slot to be written at once, for a clean stop.

@@ -30,6 +30,7 @@ pub mod segment;
 mod segment_table;
 pub mod sim;
 mod staging;
+mod stop_table;
 pub mod superblock;
 mod tail;
 mod uring;

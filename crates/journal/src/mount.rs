@@ -24,7 +24,9 @@ impl<D: Disk> Recovery<D> {
     /// mount is counted, before it writes anything else, so that no two mounts ever write under one
     /// number. The mount records overwrite what was cut and carry a sequence beyond all that can
     /// have been used.
-    pub fn resume(mut self, now: Instant, options: JournalOptions) -> Result<(Journal, D), JournalError> {
+    pub fn resume(mut self, now: Instant, mut options: JournalOptions) -> Result<(Journal, D), JournalError> {
+        // The next start shall find the damage again.
+        options.leaves_table &= self.damage.is_empty();
         let unknown = self.superblock.features_ro_compatible & !FEATURES_RO_COMPATIBLE_KNOWN;
         if unknown != 0 {
             return Err(JournalError::Incompatible(unknown));

@@ -10,12 +10,16 @@ use crate::record::{
     verify_record,
 };
 use crate::segment::{Found, HeadBlock, RECORDS_START, SegmentHead, records_end};
+use crate::stop_table;
 use crate::superblock::{COPY_OFFSETS, Checkpoint, DiskIdentity, FloorSlot, Format, Mark, SLOT_OFFSETS, Superblock};
 use crate::tail::{Tails, UsedSegment};
 use crate::walk::{Entry, Step, Walk, Window};
 use bytes::Bytes;
 use plinth_memory::buffer::{AlignedBuf, BLOCK_BYTES};
 use std::collections::BTreeMap;
+
+/// Segments whose heads are in memory at a time, as blocks. Those of a full disk would take 500 MiB.
+const HEADS_AT_A_TIME: usize = 1024;
 
 /// A record that recovery found whole.
 #[derive(Clone, Debug)]
@@ -145,7 +149,16 @@ impl<D: Disk> Recovery<D> {
     /// Reads superblock, floor slots, segment heads and the tails of all streams; decides what is
     /// torn and what is damaged. Writes nothing. `expected` None takes whatever disk it is.
     pub fn start(disk: D, expected: Option<DiskIdentity>) -> Result<Recovery<D>, JournalError> {
-        let mut io = Blocking { disk };
+        Recovery::begin(Blocking { disk }, expected, false)
+    }
+
+    /// As [`Recovery::start`], but takes the table of a clean stop for the segment heads, if there is one and the disk
+    /// agrees with it. Damage of those heads then goes unnoticed until a start after a crash.
+    pub fn start_quickly(disk: D, expected: Option<DiskIdentity>) -> Result<Recovery<D>, JournalError> {
+        Recovery::begin(Blocking { disk }, expected, true)
+    }
+
+    fn begin(mut io: Blocking<D>, expected: Option<DiskIdentity>, uses_table: bool) -> Result<Self, JournalError> {
         let copies = read_copies(&mut io)?;
         let superblock = Superblock::agree(&copies)?;
         superblock.check(expected)?;
@@ -159,9 +172,16 @@ impl<D: Disk> Recovery<D> {
         let damaged = (0..).zip(&slots).filter(|(_, block)| decode(block).is_none() && !is_blank(block));
         let damaged_slots = damaged.map(|(slot, _)| slot).collect();
         let slots: Vec<FloorSlot> = slots.iter().filter_map(decode).collect();
-        let found = read_segment_heads(&mut io, &superblock)?;
         let mut damage = Vec::new();
-        let tails = Tails::analyse(&mut io, &superblock, &slots, &found, &mut damage);
+        let (found, tails) = match uses_table.then(|| read_stop_table(&mut io, &superblock, &slots)).flatten() {
+            Some(known) => known,
+            None => {
+                let segments = io.disk.segments();
+                let found = read_segment_heads(&mut io, &superblock, &segments)?;
+                let tails = Tails::analyse(&mut io, &superblock, &slots, &found, &mut damage);
+                (found, tails)
+            }
+        };
         let slot = slots.into_iter().max_by_key(|slot| slot.counter);
         let cursor = |stream: Stream| Cursor {
             segments: tails.used[stream.index()].clone(),
@@ -424,14 +444,42 @@ fn recovered(entry: &Entry, body: Bytes) -> Recovered {
     }
 }
 
-/// Reads both heads of every segment.
+/// Returns the segments and tails by the table of a clean stop. None on any doubt: files that have come or gone, or
+/// anything written or damaged since, as when the super area alone is an old image.
+fn read_stop_table<D: Disk>(
+    io: &mut Blocking<D>,
+    superblock: &Superblock,
+    slots: &[FloorSlot],
+) -> Option<(BTreeMap<SegmentIndex, Found>, Tails)> {
+    let area = io.read(Area::Super, 0, AlignedBuf::zeroed(SUPER_BYTES as usize)).ok()?;
+    let (durable, found) = stop_table::decode(&area, superblock)?;
+    let with_size = |segment: &SegmentIndex| (*segment, u64::from(superblock.segment_bytes));
+    if !found.keys().map(with_size).eq(io.disk.segments()) {
+        return None;
+    }
+    let sample: Vec<_> = stop_table::next_written(&found).iter().map(with_size).collect();
+    let agrees = |(segment, read): (&SegmentIndex, &Found)| {
+        !read.is_split
+            && read.block != HeadBlock::Damaged
+            && stop_table::life(read) == stop_table::life(&found[segment])
+    };
+    if !read_segment_heads(io, superblock, &sample).ok()?.iter().all(agrees) {
+        return None;
+    }
+    let mut damage = Vec::new();
+    let tails = Tails::analyse(io, superblock, slots, &found, &mut damage);
+    let is_as_left = damage.is_empty() && tails.cut.is_none() && tails.void.is_empty() && tails.kept == durable;
+    (is_as_left && tails.floor == durable && durable > Sequence(0)).then_some((found, tails))
+}
+
+/// Reads both heads of segments, each given with its size.
 fn read_segment_heads<D: Disk>(
     io: &mut Blocking<D>,
     superblock: &Superblock,
+    segments: &[(SegmentIndex, u64)],
 ) -> Result<BTreeMap<SegmentIndex, Found>, JournalError> {
-    let segments = io.disk.segments();
     let mut places = Vec::with_capacity(2 * segments.len());
-    for (segment, bytes) in &segments {
+    for (segment, bytes) in segments {
         if *bytes != u64::from(superblock.segment_bytes) {
             return Err(JournalError::Segment(
                 *segment,
@@ -441,13 +489,16 @@ fn read_segment_heads<D: Disk>(
         let area = Area::Segment(*segment);
         places.extend([(area, 0), (area, u64::from(records_end(superblock.segment_bytes)))]);
     }
-    let blocks = read_blocks(io, &places);
-    let decode = |segment, block: &Result<AlignedBuf, DiskError>| match block {
-        Ok(block) => SegmentHead::decode(block, segment, superblock.stamp),
-        Err(_) => HeadBlock::Damaged,
-    };
-    let found = segments.iter().zip(blocks.chunks(2)).map(|((segment, _), pair)| {
-        let (front, back) = (decode(*segment, &pair[0]), decode(*segment, &pair[1]));
+    let mut heads = Vec::with_capacity(places.len());
+    for (places, segments) in places.chunks(2 * HEADS_AT_A_TIME).zip(segments.chunks(HEADS_AT_A_TIME)) {
+        let decode = |(at, block): (usize, Result<AlignedBuf, DiskError>)| match block {
+            Ok(block) => SegmentHead::decode(&block, segments[at / 2].0, superblock.stamp),
+            Err(_) => HeadBlock::Damaged,
+        };
+        heads.extend(read_blocks(io, places).into_iter().enumerate().map(decode));
+    }
+    let found = segments.iter().zip(heads.chunks(2)).map(|((segment, _), pair)| {
+        let (front, back) = (pair[0], pair[1]);
         let damaged_head = match (front, back) {
             (HeadBlock::Damaged, HeadBlock::Head(_)) => Some(0),
             (HeadBlock::Head(_), HeadBlock::Damaged) => Some(1),

@@ -119,7 +119,10 @@ impl SegmentTable {
         if self.creating > 0 || self.free.len() as u32 >= ready.max(1) || self.creatable() == 0 {
             return None;
         }
-        let unused = (0..self.count_max).map(SegmentIndex).find(|segment| !self.rows.contains_key(segment))?;
+        // Without a gap among the numbers, nothing need be searched.
+        let count = self.rows.len() as u32;
+        let first = if self.rows.last_key_value().is_some_and(|(last, _)| last.0 + 1 == count) { count } else { 0 };
+        let unused = (first..self.count_max).map(SegmentIndex).find(|segment| !self.rows.contains_key(segment))?;
         let (generation, state) = (Generation(0), SegmentState::Creating);
         self.rows.insert(unused, Row { generation, state, used_bytes: 0, reads: 0, is_durable: false });
         self.creating += 1;

@@ -10,7 +10,7 @@ use plinth_journal::*;
 use std::time::{Duration, Instant};
 
 /// The lines of `bytes`, 32 bytes each after their offset, without those that are all zeros.
-fn hex(name: &str, bytes: &[u8]) -> String {
+pub fn hex(name: &str, bytes: &[u8]) -> String {
     let mut text = format!("# {name}: {} bytes, zeros left out\n", bytes.len());
     for (index, line) in bytes.chunks(32).enumerate() {
         if line.iter().any(|byte| *byte != 0) {

@@ -10,4 +10,5 @@ mod golden;
 mod harness;
 mod model;
 mod rot;
+mod stop_table;
 mod uring;

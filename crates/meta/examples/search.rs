@@ -65,6 +65,7 @@ fn put(number: u64) -> Command {
         version: None,
         via: None,
         replica: None,
+        class: Default::default(),
     }))
 }
 

@@ -32,7 +32,8 @@ pub use config::{MetaConfig, MetaLimits};
 pub use env::Env;
 pub use error::MetaError;
 pub use node::{
-    MetaNode, VoterReport, fsck, groups_that_need, map_after_plan, mass_failure, rebalance_obstacle, serves, survivor,
+    MetaNode, VoterReport, fsck, groups_that_need, map_after_plan, mass_failure, named_disks, rebalance_obstacle,
+    serves, survivor,
 };
 pub use plinth_state::machine::rights::{check_caller, record_actor};
 pub use plinth_state::store::file_system::sim::{Fate, SimFiles};

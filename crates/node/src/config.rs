@@ -9,9 +9,11 @@ pub mod inheritance;
 pub mod replication_targets;
 pub mod residency;
 pub mod security_profile;
+mod storage;
 pub mod temporary_keys;
 
 pub use faults::TestSection;
+pub use storage::StorageSection;
 
 use crate::audit::settings::AuditSection;
 use crate::events::TargetSection;
@@ -220,26 +222,6 @@ impl MetaSection {
 impl Default for MetaSection {
     fn default() -> Self {
         MetaSection { cache_bytes: 512 << 20, retention_seconds: plinth_client::RETENTION.as_secs() }
-    }
-}
-
-/// Disks of the storage role.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct StorageSection {
-    /// Disk folders, each on a disk of its own. Empty folders are formatted and registered at start.
-    pub disks: Vec<PathBuf>,
-    /// Segment size in bytes of disks that are formatted from now on: 16 MiB to 256 MiB.
-    #[serde(deserialize_with = "quantities::bytes")]
-    pub segment_bytes: u64,
-    /// Bytes that each disk may take, 0 = what the file system has.
-    #[serde(deserialize_with = "quantities::bytes")]
-    pub capacity_bytes: u64,
-}
-
-impl Default for StorageSection {
-    fn default() -> Self {
-        StorageSection { disks: Vec::new(), segment_bytes: 256 << 20, capacity_bytes: 0 }
     }
 }
 
@@ -661,7 +643,8 @@ impl Config {
         fix(&mut self.node.data);
         fix(&mut self.security.certificate);
         fix(&mut self.security.private_key);
-        self.storage.disks.iter_mut().for_each(fix);
+        let StorageSection { disks, hdd_disks, nvme_disks, drive_reports, .. } = &mut self.storage;
+        [disks, hdd_disks, nvme_disks].into_iter().flatten().chain(drive_reports).for_each(fix);
         self.kms.start_paths_at(&base);
         self.gateway.oidc_issuers.iter_mut().filter_map(|issuer| issuer.ca_certificate.as_mut()).for_each(fix);
         let targets = self.gateway.event_targets.iter_mut();
@@ -808,7 +791,7 @@ pub fn default_text() -> String {
         location: LocationSection::example(),
         meta: MetaSection::default(),
         kms: KmsSection::example(),
-        storage: StorageSection { disks: vec!["d0".into()], ..StorageSection::default() },
+        storage: StorageSection::example(),
         gateway: GatewaySection {
             tls_certificate: Some("s3.crt".into()),
             tls_private_key: Some("s3.key".into()),

@@ -9,9 +9,11 @@
 //! images and copies get a file `refused` in their folder and are not opened again: each start would raise their start
 //! counter, until they looked newer than they are.
 
+mod class;
 pub mod drive;
 mod folder;
 mod reporter;
+pub mod smart;
 mod starts;
 mod watch;
 mod wipe;
@@ -106,6 +108,8 @@ pub struct Memory {
     released: Mutex<BTreeSet<DiskId>>,
     /// Disks that the cluster has declared lost or retired, whether or not other disks have their places yet.
     declared_lost: Mutex<BTreeSet<DiskId>>,
+    /// What the drives of the disks in service say of themselves.
+    pub(crate) drives: smart::Drives,
     /// Held while a disk is added: two requests for one folder must not format it at once.
     adding: tokio::sync::Mutex<()>,
 }
@@ -144,6 +148,7 @@ impl Memory {
             obstacles,
             released,
             declared_lost,
+            drives: Default::default(),
             adding: Default::default(),
         }
     }
@@ -399,7 +404,7 @@ fn prepare_known(
     }
     folder::require_accepted(&path)?;
     // A disk is known by its id: disks that were swapped are used where they are.
-    Ok(DiskConfig { path, expected: None })
+    Ok(DiskConfig { class: class::class_of(&config.storage, &path), path, expected: None })
 }
 
 /// Formats an empty disk folder; leaves one that carries a disk as it is.
@@ -427,7 +432,7 @@ fn prepare_new(host: &Host, config: &Config, identity: &Identity, path: PathBuf)
         plinth_storage::format_disk(host, &format).map_err(|error| Error::new(ErrorCode::Start, error.to_string()))?;
         tracing::info!(%disk, "empty disk folder formatted");
     }
-    Ok(DiskConfig { path, expected: None })
+    Ok(DiskConfig { class: class::class_of(&config.storage, &path), path, expected: None })
 }
 
 /// Opens the disks of a storage node and writes down which they are.
@@ -443,6 +448,7 @@ pub async fn open(
     let storage_config = |disks| {
         let mut storage = StorageConfig::new(identity.cluster, disks, host.clone());
         storage.engine.scrub_every = Duration::from_secs(config.scrub.every_seconds);
+        storage.fit_memory(crate::machine_facts::memory_bytes());
         storage
     };
     let storage = loop {
@@ -779,7 +785,10 @@ mod tests {
         open(&config, &identity, &memory).await.unwrap().shutdown().await;
         // First one disk is held, then both.
         for held in [vec![two.clone()], vec![one.clone(), two.clone()]] {
-            let disks = held.into_iter().map(|path| DiskConfig { path, expected: None }).collect();
+            let disks = held
+                .into_iter()
+                .map(|path| DiskConfig { path, expected: None, class: plinth_protocol::storage::DeviceClass::Nvme })
+                .collect();
             let last = StorageNode::open(StorageConfig::new(identity.cluster, disks, Host::system())).await.unwrap();
             let ending = tokio::spawn(async move {
                 tokio::time::sleep(Duration::from_millis(300)).await;
@@ -894,6 +903,8 @@ mod tests {
             write_stop_bytes: None,
             leaving: false,
             marks: vec![],
+            class: None,
+            pool: Default::default(),
         };
         // Whichever comes first is another node's, as a copy would be.
         let stats = storage.disks();

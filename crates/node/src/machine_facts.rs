@@ -17,6 +17,15 @@ fn figure(file: &str, name: &str, column: usize) -> Option<u64> {
     text(file).lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().nth(column)?.parse().ok())
 }
 
+/// Returns the memory that this process may use: the machine's, or less by the limit of a control group around it.
+pub fn memory_bytes() -> u64 {
+    let groups = text("/proc/self/cgroup");
+    let own = Path::new(groups.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or("/"));
+    let limits =
+        own.ancestors().filter_map(|group| figure(&format!("/sys/fs/cgroup{}/memory.max", group.display()), "", 0));
+    limits.fold(figure("/proc/meminfo", "MemTotal:", 0).unwrap_or(0) << 10, u64::min)
+}
+
 /// Returns the mounts that this process sees; a later one covers an earlier one.
 pub fn mounts() -> Vec<Mount> {
     parse_mounts(&text("/proc/self/mountinfo"))
@@ -63,6 +72,7 @@ pub fn look(config: &Config, disks: &[PathBuf]) -> Machine {
         certificates: certificates.into_iter().filter_map(|(what, file)| certificate_facts(what, file?)).collect(),
         breaches: Some(crate::compliance::breaches(config, 3)),
         profile: config.security.profile.level(),
+        scrub_every_seconds: config.scrub.every_seconds,
         has_attested_drives: config.security.self_encrypting_drives,
         plain_s3: (is_gateway && s3.is_none() && is_open).then(|| config.gateway.listen.clone()),
     }

@@ -244,6 +244,10 @@ impl Node {
         let mut config = ServerConfig::new(credentials.clone());
         config.allowed = recording(self.peers.allowed(), self.audit());
         config.sealed_once = self.config.transport.sealed_once;
+        // Puts wait in the transport's budget as long as in that of the disks.
+        let raised =
+            self.service.parts.storage.get().map(|it| it.bytes_in_flight_max() - plinth_storage::BYTES_IN_FLIGHT_MAX);
+        config.bytes_in_flight_max += raised.unwrap_or(0) as usize;
         let server = Server::serve(listener, config, Arc::new(self.service.clone())).map_err(failed)?;
         self.measures.add_wire(("callee", server.meter()));
         self.server = Some(server);
@@ -273,7 +277,15 @@ impl Node {
             return Ok(());
         }
         let storage = disks::open(&self.env.host, &self.config, &self.identity, &self.disks).await?;
-        let _ = self.service.parts.storage.set(storage);
+        let _ = self.service.parts.storage.set(storage.clone());
+        let (memory, mut stop) = (self.disks.clone(), self.stop.subscribe());
+        let reports = self.config.storage.drive_reports().to_path_buf();
+        self.tasks.push(tokio::spawn(async move {
+            tokio::select! {
+                () = memory.drives.follow(&storage, &reports) => {}
+                _ = stop.wait_for(|stop| *stop) => {}
+            }
+        }));
         Ok(())
     }
 
@@ -363,6 +375,9 @@ impl Node {
             }
             // The gateway's client makes the node ready, so the node's other parts must serve before.
             self.peers.connected().await;
+            if self.peers.client().is_some_and(|client| client.map().has_rotating_disks()) {
+                config.fit_rotating_disks(crate::machine_facts::memory_bytes());
+            }
             let Some(client) = connect(config, self.link.clone(), &self.measures, self.stop.subscribe()).await else {
                 return Ok(());
             };

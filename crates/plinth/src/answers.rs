@@ -257,6 +257,31 @@ pub struct Size {
     pub storage_memory_bytes: u64,
     pub meta_memory_bytes: u64,
     pub gateway_memory_bytes: u64,
+    /// The code of the pool for small objects; null without NVMe drives.
+    pub nvme_code: Option<String>,
+    /// What that pool holds of objects of 64 KiB.
+    pub nvme_objects: Option<u64>,
+}
+
+/// The answer of `plinth bench drive`.
+#[derive(Serialize, JsonSchema)]
+pub struct DriveBench {
+    pub write_bytes_per_second: u64,
+    pub read_bytes_per_second: u64,
+    pub random_reads_per_second: u64,
+    /// With 16 reads at once.
+    pub queued_random_reads_per_second: u64,
+    pub syncs_per_second: u64,
+}
+
+/// The answer of `plinth bench net`.
+#[derive(Serialize, JsonSchema)]
+pub struct NetBench {
+    /// The median, in microseconds.
+    pub round_trip_us: u64,
+    pub round_trip_p99_us: u64,
+    pub sent_bytes_per_second: u64,
+    pub received_bytes_per_second: u64,
 }
 
 /// The answer of `plinth diag`: the archive's manifest.
@@ -363,6 +388,8 @@ plinth_admin::kinds!(
     RecoveryScan,
     ProfileList,
     Size,
+    DriveBench,
+    NetBench,
     DiagBundle,
     DiskPrepared,
     ConsoleInit,
@@ -392,6 +419,8 @@ pub fn describe(schemas: &mut plinth_admin::schema::Schemas) {
     RecoveryScan::describe(schemas);
     ProfileList::describe(schemas);
     Size::describe(schemas);
+    DriveBench::describe(schemas);
+    NetBench::describe(schemas);
     DiagBundle::describe(schemas);
     DiskPrepared::describe(schemas);
     ConsoleInit::describe(schemas);

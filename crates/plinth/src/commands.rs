@@ -40,6 +40,9 @@ commands! {
         /// Disks: list and show them, add one to a running storage node, empty one, give up one that is lost.
         #[command(subcommand)]
         Disk(cluster::DiskCommand),
+        /// Pools: sets of disks with a code of their own, and the storage classes that use them.
+        #[command(subcommand)]
+        Pool(cluster::PoolCommand),
         /// Repair: which objects lack fragments, and which are lost.
         #[command(subcommand)]
         Repair(repair::RepairCommand),

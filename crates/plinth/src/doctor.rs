@@ -35,12 +35,9 @@ pub fn of_machine(config: &Config) -> Report {
 
 fn judge_smart(found: &mut Findings, node: &str, device: &str, answer: &Value) {
     found.ran("smart");
-    // Reallocated, pending and uncorrectable sectors.
-    let attributes = answer["ata_smart_attributes"]["table"].as_array().into_iter().flatten();
-    let bad = attributes.filter(|it| [5, 197, 198].iter().any(|id| it["id"] == *id)).map(|it| &it["raw"]["value"]);
-    let bad = bad.chain([&answer["nvme_smart_health_information_log"]["media_errors"]]).filter_map(Value::as_u64);
+    let health = plinth_node::disks::smart::Health::parse(answer);
     let replace = "plinth disk drain DISK, then replace the drive";
-    match (answer["smart_status"]["passed"].as_bool(), bad.fold(0, u64::saturating_add)) {
+    match (health.passed, health.defects.unwrap_or(0).saturating_add(health.unreadable.unwrap_or(0))) {
         (Some(false), _) => found.add(Problem, "smart", node, format!("{device} says that it is failing"), replace),
         (Some(true), 0) => {}
         (Some(true), count) => found.add(Advice, "smart", node, format!("{device} has {count} bad sectors"), replace),

@@ -4,6 +4,7 @@
 pub mod https;
 mod keys;
 mod machines;
+pub mod nvme;
 pub mod shards;
 mod spread;
 
@@ -22,14 +23,16 @@ use plinth_node::cluster::founding;
 use plinth_node::config::inheritance::Inheritance;
 use plinth_node::config::*;
 use plinth_protocol::cluster::map::*;
+use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::meta::{AccessKeyRow, Founding};
+use plinth_protocol::storage::DeviceClass;
 use plinth_protocol::stripe::Code;
 use plinth_protocol::*;
 use plinth_state::cluster::placement;
 use plinth_storage::FormatConfig;
 use plinth_transport::Identity;
 use plinth_transport::authority::Authority;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -125,6 +128,9 @@ pub struct ClusterArgs {
     /// Disks of each storage node.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=64))]
     disks: u64,
+    /// NVMe disks of each beside those, as a pool for small objects. The others count as rotating then.
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=64))]
+    nvme_disks: u64,
     /// Address that the sockets for S3 and between nodes listen on; a host name stands for the first of its addresses, IPv4 before IPv6.
     #[arg(long, default_value = "127.0.0.1", value_parser = parse_host)]
     host: IpAddr,
@@ -205,6 +211,8 @@ pub struct PlannedNode {
     pub health: SocketAddr,
     /// Disk folders.
     pub disks: Vec<PathBuf>,
+    /// How many of them, at the end, are for the NVMe pool.
+    pub nvme_disks: usize,
 }
 
 /// A cluster to lay out.
@@ -243,6 +251,15 @@ pub struct Plan {
 impl Plan {
     fn is_for_other_machines(&self) -> bool {
         !self.domains.is_empty()
+    }
+
+    /// Returns the failure domains that have disks for the NVMe pool. The disks of an only node are its domains.
+    fn nvme_domains(&self) -> usize {
+        let with = self.nodes.iter().filter(|node| node.nvme_disks > 0);
+        match Vec::from_iter(self.nodes.iter().filter(|node| !node.disks.is_empty()))[..] {
+            [only] => only.nvme_disks,
+            _ => BTreeSet::from_iter(with.map(|node| self.domains.get(&node.name).unwrap_or(&node.name))).len(),
+        }
     }
 
     /// Returns the nodes whose disks are formatted here.
@@ -319,6 +336,7 @@ fn plan_single(args: SingleArgs) -> Result<Plan, Error> {
         s3: Some(port(args.host, 0)),
         health: port(args.observability_host, 2),
         disks,
+        nvme_disks: 0,
     };
     Ok(Plan {
         name: args.name,
@@ -353,7 +371,8 @@ fn plan_machines(description: &machines::Description, base: &Path) -> Result<Pla
                 listen: socket(machine.address, offset),
                 s3: (role == RoleName::Gateway).then(|| socket(machine.address, 0)),
                 health: socket(machine.observability(), offset + 1),
-                disks: if role == RoleName::Storage { machine.disks.clone() } else { Vec::new() },
+                disks: if role == RoleName::Storage { machine.all_disks() } else { Vec::new() },
+                nvme_disks: if role == RoleName::Storage { machine.nvme_disks.len() } else { 0 },
             });
         }
     }
@@ -396,7 +415,7 @@ fn plan_cluster(args: ClusterArgs) -> Result<Plan, Error> {
             let s3 = if role == RoleName::Gateway { Some(next(args.host)?) } else { None };
             let own = folder.join(&name);
             let disks = if role == RoleName::Storage {
-                (0..args.disks).map(|disk| own.join(format!("d{disk}"))).collect()
+                (0..args.disks + args.nvme_disks).map(|disk| own.join(format!("d{disk}"))).collect()
             } else {
                 vec![]
             };
@@ -406,6 +425,7 @@ fn plan_cluster(args: ClusterArgs) -> Result<Plan, Error> {
                 listen: next(args.host)?,
                 s3,
                 health: next(args.observability_host)?,
+                nvme_disks: disks.len().saturating_sub(args.disks as usize),
                 disks,
             });
         }
@@ -491,6 +511,8 @@ fn draw_disks(plan: &Plan) -> Vec<DiskRecord> {
     let mut records = Vec::new();
     for (index, node) in plan.nodes_here().iter().enumerate() {
         for number in 0..node.disks.len() {
+            let is_nvme = number + node.nvme_disks >= node.disks.len();
+            let class = if is_nvme { DeviceClass::Nvme } else { DeviceClass::Hdd };
             records.push(DiskRecord {
                 disk: DiskId(u128::from_le_bytes(draw())),
                 node: NodeId(index as u64 + 1),
@@ -504,6 +526,8 @@ fn draw_disks(plan: &Plan) -> Vec<DiskRecord> {
                 write_stop_bytes: None,
                 leaving: false,
                 marks: vec![],
+                class: (node.nvme_disks > 0).then_some(class),
+                pool: if is_nvme { nvme::POOL } else { PoolId::DEFAULT },
             });
         }
     }
@@ -569,9 +593,15 @@ fn found_map(plan: &Plan, cluster: ClusterId, disks: Vec<DiskRecord>) -> Result<
         next_pg: None,
         guards_replicas: true,
         security: None,
+        pools: None,
     };
-    if !plan.is_for_other_machines() {
-        map.pgs = placement::plan(&map, plan.code).map_err(|error| usage(&error.to_string()))?.add;
+    if plan.nvme_domains() > 0 {
+        map.pools = Some(Box::new(nvme::pools(plan.nvme_domains(), map.striping(PoolId::DEFAULT))?));
+    }
+    for pool in Vec::from_iter(map.pools().ids().filter(|_| !plan.is_for_other_machines())) {
+        let planned = placement::plan(&map.of_pool(pool), map.striping(pool).code);
+        let groups = planned.map_err(|error| usage(&error.to_string()))?.add;
+        map.pgs.extend(groups.into_iter().map(|pg| PlacementGroup { pool, ..pg }));
     }
     Ok(map)
 }
@@ -624,6 +654,8 @@ fn write_https(plan: &Plan, address: IpAddr, folder: &Path) -> Result<(), Error>
 
 fn node_config(plan: &Plan, node: &PlannedNode, folder: &Path, meta: Vec<String>) -> Config {
     let is_meta = node.roles.contains(&RoleName::Meta);
+    let disks = Vec::from_iter(node.disks.iter().map(|disk| disk.strip_prefix(folder).unwrap_or(disk).to_path_buf()));
+    let (main, nvme) = disks.split_at(disks.len() - node.nvme_disks);
     Config {
         node: NodeSection { name: node.name.clone(), roles: node.roles.clone(), data: "data".into(), incarnation: 1 },
         transport: TransportSection {
@@ -643,7 +675,11 @@ fn node_config(plan: &Plan, node: &PlannedNode, folder: &Path, meta: Vec<String>
         meta: MetaSection { cache_bytes: plan.cache_bytes, retention_seconds: plan.deferred_delete_seconds },
         kms: if is_meta { plan.keys.kms.clone() } else { Default::default() },
         storage: StorageSection {
-            disks: node.disks.iter().map(|disk| disk.strip_prefix(folder).unwrap_or(disk).to_path_buf()).collect(),
+            // Whatever counts as flash joins the NVMe pool.
+            hdd_disks: if plan.nvme_domains() > 0 { main.to_vec() } else { Vec::new() },
+            nvme_disks: nvme.to_vec(),
+            disks,
+            drive_reports: None,
             segment_bytes: plan.segment_bytes,
             capacity_bytes: plan.capacity_bytes,
         },
@@ -768,11 +804,12 @@ fn next_steps(plan: &Plan) -> String {
         vec![address.to_string(), names.join(" "), disks.join(" ")]
     };
     let rows: Vec<Vec<String>> = machines.into_iter().map(row).collect();
+    let nvme = if plan.nvme_domains() > 0 { " && plinth layout plan --pool nvme --apply" } else { "" };
     format!(
         "{}\n1. On each machine, for each disk: plinth disk prepare FOLDER --drive DEVICE\n\
          2. Move each node's folder from {} to /var/lib/plinth of its machine, for the user plinth\n\
          3. There, for each node: systemctl enable --now plinth@NODE\n\
-         4. When plinth disk list shows all disks: plinth layout plan --apply\n",
+         4. When plinth disk list shows all disks: plinth layout plan --apply{nvme}\n",
         plinth_admin::columns::table(&["MACHINE", "NODES", "DISKS"], &rows),
         plan.folder.display()
     )

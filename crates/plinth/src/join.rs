@@ -56,6 +56,12 @@ pub struct JoinArgs {
     /// Disk folders of a storage node, where the disks are mounted; without any, one below the data folder.
     #[arg(long)]
     disk: Vec<PathBuf>,
+    /// A disk folder that counts as rotating, whatever Linux says of its drive.
+    #[arg(long, value_name = "DISK")]
+    hdd_disk: Vec<PathBuf>,
+    /// A disk folder that counts as flash.
+    #[arg(long, value_name = "DISK")]
+    nvme_disk: Vec<PathBuf>,
     /// Makes the disk folders that do not exist: on whatever file system is there.
     #[arg(long)]
     create: bool,
@@ -88,7 +94,12 @@ fn read_token(file: &Path) -> Result<JoinToken, Error> {
 }
 
 /// Joins a cluster and writes this node's configuration.
-pub async fn run(args: JoinArgs) -> Result<Report, Error> {
+pub async fn run(mut args: JoinArgs) -> Result<Report, Error> {
+    for disk in args.hdd_disk.iter().chain(&args.nvme_disk) {
+        if !args.disk.contains(disk) {
+            args.disk.push(disk.clone());
+        }
+    }
     let folder = std::path::absolute(&args.data).unwrap_or_else(|_| args.data.clone());
     if files::list(&folder).is_ok_and(|entries| !entries.is_empty()) {
         return Err(Error::new(ErrorCode::Occupied, format!("{} is not empty", folder.display())));
@@ -239,6 +250,23 @@ fn absolute(folders: &[PathBuf]) -> Vec<PathBuf> {
     folders.iter().map(|folder| std::path::absolute(folder).unwrap_or_else(|_| folder.clone())).collect()
 }
 
+/// Makes the disk folders of a storage node, and returns its settings.
+fn make_disks(args: &JoinArgs, folder: &Path) -> Result<StorageSection, Error> {
+    let storage = args.roles.contains(&RoleName::Storage);
+    let disks = if storage && args.disk.is_empty() { vec![folder.join("d0")] } else { absolute(&args.disk) };
+    for disk in &disks {
+        files::make_folder(disk).map_err(|error| file_error(disk, error))?;
+    }
+    let (hdd_disks, nvme_disks) = (absolute(&args.hdd_disk), absolute(&args.nvme_disk));
+    Ok(StorageSection {
+        disks,
+        hdd_disks,
+        nvme_disks,
+        segment_bytes: args.segment_mib << 20,
+        ..StorageSection::default()
+    })
+}
+
 fn write_node(
     args: &JoinArgs,
     folder: &Path,
@@ -259,11 +287,6 @@ fn write_node(
         files::write_public(&file, content).map_err(|error| file_error(&file, error)).map(|()| file)
     };
     public("node.crt", admitted.certificate.as_bytes())?;
-    let storage = args.roles.contains(&RoleName::Storage);
-    let disks = if storage && args.disk.is_empty() { vec![folder.join("d0")] } else { absolute(&args.disk) };
-    for disk in &disks {
-        files::make_folder(disk).map_err(|error| file_error(disk, error))?;
-    }
     let meta = admitted.map.nodes.iter().filter(|node| admitted.map.voters.contains(&node.node));
     let sealed_once = inherited.sealed_once;
     let config = Config {
@@ -290,7 +313,7 @@ fn write_node(
         location: Default::default(),
         meta: MetaSection::default(),
         kms: inherited.kms.clone(),
-        storage: StorageSection { disks, segment_bytes: args.segment_mib << 20, capacity_bytes: 0 },
+        storage: make_disks(args, folder)?,
         gateway: GatewaySection {
             listen: args.s3.map_or_else(|| GatewaySection::default().listen, |address| address.to_string()),
             signature_v2: inherited.signature_v2,
@@ -349,6 +372,7 @@ mod tests {
             next_pg: None,
             guards_replicas: false,
             security: None,
+            pools: None,
         };
         JoinReply {
             node,

@@ -14,6 +14,7 @@ mod env;
 
 mod fsck;
 mod grants;
+mod hardware;
 mod init;
 mod join;
 mod operate;
@@ -25,7 +26,6 @@ mod recover;
 mod scan;
 mod settings;
 mod shell;
-mod size;
 
 use crate::commands::invocation::{Invocation, Run};
 use crate::output::OutputFormat;
@@ -112,7 +112,10 @@ enum Action {
     /// Tells what a planned cluster would hold, how fast it would heal, how durable it is, and what memory it needs.
     ///
     /// Example: plinth size --nodes 12 --disks 12 --disk-size 16TB
-    Size(size::SizeArgs),
+    Size(hardware::size::SizeArgs),
+    /// Measures what a new server's drives and network can do. It needs no cluster.
+    #[command(subcommand)]
+    Bench(hardware::BenchCommand),
     /// Explains the code of an error or a warning. Without one, lists them all.
     ///
     /// Example: plinth explain D201
@@ -257,7 +260,8 @@ fn dispatch(cli: Cli, change: Option<String>) -> Result<Report, Error> {
         }
         Action::Console(command) => runtime(processors())?.block_on(console::run(command, &choice)),
         Action::Profile(command) => Profiles::run(command),
-        Action::Size(args) => size::run(&args),
+        Action::Size(args) => hardware::size::run(&args),
+        Action::Bench(command) => command.run(),
         Action::Explain { code } => explain::run(code.as_deref()).map(Report::untyped),
         Action::Completion { shell } => shell::script(&shell),
         Action::Manual { folder } => shell::manual(Cli::command(), &folder),

@@ -85,6 +85,7 @@ pub fn put_object() -> Mutation {
         version: None,
         via: None,
         replica: None,
+        class: Default::default(),
     };
     Mutation {
         group: GroupId(3),
@@ -118,6 +119,7 @@ pub fn list_page() -> ListPage {
         replicated: None,
         link: None,
         arrived: None,
+        class: Default::default(),
     };
     let entries = (0..PAGE_KEYS).map(|number| (key(number), object(number))).collect();
     ListPage { entries, prefixes: vec![], more: true }

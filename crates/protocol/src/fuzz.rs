@@ -71,6 +71,8 @@ pub fn storage_report(data: &[u8]) {
             write_stop_bytes: stat.write_stop_bytes,
             leaving: false,
             marks: vec![],
+            class: None,
+            pool: Default::default(),
         };
         let _ = (disk.misleads(0, stat.quarantined), disk.misleads(u64::MAX, 0));
     }

@@ -1,6 +1,7 @@
 //! The metadata rows of objects, multipart uploads, parts and buckets.
 
 pub mod checksum;
+pub mod class;
 pub mod lock;
 pub mod versions;
 
@@ -13,6 +14,7 @@ use crate::record;
 use crate::stripe::StripeRef;
 use crate::{choice, numbered, wire};
 use bytes::Bytes;
+use class::StorageClass;
 use lock::ObjectLock;
 use std::fmt;
 
@@ -132,6 +134,7 @@ record! {
         /// The arrival time, which snapshots go by. Present for a replica, for a version that arrived after a snapshot
         /// with a time from before the snapshot, and for one whose time was in the future.
         141 => arrived: Option<HybridTime>,
+        150 -> class: StorageClass,
     }
 }
 
@@ -156,6 +159,7 @@ impl ObjectRow {
             replicated: None,
             link: None,
             arrived: None,
+            class: StorageClass::Standard,
         }
     }
 
@@ -382,6 +386,7 @@ record! {
         100 => envelope: Option<Box<Envelope>>,
         /// Present if it becomes a replica.
         130 => replica: Option<Box<crate::replication::Replica>>,
+        150 -> class: StorageClass,
     }
 }
 

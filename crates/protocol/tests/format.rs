@@ -37,6 +37,7 @@ fn messages() -> Samples {
     samples::import::samples(&mut samples);
     samples::damage::samples(&mut samples);
     samples::audit::samples(&mut samples);
+    samples::pools::samples(&mut samples);
     samples
 }
 

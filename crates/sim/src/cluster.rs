@@ -6,7 +6,11 @@ use plinth_journal::Host;
 use plinth_meta::{Env, MetaLimits};
 use plinth_node::clock::wall_clock_ms;
 use plinth_protocol::backup::archive;
-use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, NodeRecord, ShardRecord, ShardStart, State};
+use plinth_protocol::cluster::map::{
+    ClusterMap, DiskRecord, NodeRecord, PlacementGroup, ShardRecord, ShardStart, State,
+};
+use plinth_protocol::cluster::pools::*;
+use plinth_protocol::object::class::StorageClass;
 use plinth_protocol::stripe::Code;
 use plinth_protocol::*;
 use plinth_state::cluster::placement;
@@ -56,6 +60,49 @@ pub struct Shape {
 impl Default for Shape {
     fn default() -> Self {
         Shape { metas: 3, storages: 6, code: Code::new(3, 2), fragment_bytes_max: 1 << 20, shards: 1 }
+    }
+}
+
+/// A pool beside the default one, on the last storage nodes of a cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SecondPool {
+    /// How many nodes it has.
+    pub storages: u64,
+    /// Their disks.
+    pub speed: crate::Speed,
+    /// Its code.
+    pub code: Code,
+    /// Whether it takes `STANDARD_IA`, and not the small objects of `STANDARD`.
+    pub is_cold: bool,
+}
+
+impl SecondPool {
+    /// Its id.
+    pub const ID: PoolId = PoolId(1);
+
+    /// Returns whether a node is one of its own.
+    pub(crate) fn has(&self, shape: &Shape, node: NodeId) -> bool {
+        let last = shape.metas + shape.storages;
+        (last - self.storages + 1..=last).contains(&node.0)
+    }
+
+    /// Adds it to a founding map, and lays both pools out.
+    pub(crate) fn add_to(&self, map: &mut ClusterMap, shape: &Shape) {
+        let (pool, small) = (SecondPool::ID, SmallObjects { pool: SecondPool::ID, bytes_max: SMALL_OBJECT_BYTES });
+        let striping = Striping { code: self.code, ..map.striping(PoolId::DEFAULT) };
+        let mapping = match self.is_cold {
+            true => ClassRecord { class: StorageClass::InfrequentAccess, pool, small: None },
+            false => ClassRecord { class: StorageClass::Standard, pool: PoolId::DEFAULT, small: Some(small) },
+        };
+        let record = PoolRecord { pool, name: "second".into(), device: None, striping };
+        map.pools = Some(Box::new(Pools { pools: vec![record], classes: vec![mapping] }));
+        map.disks.iter_mut().filter(|disk| self.has(shape, disk.node)).for_each(|disk| disk.pool = pool);
+        map.pgs.clear();
+        for pool in [PoolId::DEFAULT, pool] {
+            let planned =
+                placement::plan(&map.of_pool(pool), map.striping(pool).code).expect("each pool fits its code");
+            map.pgs.extend(planned.add.into_iter().map(|pg| PlacementGroup { pool, ..pg }));
+        }
     }
 }
 
@@ -271,6 +318,7 @@ fn found_as(
         next_pg: None,
         guards_replicas: false,
         security: None,
+        pools: None,
     };
     let mut old = map.clone();
     old.disks.retain(|disk| Some(disk.node) != new);
@@ -302,5 +350,7 @@ fn format_disk(cluster: ClusterId, host: &Host, folder: &Path, node: &NodeRecord
         write_stop_bytes: None,
         leaving: false,
         marks: vec![],
+        class: None,
+        pool: Default::default(),
     }
 }

@@ -1,11 +1,13 @@
 //! Simulated disks, with latency and faults. Their contents survive a crash of their machine.
 
+use crate::rotating::{Counts, Spinning};
 use crate::run_log::Trace;
 use plinth_journal::sim::{SeededRng, SimFaults};
 use plinth_journal::{
     Action, Area, Completion, Disk, Disks, JournalError, Operation, Recovery, SegmentIndex, SimDisk, Waker,
 };
 use plinth_meta::{Files, SimFiles};
+use plinth_protocol::storage::DeviceClass;
 use plinth_storage::{Answer, Engine, EngineOptions, Opened, Place, Responder};
 use std::collections::BTreeMap;
 use std::io;
@@ -26,13 +28,29 @@ pub struct Speed {
     pub operation: Duration,
     /// Bytes a second.
     pub bytes_per_second: u64,
+    /// What its node takes it for.
+    pub class: DeviceClass,
+    /// Whether the model of a rotating drive decides the times instead. A crash then tears no write.
+    pub spins: bool,
 }
 
 impl Speed {
     /// A hard disk: 8 ms and 150 MB/s.
-    pub const HARD_DISK: Speed = Speed { operation: Duration::from_millis(8), bytes_per_second: 150_000_000 };
+    pub const HARD_DISK: Speed = Speed {
+        operation: Duration::from_millis(8),
+        bytes_per_second: 150_000_000,
+        class: DeviceClass::Hdd,
+        spins: false,
+    };
+    /// The model of a rotating drive.
+    pub const ROTATING: Speed = Speed { spins: true, ..Speed::HARD_DISK };
     /// A flash disk: 0.1 ms and 2 GB/s.
-    pub const FLASH: Speed = Speed { operation: Duration::from_micros(100), bytes_per_second: 2_000_000_000 };
+    pub const FLASH: Speed = Speed {
+        operation: Duration::from_micros(100),
+        bytes_per_second: 2_000_000_000,
+        class: DeviceClass::Nvme,
+        spins: false,
+    };
 
     /// Returns the time of an operation; one that goes on where the last one ended takes that of its bytes alone.
     fn time_of(&self, operation: Option<&Extent>, last: Option<&Extent>) -> Duration {
@@ -120,8 +138,10 @@ pub struct SimDisks {
     /// Show which folders hold a disk.
     files: Arc<SimFiles>,
     seed: u64,
-    speed: Speed,
+    pub(crate) speed: Speed,
     trace: Trace,
+    /// What those have done that spin.
+    pub(crate) counts: Arc<Mutex<Counts>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -131,7 +151,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl SimDisks {
     /// Makes a machine without disks; those that it makes are this fast and draw their faults from the seed.
     pub fn new(files: Arc<SimFiles>, seed: u64, speed: Speed, trace: Trace) -> Self {
-        SimDisks { media: Arc::default(), files, seed, speed, trace }
+        SimDisks { media: Arc::default(), files, seed, speed, trace, counts: Arc::default() }
     }
 
     /// Cuts the power of all disks: of what is not durable yet any part survives.
@@ -193,7 +213,13 @@ impl SimDisks {
             return Err(JournalError::Locked);
         }
         let (speed, trace) = (self.speed, self.trace.clone());
-        Ok(Box::new(Attached { medium, speed, trace, busy_until: None, last: None, in_flight: 0 }))
+        let disk = Attached { medium, speed, trace, busy_until: None, last: None, in_flight: 0 };
+        let clock = Box::new(|| tokio::time::Instant::now().into_std());
+        Ok(if speed.spins {
+            Box::new(Spinning::open(disk, SEGMENTS_MAX, clock, self.counts.clone()))
+        } else {
+            Box::new(disk)
+        })
     }
 }
 

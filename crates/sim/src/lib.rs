@@ -25,15 +25,17 @@ mod mailbox;
 mod node;
 mod recorder;
 mod replica;
+pub mod rotating;
 mod rows;
 mod run_log;
 mod run_plan;
 mod subject;
+mod transitions;
 mod workload;
 mod world;
 
 pub use bandwidth::Line;
-pub use cluster::{Cluster, Shape};
+pub use cluster::{Cluster, SecondPool, Shape};
 pub use coverage::Coverage;
 pub use disk::{Ailment, SimDisks, Speed};
 pub use executor::Inline;

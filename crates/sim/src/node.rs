@@ -10,6 +10,7 @@ use plinth_node::certificates::peers::PeerCheck;
 use plinth_node::service::NodeService;
 use plinth_protocol::cluster::map::{ClusterMap, NodeRecord};
 use plinth_protocol::meta::Founding;
+use plinth_protocol::storage::DeviceClass;
 use plinth_protocol::{Incarnation, NodeId, Role};
 use plinth_storage::{DiskConfig, StorageConfig, StorageNode};
 use plinth_transport::{Identity, Link, Peer};
@@ -52,7 +53,9 @@ impl Node {
     pub(crate) async fn start(record: &NodeRecord, place: Place) -> Result<Node, String> {
         let service = NodeService::default();
         if record.roles.contains(&Role::Storage) {
-            let disk = DiskConfig { path: disk_folder(&place.folder, record.node), expected: None };
+            let class = place.map.disks.iter().find(|disk| disk.node == record.node).and_then(|disk| disk.class);
+            let (path, class) = (disk_folder(&place.folder, record.node), class.unwrap_or(DeviceClass::Nvme));
+            let disk = DiskConfig { path, expected: None, class };
             let config = StorageConfig::new(place.map.cluster, vec![disk], place.env.host.clone());
             let config = StorageConfig { bytes_in_flight_max: place.bytes_in_flight_max, ..config };
             let storage = StorageNode::open(config).await.map_err(|error| error.to_string())?;

@@ -187,6 +187,7 @@ impl Recorder {
                     version: None,
                     via: None,
                     replica: None,
+                    class: Default::default(),
                 };
                 written(
                     self.decide(key, ObjectCommand::PutObject(put), has_token.then(|| token.clone())).await?,
@@ -227,6 +228,7 @@ impl Recorder {
                 lock: None,
                 tags: Vec::new(),
                 replica: None,
+                class: Default::default(),
             };
             self.decide(key, ObjectCommand::CreateUpload(create), None).await.map_err(without_effect)?;
             let body = self.store(self.owner(key, Some((upload, 1))), bytes, data_key).await?.body;

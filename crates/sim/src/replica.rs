@@ -76,6 +76,11 @@ impl Replica {
         rows::live_stripes(&self.rows)
     }
 
+    /// Returns the stripes of objects, without those of open uploads.
+    pub(crate) fn object_stripes(&self) -> Vec<StripeRef> {
+        rows::object_stripes(&self.rows)
+    }
+
     /// Returns the deferred deletes by their rows' keys.
     pub(crate) fn deletes(&self) -> BTreeMap<Vec<u8>, DeferredDelete> {
         self.family(Family::Deletes).into_iter().collect()

@@ -1,6 +1,6 @@
 //! Functions that read and decode the metadata rows of a replica, such as the stripes to which objects and parts refer.
 
-use plinth_protocol::object::{Body, ObjectBody, PartRow};
+use plinth_protocol::object::{Body, ObjectBody, PartRow, UploadRow};
 use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, UploadId};
@@ -71,4 +71,14 @@ pub(crate) fn live_stripes(rows: &MemoryStore) -> Vec<StripeRef> {
     let bodies = records::<ObjectBody>(rows, Family::Bodies, &all).into_iter().map(|(_, body)| body.body);
     let parts = records::<PartRow>(rows, Family::Parts, &all).into_iter().map(|(_, part)| part.body);
     bodies.chain(parts).flat_map(stripes).collect()
+}
+
+/// Returns the stripes of objects, without those of uploads that are still open.
+pub(crate) fn object_stripes(rows: &MemoryStore) -> Vec<StripeRef> {
+    let all = KeyRange::default();
+    let uploads = records::<UploadRow>(rows, Family::Uploads, &all);
+    let is_open = |key: &[u8]| uploads.iter().any(|(upload, _)| key.starts_with(upload));
+    let bodies = records::<ObjectBody>(rows, Family::Bodies, &all).into_iter().map(|(_, body)| body.body);
+    let parts = records::<PartRow>(rows, Family::Parts, &all).into_iter().filter(|(key, _)| !is_open(key));
+    bodies.chain(parts.map(|(_, part)| part.body)).flat_map(stripes).collect()
 }

@@ -10,7 +10,7 @@ use crate::invariant::v06_write_quorum::Durability;
 use crate::invariant::{self, Watch};
 use crate::recorder::Records;
 use crate::run_log::Trace;
-use crate::{Shape, Speed, Weather, Workload, World};
+use crate::{SecondPool, Shape, Speed, Weather, Workload, World};
 use plinth_history::{Bounds, History, Report, check};
 use plinth_journal::sim::SeededRng;
 use plinth_protocol::stripe::Code;
@@ -48,6 +48,8 @@ const ROT: u64 = 0xb17;
 const REPACKS_ONE_IN: u64 = 3;
 /// Keeps what that is drawn from apart, too.
 const REPACK: u64 = 0x4e9a;
+/// Keeps what the faults of a cluster with a cold pool are drawn from apart, too.
+const COLD: u64 = 0xc01d;
 /// How long before a fault a disk rots, or the request to empty one comes: faults are farther apart.
 const BEFORE_FAULT: Duration = Duration::from_millis(250);
 /// Longest pause before each of the censuses that run while faults come and go.
@@ -66,6 +68,8 @@ pub struct Plan {
     pub shape: Shape,
     /// Its disks.
     pub speed: Speed,
+    /// A pool to which every object moves as soon as it is written.
+    pub cold: Option<SecondPool>,
     /// Its clients.
     pub workload: Workload,
     /// Delays and losses of messages while faults last.
@@ -132,7 +136,18 @@ impl Plan {
         events.extend(repack);
         events.sort_by_key(|event| event.begins);
         events.iter_mut().enumerate().for_each(|(number, event)| event.number = number);
-        Plan { seed, shape, speed, workload, weather, events }
+        Plan { seed, shape, speed, cold: None, workload, weather, events }
+    }
+
+    /// Gives the cluster a cold pool of four nodes beside three others, and draws the faults anew for all of them.
+    pub fn add_cold_pool(&mut self) {
+        (self.shape.storages, self.shape.code) = (7, Code::new(1, 2));
+        self.cold = Some(SecondPool { storages: 4, speed: Speed::HARD_DISK, code: Code::new(2, 2), is_cold: true });
+        let mut rng = SeededRng::new(self.seed ^ COLD);
+        self.events.retain(|event| event.lasts > Duration::ZERO && event.fault.removes().is_none());
+        for (number, event) in self.events.iter_mut().enumerate() {
+            (event.number, event.fault) = (number, Fault::draw(&mut rng, &self.shape));
+        }
     }
 
     /// Draws whether a cluster that has a disk to spare loses one for good, after all other faults.
@@ -180,7 +195,10 @@ impl Plan {
     }
 
     fn run_heard(&self, trace: Trace) -> Run {
-        let mut world = World::start_grown(self.new_disk(), self.seed, self.shape, self.speed, trace);
+        let mut world = match self.cold {
+            Some(pool) => World::start_pooled(pool, self.seed, self.shape, self.speed, trace),
+            None => World::start_grown(self.new_disk(), self.seed, self.shape, self.speed, trace),
+        };
         let (mut watch, mut broken) = (Watch::default(), Vec::new());
         let (records, caches) = (Records::default(), Caches::default());
         let durability = Durability::new(world.machines.clone(), world.map.clone());
@@ -286,9 +304,10 @@ impl Watch {
 
 impl fmt::Display for Plan {
     fn fmt(&self, out: &mut fmt::Formatter) -> fmt::Result {
-        let Plan { seed, shape, speed, workload, weather, events } = self;
+        let Plan { seed, shape, speed, cold, workload, weather, events } = self;
         writeln!(out, "seed {seed}: {shape:?}")?;
         writeln!(out, "  disks: {speed:?}")?;
+        cold.map_or(Ok(()), |pool| writeln!(out, "  {pool:?}"))?;
         writeln!(out, "  {workload:?}")?;
         writeln!(out, "  {weather:?}")?;
         for Event { number, begins, lasts, fault } in events {

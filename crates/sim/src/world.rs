@@ -4,7 +4,7 @@
 //! tasks have nothing else to do. All hosts advance together, 8 ms at a time. A crash ends the runtime with
 //! everything in it; the machine's disks and files keep what was durable, and any part of the rest.
 
-use crate::cluster::{CLIENT_NODE, Shape, found};
+use crate::cluster::{CLIENT_NODE, SecondPool, Shape, found};
 use crate::computer::{FOLDER, Machine};
 use crate::disk::{Recovered, Speed};
 use crate::mailbox::Mailbox;
@@ -164,16 +164,22 @@ impl World {
 
     /// As [`World::start`], with other limits of the metadata nodes.
     pub fn start_with(seed: u64, shape: Shape, speed: Speed, trace: Trace, change: fn(&mut MetaLimits)) -> World {
-        World::begin_with(None, seed, shape, speed, trace, change)
+        World::begin_with(None, None, seed, shape, speed, trace, change)
     }
 
     /// As [`World::start`], with a node whose disk is in no placement group yet.
     pub fn start_grown(new: Option<NodeId>, seed: u64, shape: Shape, speed: Speed, trace: Trace) -> World {
-        World::begin_with(new, seed, shape, speed, trace, |_| {})
+        World::begin_with(new, None, seed, shape, speed, trace, |_| {})
+    }
+
+    /// As [`World::start`], with a second pool. If that is cold, the lifecycle job runs without pause.
+    pub fn start_pooled(second: SecondPool, seed: u64, shape: Shape, speed: Speed, trace: Trace) -> World {
+        World::begin_with(None, Some(second), seed, shape, speed, trace, |_| {})
     }
 
     fn begin_with(
         new: Option<NodeId>,
+        second: Option<SecondPool>,
         seed: u64,
         shape: Shape,
         speed: Speed,
@@ -182,9 +188,12 @@ impl World {
     ) -> World {
         let mut rng = SeededRng::new(seed);
         let nodes = (1..=shape.metas + shape.storages).map(NodeId).chain([CLIENT_NODE]);
+        let speed_of = |node| second.filter(|pool| pool.has(&shape, node)).map_or(speed, |pool| pool.speed);
         let machines: BTreeMap<NodeId, Machine> =
-            nodes.map(|node| (node, Machine::new(rng.draw(), speed, trace.about(node)))).collect();
-        let map = Arc::new(found(&shape, new, Path::new(FOLDER), |node| machines[&node].host()));
+            nodes.map(|node| (node, Machine::new(rng.draw(), speed_of(node), trace.about(node)))).collect();
+        let mut map = found(&shape, new, Path::new(FOLDER), |node| machines[&node].host());
+        map.disks.iter_mut().for_each(|disk| disk.class = Some(speed_of(disk.node).class));
+        second.inspect(|pool| pool.add_to(&mut map, &shape));
         let mut builder = turmoil::Builder::new();
         builder.tick_duration(STEP).simulation_duration(RUN_MAX).rng_seed(rng.draw());
         let sky = Sky {
@@ -196,7 +205,7 @@ impl World {
         };
         let mut world = World {
             sim: builder.build(),
-            map,
+            map: Arc::new(map),
             network: LocalNetwork::new(),
             trace,
             machines: Rc::new(machines),
@@ -247,6 +256,12 @@ impl World {
         self.machines[&node].disks.engine_after_power_cut(&disk_folder(Path::new(FOLDER), node))
     }
 
+    /// Returns the seeks of all drives that spin: for reads, and for writes.
+    pub fn seeks(&self) -> (u64, u64) {
+        let counts = self.machines.values().map(|machine| *lock(&machine.disks.counts));
+        counts.fold((0, 0), |sum, counts| (sum.0 + counts.read_seeks, sum.1 + counts.write_seeks))
+    }
+
     /// Returns the fragments that nodes were told to delete since the last call.
     pub(crate) fn take_deletes(&self) -> Vec<(NodeId, FragmentId)> {
         std::mem::take(&mut lock(&self.sky).deletes)
@@ -284,7 +299,12 @@ impl World {
                     seed: SeededRng::new(seed ^ machine.count_start()).draw(),
                     limits: limits(),
                     map_refresh_every: Some(STALE_MAP),
-                    bytes_in_flight_max: BYTES_IN_FLIGHT_MAX,
+                    // What spins is measured, so it gets a real node's budget.
+                    bytes_in_flight_max: if machine.disks.speed.spins {
+                        plinth_storage::BYTES_IN_FLIGHT_MAX
+                    } else {
+                        BYTES_IN_FLIGHT_MAX
+                    },
                     kms: (kms, KEK_KEEP),
                 };
                 change(&mut place.limits);
@@ -332,6 +352,9 @@ impl World {
                 let client = connect(config, link).await;
                 let _jobs = Maintenance::start(&client);
                 let _runner = Runner::start(&client, vec![Box::new(RepackWorker)]);
+                if crate::transitions::are_wanted(&map) {
+                    crate::transitions::run(&client).await;
+                }
                 std::future::pending().await
             }
         });

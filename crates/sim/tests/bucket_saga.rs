@@ -111,6 +111,7 @@ fn put(bucket: BucketId) -> Command {
         version: None,
         via: None,
         replica: None,
+        class: Default::default(),
     }))
 }
 

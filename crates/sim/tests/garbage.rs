@@ -99,6 +99,7 @@ async fn put_as_part(client: &Client, bucket: BucketId, key: &str, bytes: &[u8])
         tags: Vec::new(),
         envelope: None,
         replica: None,
+        class: Default::default(),
     };
     run(client, ObjectCommand::CreateUpload(create)).await;
     let body = write(client, Owner { upload: Some(upload), part: Some(1), ..owner(bucket, key) }, bytes).await;
@@ -252,6 +253,7 @@ async fn fail_two_uploads(client: &Client, bucket: BucketId, key: &str, bytes: &
         version: None,
         via: None,
         replica: None,
+        class: Default::default(),
     };
     let outcome = client.mutate(SHARD, ObjectCommand::PutObject(put).into(), None, deadline()).await;
     assert!(!matches!(outcome, Ok(Outcome::Object(_))));

@@ -129,6 +129,7 @@ impl Test {
             version,
             via: None,
             replica: None,
+            class: Default::default(),
         })
     }
 
@@ -155,6 +156,7 @@ impl Test {
             tags: Vec::new(),
             envelope: Some(Box::new(dek.envelope().clone())),
             replica: None,
+            class: Default::default(),
         };
         assert_eq!(self.commit(bucket, key, ObjectCommand::CreateUpload(create)).await, Outcome::Done);
         let owner = Owner {

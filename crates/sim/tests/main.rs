@@ -10,6 +10,7 @@ mod links;
 mod moves;
 mod objects;
 mod pull;
+mod rotating;
 mod s3;
 mod swarm;
 mod tokens;

@@ -22,6 +22,15 @@ fn clusters_keep_their_promises_under_drawn_faults() {
     assert!(answered > 200, "{answered} requests prove little");
 }
 
+#[test]
+fn objects_move_to_a_cold_pool_under_drawn_faults() {
+    seed::each(2, |seed| {
+        let mut plan = Plan::draw(seed);
+        plan.add_cold_pool();
+        assert_eq!(plan.run(Trace::default()).broken, [""; 0], "seed {seed}");
+    });
+}
+
 /// Runs the program; returns its exit code and all that it printed.
 fn program(arguments: &str) -> (Option<i32>, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_plinth-sim")).args(arguments.split(' ')).output().unwrap();

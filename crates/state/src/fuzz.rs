@@ -186,6 +186,7 @@ fn founding() -> Founding {
         next_pg: None,
         guards_replicas: false,
         security: None,
+        pools: None,
     };
     Founding { map, keys: Vec::new() }
 }
@@ -217,6 +218,8 @@ fn disk(disk: DiskId) -> DiskRecord {
         write_stop_bytes: None,
         leaving: false,
         marks: vec![],
+        class: None,
+        pool: Default::default(),
     }
 }
 
@@ -238,6 +241,7 @@ fn create(bucket: BucketId, key: &str, upload: UploadId) -> Vec<Command> {
         tags: Vec::new(),
         envelope: None,
         replica: None,
+        class: Default::default(),
     };
     vec![Command::Bucket(BucketCommand::OpenBucket(bucket)), Command::Object(ObjectCommand::CreateUpload(create))]
 }
@@ -292,6 +296,7 @@ fn behind(command: &Command) -> Vec<Command> {
             version: None,
             via: None,
             replica: None,
+            class: Default::default(),
         };
         let delete =
             DeleteObject { bucket, key: key.into(), expectation: None, bypass: false, version: None, replica: None };

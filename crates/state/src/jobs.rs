@@ -178,6 +178,8 @@ impl<V: View> Apply<'_, V> {
     pub(crate) fn control_job(&mut self, control: &ControlJob) -> Result<Outcome, StateError> {
         let mut row = decided!(self.job(control.job));
         let job = &mut row.record;
+        let moves_versions =
+            job.kind == JobKind::Lifecycle && self.has_feature(plinth_protocol::cluster::map::Feature::Pools)?;
         if job.state.is_finished() {
             return Ok(refuse(RefusalKind::JobConflict, format!("{} is {}", job.id, job.state)));
         }
@@ -196,7 +198,7 @@ impl<V: View> Apply<'_, V> {
                 return Ok(refuse(RefusalKind::Invalid, text));
             }
             JobRequest::Cancel => JobState::Cancelled,
-            JobRequest::Throttle(_) if !matches!(job.kind, JobKind::Repair | JobKind::Repack) => {
+            JobRequest::Throttle(_) if !(matches!(job.kind, JobKind::Repair | JobKind::Repack) || moves_versions) => {
                 let text =
                     format!("{} has no rate of its own; repair has one, which holds for relocation, too", job.kind);
                 return Ok(refuse(RefusalKind::Invalid, text));

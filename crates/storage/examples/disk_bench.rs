@@ -143,7 +143,7 @@ async fn main() {
         stamp: 1,
     };
     format_disk(&Host::system(), &config).unwrap();
-    let disk = DiskConfig { path: config.path, expected: None };
+    let disk = DiskConfig { path: config.path, expected: None, class: plinth_wire::storage::DeviceClass::Nvme };
     let node = StorageNode::open(StorageConfig::new(ClusterId(1), vec![disk], Host::system())).await.unwrap();
     let run = Run { node: &node, seconds };
     let mut base = 0;

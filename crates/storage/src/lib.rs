@@ -37,6 +37,7 @@ pub use engine::{
 pub use error::StorageError;
 pub use index::{IndexEntry, Place, SEGMENT_BYTES_MAX};
 pub use node::{
-    BYTES_IN_FLIGHT_MAX, DiskConfig, DiskMetrics, FormatConfig, OpenedDisk, StorageConfig, StorageNode, format_disk,
+    BYTES_IN_FLIGHT_MAX, BYTES_IN_FLIGHT_ROTATING, DiskConfig, DiskMetrics, FormatConfig, OpenedDisk, StorageConfig,
+    StorageNode, format_disk,
 };
 pub use stats::{DiskStats, DiskStatsSnapshot, HistogramSnapshot};

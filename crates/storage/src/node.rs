@@ -15,7 +15,7 @@ use plinth_journal::{DiskIdentity, Format, Handle, Host, JournalError, Recovery}
 use plinth_memory::budget::{Budget, Permit};
 use plinth_memory::buffer::into_aligned;
 use plinth_wire::ids::{ClusterId, DiskId, Incarnation};
-use plinth_wire::storage::{DiskStat, StorageAction, StorageReply, StorageRequest};
+use plinth_wire::storage::{DeviceClass, DiskStat, StorageAction, StorageReply, StorageRequest};
 use plinth_wire::{Failure, FailureKind};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -27,6 +27,10 @@ use tokio::time::Instant;
 /// Most bytes in flight: payloads of puts from arrival to durable, and of reads from arrival until
 /// the transport has let go of them. Leaves half of a storage process's 300 MiB to index and code.
 pub const BYTES_IN_FLIGHT_MAX: u64 = 128 << 20;
+/// What each rotating disk adds to that: a read and a write queue of a few whole fragments, for a tenth of a second.
+pub const BYTES_IN_FLIGHT_ROTATING: u64 = 32 << 20;
+/// Bytes in flight take at most one part in so many of the machine's memory.
+const MEMORY_PARTS: u64 = 8;
 /// What a request counts beside its payload: its own structures and header.
 const REQUEST_BYTES: usize = 4096;
 // Frames are written to devices as they arrive.
@@ -43,6 +47,8 @@ pub struct DiskConfig {
     pub path: PathBuf,
     /// Which disk it must be; anything else is refused. `None` takes whatever was formatted there.
     pub expected: Option<(DiskId, Incarnation)>,
+    /// The kind of its drive.
+    pub class: DeviceClass,
 }
 
 /// What a node needs to start.
@@ -65,6 +71,13 @@ impl StorageConfig {
     pub fn new(cluster: ClusterId, disks: Vec<DiskConfig>, host: Host) -> Self {
         let engine = EngineOptions::default();
         StorageConfig { cluster, disks, engine, bytes_in_flight_max: BYTES_IN_FLIGHT_MAX, host }
+    }
+
+    /// Raises the bytes in flight for the rotating disks, as far as a machine with so much memory allows.
+    pub fn fit_memory(&mut self, memory_bytes: u64) {
+        let rotating = self.disks.iter().filter(|disk| disk.class == DeviceClass::Hdd).count() as u64;
+        let wanted = BYTES_IN_FLIGHT_MAX + rotating * BYTES_IN_FLIGHT_ROTATING;
+        self.bytes_in_flight_max = wanted.min(memory_bytes / MEMORY_PARTS).max(BYTES_IN_FLIGHT_MAX);
     }
 }
 
@@ -140,6 +153,7 @@ impl Responder for Caller {
 /// A disk in service.
 struct Port {
     path: PathBuf,
+    class: DeviceClass,
     identity: DiskIdentity,
     handle: Handle<Command<Caller>>,
     boot: u64,
@@ -154,6 +168,7 @@ struct Shared {
     cluster: ClusterId,
     engine: EngineOptions,
     budget: Arc<Budget>,
+    bytes_in_flight_max: u64,
     host: Host,
     ports: RwLock<BTreeMap<DiskId, Arc<Port>>>,
 }
@@ -165,6 +180,8 @@ pub struct DiskMetrics {
     pub disk: DiskId,
     /// Its folder.
     pub path: PathBuf,
+    /// The kind of its drive.
+    pub class: DeviceClass,
     /// Counts its starts, this one included.
     pub boot: u64,
     /// The last sequence number that its log had when it was opened.
@@ -198,6 +215,7 @@ impl StorageNode {
             cluster: config.cluster,
             engine: config.engine,
             budget: Arc::new(Budget::new(config.bytes_in_flight_max as usize)),
+            bytes_in_flight_max: config.bytes_in_flight_max,
             host: config.host,
             ports: RwLock::default(),
         };
@@ -333,6 +351,7 @@ impl StorageNode {
         let metrics = ports.iter().map(|(&disk, port)| DiskMetrics {
             disk,
             path: port.path.clone(),
+            class: port.class,
             boot: port.boot,
             log_end: port.log_end,
             stats: port.stats.snapshot(),
@@ -343,6 +362,11 @@ impl StorageNode {
     /// Returns the bytes of requests in flight, all disks together.
     pub fn bytes_in_flight(&self) -> u64 {
         self.shared.budget.used_bytes() as u64
+    }
+
+    /// Returns their bound.
+    pub fn bytes_in_flight_max(&self) -> u64 {
+        self.shared.bytes_in_flight_max
     }
 
     /// Takes one disk out of service, as [`StorageNode::shutdown`] does with all. Returns whether it was in service.
@@ -433,13 +457,15 @@ impl OpenError {
 
 /// Starts the thread of a disk, which opens, recovers and then serves it.
 fn open_port(shared: &Shared, config: DiskConfig) -> Result<(Port, RecoveryReport), OpenError> {
-    let DiskConfig { path, expected } = config;
-    let (cluster, options, disks) = (shared.cluster, shared.engine.clone(), shared.host.disks.clone());
+    let DiskConfig { path, expected, class } = config;
+    let (cluster, options, disks) =
+        (shared.cluster, EngineOptions { class, ..shared.engine.clone() }, shared.host.disks.clone());
     let folder = path.clone();
     let open = move || {
         let disk = disks.open(&folder).map_err(OpenError::Journal)?;
         let expected = expected.map(|(disk, incarnation)| DiskIdentity { cluster, disk, incarnation });
-        let recovery = Recovery::start(disk, expected).map_err(OpenError::Journal)?;
+        let start = if class == DeviceClass::Hdd { Recovery::start_quickly } else { Recovery::start };
+        let recovery = start(disk, expected).map_err(OpenError::Journal)?;
         let identity = recovery.superblock().identity;
         if identity.cluster != cluster {
             return Err(OpenError::Journal(JournalError::Foreign {
@@ -462,6 +488,7 @@ fn open_port(shared: &Shared, config: DiskConfig) -> Result<(Port, RecoveryRepor
     Ok((
         Port {
             path,
+            class,
             identity,
             handle,
             boot,

@@ -149,13 +149,13 @@ impl Space {
         }
     }
 
-    /// Returns the candidate with the smallest share of live bytes, where any is worth the work.
-    pub fn victim(
-        &self,
-        candidates: impl Iterator<Item = Candidate>,
-        segment_bytes: u64,
-        pressure: bool,
-    ) -> Option<u32> {
+    /// Returns how many segments hold anything.
+    pub fn segment_count(&self) -> usize {
+        self.segments.len()
+    }
+
+    /// Returns the candidates that are worth the work, those with the fewest live bytes first.
+    pub fn victims(&self, candidates: impl Iterator<Item = Candidate>, segment_bytes: u64, pressure: bool) -> Vec<u32> {
         let free = candidates.filter(|candidate| !self.is_pinned(candidate.segment));
         let weighed = free.map(|candidate| {
             let live = self.live_in(candidate.segment) + candidate.tombstones * TOMBSTONE_BYTES;
@@ -170,7 +170,9 @@ impl Space {
             let gains = records >= live + segment_bytes / PRESSURE_GAIN_PART;
             live > 0 && (mostly_dead || closed_early || pressure && gains)
         });
-        worthy.min_by_key(|&(live, candidate)| (live, candidate.segment)).map(|(_, candidate)| candidate.segment)
+        let mut worthy: Vec<(u64, u32)> = worthy.map(|(live, candidate)| (live, candidate.segment)).collect();
+        worthy.sort_unstable();
+        worthy.into_iter().map(|(_, segment)| segment).collect()
     }
 }
 
@@ -191,14 +193,14 @@ mod tests {
         space.pin(3);
         let used = 1012 << 10;
         let all = candidates(&[(1, used), (2, used), (3, used), (4, used)]);
-        assert_eq!(space.victim(all.iter().copied(), 1 << 20, false), Some(2));
+        assert_eq!(space.victims(all.iter().copied(), 1 << 20, false), [2, 1]);
         space.remove(2, 300 << 10);
         assert!(space.is_releasable(2, 0) && !space.is_releasable(2, 1) && !space.is_releasable(3, 0));
         let full = candidates(&[(4, used)]);
-        assert_eq!(space.victim(full.iter().copied(), 1 << 20, false), None);
-        assert_eq!(space.victim(full.iter().copied(), 1 << 20, true), Some(4));
+        assert_eq!(space.victims(full.iter().copied(), 1 << 20, false), [0; 0]);
+        assert_eq!(space.victims(full.iter().copied(), 1 << 20, true), [4]);
         space.add(4, 40 << 10);
-        assert_eq!(space.victim(full.iter().copied(), 1 << 20, true), None, "all records in it live");
+        assert_eq!(space.victims(full.iter().copied(), 1 << 20, true), [0; 0], "all records in it live");
         assert_eq!(space.live_bytes(), 1790 << 10);
         let byte = |kibibytes: u64| space.segment_of_byte(kibibytes << 10);
         assert_eq!([byte(0), byte(699), byte(700), byte(800), byte(1789), byte(1790)], [1, 1, 3, 4, 4, 0]);

@@ -35,7 +35,7 @@ async fn fill_a_fresh_disk() {
     };
     let before = written_bytes();
     format_disk(&Host::system(), &config).expect("an empty folder can be formatted");
-    let disk = DiskConfig { path: config.path, expected: None };
+    let disk = DiskConfig { path: config.path, expected: None, class: plinth_wire::storage::DeviceClass::Nvme };
     let node = StorageNode::open(StorageConfig::new(ClusterId(7), vec![disk], Host::system()))
         .await
         .expect("a formatted disk opens");

@@ -26,7 +26,11 @@ fn formatted(root: &Path, number: u64) -> DiskConfig {
     let (cluster, segment_bytes) = (ClusterId(7), SEGMENT_BYTES);
     let config = FormatConfig { path, cluster, disk, incarnation, segment_bytes, size_bytes: 1 << 30, stamp: 5 };
     format_disk(&Host::system(), &config).unwrap();
-    DiskConfig { path: config.path, expected: Some((disk, incarnation)) }
+    DiskConfig {
+        path: config.path,
+        expected: Some((disk, incarnation)),
+        class: plinth_wire::storage::DeviceClass::Nvme,
+    }
 }
 
 async fn ask(node: &StorageNode, number: u64, action: StorageAction, payload: Bytes) -> Result<Vec<u8>, Failure> {

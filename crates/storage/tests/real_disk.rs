@@ -30,7 +30,11 @@ fn folders(root: &Path, count: u128) -> Vec<DiskConfig> {
     let make = |number: u128| {
         let config = format_config(root.join(format!("d{number}")), DiskId(number));
         format_disk(&Host::system(), &config).expect("an empty folder can be formatted");
-        DiskConfig { path: config.path, expected: Some((DiskId(number), Incarnation(1))) }
+        DiskConfig {
+            path: config.path,
+            expected: Some((DiskId(number), Incarnation(1))),
+            class: plinth_wire::storage::DeviceClass::Nvme,
+        }
     };
     (1..=count).map(make).collect()
 }
@@ -181,7 +185,11 @@ async fn disk_is_added_while_the_node_runs_and_foreign_folders_are_refused() {
     format_disk(&Host::system(), &wrong).unwrap();
     assert!(format_disk(&Host::system(), &wrong).is_err(), "a folder that carries something is never formatted");
     let expected = Some((DiskId(4), Incarnation(1)));
-    assert!(node.add_disk(DiskConfig { path: wrong.path, expected }).await.is_err());
+    assert!(
+        node.add_disk(DiskConfig { path: wrong.path, expected, class: plinth_wire::storage::DeviceClass::Nvme })
+            .await
+            .is_err()
+    );
     drop(asker);
     node.shutdown().await;
 }

@@ -158,6 +158,34 @@ record! {
     }
 }
 
+numbered! {
+    /// The kind of drive under a disk. It decides how the disk is read, and how long its answers are waited for.
+    pub enum DeviceClass {
+        /// Flash of any kind, and whatever is not known to rotate.
+        Nvme = 1,
+        /// A rotating drive: each seek costs milliseconds.
+        Hdd = 2,
+    }
+}
+
+impl DeviceClass {
+    /// Returns its name in settings, commands and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            DeviceClass::Nvme => "nvme",
+            DeviceClass::Hdd => "hdd",
+        }
+    }
+}
+
+impl std::str::FromStr for DeviceClass {
+    type Err = &'static str;
+
+    fn from_str(name: &str) -> Result<Self, Self::Err> {
+        DeviceClass::ALL.iter().copied().find(|class| class.name() == name).ok_or("wanted hdd or nvme")
+    }
+}
+
 record! {
     /// Sizes in bytes and counters of one disk.
     pub struct DiskStat {

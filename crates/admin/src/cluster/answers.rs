@@ -41,8 +41,24 @@ crate::kinds!(
     Disk,
     Layout,
     DiskChange,
-    LayoutPlan
+    LayoutPlan,
+    PoolList,
+    PoolChange
 );
+
+/// The answer of `plinth pool list`.
+#[derive(Serialize, JsonSchema)]
+pub struct PoolList {
+    pub items: Vec<crate::health::pools::PoolView>,
+    /// Whether a majority of the metadata nodes confirmed this.
+    pub authoritative: bool,
+}
+
+/// The answer of a command that changes pools or storage classes.
+#[derive(Serialize, JsonSchema)]
+pub struct PoolChange {
+    pub message: String,
+}
 
 /// The answer of `plinth node list`.
 #[derive(Serialize, JsonSchema)]

@@ -254,6 +254,8 @@ mod tests {
             write_stop_bytes: None,
             leaving: false,
             marks: vec![],
+            class: None,
+            pool: Default::default(),
         }
     }
 
@@ -289,6 +291,7 @@ mod tests {
             disks: disks.map(DiskId).to_vec(),
             closed: false,
             moved: vec![MovedSlot { slot: 1, since: 2, from: None, settled: false }],
+            pool: Default::default(),
         }
     }
 

@@ -84,7 +84,8 @@ pub(crate) async fn list(operator: &Operator) -> Result<Report<answers::DiskList
     let look = operator.look().await?;
     let disks = view::disks(&look.collected(None));
     let rows: Vec<Vec<String>> = disks.iter().map(view::DiskView::cells).collect();
-    let mut text = table(&["DISK", "NODE", "STATE", "SIZE", "USED", "FILL", "DAMAGED", "GROUPS", "ID"], &rows);
+    let mut text =
+        table(&["DISK", "NODE", "STATE", "SIZE", "USED", "FILL", "DAMAGED", "GROUPS", "ID", "CLASS", "POOL"], &rows);
     for disk in &disks {
         if let Some(reason) = &disk.reason {
             text.push_str(&format!("{}: {reason}\n", disk.name));

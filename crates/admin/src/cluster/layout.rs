@@ -19,6 +19,7 @@ use plinth_client::RETENTION;
 use plinth_jobs::REPACK_RATE_BYTES;
 use plinth_protocol::GROUP_SYSTEM;
 use plinth_protocol::cluster::map::Feature;
+use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::meta::{
     AdminReply, AdminRequest, Forecast, JobKind, LayoutOutcome, LayoutPlan, NodeForecast, PlanAnswer, PlanApproval,
     PlanList, PlanName, PlanRequest, Query, Reply,
@@ -70,7 +71,8 @@ async fn look(operator: &Operator) -> Result<Look, Error> {
 /// Returns a warning if the loss of one machine or failure domain would lose data once a request is carried out.
 fn warning(look: &Look, request: &PlanRequest) -> Option<String> {
     let after = plinth_meta::map_after_plan(&look.map, request)?;
-    exposure::judge(&after, request.repack || exposure::is_repacked(&after, &look.jobs)).map(|exposure| exposure.line())
+    let repacked = super::pools::find(&after, request.pool.as_deref()).ok().filter(|_| request.repack);
+    exposure::judge(&after, repacked.or(exposure::repacked(&after, &look.jobs))).map(|exposure| exposure.line())
 }
 
 fn warning_text(warning: &Option<String>) -> String {
@@ -104,9 +106,12 @@ pub(crate) async fn plan(
     args: &PlanLayout,
 ) -> Result<Report<Either<answers::LayoutPlan, answers::LayoutChange>>, Error> {
     let (look, by) = (look(operator).await?, operator.name());
-    let PlanLayout { code, skip_down, less_redundancy, drain, replace, rebalance, repack, reason, apply: _ } =
+    let PlanLayout { pool, code, skip_down, less_redundancy, drain, replace, rebalance, repack, reason, apply: _ } =
         args.clone();
-    let request = PlanRequest { code, skip_down, less_redundancy, drain, replace, rebalance, repack, by, reason };
+    // Voters of an older version can't read a pool's name, not even that of the default pool.
+    let is_default = super::pools::find(&look.map, pool.as_deref())? == PoolId::DEFAULT;
+    let pool = pool.filter(|_| !is_default || look.map.has(Feature::Pools));
+    let request = PlanRequest { pool, code, skip_down, less_redundancy, drain, replace, rebalance, repack, by, reason };
     let PlanAnswer { plan, changed } = ask(operator, AdminRequest::MakePlan(request)).await?;
     if changed && args.apply {
         return apply_plan(operator, plan.name, &args.reason).await.map(Report::second);
@@ -194,7 +199,8 @@ fn state(operator: &Operator, plan: &LayoutPlan, version: u64) -> &'static str {
 
 /// Returns a request as its options.
 fn request_text(request: &PlanRequest) -> String {
-    let mut words = Vec::from_iter(request.code.map(|code| format!("--code {code}")));
+    let mut words = Vec::from_iter(request.pool.iter().map(|name| format!("--pool {name}")));
+    words.extend(request.code.map(|code| format!("--code {code}")));
     words.extend(request.drain.iter().map(|name| format!("--drain {name}")));
     words.extend(request.replace.iter().map(|name| format!("--replace {name}")));
     let flags = [
@@ -236,7 +242,7 @@ async fn describe(
         plan.forecast.clone().ok_or_else(unexpected_answer)?;
     let repair = look.jobs.iter().find(|job| job.kind == JobKind::Repair);
     let (rate, source) = repair_rate(&look.map, &look.answers, repair);
-    let code = groups.as_ref().map_or(look.map.code, |groups| groups.code);
+    let (code, code_before) = groups.as_ref().map_or((look.map.code, look.map.code), |it| (it.code, it.code_before));
     let repack_rate = REPACK_RATE_BYTES * code.width() as u64 / u64::from(code.k);
     let moving = moved_bytes.div_ceil(rate.max(1)).saturating_add(rounds.saturating_mul(RETENTION.as_secs()));
     let repacking = repacked_bytes.div_ceil(repack_rate);
@@ -259,7 +265,7 @@ async fn describe(
             bytes_text(repacked_bytes),
             span_text(repacking)
         );
-    } else if code != look.map.code {
+    } else if code != code_before {
         text += "stored objects keep their code; to rewrite them, add --repack\n";
     }
     text += &format!("peak: {} of extra space, the fullest disk at {peak_percent} %\n", bytes_text(extra));

@@ -109,7 +109,9 @@ pub(crate) async fn cordon(
     let is_free = |disk: &DiskId| {
         map.disk(*disk).is_some_and(|disk| disk.node != node.node && !disk.marks.contains(&DiskMark::Cordoned))
     };
-    if why.is_some() && !map.pgs.iter().any(|pg| !pg.closed && pg.code == map.code && pg.disks.iter().all(is_free)) {
+    let has_free_group =
+        |pool| map.pgs.iter().any(|pg| pg.pool == pool && map.is_open(pg) && pg.disks.iter().all(is_free));
+    if why.is_some() && !map.pools().mappings().all(|mapping| has_free_group(mapping.pool)) {
         let text = format!("every placement group needs {name} or a node that is cordoned. Nothing was changed");
         return Err(Error::new(ErrorCode::Conflict, text));
     }

@@ -8,10 +8,14 @@ use crate::reason;
 use clap::Args;
 use clap::ValueEnum;
 use plinth_local::quantities::Unit;
-use plinth_local::quantities::duration;
+use plinth_local::quantities::{duration, size};
+use plinth_protocol::cluster::pools::{POOL_NAME_BYTES_MAX, SMALL_OBJECT_BYTES, SPLIT_BYTES, is_pool_name};
+use plinth_protocol::frame::FRAME_BYTES;
 use plinth_protocol::meta::PlanName;
+use plinth_protocol::object::class::StorageClass;
 use plinth_protocol::repair::scrub::ScrubPart;
-use plinth_protocol::stripe::Code;
+use plinth_protocol::storage::DeviceClass;
+use plinth_protocol::stripe::{Code, FRAGMENT_BYTES_MAX};
 use std::time::Duration;
 
 /// A role that a joining node may ask for.
@@ -290,6 +294,9 @@ pub struct ListPlans;
 /// The request of `plinth layout plan`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Args)]
 pub struct PlanLayout {
+    /// The pool to lay out; without it, the default pool.
+    #[arg(long, value_parser = pool_name)]
+    pub pool: Option<String>,
     /// Code of new stripes as K+M; without it the cluster's own, which grows with the failure domains.
     #[arg(long)]
     pub code: Option<Code>,
@@ -317,6 +324,84 @@ pub struct PlanLayout {
     /// Why; it is kept with the plan.
     #[arg(long, default_value = "", value_parser = reason::any)]
     pub reason: String,
+}
+
+/// Reads the name of a pool.
+pub fn pool_name(text: &str) -> Result<String, String> {
+    let wanted = || format!("wanted up to {POOL_NAME_BYTES_MAX} lower-case letters, digits and dashes, a letter first");
+    is_pool_name(text).then(|| text.into()).ok_or_else(wanted)
+}
+
+fn fragment_size(text: &str) -> Result<u32, String> {
+    let bytes = Some(size(text)?).filter(|bytes| (2 * FRAME_BYTES as u64..=FRAGMENT_BYTES_MAX as u64).contains(bytes));
+    bytes.map(|bytes| bytes as u32).ok_or_else(|| "wanted a size from 128KiB to 4MiB".into())
+}
+
+fn split_size(text: &str) -> Result<u32, String> {
+    u32::try_from(size(text)?).map_err(|_| "wanted a size up to that of a fragment".into())
+}
+
+/// The request of `plinth pool list`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ListPools;
+
+/// The request of `plinth pool create`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct CreatePool {
+    /// The pool's name.
+    #[arg(value_parser = pool_name)]
+    pub name: String,
+    /// Code of its stripes as K+M.
+    #[arg(long)]
+    pub code: Code,
+    /// New disks of this class join the pool by themselves: hdd or nvme.
+    #[arg(long, value_name = "CLASS")]
+    pub device: Option<DeviceClass>,
+    /// Its largest fragment, 128KiB to 4MiB; without it, that of the default pool.
+    #[arg(long, value_name = "SIZE", value_parser = fragment_size)]
+    pub fragment_size: Option<u32>,
+    /// Objects up to this size are kept whole, with a copy for each parity fragment: one seek reads them.
+    #[arg(long, value_name = "SIZE", default_value_t = SPLIT_BYTES, value_parser = split_size)]
+    pub split_size: u32,
+}
+
+/// The request of `plinth pool add`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct AddToPool {
+    /// The pool's name.
+    pub pool: String,
+    /// Names of disks, or of nodes for all their disks of the pool's class.
+    #[arg(required = true)]
+    pub names: Vec<String>,
+}
+
+/// The request of `plinth pool remove`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct RemovePool {
+    /// The pool's name.
+    pub name: String,
+}
+
+/// The request of `plinth pool map`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct MapClass {
+    /// STANDARD, STANDARD_IA or GLACIER_IR.
+    pub class: StorageClass,
+    /// The pool of its objects.
+    pub pool: String,
+    /// The pool of its small objects, while that has room.
+    #[arg(long, value_name = "POOL")]
+    pub small: Option<String>,
+    /// The largest object that counts as small.
+    #[arg(long, value_name = "SIZE", default_value_t = SMALL_OBJECT_BYTES, value_parser = size, requires = "small")]
+    pub small_size: u64,
+}
+
+/// The request of `plinth pool unmap`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct UnmapClass {
+    /// STANDARD, STANDARD_IA or GLACIER_IR.
+    pub class: StorageClass,
 }
 
 /// The request of `plinth placement show`.

@@ -20,16 +20,20 @@ pub(crate) async fn run(operator: &Operator, args: &EstimateDurability) -> Resul
         false => Vec::new(),
     };
     let repair = jobs.iter().find(|job| job.kind == JobKind::Repair);
-    let EstimateDurability { failure_rate, notice, new_disk, repair_rate } = *args;
+    let EstimateDurability { failure_rate, notice, new_disk, repair_rate, ref pool } = *args;
+    let map = look.map.of_pool(crate::cluster::pools::find(&look.map, pool.as_deref())?);
     let given = Circumstances { failures_per_year: failure_rate.failures_per_year(), notice, new_disk, repair_rate };
-    let found = foresee(&look.map, &look.answers, repair, &given).map_err(|error| {
+    let found = foresee(&map, &look.answers, repair, &given).map_err(|error| {
         let code = if error == DiskLossError::Empty { ErrorCode::Conflict } else { ErrorCode::Invalid };
         Error::new(code, error.to_string())
     })?;
     let rows: Vec<Vec<String>> = found.items.iter().map(LossView::cells).collect();
-    let warning = exposure::judge(&look.map, exposure::is_repacked(&look.map, &jobs)).map(|exposure| exposure.line());
+    let warning = exposure::judge(&look.map, exposure::repacked(&look.map, &jobs)).map(|exposure| exposure.line());
     let caveat = "        The figures below are for disks that fail independently, and leave that loss out";
     let head = warning.as_ref().map(|warning| format!("WARNING {warning}\n{caveat}\n")).unwrap_or_default();
-    let text = head + &found.text() + &table(&LossView::HEADS, &rows);
+    let mut text = head + &found.text() + &table(&LossView::HEADS, &rows);
+    if pool.is_none() && !look.map.pools().pools.is_empty() {
+        text += "These are the figures of the default pool. For another: plinth durability --pool NAME\n";
+    }
     Ok(Report::done(answers::Durability { estimate: found, warning }, text))
 }

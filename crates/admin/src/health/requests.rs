@@ -19,6 +19,9 @@ pub struct ShowStatus {
 /// The request of `plinth durability`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct EstimateDurability {
+    /// The pool; without it, the default pool.
+    #[arg(long)]
+    pub pool: Option<String>,
     /// Disks of 100 that fail in a year: 0.01 to 100. In 2024, 1.57 % of about 300,000 disks at Backblaze did.
     #[arg(long, value_name = "PERCENT", default_value = "1.6")]
     pub failure_rate: FailureRate,

@@ -10,6 +10,7 @@ use crate::wording::{state_text, time_text};
 use plinth_protocol::cluster::map::{
     ClusterMap, DiskRecord, FEATURE_LEVEL, Feature, NodeRecord, PlacementGroup, State,
 };
+use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::meta::{JobRow, NodeReason, NodeReport, RaftGroupStatus, ShardStat, VoterSight};
 use plinth_protocol::stripe::Code;
 use plinth_protocol::{DiskId, GROUP_SYSTEM, GroupId, NodeId, Role};
@@ -24,8 +25,10 @@ mod jobs;
 mod lag;
 mod layout;
 mod states;
+mod writes;
 
 pub use codes::CODES;
+pub use writes::takes_writes;
 
 /// Share of a disk's bytes before its write stop, in percent, in which `status` warns of it.
 const WRITE_STOP_NEAR_PERCENT: u64 = 5;
@@ -637,14 +640,26 @@ pub fn write_quorum(code: Code) -> usize {
     if code.m == 0 { code.width() } else { (code.width() - 1).max(usize::from(code.k) + 1) }
 }
 
+/// The open placement groups of one pool.
+#[derive(Default)]
+struct OpenGroups {
+    open: usize,
+    /// Those that take new stripes.
+    writable: usize,
+    /// The most disks that take writes in any of them.
+    best: usize,
+    /// For each node: the writable groups that fall below their quorum without it.
+    needing: BTreeMap<NodeId, usize>,
+}
+
+/// The open placement groups of all pools.
+struct Writes(BTreeMap<PoolId, OpenGroups>);
+
 /// The disks, counted by placement group.
 struct Storage {
     /// Groups, open or closed, that have too few disks to read from.
     unreadable: usize,
-    /// Open groups that take new stripes, and the most disks that take writes in any open group.
-    writable: usize,
-    best: usize,
-    open: usize,
+    writes: Writes,
     degraded: u64,
     /// Stripes that may not survive another loss.
     exposed: u64,
@@ -655,8 +670,6 @@ struct Storage {
     spare: Option<i64>,
     /// Nodes with which some group falls below what reads need, and with how many disks left.
     ends_reads: BTreeMap<NodeId, usize>,
-    /// Nodes with which no open group takes stripes any more.
-    ends_writes: BTreeSet<NodeId>,
 }
 
 impl Storage {
@@ -669,19 +682,14 @@ impl Storage {
         let moves = map.slot_moves();
         let mut storage = Storage {
             unreadable: 0,
-            writable: 0,
-            best: 0,
-            open: 0,
+            writes: Writes::count(collected),
             degraded,
             // The counters don't tell how much a damaged stripe has to spare.
             exposed: total(|shard| shard.exposed.max(shard.damaged).unwrap_or(0)),
             searching: shards.iter().filter(|shard| shard.moves.unwrap_or(0) < moves).count(),
             spare: None,
             ends_reads: BTreeMap::new(),
-            ends_writes: BTreeSet::new(),
         };
-        // For each node: writable groups that it is in, and those of them that stay writable without it.
-        let mut through: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
         for pg in &map.pgs {
             let serving = |members: &[DiskId]| -> Vec<&DiskRecord> {
                 let members = members.iter().filter_map(|disk| disks.get(disk).copied());
@@ -690,24 +698,7 @@ impl Storage {
             // Older stripes have fragments on the disks that are being emptied, and not where they belong now.
             let earlier = earlier_disks(pg);
             storage.count_reads(pg, &serving(&pg.disks), earlier.map(|disks| serving(&disks)).as_deref());
-            let serving = serving(&pg.disks);
-            if is_open(map, pg) {
-                let taking: Vec<&DiskRecord> =
-                    serving.iter().filter(|disk| !is_full(map, disk) && !disk.is_failing()).copied().collect();
-                storage.open += 1;
-                storage.best = storage.best.max(taking.len());
-                if taking.len() >= write_quorum(pg.code) {
-                    storage.writable += 1;
-                    for (node, count) in by_node(&taking) {
-                        let entry = through.entry(node).or_default();
-                        entry.0 += 1;
-                        entry.1 += usize::from(taking.len() - count >= write_quorum(pg.code));
-                    }
-                }
-            }
         }
-        let ends = |(_, (member, stays)): &(NodeId, (usize, usize))| storage.writable - member + stays == 0;
-        storage.ends_writes = through.into_iter().filter(ends).map(|(node, _)| node).collect();
         storage
     }
 
@@ -758,19 +749,7 @@ impl Storage {
             let text = format!("{unreadable} of {all} placement groups have too few disks to read from{effect}");
             found.critical("D202", text, collected.replace_unneeded().unwrap_or(next.clone()), Stops::Nothing);
         }
-        if self.open == 0 {
-            let text = "no placement group takes new stripes".into();
-            found.critical("L401", text, collected.command("layout plan --apply"), Stops::Writes);
-        } else if self.writable == 0 {
-            let text = format!(
-                "objects above 4 KiB can't be written: code {} needs {} disks of a placement group that take writes, the best \
-                 has {}",
-                map.code,
-                write_quorum(map.code),
-                self.best
-            );
-            found.critical("S203", text, next.clone(), Stops::Writes);
-        }
+        self.writes.reasons(collected, &next, found);
         collected.stripe_reasons(&next, found);
         if self.searching > 0 {
             let text = format!(
@@ -803,7 +782,6 @@ impl Storage {
     }
 
     fn stop(&self, collected: &Collected<'_>, node: &NodeRecord, answer: &mut StopAnswer) {
-        let code = collected.map.code;
         if let Some(left) = self.ends_reads.get(&node.node) {
             let degraded = if self.degraded > 0 {
                 format!(" and {} stripes owe a fragment", self.degraded)
@@ -814,14 +792,7 @@ impl Storage {
             answer.stops.push(("reads", text));
         }
         answer.stops.extend(collected.uncounted_damage(&BTreeSet::from([node.node])));
-        let takes_part =
-            of_role(collected.map, Role::Storage).any(|one| one.node == node.node) && collected.serves(node);
-        if self.ends_writes.contains(&node.node) {
-            let text = format!("code {code} needs {} disks of a placement group", write_quorum(code));
-            answer.stops.push(("writes", text));
-        } else if takes_part && self.open > 0 && self.writable == 0 {
-            answer.stops.push(("writes", "they have stopped already".into()));
-        }
+        answer.stops.extend(self.writes.stop(collected, node).map(|why| ("writes", why)));
     }
 }
 
@@ -845,11 +816,6 @@ fn by_node(disks: &[&DiskRecord]) -> BTreeMap<NodeId, usize> {
     counts
 }
 
-/// Whether a placement group is one that new stripes may go to.
-fn is_open(map: &ClusterMap, pg: &PlacementGroup) -> bool {
-    !pg.closed && pg.code == map.code
-}
-
 /// Returns how full a disk is, in percent.
 pub fn full_percent(disk: &DiskRecord) -> u64 {
     (u128::from(disk.used_bytes.unwrap_or(0)) * 100 / u128::from(disk.size_bytes.max(1))) as u64
@@ -857,7 +823,7 @@ pub fn full_percent(disk: &DiskRecord) -> u64 {
 
 /// Whether a disk refuses the largest fragment: what is smaller may still fit, objects of any size do not.
 fn is_full(map: &ClusterMap, disk: &DiskRecord) -> bool {
-    !disk.takes(map.fragment_bytes_max)
+    !disk.takes(map.striping(disk.pool).fragment_bytes_max)
 }
 
 /// Tells a disk that takes no new objects, or soon will not. The stop is a disk's own: one of few segments keeps some

@@ -1,6 +1,7 @@
 //! The views of the cluster that operators see (status, nodes, disks, layout), as pure functions of the cluster map and
 //! the counters.
 
+use crate::health::pools::{self, PoolView};
 pub use crate::health::verdict::Reason;
 use crate::health::verdict::{self, Collected, StopAnswer};
 use crate::repair::redundancy::Redundancy;
@@ -10,11 +11,9 @@ use plinth_protocol::Role;
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, NodeRecord, State};
 use plinth_protocol::meta::ShardStat;
 use plinth_protocol::text::one_line;
-use plinth_state::cluster::placement::{Candidate, slot_capacity};
 use schemars::JsonSchema;
 use serde::Serialize;
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// The cluster on one screen.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
@@ -60,7 +59,7 @@ pub struct StatusView {
     pub disks_up: usize,
     /// Disks in all.
     pub disks: usize,
-    /// The code of new stripes.
+    /// The code of new stripes in the default pool.
     #[schemars(extend("pattern" = crate::answer::CODE))]
     pub code: String,
     /// Stripes that lack fragments; nothing where the shards were not asked, and so for the other counts.
@@ -79,6 +78,8 @@ pub struct StatusView {
     pub usable_bytes: u64,
     /// Bytes on disks, parity included.
     pub used_bytes: u64,
+    /// The pools, the default one first.
+    pub pools: Vec<PoolView>,
     /// Live objects.
     pub objects: Option<u64>,
     /// Their bytes.
@@ -118,6 +119,7 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
     // What nobody could be asked is not known, which is not 0.
     let total = |of: fn(&ShardStat) -> u64| Some(collected.shards?.iter().map(of).fold(0, u64::saturating_add));
     let kms: BTreeSet<String> = collected.answers.values().flatten().filter_map(|report| report.kms.clone()).collect();
+    let pools = pools::view(collected);
     StatusView {
         cluster: map.name.clone(),
         id: map.cluster.to_string(),
@@ -145,8 +147,9 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
         exposed_stripes: collected.shards.map(|_| collected.endangered().0),
         lost_stripes: collected.shards.map(|_| collected.endangered().1),
         away_stripes: total(|shard| shard.away.unwrap_or(0)),
-        usable_bytes: usable_bytes(map, &serving),
+        usable_bytes: sum(&mut pools.iter().map(|pool| pool.usable_bytes)),
         used_bytes: sum(&mut disks.iter().map(|disk| disk.used_bytes.unwrap_or(0))),
+        pools,
         objects: total(|shard| shard.objects),
         object_bytes: total(|shard| shard.object_bytes),
         deferred_deletes: total(|shard| shard.deferred_deletes),
@@ -160,44 +163,6 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
         version: env!("CARGO_PKG_VERSION"),
         reasons: verdict.reasons,
     }
-}
-
-/// Returns how many object bytes fit until the write stop: each stripe wants as many failure domains as the code is
-/// wide, or what is left of them down to the write quorum, so that a domain far larger than the others is not filled.
-/// Disks that no open group uses take nothing.
-fn usable_bytes(map: &ClusterMap, serving: &[&DiskRecord]) -> u64 {
-    let open = map.pgs.iter().filter(|pg| !pg.closed && pg.code == map.code);
-    let used: BTreeSet<_> = open.flat_map(|pg| pg.disks.iter().copied()).collect();
-    let mut domains: BTreeMap<&str, u64> = BTreeMap::new();
-    let taking: Vec<&&DiskRecord> = serving.iter().filter(|disk| used.contains(&disk.disk)).collect();
-    for disk in &taking {
-        let domain = map.node(disk.node).map_or("", |node| node.domain.as_str());
-        let room = domains.entry(domain).or_default();
-        *room = room.saturating_add(disk.write_stop());
-    }
-    let width = map.code.width();
-    // With fewer failure domains the planner limits what each machine gets.
-    let candidate = |disk: &&&DiskRecord| {
-        let domain = map.node(disk.node)?.domain.clone();
-        Some(Candidate { disk: disk.disk, node: disk.node, domain, weight: disk.write_stop() })
-    };
-    let shared = || slot_capacity(&taking.iter().filter_map(candidate).collect::<Vec<_>>(), map.code);
-    let limit = (domains.len() < width).then(shared).flatten().unwrap_or(u64::MAX);
-    let mut rooms: Vec<u64> = match domains.len() >= width {
-        true => domains.into_values().collect(),
-        false => taking.iter().map(|disk| disk.write_stop()).collect(),
-    };
-    rooms.sort_unstable_by_key(|room| Reverse(*room));
-    let width = width.min(rooms.len());
-    if width < verdict::write_quorum(map.code) {
-        return 0;
-    }
-    // With the `largest` in every stripe, the others bear what is left of each.
-    let stripes = (0..width).map(|largest| {
-        let others = rooms.iter().skip(largest).copied().fold(0, u64::saturating_add);
-        others / (width - largest) as u64
-    });
-    stripes.min().unwrap_or(0).min(limit).saturating_mul(u64::from(map.code.k))
 }
 
 /// Returns a count, or that it is not known.
@@ -267,6 +232,7 @@ impl StatusView {
                 _ => "objects not known".into(),
             }
         ));
+        text.extend(self.pools.iter().filter(|_| self.pools.len() > 1).map(PoolView::line));
         text.push_str(&format!("DELETED    {} deletes wait for the safe point\n", known(self.deferred_deletes)));
         text.extend(self.layout_notes.iter().map(|note| format!("LAYOUT     {note}\n")));
         text.extend(self.waiting.iter().map(|wait| format!("WAITING    {wait}\n")));
@@ -397,6 +363,10 @@ pub struct DiskView {
     pub write_stop_bytes: u64,
     /// Open placement groups that it is a member of.
     pub groups: usize,
+    /// `hdd` or `nvme`; null until its node has reported it.
+    pub class: Option<&'static str>,
+    /// Its pool.
+    pub pool: String,
     /// Why its node does not have it in service, where the node says so.
     pub reason: Option<String>,
 }
@@ -433,6 +403,8 @@ pub fn disks(collected: &Collected<'_>) -> Vec<DiskView> {
                 quarantined: disk.quarantined,
                 write_stop_bytes: disk.write_stop(),
                 groups: map.pgs.iter().filter(|pg| !pg.closed && pg.disks.contains(&disk.disk)).count(),
+                class: disk.class.map(|class| class.name()),
+                pool: map.pools().name(disk.pool).into(),
                 reason: told_by_node(collected, disk),
             }
         })
@@ -459,6 +431,8 @@ impl DiskView {
             self.quarantined.map_or("-".into(), |count| count.to_string()),
             groups,
             self.id.clone(),
+            self.class.unwrap_or("-").into(),
+            self.pool.clone(),
         ]
     }
 }
@@ -466,7 +440,7 @@ impl DiskView {
 /// The placement table, by disk.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
 pub struct LayoutView {
-    /// The code of new stripes.
+    /// The code of new stripes in the default pool.
     #[schemars(extend("pattern" = crate::answer::CODE))]
     pub code: String,
     /// Groups that take new stripes.

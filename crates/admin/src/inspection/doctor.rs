@@ -12,8 +12,10 @@ use crate::operator::Operator;
 use crate::operator::look::Look;
 use crate::report::Report;
 use crate::wording::bytes_text;
+use plinth_protocol::NodeId;
 use plinth_protocol::cluster::inspection::Inspection;
-use plinth_protocol::cluster::map::Feature;
+use plinth_protocol::cluster::map::{ClusterMap, Feature};
+use plinth_protocol::storage::DeviceClass;
 use plinth_state::cluster::exposure::{self, Loss};
 use std::collections::BTreeSet;
 
@@ -27,6 +29,10 @@ const OPEN_FILES_MIN: u64 = 16_384;
 const MEMORY_BYTES_MIN: u64 = 512 << 20;
 /// Free space that the metadata should have, in percent.
 const FREE_PERCENT_MIN: u64 = 10;
+/// What rotating drives for servers are rated to read and write in a year.
+const RATED_TERABYTES: u128 = 550;
+const TERABYTE: u128 = 1_000_000_000_000;
+const YEAR_SECONDS: u128 = 365 * 24 * 3600;
 /// Days of a certificate for S3 that should be left.
 const CERTIFICATE_DAYS_MIN: i64 = 14;
 
@@ -86,9 +92,14 @@ pub async fn of_cluster(operator: &Operator, look: &Look) -> Report<answers::Doc
             }
         }
     }
+    for (node, machine) in machines.iter().filter_map(|(node, it)| Some((node, it.as_ref().ok()?))) {
+        if let Some(bytes) = fullest_rotating(&look.map, node.node) {
+            judge_workload(&mut found, &node.name, bytes, machine.scrub_every_seconds);
+        }
+    }
     found.ran("layout");
     let jobs = crate::jobs::control::known(operator, look).await;
-    if let Some(exposure) = exposure::judge(&look.map, exposure::is_repacked(&look.map, &jobs)) {
+    if let Some(exposure) = exposure::judge(&look.map, exposure::repacked(&look.map, &jobs)) {
         let severity = if exposure.loss == Loss::Machine { Problem } else { Advice };
         found.add(severity, "layout", "", exposure.text.clone(), &exposure.remedy());
     }
@@ -96,6 +107,25 @@ pub async fn of_cluster(operator: &Operator, look: &Look) -> Report<answers::Doc
         super::exports::check(operator, &look.map, &mut found).await;
     }
     found.report(|ok, items| answers::Doctor { ok, items })
+}
+
+/// Returns the used bytes of a node's fullest rotating disk.
+fn fullest_rotating(map: &ClusterMap, node: NodeId) -> Option<u64> {
+    let rotating = map.disks.iter().filter(|disk| disk.node == node && disk.class == Some(DeviceClass::Hdd));
+    rotating.filter_map(|disk| disk.used_bytes).max()
+}
+
+/// Tells where the scrub alone takes half of the reads that a rotating drive is rated for.
+pub(crate) fn judge_workload(found: &mut Findings, node: &str, used_bytes: u64, scrub_every_seconds: u64) {
+    found.ran("workload");
+    let yearly =
+        (u128::from(used_bytes) * YEAR_SECONDS).checked_div(scrub_every_seconds.into()).unwrap_or(0) / TERABYTE;
+    if yearly > RATED_TERABYTES / 2 {
+        let text =
+            format!("the scrub reads {yearly} TB a year from a drive; most are rated for {RATED_TERABYTES} in all");
+        let fix = "check the drives' rating. A longer scrub.every_seconds spares them, and finds damage later";
+        found.add(Advice, "workload", node, text, fix);
+    }
 }
 
 /// Checks the facts about the machine of one node.

@@ -84,6 +84,8 @@ pub struct Machine {
     pub profile: u8,
     /// Its settings attest self-encrypting drives.
     pub has_attested_drives: bool,
+    /// The length of a round of its scrub; 0 from an older program.
+    pub scrub_every_seconds: u64,
 }
 
 /// Something of a node that a profile forbids.

@@ -4,7 +4,8 @@
 use crate::health::disk_loss::span_text;
 use crate::health::verdict::Collected;
 use plinth_protocol::cluster::map::{DiskRecord, State};
-use plinth_protocol::meta::{JobKind, JobRow, JobState, ShardStat};
+use plinth_protocol::meta::{JobKind, JobRow, JobState, RepackCursor, ShardStat};
+use plinth_protocol::wire::Wire;
 use plinth_protocol::{DiskId, Role};
 use plinth_state::cluster::replacement;
 use std::collections::BTreeSet;
@@ -37,7 +38,7 @@ impl Waits<'_> {
             JobKind::Relocation if self.is_relocating() => self.relocation(),
             JobKind::Repair | JobKind::Garbage | JobKind::Relocation | JobKind::Buckets => return Vec::new(),
             JobKind::Rebalance => self.rebalance(),
-            JobKind::Repack => self.kms().into_iter().chain(self.room()).collect(),
+            JobKind::Repack => self.kms().into_iter().chain(self.room(job)).collect(),
             JobKind::Encrypt | JobKind::Inventory => self.kms().into_iter().chain(self.writes()).collect(),
             JobKind::Clone | JobKind::Recover | JobKind::Resync => {
                 self.kms().into_iter().chain(self.queues()).collect()
@@ -104,8 +105,10 @@ impl Waits<'_> {
         Some(format!("writes to resume: {}", reason.text))
     }
 
-    fn room(&self) -> Option<String> {
-        let failure = plinth_jobs::check_repack_target(self.collected.map, self.collected.map.code).err()?;
+    fn room(&self, job: &JobRow) -> Option<String> {
+        let pool =
+            RepackCursor::decode(job.cursor.as_deref().unwrap_or_default()).map(|it| it.pool).unwrap_or_default();
+        let failure = plinth_jobs::check_repack_target(self.collected.map, pool).err()?;
         Some(format!("disks: {}", failure.text))
     }
 

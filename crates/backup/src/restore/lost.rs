@@ -161,11 +161,14 @@ impl Repairer {
             return Err(RestoreError::Damaged(text.into()));
         }
         let (target, is_compressed) = (&self.target, saved.compression.is_some());
-        let body =
-            self.source.store(target, &self.progress, owner.clone(), saved.stripes, living.envelope, is_compressed);
+        let map = target.map();
+        let pool = map.pool_of(living.stripes);
+        let class = map.pools().mappings().find(|mapping| Some(mapping.pool) == pool).map(|mapping| mapping.class);
+        let place = (owner.clone(), class.unwrap_or_default());
+        let body = self.source.store(target, &self.progress, place, saved.stripes, living.envelope, is_compressed);
         let (body, group) = (body.await?, target.group_of(owner.bucket, &owner.key));
         let old = living.stripes.iter().map(|stripe| stripe.stripe).collect();
-        let repack = Repack { owner, old, size_bytes: living.stored_bytes(), body };
+        let repack = Repack { owner, old, size_bytes: living.stored_bytes(), body, transition: None };
         match decided(commit(target, group, ImportCommand::ReplaceLost(repack)).await?)? {
             Outcome::Changed(0) => {
                 Err(failed(FailureKind::Busy, "a version or its disks keep changing while it is repaired"))

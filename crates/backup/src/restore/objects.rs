@@ -15,6 +15,7 @@ use md5::{Digest, Md5};
 use plinth_client::Client;
 use plinth_protocol::keys::encryption::{Envelope, KekScope};
 use plinth_protocol::meta::*;
+use plinth_protocol::object::class::StorageClass;
 use plinth_protocol::object::{Body, BucketRow, Etag, Home, ObjectBody, ObjectRow, PART_NUMBER_MAX, PartRow};
 use plinth_protocol::replication::Replicated;
 use plinth_protocol::stripe::Owner;
@@ -161,6 +162,7 @@ impl Copier {
             lock: old.lock.clone(),
             home,
             encryption: old.encryption,
+            class: self.target.map().pools().mapping_or_standard(old.class).class,
             ..ObjectRow::new(old.size_bytes, old.etag.clone(), old.modified, old.request)
         }
     }
@@ -175,7 +177,7 @@ impl Copier {
             Some(upload) => (old.body.clone(), Some(self.write_parts(version, &owner, upload, &envelope).await?)),
             None => {
                 let owner = Owner { version: row.body_id(), ..owner };
-                (self.store(owner, &old.body, envelope.as_deref(), old.compression.is_some()).await?, None)
+                (self.store((owner, row.class), &old.body, envelope.as_deref(), old.compression.is_some()).await?, None)
             }
         };
         let body = ObjectBody { headers: old.headers.clone(), body, envelope, compression: old.compression.clone() };
@@ -191,7 +193,13 @@ impl Copier {
     }
 
     /// Makes new stripes of those of a body. Bytes in a row stay as they are.
-    async fn store(&self, owner: Owner, body: &Body, envelope: Option<&Envelope>, is_compressed: bool) -> Result<Body> {
+    async fn store(
+        &self,
+        owner: (Owner, StorageClass),
+        body: &Body,
+        envelope: Option<&Envelope>,
+        is_compressed: bool,
+    ) -> Result<Body> {
         let Body::Stripes(stripes) = body else { return Ok(body.clone()) };
         self.source.store(&self.target, &self.progress, owner, stripes, envelope, is_compressed).await
     }
@@ -249,8 +257,14 @@ impl Copier {
         let (bucket, key) = (owner.bucket, owner.key.clone());
         let (upload, number) = owner.upload.zip(owner.part).expect("it is the owner of a part");
         let own = self.rewrap(version, old.envelope.as_deref()).await?;
-        let body =
-            self.store(owner, &old.body, own.as_deref().or(shared.as_deref()), old.compression.is_some()).await?;
+        let body = self
+            .store(
+                (owner, version.row.class),
+                &old.body,
+                own.as_deref().or(shared.as_deref()),
+                old.compression.is_some(),
+            )
+            .await?;
         let (group, part) = (self.group(&key), PartRow { body, envelope: own, ..old });
         let import = ImportPart { bucket, key, upload, envelope: shared.clone(), number, part };
         decided(commit(&self.target, group, ImportCommand::ImportPart(Box::new(import))).await?).map(drop)

@@ -8,6 +8,7 @@ use crate::restore_error::{RestoreError, Result, damaged, failed};
 use bytes::Bytes;
 use plinth_client::{Client, Kek};
 use plinth_protocol::keys::encryption::{Envelope, KekScope};
+use plinth_protocol::object::class::StorageClass;
 use plinth_protocol::object::{Body, PartRow};
 use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::{BucketId, FailureKind};
@@ -102,7 +103,7 @@ impl Source {
         &self,
         target: &Client,
         progress: &Progress,
-        owner: Owner,
+        (owner, class): (Owner, StorageClass),
         stripes: &[StripeRef],
         envelope: Option<&Envelope>,
         is_compressed: bool,
@@ -112,6 +113,7 @@ impl Source {
             None => None,
         };
         let mut writer = target.write_stored(owner, stripes, key.as_ref(), is_compressed)?;
+        writer.store_as(class);
         let _room = self.room_for(stripes).await;
         for stripe in stripes {
             writer.write(&self.stripe(stripe).await?).await?;

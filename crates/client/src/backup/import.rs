@@ -58,6 +58,11 @@ impl Client {
 }
 
 impl StoredWriter {
+    /// Has the bytes go to the pool of a storage class, or to that of `STANDARD` if the cluster does not offer it.
+    pub fn store_as(&mut self, class: plinth_protocol::object::class::StorageClass) {
+        self.writer.store_as(class);
+    }
+
     /// Takes the payload of the next stripe: its blocks in order, each followed by its seal if the stripe is sealed.
     pub async fn write(&mut self, payload: &[u8]) -> Result<(), Failure> {
         let (sealing, bytes, mut run_bytes) = self.coming.pop_front().ok_or_else(|| corrupt("a stripe too many"))?;

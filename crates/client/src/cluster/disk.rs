@@ -20,14 +20,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Longest wait for a fragment to be durable.
-const PUT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest wait for frames.
-const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest wait for a delete or an inquiry.
 const OTHER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest total of pauses that a disk's full queue may impose on one request.
-const BUSY_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Shortest and longest pause before a request to a full queue is repeated.
 const BUSY_PAUSE_MIN: Duration = Duration::from_millis(2);
 const BUSY_PAUSE_MAX: Duration = Duration::from_millis(500);
@@ -43,7 +37,8 @@ impl Client {
     ) -> Result<(), Failure> {
         let _carried = location.health.carry(frames.len());
         let started = Instant::now();
-        let reply = self.ask_disk(location, class, StorageAction::Put(header), Some(frames), PUT_TIMEOUT).await;
+        let timeout = self.patience(location.class).put_timeout();
+        let reply = self.ask_disk(location, class, StorageAction::Put(header), Some(frames), timeout).await;
         match reply {
             Ok((StorageReply::Stored, _)) => {
                 location.health.stored();
@@ -92,7 +87,7 @@ impl Client {
         let _carried = location.health.carry(bytes);
         let started = Instant::now();
         let action = StorageAction::Read(ReadFrames { fragment, first: first as u16, count: count as u16 });
-        let reply = self.ask_disk(location, class, action, None, READ_TIMEOUT).await;
+        let reply = self.ask_disk(location, class, action, None, self.patience(location.class).read_timeout()).await;
         let counters = &self.inner.counters;
         let (answer, reply) = match reply {
             Ok(answered) => answered,
@@ -195,12 +190,12 @@ impl Client {
                         self.inner.counters.foreground_requests.add(1);
                         self.inner.counters.foreground_us.add(took.as_micros() as u64);
                     }
-                    location.health.streak.answered(is_put, took);
+                    location.health.streak.answered(is_put, took <= self.patience(location.class).prompt());
                     return Ok((StorageReply::decode(&reply.header)?, reply));
                 }
                 Err(failure) => failure,
             };
-            if failure.kind == FailureKind::Busy && waited < BUSY_WAIT_MAX {
+            if failure.kind == FailureKind::Busy && waited < self.patience(location.class).busy_max() {
                 self.inner.counters.busy_waits.add(1);
                 let told = Duration::from_millis(failure.retry_after_ms.unwrap_or(0));
                 let pause = self.inner.rng.jitter(told.clamp(BUSY_PAUSE_MIN, BUSY_PAUSE_MAX));
@@ -232,7 +227,7 @@ impl Client {
             method: Method::Storage,
             header: header.to_bytes(),
             payload: Vec::new(),
-            deadline: self.write_patience(),
+            deadline: self.patience(location.class).write_hedge(),
         };
         match self.inner.link.call(&location.peer, call).await {
             Ok(_) => true,

@@ -43,6 +43,8 @@ pub(crate) struct DiskHealth {
     avoid_until_ms: AtomicU64,
     /// Strikes since the last write that was answered: reads that succeed say nothing of writes.
     write_strikes: AtomicU32,
+    /// All strikes so far.
+    pub(crate) struck: AtomicU32,
     /// When a probe is due.
     probe_at_ms: AtomicU64,
     /// No stripe goes to the disk until a probe has been answered.
@@ -76,6 +78,7 @@ impl DiskHealth {
 
     /// Notes a failure or a stall.
     pub(crate) fn strike(&self, now_ms: u64) {
+        self.struck.fetch_add(1, Relaxed);
         // A hundred requests that meet one stall double the time once.
         if !self.streak.strike(now_ms) && self.strikes.load(Relaxed) != 0 && self.is_out.load(SeqCst) {
             return;

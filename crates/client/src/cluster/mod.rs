@@ -4,5 +4,6 @@ pub(crate) mod disk;
 pub(crate) mod health;
 pub(crate) mod hints;
 pub(crate) mod map_changes;
+pub(crate) mod patience;
 pub(crate) mod streak;
 pub(crate) mod view;

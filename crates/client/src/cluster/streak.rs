@@ -3,7 +3,6 @@
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 /// Strikes within this time are one: all requests that are under way meet the same stall.
 const SAME_STRIKE_MS: u64 = 400;
@@ -12,8 +11,6 @@ const GAP_MS_MAX: u64 = 40_000;
 /// Strikes, and time from the first to the last, from which on a streak is worth a hint.
 const HINT_STRIKES_MIN: u32 = 4;
 const HINT_SPAN_MS_MIN: u64 = 7_000;
-/// An answer within this time ends a streak.
-const PROMPT: Duration = Duration::from_millis(200);
 
 #[derive(Default)]
 struct Strikes {
@@ -60,9 +57,9 @@ impl Streak {
         strikes.fails |= is_error;
     }
 
-    /// Notes an answer.
-    pub(crate) fn answered(&self, is_write: bool, took: Duration) {
-        if self.is_on.load(Relaxed) && took < PROMPT && (is_write || !self.lock().writes) {
+    /// Notes an answer. A prompt one ends the streak.
+    pub(crate) fn answered(&self, is_write: bool, is_prompt: bool) {
+        if self.is_on.load(Relaxed) && is_prompt && (is_write || !self.lock().writes) {
             self.end();
         }
     }

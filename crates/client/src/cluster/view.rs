@@ -5,11 +5,14 @@ use crate::cluster::health::DiskHealth;
 use crate::rng::SharedRng;
 use plinth_protocol::cluster::map::{ClusterMap, Feature, FragmentPlace, PlacementGroup, State, place_fragment};
 use plinth_protocol::cluster::map_changes::MapCursor;
+use plinth_protocol::cluster::pools::{PoolId, SmallObjects};
 use plinth_protocol::meta::{DueDelete, LeftCopies, Query};
-use plinth_protocol::stripe::{Code, StripeRef};
+use plinth_protocol::object::class::StorageClass;
+use plinth_protocol::storage::DeviceClass;
+use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{DiskId, FragmentId, GROUP_SYSTEM, GroupId, Incarnation, NodeId, PgId};
 use plinth_transport::Peer;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 /// How many placement groups are looked at to find two without a bad disk.
@@ -20,6 +23,7 @@ pub(crate) struct Location {
     pub(crate) disk: DiskId,
     pub(crate) incarnation: Incarnation,
     pub(crate) peer: Arc<Peer>,
+    pub(crate) class: DeviceClass,
     /// Whether group 0 has both disk and node as serving.
     pub(crate) up: bool,
     /// Whether reads are worth a try: group 0 has neither disk nor node as not serving.
@@ -32,6 +36,8 @@ pub(crate) struct Location {
     pub(crate) failing: bool,
     /// Whether it is ejected, cordoned or damaged: new stripes go elsewhere if they can.
     marked: bool,
+    /// Whether the map has it below its write stop.
+    has_room: bool,
     pub(crate) health: Arc<DiskHealth>,
 }
 
@@ -42,9 +48,10 @@ pub(crate) struct ClusterView {
     pub(crate) revision: u64,
     locations: HashMap<DiskId, Arc<Location>>,
     peers: HashMap<NodeId, Arc<Peer>>,
-    /// Positions in `map.pgs` of the groups that take new stripes, each with the sum of free bytes
+    /// For each pool, the positions in `map.pgs` of the groups that take new stripes, each with the sum of free bytes
     /// of the groups up to and including it.
-    open: Vec<(usize, u64)>,
+    open: BTreeMap<PoolId, Vec<(usize, u64)>>,
+    has_rotating_disks: bool,
 }
 
 impl ClusterView {
@@ -66,6 +73,8 @@ impl ClusterView {
                 disk: disk.disk,
                 incarnation: disk.incarnation,
                 peer: peer.clone(),
+                class: disk.class.unwrap_or(DeviceClass::Nvme),
+                has_room: disk.takes(map.striping(disk.pool).fragment_bytes_max),
                 up: node_state == State::Up && disk.state == State::Up,
                 readable: !silent(node_state) && !silent(disk.state),
                 declared_lost: matches!(disk.state, State::Failed | State::Retired),
@@ -76,28 +85,28 @@ impl ClusterView {
             };
             locations.insert(disk.disk, Arc::new(location));
         }
-        let mut view = ClusterView { map: Arc::new(map), revision: 0, locations, peers, open: Vec::new() };
+        let (has_rotating_disks, open) = (map.has_rotating_disks(), BTreeMap::new());
+        let mut view = ClusterView { map: Arc::new(map), revision: 0, locations, peers, open, has_rotating_disks };
         view.open = view.weigh();
         view
     }
 
-    /// Lists the open groups of the map's code with the running sum of their free bytes.
-    fn weigh(&self) -> Vec<(usize, u64)> {
+    /// Lists the open groups of each pool with the running sum of their free bytes.
+    fn weigh(&self) -> BTreeMap<PoolId, Vec<(usize, u64)>> {
         let free: HashMap<DiskId, u64> = self
             .map
             .disks
             .iter()
             .map(|disk| (disk.disk, disk.size_bytes.saturating_sub(disk.used_bytes.unwrap_or(0))))
             .collect();
-        let mut sum = 0;
-        let mut open = Vec::new();
+        let mut open: BTreeMap<PoolId, Vec<(usize, u64)>> = BTreeMap::new();
         for (position, pg) in self.map.pgs.iter().enumerate() {
-            let usable = !pg.closed && pg.code == self.map.code && pg.disks.len() == pg.code.width();
+            let usable = self.map.is_open(pg) && pg.disks.len() == pg.code.width();
             if usable && pg.disks.iter().all(|disk| self.locations.contains_key(disk)) {
                 // In whole MiB and at least one, so that full groups can still be drawn as a last resort.
                 let room = pg.disks.iter().map(|disk| free[disk] >> 20).min().unwrap_or(0);
-                sum = u64::saturating_add(sum, room.max(1));
-                open.push((position, sum));
+                let groups = open.entry(pg.pool).or_default();
+                groups.push((position, groups.last().map_or(0, |(_, sum)| *sum).saturating_add(room.max(1))));
             }
         }
         open
@@ -111,9 +120,28 @@ impl ClusterView {
         }
     }
 
-    /// Returns the code of new stripes.
-    pub(crate) fn code(&self) -> Code {
-        self.map.code
+    /// Returns the class of the slowest disk that a stripe may lie on.
+    pub(crate) fn class_of(&self, stripe: &StripeRef) -> DeviceClass {
+        let pg = self.has_rotating_disks.then(|| self.map.pg(stripe.pg)).flatten();
+        let classes = pg.iter().flat_map(|pg| &pg.disks).filter_map(|disk| Some(self.locations.get(disk)?.class));
+        classes.max().unwrap_or(DeviceClass::Nvme)
+    }
+
+    /// Returns the pool for a new object of a class. Small ones go to their own pool while a group of it is sound and has room.
+    pub(crate) fn choose_pool(&self, class: StorageClass, bytes: Option<u64>, rng: &SharedRng, now_ms: u64) -> PoolId {
+        let mapping = self.map.pools().mapping_or_standard(class);
+        let takes = |small: &SmallObjects| {
+            bytes.is_some_and(|bytes| bytes <= small.bytes_max)
+                && self
+                    .draw_sound(small.pool, rng, now_ms, &[])
+                    .any(|pg| pg.disks.iter().all(|it| self.locations[it].has_room))
+        };
+        mapping.small.filter(takes).map_or(mapping.pool, |small| small.pool)
+    }
+
+    /// Returns how often disks have failed or stalled.
+    pub(crate) fn strikes(&self) -> u64 {
+        self.locations.values().map(|it| u64::from(it.health.struck.load(std::sync::atomic::Ordering::Relaxed))).sum()
     }
 
     /// Returns a disk.
@@ -197,30 +225,46 @@ impl ClusterView {
     /// Chooses a placement group for a new stripe: two drawn by free space, then the one whose
     /// busiest disk is least loaded. Groups with disks that are down, struck, full or in `shunned`
     /// are taken only where no other exists, those with the fewest such disks first.
-    pub(crate) fn choose_pg(&self, rng: &SharedRng, now_ms: u64, shunned: &[DiskId]) -> Option<&PlacementGroup> {
-        let (_, total) = *self.open.last()?;
-        let mut sound: Vec<&PlacementGroup> = Vec::with_capacity(2);
-        for _ in 0..DRAWS_MAX {
-            let draw = rng.below(total);
-            let pg = &self.map.pgs[self.open[self.open.partition_point(|&(_, sum)| sum <= draw)].0];
-            if self.bad_disks(pg, now_ms, shunned) == (0, 0) {
-                sound.push(pg);
-            }
-            if sound.len() == 2 {
-                break;
-            }
-        }
-        match sound[..] {
-            [] => self.choose_among_all(rng, now_ms, shunned),
-            [only] => Some(only),
-            [one, other, ..] => Some(if self.load(one) <= self.load(other) { one } else { other }),
+    pub(crate) fn choose_pg(
+        &self,
+        pool: PoolId,
+        rng: &SharedRng,
+        now_ms: u64,
+        shunned: &[DiskId],
+    ) -> Option<&PlacementGroup> {
+        let mut sound = self.draw_sound(pool, rng, now_ms, shunned);
+        match (sound.next(), sound.next()) {
+            (None, _) => self.choose_among_all(self.open.get(&pool)?, rng, now_ms, shunned),
+            (Some(only), None) => Some(only),
+            (Some(one), Some(other)) => Some(if self.load(one) <= self.load(other) { one } else { other }),
         }
     }
 
+    /// Draws open groups of a pool by their free space, and yields those without a bad disk.
+    fn draw_sound<'a, 'b>(
+        &'a self,
+        pool: PoolId,
+        rng: &'b SharedRng,
+        now_ms: u64,
+        shunned: &'b [DiskId],
+    ) -> impl Iterator<Item = &'a PlacementGroup> + use<'a, 'b> {
+        let open = self.open.get(&pool).map_or(&[][..], Vec::as_slice);
+        let drawn = (0..DRAWS_MAX).filter_map(move |_| {
+            let draw = rng.below(open.last()?.1);
+            Some(&self.map.pgs[open[open.partition_point(|&(_, sum)| sum <= draw)].0])
+        });
+        drawn.filter(move |pg| self.bad_disks(pg, now_ms, shunned) == (0, 0))
+    }
+
     /// Looks at every open group, from a random one on, for the fewest bad disks and then the least load.
-    fn choose_among_all(&self, rng: &SharedRng, now_ms: u64, shunned: &[DiskId]) -> Option<&PlacementGroup> {
-        let start = rng.below(self.open.len() as u64) as usize;
-        let (before, from) = self.open.split_at(start);
+    fn choose_among_all(
+        &self,
+        open: &[(usize, u64)],
+        rng: &SharedRng,
+        now_ms: u64,
+        shunned: &[DiskId],
+    ) -> Option<&PlacementGroup> {
+        let (before, from) = open.split_at(rng.below(open.len() as u64) as usize);
         let groups = from.iter().chain(before).map(|&(position, _)| &self.map.pgs[position]);
         groups.min_by_key(|pg| (self.bad_disks(pg, now_ms, shunned), self.load(pg)))
     }

@@ -68,7 +68,7 @@ impl<P: Fn(u64) -> F, F: Future<Output = ()>> Resealing<'_, P> {
                     Ok::<_, Failure>(Checksum { value, ..checksum.clone() })
                 });
                 let storing = Storing { key: Some(new), compresses: body.compression.is_some() };
-                (self.rewrite(key, &view, old, owner, storing).await?, checksum.transpose()?)
+                (self.rewrite(key, (&view, &body.body), old, owner, storing).await?, checksum.transpose()?)
             }
         };
         let (bucket, target, old) = (self.bucket, ResealTarget::Object(version), envelope.map(|it| it.key));
@@ -131,7 +131,9 @@ impl<P: Fn(u64) -> F, F: Future<Output = ()>> Resealing<'_, P> {
         let new = self.client.new_key(self.bucket, &protection(envelope)).await?;
         let storing = Storing { key: Some(new), compresses: part.compression.is_some() };
         let owner = Owner { upload: Some(upload), part: Some(number), ..self.owner(key) };
-        let content = self.rewrite(key, &ObjectView { row, body: Some(body) }, shared.cloned(), owner, storing).await?;
+        let content = self
+            .rewrite(key, (&ObjectView { row, body: Some(body) }, &part.body), shared.cloned(), owner, storing)
+            .await?;
         let (target, old) = (ResealTarget::Part((upload, number)), part.envelope.as_ref().map(|own| own.key));
         let (bucket, key) = (self.bucket, key.into());
         self.commit(Reseal { bucket, key, target, request, old, size_bytes, content, checksum: None }).await
@@ -144,7 +146,7 @@ impl<P: Fn(u64) -> F, F: Future<Output = ()>> Resealing<'_, P> {
     async fn rewrite(
         &self,
         key: &str,
-        view: &ObjectView,
+        (view, stored): (&ObjectView, &Body),
         old: Option<DataKey>,
         owner: Owner,
         storing: Storing,
@@ -152,7 +154,7 @@ impl<P: Fn(u64) -> F, F: Future<Output = ()>> Resealing<'_, P> {
         let mut reader = self.client.open(self.bucket, key, view, 0..view.row.size_bytes, old);
         let label = Label { made: Some(view.row.made().0), ..Label::new(storing.key.as_ref(), storing.compresses) };
         let mut writer = self.client.write(owner, Some(view.row.size_bytes), storing);
-        writer.label = Some(label);
+        (writer.label, writer.pool) = (Some(label), self.client.map().pool_of(stored.stripes()));
         while let Some(bytes) = reader.next().await.transpose()? {
             writer.write(&bytes).await?;
             (self.pace)(bytes.len() as u64).await;

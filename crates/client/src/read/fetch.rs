@@ -21,21 +21,12 @@ use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{Failure, FailureKind};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::time::Instant;
 
 /// How often a read is tried before it fails, the map refreshed in between.
 const ROUNDS_MAX: u32 = 4;
 /// Pauses between those rounds.
 const ROUND_BACKOFF: Backoff = Backoff::unbounded(50);
-/// Shortest time before a read is hedged.
-const READ_HEDGE_MIN: Duration = Duration::from_millis(10);
-/// Shortest time after which a read counts as stalled.
-const READ_STALL_MIN: Duration = Duration::from_millis(200);
-/// Longest such time.
-const READ_STALL_MAX: Duration = Duration::from_secs(2);
-/// A stall in multiples of the 95th percentile of reads.
-const READ_STALL_FACTOR: u32 = 8;
 
 /// What the smallest fetch counts as: it costs more than its bytes.
 const TURN_BYTES_MIN: usize = 64 << 10;
@@ -146,7 +137,7 @@ impl Client {
         let started = Instant::now();
         let frames = self.read_rows(location, IoClass::Read, rows).await;
         let frames = frames.inspect_err(|failure| self.note_damage(rows.stripe, rows.index, failure))?;
-        self.inner.read_latency.note(started.elapsed());
+        self.patience(location.class).reads.note(started.elapsed());
         self.inner.counters.fragment_reads_plain.add(1);
         Ok(frames)
     }
@@ -163,9 +154,9 @@ impl Client {
 
     /// Ends when a read that began now should be hedged.
     async fn lose_patience(&self, location: &Location) {
-        let (started, usual) = (Instant::now(), self.inner.read_latency.get());
-        let stall = (usual * READ_STALL_FACTOR).clamp(READ_STALL_MIN, READ_STALL_MAX);
-        tokio::time::sleep_until(started + usual.clamp(READ_HEDGE_MIN, stall)).await;
+        let (started, patience) = (Instant::now(), self.patience(location.class));
+        let stall = patience.read_stall();
+        tokio::time::sleep_until(started + patience.read_hedge()).await;
         if self.inner.extra_reads.spend() {
             self.inner.counters.fragment_reads_hedged.add(1);
             return;
@@ -208,7 +199,7 @@ impl Client {
             (index, self.read_rows(&location, class, Rows { index, ..rows }).await)
         };
         let mut last = Failure::new(FailureKind::Unavailable, format!("{}: too few fragments", rows.stripe.stripe));
-        let patience = (self.inner.read_latency.get() * READ_STALL_FACTOR).clamp(READ_STALL_MIN, READ_STALL_MAX);
+        let patience = self.patience(view.class_of(rows.stripe)).read_stall();
         let mut extra = 0;
         let mut stalled = std::pin::pin!(tokio::time::sleep(patience));
         while have.len() < needed {

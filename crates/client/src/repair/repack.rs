@@ -4,17 +4,19 @@
 //! SSE-C.
 
 use crate::client::{Client, unexpected};
-use crate::config::CHUNK_BYTES_MAX;
+use crate::config::piece_frames;
 use crate::geometry::pieces;
 use crate::read::check_stripe;
 use crate::read::fetch::Rows;
 use crate::read::opening::blocks;
 use crate::write::send::Label;
 use crate::write::{ObjectWriter, Storing};
-use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES};
+use plinth_protocol::bucket::lifecycle::Transition;
+use plinth_protocol::cluster::pools::PoolId;
+use plinth_protocol::frame::FRAME_PAYLOAD_BYTES;
 use plinth_protocol::meta::{JobCommand, ObjectView, Outcome, Repack, StripesRow};
 use plinth_protocol::object::{Body, Content, Etag, ObjectBody, ObjectRow, StoredHeaders};
-use plinth_protocol::stripe::{Sealing, StripeRef};
+use plinth_protocol::stripe::{Owner, Sealing, StripeRef};
 use plinth_protocol::{Failure, FailureKind, GroupId, HybridTime, RequestId};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -31,7 +33,7 @@ fn as_object(stripes: &[StripeRef], size_bytes: u64) -> ObjectView {
 }
 
 impl Client {
-    /// Writes the bytes of a row anew, and has the row refer to them. `row` has all of its stripes; `pace` is awaited after
+    /// Writes the bytes of a row anew within their pool, and has the row refer to them. `row` has all of its stripes; `pace` is awaited after
     /// each piece, with its bytes.
     ///
     /// Fails with `Conflict` where the row has changed meanwhile, or would lose redundancy.
@@ -41,16 +43,29 @@ impl Client {
         row: &StripesRow,
         pace: impl Fn(u64) -> F,
     ) -> Result<(), Failure> {
-        let size_bytes = row.stripes.iter().map(StripeRef::object_bytes).fold(0, u64::saturating_add);
-        let owner = row.owner();
+        let pool = self.map().pool_of(&row.stripes).ok_or_else(|| unexpected("a stripe in no placement group"))?;
+        self.rewrite_stripes(group, (row.owner(), &row.stripes), pool, None, pace).await
+    }
+
+    /// As [`Client::repack`], into any pool.
+    pub(super) async fn rewrite_stripes<F: Future<Output = ()>>(
+        &self,
+        group: GroupId,
+        (owner, stripes): (Owner, &[StripeRef]),
+        pool: PoolId,
+        transition: Option<&Transition>,
+        pace: impl Fn(u64) -> F,
+    ) -> Result<(), Failure> {
+        let size_bytes = stripes.iter().map(StripeRef::object_bytes).fold(0, u64::saturating_add);
         let mut writer = self.write(owner.clone(), Some(size_bytes), Storing::default());
         writer.keep_out_of_row();
-        writer.label = self.label_of(&row.stripes).await;
-        match row.stripes.first().and_then(|stripe| stripe.sealing) {
-            Some(sealing) => self.move_blocks(&row.stripes, sealing, &mut writer, pace).await?,
+        writer.pool = Some(pool);
+        writer.label = self.label_of(stripes).await;
+        match stripes.first().and_then(|stripe| stripe.sealing) {
+            Some(sealing) => self.move_blocks(stripes, sealing, &mut writer, pace).await?,
             None => {
                 let mut reader =
-                    self.open(row.bucket, &row.key, &as_object(&row.stripes, size_bytes), 0..size_bytes, None);
+                    self.open(owner.bucket, &owner.key, &as_object(stripes, size_bytes), 0..size_bytes, None);
                 while let Some(bytes) = reader.next().await.transpose()? {
                     writer.write(&bytes).await?;
                     pace(bytes.len() as u64).await;
@@ -58,8 +73,9 @@ impl Client {
             }
         }
         let body = self.finish_whole(writer).await?.body;
-        let old = row.stripes.iter().map(|stripe| stripe.stripe).collect();
-        let command = JobCommand::Repack(Repack { owner, old, size_bytes, body });
+        let old = stripes.iter().map(|stripe| stripe.stripe).collect();
+        let command =
+            JobCommand::Repack(Repack { owner, old, size_bytes, body, transition: transition.cloned().map(Box::new) });
         match self.mutate(group, command.into(), None, Instant::now() + COMMIT_TIMEOUT).await? {
             Outcome::Changed(0) => {
                 Err(Failure::new(FailureKind::Conflict, "it has changed, or a disk did not take its new fragment"))
@@ -102,7 +118,7 @@ impl Client {
         for run in stripes.split_inclusive(|stripe| !stripe.payload_bytes.is_multiple_of(FRAME_PAYLOAD_BYTES as u64)) {
             let mut left: u64 = run.iter().map(|stripe| stripe.payload_bytes).sum();
             for stripe in run {
-                for piece in pieces(stripe, 0..stripe.payload_bytes, CHUNK_BYTES_MAX / FRAME_BYTES) {
+                for piece in pieces(stripe, 0..stripe.payload_bytes, piece_frames(self.view().class_of(stripe))) {
                     let rows = Rows::new(stripe, piece.index, piece.first, piece.count);
                     let frames = self.fetch_in_turn(rows).await?;
                     for block in blocks(rows, &frames) {

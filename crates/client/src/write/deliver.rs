@@ -133,6 +133,7 @@ impl Client {
             lock: None,
             via: None,
             replica: None,
+            class: Default::default(),
         };
         let command = Command::Object(ObjectCommand::PutObject(put));
         match self.mutate(self.group_of(bucket, key), command, None, Instant::now() + COMMIT_TIMEOUT).await? {

@@ -232,7 +232,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn fill(code: Code, left: Option<u64>, bytes: &[u8], step: usize, pool: &Arc<Pool>) -> ClosedStripe {
-        let shape = StripeShape::choose(code, 4 * FRAME_BYTES as u32, left);
+        let shape = StripeShape::choose(crate::geometry::striping(code, 4 * FRAME_BYTES as u32), left);
         let mut filling = Filling::new(StripeId(7), code, shape, pool).unwrap();
         for part in bytes.chunks(step) {
             assert_eq!(filling.take(part), part.len());

@@ -7,28 +7,17 @@ use crate::write::filling::ClosedStripe;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use plinth_env::{InjectedFault, RarePath, injected, reached};
+use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::keys::encryption::{Envelope, KekVersion};
 use plinth_protocol::storage::IoClass;
 use plinth_protocol::stripe::{FragmentHeader, Owner, StripeRef};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{DiskId, Failure, FailureKind};
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::time::Instant;
 
 /// How often a stripe is sent, each time to another placement group.
 const STRIPE_TRIES_MAX: usize = 4;
-/// Shortest time before a stripe is answered without its slowest fragment: a missing fragment is work
-/// for later and one loss less that the stripe survives until then.
-const WRITE_HEDGE_MIN: Duration = Duration::from_millis(250);
-/// Longest such time.
-const WRITE_HEDGE_MAX: Duration = Duration::from_secs(2);
-/// When a stripe that others of its disks have taken is given up and sent elsewhere: two of its disks
-/// are silent. Where no disk at all has answered by then, the whole is slow, and more writes would
-/// make it slower.
-const WRITE_STALL: Duration = Duration::from_secs(4);
-/// The hedge deadline in multiples of the 95th percentile of writes.
-const WRITE_HEDGE_FACTOR: u32 = 3;
 
 /// How many fragments must be durable before a stripe of `data` data and `parity` parity fragments
 /// is answered: all, or all but one where then still one more than `data` are.
@@ -57,6 +46,13 @@ pub(crate) struct Label {
     pub(crate) made: Option<u64>,
 }
 
+/// The pool of a stripe, and what its fragments say of it.
+pub(crate) struct Destination {
+    pub(crate) pool: PoolId,
+    pub(crate) owner: Owner,
+    pub(crate) label: Label,
+}
+
 impl Label {
     /// Returns the label of a write; without its keys if they don't fit. A scan can't open SSE-C, and its envelope would let
     /// the thief of a disk try passwords.
@@ -74,12 +70,12 @@ impl Label {
 impl Client {
     /// Makes a stripe durable; returns how a row refers to it. Fails with `Full`, `Busy` or
     /// `Unavailable`: what else a disk may answer says nothing about the object.
-    pub(crate) async fn send_stripe(&self, closed: ClosedStripe, label: (Owner, Label)) -> Result<StripeRef, Failure> {
+    pub(crate) async fn send_stripe(&self, closed: ClosedStripe, label: Destination) -> Result<StripeRef, Failure> {
         let sent = std::pin::pin!(self.send_until_durable(closed, label));
         self.unless_cut_off(crate::route::majority::STRIPE_PATIENCE, FailureKind::Unavailable, sent).await
     }
 
-    async fn send_until_durable(&self, mut closed: ClosedStripe, label: (Owner, Label)) -> Result<StripeRef, Failure> {
+    async fn send_until_durable(&self, mut closed: ClosedStripe, label: Destination) -> Result<StripeRef, Failure> {
         let mut shunned: Vec<DiskId> = Vec::new();
         let mut tries = 0;
         loop {
@@ -106,12 +102,12 @@ impl Client {
     async fn try_stripe(
         &self,
         closed: &ClosedStripe,
-        (owner, label): &(Owner, Label),
+        Destination { pool, owner, label }: &Destination,
         shunned: &mut Vec<DiskId>,
     ) -> Result<StripeRef, Failure> {
         let view = self.view();
         let none = || Failure::new(FailureKind::Unavailable, format!("no placement group of code {}", closed.code));
-        let pg = view.choose_pg(&self.inner.rng, self.inner.uptime.ms(), shunned).ok_or_else(none)?;
+        let pg = view.choose_pg(*pool, &self.inner.rng, self.inner.uptime.ms(), shunned).ok_or_else(none)?;
         if pg.code != closed.code {
             return Err(Failure::new(FailureKind::Unavailable, "the cluster's code changed while the stripe was made"));
         }
@@ -169,11 +165,6 @@ impl Client {
         if spared.count_ones() as usize <= most { spared } else { 0 }
     }
 
-    /// How long a stripe waits for its slowest fragment.
-    pub(crate) fn write_patience(&self) -> Duration {
-        (self.inner.write_latency.get() * WRITE_HEDGE_FACTOR).clamp(WRITE_HEDGE_MIN, WRITE_HEDGE_MAX)
-    }
-
     /// Waits until the stripe can be answered; `spared` are the positions that were not sent. Returns the positions that are durable as bits.
     async fn await_quorum<F>(
         &self,
@@ -187,8 +178,10 @@ impl Client {
         F: Future<Output = (usize, Result<(), Failure>)>,
     {
         let started = Instant::now();
-        let hedge = tokio::time::sleep_until(started + self.write_patience());
-        let stall = tokio::time::sleep_until(started + WRITE_STALL);
+        let patience = self.patience(locations.iter().map(|it| it.class).max().expect("a stripe has fragments"));
+        let hedge = tokio::time::sleep_until(started + patience.write_hedge());
+        // If no disk at all has answered by then, the whole cluster is slow, and more writes would make it slower.
+        let stall = tokio::time::sleep_until(started + patience.write_stall());
         tokio::pin!(hedge, stall);
         let (mut stall_due, mut stalled) = (true, false);
         let (mut durable, mut hedged, mut failed) = (0u32, false, spared.count_ones() as usize);
@@ -216,7 +209,7 @@ impl Client {
                 biased;
                 Some((position, outcome)) = puts.next() => match outcome {
                     Ok(()) => {
-                        self.inner.write_latency.note(started.elapsed());
+                        patience.writes.note(started.elapsed());
                         durable |= 1 << position;
                     }
                     Err(failure) => {

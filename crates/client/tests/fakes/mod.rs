@@ -183,7 +183,15 @@ fn map_of(shape: &Shape) -> ClusterMap {
         ring.rotate_left(turn % nodes.len());
         let disks = ring.iter().take(width).map(|&node| disk_of(node)).collect();
         let pg = PgId(turn as u32);
-        pgs.push(PlacementGroup { pg, generation: 1, code: shape.code, disks, closed: false, moved: vec![] });
+        pgs.push(PlacementGroup {
+            pg,
+            generation: 1,
+            code: shape.code,
+            disks,
+            closed: false,
+            moved: vec![],
+            pool: Default::default(),
+        });
     }
     let voters: Vec<NodeId> = (1..=3).map(NodeId).collect();
     let start = |bucket, key: &str| ShardStart { bucket, key: key.into() };
@@ -213,6 +221,8 @@ fn map_of(shape: &Shape) -> ClusterMap {
                 write_stop_bytes: None,
                 leaving: false,
                 marks: vec![],
+                class: None,
+                pool: Default::default(),
             })
             .collect(),
         pgs,
@@ -227,6 +237,7 @@ fn map_of(shape: &Shape) -> ClusterMap {
         next_pg: None,
         guards_replicas: false,
         security: None,
+        pools: None,
     }
 }
 
@@ -285,6 +296,7 @@ pub async fn publish_in(
         version: None,
         via: None,
         replica: None,
+        class: Default::default(),
     };
     client.mutate(client.group_of(bucket, key), Command::Object(ObjectCommand::PutObject(put)), None, soon()).await
 }
@@ -311,6 +323,7 @@ pub async fn put_part(client: &Client, key: &str, upload: UploadId, number: u16,
         lock,
         envelope,
         replica,
+        class: Default::default(),
     };
     client.mutate(group, ObjectCommand::CreateUpload(create).into(), None, soon()).await.unwrap();
     let part = PartRow {

@@ -56,6 +56,37 @@ fn reasons(view: &View, status: &Value) -> Vec<Block> {
     blocks
 }
 
+/// Shows the pools of a cluster that has several.
+fn pools(view: &View, status: &Value) -> Vec<Block> {
+    let class = |it: &Value| match it["object_bytes_max"].as_u64() {
+        Some(bytes) => format!("{} ≤ {} KiB", word(&it["class"]), bytes >> 10),
+        None => plain(&it["class"]),
+    };
+    let pool = |it: &Value| {
+        vec![
+            Cell::of(&it["name"]),
+            Cell::of(&it["code"]),
+            of(&it["disks_up"], &it["disks"]),
+            yes_or_no(view, &it["writes"]),
+            Cell::bytes(&it["usable_bytes"]),
+            Cell::bytes(&it["used_bytes"]),
+            Cell::Text(items(&it["classes"]).iter().map(class).collect::<Vec<_>>().join(", ")),
+        ]
+    };
+    let heads = vec![
+        view.t("Pool", "Nhóm ổ đĩa"),
+        view.t("Erasure code", "Mã xóa"),
+        view.t("Disks", "Ổ đĩa"),
+        view.t("Writes work", "Ghi được"),
+        view.t("Usable capacity", "Dung lượng khả dụng"),
+        view.t("On disks, with parity", "Trên ổ đĩa, kể cả dự phòng"),
+        view.t("Storage classes", "Lớp lưu trữ"),
+    ];
+    let (name, rows): (_, Vec<_>) =
+        (view.t("Pools", "Các nhóm ổ đĩa"), items(&status["pools"]).iter().map(pool).collect());
+    if rows.len() > 1 { vec![Block::Heading(name), Block::Table(name, heads, rows)] } else { Vec::new() }
+}
+
 /// The overview.
 pub async fn overview(view: &View) -> Content {
     let status = view.ask("status", &[]).await?;
@@ -77,6 +108,7 @@ pub async fn overview(view: &View) -> Content {
         (view.t("Version", "Phiên bản"), Cell::of(&status["version"])),
     ])];
     blocks.extend(reasons(view, &status));
+    blocks.extend(pools(view, &status));
     blocks.extend(
         view.links()
             .1

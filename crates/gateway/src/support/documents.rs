@@ -215,8 +215,14 @@ pub const LIFECYCLE: Document = Document {
         known("Rule/NoncurrentVersionExpiration/NewerNoncurrentVersions"),
         known("Rule/AbortIncompleteMultipartUpload"),
         known("Rule/AbortIncompleteMultipartUpload/DaysAfterInitiation"),
-        unknown("Rule/Transition", NotImplemented),
-        unknown("Rule/NoncurrentVersionTransition", NotImplemented),
+        known("Rule/Transition"),
+        known("Rule/Transition/Days"),
+        known("Rule/Transition/Date"),
+        known("Rule/Transition/StorageClass"),
+        known("Rule/NoncurrentVersionTransition"),
+        known("Rule/NoncurrentVersionTransition/NoncurrentDays"),
+        known("Rule/NoncurrentVersionTransition/NewerNoncurrentVersions"),
+        known("Rule/NoncurrentVersionTransition/StorageClass"),
     ],
 };
 

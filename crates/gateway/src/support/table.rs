@@ -2,6 +2,7 @@
 //! refused to implemented. Then `PLINTH_BLESS=1 cargo test -p plinth-gateway support` updates `docs/s3.md`.
 
 use plinth_iam::policy::Action as A;
+use plinth_protocol::object::class::StorageClass;
 
 use super::vocabulary::Operation::{self, *};
 use super::vocabulary::ResourceKind::{self, *};
@@ -584,7 +585,7 @@ pub const HEADERS: &[HeaderRow] = &[
     // Objects.
     of_objects(header("x-amz-meta-*", CREATES)),
     of_objects(or_empty(header("x-amz-website-redirect-location", CREATES))),
-    of_objects(or_empty(one_of("x-amz-storage-class", CREATES, &["STANDARD"], InvalidStorageClass))),
+    of_objects(or_empty(one_of("x-amz-storage-class", CREATES, StorageClass::NAMES, InvalidStorageClass))),
     of_objects(or_empty(one_of("x-amz-acl", WITH_ACL, CANNED_ACLS, InvalidArgument))),
     of_objects(or_empty(header("x-amz-grant-read", WITH_ACL))),
     of_objects(or_empty(header("x-amz-grant-write", WITH_ACL))),

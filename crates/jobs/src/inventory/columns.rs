@@ -128,7 +128,7 @@ fn optional<'a>(field: InventoryField, source: &'a Source, entry: &'a VersionEnt
         _ if row.marker => return None,
         Field::Size => Value::Number(row.size_bytes),
         Field::ETag => Value::Text(row.etag.to_string().into()),
-        Field::StorageClass => text("STANDARD"),
+        Field::StorageClass => text(row.class.name()),
         Field::IntelligentTieringAccessTier => return None,
         Field::IsMultipartUploaded => Value::Flag(row.upload.is_some() || row.etag.parts.is_some()),
         Field::EncryptionStatus => text(match row.encryption {

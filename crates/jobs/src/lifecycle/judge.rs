@@ -1,10 +1,11 @@
-//! Decides which versions lifecycle rules delete. It does no I/O, and takes the time as an argument.
+//! Decides which versions lifecycle rules delete, or move to a colder class. It does no I/O, and takes the time as an argument.
 //!
 //! Versions arrive in listing order: by key, the newest first. The state that is carried from a key's newer versions to
 //! its older ones has a fixed size, so a key may have any number of versions and a page may end anywhere.
 
-use plinth_protocol::bucket::lifecycle::{JudgedVersion, Lifecycle, LifecycleRule, due_ms};
+use plinth_protocol::bucket::lifecycle::{JudgedVersion, Lifecycle, LifecycleRule, NoncurrentExpiration, due_ms};
 use plinth_protocol::object::ObjectRow;
+use plinth_protocol::object::class::StorageClass;
 use plinth_protocol::object::lock::LegalHold;
 use plinth_protocol::object::versions::{Expiry, VersionEntry};
 
@@ -19,12 +20,23 @@ pub(super) struct Judge<'a> {
     expiries: Vec<Expiry>,
     /// Where in `expiries` the key's current delete marker stands, until a version of the key stays.
     marker: Option<usize>,
+    /// Versions that stay and are due in a colder class, each with its size.
+    pub moves: Vec<(Expiry, StorageClass, u64)>,
 }
 
 impl<'a> Judge<'a> {
     /// Begins a page that follows the version `last`.
     pub fn new(lifecycle: &'a Lifecycle, now_ms: u64, day_ms: u64, last: Option<JudgedVersion>) -> Self {
-        Judge { lifecycle, now_ms, day_ms, last, has_last: false, expiries: Vec::new(), marker: None }
+        Judge {
+            lifecycle,
+            now_ms,
+            day_ms,
+            last,
+            has_last: false,
+            expiries: Vec::new(),
+            marker: None,
+            moves: Vec::new(),
+        }
     }
 
     /// Takes the next version.
@@ -42,7 +54,9 @@ impl<'a> Judge<'a> {
                 if let Some(marker) = self.marker.take() {
                     self.expiries.remove(marker);
                 }
-                (modified, last.newer.saturating_add(u32::from(!row.marker)))
+                let newer = last.newer.saturating_add(u32::from(!row.marker));
+                self.consider_moving(&key, row, Some(&last));
+                (modified, newer)
             }
             None => {
                 self.marker = None;
@@ -50,6 +64,8 @@ impl<'a> Judge<'a> {
                 if latest && due.is_some_and(|(at_ms, _)| at_ms <= self.now_ms) {
                     self.marker = row.marker.then_some(self.expiries.len());
                     self.expiries.push(expiry(&key, row));
+                } else if latest {
+                    self.consider_moving(&key, row, None);
                 }
                 (modified, 0)
             }
@@ -65,13 +81,34 @@ impl<'a> Judge<'a> {
         (self.last, self.expiries)
     }
 
+    /// Notes the coldest class in which a version is due, if that is colder than its own. A noncurrent one has a successor.
+    fn consider_moving(&mut self, key: &str, row: ObjectRow, successor: Option<&JudgedVersion>) {
+        let is_past = |at_ms| at_ms <= self.now_ms;
+        let coldest = |rule: &LifecycleRule| match successor {
+            None => {
+                let due = rule.transitions.iter().filter(|it| it.due.due_ms(&row, self.day_ms).is_some_and(is_past));
+                due.map(|it| it.class).max()
+            }
+            Some(last) => {
+                rule.noncurrent_transitions.iter().filter(|it| self.has_come(it.due, last)).map(|it| it.class).max()
+            }
+        };
+        let rules = self.lifecycle.enabled().filter(|rule| rule.moves() && rule.may_move(key, &row));
+        if let Some(class) = rules.filter_map(coldest).max().filter(|class| *class > row.class) {
+            let (bytes, successor) = (row.size_bytes, successor.map(|last| last.kept));
+            self.moves.push((Expiry { successor, ..expiry(key, row) }, class, bytes));
+        }
+    }
+
+    fn has_come(&self, action: NoncurrentExpiration, successor: &JudgedVersion) -> bool {
+        successor.newer >= action.newer.unwrap_or(0)
+            && due_ms(successor.arrived.unwrap_or(successor.modified), action.days, self.day_ms) <= self.now_ms
+    }
+
     /// Returns whether a noncurrent version goes.
     fn is_due(&self, key: &str, row: &ObjectRow, successor: &JudgedVersion) -> bool {
         let says_so = |rule: &LifecycleRule| {
-            rule.noncurrent.is_some_and(|action| {
-                successor.newer >= action.newer.unwrap_or(0)
-                    && due_ms(successor.arrived.unwrap_or(successor.modified), action.days, self.day_ms) <= self.now_ms
-            }) && rule.filter.selects(key, row)
+            rule.noncurrent.is_some_and(|action| self.has_come(action, successor)) && rule.filter.selects(key, row)
         };
         // The shard decides about locks. Asking here saves commits, and counts locked versions as staying.
         let is_locked = row.lock.as_ref().is_some_and(|lock| {

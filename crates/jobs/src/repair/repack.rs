@@ -13,6 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use plinth_client::Client;
 use plinth_env::Backoff;
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, State};
+use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::meta::{JobKind, Query, RepackCursor, Reply, StripeHolder, StripesQuery, StripesRow};
 use plinth_protocol::stripe::{Code, StripeRef};
 use plinth_protocol::wire::Wire;
@@ -65,9 +66,9 @@ impl Worker for RepackWorker {
                 Some(shard) => rewrite_some(client, *shard, &mut cursor, progress).await?,
                 None if cursor.found => begin_pass(&mut cursor).await?,
                 None => {
-                    let RepackCursor { code, bytes, .. } = cursor;
+                    let RepackCursor { pool, code, bytes, .. } = cursor;
                     progress.tell(bytes, Some(bytes), "bytes");
-                    let result = RepackCursor::result(code);
+                    let result = RepackCursor::result(client.map().pools(), pool, code);
                     return Ok(Step { bytes: 0, next: Next::Done(result) });
                 }
             }
@@ -109,17 +110,19 @@ fn bytes_of(row: &StripesRow) -> u64 {
     row.stripes.iter().map(StripeRef::object_bytes).fold(0, u64::saturating_add)
 }
 
-/// Fails with `Unavailable` while no placement group of the code can take a whole stripe.
-pub fn check_target(map: &ClusterMap, code: Code) -> Result<(), Failure> {
+/// Fails with `Unavailable` while no placement group of a pool can take a whole stripe.
+pub fn check_target(map: &ClusterMap, pool: PoolId) -> Result<(), Failure> {
     let takes = |disk: &&DiskRecord| {
         disk.state == State::Up
             && map.node(disk.node).is_some_and(|node| node.state == State::Up)
             && disk.used_bytes.unwrap_or(0).saturating_add(disk.size_bytes / HEADROOM_PARTS) <= disk.write_stop()
     };
     let taking: BTreeSet<DiskId> = map.disks.iter().filter(takes).map(|disk| disk.disk).collect();
-    if map.pgs.iter().any(|pg| !pg.closed && pg.code == code && pg.disks.iter().all(|disk| taking.contains(disk))) {
+    if map.pgs.iter().any(|pg| pg.pool == pool && map.is_open(pg) && pg.disks.iter().all(|disk| taking.contains(disk)))
+    {
         return Ok(());
     }
+    let code = map.striping(pool).code;
     let text = format!("no open placement group of code {code} has all its disks up and with room");
     Err(Failure::new(FailureKind::Unavailable, text))
 }
@@ -133,7 +136,8 @@ async fn rewrite_some(
 ) -> Result<(), Failure> {
     let query = StripesQuery { after: cursor.after.clone(), from: StripeId(0), to: None };
     let mut page = client.stripes_page(shard, query).await?;
-    page.rows.retain(|row| is_wanted(row, cursor.code));
+    let map = client.map();
+    page.rows.retain(|row| is_wanted(row, cursor.code) && map.pool_of(&row.stripes).unwrap_or_default() == cursor.pool);
     let rows = page.rows.get(cursor.skipped as usize..).unwrap_or_default();
     let mut bytes = 0u64;
     let fits = |row: &&StripesRow| {
@@ -142,7 +146,10 @@ async fn rewrite_some(
     };
     let mut count = rows.iter().take(STEP_ROWS_MAX).take_while(fits).count().max(1);
     if !rows.is_empty() {
-        check_target(&client.map(), cursor.code)?;
+        if map.striping(cursor.pool).code != cursor.code {
+            return Err(Failure::new(FailureKind::Unavailable, format!("new stripes don't get code {}", cursor.code)));
+        }
+        check_target(&map, cursor.pool)?;
         cursor.found = true;
         count = rewrite(client, shard, &rows[..count], cursor, progress).await;
     }

@@ -388,7 +388,7 @@ async fn wait_for_other_leader(
 /// Decides a request for the placement groups and commits what it changes.
 async fn apply_layout(inner: &Arc<Inner>, request: &LayoutRequest) -> Result<LayoutOutcome, Failure> {
     let map = inner.cluster_map().await?;
-    let (change, outcome) = layout::arrange(&map, request).map_err(|error| {
+    let (change, outcome) = layout::arrange(&map, Default::default(), request).map_err(|error| {
         let kind = if matches!(error, LayoutError::Code(_)) { FailureKind::Invalid } else { FailureKind::Conflict };
         Failure::new(kind, format!("layout apply: {error}. Nothing was changed"))
     })?;

@@ -17,6 +17,7 @@ pub mod survivor;
 mod voter;
 mod voter_file;
 
+pub use crate::node::cluster::leaving_disks::named as named_disks;
 pub use crate::node::cluster::lost_disks::{groups_that_need, mass_failure, serves};
 pub use crate::node::cluster::plans::map_after_plan;
 pub use crate::node::cluster::rebalancing::obstacle as rebalance_obstacle;

@@ -24,6 +24,7 @@ fn create_upload(key: &str, upload: UploadId) -> Command {
         tags: Vec::new(),
         envelope: None,
         replica: None,
+        class: Default::default(),
     }))
 }
 

@@ -173,6 +173,7 @@ impl Cluster {
             next_pg: None,
             guards_replicas: false,
             security: None,
+            pools: None,
         };
         Cluster {
             network: LocalNetwork::new(),
@@ -563,6 +564,7 @@ pub fn put_command(key: &str, bytes: usize) -> Command {
         version: None,
         via: None,
         replica: None,
+        class: Default::default(),
     }))
 }
 

@@ -196,6 +196,8 @@ impl Reporter {
     /// later on only what is worth a commit.
     fn judge(&self, map: &ClusterMap, number: usize, stat: &DiskStat, is_first: bool) -> Option<Command> {
         let wanted = if stat.fenced.is_some() { State::Failed } else { State::Up };
+        let open = self.storage.metrics().into_iter().find(|open| open.disk == stat.disk);
+        let class = open.map(|open| open.class).filter(|_| map.has(Feature::Pools));
         let record = |name: String| DiskRecord {
             disk: stat.disk,
             node: self.node,
@@ -208,6 +210,8 @@ impl Reporter {
             write_stop_bytes: stat.write_stop_bytes.filter(|_| map.has(Feature::WriteStop)),
             leaving: false,
             marks: vec![],
+            class,
+            pool: Default::default(),
         };
         let Some(known) = map.disk(stat.disk) else {
             return Some(Command::Cluster(ClusterCommand::RegisterDisk(record(free_name(map, &self.name, number)))));
@@ -217,8 +221,10 @@ impl Reporter {
         // Whether the largest fragment fits is told at once, however little that changes.
         let now = record(known.name.clone());
         let is_news = (is_first && (known.used_bytes, known.quarantined) != figures)
+            || (class.is_some() && class != known.class)
             || (now.write_stop_bytes.is_some() && now.write_stop_bytes != known.write_stop_bytes);
-        let turns = known.takes(map.fragment_bytes_max) != now.takes(map.fragment_bytes_max);
+        let fragment_bytes = map.striping(known.pool).fragment_bytes_max;
+        let turns = known.takes(fragment_bytes) != now.takes(fragment_bytes);
         if wanted == State::Up && (is_back || is_news || turns) {
             // New processes know their disks better than the map does.
             return Some(Command::Cluster(ClusterCommand::RegisterDisk(now)));

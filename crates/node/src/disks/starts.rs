@@ -82,7 +82,14 @@ mod tests {
     fn open(boot: u64, log_end: u64, log_floor: u64) -> DiskMetrics {
         let stats = DiskStats::default().snapshot();
         let stats = plinth_storage::DiskStatsSnapshot { log_floor, ..stats };
-        DiskMetrics { disk: DiskId(5), path: "d0".into(), boot, log_end, stats }
+        DiskMetrics {
+            disk: DiskId(5),
+            path: "d0".into(),
+            boot,
+            log_end,
+            stats,
+            class: plinth_protocol::storage::DeviceClass::Nvme,
+        }
     }
 
     #[test]

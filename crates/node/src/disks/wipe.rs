@@ -56,12 +56,22 @@ mod tests {
             write_stop_bytes: None,
             leaving,
             marks: vec![],
+            class: None,
+            pool: Default::default(),
         }
     }
 
     fn group(disks: [u128; 2], moved: Vec<MovedSlot>) -> PlacementGroup {
         let disks = disks.map(DiskId).to_vec();
-        PlacementGroup { pg: PgId(0), generation: 2, code: Code::new(1, 1), disks, closed: true, moved }
+        PlacementGroup {
+            pg: PgId(0),
+            generation: 2,
+            code: Code::new(1, 1),
+            disks,
+            closed: true,
+            moved,
+            pool: Default::default(),
+        }
     }
 
     #[test]

@@ -165,7 +165,7 @@ async fn disk_in_use(path: &Path) -> StorageNode {
         stamp: 5,
     };
     format_disk(&Host::system(), &format).unwrap();
-    let disk = DiskConfig { path: path.to_owned(), expected: None };
+    let disk = DiskConfig { path: path.to_owned(), expected: None, class: plinth_protocol::storage::DeviceClass::Nvme };
     let node = StorageNode::open(StorageConfig::new(CLUSTER, vec![disk], Host::system())).await.unwrap();
     for number in 0..FRAGMENTS.0 {
         ask(&node, StorageAction::Put(header(number)), frames(number)).await;
@@ -249,6 +249,7 @@ fn founding() -> Founding {
         next_pg: None,
         guards_replicas: false,
         security: None,
+        pools: None,
     };
     Founding { map, keys: vec![] }
 }
@@ -308,6 +309,7 @@ async fn voter_in_use(folder: &Path) -> MetaNode {
             version: None,
             via: None,
             replica: None,
+            class: Default::default(),
         };
         let outcome = decide(&node, number, Command::Object(ObjectCommand::PutObject(put))).await;
         assert!(matches!(outcome, Outcome::Object(_)), "{outcome:?}");

@@ -77,7 +77,7 @@ pub fn disk_families(storage: &StorageNode, name: impl Fn(DiskId) -> String) -> 
     let disk = |id: DiskId| vec![("disk", name(id))];
     let info = metrics.iter().map(|one| {
         let (id, path) = (one.disk.to_string(), one.path.display().to_string());
-        ([disk(one.disk), vec![("id", id), ("path", path)]].concat(), 1.0)
+        ([disk(one.disk), vec![("id", id), ("path", path), ("device", one.class.name().into())]].concat(), 1.0)
     });
     let with = |id, name, value: &str| [disk(id), vec![(name, value.to_string())]].concat();
     let (mut syncs, mut batches, mut operations) = (Vec::new(), Vec::new(), Vec::new());
@@ -103,7 +103,7 @@ pub fn disk_families(storage: &StorageNode, name: impl Fn(DiskId) -> String) -> 
             .map(|(state, holds)| (with(stat.disk, "state", state), f64::from(u8::from(holds))))
     });
     let mut families = vec![
-        gauge("plinth_disk_info", "Id and folder of each disk; always 1.", info.collect()),
+        gauge("plinth_disk_info", "Id, folder and class of each disk; always 1.", info.collect()),
         gauge("plinth_disk_state", "State of each disk: 1 for the one that holds.", states.collect()),
         histogram("plinth_journal_sync_duration_seconds", "Time of a batch from submission to durable.", syncs),
         histogram("plinth_journal_batch_records", "Records in a durable batch.", batches),

@@ -17,7 +17,7 @@ use plinth_client::Client;
 use plinth_meta::{MetaNode, MetaStats, VoterReport};
 use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL, State};
 use plinth_protocol::meta::{CLOCK_BOUND_MS, DueQuery, NodeReason, NodeReport, Query, Repaired};
-use plinth_protocol::{Epoch, HybridTime, NodeId, Role};
+use plinth_protocol::{DiskId, Epoch, HybridTime, NodeId, Role};
 use plinth_transport::BoxFuture;
 use prometheus::Registry;
 use prometheus::core::{Collector, Desc};
@@ -328,7 +328,7 @@ impl SelfReport for PartMeasures {
         reasons.extend(self.service.parts.kms_probe.reason());
         reasons.extend(self.service.parts.audit.get().into_iter().flat_map(|audit| audit.reasons()));
         reasons.extend(self.client().and_then(|client| self.ending_keys()?.reason(&client.map(), node)));
-        reasons.extend(self.reason_of_authorities());
+        reasons.extend(self.reason_of_authorities().into_iter().chain(self.drive_reasons()));
         reasons.extend(lock(&self.unusable_certificate).iter().map(|why| NodeReason {
             code: "S215".into(),
             text: format!("the files of its S3 certificate can't be used, so it would not start again: {why}"),
@@ -362,6 +362,16 @@ impl PartMeasures {
     fn reason_of_authorities(&self) -> Option<NodeReason> {
         let client = self.client()?;
         crate::certificates::signers::reason(&client.map(), self.node, client.now().millis())
+    }
+
+    fn disk_name(&self, id: DiskId) -> String {
+        self.client().and_then(|client| Some(client.map().disk(id)?.name.clone())).unwrap_or_else(|| id.to_string())
+    }
+
+    fn drive_reasons(&self) -> Vec<NodeReason> {
+        // A drive whose disk has been emptied only waits to be pulled.
+        let needed = |id| Some(self.client()?.map().disk(id).filter(|disk| disk.state != State::Retired)?.name.clone());
+        self.disks.get().map(|disks| disks.drives.reasons(needed)).unwrap_or_default()
     }
 
     /// Returns the access keys that end soon, on a gateway.
@@ -626,7 +636,12 @@ impl PartMeasures {
             found.insert((crate::metrics::ending_keys::CODE.into(), "warning".into()));
         }
         let of_trail = self.service.parts.audit.get().into_iter().flat_map(|audit| audit.reasons());
-        found.extend(of_trail.chain(self.reason_of_authorities()).map(|reason| (reason.code, "warning".into())));
+        found.extend(
+            of_trail
+                .chain(self.reason_of_authorities())
+                .chain(self.drive_reasons())
+                .map(|reason| (reason.code, "warning".into())),
+        );
         found.extend(lock(&self.unusable_certificate).iter().map(|_| ("S215".into(), "warning".into())));
         let mut known: BTreeSet<(String, String)> =
             CHECKS.iter().map(|(code, severity)| (code.to_string(), severity.to_string())).collect();
@@ -674,10 +689,9 @@ impl PartMeasures {
         families.extend(certificate_families(&lock(&self.certificates), crate::clock::wall_clock()));
         families.extend(wire_families(&lock(&self.wires)));
         if let Some(storage) = self.service.parts.storage.get() {
-            let map = self.client().map(|client| client.map());
-            let name =
-                |id| map.as_ref().and_then(|map| map.disk(id)).map_or_else(|| id.to_string(), |disk| disk.name.clone());
-            families.extend(disk_families(storage, name));
+            families.extend(disk_families(storage, |id| self.disk_name(id)));
+            families
+                .extend(self.disks.get().into_iter().flat_map(|disks| disks.drives.families(|id| self.disk_name(id))));
         }
         if self.service.parts.meta.get().is_some() {
             let stats = lock(&self.meta);

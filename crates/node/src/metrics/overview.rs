@@ -1,8 +1,9 @@
 //! A metadata node's view of the whole cluster, for metrics: the lag of its Raft peers and, if it leads the system
-//! group, the states of all nodes, the storage pool and the buckets.
+//! group, the states of all nodes, the pools and the buckets.
 
 use crate::metrics::export::gauge;
 use crate::metrics::healing::{self, Pace};
+use plinth_admin::health::pools::PoolView;
 use plinth_admin::health::verdict::{self, Answers, Collected, Verdict};
 use plinth_admin::health::view;
 use plinth_admin::repair::redundancy::{Question, Redundancy};
@@ -184,7 +185,9 @@ impl Overview {
     pub fn families(&self, map: &ClusterMap, answers: Answers) -> Vec<MetricFamily> {
         let collected = self.collected(map, &answers);
         let status = view::status(&collected);
-        let pool = || vec![("pool", "default".to_string())];
+        let pools = |of: fn(&PoolView) -> u64| {
+            status.pools.iter().map(|pool| (vec![("pool", pool.name.clone())], of(pool) as f64)).collect()
+        };
         let one = |value: u64| vec![(vec![], value as f64)];
         let (objects, bytes) = self.buckets();
         let deferred = self.shards.iter().map(|shard| shard.deferred_deletes).fold(0, u64::saturating_add);
@@ -198,13 +201,10 @@ impl Overview {
             gauge(
                 "plinth_pool_usable_bytes",
                 "Object bytes that fit until the write stop.",
-                vec![(pool(), status.usable_bytes as f64)],
+                pools(|pool| pool.usable_bytes),
             ),
-            gauge(
-                "plinth_pool_used_bytes",
-                "Bytes on disks, parity included.",
-                vec![(pool(), status.used_bytes as f64)],
-            ),
+            gauge("plinth_pool_used_bytes", "Bytes on disks, parity included.", pools(|pool| pool.used_bytes)),
+            gauge("plinth_pool_writable", "Whether a pool takes new stripes.", pools(|pool| pool.writes.into())),
             gauge(
                 "plinth_fill_in_fragments",
                 "Stripes that owe a fragment.",

@@ -124,6 +124,8 @@ mod tests {
             write_stop_bytes: None,
             leaving: false,
             marks: vec![],
+            class: None,
+            pool: Default::default(),
         }
     }
 

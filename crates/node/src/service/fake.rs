@@ -73,6 +73,7 @@ pub fn map(disks: Vec<DiskRecord>) -> ClusterMap {
         next_pg: None,
         guards_replicas: false,
         security: None,
+        pools: None,
     }
 }
 

@@ -48,7 +48,15 @@ fn found(folder: &Path) -> Result<init::Laid, Error> {
     init::lay(&Plan {
         name: "drill".into(),
         folder: folder.into(),
-        nodes: vec![PlannedNode { name: "n1".into(), roles, listen: any_port, s3: None, health: any_port, disks }],
+        nodes: vec![PlannedNode {
+            name: "n1".into(),
+            roles,
+            listen: any_port,
+            s3: None,
+            health: any_port,
+            disks,
+            nvme_disks: Default::default(),
+        }],
         shards: 1,
         code: Code::for_domains(1),
         fragment_bytes_max: 1 << 20,

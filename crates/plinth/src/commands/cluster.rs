@@ -1,14 +1,14 @@
-//! The commands for nodes, disks, layout plans, voters, certificates and upgrades.
+//! The commands for nodes, disks, pools, layout plans, voters, certificates and upgrades.
 
 use super::invocation::commands;
 use super::local::{CertifyOperator, CertifyServer, RecoverCluster, ReissueCertificates};
 use crate::prepare::PrepareArgs;
 use plinth_admin::cluster::requests::{
-    AddDisk, AddVoter, ApplyLayout, CheckStop, CheckUpgrade, ConfirmClock, CordonNode, CorruptDisk, CreateToken,
-    DenyNode, Drain, FinalizeUpgrade, ListCertificates, ListDisks, ListNodes, ListPlans, ListTokens, LocateDisk,
-    PauseUpgrade, PlanLayout, RemoveNode, RemoveVoter, ReplaceDisk, RetireDisk, ReturnDisk, RevokeCertificate,
-    RevokeToken, ShowDisk, ShowLayout, ShowNode, ShowPlacement, ShowRaft, ShowUpgrade, StartNode, StartUpgrade,
-    StopNode, UncordonNode, UndenyNode, WipeDisk,
+    AddDisk, AddToPool, AddVoter, ApplyLayout, CheckStop, CheckUpgrade, ConfirmClock, CordonNode, CorruptDisk,
+    CreatePool, CreateToken, DenyNode, Drain, FinalizeUpgrade, ListCertificates, ListDisks, ListNodes, ListPlans,
+    ListPools, ListTokens, LocateDisk, MapClass, PauseUpgrade, PlanLayout, RemoveNode, RemovePool, RemoveVoter,
+    ReplaceDisk, RetireDisk, ReturnDisk, RevokeCertificate, RevokeToken, ShowDisk, ShowLayout, ShowNode, ShowPlacement,
+    ShowRaft, ShowUpgrade, StartNode, StartUpgrade, StopNode, UncordonNode, UndenyNode, UnmapClass, WipeDisk,
 };
 
 commands! {
@@ -117,6 +117,28 @@ commands! {
         Wipe(WipeDisk),
         /// Takes a disk back that was given up and works again, or that is being emptied.
         Return(ReturnDisk),
+    }
+
+    /// Pool commands.
+    pub enum PoolCommand {
+        /// Lists pools with their code, their capacity, and the storage classes that use them.
+        List(ListPools),
+        /// Makes a pool, without disks yet.
+        ///
+        /// Example: plinth pool create cold --code 16+4
+        Create(CreatePool),
+        /// Moves disks into a pool. Refused for disks that are in placement groups.
+        ///
+        /// Example: plinth pool add cold s21 s22 s23/d0
+        Add(AddToPool),
+        /// Removes a pool that has no placement groups.
+        Remove(RemovePool),
+        /// Offers a storage class, and sets where its new objects go.
+        ///
+        /// Example: plinth pool map STANDARD default --small nvme
+        Map(MapClass),
+        /// Withdraws a storage class: new objects can't have it. STANDARD returns to the default pool.
+        Unmap(UnmapClass),
     }
 
     /// Cluster commands.

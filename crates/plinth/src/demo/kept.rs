@@ -98,5 +98,6 @@ fn planned(file: &Path) -> Result<PlannedNode, Error> {
         health: socket(&config.observability.listen)?,
         roles: config.node.roles,
         disks: config.storage.disks,
+        nvme_disks: Default::default(),
     })
 }

@@ -57,6 +57,7 @@ pub async fn plan(folder: &Path, shards: u64) -> Result<Plan, Error> {
         health: loopback(0),
         roles: vec![role],
         name,
+        nvme_disks: Default::default(),
     };
     let mut nodes = Vec::new();
     let mut gateway = node("g1".into(), RoleName::Gateway);

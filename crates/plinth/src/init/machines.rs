@@ -55,6 +55,9 @@ pub struct Machine {
     /// Where its drives are mounted.
     #[serde(default)]
     pub disks: Vec<PathBuf>,
+    /// Where its NVMe drives for small objects are mounted. If any machine has some, all `disks` count as rotating.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nvme_disks: Vec<PathBuf>,
     /// Its failure domain, such as its rack; without it, the machine itself.
     pub domain: Option<String>,
     /// The address for health and metrics, which ask for no credentials; loopback without it.
@@ -66,6 +69,11 @@ fn usage(text: impl Into<String>) -> Error {
 }
 
 impl Machine {
+    /// Returns its disks, those for the NVMe pool last.
+    pub fn all_disks(&self) -> Vec<PathBuf> {
+        [&self.disks[..], &self.nvme_disks].concat()
+    }
+
     /// Returns the address for health and metrics.
     pub fn observability(&self) -> IpAddr {
         let loopback = if self.address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
@@ -104,7 +112,8 @@ impl Description {
         if !(1..=SHARDS_MAX).contains(&self.shards.unwrap_or(1)) || !(1..=65_500).contains(&self.port.unwrap_or(1)) {
             return Err(usage(format!("shards is 1 to {SHARDS_MAX}, and port 1 to 65500")));
         }
-        for (index, Machine { address, roles, disks, .. }) in self.machine.iter().enumerate() {
+        for (index, machine @ Machine { address, roles, .. }) in self.machine.iter().enumerate() {
+            let disks = &machine.all_disks();
             let obstacles = [
                 (address.is_unspecified(), "is no address that others can dial"),
                 (self.machine[..index].iter().any(|other| other.address == *address), "is there twice"),
@@ -165,6 +174,7 @@ pub fn ask(input: &mut dyn BufRead, output: &mut dyn Write) -> Result<Descriptio
             .chain((number <= voters).then_some(RoleName::Meta))
             .collect(),
         disks: (0..disks).map(|disk| format!("/srv/plinth/s{number}/d{disk}").into()).collect(),
+        nvme_disks: Vec::new(),
         domain: None,
         observability_address: None,
     };

@@ -59,6 +59,7 @@ fn node(folder: &Path, name: &str, roles: &[RoleName], port: u16) -> PlannedNode
         s3: None,
         health: address(port + 1),
         disks,
+        nvme_disks: Default::default(),
     }
 }
 

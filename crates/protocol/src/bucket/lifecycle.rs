@@ -1,18 +1,22 @@
 //! Lifecycle configurations (S3 User Guide, "Lifecycle configuration elements"), and when their rules fall due.
 
 pub use crate::bucket::filter_form::FilterForm;
-use crate::ids::{HybridTime, UploadId};
+use crate::ids::{BucketId, HybridTime, UploadId};
+use crate::object::class::StorageClass;
+use crate::object::versions::Expiry;
 use crate::object::{ObjectRow, Tags};
 use crate::{choice, record};
 
 /// Most rules of a bucket (S3).
 pub const LIFECYCLE_RULES_MAX: usize = 1000;
+/// Smaller objects don't change their class, unless a rule's filter names sizes (S3).
+pub const TRANSITION_BYTES_MIN: u64 = 128 << 10;
 
 record! {
     /// The document of the kind `Lifecycle`.
     pub struct Lifecycle {
         1 => rules: Vec<LifecycleRule>,
-        /// The minimum size of transitions is `varies_by_storage_class`. Only stored and shown: there are no transitions.
+        /// The minimum size of transitions is `varies_by_storage_class`. Only stored and shown: it concerns classes that need a restore.
         2 => minimum_varies: bool,
     }
 }
@@ -27,6 +31,37 @@ record! {
         5 => noncurrent: Option<NoncurrentExpiration>,
         /// Open uploads are aborted this many days after they began.
         6 => abort_days: Option<u32>,
+        /// At most one for each class.
+        7 => transitions: Vec<CurrentTransition>,
+        8 => noncurrent_transitions: Vec<NoncurrentTransition>,
+    }
+}
+
+record! {
+    /// When current versions go to a colder class.
+    pub struct CurrentTransition {
+        1 => class: StorageClass,
+        /// Days or a date.
+        2 => due: Expiration,
+    }
+}
+
+record! {
+    /// When noncurrent versions go to a colder class.
+    pub struct NoncurrentTransition {
+        1 => class: StorageClass,
+        2 => due: NoncurrentExpiration,
+    }
+}
+
+record! {
+    /// A version that lifecycle rules send to a colder class. The shard checks version and rules as it does for an expiry.
+    pub struct Transition {
+        1 => bucket: BucketId,
+        /// The revision that the rules belong to.
+        2 => revision: u64,
+        3 => version: Expiry,
+        4 => class: StorageClass,
     }
 }
 
@@ -85,6 +120,33 @@ impl LifecycleFilter {
     }
 }
 
+impl Expiration {
+    /// Returns when it is due for a current version, in milliseconds since 1970.
+    pub fn due_ms(&self, row: &ObjectRow, day_ms: u64) -> Option<u64> {
+        match *self {
+            Expiration::Days(days) => Some(due_ms(row.modified, days, day_ms)),
+            Expiration::Date(at_ms) => Some(at_ms),
+            Expiration::Markers(removes) => (removes && row.marker).then_some(0),
+        }
+    }
+}
+
+impl LifecycleRule {
+    /// Returns whether the rule's transitions concern a version. A link has no bytes of its own.
+    pub fn may_move(&self, key: &str, row: &ObjectRow) -> bool {
+        let names_sizes = self.filter.larger_than.or(self.filter.smaller_than).is_some();
+        (names_sizes || row.size_bytes >= TRANSITION_BYTES_MIN)
+            && !row.marker
+            && row.link.is_none()
+            && self.filter.selects(key, row)
+    }
+
+    /// Returns whether the rule has a transition.
+    pub fn moves(&self) -> bool {
+        !self.transitions.is_empty() || !self.noncurrent_transitions.is_empty()
+    }
+}
+
 impl Lifecycle {
     /// Returns the rules that are enabled.
     pub fn enabled(&self) -> impl Iterator<Item = &LifecycleRule> {
@@ -93,11 +155,7 @@ impl Lifecycle {
 
     /// Returns when a current version expires, and the first of the rules that say so.
     pub fn expiry(&self, key: &str, row: &ObjectRow, day_ms: u64) -> Option<(u64, &LifecycleRule)> {
-        let due = |rule: &LifecycleRule| match rule.expiration.as_ref()? {
-            Expiration::Days(days) => Some(due_ms(row.modified, *days, day_ms)),
-            Expiration::Date(at_ms) => Some(*at_ms),
-            Expiration::Markers(removes) => (*removes && row.marker).then_some(0),
-        };
+        let due = |rule: &LifecycleRule| rule.expiration.as_ref()?.due_ms(row, day_ms);
         let rules = self.enabled().filter_map(|rule| Some((due(rule)?, rule)));
         rules.filter(|(_, rule)| rule.filter.selects(key, row)).min_by_key(|(at_ms, _)| *at_ms)
     }
@@ -138,6 +196,10 @@ record! {
         /// Buckets that were left unfinished: expiry is held in their shard, or their configuration kept changing.
         5 => held: u64,
         6 => unsteady: u64,
+        /// Versions that have changed their class, their bytes, and those that wait for the next job.
+        7 => moved: Option<u64>,
+        8 => moved_bytes: Option<u64>,
+        9 => unmoved: Option<u64>,
     }
 }
 

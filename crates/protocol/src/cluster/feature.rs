@@ -5,7 +5,7 @@
 //! of November 2026 (02a86df). All levels stay in the table, because old clusters must open.
 
 /// The highest feature level that this version supports.
-pub const FEATURE_LEVEL: u32 = 12;
+pub const FEATURE_LEVEL: u32 = 13;
 
 macro_rules! features {
     ($($level:literal => { $($(#[$doc:meta])* $name:ident,)* })*) => {
@@ -156,5 +156,9 @@ features! {
         Audit,
         /// Operators with roles, four eyes, and a profile that the cluster enforces.
         Operators,
+    }
+    13 => {
+        /// Classes of devices, pools, storage classes and transitions.
+        Pools,
     }
 }

@@ -1,10 +1,13 @@
 //! The cluster map: nodes, disks, placement groups, shards, under one epoch.
 
+use super::pools::{PoolId, Pools, SPLIT_BYTES, Striping};
 use crate::access::Security;
 use crate::ids::{BucketId, ClusterId, DiskId, Epoch, GroupId, Incarnation, NodeId, PgId};
 use crate::rpc::Role;
+use crate::storage::DeviceClass;
 use crate::stripe::{Code, StripeRef, WIDTH_MAX};
 use crate::{numbered, record};
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 pub use super::feature::{FEATURE_LEVEL, Feature};
@@ -95,6 +98,10 @@ record! {
         10 -> leaving: bool,
         /// Why it is avoided although it serves, in ascending order.
         36 -> marks: Vec<DiskMark>,
+        /// Absent until its node has reported it.
+        37 -> class: Option<DeviceClass>,
+        /// The system group sets it, whatever a node says.
+        38 => pool: PoolId,
     }
 }
 
@@ -206,6 +213,7 @@ record! {
         5 => closed: bool,
         /// Slots that have moved. Each has its last move, and also an earlier one whose disk is still being drained.
         6 -> moved: Vec<MovedSlot>,
+        7 => pool: PoolId,
     }
 }
 
@@ -251,7 +259,7 @@ record! {
         4 => disks: Vec<DiskRecord>,
         5 => pgs: Vec<PlacementGroup>,
         6 => shards: Vec<ShardRecord>,
-        /// The code of new stripes.
+        /// The code of new stripes in the default pool.
         7 => code: Code,
         /// Largest fragment on disk in bytes, a multiple of the frame.
         8 => fragment_bytes_max: u32,
@@ -271,6 +279,8 @@ record! {
         25 -> guards_replicas: bool,
         /// Absent until one is made: see [`ClusterMap::security`].
         26 -> security: Option<Box<Security>>,
+        /// Absent until one is made: see [`ClusterMap::pools`].
+        27 => pools: Option<Box<Pools>>,
     }
 }
 
@@ -279,6 +289,54 @@ impl ClusterMap {
     pub fn security(&self) -> &Security {
         static NONE: Security = Security::NONE;
         self.security.as_deref().unwrap_or(&NONE)
+    }
+
+    /// Returns the pools and storage classes.
+    pub fn pools(&self) -> &Pools {
+        static NONE: Pools = Pools::NONE;
+        self.pools.as_deref().unwrap_or(&NONE)
+    }
+
+    /// Returns how a pool cuts new objects into fragments.
+    pub fn striping(&self, pool: PoolId) -> Striping {
+        let own = Striping { code: self.code, fragment_bytes_max: self.fragment_bytes_max, split_bytes: SPLIT_BYTES };
+        self.pools().get(pool).map_or(own, |record| record.striping)
+    }
+
+    /// Returns the pool that holds the first of some stripes.
+    pub fn pool_of(&self, stripes: &[StripeRef]) -> Option<PoolId> {
+        Some(self.pg(stripes.first()?.pg)?.pool)
+    }
+
+    /// Returns whether any disk is known to rotate.
+    pub fn has_rotating_disks(&self) -> bool {
+        self.disks.iter().any(|disk| disk.class == Some(DeviceClass::Hdd))
+    }
+
+    /// Returns whether a placement group takes new stripes.
+    pub fn is_open(&self, pg: &PlacementGroup) -> bool {
+        !pg.closed && pg.code == self.striping(pg.pool).code
+    }
+
+    /// Returns one pool as if it were the whole cluster: its disks, their nodes, its placement groups and its code. Planners
+    /// work on that, so they never mix pools.
+    pub fn of_pool(&self, pool: PoolId) -> Cow<'_, ClusterMap> {
+        if self.pools().pools.is_empty() {
+            return Cow::Borrowed(self);
+        }
+        let (mut map, Striping { code, fragment_bytes_max, .. }) = (self.clone(), self.striping(pool));
+        (map.code, map.fragment_bytes_max, map.next_pg) = (code, fragment_bytes_max, Some(self.first_free_pg()));
+        map.disks.retain(|disk| disk.pool == pool);
+        map.pgs.retain(|pg| pg.pool == pool);
+        let holders: BTreeSet<NodeId> = map.disks.iter().map(|disk| disk.node).collect();
+        map.nodes.retain(|node| holders.contains(&node.node));
+        Cow::Owned(map)
+    }
+
+    /// Returns the number of the next new placement group.
+    pub fn first_free_pg(&self) -> PgId {
+        let known = self.pgs.iter().map(|pg| pg.pg.0.saturating_add(1)).max().unwrap_or(0);
+        PgId(known.max(self.next_pg.map_or(0, |next| next.0)))
     }
 }
 

@@ -8,3 +8,4 @@ pub mod map;
 pub mod map_changes;
 pub(crate) mod membership;
 pub(crate) mod node_report;
+pub mod pools;

@@ -5,6 +5,7 @@ use super::layout::{LayoutPlan, PlanApproval, check_that};
 use super::state::{Cordon, DecideState, DiskHint, Restrict};
 use crate::cluster::map::{ClusterMap, DiskRecord, PlacementGroup, ShardRecord, State};
 use crate::cluster::membership::{AdmitNode, CertificateRow, ConsumeJoinToken, DenyNode, JoinTokenRow, RegisterNode};
+use crate::cluster::pools::PoolId;
 use crate::ids::{DiskId, Epoch, HybridTime, Incarnation, NodeId, PgId, WriterId};
 use crate::jobs::JOB_TEXT_BYTES_MAX;
 use crate::stripe::Code;
@@ -86,6 +87,7 @@ choice! {
         175 => EndRestrictions(NodeId),
         /// Answered with whether the disk's marks have changed, as 1 or 0.
         176 => MarkDisk(crate::repair::damage::MarkDisk),
+        700 => ChangePools(crate::cluster::pools::PoolChange),
     }
 }
 
@@ -170,7 +172,15 @@ record! {
         1 => planned_on: Epoch,
         2 => add: Vec<PlacementGroup>,
         3 => close: Vec<PgId>,
+        /// The new code of the pool that `add` is in.
         4 => code: Option<Code>,
+    }
+}
+
+impl ChangePlacement {
+    /// Returns the pool whose code it may change.
+    pub fn pool(&self) -> PoolId {
+        self.add.first().map_or(PoolId::DEFAULT, |pg| pg.pool)
     }
 }
 
@@ -232,6 +242,8 @@ record! {
         4 => rebalance: bool,
         /// Makes a repack job for this code.
         5 => repack: Option<Code>,
+        /// The pool of `placement` and `repack`.
+        6 => pool: PoolId,
     }
 }
 

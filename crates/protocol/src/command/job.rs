@@ -68,6 +68,8 @@ choice! {
         230 => LearnQuotas(crate::bucket::quotas::LearnQuotas),
         /// Deletes versions that lifecycle rules have expired.
         260 => Expire(crate::object::versions::Expire),
+        /// Gives a version whose stripes have moved its new storage class; answered with 1 if it has, else 0.
+        701 => Transition(crate::bucket::lifecycle::Transition),
         /// Delivers, tests, replays or drops the events of a queue.
         270 => ChangeQueue(crate::events::ChangeQueue),
         300 => Reseal(Box<crate::keys::reseal::Reseal>),

@@ -1,6 +1,8 @@
 //! Records of layout plans, which change the cluster's disks or erasure code, and of repacking, which rewrites stored
 //! data with another code.
 
+use crate::bucket::lifecycle::Transition;
+use crate::cluster::pools::{POOL_NAME_BYTES_MAX, PoolId, Pools};
 use crate::ids::{HybridTime, StripeId};
 use crate::jobs::{JOB_TEXT_BYTES_MAX, JobChange, StripesPlace};
 use crate::object::Body;
@@ -39,6 +41,8 @@ record! {
         /// Who wants it, and why.
         8 => by: String,
         9 => reason: String,
+        /// The pool that gets placement groups, a code or a repack. Absent: the default one.
+        10 => pool: Option<String>,
     }
 }
 
@@ -180,6 +184,8 @@ record! {
         3 => size_bytes: u64,
         /// The new stripes, each with the generation of its placement group that the writer saw.
         4 => body: Body,
+        /// The stripes move to the pool of another storage class, whose code may have less parity.
+        5 => transition: Option<Box<Transition>>,
     }
 }
 
@@ -202,19 +208,23 @@ record! {
         8 => fruitless: u64,
         /// The last row that could not be rewritten, and why.
         9 => obstacle: Option<String>,
+        /// The pool whose stripes are rewritten.
+        10 => pool: PoolId,
     }
 }
 
 impl RepackCursor {
     /// Returns the result text of a job that has rewritten everything. `plinth status` matches this text in stored
     /// jobs, so it must not change.
-    pub fn result(code: Code) -> String {
-        format!("all objects and parts have code {code}, or one that bears more losses")
+    pub fn result(pools: &Pools, pool: PoolId, code: Code) -> String {
+        let place = pools.get(pool).map(|record| format!(" in the pool {}", record.name)).unwrap_or_default();
+        format!("all objects and parts{place} have code {code}, or one that bears more losses")
     }
 
     /// Returns the cursor of a new job.
-    pub fn new(code: Code) -> Self {
+    pub fn new(pool: PoolId, code: Code) -> Self {
         RepackCursor {
+            pool,
             code,
             shards: 0,
             after: None,
@@ -237,6 +247,7 @@ impl PlanRequest {
     pub fn check(&self) -> Result<(), WireError> {
         let names: usize = self.drain.iter().chain(&self.replace).map(|name| name.len() + 1).sum();
         check_that(names <= PLAN_NAMES_BYTES_MAX, "names")?;
+        check_that(self.pool.as_ref().is_none_or(|name| name.len() <= POOL_NAME_BYTES_MAX), "pool")?;
         check_that(self.by.len() <= JOB_TEXT_BYTES_MAX, "by")?;
         check_that(self.reason.len() <= JOB_TEXT_BYTES_MAX, "reason")
     }

@@ -3,6 +3,7 @@
 use crate::iam::Acl;
 use crate::ids::{BucketId, HybridTime, RequestId, UploadId, VersionId};
 use crate::keys::encryption::Envelope;
+use crate::object::class::StorageClass;
 use crate::object::lock::{LegalHold, ObjectLock, Retention};
 use crate::object::{
     Body, Checksum, ChecksumAlgorithm, ChecksumKind, Compression, Etag, ObjectBody, PartRow, StoredHeaders, Tags,
@@ -69,6 +70,7 @@ record! {
         74 -> via: Option<WriteKind>,
         /// Makes the write a replica. Refused as `StaleGeneration`, `SourceInFuture` or `VersionDeleted`.
         130 => replica: Option<Box<Replica>>,
+        150 => class: StorageClass,
     }
 }
 
@@ -113,6 +115,7 @@ record! {
         100 => envelope: Option<Box<Envelope>>,
         /// Makes the upload a replica, whose version id is the upload id. If that upload is already open, it continues.
         130 => replica: Option<Box<Replica>>,
+        150 => class: StorageClass,
     }
 }
 

@@ -18,7 +18,7 @@ fn expectation() -> Expectation {
     Expectation { kind: ExpectationKind::Matches, etag: Some("d41d8cd98f00b204e9800998ecf8427e".into()) }
 }
 
-fn put_object() -> PutObject {
+pub fn put_object() -> PutObject {
     PutObject {
         bucket: BUCKET,
         key: key(),
@@ -33,6 +33,7 @@ fn put_object() -> PutObject {
         version: None,
         via: None,
         replica: None,
+        class: Default::default(),
     }
 }
 
@@ -47,7 +48,7 @@ fn delete_object() -> DeleteObject {
     }
 }
 
-fn create_upload() -> CreateUpload {
+pub fn create_upload() -> CreateUpload {
     CreateUpload {
         bucket: BUCKET,
         key: key(),
@@ -61,6 +62,7 @@ fn create_upload() -> CreateUpload {
         tags: Vec::new(),
         envelope: None,
         replica: None,
+        class: Default::default(),
     }
 }
 

@@ -69,6 +69,7 @@ fn rows(samples: &mut Samples) {
         lock: None,
         envelope: envelope(),
         replica: None,
+        class: Default::default(),
     };
     samples.grown(LEVEL, create);
     let copy = CopyStep {

@@ -47,7 +47,7 @@ pub fn samples(samples: &mut Samples) {
     samples.choice([Reply::Restores(vec![restore])]);
 
     let owner = Owner { bucket: BUCKET, key: key(), upload: None, part: None, ordinal: 0, offset: 0, version: None };
-    let lost = Repack { owner, old: vec![StripeId(9)], size_bytes: 0, body: Body::Stripes(vec![]) };
+    let lost = Repack { owner, old: vec![StripeId(9)], size_bytes: 0, body: Body::Stripes(vec![]), transition: None };
     let tombstone = Tombstone { key: key(), version: VersionId(0x7b), modified: TIME, until: TIME.after(3) };
     let tombstones = ImportTombstones { bucket: BUCKET, tombstones: vec![tombstone.clone()] };
     samples.record([tombstone]);

@@ -12,7 +12,7 @@ use plinth_protocol::{BucketId, Epoch, StripeId};
 const CODE: Code = Code::new(4, 2);
 const NAME: PlanName = PlanName { id: 42, hash: 0x9b1f_03c2_a7d4_5e68 };
 
-fn request() -> PlanRequest {
+pub fn request() -> PlanRequest {
     PlanRequest {
         code: Some(CODE),
         skip_down: true,
@@ -23,6 +23,7 @@ fn request() -> PlanRequest {
         repack: true,
         by: "mai".into(),
         reason: "a new rack".into(),
+        pool: Default::default(),
     }
 }
 
@@ -70,11 +71,18 @@ pub fn samples(samples: &mut Samples) {
     plans(samples);
     let approval = PlanApproval { name: NAME, by: "mai".into(), reason: "agreed".into() };
     let placement = Some(super::commands::change_placement());
-    let steps = PlanSteps { placement, drain: vec![DISK], replace: vec![DISK], rebalance: true, repack: Some(CODE) };
+    let steps = PlanSteps {
+        placement,
+        drain: vec![DISK],
+        replace: vec![DISK],
+        rebalance: true,
+        repack: Some(CODE),
+        pool: Default::default(),
+    };
     let commit = CommitPlan { approval: approval.clone(), checked_on: Epoch(42), steps: PlanSteps::default() };
     let owner =
         Owner { bucket: BucketId(7), key: "k".into(), upload: None, part: None, ordinal: 0, offset: 0, version: None };
-    let repack = Repack { owner, old: vec![StripeId(9)], size_bytes: 0, body: Body::Stripes(vec![]) };
+    let repack = Repack { owner, old: vec![StripeId(9)], size_bytes: 0, body: Body::Stripes(vec![]), transition: None };
     let after = Some(StripesPlace { holder: StripeHolder::Part, row: Bytes::from_static(b"row") });
     samples.record([approval.clone()]);
     samples.record([steps]);
@@ -85,7 +93,7 @@ pub fn samples(samples: &mut Samples) {
         total: Some(300),
         found: true,
         obstacle: Some("k: lost".into()),
-        ..RepackCursor::new(CODE)
+        ..RepackCursor::new(Default::default(), CODE)
     }]);
     samples.choice([AdminRequest::MakePlan(request()), AdminRequest::ApplyPlan(approval)]);
     samples.families([

@@ -14,7 +14,7 @@ pub fn samples(samples: &mut Samples) {
     samples.numbered(LogKeys::ALL);
 }
 
-fn bucket_scan() -> BucketScanCursor {
+pub fn bucket_scan() -> BucketScanCursor {
     BucketScanCursor {
         only: Some("b".into()),
         bucket: Some("b".into()),
@@ -41,6 +41,8 @@ fn rules(samples: &mut Samples) {
         expiration: Some(Expiration::Days(1)),
         noncurrent: Some(noncurrent),
         abort_days: Some(4),
+        noncurrent_transitions: Vec::new(),
+        transitions: Vec::new(),
     };
     samples.record([Lifecycle { rules: vec![rule.clone()], minimum_varies: true }]);
     samples.record([rule]);
@@ -64,6 +66,9 @@ fn rules(samples: &mut Samples) {
         aborted: 2,
         held: 3,
         unsteady: 4,
+        moved: None,
+        moved_bytes: None,
+        unmoved: None,
     }]);
     samples.record([bucket_scan()]);
     samples.record([place]);

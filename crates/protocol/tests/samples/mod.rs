@@ -18,6 +18,7 @@ pub mod layout;
 pub mod lifecycle;
 pub mod moves;
 pub mod object;
+pub mod pools;
 pub mod queries;
 pub mod quota;
 pub mod registry;

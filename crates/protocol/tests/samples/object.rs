@@ -50,6 +50,7 @@ pub fn object_row() -> ObjectRow {
         replicated: None,
         link: None,
         arrived: None,
+        class: Default::default(),
     }
 }
 
@@ -98,6 +99,7 @@ pub fn upload_row() -> UploadRow {
         tags: Vec::new(),
         envelope: None,
         replica: None,
+        class: Default::default(),
     }
 }
 

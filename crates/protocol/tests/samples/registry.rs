@@ -40,6 +40,8 @@ pub fn disk() -> DiskRecord {
         write_stop_bytes: None,
         leaving: false,
         marks: vec![],
+        class: None,
+        pool: Default::default(),
     }
 }
 
@@ -51,6 +53,7 @@ pub fn pg() -> PlacementGroup {
         disks: vec![DISK, DiskId(DISK.0 + 1)],
         closed: true,
         moved: vec![],
+        pool: Default::default(),
     }
 }
 
@@ -84,6 +87,7 @@ pub fn map() -> ClusterMap {
         next_pg: None,
         guards_replicas: false,
         security: None,
+        pools: None,
     }
 }
 

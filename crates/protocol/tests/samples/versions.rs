@@ -147,6 +147,7 @@ fn commands(samples: &mut Samples) {
             lock: lock(),
             via: Some(WriteKind::Copy),
             replica: None,
+            class: Default::default(),
         },
     );
     samples.grown(LEVEL, DeleteObject { bucket, key: key(), expectation: None, version, bypass: true, replica: None });
@@ -165,6 +166,7 @@ fn commands(samples: &mut Samples) {
             lock: lock(),
             envelope: None,
             replica: None,
+            class: Default::default(),
         },
     );
     samples

@@ -13,6 +13,9 @@ pub(crate) struct Variant {
     /// Messages are neither delayed nor lost by chance.
     #[arg(long)]
     pub(crate) calm: bool,
+    /// The cluster has a cold pool, and every object moves there.
+    #[arg(long)]
+    pub(crate) transitions: bool,
     /// How many clients work.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) clients: Option<u32>,
@@ -31,6 +34,9 @@ impl Variant {
     }
 
     pub(super) fn apply(&self, plan: &mut Plan) {
+        if self.transitions {
+            plan.add_cold_pool();
+        }
         plan.events.retain(|event| !self.without.contains(&event.number));
         if self.calm {
             plan.weather = Weather::default();
@@ -54,6 +60,7 @@ impl Variant {
             let numbers: Vec<String> = self.without.iter().map(usize::to_string).collect();
             options.extend(["--without".to_string(), numbers.join(",")]);
         }
+        options.extend(self.transitions.then(|| "--transitions".to_string()));
         options.extend(self.calm.then(|| "--calm".to_string()));
         options.extend(self.clients.iter().flat_map(|clients| ["--clients".to_string(), clients.to_string()]));
         options.extend(self.keys.iter().flat_map(|keys| ["--keys".to_string(), keys.to_string()]));

@@ -81,6 +81,7 @@ fn put(body: Body) -> Command {
         version: None,
         via: None,
         replica: None,
+        class: Default::default(),
     }))
 }
 

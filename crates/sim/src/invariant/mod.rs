@@ -122,6 +122,9 @@ pub(crate) fn unfinished(world: &World, gone: &[NodeId]) -> Option<String> {
         if !degraded.is_empty() {
             return Some(format!("{group} owes {degraded:?}"));
         }
+        if let Some(stripe) = crate::transitions::left_behind(&world.map, replica.object_stripes()) {
+            return Some(format!("{group} has not moved {} to the cold pool", stripe.stripe));
+        }
         if !replica.has_learned(moves) {
             return Some(format!("{group} has not gone through its rows for {moves} moves"));
         }

@@ -107,6 +107,7 @@ impl Caches {
                 version: None,
                 via: None,
                 replica: None,
+                class: Default::default(),
             };
             let group = client.group_of(bucket, &key);
             let (began, deadline) = (clock(), Instant::now() + REQUEST_MAX);

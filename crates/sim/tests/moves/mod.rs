@@ -26,7 +26,7 @@ const POLL: Duration = Duration::from_millis(200);
 const STEP_MAX: Duration = Duration::from_secs(120);
 
 /// Has a client work, and returns its result. Other clients may go on.
-fn ask<T: 'static>(world: &mut World, what: &str, work: impl AsyncFnOnce(Client) -> T + 'static) -> T {
+pub fn ask<T: 'static>(world: &mut World, what: &str, work: impl AsyncFnOnce(Client) -> T + 'static) -> T {
     let result = Rc::new(RefCell::new(None));
     let told = result.clone();
     world.client(async move |client| drop(told.replace(Some(work(client).await))));

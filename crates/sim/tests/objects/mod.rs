@@ -65,6 +65,7 @@ pub async fn commit(client: &Client, bucket: BucketId, key: &str, size_bytes: u6
         version: None,
         via: None,
         replica: None,
+        class: Default::default(),
     }));
     match client.mutate(client.group_of(bucket, key), command, None, deadline()).await.unwrap() {
         Outcome::Object(_) => {}

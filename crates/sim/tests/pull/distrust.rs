@@ -52,6 +52,7 @@ impl Test {
             lock: None,
             envelope: Some(Box::new(dek.envelope().clone())),
             replica: None,
+            class: Default::default(),
         };
         let owner = Owner { bucket, upload: Some(upload), part: Some(3), ..owner("parts") };
         let body = self.whole(owner, || Some(dek.clone()).into()).await.body;

@@ -129,7 +129,15 @@ async fn wrong_lifecycle_rules_get_the_codes_of_aws_and_nothing_is_stored() {
         ("InvalidRequest", rule("a", sizes, SOON)),
         ("InvalidRequest", rule("a", &format!("<And>{TAG}{TAG}</And>"), SOON)),
         ("InvalidRequest", rule("a", "", SOON) + &rule("b", "", SOON).replace("Filter", "Prefix")),
-        ("NotImplemented", rule("a", "", &format!("{SOON}<Transition><Days>1</Days></Transition>"))),
+        ("MalformedXML", rule("a", "", "<Transition><Days>1</Days></Transition>")),
+        (
+            "InvalidStorageClass",
+            rule("a", "", "<Transition><Days>1</Days><StorageClass>GLACIER</StorageClass></Transition>"),
+        ),
+        (
+            "InvalidStorageClass",
+            rule("a", "", "<Transition><Days>1</Days><StorageClass>STANDARD_IA</StorageClass></Transition>"),
+        ),
         ("NotImplemented", rule("a", "<Not><Prefix>keep/</Prefix></Not>", SOON)),
     ];
     for (code, rules) in cases {

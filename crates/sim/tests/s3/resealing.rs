@@ -78,6 +78,7 @@ impl<'a> Rows<'a> {
             lock: None,
             via: None,
             replica: None,
+            class: Default::default(),
         };
         self.commit(ObjectCommand::PutObject(put)).await;
     }
@@ -98,6 +99,7 @@ impl<'a> Rows<'a> {
             lock: None,
             envelope: None,
             replica: None,
+            class: Default::default(),
         };
         self.commit(ObjectCommand::CreateUpload(create)).await;
         let body = self.store(Owner { upload: Some(upload), part: Some(1), ..self.owner(key) }, size, None).await.body;

@@ -12,6 +12,7 @@ use crate::store::row_keys;
 use crate::store::{Family, View};
 use plinth_protocol::access::*;
 use plinth_protocol::backup::archive::ArchiveCommand;
+use plinth_protocol::cluster::pools::{PoolChange, PoolId, Pools};
 use plinth_protocol::iam::{DirectoryChange, Edit, Entity, KeyRow, Subject};
 use plinth_protocol::meta::{ClusterCommand, Command, IamCommand, KeyCommand, Outcome, RefusalKind};
 use plinth_protocol::object::lock::DAY_MS;
@@ -33,13 +34,6 @@ impl<V: View> Apply<'_, V> {
     fn statement(&self, security: &Security, command: &Command) -> Result<Option<String>, StateError> {
         let rounded = |until_ms: u64, unit_ms: u64| {
             until_ms.saturating_sub(self.now.millis()).saturating_add(unit_ms / 2) / unit_ms
-        };
-        let lowers = |code: Option<Code>| -> Result<_, StateError> {
-            let now = self.header()?.ok().map(|header| header.record.code);
-            Ok(code
-                .zip(now)
-                .filter(|(new, now)| new.m < now.m)
-                .map(|(new, now)| format!("lower the code from {now} to {new}")))
         };
         Ok(Some(match command {
             // Terms have ended, and nobody is left to approve.
@@ -74,11 +68,14 @@ impl<V: View> Apply<'_, V> {
             {
                 certificate_statement(row.operator.as_deref().unwrap_or_default())
             }
-            Command::Cluster(ClusterCommand::ChangePlacement(change)) => return lowers(change.code),
-            Command::Cluster(ClusterCommand::CommitPlan(plan)) => {
-                let placed = plan.steps.placement.as_ref().and_then(|change| change.code);
-                return Ok(lowers(placed)?.or(lowers(plan.steps.repack)?));
+            Command::Cluster(ClusterCommand::ChangePlacement(change)) => {
+                return self.lowers(change.pool(), change.code);
             }
+            Command::Cluster(ClusterCommand::CommitPlan(plan)) => {
+                let (pool, placed) = (plan.steps.pool, plan.steps.placement.as_ref().and_then(|change| change.code));
+                return Ok(self.lowers(pool, placed)?.or(self.lowers(pool, plan.steps.repack)?));
+            }
+            Command::Cluster(ClusterCommand::ChangePools(change)) => return self.weakens(change),
             Command::Archive(ArchiveCommand::Grant(grant)) => {
                 let recipient =
                     grant.recipient.map(|key| format!(", for the recipient {}", hex(&key))).unwrap_or_default();
@@ -95,6 +92,38 @@ impl<V: View> Apply<'_, V> {
             }
             _ => return Ok(None),
         }))
+    }
+
+    /// Returns the pools, and the code of the default one.
+    fn pools_and_code(&self) -> Result<Option<(Box<Pools>, Code)>, StateError> {
+        Ok(self.header()?.ok().map(|header| (header.record.pools.unwrap_or_default(), header.record.code)))
+    }
+
+    /// Says what a new code does, if it has less parity than a pool's present one.
+    fn lowers(&self, pool: PoolId, new: Option<Code>) -> Result<Option<String>, StateError> {
+        let Some((new, (pools, default))) = new.zip(self.pools_and_code()?) else { return Ok(None) };
+        let now = pools.get(pool).map_or(default, |record| record.striping.code);
+        let of = pools.get(pool).map(|record| format!(" of the pool {}", record.name)).unwrap_or_default();
+        Ok((new.m < now.m).then(|| format!("lower the code{of} from {now} to {new}")))
+    }
+
+    /// Says what a change does, if it sends a class to a pool with less parity than its objects get now.
+    fn weakens(&self, change: &PoolChange) -> Result<Option<String>, StateError> {
+        let mapping = match change {
+            PoolChange::Map(mapping) => Some(*mapping),
+            PoolChange::Unmap(class) => Pools::NONE.mapping(*class),
+            _ => None,
+        };
+        let Some((mapping, (pools, default))) = mapping.zip(self.pools_and_code()?) else { return Ok(None) };
+        let code = |pool| pools.get(pool).map_or(default, |record| record.striping.code);
+        let now = code(pools.mapping_or_standard(mapping.class).pool);
+        let describe = |pool| format!("the pool {} with code {}", pools.name(pool), code(pool));
+        let small =
+            mapping.small.map(|it| format!(", and those up to {} bytes to {}", it.bytes_max, describe(it.pool)));
+        let (class, small) = (mapping.class.name(), small.unwrap_or_default());
+        let is_weaker = mapping.pools().any(|pool| code(pool).m < now.m);
+        Ok(is_weaker
+            .then(|| format!("send {class} objects to {}{small}, instead of code {now}", describe(mapping.pool))))
     }
 
     /// Counts the root keys that a change makes usable, and the keys that sign sessions: their maker knows them.

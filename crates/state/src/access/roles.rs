@@ -58,7 +58,10 @@ pub(crate) fn of_command(command: &Command) -> Permitted {
             ClusterCommand::DenyNode(_) | ClusterCommand::Restrict(_) | ClusterCommand::RevokeJoinToken(_),
         ) => &[Operator, SecurityOfficer],
         Command::Cluster(
-            ClusterCommand::ConfirmTime | ClusterCommand::Cordon(_) | ClusterCommand::CreateJoinToken(_),
+            ClusterCommand::ConfirmTime
+            | ClusterCommand::Cordon(_)
+            | ClusterCommand::ChangePools(_)
+            | ClusterCommand::CreateJoinToken(_),
         ) => OPERATORS,
         Command::Iam(IamCommand::ChangeDirectory(change)) if change.account == ACCOUNT_NONE => OFFICERS,
         Command::Iam(IamCommand::RevokeAccessKey(_)) => &[AccountAdministrator, SecurityOfficer],

@@ -183,6 +183,7 @@ impl Words<'_> {
             CreatePlan(it) => because(&it.request.reason, act("MakePlan", cluster(), format!("{:?}", it.request))),
             CommitPlan(it) => because(&it.approval.reason, act("ApplyPlan", named("plan", it.approval.name), "")),
             ChangePlacement(it) => act("ChangePlacement", cluster(), format!("{} groups, {:?}", it.add.len(), it.code)),
+            ChangePools(it) => act("ChangePools", cluster(), format!("{it:?}")),
             SetLeaving(it) => act(if it.leaving { "DrainDisks" } else { "ReturnDisks" }, cluster(), disks(&it.disks)),
             SetVoters(it) => act("SetVoters", named("group", it.shard.group.0), format!("{:?}", it.shard.voters)),
             DecideState(it) => {
@@ -251,10 +252,10 @@ impl Words<'_> {
             ChangeQueue(it) => act("ChangeEvents", named("target", &it.queue.target), format!("{:?}", it.change)),
             ChangeCopies(it) => act("ChangeReplication", cluster(), format!("{:?} {:?}", it.queue, it.change)),
             RecoverKeys(it) => act("RecoverBucket", cluster(), format!("{:?} {}", it.moment, it.prefix)),
-            FillIn(_) | FinishDeletes(_) | TakeApart | Repack(_) | LearnMoves(_) | ScanMoved | Condemn(_)
-            | SettleMoves(_) | LeaseJob(_) | ReportJob(_) | IssueToken(_) | MarkMissing(_) | RecordDamage(_)
-            | AdvanceSafePoint(_) | HoldRead(_) | ReleaseRead(_) | ParkDeletes(_) | LearnQuotas(_) | Reseal(_)
-            | QueueCopies(_) | FillClone(_) | ReportUpgrade(_) => return None,
+            FillIn(_) | FinishDeletes(_) | TakeApart | Repack(_) | Transition(_) | LearnMoves(_) | ScanMoved
+            | Condemn(_) | SettleMoves(_) | LeaseJob(_) | ReportJob(_) | IssueToken(_) | MarkMissing(_)
+            | RecordDamage(_) | AdvanceSafePoint(_) | HoldRead(_) | ReleaseRead(_) | ParkDeletes(_)
+            | LearnQuotas(_) | Reseal(_) | QueueCopies(_) | FillClone(_) | ReportUpgrade(_) => return None,
         })
     }
 

@@ -351,6 +351,7 @@ impl<V: View> Apply<'_, V> {
             lock: None,
             envelope: envelope.clone(),
             replica: None,
+            class: Default::default(),
         };
         self.put(Family::Uploads, row_keys::upload(bucket, key, upload), &row);
         count_up(&mut self.shard.record.uploads, 1);

@@ -62,6 +62,7 @@ pub(crate) fn linked(bucket: BucketId, row: &ObjectRow) -> ObjectRow {
         checksum: row.checksum.clone(),
         tags: row.tags.clone(),
         encryption: row.encryption,
+        class: row.class,
         link: Some(Box::new(owner_of(bucket, row))),
         ..ObjectRow::new(row.size_bytes, row.etag.clone(), row.modified, row.request)
     }

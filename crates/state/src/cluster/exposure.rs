@@ -6,6 +6,7 @@ use super::layout::expected_candidates;
 use super::placement::{Candidate, Spread};
 use plinth_protocol::DiskId;
 use plinth_protocol::cluster::map::{ClusterMap, NodeRecord, PlacementGroup};
+use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::meta::{JobKind, JobRow, JobState, RepackCursor};
 use plinth_protocol::stripe::Code;
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,14 +52,26 @@ impl Exposure {
     }
 }
 
-/// Whether the latest of these jobs' repacks has given stored data the map's code.
-pub fn is_repacked(map: &ClusterMap, jobs: &[JobRow]) -> bool {
+/// Returns the pool whose stored data the latest of these jobs' repacks has given the pool's code.
+pub fn repacked(map: &ClusterMap, jobs: &[JobRow]) -> Option<PoolId> {
     let latest = jobs.iter().filter(|job| job.kind == JobKind::Repack).max_by_key(|job| job.id);
-    latest.is_some_and(|job| job.state == JobState::Done && job.result == Some(RepackCursor::result(map.code)))
+    let result = latest.filter(|job| job.state == JobState::Done)?.result.as_ref()?;
+    map.pools().ids().find(|pool| *result == RepackCursor::result(map.pools(), *pool, map.striping(*pool).code))
 }
 
-/// Returns the smallest single loss that would lose data. After a repack, the groups that it has emptied don't count.
-pub fn judge(map: &ClusterMap, is_repacked: bool) -> Option<Exposure> {
+/// Returns a single loss that would lose data, of the first pool that has one. The groups that a repack has emptied don't
+/// count.
+pub fn judge(map: &ClusterMap, repacked: Option<PoolId>) -> Option<Exposure> {
+    map.pools().ids().find_map(|pool| {
+        let Exposure { loss, text, command } = judge_pool(&map.of_pool(pool), repacked == Some(pool))?;
+        let place = map.pools().get(pool).map(|record| format!("in the pool {}, ", record.name)).unwrap_or_default();
+        let command = command.map(|command| command + &map.pools().option(pool));
+        Some(Exposure { loss, text: place + &text, command })
+    })
+}
+
+/// Returns the smallest single loss that would lose data.
+fn judge_pool(map: &ClusterMap, is_repacked: bool) -> Option<Exposure> {
     let holds_data = |pg: &&PlacementGroup| !is_repacked || pg.code == map.code || pg.code.m > map.code.m;
     let groups: Vec<&PlacementGroup> = map.pgs.iter().filter(holds_data).collect();
     let candidates = expected_candidates(map);

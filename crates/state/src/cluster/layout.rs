@@ -4,7 +4,7 @@
 //!
 //! - Disks that are down, or on nodes that are down, keep their slots: they are expected back, and writers avoid their
 //!   groups meanwhile. They are left out only on request.
-//! - The erasure code stays. It follows the table of [`Code::for_domains`] only if it did before, failure domains were
+//! - The erasure code stays. That of the default pool follows the table of [`Code::for_domains`] only if it did before, failure domains were
 //!   added, and the table's code tolerates at least as many losses over at least as many domains.
 //! - Failures never cause two fragments of a stripe to share a failure domain. That takes a request that names the
 //!   code, or a cluster that has fewer domains than its code has fragments.
@@ -12,6 +12,7 @@
 
 use super::placement::{Candidate, PlacementError, Spread, count_domains, plan_over};
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, NodeRecord, PlacementGroup, State};
+use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::meta::{ChangePlacement, LayoutOutcome, LayoutRequest};
 use plinth_protocol::stripe::{Code, MATRIX_VANDERMONDE, WIDTH_MAX};
 use plinth_protocol::{DiskId, NodeId, Role};
@@ -67,16 +68,19 @@ fn without(left_out: &[String]) -> String {
     }
 }
 
-/// Decides a request against a map: the change to commit, where there is one, and what to tell.
+/// Decides a request for one pool: the change to commit, where there is one, and what to tell.
 pub fn arrange(
     map: &ClusterMap,
+    pool: PoolId,
     request: &LayoutRequest,
 ) -> Result<(Option<ChangePlacement>, LayoutOutcome), LayoutError> {
+    let map = &*map.of_pool(pool);
     let seats = seats(map, request.skip_down);
     let candidates = || seats.taken.iter().map(|(disk, node)| candidate(disk, node)).collect::<Vec<_>>();
     let code = match request.code {
         Some(code) => checked(code)?,
-        None => default_code(map, &candidates()),
+        None if pool == PoolId::DEFAULT => default_code(map, &candidates()),
+        None => map.code,
     };
     if code.m < map.code.m && !request.less_redundancy {
         return Err(LayoutError::LessRedundancy { from: map.code, to: code });
@@ -85,9 +89,9 @@ pub fn arrange(
     let spread = Spread::of(&candidates(), code).filter(|spread| spread.is_allowed(code));
     let Some(spread) = spread.filter(|spread| spread.per_domain == 1 || may_share(spread)) else {
         let error = PlacementError::Domains { code, domains: count_domains(&candidates()) };
-        return Err(refusal(map, request, &seats, error));
+        return Err(refusal(map, pool, request, &seats, error));
     };
-    let change = plan_over(map, candidates(), code).map_err(|error| refusal(map, request, &seats, error))?;
+    let change = plan_over(map, candidates(), code).map_err(|error| refusal(map, pool, request, &seats, error))?;
     let open: Vec<&PlacementGroup> = map.pgs.iter().filter(|pg| !pg.closed).collect();
     let changed = !is_settled(&open, &change, code) || is_crowded(&open, &candidates(), spread);
     let names = |disks: &[(&DiskRecord, &NodeRecord)]| disks.iter().map(|(disk, _)| disk.name.clone()).collect();
@@ -183,14 +187,20 @@ fn default_code(map: &ClusterMap, candidates: &[Candidate]) -> Code {
     if follows && table.m >= map.code.m && table.width() >= map.code.width() { table } else { map.code }
 }
 
-fn refusal(map: &ClusterMap, request: &LayoutRequest, seats: &Seats<'_>, error: PlacementError) -> LayoutError {
+fn refusal(
+    map: &ClusterMap,
+    pool: PoolId,
+    request: &LayoutRequest,
+    seats: &Seats<'_>,
+    error: PlacementError,
+) -> LayoutError {
     match error {
         PlacementError::Groups(groups) => LayoutError::Groups(groups),
         PlacementError::Domains { code, domains } => {
             let other = Code::for_domains(domains);
             let skip = if request.skip_down { " --skip-down" } else { "" };
             let less = if other.m < map.code.m { " --less-redundancy" } else { "" };
-            let remedy = format!("plinth layout plan{skip} --code {other}{less}");
+            let remedy = format!("plinth layout plan{}{skip} --code {other}{less}", map.pools().option(pool));
             let left_out = seats.left_out.iter().map(|(disk, _)| disk.name.clone()).collect();
             LayoutError::Domains { code, domains, left_out, remedy }
         }
@@ -223,13 +233,13 @@ mod tests {
     }
 
     fn told(map: &ClusterMap, request: &LayoutRequest) -> (bool, String, Vec<String>, Vec<String>) {
-        let (change, outcome) = arrange(map, request).unwrap();
+        let (change, outcome) = arrange(map, PoolId::DEFAULT, request).unwrap();
         assert_eq!(change.is_some(), outcome.changed && !request.dry_run);
         (outcome.changed, outcome.code.to_string(), outcome.kept_down, outcome.left_out)
     }
 
     fn apply(map: &mut ClusterMap, request: &LayoutRequest) {
-        let change = arrange(map, request).unwrap().0.expect("a change");
+        let change = arrange(map, PoolId::DEFAULT, request).unwrap().0.expect("a change");
         map.pgs.iter_mut().filter(|pg| change.close.contains(&pg.pg)).for_each(|pg| pg.closed = true);
         map.pgs.extend(change.add);
         map.code = change.code.unwrap_or(map.code);
@@ -270,7 +280,7 @@ mod tests {
         let mut map = founded(5, 1, Code::new(3, 2));
         map.nodes[4].state = State::Down;
         let skip = LayoutRequest { skip_down: true, ..by_default() };
-        let error = arrange(&map, &skip).unwrap_err();
+        let error = arrange(&map, PoolId::DEFAULT, &skip).unwrap_err();
         let text = error.to_string();
         assert!(text.contains("needs 5 failure domains and there are 4 without s5/d0"), "{text}");
         assert!(text.ends_with("plinth layout plan --skip-down --code 2+2"), "{text}");
@@ -279,10 +289,10 @@ mod tests {
         // Two gone: what is left bears one loss less, which takes one more word.
         map.nodes[3].state = State::Down;
         map.nodes[2].state = State::Down;
-        let text = arrange(&map, &skip).unwrap_err().to_string();
+        let text = arrange(&map, PoolId::DEFAULT, &skip).unwrap_err().to_string();
         assert!(text.ends_with("plinth layout plan --skip-down --code 1+1 --less-redundancy"), "{text}");
         let less = LayoutRequest { code: Some(Code::new(1, 1)), ..skip };
-        assert!(matches!(arrange(&map, &less), Err(LayoutError::LessRedundancy { .. })));
+        assert!(matches!(arrange(&map, PoolId::DEFAULT, &less), Err(LayoutError::LessRedundancy { .. })));
         assert!(told(&map, &LayoutRequest { less_redundancy: true, ..less }).0);
     }
 
@@ -295,7 +305,10 @@ mod tests {
         assert!(!told(&map, &by_default()).0, "once is enough");
         let mut narrow = founded(5, 1, Code::new(3, 2));
         narrow.disks[0].state = State::Failed;
-        assert!(matches!(arrange(&narrow, &by_default()), Err(LayoutError::Domains { domains: 4, .. })));
+        assert!(matches!(
+            arrange(&narrow, PoolId::DEFAULT, &by_default()),
+            Err(LayoutError::Domains { domains: 4, .. })
+        ));
     }
 
     #[test]
@@ -321,7 +334,8 @@ mod tests {
         let mut map = founded(3, 1, Code::new(1, 2));
         map.nodes.push(node(4));
         map.disks.push(disk(4, 0));
-        let (change, outcome) = arrange(&map, &LayoutRequest { dry_run: true, ..by_default() }).unwrap();
+        let (change, outcome) =
+            arrange(&map, PoolId::DEFAULT, &LayoutRequest { dry_run: true, ..by_default() }).unwrap();
         assert!(change.is_none() && outcome.changed && outcome.added > 0 && outcome.dry_run);
     }
 
@@ -330,7 +344,7 @@ mod tests {
         let map = founded(6, 1, Code::new(3, 2));
         for code in [Code { matrix: 9, k: 3, m: 2 }, Code::new(0, 2), Code::new(200, 100)] {
             let request = LayoutRequest { code: Some(code), ..by_default() };
-            assert_eq!(arrange(&map, &request).unwrap_err(), LayoutError::Code(code));
+            assert_eq!(arrange(&map, PoolId::DEFAULT, &request).unwrap_err(), LayoutError::Code(code));
         }
     }
 }

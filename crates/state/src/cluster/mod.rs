@@ -8,6 +8,7 @@ pub(crate) mod leaving;
 pub(crate) mod map_changes;
 pub mod placement;
 pub mod plans;
+pub(crate) mod pools;
 pub mod rebalance;
 pub(crate) mod registry;
 pub mod replacement;

@@ -17,6 +17,7 @@ pub(crate) use arithmetic::{SLOT, mix};
 pub use spread::{Candidate, Spread, count_domains};
 
 use plinth_protocol::cluster::map::{ClusterMap, PlacementGroup, State};
+use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::meta::ChangePlacement;
 use plinth_protocol::stripe::Code;
 use plinth_protocol::{DiskId, PgId, Role};
@@ -48,16 +49,16 @@ pub enum PlacementError {
 }
 
 /// Plans placement over the disks of a map that are up, on nodes that are up, with this code; closes the groups that
-/// are open.
+/// are open. The disks must be of one pool ([`ClusterMap::of_pool`]).
 pub fn plan(map: &ClusterMap, code: Code) -> Result<ChangePlacement, PlacementError> {
     plan_over(map, candidates(map), code)
 }
 
 /// As [`plan`], over disks that the caller chose.
 pub fn plan_over(map: &ClusterMap, candidates: Vec<Candidate>, code: Code) -> Result<ChangePlacement, PlacementError> {
-    let known = map.pgs.iter().map(|pg| pg.pg.0.saturating_add(1)).max().unwrap_or(0);
-    let first = known.max(map.next_pg.map_or(0, |next| next.0));
-    let add = build(&candidates, code, PgId(first))?;
+    let mut add = build(&candidates, code, map.first_free_pg())?;
+    let pool = map.disks.first().map(|disk| disk.pool).unwrap_or_default();
+    add.iter_mut().for_each(|pg| pg.pool = pool);
     let close = map.pgs.iter().filter(|pg| !pg.closed).map(|pg| pg.pg).collect();
     let code = (code != map.code).then_some(code);
     Ok(ChangePlacement { planned_on: map.epoch, add, close, code })
@@ -139,6 +140,7 @@ pub fn build(candidates: &[Candidate], code: Code, first: PgId) -> Result<Vec<Pl
             disks: next_group(number),
             closed: false,
             moved: Vec::new(),
+            pool: PoolId::DEFAULT,
         })
         .collect())
 }
@@ -378,6 +380,8 @@ mod tests {
             write_stop_bytes: None,
             leaving: false,
             marks: vec![],
+            class: None,
+            pool: Default::default(),
         };
         let map = ClusterMap {
             cluster: ClusterId(1),
@@ -396,6 +400,7 @@ mod tests {
             next_pg: None,
             guards_replicas: false,
             security: None,
+            pools: None,
         };
         let plan = plan(&map, Code::new(1, 2)).unwrap();
         assert_eq!((plan.code, plan.add[0].code, plan.add[0].disks.len()), (None, Code::new(1, 2), 3));

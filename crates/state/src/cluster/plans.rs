@@ -112,6 +112,15 @@ impl<V: View> Apply<'_, V> {
                 return Ok(refuse(RefusalKind::NoSuchDisk, format!("disk {disk} is unknown or retired")));
             }
         }
+        // A cluster has one repack at a time, and a new code cancels it.
+        let recodes = steps.repack.or(steps.placement.as_ref().and_then(|placement| placement.code)).is_some();
+        let is_of_other_pool = |job: &JobRow| {
+            let cursor = job.cursor.as_ref().filter(|_| job.kind == JobKind::Repack && !job.state.is_finished());
+            cursor.and_then(|bytes| RepackCursor::decode(bytes).ok()).is_some_and(|cursor| cursor.pool != steps.pool)
+        };
+        if recodes && self.registered(row_keys::registry::JOB)?.iter().any(is_of_other_pool) {
+            return Ok(refuse(RefusalKind::PreconditionFailed, "the repack of another pool has not ended"));
+        }
         // The only step that can still be refused comes first.
         if let Some(placement) = &steps.placement
             && let refused @ Outcome::Refused(_) = self.change_placement(placement)?
@@ -155,7 +164,7 @@ impl<V: View> Apply<'_, V> {
             self.create_job(&job(JobKind::Rebalance, None))?;
         }
         if let Some(code) = commit.steps.repack {
-            self.create_job(&job(JobKind::Repack, Some(RepackCursor::new(code).to_bytes())))?;
+            self.create_job(&job(JobKind::Repack, Some(RepackCursor::new(commit.steps.pool, code).to_bytes())))?;
         }
         Ok(())
     }

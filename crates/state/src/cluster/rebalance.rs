@@ -54,10 +54,15 @@ pub fn slot_bytes(map: &ClusterMap) -> BTreeMap<DiskId, u64> {
 
 /// Plans moves. Groups that have a moving slot wait; those with a disk that is lost, leaving or down are left alone.
 pub fn plan(map: &ClusterMap) -> Rebalance {
+    let mut plan = Rebalance::default();
+    map.pools().ids().for_each(|pool| plan_pool(&map.of_pool(pool), &mut plan));
+    plan
+}
+
+fn plan_pool(map: &ClusterMap, plan: &mut Rebalance) {
     let mut balance = Balance::new(map);
     let mut groups: Vec<&PlacementGroup> = map.pgs.iter().collect();
     groups.sort_unstable_by_key(|pg| (!pg.closed, pg.pg));
-    let mut plan = Rebalance::default();
     for (number, pg) in groups.iter().enumerate() {
         if number > 0 && groups[number - 1].closed != pg.closed {
             // Open groups hold little yet: they don't make up for what old ones have too much.
@@ -69,7 +74,6 @@ pub fn plan(map: &ClusterMap) -> Rebalance {
         let next = moves.first().filter(|_| !is_moving).and_then(|&(slot, to)| with_disk(pg, slot, to));
         plan.groups.extend(next);
     }
-    plan
 }
 
 /// Returns the next generation of a group, in which a slot has another disk.
@@ -250,6 +254,7 @@ mod tests {
             next_pg: None,
             guards_replicas: false,
             security: None,
+            pools: None,
         };
         grow(&mut map, nodes);
         map
@@ -284,6 +289,8 @@ mod tests {
                     write_stop_bytes: None,
                     leaving: false,
                     marks: vec![],
+                    class: None,
+                    pool: Default::default(),
                 });
             }
         }

@@ -100,6 +100,7 @@ impl<V: View> Apply<'_, V> {
             next_pg: map.next_pg,
             guards_replicas: map.guards_replicas,
             security: map.security.clone(),
+            pools: map.pools.clone(),
         };
         self.put_header(&Kept::new(header));
         for node in &map.nodes {
@@ -228,7 +229,8 @@ impl<V: View> Apply<'_, V> {
         }
         let key = row_keys::disk(disk.disk);
         let Some(mut row) = self.read_kept::<DiskRecord>(Family::Registry, &key)? else {
-            self.put(Family::Registry, key, &DiskRecord { marks: self.first_marks(disk.node)?, ..disk.clone() });
+            let pool = header.record.pools.as_ref().map(|pools| pools.of_new_disk(disk.class)).unwrap_or_default();
+            self.put(Family::Registry, key, &DiskRecord { marks: self.first_marks(disk.node)?, pool, ..disk.clone() });
             self.note_disk_state(None, disk)?;
             self.bump_epoch(header);
             return Ok(Outcome::Done);
@@ -247,7 +249,8 @@ impl<V: View> Apply<'_, V> {
         // An operator's request outlives restarts; another disk under this id is not meant by it.
         let leaving = known.leaving && disk.incarnation == known.incarnation;
         row.record = DiskRecord { state, used_bytes, quarantined, write_stop_bytes, leaving, ..disk.clone() };
-        // Marks are not for the node to set.
+        // Marks and pools are not for the node to set.
+        (row.record.pool, row.record.class) = (known.pool, disk.class.or(known.class));
         row.record.marks.clone_from(&known.marks);
         if row.record != known {
             self.rewrite(key, &row);
@@ -323,7 +326,10 @@ impl<V: View> Apply<'_, V> {
             row.record.closed = true;
             self.rewrite(row_keys::pg(row.record.pg), &row);
         }
-        header.record.code = change.code.unwrap_or(header.record.code);
+        let MapHeader { pools, code, .. } = &mut header.record;
+        let own = pools.iter_mut().flat_map(|all| &mut all.pools).find(|record| record.pool == change.pool());
+        let code = own.map_or(code, |record| &mut record.striping.code);
+        *code = change.code.unwrap_or(*code);
         self.bump_epoch(header);
         Ok(Outcome::Done)
     }
@@ -338,12 +344,17 @@ impl<V: View> Apply<'_, V> {
             )));
         }
         for disk in &pg.disks {
-            if self.get(Family::Registry, &row_keys::disk(*disk))?.is_none() {
+            let Some(record) = self.read::<DiskRecord>(Family::Registry, &row_keys::disk(*disk))? else {
                 return Ok(Err(refusal(RefusalKind::NoSuchDisk, format!("disk {disk} is not registered"))));
+            };
+            if record.pool != pg.pool {
+                return Ok(Err(refusal(RefusalKind::StaleEpoch, format!("{} is in another pool", record.name))));
             }
         }
         let known: Option<PlacementGroup> = self.read(Family::Registry, &row_keys::pg(pg.pg))?;
-        if known.is_some_and(|known| known.generation >= pg.generation || known.code != pg.code) {
+        if known
+            .is_some_and(|known| known.generation >= pg.generation || (known.code, known.pool) != (pg.code, pg.pool))
+        {
             return Ok(Err(refusal(RefusalKind::AlreadyExists, format!("{} exists in this generation", pg.pg))));
         }
         Ok(Ok(()))

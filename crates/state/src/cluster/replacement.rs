@@ -1,6 +1,6 @@
 //! The replacement planner: chooses new disks for the slots of disks that are lost or being drained.
 //!
-//! Pure and deterministic, like [`placement`](super::placement). A slot goes to the disk with the fewest slots for its
+//! Pure and deterministic, like [`placement`](super::placement). A slot goes to the disk of its pool with the fewest slots for its
 //! size, in a failure domain that the slot's group does not use yet. The slot's fragments are rebuilt there, or copied
 //! if the old disk is being drained. A group with too few readable disks keeps its disks: some of them may come back,
 //! and nothing could be rebuilt without them. A moving slot that loses its target disk returns to its source if no
@@ -12,6 +12,7 @@
 
 use super::placement::{Candidate, candidates, mix};
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, Feature, MovedSlot, PlacementGroup, State};
+use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::meta::ChangePlacement;
 use plinth_protocol::{DiskId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,10 +73,12 @@ pub fn plan(map: &ClusterMap) -> Option<ChangePlacement> {
 /// As [`plan`], and also for the groups with too few readable disks that have the disk `unneeded`: the caller knows that no
 /// stripe needs it.
 pub fn plan_without(map: &ClusterMap, unneeded: Option<DiskId>) -> Option<ChangePlacement> {
-    let mut groups = waiting(map).peekable();
-    groups.peek()?;
-    let mut planner = Planner::new(map);
-    let add: Vec<PlacementGroup> = groups.filter_map(|pg| planner.replace(pg, unneeded)).take(GROUPS_MAX).collect();
+    let pools: BTreeSet<PoolId> = waiting(map).map(|pg| pg.pool).collect();
+    let mut add = Vec::new();
+    for map in pools.into_iter().map(|pool| map.of_pool(pool)) {
+        let (mut planner, room) = (Planner::new(&map), GROUPS_MAX - add.len());
+        add.extend(waiting(&map).filter_map(|pg| planner.replace(pg, unneeded)).take(room));
+    }
     (!add.is_empty()).then(|| ChangePlacement { planned_on: map.epoch, add, close: Vec::new(), code: None })
 }
 
@@ -265,6 +268,7 @@ mod tests {
             next_pg: None,
             guards_replicas: false,
             security: None,
+            pools: None,
         };
         map.pgs = placement::plan(&map, code).unwrap().add;
         map
@@ -283,6 +287,8 @@ mod tests {
             write_stop_bytes: None,
             leaving: false,
             marks: vec![],
+            class: None,
+            pool: Default::default(),
         }
     }
 

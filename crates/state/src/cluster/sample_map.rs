@@ -32,6 +32,8 @@ pub(crate) fn disk(id: u64, number: u64) -> DiskRecord {
         write_stop_bytes: None,
         leaving: false,
         marks: vec![],
+        class: None,
+        pool: Default::default(),
     }
 }
 
@@ -54,6 +56,7 @@ pub fn founded(nodes: u64, disks: u64, code: Code) -> ClusterMap {
         next_pg: None,
         guards_replicas: false,
         security: None,
+        pools: None,
     };
     map.pgs = placement::plan(&map, code).expect("the test gives enough disks").add;
     map

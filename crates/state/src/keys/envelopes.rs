@@ -142,6 +142,7 @@ fn changed_bucket(command: &Command) -> Option<(BucketId, bool)> {
         Command::Import(ImportCommand::Import(import)) => (import.bucket, false),
         Command::Import(ImportCommand::ImportPart(import)) => (import.bucket, false),
         Command::Job(JobCommand::Expire(expire)) => (expire.bucket, true),
+        Command::Job(JobCommand::Transition(transition)) => (transition.bucket, true),
         Command::Job(JobCommand::Reseal(reseal)) => (reseal.bucket, false),
         Command::Job(JobCommand::FillClone(clone)) => (*clone, false),
         Command::Job(JobCommand::RecoverKeys(recover)) => (recover.moment.bucket, false),

@@ -15,6 +15,7 @@ use plinth_protocol::cluster::map::{DiskMark, Feature, State};
 use plinth_protocol::events::{ChangeQueue, QueueChange};
 use plinth_protocol::meta::*;
 use plinth_protocol::object::PartRow;
+use plinth_protocol::object::class::StorageClass;
 use plinth_protocol::repair::damage::MarkDisk;
 use plinth_protocol::replication::{ChangeCopies, CopyChange, Replica, ReplicationChange};
 use plinth_protocol::{GROUP_SYSTEM, GroupId, NodeId, RequestId, Role};
@@ -133,12 +134,12 @@ commands! { apply, request, whole:
         RegisterWriter(node) => System, GATEWAYS, Base, apply.register_writer(*node);
         Found(founding) => System, NOBODY, Base, apply.found(founding);
         RegisterNode(register) => System, METADATA, Base, apply.register_node(register);
-        // Voters of level 1 pass over the field, and their epochs would move differently.
-        RegisterDisk(disk) => System, STORAGE, if disk.write_stop_bytes.is_some() { WriteStop } else { Base }, apply.register_disk(disk);
+        RegisterDisk(disk) => System, STORAGE, disk_feature(disk), apply.register_disk(disk);
         // A node says of itself that it stops.
         SetNodeState(set) => System, NODES, Base, apply.set_node_state(set);
         SetDiskState(set) => System, STORAGE, Base, apply.set_disk_state(set);
         ChangePlacement(change) => System, NOBODY, if moves_slots(change) { SlotMoves } else { Base }, apply.change_placement(change);
+        ChangePools(change) => System, OPERATORS, Pools, apply.change_pools(change);
         DecideState(decide) => System, NOBODY, StateNotes, apply.decide_state(decide);
         HintDisk(hint) => System, GATEWAYS, SlowDisks, apply.hint_disk(hint);
         MarkDisk(mark) => System, markers(mark), DamageRecords, apply.mark_disk(mark);
@@ -206,7 +207,8 @@ commands! { apply, request, whole:
         FillClone(bucket) => Shards, GATEWAYS, Snapshots, apply.fill_clone(*bucket);
         RecoverKeys(recover) => Shards, if recover.began.is_some() { GATEWAYS } else { OPERATORS }, Snapshots, apply.recover_keys(request, recover);
         TakeApart => Shards, NOBODY, StrictRules, apply.take_apart();
-        Repack(repack) => Shards, GATEWAYS, LayoutPlans, apply.repack(repack);
+        Repack(repack) => Shards, GATEWAYS, if repack.transition.is_some() { Pools } else { LayoutPlans }, apply.repack(repack);
+        Transition(transition) => Shards, GATEWAYS, Pools, apply.change_class(transition);
         LearnMoves(moves) => Shards, NOBODY, SlotMoves, apply.learn_moves(moves);
         LearnQuotas(learn) => Shards, NOBODY, Quotas, apply.learn_quotas(learn);
         ScanMoved => Shards, NOBODY, SlotMoves, apply.scan_moved();
@@ -387,7 +389,19 @@ fn transaction_feature(transaction: &Transaction) -> Feature {
     if transaction.steps.iter().any(is_coded) { Feature::Encryption } else { Feature::Versions }
 }
 
+/// Older voters pass over the newer fields, and their epochs would move differently.
+fn disk_feature(disk: &plinth_protocol::cluster::map::DiskRecord) -> Feature {
+    match disk.write_stop_bytes {
+        _ if disk.class.is_some() || disk.pool != Default::default() => Feature::Pools,
+        Some(_) => Feature::WriteStop,
+        None => Feature::Base,
+    }
+}
+
 fn put_feature(put: &PutObject) -> Feature {
+    if put.class != StorageClass::Standard {
+        return Feature::Pools;
+    }
     if let Some(replica) = &put.replica {
         return replica_feature(replica);
     }
@@ -400,6 +414,9 @@ fn put_feature(put: &PutObject) -> Feature {
 }
 
 fn upload_feature(create: &CreateUpload) -> Feature {
+    if create.class != StorageClass::Standard {
+        return Feature::Pools;
+    }
     if let Some(replica) = &create.replica {
         return replica_feature(replica);
     }

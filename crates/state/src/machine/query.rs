@@ -440,6 +440,7 @@ fn bare_map<V: View>(view: &V, header: MapHeader) -> Result<ClusterMap, StateErr
         next_pg: header.next_pg,
         guards_replicas: header.guards_replicas,
         security: header.security,
+        pools: header.pools,
     })
 }
 

@@ -104,6 +104,8 @@ pub fn row_operations(command: &Command) -> usize {
         }
         Command::Cluster(ClusterCommand::SettleRebuilt(groups)) => EACH + 6 * groups.len(),
         Command::Cluster(ClusterCommand::ChangePlacement(change)) => EACH + 6 * (change.add.len() + change.close.len()),
+        // It reads all placement groups.
+        Command::Cluster(ClusterCommand::ChangePools(_)) => ENTRY_ROWS_MAX,
         Command::Job(JobCommand::LearnMoves(moves)) => EACH + 2 * moves.groups.len(),
         Command::Iam(IamCommand::ChangeDirectory(change)) => EACH + 2 * EACH * change.edits.len(),
         Command::Iam(IamCommand::RewrapSecrets(changes)) => EACH + 2 * EACH * changes.len(),
@@ -177,6 +179,7 @@ fn check_command(command: &Command) -> Checked {
         Command::Cluster(ClusterCommand::SetDiskState(set)) => check_report(set),
         Command::Cluster(ClusterCommand::SetLeaving(set)) => check_that(set.disks.len() <= LEAVING_DISKS_MAX, "disks"),
         Command::Cluster(ClusterCommand::ChangePlacement(change)) => check_placement(change),
+        Command::Cluster(ClusterCommand::ChangePools(change)) => change.check(),
         Command::Cluster(ClusterCommand::CreatePlan(plan)) => plan.request.check(),
         Command::Cluster(ClusterCommand::CommitPlan(commit)) => {
             commit.check().and(commit.steps.placement.iter().try_for_each(check_placement))
@@ -469,7 +472,11 @@ fn check_job(command: &JobCommand) -> Checked {
             let is_sorted = found.bad.is_sorted_by(|one, next| one.index < next.index);
             check_that(is_sorted && found.bad.iter().all(|bad| is_stored(bad.index)), "bad")
         }
-        JobCommand::Repack(repack) => check_owner(&repack.owner).and(repack.body.check(repack.size_bytes)),
+        JobCommand::Repack(repack) => {
+            repack.transition.iter().try_for_each(|transition| check_key(&transition.version.key))?;
+            check_owner(&repack.owner).and(repack.body.check(repack.size_bytes))
+        }
+        JobCommand::Transition(transition) => check_key(&transition.version.key),
         JobCommand::Reseal(reseal) => check_key(&reseal.key).and(match &reseal.content.body {
             Body::Parts(spans) => check_that(spans.is_empty(), "parts"),
             body => check_body(body, reseal.content.compression.as_deref(), reseal.size_bytes),

@@ -122,7 +122,7 @@ impl<V: View> Apply<'_, V> {
         let mut headers = append.headers.clone();
         (row.acl, row.tags) = (append.acl.clone(), append.tags.clone());
         if let Some(old) = &current {
-            (row.acl, row.tags) = (old.acl.clone(), old.tags.clone());
+            (row.acl, row.tags, row.class) = (old.acl.clone(), old.tags.clone(), old.class);
             let body: Option<ObjectBody> = self.read(Family::Bodies, &Holder::of_object(bucket, key, old).row())?;
             let kind = |envelope: &Option<Box<Envelope>>| envelope.as_ref().map(|it| it.kms.clone());
             // Neither the request nor the time of an object tells that it has been encrypted otherwise.

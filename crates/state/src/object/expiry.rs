@@ -1,5 +1,5 @@
-//! Deletes object versions that lifecycle rules have expired. The lifecycle job decides from a listing, so a version is
-//! deleted only if it has not changed since that listing.
+//! Deletes object versions that lifecycle rules have expired, and changes the storage class of others. The lifecycle job
+//! decides from a listing, so either happens only to a version that has not changed since that listing.
 
 use super::version_lookup::{self, Version};
 use crate::StateError;
@@ -7,8 +7,10 @@ use crate::events::Subject;
 use crate::machine::apply::{Apply, decided, refuse};
 use crate::store::row_keys;
 use crate::store::{Family, View};
+use plinth_protocol::bucket::lifecycle::Transition;
 use plinth_protocol::events::EventKind;
 use plinth_protocol::meta::{Outcome, RefusalKind};
+use plinth_protocol::object::ObjectRow;
 use plinth_protocol::object::versions::{EXPIRIES_MAX, Expire, Expiry};
 use plinth_protocol::{BucketId, RequestId};
 
@@ -29,6 +31,26 @@ impl<V: View> Apply<'_, V> {
             }
         }
         Ok(Outcome::Changed(expired))
+    }
+
+    pub(crate) fn change_class(&mut self, transition: &Transition) -> Result<Outcome, StateError> {
+        let Some(found) = self.in_transition(transition)? else { return Ok(Outcome::Changed(0)) };
+        let (family, place) = found.place(transition.bucket, &transition.version.key);
+        self.put(family, place, &ObjectRow { class: transition.class, ..found.row });
+        Ok(Outcome::Changed(1))
+    }
+
+    /// Returns the version that a transition names, if it and the bucket's rules are still as they were judged.
+    pub(crate) fn in_transition(&mut self, transition: &Transition) -> Result<Option<Version>, StateError> {
+        let Transition { bucket, revision, ref version, class } = *transition;
+        if self.bucket(bucket)?.is_err()
+            || self.rules(bucket)?.revision > revision
+            || self.shard.record.expiry_held_ms.is_some()
+        {
+            return Ok(None);
+        }
+        let moves = |found: &Version| !found.row.marker && found.row.link.is_none() && found.row.class < class;
+        Ok(self.judged(bucket, version)?.filter(moves))
     }
 
     /// Returns the version that an expiry names, if it is still as it was judged.

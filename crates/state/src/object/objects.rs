@@ -104,6 +104,7 @@ impl<V: View> Apply<'_, V> {
             checksum: put.checksum.clone(),
             acl: put.acl.clone(),
             tags: put.tags.clone(),
+            class: put.class,
             encryption: body.envelope.as_deref().map(Envelope::encryption),
             lock: self.new_lock(bucket, put.lock.as_deref())?,
             ..ObjectRow::new(put.size_bytes, put.etag.clone(), succession.modified, request)

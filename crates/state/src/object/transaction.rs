@@ -98,6 +98,7 @@ impl<V: View> Apply<'_, V> {
             lock: None,
             via: Some(WriteKind::Copy),
             replica: None,
+            class: Default::default(),
         };
         let current = self.read(Family::Objects, &row_keys::object(bucket, &copy.key))?;
         self.write_object(request, &put, current)

@@ -114,6 +114,7 @@ impl<V: View> Apply<'_, V> {
             lock: create.lock.clone(),
             envelope: create.envelope.clone(),
             replica: create.replica.clone(),
+            class: create.class,
         };
         self.put(Family::Uploads, key, &row);
         count_up(&mut self.shard.record.uploads, 1);
@@ -234,6 +235,7 @@ impl<V: View> Apply<'_, V> {
             upload: Some(complete.upload),
             acl: upload.acl.clone(),
             tags: upload.tags.clone(),
+            class: upload.class,
             encryption: upload.envelope.as_deref().map(Envelope::encryption),
             lock: self.new_lock(complete.bucket, upload.lock.as_deref())?,
             ..ObjectRow::new(size_bytes, etag, succession.modified, request)

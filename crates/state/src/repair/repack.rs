@@ -6,6 +6,7 @@
 use crate::StateError;
 use crate::machine::apply::{Apply, refuse};
 use crate::object::stripe_holder::Holder;
+use crate::object::version_lookup::Version;
 use crate::store::rows::Kept;
 use crate::store::{Family, View};
 use plinth_protocol::StripeId;
@@ -15,9 +16,8 @@ use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::wire::Record;
 use std::collections::BTreeSet;
 
-/// Whether new stripes are whole, and bear as many losses as any of the old ones.
-fn keeps_redundancy(old: &[StripeRef], new: &[StripeRef]) -> bool {
-    let parity = old.iter().map(|stripe| stripe.code.m).max().unwrap_or(0);
+/// Whether new stripes are whole, and have so many parity fragments.
+fn are_whole(new: &[StripeRef], parity: u8) -> bool {
     new.iter().all(|stripe| stripe.code.m >= parity && stripe.missing.unwrap_or(0) == 0)
 }
 
@@ -40,6 +40,17 @@ impl<V: View> Apply<'_, V> {
             return Ok(Outcome::Refused(refusal));
         }
         let holder = Holder::named(&repack.owner);
+        if let Some(transition) = &repack.transition {
+            let owns = |found: &Version| {
+                let object = Holder::of_object(transition.bucket, &transition.version.key, &found.row);
+                let part = found.row.upload.zip(repack.owner.part);
+                (object.bucket, object.key, part) == (holder.bucket, holder.key, holder.part)
+                    && (part.is_some() || object.row() == holder.row())
+            };
+            if !self.in_transition(transition)?.as_ref().is_some_and(owns) {
+                return self.discard_rewritten(holder, &repack.body);
+            }
+        }
         match holder.part {
             None => self.exchange(Family::Bodies, holder, repack, is_lost, |row: &mut ObjectBody| &mut row.body),
             Some(_) => self.exchange(Family::Parts, holder, repack, is_lost, |row: &mut PartRow| &mut row.body),
@@ -67,6 +78,8 @@ impl<V: View> Apply<'_, V> {
             && repack.body.stripes().iter().all(|stripe| stripe.sealing == sealing);
         let new = match is_lost {
             true => self.since_moves(&repack.body)?.ok().map(|moved| moved.unwrap_or_else(|| repack.body.clone())),
+            // The operator has chosen the code of the new class's pool.
+            false if repack.transition.is_some() => self.with_parity(0, &repack.body)?,
             false => self.rewritten(old, &repack.body)?,
         };
         let Some(new) = new.filter(|_| is_same) else {
@@ -81,8 +94,12 @@ impl<V: View> Apply<'_, V> {
 
     /// Returns a body that is to replace another one as its row must have it; nothing if that would lower the redundancy.
     pub(crate) fn rewritten(&self, old: &Body, new: &Body) -> Result<Option<Body>, StateError> {
+        self.with_parity(old.stripes().iter().map(|stripe| stripe.code.m).max().unwrap_or(0), new)
+    }
+
+    fn with_parity(&self, parity: u8, new: &Body) -> Result<Option<Body>, StateError> {
         let new = self.since_moves(new)?.ok().map(|moved| moved.unwrap_or_else(|| new.clone()));
-        Ok(new.filter(|new| keeps_redundancy(old.stripes(), new.stripes())))
+        Ok(new.filter(|new| are_whole(new.stripes(), parity)))
     }
 
     /// Queues the stripes of a rewrite that has lost. As orphans they would take their space for weeks.

@@ -421,6 +421,7 @@ record! {
         /// As in the map.
         25 -> guards_replicas: bool,
         26 -> security: Option<Box<plinth_protocol::access::Security>>,
+        27 => pools: Option<Box<plinth_protocol::cluster::pools::Pools>>,
     }
 }
 

@@ -38,6 +38,7 @@ fn b3_close_wants_no_objects_and_aborts_uploads() {
             tags: Vec::new(),
             envelope: None,
             replica: None,
+            class: Default::default(),
         };
         shard.run(Command::Object(ObjectCommand::CreateUpload(create)));
         let part = PartRow {

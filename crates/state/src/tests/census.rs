@@ -58,6 +58,7 @@ fn with_rows() -> Replica<MemoryStore> {
         tags: Vec::new(),
         envelope: None,
         replica: None,
+        class: Default::default(),
     };
     shard.run(Command::Object(ObjectCommand::CreateUpload(create)));
     for number in 1..=2u16 {

@@ -76,6 +76,7 @@ fn with_rows() -> Replica<MemoryStore> {
         tags: Vec::new(),
         envelope: None,
         replica: None,
+        class: Default::default(),
     };
     assert_eq!(shard.run(Command::Object(ObjectCommand::CreateUpload(create))), Outcome::Done);
     assert!(matches!(put_part(&mut shard, 1, 2), Outcome::Part(_)));

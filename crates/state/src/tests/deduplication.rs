@@ -95,6 +95,7 @@ fn tokens_remember_decided_results_only() {
         tags: Vec::new(),
         envelope: None,
         replica: None,
+        class: Default::default(),
     })));
     for _ in 0..2 {
         let mut mutation = shard.mutation(Command::Object(ObjectCommand::CompleteUpload(complete.clone())));

@@ -74,6 +74,7 @@ fn any_command() -> impl Strategy<Value = Command> {
                 version: None,
                 via: None,
                 replica: None,
+                class: Default::default(),
             }))
         },
     );
@@ -101,6 +102,7 @@ fn any_command() -> impl Strategy<Value = Command> {
             tags: Vec::new(),
             envelope: None,
             replica: None,
+            class: Default::default(),
         }))
     });
     let part = (any_bucket(), any_key(), upload(), 1u16..4, any_body()).prop_map(

@@ -38,6 +38,7 @@ fn create(key: &str, upload: u128) -> Command {
         tags: Vec::new(),
         envelope: None,
         replica: None,
+        class: Default::default(),
     }))
 }
 

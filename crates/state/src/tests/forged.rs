@@ -84,6 +84,7 @@ fn strict_rules_refuse_impossible_bodies_in_apply() {
             tags: Vec::new(),
             envelope: None,
             replica: None,
+            class: Default::default(),
         };
         shard.run(Command::Object(ObjectCommand::CreateUpload(create)));
         let part = PartRow {
@@ -149,6 +150,7 @@ fn forged_registry_never_stops_the_system_group() {
         next_pg: None,
         guards_replicas: false,
         security: None,
+        pools: None,
     };
     let found = system.mutation(Command::Cluster(ClusterCommand::Found(Box::new(Founding { map, keys: vec![] }))));
     assert_eq!(check(GROUP_SYSTEM, &found).unwrap_err().kind, FailureKind::Invalid);
@@ -170,6 +172,8 @@ fn forged_registry_never_stops_the_system_group() {
             write_stop_bytes: Some(u64::MAX),
             leaving: false,
             marks: vec![],
+            class: None,
+            pool: Default::default(),
         };
         let register = system.mutation(Command::Cluster(ClusterCommand::RegisterDisk(record)));
         assert_eq!(check(GROUP_SYSTEM, &register).unwrap_err().kind, FailureKind::Invalid);
@@ -270,6 +274,8 @@ fn corpus() -> Vec<Vec<u8>> {
             write_stop_bytes: Some(u64::MAX),
             leaving: false,
             marks: vec![],
+            class: None,
+            pool: Default::default(),
         };
         add(Command::Cluster(ClusterCommand::RegisterDisk(disk)));
         let report = SetDiskState { disk: DiskId(1), state: None, used_bytes: Some(size_bytes), quarantined: Some(1) };

@@ -90,6 +90,7 @@ fn full_object() -> ObjectRow {
         replicated: None,
         link: None,
         arrived: None,
+        class: Default::default(),
     }
 }
 
@@ -137,6 +138,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         tags: Vec::new(),
         envelope: None,
         replica: None,
+        class: Default::default(),
     };
     let deferred = DeferredDelete {
         at: object.modified,
@@ -302,6 +304,8 @@ fn full_disk() -> DiskRecord {
         write_stop_bytes: None,
         leaving: false,
         marks: vec![],
+        class: None,
+        pool: Default::default(),
     }
 }
 
@@ -311,7 +315,15 @@ fn full_disk_boot() -> DiskBoot {
 
 fn full_pg() -> PlacementGroup {
     let disks = vec![DiskId(8), DiskId(9)];
-    PlacementGroup { pg: PgId(1), generation: 2, code: Code::new(1, 1), disks, closed: true, moved: vec![] }
+    PlacementGroup {
+        pg: PgId(1),
+        generation: 2,
+        code: Code::new(1, 1),
+        disks,
+        closed: true,
+        moved: vec![],
+        pool: Default::default(),
+    }
 }
 
 fn full_registry_shard() -> ShardRecord {
@@ -397,6 +409,7 @@ fn full_founding() -> Founding {
         next_pg: None,
         guards_replicas: false,
         security: None,
+        pools: None,
     };
     Founding { map, keys: vec![full_access_key()] }
 }
@@ -419,6 +432,7 @@ fn registry_rows_are_those_of_the_golden_file() {
         next_pg: None,
         guards_replicas: false,
         security: None,
+        pools: None,
     };
     let bucket = BucketRow {
         bucket: BUCKET,
@@ -442,6 +456,7 @@ fn registry_rows_are_those_of_the_golden_file() {
         &[
             ("header", rows::encode(&header)),
             ("header-guarding-replicas", rows::encode(&MapHeader { guards_replicas: true, ..header.clone() })),
+            ("header-with-pools", rows::encode(&MapHeader { pools: Some(super::pools::cold()), ..header.clone() })),
             ("node", rows::encode(&NodeRow { node: full_node(), public_key: Some([4; 32]) })),
             ("disk", rows::encode(&full_disk())),
             ("pg", rows::encode(&full_pg())),
@@ -502,6 +517,7 @@ fn object_commands_are_those_of_the_golden_file() {
         tags: Vec::new(),
         envelope: None,
         replica: None,
+        class: Default::default(),
     };
     let complete = CompleteUpload {
         bucket,

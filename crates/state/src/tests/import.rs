@@ -182,7 +182,7 @@ fn lost_stripes_are_replaced_once_and_by_any_that_a_write_may_have() {
             missing: Some(1),
             ..put_version("k", number).body.body.stripes()[0].clone()
         }]);
-        Repack { owner, old: vec![stripe(1, 1).stripe], size_bytes, body }
+        Repack { owner, old: vec![stripe(1, 1).stripe], size_bytes, body, transition: None }
     };
     assert_eq!(shard.run(JobCommand::Repack(replacement(2)).into()), Outcome::Changed(0));
     assert_eq!(shard.run(ImportCommand::ReplaceLost(replacement(3)).into()), Outcome::Changed(1));

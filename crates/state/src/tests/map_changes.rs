@@ -12,7 +12,15 @@ fn system(feature_level: u32) -> Replica<MemoryStore> {
     let mut founding = founding();
     let group = |pg| {
         let disks = (1..=5).map(DiskId).collect();
-        PlacementGroup { pg: PgId(pg), generation: 1, code: Code::new(3, 2), disks, closed: false, moved: vec![] }
+        PlacementGroup {
+            pg: PgId(pg),
+            generation: 1,
+            code: Code::new(3, 2),
+            disks,
+            closed: false,
+            moved: vec![],
+            pool: Default::default(),
+        }
     };
     founding.map.nodes = (1..=8).map(|id| node(id, &format!("n{id}"))).collect();
     founding.map.disks = (1..=8u64).map(|id| disk(id.into(), id)).collect();

@@ -29,6 +29,7 @@ mod models;
 mod moves;
 mod objects;
 mod plans;
+mod pools;
 mod quotas;
 mod repack;
 mod repairs;
@@ -270,6 +271,7 @@ pub fn put_inline(key: &str, bytes: &'static [u8]) -> PutObject {
         version: None,
         via: None,
         replica: None,
+        class: Default::default(),
     }
 }
 
@@ -288,6 +290,7 @@ pub fn put_stripes(key: &str, stripes: Vec<StripeRef>) -> PutObject {
         version: None,
         via: None,
         replica: None,
+        class: Default::default(),
     }
 }
 

@@ -98,6 +98,7 @@ fn parts_of_uploads_and_of_finished_objects_lack_theirs() {
         tags: Vec::new(),
         envelope: None,
         replica: None,
+        class: Default::default(),
     };
     shard.run(Command::Object(ObjectCommand::CreateUpload(create)));
     for number in 1..=5u16 {

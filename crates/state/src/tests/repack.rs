@@ -23,7 +23,8 @@ fn repack(part: Option<u16>, old: &[u64], new: StripeRef) -> Command {
         version: None,
     };
     let size_bytes = new.payload_bytes;
-    JobCommand::Repack(Repack { owner, old: ids(old), size_bytes, body: Body::Stripes(vec![new]) }).into()
+    JobCommand::Repack(Repack { owner, old: ids(old), size_bytes, body: Body::Stripes(vec![new]), transition: None })
+        .into()
 }
 
 fn with_object() -> Replica<MemoryStore> {
@@ -81,5 +82,29 @@ fn parts_are_repacked_before_and_after_complete_unless_it_drops_them() {
     assert_eq!(shard.run(repack(Some(4), &[4], wider(14, 7))), Outcome::Changed(1));
     shard.run(ObjectCommand::DeleteObject(delete("k")).into());
     assert_eq!(shard.doomed(), ids(&[1, 2, 12, 4, 11, 14]));
+    shard.assert_counters();
+}
+
+#[test]
+fn a_transition_takes_less_parity_but_only_for_the_version_that_was_judged() {
+    use plinth_protocol::bucket::lifecycle::Transition;
+    use plinth_protocol::object::class::StorageClass::InfrequentAccess;
+    let mut shard = with_object();
+    let row = shard.object("k").unwrap().row;
+    let (key, version, request) = ("k".into(), row.version_id(), row.request);
+    let version = plinth_protocol::object::versions::Expiry { key, version, request, successor: None, tags: vec![] };
+    let judged = Transition { bucket: BUCKET, revision: u64::MAX, version, class: InfrequentAccess };
+    let mut other = judged.clone();
+    other.version.request = RequestId(request.0 + 1);
+    for (transition, sequence, changed) in [(other, 8, 0), (judged, 9, 1)] {
+        let weaker = StripeRef { code: Code::new(4, 1), ..wider(sequence, 9_000) };
+        let Command::Job(JobCommand::Repack(repack)) = repack(None, &[1, 2], weaker) else { unreachable!() };
+        let repack = Repack { transition: Some(Box::new(transition.clone())), ..repack };
+        for command in [JobCommand::Repack(repack), JobCommand::Transition(transition)] {
+            assert_eq!(shard.run(command.into()), Outcome::Changed(changed));
+        }
+    }
+    assert_eq!(shard.object("k").unwrap().row, ObjectRow { class: InfrequentAccess, ..row });
+    assert_eq!(shard.doomed(), ids(&[8, 1, 2]));
     shard.assert_counters();
 }

@@ -108,7 +108,7 @@ fn old_stripes_of_a_live_object_wait_only_for_earlier_reads_and_for_a_day() {
         let owner =
             Owner { bucket: BUCKET, key: "k".into(), upload: None, part: None, ordinal: 0, offset: 0, version: None };
         let (old, body) = (vec![stripe(1, BYTES).stripe], Body::Stripes(vec![stripe(2, BYTES)]));
-        shard.run(JobCommand::Repack(Repack { owner, old, size_bytes: BYTES, body }).into());
+        shard.run(JobCommand::Repack(Repack { owner, old, size_bytes: BYTES, body, transition: None }).into());
         let is_kept = |_: &u64| {
             advance(&mut shard, A_WHILE);
             hold(&mut shard, &read) && shard.doomed().is_empty()

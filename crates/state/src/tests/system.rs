@@ -33,6 +33,8 @@ pub fn disk(id: u128, node: u64) -> DiskRecord {
         write_stop_bytes: None,
         leaving: false,
         marks: vec![],
+        class: None,
+        pool: Default::default(),
     }
 }
 
@@ -58,6 +60,7 @@ pub fn founding() -> Founding {
         next_pg: None,
         guards_replicas: false,
         security: None,
+        pools: None,
     };
     Founding { map, keys: vec![access_key("first")] }
 }
@@ -260,6 +263,7 @@ fn impossible_placement_groups_are_refused() {
         disks: disks.iter().map(|id| DiskId(*id)).collect(),
         closed: false,
         moved: vec![],
+        pool: Default::default(),
     };
     let mut change = |add: Vec<PlacementGroup>, close: Vec<PgId>| {
         let planned_on = map(&system).epoch;

@@ -21,6 +21,7 @@ pub fn create(key: &str, upload: UploadId) -> CreateUpload {
         tags: Vec::new(),
         envelope: None,
         replica: None,
+        class: Default::default(),
     }
 }
 

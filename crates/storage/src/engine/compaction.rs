@@ -1,11 +1,13 @@
 //! Compaction: reclaims disk space by releasing dead segments, and by moving the live records out of mostly dead ones.
 //!
-//! One segment is compacted at a time. Its live records are found by an incremental scan of the index, then read,
+//! One segment is compacted at a time. Its live records are found by an incremental scan of the index, which serves many
+//! segments of a large disk. They are read in disk order,
 //! verified and appended to the relocation stream. Tombstones that are still needed are rewritten. The segment is
 //! released only when none of its records is needed any more: every copy is durable by then.
 
-use super::progress::{Compaction, Effect};
-use super::read::{READ_TRIES_MAX, body_of, check_frames, header_of};
+use super::background::continues;
+use super::progress::{Compaction, Effect, ReadWork};
+use super::read::{READ_TRIES_MAX, body_of, check_frames, header_of, records_of};
 use super::request::Responder;
 use super::{Engine, Phase};
 use crate::index::{IndexEntry, Place};
@@ -28,6 +30,10 @@ const MOVE_BYTES_PRESSED_MAX: u64 = 16 << 20;
 const PRESSED_INTERVAL_PART: u32 = 40;
 /// Puts see pressure when no more than so many segments are left for them.
 const PRESSURE_SEGMENTS: u64 = 2;
+/// One walk over the index serves this part of a disk's segments, so all of them take as many walks, however many they are.
+const WALKS_PER_DISK: usize = 64;
+/// For each so many segments, looks at them are one interval further apart.
+const SEGMENTS_PER_INTERVAL: usize = 4096;
 
 impl<T: Responder> Engine<T> {
     /// Returns whether few segments are left for puts.
@@ -40,7 +46,7 @@ impl<T: Responder> Engine<T> {
         self.reclaim_due
             || self.compaction.is_some()
             || self.journal.segments().any(|info| info.state == SegmentState::Releasing)
-            || self.choose_victim().is_some()
+            || !self.choose_victims().is_empty()
     }
 
     fn finished(&self) -> impl Iterator<Item = Candidate> + '_ {
@@ -52,18 +58,22 @@ impl<T: Responder> Engine<T> {
         })
     }
 
-    fn choose_victim(&self) -> Option<u32> {
+    fn choose_victims(&self) -> Vec<u32> {
         if self.compaction_stuck {
-            return None;
+            return Vec::new();
         }
-        self.space.victim(self.finished(), self.segment_bytes, self.is_pressed())
+        let mut victims = self.space.victims(self.finished(), self.segment_bytes, self.is_pressed());
+        // Under pressure even little gain counts, so each segment is chosen anew.
+        victims.truncate(if self.is_pressed() { 1 } else { (self.space.segment_count() / WALKS_PER_DISK).max(1) });
+        victims
     }
 
     /// When the segments may be looked through again; at once where they never were. A look walks over all of them: it
     /// must not be part of every turn, however often something dies.
     pub(super) fn next_look(&self) -> Option<Instant> {
         let parts = if self.is_pressed() { PRESSED_INTERVAL_PART } else { 1 };
-        self.reclaimed.map(|at| at + self.options.reclaim_interval / parts)
+        let intervals = (self.space.segment_count() / SEGMENTS_PER_INTERVAL).max(1) as u32;
+        self.reclaimed.map(|at| at + self.options.reclaim_interval * intervals / parts)
     }
 
     /// Releases what is dead, chooses a segment to compact, and goes on with the one chosen.
@@ -74,11 +84,12 @@ impl<T: Responder> Engine<T> {
             self.looks += 1;
             self.release_dead();
             if self.compaction.is_none() && self.phase == Phase::Serving {
-                self.compaction = self.choose_victim().map(Compaction::new);
+                let victims = self.choose_victims().into_iter().map(SegmentIndex);
+                self.compaction = Compaction::new(victims.filter_map(|it| self.journal.segment(it)).collect());
             }
         }
         self.step_compaction(now);
-        if self.writes_blocked && !self.may_gain_room() {
+        if self.writes_blocked && self.is_pressed() && !self.may_gain_room() {
             // Nothing comes free: the puts that wait for room are told so in the next turn.
             self.turn_again = Some(now);
         }
@@ -95,48 +106,104 @@ impl<T: Responder> Engine<T> {
         }
     }
 
-    fn step_compaction(&mut self, now: Instant) {
+    pub(super) fn step_compaction(&mut self, now: Instant) {
         let Some(mut compaction) = self.compaction.take() else { return };
         self.scan_index(&mut compaction);
-        let bound = if self.is_pressed() { MOVE_BYTES_PRESSED_MAX } else { MOVE_BYTES_MAX };
-        while compaction.moving_bytes < bound {
-            let Some(entry) = compaction.found.pop() else { break };
-            // A fragment that is being deleted is left behind: a copy would outlive its tombstone.
-            let current = self.index.get(entry.fragment).is_some_and(|now| now == entry);
-            if !current || self.pending.contains_key(&entry.fragment) {
-                continue;
-            }
-            if self.begin_move(entry, 1).is_err() {
-                compaction.found.push(entry);
-                break;
-            }
-            compaction.moving_bytes += entry.place.record_bytes();
-        }
-        let moved = compaction.scanned && compaction.found.is_empty() && compaction.moving_bytes == 0;
-        if moved && self.move_tombstones(now, &mut compaction) && compaction.tombstone_records == 0 {
+        if compaction.scanned && self.step_source(now, &mut compaction) {
             // Whatever could not be moved pins the segment or is being deleted; the next look decides.
             self.reclaim_due = true;
-            return;
+            compaction.sources.pop();
+            compaction.tombstones = None;
+            if compaction.sources.is_empty() || self.is_pressed() || self.compaction_stuck {
+                return;
+            }
+            self.turn_again = Some(now);
         }
-        if !compaction.scanned && compaction.found.is_empty() {
+        if !compaction.scanned {
             self.turn_again = Some(now);
         }
         self.compaction = Some(compaction);
     }
 
+    /// Goes on with the present source; returns whether it is done.
+    fn step_source(&mut self, now: Instant, compaction: &mut Compaction) -> bool {
+        let source = *compaction.sources.last().expect("a compaction ends with its last source");
+        if let Some(entries) = compaction.waiting.remove(&source.segment.0) {
+            compaction.found = entries;
+            compaction.found.sort_unstable_by_key(|entry| std::cmp::Reverse(entry.place.block));
+        }
+        let bound = if self.is_pressed() { MOVE_BYTES_PRESSED_MAX } else { MOVE_BYTES_MAX };
+        while compaction.moving_bytes < bound && (self.background.is_free() || self.is_pressed()) {
+            let run = self.next_to_move(compaction);
+            let begun = match run[..] {
+                [] => break,
+                [entry] => self.begin_move(entry, 1),
+                _ => self.begin_run(run.clone(), ReadWork::MoveRun),
+            };
+            if begun.is_err() {
+                compaction.found.extend(run.into_iter().rev());
+                break;
+            }
+            let bytes = run.iter().map(|entry| entry.place.record_bytes()).sum();
+            compaction.moving_bytes += bytes;
+            // It is read, and then written.
+            self.note_background_read(now, 2, bytes);
+        }
+        if !compaction.found.is_empty() || compaction.moving_bytes > 0 {
+            return false;
+        }
+        // It may have been released while it waited.
+        let is_gone = self.journal.segment(source.segment) != Some(source);
+        (is_gone || self.move_tombstones(now, source.segment.0, compaction)) && compaction.tombstone_records == 0
+    }
+
+    /// Takes the next record to move, and on a rotating disk those that follow it.
+    fn next_to_move(&self, compaction: &mut Compaction) -> Vec<IndexEntry> {
+        let (mut run, is_single) = (Vec::new(), !self.rotates() || compaction.singles > 0);
+        compaction.singles = compaction.singles.saturating_sub(1);
+        while let Some(entry) =
+            compaction.found.pop_if(|next| run.is_empty() || !is_single && continues(&run, next.place))
+        {
+            // A fragment that is being deleted is left behind: a copy would outlive its tombstone.
+            if self.index.get(entry.fragment) == Some(entry) && !self.pending.contains_key(&entry.fragment) {
+                run.push(entry);
+            }
+        }
+        run
+    }
+
     fn scan_index(&self, compaction: &mut Compaction) {
-        if compaction.scanned || !compaction.found.is_empty() {
+        if compaction.scanned {
             return;
         }
         let mut looked_at = 0;
         for entry in self.index.iter_after(compaction.cursor).take(SCAN_ENTRIES_PER_TURN) {
             compaction.cursor = Some(entry.fragment);
             looked_at += 1;
-            if entry.place.segment == compaction.source && !entry.quarantined {
-                compaction.found.push(entry);
+            if compaction.is_source.get(entry.place.segment as usize) == Some(&true) && !entry.quarantined {
+                compaction.waiting.entry(entry.place.segment).or_default().push(entry);
             }
         }
         compaction.scanned = looked_at < SCAN_ENTRIES_PER_TURN;
+    }
+
+    /// A run to be moved has been read. One bad block must not count against its neighbours, so after an error they are
+    /// read one by one.
+    pub(super) fn finish_move_run(&mut self, now: Instant, run: Vec<IndexEntry>, result: Result<Bytes, DiskError>) {
+        match (result, &mut self.compaction) {
+            (Ok(bytes), _) => {
+                for (entry, record) in records_of(&run, &bytes) {
+                    self.finish_move_read(now, entry, 1, Ok(record));
+                }
+            }
+            (Err(_), Some(compaction)) => {
+                let bytes = run.iter().map(|entry| entry.place.record_bytes()).sum();
+                compaction.moving_bytes = compaction.moving_bytes.saturating_sub(bytes);
+                compaction.singles += run.len();
+                compaction.found.extend(run.into_iter().rev());
+            }
+            (Err(_), None) => {}
+        }
     }
 
     /// A record to be moved has been read.
@@ -218,12 +285,11 @@ impl<T: Responder> Engine<T> {
     }
 
     /// Writes the needed tombstones of the source anew; tells whether all are on their way.
-    fn move_tombstones(&mut self, now: Instant, compaction: &mut Compaction) -> bool {
+    fn move_tombstones(&mut self, now: Instant, source: u32, compaction: &mut Compaction) -> bool {
         if injected(InjectedFault::DropTombstoneEarly) {
-            self.dead.drop_tombstones(compaction.source);
+            self.dead.drop_tombstones(source);
             return true;
         }
-        let source = compaction.source;
         let tombstones = compaction.tombstones.get_or_insert_with(|| self.dead.buried_in(source));
         while !tombstones.is_empty() {
             let start = tombstones.len().saturating_sub(TOMBSTONE_FRAGMENTS_MAX);

@@ -1,6 +1,6 @@
 //! A full-speed scrub: verifies the whole disk after a burst of damage, or a sample of it before a census.
 //!
-//! It is the ordinary scrub without its pauses. One record is in flight, and waiting requests still go first.
+//! It is the ordinary scrub without its pauses. One read is in flight, and waiting requests still go first.
 
 use super::Engine;
 use super::request::Responder;

@@ -5,6 +5,7 @@
 //! RAM always equals the index that a recovery of the durable records would build. No change is acknowledged before it
 //! is durable.
 
+mod background;
 mod checkpointing;
 mod compaction;
 mod damage;
@@ -29,6 +30,7 @@ use crate::index::{Index, IndexEntry};
 use crate::queue::{Queues, limit};
 use crate::space::{Space, stop_bytes};
 use crate::stats::{DiskStats, add};
+use background::Background;
 use bytes::Bytes;
 use plinth_journal::{
     Completion, Event, Journal, JournalOptions, NewSegments, Operation, Placed, ReadToken, SegmentIndex, Sequence,
@@ -36,7 +38,8 @@ use plinth_journal::{
 use plinth_memory::buffer::BLOCK_BYTES;
 use plinth_wire::ids::{DiskId, Incarnation};
 use plinth_wire::storage::{
-    DiskStat, FragmentEntry, FragmentPage, IoClass, LIST_FRAGMENTS_MAX, ListFragments, StorageAction, StorageReply,
+    DeviceClass, DiskStat, FragmentEntry, FragmentPage, IoClass, LIST_FRAGMENTS_MAX, ListFragments, StorageAction,
+    StorageReply,
 };
 use plinth_wire::{Failure, FailureKind, FragmentId};
 use progress::{Admitted, Appended, Checkpointing, Compaction, Deletes, Effect, Pending, ReadWork, Waiter};
@@ -48,6 +51,8 @@ use std::time::{Duration, Instant};
 
 /// Bytes of reads that are with the journal at one time: what a waiting read may have to let pass.
 pub const READS_IN_FLIGHT_BYTES_MAX: u64 = 16 << 20;
+/// Reads that a rotating drive has at one time: enough for it to sort, and the rest stay in reach of the I/O classes.
+const ROTATING_READS_MAX: usize = 16;
 /// Bytes of requests begun in one turn, so that the disk gets its first write while others are checked.
 const TURN_BYTES_MAX: u64 = 4 << 20;
 /// How often waiting requests are looked through for passed deadlines.
@@ -66,6 +71,8 @@ pub struct EngineOptions {
     pub reclaim_interval: Duration,
     /// Within which time every fragment is read again and verified.
     pub scrub_every: Duration,
+    /// The kind of drive.
+    pub class: DeviceClass,
 }
 
 impl Default for EngineOptions {
@@ -76,6 +83,7 @@ impl Default for EngineOptions {
             checkpoint_log_bytes: 1 << 30,
             reclaim_interval: Duration::from_millis(200),
             scrub_every: SCRUB_EVERY,
+            class: DeviceClass::Nvme,
         }
     }
 }
@@ -128,6 +136,8 @@ pub struct Engine<T> {
     checkpointing: Checkpointing,
     scrub: Scrub,
     burst: Burst,
+    /// Always free on flash.
+    background: Background,
     fenced: Option<String>,
     phase: Phase,
     /// More could be begun at once.
@@ -154,6 +164,10 @@ impl<T: Responder> Engine<T> {
             quarantined: self.index.quarantined() as u64 + self.damage_count,
             write_stop_bytes: Some(self.write_stop_bytes()),
         }
+    }
+
+    fn rotates(&self) -> bool {
+        self.options.class == DeviceClass::Hdd
     }
 
     fn write_stop_bytes(&self) -> u64 {
@@ -260,23 +274,33 @@ impl<T: Responder> Engine<T> {
     /// Begins what the queues, the journal and the bounds allow.
     fn pump(&mut self, now: Instant) {
         let mut begun_bytes = 0;
-        self.turn_again = None;
         loop {
             if begun_bytes >= TURN_BYTES_MAX {
                 self.turn_again = Some(now);
                 return;
             }
-            let (writes, reads) = (!self.writes_blocked, !self.reads_blocked);
+            let is_deep = self.rotates() && self.reads.len() >= ROTATING_READS_MAX;
+            let (writes, reads) = (!self.writes_blocked, !self.reads_blocked && !is_deep);
+            let has_turn = self.background.is_free();
             let room = READS_IN_FLIGHT_BYTES_MAX.saturating_sub(self.read_bytes);
             let idle = self.read_bytes == 0;
             let ready = |_: IoClass, bytes: u64, admitted: &Admitted<T>| match admitted.request.action {
+                _ if !has_turn && takes_turn(&admitted.request) => false,
                 StorageAction::Put(_) => writes,
                 StorageAction::Read(_) | StorageAction::Stat(_) => reads && (bytes <= room || idle),
                 _ => true,
             };
             let Some((_, bytes, admitted)) = self.queues.pop(ready) else { return };
             begun_bytes += bytes;
+            let (in_turn, next_read) = (takes_turn(&admitted.request), self.read_token);
+            let is_clients = matches!(admitted.request.class, IoClass::Read | IoClass::Write | IoClass::DegradedRead);
             self.begin(now, bytes, admitted);
+            match (self.rotates(), in_turn) {
+                (true, true) if self.read_token > next_read => self.note_background_read(now, 1, bytes),
+                (true, true) => self.background.take(now, 1, bytes),
+                (true, false) if is_clients => self.background.note_client(now),
+                _ => {}
+            }
         }
     }
 
@@ -499,9 +523,17 @@ impl<T: Responder> Engine<T> {
         }
         self.expire_waiting(now);
         (self.writes_blocked, self.reads_blocked) = (false, false);
+        self.background.rests_until.take_if(|until| now >= *until);
+        let works = self.fenced.is_none() && self.phase != Phase::Stopping;
+        self.turn_again = None;
+        match self.background.turns % 3 {
+            1 if works => self.step_scrub(now),
+            2 if works => self.step_compaction(now),
+            _ => {}
+        }
         self.pump(now);
         self.flush_deletes(now);
-        if self.fenced.is_none() && self.phase != Phase::Stopping {
+        if works {
             self.reclaim(now);
             self.step_index_scrub(now);
             self.step_checkpoint(now);
@@ -527,7 +559,7 @@ impl<T: Responder> Engine<T> {
         let reclaims = self.reclaim_due && self.fenced.is_none() && self.phase != Phase::Stopping;
         let reclaim_at = self.next_look().filter(|_| reclaims);
         let due = [self.journal.deadline(), self.turn_again, self.expiry_at, reclaim_at, self.scrub_at()];
-        due.into_iter().flatten().chain(self.index_scrub_at()).min()
+        due.into_iter().flatten().chain(self.index_scrub_at()).chain(self.background.rests_until).min()
     }
 
     /// Returns whether the end has come: nothing is under way any more.
@@ -538,6 +570,12 @@ impl<T: Responder> Engine<T> {
             Phase::Abandoned => self.journal.is_idle(),
         }
     }
+}
+
+/// Returns whether a request is background work that moves a fragment's bytes.
+fn takes_turn<T>(request: &Request<T>) -> bool {
+    matches!(request.class, IoClass::Repair | IoClass::Scrub | IoClass::Background)
+        && matches!(request.action, StorageAction::Put(_) | StorageAction::Read(_))
 }
 
 fn fenced_failure(reason: &str) -> Failure {

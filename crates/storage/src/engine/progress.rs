@@ -7,10 +7,10 @@ use crate::checkpoint::{PartPlace, SegmentLife};
 use crate::dead::DeadRecord;
 use crate::index::{IndexEntry, Place};
 use bytes::Bytes;
-use plinth_journal::{Journal, Mark, Sequence};
+use plinth_journal::{Journal, Mark, SegmentInfo, Sequence};
 use plinth_wire::FragmentId;
 use plinth_wire::storage::{DamagedPage, IoClass};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
 /// Records replayed at a start from which a checkpoint is written at once: about a second of reading.
@@ -68,6 +68,10 @@ pub(super) enum ReadWork<T> {
     Move { entry: IndexEntry, tries: u8 },
     /// A whole record that the scrub verifies.
     Scrub { entry: IndexEntry, tries: u8 },
+    /// Neighbouring records that compaction moves.
+    MoveRun(Vec<IndexEntry>),
+    /// Neighbouring records that the scrub verifies.
+    ScrubRun(Vec<IndexEntry>),
     /// A record of the checkpoint that the scrub verifies.
     Checkpoint { place: Place, tries: u8 },
     /// The header of a quarantined fragment, for a list of them.
@@ -110,34 +114,47 @@ impl<T> Deletes<T> {
     }
 }
 
-/// The compaction of one segment.
+/// The compaction of some segments, one after the other. One walk over the index finds the records of all.
 pub(super) struct Compaction {
-    pub(super) source: u32,
+    /// The segments that are not done, the present one last.
+    pub(super) sources: Vec<SegmentInfo>,
+    /// By segment number: whether it is a source.
+    pub(super) is_source: Vec<bool>,
     /// The last entry of the index that has been looked at.
     pub(super) cursor: Option<FragmentId>,
     pub(super) scanned: bool,
-    /// Entries found and not yet begun.
+    /// The entries of the sources that have not been begun.
+    pub(super) waiting: BTreeMap<u32, Vec<IndexEntry>>,
+    /// Those of the present source, the next one last.
     pub(super) found: Vec<IndexEntry>,
+    /// So many of them are read one by one, because their run could not be read.
+    pub(super) singles: usize,
     /// Bytes of records being read or appended.
     pub(super) moving_bytes: u64,
-    /// Tombstones to be written anew; absent until the scan has ended.
+    /// Tombstones to be written anew; absent until the source's records have moved.
     pub(super) tombstones: Option<Vec<FragmentId>>,
     /// Tombstone records appended anew and not durable yet.
     pub(super) tombstone_records: u32,
 }
 
 impl Compaction {
-    /// Begins with a segment of which nothing has been looked at.
-    pub(super) fn new(source: u32) -> Self {
-        Compaction {
-            source,
+    /// Begins with segments of which nothing has been looked at, if there are any.
+    pub(super) fn new(mut sources: Vec<SegmentInfo>) -> Option<Self> {
+        let mut is_source = vec![false; sources.iter().map(|info| info.segment.0).max()? as usize + 1];
+        sources.iter().for_each(|info| is_source[info.segment.0 as usize] = true);
+        sources.reverse();
+        Some(Compaction {
+            sources,
+            is_source,
             cursor: None,
             scanned: false,
+            waiting: BTreeMap::new(),
             found: Vec::new(),
+            singles: 0,
             moving_bytes: 0,
             tombstones: None,
             tombstone_records: 0,
-        }
+        })
     }
 }
 

@@ -2,6 +2,7 @@
 //! quarantined.
 
 use super::Engine;
+use super::background::bytes_through;
 use super::progress::{Admitted, ReadWork, Waiter};
 use super::put::{other_bytes, stored};
 use super::request::{Request, Responder};
@@ -133,9 +134,31 @@ impl<T: Responder> Engine<T> {
         Ok(())
     }
 
+    /// Asks for neighbouring records in one read.
+    pub(super) fn begin_run(
+        &mut self,
+        run: Vec<IndexEntry>,
+        work: fn(Vec<IndexEntry>) -> ReadWork<T>,
+    ) -> Result<(), Refused> {
+        let (first, last) = (run[0].place, run[run.len() - 1].place);
+        let length = bytes_through(first, last);
+        let token = self.submit_read(first, 0, length as usize)?;
+        self.reads.insert(token, (length, work(run)));
+        Ok(())
+    }
+
+    /// Gives the turn of background work to the read that has just been begun.
+    pub(super) fn note_background_read(&mut self, now: Instant, operations: u32, bytes: u64) {
+        if self.rotates() {
+            self.background.read = Some(ReadToken(self.read_token - 1));
+            self.background.take(now, operations, bytes);
+        }
+    }
+
     pub(super) fn handle_read(&mut self, now: Instant, token: ReadToken, result: Result<AlignedBuf, DiskError>) {
         let (length, work) = self.reads.remove(&token).expect("the journal answers only what was asked");
         self.read_bytes -= length;
+        self.background.read.take_if(|read| *read == token);
         if result.is_err() {
             add(&self.stats.errors_eio, 1);
         }
@@ -146,6 +169,8 @@ impl<T: Responder> Engine<T> {
             ReadWork::Compare { .. } => self.finish_compare(now, work, result),
             ReadWork::Move { entry, tries } => self.finish_move_read(now, entry, tries, result),
             ReadWork::Scrub { entry, tries } => self.finish_scrub(now, entry, tries, result),
+            ReadWork::MoveRun(run) => self.finish_move_run(now, run, result),
+            ReadWork::ScrubRun(run) => self.finish_scrub_run(now, &run, result),
             ReadWork::Checkpoint { place, tries } => self.finish_checkpoint_read(place, tries, result.ok()),
             ReadWork::Damaged { waiter, list } => self.finish_damaged(now, waiter, list, result),
         }
@@ -255,6 +280,14 @@ impl<T: Responder> Engine<T> {
             None => Failure::new(FailureKind::NotFound, "no such fragment"),
         }
     }
+}
+
+/// Cuts the bytes of a run into its records.
+pub(super) fn records_of(run: &[IndexEntry], bytes: &Bytes) -> impl Iterator<Item = (IndexEntry, Bytes)> {
+    run.iter().map(|entry| {
+        let end = bytes_through(run[0].place, entry.place);
+        (*entry, bytes.slice((end - entry.place.record_bytes()) as usize..end as usize))
+    })
 }
 
 pub(super) fn waiter_of<T>(request: Request<T>) -> Waiter<T> {

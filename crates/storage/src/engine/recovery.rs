@@ -18,8 +18,8 @@ use crate::space::Space;
 use crate::stats::{DiskStats, add};
 use crate::tombstone::{KIND_FRAGMENT, KIND_TOMBSTONE, TombstoneBody};
 use plinth_journal::{
-    Cut, Damage, Disk, Generation, Journal, JournalError, Position, Recovered, Recovery, SegmentIndex, SegmentInfo,
-    SegmentState,
+    Cut, Damage, Disk, Generation, Journal, JournalError, JournalOptions, Position, Recovered, Recovery, SegmentIndex,
+    SegmentInfo, SegmentState,
 };
 use plinth_memory::buffer::BLOCK_BYTES;
 use plinth_wire::FragmentId;
@@ -71,6 +71,8 @@ pub(super) struct Rebuild {
     dead: DeadRecords,
     /// The life in which each segment's entries were seen.
     lives: BTreeMap<u32, Generation>,
+    /// How many entries of the index each segment has. A released one mostly has none, which spares a walk over all.
+    entries: HashMap<u32, u64>,
     checkpoint_places: Vec<Place>,
     checkpoint_number: u64,
     /// Segments with damage that was found before the checkpoint.
@@ -91,8 +93,8 @@ impl<T: Responder> Engine<T> {
         let mut rebuild = Rebuild::default();
         rebuild.load_checkpoint(&mut recovery);
         rebuild.replay_all(&mut recovery);
-        let log_end = recovery.kept().0;
-        let (journal, disk) = recovery.resume(now, options.journal.clone())?;
+        let (log_end, leaves_table) = (recovery.kept().0, options.class == plinth_wire::storage::DeviceClass::Hdd);
+        let (journal, disk) = recovery.resume(now, JournalOptions { leaves_table, ..options.journal.clone() })?;
         let boot = u64::from(journal.superblock().mount);
         rebuild.finish(|segment| journal.segment(segment));
         let report = std::mem::take(&mut rebuild.report);
@@ -190,6 +192,7 @@ impl Rebuild {
             // What lies in a segment opened after the mark comes with the replay.
             Rows::Index(rows) => {
                 for entry in rows.into_iter().filter(|entry| self.lives.contains_key(&entry.place.segment)) {
+                    *self.entries.entry(entry.place.segment).or_default() += 1;
                     self.index.insert(entry);
                 }
             }
@@ -233,8 +236,9 @@ impl Rebuild {
         if known.is_some_and(|known| known.place == place) {
             return;
         }
+        *self.entries.entry(place.segment).or_default() += 1;
         if let Some(old) = self.index.insert(IndexEntry { fragment, place, quarantined: false }) {
-            self.dead.supersede(fragment, old.place.segment);
+            self.supersede(old);
         }
         self.dead.revive(fragment);
     }
@@ -242,10 +246,15 @@ impl Rebuild {
     fn replay_tombstone(&mut self, fragments: &[FragmentId], segment: u32) {
         for &fragment in fragments {
             if let Some(old) = self.index.remove(fragment) {
-                self.dead.supersede(fragment, old.place.segment);
+                self.supersede(old);
             }
             self.dead.bury(fragment, segment);
         }
+    }
+
+    fn supersede(&mut self, old: IndexEntry) {
+        self.entries.entry(old.place.segment).and_modify(|count| *count -= 1);
+        self.dead.supersede(old.fragment, old.place.segment);
     }
 
     fn foreign(&mut self, position: Position, why: String) {
@@ -266,12 +275,14 @@ impl Rebuild {
         for fragment in gone {
             self.index.remove(fragment);
         }
+        self.entries.remove(&segment);
         self.dead.release(segment);
         self.damaged_segments.remove(&segment);
     }
 
     fn entries_in(&self, segment: u32) -> impl Iterator<Item = IndexEntry> + '_ {
-        self.index.iter_after(None).filter(move |entry| entry.place.segment == segment)
+        let count = self.entries.get(&segment).copied().unwrap_or(0);
+        self.index.iter_after(None).filter(move |entry| entry.place.segment == segment).take(count as usize)
     }
 
     /// Drops what the checkpoint knew of segments that have been released since.
@@ -399,6 +410,7 @@ impl Rebuild {
             checkpointing: Checkpointing::loaded(self.checkpoint_number, self.checkpoint_places, report.replayed),
             scrub,
             burst,
+            background: Default::default(),
             fenced: journal.fenced().map(str::to_owned),
             phase: Phase::Serving,
             turn_again: None,

@@ -15,8 +15,8 @@ const ROUND_PERCENT: u32 = 90;
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// Longest pause after a start, while others have more to do.
 const FIRST_PAUSE_MAX: Duration = Duration::from_secs(60);
-/// Most fragments that one search finds: 200 KiB of memory.
-const FOUND_MAX: usize = 4096;
+/// Fragments that one search finds on a small disk: 200 KiB of memory. On a large one it finds those of one part.
+const FOUND_MIN: usize = 4096;
 /// Parts of the disk, by segment number, of which the scrub remembers when they were begun. What a search has found
 /// is used for as long as one of them takes: fragments written since are not among it.
 const PARTS: usize = 64;
@@ -44,13 +44,12 @@ pub(super) struct Search {
     pub(super) nearest: BinaryHeap<(Spot, FragmentId)>,
 }
 
-impl Default for Search {
-    fn default() -> Self {
-        Search::with_room(FOUND_MAX)
-    }
-}
-
 impl Search {
+    /// Begins a walk over so many entries. A round takes as many walks on a large disk as on a middling one.
+    pub(super) fn in_index_of(fragments: usize) -> Self {
+        Search::with_room(FOUND_MIN.max(fragments / PARTS))
+    }
+
     /// Begins a walk that finds at most so many.
     pub(super) fn with_room(found_max: usize) -> Self {
         Search { found_max, after: None, nearest: BinaryHeap::new() }
@@ -104,6 +103,8 @@ pub(super) struct Scrub {
     /// When that was looked for.
     searched: Instant,
     pub(super) is_reading: bool,
+    /// So many of the next fragments are not read in runs.
+    pub(super) singles: usize,
     /// When the next fragment would be due if there had never been a delay.
     planned: Instant,
     /// When it is due.
@@ -132,6 +133,7 @@ impl Scrub {
             found: VecDeque::new(),
             searched: now,
             is_reading: false,
+            singles: 0,
             planned: due,
             due,
             index_due: now + every / INDEX_ROUNDS,
@@ -172,14 +174,15 @@ impl Scrub {
         self.part = part;
     }
 
-    /// Notes that a fragment is being read, and plans the next one.
-    pub(super) fn note_begun(&mut self, now: Instant, place: Place, used_bytes: u64) {
+    /// Notes that a run of fragments is being read, and plans the next one.
+    pub(super) fn note_begun(&mut self, now: Instant, run: &[IndexEntry], used_bytes: u64) {
+        let place = run[0].place;
         self.enter(now, self.part_of(place.segment));
-        self.cursor = Some(spot_of(place));
+        self.cursor = run.last().map(|last| spot_of(last.place));
         if now >= self.searched + self.every / PARTS as u32 {
             self.found.clear();
         }
-        let bytes = place.record_bytes();
+        let bytes: u64 = run.iter().map(|entry| entry.place.record_bytes()).sum();
         // A hurry ends with the first record beyond it, so all of its own have been verified by then.
         self.hurry.take_if(|hurry| hurry.bytes == 0 || hurry.has_wrapped && Some(spot_of(place)) > hurry.start);
         if let Some(hurry) = &mut self.hurry {
@@ -202,6 +205,12 @@ impl Scrub {
         // A new search shall find it as well.
         self.cursor = Some((spot.0, spot.1.saturating_sub(1)));
         self.due = due;
+    }
+
+    /// Comes back to each of some fragments from `due` on.
+    pub(super) fn read_singly(&mut self, due: Instant, entries: &[IndexEntry]) {
+        entries.iter().rev().for_each(|entry| self.come_back(due, *entry));
+        self.singles += entries.len();
     }
 
     /// Takes over what a search has found after the cursor.
@@ -244,11 +253,11 @@ mod tests {
 
     #[test]
     fn search_keeps_the_nearest() {
-        let mut search = Search::default();
+        let mut search = Search::in_index_of(10_007);
         let fragment = FragmentId { stripe: plinth_wire::StripeId(1), index: 0 };
         let spot = |number: u32| (number.wrapping_mul(7919) % 10_007, 1);
         (0..10_007).for_each(|number| search.note((spot(number), fragment)));
         let found = search.nearest.into_sorted_vec();
-        assert!(found.iter().map(|(spot, _)| spot.0).eq(0..FOUND_MAX as u32));
+        assert!(found.iter().map(|(spot, _)| spot.0).eq(0..FOUND_MIN as u32));
     }
 }

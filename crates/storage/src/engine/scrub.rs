@@ -1,16 +1,18 @@
 //! The scrub: reads and verifies every live fragment within a set period, so that bit rot is found while the other
 //! fragments of the stripe can still repair it.
 //!
-//! Fragments are read in disk order, with at most one record in flight. Reads are paced so that a round takes a little
+//! Fragments are read in disk order, with one read in flight: a record, or on a rotating disk a run of them.
+//! Reads are paced so that a round takes a little
 //! less than `scrub_every`. Records that compaction moves past the scrub's position were verified by the move.
 //!
 //! The position within a round is not stored. Instead, each start of the disk begins at a different position: a node
 //! that is restarted every day still covers the whole disk, within five weeks instead of three.
 
+use super::background::continues;
 use super::progress::ReadWork;
-use super::read::{READ_TRIES_MAX, check_frames, header_of};
+use super::read::{READ_TRIES_MAX, check_frames, header_of, records_of};
 use super::request::Responder;
-use super::round::spot_of;
+use super::round::{Search, spot_of};
 use super::{Engine, Phase};
 use crate::index::IndexEntry;
 use crate::stats::add;
@@ -31,7 +33,10 @@ const SEARCH_ENTRIES_PER_TURN: usize = 16_384;
 impl<T: Responder> Engine<T> {
     /// When the scrub goes on; never where the disk is stopping or fenced, or while a fragment is being read.
     pub(super) fn scrub_at(&self) -> Option<Instant> {
-        let goes_on = self.phase == Phase::Serving && self.fenced.is_none() && !self.scrub.is_reading;
+        let goes_on = self.phase == Phase::Serving
+            && self.fenced.is_none()
+            && !self.scrub.is_reading
+            && self.background.is_free();
         let patience = if self.queues.count() > 0 { PATIENCE } else { Duration::ZERO };
         goes_on.then(|| self.scrub.due + patience)
     }
@@ -42,11 +47,46 @@ impl<T: Responder> Engine<T> {
             return;
         }
         let Some(entry) = self.next_to_scrub() else { return self.search(now) };
-        match self.begin_scrub(entry, 1) {
-            Ok(()) => self.scrub.note_begun(now, entry.place, self.space.live_bytes()),
-            Err(Refused::Busy) => self.scrub.come_back(now + PATIENCE, entry),
+        let run = self.run_from(entry);
+        let begun =
+            if run.len() == 1 { self.begin_scrub(entry, 1) } else { self.begin_run(run.clone(), ReadWork::ScrubRun) };
+        match begun {
+            Ok(()) => {
+                self.scrub.is_reading = true;
+                self.scrub.note_begun(now, &run, self.space.live_bytes());
+                self.note_background_read(now, 1, run.iter().map(|entry| entry.place.record_bytes()).sum());
+            }
+            Err(refused) if refused == Refused::Busy || run.len() > 1 => self.scrub.read_singly(now + PATIENCE, &run),
             Err(refused) => self.scrub_damaged(entry, &refused.to_string()),
         }
+    }
+
+    /// Returns a fragment with those that are read together with it.
+    fn run_from(&mut self, first: IndexEntry) -> Vec<IndexEntry> {
+        let (mut run, is_single) = (vec![first], !self.rotates() || self.scrub.singles > 0);
+        self.scrub.singles = self.scrub.singles.saturating_sub(1);
+        while !is_single && let Some(next) = self.next_to_scrub() {
+            if !continues(&run, next.place) {
+                self.scrub.found.push_front((spot_of(next.place), next.fragment));
+                break;
+            }
+            run.push(next);
+        }
+        run
+    }
+
+    /// A run has been read to be verified. Records that fail are read again by themselves, and judged then.
+    pub(super) fn finish_scrub_run(&mut self, now: Instant, run: &[IndexEntry], result: Result<Bytes, DiskError>) {
+        self.scrub.is_reading = false;
+        let Ok(bytes) = result else { return self.scrub.read_singly(now, run) };
+        let mut failed = Vec::new();
+        for (entry, record) in records_of(run, &bytes) {
+            match check_record(&record, entry) {
+                Ok(()) => add(&self.stats.scrub_verified_bytes, entry.place.record_bytes()),
+                Err(_) => failed.push(entry),
+            }
+        }
+        self.scrub.read_singly(now, &failed);
     }
 
     /// Takes the next fragment that is still where it was found.
@@ -61,7 +101,7 @@ impl<T: Responder> Engine<T> {
     }
 
     fn search(&mut self, now: Instant) {
-        let mut search = self.scrub.search.take().unwrap_or_default();
+        let mut search = self.scrub.search.take().unwrap_or_else(|| Search::in_index_of(self.index.count()));
         let mut looked_at = 0;
         for entry in self.index.iter_after(search.after).take(SEARCH_ENTRIES_PER_TURN) {
             search.after = Some(entry.fragment);

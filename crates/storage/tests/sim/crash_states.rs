@@ -1,7 +1,7 @@
 //! The driver of the storage engine's crash tests: it enumerates every moment of a scenario, each with subsets of the
 //! unflushed writes.
 
-use super::{Content, Sim, format_sim, small_options, start_of_time};
+use super::{Content, Sim, format_sim, options_of, start_of_time};
 use plinth_journal::SimDisk;
 use plinth_journal::sim::Survival;
 use plinth_wire::FailureKind;
@@ -91,7 +91,7 @@ impl Scenario {
 }
 
 fn play(seed: u64) -> Scenario {
-    let sim = Sim::open(format_sim(seed, 64 << 10, 24), small_options(), start_of_time());
+    let sim = Sim::open(format_sim(seed, 64 << 10, 24), options_of(seed), start_of_time());
     let mut scenario = Scenario { sim, fates: BTreeMap::new(), asked: Vec::new(), moments: Vec::new() };
     let size = |stripe: u64| 3_000 + (900 * stripe as usize) % 14_000;
     let contents: Vec<Content> = (0..44).map(|stripe| Content::new(stripe, size(stripe))).collect();
@@ -149,7 +149,8 @@ fn survivals(sectors: &[usize]) -> Vec<Vec<Survival>> {
 }
 
 fn check(disk: SimDisk, fates: &BTreeMap<Content, Fate>) -> Result<(), String> {
-    let mut sim = Sim::open(disk, small_options(), start_of_time());
+    // A rotating disk looks for the table of a clean stop first.
+    let mut sim = Sim::open(disk, options_of(1), start_of_time());
     let report = &sim.report;
     if !report.damage.is_empty() || !report.foreign.is_empty() || report.checkpoint_rejected.is_some() {
         return Err(format!("start-up found damage that was never done: {report:?}"));

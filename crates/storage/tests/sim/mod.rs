@@ -12,7 +12,9 @@ use plinth_journal::{DiskIdentity, Format, JournalOptions, Recovery, SimDisk};
 use plinth_memory::buffer::AlignedBuf;
 use plinth_storage::{Answer, Engine, EngineOptions, Opened, RecoveryReport, Request, Responder};
 use plinth_wire::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES, fragment_bytes, write_trailer};
-use plinth_wire::storage::{DeleteFragments, IoClass, ListFragments, ReadFrames, StorageAction, StorageReply};
+use plinth_wire::storage::{
+    DeleteFragments, DeviceClass, IoClass, ListFragments, ReadFrames, StorageAction, StorageReply,
+};
 use plinth_wire::stripe::{Code, FragmentHeader, StripeRef};
 use plinth_wire::{ClusterId, DiskId, Failure, FragmentId, Incarnation, PgId, StripeId, WriterId};
 use std::cell::{Cell, RefCell};
@@ -70,6 +72,11 @@ pub fn small_options() -> EngineOptions {
     }
 }
 
+/// Odd seeds get a rotating disk: runs, turns, and the table of a clean stop.
+pub fn options_of(seed: u64) -> EngineOptions {
+    EngineOptions { class: if seed % 2 == 1 { DeviceClass::Hdd } else { DeviceClass::Nvme }, ..small_options() }
+}
+
 pub fn format_sim(seed: u64, segment_bytes: u32, segments: u32) -> SimDisk {
     let mut disk = SimDisk::new(seed, segments);
     let format = Format {
@@ -91,7 +98,8 @@ pub fn start_of_time() -> Instant {
 
 impl Sim {
     pub fn open(disk: SimDisk, options: EngineOptions, now: Instant) -> Sim {
-        let recovery = Recovery::start(disk, Some(IDENTITY)).expect("a crashed disk still mounts");
+        let start = if options.class == DeviceClass::Hdd { Recovery::start_quickly } else { Recovery::start };
+        let recovery = start(disk, Some(IDENTITY)).expect("a crashed disk still mounts");
         let opened = Engine::recover(now, recovery, options.clone()).expect("a crashed disk still mounts");
         let Opened { engine, disk, report } = opened;
         Sim { engine, disk, now, mailbox: Mailbox::default(), report, options, next: 0 }

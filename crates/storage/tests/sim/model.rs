@@ -4,7 +4,7 @@
 //! The model keeps, for every fragment, the set of states in which it may rightly be. An operation
 //! that was acknowledged leaves one state; one that a crash cut short adds its own.
 
-use super::{Content, Sim, small_options};
+use super::{Content, Sim, options_of};
 use plinth_journal::{Area, SegmentIndex};
 use plinth_storage::{DiskPart, EngineOptions, check_disk};
 use plinth_wire::storage::{IoClass, StorageReply};
@@ -174,7 +174,7 @@ impl World {
             (stripe, Fragment { content, possible, rotted: false, deleted_once: false })
         });
         // The scrub reads all the time: it must never take something for damaged that is not.
-        let options = EngineOptions { scrub_every: SCRUB_EVERY, ..small_options() };
+        let options = EngineOptions { scrub_every: SCRUB_EVERY, ..options_of(seed) };
         let sim = Sim::new(seed, SEGMENT_BYTES, SEGMENTS, options);
         World {
             sim: Some(sim),

@@ -37,6 +37,8 @@ fn cluster(nodes: u64, code: Code) -> ClusterMap {
         write_stop_bytes: None,
         leaving: false,
         marks: vec![],
+        class: None,
+        pool: Default::default(),
     };
     let mut map = ClusterMap {
         cluster: ClusterId(1),
@@ -55,6 +57,7 @@ fn cluster(nodes: u64, code: Code) -> ClusterMap {
         next_pg: None,
         guards_replicas: false,
         security: None,
+        pools: None,
     };
     map.pgs = placement::plan(&map, code).unwrap().add;
     map

@@ -176,6 +176,8 @@ impl Simulation {
             write_stop_bytes: None,
             leaving: false,
             marks: vec![],
+            class: None,
+            pool: Default::default(),
         });
         let life = self.rng.time(YEAR_SECONDS / self.assumptions.failures_per_year);
         self.after(life, Event::Fails(disk));
@@ -275,6 +277,7 @@ fn empty_cluster() -> ClusterMap {
         next_pg: None,
         guards_replicas: false,
         security: None,
+        pools: None,
     }
 }
 

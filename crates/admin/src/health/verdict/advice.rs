@@ -6,13 +6,14 @@
 
 use plinth_protocol::cluster::map::{ClusterMap, NodeRecord};
 
-/// All advice that nodes give (`measure`, `disks`). NODE stands for the node's name, DISK for the id of one of its
-/// disks, and WORD for a path, an address or the id of an access key.
+/// All advice that nodes give (`measure`, `disks`). NODE stands for the node's name, DISK for the id or the name of one of
+/// its disks, and WORD for a path, an address or the id of an access key.
 const FORMS: &[&str] = &[
     "bring the KMS back, or correct [kms] of this node",
     "free room on its file system",
     "plinth cert reissue --config A_METADATA_NODES_PLINTH_TOML --node THIS_NODES_FOLDER",
     "plinth disk add NODE WORD",
+    "plinth disk drain DISK",
     "plinth disk list",
     "plinth disk replace DISK",
     "plinth explain K703",
@@ -35,7 +36,10 @@ pub(super) fn checked(map: &ClusterMap, node: &NodeRecord, advice: &str) -> Stri
     let words: Vec<&str> = advice.split(' ').collect();
     let fits = |(form, word): (&str, &&str)| match form {
         "NODE" => *word == node.name,
-        "DISK" => map.disks.iter().any(|disk| disk.node == node.node && disk.disk.to_string() == *word),
+        "DISK" => {
+            let mut own = map.disks.iter().filter(|disk| disk.node == node.node);
+            own.any(|disk| disk.disk.to_string() == *word || (disk.name == *word && is_plain(word)))
+        }
         "WORD" => is_plain(word.strip_suffix(';').unwrap_or(word)),
         _ => *word == form,
     };

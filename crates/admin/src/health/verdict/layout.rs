@@ -7,7 +7,7 @@ use plinth_state::cluster::exposure::{self, Exposure, Loss};
 impl Collected<'_> {
     /// Returns the smallest single loss that would lose data. It needs the finished jobs too.
     pub fn exposure(&self) -> Option<Exposure> {
-        exposure::judge(self.map, exposure::is_repacked(self.map, self.jobs))
+        exposure::judge(self.map, exposure::repacked(self.map, self.jobs))
     }
 
     /// Warns of a machine whose loss would lose data. An only machine, and a code chosen wider than the failure
@@ -25,13 +25,24 @@ impl Collected<'_> {
     pub fn layout_notes(&self) -> Vec<String> {
         let exposure = self.shards.and_then(|_| self.exposure()).filter(|exposure| exposure.loss != Loss::Machine);
         let mut notes = Vec::from_iter(exposure.map(|exposure| exposure.text));
-        let open = self.map.pgs.iter().filter(|pg| is_open(self.map, pg));
+        let open = self.map.pgs.iter().filter(|pg| self.map.is_open(pg));
         let used: BTreeSet<DiskId> = open.flat_map(|pg| pg.disks.iter().copied()).collect();
-        let usable = self.map.disks.iter().filter(|disk| self.disk_serves(disk) && !disk.leaving);
-        let idle = usable.filter(|disk| !used.contains(&disk.disk)).count();
-        if idle > 0 && !used.is_empty() {
-            let disks = if idle == 1 { "1 disk takes".to_owned() } else { format!("{idle} disks take") };
-            notes.push(format!("{disks} no new objects yet: {}", self.command("layout plan")));
+        let pools = self.map.pools();
+        for pool in pools.ids().filter(|_| !used.is_empty()) {
+            let usable =
+                self.map.disks.iter().filter(|disk| disk.pool == pool && self.disk_serves(disk) && !disk.leaving);
+            let (busy, idle): (Vec<_>, Vec<_>) = usable.partition(|disk| used.contains(&disk.disk));
+            if !idle.is_empty() {
+                let disks =
+                    if idle.len() == 1 { "1 disk takes".to_owned() } else { format!("{} disks take", idle.len()) };
+                let plan = self.command(&format!("layout plan{}", pools.option(pool)));
+                notes.push(format!("{disks} no new objects yet: {plan}"));
+            }
+            let mut classes = busy.iter().filter_map(|disk| disk.class);
+            if classes.next().is_some_and(|first| classes.any(|class| class != first)) {
+                let name = pools.name(pool);
+                notes.push(format!("the pool {name} has rotating disks and flash, and is as slow as the former"));
+            }
         }
         notes
     }

@@ -11,8 +11,9 @@ pub fn stop_together(collected: &Collected<'_>, nodes: &BTreeSet<NodeId>) -> Sto
     map.nodes.iter_mut().filter(|node| nodes.contains(&node.node)).for_each(|node| node.state = State::Down);
     let after = Collected { map: &map, ..*collected };
     let (before, storage) = (Storage::count(collected), Storage::count(&after));
-    let is_concerned = map.disks.iter().any(|disk| nodes.contains(&disk.node) && collected.disk_serves(disk));
-    if is_concerned && (storage.unreadable > before.unreadable || storage.spare.is_some_and(|spare| spare < 0)) {
+    let stopping = map.disks.iter().filter(|disk| nodes.contains(&disk.node) && collected.disk_serves(disk));
+    let pools: BTreeSet<_> = stopping.map(|disk| disk.pool).collect();
+    if !pools.is_empty() && (storage.unreadable > before.unreadable || storage.spare.is_some_and(|spare| spare < 0)) {
         let degraded = if storage.degraded > 0 {
             format!(", and {} stripes owe a fragment", storage.degraded)
         } else {
@@ -22,10 +23,7 @@ pub fn stop_together(collected: &Collected<'_>, nodes: &BTreeSet<NodeId>) -> Sto
         answer.stops.push(("reads", text));
     }
     answer.stops.extend(collected.uncounted_damage(nodes));
-    if is_concerned && storage.open > 0 && storage.writable == 0 {
-        let needs = write_quorum(map.code);
-        answer.stops.push(("writes", format!("code {} needs {needs} disks of a placement group", map.code)));
-    }
+    answer.stops.extend(storage.writes.stopped(&map, &pools).map(|why| ("writes", why)));
     let gateways =
         |collected: &Collected<'_>| of_role(collected.map, Role::Gateway).filter(|node| collected.serves(node)).count();
     if gateways(collected) > 0 && gateways(&after) == 0 {

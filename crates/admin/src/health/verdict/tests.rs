@@ -48,6 +48,8 @@ fn disk(id: u64) -> DiskRecord {
         write_stop_bytes: None,
         leaving: false,
         marks: vec![],
+        class: None,
+        pool: Default::default(),
     }
 }
 
@@ -62,6 +64,7 @@ fn groups(count: u64, code: Code) -> Vec<PlacementGroup> {
         disks: disks(bits),
         closed: false,
         moved: vec![],
+        pool: Default::default(),
     };
     lists.enumerate().map(group).collect()
 }
@@ -90,6 +93,7 @@ fn scene(storage: u64, k: u8, m: u8) -> Scene {
         next_pg: None,
         guards_replicas: false,
         security: None,
+        pools: None,
     };
     let answers = map.nodes.iter().map(|node| (node.node, Ok(report(node.node)))).collect();
     let stat = ShardStat {

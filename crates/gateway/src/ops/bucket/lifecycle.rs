@@ -29,7 +29,10 @@ pub(crate) async fn put(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let minimum_varies = call.head.header(MINIMUM_SIZE)?.is_some_and(|value| value == MINIMUM_VARIES);
     call.demand_checksum()?;
     let root = call.any_xml(&LIFECYCLE, document::LIMITS).await?;
-    let lifecycle = Lifecycle { rules: document::read(&root, call.trace.request_id())?, minimum_varies };
+    let lifecycle = Lifecycle {
+        rules: document::read(&root, call.trace.request_id(), &|name| call.store.class(name))?,
+        minimum_varies,
+    };
     if lifecycle.to_wire().len() > DOCUMENT_BYTES_MAX {
         return Err(Code::MaxMessageLengthExceeded.into());
     }

@@ -32,7 +32,8 @@ pub(crate) const OFFSET_HEADER: &str = "x-amz-write-offset-bytes";
 pub(crate) async fn append(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let offset = offset(call)?;
     let expectation = conditions::write_expectation(call.head, false)?;
-    let (Properties { acl, tags, lock }, headers) = (Properties::read(call)?, stored::read(call.head)?);
+    let (Properties { acl, tags, lock, class: named_class }, headers) =
+        (Properties::read(call)?, stored::read(call.head)?);
     if lock.is_some() || call.bucket()?.rules().versioning.is_some() {
         return Code::InvalidBucketState.fail("A bucket with versioning takes no appends.");
     }
@@ -65,7 +66,11 @@ pub(crate) async fn append(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let algorithm = own.or(claims.algorithm()).unwrap_or(ChecksumAlgorithm::Crc64Nvme);
     let (upload, number) = next_part(call, object.as_ref().map(|object| &object.view))?;
     let home = row.filter(|row| row.upload.is_some()).map(|row| row.home_key(call.head.key()));
-    let piece = Piece::Appended { home, upload, number };
+    let class = row.map(|row| row.class).unwrap_or_default();
+    if named_class != Default::default() && (offset == 0 || row.is_some_and(|row| row.class != named_class)) {
+        return Code::InvalidRequest.fail("An append cannot set the storage class.");
+    }
+    let piece = Piece::Appended { home, upload, number, class };
     let (digest, content) = receive(call, piece, &claims, algorithm, data_key.clone()).await?;
     let head = match object.as_ref().filter(|object| object.view.row.upload.is_none() && offset > 0) {
         Some(plain) => Some(first_part(call, plain, &named, upload, algorithm).await?),
@@ -142,7 +147,7 @@ async fn first_part(
     let sums = BodySums::new(call.inner.hasher.body(size_bytes), Some(algorithm), None);
     let meter = call.trace.meter.as_ref().map(|meter| meter.for_copy(size_bytes));
     let key = sealed::next_key(call, named, envelope_of(&plain.view)).await?;
-    let piece = (Piece::Appended { home: None, upload, number: 1 }, key.clone());
+    let piece = (Piece::Appended { home: None, upload, number: 1, class: plain.view.row.class }, key.clone());
     let (digest, content) = transfer(&call.store, plain, 0..size_bytes, call.grant()?, piece, sums, meter).await?;
     Ok(own_part(&digest, content, key.as_ref()))
 }

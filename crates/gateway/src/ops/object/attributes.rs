@@ -65,7 +65,7 @@ pub(crate) async fn attributes(call: &mut Call<'_>) -> S3Result<Response<Body>> 
         write_parts(&mut xml, row, spans, &page, key.as_ref())?;
     }
     if has("StorageClass") {
-        xml.plain("StorageClass", b"STANDARD");
+        xml.plain("StorageClass", row.class.name().as_bytes());
     }
     if has("ObjectSize") {
         xml.number("ObjectSize", row.size_bytes);

@@ -227,7 +227,7 @@ struct Copy {
 impl Copy {
     async fn run(self, store: &Store, source: Source, token: Option<TokenScope>) -> S3Result<Done> {
         let size_bytes = source.view.row.size_bytes;
-        let piece = (Piece::Object(self.version), self.key.clone());
+        let piece = (Piece::Object(self.version, self.properties.class), self.key.clone());
         let (digest, content) =
             transfer(store, &source, 0..size_bytes, &self.grant, piece, self.sums, self.meter).await?;
         let token = token.map(|token| {
@@ -258,6 +258,7 @@ impl Copy {
             lock: self.properties.lock,
             via: Some(WriteKind::Copy),
             replica: None,
+            class: self.properties.class,
         };
         let command = ObjectCommand::PutObject(put);
         let outcome = store.commit(&self.grant, command, token).await?;
@@ -303,7 +304,7 @@ pub(crate) async fn upload_part_copy(call: &mut Call<'_>) -> S3Result<Response<B
     let meter = call.trace.meter.as_ref().map(|meter| meter.for_copy(bytes.end - bytes.start));
     let copied = source.version_header();
     let work = async move {
-        let piece = (Piece::Part(upload, number), key.clone());
+        let piece = (Piece::Part(upload, number, open.class), key.clone());
         let (digest, content) = transfer(&store, &source, bytes, &grant, piece, sums, meter).await?;
         let part = part_row(sealed::kept(&digest, key.as_ref()), content, Some(&open));
         let token = token.map(|token| {

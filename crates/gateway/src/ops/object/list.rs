@@ -258,7 +258,7 @@ pub(crate) fn write_object(xml: &mut Writer, row: &ObjectRow, owner: Option<&str
     if let Some(owner) = owner {
         xml.owner(owner);
     }
-    xml.plain("StorageClass", b"STANDARD");
+    xml.plain("StorageClass", row.class.name().as_bytes());
 }
 
 #[cfg(test)]

@@ -83,7 +83,8 @@ fn named_checksum(head: &Head) -> S3Result<(Option<ChecksumAlgorithm>, Option<Ch
 
 /// CreateMultipartUpload: metadata and checksum algorithm are fixed here (M7).
 pub(crate) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    let (Properties { acl, tags, lock }, initiator) = (Properties::read(call)?, call.access.initiator(call.bucket()?));
+    let (Properties { acl, tags, lock, class }, initiator) =
+        (Properties::read(call)?, call.access.initiator(call.bucket()?));
     let headers = stored::read(call.head)?;
     let (algorithm, kind) = named_checksum(call.head)?;
     let token = TokenScope::read(call.head, call.verified, call.operation, None)?;
@@ -107,6 +108,7 @@ pub(crate) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         lock,
         envelope: key.as_ref().map(|key| Box::new(key.envelope().clone())),
         replica,
+        class,
     };
     let bucket = call.bucket()?.bucket;
     let token = token.map(|token| {
@@ -169,7 +171,8 @@ pub(crate) async fn upload_part(call: &mut Call<'_>) -> S3Result<Response<Body>>
         ));
     }
     let key = sealed::part_key(call, &open, &named).await?;
-    let (digest, content) = receive(call, Piece::Part(upload, number), &claims, algorithm, key.clone()).await?;
+    let (digest, content) =
+        receive(call, Piece::Part(upload, number, open.class), &claims, algorithm, key.clone()).await?;
     let part = part_row(sealed::kept(&digest, key.as_ref()), content, Some(&open));
     let token = token.map(|token| {
         token.complete(|hash| {

@@ -4,6 +4,7 @@
 use http::{HeaderMap, HeaderValue};
 use plinth_iam::policy::Action;
 use plinth_protocol::iam::Acl;
+use plinth_protocol::object::class::StorageClass;
 use plinth_protocol::object::lock::ObjectLock;
 use plinth_protocol::object::{ObjectRow, Tags};
 
@@ -11,13 +12,14 @@ use super::object_acl;
 use crate::call::Call;
 use crate::error::{Code, S3Result};
 use crate::object::token::{FieldHash, add_record};
-use crate::object::{lock, tags};
+use crate::object::{class, lock, tags};
 
 /// The properties that a request names for the object that it creates.
 pub(crate) struct Properties {
     pub acl: Option<Box<Acl>>,
     pub tags: Tags,
     pub lock: Option<Box<ObjectLock>>,
+    pub class: StorageClass,
 }
 
 impl Properties {
@@ -35,7 +37,9 @@ impl Properties {
                 return Err(Code::AccessDenied.into());
             }
         }
-        Ok(Properties { acl: object_acl::of_new_object(call)?, tags, lock: lock.map(Box::new) })
+        let class = call.head.header(class::HEADER)?.filter(|name| !name.is_empty());
+        let class = class.map(|name| call.store.class(&name)).transpose()?.unwrap_or_default();
+        Ok(Properties { acl: object_acl::of_new_object(call)?, tags, lock: lock.map(Box::new), class })
     }
 
     /// Adds them to the parameters of a client token.
@@ -47,6 +51,9 @@ impl Properties {
             add_record(hash, &self.tags);
             add_record(hash, &self.lock);
         }
+        if self.class != StorageClass::Standard {
+            add_record(hash, &self.class);
+        }
     }
 }
 
@@ -56,6 +63,9 @@ pub(crate) fn write_headers(call: &Call<'_>, row: &ObjectRow, out: &mut HeaderMa
     let may = |action| call.access.also_allows(grant, action, Some(row));
     if !row.tags.is_empty() && may(Action::GetObjectTagging) {
         out.insert("x-amz-tagging-count", HeaderValue::from(row.tags.len()));
+    }
+    if row.class != StorageClass::Standard {
+        out.insert(class::HEADER, HeaderValue::from_static(row.class.name()));
     }
     if let Some(status) = row.replicated.as_ref().and_then(|replicated| replicated.status()) {
         out.insert("x-amz-replication-status", HeaderValue::from_static(status));

@@ -122,7 +122,8 @@ pub(crate) async fn put_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     let version = replica.as_ref().map(|replica| replica.version).or_else(|| call.store.draw_version());
     let named = Named::read(call.head)?;
     let key = sealed::new_key(call, call.grant()?, &named).await?;
-    let (digest, content) = receive(call, Piece::Object(version), &claims, algorithm, key.clone()).await?;
+    let (digest, content) =
+        receive(call, Piece::Object(version, properties.class), &claims, algorithm, key.clone()).await?;
     if call.access.directory().epoch() != epoch {
         properties = Properties::read(call)?;
     }
@@ -148,7 +149,7 @@ pub(crate) async fn put_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
             }
         })
     });
-    let Properties { acl, tags, lock } = properties;
+    let Properties { acl, tags, lock, class } = properties;
     let put = PutObject {
         bucket: GRANTED_BUCKET,
         key: GRANTED_KEY,
@@ -163,6 +164,7 @@ pub(crate) async fn put_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
         lock,
         via: (call.head.entry == Entry::Form).then_some(WriteKind::Post),
         replica,
+        class,
     };
     let outcome = call.store.commit(call.grant()?, ObjectCommand::PutObject(put), token).await?;
     call.trace.end(Stage::Commit);

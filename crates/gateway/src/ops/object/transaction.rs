@@ -315,7 +315,11 @@ impl Plan {
             let sums = BodySums::new(hasher.body(size_bytes), Some(algorithm), None);
             inline_bytes += if size_bytes <= INLINE_BYTES_MAX as u64 { size_bytes } else { 0 };
             let has_room = inline_bytes <= INLINE_COPIES_BYTES_MAX;
-            let piece = if has_room { Piece::Object(Some(copy.version)) } else { Piece::Striped(copy.version) };
+            let piece = if has_room {
+                Piece::Object(Some(copy.version), Default::default())
+            } else {
+                Piece::Striped(copy.version)
+            };
             let piece = (piece, key.clone());
             let (digest, content) = transfer(store, source, 0..size_bytes, grant, piece, sums, meter).await?;
             (copy.body, copy.envelope, copy.compression) = (Some(content.body), content.envelope, content.compression);

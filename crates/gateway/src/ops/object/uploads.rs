@@ -47,7 +47,7 @@ pub(crate) async fn list_parts(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     xml.name("Key", &key, encoding);
     xml.text("UploadId", &upload.to_string());
     write_initiator_and_owner(&mut xml, &open, owners);
-    xml.plain("StorageClass", b"STANDARD");
+    xml.plain("StorageClass", open.class.name().as_bytes());
     write_algorithm(&mut xml, &open);
     xml.number("PartNumberMarker", marker);
     let last = page.parts.last().map_or(0, |(number, _)| u64::from(*number));
@@ -152,7 +152,7 @@ fn write_upload(xml: &mut Writer, entry: &UploadEntry, owners: Owners<'_>, encod
     xml.name("Key", &entry.key, encoding);
     xml.text("UploadId", &entry.upload.to_string());
     write_initiator_and_owner(xml, &entry.row, owners);
-    xml.plain("StorageClass", b"STANDARD");
+    xml.plain("StorageClass", entry.row.class.name().as_bytes());
     xml.plain("Initiated", &Seconds::from_millis(entry.row.initiated.millis()).xml());
     write_algorithm(xml, &entry.row);
     xml.close("Upload");

@@ -28,7 +28,15 @@ fn map() -> ClusterMap {
             vec![]
         };
         let disks = disks.map(disk).to_vec();
-        PlacementGroup { pg: PgId(pg), generation: 3, code: CODE, disks, closed: false, moved }
+        PlacementGroup {
+            pg: PgId(pg),
+            generation: 3,
+            code: CODE,
+            disks,
+            closed: false,
+            moved,
+            pool: Default::default(),
+        }
     };
     let record = |number: u8| DiskRecord {
         disk: disk(number),
@@ -42,6 +50,8 @@ fn map() -> ClusterMap {
         write_stop_bytes: None,
         leaving: false,
         marks: vec![],
+        class: None,
+        pool: Default::default(),
     };
     ClusterMap {
         cluster: ClusterId(1),
@@ -60,6 +70,7 @@ fn map() -> ClusterMap {
         next_pg: None,
         guards_replicas: false,
         security: None,
+        pools: None,
     }
 }
 

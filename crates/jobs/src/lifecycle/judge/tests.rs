@@ -38,6 +38,8 @@ fn rule() -> impl Strategy<Value = LifecycleRule> {
             expiration,
             noncurrent,
             abort_days: None,
+            noncurrent_transitions: Vec::new(),
+            transitions: Vec::new(),
         },
     )
 }
@@ -156,8 +158,16 @@ fn a_version_is_noncurrent_from_the_arrival_of_its_successor_whatever_time_that_
         smaller_than: None,
     };
     let noncurrent = Some(NoncurrentExpiration { days: 3, newer: None });
-    let rule =
-        LifecycleRule { id: String::new(), enabled: true, filter, expiration: None, noncurrent, abort_days: None };
+    let rule = LifecycleRule {
+        id: String::new(),
+        enabled: true,
+        filter,
+        expiration: None,
+        noncurrent,
+        abort_days: None,
+        noncurrent_transitions: Vec::new(),
+        transitions: Vec::new(),
+    };
     let lifecycle = Lifecycle { rules: vec![rule], minimum_varies: false };
     let expired = |today: u64| {
         let mut judge = Judge::new(&lifecycle, today * DAY, DAY, None);

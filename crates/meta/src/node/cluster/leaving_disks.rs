@@ -16,7 +16,7 @@ fn refuse<T>(kind: FailureKind, text: impl std::fmt::Display) -> Result<T, Failu
 }
 
 /// Returns the disks that a request names, each once: by their own names, or by that of their node.
-pub(crate) fn named<'a>(map: &'a ClusterMap, names: &[String]) -> Result<Vec<&'a DiskRecord>, Failure> {
+pub fn named<'a>(map: &'a ClusterMap, names: &[String]) -> Result<Vec<&'a DiskRecord>, Failure> {
     let mut found: Vec<&DiskRecord> = Vec::new();
     for name in names {
         let node = map.nodes.iter().find(|node| node.name == *name && node.state != State::Retired);
@@ -72,12 +72,16 @@ fn obstacle(map: &ClusterMap, after: &ClusterMap, disks: &[&DiskRecord]) -> Opti
         return Some(why);
     }
     let used = |disk: &DiskRecord| disk.used_bytes.unwrap_or(0);
-    // Those that are being emptied already have had their room counted.
-    let to_move = disks.iter().filter(|disk| !disk.leaving).map(|disk| used(disk)).fold(0, u64::saturating_add);
-    let targets = after.disks.iter().filter(|disk| disk.state == State::Up && !disk.leaving);
-    let room = targets.map(|disk| disk.write_stop().saturating_sub(used(disk))).fold(0, u64::saturating_add);
-    (to_move > room)
-        .then(|| format!("{} MiB are to be moved, and the other disks have room for {} MiB", to_move >> 20, room >> 20))
+    map.pools().ids().find_map(|pool| {
+        // Those that are being emptied already have had their room counted.
+        let sources = disks.iter().filter(|disk| !disk.leaving && disk.pool == pool);
+        let to_move = sources.map(|disk| used(disk)).fold(0, u64::saturating_add);
+        let targets = after.disks.iter().filter(|disk| disk.state == State::Up && !disk.leaving && disk.pool == pool);
+        let room = targets.map(|disk| disk.write_stop().saturating_sub(used(disk))).fold(0, u64::saturating_add);
+        (to_move > room).then(|| {
+            format!("{} MiB are to be moved, and the other disks have room for {} MiB", to_move >> 20, room >> 20)
+        })
+    })
 }
 
 /// Has disks emptied. Refused where the others can't take what they hold.

@@ -211,6 +211,8 @@ mod tests {
             write_stop_bytes: None,
             leaving: false,
             marks: vec![],
+            class: None,
+            pool: Default::default(),
         };
         ClusterMap {
             cluster: ClusterId(1),
@@ -229,6 +231,7 @@ mod tests {
             next_pg: None,
             guards_replicas: false,
             security: None,
+            pools: None,
         }
     }
 
@@ -263,7 +266,15 @@ mod tests {
         let mut map = map(6);
         let moved = vec![MovedSlot { slot: 0, since: 2, from: Some(DiskId(6)), settled: false }];
         let disks = (1..=5).map(DiskId).collect();
-        map.pgs = vec![PlacementGroup { pg: PgId(0), generation: 2, code: map.code, disks, closed: false, moved }];
+        map.pgs = vec![PlacementGroup {
+            pg: PgId(0),
+            generation: 2,
+            code: map.code,
+            disks,
+            closed: false,
+            moved,
+            pool: Default::default(),
+        }];
         let without = |disk: usize, others: &[usize]| {
             let mut map = map.clone();
             others.iter().for_each(|other| map.disks[*other].state = State::Failed);

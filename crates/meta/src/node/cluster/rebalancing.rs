@@ -176,6 +176,8 @@ mod tests {
             write_stop_bytes: None,
             leaving: false,
             marks: vec![],
+            class: None,
+            pool: Default::default(),
         };
         let pg = |number: u32| PlacementGroup {
             pg: PgId(number),
@@ -184,6 +186,7 @@ mod tests {
             disks: vec![DiskId(1), DiskId(2)],
             closed: false,
             moved: vec![],
+            pool: Default::default(),
         };
         ClusterMap {
             cluster: ClusterId(1),
@@ -202,6 +205,7 @@ mod tests {
             next_pg: None,
             guards_replicas: false,
             security: None,
+            pools: None,
         }
     }
 

@@ -8,6 +8,8 @@
 
 # Drives of the storage node, as /dev/disk/by-id/NAME. The first is mounted at /srv/plinth/NODE/d0, and so on: keep the order.
 plinth_disks: []
+# Those of them that are NVMe drives for small objects. If any machine has some, all other drives count as rotating.
+plinth_nvme_disks: []
 # The cluster's name once more. Without it no drive is formatted.
 plinth_confirm: ""
 # How drives with LUKS are unlocked at boot: tpm2, or the URL of a Tang server. Without it, drives are not encrypted.

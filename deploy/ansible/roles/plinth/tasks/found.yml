@@ -25,7 +25,8 @@
     plinth_machine:
       address: "{{ plinth_address }}"
       roles: "{{ plinth_nodes | map('first') | map('extract', plinth_roles, 'name') }}"
-      disks: "{{ plinth_mounts }}"
+      disks: "{{ plinth_main_mounts }}"
+      nvme_disks: "{{ plinth_nvme_mounts }}"
       domain: "{{ plinth_domain }}"
 
 - name: Make keys and settings of all nodes

@@ -14,8 +14,16 @@
   delegate_to: "{{ plinth_operator_host }}"
   changed_when: false
 
+- name: Apply the first plan of the NVMe pool
+  ansible.builtin.command: "{{ plinth_command }} layout plan --pool nvme --apply"
+  when:
+    - plinth_has_nvme | bool
+    - (plinth_listed.stdout | from_json)['items'] | selectattr('groups') | length == 0
+  delegate_to: "{{ plinth_operator_host }}"
+  changed_when: true
+
 - name: Apply the first plan
   ansible.builtin.command: "{{ plinth_command }} layout plan --apply"
-  when: (plinth_listed.stdout | from_json)['items'] | selectattr('groups') | length == 0
+  when: (plinth_listed.stdout | from_json)['items'] | selectattr('groups') | map(attribute='pool', default='default') is not contains 'default'
   delegate_to: "{{ plinth_operator_host }}"
   changed_when: true

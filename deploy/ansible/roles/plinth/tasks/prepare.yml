@@ -9,6 +9,7 @@
       - plinth_all_nodes | unique | length == plinth_all_nodes | length
       - (plinth_storage_node == '') == (plinth_disks | length == 0)
       - plinth_disks | unique | length == plinth_disks | length
+      - plinth_nvme_disks is subset(plinth_disks)
       - (plinth_encrypt == '') == (plinth_recovery_key == '')
     quiet: true
 

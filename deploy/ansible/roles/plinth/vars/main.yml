@@ -12,6 +12,9 @@ plinth_meta_hosts: >-
      | selectattr('1') | map('first') }}
 plinth_storage_node: "{{ plinth_nodes | select('match', 's') | first | default('') }}"
 plinth_mounts: "{{ range(plinth_disks | length) | map('string') | map('regex_replace', '^', '/srv/plinth/' ~ plinth_storage_node ~ '/d') }}"
+plinth_nvme_mounts: "{{ plinth_disks | zip(plinth_mounts) | selectattr('0', 'in', plinth_nvme_disks) | map('last') }}"
+plinth_main_mounts: "{{ plinth_mounts | reject('in', plinth_nvme_mounts) }}"
+plinth_has_nvme: "{{ groups['plinth'] | map('extract', hostvars) | map(attribute='plinth_nvme_disks', default=[]) | flatten | length > 0 }}"
 plinth_host: "{{ '[' ~ plinth_address ~ ']' if ':' in plinth_address else plinth_address }}"
 plinth_health_host: "{{ '[' ~ plinth_health_address ~ ']' if ':' in plinth_health_address else plinth_health_address }}"
 

@@ -50,7 +50,10 @@ fn a_critical_machine_is_a_warning_until_a_repack_has_emptied_its_groups() {
     scene.map.pgs.push(old);
     let verdict = scene.verdict();
     assert_eq!((codes(&verdict), &*verdict.reasons[0].next), (vec!["L402"], "plinth layout plan --code 3+2 --repack"));
-    let jobs = [JobRow { result: Some(RepackCursor::result(scene.map.code)), ..job(JobKind::Repack, JobState::Done) }];
+    let jobs = [JobRow {
+        result: Some(RepackCursor::result(scene.map.pools(), Default::default(), scene.map.code)),
+        ..job(JobKind::Repack, JobState::Done)
+    }];
     assert_eq!(judge(&Collected { jobs: &jobs, ..scene.collected() }).health(), "OK");
 }
 
@@ -100,4 +103,36 @@ fn a_job_that_waits_says_for_what() {
         assert!(told(&scene, JobState::Running).contains(words), "{kind}: {}", told(&scene, JobState::Running));
         assert_eq!(told(&scene, JobState::Paused), "", "{kind}");
     }
+}
+
+#[test]
+fn a_cold_pool_that_takes_no_writes_is_critical_and_the_other_classes_go_on() {
+    use plinth_protocol::cluster::pools::*;
+    let (mut scene, pool) = (scene(6, 1, 2), PoolId(1));
+    let striping = scene.map.striping(PoolId::DEFAULT);
+    let class = plinth_protocol::object::class::StorageClass::InfrequentAccess;
+    let record = PoolRecord { pool, name: "cold".into(), device: None, striping };
+    scene.map.pools =
+        Some(Box::new(Pools { pools: vec![record], classes: vec![ClassRecord { class, pool, small: None }] }));
+    scene.map.disks[3..].iter_mut().for_each(|disk| disk.pool = pool);
+    let last = scene.map.pgs.pop().unwrap();
+    scene.map.pgs.splice(1.., [PlacementGroup { pool, ..last }]);
+    assert_eq!(scene.verdict().health(), "OK");
+    scene.kill("s4");
+    assert!(stops(&scene, "s5").1.contains("pool cold") && stops(&scene, "s1").0.is_empty());
+    scene.kill("s5");
+    let verdict = scene.verdict();
+    assert_eq!((codes(&verdict)[0], verdict.health(), verdict.writes()), ("L403", "CRITICAL", true));
+    assert!(stops(&scene, "s1").0.is_empty());
+}
+
+#[test]
+fn the_doctor_tells_of_a_scrub_that_takes_half_of_a_drives_rating() {
+    use crate::inspection::findings::{Findings, Severity};
+    let severity = |terabytes: u64| {
+        let mut found = Findings::default();
+        crate::inspection::doctor::judge_workload(&mut found, "s1", terabytes * 1_000_000_000_000, 21 * 24 * 3600);
+        found.0[0].severity
+    };
+    assert_eq!((severity(15), severity(17)), (Severity::Ok, Severity::Advice));
 }

@@ -2,8 +2,10 @@
 //! them.
 
 use plinth_protocol::bucket::lifecycle::{
-    Expiration, FilterForm, LIFECYCLE_RULES_MAX, LifecycleFilter, LifecycleRule, NoncurrentExpiration,
+    CurrentTransition, Expiration, FilterForm, LIFECYCLE_RULES_MAX, LifecycleFilter, LifecycleRule,
+    NoncurrentExpiration, NoncurrentTransition,
 };
+use plinth_protocol::object::class::StorageClass;
 use plinth_protocol::object::lock::DAY_MS;
 use plinth_protocol::object::{KEY_BYTES_MAX, OBJECT_TAGS_MAX};
 use std::collections::BTreeSet;
@@ -16,20 +18,24 @@ use crate::http::dates::Seconds;
 use crate::support::LIFECYCLE;
 use crate::xml::{Element, Writer, XmlLimits};
 
-/// A rule with ten tags and every action has 45 elements.
-pub(super) const LIMITS: XmlLimits = XmlLimits { elements_max: 1 + 45 * LIFECYCLE_RULES_MAX, ..XmlLimits::SMALL };
+/// A rule with ten tags and every action has 59 elements.
+pub(super) const LIMITS: XmlLimits = XmlLimits { elements_max: 1 + 59 * LIFECYCLE_RULES_MAX, ..XmlLimits::SMALL };
 /// S3's limits, in characters.
 const ID_CHARACTERS_MAX: usize = 255;
 const TAG_CHARACTERS_MAX: (usize, usize) = (128, 256);
 /// Largest bound of a size, in bytes (S3).
 const SIZE_BYTES_MAX: u64 = 1000 << 40;
 
+/// Reads the name of a storage class that the cluster offers.
+type Classes<'a> = &'a dyn Fn(&str) -> S3Result<StorageClass>;
+
 /// Reads the rules of a document whose elements are all known. Those without an id get one that begins with `unique`.
-pub(super) fn read(root: &Element, unique: &str) -> S3Result<Vec<LifecycleRule>> {
+pub(super) fn read(root: &Element, unique: &str, classes: Classes<'_>) -> S3Result<Vec<LifecycleRule>> {
     if !(1..=LIFECYCLE_RULES_MAX).contains(&root.children.len()) {
         return Code::MalformedXML.fail("A lifecycle configuration must have from 1 to 1000 rules.");
     }
-    let rules = root.children.iter().enumerate().map(|(index, rule)| read_rule(rule, || format!("{unique}-{index}")));
+    let rules =
+        root.children.iter().enumerate().map(|(index, rule)| read_rule(rule, classes, || format!("{unique}-{index}")));
     let rules = rules.collect::<S3Result<Vec<_>>>()?;
     let mut ids = BTreeSet::new();
     if let Some(rule) = rules.iter().find(|rule| !ids.insert(&rule.id)) {
@@ -42,7 +48,7 @@ pub(super) fn read(root: &Element, unique: &str) -> S3Result<Vec<LifecycleRule>>
     Ok(rules)
 }
 
-fn read_rule(element: &Element, new_id: impl FnOnce() -> String) -> S3Result<LifecycleRule> {
+fn read_rule(element: &Element, classes: Classes<'_>, new_id: impl FnOnce() -> String) -> S3Result<LifecycleRule> {
     let id = element.child_text("ID")?.filter(|id| !id.is_empty()).map_or_else(new_id, str::to_owned);
     if id.chars().count() > ID_CHARACTERS_MAX {
         return Err(S3Error::argument("ID", &id, "ID length should not exceed allowed limit of 255"));
@@ -53,7 +59,11 @@ fn read_rule(element: &Element, new_id: impl FnOnce() -> String) -> S3Result<Lif
         _ => return Err(Code::MalformedXML.into()),
     };
     let abort = element.child("AbortIncompleteMultipartUpload")?;
+    let all = |name: &'static str| element.children.iter().filter(move |child| child.name == name);
     let rule = LifecycleRule {
+        transitions: all("Transition").map(|it| read_transition(it, classes)).collect::<S3Result<_>>()?,
+        noncurrent_transitions: (all("NoncurrentVersionTransition").map(|it| read_noncurrent_transition(it, classes)))
+            .collect::<S3Result<_>>()?,
         id,
         enabled,
         filter: read_filter(element)?,
@@ -62,15 +72,17 @@ fn read_rule(element: &Element, new_id: impl FnOnce() -> String) -> S3Result<Lif
         abort_days: abort.map(|abort| required(abort, "DaysAfterInitiation")).transpose()?,
     };
     check_actions(&rule)?;
+    check_transitions(&rule)?;
     Ok(rule)
 }
 
 fn check_actions(rule: &LifecycleRule) -> S3Result<()> {
     let filter = &rule.filter;
-    if rule.expiration.is_none() && rule.noncurrent.is_none() && rule.abort_days.is_none() {
+    if rule.expiration.is_none() && rule.noncurrent.is_none() && rule.abort_days.is_none() && !rule.moves() {
         return Code::InvalidRequest.fail("At least one action needs to be specified in a rule");
     }
-    if filter.form == FilterForm::RulePrefix && rule.noncurrent.is_some_and(|action| action.newer.is_some()) {
+    let mut noncurrent = rule.noncurrent.into_iter().chain(rule.noncurrent_transitions.iter().map(|it| it.due));
+    if filter.form == FilterForm::RulePrefix && noncurrent.any(|action| action.newer.is_some()) {
         return Code::InvalidRequest.fail("NewerNoncurrentVersions can only be used in a rule with a Filter.");
     }
     let action = match (&rule.expiration, rule.abort_days) {
@@ -85,6 +97,56 @@ fn check_actions(rule: &LifecycleRule) -> S3Result<()> {
         return Code::InvalidRequest.fail(format!("{action} cannot be specified with Object Size."));
     }
     Ok(())
+}
+
+/// Refuses transitions that could never take effect: a second one to a class, or one that is not before the expiry.
+fn check_transitions(rule: &LifecycleRule) -> S3Result<()> {
+    let current = Vec::from_iter(rule.transitions.iter().map(|it| it.class));
+    for classes in [current, rule.noncurrent_transitions.iter().map(|it| it.class).collect()] {
+        if BTreeSet::from_iter(&classes).len() < classes.len() {
+            return Code::InvalidRequest.fail("'StorageClass' must be different for the transitions of a rule.");
+        }
+    }
+    let is_late = |transition: &CurrentTransition| match (&transition.due, &rule.expiration) {
+        (Expiration::Days(moves), Some(Expiration::Days(expires))) => moves >= expires,
+        (Expiration::Date(moves), Some(Expiration::Date(expires))) => moves >= expires,
+        _ => false,
+    };
+    let noncurrent_is_late = |it: &NoncurrentTransition| {
+        rule.noncurrent.is_some_and(|expires| it.due.days >= expires.days && it.due.newer >= expires.newer)
+    };
+    if rule.transitions.iter().any(is_late) || rule.noncurrent_transitions.iter().any(noncurrent_is_late) {
+        return Code::InvalidArgument.fail("A rule's expiration must be later than its transitions.");
+    }
+    Ok(())
+}
+
+fn read_class(transition: &Element, classes: Classes<'_>) -> S3Result<StorageClass> {
+    match classes(transition.child_text("StorageClass")?.ok_or(Code::MalformedXML)?.trim())? {
+        StorageClass::Standard => Code::InvalidStorageClass.fail("A transition leads to a colder class than STANDARD."),
+        class => Ok(class),
+    }
+}
+
+/// Without days or a date it is due at once, as with 0 days.
+fn read_transition(element: &Element, classes: Classes<'_>) -> S3Result<CurrentTransition> {
+    let due = match (days_from_zero(element, "Days")?, element.child_text("Date")?) {
+        (days, None) => Expiration::Days(days.unwrap_or(0)),
+        (None, Some(text)) => read_date(text.trim())?,
+        (Some(_), Some(_)) => return Err(Code::MalformedXML.into()),
+    };
+    Ok(CurrentTransition { class: read_class(element, classes)?, due })
+}
+
+fn read_noncurrent_transition(element: &Element, classes: Classes<'_>) -> S3Result<NoncurrentTransition> {
+    let days = days_from_zero(element, "NoncurrentDays")?.ok_or(Code::MalformedXML)?;
+    let due = NoncurrentExpiration { days, newer: positive(element, "NewerNoncurrentVersions")? };
+    Ok(NoncurrentTransition { class: read_class(element, classes)?, due })
+}
+
+fn days_from_zero(parent: &Element, name: &str) -> S3Result<Option<u32>> {
+    let negative = |days: i32| S3Error::argument(name, &days.to_string(), format!("'{name}' must not be negative"));
+    number::<i32>(parent, name)?.map(|days| u32::try_from(days).map_err(|_| negative(days))).transpose()
 }
 
 /// A rule that says nothing about its objects is refused, and never taken to mean all of them.
@@ -135,16 +197,16 @@ fn read_expiration(element: &Element) -> S3Result<Expiration> {
     let [only] = &element.children[..] else { return Err(Code::MalformedXML.into()) };
     match (only.name.as_str(), only.text.trim()) {
         ("Days", _) => required(element, "Days").map(Expiration::Days),
-        ("Date", text) => {
-            let date = OffsetDateTime::parse(text, &Rfc3339).map_err(|_| Code::MalformedXML)?;
-            let at_ms = u64::try_from(date.unix_timestamp()).map(|seconds| seconds * 1000).ok();
-            let midnight = at_ms.filter(|at_ms| at_ms % DAY_MS == 0 && date.nanosecond() == 0);
-            midnight
-                .map(Expiration::Date)
-                .ok_or_else(|| S3Error::argument("Date", text, "'Date' must be at midnight GMT"))
-        }
+        ("Date", text) => read_date(text),
         (_, text) => Ok(Expiration::Markers(text.parse().map_err(|_| Code::MalformedXML)?)),
     }
+}
+
+fn read_date(text: &str) -> S3Result<Expiration> {
+    let date = OffsetDateTime::parse(text, &Rfc3339).map_err(|_| Code::MalformedXML)?;
+    let at_ms = u64::try_from(date.unix_timestamp()).map(|seconds| seconds * 1000).ok();
+    let midnight = at_ms.filter(|at_ms| at_ms % DAY_MS == 0 && date.nanosecond() == 0);
+    midnight.map(Expiration::Date).ok_or_else(|| S3Error::argument("Date", text, "'Date' must be at midnight GMT"))
 }
 
 fn read_noncurrent(element: &Element) -> S3Result<NoncurrentExpiration> {
@@ -187,21 +249,14 @@ pub(super) fn write(rules: &[LifecycleRule]) -> Writer {
         xml.text("ID", &rule.id);
         write_filter(&mut xml, &rule.filter);
         xml.text("Status", if rule.enabled { "Enabled" } else { "Disabled" });
-        if let Some(expiration) = &rule.expiration {
-            xml.open("Expiration");
-            match *expiration {
-                Expiration::Days(days) => xml.number("Days", days.into()),
-                Expiration::Date(at_ms) => xml.plain("Date", &Seconds::from_millis(at_ms).xml()),
-                Expiration::Markers(removes) => xml.flag("ExpiredObjectDeleteMarker", removes),
-            }
-            xml.close("Expiration");
+        for CurrentTransition { class, due } in &rule.transitions {
+            write_current(&mut xml, "Transition", due, Some(*class));
         }
-        if let Some(action) = rule.noncurrent {
-            xml.open("NoncurrentVersionExpiration");
-            xml.number("NoncurrentDays", action.days.into());
-            action.newer.iter().for_each(|newer| xml.number("NewerNoncurrentVersions", (*newer).into()));
-            xml.close("NoncurrentVersionExpiration");
+        rule.expiration.iter().for_each(|due| write_current(&mut xml, "Expiration", due, None));
+        for NoncurrentTransition { class, due } in &rule.noncurrent_transitions {
+            write_noncurrent(&mut xml, "NoncurrentVersionTransition", due, Some(*class));
         }
+        rule.noncurrent.iter().for_each(|due| write_noncurrent(&mut xml, "NoncurrentVersionExpiration", due, None));
         if let Some(days) = rule.abort_days {
             xml.open("AbortIncompleteMultipartUpload");
             xml.number("DaysAfterInitiation", days.into());
@@ -211,6 +266,25 @@ pub(super) fn write(rules: &[LifecycleRule]) -> Writer {
     }
     xml.close(LIFECYCLE.root);
     xml
+}
+
+fn write_current(xml: &mut Writer, action: &str, due: &Expiration, class: Option<StorageClass>) {
+    xml.open(action);
+    match *due {
+        Expiration::Days(days) => xml.number("Days", days.into()),
+        Expiration::Date(at_ms) => xml.plain("Date", &Seconds::from_millis(at_ms).xml()),
+        Expiration::Markers(removes) => xml.flag("ExpiredObjectDeleteMarker", removes),
+    }
+    class.iter().for_each(|class| xml.text("StorageClass", class.name()));
+    xml.close(action);
+}
+
+fn write_noncurrent(xml: &mut Writer, action: &str, due: &NoncurrentExpiration, class: Option<StorageClass>) {
+    xml.open(action);
+    xml.number("NoncurrentDays", due.days.into());
+    due.newer.iter().for_each(|newer| xml.number("NewerNoncurrentVersions", (*newer).into()));
+    class.iter().for_each(|class| xml.text("StorageClass", class.name()));
+    xml.close(action);
 }
 
 fn write_filter(xml: &mut Writer, filter: &LifecycleFilter) {
@@ -251,7 +325,7 @@ mod tests {
     fn rules(body: &[u8]) -> S3Result<Vec<LifecycleRule>> {
         let root = parse(body, LIMITS)?;
         check_document(&root, &LIFECYCLE)?;
-        read(&root, "new")
+        read(&root, "new", &|name| name.parse().or_else(|why| Code::InvalidStorageClass.fail(why)))
     }
 
     #[test]

@@ -6,6 +6,7 @@ use crate::node::cluster::leaving_disks::{named, without_successor};
 use crate::node::cluster::lost_disks::{groups_that_need, serves};
 use crate::node::cluster::rebalancing;
 use plinth_protocol::cluster::map::{ClusterMap, Feature, State};
+use plinth_protocol::cluster::pools::{DEFAULT_POOL, PoolId};
 use plinth_protocol::meta::{Forecast, LayoutOutcome, LayoutRequest, PlanRequest, PlanSteps};
 use plinth_protocol::stripe::{Code, WIDTH_MAX};
 use plinth_protocol::wire::{Wire, encode_counted};
@@ -35,7 +36,11 @@ pub(super) fn draft(map: &ClusterMap, request: &PlanRequest) -> Result<Draft, Fa
         return refuse("some metadata nodes run an older version: upgrade them first");
     }
     let (drain, replace) = (to_drain(map, &request.drain)?, to_replace(map, &request.replace)?);
-    let mut steps = PlanSteps { drain, replace, ..PlanSteps::default() };
+    let name = request.pool.as_deref().unwrap_or(DEFAULT_POOL);
+    let Some(pool) = map.pools().named(name) else {
+        return Err(Failure::new(FailureKind::NotFound, format!("no pool is named {name}; see plinth pool list")));
+    };
+    let mut steps = PlanSteps { drain, replace, pool, ..PlanSteps::default() };
     let mut after = map.clone();
     for disk in &mut after.disks {
         disk.leaving |= steps.drain.contains(&disk.disk);
@@ -52,9 +57,13 @@ pub(super) fn draft(map: &ClusterMap, request: &PlanRequest) -> Result<Draft, Fa
     let rounds = if request.rebalance { balance(&mut after)? } else { 0 };
     steps.rebalance = rounds > 0;
     if request.repack {
-        steps.repack = to_repack(&after)?;
+        steps.repack = to_repack(&after.of_pool(pool))?;
     }
-    let forecast = Forecast { groups, rounds, ..forecast(map, &after, steps.repack).or_else(refuse)? };
+    if steps.placement.is_none() && steps.repack.is_none() {
+        steps.pool = PoolId::DEFAULT;
+    }
+    let repack = steps.repack.map(|code| (pool, code));
+    let forecast = Forecast { groups, rounds, ..forecast(map, &after, repack).or_else(refuse)? };
     Ok(Draft { basis: basis(map, &steps), steps, forecast, after })
 }
 
@@ -95,15 +104,17 @@ fn place(
     if removes && code.is_none() && !skip_down {
         return Ok(None);
     }
-    let (change, outcome) = match arrange(after, &LayoutRequest { code, skip_down, less_redundancy, dry_run: false }) {
+    let asked = LayoutRequest { code, skip_down, less_redundancy, dry_run: false };
+    let (change, outcome) = match arrange(after, steps.pool, &asked) {
         Ok(arranged) => arranged,
         Err(error @ LayoutError::Code(_)) => return Err(Failure::new(FailureKind::Invalid, error.to_string())),
         Err(error) => return refuse(error),
     };
     if let Some(change) = &change {
-        after.pgs.iter_mut().for_each(|pg| pg.closed = true);
+        after.pgs.iter_mut().for_each(|pg| pg.closed |= pg.pool == steps.pool);
         after.pgs.extend(change.add.iter().cloned());
-        after.code = outcome.code;
+        let own = after.pools.iter_mut().flat_map(|all| &mut all.pools).find(|record| record.pool == steps.pool);
+        *own.map_or(&mut after.code, |record| &mut record.striping.code) = outcome.code;
     }
     steps.placement = change;
     Ok(Some(outcome))
@@ -143,7 +154,7 @@ fn to_repack(after: &ClusterMap) -> Result<Option<Code>, Failure> {
 
 /// Hashes what a plan rests on. Figures of disks, states that pass, addresses and nodes without disks are not in it.
 fn basis(map: &ClusterMap, steps: &PlanSteps) -> u64 {
-    let mut bytes = (map.cluster, map.code).to_wire();
+    let mut bytes = (map.cluster, map.striping(steps.pool).code).to_wire();
     for disk in map.disks.iter().filter(|disk| !replacement::is_lost(disk) && !disk.leaving) {
         let domain = map.node(disk.node).map(|node| node.domain.clone()).unwrap_or_default();
         encode_counted(&(disk.disk, domain), &mut bytes);

@@ -6,6 +6,7 @@
 use crate::node::cluster::lost_disks::serves;
 use plinth_protocol::DiskId;
 use plinth_protocol::cluster::map::{ClusterMap, PlacementGroup, State};
+use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::meta::{Forecast, NodeForecast};
 use plinth_protocol::stripe::Code;
 use plinth_state::cluster::rebalance::slot_bytes;
@@ -25,7 +26,7 @@ fn add(sum: &mut u64, bytes: u64) {
     *sum = sum.saturating_add(bytes);
 }
 
-fn flows(before: &ClusterMap, after: &ClusterMap, repack: Option<Code>) -> BTreeMap<DiskId, Flow> {
+fn flows(before: &ClusterMap, after: &ClusterMap, repack: Option<(PoolId, Code)>) -> BTreeMap<DiskId, Flow> {
     let (of_slot, mut flows, mut payload) = (slot_bytes(before), BTreeMap::<DiskId, Flow>::new(), 0);
     for (old, new) in before.pgs.iter().zip(&after.pgs) {
         for (from, to) in old.disks.iter().zip(&new.disks) {
@@ -35,14 +36,15 @@ fn flows(before: &ClusterMap, after: &ClusterMap, repack: Option<Code>) -> BTree
                 add(&mut flows.entry(*to).or_default().moved_in, bytes);
                 add(&mut flows.entry(*to).or_default().slots_in, 1);
             }
-            if repack.is_some_and(|code| code != old.code && code.m >= old.code.m) {
+            if repack.is_some_and(|(pool, code)| pool == old.pool && code != old.code && code.m >= old.code.m) {
                 add(&mut flows.entry(*to).or_default().repacked_out, bytes);
                 add(&mut payload, bytes / old.code.width() as u64 * u64::from(old.code.k));
             }
         }
     }
-    let open = || after.pgs.iter().filter(|pg| !pg.closed);
-    let each = payload.checked_div(open().count() as u64 * u64::from(after.code.k)).unwrap_or(0);
+    let pool = repack.map(|(pool, _)| pool).unwrap_or_default();
+    let open = || after.pgs.iter().filter(|pg| !pg.closed && pg.pool == pool);
+    let each = payload.checked_div(open().count() as u64 * u64::from(after.striping(pool).code.k)).unwrap_or(0);
     for disk in open().flat_map(|pg| &pg.disks) {
         add(&mut flows.entry(*disk).or_default().repacked_in, each);
     }
@@ -62,7 +64,11 @@ fn losses_borne(before: &ClusterMap, after: &ClusterMap) -> u64 {
 }
 
 /// Returns the consequences; `after` has the groups of `before` first, in the same order. Fails where a disk has no room.
-pub(super) fn forecast(before: &ClusterMap, after: &ClusterMap, repack: Option<Code>) -> Result<Forecast, String> {
+pub(super) fn forecast(
+    before: &ClusterMap,
+    after: &ClusterMap,
+    repack: Option<(PoolId, Code)>,
+) -> Result<Forecast, String> {
     let flows = flows(before, after, repack);
     let (mut nodes, mut peak_percent) = (BTreeMap::<&str, NodeForecast>::new(), 0);
     for disk in before.disks.iter().filter(|disk| disk.state != State::Retired) {

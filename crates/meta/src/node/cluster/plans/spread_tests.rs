@@ -44,7 +44,7 @@ fn survives_each_machine<'a>(map: &ClusterMap, mut groups: impl Iterator<Item = 
 }
 
 fn warns_of_a_machine(map: &ClusterMap, is_repacked: bool) -> bool {
-    judge(map, is_repacked).is_some_and(|exposure| exposure.loss != Loss::Domain)
+    judge(map, is_repacked.then(Default::default)).is_some_and(|exposure| exposure.loss != Loss::Domain)
 }
 
 fn order_of(command: &str) -> PlanRequest {
@@ -93,11 +93,11 @@ proptest! {
         prop_assume!(map.disks.len() >= map.code.width());
         let map = planned_by_disks(map);
         prop_assert_eq!(warns_of_a_machine(&map, false), !survives_each_machine(&map, map.pgs.iter()));
-        if let Some(exposure) = judge(&map, false) {
+        if let Some(exposure) = judge(&map, None) {
             let request = order_of(&exposure.command.unwrap());
             let after = draft(&map, &request).unwrap().after;
             prop_assert!(survives_each_machine(&after, after.pgs.iter().filter(|pg| pg.code == after.code)));
-            prop_assert_eq!(judge(&after, request.repack), None);
+            prop_assert_eq!(judge(&after, request.repack.then(Default::default)), None);
         }
     }
 }
@@ -135,6 +135,6 @@ fn a_code_that_two_racks_share_is_warned_of() {
     let machines: Vec<_> = (0..6).map(|number| (number % 2, vec![1_000])).collect();
     let request = PlanRequest { code: Some(Code::new(4, 2)), ..PlanRequest::default() };
     let after = draft(&cluster(&machines, Code::new(1, 1)), &request).unwrap().after;
-    let exposure = judge(&after, false).unwrap();
+    let exposure = judge(&after, None).unwrap();
     assert_eq!((exposure.loss, &*exposure.remedy()), (Loss::Domain, "plinth layout plan --code 2+2 --repack"));
 }

@@ -24,9 +24,14 @@ const ROW_BYTES: u64 = 350;
 const STRIPE_ROW_BYTES: u64 = 40;
 /// The memory that the bench holds a gateway and a storage node to.
 const GATEWAY_MEMORY_BYTES: u64 = 768 << 20;
+/// With the largest budgets for readers and writers.
+const GATEWAY_MEMORY_BYTES_ROTATING: u64 = 4 << 30;
 const STORAGE_MEMORY_BYTES: u64 = 300 << 20;
 /// Memory of a storage node's index for each fragment.
 const INDEX_BYTES: u64 = 32;
+/// The size by which small objects are counted, and what each of their copies takes on a disk.
+const SMALL_OBJECT_BYTES: u64 = 64 << 10;
+const SMALL_COPY_BYTES: u64 = SMALL_OBJECT_BYTES + 4096;
 
 /// Options of `plinth size`.
 #[derive(Debug, Args)]
@@ -40,6 +45,15 @@ pub struct SizeArgs {
     /// The size of a drive, such as 16TB or 3.5TiB.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     disk_size: u64,
+    /// The drives rotate: nodes keep more bytes in flight for them.
+    #[arg(long)]
+    rotating: bool,
+    /// NVMe drives of each node beside those, as a pool for small objects.
+    #[arg(long, requires = "nvme_size", value_parser = clap::value_parser!(u32).range(1..=100))]
+    nvme_disks: Option<u32>,
+    /// The size of such a drive.
+    #[arg(long, value_name = "SIZE", requires = "nvme_disks", value_parser = size)]
+    nvme_size: Option<u64>,
     /// The code as K+M; without it, what `init` would choose.
     #[arg(long)]
     code: Option<Code>,
@@ -65,6 +79,27 @@ fn size(text: &str) -> Result<u64, String> {
     bytes.ok_or_else(|| "wanted a size from 1KiB to 1PiB".into())
 }
 
+/// Returns the bytes of a drive that are in use when writes stop.
+fn full_bytes(size: u64) -> u64 {
+    size / 100 * SPACE_PERCENT / 100 * WRITE_STOP_PERCENT
+}
+
+/// Returns the code of the NVMe pool, and how many small objects it holds. Each is a copy, and one more for each parity.
+fn nvme_pool(args: &SizeArgs) -> Option<(Code, u64)> {
+    let (disks, size) = args.nvme_disks.zip(args.nvme_size)?;
+    let code = crate::init::nvme::code(if args.nodes == 1 { disks } else { args.nodes } as usize);
+    Some((code, full_bytes(size) / SMALL_COPY_BYTES * u64::from(disks * args.nodes) / (u64::from(code.m) + 1)))
+}
+
+/// Returns the memory of a storage node with so many fragments on its main disks, and that of a gateway.
+fn memory(args: &SizeArgs, fragments: u64) -> (u64, u64) {
+    let small = nvme_pool(args).map_or(0, |(code, objects)| objects / u64::from(args.nodes) * (u64::from(code.m) + 1));
+    let in_flight = u64::from(args.rotating) * u64::from(args.disks) * plinth_storage::BYTES_IN_FLIGHT_ROTATING;
+    let index = fragments.saturating_add(small).saturating_mul(INDEX_BYTES);
+    let gateway = if args.rotating { GATEWAY_MEMORY_BYTES_ROTATING } else { GATEWAY_MEMORY_BYTES };
+    ((STORAGE_MEMORY_BYTES + in_flight).saturating_add(index), gateway)
+}
+
 /// Carries out `plinth size`.
 pub fn run(args: &SizeArgs) -> Result<Report, Error> {
     let wrong = |text: String| Error::new(ErrorCode::Plan, text);
@@ -76,7 +111,7 @@ pub fn run(args: &SizeArgs) -> Result<Report, Error> {
     if u64::from(domains) < width {
         return Err(wrong(format!("code {code} needs {width} failure domains, and there are {domains}")));
     }
-    let full = args.disk_size / 100 * SPACE_PERCENT / 100 * WRITE_STOP_PERCENT;
+    let full = full_bytes(args.disk_size);
     let raw = args.disk_size.checked_mul(disks.into()).ok_or_else(|| wrong("that is more than 16 EiB".into()))?;
     let usable = full * u64::from(disks) / width * k;
     let can_heal = u64::from(domains) > width || (args.nodes > 1 && args.disks > 1);
@@ -90,11 +125,12 @@ pub fn run(args: &SizeArgs) -> Result<Report, Error> {
         (u64::from(domains) > width && args.nodes > 1).then(|| rebuild.as_secs().saturating_mul(args.disks.into()));
     let (objects, stripes) = (usable / args.object_size, args.object_size.div_ceil(k * FRAGMENT_BYTES));
     let fragments = objects.saturating_mul(stripes * width) / u64::from(args.nodes);
-    let storage_memory = STORAGE_MEMORY_BYTES.saturating_add(fragments.saturating_mul(INDEX_BYTES));
+    let ((storage_memory, gateway_memory), nvme) = (memory(args, fragments), nvme_pool(args));
+    let small = nvme.map(|(code, objects)| format!("NVME POOL   {objects} objects of 64 KiB, code {code}\n"));
     let rows = objects.saturating_mul(ROW_BYTES + (stripes - 1) * STRIPE_ROW_BYTES);
     let meta_memory = 2 * MetaSection::default().cache_bytes;
     let [raw_text, usable_text, full_text, rate, storage, meta, gateway, rows_text] =
-        [raw, usable, full, args.repair_rate, storage_memory, meta_memory, GATEWAY_MEMORY_BYTES, rows].map(bytes_text);
+        [raw, usable, full, args.repair_rate, storage_memory, meta_memory, gateway_memory, rows].map(bytes_text);
     let of_node = node_rebuild.map_or("only onto a new node".into(), |seconds| format!("in {}", span_text(seconds)));
     let text = format!(
         "CAPACITY    usable {usable_text} of {raw_text} raw: code {code}, writes stop at {WRITE_STOP_PERCENT} % of a disk\n\
@@ -120,7 +156,9 @@ pub fn run(args: &SizeArgs) -> Result<Report, Error> {
         metadata_bytes: rows,
         storage_memory_bytes: storage_memory,
         meta_memory_bytes: meta_memory,
-        gateway_memory_bytes: GATEWAY_MEMORY_BYTES,
+        gateway_memory_bytes: gateway_memory,
+        nvme_code: nvme.map(|(code, _)| code.to_string()),
+        nvme_objects: nvme.map(|(_, objects)| objects),
     };
-    Ok(Report::of(answer, text))
+    Ok(Report::of(answer, text + &small.unwrap_or_default()))
 }
