@@ -165,7 +165,7 @@ class TestPackage:
     def test_the_rpm_has_the_same_program_and_rpmlint_finds_nothing(self, package, tmp_path):
         folder = pathlib.Path(__file__).parents[2] / "deploy/rpm"
         rpm = run(folder / "pack", package, tmp_path / "rpm", "w1.zstdio").splitlines()[-1]
-        run("rpmlint", "--strict", "--rpmlintrc", folder / "rpmlintrc", rpm)
+        run("rpmlint", "--strict", "--config", folder / "rpmlint.toml", rpm)
         files = {line.split()[0]: line.split()[3] for line in run("rpm", "--query", "--dump", "--package", rpm).splitlines()}
         program = run("bash", "-c", f"dpkg-deb --fsys-tarfile {package} | tar -xO ./usr/bin/plinth | sha256sum")
         assert files["/usr/bin/plinth"] == program.split()[0]

@@ -145,7 +145,16 @@ class TestTransitions(PoolTest):
         until(is_offered, "the gateway knows the class")
         for refused in "GLACIER_IR", "DEEP_ARCHIVE":
             assert code_of(self.s3.put_object, **put, StorageClass=refused) == "InvalidStorageClass"
-        assert self.pools_of("born-cold") == {"cold"}
+        where = {"Bucket": "lake", "Key": "parts-cold"}
+        where["UploadId"] = self.s3.create_multipart_upload(**where, StorageClass="STANDARD_IA")["UploadId"]
+        part = {"PartNumber": 1, "ETag": self.s3.upload_part(**where, PartNumber=1, Body=bytes(MIB))["ETag"]}
+        assert self.s3.list_parts(**where)["StorageClass"] == "STANDARD_IA"
+        self.s3.complete_multipart_upload(**where, MultipartUpload={"Parts": [part]})
+        self.s3.copy_object(Bucket="lake", Key="copied-warm", CopySource="lake/born-cold")
+        self.s3.copy_object(Bucket="lake", Key="copied-cold", CopySource="lake/copied-warm", StorageClass="STANDARD_IA")
+        for listed in self.s3.list_objects_v2(Bucket="lake")["Contents"]:
+            wanted = ("STANDARD_IA", {"cold"}) if listed["Key"].endswith("cold") else ("STANDARD", {"default"})
+            assert (listed["StorageClass"], self.pools_of(listed["Key"])) == wanted, listed["Key"]
 
     def write(self):
         """Returns the bodies by key and version."""
@@ -207,7 +216,7 @@ class TestTransitions(PoolTest):
         def held():
             return sum(cluster.node(name).metric("plinth_disk_fragments")[0] for name in ("s1", "s2", "s3"))
 
-        until(lambda: held() == 3, lambda: f"the old pool holds {held()} fragments, and needs the 3 of the tiny object")
+        until(lambda: held() == 6, lambda: f"the old pool holds {held()} fragments, and needs the 6 of two objects")
 
 
 @pytest.mark.seconds(10)
@@ -226,9 +235,8 @@ class TestAcceptingAServer(FaultTest):
         for refused in node, node / "d0", tmp_path / "link", "/dev/null", "/dev/shm":
             assert "Nothing was written" in self.cluster.offline("bench", "drive", refused, *small)[1]["message"], refused
         assert "free" in self.cluster.offline("bench", "drive", tmp_path, "--size", "900TiB")[1]["message"]
-        done = subprocess.run([self.cluster.plinth, "--output", "json", "bench", "drive", tmp_path, *small], capture_output=True, check=True)
-        found = json.loads(done.stdout)
-        assert all(found[name] > 0 for name in found if name.endswith("per_second")) and len(found) == 7
+        code, found = self.cluster.offline("bench", "drive", tmp_path, *small)
+        assert code == 0 and all(found[name] > 0 for name in found if name.endswith("per_second")) and len(found) == 7
         assert os.listdir(tmp_path) == ["link"] and sorted(node.rglob("*")) == before
 
     def test_a_network_is_measured_against_a_listener_and_no_other_service(self):

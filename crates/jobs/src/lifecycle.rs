@@ -1,4 +1,5 @@
-//! The lifecycle job: expires object versions, moves them to colder classes and aborts old uploads according to each bucket's lifecycle rules.
+//! The lifecycle job: expires object versions, moves them to colder classes and aborts old uploads according to each
+//! bucket's lifecycle rules.
 //!
 //! A step reads one page of versions or uploads, evaluates the rules, and commits the deletions that are due. The shard
 //! deletes a version only if neither the version nor the rules have changed since the evaluation, so a step may be

@@ -3,8 +3,8 @@
 //!
 //! A round handles stripes by their number of spare fragments, fewest first, with one pass over all shards for each
 //! number. Each page of stripes is divided among the storage nodes on which the fragments belong. These nodes work in
-//! parallel, each at its own [`Pace`], which counts for each rotating disk. Work for a disk that does not accept it is parked: shards leave it out of their
-//! pages.
+//! parallel, each at its own [`Pace`], which counts for each rotating disk. Work for a disk that does not accept it is
+//! parked: shards leave it out of their pages.
 
 pub(crate) mod damage;
 mod pace;

@@ -6,6 +6,7 @@ use plinth_jobs::{LifecycleWorker, Next, Progress, Worker};
 use plinth_protocol::bucket::lifecycle::*;
 use plinth_protocol::bucket::{BucketChange, BucketDocument, DocumentKind, DocumentName};
 use plinth_protocol::cluster::map::ClusterMap;
+use plinth_protocol::meta::Outcome;
 use plinth_protocol::object::class::StorageClass;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::wire::Wire;
@@ -20,8 +21,8 @@ pub(crate) fn are_wanted(map: &ClusterMap) -> bool {
     map.pools().mapping(CLASS).is_some()
 }
 
-/// Returns what gives a new bucket the rule.
-pub(crate) fn rule() -> BucketChange {
+/// Returns what gives a bucket the rule.
+fn rule() -> BucketChange {
     let filter =
         LifecycleFilter { form: FilterForm::And, prefix: None, tags: vec![], larger_than: Some(0), smaller_than: None };
     let rule = LifecycleRule {
@@ -41,8 +42,16 @@ pub(crate) fn rule() -> BucketChange {
     })
 }
 
-/// Does one lifecycle job after the other, for ever.
+/// Gives the workload's bucket the rule, then does one lifecycle job after the other, for ever.
 pub(crate) async fn run(client: &Client) {
+    loop {
+        if let Ok(Some(row)) = client.bucket_now(crate::recorder::BUCKET).await
+            && client.configure_bucket(&row, rule()).await.is_ok_and(|it| !matches!(it, Outcome::Refused(_)))
+        {
+            break;
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
     let mut cursor = None;
     loop {
         if let Ok(step) = (LifecycleWorker { day_ms: 1 }).step(client, cursor.clone(), &Progress::default()).await {

@@ -102,7 +102,7 @@ async fn bucket(client: &Client) -> BucketId {
             location: None,
             numbered: true,
             access: None,
-            changes: Vec::from_iter(crate::transitions::are_wanted(&client.map()).then(crate::transitions::rule)),
+            changes: Vec::new(),
         };
         match saga::create(&Shards(client), create).await {
             Ok(Outcome::Bucket(row)) => return row.bucket,

@@ -10,13 +10,16 @@ use plinth_wire::{ClusterId, DiskId, Failure, FailureKind, Incarnation};
 use std::fs::File;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-const OPEN_FILES_MAX: u64 = 256;
-const DISKS: u64 = 4;
-/// Each fills more than half of a segment.
-const FRAGMENTS: u64 = 2_000;
+/// Open files, disks, and fragments, each of which fills more than half of a segment. With `PLINTH_FULL`, a real server's.
+static SIZE: LazyLock<(u64, u64, u64)> =
+    LazyLock::new(|| match std::env::var("PLINTH_FULL").is_ok_and(|it| it == "1") {
+        true => (1024, 24, 48_000),
+        false => (256, 4, 2_000),
+    });
 const FRAGMENT_BYTES: usize = 60 << 10;
 const SEGMENT_BYTES: u32 = 128 << 10;
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -34,7 +37,7 @@ fn formatted(root: &Path, number: u64) -> DiskConfig {
 }
 
 async fn ask(node: &StorageNode, number: u64, action: StorageAction, payload: Bytes) -> Result<Vec<u8>, Failure> {
-    let disk = DiskId((number % DISKS).into());
+    let disk = DiskId((number % SIZE.1).into());
     let request = StorageRequest { disk, incarnation: Incarnation(1), class: IoClass::Write, action };
     Ok(node.handle(request, payload, Instant::now() + PATIENCE).await?.1.concat())
 }
@@ -70,7 +73,7 @@ fn segments(config: &StorageConfig) -> Vec<PathBuf> {
 }
 
 fn limit_open_files(soft: u64) {
-    let limit = libc::rlimit { rlim_cur: soft, rlim_max: OPEN_FILES_MAX };
+    let limit = libc::rlimit { rlim_cur: soft, rlim_max: SIZE.0 };
     // SAFETY: the call reads a live rlimit, and changes a property of this process alone.
     assert_eq!(unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &limit) }, 0);
 }
@@ -82,44 +85,45 @@ fn with_256_open_files_a_node_writes_reads_restarts_and_scrubs_2000_segments() {
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn use_2000_segments() {
-    limit_open_files(OPEN_FILES_MAX);
+    let (open_files_max, disk_count, fragments) = *SIZE;
+    limit_open_files(open_files_max);
     let root = tempfile::tempdir().unwrap();
-    let disks = (0..DISKS).map(|number| formatted(root.path(), number)).collect();
+    let disks = (0..disk_count).map(|number| formatted(root.path(), number)).collect();
     let mut config = StorageConfig::new(ClusterId(7), disks, Host::system());
     let node = StorageNode::open(config.clone()).await.unwrap();
-    for_all(&node, 0..FRAGMENTS, put).await;
-    assert!(segments(&config).len() as u64 >= FRAGMENTS);
+    for_all(&node, 0..fragments, put).await;
+    assert!(segments(&config).len() as u64 >= fragments);
 
     // Without any descriptor, requests wait, and nothing is fenced or taken for damage.
     limit_open_files(3);
     let lifted = async {
         sleep(Duration::from_millis(300)).await;
-        limit_open_files(OPEN_FILES_MAX);
+        limit_open_files(open_files_max);
     };
-    tokio::join!(for_all(&node, FRAGMENTS..FRAGMENTS + 20, put), for_all(&node, 0..FRAGMENTS, read), lifted);
+    tokio::join!(for_all(&node, fragments..fragments + 20, put), for_all(&node, 0..fragments, read), lifted);
     assert!(node.metrics().iter().all(|disk| disk.stats.errors_eio == 0));
     node.shutdown().await;
 
     config.engine.scrub_every = Duration::from_secs(1);
     let (node, deadline) = (StorageNode::open(config.clone()).await.unwrap(), Instant::now() + PATIENCE);
-    let share_bytes = (FRAGMENTS + 20) / DISKS * (FRAGMENT_BYTES as u64 + 8192);
+    let share_bytes = (fragments + 20) / disk_count * (FRAGMENT_BYTES as u64 + 8192);
     while node.metrics().iter().any(|disk| disk.stats.scrub_verified_bytes < share_bytes) {
         assert!(Instant::now() < deadline, "the scrub reads everything");
         sleep(Duration::from_millis(20)).await;
     }
-    for_all(&node, 0..FRAGMENTS + 20, read).await;
+    for_all(&node, 0..fragments + 20, read).await;
     assert!(node.metrics().iter().all(|disk| disk.stats.scrub_corruptions + disk.stats.errors_eio == 0));
     node.shutdown().await;
 
     // Closed segments that are removed or cut short are damage of their fragments.
     config.engine.scrub_every = Duration::from_secs(1 << 20);
     let node = StorageNode::open(config.clone()).await.unwrap();
-    for_all(&node, FRAGMENTS / 2..FRAGMENTS, read).await;
+    for_all(&node, fragments / 2..fragments, read).await;
     let [gone, cut] = ["00000100.seg", "00000101.seg"].map(|name| config.disks[0].path.join(name));
     std::fs::remove_file(&gone).unwrap();
     File::create(&cut).unwrap();
     let mut failures = Vec::new();
-    for number in (0..FRAGMENTS).step_by(DISKS as usize) {
+    for number in (0..fragments).step_by(disk_count as usize) {
         failures.extend(read(node.clone(), number).await.err().map(|failure| failure.kind));
     }
     assert_eq!(failures, [FailureKind::Corrupt; 2]);

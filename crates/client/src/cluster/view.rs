@@ -127,7 +127,8 @@ impl ClusterView {
         classes.max().unwrap_or(DeviceClass::Nvme)
     }
 
-    /// Returns the pool for a new object of a class. Small ones go to their own pool while a group of it is sound and has room.
+    /// Returns the pool for a new object of a class. Small ones go to their own pool while a group of it is sound and
+    /// has room.
     pub(crate) fn choose_pool(&self, class: StorageClass, bytes: Option<u64>, rng: &SharedRng, now_ms: u64) -> PoolId {
         let mapping = self.map.pools().mapping_or_standard(class);
         let takes = |small: &SmallObjects| {

@@ -33,8 +33,8 @@ fn as_object(stripes: &[StripeRef], size_bytes: u64) -> ObjectView {
 }
 
 impl Client {
-    /// Writes the bytes of a row anew within their pool, and has the row refer to them. `row` has all of its stripes; `pace` is awaited after
-    /// each piece, with its bytes.
+    /// Writes the bytes of a row anew within their pool, and has the row refer to them. `row` has all of its stripes;
+    /// `pace` is awaited after each piece, with its bytes.
     ///
     /// Fails with `Conflict` where the row has changed meanwhile, or would lose redundancy.
     pub async fn repack<F: Future<Output = ()>>(

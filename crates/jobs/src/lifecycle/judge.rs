@@ -1,4 +1,5 @@
-//! Decides which versions lifecycle rules delete, or move to a colder class. It does no I/O, and takes the time as an argument.
+//! Decides which versions lifecycle rules delete, or move to a colder class. It does no I/O, and takes the time as an
+//! argument.
 //!
 //! Versions arrive in listing order: by key, the newest first. The state that is carried from a key's newer versions to
 //! its older ones has a fixed size, so a key may have any number of versions and a page may end anywhere.

@@ -16,7 +16,8 @@ record! {
     /// The document of the kind `Lifecycle`.
     pub struct Lifecycle {
         1 => rules: Vec<LifecycleRule>,
-        /// The minimum size of transitions is `varies_by_storage_class`. Only stored and shown: it concerns classes that need a restore.
+        /// The minimum size of transitions is `varies_by_storage_class`. Only stored and shown: it concerns classes
+        /// that need a restore.
         2 => minimum_varies: bool,
     }
 }

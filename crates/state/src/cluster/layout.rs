@@ -4,8 +4,8 @@
 //!
 //! - Disks that are down, or on nodes that are down, keep their slots: they are expected back, and writers avoid their
 //!   groups meanwhile. They are left out only on request.
-//! - The erasure code stays. That of the default pool follows the table of [`Code::for_domains`] only if it did before, failure domains were
-//!   added, and the table's code tolerates at least as many losses over at least as many domains.
+//! - The erasure code stays. That of the default pool follows the table of [`Code::for_domains`] only if it did before,
+//!   failure domains were added, and the table's code tolerates at least as many losses over at least as many domains.
 //! - Failures never cause two fragments of a stripe to share a failure domain. That takes a request that names the
 //!   code, or a cluster that has fewer domains than its code has fragments.
 //! - Nothing changes if the open groups already use these disks and this code, and are spread as widely.

@@ -1,10 +1,10 @@
 //! The replacement planner: chooses new disks for the slots of disks that are lost or being drained.
 //!
-//! Pure and deterministic, like [`placement`](super::placement). A slot goes to the disk of its pool with the fewest slots for its
-//! size, in a failure domain that the slot's group does not use yet. The slot's fragments are rebuilt there, or copied
-//! if the old disk is being drained. A group with too few readable disks keeps its disks: some of them may come back,
-//! and nothing could be rebuilt without them. A moving slot that loses its target disk returns to its source if no
-//! other disk is free.
+//! Pure and deterministic, like [`placement`](super::placement). A slot goes to the disk of its pool with the fewest
+//! slots for its size, in a failure domain that the slot's group does not use yet. The slot's fragments are rebuilt
+//! there, or copied if the old disk is being drained. A group with too few readable disks keeps its disks: some of them
+//! may come back, and nothing could be rebuilt without them. A moving slot that loses its target disk returns to its
+//! source if no other disk is free.
 //!
 //! In a group whose disks share failure domains, no domain and no machine gets more slots than the fullest one has. In
 //! a cluster of one failure domain a machine may get as many as the code can lose, and more if a lost disk finds no

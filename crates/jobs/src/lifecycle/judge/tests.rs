@@ -184,3 +184,36 @@ fn a_version_is_noncurrent_from_the_arrival_of_its_successor_whatever_time_that_
     };
     assert_eq!((expired(52), expired(55)), (0, 1));
 }
+
+#[test]
+fn a_version_moves_to_the_coldest_class_that_is_due_unless_it_expires_or_is_small() {
+    use StorageClass::{InfrequentAccess, InstantRetrieval, Standard};
+    use plinth_protocol::bucket::lifecycle::{CurrentTransition, TRANSITION_BYTES_MIN};
+    let after = |(days, class)| CurrentTransition { class, due: Expiration::Days(days) };
+    let rule = LifecycleRule {
+        id: String::new(),
+        enabled: true,
+        filter: LifecycleFilter {
+            form: FilterForm::And,
+            prefix: None,
+            tags: Vec::new(),
+            larger_than: None,
+            smaller_than: None,
+        },
+        expiration: Some(Expiration::Days(30)),
+        noncurrent: None,
+        abort_days: None,
+        noncurrent_transitions: Vec::new(),
+        transitions: [(20, InstantRetrieval), (10, InfrequentAccess)].map(after).into(),
+    };
+    let lifecycle = Lifecycle { rules: vec![rule], minimum_varies: false };
+    let moved = |today: u64, bytes, class| {
+        let mut judge = Judge::new(&lifecycle, today * DAY, DAY, None);
+        let row = ObjectRow::new(bytes, Etag { md5: [0; 16], parts: None }, HybridTime::from_millis(1), RequestId(0));
+        judge.handle_version(VersionEntry { key: "k".into(), row: ObjectRow { class, ..row }, latest: true });
+        judge.moves.pop().map(|(_, class, _)| class)
+    };
+    let by_day = [10, 11, 21, 31].map(|today| moved(today, TRANSITION_BYTES_MIN, Standard));
+    assert_eq!(by_day, [None, Some(InfrequentAccess), Some(InstantRetrieval), None]);
+    assert_eq!((moved(11, TRANSITION_BYTES_MIN - 1, Standard), moved(11, 1 << 20, InstantRetrieval)), (None, None));
+}
