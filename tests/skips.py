@@ -25,7 +25,10 @@ BY_MACHINE = {
     "trino-server: not installed": ["s3/test_engines.py::TestTrino"],
     "no process may dump core here": ["faults/test_kms.py::TestMemory::test_an_aborted_gateway"],
     "the kernel has not loaded XFS": ["s3/test_setting_up.py::TestPrepare::test_a_blank_drive"],
-    "the temporary folder is on no block device": ["faults/test_pools.py::TestSmallObjectsOnFlash::test_a_drive"],
+    "the temporary folder is on no block device": [
+        "faults/test_pools.py::TestSmallObjectsOnFlash::test_a_drive",
+        "faults/test_pools.py::TestAcceptingAServer::test_a_drive",
+    ],
     "there is no address ::1": ["s3/test_ipv6.py"],
     # Under `make clients-ipv6`.
     "there is no address 127.0.0.1": ["s3/test_events.py::TestBrokers::test_a_mock_of_kafka"],

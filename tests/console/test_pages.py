@@ -58,6 +58,16 @@ class TestPages:
         tab.look_once("overview-narrow")
         assert tab.page.evaluate("document.documentElement.scrollWidth") <= 360
 
+    def test_the_overview_lists_the_pools_of_a_cluster_that_has_several(self, cluster, console, tab):
+        console.start()
+        tab.enter("technical")
+        cluster.command("pool", "create", "cold", "--code", "16+4")
+        try:
+            until(lambda: tab.go("/") and "16+4" in tab.text and "STANDARD" in tab.text, "the pools are shown")
+            tab.look("overview-pools")
+        finally:
+            cluster.command("pool", "remove", "cold")
+
     def test_a_stopped_node_is_on_the_map_and_the_overview_tells_what_changed(self, cluster, console, tab):
         console.start()
         tab.enter("operator")

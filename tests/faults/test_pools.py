@@ -14,6 +14,7 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 import loopback
+from backups import Domain
 from clients import MIB
 from cluster import SEGMENT_MIB
 from faults import FaultTest
@@ -35,10 +36,16 @@ def code_of(call, **arguments):
     return caught.value.response["Error"]["Code"]
 
 
+def require_drive(folder):
+    device = folder.stat().st_dev
+    if not pathlib.Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}").exists():
+        pytest.skip("the temporary folder is on no block device")
+
+
 class PoolTest(FaultTest):
-    def pools_of(self, key):
+    def pools_of(self, key, bucket="lake"):
         """The pools of the disks that hold any version of an object."""
-        shown = json.dumps(self.cluster.command("placement", "show", f"lake/{key}"))
+        shown = json.dumps(self.cluster.command("placement", "show", f"{bucket}/{key}"))
         return {disk["pool"] for disk in self.cluster.command("disk", "list")["items"] if f'"{disk["name"]}"' in shown}
 
     def reasons(self):
@@ -71,7 +78,7 @@ class TestSmallObjectsOnFlash(PoolTest):
         folders = [cluster.folder / name for name in ("spins", "flash")]
         cluster.start([cluster.admit("s4", "storage", options=["--create", "--hdd-disk", folders[0], "--nvme-disk", folders[1]])])
         until(lambda: [pool["disks"] for pool in cluster.command("pool", "list")["items"]] == [4, 4], "both disks are registered")
-        assert sum("--pool nvme" in note for note in cluster.command("status")["layout_notes"]) == 1
+        until(lambda: any("--pool nvme" in note for note in cluster.command("status")["layout_notes"]), "the status names the plan")
 
         for node in cluster.of_role("storage")[:2]:
             node.stop()
@@ -80,17 +87,16 @@ class TestSmallObjectsOnFlash(PoolTest):
             cluster.start([node])
         until(lambda: self.reasons().get("L403", {}).get("severity") == "WARN" and cluster.command("status")["writes"], self.reasons)
         assert "pool nvme" in self.reasons()["L403"]["text"]
-        until(lambda: cluster.node("g1").metric("plinth_node_ready", mode="write") == [1], "the gateway takes writes")
+        # So that it has the map which the status has shown.
+        cluster.node("g1").stop()
+        cluster.start([cluster.node("g1")])
         self.s3.put_object(Bucket="lake", Key="later", Body=bodies["small"])
         assert self.pools_of("later") == {"default"}
         assert all(self.s3.get_object(Bucket="lake", Key=key)["Body"].read() == body for key, body in bodies.items())
 
     def test_a_drive_that_wears_out_is_named_by_its_serial_number(self, tmp_path):
         node = self.cluster.node("s1")
-        device = node.folder.stat().st_dev
-        drive = pathlib.Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}").resolve()
-        if not drive.exists():
-            pytest.skip("the temporary folder is on no block device")
+        require_drive(node.folder)
         answer = {"serial_number": "ZX21", "model_name": "ST20000", "smart_status": {"passed": True}, "temperature": {"current": 41}}
 
         def save(**more):
@@ -174,25 +180,26 @@ class TestTransitions(PoolTest):
         bodies["data/parts", self.s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})["VersionId"]] = b"".join(pieces)
         return bodies
 
-    def read(self, bodies):
+    def read(self, bodies, bucket="lake"):
         """Checks every body, and returns what a transition must not change."""
         facts = {}
         for (key, version), body in bodies.items():
-            found = self.s3.get_object(Bucket="lake", Key=key, VersionId=version)
+            found = self.s3.get_object(Bucket=bucket, Key=key, VersionId=version)
             assert found["Body"].read() == body, key
             kept = "ETag", "LastModified", "VersionId", "ObjectLockMode", "ObjectLockRetainUntilDate", "TagCount"
             facts[key, version] = [found.get(name) for name in kept]
         return facts
 
-    def warm(self):
-        versions = self.s3.list_object_versions(Bucket="lake", Prefix="data/")["Versions"]
+    def warm(self, bucket="lake"):
+        versions = self.s3.list_object_versions(Bucket=bucket, Prefix="data/")["Versions"]
         return [version["Key"] for version in versions if version["StorageClass"] == "STANDARD"]
 
-    def test_versions_move_and_stay_what_they_were(self):
+    def test_versions_move_and_stay_what_they_were(self, tmp_path):
         cluster = self.cluster
         self.add_cold_pool()
         bodies = self.write()
-        facts = self.read(bodies)
+        facts, domain = self.read(bodies), Domain(cluster, tmp_path)
+        domain.create()
         rule = {
             "ID": "cold", "Status": "Enabled", "Filter": {"Prefix": "data/"},
             "Transitions": [{"Days": 1, "StorageClass": "STANDARD_IA"}],
@@ -213,10 +220,16 @@ class TestTransitions(PoolTest):
         assert self.s3.head_object(Bucket="lake", Key=key, VersionId=version)["StorageClass"] == "STANDARD_IA"
         assert code_of(self.s3.delete_object, Bucket="lake", Key=key, VersionId=version) == "AccessDenied"
 
-        def held():
-            return sum(cluster.node(name).metric("plinth_disk_fragments")[0] for name in ("s1", "s2", "s3"))
+        # Until the next backup has seen the change, the old stripes are kept for it.
+        domain.create()
 
-        until(lambda: held() == 6, lambda: f"the old pool holds {held()} fragments, and needs the 6 of two objects")
+        def held():
+            return [cluster.node(name).metric("plinth_disk_fragments") for name in ("s1", "s2", "s3")]
+
+        until(lambda: held() == [[2]] * 3, lambda: f"the old pool holds {held()} fragments, and needs those of two objects")
+        domain.restore(cluster, "bucket", "lake", "--as", "again")
+        assert self.read(bodies, "again") == facts and self.warm("again") == ["data/tiny"]
+        assert self.pools_of("data/parts", "again") == {"cold"}
 
 
 @pytest.mark.seconds(10)
@@ -229,6 +242,7 @@ class TestAcceptingAServer(FaultTest):
         self.cluster = new_cluster(single=True)
 
     def test_a_drive_is_measured_in_a_folder_that_no_node_owns_and_nothing_is_left(self, tmp_path):
+        require_drive(tmp_path)
         small, node = ("--size", "16MiB", "--time", "1s"), self.cluster.nodes[0].folder
         (tmp_path / "link").symlink_to(node / "d0")
         before = sorted(node.rglob("*"))

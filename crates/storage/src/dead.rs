@@ -28,6 +28,29 @@ impl Key {
     }
 }
 
+/// A fragment's id without padding: a full disk lists millions.
+#[derive(Clone, Copy)]
+struct Packed([u8; 16], u8);
+
+impl Packed {
+    fn new(fragment: FragmentId) -> Self {
+        Packed(fragment.stripe.0.to_le_bytes(), fragment.index)
+    }
+
+    fn fragment(self) -> FragmentId {
+        FragmentId { stripe: StripeId(u128::from_le_bytes(self.0)), index: self.1 }
+    }
+}
+
+/// The tombstones in one segment.
+#[derive(Default)]
+struct Tombstones {
+    /// Entries that need them.
+    needed: u32,
+    /// The fragments of those entries, among others that have needed one.
+    fragments: Vec<Packed>,
+}
+
 /// A dead record: its fragment, its segment, and the segment of the tombstone where one is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeadRecord {
@@ -43,8 +66,9 @@ pub struct DeadRecord {
 #[derive(Default)]
 pub struct DeadRecords {
     records: BTreeMap<Key, Option<u32>>,
-    /// Entries by segment of their tombstone.
-    tombstones: BTreeMap<u32, u32>,
+    /// The entries by their segment, and by that of their tombstone, so that no segment costs a walk over all.
+    by_segment: BTreeMap<u32, Vec<Packed>>,
+    tombstones: BTreeMap<u32, Tombstones>,
 }
 
 impl DeadRecords {
@@ -56,7 +80,7 @@ impl DeadRecords {
 
     /// Returns how many entries need a tombstone that lies in this segment.
     pub fn tombstones_in(&self, segment: u32) -> u32 {
-        self.tombstones.get(&segment).copied().unwrap_or(0)
+        self.tombstones.get(&segment).map_or(0, |tombstones| tombstones.needed)
     }
 
     /// Returns whether a needed tombstone holds the fragment down.
@@ -71,7 +95,10 @@ impl DeadRecords {
 
     /// Notes a record that a newer one of the same fragment has superseded.
     pub fn supersede(&mut self, fragment: FragmentId, segment: u32) {
-        self.records.entry(Key::new(fragment, segment)).or_insert(None);
+        self.records.entry(Key::new(fragment, segment)).or_insert_with(|| {
+            self.by_segment.entry(segment).or_default().push(Packed::new(fragment));
+            None
+        });
     }
 
     /// Notes that a newer record of the fragment lives: no tombstone is needed for the older ones.
@@ -88,28 +115,24 @@ impl DeadRecords {
         let range = Key::new(fragment, 0)..=Key::new(fragment, u32::MAX);
         for (_, place) in self.records.range_mut(range) {
             forget(&mut self.tombstones, std::mem::replace(place, tombstone));
-            if let Some(segment) = tombstone {
-                *self.tombstones.entry(segment).or_insert(0) += 1;
-            }
+            need(&mut self.tombstones, fragment, tombstone);
         }
     }
 
     /// Forgets the dead records of a segment, which has been released durably. Tombstones that no
     /// other dead record needs are needless from now on.
     pub fn release(&mut self, segment: u32) {
-        let tombstones = &mut self.tombstones;
-        self.records.retain(|key, tombstone| {
-            if key.segment == segment {
-                forget(tombstones, *tombstone);
-            }
-            key.segment != segment
-        });
+        for packed in self.by_segment.remove(&segment).into_iter().flatten() {
+            forget(&mut self.tombstones, self.records.remove(&Key::new(packed.fragment(), segment)).flatten());
+        }
     }
 
     /// Returns the fragments whose needed tombstones lie in this segment, each once, in id order.
     pub fn buried_in(&self, segment: u32) -> Vec<FragmentId> {
-        let needed = self.records.iter().filter(|(_, tombstone)| **tombstone == Some(segment));
-        let mut fragments: Vec<FragmentId> = needed.map(|(key, _)| key.fragment()).collect();
+        let known = self.tombstones.get(&segment).into_iter().flat_map(|it| &it.fragments).map(|it| it.fragment());
+        let is_needed = |fragment: &FragmentId| self.of(*fragment).any(|(_, tombstone)| tombstone == Some(segment));
+        let mut fragments: Vec<FragmentId> = known.filter(is_needed).collect();
+        fragments.sort_unstable();
         fragments.dedup();
         fragments
     }
@@ -131,17 +154,23 @@ impl DeadRecords {
 
     /// Puts an entry of a checkpoint back.
     pub fn restore(&mut self, record: DeadRecord) {
+        self.supersede(record.fragment, record.segment);
         let old = self.records.insert(Key::new(record.fragment, record.segment), record.tombstone);
         forget(&mut self.tombstones, old.flatten());
-        if let Some(segment) = record.tombstone {
-            *self.tombstones.entry(segment).or_insert(0) += 1;
-        }
+        need(&mut self.tombstones, record.fragment, record.tombstone);
     }
 }
 
-fn forget(tombstones: &mut BTreeMap<u32, u32>, segment: Option<u32>) {
+fn need(tombstones: &mut BTreeMap<u32, Tombstones>, fragment: FragmentId, segment: Option<u32>) {
+    if let Some(tombstones) = segment.map(|segment| tombstones.entry(segment).or_default()) {
+        tombstones.needed += 1;
+        tombstones.fragments.push(Packed::new(fragment));
+    }
+}
+
+fn forget(tombstones: &mut BTreeMap<u32, Tombstones>, segment: Option<u32>) {
     let Some(segment) = segment else { return };
-    let count = tombstones.get_mut(&segment).expect("every entry with a tombstone is counted");
+    let count = &mut tombstones.get_mut(&segment).expect("every entry with a tombstone is counted").needed;
     *count -= 1;
     if *count == 0 {
         tombstones.remove(&segment);

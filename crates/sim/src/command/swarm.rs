@@ -56,6 +56,9 @@ pub(crate) struct SwarmArguments {
     /// Runs each seed twice, and fails where the two differ.
     #[arg(long)]
     twice: bool,
+    /// Each cluster has a cold pool, and every object moves there. No disk is lost, emptied or repacked then.
+    #[arg(long, conflicts_with = "results")]
+    transitions: bool,
     /// Switches on a bug of ours in all runs; a wrong name lists them all.
     #[arg(long, value_name = "FAULT")]
     inject: Option<InjectedFault>,
@@ -197,7 +200,7 @@ pub(super) fn swarm(arguments: &SwarmArguments) -> ExitCode {
     let end = arguments.hours.map(|hours| Instant::now() + hours);
     let seed = |number| arguments.first.wrapping_add(number);
     let is_repeated = |number: u64| number < COMPLETE_FROM && number.is_multiple_of(TWICE_EVERY);
-    let variant = Variant { inject: arguments.inject, ..Variant::default() };
+    let variant = Variant { inject: arguments.inject, transitions: arguments.transitions, ..Variant::default() };
     let mut total = Summary { is_meaningful: true, ..Summary::default() };
     let mut failed = 0;
     run_seeds(
@@ -216,7 +219,7 @@ pub(super) fn swarm(arguments: &SwarmArguments) -> ExitCode {
         },
     );
     println!("{total}");
-    let is_complete = print_coverage(&total);
+    let is_complete = arguments.transitions || print_coverage(&total);
     if let Some(path) = &arguments.results
         && let Err(error) = keep(path, arguments, &total, failed)
     {
