@@ -1,10 +1,11 @@
 //! The driver of the storage engine's crash tests: it enumerates every moment of a scenario, each with subsets of the
 //! unflushed writes.
 
-use super::{Content, Sim, format_sim, options_of, start_of_time};
+use super::{Content, Sim, format_sim, options_for, start_of_time};
 use plinth_journal::SimDisk;
 use plinth_journal::sim::Survival;
 use plinth_wire::FailureKind;
+use plinth_wire::storage::DeviceClass;
 use plinth_wire::storage::IoClass;
 use std::collections::BTreeMap;
 
@@ -90,8 +91,8 @@ impl Scenario {
     }
 }
 
-fn play(seed: u64) -> Scenario {
-    let sim = Sim::open(format_sim(seed, 64 << 10, 24), options_of(seed), start_of_time());
+fn play(seed: u64, class: DeviceClass) -> Scenario {
+    let sim = Sim::open(format_sim(seed, 64 << 10, 24), options_for(class), start_of_time());
     let mut scenario = Scenario { sim, fates: BTreeMap::new(), asked: Vec::new(), moments: Vec::new() };
     let size = |stripe: u64| 3_000 + (900 * stripe as usize) % 14_000;
     let contents: Vec<Content> = (0..44).map(|stripe| Content::new(stripe, size(stripe))).collect();
@@ -148,9 +149,8 @@ fn survivals(sectors: &[usize]) -> Vec<Vec<Survival>> {
     all
 }
 
-fn check(disk: SimDisk, fates: &BTreeMap<Content, Fate>) -> Result<(), String> {
-    // A rotating disk looks for the table of a clean stop first.
-    let mut sim = Sim::open(disk, options_of(1), start_of_time());
+fn check(disk: SimDisk, class: DeviceClass, fates: &BTreeMap<Content, Fate>) -> Result<(), String> {
+    let mut sim = Sim::open(disk, options_for(class), start_of_time());
     let report = &sim.report;
     if !report.damage.is_empty() || !report.foreign.is_empty() || report.checkpoint_rejected.is_some() {
         return Err(format!("start-up found damage that was never done: {report:?}"));
@@ -177,8 +177,8 @@ fn check(disk: SimDisk, fates: &BTreeMap<Content, Fate>) -> Result<(), String> {
 }
 
 /// Checks at most `states_max` crash states, spread over the scenario; returns how many.
-pub fn enumerate(seed: u64, states_max: usize) -> Result<usize, String> {
-    let scenario = play(seed);
+pub fn enumerate(seed: u64, class: DeviceClass, states_max: usize) -> Result<usize, String> {
+    let scenario = play(seed, class);
     let all: Vec<(usize, Vec<Survival>)> = scenario
         .moments
         .iter()
@@ -194,7 +194,7 @@ pub fn enumerate(seed: u64, states_max: usize) -> Result<usize, String> {
         let (disk, fates) = &scenario.moments[*at];
         let mut disk = disk.clone();
         disk.crash_with(state);
-        check(disk, fates).map_err(|failure| format!("moment {at}, survivals {state:?}: {failure}"))?;
+        check(disk, class, fates).map_err(|failure| format!("moment {at}, survivals {state:?}: {failure}"))?;
         checked += 1;
     }
     Ok(checked)

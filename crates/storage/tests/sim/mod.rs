@@ -72,9 +72,13 @@ pub fn small_options() -> EngineOptions {
     }
 }
 
+pub fn options_for(class: DeviceClass) -> EngineOptions {
+    EngineOptions { class, ..small_options() }
+}
+
 /// Odd seeds get a rotating disk: runs, turns, and the table of a clean stop.
 pub fn options_of(seed: u64) -> EngineOptions {
-    EngineOptions { class: if seed % 2 == 1 { DeviceClass::Hdd } else { DeviceClass::Nvme }, ..small_options() }
+    options_for(if seed % 2 == 1 { DeviceClass::Hdd } else { DeviceClass::Nvme })
 }
 
 pub fn format_sim(seed: u64, segment_bytes: u32, segments: u32) -> SimDisk {
