@@ -31,8 +31,8 @@ def rate(metric, by="", labels=""):
     return over("sum", by, f"rate({of(metric, labels)}[$__rate_interval])")
 
 
-def p99(histogram, by):
-    return f"histogram_quantile(0.99, {rate(f'{histogram}_bucket', f'{by}, le')})"
+def p99(histogram, by, quantile=0.99):
+    return f"histogram_quantile({quantile}, {rate(f'{histogram}_bucket', f'{by}, le')})"
 
 
 def age(metric, by=""):
@@ -90,12 +90,13 @@ OVERVIEW = {
         graph("Disks filled, of the write stop", "percentunit", f"{total('disk_used_bytes')} / {total('disk_write_stop_bytes')}"),
         graph(
             "Capacity", "bytes", objects=f"sum({value('bucket_bytes', 'bucket')})",
-            room_for_objects=value("pool_usable_bytes"), on_disks_with_parity=value("pool_used_bytes"),
+            room_for_objects=value("pool_usable_bytes", "pool"), on_disks_with_parity=value("pool_used_bytes", "pool"),
         ),
         now(
             "Time since the last", "s", census=age("census_last_success_timestamp_seconds"),
             backup=age("backup_last_success_timestamp_seconds", "domain"), drill=age("backup_last_verified_timestamp_seconds", "domain"),
         ),
+        graph("Pools that take writes", "short", value("pool_writable", "pool")),
         graph("Raft groups in danger", "short", value("raft_groups", "state", 'state!="led"')),
         now("Versions", "short", total("build_info", "version, commit, feature_level, role")),
     ],
@@ -108,6 +109,7 @@ S3 = {
         graph("Refused before they began", "reqps", rate("s3_rejected_requests_total", "reason")),
         graph("First byte, p99", "s", p99("s3_first_byte_seconds", "api")),
         graph("Last byte, p99", "s", p99("s3_request_duration_seconds", "api")),
+        graph("Sizes written and read, median", "bytes", p99("s3_object_size_bytes", "direction", quantile=0.5)),
         graph("Slow requests, by their longest stage", "reqps", rate("slow_operations_total", "operation, stage")),
     ],
     "Gateways": [
@@ -202,6 +204,14 @@ STORAGE = {
         graph("Damage since each node's start", "short", total("scrub_corruptions_total", "instance, part, result") + " > 0"),
         graph("Fragments in quarantine", "short", value("disk_quarantined_fragments", "disk")),
         graph("Met by reads", "ops", wrong_checksums=rate("fragments_corrupt_total"), broken_seals=rate("seals_broken_total")),
+    ],
+    "Drives, with smartmontools": [
+        graph("Passing their own check", "short", value("drive_healthy", "disk, serial")),
+        graph("Bad sectors", "short", unreadable=value("drive_unreadable_sectors", "disk"), replaced=value("drive_defects", "disk")),
+        graph("Rated writes used", "percent", value("drive_wear_percent", "disk")),
+        graph("Temperature", "celsius", value("drive_temperature_celsius", "disk")),
+        graph("Time in service", "s", value("drive_power_on_seconds", "disk")),
+        graph("Time since they were asked", "s", age("drive_report_timestamp_seconds", "disk")),
     ],
     "Garbage collection": [
         graph("Deleted, and still on disks", "bytes", value("gc_pending_bytes")),

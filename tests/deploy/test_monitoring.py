@@ -167,6 +167,12 @@ CONFIGURATIONS = {
     "replication": "<ReplicationConfiguration><Role>arn:aws:iam::000000000000:role/south</Role><Rule><Status>Enabled</Status>"
     "<Prefix></Prefix><Destination><Bucket>arn:aws:s3:::copy</Bucket></Destination></Rule></ReplicationConfiguration>",
 }
+# A sound drive that tells all that drives of any kind do.
+SMART = {
+    "serial_number": "ZX21", "smart_status": {"passed": True}, "temperature": {"current": 41}, "power_on_time": {"hours": 9},
+    "local_time": {"time_t": 1_800_000_000}, "ata_smart_attributes": {"table": [{"id": 197, "raw": {"value": 0}}]},
+    "nvme_smart_health_information_log": {"media_errors": 0, "percentage_used": 1},
+}
 
 
 class TestScraped(monitoring.WithPrograms):
@@ -180,6 +186,9 @@ class TestScraped(monitoring.WithPrograms):
             with open(node.config, "a") as config:
                 config.write(TARGETS)
         monitoring.give_certificate(cluster.node("g2"), days=90)
+        for drive in os.listdir("/sys/block"):
+            (tmp_path / f"{drive}.json").write_text(json.dumps(SMART))
+        cluster.node("s1").settings["PLINTH__STORAGE__DRIVE_REPORTS"] = str(tmp_path)
         # One rule that always fires, for the panel of alerts.
         always = {"alert": "Always", "expr": 'up{instance="g1"}', "labels": {"cause": "test"}}
         began = time.time()
