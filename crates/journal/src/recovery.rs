@@ -3,7 +3,7 @@
 
 use crate::blocking::Blocking;
 use crate::damage::{Cut, Damage, DamagedCopy};
-use crate::disk::{Action, Area, Disk, DiskError, Done, SUPER_BYTES, SegmentIndex};
+use crate::disk::{Area, Disk, DiskError, SUPER_BYTES, SegmentIndex};
 use crate::error::JournalError;
 use crate::record::{
     Generation, HEAD_BYTES, KIND_CONSUMER_MIN, Position, RecordError, STREAM_COUNT, Sequence, Stream, sum_fits,
@@ -84,20 +84,7 @@ pub(crate) fn write_superblock<D: Disk>(
 
 /// Reads blocks; what the device refuses counts as absent.
 fn read_blocks<D: Disk>(io: &mut Blocking<D>, places: &[(Area, u64)]) -> Vec<Result<AlignedBuf, DiskError>> {
-    let read = |(area, offset): &(Area, u64)| Action::Read {
-        area: *area,
-        offset: *offset,
-        buffer: AlignedBuf::zeroed(BLOCK_BYTES),
-    };
-    run_reads(io, places.iter().map(read).collect())
-}
-
-fn run_reads<D: Disk>(io: &mut Blocking<D>, reads: Vec<Action>) -> Vec<Result<AlignedBuf, DiskError>> {
-    let buffer = |done| match done {
-        Done::Read(buffer) => buffer,
-        other => unreachable!("a read ends as a read, not as {other:?}"),
-    };
-    io.run_all(reads).into_iter().map(|result| result.map(buffer)).collect()
+    io.read_all(&places.iter().map(|&(area, offset)| (area, offset, BLOCK_BYTES)).collect::<Vec<_>>())
 }
 
 fn read_copies<D: Disk>(io: &mut Blocking<D>) -> Result<[Option<Superblock>; 4], JournalError> {
@@ -385,12 +372,8 @@ impl<D: Disk> Recovery<D> {
     /// Reads whole blocks from places of the disk, several at a time, as the disk gives them: the caller verifies them.
     /// `places` have a position and a length in bytes.
     pub fn read_blocks(&mut self, places: &[(Position, u32)]) -> Vec<Result<AlignedBuf, DiskError>> {
-        let read = |(position, bytes): &(Position, u32)| Action::Read {
-            area: Area::Segment(position.segment),
-            offset: u64::from(position.offset),
-            buffer: AlignedBuf::zeroed(*bytes as usize),
-        };
-        run_reads(&mut self.io, places.iter().map(read).collect())
+        let place = |(at, bytes): &(Position, u32)| (Area::Segment(at.segment), u64::from(at.offset), *bytes as usize);
+        self.io.read_all(&places.iter().map(place).collect::<Vec<_>>())
     }
 
     /// Returns the torn tail that was cut, where there was one.

@@ -62,24 +62,29 @@ impl Window {
         if !is_held {
             let exact = round_up_to_block(length);
             let wide = if ahead { exact.max(WINDOW_BYTES).min((limit - offset) as usize).max(exact) } else { exact };
-            self.fill(io, offset, wide).or_else(|error| {
-                // One bad block must not hide its neighbours.
-                if wide > exact { self.fill(io, offset, exact) } else { Err(error) }
-            })?;
+            // One bad block must not hide its neighbours.
+            if wide == exact || self.fill(offset, wide, |area, at, buffer| io.read_once(area, at, buffer)).is_err() {
+                self.fill(offset, exact, |area, at, buffer| io.read(area, at, buffer))?;
+            }
         }
         let from = (offset - self.start) as usize;
         let buffer = self.buffer.as_ref().expect("held, or filled just above");
         Ok(&buffer[from..from + length])
     }
 
-    fn fill<D: Disk>(&mut self, io: &mut Blocking<D>, offset: u32, bytes: usize) -> Result<(), DiskError> {
+    fn fill(
+        &mut self,
+        offset: u32,
+        bytes: usize,
+        read: impl FnOnce(Area, u64, AlignedBuf) -> Result<AlignedBuf, DiskError>,
+    ) -> Result<(), DiskError> {
         let mut buffer = match self.buffer.take() {
             Some(buffer) if buffer.capacity() >= bytes => buffer,
             _ => AlignedBuf::zeroed(bytes),
         };
         buffer.set_len(bytes);
         self.start = offset;
-        self.buffer = Some(io.read(Area::Segment(self.segment), u64::from(offset), buffer)?);
+        self.buffer = Some(read(Area::Segment(self.segment), u64::from(offset), buffer)?);
         Ok(())
     }
 }

@@ -165,11 +165,27 @@ fn an_unreadable_block_is_damage() {
     let (_, mut disk) = five_records();
     // Four superblock copies, two slots and two heads a segment are read before the records.
     let before = 4 + 2 + 2 * disk.segments().len() as u64;
-    disk.fail_at(SimOp::Read, before);
-    disk.fail_at(SimOp::Read, before + 1);
+    // One read with the block's neighbours, and three of the block alone.
+    (before..before + 4).for_each(|nth| disk.fail_at(SimOp::Read, nth));
     disk.set_shuffle(false);
     let (_, recovery) = recover(disk);
     assert!(recovery.damage().iter().any(|damage| matches!(damage, Damage::Unreadable { .. })));
+}
+
+#[test]
+fn read_errors_that_pass_cost_a_start_no_record_and_leave_no_damage() {
+    let (placed, disk) = five_records();
+    let all: Vec<_> = placed.iter().map(|placed| placed.sequence).collect();
+    for nth in 0..60 {
+        let mut disk = disk.clone();
+        (nth..nth + 2).for_each(|nth| disk.fail_at(SimOp::Read, nth));
+        let (found, recovery) = recover(disk);
+        assert_eq!((&found, recovery.damage()), (&all, &[][..]), "reads {nth} and the next fail");
+        let (mut journal, mut disk) = recovery.resume(now(), options()).unwrap();
+        append(&mut journal, &mut disk, Stream::Main, 100, 1);
+        let (found, recovery) = recover(disk);
+        assert_eq!((found.len(), recovery.damage()), (6, &[][..]), "the start after reads {nth} and the next failed");
+    }
 }
 
 #[test]

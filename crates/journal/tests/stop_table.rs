@@ -45,9 +45,9 @@ fn records(recovery: Result<Recovery<SimDisk>, JournalError>) -> Vec<(Position, 
 fn reads(disk: &SimDisk, start: fn(SimDisk, Option<DiskIdentity>) -> Result<Recovery<SimDisk>, JournalError>) -> u64 {
     let is_spared = |nth: &u64| {
         let mut disk = disk.clone();
-        disk.fail_at(SimOp::Read, *nth);
+        (*nth..nth + 3).for_each(|nth| disk.fail_at(SimOp::Read, nth));
         let Ok(mut recovery) = start(disk, None) else { return false };
-        // The planned failure is still to come.
+        // The planned failures, one for each attempt, are still to come.
         let place = Position { segment: SegmentIndex(0), offset: 0 };
         recovery.read_blocks(&[(place, 4096)])[0].is_err()
     };
