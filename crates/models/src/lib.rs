@@ -11,6 +11,7 @@
 //! | [`old_copies`] | old copies are deleted while their slot may return | built |
 //! | [`slot_move`] | slots move away from disks that are lost or emptied, while stripes are written | built; replayed in the simulator |
 //! | [`garbage`] | when a stripe may be destroyed | built, but with a safe point for each shard; replayed in the simulator |
+//! | [`shard_split`] | a shard splits between two keys | not built |
 //!
 //! Start with [`explorer`], which visits the states. DESIGN.md says what the models have found, and what they leave out.
 
@@ -21,6 +22,7 @@ pub mod explorer;
 pub mod garbage;
 pub mod late_retry;
 pub mod old_copies;
+pub mod shard_split;
 pub mod slot_move;
 
 pub use explorer::{Protocol, explore};

@@ -8,6 +8,7 @@ use plinth_models::explorer::{Claim, Explored, Property, Protocol, explore};
 use plinth_models::garbage::{self, Garbage};
 use plinth_models::late_retry::{self, LateRetry};
 use plinth_models::old_copies::{self, OldCopies};
+use plinth_models::shard_split::{self, ShardSplit};
 use plinth_models::slot_move::{self, SlotMove};
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -144,4 +145,28 @@ fn only_garbage_is_destroyed() {
     let explored = prove(|without| Garbage { without }, &needed);
     // Each state is reached by an interleaving of its own.
     assert!(explored.states >= 1_000_000, "only {} states", explored.states);
+}
+
+#[test]
+fn a_shard_splits_without_losing_or_repeating_anything() {
+    use shard_split::Guard::*;
+    let whole = "the owner of a key has all its objects";
+    let fenced = "a writer commits nothing once all shards have fenced it";
+    let held = "a stripe that is held is not destroyed";
+    let usage = "the usage of the halves adds up to the objects";
+    let needed = [
+        (RangeChecked, whole),
+        (InstallsFirst, whole),
+        (InheritsOutcomes, "a request takes effect at most once"),
+        (InheritsFence, fenced),
+        (AsksForCover, fenced),
+        (InheritsHolds, held),
+        (HidesForeignRows, held),
+        (AddsTrimmedBack, usage),
+        (SubtractsTotal, usage),
+        (DividesRoom, "the quota holds"),
+        (KeepsChild, "a replica votes once in a term"),
+        (OpensForVote, "a late replica can take part in the child"),
+    ];
+    prove(|without| ShardSplit { without }, &needed);
 }
