@@ -2,11 +2,12 @@
 //! configuration. It measures progress by the shards' object counters.
 
 use crate::configured::next;
-use crate::runner::Progress;
+use crate::runner::{Parts, Progress};
+use bytes::Bytes;
 use plinth_client::Client;
 use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::bucket::lifecycle::BucketScanCursor;
-use plinth_protocol::meta::{Query, Reply, ShardStat};
+use plinth_protocol::meta::{JOB_PARTS_MAX, JobProgress, Query, Reply, ShardStat};
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::{BucketId, Failure, FailureKind, GroupId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,21 +27,54 @@ pub(crate) async fn bucket(
     if let Some(name) = bucket_scan.bucket.as_deref().filter(|_| bucket_scan.is_inside) {
         return Ok(Some(client.bucket_now(name).await?.map_or(Stop::Gone, Stop::At)));
     }
-    let counts = object_counts(client).await?;
-    let count = |row: &BucketRow| counts.get(&row.bucket).copied().unwrap_or(0);
     if bucket_scan.total.is_none() {
-        let (mut total, mut after) = (0u64, None);
-        while let Some(row) = next(client, kind, bucket_scan.only.as_deref(), after).await? {
-            total = total.saturating_add(count(&row));
-            after = Some(row.name);
-        }
-        bucket_scan.total = Some(total);
+        let buckets = counted(client, kind, bucket_scan.only.as_deref()).await?;
+        bucket_scan.total = Some(buckets.iter().map(|(_, count)| *count).fold(0, u64::saturating_add));
     }
-    let Some(row) = next(client, kind, bucket_scan.only.as_deref(), bucket_scan.bucket.clone()).await? else {
+    let row = next(client, kind, bucket_scan.only.as_deref(), bucket_scan.bucket.clone()).await?;
+    let Some(row) = row.filter(|row| bucket_scan.last.as_ref().is_none_or(|last| row.name <= *last)) else {
         return Ok(None);
     };
-    (bucket_scan.bucket, bucket_scan.is_inside, bucket_scan.left) = (Some(row.name.clone()), true, count(&row));
+    let count = object_count(client, row.bucket).await?;
+    (bucket_scan.bucket, bucket_scan.is_inside, bucket_scan.left) = (Some(row.name.clone()), true, count);
     Ok(Some(Stop::At(Arc::new(row))))
+}
+
+/// Returns the names of the buckets of a scan, each with its count of objects.
+async fn counted(
+    client: &Client,
+    kind: Option<DocumentKind>,
+    only: Option<&str>,
+) -> Result<Vec<(String, u64)>, Failure> {
+    let (counts, mut buckets) = (object_counts(client).await?, Vec::<(String, u64)>::new());
+    while let Some(row) = next(client, kind, only, buckets.last().map(|(name, _)| name.clone())).await? {
+        buckets.push((row.name, counts.get(&row.bucket).copied().unwrap_or(0)));
+    }
+    Ok(buckets)
+}
+
+/// Divides a scan of all buckets that has not begun into scans of consecutive names. `cursor` makes a job's cursor of one.
+pub(crate) async fn divide(
+    client: &Client,
+    kind: DocumentKind,
+    whole: &BucketScanCursor,
+    cursor: impl Fn(BucketScanCursor) -> Bytes,
+) -> Result<Parts, Failure> {
+    if *whole != BucketScanCursor::default() {
+        return Ok(Vec::new());
+    }
+    let buckets = counted(client, Some(kind), None).await?;
+    let (mut parts, mut before) = (Vec::new(), None);
+    let mut shares = buckets.chunks(buckets.len().div_ceil(JOB_PARTS_MAX).max(1)).peekable();
+    while let Some(share) = shares.next() {
+        let total = Some(share.iter().map(|(_, count)| *count).fold(0, u64::saturating_add));
+        // The parts leave no name out: the last one has no end.
+        let last = shares.peek().and(share.last()).map(|(name, _)| name.clone());
+        let scan =
+            BucketScanCursor { bucket: std::mem::replace(&mut before, last.clone()), total, last, ..whole.clone() };
+        parts.push((cursor(scan), JobProgress { done: 0, total, unit: "objects".into() }));
+    }
+    Ok(parts)
 }
 
 /// Where a bucket scan is.
@@ -64,7 +98,7 @@ pub(crate) async fn repeat(
     bucket_scan: &mut BucketScanCursor,
     bucket: BucketId,
 ) -> Result<(), Failure> {
-    let count = object_counts(client).await?.get(&bucket).copied().unwrap_or(0);
+    let count = object_count(client, bucket).await?;
     bucket_scan.total = bucket_scan.total.map(|total| total.saturating_add(count));
     (bucket_scan.done, bucket_scan.left) = (bucket_scan.done.saturating_add(bucket_scan.left), count);
     Ok(())
@@ -81,6 +115,15 @@ pub(crate) async fn shard_stat(client: &Client, shard: GroupId) -> Result<ShardS
         Reply::ShardStat(stat) => Ok(stat),
         _ => Err(Failure::new(FailureKind::Internal, "unexpected answer: ShardStat")),
     }
+}
+
+async fn object_count(client: &Client, bucket: BucketId) -> Result<u64, Failure> {
+    let mut count = 0u64;
+    for shard in client.shards_of(bucket) {
+        let usage = shard_stat(client, shard).await?.buckets.into_iter().find(|(id, _)| *id == bucket);
+        count = count.saturating_add(usage.map_or(0, |(_, usage)| usage.objects));
+    }
+    Ok(count)
 }
 
 pub(crate) async fn object_counts(client: &Client) -> Result<BTreeMap<BucketId, u64>, Failure> {

@@ -249,7 +249,7 @@ impl<'a> Census<'a> {
         report: &mut (dyn FnMut(u64, Option<u64>) + Send),
     ) -> Result<(), Failure> {
         let client = self.client;
-        let mut query = StripesQuery { after: None, from: part.from, to: part.to };
+        let mut query = StripesQuery { after: None, from: part.from, to: part.to, groups: Vec::new() };
         loop {
             let page = patiently(|| client.stripes_page(group, query.clone())).await?;
             let map = client.map();

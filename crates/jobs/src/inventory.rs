@@ -15,7 +15,7 @@ mod columns;
 mod data_file;
 
 use crate::bucket_scan::{self, Stop};
-use crate::runner::{Daily, Next, Progress, Step, Worker};
+use crate::runner::{Daily, Next, Parts, Progress, Step, Worker};
 use bytes::Bytes;
 use columns::{Source, columns};
 use data_file::{DataFile, time_text};
@@ -63,6 +63,25 @@ impl Worker for InventoryWorker {
 
     fn daily(&self) -> Option<Daily> {
         Some(Daily { needs: DocumentKind::Inventory, day_ms: self.day_ms })
+    }
+
+    fn divide<'a>(&'a self, client: &'a Client, cursor: Option<Bytes>) -> BoxFuture<'a, Result<Parts, Failure>> {
+        Box::pin(async move {
+            let whole = cursor.map_or(Ok(InventoryCursor::default()), |bytes| InventoryCursor::decode(&bytes))?;
+            let part = |bucket_scan| InventoryCursor { bucket_scan, ..InventoryCursor::default() }.to_bytes();
+            bucket_scan::divide(client, DocumentKind::Inventory, &whole.bucket_scan, part).await
+        })
+    }
+
+    fn sum_up(&self, cursors: &[Bytes]) -> Result<String, Failure> {
+        let mut all = InventoryCursor::default();
+        for cursor in cursors {
+            let part = InventoryCursor::decode(cursor)?;
+            (all.written, all.failed) =
+                (all.written.saturating_add(part.written), all.failed.saturating_add(part.failed));
+            all.obstacle = part.obstacle.or(all.obstacle);
+        }
+        Ok(result(&all))
     }
 
     fn step<'a>(

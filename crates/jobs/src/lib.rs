@@ -3,8 +3,8 @@
 //! A job decides on the next step and its timing. It changes stripes and rows only through the cluster's client.
 //! `plinth-node` starts the jobs together with the gateway.
 //!
-//! [`Maintenance`] is the continuous work. Every gateway does all of it, so several may do the same step at once, and
-//! each step must be idempotent. A [`Runner`] runs one-off jobs, each on one gateway at a time; a new kind of one-off
+//! [`Maintenance`] is the continuous work. All gateways take part, several may do the same step at once, and each step must
+//! be idempotent. A [`Runner`] runs one-off jobs, each job or part of one on one gateway at a time; a new kind of one-off
 //! job is a [`Worker`]. Operators control both through the job rows of the system group
 //! (`plinth_protocol::meta::JobRow`).
 //!
@@ -26,6 +26,7 @@ mod encrypt;
 pub mod events;
 mod gc;
 mod inventory;
+mod lanes;
 mod lifecycle;
 mod maintenance;
 mod repair;
@@ -39,7 +40,7 @@ pub use inventory::{INVENTORY_FILE_ROWS, InventoryWorker};
 pub use lifecycle::LifecycleWorker;
 pub use maintenance::Maintenance;
 pub use repair::repack::{REPACK_RATE_BYTES, RepackWorker, check_target as check_repack_target};
-pub use runner::{Daily, Next, Progress, Runner, Step, Worker};
+pub use runner::{Daily, Next, Parts, Progress, Runner, Step, Worker};
 pub use snapshots::{CloneWorker, RecoverWorker};
 
 /// Returns the workers with which every gateway starts its [`Runner`]: one for each kind of one-off job that it can do.

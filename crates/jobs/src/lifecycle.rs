@@ -9,7 +9,7 @@ mod judge;
 mod transitions;
 
 use crate::bucket_scan::{self, META_TIMEOUT, Stop};
-use crate::runner::{Daily, Next, Progress, Step, Worker};
+use crate::runner::{Daily, Next, Parts, Progress, Step, Worker};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use judge::Judge;
@@ -68,6 +68,28 @@ impl Worker for LifecycleWorker {
 
     fn daily(&self) -> Option<Daily> {
         Some(Daily { needs: DocumentKind::Lifecycle, day_ms: self.day_ms })
+    }
+
+    fn divide<'a>(&'a self, client: &'a Client, cursor: Option<Bytes>) -> BoxFuture<'a, Result<Parts, Failure>> {
+        Box::pin(async move {
+            let whole = cursor.map_or(Ok(LifecycleCursor::default()), |bytes| LifecycleCursor::decode(&bytes))?;
+            let part = |bucket_scan| LifecycleCursor { bucket_scan, ..LifecycleCursor::default() }.to_bytes();
+            bucket_scan::divide(client, DocumentKind::Lifecycle, &whole.bucket_scan, part).await
+        })
+    }
+
+    fn sum_up(&self, cursors: &[Bytes]) -> Result<String, Failure> {
+        let mut all = LifecycleCursor::default();
+        let add = |sum: Option<u64>, more: Option<u64>| sum.into_iter().chain(more).reduce(u64::saturating_add);
+        for cursor in cursors {
+            let part = LifecycleCursor::decode(cursor)?;
+            (all.expired, all.aborted) =
+                (all.expired.saturating_add(part.expired), all.aborted.saturating_add(part.aborted));
+            (all.held, all.unsteady) = (all.held.saturating_add(part.held), all.unsteady.saturating_add(part.unsteady));
+            (all.moved, all.moved_bytes) = (add(all.moved, part.moved), add(all.moved_bytes, part.moved_bytes));
+            all.unmoved = add(all.unmoved, part.unmoved);
+        }
+        Ok(result(&all))
     }
 
     fn step<'a>(

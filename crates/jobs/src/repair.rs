@@ -194,7 +194,7 @@ impl Repair {
         let query = RepairsQuery { before, after: after.clone(), spare, parked };
         let asked = match client.map().has(Feature::RepairQueue) {
             true => Query::Repairs(query.clone()),
-            false => Query::FillIns(DueQuery { before, after, limit: LIST_ENTRIES_MAX, age_ms: None }),
+            false => Query::FillIns(DueQuery { before, after, limit: LIST_ENTRIES_MAX, age_ms: None, lane: None }),
         };
         match client.query(group, asked, deadline).await? {
             Reply::Repairs(page) => Ok((query, page)),

@@ -4,18 +4,24 @@
 //! while renewing the lease. Each progress report carries a cursor, from which another gateway resumes if this one
 //! stops. The worker is stopped in the middle of a step once the job is paused or cancelled, or once the lease has
 //! ended by this machine's clock: by then another gateway may have the job.
+//!
+//! If there are other gateways, a worker may divide its job. Each gateway then takes one part after the other in the same
+//! way. The holder of the job's lease does so too, adds up the parts' progress, and ends the job after the last part.
 
 use crate::controls::time_of;
+use crate::lanes;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use plinth_client::Client;
 use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{
-    Command, JOB_CURSOR_BYTES_MAX, JOB_RESULT_BYTES_MAX, JobCommand, JobEnd, JobKind, JobProgress, JobRow, JobState,
-    JobsQuery, LeaseJob, Outcome, Query, Reply, ReportJob,
+    Command, DivideJob, JOB_CURSOR_BYTES_MAX, JOB_RESULT_BYTES_MAX, JobCommand, JobEnd, JobKind, JobProgress, JobRow,
+    JobState, JobsQuery, LeaseJob, Outcome, Query, Reply, ReportJob,
 };
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, HybridTime, JobId};
+use std::cmp::Reverse;
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -30,6 +36,10 @@ const LEASE: Duration = Duration::from_secs(30);
 const REPORT_EVERY: Duration = Duration::from_secs(5);
 /// Pause before a step or a report is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
+/// How often a gateway tries for a part at one look, while others are faster.
+const TAKE_TRIES_MAX: usize = 8;
+/// How often the holder of a divided job looks at its parts.
+const WATCH_EVERY: Duration = Duration::from_secs(1);
 /// How long a request for jobs may take.
 const META_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -46,7 +56,17 @@ pub trait Worker: Send + Sync + 'static {
         None
     }
 
-    /// Does the next part of the job: from the beginning without a cursor, else from where that one says.
+    /// Returns parts that together do what the job would do from this cursor. With fewer than two it is done as a whole.
+    fn divide<'a>(&'a self, _client: &'a Client, _cursor: Option<Bytes>) -> BoxFuture<'a, Result<Parts, Failure>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    /// Returns the result of a divided job from the last cursors of its parts.
+    fn sum_up(&self, _cursors: &[Bytes]) -> Result<String, Failure> {
+        Err(Failure::new(FailureKind::Internal, format!("{} has no parts", self.kind())))
+    }
+
+    /// Does the next step of the job: from the beginning without a cursor, else from where that one says.
     ///
     /// It tells meanwhile how far the whole job is. Failures that pass by themselves (`Unavailable`, `Busy` and their like)
     /// have the step done again later; others end the job.
@@ -57,6 +77,9 @@ pub trait Worker: Send + Sync + 'static {
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<Step, Failure>>;
 }
+
+/// The parts of a job, each with its first cursor and its amount of work.
+pub type Parts = Vec<(Bytes, JobProgress)>;
 
 /// When a daily job is due: after each midnight of the system group's time.
 #[derive(Debug, Clone, Copy)]
@@ -136,16 +159,15 @@ impl Drop for Runner {
 }
 
 async fn serve(client: &Client, worker: &dyn Worker) {
+    let mut has_helped = false;
     loop {
-        tokio::time::sleep(client.jitter(LOOK_EVERY)).await;
+        if !std::mem::take(&mut has_helped) {
+            tokio::time::sleep(client.jitter(LOOK_EVERY)).await;
+        }
         match take(client, worker.kind()).await {
             Ok(Some(held)) => {
-                let job = held.job;
-                tracing::info!(%job, kind = %worker.kind(), fence = held.fence, "job taken over");
-                match carry_out(held, worker).await {
-                    Ok(()) => tracing::info!(%job, "job ended"),
-                    Err(Stopped(why)) => tracing::info!(%job, why, "job left"),
-                }
+                has_helped = held.part.is_some();
+                note_end(held.job, held.part, run(held, worker).await);
             }
             Ok(None) => {}
             Err(failure) => tracing::debug!(%failure, "jobs are not known"),
@@ -153,37 +175,138 @@ async fn serve(client: &Client, worker: &dyn Worker) {
     }
 }
 
-/// Takes a job over that nobody has, where there is one of this kind.
+fn note_end(job: JobId, part: Option<u16>, end: Result<(), Stopped>) {
+    match end {
+        Ok(()) => tracing::info!(%job, part, "job ended"),
+        Err(Stopped(why)) => tracing::info!(%job, part, why, "job left"),
+    }
+}
+
+async fn list(client: &Client, parts_of: Option<JobId>) -> Result<Vec<JobRow>, Failure> {
+    let query = Query::Jobs(JobsQuery { parts_of, ..JobsQuery::new(false) });
+    match client.query(GROUP_SYSTEM, query, Instant::now() + META_TIMEOUT).await? {
+        Reply::Jobs(list) => Ok(list.jobs),
+        _ => Err(Failure::new(FailureKind::Internal, "unexpected answer: Jobs")),
+    }
+}
+
+fn is_free(client: &Client, job: &JobRow) -> bool {
+    job.is_free(client.config().node, client.group_time(GROUP_SYSTEM).unwrap_or(HybridTime(0)))
+}
+
+/// Takes over a job of this kind that nobody has, or else such a part of one.
 async fn take(client: &Client, kind: JobKind) -> Result<Option<Held<'_>>, Failure> {
     if !client.map().has(Feature::Jobs) {
         return Ok(None);
     }
-    let unexpected = || Failure::new(FailureKind::Internal, "unexpected answer: Jobs");
-    let query = Query::Jobs(JobsQuery::new(false));
-    let Reply::Jobs(list) = client.query(GROUP_SYSTEM, query, Instant::now() + META_TIMEOUT).await? else {
-        return Err(unexpected());
-    };
-    let (node, now) = (client.config().node, client.group_time(GROUP_SYSTEM).unwrap_or(HybridTime(0)));
-    let Some(job) = list.jobs.into_iter().find(|job| job.kind == kind && job.is_free(node, now)) else {
-        return Ok(None);
-    };
+    match list(client, None).await?.into_iter().find(|job| job.kind == kind) {
+        Some(job) if is_free(client, &job) => lease(client, job.id, None).await,
+        Some(job) if job.is_divided && job.state == JobState::Running => take_part(client, job.id).await,
+        _ => Ok(None),
+    }
+}
+
+/// Takes the free part with the most work, so that the small ones fill the gaps at the end.
+async fn take_part(client: &Client, job: JobId) -> Result<Option<Held<'_>>, Failure> {
+    for _ in 0..TAKE_TRIES_MAX {
+        let parts = (0..).zip(list(client, Some(job)).await?).filter(|(_, part)| is_free(client, part));
+        let Some((number, _)) = parts.min_by_key(|(_, part)| Reverse(part.progress.as_ref().and_then(|it| it.total)))
+        else {
+            break;
+        };
+        if let Some(held) = lease(client, job, Some(number)).await? {
+            return Ok(Some(held));
+        }
+    }
+    Ok(None)
+}
+
+async fn lease(client: &Client, job: JobId, part: Option<u16>) -> Result<Option<Held<'_>>, Failure> {
     let sent = Instant::now();
-    let take = LeaseJob { job: job.id, node, lease_ms: LEASE.as_millis() as u64 };
+    let take = LeaseJob { job, node: client.config().node, lease_ms: LEASE.as_millis() as u64, part };
     match client.mutate(GROUP_SYSTEM, Command::Job(JobCommand::LeaseJob(take)), None, sent + META_TIMEOUT).await? {
-        Outcome::Job(row) => Ok(Held::new(client, *row, sent)),
+        Outcome::Job(row) => {
+            tracing::info!(%job, part, kind = %row.kind, fence = row.lease.as_ref().map(|it| it.fence), "job taken over");
+            Ok(Held::new(client, *row, part, sent))
+        }
         // Another gateway was faster, or an operator.
         Outcome::Refused(_) => Ok(None),
-        _ => Err(unexpected()),
+        _ => Err(Failure::new(FailureKind::Internal, "unexpected answer: Job")),
+    }
+}
+
+/// Does what was taken over: a part, a whole job, or the direction of a divided one.
+async fn run(mut held: Held<'_>, worker: &dyn Worker) -> Result<(), Stopped> {
+    let (client, job, map) = (held.client, held.job, held.client.map());
+    if held.part.is_none() && !held.is_divided && map.has(Feature::JobParts) && lanes::gateways(&map).len() > 1 {
+        // The first step meets the same failure, and deals with it.
+        let parts = held.during(worker.divide(client, held.cursor.clone())).await?.unwrap_or_default();
+        if parts.len() > 1 {
+            let command = Command::Job(JobCommand::DivideJob(DivideJob { job, fence: held.fence, parts }));
+            match client.mutate(GROUP_SYSTEM, command, None, Instant::now() + META_TIMEOUT).await {
+                Ok(Outcome::Job(_)) => held.is_divided = true,
+                // The next lease tells whether it has parts.
+                _ => return Err(Stopped("it could not be divided".into())),
+            }
+        }
+    }
+    if !held.is_divided {
+        return carry_out(held, worker).await;
+    }
+    let progress = held.progress.clone();
+    let parts = async {
+        tokio::select! {
+            biased;
+            parts = watch_parts(client, job, &progress) => parts,
+            never = work_on_parts(client, job, worker) => match never {},
+        }
+    };
+    let parts = held.during(parts).await?;
+    let end = match parts.iter().find(|part| part.state != JobState::Done) {
+        Some(failed) => JobEnd::Failed(failed.result.clone().unwrap_or_default()),
+        None => {
+            let cursors: Vec<Bytes> = parts.into_iter().filter_map(|part| part.cursor).collect();
+            worker.sum_up(&cursors).map_or_else(|failure| JobEnd::Failed(failure.to_string()), JobEnd::Done)
+        }
+    };
+    held.end(end).await
+}
+
+/// Tells the sum of the parts' progress until all have ended, and returns them.
+async fn watch_parts(client: &Client, job: JobId, progress: &Progress) -> Vec<JobRow> {
+    loop {
+        if let Ok(parts) = list(client, Some(job)).await {
+            *progress.lock() = parts.iter().filter_map(|part| part.progress.clone()).reduce(|sum, part| JobProgress {
+                done: sum.done.saturating_add(part.done),
+                total: sum.total.zip(part.total).map(|(sum, part)| sum.saturating_add(part)),
+                ..sum
+            });
+            if parts.iter().all(|part| part.state.is_finished()) {
+                return parts;
+            }
+        }
+        tokio::time::sleep(WATCH_EVERY).await;
+    }
+}
+
+async fn work_on_parts(client: &Client, job: JobId, worker: &dyn Worker) -> Infallible {
+    loop {
+        match take_part(client, job).await {
+            Ok(Some(held)) => note_end(job, held.part, carry_out(held, worker).await),
+            _ => tokio::time::sleep(LOOK_EVERY).await,
+        }
     }
 }
 
 /// Why a job is not this worker's any more.
 struct Stopped(String);
 
-/// A job that this gateway has.
+/// A job, or a part of one, that this gateway has.
 struct Held<'a> {
     client: &'a Client,
     job: JobId,
+    part: Option<u16>,
+    is_divided: bool,
     fence: u64,
     progress: Arc<Progress>,
     cursor: Option<Bytes>,
@@ -230,10 +353,12 @@ fn passes(kind: FailureKind) -> bool {
 
 impl<'a> Held<'a> {
     /// Returns the job of a lease that was asked for at `sent`: it lasts at least from then.
-    fn new(client: &'a Client, row: JobRow, sent: Instant) -> Option<Self> {
+    fn new(client: &'a Client, row: JobRow, part: Option<u16>, sent: Instant) -> Option<Self> {
         Some(Held {
             client,
             job: row.id,
+            part,
+            is_divided: row.is_divided,
             fence: row.lease?.fence,
             progress: Arc::new(Progress {
                 told: Mutex::new(row.progress),
@@ -286,6 +411,7 @@ impl<'a> Held<'a> {
             progress: self.progress.lock().clone(),
             cursor: self.cursor.clone(),
             end,
+            part: self.part,
         };
         let command = Command::Job(JobCommand::ReportJob(report));
         // A worker that gets no answer before its lease ends has lost the job.

@@ -8,3 +8,4 @@ mod fakes;
 mod maintenance;
 mod repair;
 mod runner;
+mod spread;

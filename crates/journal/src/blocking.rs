@@ -16,7 +16,7 @@ pub(crate) struct Blocking<D> {
 
 impl<D: Disk> Blocking<D> {
     /// Runs the actions, several at a time; the results stand in the actions' order.
-    fn run_all(&mut self, actions: Vec<Action>) -> Vec<Result<Done, DiskError>> {
+    pub fn run_all(&mut self, actions: Vec<Action>) -> Vec<Result<Done, DiskError>> {
         let mut results: Vec<Option<Result<Done, DiskError>>> = actions.iter().map(|_| None).collect();
         let mut waiting = actions.into_iter().enumerate();
         let mut left = results.len();

@@ -1,6 +1,7 @@
-//! Measures how fast a shard finds the stripes of moved slots by a scan, without an index by placement group.
+//! Measures what a shard reads for a lost disk and for a census, with and without its index of stripes.
 //!
-//! `cargo run -p plinth-meta --example search [OBJECTS]`. The rows are in RocksDB, and each object has one stripe.
+//! `cargo run -p plinth-meta --example search [OBJECTS]`. The rows are in RocksDB, and each object has one stripe. There are
+//! 6,500 placement groups, and a disk is in 0.15 % of them, as one of 7,200 disks is with the code 8+3.
 
 // A measurement reads the real clock.
 #![allow(clippy::disallowed_methods)]
@@ -10,13 +11,16 @@ use plinth_protocol::meta::*;
 use plinth_protocol::object::{Body, Etag, ObjectBody, StoredHeaders};
 use plinth_protocol::stripe::{Code, StripeRef};
 use plinth_protocol::*;
-use plinth_state::{LogPosition, Machine, RocksMemory, RocksStore};
+use plinth_state::{LogPosition, Machine, RocksMemory, RocksStore, StateError};
 use std::error::Error;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 const SHARD: GroupId = GroupId(1);
 const BUCKET: BucketId = BucketId(1);
-const GROUPS: u32 = 100;
+const GROUPS: u32 = 6_500;
+const GROUPS_OF_DISK: u32 = 10;
+/// Stripes in one part of a census: 4 million fragments of the code 8+3.
+const PART_STRIPES: u64 = 380_000;
 const PUTS_PER_ENTRY: u64 = 1_000;
 
 fn apply(shard: &mut Machine<RocksStore>, commands: impl IntoIterator<Item = Command>) -> Result<(), Box<dyn Error>> {
@@ -26,8 +30,13 @@ fn apply(shard: &mut Machine<RocksStore>, commands: impl IntoIterator<Item = Com
         Mutation { group: SHARD, request, writer: None, token: None, command, issued: None, seen: None, actor: None }
     };
     let mutations: Vec<Mutation> = (0..).zip(commands).map(mutation).collect();
-    let outcomes =
-        shard.apply(LogPosition { term: 1, leader: NodeId(1), index }, HybridTime::from_millis(index), &mutations)?;
+    let outcomes = loop {
+        match shard.apply(LogPosition { term: 1, leader: NodeId(1), index }, HybridTime::from_millis(index), &mutations)
+        {
+            Err(StateError::Stalled) => std::thread::sleep(Duration::from_millis(10)),
+            applied => break applied?,
+        }
+    };
     assert!(!outcomes.iter().any(|outcome| matches!(outcome, Outcome::Refused(_))));
     Ok(())
 }
@@ -77,21 +86,63 @@ fn main() -> Result<(), Box<dyn Error>> {
     for first in (0..objects).step_by(PUTS_PER_ENTRY as usize) {
         apply(&mut shard, (first..objects.min(first + PUTS_PER_ENTRY)).map(put))?;
     }
-    // With 3+2, one disk of 500 is in 1 % of the placement groups, and one of six in 83 %.
-    for (moves, groups) in [(1, 0..1), (2, 1..84)] {
-        shard.flush()?;
-        let slots = vec![MovedSlot { slot: 0, since: 2, from: None, settled: false }];
-        let groups: Vec<_> =
-            groups.map(|pg| MovedGroup { pg: PgId(pg), slots: slots.clone(), generation: 2 }).collect();
-        let percent = groups.len();
-        apply(&mut shard, [JobCommand::LearnMoves(SlotMoves { moves, groups, complete: true }).into()])?;
-        let began = Instant::now();
-        while shard.reader().background()?.searches {
-            apply(&mut shard, [JobCommand::ScanMoved.into()])?;
-        }
-        let rate = objects as f64 / began.elapsed().as_secs_f64();
-        let Reply::ShardStat(stat) = shard.query(&Query::ShardStat)? else { return Err("no counters".into()) };
-        println!("{percent} % of the groups have moved: {rate:.0} rows/s; {} of {objects} stripes owe", stat.fill_ins);
+    shard.flush()?;
+    lose_disk(&mut shard, 0, "all rows")?;
+    let began = Instant::now();
+    count(&shard, 0..PART_STRIPES)?;
+    println!(
+        "one part of a census by all rows: {:.2?}, and it has {}",
+        began.elapsed(),
+        objects.div_ceil(PART_STRIPES)
+    );
+    let began = Instant::now();
+    while !shard.reader().background()?.is_indexed {
+        apply(&mut shard, [JobCommand::IndexStripes.into()])?;
     }
+    println!("filling the index: {:.2?}", began.elapsed());
+    shard.flush()?;
+    // The first search by the index goes through the groups of the first disk again.
+    lose_disk(&mut shard, 1, "the index, first")?;
+    lose_disk(&mut shard, 2, "the index")?;
+    let (began, mut found) = (Instant::now(), 0);
+    for first in (0..objects).step_by(PART_STRIPES as usize) {
+        found += count(&shard, first..first + PART_STRIPES)?;
+    }
+    println!("a whole census by the index: {found} stripes in {:.2?}", began.elapsed());
     Ok(())
+}
+
+fn lose_disk(shard: &mut Machine<RocksStore>, disk: u32, how: &str) -> Result<(), Box<dyn Error>> {
+    let slots = vec![MovedSlot { slot: 0, since: 2, from: None, settled: false }];
+    let groups =
+        (0..(disk + 1) * GROUPS_OF_DISK).map(|pg| MovedGroup { pg: PgId(pg), slots: slots.clone(), generation: 2 });
+    let moves = SlotMoves { moves: u64::from(disk) + 1, groups: groups.collect(), complete: true };
+    apply(shard, [JobCommand::LearnMoves(moves).into()])?;
+    let (began, mut commands) = (Instant::now(), 0);
+    while shard.reader().background()?.searches {
+        apply(shard, [JobCommand::ScanMoved.into()])?;
+        commands += 1;
+    }
+    let Reply::ShardStat(stat) = shard.query(&Query::ShardStat)? else { return Err("no counters".into()) };
+    println!(
+        "a lost disk by {how}: {commands} commands in {:.2?}; {} stripes lack a fragment",
+        began.elapsed(),
+        stat.fill_ins
+    );
+    Ok(())
+}
+
+/// Reads the stripes with these numbers as a census does, and returns how many there are.
+fn count(shard: &Machine<RocksStore>, numbers: std::ops::Range<u64>) -> Result<usize, Box<dyn Error>> {
+    let id = |number| StripeId::new(WriterId(1), number, 0);
+    let mut query =
+        StripesQuery { after: None, from: id(numbers.start), to: Some(id(numbers.end)), groups: Vec::new() };
+    let mut found = 0;
+    loop {
+        let Reply::Stripes(page) = shard.query(&Query::Stripes(query.clone()))? else { return Err("no page".into()) };
+        (found, query.after) = (found + page.rows.len(), page.next);
+        if query.after.is_none() {
+            return Ok(found);
+        }
+    }
 }

@@ -115,6 +115,8 @@ pub struct MetaLimits {
     pub floor_step: u64,
     /// Milliseconds that a new learner may take to catch up.
     pub catch_up_ms: u64,
+    /// Milliseconds for which a voter must have been in step before it is handed the leadership of a shard.
+    pub balance_after_ms: u64,
 }
 
 impl MetaLimits {
@@ -166,6 +168,7 @@ impl Default for MetaLimits {
             scrub_ms: 21 * 24 * 60 * 60 * 1000,
             floor_step: 10_000,
             catch_up_ms: 600_000,
+            balance_after_ms: 30_000,
         }
     }
 }

@@ -53,6 +53,27 @@ record! {
         /// Row key after which the page starts.
         2 => after: Option<Bytes>,
         3 => limit: u32,
+        /// Only the deletes of this lane. Older shards send all.
+        4 -> lane: Option<DeleteLane>,
+    }
+}
+
+record! {
+    /// One of several equal shares of a queue of deletes, so that gateways get different rows.
+    #[derive(Copy)]
+    pub struct DeleteLane {
+        /// From 0.
+        1 => index: u8,
+        2 => count: u8,
+    }
+}
+
+impl DeleteLane {
+    /// Returns whether the row under a key belongs to the lane.
+    pub fn has(self, key: &[u8]) -> bool {
+        let count = u64::from(self.count.max(1));
+        let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        (key.iter().fold(0, mix) >> 32) % count == u64::from(self.index) % count
     }
 }
 

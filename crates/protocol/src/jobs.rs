@@ -2,7 +2,7 @@
 //! can see and control it.
 //!
 //! *Standing work*, such as repair, always exists, and every gateway does a part of it. A *one-off job* has an end, and
-//! one worker at a time.
+//! one worker at a time. That worker may divide it into *parts*, which are leased and reported on like jobs.
 
 use crate::cluster::map::{FEATURE_LEVEL, Feature};
 use crate::ids::{HybridTime, JobId, NodeId};
@@ -20,6 +20,8 @@ pub const JOB_TEXT_BYTES_MAX: usize = 512;
 pub const JOB_RESULT_BYTES_MAX: usize = 8 << 10;
 /// Longest cursor in bytes.
 pub const JOB_CURSOR_BYTES_MAX: usize = 4 << 10;
+/// Most parts of a job. With the longest cursors and texts, a list of them stays within one message.
+pub const JOB_PARTS_MAX: usize = 128;
 /// Longest lease in milliseconds: a worker that has gone is replaced after its lease.
 pub const JOB_LEASE_MS_MAX: u64 = 10 * 60 * 1000;
 /// Lowest rate limit in bytes a second, since one stripe has some megabytes. To go slower, pause the job.
@@ -203,6 +205,8 @@ record! {
         9 => cursor: Option<Bytes>,
         /// The job's result, or the reason why it failed.
         10 => result: Option<String>,
+        /// Whether the unfinished job has parts.
+        11 => is_divided: bool,
     }
 }
 
@@ -222,6 +226,7 @@ impl JobRow {
             progress: None,
             cursor: None,
             result: None,
+            is_divided: false,
         }
     }
 
@@ -249,13 +254,15 @@ record! {
         1 => finished: bool,
         /// The feature level of the requester; none = 3. Kinds that it could not read are left out.
         2 -> level: Option<u32>,
+        /// Lists the parts of this job instead, in the order of their numbers.
+        3 => parts_of: Option<JobId>,
     }
 }
 
 impl JobsQuery {
     /// Asks for all kinds that this version knows, with or without the jobs that have ended.
     pub const fn new(finished: bool) -> Self {
-        JobsQuery { finished, level: Some(FEATURE_LEVEL) }
+        JobsQuery { finished, level: Some(FEATURE_LEVEL), parts_of: None }
     }
 
     /// Returns whether the asker can read a job of this kind.
@@ -298,5 +305,7 @@ record! {
     pub struct StripesPlace {
         1 => holder: StripeHolder,
         2 => row: Bytes,
+        /// The row is one of the index by placement group, which stands for all objects and parts.
+        3 => is_in_index: bool,
     }
 }

@@ -454,6 +454,8 @@ record! {
         /// Only rows at least this old by the group's own time, in milliseconds, so that the sender's clock does not
         /// matter.
         4 -> age_ms: Option<u64>,
+        /// Only the deferred deletes of this lane. Older shards send all.
+        5 -> lane: Option<crate::gc::DeleteLane>,
     }
 }
 
@@ -642,7 +644,8 @@ record! {
 }
 
 record! {
-    /// A page of the rows that refer to stripes.
+    /// A page of the rows that refer to stripes. If only some stripes are asked for, a shard goes by its index, and then sends a
+    /// row once for each of them.
     pub struct StripesQuery {
         /// Where the page before ended.
         1 => after: Option<StripesPlace>,
@@ -650,6 +653,8 @@ record! {
         2 => from: StripeId,
         /// Only stripes before this one.
         3 => to: Option<StripeId>,
+        /// If there are any: only stripes of these placement groups, which are in ascending order. Older shards send all.
+        4 -> groups: Vec<crate::ids::PgId>,
     }
 }
 

@@ -38,6 +38,7 @@ fn messages() -> Samples {
     samples::damage::samples(&mut samples);
     samples::audit::samples(&mut samples);
     samples::pools::samples(&mut samples);
+    samples::scale::samples(&mut samples);
     samples
 }
 

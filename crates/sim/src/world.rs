@@ -59,8 +59,8 @@ pub(crate) const RETENTION: Duration = Duration::from_secs(25);
 /// Most bytes in flight of a storage node: so few that requests to a slow disk reach it.
 pub(crate) const BYTES_IN_FLIGHT_MAX: u64 = 1 << 20;
 
-/// Returns the bounds of metadata nodes: so low that a run sees many flushes, a log that begins anew, snapshots
-/// and fenced writers.
+/// Returns the bounds of metadata nodes: so low that a run sees many flushes, a log that begins anew, snapshots,
+/// fenced writers and handovers of shards.
 fn limits() -> MetaLimits {
     MetaLimits {
         log_segment_bytes: 4 << 20,
@@ -74,6 +74,7 @@ fn limits() -> MetaLimits {
         down_ms: 4_000,
         lost_after_ms: 60_000,
         writer_age_ms: 25_000,
+        balance_after_ms: 3_000,
         retention_ms: RETENTION.as_millis() as u64,
         ..MetaLimits::default()
     }

@@ -13,7 +13,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 async fn lacking(client: &Client) -> usize {
-    let query = Query::FillIns(DueQuery { before: HybridTime(u64::MAX), after: None, limit: 1000, age_ms: None });
+    let query =
+        Query::FillIns(DueQuery { before: HybridTime(u64::MAX), after: None, limit: 1000, age_ms: None, lane: None });
     match client.query(GroupId(1), query, deadline()).await.unwrap() {
         Reply::FillIns(page) => page.rows.len(),
         other => panic!("{other:?}"),

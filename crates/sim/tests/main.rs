@@ -12,6 +12,7 @@ mod objects;
 mod pull;
 mod rotating;
 mod s3;
+mod scale;
 mod swarm;
 mod tokens;
 mod world;

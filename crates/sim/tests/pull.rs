@@ -77,7 +77,7 @@ async fn put(client: &Client, key: &str, bytes: &[u8]) -> HybridTime {
 async fn collect_garbage(client: &Client) -> u64 {
     let mut left = 0;
     for group in client.all_groups().into_iter().skip(1) {
-        let query = DueQuery { before: HybridTime(u64::MAX), after: None, limit: 1000, age_ms: Some(0) };
+        let query = DueQuery { before: HybridTime(u64::MAX), after: None, limit: 1000, age_ms: Some(0), lane: None };
         let Ok(Reply::DueDeletes(page)) = client.query(group, Query::DueDeletes(query), deadline()).await else {
             panic!()
         };

@@ -111,7 +111,7 @@ async fn await_job(client: &Client, kind: JobKind, state: JobState) -> Option<St
 }
 
 async fn stripes_of_objects(client: &Client) -> Vec<StripeRef> {
-    let all = StripesQuery { after: None, from: StripeId(0), to: None };
+    let all = StripesQuery { after: None, from: StripeId(0), to: None, groups: Vec::new() };
     let page = client.stripes_page(client.map().shards[0].group, all).await.unwrap();
     page.rows.into_iter().filter(|row| row.holder == StripeHolder::Object).flat_map(|row| row.stripes).collect()
 }

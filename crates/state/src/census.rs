@@ -3,18 +3,26 @@
 //!
 //! Objects come first, then parts, then deferred deletes. A stripe passes from row to row only in this order. So a
 //! caller that reads all pages sees every stripe that had a row throughout, although clients write meanwhile.
+//!
+//! If only some stripes are asked for, the index by placement group takes the place of the objects and parts. Deferred
+//! deletes are always read whole.
 
 use super::StateError;
 use super::store::{Cursor, Family, KeyRange, View};
+use crate::machine::paging;
+use crate::object::stripe_holder::Holder;
 use crate::object::version_lookup;
 use crate::repair::damage::Records;
+use crate::repair::stripe_index::{self, Entry};
 use crate::store::row_keys;
-use crate::store::rows::{self, DeferredDelete};
+use crate::store::rows::{self, DeferredDelete, ShardRow};
 use bytes::Bytes;
 use plinth_protocol::meta::{StripeHolder, StripesPage, StripesPlace, StripesQuery, StripesRow};
 use plinth_protocol::object::{Body, ObjectBody, PartRow};
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::wire::{Wire, WireError};
+use plinth_protocol::{PgId, StripeId};
+use std::hash::{DefaultHasher, Hasher};
 
 /// Rows that one page looks at; few in unit tests, so that all takes several pages.
 const PAGE_ROWS_MAX: usize = if cfg!(test) { 3 } else { 1_000 };
@@ -25,6 +33,8 @@ const PAGE_BYTES_MAX: usize = 512 << 10;
 struct Filling<'a> {
     query: &'a StripesQuery,
     records: Records,
+    /// The one stripe that is taken of the present row, if the index has led to it.
+    only: Option<(PgId, StripeId)>,
     rows: Vec<StripesRow>,
     /// Rows and bytes that have been read.
     read: usize,
@@ -33,21 +43,121 @@ struct Filling<'a> {
 
 /// Returns the next rows that refer to stripes of the range that is asked for.
 pub(crate) fn stripes<V: View>(view: &V, query: &StripesQuery) -> Result<StripesPage, StateError> {
-    let mut page = Filling { query, records: Records::of(view)?, rows: Vec::new(), read: 0, read_bytes: 0 };
+    let mut page = Filling { query, records: Records::of(view)?, only: None, rows: Vec::new(), read: 0, read_bytes: 0 };
+    let is_for_some = query.from > StripeId(0) || query.to.is_some() || !query.groups.is_empty();
+    // A pass ends in the way that it has begun, even if the index becomes complete meanwhile.
+    let by_index = match &query.after {
+        Some(after) => after.is_in_index,
+        None => is_for_some && is_indexed(view)?,
+    };
     for &holder in StripeHolder::ALL {
         let after = match &query.after {
             Some(after) if after.holder > holder => continue,
             Some(after) if after.holder == holder => Some(&after.row),
             _ => None,
         };
-        if let Some(row) = page.read_all(view, holder, after)? {
-            return Ok(StripesPage { rows: page.rows, next: Some(StripesPlace { holder, row }) });
+        let is_in_index = by_index && holder != StripeHolder::Deleted;
+        let last = match holder {
+            StripeHolder::Object if is_in_index => page.read_index(view, after)?,
+            _ if is_in_index => None,
+            _ => page.read_all(view, holder, after)?,
+        };
+        if let Some(row) = last {
+            return Ok(StripesPage { rows: page.rows, next: Some(StripesPlace { holder, row, is_in_index }) });
         }
     }
     Ok(StripesPage { rows: page.rows, next: None })
 }
 
+fn is_indexed<V: View>(view: &V) -> Result<bool, StateError> {
+    let shard: Option<ShardRow> = paging::read(view, Family::State, row_keys::SHARD)?;
+    Ok(shard.is_some_and(|shard| shard.is_indexed == Some(true)))
+}
+
+/// Returns whether the index of stripes has exactly the stripes of all objects and parts; true until it is complete. It
+/// compares sums of hashes, so that both sides are read in their own order.
+pub(crate) fn index_equals_rows<V: View>(view: &V) -> Result<bool, StateError> {
+    if !is_indexed(view)? {
+        return Ok(true);
+    }
+    let hash = |key: &[u8]| {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(key);
+        hasher.finish()
+    };
+    let mut sum = 0u64;
+    let mut query = StripesQuery { after: None, from: StripeId(0), to: None, groups: Vec::new() };
+    loop {
+        let page = stripes(view, &query)?;
+        for row in page.rows.iter().filter(|row| row.holder != StripeHolder::Deleted) {
+            let keys =
+                std::collections::BTreeSet::from_iter(stripe_index::keys(Holder::named(&row.owner()), &row.stripes));
+            sum = keys.iter().fold(sum, |sum, key| sum.wrapping_add(hash(key)));
+        }
+        query.after = page.next.filter(|next| next.holder != StripeHolder::Deleted);
+        if query.after.is_none() {
+            break;
+        }
+    }
+    let mut cursor = view.cursor(Family::Registry, &stripe_index::all())?;
+    while let Some((key, _)) = cursor.item() {
+        sum = sum.wrapping_sub(hash(key));
+        cursor.step()?;
+    }
+    Ok(sum == 0)
+}
+
 impl Filling<'_> {
+    fn is_full(&self) -> bool {
+        self.read >= PAGE_ROWS_MAX || self.read_bytes >= PAGE_BYTES_MAX
+    }
+
+    /// Goes through the entries of the index that are asked for. Returns the last one where the page is full before their end.
+    fn read_index<V: View>(&mut self, view: &V, after: Option<&Bytes>) -> Result<Option<Bytes>, StateError> {
+        let (mut range, mut last) = (stripe_index::all(), after.cloned().unwrap_or_default());
+        range.start = range.start.max([&last[..], &[0]].concat());
+        let mut cursor = view.cursor(Family::Registry, &range)?;
+        while let Some((key, _)) = cursor.item() {
+            if self.is_full() {
+                return Ok(Some(last));
+            }
+            self.read += 1;
+            last = Bytes::copy_from_slice(key);
+            let entry = Entry::parse(&last).map_err(rows::unreadable(Family::Registry))?;
+            match self.next_wanted(entry.pg, entry.stripe) {
+                Some(next) if next == (entry.pg, entry.stripe) => {
+                    self.take_entry(view, &entry)?;
+                    cursor.step()?;
+                }
+                Some((pg, stripe)) => cursor.seek(&stripe_index::start(pg, stripe))?,
+                None => break,
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the first place in the index, from this one on, that is asked for.
+    fn next_wanted(&self, pg: PgId, stripe: StripeId) -> Option<(PgId, StripeId)> {
+        let StripesQuery { from, to, groups, .. } = self.query;
+        let least = if to.is_some_and(|to| stripe >= to) { PgId(pg.0.checked_add(1)?) } else { pg };
+        let listed = || groups.get(groups.partition_point(|listed| *listed < least)).copied();
+        // A list that is out of order must not lead backwards.
+        let next = if groups.is_empty() { least } else { listed()?.max(least) };
+        Some((next, if next == pg { stripe.max(*from) } else { *from }))
+    }
+
+    fn take_entry<V: View>(&mut self, view: &V, entry: &Entry<'_>) -> Result<(), StateError> {
+        // Without its row, the stripe shows as one that nothing refers to.
+        let Some(row) = view.get(entry.family, entry.place)? else { return Ok(()) };
+        self.only = Some((entry.pg, entry.stripe));
+        let taken = match entry.family {
+            Family::Parts => self.take_part(view, entry.place, &row),
+            _ => self.take_object(view, entry.place, &row),
+        };
+        self.only = None;
+        taken
+    }
+
     /// Goes through the rows of one kind. Returns the last one where the page is full before their end.
     fn read_all<V: View>(
         &mut self,
@@ -64,7 +174,7 @@ impl Filling<'_> {
         let mut last = after.cloned().unwrap_or_default();
         let mut cursor = view.cursor(family, &KeyRange { start, end: None })?;
         while let Some((place, row)) = cursor.item() {
-            if self.read >= PAGE_ROWS_MAX || self.read_bytes >= PAGE_BYTES_MAX {
+            if self.is_full() {
                 return Ok(Some(last));
             }
             self.read += 1;
@@ -82,25 +192,23 @@ impl Filling<'_> {
     fn read_objects<V: View>(&mut self, view: &V, after: Option<&Bytes>) -> Result<Option<Bytes>, StateError> {
         let mut last = after.cloned().unwrap_or_default();
         for (place, has_stripes) in version_lookup::bodies(view, after.map(|row| &row[..]), PAGE_ROWS_MAX + 1)? {
-            if self.read >= PAGE_ROWS_MAX || self.read_bytes >= PAGE_BYTES_MAX {
+            if self.is_full() {
                 return Ok(Some(last));
             }
             self.read += 1;
             if has_stripes {
-                self.take_object(view, &place)?;
+                // The two rows come and go in one batch: one without the other is damage.
+                let absent = StateError::Row { family: Family::Bodies.name(), source: WireError::Truncated };
+                self.take_object(view, &place, &view.get(Family::Bodies, &place)?.ok_or(absent)?)?;
             }
             last = Bytes::from(place);
         }
         Ok(None)
     }
 
-    fn take_object<V: View>(&mut self, view: &V, place: &[u8]) -> Result<(), StateError> {
-        // The two rows come and go in one batch: one without the other is damage.
-        let Some(body) = view.get(Family::Bodies, place)? else {
-            return Err(StateError::Row { family: Family::Bodies.name(), source: WireError::Truncated });
-        };
+    fn take_object<V: View>(&mut self, view: &V, place: &[u8], body: &[u8]) -> Result<(), StateError> {
         self.read_bytes += body.len();
-        let body: ObjectBody = rows::decode(Family::Bodies, &body)?;
+        let body: ObjectBody = rows::decode(Family::Bodies, body)?;
         let Body::Stripes(stripes) = body.body else { return Ok(()) };
         let parsed = row_keys::parse(place).map_err(rows::unreadable(Family::Objects))?;
         let version = row_keys::parse_body_id(parsed.suffix).map_err(rows::unreadable(Family::Bodies))?;
@@ -157,7 +265,8 @@ impl Filling<'_> {
     /// Takes a row with those of its stripes that are asked for, if there are any, and with their damage records.
     fn add<V: View>(&mut self, view: &V, mut row: StripesRow) -> Result<(), StateError> {
         let is_wanted = |stripe: &StripeRef| {
-            stripe.stripe >= self.query.from && self.query.to.is_none_or(|end| stripe.stripe < end)
+            let place = (stripe.pg, stripe.stripe);
+            self.next_wanted(stripe.pg, stripe.stripe) == Some(place) && self.only.is_none_or(|only| only == place)
         };
         row.stripes.retain(is_wanted);
         for stripe in &row.stripes {

@@ -142,7 +142,13 @@ impl Replica {
 
     /// Asks what walks over all rows.
     fn ask(&self) {
-        let due = || DueQuery { before: HybridTime(u64::MAX), after: None, limit: LIST_ENTRIES_MAX, age_ms: None };
+        let due = || DueQuery {
+            before: HybridTime(u64::MAX),
+            after: None,
+            limit: LIST_ENTRIES_MAX,
+            age_ms: None,
+            lane: None,
+        };
         let queries = match self.group {
             GROUP_SYSTEM => {
                 let jobs = Query::Jobs(JobsQuery::new(true));
@@ -153,7 +159,7 @@ impl Replica {
                 Query::DueDeletes(due()),
                 Query::FillIns(due()),
                 Query::Exposed(due()),
-                Query::Stripes(StripesQuery { after: None, from: StripeId(0), to: None }),
+                Query::Stripes(StripesQuery { after: None, from: StripeId(0), to: None, groups: Vec::new() }),
             ],
         };
         for query in queries {
@@ -262,7 +268,7 @@ fn before(command: &Command) -> Vec<Command> {
         Command::Job(JobCommand::LeaseJob(_) | JobCommand::ReportJob(_) | JobCommand::ControlJob(_)) => {
             let (by, reason) = (String::new(), String::new());
             let create = CreateJob { kind: JobKind::Census, by, reason, idle_ms: None, cursor: None };
-            let take = LeaseJob { job: JobId(JOB_ID_FIRST), node: NodeId(1), lease_ms: 1 };
+            let take = LeaseJob { job: JobId(JOB_ID_FIRST), node: NodeId(1), lease_ms: 1, part: None };
             vec![Command::Job(JobCommand::CreateJob(create)), Command::Job(JobCommand::LeaseJob(take))]
         }
         Command::Cluster(ClusterCommand::SetDiskState(set)) => {

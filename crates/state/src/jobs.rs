@@ -14,6 +14,8 @@
 //! Standing work (permanent jobs such as repair) is running or paused, and has no lease. It gets a row with the first
 //! command for it.
 
+pub(crate) mod parts;
+
 use super::StateError;
 use super::store::{Family, View};
 use crate::machine::apply::{Apply, Decided, decided, refusal, refuse};
@@ -21,8 +23,9 @@ use crate::store::row_keys;
 use crate::store::rows::{Kept, NodeRow};
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{
-    ANY_ORPHANS, ControlJob, CreateJob, FINISHED_JOBS_MAX, JOB_ID_FIRST, JobChange, JobEnd, JobKind, JobLease, JobList,
-    JobRate, JobRequest, JobRow, JobState, JobsQuery, LeaseJob, Outcome, RefusalKind, ReportJob, ReportRekey,
+    ANY_ORPHANS, ControlJob, CreateJob, DivideJob, FINISHED_JOBS_MAX, JOB_ID_FIRST, JobChange, JobEnd, JobKind,
+    JobLease, JobList, JobRate, JobRequest, JobRow, JobState, JobsQuery, LeaseJob, Outcome, RefusalKind, ReportJob,
+    ReportRekey,
 };
 use plinth_protocol::{JobId, NodeId};
 
@@ -34,7 +37,10 @@ impl<V: View> Apply<'_, V> {
         Ok(row.ok_or_else(|| refusal(RefusalKind::NoSuchJob, format!("there is no job {id}"))))
     }
 
-    pub(crate) fn keep_job(&mut self, row: Kept<JobRow>) -> Outcome {
+    pub(crate) fn keep_job(&mut self, mut row: Kept<JobRow>) -> Outcome {
+        if row.record.state.is_finished() && std::mem::take(&mut row.record.is_divided) {
+            self.drop_parts_of(row.record.id);
+        }
         self.rewrite(row_keys::job(row.record.id), &row);
         Outcome::Job(Box::new(row.record))
     }
@@ -81,8 +87,28 @@ impl<V: View> Apply<'_, V> {
         Ok(self.keep_job(Kept::new(job)))
     }
 
+    pub(crate) fn divide_job(&mut self, divide: &DivideJob) -> Result<Outcome, StateError> {
+        let mut row = decided!(self.job(divide.job));
+        let job = &mut row.record;
+        if !job.kind.is_daily() {
+            return Ok(refuse(RefusalKind::Invalid, format!("{} has no parts", job.kind)));
+        }
+        if job.state.is_finished() || job.is_divided || job.lease.as_ref().is_none_or(|it| it.fence != divide.fence) {
+            return Ok(refuse(
+                RefusalKind::JobConflict,
+                format!("{} has ended, is divided, or has another worker", job.id),
+            ));
+        }
+        self.create_parts(job, divide);
+        job.is_divided = true;
+        Ok(self.keep_job(row))
+    }
+
     pub(crate) fn lease_job(&mut self, take: &LeaseJob) -> Result<Outcome, StateError> {
         let mut row = decided!(self.job(take.job));
+        if let Some(number) = take.part {
+            return self.lease_part(&row.record, number, take);
+        }
         let job = &mut row.record;
         if job.kind.is_standing() {
             return Ok(refuse(RefusalKind::Invalid, format!("{} is done by every gateway at once", job.kind)));
@@ -109,6 +135,9 @@ impl<V: View> Apply<'_, V> {
         let job = &mut row.record;
         if job.state.is_finished() {
             return Ok(refuse(RefusalKind::JobConflict, format!("{} is {}", job.id, job.state)));
+        }
+        if let Some(number) = report.part {
+            return self.report_part(job, number, report);
         }
         if job.kind == JobKind::Rekey {
             return Ok(refuse(RefusalKind::JobConflict, "the leader of the system group does this job"));

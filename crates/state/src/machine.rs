@@ -55,6 +55,8 @@ pub struct Background {
     pub moves: u64,
     /// Whether rows wait to be looked through since.
     pub searches: bool,
+    /// Whether the index of stripes has all rows.
+    pub is_indexed: bool,
     /// The writer below which the shard takes no commits.
     pub fence: WriterId,
 }
@@ -282,6 +284,7 @@ impl<S: Store> Reader<S> {
             }),
             moves: shard.as_ref().and_then(|row| row.moves).unwrap_or(0),
             fence: shard.as_ref().map_or(WriterId(0), |row| row.fence),
+            is_indexed: shard.as_ref().is_some_and(|row| row.is_indexed == Some(true)),
             searches: shard.is_some_and(|row| row.searches),
         })
     }
@@ -382,6 +385,11 @@ impl<S: Store> Reader<S> {
     /// Reads all rows from the device and compares them with their checksums.
     pub fn verify(&self) -> Result<(), StateError> {
         self.store.verify()
+    }
+
+    /// Returns whether the index of stripes agrees with the objects and parts. It reads all of them.
+    pub fn index_equals_rows(&self) -> Result<bool, StateError> {
+        crate::census::index_equals_rows(&self.store.view())
     }
 
     /// The store itself.

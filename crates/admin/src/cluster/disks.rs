@@ -245,7 +245,8 @@ async fn count_missing(operator: &Operator, map: &ClusterMap, disk: DiskId) -> O
     for shard in &map.shards {
         let mut after = None;
         for page_number in 1.. {
-            let query = DueQuery { before: HybridTime(u64::MAX), after, limit: LIST_ENTRIES_MAX, age_ms: None };
+            let query =
+                DueQuery { before: HybridTime(u64::MAX), after, limit: LIST_ENTRIES_MAX, age_ms: None, lane: None };
             let Ok(Reply::FillIns(page)) = operator.client.query(shard.group, Query::FillIns(query), deadline()).await
             else {
                 return None;
@@ -284,10 +285,20 @@ pub(crate) async fn add(
     }
     let folder = DiskFolder { path: path.to_string(), create };
     match operator.ask(node, &AdminRequest::AddDiskFolder(folder), COMMAND_TIME_MAX).await? {
-        AdminReply::Done(text) => Ok(Report::done(
-            answers::DiskChange::Added { node: name.into(), path: path.into(), message: text.clone() },
-            text,
-        )),
+        AdminReply::Done(mut text) => {
+            // The node's answer names the disk, and ends with the command that plans the default pool.
+            let map = operator.map().await.unwrap_or(map.clone());
+            text.extend(
+                map.disks
+                    .iter()
+                    .find(|disk| text.contains(&disk.disk.to_string()))
+                    .map(|disk| map.pools().option(disk.pool)),
+            );
+            Ok(Report::done(
+                answers::DiskChange::Added { node: name.into(), path: path.into(), message: text.clone() },
+                text,
+            ))
+        }
         _ => Err(unexpected_answer()),
     }
 }

@@ -77,9 +77,9 @@ async fn of_object(
     let (mut start, end) = (row_keys::object(bucket, key), row_keys::after(bucket, key));
     start.pop();
     for holder in [StripeHolder::Object, StripeHolder::Part] {
-        let mut after = Some(StripesPlace { holder, row: start.clone().into() });
+        let mut after = Some(StripesPlace { holder, row: start.clone().into(), is_in_index: false });
         while after.is_some() && placed.len() <= limit {
-            let query = StripesQuery { after, from: StripeId(0), to: None };
+            let query = StripesQuery { after, from: StripeId(0), to: None, groups: Vec::new() };
             let page = operator.client.stripes_page(operator.client.group_of(bucket, key), query).await?;
             let is_own = |row: &&StripesRow| (row.holder, row.bucket, &*row.key) == (holder, bucket, key);
             placed.extend(page.rows.iter().filter(is_own).flat_map(|row| stripes_of(&question, row)));

@@ -425,8 +425,15 @@ impl Driver<'_> {
 
     async fn report(&self, lease_ms: u64, end: Option<JobEnd>) -> Result<JobState, Error> {
         let cursor = Some(self.step.chars().take(STEP_CHARACTERS_MAX).collect::<String>().into());
-        let report =
-            ReportJob { job: self.id, fence: self.fence, lease_ms, progress: Some(self.progress.clone()), cursor, end };
+        let report = ReportJob {
+            job: self.id,
+            fence: self.fence,
+            lease_ms,
+            progress: Some(self.progress.clone()),
+            cursor,
+            end,
+            part: None,
+        };
         Ok(job_of(self.operator.change(JobCommand::ReportUpgrade(report).into()).await?)?.state)
     }
 }

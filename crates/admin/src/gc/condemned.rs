@@ -29,8 +29,8 @@ struct Condemned {
 async fn all(operator: &Operator) -> Result<Vec<Condemned>, Error> {
     let (map, mut found) = (look(operator).await?.map, Vec::new());
     for shard in map.shards.iter().map(|shard| shard.group).collect::<BTreeSet<GroupId>>() {
-        let first = StripesPlace { holder: StripeHolder::Deleted, row: Bytes::new() };
-        let mut query = StripesQuery { after: Some(first), from: StripeId(0), to: None };
+        let first = StripesPlace { holder: StripeHolder::Deleted, row: Bytes::new(), is_in_index: false };
+        let mut query = StripesQuery { after: Some(first), from: StripeId(0), to: None, groups: Vec::new() };
         loop {
             let page = operator.client.stripes_page(shard, query.clone()).await?;
             for row in page.rows {

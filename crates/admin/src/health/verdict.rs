@@ -891,7 +891,8 @@ fn disk_reasons(collected: &Collected<'_>, found: &mut Found) {
                             "; some placement groups have no disk in its place before there is one in a free failure domain",
                         );
                         let add = collected.command(&format!("disk add {} PATH", node.name));
-                        format!("{add} && {}", collected.command("layout plan --apply"))
+                        let plan = format!("layout plan{} --apply", collected.map.pools().option(disk.pool));
+                        format!("{add} && {}", collected.command(&plan))
                     }
                     Some(node) if in_use => {
                         text.push_str(&format!(

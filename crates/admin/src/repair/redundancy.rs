@@ -5,11 +5,11 @@
 //! effect of losing some disks, the rows are read page by page. Nothing is written.
 
 use plinth_client::Client;
-use plinth_protocol::cluster::map::{ClusterMap, FragmentPlace, place_fragment};
+use plinth_protocol::cluster::map::{ClusterMap, FragmentPlace, PlacementGroup, place_fragment};
 use plinth_protocol::meta::{Query, Reply, ShardStat, StripeHolder, StripesQuery, StripesRow};
 use plinth_protocol::repair::damage::BadFragment;
 use plinth_protocol::stripe::StripeRef;
-use plinth_protocol::{BucketId, DiskId, GroupId, StripeId};
+use plinth_protocol::{BucketId, DiskId, GroupId, PgId, StripeId};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -184,9 +184,22 @@ impl<'a> Question<'a> {
         until: Option<Instant>,
         survey: &tokio::sync::Mutex<Survey>,
     ) -> bool {
+        let has_part = |pg: &&PlacementGroup| {
+            pg.disks
+                .iter()
+                .copied()
+                .chain(pg.moved.iter().filter_map(|moved| moved.from))
+                .any(|disk| self.touching.contains(&disk))
+        };
+        let groups: BTreeSet<PgId> = self.map.pgs.iter().filter(has_part).map(|pg| pg.pg).collect();
         let mut after = None;
         while until.is_none_or(|until| Instant::now() < until) {
-            let query = Query::Stripes(StripesQuery { after, from: StripeId(0), to: None });
+            let query = Query::Stripes(StripesQuery {
+                after,
+                from: StripeId(0),
+                to: None,
+                groups: groups.iter().copied().collect(),
+            });
             let deadline = until.unwrap_or_else(|| Instant::now() + PAGE_TIME_MAX);
             let Ok(Reply::Stripes(page)) = client.query(group, query, deadline).await else { break };
             let mut survey = survey.lock().await;

@@ -165,7 +165,7 @@ impl State {
         let mut places = families
             .flat_map(|(&holder, family)| {
                 let rows = self.rows(family, &[]).into_iter().filter(|row| row.0 == group);
-                rows.map(move |(_, key, _)| StripesPlace { holder, row: key.into() })
+                rows.map(move |(_, key, _)| StripesPlace { holder, row: key.into(), is_in_index: false })
             })
             .filter(|place| {
                 query.after.as_ref().is_none_or(|after| (place.holder, &place.row) > (after.holder, &after.row))

@@ -134,7 +134,7 @@ async fn rewrite_some(
     cursor: &mut RepackCursor,
     progress: &Progress,
 ) -> Result<(), Failure> {
-    let query = StripesQuery { after: cursor.after.clone(), from: StripeId(0), to: None };
+    let query = StripesQuery { after: cursor.after.clone(), from: StripeId(0), to: None, groups: Vec::new() };
     let mut page = client.stripes_page(shard, query).await?;
     let map = client.map();
     page.rows.retain(|row| is_wanted(row, cursor.code) && map.pool_of(&row.stripes).unwrap_or_default() == cursor.pool);

@@ -268,6 +268,10 @@ impl NodeCheck {
                 self.tell(NodePart::Rows, Some(group), format!("{}: {why}", family.name()));
             }
         }
+        // Rows that can't be read have been named above.
+        if let Ok(false) = reader.index_equals_rows() {
+            self.tell(NodePart::Rows, Some(group), "the index of stripes differs from the objects and parts");
+        }
         rows
     }
 

@@ -129,7 +129,8 @@ async fn tell_moves(inner: &Arc<Inner>, group: GroupId) -> Result<(), Failure> {
 }
 
 /// What the leader of an object shard does: has it decide by the rules that this version knows, fence old writers, take
-/// apart what heavy commands have put off, and record the fragments that stripes lack since slots have moved.
+/// apart what heavy commands have put off, record the fragments that stripes lack since slots have moved, and fill the
+/// index of stripes.
 pub(super) async fn tend(node: Weak<Inner>, group: GroupId) {
     let (mut seen, mut fences) = (SeenMoves::default(), Fences::default());
     let mut safe_point = super::gc::safe_point::Steps::default();
@@ -166,6 +167,9 @@ pub(super) async fn tend(node: Weak<Inner>, group: GroupId) {
                 Background { rules, .. } if rules < RULES_STRICT => raise.clone(),
                 Background { discards: 1.., .. } => Command::Job(JobCommand::TakeApart),
                 Background { searches: true, .. } => Command::Job(JobCommand::ScanMoved),
+                Background { is_indexed: false, .. } if inner.level() >= Feature::StripeIndex.level() => {
+                    Command::Job(JobCommand::IndexStripes)
+                }
                 _ => break,
             };
             if let Err(failure) = inner.command(group, command, COMMAND_MAX).await {

@@ -83,7 +83,8 @@ impl MetaNode {
             let room = tokio::spawn(maintenance::watch_room(Arc::downgrade(&inner)));
             let settling = tokio::spawn(settling::run(Arc::downgrade(&inner)));
             let quotas = tokio::spawn(quotas::run(Arc::downgrade(&inner)));
-            lock(&inner.background).extend([leader, room, settling, quotas]);
+            let leaders = tokio::spawn(cluster::leaders::run(Arc::downgrade(&inner)));
+            lock(&inner.background).extend([leader, room, settling, quotas, leaders]);
             lock(&inner.background).extend(scrub::start(&inner));
             Ok(MetaNode { inner })
         })

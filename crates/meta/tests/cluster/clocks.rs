@@ -175,7 +175,9 @@ fn deleted_data_grows_old_by_the_groups_time_alone() {
         let due = |before: HybridTime, age_ms: Option<u64>| {
             let cluster = cluster.clone();
             async move {
-                match cluster.query(SHARD, Query::DueDeletes(DueQuery { before, after: None, limit: 10, age_ms })).await
+                match cluster
+                    .query(SHARD, Query::DueDeletes(DueQuery { before, after: None, limit: 10, age_ms, lane: None }))
+                    .await
                 {
                     Reply::DueDeletes(page) => page.rows.len(),
                     other => panic!("{other:?}"),

@@ -74,7 +74,7 @@ async fn assert_serves(cluster: &Cluster) {
 }
 
 async fn due_deletes(cluster: &Cluster) -> usize {
-    let query = DueQuery { before: HybridTime(u64::MAX), after: None, limit: 10, age_ms: Some(0) };
+    let query = DueQuery { before: HybridTime(u64::MAX), after: None, limit: 10, age_ms: Some(0), lane: None };
     match cluster.query(SHARD, Query::DueDeletes(query)).await {
         Reply::DueDeletes(page) => page.rows.len(),
         other => panic!("{other:?}"),

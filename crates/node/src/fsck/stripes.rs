@@ -47,7 +47,7 @@ fn write_rows(folder: &Path, out: &mut dyn Write, env: &Env) -> io::Result<()> {
     for shard in &map.shards {
         let (rows, mut next) = (open(shard.group)?, Some(None));
         while let Some(after) = next {
-            let query = StripesQuery { after, from: StripeId(0), to: None };
+            let query = StripesQuery { after, from: StripeId(0), to: None, groups: Vec::new() };
             let Reply::Stripes(page) = keep(rows.query(&Query::Stripes(query)))? else { return Err(unexpected()) };
             next = page.next.map(Some);
         }

@@ -212,7 +212,7 @@ impl Measures {
     async fn ask_metadata(&self, client: &Client) -> (Option<String>, usize) {
         let (map, deadline) = (client.map(), Instant::now() + PROBE_TIME_MAX);
         // The cheapest question to a shard: the first of no rows.
-        let none = DueQuery { before: HybridTime(0), after: None, limit: 1, age_ms: None };
+        let none = DueQuery { before: HybridTime(0), after: None, limit: 1, age_ms: None, lane: None };
         let shards = map.shards.iter().filter(|_| self.parts.is_gateway);
         let asked = shards.map(|shard| client.query(shard.group, Query::FillIns(none.clone()), deadline));
         let system = client.current_map(deadline);

@@ -182,6 +182,8 @@ record! {
         4 => done: u64,
         5 => total: Option<u64>,
         6 => left: u64,
+        /// In a part of a job: the scan ends with the bucket of this name.
+        7 => last: Option<String>,
     }
 }
 

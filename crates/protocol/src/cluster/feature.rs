@@ -5,7 +5,7 @@
 //! of November 2026 (02a86df). All levels stay in the table, because old clusters must open.
 
 /// The highest feature level that this version supports.
-pub const FEATURE_LEVEL: u32 = 13;
+pub const FEATURE_LEVEL: u32 = 14;
 
 macro_rules! features {
     ($($level:literal => { $($(#[$doc:meta])* $name:ident,)* })*) => {
@@ -160,5 +160,11 @@ features! {
     13 => {
         /// Classes of devices, pools, storage classes and transitions.
         Pools,
+    }
+    14 => {
+        /// Each shard's index of stripes by placement group.
+        StripeIndex,
+        /// Jobs in parts, which several gateways work on.
+        JobParts,
     }
 }

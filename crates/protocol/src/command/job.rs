@@ -6,8 +6,8 @@ use crate::cluster::map::MovedSlot;
 use crate::gc::{GarbagePeriods, ParkDeletes, ReadHold};
 use crate::ids::{JobId, NodeId, PgId, StripeId};
 use crate::jobs::{
-    JOB_CURSOR_BYTES_MAX, JOB_LEASE_MS_MAX, JOB_RATE_BYTES_MIN, JOB_RESULT_BYTES_MAX, JOB_TEXT_BYTES_MAX, JobKind,
-    JobProgress,
+    JOB_CURSOR_BYTES_MAX, JOB_LEASE_MS_MAX, JOB_PARTS_MAX, JOB_RATE_BYTES_MIN, JOB_RESULT_BYTES_MAX,
+    JOB_TEXT_BYTES_MAX, JobKind, JobProgress,
 };
 use crate::repair::{MarkMissing, TokenScope};
 use crate::stripe::{Owner, StripeRef};
@@ -82,6 +82,11 @@ choice! {
         /// Reports the progress of an upgrade, and takes or renews its lease. The operator's program picks its own
         /// fencing number; refused while another program holds the lease.
         500 => ReportUpgrade(ReportJob),
+        /// Adds a bounded number of older rows to a shard's index of stripes. From the first such command on, every change of
+        /// a row changes the index too. The leader sends it.
+        710 => IndexStripes,
+        /// Divides a job into parts, each with a lease of its own; answered with the job.
+        711 => DivideJob(DivideJob),
     }
 }
 
@@ -187,6 +192,19 @@ record! {
         2 => node: NodeId,
         /// At most [`JOB_LEASE_MS_MAX`].
         3 => lease_ms: u64,
+        /// Asks for this part of the job instead; answered with the part.
+        4 => part: Option<u16>,
+    }
+}
+
+record! {
+    /// The parts of a job, from the holder of its lease.
+    pub struct DivideJob {
+        1 => job: JobId,
+        /// The fencing number of the lease.
+        2 => fence: u64,
+        /// Each part's first cursor and its amount of work; at most [`JOB_PARTS_MAX`].
+        3 => parts: Vec<(Bytes, JobProgress)>,
     }
 }
 
@@ -201,6 +219,8 @@ record! {
         4 => progress: Option<JobProgress>,
         5 => cursor: Option<Bytes>,
         6 => end: Option<JobEnd>,
+        /// The report and its fencing number are those of this part; answered with the part.
+        7 => part: Option<u16>,
     }
 }
 
@@ -266,6 +286,17 @@ impl LeaseJob {
     /// Validates the fields that need no state.
     pub fn check(&self) -> Result<(), WireError> {
         check_lease(self.lease_ms)
+    }
+}
+
+impl DivideJob {
+    /// Validates the fields that need no state.
+    pub fn check(&self) -> Result<(), WireError> {
+        check_length(self.parts.len(), JOB_PARTS_MAX, "parts")?;
+        self.parts.iter().try_for_each(|(cursor, progress)| {
+            check_length(progress.unit.len(), JOB_TEXT_BYTES_MAX, "unit")?;
+            check_length(cursor.len(), JOB_CURSOR_BYTES_MAX, "cursor")
+        })
     }
 }
 

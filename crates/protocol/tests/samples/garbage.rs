@@ -11,7 +11,7 @@ pub fn samples(samples: &mut Samples) {
     let periods = GarbagePeriods { retention_ms: 900_000, condemned_ms: 300 };
     let hold = ReadHold { bucket, key: "k".into(), version: TIME, node: NodeId(3), read: 300, since: TIME };
     let park = ParkDeletes { disk, rows: vec![row.clone()] };
-    let parked = ParkedQuery { disk, after: Some(row), limit: 64 };
+    let parked = ParkedQuery { disk, after: Some(row), limit: 64, lane: None };
     let parts = PartsQuery { bucket, key: "k".into(), upload: UploadId(5), from: 2, limit: 10 };
     let stat = GarbageStat {
         safe_point: Some(TIME),

@@ -23,6 +23,7 @@ pub fn samples(samples: &mut Samples) {
         AdminRequest::Restart,
         AdminRequest::FinalizeUpgrade,
     ]);
-    let report = ReportJob { job: JobId(100), fence: 7, lease_ms: 30_000, progress: None, cursor: None, end: None };
+    let report =
+        ReportJob { job: JobId(100), fence: 7, lease_ms: 30_000, progress: None, cursor: None, end: None, part: None };
     samples.families([Command::Job(JobCommand::ReportUpgrade(report))]);
 }

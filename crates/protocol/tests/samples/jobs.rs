@@ -18,7 +18,7 @@ fn lease() -> JobLease {
     JobLease { node: NodeId(7), fence: 300, until: TIME }
 }
 
-fn progress() -> JobProgress {
+pub fn progress() -> JobProgress {
     JobProgress { done: 300, total: Some(1_000), unit: "stripes".into() }
 }
 
@@ -34,6 +34,7 @@ pub fn job() -> JobRow {
         progress: Some(progress()),
         cursor: Some(Bytes::from_static(b"\x00row 1")),
         result: Some("nothing is missing".into()),
+        is_divided: false,
     }
 }
 
@@ -42,11 +43,11 @@ fn create() -> CreateJob {
     CreateJob { kind: JobKind::Census, by, reason, idle_ms: None, cursor: None }
 }
 
-fn take() -> LeaseJob {
-    LeaseJob { job: JobId(JOB_ID_FIRST), node: NodeId(1), lease_ms: 30_000 }
+pub fn take() -> LeaseJob {
+    LeaseJob { job: JobId(JOB_ID_FIRST), node: NodeId(1), lease_ms: 30_000, part: None }
 }
 
-fn report() -> ReportJob {
+pub fn report() -> ReportJob {
     ReportJob {
         job: JobId(JOB_ID_FIRST),
         fence: 1,
@@ -54,6 +55,7 @@ fn report() -> ReportJob {
         progress: Some(progress()),
         cursor: Some(Bytes::from_static(b"\x00row 1")),
         end: Some(JobEnd::Done("nothing is missing".into())),
+        part: None,
     }
 }
 
@@ -81,9 +83,9 @@ pub fn samples(samples: &mut Samples) {
     samples.record([progress(), JobProgress { total: None, ..progress() }]);
     samples.record([job(), JobRow::standing(JobId(1)).unwrap()]);
     samples.record([
-        JobsQuery { finished: true, level: None },
-        JobsQuery { finished: false, level: None },
-        JobsQuery { finished: false, level: Some(4) },
+        JobsQuery { finished: true, level: None, parts_of: None },
+        JobsQuery { finished: false, level: None, parts_of: None },
+        JobsQuery { finished: false, level: Some(4), parts_of: None },
     ]);
     samples.record([JobList { jobs: vec![job()] }, JobList { jobs: vec![] }]);
     let cursor = Some(Bytes::from_static(b"\x00row 1"));

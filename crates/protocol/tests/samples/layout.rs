@@ -83,7 +83,7 @@ pub fn samples(samples: &mut Samples) {
     let owner =
         Owner { bucket: BucketId(7), key: "k".into(), upload: None, part: None, ordinal: 0, offset: 0, version: None };
     let repack = Repack { owner, old: vec![StripeId(9)], size_bytes: 0, body: Body::Stripes(vec![]), transition: None };
-    let after = Some(StripesPlace { holder: StripeHolder::Part, row: Bytes::from_static(b"row") });
+    let after = Some(StripesPlace { holder: StripeHolder::Part, row: Bytes::from_static(b"row"), is_in_index: false });
     samples.record([approval.clone()]);
     samples.record([steps]);
     samples.record([commit.clone()]);

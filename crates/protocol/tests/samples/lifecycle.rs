@@ -22,6 +22,7 @@ pub fn bucket_scan() -> BucketScanCursor {
         done: 1,
         total: Some(3),
         left: 2,
+        last: None,
     }
 }
 

@@ -24,6 +24,7 @@ pub mod quota;
 pub mod registry;
 pub mod repair;
 pub mod replication;
+pub mod scale;
 pub mod snapshots;
 pub mod states;
 pub mod storage;

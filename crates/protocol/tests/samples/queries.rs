@@ -50,7 +50,7 @@ fn uploads_query() -> UploadsQuery {
 }
 
 fn due_query() -> DueQuery {
-    DueQuery { before: TIME, after: Some(Bytes::from_static(b"\x00row 1")), limit: 100, age_ms: None }
+    DueQuery { before: TIME, after: Some(Bytes::from_static(b"\x00row 1")), limit: 100, age_ms: None, lane: None }
 }
 
 fn buckets_query() -> BucketsQuery {
@@ -58,11 +58,16 @@ fn buckets_query() -> BucketsQuery {
 }
 
 pub fn stripes_place() -> StripesPlace {
-    StripesPlace { holder: StripeHolder::Part, row: Bytes::from_static(b"\x00row 3") }
+    StripesPlace { holder: StripeHolder::Part, row: Bytes::from_static(b"\x00row 3"), is_in_index: false }
 }
 
 fn stripes_query() -> StripesQuery {
-    StripesQuery { after: Some(stripes_place()), from: bare_stripe().stripe, to: Some(stripe().stripe) }
+    StripesQuery {
+        after: Some(stripes_place()),
+        from: bare_stripe().stripe,
+        to: Some(stripe().stripe),
+        groups: Vec::new(),
+    }
 }
 
 pub fn stripes_row() -> StripesRow {
@@ -105,7 +110,7 @@ fn queries() -> Vec<Query> {
         Query::JoinToken(join_token().hash),
         Query::JoinTokens,
         Query::Certificates,
-        Query::Jobs(JobsQuery { finished: true, level: None }),
+        Query::Jobs(JobsQuery { finished: true, level: None, parts_of: None }),
         Query::Disk(DISK),
         Query::Token(plinth_protocol::NodeId(4)),
         Query::Repairs(super::repair::query()),

@@ -13,7 +13,7 @@
 //! | V13 | once all is healed, each request succeeds within 10 s | at the end |
 //! | V14 | bytes in flight stay within their bound, and are given back | every 100 ms |
 //! | V15 | nothing panics; no error is logged but those that a fault explains | at the end |
-//! | V16 | usage counters are the sums of the rows | at the end |
+//! | V16 | usage counters are the sums of the rows; the index of stripes equals the rows | at the end |
 //! | V17 | each log entry is a step that the models of Plinth's protocols allow (`crate::follow`) | at each entry |
 //! | V18 | whenever a read has failed for good, the verdict is not OK and reports lost stripes; otherwise it reports none | after the end, on a cluster that is damaged for it |
 //! | stale caches | nothing is written to a bucket after its deletion; a revoked key ends within its bound | at the end |

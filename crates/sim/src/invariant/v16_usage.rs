@@ -1,4 +1,4 @@
-//! Invariant V16: the usage counters of a shard equal the sums over its rows.
+//! Invariant V16: the usage counters of a shard equal the sums over its rows, and its index has the stripes of its rows.
 
 use super::evidence::Evidence;
 use plinth_protocol::GROUP_SYSTEM;
@@ -6,7 +6,7 @@ use plinth_protocol::object::{ObjectRow, UploadRow};
 use plinth_state::Family;
 use plinth_state::store::row_keys;
 use plinth_state::store::rows::{OpenBucketRow, ShardRow};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn judge(evidence: &Evidence) -> Vec<String> {
     let mut broken = Vec::new();
@@ -24,6 +24,14 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<String> {
         ];
         let wrong = counted.iter().filter(|(_, says, is)| says != is);
         broken.extend(wrong.map(|(what, says, is)| format!("{group} counts {says} {what} and has {is}")));
+        let entered = replica.keys(Family::Registry).into_iter().map(|key| key[1..21].to_vec());
+        let held = replica
+            .live_stripes()
+            .into_iter()
+            .map(|it| [&it.pg.0.to_be_bytes()[..], &it.stripe.0.to_be_bytes()].concat());
+        if shard.is_indexed != Some(true) || BTreeSet::from_iter(entered) != BTreeSet::from_iter(held) {
+            broken.push(format!("the index of {group} is not complete, or differs from its rows"));
+        }
         let mut buckets: BTreeMap<_, (u64, u64)> = BTreeMap::new();
         for (key, row) in &objects {
             let bucket = row_keys::parse(key).expect("a replica reads its own keys").bucket;

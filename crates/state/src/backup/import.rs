@@ -149,7 +149,7 @@ impl<V: View> Apply<'_, V> {
                 self.put(Family::Bodies, holder.row(), body);
             }
         }
-        self.queue_missing(holder, &body.body);
+        self.track_stripes(holder, &body.body);
         self.keep_arrival(bucket, key, Version { row, is_current });
         Ok(Imported::Written)
     }
@@ -323,7 +323,7 @@ impl<V: View> Apply<'_, V> {
         let mut row = PartRow { modified: self.now, request, ..part.clone() };
         row.body = moved.unwrap_or(row.body);
         self.put(Family::Parts, holder.row(), &row);
-        self.queue_missing(holder, &row.body);
+        self.track_stripes(holder, &row.body);
         Ok(Outcome::Done)
     }
 

@@ -93,6 +93,9 @@ pub(crate) fn due<V: View>(view: &V, query: &DueQuery) -> Result<DuePage, StateE
         if row.at >= before && !injected(InjectedFault::DeleteWithoutRetention) {
             return Ok(Taken::End);
         }
+        if query.lane.is_some_and(|lane| !lane.has(place)) {
+            return Ok(Taken::Nothing);
+        }
         if holds > 0 && safe_point::is_held(view, &row, before)? && !injected(InjectedFault::IgnoreHolds) {
             return Ok(Taken::Nothing);
         }
@@ -108,6 +111,9 @@ pub(crate) fn parked<V: View>(view: &V, query: &ParkedQuery) -> Result<DuePage, 
     range.start = range.start.max(after(&query.after).start);
     if collecting(view)?.is_some() && range.contains(&range.start) {
         page.more = each_row(view, Family::Deletes, &range, query.limit, |place, row| {
+            if query.lane.is_some_and(|lane| !lane.has(place)) {
+                return Ok(Taken::Nothing);
+            }
             hand_out(view, place, rows::decode(Family::Deletes, row)?, &mut page.rows)
         })?;
     }

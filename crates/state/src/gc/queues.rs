@@ -30,9 +30,11 @@ pub(crate) const PART_BODY_TAG: u64 = 5;
 const STRIPES_VARIANT: u64 = 2;
 
 impl<V: View> Apply<'_, V> {
-    /// Writes a fill-in row for each stripe of a new body that lacks fragments where they belong.
-    pub(crate) fn queue_missing(&mut self, holder: Holder<'_>, body: &Body) {
+    /// Enters the stripes of a new body into the index, and writes a fill-in row for each that lacks fragments where they
+    /// belong.
+    pub(crate) fn track_stripes(&mut self, holder: Holder<'_>, body: &Body) {
         let Body::Stripes(stripes) = body else { return };
+        self.index_stripes(holder, stripes);
         let mut offset = 0u64;
         for (ordinal, stripe) in stripes.iter().enumerate() {
             if stripe.has_work() {
@@ -48,14 +50,15 @@ impl<V: View> Apply<'_, V> {
 
     /// Queues the stripes of a body that loses its row, and forgets their missing fragments.
     pub(crate) fn free(&mut self, holder: Holder<'_>, body: &Body) -> Result<(), StateError> {
-        let doomed = self.forget_missing(holder, body)?;
+        let doomed = self.untrack_stripes(holder, body)?;
         self.doom(holder, doomed.into_iter());
         Ok(())
     }
 
-    /// Forgets the missing fragments of a body that loses its row, and returns the stripes that go with it.
-    pub(crate) fn forget_missing(&mut self, holder: Holder<'_>, body: &Body) -> Result<Vec<StripeRef>, StateError> {
+    /// Forgets the index entries and missing fragments of a body that loses its row, and returns the stripes that go with it.
+    pub(crate) fn untrack_stripes(&mut self, holder: Holder<'_>, body: &Body) -> Result<Vec<StripeRef>, StateError> {
         let Body::Stripes(stripes) = body else { return Ok(Vec::new()) };
+        self.unindex_stripes(holder, stripes);
         self.forget_lost(stripes)?;
         self.forget_damage(stripes)?;
         if self.shard.record.searches || stripes.iter().any(|stripe| stripe.away.is_some()) {

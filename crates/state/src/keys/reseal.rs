@@ -63,7 +63,7 @@ impl<V: View> Apply<'_, V> {
                 None => return lost(self),
             },
         };
-        self.queue_missing(holder, &content.body);
+        self.track_stripes(holder, &content.body);
         self.put(Family::Bodies, holder.row(), &ObjectBody::new(old.headers, content));
         let (family, place) = found.place(bucket, key);
         let checksum = reseal.checksum.clone().or(found.row.checksum.clone());
@@ -86,7 +86,7 @@ impl<V: View> Apply<'_, V> {
             return self.discard_rewritten(holder, &new);
         };
         self.free(holder, &old.body)?;
-        self.queue_missing(holder, &body);
+        self.track_stripes(holder, &body);
         self.put(Family::Parts, holder.row(), &PartRow { body, envelope, compression, ..old });
         Ok(Outcome::Changed(1))
     }

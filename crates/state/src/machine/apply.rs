@@ -372,4 +372,5 @@ const EMPTY_SHARD: ShardRow = ShardRow {
     damaged_lost: None,
     jumped_ms: None,
     archive: None,
+    is_indexed: None,
 };

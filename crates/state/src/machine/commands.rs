@@ -212,6 +212,7 @@ commands! { apply, request, whole:
         LearnMoves(moves) => Shards, NOBODY, SlotMoves, apply.learn_moves(moves);
         LearnQuotas(learn) => Shards, NOBODY, Quotas, apply.learn_quotas(learn);
         ScanMoved => Shards, NOBODY, SlotMoves, apply.scan_moved();
+        IndexStripes => Shards, NOBODY, StripeIndex, apply.fill_index();
         SettleMoves(moves) => Shards, GATEWAYS, SlotMoves, Ok(apply.settle_moves(*moves));
         Condemn(condemn) => Shards, GATEWAYS, Jobs, apply.condemn(condemn);
         // A census takes back what it finds needed after all. Keeping garbage harms nobody.
@@ -220,9 +221,10 @@ commands! { apply, request, whole:
         ChangeCopies(command) => Shards, if matches!(command.change, CopyChange::Retry(_) | CopyChange::GiveUp(_)) { OPERATORS } else { GATEWAYS }, Replication, apply.change_copies(command);
         QueueCopies(command) => Shards, GATEWAYS, Replication, apply.queue_copies(command);
         CreateJob(create) => System, creators(create), job_feature(create.kind), apply.create_job(create);
-        LeaseJob(take) => System, GATEWAYS, Jobs, apply.lease_job(take);
-        ReportJob(report) => System, GATEWAYS, Jobs, apply.report_job(report);
-        ReportUpgrade(report) => System, OPERATORS, ManagedUpgrades, apply.report_upgrade(report);
+        LeaseJob(take) => System, GATEWAYS, if take.part.is_some() { JobParts } else { Jobs }, apply.lease_job(take);
+        DivideJob(divide) => System, GATEWAYS, JobParts, apply.divide_job(divide);
+        ReportJob(report) => System, GATEWAYS, if report.part.is_some() { JobParts } else { Jobs }, apply.report_job(report);
+        ReportUpgrade(report) => System, OPERATORS, if report.part.is_some() { JobParts } else { ManagedUpgrades }, apply.report_upgrade(report);
         ControlJob(control) => System, OPERATORS, Jobs, apply.control_job(control);
         Reseal(reseal) => Shards, GATEWAYS, Encryption, apply.reseal(reseal);
     }

@@ -19,8 +19,8 @@ use plinth_protocol::cluster::map::{ClusterMap, NodeRecord};
 use plinth_protocol::cluster::map_changes::MapCursor;
 use plinth_protocol::meta::{
     AccessKeyList, BucketUsage, BucketsPage, BucketsQuery, CertificateList, DiskHistory, DueQuery, FillInPage,
-    FillInRow, JoinTokenList, ObjectQuery, ObjectView, PartsPage, PartsQuery, Query, RefusalKind, Reply, ShardStat,
-    UploadQuery, VoterList,
+    FillInRow, JobList, JobsQuery, JoinTokenList, ObjectQuery, ObjectView, PartsPage, PartsQuery, Query, RefusalKind,
+    Reply, ShardStat, UploadQuery, VoterList,
 };
 use plinth_protocol::object::{BucketRow, ObjectBody, PartRow, UploadRow};
 use plinth_protocol::stripe::{Owner, StripeRef};
@@ -204,8 +204,15 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         Query::JoinToken(hash) => one(view, &row_keys::join_token(hash), RefusalKind::InvalidToken, Reply::JoinToken),
         Query::JoinTokens => Ok(Reply::JoinTokens(JoinTokenList { tokens: registered(view, registry::JOIN_TOKEN)? })),
         Query::Certificates => certificates(view),
-        Query::Jobs(query) => Ok(Reply::Jobs(jobs::listed(registered(view, row_keys::registry::JOB)?, query))),
+        Query::Jobs(query) => job_list(view, query).map(Reply::Jobs),
         Query::Disk(disk) => disk_history(view, *disk),
+    }
+}
+
+fn job_list<V: View>(view: &V, query: &JobsQuery) -> Result<JobList, StateError> {
+    match query.parts_of {
+        Some(job) => Ok(JobList { jobs: jobs::parts::listed(view, job)? }),
+        None => Ok(jobs::listed(registered(view, registry::JOB)?, query)),
     }
 }
 

@@ -310,7 +310,7 @@ mod tests {
     #[test]
     fn gateways_do_jobs_and_operators_steer_them() {
         let take = |node| {
-            let take = LeaseJob { job: JobId(JOB_ID_FIRST), node: NodeId(node), lease_ms: 1 };
+            let take = LeaseJob { job: JobId(JOB_ID_FIRST), node: NodeId(node), lease_ms: 1, part: None };
             mutation(Command::Job(JobCommand::LeaseJob(take)))
         };
         assert!(!is_denied(&take(5), Role::Gateway));

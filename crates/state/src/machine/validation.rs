@@ -50,31 +50,32 @@ pub const ENTRY_ROWS_MAX: usize = 15_000;
 /// Returns about how many rows applying a command reads and writes, beyond what it displaces: that is bounded in apply,
 /// where it is known.
 pub fn row_operations(command: &Command) -> usize {
-    let lacking = |body: &Body| match body {
-        Body::Stripes(stripes) => stripes.iter().filter(|stripe| stripe.missing.is_some()).count(),
+    let of_stripes = |body: &Body| match body {
+        // Each has an entry in the index, and a further row if it lacks fragments.
+        Body::Stripes(stripes) => stripes.len() + stripes.iter().filter(|stripe| stripe.missing.is_some()).count(),
         _ => 0,
     };
     const EACH: usize = 10;
     const UNLISTED_PARTS_USUAL: usize = 1_000;
     match command {
-        Command::Object(ObjectCommand::PutObject(put)) => EACH + lacking(&put.body.body),
-        Command::Object(ObjectCommand::PutPart(put)) => EACH + 2 * lacking(&put.part.body),
-        Command::Import(ImportCommand::ImportPart(import)) => EACH + 2 * lacking(&import.part.body),
+        Command::Object(ObjectCommand::PutObject(put)) => EACH + of_stripes(&put.body.body),
+        Command::Object(ObjectCommand::PutPart(put)) => EACH + 2 * of_stripes(&put.part.body),
+        Command::Import(ImportCommand::ImportPart(import)) => EACH + 2 * of_stripes(&import.part.body),
         Command::Import(ImportCommand::Import(import)) => {
-            let rows = |body: &Body| if let Body::Parts(spans) = body { spans.len() } else { lacking(body) };
+            let rows = |body: &Body| if let Body::Parts(spans) = body { spans.len() } else { of_stripes(body) };
             import.versions.iter().map(|it| 2 * EACH + it.body.as_ref().map_or(0, |body| rows(&body.body))).sum()
         }
         Command::Import(ImportCommand::ImportTombstones(import)) => EACH + 3 * import.tombstones.len(),
         Command::Import(ImportCommand::ReplaceLost(repack)) | Command::Job(JobCommand::Repack(repack)) => {
-            EACH + 4 * repack.old.len()
+            EACH + 6 * repack.old.len()
         }
-        Command::Job(JobCommand::Reseal(reseal)) => EACH + 4 * reseal.content.body.stripes().len(),
+        Command::Job(JobCommand::Reseal(reseal)) => EACH + 6 * reseal.content.body.stripes().len(),
         // More parts may be there than are listed: those are passed over.
         Command::Object(ObjectCommand::CompleteUpload(complete)) => EACH + UNLISTED_PARTS_USUAL + complete.parts.len(),
         Command::Object(ObjectCommand::AppendObject(append)) => {
             2 * EACH
                 + usize::from(append.number)
-                + append.head.iter().chain([&append.part]).map(|part| lacking(&part.body)).sum::<usize>()
+                + append.head.iter().chain([&append.part]).map(|part| of_stripes(&part.body)).sum::<usize>()
         }
         Command::Object(ObjectCommand::Transact(transaction)) => match &transaction.steps[..] {
             [Step::Rename(_) | Step::Delete(_)] => 2 * EACH,
@@ -99,9 +100,9 @@ pub fn row_operations(command: &Command) -> usize {
         Command::Job(JobCommand::Condemn(condemn)) => EACH + 5 * condemn.orphans.len(),
         Command::Job(JobCommand::IssueToken(scope)) => EACH + WIDTH_MAX * scope.stripes.len(),
         Command::Job(JobCommand::Restore(restore)) => EACH + 3 * restore.stripes.len(),
-        Command::Job(JobCommand::TakeApart | JobCommand::ScanMoved | JobCommand::SettleMoves(_)) => {
-            EACH + TAKE_APART_ROWS_MAX
-        }
+        Command::Job(
+            JobCommand::TakeApart | JobCommand::ScanMoved | JobCommand::IndexStripes | JobCommand::SettleMoves(_),
+        ) => EACH + TAKE_APART_ROWS_MAX,
         Command::Cluster(ClusterCommand::SettleRebuilt(groups)) => EACH + 6 * groups.len(),
         Command::Cluster(ClusterCommand::ChangePlacement(change)) => EACH + 6 * (change.add.len() + change.close.len()),
         // It reads all placement groups.
@@ -482,9 +483,10 @@ fn check_job(command: &JobCommand) -> Checked {
             body => check_body(body, reseal.content.compression.as_deref(), reseal.size_bytes),
         }),
         JobCommand::LeaseJob(take) => take.check(),
+        JobCommand::DivideJob(divide) => divide.check(),
         JobCommand::ReportJob(report) | JobCommand::ReportUpgrade(report) => report.check(),
         JobCommand::ControlJob(control) => control.check(),
-        JobCommand::TakeApart | JobCommand::ScanMoved | JobCommand::SettleMoves(_) => Ok(()),
+        JobCommand::TakeApart | JobCommand::ScanMoved | JobCommand::IndexStripes | JobCommand::SettleMoves(_) => Ok(()),
     }
 }
 

@@ -228,7 +228,7 @@ impl<V: View> Apply<'_, V> {
         for (number, part) in parts {
             let holder = Holder::of_part(append.bucket, home, append.upload, *number);
             self.put(Family::Parts, holder.row(), part);
-            self.queue_missing(holder, &part.body);
+            self.track_stripes(holder, &part.body);
         }
     }
 }

@@ -103,7 +103,7 @@ impl<V: View> Apply<'_, V> {
 
     /// Takes the room for parts from what the entry may spend; returns whether there was enough.
     fn has_room(&mut self, parts: &[Row]) -> bool {
-        // A part row with its stripes has at most one row more for each 32 bytes: the missing fragments of a stripe.
+        // A part row with its stripes has about one row more for each 32 bytes: a stripe's index entry and its missing fragments.
         let needed: usize = parts.iter().map(|(_, row)| 2 + row.len() / 32).sum();
         let fits = self.taken_apart + needed <= INLINE_ROWS_MAX;
         if fits {
@@ -225,7 +225,7 @@ impl<V: View> Apply<'_, V> {
         })?;
         let mut doomed = Vec::new();
         for (number, place, part) in parts {
-            doomed.extend(self.forget_missing(Holder::of_part(bucket, key, upload, number), &part.body)?);
+            doomed.extend(self.untrack_stripes(Holder::of_part(bucket, key, upload, number), &part.body)?);
             self.displacing(discarded.version, discarded.lock, |apply| {
                 apply.remove_part(bucket, key, upload, place, &part)
             });

@@ -124,7 +124,7 @@ impl<V: View> Apply<'_, V> {
             return self.refuse_body(holder, &put.body.body, refusal);
         }
         self.publish(bucket, key, succession, &row, body)?;
-        self.queue_missing(holder, &body.body);
+        self.track_stripes(holder, &body.body);
         Ok(Outcome::Object(row))
     }
 

@@ -1,6 +1,6 @@
 //! `Holder`: identifies the object or part whose row refers to a stripe.
 
-use crate::store::row_keys;
+use crate::store::{Family, row_keys};
 use plinth_protocol::object::ObjectRow;
 use plinth_protocol::stripe::Owner;
 use plinth_protocol::wire::WireError;
@@ -31,10 +31,24 @@ impl<'a> Holder<'a> {
         Ok(Holder { bucket: place.bucket, key: &place.key, part: None, id: row_keys::parse_body_id(place.suffix)? })
     }
 
+    /// Returns the holder of the row that stands under a key, among the parts or the bodies.
+    pub(crate) fn of_row(family: Family, place: &'a row_keys::Parsed<'_>) -> Result<Self, WireError> {
+        if family != Family::Parts {
+            return Holder::of_body(place);
+        }
+        let (upload, number) = place.suffix.split_last_chunk().ok_or(WireError::Truncated)?;
+        Ok(Holder::of_part(place.bucket, &place.key, row_keys::parse_upload(upload)?, u16::from_be_bytes(*number)))
+    }
+
     /// Returns the holder that an owner names which this shard has made. For one from a fragment see
     /// `history::holder_of`.
     pub(crate) fn named(owner: &'a Owner) -> Self {
         Holder { bucket: owner.bucket, key: &owner.key, part: owner.upload.zip(owner.part), id: owner.version }
+    }
+
+    /// Returns the family of the row that refers to the stripes.
+    pub(crate) fn family(&self) -> Family {
+        if self.part.is_some() { Family::Parts } else { Family::Bodies }
     }
 
     /// Returns the key of the row that refers to the stripes.

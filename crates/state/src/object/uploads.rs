@@ -161,7 +161,7 @@ impl<V: View> Apply<'_, V> {
         let mut row = PartRow { modified: self.now, request, ..put.part.clone() };
         row.body = moved.unwrap_or(row.body);
         self.put(Family::Parts, key, &row);
-        self.queue_missing(holder, &row.body);
+        self.track_stripes(holder, &row.body);
         Ok(Outcome::Part(row))
     }
 

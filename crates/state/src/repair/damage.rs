@@ -152,5 +152,8 @@ pub(crate) fn page<V: View>(view: &V, after: Option<&StripesPlace>) -> Result<St
         found.push(StripesRow { holder, bucket, key, upload, part, stripes, condemned: None, version, damage });
         Ok(Taken::Line)
     })?;
-    Ok(StripesPage { rows: found, next: more.then_some(StripesPlace { holder: StripeHolder::Object, row: last }) })
+    Ok(StripesPage {
+        rows: found,
+        next: more.then_some(StripesPlace { holder: StripeHolder::Object, row: last, is_in_index: false }),
+    })
 }

@@ -1,7 +1,9 @@
-//! The rules for repair: damage records, moved slots, repacking and repair tokens.
+//! The rules for repair: damage records, moved slots, the index of stripes, repacking and repair tokens.
 
 pub(crate) mod damage;
 pub(crate) mod moves;
 pub mod rebuilt;
 pub(crate) mod repack;
+pub(crate) mod search;
+pub(crate) mod stripe_index;
 pub(crate) mod tokens;

@@ -6,7 +6,7 @@
 //! *missing* if its disk was lost. It is *away* if its disk is being drained, and can still be read there.
 //!
 //! A shard learns of moves by `LearnMoves`. From then on it marks such fragments whenever a stripe's row is written, so
-//! that a gateway with an old map does no harm. `ScanMoved` scans the older rows, a bounded number at a time.
+//! that a gateway with an old map does no harm. `ScanMoved` finds the older rows (`search.rs`).
 //! Background work then writes the marked fragments to their new disks, as after a hedged write, and the shard's
 //! counters show how much is left.
 //!
@@ -19,8 +19,7 @@ use crate::object::stripe_holder::{Holder, owner};
 use crate::object::version_lookup;
 use crate::store::row_keys;
 use crate::store::rows::{self, Kept, MissingFragments, MoveSearch, MovedSlots};
-use crate::store::{Family, KeyRange, View};
-use bytes::Bytes;
+use crate::store::{Family, View};
 use plinth_protocol::cluster::map::{FragmentPlace, MovedSlot, fragments_moved, place_fragment};
 use plinth_protocol::meta::{Outcome, RefusalKind, SlotMoves};
 use plinth_protocol::object::{Body, ObjectBody, PartRow};
@@ -28,11 +27,6 @@ use plinth_protocol::repair::MarkMissing;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{HybridTime, PgId, StripeId};
 use std::collections::BTreeMap;
-
-/// Rows that one `ScanMoved` looks at; few in unit tests, so that a search takes several.
-const SEARCH_ROWS_MAX: usize = if cfg!(test) { 3 } else { 2_000 };
-/// Bytes of rows that one `ScanMoved` reads, but for the last row.
-const SEARCH_BYTES_MAX: usize = 2 << 20;
 
 /// What the moves mean for a stripe.
 enum Since {
@@ -98,17 +92,21 @@ impl<V: View> Apply<'_, V> {
         if self.shard.record.moves.unwrap_or(0) >= moves.moves {
             return Ok(Outcome::Done);
         }
+        let mut has_news = false;
         for group in &moves.groups {
             let place = row_keys::moved_group(group.pg);
-            let known = self.read_kept::<MovedSlots>(Family::State, &place)?;
+            let known = self.read::<MovedSlots>(Family::State, &place)?;
             let mut slots = group.slots.clone();
-            match known.map(|known| known.record) {
+            match &known {
                 // A leader that was told late must not take back what a later one has told.
                 Some(known) if known.generation > group.generation => continue,
                 Some(known) if known.generation == group.generation => forget_ended(&mut slots, &known.slots),
                 _ => {}
             }
-            let row = Kept::new(MovedSlots { slots, generation: group.generation });
+            let same = known.filter(|known| known.generation == group.generation && known.slots == slots);
+            has_news |= same.is_none();
+            let is_searched = same.is_some_and(|same| same.is_searched);
+            let row = Kept::new(MovedSlots { slots, generation: group.generation, is_searched });
             self.batch.put(Family::State, place, row.encode());
         }
         if moves.complete {
@@ -116,10 +114,19 @@ impl<V: View> Apply<'_, V> {
             self.shard.record.searches = true;
             // Deletes that were requested before know nothing of the moves.
             self.note_left();
-            let search = MoveSearch { parts: false, after: None, lost: 0 };
-            self.put(Family::State, row_keys::MOVE_SEARCH.to_vec(), &search);
+            self.begin_search();
+        } else if has_news
+            && self.read::<MoveSearch>(Family::State, row_keys::MOVE_SEARCH)?.is_some_and(|it| it.by_index)
+        {
+            // It may be in the middle of a group that has changed, and would mark that as searched.
+            self.begin_search();
         }
         Ok(Outcome::Done)
+    }
+
+    fn begin_search(&mut self) {
+        let search = MoveSearch { by_index: self.shard.record.is_indexed == Some(true), ..MoveSearch::default() };
+        self.put(Family::State, row_keys::MOVE_SEARCH.to_vec(), &search);
     }
 
     /// Returns the slots of a placement group that have moved, as far as the shard knows.
@@ -129,7 +136,7 @@ impl<V: View> Apply<'_, V> {
 
     /// The same with the group's generation then; 0 where the shard has not heard of any.
     fn moved_group(&self, pg: PgId) -> Result<MovedSlots, StateError> {
-        let unknown = MovedSlots { slots: Vec::new(), generation: 0 };
+        let unknown = MovedSlots { slots: Vec::new(), generation: 0, is_searched: false };
         if self.shard.record.moves.is_none() {
             return Ok(unknown);
         }
@@ -249,86 +256,21 @@ impl<V: View> Apply<'_, V> {
         }
     }
 
-    /// Looks through some of the rows that were there when slots moved, and records their missing fragments.
-    pub(crate) fn scan_moved(&mut self) -> Result<Outcome, StateError> {
-        let Some(mut search) = self.read::<MoveSearch>(Family::State, row_keys::MOVE_SEARCH)? else {
-            return Ok(Outcome::Done);
-        };
-        let is_done = match search.parts {
-            false => self.search_objects(&mut search)?,
-            true => self.search_parts(&mut search)?,
-        };
-        match (is_done, search.parts) {
-            (false, _) => self.put(Family::State, row_keys::MOVE_SEARCH.to_vec(), &search),
-            (true, false) => {
-                let parts = MoveSearch { parts: true, after: None, lost: search.lost };
-                self.put(Family::State, row_keys::MOVE_SEARCH.to_vec(), &parts);
-            }
-            (true, true) => {
-                self.batch.delete(Family::State, row_keys::MOVE_SEARCH.to_vec());
-                let shard = &mut self.shard.record;
-                (shard.searches, shard.searched, shard.unsettled) = (false, Some(self.now), shard.degraded);
-                self.shard.record.lost = Some(search.lost).filter(|lost| *lost > 0);
-            }
-        }
-        Ok(Outcome::Done)
-    }
-
-    /// Looks at the next objects; returns whether they were the last. Only those are read whole that have stripes of their
-    /// own: the others' bytes are in their row, which costs most of the reading.
-    fn search_objects(&mut self, search: &mut MoveSearch) -> Result<bool, StateError> {
-        let places = version_lookup::bodies(self, search.after.as_deref(), SEARCH_ROWS_MAX)?;
-        let is_done = places.len() < SEARCH_ROWS_MAX;
-        let mut bytes = 0;
-        for (place, has_stripes) in places {
-            if bytes >= SEARCH_BYTES_MAX {
-                return Ok(false);
-            }
-            if has_stripes && let Some(row) = self.get(Family::Bodies, &place)? {
-                bytes += row.len();
-                let parsed = row_keys::parse(&place).map_err(rows::unreadable(Family::Objects))?;
-                let body: ObjectBody = rows::decode(Family::Bodies, &row)?;
-                let holder = Holder::of_body(&parsed).map_err(rows::unreadable(Family::Bodies))?;
-                search.lost += self.queue_missing_in(holder, &body.body, &row)?;
-            }
-            search.after = Some(Bytes::from(place));
-        }
-        Ok(is_done)
-    }
-
-    /// Looks at the next parts; returns whether they were the last.
-    fn search_parts(&mut self, search: &mut MoveSearch) -> Result<bool, StateError> {
-        let (mut parts, mut bytes) = (Vec::new(), 0);
-        self.each(Family::Parts, &after(search), |place, row| {
-            bytes += row.len();
-            parts.push((place.to_vec(), row.to_vec()));
-            Ok(parts.len() < SEARCH_ROWS_MAX && bytes < SEARCH_BYTES_MAX)
-        })?;
-        let is_done = parts.len() < SEARCH_ROWS_MAX && bytes < SEARCH_BYTES_MAX;
-        for (place, row) in parts {
-            let parsed = row_keys::parse(&place).map_err(rows::unreadable(Family::Parts))?;
-            let number = row_keys::parse_part_number(&place).map_err(rows::unreadable(Family::Parts))?;
-            let id = parsed.suffix.len().checked_sub(2).map_or(parsed.suffix, |end| &parsed.suffix[..end]);
-            let upload = row_keys::parse_upload(id).map_err(rows::unreadable(Family::Parts))?;
-            let part: PartRow = rows::decode(Family::Parts, &row)?;
-            let holder = Holder::of_part(parsed.bucket, &parsed.key, upload, number);
-            search.lost += self.queue_missing_in(holder, &part.body, &row)?;
-            search.after = Some(Bytes::from(place));
-        }
-        Ok(is_done)
-    }
-
-    /// Records the missing fragments of one row; returns how many of its stripes are lost.
-    fn queue_missing_in(&mut self, holder: Holder<'_>, body: &Body, row: &[u8]) -> Result<u64, StateError> {
-        let Body::Stripes(stripes) = body else { return Ok(0) };
-        let (mut changes, mut lost, mut offset) = (Vec::new(), 0, 0u64);
+    /// Records the missing fragments of one row; returns those of its stripes that are lost.
+    pub(super) fn queue_missing_in(
+        &mut self,
+        holder: Holder<'_>,
+        stripes: &[StripeRef],
+        row: &[u8],
+    ) -> Result<Vec<(PgId, StripeId)>, StateError> {
+        let (mut changes, mut lost, mut offset) = (Vec::new(), Vec::new(), 0u64);
         for (ordinal, stripe) in stripes.iter().enumerate() {
             match judge(stripe, &self.moved_slots(stripe.pg)?) {
                 Since::Whole => {}
                 Since::Lacks(after) => {
                     changes.push(Change { ordinal: ordinal as u32, offset, before: stripe.clone(), after });
                 }
-                Since::Lost => lost += 1,
+                Since::Lost => lost.push((stripe.pg, stripe.stripe)),
             }
             offset = offset.saturating_add(stripe.object_bytes());
         }
@@ -343,7 +285,7 @@ impl<V: View> Apply<'_, V> {
     pub(crate) fn mark_missing(&mut self, damaged: &MarkMissing) -> Result<Outcome, StateError> {
         let MarkMissing { owner, stripe: seen, index } = damaged;
         let holder = version_lookup::holder_of(self, owner)?;
-        let family = if holder.part.is_some() { Family::Parts } else { Family::Bodies };
+        let family = holder.family();
         let Some(row) = self.get(family, &holder.row())? else { return Ok(Outcome::Changed(0)) };
         let body = match holder.part {
             None => rows::decode::<ObjectBody>(family, &row)?.body,
@@ -416,9 +358,4 @@ fn forget_ended(slots: &mut [MovedSlot], known: &[MovedSlot]) {
         known.iter().any(|known| (known.slot, known.since) == (slot.slot, slot.since) && known.from.is_none())
     };
     slots.iter_mut().filter(|slot| has_ended(slot)).for_each(|slot| slot.from = None);
-}
-
-fn after(search: &MoveSearch) -> KeyRange {
-    let start = search.after.as_ref().map(|place| [place, &[0][..]].concat()).unwrap_or_default();
-    KeyRange { start, end: None }
 }

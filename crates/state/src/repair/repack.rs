@@ -86,7 +86,7 @@ impl<V: View> Apply<'_, V> {
             return self.discard_rewritten(holder, &repack.body);
         };
         self.free(holder, body_of(&mut row.record))?;
-        self.queue_missing(holder, &new);
+        self.track_stripes(holder, &new);
         *body_of(&mut row.record) = new;
         self.batch.put(family, holder.row(), row.encode());
         Ok(Outcome::Changed(1))

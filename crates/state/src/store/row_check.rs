@@ -67,7 +67,7 @@ fn check_state(key: &[u8], row: &[u8]) -> Result<(), WireError> {
         row_keys::MEMBERSHIP => return Ok(()),
         row_keys::SHARD => return read::<ShardRow>(row),
         row_keys::TRAIL => return read::<plinth_protocol::audit::GroupTrail>(row),
-        row_keys::MOVE_SEARCH => return read::<MoveSearch>(row),
+        row_keys::MOVE_SEARCH | row_keys::INDEX_FILL => return read::<MoveSearch>(row),
         _ => {}
     }
     let tag = tag_of(key)?;
@@ -129,7 +129,10 @@ fn check_registry(key: &[u8], row: &[u8]) -> Result<(), WireError> {
         registry::STREAM => read::<plinth_protocol::audit::StreamRow>(row),
         registry::CHECKPOINT => read::<plinth_protocol::audit::Checkpoint>(row),
         registry::ACCESS => read::<plinth_protocol::access::AccessState>(row),
-        registry::JOB => read::<JobRow>(row),
+        registry::JOB | registry::JOB_PART => read::<JobRow>(row),
+        registry::STRIPE_INDEX => {
+            crate::repair::stripe_index::Entry::parse(key).and_then(|entry| row_keys::parse(entry.place)).map(drop)
+        }
         registry::PLAN => read::<plinth_protocol::meta::LayoutPlan>(row),
         registry::DISK_HISTORY => read::<DiskHistory>(row),
         other => Err(WireError::UnknownVariant(other.into())),

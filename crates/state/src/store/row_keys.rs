@@ -28,6 +28,8 @@
 //! | registry     | 234, a bucket id 8 and that of a snapshot or clone of it 8: its name |
 //! | registry     | changes of the map: 140 its revision; 141 and the key of a node, disk or placement group; 142, revision 8 and such a key |
 //! | registry     | 225 and an id 16: a restore; 242: the proposals |
+//! | registry     | 32, a job 8 and a number 2: a part of the job |
+//! | state, registry | 22 and 50: a shard's index of stripes; see `repair/stripe_index.rs` |
 //! | state, outbox, registry | 240 and 241: the audit trail; see `audit.rs` |
 //! | registry     | the IAM directory: 190 its header; 191 row by number 8; 192 account as in 20, kind 1, name; 193 account; 194 removal by number 8; 195 access key id |
 
@@ -324,6 +326,9 @@ pub const MOVE_SEARCH: &[u8] = &[21];
 /// What the keys of placement groups whose slots have moved begin with in the state family.
 pub const MOVED_GROUP: u8 = 20;
 
+/// The key of the walk that fills the index of stripes, in the state family.
+pub const INDEX_FILL: &[u8] = &[22];
+
 /// What a condemned stripe's key in the state family begins with.
 pub const CONDEMNED: u8 = 40;
 /// What the keys of holds begin with in the state family.
@@ -500,6 +505,10 @@ pub mod registry {
     pub const JOB: u8 = 30;
     /// The last repair token of each repair worker, by node id.
     pub const REPAIR_TOKEN: u8 = 31;
+    /// Parts of jobs, by the job's id and their number.
+    pub const JOB_PART: u8 = 32;
+    /// In object shards: the index of stripes by placement group.
+    pub const STRIPE_INDEX: u8 = 50;
     /// Layout plans by number.
     pub const PLAN: u8 = 150;
     /// What is known of disks beside the map, by id.
@@ -623,6 +632,14 @@ pub fn token(worker: NodeId) -> Vec<u8> {
 /// Returns the key of a job in the registry.
 pub fn job(id: JobId) -> Vec<u8> {
     tagged(registry::JOB, &id.0.to_be_bytes())
+}
+/// Returns the key of a part of a job in the registry.
+pub fn job_part(id: JobId, number: u16) -> Vec<u8> {
+    [&[registry::JOB_PART][..], &id.0.to_be_bytes(), &number.to_be_bytes()].concat()
+}
+/// Returns the range of all those keys.
+pub fn job_parts(id: JobId) -> KeyRange {
+    KeyRange::of_prefix(&tagged(registry::JOB_PART, &id.0.to_be_bytes()))
 }
 /// Returns the key of a bucket's row in the registry, or what the keys of names with a prefix begin with.
 pub fn bucket_name(name: &str) -> Vec<u8> {

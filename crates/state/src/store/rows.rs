@@ -16,8 +16,8 @@
 //! | fill-ins     | [`MissingFragments`]                                              |
 //! | tokens       | [`Remembered`]                                                 |
 //! | token-expiry | [`Expiring`] of a request with an issue time, else zero bytes   |
-//! | state        | 1 [`AppliedRow`], 2 the Raft membership as it was given (no version byte), 3 [`ShardRow`], 16 [`OpenBucketRow`], 17 [`ClosedBucketRow`], 18 [`DiscardedUpload`], 19 [`DiscardedBucket`], 20 [`MovedSlots`], 21 [`MoveSearch`], 40 [`CondemnedStripe`], 42 [`HoldRow`], 43 `object::PartRow`, 44 [`KeptUpload`], 45 [`ParkedCount`], 60 [`AccountQuotaRow`], 70 `bucket::BucketRules`, 100 [`BucketKeysRow`] |
-//! | registry     | 1 [`MapHeader`], 2 [`NodeRow`], 3 `map::DiskRecord`, 4 `map::PlacementGroup`, 5 `map::ShardRecord`, 6 `meta::VoterRecord`, 7 [`WriterRow`], 8 `object::BucketRow`, 9 [`BucketName`], 10 `meta::AccessKeyRow`, 11 `meta::JoinTokenRow`, 12 `meta::CertificateRow`, 20 [`BucketName`], 21 [`BucketsByAccount`], 30 `meta::JobRow`, 40 `meta::DiskHistory`, 150 `meta::LayoutPlan`, 200 `bucket::BucketDocument`, 210 `encryption::KekRing`, 211 `destruction::Destructions`, 212 `destruction::ShredRow`, 213 [`DeletedKeks`] |
+//! | state        | 1 [`AppliedRow`], 2 the Raft membership as it was given (no version byte), 3 [`ShardRow`], 16 [`OpenBucketRow`], 17 [`ClosedBucketRow`], 18 [`DiscardedUpload`], 19 [`DiscardedBucket`], 20 [`MovedSlots`], 21 and 22 [`MoveSearch`], 40 [`CondemnedStripe`], 42 [`HoldRow`], 43 `object::PartRow`, 44 [`KeptUpload`], 45 [`ParkedCount`], 60 [`AccountQuotaRow`], 70 `bucket::BucketRules`, 100 [`BucketKeysRow`] |
+//! | registry     | 1 [`MapHeader`], 2 [`NodeRow`], 3 `map::DiskRecord`, 4 `map::PlacementGroup`, 5 `map::ShardRecord`, 6 `meta::VoterRecord`, 7 [`WriterRow`], 8 `object::BucketRow`, 9 [`BucketName`], 10 `meta::AccessKeyRow`, 11 `meta::JoinTokenRow`, 12 `meta::CertificateRow`, 20 [`BucketName`], 21 [`BucketsByAccount`], 30 and 32 `meta::JobRow`, 50 no bytes, 40 `meta::DiskHistory`, 150 `meta::LayoutPlan`, 200 `bucket::BucketDocument`, 210 `encryption::KekRing`, 211 `destruction::Destructions`, 212 `destruction::ShredRow`, 213 [`DeletedKeks`] |
 //! | registry     | changes of the map: 140 [`MapRevision`], 141 and 142 [`MapStamp`] |
 //! | registry     | 225 `meta::RestoreRow`, 242 `access::AccessState`; 240 and 241: see `audit.rs` |
 //! | registry     | the IAM directory: 190 [`DirectoryHeader`], 191 `iam::DirectoryRow`, 192 to 194 [`DirectoryStamp`], 195 [`KeyOwner`] |
@@ -248,6 +248,8 @@ record! {
         70 => jumped_ms: Option<u64>,
         /// Absent until a backup agent follows the group for the first time.
         120 => archive: Option<plinth_protocol::backup::archive::ArchiveState>,
+        /// Whether the index of stripes has all rows. Absent until it is begun.
+        130 => is_indexed: Option<bool>,
     }
 }
 
@@ -274,17 +276,23 @@ record! {
         1 => slots: Vec<MovedSlot>,
         /// The generation of the group that they are of.
         2 => generation: u32,
+        /// A search by the index has been through the group since, and no stripe of it is lost.
+        3 => is_searched: bool,
     }
 }
 
 record! {
-    /// How far the rows have been looked through that were there when slots moved: objects first, then parts.
+    /// How far the rows have been looked through that were there when slots moved: objects first, then parts. The walk that
+    /// fills the index of stripes has the same record.
+    #[derive(Default)]
     pub struct MoveSearch {
         1 => parts: bool,
         /// The last row that has been seen.
         2 => after: Option<Bytes>,
         /// Stripes found so far that have lost more fragments than their code bears.
         3 => lost: u64,
+        /// The search goes through the index instead, in the placement groups that have changed.
+        4 => by_index: bool,
     }
 }
 

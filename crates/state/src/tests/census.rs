@@ -10,7 +10,8 @@ const BYTES: u64 = 60_000;
 fn all(shard: &Replica<MemoryStore>, from: StripeId, to: Option<StripeId>) -> (Vec<StripesRow>, usize) {
     let (mut rows, mut pages, mut after) = (Vec::new(), 0, None);
     loop {
-        let Reply::Stripes(page) = shard.query(Query::Stripes(StripesQuery { after, from, to })) else {
+        let Reply::Stripes(page) = shard.query(Query::Stripes(StripesQuery { after, from, to, groups: Vec::new() }))
+        else {
             panic!("a page of stripes")
         };
         pages += 1;
@@ -111,7 +112,7 @@ fn pages_of_large_deletes_fit_into_a_reply() {
     }
     let (mut after, mut rows) = (None, 0);
     loop {
-        let query = DueQuery { before: HybridTime(u64::MAX), after, limit: 64, age_ms: None };
+        let query = DueQuery { before: HybridTime(u64::MAX), after, limit: 64, age_ms: None, lane: None };
         let reply = shard.query(Query::DueDeletes(query));
         assert!(reply.to_wire().len() < REPLY_BYTES_MAX, "{} bytes", reply.to_wire().len());
         let Reply::DueDeletes(page) = reply else { panic!("a page of deletes") };

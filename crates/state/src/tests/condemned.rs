@@ -85,7 +85,7 @@ fn with_rows() -> Replica<MemoryStore> {
 
 /// Deferred deletes that are due at this time of the shard.
 fn due(shard: &Replica<MemoryStore>, at_ms: u64) -> usize {
-    let query = DueQuery { before: HybridTime::from_millis(at_ms), after: None, limit: 1000, age_ms: None };
+    let query = DueQuery { before: HybridTime::from_millis(at_ms), after: None, limit: 1000, age_ms: None, lane: None };
     match shard.query(Query::DueDeletes(query)) {
         Reply::DueDeletes(page) => page.rows.len(),
         other => panic!("{other:?}"),
@@ -233,8 +233,10 @@ fn a_census_is_told_which_stripes_are_condemned() {
     fence(&mut shard);
     shard.run(Command::Object(ObjectCommand::DeleteObject(delete("k"))));
     assert_eq!(condemn(&mut shard, vec![orphan("u", Some(2), 4)]), 1);
-    let after = Some(StripesPlace { holder: StripeHolder::Deleted, row: Bytes::new() });
-    let Reply::Stripes(page) = shard.query(Query::Stripes(StripesQuery { after, from: StripeId(0), to: None })) else {
+    let after = Some(StripesPlace { holder: StripeHolder::Deleted, row: Bytes::new(), is_in_index: false });
+    let Reply::Stripes(page) =
+        shard.query(Query::Stripes(StripesQuery { after, from: StripeId(0), to: None, groups: Vec::new() }))
+    else {
         panic!("a page of stripes")
     };
     let told: Vec<_> = page.rows.iter().map(|row| (row.key.as_str(), row.part, row.condemned)).collect();

@@ -225,7 +225,7 @@ fn a_jump_of_more_than_a_day_expires_nothing_until_it_is_confirmed() {
     shard.run(Command::Object(ObjectCommand::DeleteObject(delete("k"))));
     let due = |shard: &Replica<MemoryStore>| {
         let before = HybridTime::from_millis(shard.now_ms).before(900_000);
-        match shard.query(Query::DueDeletes(DueQuery { before, after: None, limit: 10, age_ms: None })) {
+        match shard.query(Query::DueDeletes(DueQuery { before, after: None, limit: 10, age_ms: None, lane: None })) {
             Reply::DueDeletes(page) => page.rows.len(),
             other => panic!("{other:?}"),
         }

@@ -289,11 +289,11 @@ fn gateway_has_no_part_in_rotations_and_destructions() {
         assert!(crate::machine::rights::check_caller(&request, NodeId(1), &[Role::Gateway]).is_err(), "{request:?}");
     }
     run(&mut system, create(JobKind::Rekey, None)).unwrap();
-    let take = LeaseJob { job: JOB, node: NodeId(2), lease_ms: 1 };
+    let take = LeaseJob { job: JOB, node: NodeId(2), lease_ms: 1, part: None };
     assert_eq!(run(&mut system, JobCommand::LeaseJob(take)), Err(RefusalKind::JobConflict));
     let progress = JobProgress { done: 0, total: None, unit: "objects".into() };
     let report = ReportRekey { job: JOB, node: NodeId(1), progress, cursor: Bytes::from_static(b"at"), end: None };
     run(&mut system, KeyCommand::ReportRekey(report)).unwrap();
-    let forged = ReportJob { job: JOB, fence: 0, lease_ms: 1, progress: None, cursor: None, end: None };
+    let forged = ReportJob { job: JOB, fence: 0, lease_ms: 1, progress: None, cursor: None, end: None, part: None };
     assert_eq!(run(&mut system, JobCommand::ReportJob(forged)), Err(RefusalKind::JobConflict));
 }

@@ -30,7 +30,7 @@ fn any_body() -> impl Strategy<Value = (Body, u64)> {
             let bytes: Vec<u8> = (0..size).map(|at| seed.wrapping_mul(at as u8)).collect();
             (Body::Inline(Bytes::from(bytes)), size as u64)
         }),
-        (0u64..1 << 40, 1u64..6 << 20, proptest::option::of(1u32..31)).prop_map(|(sequence, bytes, missing)| {
+        (0u64..1 << 40, 5_000u64..6 << 20, proptest::option::of(1u32..31)).prop_map(|(sequence, bytes, missing)| {
             (Body::Stripes(vec![StripeRef { missing, ..stripe(sequence, bytes) }]), bytes)
         }),
     ]
@@ -148,6 +148,7 @@ fn any_command() -> impl Strategy<Value = Command> {
         1 => Just(Command::Cluster(ClusterCommand::RaiseRules(RULES_STRICT))),
         1 => Just(Command::Job(JobCommand::TakeApart)),
         1 => Just(Command::Job(JobCommand::ScanMoved)),
+        3 => Just(Command::Job(JobCommand::IndexStripes)),
         1 => (1u64..9, 0u32..5, 1u32..4, any::<bool>()).prop_map(|(moves, slot, since, complete)| {
             let from = (since % 2 == 0).then_some(DiskId(77));
             let slots = vec![MovedSlot { slot, since, from, settled: false }];

@@ -193,6 +193,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         damaged_lost: None,
         jumped_ms: None,
         archive: None,
+        is_indexed: None,
     };
     let ruled = ShardRow { rules: Some(RULES_STRICT), discards: Some(13), ..shard.clone() };
     let open = OpenBucketRow {
@@ -222,8 +223,13 @@ fn shard_rows_are_those_of_the_golden_file() {
     let leaving = ShardRow { left_at: Some(HybridTime(28)), ..shard.clone() };
     let recovery = Recovery { node: NodeId(3), lost: vec![NodeId(1)], at_ms: 26 };
     let recovered = ShardRow { recovered: Some(recovery), indexes_skipped: Some(27), ..shard.clone() };
-    let slots = MovedSlots { slots: vec![MovedSlot { slot: 1, since: 2, from: None, settled: false }], generation: 2 };
-    let search = MoveSearch { parts: true, after: Some(Bytes::from_static(b"row")), lost: 3 };
+    let slots = MovedSlots {
+        slots: vec![MovedSlot { slot: 1, since: 2, from: None, settled: false }],
+        generation: 2,
+        is_searched: false,
+    };
+    let search =
+        MoveSearch { parts: true, after: Some(Bytes::from_static(b"row")), lost: 3, by_index: false };
     let bad = vec![plinth_protocol::repair::damage::BadFragment { index: 3, disk: DiskId(7) }];
     let damage = rows::DamageRow { owner: full_owner(), bad, is_lost: true };
     let damaged = ShardRow { damaged: Some(41), damaged_lost: Some(42), ..shard.clone() };
@@ -380,8 +386,8 @@ fn job_commands() -> [JobCommand; 4] {
             idle_ms: None,
             cursor: None,
         }),
-        JobCommand::LeaseJob(LeaseJob { job, node: NodeId(1), lease_ms: 7 }),
-        JobCommand::ReportJob(ReportJob { job, fence: 2, lease_ms: 7, progress, cursor, end }),
+        JobCommand::LeaseJob(LeaseJob { job, node: NodeId(1), lease_ms: 7, part: None }),
+        JobCommand::ReportJob(ReportJob { job, fence: 2, lease_ms: 7, progress, cursor, end, part: None }),
         JobCommand::ControlJob(ControlJob {
             job,
             request: JobRequest::Throttle(Some(1 << 20)),

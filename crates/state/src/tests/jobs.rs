@@ -15,14 +15,14 @@ fn create(reason: &str) -> Command {
 }
 
 fn take(job: JobId, node: u64) -> Command {
-    Command::Job(JobCommand::LeaseJob(LeaseJob { job, node: NodeId(node), lease_ms: LEASE_MS }))
+    Command::Job(JobCommand::LeaseJob(LeaseJob { job, node: NodeId(node), lease_ms: LEASE_MS, part: None }))
 }
 
 /// A worker's report that it has come to `done`.
 fn report(job: JobId, fence: u64, done: u64, end: Option<JobEnd>) -> Command {
     let progress = Some(JobProgress { done, total: None, unit: "stripes".into() });
     let cursor = Some(Bytes::copy_from_slice(&done.to_be_bytes()));
-    Command::Job(JobCommand::ReportJob(ReportJob { job, fence, lease_ms: LEASE_MS, progress, cursor, end }))
+    Command::Job(JobCommand::ReportJob(ReportJob { job, fence, lease_ms: LEASE_MS, progress, cursor, end, part: None }))
 }
 
 fn request(job: JobId, request: JobRequest, reason: &str) -> Command {
@@ -165,7 +165,7 @@ fn the_leader_refuses_what_is_too_long_or_too_slow() {
         create(&long),
         request(FIRST, JobRequest::Pause, &long),
         request(FIRST, JobRequest::Throttle(Some(JOB_RATE_BYTES_MIN - 1)), ""),
-        Command::Job(JobCommand::LeaseJob(LeaseJob { job, node, lease_ms: JOB_LEASE_MS_MAX + 1 })),
+        Command::Job(JobCommand::LeaseJob(LeaseJob { job, node, lease_ms: JOB_LEASE_MS_MAX + 1, part: None })),
         Command::Job(JobCommand::ReportJob(ReportJob {
             job,
             fence: 1,
@@ -173,6 +173,7 @@ fn the_leader_refuses_what_is_too_long_or_too_slow() {
             progress: None,
             cursor,
             end: None,
+            part: None,
         })),
         report(FIRST, 1, 1, Some(JobEnd::Done("x".repeat(JOB_RESULT_BYTES_MAX + 1)))),
     ] {
@@ -211,7 +212,7 @@ fn a_worker_can_not_let_a_census_condemn_any_number_of_orphans() {
     job(system.run(create("weekly")));
     job(system.run(take(FIRST, 1)));
     let cursor = Some(Bytes::from_static(ANY_ORPHANS));
-    let forged = ReportJob { job: FIRST, fence: 1, lease_ms: 0, progress: None, cursor, end: None };
+    let forged = ReportJob { job: FIRST, fence: 1, lease_ms: 0, progress: None, cursor, end: None, part: None };
     assert_refused(system.run(Command::Job(JobCommand::ReportJob(forged))), RefusalKind::Invalid);
 }
 
@@ -222,7 +223,9 @@ fn older_gateways_are_told_only_of_kinds_that_they_can_read() {
     system.run(
         JobCommand::CreateJob(CreateJob { kind: JobKind::Repack, by, reason, idle_ms: None, cursor: None }).into(),
     );
-    let Reply::Jobs(list) = system.query(Query::Jobs(JobsQuery { finished: true, level: None })) else { panic!() };
+    let Reply::Jobs(list) = system.query(Query::Jobs(JobsQuery { finished: true, level: None, parts_of: None })) else {
+        panic!()
+    };
     let kinds: Vec<JobKind> = list.jobs.iter().map(|job| job.kind).collect();
     assert_eq!(kinds, [JobKind::Repair, JobKind::Garbage, JobKind::Relocation]);
     assert_eq!(jobs(&system, true).len(), 5);
@@ -231,7 +234,7 @@ fn older_gateways_are_told_only_of_kinds_that_they_can_read() {
 #[test]
 fn one_program_at_a_time_drives_an_upgrade_and_no_gateway() {
     let step = |fence, end| {
-        let report = ReportJob { job: FIRST, fence, lease_ms: LEASE_MS, progress: None, cursor: None, end };
+        let report = ReportJob { job: FIRST, fence, lease_ms: LEASE_MS, progress: None, cursor: None, end, part: None };
         Command::Job(JobCommand::ReportUpgrade(report))
     };
     let mut census = system();
@@ -264,4 +267,71 @@ fn the_latest_repack_outlasts_later_jobs() {
         job(system.run(request(id, JobRequest::Cancel, "")));
     }
     assert!(jobs(&system, true).iter().any(|row| (row.id, row.kind) == (FIRST, JobKind::Repack)));
+}
+
+/// Returns the system group with a lifecycle job in two parts.
+fn divided() -> Replica<MemoryStore> {
+    let mut system = system();
+    let create =
+        CreateJob { kind: JobKind::Lifecycle, by: "mai".into(), reason: String::new(), idle_ms: None, cursor: None };
+    job(system.run(JobCommand::CreateJob(create).into()));
+    job(system.run(take(FIRST, 1)));
+    assert_refused(system.run(divide(2)), RefusalKind::JobConflict);
+    assert!(job(system.run(divide(1))).is_divided);
+    assert_refused(system.run(divide(1)), RefusalKind::JobConflict);
+    system
+}
+
+fn divide(fence: u64) -> Command {
+    let part = (Bytes::from_static(b"first"), JobProgress { done: 0, total: Some(5), unit: "objects".into() });
+    JobCommand::DivideJob(DivideJob { job: FIRST, fence, parts: vec![part; 2] }).into()
+}
+
+/// Turns a command for a job into one for its part.
+fn of_part(part: u16, command: Command) -> Command {
+    match command {
+        Command::Job(JobCommand::LeaseJob(take)) => JobCommand::LeaseJob(LeaseJob { part: Some(part), ..take }).into(),
+        Command::Job(JobCommand::ReportJob(it)) => JobCommand::ReportJob(ReportJob { part: Some(part), ..it }).into(),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn parts(system: &Replica<MemoryStore>) -> Vec<JobRow> {
+    let query = JobsQuery { parts_of: Some(FIRST), ..JobsQuery::new(false) };
+    let Reply::Jobs(list) = system.query(Query::Jobs(query)) else { panic!("no list") };
+    list.jobs
+}
+
+#[test]
+fn each_part_has_one_worker_at_a_time_and_goes_with_its_job() {
+    let mut system = divided();
+    job(system.run(of_part(0, take(FIRST, 1))));
+    assert_refused(system.run(of_part(0, take(FIRST, 2))), RefusalKind::JobConflict);
+    assert_refused(system.run(of_part(2, take(FIRST, 2))), RefusalKind::JobConflict);
+    job(system.run(of_part(0, report(FIRST, 1, 3, None))));
+    system.now_ms += LEASE_MS;
+    let taken = job(system.run(of_part(0, take(FIRST, 2))));
+    assert_eq!(taken.cursor.as_deref(), Some(&3u64.to_be_bytes()[..]));
+    assert_refused(system.run(of_part(0, report(FIRST, 1, 4, None))), RefusalKind::JobConflict);
+    job(system.run(of_part(0, report(FIRST, 2, 5, Some(JobEnd::Done(String::new()))))));
+    assert_refused(system.run(of_part(0, take(FIRST, 2))), RefusalKind::JobConflict);
+    assert_eq!(Vec::from_iter(parts(&system).iter().map(|part| part.state)), [JobState::Done, JobState::Queued]);
+    job(system.run(of_part(1, take(FIRST, 2))));
+    assert!(!job(system.run(request(FIRST, JobRequest::Cancel, "enough"))).is_divided);
+    assert_refused(system.run(of_part(1, report(FIRST, 1, 1, None))), RefusalKind::JobConflict);
+    assert_eq!(parts(&system), []);
+}
+
+#[test]
+fn the_parts_share_the_rate_of_their_job_and_rest_with_it() {
+    let mut system = divided();
+    job(system.run(request(FIRST, JobRequest::Throttle(Some(8 << 20)), "slowly")));
+    let rate = |row: JobRow| row.rate.unwrap().bytes;
+    assert_eq!(rate(job(system.run(of_part(0, take(FIRST, 1))))), 8 << 20);
+    assert_eq!(rate(job(system.run(of_part(1, take(FIRST, 2))))), 4 << 20);
+    job(system.run(request(FIRST, JobRequest::Pause, "wait")));
+    assert_eq!(job(system.run(of_part(0, report(FIRST, 1, 2, None)))).state, JobState::Paused);
+    assert_refused(system.run(of_part(0, take(FIRST, 1))), RefusalKind::JobConflict);
+    job(system.run(request(FIRST, JobRequest::Resume, "go on")));
+    assert_eq!(job(system.run(of_part(0, take(FIRST, 3)))).state, JobState::Running, "the paused part was let go");
 }

@@ -38,6 +38,7 @@ mod roles;
 mod safe_point;
 mod snapshots;
 mod states;
+mod stripe_index;
 mod survivor;
 mod system;
 mod uploads;
@@ -57,6 +58,8 @@ use plinth_protocol::*;
 pub const BUCKET: BucketId = BucketId(0xb0);
 const SHARD: GroupId = GroupId(1);
 pub const START_MS: u64 = 1_800_000_000_000;
+/// Entries of each test after which the index of stripes is compared with all rows.
+const INDEX_CHECKS_MAX: u64 = 60;
 
 /// A machine with a log: counts entries, draws request ids, moves the clock.
 pub struct Replica<S: Store> {
@@ -99,6 +102,9 @@ impl<S: Store> Replica<S> {
         let now = HybridTime::from_millis(self.now_ms);
         let outcomes = self.machine.apply(position(self.index), now, &mutations).unwrap();
         self.log.push((position(self.index), now, mutations));
+        if self.index < INDEX_CHECKS_MAX {
+            stripe_index::assert_index(self);
+        }
         outcomes
     }
 
@@ -144,7 +150,7 @@ impl<S: Store> Replica<S> {
     pub fn due_rows(&self) -> Vec<DueDelete> {
         let (mut rows, mut after) = (Vec::new(), None);
         loop {
-            let query = DueQuery { before: HybridTime(u64::MAX), after, limit: 1000, age_ms: None };
+            let query = DueQuery { before: HybridTime(u64::MAX), after, limit: 1000, age_ms: None, lane: None };
             let Reply::DueDeletes(page) = self.query(Query::DueDeletes(query)) else { panic!("no page of deletes") };
             rows.extend(page.rows);
             if !page.more {
@@ -157,7 +163,7 @@ impl<S: Store> Replica<S> {
     pub fn lacking(&self) -> Vec<FillInRow> {
         let (mut rows, mut after) = (Vec::new(), None);
         loop {
-            let query = DueQuery { before: HybridTime(u64::MAX), after, limit: 1000, age_ms: None };
+            let query = DueQuery { before: HybridTime(u64::MAX), after, limit: 1000, age_ms: None, lane: None };
             let Reply::FillIns(page) = self.query(Query::FillIns(query)) else { panic!("no page of fill-ins") };
             rows.extend(page.rows);
             if !page.more {
@@ -173,6 +179,7 @@ impl<S: Store> Replica<S> {
 
     /// Checks that the counters are the sums of the rows.
     pub fn assert_counters(&self) {
+        stripe_index::assert_index(self);
         let stat = self.stat();
         let rows = dump(&self.machine.store().view()).unwrap();
         let history = rows.iter().filter(|row| row.0 == Family::Versions && row.1[0] == row_keys::HISTORY);
@@ -213,8 +220,20 @@ impl<S: Store> Replica<S> {
 /// The largest header of a reply, as the transport has it.
 pub const REPLY_BYTES_MAX: usize = 1 << 20;
 
-/// A shard with one open bucket.
+/// A shard with one open bucket and an index of stripes, which takes no entry of the test's log.
 pub fn shard() -> Replica<MemoryStore> {
+    let replica = shard_without_index();
+    let store = replica.machine.store();
+    let row = crate::machine::paging::read(&store.view(), Family::State, row_keys::SHARD).unwrap().unwrap();
+    let mut batch = crate::Batch::new();
+    let row = crate::store::rows::ShardRow { is_indexed: Some(true), ..row };
+    batch.put(Family::State, row_keys::SHARD.to_vec(), crate::store::rows::encode(&row));
+    store.write(&batch).unwrap();
+    replica
+}
+
+/// A shard with one open bucket, as before feature level 14.
+pub fn shard_without_index() -> Replica<MemoryStore> {
     let mut replica = Replica::new(MemoryStore::new(), SHARD);
     assert_eq!(replica.run(Command::Bucket(BucketCommand::OpenBucket(BUCKET))), Outcome::Done);
     replica

@@ -167,7 +167,7 @@ fn stripes_with_no_fragment_to_spare_are_told_and_lost_ones_left_alone() {
     learn(&mut shard, 2, &[(0, 2), (1, 3)]);
     search(&mut shard);
     assert_eq!((shard.stat().exposed, shard.stat().fill_ins), (Some(1), 1));
-    let query = DueQuery { before: HybridTime(u64::MAX), after: None, limit: 10, age_ms: None };
+    let query = DueQuery { before: HybridTime(u64::MAX), after: None, limit: 10, age_ms: None, lane: None };
     assert!(matches!(shard.query(Query::Exposed(query)), Reply::FillIns(page) if page.rows.len() == 1));
     learn(&mut shard, 3, &[(0, 2), (1, 3), (2, 4)]);
     search(&mut shard);

@@ -50,7 +50,7 @@ fn park(shard: &mut Shard, disk: u128, rows: Vec<DueDelete>) -> Outcome {
 }
 
 fn parked(shard: &Shard, disk: u128) -> Vec<DueDelete> {
-    let query = Query::ParkedDeletes(ParkedQuery { disk: DiskId(disk), after: None, limit: 100 });
+    let query = Query::ParkedDeletes(ParkedQuery { disk: DiskId(disk), after: None, limit: 100, lane: None });
     let Reply::DueDeletes(page) = shard.query(query) else { panic!("no page") };
     page.rows
 }
@@ -174,7 +174,7 @@ fn parked_deletes_leave_the_queue_and_still_count() {
     let waiting = parked(&shard, 7);
     park(&mut shard, 8, waiting);
     assert_eq!((garbage(&shard).parked, garbage(&shard).pending_bytes), (vec![(DiskId(8), 2)], 2 * BYTES));
-    let query = StripesQuery { after: None, from: StripeId(0), to: None };
+    let query = StripesQuery { after: None, from: StripeId(0), to: None, groups: Vec::new() };
     let Reply::Stripes(page) = shard.query(Query::Stripes(query)) else { panic!("no page") };
     assert!(page.rows.iter().any(|row| row.stripes == [stripe(1, BYTES)]), "a census meets them");
     let rows = parked(&shard, 8).into_iter().map(|row| row.row).collect();

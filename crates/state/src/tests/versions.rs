@@ -385,7 +385,7 @@ fn a_census_and_a_search_meet_every_version_while_rows_move() {
         learn(&mut model.shard, 1, &[(2, 2)]);
         let (mut seen, mut after) = (BTreeSet::new(), None);
         loop {
-            let query = Query::Stripes(StripesQuery { after, from: StripeId(0), to: None });
+            let query = Query::Stripes(StripesQuery { after, from: StripeId(0), to: None, groups: Vec::new() });
             let Reply::Stripes(page) = model.shard.query(query) else { panic!("a page of stripes") };
             seen.extend(page.rows.iter().flat_map(|row| &row.stripes).map(|stripe| stripe.stripe));
             model.run(JobCommand::ScanMoved);

@@ -106,7 +106,7 @@ pub(crate) async fn tend(inner: &Arc<Inner>, seen: &ClusterMap) -> Result<(), Fa
         return Ok(());
     }
     // The lease ends at once: whoever leads does the next round.
-    let take = JobCommand::LeaseJob(LeaseJob { job: job.id, node: inner.config.node, lease_ms: 0 });
+    let take = JobCommand::LeaseJob(LeaseJob { job: job.id, node: inner.config.node, lease_ms: 0, part: None });
     let Outcome::Job(job) = inner.command(GROUP_SYSTEM, take.into(), COMMAND_MAX).await? else { return Ok(()) };
     let Rebalance { groups, moves } = plan(&map);
     let total = job.progress.and_then(|progress| progress.total).unwrap_or(0).max(moves as u64);
@@ -118,6 +118,7 @@ pub(crate) async fn tend(inner: &Arc<Inner>, seen: &ClusterMap) -> Result<(), Fa
         progress: Some(JobProgress { done: total - moves as u64, total: Some(total), unit: "slots".into() }),
         cursor: None,
         end: groups.is_empty().then(|| JobEnd::Done(result.into())),
+        part: None,
     };
     inner.command(GROUP_SYSTEM, JobCommand::ReportJob(report).into(), COMMAND_MAX).await?;
     move_slots(inner, groups.len()).await.map(drop)

@@ -83,7 +83,13 @@ fn round_of(wall_ms: u64, every: Duration, node: NodeId, group: GroupId) -> u64 
 
 async fn verify(inner: &Inner, open: &OpenGroup) {
     let (group, shard, began) = (open.raft.group, open.raft.shard().clone(), Instant::now());
-    let verifying = move || Ok(shard.reader().verify().map(|()| shard.database_bytes())?);
+    let verifying = move || {
+        shard.reader().verify()?;
+        if !shard.reader().index_equals_rows()? {
+            tracing::error!(event = "index_differs", %group, "the index of stripes differs from the rows: this is a bug");
+        }
+        Ok(shard.database_bytes())
+    };
     match (inner.wires.env.blocking(verifying).await, open.raft.shard().damage()) {
         (_, Some(why)) => drop(fence(inner, open, why)),
         (Ok(bytes), None) => lock(&inner.scrubbed).note_verified(group, began, bytes),
