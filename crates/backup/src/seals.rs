@@ -4,7 +4,7 @@
 
 use crate::contents::{BlobId, Changes, KekName, Rows, StripeName};
 use crate::referenced::{Named, RowReader};
-use crate::repository::{Damage, Manifest, Problem, Reader, Repository, RepositoryError, Verified};
+use crate::repository::{Damage, KeySet, Manifest, Problem, Reader, Repository, RepositoryError, Verified};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use plinth_client::StripeKey;
 use plinth_iam::kms::SecretKey;
@@ -32,20 +32,21 @@ pub struct Opened {
     pub unopened: u64,
 }
 
-#[derive(Default)]
 struct Check {
     rows: RowReader,
     keks: BTreeMap<KekName, Option<SecretKey>>,
     /// Backups share blobs: each that is done, with its first problem.
     blobs: BTreeMap<BlobId, Option<Problem>>,
-    /// Rows repeat stripes: a hash of each that is sound, with what has opened it.
-    sound: BTreeSet<[u8; 16]>,
+    /// Rows repeat stripes: a hash of each that was met, with what has opened it, and those of them that did not open.
+    met: KeySet,
+    unsound: BTreeSet<[u8; 16]>,
     opened: Opened,
 }
 
 /// Opens the stripes of the backups that [`Repository::verify`] has found sound, and adds what it finds to that verdict.
 pub async fn verify_seals(repository: &Repository, verified: &mut Verified) -> Result<Opened> {
-    let mut check = Check::default();
+    let (rows, keks, blobs, unsound, opened) = Default::default();
+    let mut check = Check { rows, keks, blobs, met: repository.key_set(), unsound, opened };
     for (summary, is_sound) in verified.backups.iter_mut().filter(|(_, is_sound)| *is_sound) {
         let found = async { check.backup(repository, &repository.backup(summary.id).await?).await };
         let problems = match found.await {
@@ -90,7 +91,9 @@ impl Check {
                 let named: Vec<Named> = rows.ok().and_then(read).ok_or_else(|| no_rows(manifest))?;
                 let problem = self.stripes(&reader, &named).await?;
                 // A later backup may have a stripe that this one lacks.
-                if named.iter().flat_map(|it| &it.stripes).all(|(stripe, _)| reader.has(BlobId::of_stripe(stripe))) {
+                let held =
+                    named.iter().flat_map(|it| &it.stripes).map(|(stripe, _)| reader.has(BlobId::of_stripe(stripe)));
+                if !held.collect::<Result<Vec<bool>>>()?.contains(&false) {
                     self.blobs.insert(*id, problem.clone());
                 }
                 problems.extend(problem);
@@ -119,12 +122,16 @@ impl Check {
                 Some(dek) => self.kek(reader, dek.kek).await?.map(|kek| (dek, dek.open(kek))),
                 None => None,
             };
-            for (stripe, offset) in stripes.iter().filter(|(stripe, _)| reader.has(BlobId::of_stripe(stripe))) {
+            for (stripe, offset) in stripes {
+                if !reader.has(BlobId::of_stripe(stripe))? {
+                    continue;
+                }
                 let mut bytes = (StripeName::of(stripe), *offset).to_wire();
                 kek.iter().for_each(|(dek, _)| (dek.part.unwrap_or(0), dek.envelope.clone()).encode(&mut bytes));
                 let hash = *sha256(&bytes).first_chunk().expect("SHA-256 has 32 bytes");
+                let is_new = self.met.insert_id(BlobId::Stripe(StripeName(u128::from_be_bytes(hash))))?;
                 match &kek {
-                    _ if !self.sound.insert(hash) => {}
+                    _ if !is_new && !self.unsound.remove(&hash) => {}
                     Some((dek, key)) => {
                         opens.push(open(reader, stripe, key.as_ref().map(|key| dek.at(key, *offset)), hash));
                     }
@@ -136,7 +143,7 @@ impl Check {
         let (mut results, mut first) = (stream::iter(opens).buffered(STRIPES_AT_ONCE), None);
         while let Some(result) = results.try_next().await? {
             if let Some((hash, problem)) = result {
-                self.sound.remove(&hash);
+                self.unsound.insert(hash);
                 first = first.or(Some(problem));
             }
         }

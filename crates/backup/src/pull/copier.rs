@@ -4,7 +4,7 @@
 use super::outcome::{Progress, PullError};
 use crate::contents::{BlobId, Contents, KekName, StripeName};
 use crate::referenced::{Named, RowReader, WrappedDek};
-use crate::repository::{KekOwner, Manifest, RepositoryError, Writer};
+use crate::repository::{KekOwner, KeySet, Manifest, RepositoryError, Writer};
 use plinth_client::{CheckedStripe, Client, DataKey, StripeKey};
 use plinth_iam::kms::SecretKey;
 use plinth_iam::recipient::RecipientKey;
@@ -102,9 +102,10 @@ pub(super) struct Copier<'a> {
     recipient: &'a RecipientKey,
     rows: RowReader,
     reads: JoinSet<Read>,
-    under_way: BTreeSet<StripeName>,
+    /// Each with whether it is read to be compared.
+    under_way: BTreeMap<StripeName, bool>,
     /// The stripes in clear that this run has read again.
-    compared: BTreeSet<StripeName>,
+    compared: KeySet,
     bytes_under_way: u64,
     keks: BTreeSet<KekName>,
     /// The KEKs that this run has asked the cluster for; nothing for one that was destroyed.
@@ -127,15 +128,15 @@ impl<'a> Copier<'a> {
     ) -> Self {
         Copier {
             client,
+            compared: writer.key_set(),
             writer,
             sealed: parent.map(|parent| parent.contents.latest),
             fetched: BTreeMap::new(),
             recipient,
             rows: RowReader::default(),
-            compared: BTreeSet::new(),
             progress,
             reads: JoinSet::new(),
-            under_way: BTreeSet::new(),
+            under_way: BTreeMap::new(),
             bytes_under_way: 0,
             keks: parent.iter().flat_map(|parent| &parent.contents.keks).copied().collect(),
             unreadable: parent.iter().flat_map(|parent| &parent.contents.unreadable).copied().collect(),
@@ -232,18 +233,19 @@ impl<'a> Copier<'a> {
     /// Keeps a stripe that the repository has, and returns whether it must be read.
     fn needs_read(&mut self, stripe: &StripeRef, name: StripeName, origin: Origin) -> Result<bool, PullError> {
         let id = BlobId::Stripe(name);
-        if self.under_way.contains(&name) {
+        if self.under_way.contains_key(&name) {
             return Ok(false);
         }
-        if !self.writer.has(id) {
+        if !self.writer.has(id)? {
             return Ok(true);
         }
         self.progress.send_modify(|done| done.kept_bytes = done.kept_bytes.saturating_add(stripe.payload_bytes));
         self.unreadable.remove(&stripe.stripe);
         self.writer.keep(id)?;
         // The name of a stripe in clear can be foreseen, so another row may have brought the one that is there.
-        let is_in_doubt = stripe.sealing.is_none() && origin == Origin::Cluster && self.writer.found_hash(id).is_some();
-        Ok(is_in_doubt && self.compared.insert(name))
+        let is_in_doubt =
+            stripe.sealing.is_none() && origin == Origin::Cluster && self.writer.found_hash(id)?.is_some();
+        Ok(is_in_doubt && self.compared.insert_id(id)?)
     }
 
     async fn begin_read(
@@ -262,7 +264,7 @@ impl<'a> Copier<'a> {
         }
         stripe.check().map_err(Failure::from)?;
         self.pace(stripe.payload_bytes).await;
-        self.under_way.insert(name);
+        self.under_way.insert(name, self.writer.found_hash(BlobId::Stripe(name))?.is_some());
         self.bytes_under_way += weight;
         let (client, id) = (self.client.clone(), stripe.stripe);
         self.reads.spawn(async move { Read { id, name, weight, stripe: read(client, stripe, key).await } });
@@ -271,7 +273,7 @@ impl<'a> Copier<'a> {
 
     /// Waits until the stripes that were in doubt have been compared.
     pub(super) async fn end_comparisons(&mut self) -> Result<(), PullError> {
-        while self.under_way.iter().any(|name| self.compared.contains(name)) {
+        while self.under_way.values().any(|is_compared| *is_compared) {
             self.store_next().await?;
         }
         Ok(())
@@ -288,7 +290,7 @@ impl<'a> Copier<'a> {
             ended.map_err(|error| Failure::new(FailureKind::Internal, error.to_string()))?;
         match stripe? {
             Some(stripe) => self.store(id, name, stripe).await?,
-            None if self.writer.has(BlobId::Stripe(name)) => {}
+            None if self.writer.has(BlobId::Stripe(name))? => {}
             None if self.unreadable.len() < UNREADABLE_MAX => {
                 tracing::error!(event = "backup_lacks_stripe", stripe = %id, "the cluster has lost a stripe that a row names");
                 self.unreadable.insert(id);
@@ -310,7 +312,7 @@ impl<'a> Copier<'a> {
             done.altered_stripes += u64::from(was_altered);
             done.altered_on = altered_on.or(done.altered_on);
         });
-        if let Some(hash) = self.writer.found_hash(BlobId::Stripe(name)) {
+        if let Some(hash) = self.writer.found_hash(BlobId::Stripe(name))? {
             let text = format!(
                 "the repository holds other bytes for the stripe {id} than the cluster has now: one of them is forged. \
                  Back up into a new repository"

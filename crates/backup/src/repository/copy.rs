@@ -4,7 +4,7 @@ use super::chain::{BackupId, State};
 use super::error::{Damage, RepositoryError, Result};
 use super::handle::Repository;
 use super::manifest::Manifest;
-use super::pack::Pack;
+use super::pack::{Pack, Slot};
 use super::target::gather;
 use super::writer::{Writer, Written};
 use plinth_iam::secret::sha256;
@@ -48,22 +48,21 @@ impl Repository {
             }
         }
         let table = reader.table();
-        let selection = table.selection();
+        let selection = table.selection()?;
         let mut moves = Vec::new();
         for pack in &table.packs {
             let (writer, reader, selection) = (&writer, &reader, &selection);
             moves.push(async move {
-                let lacking: Vec<usize> =
-                    selection.slots(pack).filter(|at| !writer.keep_key(&pack.slots[*at].key)).collect();
-                if lacking.len() * 4 > pack.slots.len() {
+                let lacking = writer.keep_or_lack(selection.slots(pack)?)?;
+                if lacking.len() * 4 > pack.count {
                     match self.move_blobs(pack, &lacking, writer).await {
                         // The reader finds where a prune has moved them.
                         Err(error) if error.is_missing() => {}
                         other => return other,
                     }
                 }
-                for at in lacking {
-                    put_checked(writer, pack, at, &reader.get_key(&pack.slots[at].key).await?).await?;
+                for slot in &lacking {
+                    put_checked(writer, pack, slot, &reader.get_key(&slot.key).await?).await?;
                 }
                 Ok(())
             });
@@ -74,17 +73,17 @@ impl Repository {
     }
 
     /// Reads a whole pack, and gives some of its blobs to a writer.
-    pub(super) async fn move_blobs(&self, pack: &Pack, slots: &[usize], writer: &Writer) -> Result<()> {
+    pub(super) async fn move_blobs(&self, pack: &Pack, slots: &[Slot], writer: &Writer) -> Result<()> {
         let file = self.target().read(&pack.file, 0..pack.file.bytes).await?;
-        for &at in slots {
-            writer.put(pack.slots[at].key, pack.slots[at].hash, &pack.open_checked(at, &file)?).await?;
+        for slot in slots {
+            writer.put(slot.key, slot.hash, &pack.open_checked(slot, &file)?).await?;
         }
         Ok(())
     }
 }
 
-async fn put_checked(writer: &Writer, pack: &Pack, at: usize, blob: &[u8]) -> Result<()> {
-    let (key, hash) = (pack.slots[at].key, pack.slots[at].hash);
+async fn put_checked(writer: &Writer, pack: &Pack, slot: &Slot, blob: &[u8]) -> Result<()> {
+    let (key, hash) = (slot.key, slot.hash);
     if sha256(blob) != hash {
         return Err(Damage::Corrupt("a blob has another hash").of(&pack.file.name));
     }

@@ -6,7 +6,7 @@ use super::chain::{self, BackupId, CHAIN, Chain, Link, State, Step, Successor, S
 use super::error::{Damage, Problem, RepositoryError, Result, judged};
 use super::keys::{Keys, PublicKey, from_hex};
 use super::manifest::{self, MANIFESTS, Manifest};
-use super::pack::{self, PACKS, Pack, PackId};
+use super::pack::{self, Indexes, PACKS, Pack, PackId, RECORD_BYTES};
 use super::signed;
 use super::target::{Listing, REQUESTS_MAX, Stored, Target, first_sound, gather};
 use bytes::Bytes;
@@ -18,6 +18,7 @@ use plinth_protocol::ClusterId;
 use plinth_protocol::object::lock::DAY_MS;
 use plinth_sigv4::hex;
 use std::collections::{HashMap, HashSet};
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -25,6 +26,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 const LINKS_MAX: usize = 32;
 /// How often something is tried while other processes change the repository.
 pub(super) const TRIES_MAX: usize = 32;
+/// The indexes of packs that are gone may take so many bytes, and as many as the others. Then all are read anew.
+const DEAD_INDEX_BYTES: u64 = 64 << 20;
 /// The folder of the note. Its files are named `REPOSITORY-NUMBER-HASH` after the newest link that has been seen.
 const SEEN: &str = "seen/";
 
@@ -41,6 +44,8 @@ pub struct Options {
     pub skip_damaged: bool,
     /// Bytes at which a pack is closed; at most 32 MiB.
     pub pack_bytes: usize,
+    /// The folder on this machine for the index of a large repository. Its files have no names, and go with the process.
+    pub index_folder: PathBuf,
 }
 
 impl Default for Options {
@@ -48,7 +53,26 @@ impl Default for Options {
     #[allow(clippy::disallowed_methods)]
     fn default() -> Self {
         let clock = Arc::new(|| SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |age| age.as_millis() as u64));
-        Options { clock, lock_days: None, note: None, skip_damaged: false, pack_bytes: 16 << 20 }
+        Options {
+            clock,
+            lock_days: None,
+            note: None,
+            skip_damaged: false,
+            pack_bytes: 16 << 20,
+            index_folder: std::env::temp_dir(),
+        }
+    }
+}
+
+/// The packs whose indexes have been read, and these indexes.
+struct Loaded {
+    packs: HashMap<PackId, Arc<Pack>>,
+    indexes: Arc<Indexes>,
+}
+
+impl Loaded {
+    fn new(folder: &Path) -> Loaded {
+        Loaded { packs: HashMap::new(), indexes: Indexes::new(folder) }
     }
 }
 
@@ -57,7 +81,7 @@ pub(super) struct Shared {
     pub keys: Keys,
     pub options: Options,
     /// The indexes that have been read.
-    pub packs: Mutex<HashMap<PackId, Arc<Pack>>>,
+    packs: Mutex<Loaded>,
     /// Until when the files of the last backup are known to be locked.
     locked: Mutex<(u64, HashSet<Stored>)>,
 }
@@ -99,7 +123,7 @@ impl Note {
 
 impl Repository {
     fn new(target: Arc<dyn Target>, key: &SecretKey, options: Options) -> Repository {
-        let (packs, locked) = Default::default();
+        let (packs, locked) = (Mutex::new(Loaded::new(&options.index_folder)), Mutex::default());
         Repository(Arc::new(Shared { target, keys: Keys::new(key), options, packs, locked }))
     }
 
@@ -210,6 +234,25 @@ impl Repository {
 
     pub(super) fn target(&self) -> &dyn Target {
         &*self.0.target
+    }
+
+    pub(super) fn index_folder(&self) -> &Path {
+        &self.0.options.index_folder
+    }
+
+    /// Forgets the indexes that have been read.
+    pub(super) fn forget_packs(&self) {
+        *held(&self.0.packs) = Loaded::new(self.index_folder());
+    }
+
+    /// Forgets those of packs that are not listed.
+    fn forget_packs_but(&self, listing: &Listing) {
+        let mut loaded = held(&self.0.packs);
+        loaded.packs.retain(|_, pack| listing.get(&pack.file.name).is_some_and(|all| all.contains(&pack.file)));
+        let live_bytes: u64 = loaded.packs.values().map(|pack| (pack.count * RECORD_BYTES) as u64).sum();
+        if loaded.indexes.records().bytes() > 2 * live_bytes + DEAD_INDEX_BYTES {
+            *loaded = Loaded::new(self.index_folder());
+        }
     }
 
     pub(crate) fn now_ms(&self) -> u64 {
@@ -356,7 +399,7 @@ impl Repository {
 
     /// Reads the indexes of packs, each with its own result.
     pub(super) async fn packs(&self, listing: &Listing, ids: Vec<PackId>) -> Result<Vec<Result<Arc<Pack>, Problem>>> {
-        held(&self.0.packs).retain(|_, pack| listing.get(&pack.file.name).is_some_and(|all| all.contains(&pack.file)));
+        self.forget_packs_but(listing);
         let mut reads = Vec::new();
         for id in ids {
             reads.push(async move { judged(self.pack(listing, id).await) });
@@ -365,13 +408,14 @@ impl Repository {
     }
 
     async fn pack(&self, listing: &Listing, id: PackId) -> Result<Arc<Pack>> {
-        if let Some(pack) = held(&self.0.packs).get(&id) {
+        if let Some(pack) = held(&self.0.packs).packs.get(&id) {
             return Ok(pack.clone());
         }
         let name = pack::name_of(&id);
-        let open = |file| Pack::load(self.target(), &self.0.keys, id, file);
+        let indexes = held(&self.0.packs).indexes.clone();
+        let open = |file| Pack::load(self.target(), &self.0.keys, id, file, &indexes);
         let pack = Arc::new(first_sound(&name, listing.get(&name).cloned().unwrap_or_default(), open).await?);
-        held(&self.0.packs).insert(id, pack.clone());
+        held(&self.0.packs).packs.insert(id, pack.clone());
         Ok(pack)
     }
 
@@ -387,8 +431,9 @@ impl Repository {
     /// Returns the blobs of a backup, whose root it recomputes from the indexes.
     pub(super) async fn table(&self, listing: &Listing, manifest: &Manifest) -> Result<Table> {
         let packs = self.packs(listing, manifest.selection.0.keys().copied().collect()).await?;
-        let table = Table::new(packs.into_iter().collect::<Result<_, _>>()?, Some(&manifest.selection));
-        if table.root() != manifest.root {
+        let table =
+            Table::new(packs.into_iter().collect::<Result<_, _>>()?, Some(&manifest.selection), self.index_folder())?;
+        if table.root()? != manifest.root {
             return Err(Damage::Corrupt("its blobs have another Merkle root").of(&format!("backup {}", manifest.id)));
         }
         Ok(table)

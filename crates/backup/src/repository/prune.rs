@@ -128,12 +128,14 @@ impl Repository {
         let dropped = backups.iter().filter(|(_, reason)| reason.is_none()).map(|(backup, _)| backup.id).collect();
         let used = self.used(&chain.state, &dropped).await?;
         let packs = self.usable_packs(&chain.state).await?;
-        let wasteful = wasteful(&packs, &used.kept, self.0.options.pack_bytes as u64);
+        let wasteful = wasteful(&packs, &used.kept, self.0.options.pack_bytes as u64)?;
         let mut pruned = Pruned { backups, repacked: wasteful.len(), ..Pruned::default() };
         if dry_run {
             let mut all = used.dropped;
             all.unite(&used.kept);
-            pruned.freed_bytes = packs.iter().map(|pack| live_bytes(pack, &all) - live_bytes(pack, &used.kept)).sum();
+            for pack in &packs {
+                pruned.freed_bytes += live_bytes(pack, &all)? - live_bytes(pack, &used.kept)?;
+            }
             return Ok(pruned);
         }
         self.repack(&chain.state, &wasteful, &used.kept).await?;
@@ -170,7 +172,7 @@ impl Repository {
         }
         let writer = self.writer_for(&without(state, wasteful), None).await?;
         for pack in wasteful.values() {
-            let lacking: Vec<usize> = live.slots(pack).filter(|at| !writer.keep_key(&pack.slots[*at].key)).collect();
+            let lacking = writer.keep_or_lack(live.slots(pack)?)?;
             if !lacking.is_empty() {
                 self.move_blobs(pack, &lacking, &writer).await?;
             }
@@ -188,7 +190,7 @@ impl Repository {
     ) -> Result<State> {
         let mut state = chain.state.clone();
         let listing = self.target().listing(PACKS).await?;
-        let others = Table::new(self.usable_packs(&without(&state, wasteful)).await?, None);
+        let others = Table::new(self.usable_packs(&without(&state, wasteful)).await?, None, self.index_folder())?;
         let (mut before, mut needed) = (BTreeSet::new(), BTreeSet::new());
         let (mut copies, mut lock_ms) = (BTreeSet::new(), None);
         state.backups.clear();
@@ -199,7 +201,7 @@ impl Repository {
                     continue;
                 }
                 let (manifest, mut summary) = (read?, summary.clone());
-                let selection = moved(&manifest.selection, wasteful, &others);
+                let selection = moved(&manifest.selection, wasteful, &others)?;
                 needed.extend(selection.0.keys().copied());
                 if selection != manifest.selection {
                     copies.extend(selection.0.keys().filter(|id| !manifest.selection.0.contains_key(*id)).copied());
@@ -254,31 +256,35 @@ fn without(state: &State, packs: &BTreeMap<PackId, Arc<Pack>>) -> State {
     State { condemned: state.condemned.iter().chain(packs.keys()).copied().collect(), ..state.clone() }
 }
 
-fn live_bytes(pack: &Pack, live: &Selection) -> u64 {
-    live.slots(pack).map(|at| u64::from(pack.slots[at].stored_bytes)).sum()
+fn live_bytes(pack: &Pack, live: &Selection) -> Result<u64> {
+    Ok(live.slots(pack)?.iter().map(|slot| u64::from(slot.stored_bytes)).sum())
 }
 
 /// Returns the packs that are used and less than half live, and the small ones if there are many.
-fn wasteful(packs: &[Arc<Pack>], live: &Selection, pack_bytes: u64) -> BTreeMap<PackId, Arc<Pack>> {
+fn wasteful(packs: &[Arc<Pack>], live: &Selection, pack_bytes: u64) -> Result<BTreeMap<PackId, Arc<Pack>>> {
     let used = || packs.iter().filter(|pack| live.0.contains_key(&pack.id));
     let is_small = |pack: &Pack| pack.file.bytes * SMALL_SHARE < pack_bytes;
     let merges = used().filter(|pack| is_small(pack)).count() >= SMALL_PACKS_MAX;
-    let is_sparse = |pack: &Pack| live_bytes(pack, live) * 2 < pack.slots.last().map_or(0, |last| last.range().end);
-    used().filter(|pack| is_sparse(pack) || merges && is_small(pack)).map(|pack| (pack.id, pack.clone())).collect()
+    let mut wasteful = BTreeMap::new();
+    for pack in used() {
+        if live_bytes(pack, live)? * 2 < pack.blobs_bytes || merges && is_small(pack) {
+            wasteful.insert(pack.id, pack.clone());
+        }
+    }
+    Ok(wasteful)
 }
 
 /// Returns a selection of the same blobs that avoids some packs as far as others have the blobs too.
-fn moved(selection: &Selection, from: &BTreeMap<PackId, Arc<Pack>>, others: &Table) -> Selection {
+fn moved(selection: &Selection, from: &BTreeMap<PackId, Arc<Pack>>, others: &Table) -> Result<Selection> {
     let mut moved = selection.clone();
     moved.0.retain(|id, _| !from.contains_key(id));
     for pack in from.values() {
-        for at in selection.slots(pack) {
-            let slot = &pack.slots[at];
-            match others.find(&slot.key).filter(|(other, at)| other.slots[*at].hash == slot.hash) {
-                Some((other, at)) => moved.add(other.id, at),
-                None => moved.add(pack.id, at),
+        for slot in selection.slots(pack)? {
+            match others.find(&slot.key)?.filter(|other| other.slot.hash == slot.hash) {
+                Some(other) => moved.add(other.pack.id, &other.slot),
+                None => moved.add(pack.id, &slot),
             }
         }
     }
-    moved
+    Ok(moved)
 }

@@ -1,7 +1,7 @@
 //! Reads the blobs of a backup. A large blob is read by its range. Where small blobs are requested close together, a
 //! whole window of their pack is read, and the next window is read ahead.
 
-use super::blob_table::Table;
+use super::blob_table::{Found, Table};
 use super::chain::BackupId;
 use super::error::{RepositoryError, Result};
 use super::handle::{Repository, TRIES_MAX, contended, held};
@@ -35,12 +35,12 @@ struct Window {
 }
 
 impl Window {
-    fn of(pack: &Pack, number: u32) -> Option<Window> {
-        let first = pack.slots.partition_point(|slot| slot.offset / WINDOW_BYTES < number);
-        let within = pack.slots[first..].iter().take_while(|slot| slot.offset / WINDOW_BYTES == number);
+    fn of(pack: &Pack, number: u32) -> Result<Option<Arc<Window>>> {
+        let slots = pack.slots()?;
+        let within = slots.iter().filter(|slot| slot.offset / WINDOW_BYTES == number);
         let small = within.filter(|slot| slot.stored_bytes < LARGE_BYTES).map(|slot| slot.range());
-        let range = small.reduce(|first, last| first.start..last.end)?;
-        Some(Window { id: (pack.id, number), range, bytes: OnceCell::new() })
+        let range = small.reduce(|first, last| first.start..last.end);
+        Ok(range.map(|range| Arc::new(Window { id: (pack.id, number), range, bytes: OnceCell::new() })))
     }
 
     async fn bytes(&self, repository: &Repository, pack: &Pack) -> Result<&Bytes> {
@@ -65,20 +65,21 @@ impl Windows {
     }
 
     /// Returns the window that a small blob is to be read from, and one that is to be read ahead.
-    fn handle_read(&mut self, pack: &Pack, offset: u32) -> (Option<Arc<Window>>, Option<Arc<Window>>) {
+    fn handle_read(&mut self, pack: &Pack, offset: u32) -> Result<[Option<Arc<Window>>; 2]> {
         let (id, number) = ((pack.id, offset / WINDOW_BYTES), offset / WINDOW_BYTES);
         let kept = self.kept.iter().rposition(|window| window.id == id).and_then(|at| self.kept.remove(at));
         if kept.is_none() && self.misses.iter().filter(|miss| **miss == id).count() < MISSES_CLOSE {
             self.misses.truncate(MISSES_MAX - 1);
             self.misses.push_front(id);
-            return (None, None);
+            return Ok([None, None]);
         }
-        let window = kept.or_else(|| Window::of(pack, number).map(Arc::new)).map(|window| self.add(window));
+        let window = if kept.is_some() { kept } else { Window::of(pack, number)? }.map(|window| self.add(window));
         // Only a reader that came from the window before, or began here, is likely to go on.
         let has = |number: u32| self.kept.iter().any(|window| window.id == (pack.id, number));
         let goes_on = (number == 0 || has(number - 1)) && !has(number + 1);
-        let ahead = goes_on.then(|| Window::of(pack, number + 1)).flatten();
-        (window, ahead.map(|ahead| self.add(Arc::new(ahead))))
+        let has_more = pack.last_offset / WINDOW_BYTES > number;
+        let ahead = if goes_on && has_more { Window::of(pack, number + 1)? } else { None };
+        Ok([window, ahead.map(|ahead| self.add(ahead))])
     }
 }
 
@@ -121,8 +122,8 @@ impl Reader {
     }
 
     /// Returns whether the backup has a blob.
-    pub fn has(&self, id: BlobId) -> bool {
-        self.table().find(&key_of(id)).is_some()
+    pub fn has(&self, id: BlobId) -> Result<bool> {
+        Ok(self.table().find(&key_of(id))?.is_some())
     }
 
     /// Returns exactly the bytes of a blob, or an error.
@@ -152,11 +153,10 @@ impl Reader {
 
     async fn read(&self, table: &Table, key: &BlobKey) -> Result<Bytes> {
         let absent = || RepositoryError::NotFound(format!("the backup {} has no {}", self.id, blob_text(key)));
-        let (pack, number) = table.find(key).ok_or_else(absent)?;
-        let slot = &pack.slots[number];
-        let (window, ahead) = match slot.stored_bytes < LARGE_BYTES {
-            true => held(&self.windows).handle_read(pack, slot.offset),
-            false => (None, None),
+        let Found { pack, slot, .. } = table.find(key)?.ok_or_else(absent)?;
+        let [window, ahead] = match slot.stored_bytes < LARGE_BYTES {
+            true => held(&self.windows).handle_read(pack, slot.offset)?,
+            false => [None, None],
         };
         if let Some(ahead) = ahead {
             let (repository, pack) = (self.repository.clone(), pack.clone());
@@ -170,6 +170,6 @@ impl Reader {
             }
             None => self.repository.target().read(&pack.file, slot.range()).await?.into(),
         };
-        pack.open(number, stored)
+        pack.open(&slot, stored)
     }
 }

@@ -68,7 +68,8 @@ impl World {
         let time = now_ms.clone();
         let clock = Arc::new(move || time.load(Ordering::Relaxed));
         let note = Some(Arc::new(Memory::default()) as _);
-        let options = Options { clock, lock_days, note, skip_damaged: false, pack_bytes: 8 << 10 };
+        let options =
+            Options { clock, lock_days, note, skip_damaged: false, pack_bytes: 8 << 10, ..Options::default() };
         World { target: Arc::new(target), options, now_ms }
     }
 
@@ -108,7 +109,7 @@ impl World {
 async fn fill(writer: &Writer, mark: u64, stripes: impl IntoIterator<Item = u32>) -> Result<Contents> {
     writer.put_kek(KEK, &owner(), &key(100)).await?;
     for number in stripes {
-        match writer.has(stripe_id(number)) {
+        match writer.has(stripe_id(number))? {
             true => writer.keep(stripe_id(number))?,
             false => writer.put_stripe(StripeName(number.into()), stripe(number)).await?,
         }
@@ -338,7 +339,7 @@ async fn a_prune_leaves_an_unfinished_backup_for_a_week() {
     for (days, is_left) in [(6, true), (1, false)] {
         world.pass_days(days);
         repository.prune(&Keep::default(), false).await.unwrap();
-        assert_eq!(repository.writer(None).await.unwrap().has(stripe_id(0)), is_left);
+        assert_eq!(repository.writer(None).await.unwrap().has(stripe_id(0)).unwrap(), is_left);
     }
     assert_eq!(world.bytes("packs/"), 0);
 }
@@ -423,4 +424,54 @@ async fn a_copy_has_the_same_root_and_moves_only_what_is_lacking() {
     assert_eq!(copy.latest().await.unwrap().unwrap().id, second.id);
     restore(&copy, &first, 0..50).await.unwrap();
     assert_sound(&copy, 2).await;
+}
+
+/// Returns the root of RFC 6962 as that defines it.
+fn root_of(leaves: &[[u8; 32]]) -> [u8; 32] {
+    if let [leaf] = leaves {
+        return *leaf;
+    }
+    let (left, right) = leaves.split_at(leaves.len().next_power_of_two() / 2);
+    plinth_iam::secret::sha256(&[&[1][..], &root_of(left), &root_of(right)].concat())
+}
+
+#[tokio::test]
+async fn a_table_of_any_size_has_the_root_of_its_sorted_blobs_and_finds_only_those() {
+    use plinth_iam::secret::sha256;
+    let repository = World::new(None).await.open().await;
+    for count in (0..20).chain([31, 32, 33, 200]) {
+        let numbers = || (0..count).map(|number| 1 + number * 37 % 211 * 2);
+        let manifest = back_up(&repository, count.into(), numbers()).await.unwrap();
+        let rows_id = manifest.contents.groups[0].rows[0];
+        let blobs = numbers().map(|number| (stripe_id(number), stripe(number))).chain([(rows_id, rows(count.into()))]);
+        let sorted: std::collections::BTreeMap<_, _> =
+            blobs.map(|(id, bytes)| (pack::key_of(id), sha256(&bytes))).collect();
+        let leaves: Vec<_> = sorted.iter().map(|(key, hash)| sha256(&[&[0][..], key, hash].concat())).collect();
+        assert_eq!(manifest.root, root_of(&leaves), "{count} stripes");
+        let reader = repository.reader(&manifest).await.unwrap();
+        assert!((0..430).all(|number| reader.has(stripe_id(number)).unwrap() == numbers().any(|held| held == number)));
+    }
+}
+
+#[tokio::test]
+async fn an_index_that_can_not_be_written_fails_the_backup_and_names_its_folder() {
+    let (mut world, file) = (World::new(None).await, tempfile::NamedTempFile::new().unwrap());
+    let first = back_up(&world.open().await, 1, 0..3).await.unwrap();
+    world.options.index_folder = file.path().join("index");
+    let repository = world.open().await;
+    let error = back_up(&repository, 2, 0..200).await.unwrap_err().to_string();
+    assert!(error.contains(world.options.index_folder.to_str().unwrap()), "{error}");
+    assert_eq!(repository.latest().await.unwrap().unwrap().id, first.id);
+}
+
+#[test]
+fn a_flipped_bit_in_the_index_on_this_machine_is_noticed() {
+    let slot = pack::Slot { key: [2; 17], number: 1, hash: [3; 32], offset: 4, stored_bytes: 5, plain_bytes: 6 };
+    let (record, spill) = (slot.record(7), spill::Spill::new("unused".as_ref()));
+    assert_eq!(pack::Slot::of_record(&record, &spill), Ok((7, slot)));
+    for at in 0..record.len() {
+        let mut damaged = record;
+        damaged[at] ^= 1;
+        assert!(pack::Slot::of_record(&damaged, &spill).is_err(), "byte {at}");
+    }
 }

@@ -2,7 +2,7 @@
 
 use super::chain::{BackupId, Chain, Summary};
 use super::error::{Damage, Problem, Result, judged};
-use super::handle::{Repository, TRIES_MAX, contended, held, read_unnoted_chain};
+use super::handle::{Repository, TRIES_MAX, contended, read_unnoted_chain};
 use super::keys::PublicKey;
 use super::manifest::{self, MANIFESTS, MANIFESTS_AT_ONCE, Manifest};
 use super::pack::{self, PACKS, Pack, PackId, key_of};
@@ -105,7 +105,7 @@ impl Repository {
     }
 
     async fn verify_once(&self, chain: &Chain, only: Option<BackupId>) -> Result<Verified> {
-        held(&self.0.packs).clear();
+        self.forget_packs();
         let summaries = match only {
             Some(id) => std::slice::from_ref(chain.state.backup(id)?),
             None => &chain.state.backups,
@@ -139,9 +139,9 @@ impl Repository {
             manifest.selection.0.keys().filter_map(|id| checked.packs[id].clone()).collect();
         match judged(self.table(&checked.pack_files, manifest).await)? {
             Ok(table) => {
-                let mut named =
-                    manifest.contents.groups.iter().flat_map(|group| group.rows.iter().chain(&group.changes));
-                if !named.all(|id| table.find(&key_of(*id)).is_some()) {
+                let named = manifest.contents.groups.iter().flat_map(|group| group.rows.iter().chain(&group.changes));
+                let found: Result<Vec<bool>> = named.map(|id| Ok(table.find(&key_of(*id))?.is_some())).collect();
+                if found?.contains(&false) {
                     let damage = Damage::Corrupt("it lacks rows that it names");
                     problems.push(Problem { file: format!("backup {}", manifest.id), damage });
                 }
@@ -160,7 +160,7 @@ impl Repository {
     async fn check_pack(&self, pack: Result<Arc<Pack>, Problem>) -> Result<u64> {
         let pack = pack?;
         let file = self.target().read(&pack.file, 0..pack.file.bytes).await?;
-        (0..pack.slots.len()).try_for_each(|number| pack.open_checked(number, &file).map(drop))?;
+        pack.slots()?.iter().try_for_each(|slot| pack.open_checked(slot, &file).map(drop))?;
         Ok(pack.file.bytes)
     }
 }

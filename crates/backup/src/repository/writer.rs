@@ -1,20 +1,23 @@
 //! Writes a backup: collects blobs into packs, uploads several packs at once, and publishes them with a commit.
 
-use super::blob_table::Table;
+use super::blob_table::{Found, Table};
 use super::chain::{BackupId, Chain, State, Step, Summary};
 use super::error::{RepositoryError, Result, judged};
 use super::handle::{Repository, TRIES_MAX, contended, held};
 use super::keks::{KekOwner, prefix_of};
+use super::key_set::KeySet;
 use super::keys::SEAL_BYTES;
 use super::manifest::{self, Manifest};
-use super::pack::{self, BLOB_BYTES_MAX, BlobKey, OpenPack, SLOTS_MAX, blob_text, is_content, key_of};
+use super::pack::{
+    self, BLOB_BYTES_MAX, BlobKey, OpenPack, SLOT_BYTES, SLOTS_MAX, Slot, blob_text, is_content, key_of,
+};
 use super::target::Stored;
 use crate::contents::{BlobId, Contents, KekName, StripeName};
 use bytes::Bytes;
 use plinth_iam::kms::SecretKey;
 use plinth_iam::secret::{draw, sha256};
 use plinth_protocol::keys::encryption::KekScope;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
@@ -35,10 +38,30 @@ pub struct Written {
     pub stored_bytes: u64,
 }
 
+/// The blobs of a backup.
+struct Wanted {
+    /// A bit for each blob that the repository had at the start, by its position.
+    kept: Vec<u8>,
+    /// Those that it did not have.
+    added: KeySet,
+}
+
+impl Wanted {
+    fn keep(&mut self, position: u64) {
+        self.kept[position as usize / 8] |= 1 << (position % 8);
+    }
+
+    fn keeps(&self, position: u64) -> bool {
+        self.kept[position as usize / 8] >> (position % 8) & 1 == 1
+    }
+
+    fn count(&self) -> u64 {
+        self.added.count() + self.kept.iter().map(|bits| u64::from(bits.count_ones())).sum::<u64>()
+    }
+}
+
 #[derive(Default)]
 struct Work {
-    /// The blobs of the backup.
-    wanted: HashSet<BlobKey>,
     keks: BTreeMap<KekName, SecretKey>,
     /// The owner that each scope was first stored with.
     owners: BTreeMap<KekScope, KekOwner>,
@@ -75,6 +98,7 @@ pub struct Writer {
     parent: Option<BackupId>,
     /// What the repository had at the start.
     found: Table,
+    wanted: Mutex<Wanted>,
     forgotten: Vec<KekScope>,
     budget: Arc<Semaphore>,
     work: Mutex<Work>,
@@ -87,14 +111,20 @@ impl Repository {
     }
 
     pub(super) async fn writer_for(&self, state: &State, parent: Option<BackupId>) -> Result<Writer> {
-        let found = Table::new(self.usable_packs(state).await?, None);
+        let found = Table::new(self.usable_packs(state).await?, None, self.index_folder())?;
+        let wanted = Mutex::new(Wanted { kept: vec![0; found.count.div_ceil(8) as usize], added: self.key_set() });
         let mut work = Work::default();
         for (name, kek) in self.keks().await? {
             work.keks.insert(name, kek.key);
             work.owners.entry(name.scope).or_insert(kek.owner);
         }
         let (budget, work) = (Arc::new(Semaphore::new(BUDGET_BYTES)), Mutex::new(work));
-        Ok(Writer { repository: self.clone(), parent, found, forgotten: state.forgotten.clone(), budget, work })
+        Ok(Writer { repository: self.clone(), parent, found, wanted, forgotten: state.forgotten.clone(), budget, work })
+    }
+
+    /// Returns an empty set for as many blobs as the repository may have.
+    pub(crate) fn key_set(&self) -> KeySet {
+        KeySet::new(self.index_folder())
     }
 
     /// Writes a manifest for the chain's next link.
@@ -114,19 +144,24 @@ impl Repository {
 
 impl Writer {
     /// Returns whether a blob need not be put. It belongs to the backup only once it is kept.
-    pub fn has(&self, id: BlobId) -> bool {
+    pub fn has(&self, id: BlobId) -> Result<bool> {
         let key = key_of(id);
-        self.found.find(&key).is_some() || held(&self.work).wanted.contains(&key)
+        Ok(self.found.find(&key)?.is_some() || held(&self.wanted).added.contains(&key)?)
+    }
+
+    /// As [`Repository::key_set`].
+    pub(crate) fn key_set(&self) -> KeySet {
+        self.repository.key_set()
     }
 
     /// Returns whether the repository had any blob when this writer began.
     pub(crate) fn has_found_any(&self) -> bool {
-        self.found.slots().len() > 0
+        self.found.count > 0
     }
 
     /// Returns the SHA-256 of a blob that the repository had when this writer began.
-    pub(crate) fn found_hash(&self, id: BlobId) -> Option<[u8; 32]> {
-        self.found.find(&key_of(id)).map(|(pack, number)| pack.slots[number].hash)
+    pub(crate) fn found_hash(&self, id: BlobId) -> Result<Option<[u8; 32]>> {
+        Ok(self.found.find(&key_of(id))?.map(|found| found.slot.hash))
     }
 
     /// Reads the rows or changes with this SHA-256, if the repository had them when this writer began.
@@ -134,9 +169,9 @@ impl Writer {
     /// If their pack is damaged, it goes into quarantine, and this fails: the next writer stores them again.
     pub(crate) async fn found_content(&self, hash: &[u8; 32]) -> Result<Option<(BlobId, Bytes)>> {
         let id = BlobId::Content(self.repository.0.keys.content_id(hash));
-        let Some((pack, number)) = self.found.find(&key_of(id)) else { return Ok(None) };
-        let stored = self.repository.target().read(&pack.file, pack.slots[number].range()).await;
-        match stored.and_then(|stored| pack.open(number, stored.into())) {
+        let Some(Found { pack, slot, .. }) = self.found.find(&key_of(id))? else { return Ok(None) };
+        let stored = self.repository.target().read(&pack.file, slot.range()).await;
+        match stored.and_then(|stored| pack.open(&slot, stored.into())) {
             // A prune may have moved it.
             Err(error) if error.is_missing() => Ok(None),
             Err(RepositoryError::Damaged(problem)) => {
@@ -150,20 +185,25 @@ impl Writer {
     /// Makes a blob that is there already part of this backup too.
     pub fn keep(&self, id: BlobId) -> Result<()> {
         let key = key_of(id);
-        if self.keep_key(&key) {
+        if self.keep_key(&key)? {
             Ok(())
         } else {
             Err(RepositoryError::NotFound(format!("there is no {}", blob_text(&key))))
         }
     }
 
-    pub(super) fn keep_key(&self, key: &BlobKey) -> bool {
-        let is_found = self.found.find(key).is_some();
-        let mut work = held(&self.work);
-        if is_found {
-            work.wanted.insert(*key);
-        }
-        is_found || work.wanted.contains(key)
+    fn keep_key(&self, key: &BlobKey) -> Result<bool> {
+        let Some(found) = self.found.find(key)? else { return held(&self.wanted).added.contains(key) };
+        held(&self.wanted).keep(found.position);
+        Ok(true)
+    }
+
+    /// Keeps those of another pack's blobs that are there already, and returns the others.
+    pub(super) fn keep_or_lack(&self, slots: Vec<Slot>) -> Result<Vec<Slot>> {
+        slots
+            .into_iter()
+            .filter_map(|slot| self.keep_key(&slot.key).map(|is_kept| (!is_kept).then_some(slot)).transpose())
+            .collect()
     }
 
     /// Keeps all blobs of the parent. Returns false, and keeps none, if it is gone or lacks one: the backup must be a full one.
@@ -173,12 +213,16 @@ impl Writer {
             Err(RepositoryError::NotFound(_) | RepositoryError::Damaged(_)) => return Ok(false),
             other => other?,
         };
-        let table = reader.table();
-        let is_whole = table.slots().all(|slot| self.found.find(&slot.key).is_some());
-        if is_whole {
-            held(&self.work).wanted.extend(table.slots().map(|slot| slot.key));
+        let (table, mut find, mut wanted) = (reader.table(), self.found.finder(), held(&self.wanted));
+        let before = wanted.kept.clone();
+        for blob in table.blobs() {
+            let Some(position) = find(&blob?.slot.key)? else {
+                wanted.kept = before;
+                return Ok(false);
+            };
+            wanted.keep(position);
         }
-        Ok(is_whole)
+        Ok(true)
     }
 
     /// Adds rows or changes, compressed. Bytes that the repository has are not written again.
@@ -197,18 +241,18 @@ impl Writer {
         if plain.len() > BLOB_BYTES_MAX {
             return Err(RepositoryError::Invalid(format!("{} has more than {BLOB_BYTES_MAX} bytes", blob_text(&key))));
         }
-        if self.keep_key(&key) {
+        if self.keep_key(&key)? {
             return Ok(());
         }
         // Stripes are sealed or compressed already.
         let frame = is_content(&key).then(|| zstd::bulk::compress(plain, 1).expect("the level exists"));
         let stored = frame.as_deref().filter(|frame| frame.len() < plain.len()).unwrap_or(plain);
-        let share = (stored.len() + SEAL_BYTES).min(BUDGET_BYTES / 2) as u32;
+        let share = (stored.len() + SEAL_BYTES + SLOT_BYTES + size_of::<Slot>()).min(BUDGET_BYTES / 2) as u32;
         let permit = self.budget.clone().acquire_many_owned(share).await.expect("the budget is never closed");
         let pack_bytes = self.repository.0.options.pack_bytes.min(PACK_BYTES_MAX);
         let mut work = held(&self.work);
         work.check()?;
-        if !work.wanted.insert(key) {
+        if !held(&self.wanted).added.insert(&key)? {
             return Ok(());
         }
         if work.open.bytes.len() + stored.len() > pack_bytes || work.open.slots.len() == SLOTS_MAX {
@@ -339,17 +383,21 @@ impl Writer {
     /// Returns the manifest as it would be after this chain, and the files that it needs.
     async fn assemble(&self, chain: &Chain, contents: &Contents) -> Result<(Manifest, Vec<Stored>)> {
         let repository = &self.repository;
-        let mut table = Table::new(repository.usable_packs(&chain.state).await?, None);
-        {
-            let work = held(&self.work);
-            table.retain(|key| work.wanted.contains(key));
-            let lost = work.wanted.len() - table.slots().len();
+        let packs = repository.usable_packs(&chain.state).await?;
+        let table = {
+            let (wanted, mut find) = (held(&self.wanted), self.found.finder());
+            let is_wanted = |key: &BlobKey| {
+                find(key)?.map_or_else(|| wanted.added.contains(key), |position| Ok(wanted.keeps(position)))
+            };
+            let table = Table::filtered(packs, None, repository.index_folder(), is_wanted)?;
+            let lost = wanted.count() - table.count;
             if lost > 0 {
                 let text = format!("{lost} blobs of this backup were pruned or damaged meanwhile; run it again");
                 return Err(RepositoryError::Conflict(text));
             }
-        }
-        let (root, selection) = (table.root(), table.selection());
+            table
+        };
+        let (root, selection) = (table.root()?, table.selection()?);
         let used = table.packs.iter().filter(|pack| selection.0.contains_key(&pack.id));
         let mut files: Vec<Stored> = used.map(|pack| pack.file.clone()).collect();
         files.extend(chain.links.iter().map(|link| link.file.clone()));
@@ -364,8 +412,8 @@ impl Writer {
             parent: self.parent,
             root,
             created_ms: repository.now_ms().max(after_ms),
-            blobs: table.slots().len() as u64,
-            bytes: table.slots().map(|slot| u64::from(slot.plain_bytes)).sum(),
+            blobs: table.count,
+            bytes: table.plain_bytes,
             contents: contents.clone(),
             selection,
         };

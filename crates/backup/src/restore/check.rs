@@ -61,7 +61,7 @@ impl Source {
         }
         let _room = if reads { Some(self.room_for(body.stripes()).await) } else { None };
         for stripe in body.stripes() {
-            if !self.reader.has(BlobId::of_stripe(stripe)) {
+            if !self.reader.has(BlobId::of_stripe(stripe))? {
                 return Err(RestoreError::Damaged(format!("the source could not read the stripe {}", stripe.stripe)));
             }
             if reads {

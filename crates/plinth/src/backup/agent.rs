@@ -101,6 +101,7 @@ impl Agent {
             lock_days: section.lock_days,
             note: Some(Arc::new(Folder::new(self.settings.state.join("repositories").join(&section.name)))),
             skip_damaged: self.skip_damaged,
+            index_folder: self.settings.state.clone(),
             ..Options::default()
         }
     }

@@ -25,9 +25,11 @@ async fn written() -> Vec<(String, Vec<u8>)> {
     }
     let (target, name, bytes) = (Memory::default(), pack::name_of(&PACK), open.close(&keys, &PACK, START_MS));
     target.overwrite(&name, bytes.clone().into(), 0);
-    let pack = Pack::load(&target, &keys, PACK, target.list("").await.unwrap().remove(0)).await.unwrap();
-    let table = Table::new(vec![Arc::new(pack)], None);
-    let (root, selection, contents) = (table.root(), table.selection(), contents(1, rows_id));
+    let folder = Options::default().index_folder;
+    let indexes = pack::Indexes::new(&folder);
+    let pack = Pack::load(&target, &keys, PACK, target.list("").await.unwrap().remove(0), &indexes).await.unwrap();
+    let table = Table::new(vec![Arc::new(pack)], None, &folder).unwrap();
+    let (root, selection, contents) = (table.root().unwrap(), table.selection().unwrap(), contents(1, rows_id));
     let (id, parent) = (manifest::id_of(&root, &contents), Some(BackupId([4; 8])));
     let manifest = Manifest { id, parent, root, created_ms: START_MS, blobs: 3, bytes: 2206, contents, selection };
     let (manifest_name, kek_name) =
