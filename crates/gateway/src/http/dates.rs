@@ -13,7 +13,6 @@ pub struct Seconds(pub i64);
 
 const HTTP: StaticFormatDescription =
     format_description!("[weekday repr:short], [day] [month repr:short] [year] [hour]:[minute]:[second] GMT");
-const XML: StaticFormatDescription = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].000Z");
 const LOG: StaticFormatDescription =
     format_description!("[day]/[month repr:short]/[year]:[hour]:[minute]:[second] +0000");
 const AMZ: StaticFormatDescription = format_description!("[year][month][day]T[hour][minute][second]Z");
@@ -53,10 +52,15 @@ impl Seconds {
         self.format(HTTP)
     }
 
-    /// Writes `2015-10-21T07:28:00.000Z` as S3's XML does.
+    /// Writes `2015-10-21T07:28:00.000Z` as S3's XML does. A listing has one for each key, and the general formatter takes several
+    /// times as long.
     pub fn xml(self) -> [u8; 24] {
-        let mut out = [0; 24];
-        self.date_time().format_into(&mut &mut out[..], XML).expect("the form has 24 bytes");
+        let (at, mut out) = (self.date_time(), *b"0000-00-00T00:00:00.000Z");
+        let ((year, month, day), (hour, minute, second)) = (at.to_calendar_date(), at.to_hms());
+        let pairs = [(year / 100) as u8, (year % 100) as u8, month.into(), day, hour, minute, second];
+        for (place, pair) in [0, 2, 5, 8, 11, 14, 17].into_iter().zip(pairs) {
+            (out[place], out[place + 1]) = (b'0' + pair / 10, b'0' + pair % 10);
+        }
         out
     }
 
@@ -135,6 +139,15 @@ mod tests {
     use proptest::prelude::*;
 
     const AT: Seconds = Seconds(1_445_412_480);
+
+    #[test]
+    fn the_xml_form_is_that_of_the_general_formatter() {
+        let form = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].000Z");
+        for time in (PRINTABLE.0..PRINTABLE.1).step_by(30_000_001).chain([PRINTABLE.1, i64::MIN, i64::MAX]).map(Seconds)
+        {
+            assert_eq!(time.xml(), time.format(form).as_bytes());
+        }
+    }
 
     #[test]
     fn t1_headers_and_xml_show_the_same_instant() {
