@@ -91,6 +91,7 @@ class TestReleased:
             for upload in recorded["uploads"]:
                 callers.send("POST", upload["path"], {"uploadId": upload["id"]}, upload["document"].encode())
                 assert hashlib.sha256(callers.send("GET", upload["path"])[2]).hexdigest() == upload["sha256"]
+            until(lambda: all(shard["indexed"] for shard in cluster.command("shard", "list")["items"]), "the older rows are indexed")
             stripes = cluster.command("census", "run", "--wait")["stripes"]
             assert stripes.pop("whole") and not any(stripes.values()), stripes
             cluster.kill_all()

@@ -9,5 +9,6 @@ pub(crate) mod nodes;
 pub(crate) mod placement;
 pub(crate) mod pools;
 pub mod requests;
+pub(crate) mod shards;
 pub(crate) mod upgrade;
 pub(crate) mod voters;

@@ -6,7 +6,9 @@
 
 use crate::answer::{Answer, Either};
 use crate::bucket::{answers::*, list as buckets, quotas, requests::*, snapshots};
-use crate::cluster::{answers::*, certificates, disks, layout, nodes, placement, pools, requests::*, upgrade, voters};
+use crate::cluster::{
+    answers::*, certificates, disks, layout, nodes, placement, pools, requests::*, shards, upgrade, voters,
+};
 use crate::error::Error;
 use crate::events::{answers::*, queues, requests::*};
 use crate::gc::{answers::*, condemned, requests::*, status as gc};
@@ -124,6 +126,8 @@ operations! { operator, it:
         LocateDisk => DiskPlace, disks::locate(operator, &it.name);
         WipeDisk => DiskChange, disks::wipe(operator, &it.name, it.confirm.as_deref());
         ReturnDisk => DiskChange, disks::change(operator, &it.name, AdminRequest::ReturnDisk(it.name.clone()));
+
+        ListShards => ShardList, shards::list(operator);
 
         ListPools => PoolList, pools::list(operator);
         CreatePool => PoolChange, pools::create(operator, it);

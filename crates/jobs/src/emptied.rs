@@ -107,6 +107,7 @@ mod tests {
             leftovers: None,
             recovered: None,
             condemned: None,
+            index: None,
         };
         let is_over = |stat: &ShardStat| [false, true].map(|has_copies| super::is_over(stat, 3, has_copies));
         assert_eq!(is_over(&rest), [true, true]);

@@ -43,6 +43,9 @@ commands! {
         /// Pools: sets of disks with a code of their own, and the storage classes that use them.
         #[command(subcommand)]
         Pool(cluster::PoolCommand),
+        /// Object shards: the Raft groups that hold the metadata of objects.
+        #[command(subcommand)]
+        Shard(cluster::ShardCommand),
         /// Repair: which objects lack fragments, and which are lost.
         #[command(subcommand)]
         Repair(repair::RepairCommand),

@@ -728,6 +728,18 @@ record! {
         /// Stripes with damage records, and those of them that had too few fragments when the record was written.
         41 -> damaged: Option<u64>,
         42 -> damaged_lost: Option<u64>,
+        /// The state of the index of stripes; absent until it is begun.
+        43 -> index: Option<IndexState>,
+    }
+}
+
+record! {
+    /// How far a shard's index of stripes is.
+    #[derive(Copy)]
+    pub struct IndexState {
+        1 => is_complete: bool,
+        /// Until then: the objects and parts that have been gone through.
+        2 => rows: u64,
     }
 }
 

@@ -43,8 +43,35 @@ crate::kinds!(
     DiskChange,
     LayoutPlan,
     PoolList,
-    PoolChange
+    PoolChange,
+    ShardList
 );
+
+/// The answer of `plinth shard list`.
+#[derive(Serialize, JsonSchema)]
+pub struct ShardList {
+    pub items: Vec<Shard>,
+    /// Whether a majority of the metadata nodes confirmed this.
+    pub authoritative: bool,
+}
+
+/// An object shard. Its leader and its figures are null if it has not answered.
+#[derive(Serialize, JsonSchema)]
+pub struct Shard {
+    pub group: u64,
+    /// The lowest bucket id of its range.
+    pub first_bucket: String,
+    pub leader: Option<String>,
+    pub voters: Vec<String>,
+    /// Buckets that have objects in it.
+    pub buckets: Option<u64>,
+    pub objects: Option<u64>,
+    pub bytes: Option<u64>,
+    /// Whether its index of stripes is complete.
+    pub indexed: Option<bool>,
+    /// While the index is being filled: the objects and parts that have been gone through.
+    pub indexed_rows: Option<u64>,
+}
 
 /// The answer of `plinth pool list`.
 #[derive(Serialize, JsonSchema)]

@@ -341,6 +341,10 @@ fn split_size(text: &str) -> Result<u32, String> {
     u32::try_from(size(text)?).map_err(|_| "wanted a size up to that of a fragment".into())
 }
 
+/// The request of `plinth shard list`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ListShards;
+
 /// The request of `plinth pool list`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ListPools;

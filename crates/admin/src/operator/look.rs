@@ -139,13 +139,18 @@ impl Operator {
 
     /// Asks all object shards for their counts at the same time; those that don't answer are left out.
     pub async fn shard_stats(&self, look: &Look) -> Vec<ShardStat> {
+        self.stat_of_each_shard(look).await.into_iter().flatten().collect()
+    }
+
+    /// The same in the order of the map, with nothing for a shard that does not answer.
+    pub(crate) async fn stat_of_each_shard(&self, look: &Look) -> Vec<Option<ShardStat>> {
         if !look.confirmed {
-            return Vec::new();
+            return vec![None; look.map.shards.len()];
         }
         let until = Instant::now() + SHARD_TIME_MAX;
         let asked = look.map.shards.iter().map(|shard| self.client.query(shard.group, Query::ShardStat, until));
         let answers = futures_util::future::join_all(asked).await;
-        let stats = answers.into_iter().filter_map(|answer| match answer {
+        let stats = answers.into_iter().map(|answer| match answer {
             Ok(Reply::ShardStat(stat)) => Some(stat),
             _ => None,
         });

@@ -6,9 +6,10 @@ use crate::prepare::PrepareArgs;
 use plinth_admin::cluster::requests::{
     AddDisk, AddToPool, AddVoter, ApplyLayout, CheckStop, CheckUpgrade, ConfirmClock, CordonNode, CorruptDisk,
     CreatePool, CreateToken, DenyNode, Drain, FinalizeUpgrade, ListCertificates, ListDisks, ListNodes, ListPlans,
-    ListPools, ListTokens, LocateDisk, MapClass, PauseUpgrade, PlanLayout, RemoveNode, RemovePool, RemoveVoter,
-    ReplaceDisk, RetireDisk, ReturnDisk, RevokeCertificate, RevokeToken, ShowDisk, ShowLayout, ShowNode, ShowPlacement,
-    ShowRaft, ShowUpgrade, StartNode, StartUpgrade, StopNode, UncordonNode, UndenyNode, UnmapClass, WipeDisk,
+    ListPools, ListShards, ListTokens, LocateDisk, MapClass, PauseUpgrade, PlanLayout, RemoveNode, RemovePool,
+    RemoveVoter, ReplaceDisk, RetireDisk, ReturnDisk, RevokeCertificate, RevokeToken, ShowDisk, ShowLayout, ShowNode,
+    ShowPlacement, ShowRaft, ShowUpgrade, StartNode, StartUpgrade, StopNode, UncordonNode, UndenyNode, UnmapClass,
+    WipeDisk,
 };
 
 commands! {
@@ -117,6 +118,12 @@ commands! {
         Wipe(WipeDisk),
         /// Takes a disk back that was given up and works again, or that is being emptied.
         Return(ReturnDisk),
+    }
+
+    /// Shard commands.
+    pub enum ShardCommand {
+        /// Lists the object shards with their leaders, their sizes and the state of their index of stripes.
+        List(ListShards),
     }
 
     /// Pool commands.

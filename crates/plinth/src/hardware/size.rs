@@ -19,9 +19,10 @@ use std::time::Duration;
 
 /// Largest fragment of a cluster in bytes.
 const FRAGMENT_BYTES: u64 = crate::init::FRAGMENT_BYTES_CLUSTER as u64;
-/// Bytes of an object's rows on each metadata node, with a key of about 60 bytes, and of each further stripe.
-const ROW_BYTES: u64 = 350;
-const STRIPE_ROW_BYTES: u64 = 40;
+/// Bytes of an object's rows on each metadata node, with a key of about 60 bytes, and of each further stripe. Both
+/// include an entry of the index of stripes.
+const ROW_BYTES: u64 = 440;
+const STRIPE_ROW_BYTES: u64 = 130;
 /// The memory that the bench holds a gateway and a storage node to.
 const GATEWAY_MEMORY_BYTES: u64 = 768 << 20;
 /// With the largest budgets for readers and writers.

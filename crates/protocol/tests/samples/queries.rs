@@ -214,6 +214,7 @@ pub fn shard_stat() -> ShardStat {
         leftovers: None,
         recovered: None,
         condemned: None,
+        index: None,
     }
 }
 

@@ -13,6 +13,11 @@ pub fn samples(samples: &mut Samples) {
     let (lane, row) = (DeleteLane { index: 2, count: 8 }, Bytes::from_static(b"\x00row 1"));
     let divide = DivideJob { job: JobId(101), fence: 300, parts: vec![(row.clone(), jobs::progress())] };
     samples.record([lane]);
+    samples.record([IndexState { is_complete: true, rows: 300 }]);
+    samples.grown(
+        LEVEL,
+        ShardStat { index: Some(IndexState { is_complete: false, rows: 300 }), ..super::queries::shard_stat() },
+    );
     samples.record([divide.clone()]);
     samples.families([Command::Job(JobCommand::IndexStripes), Command::Job(JobCommand::DivideJob(divide))]);
     samples.grown(LEVEL, DueQuery { before: TIME, after: None, limit: 256, age_ms: None, lane: Some(lane) });

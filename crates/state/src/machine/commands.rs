@@ -434,8 +434,8 @@ fn moves_slots(change: &ChangePlacement) -> bool {
     change.add.iter().any(|pg| !pg.moved.is_empty())
 }
 
-/// Returns whether a command adds rows on behalf of a client: what is refused where voters have little room. Deletes,
-/// background work and what operators request to help pass.
+/// Returns whether a command adds rows on behalf of a client: what is refused where voters have little room. So is the
+/// filling of the index. Deletes, other background work and what operators request to help pass.
 pub fn grows(command: &Command) -> bool {
     match command {
         Command::Object(ObjectCommand::Transact(transaction)) => {
@@ -460,7 +460,7 @@ pub fn grows(command: &Command) -> bool {
             | ObjectCommand::PutPart(_)
             | ObjectCommand::CompleteUpload(_),
         )
-        | Command::Job(JobCommand::QueueCopies(_))
+        | Command::Job(JobCommand::QueueCopies(_) | JobCommand::IndexStripes)
         | Command::Job(JobCommand::FillClone(_) | JobCommand::RecoverKeys(_))
         | Command::Bucket(BucketCommand::CreateBucket(_)) => true,
         _ => false,

@@ -19,8 +19,8 @@ use plinth_protocol::cluster::map::{ClusterMap, NodeRecord};
 use plinth_protocol::cluster::map_changes::MapCursor;
 use plinth_protocol::meta::{
     AccessKeyList, BucketUsage, BucketsPage, BucketsQuery, CertificateList, DiskHistory, DueQuery, FillInPage,
-    FillInRow, JobList, JobsQuery, JoinTokenList, ObjectQuery, ObjectView, PartsPage, PartsQuery, Query, RefusalKind,
-    Reply, ShardStat, UploadQuery, VoterList,
+    FillInRow, IndexState, JobList, JobsQuery, JoinTokenList, ObjectQuery, ObjectView, PartsPage, PartsQuery, Query,
+    RefusalKind, Reply, ShardStat, UploadQuery, VoterList,
 };
 use plinth_protocol::object::{BucketRow, ObjectBody, PartRow, UploadRow};
 use plinth_protocol::stripe::{Owner, StripeRef};
@@ -376,7 +376,10 @@ fn shard_stat<V: View>(view: &V) -> Answered {
         cursor.step()?;
     }
     let count = |of: fn(&ShardRow) -> u64| shard.as_ref().map_or(0, of);
+    let filling: Option<rows::MoveSearch> = read(view, Family::State, row_keys::INDEX_FILL)?;
+    let rows = filling.and_then(|walk| walk.passed).unwrap_or(0);
     Ok(Reply::ShardStat(ShardStat {
+        index: shard.as_ref().and_then(|shard| shard.is_indexed).map(|is_complete| IndexState { is_complete, rows }),
         objects: count(|shard| shard.objects),
         object_bytes: count(|shard| shard.object_bytes),
         uploads: count(|shard| shard.uploads),

@@ -74,6 +74,7 @@ impl<V: View> Apply<'_, V> {
             return Ok(Outcome::Done);
         }
         let mut walk: MoveSearch = self.read(Family::State, row_keys::INDEX_FILL)?.unwrap_or_default();
+        walk.passed.get_or_insert(0);
         let (rows, is_done) = self.next_rows(&mut walk)?;
         for found in rows {
             found.open(|holder, stripes| self.index_stripes(holder, stripes))?;
@@ -120,7 +121,7 @@ impl<V: View> Apply<'_, V> {
                 bytes += row.len();
                 rows.push(Found { family: Family::Bodies, place: place.clone(), row });
             }
-            walk.after = Some(Bytes::from(place));
+            (walk.after, walk.passed) = (Some(Bytes::from(place)), walk.passed.map(|rows| rows + 1));
         }
         Ok((rows, is_done))
     }
@@ -132,6 +133,7 @@ impl<V: View> Apply<'_, V> {
             rows.push(Found { family: Family::Parts, place: place.to_vec(), row: row.to_vec() });
             Ok(rows.len() < ROWS_MAX && bytes < BYTES_MAX)
         })?;
+        walk.passed = walk.passed.map(|passed| passed + rows.len() as u64);
         walk.after = rows.last().map(|last| Bytes::copy_from_slice(&last.place));
         let is_done = rows.len() < ROWS_MAX && bytes < BYTES_MAX;
         Ok((rows, is_done))

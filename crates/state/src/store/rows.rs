@@ -293,6 +293,8 @@ record! {
         3 => lost: u64,
         /// The search goes through the index instead, in the placement groups that have changed.
         4 => by_index: bool,
+        /// The rows that the filling of the index has passed.
+        5 => passed: Option<u64>,
     }
 }
 

@@ -229,7 +229,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         is_searched: false,
     };
     let search =
-        MoveSearch { parts: true, after: Some(Bytes::from_static(b"row")), lost: 3, by_index: false };
+        MoveSearch { parts: true, after: Some(Bytes::from_static(b"row")), lost: 3, by_index: false, passed: None };
     let bad = vec![plinth_protocol::repair::damage::BadFragment { index: 3, disk: DiskId(7) }];
     let damage = rows::DamageRow { owner: full_owner(), bad, is_lost: true };
     let damaged = ShardRow { damaged: Some(41), damaged_lost: Some(42), ..shard.clone() };

@@ -126,6 +126,9 @@ fn a_pass_that_has_begun_without_the_index_ends_without_it() {
     let mut shard = filled(shard_without_index());
     let query = StripesQuery { from: StripeId(1), ..all_stripes() };
     let Reply::Stripes(first) = shard.query(Query::Stripes(query.clone())) else { panic!("no page") };
+    assert_eq!(shard.stat().index, None);
+    (0..4).for_each(|_| drop(shard.run(JobCommand::IndexStripes.into())));
+    assert_eq!(shard.stat().index, Some(IndexState { is_complete: false, rows: 12 }));
     fill_index(&mut shard);
     assert_eq!(first.rows.len() + pass(&shard, StripesQuery { after: first.next, ..query }).0.len(), 500);
 }
@@ -164,7 +167,7 @@ fn the_rows_of_level_14_are_those_of_the_golden_file() {
                 "moved-slots",
                 rows::encode(&MovedSlots { slots: vec![lost_slot(1, 2)], generation: 2, is_searched: true }),
             ),
-            ("search", rows::encode(&MoveSearch { by_index: true, ..MoveSearch::default() })),
+            ("search", rows::encode(&MoveSearch { by_index: true, passed: Some(300), ..MoveSearch::default() })),
         ],
     );
 }

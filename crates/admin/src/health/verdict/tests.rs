@@ -116,6 +116,7 @@ fn scene(storage: u64, k: u8, m: u8) -> Scene {
         leftovers: None,
         recovered: None,
         condemned: None,
+        index: None,
     };
     Scene { map, answers, shards: vec![stat], confirmed: true }
 }
