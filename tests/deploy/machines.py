@@ -32,11 +32,11 @@ def wait(is_done, what, seconds=180):
     until(is_done, what, seconds, every=0.5)
 
 
-def debian_root(folder):
+def debian_root(folder, more=()):
     """Makes the root once."""
     if not (folder / "ready").exists():
         shutil.rmtree(folder, ignore_errors=True)
-        run("unshare", "--mount", "debootstrap", "--variant=minbase", f"--include={PACKAGES}", "bookworm", folder)
+        run("unshare", "--mount", "debootstrap", "--variant=minbase", f"--include={','.join([PACKAGES, *more])}", "bookworm", folder)
         (folder / "ready").touch()
     return folder
 

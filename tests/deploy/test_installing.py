@@ -89,7 +89,8 @@ def through(request, tmp_path, machines, access):
 @pytest.fixture(scope="class")
 def machines(request, tmp_path_factory):
     assert os.geteuid() == 0, "namespaces and loop devices need root"
-    root, folder = debian_root(PACKAGING / "bookworm"), tmp_path_factory.mktemp("machines")
+    more = getattr(request.cls, "more_packages", [])
+    root, folder = debian_root(PACKAGING / "-".join(["bookworm", *more]), more), tmp_path_factory.mktemp("machines")
     run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", folder / "key")
     with network(), contextlib.ExitStack() as stack:
         made = [Machine(root, folder, number + 1, folder / "key") for number in range(request.cls.machine_count)]
@@ -181,6 +182,33 @@ class TestPackage:
             COMP_WORDS=(plinth upg) COMP_CWORD=1 COMP_TYPE=9; "${words[-2]}" plinth upg 2>/dev/null; echo "${COMPREPLY[@]}" """
         assert run("bash", "-c", press_tab, cwd=share, env={"PATH": f"{tmp_path}/usr/bin:/usr/bin"}) == "upgrade"
         run("rm", "-r", tmp_path / "usr")
+
+
+class TestRpm:
+    client = "RPM"
+    machine_count = 1
+    more_packages = ("rpm", "smartmontools")
+
+    def test_its_units_run_a_node_and_ask_the_drives_and_erasing_it_keeps_the_data(self, machines, package, tmp_path):
+        (machine,), folder = machines, "/var/lib/plinth/alone"
+        machine.put(run(PROJECT / "deploy/rpm/pack", package, tmp_path / "rpm", "w1.zstdio").splitlines()[-1], "/tmp/plinth.rpm")
+        # Debian's packages are not in rpm's database.
+        machine.sh("rpm --install --nodeps --force-debian /tmp/plinth.rpm")
+        assert machine.sh("systemctl is-enabled plinth.target") == "enabled"
+        machine.sh(f"plinth init single --data {folder}; chown -R plinth: {folder}; systemctl enable plinth@alone")
+        machine.sh("systemctl start plinth.target")
+        wait(lambda: machine.sh("systemctl is-active plinth@alone", code=None) == "active", "node")
+
+        shown = "systemctl show --value --property {} plinth-drives.service"
+        wait(lambda: machine.sh(shown.format("ExecMainExitTimestampMonotonic")) != "0", "run of the timer")
+        assert machine.sh(shown.format("Result")) == "success"
+        # The machine sees the host's drives in /sys and has no device for them, so smartctl answers with an error.
+        answers = machine.sh(f"nsenter --target {unit(machine, 'alone', 'MainPID')} --mount runuser -u plinth -- cat /run/plinth-drives/*")
+        assert '"severity": "error"' in answers
+
+        machine.sh("rpm --erase --force-debian plinth")
+        machine.sh("pgrep --exact plinth", code=1)
+        machine.sh(f"test -f {folder}/node.crt; test ! -e /usr/bin/plinth")
 
 
 class TestByHand:
