@@ -94,6 +94,15 @@ class TestSmallObjectsOnFlash(PoolTest):
         assert self.pools_of("later") == {"default"}
         assert all(self.s3.get_object(Bucket="lake", Key=key)["Body"].read() == body for key, body in bodies.items())
 
+    def test_disk_add_names_the_plan_of_the_pool_that_the_disk_joins(self):
+        cluster, folder = self.cluster, self.cluster.node("s1").folder
+        require_drive(folder)
+        # So no class of drive joins the default pool.
+        cluster.command("pool", "create", "second", "--code", "2+1", "--device", "hdd")
+        message = cluster.command("disk", "add", "--create", "s1", folder / "new")["message"]
+        (pool,) = (disk["pool"] for disk in cluster.command("disk", "list")["items"] if disk["name"] == "s1/d2")
+        assert message.endswith(f"plinth layout plan --pool {pool}")
+
     def test_a_drive_that_wears_out_is_named_by_its_serial_number(self, tmp_path):
         node = self.cluster.node("s1")
         require_drive(node.folder)
