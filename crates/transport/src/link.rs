@@ -190,14 +190,17 @@ impl TlsLink {
     /// Returns the connections to a peer. One that moved is a new one, unless it can be reached still: callers whose
     /// maps differ in its address must not take its connections from each other.
     fn lanes(&self, peer: &Peer) -> Arc<PeerLanes> {
-        let known = self.peers.read().unwrap_or_else(PoisonError::into_inner).get(&peer.node).cloned();
-        if let Some(lanes) = known
-            && (lanes.peer.address == peer.address || lanes.is_connected())
-        {
+        let usable = |peers: &HashMap<NodeId, Arc<PeerLanes>>| {
+            peers.get(&peer.node).filter(|lanes| lanes.peer.address == peer.address || lanes.is_connected()).cloned()
+        };
+        if let Some(lanes) = usable(&self.peers.read().unwrap_or_else(PoisonError::into_inner)) {
             return lanes;
         }
-        let lanes = Arc::new(PeerLanes::new(peer.clone(), self.counters.peer(peer.node)));
-        self.peers.write().unwrap_or_else(PoisonError::into_inner).insert(peer.node, lanes.clone());
+        // Another thread may have come first. Two sets of connections would double the peer's bytes in flight.
+        let mut peers = self.peers.write().unwrap_or_else(PoisonError::into_inner);
+        let lanes =
+            usable(&peers).unwrap_or_else(|| Arc::new(PeerLanes::new(peer.clone(), self.counters.peer(peer.node))));
+        peers.insert(peer.node, lanes.clone());
         lanes
     }
 
