@@ -29,6 +29,7 @@ def pytest_addoption(parser):
         "--shards", metavar="N", type=int, default=os.environ.get("PLINTH_SHARDS", "1"),
         help="object shards of each cluster (PLINTH_SHARDS, else 1)",
     )
+    parser.addoption("--split-every", metavar="SECONDS", type=float, default=0, help="splits the largest shard of each cluster so often")
     parser.addoption("--endpoint", metavar="URL", help="an S3 server that runs already; keys from the environment")
     parser.addoption("--rust-clients", metavar="PROGRAM", help="the driver of the Rust SDKs")
     parser.addoption("--tools", metavar="FOLDER", help="where make has put other people's servers, engines and models")
@@ -40,7 +41,7 @@ def pytest_configure(config):
     # On CI pytest prints differences whole. Between objects of megabytes that takes hours.
     os.environ.pop("CI", None)
     os.environ.pop("BUILD_NUMBER", None)
-    Cluster.shards = config.getoption("shards")
+    Cluster.shards, Cluster.split_every = config.getoption("shards"), config.getoption("split_every")
     if program := config.getoption("plinth"):
         ANSWER_CHECKS[str(pathlib.Path(program).resolve())] = answers.check
         if file := config.getoption("ran"):

@@ -216,6 +216,15 @@ const SCENARIOS: &[Scenario] = &[
         shape: images,
     },
     Scenario {
+        name: "power-cut-split",
+        play: power::cut_split,
+        does: "cuts the power of all nodes while a shard splits",
+        proves: "a split that is cut short ends by itself, and loses nothing",
+        needs: Needs::Images,
+        tags: &[Tag::Power],
+        shape: images,
+    },
+    Scenario {
         name: "node-loss",
         play: processes::node_loss,
         does: "keeps one storage node dead, then one paused",

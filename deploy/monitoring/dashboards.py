@@ -235,6 +235,8 @@ METADATA = {
         graph("Commits, p99", "s", p99("raft_commit_duration_seconds", "instance, kind")),
         graph("Lag of voters", "s", value("raft_peer_lag_seconds", "peer")),
         graph("Load of groups", "ops", mutations=rate("meta_mutations_total", "group"), reads=rate("meta_reads_total", "group")),
+        graph("Shards", "short", value("shards", "state")),
+        graph("Objects of the largest shard", "short", value("shard_objects_max")),
         graph(
             "Log", "ops", entries=rate("raft_entries_total"), records=rate("raft_log_records_total"),
             syncs=rate("raft_log_syncs_total"), read_rounds=rate("raft_read_rounds_total"),

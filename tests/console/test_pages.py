@@ -126,6 +126,19 @@ class TestPages:
         tab.press("Resume", within=tab.row("repair"))
         assert repair()["state"] != "paused"
 
+    def test_the_ranges_of_the_shards_are_shown_with_their_sizes(self, cluster, console, tab):
+        s3, hostile = s3_of(cluster), "m<script>alert(1)</script>"
+        s3.make_bucket("cut")
+        for key in ("a", "x", "y", "z"):
+            s3.put("cut", key, b"bytes")
+        cluster.command("shard", "split", "--bucket", "cut", "--key", hostile, "--wait")
+        cluster.command("shard", "split", "--bucket", "cut", "--key", "zz", "--wait")
+        console.start()
+        tab.enter("technical")
+        tab.follow("Shards")
+        assert tab.row(f"cut/{hostile}").locator("td").all_inner_texts()[-4:-1] == ["3", "15 B", "m1"]
+        tab.look("shards")
+
     def test_capacity_has_a_forecast(self, cluster, console, tab):
         # Ten days, with 100 MiB more on each. The last sample is not followed by one of the empty cluster for an hour.
         now_ms, file = int(time.time() * 1000), console.folder / "data/capacity.json"

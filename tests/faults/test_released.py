@@ -20,6 +20,7 @@ from ports import PORTS_MAX, turn_at
 
 # The clock of the test begins so long after the archive was made.
 LATER_SECONDS = 60
+SPLITS = 4
 # By subresource, elements that only 02a86df has shown: a checksum that the upload has not asked for, and an empty prefix.
 SHOWN_BY_LEVEL_ONE = {"uploadId": ["ChecksumAlgorithm", "ChecksumType", "Part/ChecksumCRC64NVME"], "uploads": ["Prefix"]}
 
@@ -58,6 +59,16 @@ def assert_all_is_there(cluster, callers, recorded):
         assert narrowed(cluster.command(*command["words"]), command["answer"]) == command["answer"], command["words"]
 
 
+def split(cluster, recorded):
+    """Splits the largest shard a few times. Of the recorded answers, only the shard of a bucket may change."""
+    for _ in range(SPLITS):
+        largest = max(cluster.command("shard", "list")["items"], key=lambda shard: shard["objects"])
+        cluster.command("shard", "split", largest["group"], "--wait")
+    for command in recorded["commands"]:
+        for bucket in command["answer"]["items"] if command["words"] == ["bucket", "list"] else []:
+            bucket.pop("shard", None)
+
+
 class TestReleased:
     client = "data of a release"
 
@@ -67,7 +78,7 @@ class TestReleased:
             yield request.param
 
     @pytest.mark.seconds(25)
-    def test_it_opens_is_upgraded_and_is_restored(self, name, plinth, new_cluster, tmp_path, monkeypatch):
+    def test_it_opens_is_upgraded_is_split_and_is_restored(self, name, plinth, new_cluster, tmp_path, monkeypatch):
         recorded, root = recorded_of(name), tmp_path / "archive"
         archives.unpack(name, root)
         credentials = json.loads((root / archives.CREDENTIALS).read_text())
@@ -87,6 +98,8 @@ class TestReleased:
                 assert finalized["feature_level"] == level_of(plinth)
             cluster.kill_all()
             cluster.start(cluster.nodes)
+            assert_all_is_there(cluster, callers, recorded)
+            split(cluster, recorded)
             assert_all_is_there(cluster, callers, recorded)
             for upload in recorded["uploads"]:
                 callers.send("POST", upload["path"], {"uploadId": upload["id"]}, upload["document"].encode())

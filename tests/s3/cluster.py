@@ -21,6 +21,7 @@ import urllib.request
 import loopback
 from polling import polls
 from ports import PORTS_MAX, free_ports, release
+from splitter import Splitter
 
 READY_SECONDS_MAX = 60
 STOP_SECONDS_MAX = 20
@@ -135,6 +136,9 @@ class Cluster:
 
     # Object shards of new clusters; the option --shards of the tests sets it.
     shards = 1
+    # Seconds between splits of the largest shard; the option --split-every of the tests sets it.
+    split_every = 0
+    splitter = None
     # For subclasses that claim no ports.
     base_port = 0
 
@@ -196,6 +200,9 @@ class Cluster:
         for node in nodes:
             node.start()
         self.wait_ready(nodes)
+        if self.split_every and not self.splitter:
+            self.splitter = Splitter(self.plinth, self.profile, self.split_every)
+            self.splitter.start()
 
     def set_retention(self, seconds):
         """Has deleted data kept for so long. Metadata nodes and gateways that run are restarted."""
@@ -323,6 +330,9 @@ class Cluster:
             node.process.wait()
 
     def close(self, failed=False):
+        if self.splitter:
+            self.splitter.stop()
+            print(f"Shards were split {self.splitter.splits} times")
         for node in self.nodes:
             if node.is_running():
                 node.resume()

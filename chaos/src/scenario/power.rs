@@ -2,6 +2,7 @@
 
 use super::storage::{exchange_if_failing, replace_disk};
 use crate::cluster::Role;
+use crate::cluster::operator::{Operator, each};
 use crate::disk::{self, Grade, Survivors};
 use crate::error::{Error, Result};
 use crate::fault::Fault;
@@ -18,6 +19,8 @@ const STALLED_FLUSH: disk::Fault = disk::Fault::SlowFlush(Duration::from_secs(2)
 /// Cuts that follow each other before the cluster may serve again.
 const RECOVERY_CUTS: usize = 4;
 const RECOVERY_FLUSH: disk::Fault = disk::Fault::SlowFlush(Duration::from_millis(100));
+/// Cuts that must come before the command of a split has returned.
+const SPLITS_CUT_MIN: usize = 3;
 const SURVIVORS: [Survivors; 3] = [Survivors::None, Survivors::Sectors, Survivors::Blocks];
 
 fn drive(run: &mut Run, node: &str, fault: disk::Fault, share: f64) -> Fault {
@@ -82,6 +85,49 @@ pub(super) fn cut_recovery(run: &mut Run) -> Result<()> {
         round += 1;
     }
     Ok(())
+}
+
+pub(super) fn cut_split(run: &mut Run) -> Result<()> {
+    run.watch = None;
+    let (mut cut_short, mut round) = (0, 0);
+    while (run.goes_on(round, 4) || cut_short < SPLITS_CUT_MIN) && round < CUTS_MAX {
+        run.hold(1.0)?;
+        let shards = run.request(&["shard", "list"])?;
+        let largest = each(&shards["items"]).max_by_key(|shard| shard["objects"].as_u64());
+        let shard = largest.map_or(String::new(), |shard| shard["group"].to_string());
+        // Slow flushes give the cut a chance to fall between any two steps of the split.
+        let (seed, seconds) = (run.seed(), run.rng.random_range(0.2..2.5));
+        let slow = run.inject(Fault::Drive(run.cluster.of_role(Role::Meta), RECOVERY_FLUSH, 1.0, seed))?;
+        let operator = Operator::of(&run.cluster);
+        let split = std::thread::spawn(move || operator.ask(&["shard", "split", &shard, "--wait"]));
+        run.hold(seconds)?;
+        let is_under_way = !split.is_finished();
+        let off = run.inject(Fault::PowerCut(run.cluster.names(), Grade::DriveCache(SURVIVORS[round % 3]), seed))?;
+        run.heal(slow)?;
+        let on = run.heal(off)?;
+        run.writes_resume(on)?;
+        run.all_ready()?;
+        // The command may fail with the cut. Whatever it has planned is finished without it.
+        drop(split.join());
+        run.expect("no split is unfinished", |run| shard_count_at_rest(run).is_some())?;
+        let has_split = shard_count_at_rest(run) > Some(each(&shards["items"]).count());
+        cut_short += usize::from(is_under_way && has_split);
+        round += 1;
+    }
+    run.note(format!("{cut_short} of {round} cuts fell into a split"));
+    if cut_short < SPLITS_CUT_MIN {
+        return Err(Error::Unproved("too few cuts fell into a split".into()));
+    }
+    Ok(())
+}
+
+/// Returns how many shards there are, if each has a leader and none splits.
+fn shard_count_at_rest(run: &Run) -> Option<usize> {
+    let shards = run.operator.ask(&["shard", "list"]).ok()?;
+    let is_at_rest = |shard: &serde_json::Value| {
+        shard["leader"].is_string() && shard["splits_into"].is_null() && shard["trimmed_rows"].is_null()
+    };
+    each(&shards["items"]).all(is_at_rest).then(|| each(&shards["items"]).count())
 }
 
 pub(super) fn cut_one(run: &mut Run) -> Result<()> {

@@ -128,6 +128,7 @@ operations! { operator, it:
         ReturnDisk => DiskChange, disks::change(operator, &it.name, AdminRequest::ReturnDisk(it.name.clone()));
 
         ListShards => ShardList, shards::list(operator);
+        SplitShard => ShardSplit, shards::split(operator, it);
 
         ListPools => PoolList, pools::list(operator);
         CreatePool => PoolChange, pools::create(operator, it);

@@ -113,7 +113,8 @@ impl Voter {
         if !is_timed {
             return Ok(reply.to_bytes());
         }
-        let timed = TimedReply { time: HybridTime::from_millis(GROUP_MS), reply: reply.to_bytes(), no_room: None };
+        let timed =
+            TimedReply { time: HybridTime::from_millis(GROUP_MS), reply: reply.to_bytes(), no_room: None, child: None };
         Ok(Reply::Timed(timed).to_bytes())
     }
 }

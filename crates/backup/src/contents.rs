@@ -7,6 +7,7 @@
 
 use plinth_iam::secret::sha256;
 use plinth_protocol::backup::archive::{ArchivedEntry, Location, RowChange};
+use plinth_protocol::cluster::ranges::ShardRange;
 use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::wire::{Wire, WireError};
@@ -89,6 +90,8 @@ record! {
         3 => changes: Vec<BlobId>,
         /// The number of the entry that follows the last one of `changes`.
         4 => next_entry: u64,
+        /// Once a shard of the cluster has split: the keys that count. A new shard begins with its parent's rows and changes.
+        5 => range: Option<ShardRange>,
     }
 }
 

@@ -11,6 +11,7 @@
 //! moves the bytes.
 
 mod copier;
+mod groups;
 mod outcome;
 mod rows;
 mod start;
@@ -27,11 +28,14 @@ use plinth_client::Client;
 use plinth_env::Backoff;
 use plinth_iam::recipient::RecipientKey;
 use plinth_protocol::backup::archive::{ArchiveCommand, ArchiveMark, ArchiveQuery, BindGrant, ConfirmCopy};
+use plinth_protocol::cluster::map::ClusterMap;
 use plinth_protocol::meta::{Outcome, Query, Reply};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, NodeId};
 use rows::{QUERY_TIME_MAX, RowCopy, ask};
 use start::{Standing, Start};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -39,6 +43,8 @@ use tokio::time::Instant;
 const CHANGES_BYTES_MAX: u64 = 1 << 20;
 /// Blobs of changes after which the next backup is a full one, unless the rows have more. A restore replays them all.
 const CHANGE_BLOBS_MAX: usize = 1_000;
+/// Blobs of rows that several shards may share, beyond one sharer each, before the next backup is a full one.
+const SHARED_BLOBS_MAX: usize = 1_000;
 /// Pauses before the groups are marked again, while the time of one is behind that of another.
 const MARK_BACKOFF: Backoff = Backoff::unbounded(2);
 
@@ -67,14 +73,7 @@ pub async fn pull_with_progress(
     options: PullOptions,
     progress: &watch::Sender<Progress>,
 ) -> Result<Pulled, PullError> {
-    let pull = Pull {
-        client,
-        repository,
-        options,
-        progress,
-        groups: client.all_groups(),
-        recipient: repository.recipient_key(),
-    };
+    let pull = Pull { client, repository, options, progress, recipient: repository.recipient_key() };
     let pulled = Box::pin(pull.run()).await;
     let failure = match &pulled {
         Ok(pulled) => match pulled.manifest.contents.unreadable.len() {
@@ -100,24 +99,37 @@ struct Pull<'a> {
     repository: &'a Repository,
     options: PullOptions,
     progress: &'a watch::Sender<Progress>,
-    groups: Vec<GroupId>,
     recipient: RecipientKey,
 }
 
-/// A mark of each group.
-struct Marks(Vec<ArchiveMark>);
+/// A mark of each group, all made while the shards had the ranges of one map.
+struct Marks {
+    map: Arc<ClusterMap>,
+    marks: Vec<ArchiveMark>,
+}
+
+/// Returns the groups of a map in the order of their ids.
+fn groups_of(map: &ClusterMap) -> Vec<GroupId> {
+    Vec::from_iter(BTreeSet::from_iter(map.shards.iter().map(|shard| shard.group).chain([GROUP_SYSTEM])))
+}
 
 impl Marks {
+    /// Returns the contents of each group, with those that were split off since some contents were read.
+    fn continued(&self, known: &[GroupContents]) -> Result<Vec<GroupContents>, PullError> {
+        groups::continued(known, &self.map.shards, &groups_of(&self.map))
+            .ok_or_else(|| unexpected("Map, with an unknown shard"))
+    }
+
     /// Returns the end of the last whole millisecond that no group has a later entry of. Within a millisecond, the times of two
     /// groups have no order.
     fn complete_to(&self) -> HybridTime {
-        let earliest = self.0.iter().map(|mark| mark.time.millis()).min().unwrap_or(0);
+        let earliest = self.marks.iter().map(|mark| mark.time.millis()).min().unwrap_or(0);
         HybridTime(HybridTime::from_millis(earliest).0.saturating_sub(1))
     }
 
     /// Returns a time after all of them.
     fn all_passed(&self) -> HybridTime {
-        HybridTime::from_millis(self.0.iter().map(|mark| mark.time.millis()).max().unwrap_or(0) + 1)
+        HybridTime::from_millis(self.marks.iter().map(|mark| mark.time.millis()).max().unwrap_or(0) + 1)
     }
 }
 
@@ -134,7 +146,7 @@ impl Pull<'_> {
         self.bind(&standings).await?;
         let (manifest, why_full) = match last {
             None => (self.full(None).await?, Some("it is the first backup".into())),
-            Some(last) => match start::decide(&last.contents, &standings) {
+            Some(last) => match start::decide(&last.contents, &standings, &self.client.map().shards) {
                 Start::Refuse(_) if self.options.is_anew => {
                     (self.full(None).await?, Some("the cluster does not know of the last backup".into()))
                 }
@@ -180,15 +192,18 @@ impl Pull<'_> {
 
     fn why_full(&self, last: &Contents) -> Option<&'static str> {
         let count = |of: fn(&GroupContents) -> usize| last.groups.iter().map(of).sum::<usize>();
+        let distinct = BTreeSet::from_iter(last.groups.iter().flat_map(|group| &group.rows)).len();
         match count(|group| group.changes.len()) >= count(|group| group.rows.len()).max(CHANGE_BLOBS_MAX) {
             _ if self.options.is_full || self.options.is_anew => Some("that was asked for"),
             true => Some("the changes since the last full backup have become many"),
+            // A restore replays the rows of a parent once for each of its halves.
+            false if count(|group| group.rows.len()) > SHARED_BLOBS_MAX + 2 * distinct => Some("shards have split"),
             false => None,
         }
     }
 
     async fn standings(&self) -> Result<Vec<Standing>, Failure> {
-        try_join_all(self.groups.iter().map(|group| self.standing(*group))).await
+        try_join_all(self.client.all_groups().into_iter().map(|group| self.standing(group))).await
     }
 
     async fn standing(&self, group: GroupId) -> Result<Standing, Failure> {
@@ -204,9 +219,15 @@ impl Pull<'_> {
             Outcome::Marked(mark) => Ok(mark),
             _ => Err(unexpected("MarkArchive")),
         };
-        let marks = try_join_all(self.groups.iter().copied().map(mark)).await?;
-        marks.iter().try_for_each(|mark| times::check_mark(mark.time, self.repository.now_ms()))?;
-        Ok(Marks(marks))
+        loop {
+            let map = self.client.map();
+            let marks = try_join_all(groups_of(&map).into_iter().map(mark)).await?;
+            marks.iter().try_for_each(|mark| times::check_mark(mark.time, self.repository.now_ms()))?;
+            // By now the client knows of every split before these marks.
+            if self.client.map().shards.len() == map.shards.len() {
+                return Ok(Marks { map, marks });
+            }
+        }
     }
 
     /// Returns marks up to which the archive is complete beyond this time.
@@ -243,14 +264,7 @@ impl Pull<'_> {
         // An honest cluster with a wrong clock hears of it before all is copied.
         times::check_earliest(begin.all_passed(), began_ms)?;
         let mut copier = self.copier(None).await?;
-        let mut groups = Vec::new();
-        for (&group, mark) in self.groups.iter().zip(&begin.0) {
-            let mut of = GroupContents { group, rows: Vec::new(), changes: Vec::new(), next_entry: mark.next_entry };
-            let (client, progress) = (self.client, self.progress);
-            RowCopy { client, progress, copier: &mut copier, group, blobs: &mut of.rows }.run().await?;
-            groups.push(of);
-        }
-        let earliest = self.marks(ArchiveCommand::MarkArchive).await?.all_passed();
+        let (groups, earliest) = self.copy_rows(&mut copier, begin).await?;
         times::check_earliest(earliest, began_ms)?;
         let end = self.marks_after(earliest).await?;
         let (map, latest) = (self.client.map(), end.complete_to());
@@ -272,6 +286,34 @@ impl Pull<'_> {
             self.incremental(last, &end).await?;
         }
         copier.commit(contents).await
+    }
+
+    /// Copies the rows of every group. Returns them with a time after the last page.
+    async fn copy_rows(
+        &self,
+        copier: &mut Copier<'_>,
+        mut marks: Marks,
+    ) -> Result<(Vec<GroupContents>, HybridTime), PullError> {
+        let begun = |(group, mark): (GroupId, &ArchiveMark)| GroupContents {
+            group,
+            rows: Vec::new(),
+            changes: Vec::new(),
+            next_entry: mark.next_entry,
+            range: None,
+        };
+        let (mut groups, mut read) =
+            (Vec::from_iter(groups_of(&marks.map).into_iter().zip(&marks.marks).map(begun)), BTreeSet::new());
+        // A shard that has split while it was read has left the other half out.
+        while groups.len() > read.len() {
+            for of in groups.iter_mut().filter(|of| read.insert(of.group)) {
+                let (client, progress, group) = (self.client, self.progress, of.group);
+                of.rows.clear();
+                RowCopy { client, progress, copier, group, blobs: &mut of.rows }.run().await?;
+            }
+            marks = self.marks(ArchiveCommand::MarkArchive).await?;
+            groups = marks.continued(&groups)?;
+        }
+        Ok((groups, marks.all_passed()))
     }
 
     /// Returns nothing if the repository lacks some of the parent.
@@ -298,7 +340,8 @@ impl Pull<'_> {
 
     /// Copies the archive up to the marks, and makes all that was copied durable.
     async fn finish(&self, copier: &mut Copier<'_>, contents: &mut Contents, end: &Marks) -> Result<(), PullError> {
-        for (of, mark) in contents.groups.iter_mut().zip(&end.0) {
+        contents.groups = end.continued(&contents.groups)?;
+        for (of, mark) in contents.groups.iter_mut().zip(&end.marks) {
             self.copy_changes(copier, of, mark.next_entry).await?;
         }
         copier.drain().await?;

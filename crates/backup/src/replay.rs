@@ -54,11 +54,13 @@ impl Keys {
 
 /// Returns whether a backup has the rows and all changes of another.
 fn extends(later: &Contents, first: &Contents) -> bool {
-    let goes_on = |(later, first): (&GroupContents, &GroupContents)| {
-        (later.group, &later.rows) == (first.group, &first.rows) && later.changes.starts_with(&first.changes)
+    let goes_on = |first: &GroupContents| {
+        let mut same = later.groups.iter().filter(|later| (later.group, &later.rows) == (first.group, &first.rows));
+        same.any(|later| later.changes.starts_with(&first.changes))
     };
-    (later.earliest, later.groups.len()) == (first.earliest, first.groups.len())
-        && later.groups.iter().zip(&first.groups).all(goes_on)
+    // A later backup with more shards would have to be believed about whose keys are whose.
+    let ranges = |of: &'_ Contents| Vec::from_iter(of.groups.iter().map(|group| group.range.clone()));
+    later.earliest == first.earliest && ranges(later) == ranges(first) && first.groups.iter().all(goes_on)
 }
 
 /// Returns the oldest backup that can restore a time, and that time; without one, the latest time of all.
@@ -162,7 +164,10 @@ async fn replay(
     scratch: &Scratch,
     places: Option<&Places>,
 ) -> Result<plinth_state::Reader<Database>> {
-    let machine = scratch(contents.group).and_then(|database| Machine::open(database, contents.group));
+    let machine = scratch(contents.group).and_then(|database| {
+        contents.range.iter().try_for_each(|range| plinth_state::confine(&database, range.clone()))?;
+        Machine::open(database, contents.group)
+    });
     let machine = machine.map_err(scratch_error)?;
     let ids = match places {
         Some(places) => {
@@ -247,7 +252,9 @@ impl Replayed {
             groups.iter().find(|it| it.group == GROUP_SYSTEM).ok_or_else(|| damaged("it lacks the system group"))?;
         let mut replayed = Replayed { system: replay(reader, system, at, scratch, None).await?, shards: Vec::new() };
         let places = places_of(&replayed.buckets()?, needed);
-        for shard in groups.iter().filter(|it| it.group != GROUP_SYSTEM) {
+        let mut shards = Vec::from_iter(groups.iter().filter(|it| it.group != GROUP_SYSTEM));
+        shards.sort_by_key(|it| it.range.as_ref().map(|range| range.start.place()));
+        for shard in shards {
             replayed.shards.push(replay(reader, shard, at, scratch, places.as_ref()).await?);
         }
         Ok(replayed)
@@ -298,10 +305,12 @@ impl Replayed {
     /// Returns whether the bucket is a clone that had not been filled yet.
     pub fn is_incomplete(&self, bucket: BucketId) -> Result<bool> {
         let mut is_incomplete = false;
-        // Only the shard that has its keys ever says that it is ready.
         for shard in &self.shards {
+            // A shard with a range answers only if it has keys of the bucket. Of the others, only that one says that it is ready.
+            let has_range = shard.part().map_err(scratch_error)?.range.is_some();
             match ask(shard, &Query::Derivation(bucket))? {
-                Reply::Derivation(derived) if derived.is_ready => return Ok(false),
+                Reply::Derivation(derived) if derived.is_ready && !has_range => return Ok(false),
+                Reply::Derivation(derived) if derived.is_ready => {}
                 Reply::Derivation(_) => is_incomplete = true,
                 _ => {}
             }
@@ -384,7 +393,9 @@ impl Versions<'_> {
         let page = match ask(shard, &Query::Versions(self.query.clone()))? {
             Reply::Versions(page) => page,
             // Its deletion had found it empty there, or it is a clone that lies in another shard.
-            Reply::Absent(RefusalKind::NoSuchBucket | RefusalKind::BucketNotReady) => Default::default(),
+            Reply::Absent(RefusalKind::NoSuchBucket | RefusalKind::BucketNotReady | RefusalKind::WrongShard) => {
+                Default::default()
+            }
             _ => return Err(unexpected()),
         };
         let last = page.entries.last().map(|last| (last.key.clone(), last.row.modified));

@@ -83,8 +83,10 @@ impl Client {
 
     /// Commits a grant or its revocation in every group. After a failure it is to be repeated.
     pub async fn tell_all_groups(&self, command: ArchiveCommand) -> Result<(), Failure> {
-        for group in self.all_groups() {
+        let mut next = Some(GROUP_SYSTEM);
+        while let Some(group) = next {
             self.change_archive(group, command.clone()).await?;
+            next = self.next_shard(next);
         }
         Ok(())
     }

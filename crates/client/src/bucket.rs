@@ -3,7 +3,9 @@
 
 pub(crate) mod cache;
 pub(crate) mod configuration;
+pub(crate) mod free_room;
 pub(crate) mod list;
+pub(crate) mod quota_room;
 #[doc(hidden)]
 pub mod saga;
 pub(crate) mod snapshots;
@@ -16,6 +18,7 @@ use plinth_protocol::iam::BucketAccess;
 use plinth_protocol::meta::{
     BucketsPage, BucketsQuery, Command, CreateBucket, LIST_ENTRIES_MAX, Outcome, Query, Reply,
 };
+use plinth_protocol::object::versions::VersionsQuery;
 use plinth_protocol::object::{BucketRow, BucketState};
 use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM, GroupId};
 use saga::Groups;
@@ -150,9 +153,34 @@ impl Client {
     /// `NoSuchBucket`, also where another bucket has the name by now, or `BucketNotEmpty`.
     pub async fn delete_bucket(&self, name: &str, bucket: BucketId) -> Result<Outcome, Failure> {
         self.check_numbers()?;
+        // A shard with an empty part would close the bucket, and drop its uploads, before another one refuses. The listing
+        // comes first, since it also brings the splits that the map lacks.
+        let may_be_cut = self.map().has(plinth_protocol::cluster::map::Feature::Splits);
+        if may_be_cut && self.has_versions(bucket).await && self.shards_of(bucket).await?.len() > 1 {
+            return Ok(saga::not_empty("objects are left"));
+        }
+        self.delete_checked_bucket(name, bucket).await
+    }
+
+    async fn delete_checked_bucket(&self, name: &str, bucket: BucketId) -> Result<Outcome, Failure> {
         let outcome = saga::delete(&self.groups(), name, bucket).await;
         self.inner.buckets.forget(name);
         outcome
+    }
+
+    /// Returns whether a bucket is known to have an object, a version or a delete marker.
+    async fn has_versions(&self, bucket: BucketId) -> bool {
+        let (prefix, after) = (String::new(), None);
+        let first = VersionsQuery {
+            bucket,
+            prefix,
+            delimiter: None,
+            after,
+            after_version: None,
+            after_modified: None,
+            limit: 1,
+        };
+        self.versions(first).await.is_ok_and(|page| !page.entries.is_empty())
     }
 
     /// Fails with `Conflict` where some voters may not know numbered changes of buckets.

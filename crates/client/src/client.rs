@@ -67,6 +67,10 @@ pub(crate) struct Inner {
     /// Groups that nobody answered for, and when that was last seen.
     pub(crate) away: ShardedLock<HashMap<GroupId, Instant>>,
     pub(crate) majority: Majority,
+    /// The home of each bucket, as far as it has been needed. It never changes.
+    pub(crate) homes: ShardedLock<HashMap<BucketId, BucketId>>,
+    /// Held during a round that finds room in a quota.
+    pub(crate) room_rounds: tokio::sync::Mutex<Option<crate::bucket::free_room::FullRound>>,
     /// Held while the map is refreshed; when the last refresh began and ended.
     pub(crate) refreshing: tokio::sync::Mutex<Option<Range<Instant>>>,
     pub(crate) times: GroupTimes,
@@ -184,12 +188,6 @@ impl Client {
         self.view().map.clone()
     }
 
-    /// Returns the group that owns a key. Without any shard in the map it is the system group,
-    /// which refuses objects.
-    pub fn group_of(&self, bucket: BucketId, key: &str) -> GroupId {
-        self.view().map.shard(bucket, key).map_or(GROUP_SYSTEM, |shard| shard.group)
-    }
-
     /// Returns how often this client has found a disk failing or stalled.
     pub fn strikes(&self) -> u64 {
         self.view().strikes()
@@ -278,6 +276,8 @@ impl Inner {
             leaders: ShardedLock::default(),
             away: ShardedLock::default(),
             majority: Default::default(),
+            homes: ShardedLock::default(),
+            room_rounds: tokio::sync::Mutex::new(None),
             refreshing: tokio::sync::Mutex::new(None),
             times: GroupTimes::default(),
             meta_calls: Shared::new(META_CALLS_MAX),

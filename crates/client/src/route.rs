@@ -3,6 +3,7 @@
 
 pub(crate) mod group_times;
 pub(crate) mod majority;
+mod ranges;
 
 use crate::client::Client;
 use crate::cluster::view::ClusterView;
@@ -12,7 +13,7 @@ use plinth_env::Backoff;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{
     ClientToken, Command, GroupQuery, ImportCommand, MetaRequest, Mutation, ObjectCommand, Outcome, Query, RefusalKind,
-    Reply,
+    Reply, TimedReply,
 };
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, Method, NodeId, RequestId, WriterId};
@@ -50,6 +51,8 @@ impl Client {
     /// Changes a group: sends the command to the leader, again and again under one request id,
     /// until an answer comes or `deadline` passes.
     ///
+    /// A command for keys that the group has given away goes to their shards. One for a part of a bucket is refused as `WrongShard`.
+    ///
     /// Decided refusals are outcomes, not errors, but for a fenced writer: that is `Fenced`, and
     /// the stripes must be written anew. Fails with `Unknown` where the command may yet take effect.
     pub async fn mutate(
@@ -64,17 +67,18 @@ impl Client {
         let issued = self.issue_time(group, deadline).await?;
         let seen = self.seen();
         let actor = self.actor_of(&command);
-        let mut mutation = Mutation { group, request, writer, token, command, issued, seen, actor };
-        let (mut outcome, mut alone) = self.ask_outcome(&mutation, deadline).await?;
+        let mut mutation =
+            Mutation { group, request, writer, token, command, issued, seen, actor, is_room_sought: false };
+        let (mut outcome, mut alone) = self.ask_outcome(&mut mutation, deadline).await?;
         if is_out_of_time(&outcome) && alone {
             // Nothing of this request is under way any more: it may be issued anew, in the time that came with the answer.
-            mutation.issued = self.inner.times.now(group);
-            (outcome, _) = self.ask_outcome(&mutation, deadline).await?;
+            mutation.issued = self.inner.times.now(mutation.group);
+            (outcome, _) = self.ask_outcome(&mut mutation, deadline).await?;
         }
         while is_under_old_kek(&outcome) && Box::pin(self.renew_keys(&mut mutation.command)).await? {
             mutation.request = fresh_request((self.inner.config.clock)(), self.inner.rng.u128());
-            mutation.issued = self.inner.times.now(group);
-            (outcome, alone) = self.ask_outcome(&mutation, deadline).await?;
+            mutation.issued = self.inner.times.now(mutation.group);
+            (outcome, alone) = self.ask_outcome(&mut mutation, deadline).await?;
         }
         if let Outcome::Refused(refusal) = &outcome {
             match refusal.kind {
@@ -93,10 +97,25 @@ impl Client {
         Ok(outcome)
     }
 
-    /// Asks a group's leader at a read index: what was committed before the call is seen.
+    /// Asks a group's leader at a read index: what was committed before the call is seen. A query for a key that the group
+    /// has given away goes to its shard.
     pub async fn query(&self, group: GroupId, query: Query, deadline: Instant) -> Result<Reply, Failure> {
-        let seen = self.seen();
-        let (reply, _) = self.ask(group, &MetaRequest::Query(GroupQuery { group, query, seen }), deadline).await?;
+        let mut request = MetaRequest::Query(GroupQuery { group, query, seen: self.seen() });
+        let mut asked = group;
+        let reply = loop {
+            let Answered { reply, child, .. } = self.ask(asked, &request, deadline).await?;
+            let MetaRequest::Query(GroupQuery { group, query, .. }) = &mut request else { break reply };
+            match query.key() {
+                Some(key) if reply == Reply::Absent(RefusalKind::WrongShard) => {
+                    asked = Box::pin(self.reroute(asked, key, deadline)).await?;
+                    *group = asked;
+                    continue;
+                }
+                None if self.lacks(child) => Box::pin(self.await_shard(child, deadline)).await?,
+                _ => {}
+            }
+            break reply;
+        };
         if reply == Reply::Absent(RefusalKind::NoSuchBucket) {
             self.inner.buckets.clear();
         }
@@ -141,17 +160,30 @@ impl Client {
     }
 
     /// Sends a mutation, and returns its outcome and whether the answer is to the only try that may have had an effect.
-    async fn ask_outcome(&self, mutation: &Mutation, deadline: Instant) -> Result<(Outcome, bool), Failure> {
-        match self.ask(mutation.group, &MetaRequest::Mutate(mutation.clone()), deadline).await? {
-            (Reply::Outcome(outcome), alone) => Ok((outcome, alone)),
-            // It was answered, so it may have taken effect.
-            _ => Err(Failure::new(FailureKind::Unknown, "a mutation was answered as a query")),
+    async fn ask_outcome(&self, mutation: &mut Mutation, deadline: Instant) -> Result<(Outcome, bool), Failure> {
+        let first = self.ask_once(mutation, deadline).await?;
+        if ranges::is_undecided(&first.0) { self.pursue(mutation, first, deadline).await } else { Ok(first) }
+    }
+
+    /// The same, but the outcome may only say where or when to ask again.
+    async fn ask_once(&self, mutation: &Mutation, deadline: Instant) -> Result<(Outcome, bool), Failure> {
+        let Answered { reply, alone, child } =
+            self.ask(mutation.group, &MetaRequest::Mutate(mutation.clone()), deadline).await?;
+        // It was answered, so it may have taken effect.
+        let unknown = |text: &str| Failure::new(FailureKind::Unknown, text);
+        let mut has_keys = false;
+        mutation.command.each_key(|_, _| has_keys = true);
+        if !has_keys && self.lacks(child) {
+            Box::pin(self.await_shard(child, deadline)).await.map_err(|failure| unknown(&failure.text))?;
+        }
+        match reply {
+            Reply::Outcome(outcome) => Ok((outcome, alone)),
+            _ => Err(unknown("a mutation was answered as a query")),
         }
     }
 
-    /// Sends a request to the leader of a group until it is answered; returns also whether no try before that may have
-    /// reached a leader.
-    async fn ask(&self, group: GroupId, request: &MetaRequest, deadline: Instant) -> Result<(Reply, bool), Failure> {
+    /// Sends a request to the leader of a group until it is answered.
+    async fn ask(&self, group: GroupId, request: &MetaRequest, deadline: Instant) -> Result<Answered, Failure> {
         let asked = std::pin::pin!(async {
             let _place = self.inner.meta_calls.acquire(&self.tenant, 1).await;
             self.inner.meta_turns.in_turn(&self.tenant, 1, self.ask_now(group, request, deadline)).await
@@ -161,12 +193,7 @@ impl Client {
         self.unless_cut_off(majority::META_PATIENCE, kind, asked).await
     }
 
-    async fn ask_now(
-        &self,
-        group: GroupId,
-        request: &MetaRequest,
-        deadline: Instant,
-    ) -> Result<(Reply, bool), Failure> {
+    async fn ask_now(&self, group: GroupId, request: &MetaRequest, deadline: Instant) -> Result<Answered, Failure> {
         let header = request.to_bytes();
         let is_timed = match request {
             MetaRequest::Mutate(mutation) => mutation.seen.is_some(),
@@ -192,13 +219,14 @@ impl Client {
                 return Err(search.give_up(group));
             }
             let failure = match self.ask_peer(&peer, header.clone(), TRY_MAX.min(deadline - now)).await {
-                Ok((reply, time, no_room)) => {
+                Ok((reply, timed)) => {
+                    let (time, child) = (timed.as_ref().map(|it| it.time), timed.as_ref().and_then(|it| it.child));
                     if is_timed {
-                        self.inner.times.note(group, time, no_room);
+                        self.inner.times.note(group, time, timed.is_some_and(|it| it.no_room == Some(true)));
                     }
                     self.set_leader(group, peer.node);
                     self.note_answer(group);
-                    return Ok((reply, alone));
+                    return Ok(Answered { reply, alone, child });
                 }
                 Err(failure) => failure,
             };
@@ -215,13 +243,13 @@ impl Client {
         }
     }
 
-    /// Asks one peer; returns its reply, its group's time where it tells that, and whether the group takes no growth.
+    /// Asks one peer; returns its reply, and what it has told of its group.
     async fn ask_peer(
         &self,
         peer: &Peer,
         header: Bytes,
         deadline: Duration,
-    ) -> Result<(Reply, Option<HybridTime>, bool), Failure> {
+    ) -> Result<(Reply, Option<TimedReply>), Failure> {
         let started = Instant::now();
         let call = Call { method: Method::Meta, header, payload: Vec::new(), deadline };
         let reply = self.inner.link.call(peer, call).await?;
@@ -231,9 +259,9 @@ impl Client {
         match Reply::decode(&reply.header).map_err(unreadable)? {
             Reply::Timed(timed) => {
                 let reply = Reply::decode(&timed.reply).map_err(unreadable)?;
-                Ok((reply, Some(timed.time), timed.no_room == Some(true)))
+                Ok((reply, Some(timed)))
             }
-            reply => Ok((reply, None, false)),
+            reply => Ok((reply, None)),
         }
     }
 
@@ -317,6 +345,15 @@ fn is_out_of_time(outcome: &Outcome) -> bool {
 
 fn is_under_old_kek(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Refused(refusal) if refusal.kind == RefusalKind::KekTooOld)
+}
+
+/// A leader's answer.
+struct Answered {
+    reply: Reply,
+    /// Whether no try before this one may have reached a leader.
+    alone: bool,
+    /// The last shard that was split from the group.
+    child: Option<GroupId>,
 }
 
 /// What to do after a voter failed to answer.

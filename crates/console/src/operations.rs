@@ -212,6 +212,9 @@ pub const OPERATIONS: &[Operation] = operations! {
     pools: "GET /pools", "", Some(Technical), PoolList,
         "The pools, and the storage classes that use them.",
         list!("pool list", _ => cluster::ListPools);
+    shards: "GET /shards", "", Some(Technical), ShardList,
+        "The object shards with their ranges, leaders and sizes.",
+        list!("shard list", _ => cluster::ListShards);
     plans: "GET /plans", "", Some(Technical), LayoutHistory,
         "The layout plans that were made.",
         list!("layout history", _ => cluster::ListPlans);

@@ -21,11 +21,12 @@ pub use context::View;
 type Maker = for<'a> fn(&'a View) -> BoxFuture<'a, Content>;
 
 /// The pages of a session, by their paths.
-pub const PAGES: [(&str, Maker); 15] = [
+pub const PAGES: [(&str, Maker); 16] = [
     ("/", |view| Box::pin(cluster::overview(view))),
     ("/nodes", |view| Box::pin(cluster::map(view))),
     ("/nodes/{name}", |view| Box::pin(cluster::node(view))),
     ("/jobs", |view| Box::pin(cluster::jobs(view))),
+    ("/shards", |view| Box::pin(cluster::shards(view))),
     ("/capacity", |view| Box::pin(cluster::capacity(view))),
     ("/buckets", |view| Box::pin(tenants::buckets(view))),
     ("/buckets/{bucket}", |view| Box::pin(tenants::bucket(view))),
@@ -60,6 +61,7 @@ fn frame(view: &View, session: &Value, (title, mut blocks): (String, Vec<Block>)
         ("/", view.t("Overview", "Tổng quan"), Role::Technical),
         ("/nodes", view.t("Map", "Sơ đồ"), Role::Technical),
         ("/jobs", view.t("Repair and jobs", "Sửa chữa và tác vụ"), Role::Technical),
+        ("/shards", view.t("Shards", "Phân mảnh"), Role::Technical),
         ("/capacity", view.t("Capacity", "Dung lượng"), Role::Technical),
         ("/buckets", view.t("Buckets", "Bucket"), Role::Technical),
         ("/accounts", view.t("Accounts and keys", "Tài khoản và khóa"), Role::Administrator),

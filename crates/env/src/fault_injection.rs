@@ -103,6 +103,14 @@ faults! {
     CacheKeysForEver,
     /// A storage node does not give back all bytes that a request has counted as in flight.
     LeakBytesInFlight,
+    /// A shard takes writes of keys that a split has given away.
+    IgnoreRange,
+    /// Both halves of a split work on all rows until they are trimmed.
+    ShowForeignRows,
+    /// A client that goes through all shards does not wait for those that they have split off.
+    MissNewShards,
+    /// The new shard of a split counts before its rows are durable.
+    SplitBeforeSync,
 }
 
 impl std::str::FromStr for InjectedFault {

@@ -45,6 +45,8 @@ paths! {
     OrphanCondemned,
     /// A damaged or missing fragment is rebuilt on its disk.
     FragmentMended,
+    /// A replica of a shard makes one of the shard that is split off.
+    ShardSplit,
 }
 
 #[cfg(debug_assertions)]

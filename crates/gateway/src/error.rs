@@ -425,6 +425,7 @@ impl From<Refusal> for S3Error {
             RefusalKind::ObjectLocked => return Code::AccessDenied.with(LOCKED),
             RefusalKind::NoSuchKek => return Code::AccessDenied.with(SHREDDED),
             RefusalKind::KmsUnavailable | RefusalKind::KekTooOld => Code::ServiceUnavailable,
+            RefusalKind::WrongShard | RefusalKind::TryAgain => Code::ServiceUnavailable,
             RefusalKind::BucketFrozen => return Code::ServiceUnavailable.with(FROZEN),
             RefusalKind::ReadOnlyBucket => return Code::AccessDenied.with(READ_ONLY),
             RefusalKind::BucketNotReady => return Code::InvalidBucketState.with(NOT_READY),

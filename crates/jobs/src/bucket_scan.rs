@@ -10,7 +10,7 @@ use plinth_protocol::bucket::lifecycle::BucketScanCursor;
 use plinth_protocol::meta::{JOB_PARTS_MAX, JobProgress, Query, Reply, ShardStat};
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::{BucketId, Failure, FailureKind, GroupId};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -118,24 +118,16 @@ pub(crate) async fn shard_stat(client: &Client, shard: GroupId) -> Result<ShardS
 }
 
 async fn object_count(client: &Client, bucket: BucketId) -> Result<u64, Failure> {
-    let mut count = 0u64;
-    for shard in client.shards_of(bucket) {
-        let usage = shard_stat(client, shard).await?.buckets.into_iter().find(|(id, _)| *id == bucket);
-        count = count.saturating_add(usage.map_or(0, |(_, usage)| usage.objects));
+    let mut stats = Vec::new();
+    for shard in client.shards_of(bucket).await? {
+        stats.push(shard_stat(client, shard).await?);
     }
-    Ok(count)
+    Ok(plinth_protocol::cluster::shard_usage::usage_of(&stats).get(&bucket).map_or(0, |usage| usage.objects))
 }
 
 pub(crate) async fn object_counts(client: &Client) -> Result<BTreeMap<BucketId, u64>, Failure> {
-    let shards: BTreeSet<GroupId> = client.map().shards.iter().map(|shard| shard.group).collect();
-    let mut counts = BTreeMap::new();
-    for shard in shards {
-        for (bucket, usage) in shard_stat(client, shard).await?.buckets {
-            let count = counts.entry(bucket).or_insert(0u64);
-            *count = count.saturating_add(usage.objects);
-        }
-    }
-    Ok(counts)
+    let usage = client.bucket_usage(Instant::now() + META_TIMEOUT).await?;
+    Ok(usage.into_iter().map(|(bucket, usage)| (bucket, usage.objects)).collect())
 }
 
 /// Returns a group's time in milliseconds since 1970. No clock of this machine counts.

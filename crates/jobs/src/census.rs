@@ -45,7 +45,7 @@ use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use orphans::{Orphans, Referred};
 use plinth_client::Client;
-use plinth_protocol::cluster::map::{ClusterMap, Feature};
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, Query, Reply, StripeHolder, StripesQuery, StripesRow};
 use plinth_protocol::storage::{FragmentPage, LIST_FRAGMENTS_MAX};
 use plinth_protocol::stripe::StripeRef;
@@ -124,7 +124,7 @@ pub fn run<'a>(
                 census.orphans.list_damaged(client, fence).await;
             }
             let mut part = census.lists(from).await;
-            for group in groups(&client.map()) {
+            for group in client.each_shard() {
                 census.rows(group, &mut part, report).await?;
             }
             census.restore_needed(&part).await?;
@@ -139,11 +139,6 @@ pub fn run<'a>(
             }
         }
     })
-}
-
-/// Returns the object shards' groups, each once.
-fn groups(map: &ClusterMap) -> BTreeSet<GroupId> {
-    map.shards.iter().map(|shard| shard.group).collect()
 }
 
 /// A census that is under way.
@@ -186,7 +181,7 @@ impl<'a> Census<'a> {
     async fn fence(&mut self) -> Result<WriterId, Failure> {
         let client = self.client;
         let mut lowest = None;
-        for group in groups(&client.map()) {
+        for group in client.each_shard() {
             let ask = || client.query(group, Query::ShardStat, Instant::now() + META_TIMEOUT);
             let fence = match patiently(ask).await? {
                 Reply::ShardStat(stat) => {

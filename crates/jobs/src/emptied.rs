@@ -108,6 +108,8 @@ mod tests {
             recovered: None,
             condemned: None,
             index: None,
+            offsets: Vec::new(),
+            trimmed: None,
         };
         let is_over = |stat: &ShardStat| [false, true].map(|has_copies| super::is_over(stat, 3, has_copies));
         assert_eq!(is_over(&rest), [true, true]);

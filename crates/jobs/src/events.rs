@@ -14,7 +14,7 @@ use plinth_client::Client;
 use plinth_protocol::events::{
     Event, EventsPage, LeaseQueue, QUEUE_TEXT_BYTES_MAX, QueueChange, QueueName, QueueReport, QueueRow,
 };
-use plinth_protocol::{Failure, GroupId};
+use plinth_protocol::{Failure, GroupId, HybridTime};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -102,7 +102,7 @@ pub async fn deliver(client: Client, targets: Vec<Target>, region: String) {
             let queue = Queue { client: client.clone(), group, name: row.name.clone() };
             if let Some(target) = targets.iter().find(|target| is_due && target.takes(&row.name)) {
                 turns.insert(id.clone(), Instant::now());
-                busy.insert(id, tasks.spawn(queue.deliver(target.clone(), region.clone())));
+                busy.insert(id, tasks.spawn(queue.deliver(row.waits_for, target.clone(), region.clone())));
             } else if row.has_surplus(now.before(TRIM_SLACK_MS)) {
                 busy.insert(id, tasks.spawn(queue.trim(row)));
             }
@@ -147,8 +147,21 @@ impl Queue {
         }
     }
 
-    async fn deliver(self, target: Arc<Target>, region: String) {
-        if let Err(failure) = self.take_turn(&target, &region).await {
+    /// Returns whether the shards that this one was split from have delivered their events from before the splits.
+    async fn is_due(&self, waits_for: &[(GroupId, HybridTime)]) -> Result<bool, Failure> {
+        for &(parent, split) in waits_for {
+            let queues = self.client.queues(parent, Instant::now() + META_TIMEOUT).await?;
+            if queues.iter().any(|row| row.name == self.name && row.backlog() > 0 && row.next.at <= Some(split)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    async fn deliver(self, waits_for: Vec<(GroupId, HybridTime)>, target: Arc<Target>, region: String) {
+        let turn =
+            async { if self.is_due(&waits_for).await? { self.take_turn(&target, &region).await } else { Ok(()) } };
+        if let Err(failure) = turn.await {
             tracing::info!(group = %self.group, name = target.name, %failure, "delivery of events goes on later");
         }
     }

@@ -51,6 +51,7 @@ impl SystemGroup {
             issued: None,
             seen: None,
             actor: None,
+            is_room_sought: false,
         })
     }
 
@@ -63,7 +64,8 @@ impl SystemGroup {
             MetaRequest::Mutate(mutation) => Reply::Outcome(self.apply(mutation)),
             MetaRequest::Query(query) => self.machine.lock().unwrap().0.query(&query.query)?,
         };
-        Ok(Reply::Timed(TimedReply { time: self.now(), reply: reply.to_bytes(), no_room: None }).to_bytes())
+        Ok(Reply::Timed(TimedReply { time: self.now(), reply: reply.to_bytes(), no_room: None, child: None })
+            .to_bytes())
     }
 }
 

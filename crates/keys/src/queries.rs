@@ -88,8 +88,19 @@ pub(crate) async fn envelopes(
 
 /// Counts what a bucket holds. It reads all of its rows, and is exact only if the bucket is frozen.
 pub async fn survey(client: &Client, bucket: BucketId) -> Result<Survey, Failure> {
+    loop {
+        // A shard that splits while it is read would have some rows counted twice.
+        let shards = client.shards_of(bucket).await?;
+        let survey = survey_shards(client, bucket, &shards).await?;
+        if client.shards_of(bucket).await? == shards {
+            return Ok(survey);
+        }
+    }
+}
+
+async fn survey_shards(client: &Client, bucket: BucketId, shards: &[GroupId]) -> Result<Survey, Failure> {
     let mut survey = Survey::default();
-    for shard in client.shards_of(bucket) {
+    for &shard in shards {
         let mut after = None;
         loop {
             let query = Query::Survey(SurveyQuery { bucket, after });

@@ -27,7 +27,17 @@ fn apply(shard: &mut Machine<RocksStore>, commands: impl IntoIterator<Item = Com
     let index = shard.position().map_or(1, |position| position.index + 1);
     let mutation = |(number, command): (u128, Command)| {
         let request = RequestId(u128::from(index) << 64 | number);
-        Mutation { group: SHARD, request, writer: None, token: None, command, issued: None, seen: None, actor: None }
+        Mutation {
+            group: SHARD,
+            request,
+            writer: None,
+            token: None,
+            command,
+            issued: None,
+            seen: None,
+            actor: None,
+            is_room_sought: false,
+        }
     };
     let mutations: Vec<Mutation> = (0..).zip(commands).map(mutation).collect();
     let outcomes = loop {

@@ -117,6 +117,10 @@ pub struct MetaLimits {
     pub catch_up_ms: u64,
     /// Milliseconds for which a voter must have been in step before it is handed the leadership of a shard.
     pub balance_after_ms: u64,
+    /// A shard splits when its rows have about so many bytes; 0 for never.
+    pub split_bytes: u64,
+    /// It also splits after a minute with so many requests a second, if that parts them; 0 for never.
+    pub split_requests_per_s: u64,
 }
 
 impl MetaLimits {
@@ -169,6 +173,8 @@ impl Default for MetaLimits {
             floor_step: 10_000,
             catch_up_ms: 600_000,
             balance_after_ms: 30_000,
+            split_bytes: 16 << 30,
+            split_requests_per_s: 20_000,
         }
     }
 }

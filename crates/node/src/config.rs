@@ -212,6 +212,12 @@ pub struct MetaSection {
     /// by its own value, so give all metadata nodes the same.
     #[serde(deserialize_with = "quantities::seconds")]
     pub retention_seconds: u64,
+    /// A shard is split when its rows have about so many bytes: 16 GiB are some 40 million objects. 0 turns that off. The leader
+    /// of each shard goes by its own value.
+    #[serde(deserialize_with = "quantities::bytes")]
+    pub split_bytes: u64,
+    /// A shard is also split after a minute with so many requests a second, if each half gets a quarter of them. 0 turns that off.
+    pub split_requests_per_second: u64,
 }
 
 impl MetaSection {
@@ -221,7 +227,13 @@ impl MetaSection {
 
 impl Default for MetaSection {
     fn default() -> Self {
-        MetaSection { cache_bytes: 512 << 20, retention_seconds: plinth_client::RETENTION.as_secs() }
+        let limits = plinth_meta::MetaLimits::default();
+        MetaSection {
+            cache_bytes: 512 << 20,
+            retention_seconds: plinth_client::RETENTION.as_secs(),
+            split_bytes: limits.split_bytes,
+            split_requests_per_second: limits.split_requests_per_s,
+        }
     }
 }
 

@@ -157,6 +157,8 @@ pub fn meta_config(config: &Config, identity: &Identity, voters: &Voters, env: E
         seed: u64::from_le_bytes(draw()),
         limits: MetaLimits {
             retention_ms: config.meta.retention_seconds.saturating_mul(1000),
+            split_bytes: config.meta.split_bytes,
+            split_requests_per_s: config.meta.split_requests_per_second,
             scrub_ms: config.scrub.every_seconds.saturating_mul(1000),
             ..config.test.meta_limits()
         },

@@ -672,7 +672,11 @@ fn node_config(plan: &Plan, node: &PlannedNode, folder: &Path, meta: Vec<String>
         },
         cluster: ClusterSection { meta, founding: is_meta.then(|| "founding".into()) },
         location: Default::default(),
-        meta: MetaSection { cache_bytes: plan.cache_bytes, retention_seconds: plan.deferred_delete_seconds },
+        meta: MetaSection {
+            cache_bytes: plan.cache_bytes,
+            retention_seconds: plan.deferred_delete_seconds,
+            ..MetaSection::default()
+        },
         kms: if is_meta { plan.keys.kms.clone() } else { Default::default() },
         storage: StorageSection {
             // Whatever counts as flash joins the NVMe pool.

@@ -96,6 +96,7 @@ pub fn put_object() -> Mutation {
         issued: Some(time(0)),
         seen: Some(time(1)),
         actor: None,
+        is_room_sought: false,
     }
 }
 

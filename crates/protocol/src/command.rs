@@ -11,6 +11,7 @@ mod job;
 mod key;
 mod layout;
 mod object;
+mod scope;
 mod state;
 
 pub use bucket::*;
@@ -26,6 +27,7 @@ pub use state::*;
 use crate::access::AccessCommand;
 use crate::audit::AuditCommand;
 use crate::backup::archive::ArchiveCommand;
+use crate::cluster::ranges::ShardCommand;
 use crate::wire::{Choice, Wire, WireError, decode_varint};
 
 /// Declares the enum of families. All share one space of numbers, so the bytes do not say which family a command is of.
@@ -83,6 +85,8 @@ families! {
     Audit(AuditCommand),
     /// Operators, proposals, security settings.
     Access(AccessCommand),
+    /// Ranges and splits of shards.
+    Shard(ShardCommand),
 }
 
 /// Joins lists of numbers into one in ascending order. Fails to compile where a number is taken twice.

@@ -235,6 +235,8 @@ record! {
         7 => error: Option<QueueError>,
         /// Events that operators have dropped.
         8 => dropped: u64,
+        /// Shards that this one was split from, each with the time of the split. Their events up to then come first.
+        9 => waits_for: Vec<(crate::ids::GroupId, HybridTime)>,
     }
 }
 
@@ -242,7 +244,17 @@ impl QueueRow {
     /// Returns a queue that has never had an event.
     pub fn new(name: QueueName) -> Self {
         let (start, backlog_bytes_max) = (QueuePlace::default(), BACKLOG_BYTES_DEFAULT);
-        QueueRow { name, kept: start, next: start, end: start, backlog_bytes_max, lease: None, error: None, dropped: 0 }
+        QueueRow {
+            name,
+            kept: start,
+            next: start,
+            end: start,
+            backlog_bytes_max,
+            lease: None,
+            error: None,
+            dropped: 0,
+            waits_for: Vec::new(),
+        }
     }
 
     /// Returns how many events wait.

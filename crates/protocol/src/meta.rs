@@ -77,6 +77,8 @@ record! {
         7 -> seen: Option<HybridTime>,
         /// The originator; absent in a voter's own commands. It is part of the log.
         44 -> actor: Option<Actor>,
+        /// No other shard has room for this write, so the quota refuses it if this one has none.
+        45 => is_room_sought: bool,
     }
 }
 
@@ -132,6 +134,10 @@ choice! {
         380 => CopyQueue(Box<crate::replication::CopyQueue>),
         400 => Derived(Box<crate::bucket::snapshots::Derivation>),
         401 => Recovered(Box<crate::bucket::snapshots::RecoveryState>),
+        720 => Split(Box<crate::cluster::ranges::Split>),
+        /// Nothing was decided or remembered: the shard's part of the bucket's quota is spent.
+        721 => NeedsRoom(crate::bucket::quotas::RoomWanted),
+        722 => Room(Box<crate::bucket::quotas::RoomReport>),
     }
 }
 
@@ -254,6 +260,10 @@ numbered! {
         Forbidden = 126,
         /// There is no such operator or proposal.
         NoSuchAccess = 127,
+        /// The shard does not have the key, and never will again. Not remembered.
+        WrongShard = 128,
+        /// The shard can decide it in a moment: a snapshot or a split is under way. Not remembered.
+        TryAgain = 129,
     }
 }
 
@@ -382,6 +392,8 @@ choice! {
         /// The checkpoints of a stream after a record that no segment has yet.
         602 => Checkpoints(crate::audit::StreamPlace),
         620 => Access,
+        /// Of any group: the bucket whose shards hold this bucket's keys.
+        720 => Home(BucketId),
     }
 }
 
@@ -538,6 +550,7 @@ choice! {
         601 => AuditStreams(Vec<crate::audit::StreamRow>),
         602 => Checkpoints(Vec<crate::audit::Checkpoint>),
         620 => Access(crate::access::AccessState),
+        720 => Home(BucketId),
     }
 }
 
@@ -549,6 +562,8 @@ record! {
         2 => reply: Bytes,
         /// Set if the group refuses commands that add data: its leader or a majority is short of space.
         3 -> no_room: Option<bool>,
+        /// The last shard that was split from the group. A program that can't read this would miss that shard's keys.
+        4 => child: Option<GroupId>,
     }
 }
 
@@ -730,6 +745,10 @@ record! {
         42 -> damaged_lost: Option<u64>,
         /// The state of the index of stripes; absent until it is begun.
         43 -> index: Option<IndexState>,
+        /// The rows of the other half that it has removed, while it does so after a split.
+        44 -> trimmed: Option<u64>,
+        /// What [`usage_of`](crate::cluster::shard_usage::usage_of) adds to the buckets that it shares with other shards.
+        45 -> offsets: Vec<(BucketId, BucketUsage)>,
     }
 }
 
@@ -853,6 +872,8 @@ choice! {
         628 => RequestSigner,
         /// How far the node has followed the cluster's CAs.
         629 => ShowTrust,
+        /// Plans the split of a shard. The leader of the system group answers with `Split`.
+        720 => SplitShard(crate::cluster::ranges::SplitRequest),
     }
 }
 
@@ -876,6 +897,7 @@ choice! {
         /// The number of keys whose secrets were rewrapped.
         330 => Rewrapped(u64),
         629 => Trust(crate::cluster::authorities::NodeTrust),
+        720 => Split(Box<crate::cluster::ranges::Split>),
     }
 }
 

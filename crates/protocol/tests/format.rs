@@ -39,6 +39,7 @@ fn messages() -> Samples {
     samples::audit::samples(&mut samples);
     samples::pools::samples(&mut samples);
     samples::scale::samples(&mut samples);
+    samples::splits::samples(&mut samples);
     samples
 }
 

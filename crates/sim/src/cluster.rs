@@ -299,7 +299,13 @@ fn found_as(
             0 => (BucketId(0), String::new()),
             _ => (WAREHOUSE, key_name(number * KEYS_PER_SHARD)),
         };
-        ShardRecord { group: GroupId(1 + number), start: ShardStart { bucket, key }, voters: voters.clone() }
+        ShardRecord {
+            group: GroupId(1 + number),
+            start: ShardStart { bucket, key },
+            voters: voters.clone(),
+            parent: None,
+            split: None,
+        }
     });
     let mut map = ClusterMap {
         cluster,

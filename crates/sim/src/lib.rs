@@ -44,4 +44,4 @@ pub use kms::MemoryKms;
 pub use run_log::Trace;
 pub use run_plan::{Plan, RUN, Run};
 pub use workload::Workload;
-pub use world::{Weather, World};
+pub use world::{Weather, World, split_shard};

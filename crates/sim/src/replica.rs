@@ -1,7 +1,8 @@
 //! Read access to the metadata rows of a running replica, for the invariants.
 
 use crate::{World, rows};
-use plinth_protocol::cluster::map::{DiskRecord, PlacementGroup};
+use plinth_protocol::cluster::map::{DiskRecord, PlacementGroup, ShardRecord};
+use plinth_protocol::cluster::ranges::ShardRange;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{GROUP_SYSTEM, GroupId, NodeId, StripeId, WriterId};
@@ -34,9 +35,31 @@ impl Replica {
         dump(&self.rows.view()).expect("rows in memory can be read")
     }
 
+    /// Returns the fence, the counters and the range.
+    pub(crate) fn shard(&self) -> Option<ShardRow> {
+        self.row(Family::State, row_keys::SHARD)
+    }
+
+    /// Returns the shards in the order of their ranges, of a replica of the system group.
+    pub(crate) fn shards(&self) -> Vec<ShardRecord> {
+        let all = rows::records(&self.rows, Family::Registry, &KeyRange::of_prefix(&[row_keys::registry::SHARD]));
+        let mut shards: Vec<ShardRecord> = all.into_iter().map(|(_, shard)| shard).collect();
+        shards.sort_by(|one, other| one.start.place().cmp(&other.start.place()));
+        shards
+    }
+
+    /// Returns a row that lies outside a range.
+    pub(crate) fn foreign_row(&self, range: ShardRange) -> Option<DumpedRow> {
+        let (all, copy, mut batch) = (self.dump(), MemoryStore::new(), plinth_state::Batch::new());
+        all.iter().cloned().for_each(|(family, key, row)| batch.put(family, key, row));
+        copy.write(&batch).and_then(|()| plinth_state::confine(&copy, range)).expect("rows in memory can be written");
+        let own = rows::own(&copy);
+        all.into_iter().find(|(family, key, _)| own.get(*family, key).is_ok_and(|row| row.is_none()))
+    }
+
     /// Returns the keys of one family.
     pub(crate) fn keys(&self, family: Family) -> Vec<Vec<u8>> {
-        let view = self.rows.view();
+        let view = rows::own(&self.rows);
         let mut cursor = view.cursor(family, &KeyRange::default()).expect("rows in memory can be read");
         let mut keys = Vec::new();
         while let Some((key, _)) = cursor.item() {

@@ -8,15 +8,20 @@ use plinth_state::store::row_keys;
 use plinth_state::store::rows::decode;
 use plinth_state::{Cursor, Family, KeyRange, MemoryStore, Store, View};
 
+/// Returns a replica's rows without those that a split has given away.
+pub(crate) fn own(rows: &MemoryStore) -> impl View {
+    plinth_state::OwnRows::new(rows.view(), true).expect("rows in memory can be read")
+}
+
 /// Returns one row, where there is one.
 pub(crate) fn row<T: Wire>(rows: &MemoryStore, family: Family, key: &[u8]) -> Option<T> {
-    let row = rows.view().get(family, key).expect("rows in memory can be read")?;
+    let row = own(rows).get(family, key).expect("rows in memory can be read")?;
     Some(decode(family, &row).expect("a replica reads its own rows"))
 }
 
 /// Returns the records of a range of one family, by their keys.
 pub(crate) fn records<T: Wire>(rows: &MemoryStore, family: Family, range: &KeyRange) -> Vec<(Vec<u8>, T)> {
-    let view = rows.view();
+    let view = own(rows);
     let mut cursor = view.cursor(family, range).expect("rows in memory can be read");
     let mut records = Vec::new();
     while let Some((key, row)) = cursor.item() {

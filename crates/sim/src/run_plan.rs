@@ -50,6 +50,13 @@ const REPACKS_ONE_IN: u64 = 3;
 const REPACK: u64 = 0x4e9a;
 /// Keeps what the faults of a cluster with a cold pool are drawn from apart, too.
 const COLD: u64 = 0xc01d;
+/// One cluster in so many has its shards split, at most so often.
+const SPLITS_ONE_IN: u64 = 3;
+const SPLITS_MAX: usize = 4;
+/// Keeps what that is drawn from apart, too.
+const SPLIT: u64 = 0x5b117;
+/// How long before or after a fault begins a split is asked for: its steps take about as long.
+const SPLIT_LEAD: Duration = Duration::from_millis(400);
 /// How long before a fault a disk rots, or the request to empty one comes: faults are farther apart.
 const BEFORE_FAULT: Duration = Duration::from_millis(250);
 /// Longest pause before each of the censuses that run while faults come and go.
@@ -76,6 +83,8 @@ pub struct Plan {
     pub weather: Weather,
     /// The faults, one after the other.
     pub events: Vec<Event>,
+    /// When an operator asks for a split, and at which of the clients' keys.
+    pub splits: Vec<(Duration, u64)>,
 }
 
 /// What came of a run.
@@ -136,7 +145,25 @@ impl Plan {
         events.extend(repack);
         events.sort_by_key(|event| event.begins);
         events.iter_mut().enumerate().for_each(|(number, event)| event.number = number);
-        Plan { seed, shape, speed, cold: None, workload, weather, events }
+        let mut plan = Plan { seed, shape, speed, cold: None, workload, weather, events, splits: Vec::new() };
+        if SeededRng::new(seed ^ SPLIT).below(SPLITS_ONE_IN) == 0 {
+            plan.add_splits();
+        }
+        plan
+    }
+
+    /// Has the clients' bucket split at some of their keys, each time just before a fault or during one.
+    pub fn add_splits(&mut self) {
+        let mut rng = SeededRng::new(!(self.seed ^ SPLIT));
+        let mut keys: Vec<u64> = (0..self.workload.keys).collect();
+        self.splits.clear();
+        for event in &self.events {
+            if !keys.is_empty() && self.splits.len() < SPLITS_MAX && rng.below(3) > 0 {
+                let begins =
+                    event.begins - SPLIT_LEAD + Duration::from_millis(rng.below(2 * SPLIT_LEAD.as_millis() as u64));
+                self.splits.push((begins, keys.swap_remove(rng.below(keys.len() as u64) as usize)));
+            }
+        }
     }
 
     /// Gives the cluster a cold pool of four nodes beside three others, and draws the faults anew for all of them.
@@ -208,6 +235,7 @@ impl Plan {
         let censuses = Censuses::default();
         let pauses = CENSUS_PAUSES_MS_MAX.map(|ms_max| Duration::from_millis(world.draw() % ms_max));
         world.start_censuses(pauses.to_vec(), &censuses);
+        world.start_splits(&self.splits);
         for event in &self.events {
             watch.until(&mut world, event.begins);
             world.begin(event.fault, event.lasts);
@@ -304,7 +332,7 @@ impl Watch {
 
 impl fmt::Display for Plan {
     fn fmt(&self, out: &mut fmt::Formatter) -> fmt::Result {
-        let Plan { seed, shape, speed, cold, workload, weather, events } = self;
+        let Plan { seed, shape, speed, cold, workload, weather, events, splits } = self;
         writeln!(out, "seed {seed}: {shape:?}")?;
         writeln!(out, "  disks: {speed:?}")?;
         cold.map_or(Ok(()), |pool| writeln!(out, "  {pool:?}"))?;
@@ -314,6 +342,8 @@ impl fmt::Display for Plan {
             let (begins, lasts) = (begins.as_secs_f64(), lasts.as_secs_f64());
             writeln!(out, "  fault {number}: from {begins:.3} s for {lasts:.3} s: {fault}")?;
         }
-        Ok(())
+        splits
+            .iter()
+            .try_for_each(|(begins, key)| writeln!(out, "  split at key {key}: from {:.3} s", begins.as_secs_f64()))
     }
 }

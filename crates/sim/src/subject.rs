@@ -74,6 +74,7 @@ fn of_command(command: &Command) -> String {
         Command::Key(command) => variant(command),
         Command::Audit(command) => variant(command),
         Command::Access(command) => variant(command),
+        Command::Shard(command) => variant(command),
     }
 }
 
@@ -111,6 +112,7 @@ mod tests {
             issued: None,
             seen: None,
             actor: None,
+            is_room_sought: false,
         })
     }
 

@@ -8,7 +8,9 @@ use plinth_client::Client;
 use plinth_client::saga::{self, Groups};
 use plinth_history::Verb;
 use plinth_journal::sim::SeededRng;
-use plinth_protocol::meta::{Command, CreateBucket, Outcome};
+use plinth_protocol::cluster::map::ShardStart;
+use plinth_protocol::cluster::ranges::SplitRequest;
+use plinth_protocol::meta::{AdminRequest, Command, CreateBucket, Outcome};
 use plinth_protocol::object::{BucketRow, BucketState};
 use plinth_protocol::{BucketId, Failure, GroupId};
 use std::time::Duration;
@@ -59,6 +61,14 @@ impl World {
                 recorder.get(&key_name(key), Verb::Get).await;
             }
         });
+    }
+
+    /// Has an operator ask for splits at some of the clients' keys, each at its time.
+    pub(crate) fn start_splits(&mut self, splits: &[(Duration, u64)]) {
+        for &(begins, key) in splits {
+            let at = ShardStart { bucket: WAREHOUSE, key: key_name(key) };
+            self.request_after(begins.saturating_sub(self.elapsed()), AdminRequest::SplitShard(SplitRequest::At(at)));
+        }
     }
 
     /// Has one client read the first key, outside the run's history.

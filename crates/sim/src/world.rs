@@ -104,6 +104,25 @@ async fn carry_out(link: &dyn Link, peer: &Peer, request: &AdminRequest) -> Resu
     Ok(())
 }
 
+/// Has an operator split a shard at a key, in a cluster with one voter, and returns once the new shard is in the operator's map.
+pub async fn split_shard(
+    operator: &plinth_client::Client,
+    link: &dyn Link,
+    bucket: plinth_protocol::BucketId,
+    key: &str,
+) -> Result<(), plinth_protocol::Failure> {
+    use plinth_protocol::cluster::{map::ShardStart, ranges::SplitRequest};
+    let (map, deadline) = (operator.map(), tokio::time::Instant::now() + 10 * REQUEST_TIME_MAX);
+    let voter = map.voters.first().and_then(|voter| map.node(*voter)).expect("a cluster has a voter");
+    let peer = Peer { node: voter.node, incarnation: None, address: voter.address.clone() };
+    let before = operator.current_map(deadline).await?.shards.len();
+    carry_out(link, &peer, &AdminRequest::SplitShard(SplitRequest::At(ShardStart { bucket, key: key.into() }))).await?;
+    while operator.current_map(deadline).await?.shards.len() == before {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    Ok(())
+}
+
 /// How messages fare.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Weather {
@@ -475,14 +494,24 @@ impl World {
     /// Has an operator request something of the cluster, again and again until a leader has done it. A plan that is
     /// requested is applied, too.
     pub fn request(&mut self, request: AdminRequest) {
+        self.request_after(Duration::ZERO, request);
+    }
+
+    /// The same after a pause.
+    pub(crate) fn request_after(&mut self, pause: Duration, request: AdminRequest) {
         let (map, network, trace) = (self.map.clone(), self.network.clone(), self.trace.clone());
         let operator = self.operator();
         self.clients.push(Box::pin(async move {
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
+            }
             let link = network.link(operator);
             for record in map.nodes.iter().filter(|node| node.roles.contains(&Role::Meta)).cycle() {
                 let peer = Peer { node: record.node, incarnation: None, address: record.address.clone() };
                 match carry_out(&link, &peer, &request).await {
                     Ok(_) => break,
+                    // An earlier try has split the shard.
+                    Err(failure) if failure.text.ends_with("begins there") => break,
                     Err(failure) => trace.note(format_args!("order not carried out: {failure}")),
                 }
                 tokio::time::sleep(REQUEST_PAUSE).await;

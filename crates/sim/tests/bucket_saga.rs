@@ -285,6 +285,7 @@ impl World {
             issued: None,
             seen: None,
             actor: None,
+            is_room_sought: false,
         };
         let machine = match SHARDS.iter().position(|shard| *shard == group) {
             Some(shard) => &mut self.shards[shard],

@@ -90,7 +90,7 @@ impl Test {
             assert_eq!(self.commit(bucket, key, BucketCommand::OpenBucket(bucket)).await, Outcome::Done);
         }
         self.system(BucketCommand::ActivateBucket(bucket)).await;
-        assert_eq!(self.gateway.shards_of(bucket).len(), 2);
+        assert_eq!(self.gateway.shards_of(bucket).await.unwrap().len(), 2);
         bucket
     }
 
@@ -482,5 +482,58 @@ async fn an_append_does_not_undo_a_change_of_encryption() {
     };
     let outcome = test.commit(bucket, "a", ObjectCommand::AppendObject(Box::new(append))).await;
     assert!(matches!(outcome, Outcome::Refused(it) if it.kind == RefusalKind::SourceChanged));
+    test.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rotation_and_a_shred_reach_the_shards_that_are_split_off_meanwhile() {
+    let test = Test::start(SPEED).await;
+    let (bucket, mut link) = (test.bucket("cut", Vec::new()).await, None);
+    let operator = test.cluster.operator_over(|own| link.insert(own).clone()).await;
+    let (link, keys) = (link.unwrap(), ["a", "g-large", "m", "t-large", "z"]);
+    for key in keys {
+        test.put(bucket, key).await;
+    }
+    let job = test.rekey(KeyTarget::All).await;
+    for key in ["m", "g", "t"] {
+        plinth_sim::split_shard(&operator, &*link, bucket, key).await.unwrap();
+    }
+    assert_eq!(test.ended(job).await.state, JobState::Done);
+    let is_new = || test.cluster.kms.keys().keys().all(|name| name.ends_with("-2"));
+    until("version 1 is destroyed", async || is_new().then_some(())).await;
+    let mut views = Vec::new();
+    for key in keys {
+        assert_eq!(test.read(bucket, key, None).await, Ok(()), "{key}");
+        views.push(test.view(bucket, key, None).await);
+    }
+    let rings = queries::rings(&test.operator, &KeyTarget::All).await.unwrap();
+    let job = test.shred(vec![bucket]).await;
+    plinth_sim::split_shard(&operator, &*link, bucket, "z").await.unwrap();
+    test.reaches(job, ShredState::Done).await;
+    assert!(!views.iter().any(|view| test.is_exposed(view, &rings)));
+    for key in keys {
+        let delete =
+            DeleteObject { bucket, key: key.into(), expectation: None, version: None, bypass: false, replica: None };
+        let write = CreateUpload {
+            bucket,
+            key: key.into(),
+            upload: UploadId(1),
+            headers: HEADERS,
+            algorithm: None,
+            kind: None,
+            acl: None,
+            initiator: None,
+            lock: None,
+            tags: Vec::new(),
+            envelope: None,
+            replica: None,
+            class: Default::default(),
+        };
+        assert!(
+            matches!(test.commit(bucket, key, ObjectCommand::CreateUpload(write)).await, Outcome::Refused(_)),
+            "{key}"
+        );
+        assert_eq!(test.commit(bucket, key, ObjectCommand::DeleteObject(delete)).await, Outcome::Deleted(true));
+    }
     test.stop().await;
 }

@@ -69,6 +69,12 @@ impl<V: View> Apply<'_, V> {
         Ok(self.read(Family::State, row_keys::TRAIL)?.unwrap_or_default())
     }
 
+    /// Returns whether the key of a record is among those of the group's stream. A new shard has inherited others.
+    pub(crate) fn is_in_own_stream(&self, key: &[u8]) -> Result<bool, StateError> {
+        let trail = self.trail()?;
+        Ok(between(record_key, trail.trimmed, trail.head.number).contains(key))
+    }
+
     /// Refuses an act of S3 or IAM while the group has no room for its record. Operators must be able to repair.
     pub(crate) fn check_trail_room(&self, actor: &Actor) -> Decided<()> {
         let is_full = actor.principal.is_some() && self.trail()?.bytes >= GROUP_BYTES_MAX;
@@ -85,7 +91,7 @@ impl<V: View> Apply<'_, V> {
         use RefusalKind::*;
         let (ending, error) = match outcome {
             // The sender repeats the act at once, and that try gets the record.
-            Outcome::Refused(refusal) if matches!(refusal.kind, StaleEpoch | KekTooOld) => return Ok(()),
+            Outcome::Refused(refusal) if matches!(refusal.kind, StaleEpoch | KekTooOld | TryAgain) => return Ok(()),
             Outcome::Refused(refusal) if matches!(refusal.kind, NeedsApproval | Forbidden | ObjectLocked) => {
                 (Ending::Denied, &*refusal.text)
             }

@@ -13,14 +13,14 @@ use super::StateError;
 use super::store::{Family, KeyRange, View};
 use crate::machine::apply::{Apply, Decided, count_up, decided, refusal, refuse};
 use crate::machine::paging::{Taken, each_row, read};
-use crate::store::rows;
+use crate::store::{row_keys, rows};
 use plinth_env::Backoff;
 use plinth_protocol::events::*;
 use plinth_protocol::iam::Actor;
 use plinth_protocol::meta::{LIST_ENTRIES_MAX, Outcome, RefusalKind};
 use plinth_protocol::object::ObjectRow;
 use plinth_protocol::wire::WireError;
-use plinth_protocol::{BucketId, HybridTime, RequestId, VersionId};
+use plinth_protocol::{BucketId, GroupId, HybridTime, RequestId, VersionId};
 
 /// What the keys of queues begin with.
 pub(crate) const QUEUE: u8 = 1;
@@ -143,6 +143,31 @@ impl<V: View> Apply<'_, V> {
         Ok(row.record)
     }
 
+    /// Leaves all events to the shard that this one is split from. Later events wait for those that are not delivered.
+    pub(crate) fn leave_events(&mut self, parent: GroupId) -> Result<(), StateError> {
+        for (key, row) in self.scan(Family::Outbox, &KeyRange::of_prefix(&[QUEUE]), usize::MAX)? {
+            let mut old: QueueRow = rows::decode(Family::Outbox, &row)?;
+            if old.backlog() > 0 {
+                old.waits_for.push((parent, self.now));
+            }
+            let QueueRow { name, backlog_bytes_max, waits_for, .. } = old;
+            match waits_for.is_empty() {
+                true => self.batch.delete(Family::Outbox, key),
+                false => {
+                    self.put(Family::Outbox, key, &QueueRow { backlog_bytes_max, waits_for, ..QueueRow::new(name) })
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether a queue counts the event under a key.
+    pub(crate) fn is_in_its_queue(&self, key: &[u8]) -> Result<bool, StateError> {
+        let (name, number) = row_keys::untagged(key).split_last_chunk().ok_or_else(gap)?;
+        let queue: Option<QueueRow> = self.read(Family::Outbox, &[&[QUEUE], name].concat())?;
+        Ok(queue.is_some_and(|queue| (queue.kept.number..queue.end.number).contains(&u64::from_be_bytes(*number))))
+    }
+
     pub(crate) fn change_queue(&mut self, request: RequestId, command: &ChangeQueue) -> Result<Outcome, StateError> {
         if let QueueChange::Test(bucket) = &command.change {
             decided!(self.check_room(&command.queue));
@@ -159,6 +184,8 @@ impl<V: View> Apply<'_, V> {
                 let until = self.now.after(QUEUE_LEASE_MS);
                 queue.lease = Some(QueueLease { node: take.node, fence: self.index, until });
                 queue.backlog_bytes_max = take.backlog_bytes_max;
+                // Its gateway has seen that those shards are through.
+                queue.waits_for.clear();
             }
             QueueChange::Lease(_) => return Ok(refuse(RefusalKind::JobConflict, "the queue is not free")),
             QueueChange::Report(report) => decided!(self.take_report(queue, report)),
@@ -170,7 +197,7 @@ impl<V: View> Apply<'_, V> {
                 (queue.next, queue.lease, queue.error) = (queue.end, None, None);
             }
         }
-        match queue.kept.number == queue.end.number {
+        match queue.kept.number == queue.end.number && queue.waits_for.is_empty() {
             true => self.batch.delete(Family::Outbox, key),
             false => self.batch.put(Family::Outbox, key, row.encode()),
         }

@@ -85,6 +85,7 @@ pub fn storage_report(data: &[u8]) {
             issued: None,
             seen: None,
             actor: None,
+            is_room_sought: false,
         };
         self::command(&mutation.to_wire());
     }
@@ -137,6 +138,7 @@ impl Replica {
             issued: None,
             seen: None,
             actor: None,
+            is_room_sought: false,
         })
     }
 
@@ -181,7 +183,7 @@ fn founding() -> Founding {
         nodes: vec![node(NodeId(1))],
         disks: Vec::new(),
         pgs: Vec::new(),
-        shards: vec![ShardRecord { group: SHARD, start, voters: voters.clone() }],
+        shards: vec![ShardRecord { group: SHARD, start, voters: voters.clone(), parent: None, split: None }],
         code: Code::new(1, 0),
         fragment_bytes_max: 1 << 20,
         name: String::new(),

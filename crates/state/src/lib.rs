@@ -26,6 +26,7 @@ mod golden;
 mod keys;
 pub mod machine;
 mod object;
+mod ranges;
 pub mod repair;
 mod replication;
 pub mod store;
@@ -44,7 +45,8 @@ pub use gc::safe_point::KEPT_ROWS_MAX;
 pub use keys::keks::why_not_to_grow;
 pub use machine::commands::grows;
 pub use machine::validation::{ENTRY_ROWS_MAX, check, row_operations};
-pub use machine::{Applied, Background, Machine, Reader};
+pub use machine::{Applied, Background, Machine, Reader, ShardPart};
+pub use ranges::own_rows::{OwnRows, confine};
 #[cfg(feature = "rocksdb")]
 pub use store::database::{AppliedBatch, Database, Databases, MemoryDatabases, RocksDatabases, patiently};
 pub use store::error::StateError;

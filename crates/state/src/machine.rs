@@ -18,13 +18,17 @@ use super::store::{Cursor, Family, KeyRange, Store, View};
 use super::{Batch, StateError};
 use crate::store::row_keys;
 use crate::store::rows::{self, AppliedRow, LogPosition, MapHeader, ShardRow, WriterRow};
+use crate::{OwnRows, ranges};
 use apply::Apply;
 use bytes::Bytes;
 use plinth_env::{InjectedFault, injected};
+use plinth_protocol::cluster::map::{ShardRecord, ShardStart};
+use plinth_protocol::cluster::ranges::{ShardRange, Split};
 use plinth_protocol::meta::{Mutation, Outcome, Query, Reply};
-use plinth_protocol::{Failure, GroupId, HybridTime, WriterId};
+use plinth_protocol::{BucketId, Failure, GroupId, HybridTime, WriterId};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// The longest step of time between two entries that is taken for granted: 24 h, in milliseconds. A leader writes an
 /// entry every hour though nobody asks, so a longer step means that all voters were down, or that a majority of their
@@ -61,11 +65,41 @@ pub struct Background {
     pub fence: WriterId,
 }
 
+/// A shard's part of the keys.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ShardPart {
+    /// Absent until it has been told.
+    pub range: Option<ShardRange>,
+    /// Whether it still has rows that a split has given to the other half.
+    pub is_trimming: bool,
+}
+
+/// What every request needs to know of the range. It is raised before the rows change, so no view is ahead of it.
+#[derive(Default)]
+struct RangeHint {
+    is_narrow: AtomicBool,
+    child: AtomicU64,
+}
+
+impl RangeHint {
+    fn note(&self, range: Option<&ShardRange>) {
+        if let Some(range) = range.filter(|range| !range.is_whole()) {
+            self.is_narrow.store(true, Ordering::SeqCst);
+            self.child.store(range.child.map_or(0, |child| child.0), Ordering::SeqCst);
+        }
+    }
+
+    fn own_rows<V: View>(&self, view: V) -> Result<OwnRows<V>, StateError> {
+        OwnRows::new(view, self.is_narrow.load(Ordering::SeqCst))
+    }
+}
+
 /// The state machine of one replica of one group. Applying takes the machine alone; reading goes
 /// on meanwhile through [`Reader`]s.
 pub struct Machine<S: Store> {
     store: Arc<S>,
     group: GroupId,
+    hint: Arc<RangeHint>,
     position: Option<LogPosition>,
     time: HybridTime,
     stopped: Option<String>,
@@ -81,7 +115,10 @@ impl<S: Store> Machine<S> {
             Some(row) => (Some(row.position), row.time),
             None => (None, HybridTime(0)),
         };
-        Ok(Machine { store: Arc::new(store), group, position, time, stopped: None, rows_changed: 0 })
+        let (shard, hint): (Option<ShardRow>, Arc<RangeHint>) =
+            (paging::read(&store.view(), Family::State, row_keys::SHARD)?, Arc::default());
+        hint.note(shard.and_then(|shard| shard.range).as_deref());
+        Ok(Machine { store: Arc::new(store), group, hint, position, time, stopped: None, rows_changed: 0 })
     }
 
     /// The group whose log is applied here.
@@ -106,12 +143,19 @@ impl<S: Store> Machine<S> {
 
     /// Returns a handle for queries, for any thread.
     pub fn reader(&self) -> Reader<S> {
-        Reader { store: self.store.clone(), group: self.group }
+        Reader { store: self.store.clone(), group: self.group, hint: self.hint.clone() }
     }
 
     /// The store, for checkpoints and tests.
     pub fn store(&self) -> &Arc<S> {
         &self.store
+    }
+
+    /// Returns the split that an entry makes of this shard. The new replica must be made first, from a copy of the rows that
+    /// applies the same entry.
+    pub fn child_of<'a>(&self, mutations: &'a [Mutation]) -> Result<Option<&'a Split>, StateError> {
+        let Some(split) = ranges::split::of_entry(mutations) else { return Ok(None) };
+        Ok(self.reader().part()?.range.filter(|range| range.splits_at(&split.at)).map(|_| split))
     }
 
     /// Applies the mutations of one entry in their order, in one atomic batch with the position,
@@ -162,6 +206,10 @@ impl<S: Store> Machine<S> {
                 apply.hold_expiry(gap_ms);
             }
             apply.note_gap(gap_ms);
+            // No remembered outcome may stand in for it: the new shard is made before the entry is applied here.
+            if let Some(split) = ranges::split::of_entry(mutations) {
+                return Ok(vec![apply.split(split)?]);
+            }
             let outcomes = mutations.iter().map(|mutation| apply.decide(mutation)).collect::<Result<_, _>>()?;
             apply.forget_expired(mutations.len())?;
             Ok(outcomes)
@@ -186,7 +234,7 @@ impl<S: Store> Machine<S> {
         rows_max: Option<usize>,
         at: LogPosition,
         now: HybridTime,
-        body: impl FnOnce(&mut Apply<'_, S::View<'_>>) -> Result<R, StateError>,
+        body: impl FnOnce(&mut Apply<'_, OwnRows<S::View<'_>>>) -> Result<R, StateError>,
     ) -> Result<R, StateError> {
         if let Some(reason) = &self.stopped {
             return Err(StateError::Stopped(reason.clone()));
@@ -210,12 +258,16 @@ impl<S: Store> Machine<S> {
         rows_max: Option<usize>,
         at: &LogPosition,
         now: HybridTime,
-        body: impl FnOnce(&mut Apply<'_, S::View<'_>>) -> Result<R, StateError>,
+        body: impl FnOnce(&mut Apply<'_, OwnRows<S::View<'_>>>) -> Result<R, StateError>,
     ) -> Result<(R, usize), StateError> {
         let view = if rows_max.is_some() { self.store.view_in_memory() } else { self.store.view() };
+        let view = self.hint.own_rows(view)?;
         let mut apply = Apply::begin(&view, self.group, at.index, now)?;
         let result = body(&mut apply)?;
         apply.note_map_changes()?;
+        if apply.shard.record.range != apply.shard_before.range {
+            self.hint.note(apply.shard.record.range.as_deref());
+        }
         let mut batch: Batch = apply.finish();
         let applied = AppliedRow { position: at.clone(), time: now };
         // The injected fault forgets the position of every other entry.
@@ -247,27 +299,65 @@ impl<S: Store> Machine<S> {
 pub struct Reader<S: Store> {
     store: Arc<S>,
     group: GroupId,
+    hint: Arc<RangeHint>,
 }
 
 impl<S: Store> Clone for Reader<S> {
     fn clone(&self) -> Self {
-        Reader { store: self.store.clone(), group: self.group }
+        Reader { store: self.store.clone(), group: self.group, hint: self.hint.clone() }
     }
 }
 
 impl<S: Store> Reader<S> {
     /// Answers a query from the state after the last applied entry.
     pub fn query(&self, query: &Query) -> Result<Reply, Failure> {
-        query::answer(&self.store.view(), self.group, query)
+        query::answer(&self.own_rows()?, self.group, query)
     }
 
     /// Answers a query in wire form: `Reply`'s bytes. Listings are copied row by row without being
     /// taken apart, and end early once `is_late` says so.
     pub fn query_encoded(&self, query: &Query, is_late: &dyn Fn() -> bool, out: &mut Vec<u8>) -> Result<(), Failure> {
-        query::answer_encoded(&self.store.view(), self.group, query, is_late, out)
+        query::answer_encoded(&self.own_rows()?, self.group, query, is_late, out)
     }
 
-    /// Returns the rows as they stand.
+    fn own_rows(&self) -> Result<OwnRows<S::View<'_>>, StateError> {
+        self.hint.own_rows(self.store.view())
+    }
+
+    /// The shard's part of the keys.
+    pub fn part(&self) -> Result<ShardPart, StateError> {
+        let shard: Option<ShardRow> = paging::read(&self.store.view(), Family::State, row_keys::SHARD)?;
+        let part =
+            |shard: ShardRow| ShardPart { range: shard.range.map(|range| *range), is_trimming: shard.trim.is_some() };
+        Ok(shard.map(part).unwrap_or_default())
+    }
+
+    /// The last shard that was split from this one. No earlier answer was given by a narrower range.
+    pub fn child(&self) -> Option<GroupId> {
+        Some(GroupId(self.hint.child.load(Ordering::SeqCst))).filter(|child| child.0 != 0)
+    }
+
+    /// The shards in the order of their ranges, from the system group's rows.
+    pub fn shards(&self) -> Result<Vec<ShardRecord>, StateError> {
+        query::shards(&self.store.view())
+    }
+
+    /// Estimates the bytes of the rows in a shard's range.
+    pub fn row_bytes(&self, range: &ShardRange) -> Result<u64, StateError> {
+        Ok(ranges::middle::weights(&self.own_rows()?, range)?.into_values().fold(0, u64::saturating_add))
+    }
+
+    /// Returns a place that halves them, if there is one. It may read all keys of a bucket.
+    pub fn middle(&self, range: &ShardRange) -> Result<Option<ShardStart>, StateError> {
+        Ok(ranges::middle::middle(&self.own_rows()?, range)?.filter(|at| range.splits_at(at)))
+    }
+
+    /// Returns the last place up to a key at which a shard can be split.
+    pub fn place(&self, bucket: BucketId, key: &str) -> Result<ShardStart, StateError> {
+        ranges::middle::place(&self.store.view(), bucket, key)
+    }
+
+    /// Returns the rows as they stand, those of the other half of a split among them.
     pub(crate) fn view(&self) -> S::View<'_> {
         self.store.view()
     }
@@ -330,7 +420,7 @@ impl<S: Store> Reader<S> {
 
     /// Removes from `rebuilt` the slots in which a stripe of this shard lacks a fragment, or may lack one.
     pub fn keep_rebuilt(&self, rebuilt: &mut crate::repair::rebuilt::Rebuilt) -> Result<(), StateError> {
-        rebuilt.check_shard(&self.store.view())
+        rebuilt.check_shard(&self.own_rows()?)
     }
 
     /// The cluster's feature level, from the system group's rows; 0 before its founding.
@@ -389,7 +479,7 @@ impl<S: Store> Reader<S> {
 
     /// Returns whether the index of stripes agrees with the objects and parts. It reads all of them.
     pub fn index_equals_rows(&self) -> Result<bool, StateError> {
-        crate::census::index_equals_rows(&self.store.view())
+        crate::census::index_equals_rows(&self.own_rows()?)
     }
 
     /// The store itself.

@@ -130,6 +130,11 @@ pub trait View {
 
     /// Returns a cursor on the first row of the range.
     fn cursor(&self, family: Family, range: &KeyRange) -> Result<Self::Cursor<'_>, StateError>;
+
+    /// The same with the rows that [`OwnRows`](crate::OwnRows) hides, for the command that removes them.
+    fn cursor_with_hidden(&self, family: Family, range: &KeyRange) -> Result<Self::Cursor<'_>, StateError> {
+        self.cursor(family, range)
+    }
 }
 
 /// A forward walk over a range of rows.

@@ -24,7 +24,9 @@ pub struct BucketItem {
     pub owner: String,
     pub objects: u64,
     pub bytes: u64,
+    /// The shard with its first keys, and all that have some.
     pub shard: Option<u64>,
+    pub shards: Vec<u64>,
     pub created: Time,
     pub restore_unfinished: bool,
 }

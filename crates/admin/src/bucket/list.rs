@@ -7,7 +7,7 @@ use crate::error::{Error, ErrorCode};
 use crate::operator::{COMMAND_TIME_MAX, Operator, deadline};
 use crate::report::Report;
 use crate::wording::bytes_text;
-use plinth_protocol::meta::{BucketsQuery, Query, Reply};
+use plinth_protocol::meta::BucketsQuery;
 use plinth_protocol::object::BucketRow;
 
 /// Returns the row of a bucket. Operators may list buckets, but not look one up.
@@ -19,23 +19,16 @@ pub(crate) async fn find(operator: &Operator, name: &str) -> Result<BucketRow, E
 
 /// Lists all buckets.
 pub(crate) async fn list(operator: &Operator) -> Result<Report<answers::BucketList>, Error> {
-    let map = operator.map().await?;
-    let mut usage = std::collections::BTreeMap::new();
-    for shard in &map.shards {
-        if let Reply::ShardStat(stat) = operator.client.query(shard.group, Query::ShardStat, deadline()).await? {
-            for (bucket, part) in stat.buckets {
-                let whole = usage.entry(bucket).or_insert((0u64, 0u64));
-                *whole = (whole.0.saturating_add(part.objects), whole.1.saturating_add(part.bytes));
-            }
-        }
-    }
+    operator.map().await?;
+    let usage = operator.client.bucket_usage(deadline()).await?;
     let restores = crate::backup::restores::unfinished(&operator.client, deadline()).await?;
     let (mut items, mut rows, mut notes) = (Vec::new(), Vec::new(), String::new());
     let mut buckets = operator.client.all_buckets(None).patience(COMMAND_TIME_MAX);
     while let Some(bucket) = buckets.next().await? {
-        let (objects, bytes) = usage.get(&bucket.bucket).copied().unwrap_or_default();
+        let (objects, bytes) = usage.get(&bucket.bucket).map_or((0, 0), |it| (it.objects, it.bytes));
         let created = Time::from(bucket.created);
-        let shard = map.shard(bucket.bucket, "").map(|shard| shard.group);
+        let shards = operator.client.shards_of_row(&bucket).await?;
+        let (shard, more) = (shards.first().copied(), shards.len().saturating_sub(1));
         let is_unfinished = restores.iter().any(|restore| plinth_backup::restore::has_made(restore, &bucket));
         if is_unfinished {
             notes += &format!("{}: its restore is unfinished; see plinth status\n", bucket.name);
@@ -45,7 +38,7 @@ pub(crate) async fn list(operator: &Operator) -> Result<Report<answers::BucketLi
             bucket.owner.clone(),
             objects.to_string(),
             bytes_text(bytes),
-            shard.map_or("-".into(), |group| group.to_string()),
+            shard.map_or("-".into(), |group| if more > 0 { format!("{group}+{more}") } else { group.to_string() }),
             created.to_string(),
         ]);
         items.push(answers::BucketItem {
@@ -55,6 +48,7 @@ pub(crate) async fn list(operator: &Operator) -> Result<Report<answers::BucketLi
             objects,
             bytes,
             shard: shard.map(|group| group.0),
+            shards: shards.iter().map(|group| group.0).collect(),
             created,
             restore_unfinished: is_unfinished,
         });

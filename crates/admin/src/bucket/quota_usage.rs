@@ -19,16 +19,23 @@ pub type Counted = BTreeMap<BucketId, CountedBucket>;
 /// Asks all shards; none before feature level 5.
 pub async fn ask(client: &Client, deadline: Instant) -> Result<Counted, Failure> {
     let (map, mut counted) = (client.map(), Counted::new());
-    for shard in map.shards.iter().filter(|_| map.has(Feature::Quotas)) {
+    for group in client.each_shard().filter(|_| map.has(Feature::Quotas)) {
         let mut next = Some(0);
         while let Some(from) = next {
-            let Reply::Quotas(page) = client.query(shard.group, Query::Quotas(BucketId(from)), deadline).await? else {
+            let Reply::Quotas(page) = client.query(group, Query::Quotas(BucketId(from)), deadline).await? else {
                 return Err(Failure::new(FailureKind::Internal, "unexpected answer: Quotas"));
             };
             next = page.buckets.last().filter(|_| page.more).and_then(|last| last.bucket.0.checked_add(1));
-            counted.extend(page.buckets.into_iter().map(|row| (row.bucket, row)));
+            for row in page.buckets {
+                let part = row.used;
+                counted
+                    .entry(row.bucket)
+                    .and_modify(|whole| whole.used = whole.used.wrapping_plus(part))
+                    .or_insert(row);
+            }
         }
     }
+    counted.values_mut().for_each(|row| row.used = row.used.not_negative());
     Ok(counted)
 }
 

@@ -8,15 +8,15 @@ use crate::bucket::requests::Limits;
 use crate::columns::table;
 use crate::error::{Error, ErrorCode, Exit};
 use crate::iam::calls;
-use crate::operator::{Operator, deadline, unexpected};
+use crate::operator::{Operator, deadline};
 use crate::report::Report;
 use crate::wording::bytes_text;
 use plinth_iam::directory::Directory;
 use plinth_protocol::BucketId;
 use plinth_protocol::bucket::quotas::{Quota, QuotaUsage};
 use plinth_protocol::cluster::map::ClusterMap;
+use plinth_protocol::cluster::ranges::holding;
 use plinth_protocol::iam::{AccountLimits, AccountRow, AccountState, Edit, Entity};
-use plinth_protocol::meta::{Query, Reply};
 use plinth_protocol::object::{BucketRow, BucketState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -145,15 +145,9 @@ impl Usage {
         let (map, client) = (operator.map().await?, &operator.client);
         client.refresh_map().await?;
         let buckets = client.all_buckets(None).filter(|row| row.state == BucketState::Active).await?;
-        let mut used = BTreeMap::<_, QuotaUsage>::new();
-        for shard in &map.shards {
-            let reply = client.query(shard.group, Query::ShardStat, deadline()).await?;
-            let Reply::ShardStat(stat) = reply else { return Err(unexpected(&reply)) };
-            for (bucket, part) in stat.buckets {
-                let whole = used.entry(bucket).or_default();
-                *whole = whole.plus(QuotaUsage { bytes: part.bytes, objects: part.objects });
-            }
-        }
+        let usage = client.bucket_usage(deadline()).await?.into_iter();
+        let mut used: BTreeMap<_, _> =
+            usage.map(|(id, it)| (id, QuotaUsage { bytes: it.bytes, objects: it.objects })).collect();
         let counted = quota_usage::ask(client, deadline()).await?;
         used.extend(counted.values().map(|row| (row.bucket, row.used)));
         Ok(Usage { map, buckets, used, counted })
@@ -188,11 +182,13 @@ impl Usage {
             .clone()
             .filter_map(|row| self.used.get(&row.bucket).copied())
             .fold(QuotaUsage::default(), QuotaUsage::plus);
-        let shards: BTreeSet<_> = own.clone().filter_map(|row| Some(self.map.shard(row.bucket, "")?.group)).collect();
+        let shards: BTreeSet<_> =
+            own.clone().flat_map(|row| holding(&self.map.shards, row.bucket)).map(|it| it.group).collect();
         let (quota, count) = (quota_of(limits, bucket), own.count() as u64);
         let ratio = used_ratio(quota, used);
         let overshoot = ratio.map(|_| match shards.len() {
             0 | 1 => "none, because one shard decides every write".to_owned(),
+            _ if bucket.is_some() => "none, because its shards share the quota out".to_owned(),
             all => format!("at most what the account writes to {} of its {all} shards in about 0.5 s", all - 1),
         });
         let [buckets, requests, bandwidth] =

@@ -57,7 +57,14 @@ pub(crate) async fn recover(operator: &Operator, args: &RecoverBucket) -> Result
             shown.filter(|moment| moment.bucket == bucket && snapshot.rules().is_snapshot()).ok_or_else(wrong)?
         }
     };
-    let first = RecoverKeys { moment, prefix: args.prefix.clone(), after: None, began: None, is_dry_run: args.dry_run };
+    let first = RecoverKeys {
+        moment,
+        prefix: args.prefix.clone(),
+        after: None,
+        began: None,
+        is_dry_run: args.dry_run,
+        from: None,
+    };
     let state = operator.client.recover_keys(first).await?.map_err(|refusal| refused(&refusal))?;
     request(operator, JobKind::Recover, state.to_bytes(), &args.reason, args.wait || args.dry_run, "").await
 }

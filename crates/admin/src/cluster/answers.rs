@@ -44,7 +44,8 @@ crate::kinds!(
     LayoutPlan,
     PoolList,
     PoolChange,
-    ShardList
+    ShardList,
+    ShardSplit
 );
 
 /// The answer of `plinth shard list`.
@@ -61,6 +62,15 @@ pub struct Shard {
     pub group: u64,
     /// The lowest bucket id of its range.
     pub first_bucket: String,
+    /// That bucket's name, if the range begins at one that exists, and its first key there.
+    pub first_bucket_name: Option<String>,
+    pub first_key: String,
+    /// The shard that it was split from.
+    pub split_from: Option<u64>,
+    /// The new shard of a split that is planned.
+    pub splits_into: Option<u64>,
+    /// While it removes the rows of the other half of a split: how many have gone. Until then its figures may count those too.
+    pub trimmed_rows: Option<u64>,
     pub leader: Option<String>,
     pub voters: Vec<String>,
     /// Buckets that have objects in it.
@@ -71,6 +81,18 @@ pub struct Shard {
     pub indexed: Option<bool>,
     /// While the index is being filled: the objects and parts that have been gone through.
     pub indexed_rows: Option<u64>,
+}
+
+/// The answer of `plinth shard split`.
+#[derive(Serialize, JsonSchema)]
+pub struct ShardSplit {
+    pub group: u64,
+    /// The new shard, and the bucket and key with which it begins.
+    pub new_group: u64,
+    pub bucket: String,
+    pub key: String,
+    /// Whether each half has removed the rows of the other.
+    pub trimmed: bool,
 }
 
 /// The answer of `plinth pool list`.

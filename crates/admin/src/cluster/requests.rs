@@ -345,6 +345,29 @@ fn split_size(text: &str) -> Result<u32, String> {
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ListShards;
 
+/// The request of `plinth shard split`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct SplitShard {
+    /// The shard that is to be halved, as plinth shard list names it.
+    #[arg(value_parser = shard_number, required_unless_present = "bucket", conflicts_with = "bucket")]
+    pub shard: Option<u64>,
+    /// Split where this bucket begins instead, or at its --key. It may be empty.
+    #[arg(long)]
+    pub bucket: Option<String>,
+    /// The first key of the new shard. No object needs to have it.
+    #[arg(long, requires = "bucket", conflicts_with = "shard")]
+    pub key: Option<String>,
+    /// Also wait until each half has removed the rows of the other.
+    #[arg(long)]
+    pub wait: bool,
+}
+
+/// Reads a shard's name, or its number alone.
+fn shard_number(text: &str) -> Result<u64, String> {
+    let number = text.strip_prefix('g').unwrap_or(text).parse();
+    number.map_err(|_| "wanted a shard as plinth shard list names it, such as g1".into())
+}
+
 /// The request of `plinth pool list`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ListPools;

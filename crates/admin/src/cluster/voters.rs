@@ -67,7 +67,7 @@ pub(crate) async fn voter(
 /// Confirms the time of every group.
 pub(crate) async fn clock_confirm(operator: &Operator) -> Result<Report<answers::ClockChange>, Error> {
     let map = operator.map().await?;
-    for group in std::iter::once(GROUP_SYSTEM).chain(map.shards.iter().map(|shard| shard.group)) {
+    for group in std::iter::once(GROUP_SYSTEM).chain(operator.client.each_shard()) {
         if let Outcome::Refused(refusal) =
             operator.client.mutate(group, Change::Cluster(ClusterChange::ConfirmTime), None, deadline()).await?
         {

@@ -27,8 +27,9 @@ struct Condemned {
 
 /// Reads the condemned stripes of all shards. Each has a deferred delete: nothing else is looked through.
 async fn all(operator: &Operator) -> Result<Vec<Condemned>, Error> {
-    let (map, mut found) = (look(operator).await?.map, Vec::new());
-    for shard in map.shards.iter().map(|shard| shard.group).collect::<BTreeSet<GroupId>>() {
+    look(operator).await?;
+    let mut found = Vec::new();
+    for shard in operator.client.each_shard() {
         let first = StripesPlace { holder: StripeHolder::Deleted, row: Bytes::new(), is_in_index: false };
         let mut query = StripesQuery { after: Some(first), from: StripeId(0), to: None, groups: Vec::new() };
         loop {

@@ -9,6 +9,7 @@ use crate::wording::{bytes_text, disk_state_text, state_text};
 use plinth_keys::kms::settings::Provider;
 use plinth_protocol::Role;
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, NodeRecord, State};
+use plinth_protocol::cluster::shard_usage::total_of;
 use plinth_protocol::meta::ShardStat;
 use plinth_protocol::text::one_line;
 use schemars::JsonSchema;
@@ -150,8 +151,8 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
         usable_bytes: sum(&mut pools.iter().map(|pool| pool.usable_bytes)),
         used_bytes: sum(&mut disks.iter().map(|disk| disk.used_bytes.unwrap_or(0))),
         pools,
-        objects: total(|shard| shard.objects),
-        object_bytes: total(|shard| shard.object_bytes),
+        objects: collected.shards.map(|shards| total_of(shards).objects),
+        object_bytes: collected.shards.map(|shards| total_of(shards).bytes),
         deferred_deletes: total(|shard| shard.deferred_deletes),
         expiry_held_ms: shards.iter().filter_map(|shard| shard.expiry_held_ms).max().unwrap_or(0),
         layout_notes: collected.layout_notes(),

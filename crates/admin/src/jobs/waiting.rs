@@ -20,7 +20,7 @@ const QUESTION_TIME_MAX: Duration = Duration::from_millis(1_700);
 /// Those that don't wait are left out.
 pub(crate) async fn of_jobs(operator: &Operator, look: &Look, shards: &[ShardStat]) -> BTreeMap<JobId, Vec<String>> {
     // The shards are asked again only if the retention period matters, and if they answer.
-    let is_whole = shards.len() == look.map.shards.len();
+    let is_whole = shards.len() >= look.map.shards.len();
     let garbage = match is_whole && (!look.backups.is_empty() || look.map.has_copies_to_delete()) {
         true => timeout(QUESTION_TIME_MAX, Garbage::ask(&operator.client)).await.unwrap_or_default(),
         false => Garbage::default(),

@@ -12,7 +12,7 @@ use crate::operator::Operator;
 use plinth_protocol::cluster::map::{ClusterMap, NodeRecord};
 use plinth_protocol::meta::{AdminReply, AdminRequest, JobRow, NodeReport, Query, Reply, RestoreRow, ShardStat};
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{Epoch, Failure, FailureKind, Method, NodeId, Role};
+use plinth_protocol::{Epoch, Failure, FailureKind, GroupId, Method, NodeId, Role};
 use plinth_transport::{Call, Peer};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -139,7 +139,18 @@ impl Operator {
 
     /// Asks all object shards for their counts at the same time; those that don't answer are left out.
     pub async fn shard_stats(&self, look: &Look) -> Vec<ShardStat> {
-        self.stat_of_each_shard(look).await.into_iter().flatten().collect()
+        let mut stats: Vec<ShardStat> = self.stat_of_each_shard(look).await.into_iter().flatten().collect();
+        // Those that have been split off since the look hold stripes that the answers so far leave out.
+        let is_new = |group: &GroupId| look.map.shards.iter().all(|shard| shard.group != *group);
+        let (is_whole, until) = (stats.len() == look.map.shards.len(), Instant::now() + SHARD_TIME_MAX);
+        for group in self.client.each_shard().filter(|group| is_whole && is_new(group)) {
+            match self.client.query(group, Query::ShardStat, until).await {
+                Ok(Reply::ShardStat(stat)) => stats.push(stat),
+                // Its parent's answer counts as none.
+                _ => return stats.into_iter().take(look.map.shards.len() - 1).collect(),
+            }
+        }
+        stats
     }
 
     /// The same in the order of the map, with nothing for a shard that does not answer.

@@ -4,6 +4,7 @@
 use crate::contents::{Contents, GroupContents};
 use plinth_protocol::GroupId;
 use plinth_protocol::backup::archive::GrantRow;
+use plinth_protocol::cluster::map::ShardRecord;
 
 /// What a group knows of the domain.
 pub(super) type Standing = (GroupId, GrantRow);
@@ -20,7 +21,7 @@ pub(super) enum Start {
 }
 
 /// Decides where a backup starts.
-pub(super) fn decide(last: &Contents, groups: &[Standing]) -> Start {
+pub(super) fn decide(last: &Contents, groups: &[Standing], shards: &[ShardRecord]) -> Start {
     // A backup ends before the marks that it has made. Such a cluster would also use ids of stripes a second time.
     if let Some((group, _)) = groups.iter().find(|(_, row)| row.marked.is_some_and(|marked| marked <= last.latest)) {
         return Start::Refuse(format!(
@@ -29,15 +30,17 @@ pub(super) fn decide(last: &Contents, groups: &[Standing]) -> Start {
              that backup was forged: plinth backup create --anew"
         ));
     }
-    if !last.groups.iter().map(|of| of.group).eq(groups.iter().map(|(group, _)| *group)) {
+    let ids: Vec<GroupId> = groups.iter().map(|(group, _)| *group).collect();
+    let known = super::groups::continued(&last.groups, shards, &ids);
+    let Some(known) = known.filter(|_| last.groups.iter().all(|of| ids.contains(&of.group))) else {
         return Start::Anew("the cluster has other groups now".into());
-    }
+    };
     let gap = |(of, (group, row)): (&GroupContents, &Standing)| match (row.following, &row.dropped) {
         (Some(it), _) if it.since <= last.earliest && it.next_entry <= of.next_entry => None,
         (_, Some(dropped)) => Some(format!("{group} has dropped this domain: {}", dropped.reason)),
         _ => Some(format!("{group} has not kept its archive since the last backup")),
     };
-    last.groups.iter().zip(groups).find_map(gap).map_or(Start::Continue, Start::Anew)
+    known.iter().zip(groups).find_map(gap).map_or(Start::Continue, Start::Anew)
 }
 
 #[cfg(test)]
@@ -48,7 +51,7 @@ mod tests {
 
     /// Decides after a backup up to time 100 and entry 10.
     fn start(marked: Option<u64>, following: Option<(u64, u64)>) -> Start {
-        let group = GroupContents { group: GroupId(0), rows: vec![], changes: vec![], next_entry: 10 };
+        let group = GroupContents { group: GroupId(0), rows: vec![], changes: vec![], next_entry: 10, range: None };
         let last = Contents {
             cluster: ClusterId(1),
             cluster_name: "c".into(),
@@ -79,7 +82,7 @@ mod tests {
             backups: Attempts::default(),
             drills: Attempts::default(),
         };
-        decide(&last, &[(GroupId(0), row)])
+        decide(&last, &[(GroupId(0), row)], &[])
     }
 
     #[test]

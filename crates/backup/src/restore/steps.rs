@@ -104,7 +104,7 @@ impl Restore {
     /// Returns a time after that of every write which the target has acknowledged.
     async fn target_time(&self) -> Result<HybridTime> {
         let mut latest = None;
-        for group in self.target.all_groups().into_iter().filter(|group| *group != GROUP_SYSTEM) {
+        for group in self.target.each_shard() {
             ask(&self.target, group, Query::ShardStat).await?;
             latest = latest.max(self.target.group_time(group));
         }

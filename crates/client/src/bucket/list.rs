@@ -2,7 +2,7 @@
 //! shards one after the other gives key order.
 
 use crate::client::{Client, unexpected};
-use plinth_protocol::cluster::map::ShardRecord;
+use plinth_protocol::cluster::ranges::holding;
 use plinth_protocol::meta::{ListPage, ListQuery, Query, RefusalKind, Reply, UploadsPage, UploadsQuery};
 use plinth_protocol::object::versions::{VersionsPage, VersionsQuery};
 use plinth_protocol::{BucketId, Failure, FailureKind, GroupId};
@@ -14,129 +14,165 @@ pub const BUCKET_NOT_READY: &str = "the snapshot or clone is not complete";
 /// How long one page may take.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Most shards that one page is put together from, once it has a line.
+const PAGE_SHARDS_MAX: usize = 8;
+
+/// The way of one page through the shards of a bucket, in the order of keys.
+pub(super) struct ShardWalk<'a> {
+    client: &'a Client,
+    bucket: BucketId,
+    asked: Vec<GroupId>,
+    deadline: Instant,
+}
+
+impl<'a> ShardWalk<'a> {
+    pub(super) fn new(client: &'a Client, bucket: BucketId, timeout: Duration) -> Self {
+        ShardWalk { client, bucket, asked: Vec::new(), deadline: Instant::now() + timeout }
+    }
+
+    /// Returns the first shard not yet asked that may have keys with a prefix from `after` on. The map has the splits of all that
+    /// have answered, so none is missed.
+    pub(super) async fn next(&self, prefix: &str, after: Option<&str>) -> Result<Option<GroupId>, Failure> {
+        let (home, from) = (self.client.home(self.bucket).await?, after.map_or(prefix, |after| after.max(prefix)));
+        let map = self.client.map();
+        let shards = holding(&map.shards, home);
+        let first = shards.partition_point(|shard| shard.start.place() <= (home, from)).saturating_sub(1);
+        let later = shards.iter().skip(first + 1).take_while(|shard| shard.start.key.starts_with(prefix));
+        Ok(shards
+            .get(first)
+            .into_iter()
+            .chain(later)
+            .map(|shard| shard.group)
+            .find(|group| !self.asked.contains(group)))
+    }
+
+    /// Asks the next shard; returns nothing after the last one.
+    pub(super) async fn ask(
+        &mut self,
+        prefix: &str,
+        after: Option<&str>,
+        query: Query,
+    ) -> Result<Option<Reply>, Failure> {
+        while let Some(group) = self.next(prefix, after).await? {
+            self.asked.push(group);
+            match self.client.query(group, query.clone(), self.deadline).await? {
+                Reply::Absent(RefusalKind::WrongShard) => {}
+                Reply::Absent(kind) => return Err(absent(kind)),
+                reply => return Ok(Some(reply)),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Has the last shard asked once more.
+    pub(super) fn repeat(&mut self) {
+        self.asked.pop();
+    }
+}
+
 impl Client {
     /// Returns a page of a bucket's keys and common prefixes in order, from as many shards as it
     /// takes. Fails with `NotFound` where a shard does not know the bucket.
-    pub async fn list(&self, query: ListQuery) -> Result<ListPage, Failure> {
-        let deadline = Instant::now() + LIST_TIMEOUT;
-        let groups = self.groups_of(query.bucket, &query.prefix, query.after.as_deref());
-        let mut whole = ListPage { entries: Vec::new(), prefixes: Vec::new(), more: false };
-        let mut next = query;
-        for (position, &group) in groups.iter().enumerate() {
-            let page = match self.query(group, Query::List(next.clone()), deadline).await? {
-                Reply::List(page) => page,
-                Reply::Absent(kind) => return Err(absent(kind)),
-                _ => return Err(unexpected("List")),
+    pub async fn list(&self, mut query: ListQuery) -> Result<ListPage, Failure> {
+        let mut walk = ShardWalk::new(self, query.bucket, LIST_TIMEOUT);
+        let (mut whole, mut shards) = (ListPage { entries: Vec::new(), prefixes: Vec::new(), more: false }, 0);
+        loop {
+            // The shards after a full page may or may not have more: one key decides.
+            let is_full = shards >= PAGE_SHARDS_MAX || (shards > 0 && query.limit == 0);
+            let asked = Query::List(ListQuery { limit: if is_full { 1 } else { query.limit }, ..query.clone() });
+            let page = match walk.ask(&query.prefix, query.after.as_deref(), asked).await? {
+                Some(Reply::List(page)) => page,
+                Some(_) => return Err(unexpected("List")),
+                None => return Ok(whole),
             };
-            let shown = (page.entries.len() + page.prefixes.len()) as u32;
-            if let Some((after, is_prefix)) = last_shown(&page) {
-                next.after = Some(after);
-                next.after_prefix = is_prefix;
+            let Some((after, is_prefix)) = last_shown(&page) else {
+                if page.more {
+                    return Ok(ListPage { more: true, ..whole });
+                }
+                continue;
+            };
+            if is_full {
+                return Ok(ListPage { more: true, ..whole });
             }
-            if whole.entries.is_empty() && whole.prefixes.is_empty() {
+            query.limit = query.limit.saturating_sub((page.entries.len() + page.prefixes.len()) as u32);
+            (query.after, query.after_prefix, shards) = (Some(after), is_prefix, shards + 1);
+            if shards == 1 {
                 whole = page;
             } else {
                 whole.entries.extend(page.entries);
                 whole.prefixes.extend(page.prefixes);
                 whole.more = page.more;
             }
-            next.limit = next.limit.saturating_sub(shown);
             if whole.more {
-                break;
-            }
-            if next.limit == 0 && position + 1 < groups.len() {
-                // The next shard may or may not have more: one key decides.
-                whole.more = self.has_more(&groups[position + 1..], &next, deadline).await?;
-                break;
+                return Ok(whole);
             }
         }
-        Ok(whole)
-    }
-
-    async fn has_more(&self, groups: &[GroupId], next: &ListQuery, deadline: Instant) -> Result<bool, Failure> {
-        for &group in groups {
-            let probe = ListQuery { limit: 1, ..next.clone() };
-            match self.query(group, Query::List(probe), deadline).await? {
-                Reply::List(page) if page.entries.is_empty() && page.prefixes.is_empty() => {}
-                Reply::List(_) => return Ok(true),
-                Reply::Absent(kind) => return Err(absent(kind)),
-                _ => return Err(unexpected("List")),
-            }
-        }
-        Ok(false)
     }
 
     /// Returns a page of a bucket's open uploads by key, then upload id, from as many shards as it takes.
-    pub async fn uploads(&self, query: UploadsQuery) -> Result<UploadsPage, Failure> {
-        let deadline = Instant::now() + LIST_TIMEOUT;
-        let groups = self.groups_of(query.bucket, &query.prefix, query.after_key.as_deref());
+    pub async fn uploads(&self, mut query: UploadsQuery) -> Result<UploadsPage, Failure> {
+        let mut walk = ShardWalk::new(self, query.bucket, LIST_TIMEOUT);
         let mut whole = UploadsPage { uploads: Vec::new(), prefixes: Vec::new(), more: false };
-        let mut next = query;
-        for (position, &group) in groups.iter().enumerate() {
-            let page = match self.query(group, Query::Uploads(next.clone()), deadline).await? {
-                Reply::Uploads(page) => page,
-                Reply::Absent(kind) => return Err(absent(kind)),
-                _ => return Err(unexpected("Uploads")),
+        let limit = query.limit as usize;
+        loop {
+            let is_full = limit > 0 && whole.uploads.len() + whole.prefixes.len() >= limit;
+            let asked = Query::Uploads(UploadsQuery { limit: if is_full { 1 } else { query.limit }, ..query.clone() });
+            let page = match walk.ask(&query.prefix, query.after_key.as_deref(), asked).await? {
+                Some(Reply::Uploads(page)) => page,
+                Some(_) => return Err(unexpected("Uploads")),
+                None => return Ok(whole),
             };
-            let shown = (page.uploads.len() + page.prefixes.len()) as u32;
-            // A prefix that the shard before has shown may go on in this one.
-            let seen = page.prefixes.into_iter().filter(|prefix| !whole.prefixes.contains(prefix));
-            let fresh: Vec<String> = seen.collect();
-            whole.prefixes.extend(fresh);
+            let upload = page.uploads.last().map(|last| (last.key.clone(), Some(last.upload)));
+            let last = upload.max(page.prefixes.last().map(|last| (last.clone(), None)));
+            if is_full && last.is_some() {
+                return Ok(UploadsPage { more: true, ..whole });
+            }
+            if let Some((key, upload)) = last {
+                (query.after_key, query.after_upload) = (Some(key), upload);
+            }
+            query.limit = query.limit.saturating_sub((page.uploads.len() + page.prefixes.len()) as u32);
             whole.uploads.extend(page.uploads);
-            next.limit = next.limit.saturating_sub(shown);
-            whole.more = page.more || (next.limit == 0 && position + 1 < groups.len());
-            if whole.more {
-                break;
+            whole.prefixes.extend(page.prefixes);
+            if page.more {
+                return Ok(UploadsPage { more: true, ..whole });
             }
         }
-        Ok(whole)
     }
 
-    /// Returns a page of a bucket's versions. It ends with the first shard that has any, so it may be short, and the last
-    /// one may be empty. Fails with `NotFound` where a shard does not know the bucket.
-    pub async fn versions(&self, query: VersionsQuery) -> Result<VersionsPage, Failure> {
-        let deadline = Instant::now() + LIST_TIMEOUT;
-        let groups = self.groups_of(query.bucket, &query.prefix, query.after.as_deref());
-        for (position, &group) in groups.iter().enumerate() {
-            match self.query(group, Query::Versions(query.clone()), deadline).await? {
-                Reply::Versions(page) if page.entries.is_empty() && page.prefixes.is_empty() => {}
-                Reply::Versions(page) => {
-                    return Ok(VersionsPage { more: page.more || position + 1 < groups.len(), ..page });
-                }
-                Reply::Absent(kind) => return Err(absent(kind)),
-                _ => return Err(unexpected("Versions")),
+    /// Returns a page of a bucket's versions, from as many shards as it takes.
+    /// Fails with `NotFound` where a shard does not know the bucket.
+    pub async fn versions(&self, mut query: VersionsQuery) -> Result<VersionsPage, Failure> {
+        let mut walk = ShardWalk::new(self, query.bucket, LIST_TIMEOUT);
+        let (mut whole, mut shards) = (VersionsPage::default(), 0);
+        loop {
+            let is_full = shards >= PAGE_SHARDS_MAX || (shards > 0 && query.limit == 0);
+            let asked =
+                Query::Versions(VersionsQuery { limit: if is_full { 1 } else { query.limit }, ..query.clone() });
+            let page = match walk.ask(&query.prefix, query.after.as_deref(), asked).await? {
+                Some(Reply::Versions(page)) => page,
+                Some(_) => return Err(unexpected("Versions")),
+                None => return Ok(whole),
+            };
+            let Some(last) = page.entries.last().map(|last| &last.key).max(page.prefixes.last()).cloned() else {
+                continue;
+            };
+            if is_full {
+                return Ok(VersionsPage { more: true, ..whole });
             }
+            let limit = query.limit.saturating_sub((page.entries.len() + page.prefixes.len()) as u32);
+            query = VersionsQuery { after: Some(last), after_version: None, after_modified: None, limit, ..query };
+            whole.entries.extend(page.entries);
+            whole.prefixes.extend(page.prefixes);
+            if page.more {
+                return Ok(VersionsPage { more: true, ..whole });
+            }
+            shards += 1;
         }
-        Ok(VersionsPage::default())
-    }
-
-    /// Returns the shards that have a part of a bucket, in key order.
-    pub fn shards_of(&self, bucket: BucketId) -> Vec<GroupId> {
-        self.groups_of(bucket, "", None)
-    }
-
-    /// Returns the groups whose ranges meet the keys with a prefix from `after` on, in key order.
-    fn groups_of(&self, bucket: BucketId, prefix: &str, after: Option<&str>) -> Vec<GroupId> {
-        let map = self.map();
-        let from = after.map_or(prefix, |after| after.max(prefix));
-        let mut ranges: Vec<&ShardRecord> = map.shards.iter().collect();
-        ranges.sort_by(|one, other| (one.start.bucket, &one.start.key).cmp(&(other.start.bucket, &other.start.key)));
-        let meets = |position: usize| {
-            let start = &ranges[position].start;
-            let begins = start.bucket < bucket
-                || (start.bucket == bucket && (start.key.as_str() <= prefix || start.key.starts_with(prefix)));
-            let ends_before = ranges
-                .get(position + 1)
-                .is_some_and(|next| (next.start.bucket, next.start.key.as_str()) <= (bucket, from));
-            begins && !ends_before
-        };
-        (0..ranges.len()).filter(|&position| meets(position)).map(|position| ranges[position].group).collect()
     }
 }
 
 /// Returns the greatest of what a page shows, and whether it is a common prefix.
-fn last_shown(page: &ListPage) -> Option<(String, bool)> {
+pub(super) fn last_shown(page: &ListPage) -> Option<(String, bool)> {
     let entry = page.entries.last().map(|(key, _)| (key.clone(), false));
     let prefix = page.prefixes.last().map(|prefix| (prefix.clone(), true));
     entry.max(prefix)

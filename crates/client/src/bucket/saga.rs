@@ -37,6 +37,15 @@ pub trait Groups: Sync {
     fn shard_groups(&self) -> Vec<GroupId>;
 }
 
+/// Goes through the shards as they are known after each step, so that those are among them which the last one has split off.
+fn each_shard(groups: &impl Groups) -> impl Iterator<Item = GroupId> {
+    let mut last = None;
+    std::iter::from_fn(move || {
+        last = groups.shard_groups().into_iter().filter(|group| Some(*group) > last).min();
+        last
+    })
+}
+
 /// Creates a bucket. The outcome is the active row, or the refusal `BucketExists` or `BucketOwnedByYou`. Fails with
 /// `Conflict` where somebody deleted the bucket meanwhile.
 pub async fn create(groups: &impl Groups, create: CreateBucket) -> Result<Outcome, Failure> {
@@ -102,7 +111,7 @@ async fn settle(groups: &impl Groups, row: BucketRow) -> Result<Outcome, Failure
         return Ok(Outcome::Bucket(row));
     }
     let (bucket, rules) = (row.bucket, row.rules());
-    for group in groups.shard_groups() {
+    for group in each_shard(groups) {
         let learn = BucketCommand::LearnRules(LearnRules { bucket, rules: rules.clone() });
         if let Outcome::Refused(refusal) = groups.mutate(group, learn.into()).await? {
             // The bucket is being deleted. If it is kept after all, it has the change.
@@ -134,7 +143,7 @@ fn attempt(row: &BucketRow) -> BucketAttempt {
 
 /// Opens the bucket in every shard, then shows it.
 async fn open(groups: &impl Groups, row: BucketRow) -> Result<Outcome, Failure> {
-    for group in groups.shard_groups() {
+    for group in each_shard(groups) {
         let open = match row.rules.as_deref().cloned() {
             Some(rules) => BucketCommand::OpenWithRules(OpenWithRules { change: attempt(&row), rules }),
             None => BucketCommand::OpenAttempt(attempt(&row)),
@@ -167,7 +176,7 @@ async fn overtaken(groups: &impl Groups, row: &BucketRow) -> Result<Outcome, Fai
 /// Closes the bucket in every shard, then removes its row; or opens and keeps it where a shard
 /// still has objects.
 async fn close(groups: &impl Groups, row: BucketRow) -> Result<Outcome, Failure> {
-    for group in groups.shard_groups() {
+    for group in each_shard(groups) {
         let refusal = match groups.mutate(group, Command::Bucket(BucketCommand::CloseAttempt(attempt(&row)))).await {
             Ok(Outcome::Refused(refusal)) => refusal,
             Ok(_) => continue,
@@ -219,7 +228,7 @@ fn taken(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Refused(refusal) if kinds.contains(&refusal.kind))
 }
 
-fn not_empty(text: &str) -> Outcome {
+pub(super) fn not_empty(text: &str) -> Outcome {
     Outcome::Refused(Refusal { kind: RefusalKind::BucketNotEmpty, text: text.into() })
 }
 

@@ -1,14 +1,16 @@
 //! Client calls that create and delete snapshots and clones of buckets, and recover a bucket to a point in time.
 //!
-//! A snapshot or clone is created like any bucket, and then attached in its shard. A snapshot is released in its shard,
+//! A snapshot or clone is created like any bucket, and then attached in its shards. A snapshot is released there,
 //! and then deleted like any bucket. Every step is idempotent, so an interrupted caller repeats the same request.
 
-use crate::bucket::list::absent;
+use super::list::{ShardWalk, last_shown};
 use crate::bucket::saga;
 use crate::client::{Client, unexpected};
 use plinth_iam::directory::account_id;
 use plinth_protocol::bucket::BucketChange;
-use plinth_protocol::bucket::snapshots::{Derivation, Origin, OriginKind, RecoverKeys, RecoveryState};
+use plinth_protocol::bucket::snapshots::{
+    Derivation, Moment, Origin, OriginKind, RecoverKeys, RecoveryState, SnapshotRound,
+};
 use plinth_protocol::iam::{BucketAccess, ResourcePolicy};
 use plinth_protocol::meta::{
     BucketCommand, Command, CreateBucket, JobCommand, ListPage, ListQuery, Outcome, Query, Refusal, RefusalKind, Reply,
@@ -21,6 +23,9 @@ use tokio::time::Instant;
 
 /// How long a request to a shard, or one page of a listing, may take.
 const META_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How often a snapshot is tried, if its bucket splits meanwhile or a shard answers only after its pause has ended.
+const ATTACH_TRIES_MAX: u32 = 5;
 
 /// A decided answer: what was asked for, or why not.
 type Decided<T> = Result<Result<T, Refusal>, Failure>;
@@ -35,6 +40,20 @@ pub fn for_root_alone(bucket: BucketId, name: &str, owner: &str) -> BucketAccess
         r#"{{"Version":"2012-10-17","Statement":[{{"Sid":"OnlyRoot","Effect":"Deny","Principal":"*","Action":"s3:*","Resource":["arn:aws:s3:::{name}","arn:aws:s3:::{name}/*"],"Condition":{{"StringNotEquals":{{"aws:PrincipalArn":"{root}"}}}}}}]}}"#
     );
     BucketAccess { policy: Some(ResourcePolicy { document, ..Default::default() }), ..BucketAccess::private(bucket) }
+}
+
+/// Joins what two shards know of a snapshot or a clone. It is ready only if both are, with the same time.
+fn joined(one: Derivation, other: Derivation) -> Derivation {
+    let at = |part: &Derivation| part.moment.map(|moment| moment.at);
+    let later =
+        |one: Moment, other: Moment| Moment { at: one.at.max(other.at), reach: one.reach.max(other.reach), ..one };
+    Derivation {
+        is_ready: one.is_ready && other.is_ready && at(&one) == at(&other),
+        moment: one.moment.zip(other.moment).map(|(one, other)| later(one, other)),
+        clones: one.clones.max(other.clones),
+        linked: one.linked.saturating_add(other.linked),
+        ..one
+    }
 }
 
 fn derived(outcome: Outcome) -> Decided<Derivation> {
@@ -54,9 +73,14 @@ impl Client {
         kind: OriginKind,
         name: &str,
     ) -> Decided<(BucketId, Derivation)> {
-        let (origin, group) = (Origin { kind, parent: parent.bucket }, self.group_of(parent.bucket, ""));
+        // A client that knows of no split goes by the id, so that must lead to the same shard of the founding map.
+        let map = self.map();
+        let founded = |id: BucketId| {
+            map.shards.iter().rfind(|it| it.parent.is_none() && it.start.place() <= (id, "")).map(|it| it.group)
+        };
         let mut drawn = std::iter::repeat_with(|| BucketId(self.inner.rng.u64()));
-        let bucket = drawn.find(|id| self.group_of(*id, "") == group).expect("the draws do not end");
+        let bucket = drawn.find(|id| founded(*id) == founded(parent.bucket)).expect("the draws do not end");
+        let origin = Origin { kind, parent: parent.bucket };
         let create = CreateBucket {
             bucket,
             name: name.into(),
@@ -79,8 +103,38 @@ impl Client {
         if self.derivation(row.bucket).await?.is_some_and(|known| known.is_ready) {
             return taken();
         }
-        let attached = self.in_shard(row.bucket, BucketCommand::AttachBucket(row.bucket).into()).await?;
-        Ok(derived(attached)?.map(|derived| (row.bucket, derived)))
+        Ok(self.attach(row.bucket, kind).await?.map(|derived| (row.bucket, derived)))
+    }
+
+    /// Attaches a bucket in all its shards. A snapshot in several of them takes two steps (`state/bucket/cut_snapshots.rs`).
+    async fn attach(&self, bucket: BucketId, kind: OriginKind) -> Decided<Derivation> {
+        let mut tries = 1..ATTACH_TRIES_MAX;
+        loop {
+            let attached = if kind == OriginKind::Clone || self.shards_of(bucket).await?.len() == 1 {
+                self.in_each_part(bucket, BucketCommand::AttachBucket(bucket)).await?
+            } else {
+                let round = SnapshotRound { snapshot: bucket, round: self.draw(), at: None };
+                match self.in_each_part(bucket, BucketCommand::PrepareSnapshot(round.clone())).await? {
+                    Ok(Derivation { moment, .. }) => {
+                        let round = SnapshotRound { at: moment.map(|moment| moment.at), ..round };
+                        self.in_each_part(bucket, BucketCommand::TakeSnapshot(round)).await?
+                    }
+                    refused => refused,
+                }
+            };
+            if !matches!(&attached, Err(refusal) if refusal.kind == RefusalKind::StaleEpoch) || tries.next().is_none() {
+                return Ok(attached);
+            }
+        }
+    }
+
+    async fn in_each_part(&self, bucket: BucketId, command: impl Into<Command>) -> Decided<Derivation> {
+        let outcomes = self.mutate_each_part(bucket, &command.into(), None, Instant::now() + META_TIMEOUT).await?;
+        let parts: Vec<_> = outcomes.into_iter().map(derived).collect::<Result<_, _>>()?;
+        match parts.into_iter().collect::<Result<Vec<_>, _>>() {
+            Ok(parts) => parts.into_iter().reduce(joined).map(Ok).ok_or_else(|| unexpected("Derived")),
+            Err(refusal) => Ok(Err(refusal)),
+        }
     }
 
     /// Deletes a snapshot that has no clones, or finishes that. For operators.
@@ -88,59 +142,88 @@ impl Client {
         if snapshot.state == BucketState::Opening {
             saga::finish(&self.groups(), snapshot.clone()).await?;
         }
-        let release = BucketCommand::ReleaseSnapshot(snapshot.bucket);
-        match derived(self.in_shard(snapshot.bucket, release.into()).await?)? {
+        // One shard must not release it while another refuses to.
+        if self.derivation(snapshot.bucket).await?.is_some_and(|known| known.clones > 0) {
+            let text = "only a snapshot without clones can be deleted".into();
+            return Ok(Err(Refusal { kind: RefusalKind::WrongBucketState, text }));
+        }
+        match self.in_each_part(snapshot.bucket, BucketCommand::ReleaseSnapshot(snapshot.bucket)).await? {
             Err(refusal) if refusal.kind != RefusalKind::NoSuchBucket => return Ok(Err(refusal)),
             _ => {}
         }
-        Ok(match self.delete_bucket(&snapshot.name, snapshot.bucket).await? {
+        Ok(match self.delete_checked_bucket(&snapshot.name, snapshot.bucket).await? {
             Outcome::Refused(refusal) => Err(refusal),
             _ => Ok(()),
         })
     }
 
-    /// Returns what its shard knows of a snapshot or a clone.
+    /// Returns what its shards know of a snapshot or a clone.
     pub async fn derivation(&self, bucket: BucketId) -> Result<Option<Derivation>, Failure> {
-        match self.query(self.group_of(bucket, ""), Query::Derivation(bucket), Instant::now() + META_TIMEOUT).await? {
-            Reply::Derivation(derived) => Ok(Some(derived)),
-            Reply::Absent(_) => Ok(None),
-            _ => Err(unexpected("Derivation")),
+        let (mut parts, mut last) = (Vec::new(), None);
+        while let Some(group) = self.next_shard_of(bucket, last).await? {
+            match self.query(group, Query::Derivation(bucket), Instant::now() + META_TIMEOUT).await? {
+                Reply::Derivation(part) => parts.push(part),
+                Reply::Absent(_) => {}
+                _ => return Err(unexpected("Derivation")),
+            }
+            last = Some(group);
         }
+        Ok(parts.into_iter().reduce(joined))
     }
 
-    /// Gives a clone its next rows, and returns where it stands then.
+    /// Gives a clone its next rows in each shard, and returns where it stands then.
     pub async fn fill_clone(&self, clone: BucketId) -> Decided<Derivation> {
-        derived(self.in_shard(clone, JobCommand::FillClone(clone).into()).await?)
+        self.in_each_part(clone, JobCommand::FillClone(clone)).await
     }
 
     /// Commits one step of a recovery, and returns the next one with the counts of this one.
     pub async fn recover_keys(&self, step: RecoverKeys) -> Decided<RecoveryState> {
-        match self.in_shard(step.moment.bucket, JobCommand::RecoverKeys(step).into()).await? {
-            Outcome::Recovered(state) => Ok(Ok(*state)),
-            Outcome::Refused(refusal) => Ok(Err(refusal)),
-            _ => Err(unexpected("Recovered")),
+        let (bucket, deadline) = (step.moment.bucket, Instant::now() + META_TIMEOUT);
+        let group = step.began.map(|_| self.group_of(bucket, step.position()));
+        let command = JobCommand::RecoverKeys(step).into();
+        let outcomes = match group {
+            Some(group) => vec![self.mutate(group, command, None, deadline).await?],
+            // The first step only finds its times, and must know of the writes in every shard.
+            None => self.mutate_each_part(bucket, &command, None, deadline).await?,
+        };
+        let mut whole: Option<RecoveryState> = None;
+        for outcome in outcomes {
+            let mut state = match outcome {
+                Outcome::Recovered(state) => *state,
+                Outcome::Refused(refusal) => return Ok(Err(refusal)),
+                _ => return Err(unexpected("Recovered")),
+            };
+            if let Some((next, other)) = state.next.as_mut().zip(whole.and_then(|other| other.next)) {
+                (next.began, next.moment.reach) =
+                    (next.began.max(other.began), next.moment.reach.max(other.moment.reach));
+            }
+            whole = Some(state);
         }
+        whole.map(Ok).ok_or_else(|| unexpected("Recovered"))
     }
 
     /// As [`Client::list`], for a snapshot. The last page may be empty.
     pub async fn list_snapshot(&self, mut query: ListQuery) -> Result<ListPage, Failure> {
-        let (group, deadline) = (self.group_of(query.bucket, ""), Instant::now() + META_TIMEOUT);
+        let mut walk = ShardWalk::new(self, query.bucket, META_TIMEOUT);
         let mut whole = ListPage { entries: Vec::new(), prefixes: Vec::new(), more: false };
-        loop {
-            let page = match self.query(group, Query::Snapshot(query.clone()), deadline).await? {
-                Reply::Snapshot(page) => page,
-                Reply::Absent(kind) => return Err(absent(kind)),
-                _ => return Err(unexpected("Snapshot")),
-            };
+        while let Some(reply) = walk.ask(&query.prefix, query.after.as_deref(), Query::Snapshot(query.clone())).await? {
+            let Reply::Snapshot(page) = reply else { return Err(unexpected("Snapshot")) };
             query.limit = query.limit.saturating_sub((page.entries.len() + page.prefixes.len()) as u32);
             whole.entries.extend(page.entries);
             whole.prefixes.extend(page.prefixes);
-            let Some((after, is_prefix)) = page.next else { return Ok(whole) };
-            if query.limit == 0 {
-                return Ok(ListPage { more: true, ..whole });
+            if page.next.is_some() {
+                walk.repeat();
             }
-            (query.after, query.after_prefix) = (Some(after), is_prefix);
+            let known = query.after.take().map(|after| (after, query.after_prefix));
+            let (after, is_prefix) = page.next.or(last_shown(&whole).max(known)).unzip();
+            (query.after, query.after_prefix) = (after, is_prefix == Some(true));
+            if query.limit == 0 {
+                let is_shown = !whole.entries.is_empty() || !whole.prefixes.is_empty();
+                whole.more = is_shown && walk.next(&query.prefix, query.after.as_deref()).await?.is_some();
+                break;
+            }
         }
+        Ok(whole)
     }
 
     /// As [`Client::versions`], for a snapshot: each object is its key's `null` version.
@@ -155,9 +238,5 @@ impl Client {
         let ListPage { entries, prefixes, more } = self.list_snapshot(list).await?;
         let entries = entries.into_iter().map(|(key, row)| VersionEntry { key, row, latest: true }).collect();
         Ok(VersionsPage { entries, prefixes, more })
-    }
-
-    async fn in_shard(&self, bucket: BucketId, command: Command) -> Result<Outcome, Failure> {
-        self.mutate(self.group_of(bucket, ""), command, None, Instant::now() + META_TIMEOUT).await
     }
 }

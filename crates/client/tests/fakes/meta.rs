@@ -102,7 +102,7 @@ impl FakeMeta {
             }
         };
         let time = state.machines[&group].time().max(HybridTime::from_millis(state.now_ms));
-        Ok(reply_bytes(&Reply::Timed(TimedReply { time, reply: reply.to_bytes(), no_room: None })))
+        Ok(reply_bytes(&Reply::Timed(TimedReply { time, reply: reply.to_bytes(), no_room: None, child: None })))
     }
 }
 
@@ -182,7 +182,17 @@ impl State {
     fn run(&mut self, group: GroupId, command: Command) {
         let request = RequestId(self.index.into());
         let (writer, token, issued, seen, actor) = Default::default();
-        let outcome = self.apply(&Mutation { group, request, writer, token, command, issued, seen, actor });
+        let outcome = self.apply(&Mutation {
+            group,
+            request,
+            writer,
+            token,
+            command,
+            issued,
+            seen,
+            actor,
+            is_room_sought: false,
+        });
         assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
     }
 

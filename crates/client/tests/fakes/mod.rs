@@ -195,10 +195,22 @@ fn map_of(shape: &Shape) -> ClusterMap {
     }
     let voters: Vec<NodeId> = (1..=3).map(NodeId).collect();
     let start = |bucket, key: &str| ShardStart { bucket, key: key.into() };
-    let mut shards = vec![ShardRecord { group: GroupId(1), start: start(BucketId(0), ""), voters: voters.clone() }];
+    let mut shards = vec![ShardRecord {
+        group: GroupId(1),
+        start: start(BucketId(0), ""),
+        voters: voters.clone(),
+        parent: None,
+        split: None,
+    }];
     for (position, split) in shape.splits.iter().enumerate() {
         let group = GroupId(2 + position as u64);
-        shards.push(ShardRecord { group, start: start(BUCKET, split), voters: voters.clone() });
+        shards.push(ShardRecord {
+            group,
+            start: start(BUCKET, split),
+            voters: voters.clone(),
+            parent: None,
+            split: None,
+        });
     }
     ClusterMap {
         cluster: CLUSTER,

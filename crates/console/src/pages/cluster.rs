@@ -162,6 +162,46 @@ pub async fn map(view: &View) -> Content {
     Ok((view.t("Map", "Sơ đồ").into(), blocks))
 }
 
+/// The shards in the order of their ranges, each with a bar for its share of all objects.
+pub async fn shards(view: &View) -> Content {
+    let found = view.ask("shards", &[]).await?;
+    let all = items(&found["items"]);
+    let total = Value::from(all.iter().filter_map(|it| it["objects"].as_u64()).fold(0, u64::saturating_add));
+    let share = view.t("Share of objects", "Tỷ lệ đối tượng");
+    let shard = |it: &Value| {
+        let start = match it["first_bucket_name"].as_str() {
+            Some(bucket) => format!("{bucket}/{}", word(&it["first_key"])),
+            None => plain(&it["first_bucket"]),
+        };
+        let split = match (&it["splits_into"], &it["trimmed_rows"]) {
+            (Value::Null, Value::Null) => Cell::of(&Value::Null),
+            (Value::Null, rows) => Cell::Text(format!("{}: {rows}", view.t("rows trimmed", "số hàng đã dọn"))),
+            (child, _) => Cell::Text(format!("{} g{child}", view.t("makes", "đang tạo"))),
+        };
+        let (name, bar) = (Cell::Text(format!("g{}", it["group"])), Cell::share(&it["objects"], &total, share));
+        vec![
+            name,
+            Cell::Code(start),
+            bar,
+            Cell::of(&it["objects"]),
+            Cell::bytes(&it["bytes"]),
+            Cell::of(&it["leader"]),
+            split,
+        ]
+    };
+    let heads = vec![
+        view.t("Shard", "Phân mảnh"),
+        view.t("Begins at", "Bắt đầu từ"),
+        share,
+        view.t("Objects", "Đối tượng"),
+        view.t("Size of objects", "Dung lượng đối tượng"),
+        view.t("Leader", "Nút dẫn đầu"),
+        view.t("Split", "Chia tách"),
+    ];
+    let name = view.t("Shards", "Phân mảnh");
+    Ok((name.into(), vec![Block::Table(name, heads, all.iter().map(shard).collect())]))
+}
+
 /// One node with its disks.
 pub async fn node(view: &View) -> Content {
     let (name, own) = (view.get("name"), [("name", view.get("name"))]);

@@ -62,6 +62,7 @@ impl Worker for RepackWorker {
             if cursor.total.is_none() {
                 cursor.total = Some(stored_bytes(client, &shards).await?);
             }
+            // A new shard has a higher id than its parent, so it is still to come.
             match shards.iter().nth(cursor.shards as usize) {
                 Some(shard) => rewrite_some(client, *shard, &mut cursor, progress).await?,
                 None if cursor.found => begin_pass(&mut cursor).await?,

@@ -71,7 +71,9 @@ async fn destroy_due(steps: &Steps, ring: &KekRing, state: &Destructions) -> Res
 /// Returns whether any row has an envelope below a version. If none has, none will.
 async fn is_needed(steps: &Steps, bucket: BucketId, below: u32) -> Result<bool, Failure> {
     steps.tell_shards(bucket, KeyCommand::RaiseMinKekVersion(MinKekVersion { bucket, version: below })).await?;
-    for shard in steps.client.shards_of(bucket) {
+    let mut last = None;
+    while let Some(shard) = steps.client.next_shard_of(bucket, last).await? {
+        last = Some(shard);
         let mut after = None;
         loop {
             let page = queries::envelopes(&steps.client, shard, EnvelopesQuery { bucket, below, after }).await?;

@@ -13,9 +13,7 @@ use plinth_protocol::keys::rotation::{
     EnvelopesQuery, KeyTarget, RekeyCursor, RekeyTurn, Rewrap, Rewrapped, RingsQuery, RowPlace,
 };
 use plinth_protocol::meta::ReportRekey;
-use plinth_protocol::meta::{
-    JobEnd, JobKind, JobProgress, JobRow, JobState, KeyCommand, Outcome, Query, RefusalKind, Reply,
-};
+use plinth_protocol::meta::{JobEnd, JobKind, JobProgress, JobRow, JobState, KeyCommand, Outcome, RefusalKind};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{GROUP_SYSTEM, GroupId};
 use std::collections::BTreeMap;
@@ -114,16 +112,9 @@ impl Rotation<'_> {
 
     /// Counts the objects of the buckets that it is for.
     async fn count(&self) -> Result<u64, KekError> {
-        let (client, mut objects) = (&self.steps.client, BTreeMap::new());
-        for shard in &client.map().shards {
-            let Reply::ShardStat(stat) = client.query(shard.group, Query::ShardStat, deadline()).await? else {
-                return Err(unexpected("ShardStat").into());
-            };
-            for (bucket, usage) in stat.buckets {
-                let sum: &mut u64 = objects.entry(KekScope::Bucket(bucket)).or_default();
-                *sum = sum.saturating_add(usage.objects);
-            }
-        }
+        let client = &self.steps.client;
+        let usage = client.bucket_usage(deadline()).await?;
+        let objects: BTreeMap<_, _> = usage.into_iter().map(|(id, it)| (KekScope::Bucket(id), it.objects)).collect();
         let rings = queries::rings(client, &self.cursor.target).await?;
         let wanted = rings.iter().filter(|ring| self.wants(ring)).filter_map(|ring| objects.get(&ring.scope));
         Ok(wanted.fold(0, |sum, count| sum.saturating_add(*count)))
@@ -154,7 +145,6 @@ impl Rotation<'_> {
     /// Does the next step of one bucket; returns where it stands then, unless it is done.
     async fn rotate(&mut self, ring: &KekRing, turn: RekeyTurn) -> Result<Option<RekeyTurn>, Stop> {
         let (RekeyTurn { bucket, version, .. }, client) = (turn.clone(), &self.steps.client);
-        let shards = client.shards_of(bucket);
         if let Some(error) = ring.versions.iter().find_map(|it| self.steps.keys.kms(&it.kms_key.provider).err()) {
             return Err(Stop::Failed(error.to_string()));
         }
@@ -170,7 +160,7 @@ impl Rotation<'_> {
             self.unwrap_version(ring, version).await?;
             self.steps.await_voters().await?;
             self.steps.tell_shards(bucket, KeyCommand::RaiseMinKekVersion(MinKekVersion { bucket, version })).await?;
-            return Ok(Some(RekeyTurn { shard: shards.first().copied(), ..turn }));
+            return Ok(Some(RekeyTurn { shard: client.next_shard_of(bucket, None).await?, ..turn }));
         };
         let query = EnvelopesQuery { bucket, below: version, after: turn.after.clone() };
         let page = queries::envelopes(client, shard, query).await?;
@@ -182,13 +172,16 @@ impl Rotation<'_> {
             self.rewrap(ring, &turn, shard, page.rows).await?;
             self.cursor.objects = self.cursor.objects.saturating_add(page.bodies);
         }
-        let following = shards.iter().skip_while(|other| **other != shard).nth(1).copied();
+        let following = client.next_shard_of(bucket, Some(shard)).await?;
         Ok(match (page.next, following) {
             (after @ Some(_), _) => Some(RekeyTurn { after, ..turn }),
             (None, shard @ Some(_)) => Some(RekeyTurn { shard, after: None, ..turn }),
-            (None, None) if !turn.verifies => {
-                Some(RekeyTurn { shard: shards.first().copied(), after: None, verifies: true, ..turn })
-            }
+            (None, None) if !turn.verifies => Some(RekeyTurn {
+                shard: client.next_shard_of(bucket, None).await?,
+                after: None,
+                verifies: true,
+                ..turn
+            }),
             (None, None) => {
                 self.steps.decide(KeyCommand::RetireKeks(OldKeks { scope: ring.scope, below: version })).await?;
                 self.cursor.buckets = self.cursor.buckets.saturating_add(1);

@@ -91,7 +91,9 @@ impl Steps {
 
     /// Has each shard of a bucket decide a command.
     pub(super) async fn tell_shards(&self, bucket: BucketId, command: KeyCommand) -> Result<(), Failure> {
-        for shard in self.client.shards_of(bucket) {
+        let mut last = None;
+        while let Some(shard) = self.client.next_shard_of(bucket, last).await? {
+            last = Some(shard);
             if let Outcome::Refused(refusal) =
                 self.client.mutate(shard, command.clone().into(), None, deadline()).await?
             {

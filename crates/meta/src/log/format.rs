@@ -33,6 +33,7 @@ fn batch() -> Bytes {
         issued: None,
         seen: None,
         actor: None,
+        is_room_sought: false,
     };
     let mut builder = BatchBuilder::with_capacity(0);
     builder.push(&encode_mutation(&mutation));

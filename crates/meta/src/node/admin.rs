@@ -55,6 +55,7 @@ pub(super) async fn handle(inner: &Arc<Inner>, request: AdminRequest) -> Result<
             super::cluster::leaving_disks::retire(inner, &request).await.map(AdminReply::Done)
         }
         AdminRequest::FinalizeUpgrade => super::maintenance::finalize_upgrade(inner).await.map(AdminReply::Done),
+        AdminRequest::SplitShard(request) => super::splits::plan(inner, request).await.map(AdminReply::Split),
         AdminRequest::AddDisk(_)
         | AdminRequest::Inspect(_)
         | AdminRequest::NoteCommand(_)
@@ -115,7 +116,7 @@ pub(super) async fn reach(inner: &Arc<Inner>, newcomer: &Learner) -> Result<(), 
 /// up everywhere.
 async fn add_voter(inner: &Arc<Inner>, node: NodeId) -> Result<String, Failure> {
     let _alone = inner.voters.lock().await;
-    let map = inner.cluster_map().await?;
+    let map = super::splits::await_planned(inner).await?;
     let record = meta_node(&map, node)?;
     let name = &record.name;
     if let Some(reason) = inner.voter_registry.refusal_of(node) {
@@ -223,7 +224,7 @@ async fn leave_groups(inner: &Arc<Inner>, map: &ClusterMap, node: NodeId, groups
 /// Removes a voter from every group. Refuses where the rest could not decide anything.
 async fn remove_voter(inner: &Arc<Inner>, node: NodeId) -> Result<String, Failure> {
     let _alone = inner.voters.lock().await;
-    let map = inner.cluster_map().await?;
+    let map = super::splits::await_planned(inner).await?;
     let name = inner.voter_registry.name(node);
     let takes_part = |group: &GroupId| {
         let status = inner.group(*group).map(|open| open.raft.status());
@@ -304,7 +305,7 @@ async fn set_voters(inner: &Arc<Inner>, group: GroupId, edit: impl FnOnce(&mut V
     voters.dedup();
     let start = map.shards.iter().find(|shard| shard.group == group).map(|shard| shard.start.clone());
     let start = start.unwrap_or(ShardStart { bucket: BucketId(0), key: String::new() });
-    let shard = ShardRecord { group, start, voters };
+    let shard = ShardRecord { group, start, voters, parent: None, split: None };
     match inner
         .command(GROUP_SYSTEM, Command::Cluster(ClusterCommand::SetVoters(SetVoters { shard })), STEP_MAX)
         .await?

@@ -7,7 +7,9 @@ use super::voter_file::{self, LogPlan};
 use crate::clock::NodeClock;
 use crate::log::LogId;
 use crate::log::handle::{GroupLog, LogConfig, NodeLog};
+use crate::log::record::VoteWords;
 use crate::mutex::lock;
+use crate::raft::child::Nursery;
 use crate::raft::group::RaftGroup;
 use crate::raft::machine::{RegistryHook, Shard, ShardMachine};
 use crate::raft::network::Wires;
@@ -16,6 +18,7 @@ use crate::room::Room;
 use crate::voter_registry::VoterRegistry;
 use crate::{MetaConfig, MetaError};
 use plinth_protocol::cluster::map::ClusterMap;
+use plinth_protocol::cluster::ranges::Split;
 use plinth_protocol::meta::{Query, Reply, VoterRecord};
 use plinth_protocol::{GROUP_SYSTEM, GroupId, NodeId};
 use plinth_state::store::file_system::Files;
@@ -39,6 +42,7 @@ pub(super) async fn open_node(
     config: MetaConfig,
     link: Arc<dyn Link>,
     fenced: UnboundedSender<Fenced>,
+    made: UnboundedSender<Split>,
 ) -> Result<(Arc<Inner>, BTreeSet<GroupId>), MetaError> {
     let env = config.env.clone();
     let opening = config.clone();
@@ -62,6 +66,7 @@ pub(super) async fn open_node(
     let mut groups = existing_groups(&config)?;
     groups.extend(log.known_groups());
     let inner = Arc::new(Inner {
+        nursery: Arc::new(Nursery { groups: groups_folder(&config), making: Mutex::default(), made }),
         config,
         wires,
         voter_registry,
@@ -183,6 +188,10 @@ pub(super) fn lost_entries(group: GroupId, purged: Option<LogId>, flushed: Optio
 /// up to the rows' end is done with, and where it holds another entry there, all of it was never committed.
 pub(super) async fn reconcile(log: &GroupLog, shard: &Shard) -> Result<(), MetaError> {
     let Some(end) = shard.flushed() else { return Ok(()) };
+    // A shard that a split has made continues its parent's terms.
+    if log.with_view(|view| view.vote.is_none()) && end.term > 0 {
+        log.save_vote(VoteWords { term: end.term, node: end.leader, committed: false }).await?;
+    }
     let (purged, last, at_end) = log.with_view(|view| (view.purged, view.last(), view.id_at(end.index)));
     if at_end == Some(end) || purged.is_some_and(|purged| purged.index >= end.index) {
         return Ok(());
@@ -208,11 +217,14 @@ async fn open_database(inner: &Arc<Inner>, group: GroupId) -> Result<(PathBuf, A
     let config = &inner.config;
     let folder = groups_folder(config).join(group.0.to_string());
     let hook = (group == GROUP_SYSTEM).then(|| registry_hook(inner.voter_registry.clone()));
-    let (env, database) = (config.env.clone(), folder.clone());
+    let (env, database, nursery) = (config.env.clone(), folder.clone(), inner.nursery.clone());
     let opening = move || {
         let parent = database.parent().map(Path::to_path_buf).unwrap_or_default();
         env.files.create_folder(&parent).map_err(MetaError::io("make the groups' folder"))?;
-        Shard::open(group, env, database, hook)
+        let making = lock(&nursery.making);
+        env.files.create_folder(&database).map_err(MetaError::io("make a group's folder"))?;
+        drop(making);
+        Shard::open(group, env, database, hook).inspect(|(shard, _)| drop(shard.nursery.set(nursery)))
     };
     let (shard, machine) = config.env.blocking(opening).await?;
     Ok((folder, shard, machine))
@@ -245,14 +257,15 @@ async fn open_replica(
     let mut tasks = vec![
         tokio::spawn(proposer.clone().run()),
         tokio::spawn(reads.clone().run()),
-        tokio::spawn(super::maintenance::keep(raft.clone(), proposer.clone())),
+        tokio::spawn(super::maintenance::keep(raft.clone(), proposer.clone(), config.found.is_some())),
         tokio::spawn(super::maintenance::watch(Arc::downgrade(inner), raft.clone(), leader_changes.clone())),
     ];
     if group != GROUP_SYSTEM {
         tasks.push(tokio::spawn(super::maintenance::tend(Arc::downgrade(inner), group)));
+        tasks.push(tokio::spawn(super::splits::tend(Arc::downgrade(inner), group)));
     }
     let is_fenced = AtomicBool::new(false);
-    Ok(OpenGroup { raft, proposer, reads, leader_changes, is_fenced, tasks })
+    Ok(OpenGroup { raft, proposer, reads, leader_changes, is_fenced, load: Default::default(), tasks })
 }
 
 /// Keeps the voter registry in step with what group 0 holds, as far as this replica has applied it.

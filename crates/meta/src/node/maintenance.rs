@@ -44,11 +44,15 @@ const PING_TIME_MAX: Duration = Duration::from_secs(2);
 const FLOOR_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Flushes and purges a replica, and keeps its time running where it leads, for as long as it lives.
-pub(super) async fn keep(group: RaftGroup, proposer: Arc<Proposer>) {
+pub(super) async fn keep(group: RaftGroup, proposer: Arc<Proposer>, is_founder: bool) {
     let mut flushed_at = Instant::now();
     loop {
         tokio::time::sleep(KEEP_INTERVAL).await;
-        if group.keep(flushed_at.elapsed()).await {
+        // A recovery from one voter needs a map outside the log. A founder has the first one in a file.
+        let shard = group.shard();
+        let lacks_map = group.group == GROUP_SYSTEM && !is_founder && shard.flushed().is_none();
+        let is_due = lacks_map && shard.reader().shards().is_ok_and(|shards| !shards.is_empty());
+        if group.keep(if is_due { Duration::MAX } else { flushed_at.elapsed() }).await {
             flushed_at = Instant::now();
         }
         // As in `tend`: no entry of its own for a damaged database.

@@ -13,6 +13,7 @@ mod quotas;
 mod reads;
 pub(crate) mod repair;
 mod requests;
+mod splits;
 pub mod survivor;
 mod voter;
 mod voter_file;
@@ -76,7 +77,8 @@ impl MetaNode {
     pub fn start(config: MetaConfig, link: Arc<dyn Link>) -> BoxFuture<'static, Result<MetaNode, MetaError>> {
         Box::pin(async move {
             let (fenced, to_recover) = mpsc::unbounded_channel();
-            let (inner, groups) = groups::open_node(config, link, fenced).await?;
+            let (made, to_open) = mpsc::unbounded_channel();
+            let (inner, groups) = groups::open_node(config, link, fenced, made).await?;
             tokio::spawn(recovery::run(Arc::downgrade(&inner), to_recover));
             damaged::open_all(&inner, groups).await?;
             let leader = tokio::spawn(maintenance::run(Arc::downgrade(&inner)));
@@ -84,7 +86,8 @@ impl MetaNode {
             let settling = tokio::spawn(settling::run(Arc::downgrade(&inner)));
             let quotas = tokio::spawn(quotas::run(Arc::downgrade(&inner)));
             let leaders = tokio::spawn(cluster::leaders::run(Arc::downgrade(&inner)));
-            lock(&inner.background).extend([leader, room, settling, quotas, leaders]);
+            let children = tokio::spawn(splits::children::open(Arc::downgrade(&inner), to_open));
+            lock(&inner.background).extend([leader, room, settling, quotas, leaders, children]);
             lock(&inner.background).extend(scrub::start(&inner));
             Ok(MetaNode { inner })
         })
@@ -170,6 +173,10 @@ impl MetaNode {
             let Answer { body, payload } = match header.call {
                 RaftCall::Reach => {
                     admin::reach(&self.inner, &Learner::decode(&header.body)?).await?;
+                    Answer { body: Bytes::new(), payload: Vec::new() }
+                }
+                RaftCall::Shard => {
+                    splits::decide(&self.inner, Wire::decode(&header.body)?).await?;
                     Answer { body: Bytes::new(), payload: Vec::new() }
                 }
                 call => {
@@ -292,7 +299,7 @@ impl Inner {
                 self.check_closed(group)?;
                 self.group(group)
             }
-            Err(_) if matches!(call, RaftCall::Append | RaftCall::SnapshotBegin) => {
+            Err(_) if splits::may_open(self, group, call) => {
                 // A task of its own: the caller's deadline must not end it halfway, with the database still locked.
                 let inner = self.clone();
                 let joining = tokio::spawn(async move { groups::join(&inner, group).await });
@@ -305,15 +312,13 @@ impl Inner {
         }
     }
 
-    /// Puts a reply beside the group's time, and says where the group takes no growth.
+    /// Puts a reply beside the group's time, and says whether the group takes no growth, and how it has split.
     fn timed(&self, group: GroupId, reply: Bytes) -> Result<Reply, Failure> {
+        // Without the replica nothing tells whether the reply was for the whole range that its asker knows.
+        let open = self.group(group).map_err(|failure| Failure::new(FailureKind::Unknown, failure.text))?;
         let time = self.wires.clock.peek(group).unwrap_or(HybridTime(0));
-        let refuses_growth = || {
-            let voters = || self.group(group).map_or_else(|_| Vec::new(), |open| open.raft.status().voters);
-            self.wires.room.check_growth(self.config.node, voters).is_err()
-        };
-        let no_room = refuses_growth().then_some(true);
-        Ok(Reply::Timed(TimedReply { time, reply, no_room }))
+        let no_room = self.wires.room.check_growth(self.config.node, || open.raft.status().voters).is_err();
+        Ok(Reply::Timed(TimedReply { time, reply, no_room: no_room.then_some(true), child: open.raft.shard().child() }))
     }
 
     /// Says where the leader is that a failure names.

@@ -30,13 +30,15 @@ impl Inner {
         seen: Option<HybridTime>,
         deadline: Instant,
     ) -> Result<Outcome, Failure> {
-        self.check_closed(mutation.group)?;
-        let group = self.group(mutation.group)?;
+        let group = self.asked_group(mutation.group)?;
         let moment = group.raft.moment();
         if moment.state != ReplicaState::Leader {
             return Err(proposer::asked_elsewhere(&group.raft, moment.leader));
         }
         self.ensure_rules(&group, deadline).await?;
+        if let Command::Object(_) = mutation.command {
+            mutation.command.each_key(|bucket, key| group.load.note(bucket, key));
+        }
         let fitted = self.fit_level(mutation)?;
         let mutation = fitted.as_ref().unwrap_or(mutation);
         let marked = self.fit_audit(mutation);
@@ -86,7 +88,17 @@ impl Inner {
         let request = RequestId(u128::from((self.config.env.clock)()) << 80 | own);
         // Never repeated: each has an id of its own, so nothing depends on when it was issued.
         let actor = super::audit::OPERATOR.try_with(Clone::clone).ok();
-        Mutation { group, request, writer: None, token: None, command, issued: None, seen: None, actor }
+        Mutation {
+            group,
+            request,
+            writer: None,
+            token: None,
+            command,
+            issued: None,
+            seen: None,
+            actor,
+            is_room_sought: false,
+        }
     }
 
     /// Returns the cluster map as it stands; fails with `NotLeader` where this node does not lead the system group.
@@ -97,10 +109,15 @@ impl Inner {
         }
     }
 
+    /// Returns the replica that a request is for. Another voter may have it before this one does: a split has just made the group.
+    fn asked_group(&self, group: GroupId) -> Result<Arc<OpenGroup>, Failure> {
+        self.check_closed(group)?;
+        self.group(group).map_err(|failure| Failure::new(FailureKind::Unavailable, failure.text))
+    }
+
     /// Returns a group that may be asked, once it has applied everything that was committed before the call.
     async fn readable(&self, group: GroupId, deadline: Instant) -> Result<Arc<OpenGroup>, Failure> {
-        self.check_closed(group)?;
-        let open = self.group(group)?;
+        let open = self.asked_group(group)?;
         if open.is_fenced.load(Ordering::Acquire) {
             return Err(replica_health::fenced());
         }
@@ -129,6 +146,7 @@ impl Inner {
     ) -> Result<Bytes, Failure> {
         let open = self.readable(group, deadline).await?;
         let query = by_own_time(query, open.proposer.now(None), self.config.limits.retention_ms);
+        query.key().into_iter().for_each(|(bucket, key)| open.load.note(bucket, key));
         let reader = open.raft.shard().reader();
         let walks = walks(&query);
         let answer = move || {
@@ -168,6 +186,7 @@ fn walks(query: &Query) -> bool {
         Query::Object(_)
             | Query::Upload(_)
             | Query::Fit(_)
+            | Query::Home(_)
             | Query::Bucket(_)
             | Query::AccessKey(_)
             | Query::KekRing(_)

@@ -123,7 +123,10 @@ async fn survey(config: &MetaConfig, voter: &VoterFile, log: &NodeLog) -> Result
     let mut known = existing_groups(config)?;
     known.extend(log.known_groups());
     let map = system_map(config, log).await?;
-    let named = std::iter::once(GROUP_SYSTEM).chain(map.shards.iter().map(|shard| shard.group));
+    // A shard whose split has not reached this voter is split off again after the recovery.
+    let needed = || map.shards.iter().filter(|shard| shard.parent.is_none() || known.contains(&shard.group));
+    let shards: Vec<GroupId> = needed().map(|shard| shard.group).collect();
+    let named = std::iter::once(GROUP_SYSTEM).chain(shards.iter().copied());
     if let Some(missing) = { named }.find(|group| !known.contains(group)) {
         let text = format!("this node has nothing of {missing}: recover from another one. Nothing was changed");
         return Err(MetaError::Refused(text));
@@ -136,8 +139,9 @@ async fn survey(config: &MetaConfig, voter: &VoterFile, log: &NodeLog) -> Result
         }
     }
     // A learner that has only just joined has a folder and nothing in it.
-    let shards = map.shards.iter().map(|shard| shard.group);
-    if let Some(missing) = shards.chain([GROUP_SYSTEM]).find(|group| held.iter().all(|held| held.group != *group)) {
+    if let Some(missing) =
+        shards.into_iter().chain([GROUP_SYSTEM]).find(|group| held.iter().all(|held| held.group != *group))
+    {
         let text = format!("this node holds nothing of {missing} yet: recover from another one. Nothing was changed");
         return Err(MetaError::Refused(text));
     }
@@ -287,8 +291,17 @@ async fn go_on_in_group(
 fn batch(config: &MetaConfig, group: GroupId, recovery: &Recovery, time: HybridTime) -> Bytes {
     let request = RequestId(u128::from(recovery.at_ms) << 80 | u128::from(config.seed) << 16);
     let command = Command::Cluster(ClusterCommand::Recover(recovery.clone()));
-    let mutation =
-        Mutation { group, request, writer: None, token: None, command, issued: None, seen: None, actor: None };
+    let mutation = Mutation {
+        group,
+        request,
+        writer: None,
+        token: None,
+        command,
+        issued: None,
+        seen: None,
+        actor: None,
+        is_room_sought: false,
+    };
     let mut batch = BatchBuilder::with_capacity(0);
     batch.push(&encode_mutation(&mutation));
     batch.finish(time)

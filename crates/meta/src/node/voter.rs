@@ -24,6 +24,7 @@ pub(crate) struct OpenGroup {
     pub(crate) leader_changes: Arc<AtomicU64>,
     /// The database is damaged or has stopped: no reads are answered.
     pub(crate) is_fenced: AtomicBool,
+    pub(crate) load: super::splits::load::Load,
     pub(super) tasks: Vec<JoinHandle<()>>,
 }
 
@@ -38,6 +39,7 @@ pub(crate) struct Inner {
     pub(super) conditions: Mutex<BTreeMap<GroupId, Condition>>,
     /// Takes fenced replicas to `recovery`. Each open one goes once, so no more wait than there are groups.
     pub(super) fenced: UnboundedSender<Fenced>,
+    pub(super) nursery: Arc<crate::raft::child::Nursery>,
     pub(super) background: Mutex<Vec<JoinHandle<()>>>,
     pub(super) scrubbed: Mutex<Scrubbed>,
     pub(super) quotas: Arc<Mutex<plinth_state::bucket::quota_plan::QuotaPlanner>>,

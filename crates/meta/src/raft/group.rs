@@ -372,6 +372,12 @@ impl RaftGroup {
         }
     }
 
+    /// Calls for votes now, instead of after a time without a leader.
+    pub(crate) async fn stand_for_election(&self) {
+        // An error means that the replica has stopped, which its metrics tell.
+        let _ = self.raft.trigger().elect(true).await;
+    }
+
     async fn transfer(&self, node: NodeId) -> Result<(), Failure> {
         self.raft.trigger().transfer_leader(node.0).await.map_err(|fatal| stopped(&fatal))
     }
@@ -444,7 +450,7 @@ impl RaftGroup {
                 let end: FetchBegin = open(body)?;
                 self.giver.drop_offer(Some(end.transfer)).await.map(|()| nothing())
             }
-            RaftCall::Reach => Err(Failure::new(FailureKind::Invalid, "this call is for no group")),
+            RaftCall::Reach | RaftCall::Shard => Err(Failure::new(FailureKind::Invalid, "this call is for no group")),
         };
         Ok(Answer { body: body?, payload: Vec::new() })
     }

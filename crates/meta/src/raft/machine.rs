@@ -2,6 +2,7 @@
 //! snapshots, which are folders.
 
 use super::applier::{Answer, Applier, Step, Work};
+use super::child::Nursery;
 use super::snapshot::{FolderGuard, ShardFolder};
 use super::words::{
     Config, RaftLeaderId, SnapshotMeta, StoredMembership, decode_stored, encode_stored, from_raft, to_raft,
@@ -22,7 +23,7 @@ use plinth_state::{
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 /// Most entries that go to the applying thread at once.
 const ENTRIES_PER_TURN_MAX: usize = 64;
@@ -66,6 +67,8 @@ pub(crate) struct Shard {
     /// The time of the last command applied.
     time: AtomicU64,
     hook: Option<RegistryHook>,
+    /// Set before the replica applies anything.
+    pub(crate) nursery: OnceLock<Arc<Nursery>>,
 }
 
 impl Shard {
@@ -99,6 +102,7 @@ impl Shard {
             is_log_held: AtomicBool::new(false),
             time,
             hook,
+            nursery: OnceLock::new(),
         });
         // The thread keeps no database open that nobody else uses.
         let applying = Arc::downgrade(&shard);
@@ -113,6 +117,11 @@ impl Shard {
     /// Returns a reader of the rows as they stand now.
     pub(crate) fn reader(&self) -> Reader<Database> {
         lock(&self.reader).clone()
+    }
+
+    /// Returns the last shard that was split from this one.
+    pub(crate) fn child(&self) -> Option<GroupId> {
+        lock(&self.reader).child()
     }
 
     /// Returns the time of the last command applied.
@@ -185,7 +194,17 @@ impl Shard {
             Work::Batch(payload) => {
                 bytes = payload.len();
                 let (time, mutations) = decode_batch(&payload)?;
+                let nursery = self.nursery.get();
+                let child = machine.child_of(&mutations)?.zip(nursery);
+                if let Some((split, nursery)) = &child {
+                    let copy = (self.copy_path(), || Ok(self.checkpoint()?.1));
+                    nursery.make(&self.env, split, copy, (&at, time, &mutations), is_stopped)?;
+                }
                 outcomes = patiently(is_stopped, || machine.apply(at.clone(), time, &mutations))?;
+                if let Some((split, nursery)) = child {
+                    // A voter that is stopping opens it at its next start.
+                    let _ = nursery.made.send(split.clone());
+                }
                 self.show_applied(machine, &mutations, &outcomes);
                 if let Some(hook) = &self.hook
                     && mutations.iter().any(changes_registry)
@@ -227,10 +246,14 @@ impl Shard {
         Ok(meta)
     }
 
+    /// Returns a name in the group's folder for something that the next start may remove.
+    fn copy_path(&self) -> PathBuf {
+        lock(&self.folder).copy_path()
+    }
+
     /// Makes a checkpoint for sending. Blocks.
     pub(super) fn checkpoint(&self) -> Result<(SnapshotMeta, FolderGuard), MetaError> {
-        let path = lock(&self.folder).copy_path();
-        let guard = FolderGuard::new(self.env.files.clone(), path);
+        let guard = FolderGuard::new(self.env.files.clone(), self.copy_path());
         let applied = self.reader().checkpoint(guard.path())?;
         Ok((meta_of(&applied)?, guard))
     }
@@ -507,6 +530,7 @@ mod tests {
             issued: None,
             seen: None,
             actor: None,
+            is_room_sought: false,
         }
     }
 
@@ -578,6 +602,8 @@ mod tests {
                     key: String::new(),
                 },
                 voters: vec![NodeId(1)],
+                parent: None,
+                split: None,
             },
         }));
         let mutation = mutation(command);

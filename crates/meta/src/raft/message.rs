@@ -61,6 +61,8 @@ numbered! {
         FetchPiece = 21,
         /// [`FetchBegin`] → nothing: the checkpoint may go.
         FetchEnd = 22,
+        /// A `ShardCommand` for the system group → nothing: a shard's leader asks for a split, or has its new shard entered.
+        Shard = 30,
     }
 }
 

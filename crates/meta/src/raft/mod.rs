@@ -6,6 +6,7 @@
 //! of files, which [`receiver`] receives. [`group`] is one running group, as the rest of the crate sees it.
 
 pub(crate) mod applier;
+pub(crate) mod child;
 pub(crate) mod fetch;
 pub(crate) mod group;
 pub(crate) mod log_store;

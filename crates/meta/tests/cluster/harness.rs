@@ -162,7 +162,7 @@ impl Cluster {
             nodes: voters.iter().copied().map(record).collect(),
             disks: vec![],
             pgs: vec![],
-            shards: vec![ShardRecord { group: SHARD, start, voters: voters.clone() }],
+            shards: vec![ShardRecord { group: SHARD, start, voters: voters.clone(), parent: None, split: None }],
             code: Code::new(1, 2),
             fragment_bytes_max: 1 << 20,
             name: "test".into(),
@@ -344,7 +344,17 @@ impl Cluster {
         // The time first, as clients do.
         let now = u128::from(wall_ms());
         let request = RequestId(now << 80 | u128::from(self.requests.fetch_add(1, Ordering::Relaxed)));
-        Mutation { group, request, writer: None, token: None, command, issued: None, seen: None, actor: None }
+        Mutation {
+            group,
+            request,
+            writer: None,
+            token: None,
+            command,
+            issued: None,
+            seen: None,
+            actor: None,
+            is_room_sought: false,
+        }
     }
 
     pub fn register(&self, node: NodeId) -> Command {

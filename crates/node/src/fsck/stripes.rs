@@ -44,8 +44,11 @@ fn write_rows(folder: &Path, out: &mut dyn Write, env: &Env) -> io::Result<()> {
         let Reply::Buckets(mut page) = keep(system.query(&Query::Buckets(query)))? else { return Err(unexpected()) };
         next = page.buckets.pop().map(|last| Some(last.name));
     }
-    for shard in &map.shards {
-        let (rows, mut next) = (open(shard.group)?, Some(None));
+    let mut groups = std::collections::BTreeSet::from_iter(map.shards.iter().map(|shard| shard.group));
+    while let Some(group) = groups.pop_first() {
+        let (rows, mut next) = (open(group)?, Some(None));
+        // The voter may have stopped before its map had the new shard of a split.
+        groups.extend(rows.child());
         while let Some(after) = next {
             let query = StripesQuery { after, from: StripeId(0), to: None, groups: Vec::new() };
             let Reply::Stripes(page) = keep(rows.query(&Query::Stripes(query)))? else { return Err(unexpected()) };

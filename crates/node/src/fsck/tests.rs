@@ -238,7 +238,7 @@ fn founding() -> Founding {
         nodes: vec![node],
         disks: vec![],
         pgs: vec![],
-        shards: vec![ShardRecord { group: SHARD, start, voters: vec![NodeId(1)] }],
+        shards: vec![ShardRecord { group: SHARD, start, voters: vec![NodeId(1)], parent: None, split: None }],
         code: Code::new(1, 0),
         fragment_bytes_max: 1 << 20,
         name: "test".into(),
@@ -258,8 +258,17 @@ fn founding() -> Founding {
 async fn decide(node: &MetaNode, number: u128, command: Command) -> Outcome {
     let now = u128::from(crate::clock::wall_clock_ms());
     let request = RequestId(now << 80 | number);
-    let mutation =
-        Mutation { group: SHARD, request, writer: None, token: None, command, issued: None, seen: None, actor: None };
+    let mutation = Mutation {
+        group: SHARD,
+        request,
+        writer: None,
+        token: None,
+        command,
+        issued: None,
+        seen: None,
+        actor: None,
+        is_room_sought: false,
+    };
     let until = Instant::now() + PATIENCE;
     loop {
         let asked = MetaRequest::Mutate(mutation.clone());

@@ -11,6 +11,7 @@ use plinth_admin::wording;
 use plinth_client::Client;
 use plinth_meta::{GroupStats, MetaStats, ReplicaState};
 use plinth_protocol::cluster::map::{ClusterMap, Feature, State};
+use plinth_protocol::cluster::shard_usage::usage_of;
 use plinth_protocol::meta::{BucketsQuery, JobRow, JobsQuery, LIST_ENTRIES_MAX, NodeReport, Query, Reply, ShardStat};
 use plinth_protocol::{BucketId, GROUP_SYSTEM, GroupId, NodeId};
 use prometheus::proto::MetricFamily;
@@ -226,6 +227,12 @@ impl Overview {
                 "How long expiry waits since a jump of time that nobody has confirmed.",
                 one(status.expiry_held_ms / 1000),
             ),
+            gauge("plinth_shards", "Object shards, by whether they are being split.", self.shard_states(map)),
+            gauge(
+                "plinth_shard_objects_max",
+                "Objects of the largest shard.",
+                one(self.shards.iter().map(|it| it.objects).max().unwrap_or(0)),
+            ),
             gauge("plinth_bucket_objects", "Live objects.", objects),
             gauge("plinth_bucket_bytes", "Bytes of live objects.", bytes),
             plinth_admin::bucket::quota_usage::family(&self.quotas, &self.names),
@@ -238,15 +245,22 @@ impl Overview {
         .collect()
     }
 
+    fn shard_states(&self, map: &ClusterMap) -> Vec<(Vec<(&'static str, String)>, f64)> {
+        let splitting = map.shards.iter().filter(|shard| shard.split.is_some()).count();
+        let trimming = self.shards.iter().filter(|shard| shard.trimmed.is_some()).count();
+        let counts = [
+            ("settled", map.shards.len().saturating_sub(splitting + trimming)),
+            ("splitting", splitting),
+            ("trimming", trimming),
+        ];
+        counts.into_iter().map(|(state, count)| (vec![("state", state.into())], count as f64)).collect()
+    }
+
     #[allow(clippy::type_complexity)]
     fn buckets(&self) -> (Vec<(Vec<(&'static str, String)>, f64)>, Vec<(Vec<(&'static str, String)>, f64)>) {
-        let mut usage: BTreeMap<BucketId, (u64, u64)> = BTreeMap::new();
-        for (bucket, part) in self.shards.iter().flat_map(|shard| &shard.buckets) {
-            let whole = usage.entry(*bucket).or_default();
-            *whole = (whole.0.saturating_add(part.objects), whole.1.saturating_add(part.bytes));
-        }
         let mut named: BTreeMap<String, (u64, u64)> = BTreeMap::new();
-        let mut sorted: Vec<_> = usage.into_iter().collect();
+        let mut sorted: Vec<_> =
+            usage_of(&self.shards).into_iter().map(|(id, it)| (id, (it.objects, it.bytes))).collect();
         sorted.sort_by_key(|(_, (_, bytes))| std::cmp::Reverse(*bytes));
         for (at, (bucket, (objects, bytes))) in sorted.into_iter().enumerate() {
             let name = self.names.get(&bucket).filter(|_| at < BUCKETS_MAX).map_or("__other__", String::as_str);

@@ -146,6 +146,7 @@ async fn an_operator_carries_only_the_rules_of_the_system_group_to_a_shard() {
                 issued: None,
                 seen: None,
                 actor: None,
+                is_room_sought: false,
             });
             assert_eq!(parts.vouch(&mut asked, &request).await.err().map(|it| it.kind), wanted, "{asked:?}");
         }

@@ -53,8 +53,17 @@ fn trespasses(map: &ClusterMap) -> Vec<Trespass> {
     let register = |record| {
         let command = Command::Cluster(ClusterCommand::RegisterDisk(DiskRecord { node: CALLER, ..record }));
         let (group, request) = (GROUP_SYSTEM, RequestId(1));
-        let mutation =
-            Mutation { group, request, writer: None, token: None, command, issued: None, seen: None, actor: None };
+        let mutation = Mutation {
+            group,
+            request,
+            writer: None,
+            token: None,
+            command,
+            issued: None,
+            seen: None,
+            actor: None,
+            is_room_sought: false,
+        };
         MetaRequest::Mutate(mutation).to_bytes()
     };
     let request = |action| {

@@ -8,8 +8,8 @@ use plinth_admin::cluster::requests::{
     CreatePool, CreateToken, DenyNode, Drain, FinalizeUpgrade, ListCertificates, ListDisks, ListNodes, ListPlans,
     ListPools, ListShards, ListTokens, LocateDisk, MapClass, PauseUpgrade, PlanLayout, RemoveNode, RemovePool,
     RemoveVoter, ReplaceDisk, RetireDisk, ReturnDisk, RevokeCertificate, RevokeToken, ShowDisk, ShowLayout, ShowNode,
-    ShowPlacement, ShowRaft, ShowUpgrade, StartNode, StartUpgrade, StopNode, UncordonNode, UndenyNode, UnmapClass,
-    WipeDisk,
+    ShowPlacement, ShowRaft, ShowUpgrade, SplitShard, StartNode, StartUpgrade, StopNode, UncordonNode, UndenyNode,
+    UnmapClass, WipeDisk,
 };
 
 commands! {
@@ -122,8 +122,10 @@ commands! {
 
     /// Shard commands.
     pub enum ShardCommand {
-        /// Lists the object shards with their leaders, their sizes and the state of their index of stripes.
+        /// Lists the object shards with their ranges, leaders and sizes, and how far their splits and indexes are.
         List(ListShards),
+        /// Splits a shard in two while it serves. Shards split by themselves as they grow; a split can't be undone.
+        Split(SplitShard),
     }
 
     /// Pool commands.

@@ -19,6 +19,8 @@ pub fn split(count: u64, voters: &[NodeId]) -> Vec<ShardRecord> {
         group: GroupId(index + 1),
         start: ShardStart { bucket: BucketId(start(index)), key: String::new() },
         voters: voters.to_vec(),
+        parent: None,
+        split: None,
     };
     (0..count).map(shard).collect()
 }

@@ -1,6 +1,7 @@
 //! Records of the quotas and usage of accounts and buckets. Operators set quotas in
 //! [`AccountLimits`](crate::iam::AccountLimits); the leader of each shard copies them into its log.
 
+use crate::cluster::ranges::not_negative;
 use crate::ids::{BucketId, HybridTime, UploadId};
 use crate::record;
 
@@ -34,6 +35,18 @@ impl QuotaUsage {
             bytes: self.bytes.saturating_add(other.bytes),
             objects: self.objects.saturating_add(other.objects),
         }
+    }
+
+    /// Returns the sum modulo 2⁶⁴: the offset of one shard's part of a bucket may be negative.
+    #[must_use]
+    pub const fn wrapping_plus(self, other: Self) -> Self {
+        QuotaUsage { bytes: self.bytes.wrapping_add(other.bytes), objects: self.objects.wrapping_add(other.objects) }
+    }
+
+    /// Returns such a sum over a bucket's shards as a usage.
+    #[must_use]
+    pub fn not_negative(self) -> Self {
+        QuotaUsage { bytes: not_negative(self.bytes), objects: not_negative(self.objects) }
     }
 
     /// Returns the difference, saturating at zero.
@@ -94,8 +107,49 @@ record! {
     pub struct CountedBucket {
         1 => bucket: BucketId,
         2 => quota: Quota,
+        /// If several shards hold the bucket, only the sum by [`QuotaUsage::wrapping_plus`] is a usage.
         3 => used: QuotaUsage,
         4 => account: String,
         5 => account_quota: Quota,
+    }
+}
+
+record! {
+    /// What a write lacks of the quota of a bucket that several shards hold.
+    #[derive(Copy)]
+    pub struct RoomWanted {
+        1 => bucket: BucketId,
+        /// By how much it lets the bucket grow.
+        2 => growth: QuotaUsage,
+    }
+}
+
+record! {
+    /// The first step of a round that finds room.
+    pub struct ReturnRoom {
+        1 => bucket: BucketId,
+        /// Drawn for each round.
+        2 => round: u128,
+        /// Otherwise the shard returns all.
+        3 => keeps_half: bool,
+    }
+}
+
+record! {
+    /// A shard's part of a bucket's quota.
+    pub struct RoomReport {
+        /// The bucket's quota as the shard knows it.
+        1 => quota: Quota,
+        /// Its usage and the room that it keeps, to be added by [`QuotaUsage::wrapping_plus`].
+        2 => held: QuotaUsage,
+    }
+}
+
+record! {
+    /// The second step of a round that finds room.
+    pub struct GrantRoom {
+        1 => bucket: BucketId,
+        2 => round: u128,
+        3 => room: QuotaUsage,
     }
 }

@@ -79,6 +79,29 @@ record! {
         4 => began: Option<HybridTime>,
         /// Only count.
         5 => is_dry_run: bool,
+        /// The first key of the shard in which it goes on, until it has looked at a key there.
+        6 => from: Option<String>,
+    }
+}
+
+impl RecoverKeys {
+    /// Returns a key of the shard in which the recovery goes on.
+    pub fn position(&self) -> &str {
+        self.after.iter().chain(&self.from).map(String::as_str).fold(&self.prefix, Ord::max)
+    }
+}
+
+/// Longest pause of a bucket's writes for a snapshot, in milliseconds. It lasts that long only if the command is interrupted.
+pub const SNAPSHOT_PAUSE_MS: u64 = 3_000;
+
+record! {
+    /// A step of a snapshot of a bucket that several shards hold.
+    pub struct SnapshotRound {
+        1 => snapshot: BucketId,
+        /// Drawn for each try.
+        2 => round: u128,
+        /// In the second step: the snapshot's time.
+        3 => at: Option<HybridTime>,
     }
 }
 

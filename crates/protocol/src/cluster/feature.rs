@@ -5,7 +5,7 @@
 //! of November 2026 (02a86df). All levels stay in the table, because old clusters must open.
 
 /// The highest feature level that this version supports.
-pub const FEATURE_LEVEL: u32 = 14;
+pub const FEATURE_LEVEL: u32 = 15;
 
 macro_rules! features {
     ($($level:literal => { $($(#[$doc:meta])* $name:ident,)* })*) => {
@@ -166,5 +166,9 @@ features! {
         StripeIndex,
         /// Jobs in parts, which several gateways work on.
         JobParts,
+    }
+    15 => {
+        /// Shards know their ranges, and split.
+        Splits,
     }
 }

@@ -233,12 +233,25 @@ impl PlacementGroup {
 }
 
 record! {
+    /// A split: the places from `at` on go to a new shard.
+    pub struct Split {
+        1 => parent: GroupId,
+        2 => child: GroupId,
+        3 => at: ShardStart,
+    }
+}
+
+record! {
     /// A shard: the Raft group that owns a range of (bucket, key).
     pub struct ShardRecord {
         1 => group: GroupId,
         /// First (bucket, key) of the range; the range ends where the next shard's begins.
         2 => start: ShardStart,
         3 => voters: Vec<NodeId>,
+        /// The shard that it was split from; absent in those of the founding map.
+        4 -> parent: Option<GroupId>,
+        /// A split of it whose new shard is not in the map yet.
+        5 -> split: Option<Box<Split>>,
     }
 }
 
@@ -381,10 +394,5 @@ impl ClusterMap {
     /// Returns the total number of slot moves over all placement groups. It only grows.
     pub fn slot_moves(&self) -> u64 {
         self.pgs.iter().map(|pg| u64::from(pg.generation.saturating_sub(1))).sum()
-    }
-
-    /// Returns the shard that owns a key, where the map has any.
-    pub fn shard(&self, bucket: BucketId, key: &str) -> Option<&ShardRecord> {
-        self.shards.iter().rev().find(|shard| (shard.start.bucket, shard.start.key.as_str()) <= (bucket, key))
     }
 }

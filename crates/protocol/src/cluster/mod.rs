@@ -9,3 +9,5 @@ pub mod map_changes;
 pub(crate) mod membership;
 pub(crate) mod node_report;
 pub mod pools;
+pub mod ranges;
+pub mod shard_usage;

@@ -2,6 +2,8 @@
 //! then activated; deletion runs in reverse. Each change has a number, so that a late step of an earlier change is
 //! refused.
 
+use crate::bucket::quotas::{GrantRoom, ReturnRoom};
+use crate::bucket::snapshots::SnapshotRound;
 use crate::bucket::{BucketChange, BucketRules};
 use crate::ids::BucketId;
 use crate::{choice, record};
@@ -45,6 +47,15 @@ choice! {
         400 => AttachBucket(BucketId),
         /// Makes the shard release a snapshot that has no clones, so that it can be closed; the outcome is `Derived`.
         401 => ReleaseSnapshot(BucketId),
+        /// Pauses the writes of a bucket that several shards hold, for a snapshot. The outcome is `Derived`, with the earliest
+        /// time that this shard can take.
+        730 => PrepareSnapshot(SnapshotRound),
+        /// Takes that snapshot and ends the pause; the outcome is `Derived`. Refused as `StaleEpoch` after the pause.
+        731 => TakeSnapshot(SnapshotRound),
+        /// Takes back room of the quota of a bucket that several shards hold; the outcome is `Room`.
+        732 => ReturnRoom(ReturnRoom),
+        /// Gives the shard some; the outcome is `Changed`, with 0 if another round has come between.
+        733 => GrantRoom(GrantRoom),
     }
 }
 

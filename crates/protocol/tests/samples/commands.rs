@@ -279,6 +279,7 @@ pub fn mutation() -> Mutation {
         issued: None,
         seen: None,
         actor: None,
+        is_room_sought: false,
     }
 }
 
@@ -297,6 +298,7 @@ fn bare_mutation() -> Mutation {
         issued: None,
         seen: None,
         actor: None,
+        is_room_sought: false,
     }
 }
 

@@ -215,6 +215,8 @@ pub fn shard_stat() -> ShardStat {
         recovered: None,
         condemned: None,
         index: None,
+        offsets: Vec::new(),
+        trimmed: None,
     }
 }
 
@@ -223,7 +225,7 @@ fn buckets_page() -> BucketsPage {
 }
 
 fn timed_reply() -> TimedReply {
-    TimedReply { time: TIME, reply: Reply::MapUnchanged.to_bytes(), no_room: None }
+    TimedReply { time: TIME, reply: Reply::MapUnchanged.to_bytes(), no_room: None, child: None }
 }
 
 fn reply_of_a_full_group() -> TimedReply {

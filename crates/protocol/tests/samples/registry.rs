@@ -66,6 +66,8 @@ pub fn shard() -> ShardRecord {
         group: GroupId(1),
         start: ShardStart { bucket: BUCKET, key: key() },
         voters: vec![NodeId(1), NodeId(2), NodeId(300)],
+        parent: None,
+        split: None,
     }
 }
 

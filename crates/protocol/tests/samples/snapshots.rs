@@ -30,6 +30,7 @@ pub fn samples(samples: &mut Samples) {
         after: Some("ab".into()),
         began: Some(TIME),
         is_dry_run: true,
+        from: None,
     };
     let counts = RecoveryCounts { restored: 1, marked: 2, unchanged: 3, newer: 4 };
     let state = RecoveryState { next: Some(step.clone()), counts };

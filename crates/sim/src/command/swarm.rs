@@ -21,7 +21,7 @@ const COMPLETE_FROM: u64 = 300;
 const TWICE_EVERY: u64 = 15;
 /// Bugs of ours that the simulator must notice, each with the invariants that can; the suites of single crates notice the
 /// others.
-const FAULTS: [(InjectedFault, &[&str]); 13] = [
+const FAULTS: [(InjectedFault, &[&str]); 14] = [
     (InjectedFault::ReadWithoutConfirmation, &["V1", "V2", "V3", "V4"]),
     (InjectedFault::CountFragmentsUnderWay, &["V6"]),
     (InjectedFault::SkipSync, &["V6"]),
@@ -34,6 +34,7 @@ const FAULTS: [(InjectedFault, &[&str]); 13] = [
     (InjectedFault::ForgetRequests, &["V17"]),
     (InjectedFault::IgnoreFence, &["V17"]),
     (InjectedFault::FollowOvertakenChange, &["V17"]),
+    (InjectedFault::SplitBeforeSync, &["V1", "V2", "V3", "V4", "V9", "V10", "V13", "V17", "V19"]),
     (InjectedFault::CacheKeysForEver, &["stale cache"]),
 ];
 /// Runs within which one of them must show.
@@ -59,6 +60,9 @@ pub(crate) struct SwarmArguments {
     /// Each cluster has a cold pool, and every object moves there. No disk is lost, emptied or repacked then.
     #[arg(long, conflicts_with = "results")]
     transitions: bool,
+    /// Each cluster has its clients' bucket split.
+    #[arg(long)]
+    splits: bool,
     /// Switches on a bug of ours in all runs; a wrong name lists them all.
     #[arg(long, value_name = "FAULT")]
     inject: Option<InjectedFault>,
@@ -200,7 +204,12 @@ pub(super) fn swarm(arguments: &SwarmArguments) -> ExitCode {
     let end = arguments.hours.map(|hours| Instant::now() + hours);
     let seed = |number| arguments.first.wrapping_add(number);
     let is_repeated = |number: u64| number < COMPLETE_FROM && number.is_multiple_of(TWICE_EVERY);
-    let variant = Variant { inject: arguments.inject, transitions: arguments.transitions, ..Variant::default() };
+    let variant = Variant {
+        inject: arguments.inject,
+        transitions: arguments.transitions,
+        splits: arguments.splits,
+        ..Variant::default()
+    };
     let mut total = Summary { is_meaningful: true, ..Summary::default() };
     let mut failed = 0;
     run_seeds(

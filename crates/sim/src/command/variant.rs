@@ -16,6 +16,9 @@ pub(crate) struct Variant {
     /// The cluster has a cold pool, and every object moves there.
     #[arg(long)]
     pub(crate) transitions: bool,
+    /// The clients' bucket is split, whether the seed draws that or not.
+    #[arg(long)]
+    pub(crate) splits: bool,
     /// How many clients work.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) clients: Option<u32>,
@@ -36,6 +39,9 @@ impl Variant {
     pub(super) fn apply(&self, plan: &mut Plan) {
         if self.transitions {
             plan.add_cold_pool();
+        }
+        if self.splits {
+            plan.add_splits();
         }
         plan.events.retain(|event| !self.without.contains(&event.number));
         if self.calm {
@@ -61,6 +67,7 @@ impl Variant {
             options.extend(["--without".to_string(), numbers.join(",")]);
         }
         options.extend(self.transitions.then(|| "--transitions".to_string()));
+        options.extend(self.splits.then(|| "--splits".to_string()));
         options.extend(self.calm.then(|| "--calm".to_string()));
         options.extend(self.clients.iter().flat_map(|clients| ["--clients".to_string(), clients.to_string()]));
         options.extend(self.keys.iter().flat_map(|keys| ["--keys".to_string(), keys.to_string()]));

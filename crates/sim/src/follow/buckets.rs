@@ -42,6 +42,26 @@ fn number<T: PartialEq>(list: &mut Vec<T>, item: T) -> usize {
 }
 
 impl Buckets {
+    /// Gives a new shard the states of its parent, and each half its own keys.
+    pub(super) fn split(&mut self, split: &plinth_protocol::cluster::ranges::Split) {
+        self.shards.push(split.child);
+        for name in self.names.values_mut() {
+            let Some(state) = name.states.get(&split.parent).cloned() else { continue };
+            name.states.insert(split.child, state);
+            let keys = name.keys.remove(&split.parent).filter(|keys| !keys.is_empty());
+            let Some((keys, &id)) = keys.zip(name.buckets.last()) else { continue };
+            let halves = keys.into_iter().partition(|key| (id, key.as_str()) < split.at.place());
+            for (group, keys) in [split.parent, split.child].into_iter().zip(<[BTreeSet<String>; 2]>::from(halves)) {
+                let (state, bucket) =
+                    (name.states.get_mut(&group).expect("both halves have a state"), name.buckets.len() - 1);
+                if keys.is_empty() {
+                    (0..SHARDS).for_each(|shard| _ = MODEL.decide(state, Action::DeleteObject { bucket, shard }));
+                }
+                name.keys.insert(group, keys);
+            }
+        }
+    }
+
     /// Takes the step of a command that a group has decided now.
     pub(super) fn follow(&mut self, group: GroupId, command: &Command, outcome: &Outcome) -> Result<(), String> {
         match command {

@@ -27,7 +27,7 @@ const AUDIT: [Action; 3] =
 const COLLECT: [Action; 4] = [Action::Tick, Action::Tick, Action::PublishSafePoint, Action::Collect { stripe: STRIPE }];
 
 /// What has become of the stripes that a shard has heard of.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Stripes {
     fence: Option<WriterId>,
     states: BTreeMap<StripeId, State>,
@@ -70,6 +70,15 @@ impl Stripes {
             rows::row::<CondemnedStripe>(rows, Family::State, &row_keys::condemned(*stripe)).is_some()
         };
         orphans.iter().map(|orphan| orphan.stripe.stripe).filter(is_condemned).try_for_each(|stripe| self.audit(stripe))
+    }
+
+    /// Forgets the stripes that a split has given to the other half.
+    pub(super) fn keep_own(&mut self, rows: &MemoryStore) {
+        let deletes = rows::records::<DeferredDelete>(rows, Family::Deletes, &KeyRange::default());
+        let stripes = deletes.into_iter().flat_map(|(_, row)| row.stripes).chain(rows::live_stripes(rows));
+        let own: BTreeSet<StripeId> = stripes.map(|stripe| stripe.stripe).collect();
+        self.states.retain(|stripe, state| own.contains(stripe) || !state.is_referenced(STRIPE));
+        self.deferred.retain(|stripe| own.contains(stripe));
     }
 
     /// Returns the state of a stripe. One that the shard has not heard of is on the disks, with its commit on the way.

@@ -22,7 +22,9 @@ use buckets::Buckets;
 use garbage::Stripes;
 use moves::Moves;
 use plinth_protocol::GroupId;
-use plinth_state::{AppliedBatch, Database};
+use plinth_protocol::cluster::ranges::{ShardCommand, Split};
+use plinth_protocol::meta::{Command, Mutation, Outcome};
+use plinth_state::{AppliedBatch, Database, MemoryStore};
 use requests::Requests;
 use std::collections::BTreeMap;
 
@@ -38,6 +40,18 @@ pub(crate) struct Follower {
 }
 
 impl Follower {
+    /// Takes the step of one half of a split. The first half that is seen gives the new shard all that its parent has shown.
+    fn split(&mut self, split: &Split, half: GroupId, rows: &MemoryStore) {
+        let Split { parent, child, .. } = *split;
+        if !self.requests.contains_key(&child) {
+            self.requests.insert(child, self.requests.get(&parent).cloned().unwrap_or_default());
+            self.stripes.insert(child, self.stripes.get(&parent).cloned().unwrap_or_default());
+            self.moves.split(split);
+            self.buckets.split(split);
+        }
+        self.stripes.entry(half).or_default().keep_own(rows);
+    }
+
     /// Takes the step of an entry that a replica has applied. Returns what the models do not allow.
     pub(crate) fn follow(&mut self, applied: &AppliedBatch) -> Vec<String> {
         let last = self.applied.entry(applied.group).or_default();
@@ -46,6 +60,14 @@ impl Follower {
         }
         *last = applied.index;
         let Database::Memory(rows) = applied.rows else { return Vec::new() };
+        if let ([Mutation { command: Command::Shard(ShardCommand::Split(split)), .. }], [outcome]) =
+            (applied.mutations, applied.outcomes)
+        {
+            if *outcome == Outcome::Done {
+                self.split(split, applied.group, rows);
+            }
+            return Vec::new();
+        }
         let mut broken = Vec::new();
         let decided = self.requests.entry(applied.group).or_default().follow(applied, rows, &mut broken);
         let answered = applied.mutations.iter().map(|mutation| &mutation.command).zip(applied.outcomes);

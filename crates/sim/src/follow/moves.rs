@@ -26,7 +26,7 @@ pub(super) struct Moves {
     shards: BTreeMap<GroupId, Shard>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Shard {
     /// The moves that the shard knows of; none before it has heard of any.
     moves: Option<u64>,
@@ -92,6 +92,10 @@ impl Moves {
             let shard = self.shards.entry(group).or_default();
             shard.follow(&done, rows, |slots| slots.iter().map(|slot| moved(numbers, slot)).collect(), broken);
         }
+    }
+
+    pub(super) fn split(&mut self, split: &plinth_protocol::cluster::ranges::Split) {
+        self.shards.insert(split.child, self.shards.get(&split.parent).cloned().unwrap_or_default());
     }
 
     fn follow_map(&mut self, done: &[&Command], rows: &MemoryStore, broken: &mut Vec<String>) {

@@ -9,6 +9,7 @@ use plinth_state::store::rows::ShardRow;
 use plinth_state::{AppliedBatch, Family, MemoryStore, Store, View};
 use std::collections::BTreeMap;
 
+#[derive(Clone)]
 struct Remembered {
     outcome: Outcome,
     issued: Option<HybridTime>,
@@ -16,7 +17,7 @@ struct Remembered {
 }
 
 /// The requests that a group remembers, and its watermark.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Requests {
     remembered: BTreeMap<RequestId, Remembered>,
     forgotten: Option<HybridTime>,
@@ -65,7 +66,9 @@ impl Requests {
         if !is_allowed {
             return Err(format!("request {request} is answered with {outcome:?}; by its model it is {known:?}"));
         }
-        let is_new = known == Known::New;
+        let is_undecided = matches!(refused, Some(RefusalKind::WrongShard | RefusalKind::TryAgain))
+            || matches!(outcome, Outcome::NeedsRoom(_));
+        let is_new = known == Known::New && !is_undecided;
         if is_new {
             let expires = HybridTime::from_millis(now.millis() + REQUEST_RETENTION_MS);
             self.remembered.insert(request, Remembered { outcome: outcome.clone(), issued, expires });

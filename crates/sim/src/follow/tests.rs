@@ -37,7 +37,17 @@ impl Shard {
     fn mutation(&self, request: u64, command: Command) -> Mutation {
         let (group, request) = (GROUP, RequestId(request.into()));
         let issued = Some(HybridTime::from_millis(self.now_ms));
-        Mutation { group, request, writer: None, token: None, command, issued, seen: None, actor: None }
+        Mutation {
+            group,
+            request,
+            writer: None,
+            token: None,
+            command,
+            issued,
+            seen: None,
+            actor: None,
+            is_room_sought: false,
+        }
     }
 
     fn apply(&mut self, mutations: &[Mutation]) -> Vec<Outcome> {

@@ -16,6 +16,7 @@
 //! | V16 | usage counters are the sums of the rows; the index of stripes equals the rows | at the end |
 //! | V17 | each log entry is a step that the models of Plinth's protocols allow (`crate::follow`) | at each entry |
 //! | V18 | whenever a read has failed for good, the verdict is not OK and reports lost stripes; otherwise it reports none | after the end, on a cluster that is damaged for it |
+//! | V19 | the map and the shards agree on the ranges; no shard keeps rows of another | at the end |
 //! | stale caches | nothing is written to a bucket after its deletion; a revoked key ends within its bound | at the end |
 
 mod answers;
@@ -34,6 +35,7 @@ mod v15_errors;
 mod v16_usage;
 mod v17_models;
 pub(crate) mod v18_loss_is_told;
+mod v19_ranges;
 
 use crate::World;
 use crate::replica::Replica;
@@ -48,7 +50,7 @@ type Judge = fn(&Evidence) -> Vec<String>;
 
 /// Returns what an ended run has broken.
 pub(crate) fn judge(evidence: &Evidence) -> Vec<String> {
-    let judges: [(&str, Judge); 10] = [
+    let judges: [(&str, Judge); 11] = [
         ("", answers::judge),
         ("V6: ", v06_write_quorum::judge),
         ("V8: ", v08_orphans::judge),
@@ -59,6 +61,7 @@ pub(crate) fn judge(evidence: &Evidence) -> Vec<String> {
         ("V16: ", v16_usage::judge),
         ("V11: ", v11_retention::judge),
         ("V17: ", v17_models::judge),
+        ("V19: ", v19_ranges::judge),
     ];
     judges
         .iter()
@@ -129,5 +132,5 @@ pub(crate) fn unfinished(world: &World, gone: &[NodeId]) -> Option<String> {
             return Some(format!("{group} has not gone through its rows for {moves} moves"));
         }
     }
-    v09_replicas_agree::unequally_far(world)
+    v19_ranges::unfinished(world).or_else(|| v09_replicas_agree::unequally_far(world))
 }

@@ -21,12 +21,15 @@ const COMMIT_MAX: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub(super) struct Retention {
     groups: BTreeMap<GroupId, Seen>,
+    /// Over all groups: a split hands deletes on.
+    since: BTreeMap<Vec<u8>, Duration>,
 }
 
 /// What the foremost replica of a group has shown.
 #[derive(Default)]
 struct Seen {
     applied: u64,
+    child: Option<GroupId>,
     since: BTreeMap<Vec<u8>, Duration>,
 }
 
@@ -41,7 +44,7 @@ impl Retention {
                 continue;
             }
             seen.applied = applied;
-            if let Some(kept) = seen.look(world, &replica) {
+            if let Some(kept) = seen.look(world, &replica, &mut self.since) {
                 result = Err(format!("{group}: deleted data was destroyed after {:.1} s", kept.as_secs_f64()));
             }
         }
@@ -51,11 +54,20 @@ impl Retention {
 
 impl Seen {
     /// Returns how long something was kept that was destroyed too early.
-    fn look(&mut self, world: &World, replica: &Replica) -> Option<Duration> {
+    fn look(
+        &mut self,
+        world: &World,
+        replica: &Replica,
+        first_seen: &mut BTreeMap<Vec<u8>, Duration>,
+    ) -> Option<Duration> {
         let now = world.elapsed();
         // A delete that is parked has been carried out on the other disks.
         let waiting = replica.keys(Family::Deletes).into_iter().filter(|key| parse_parked(key).is_none());
         let keys: BTreeSet<Vec<u8>> = waiting.collect();
+        let child = replica.shard().and_then(|shard| shard.range?.child);
+        if std::mem::replace(&mut self.child, child) != child {
+            self.since.retain(|key, _| keys.contains(key));
+        }
         let mut early = None;
         self.since.retain(|key, since| {
             let stays = keys.contains(key);
@@ -69,7 +81,7 @@ impl Seen {
             self.since.entry(key).or_insert_with_key(|key| {
                 let ordered = replica.row::<DeferredDelete>(Family::Deletes, key).map_or(0, |row| row.at.millis());
                 let waited = Duration::from_millis(world.now_ms().saturating_sub(ordered));
-                now.saturating_sub(waited.min(COMMIT_MAX))
+                *first_seen.entry(key.clone()).or_insert(now.saturating_sub(waited.min(COMMIT_MAX)))
             });
         }
         early

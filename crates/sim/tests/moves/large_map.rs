@@ -32,8 +32,17 @@ impl System {
     fn run(&mut self, command: ClusterCommand) {
         let index = self.machine.position().map_or(1, |position| position.index + 1);
         let (group, request, command) = (GROUP_SYSTEM, RequestId(index.into()), command.into());
-        let mutation =
-            Mutation { group, request, writer: None, token: None, command, issued: None, seen: None, actor: None };
+        let mutation = Mutation {
+            group,
+            request,
+            writer: None,
+            token: None,
+            command,
+            issued: None,
+            seen: None,
+            actor: None,
+            is_room_sought: false,
+        };
         assert!(mutation.to_wire().len() <= MetaLimits::default().mutation_bytes_max);
         let outcomes =
             self.machine.apply(LogPosition { term: 1, leader: VOTER, index }, HybridTime(index), &[mutation]);

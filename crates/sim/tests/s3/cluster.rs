@@ -119,6 +119,9 @@ pub struct Wire {
     fault: watch::Sender<Option<Fault>>,
     held: watch::Sender<bool>,
     is_cut_off: AtomicBool,
+    /// Whether the gateway hears of no change of the map, and how often it has asked in vain since a shard answered a listing.
+    keeps_map: AtomicBool,
+    map_kept: watch::Sender<Option<u32>>,
     actors: std::sync::Mutex<Vec<Option<Actor>>>,
 }
 
@@ -135,6 +138,8 @@ impl Wire {
                 fault: watch::Sender::new(None),
                 held: watch::Sender::new(false),
                 is_cut_off: AtomicBool::new(false),
+                keeps_map: AtomicBool::new(false),
+                map_kept: watch::Sender::new(None),
                 actors: Default::default(),
             };
             made.insert(Arc::new(wire)).clone()
@@ -198,6 +203,27 @@ impl Wire {
         self.is_cut_off.store(is_cut_off, Ordering::SeqCst);
     }
 
+    /// Answers the gateway that its map is unchanged, or no longer does.
+    pub fn keep_map(&self, keeps: bool) {
+        self.keeps_map.store(keeps, Ordering::SeqCst);
+    }
+
+    /// Waits until the gateway has asked for the map several times in vain since it began a listing.
+    pub async fn map_kept(&self) {
+        self.map_kept.subscribe().wait_for(|times| *times > Some(5)).await.expect("the sender is here");
+    }
+
+    /// Returns an operator's link.
+    pub async fn operator_link(&self) -> Arc<dyn Link> {
+        let (cluster, mut made) = (Arc::downgrade(&self.cluster), None);
+        self.cluster
+            .running()
+            .1
+            .operator_over(|link| made.insert(Arc::new(OperatorLink { cluster, link })).clone())
+            .await;
+        made.expect("made to connect")
+    }
+
     /// Returns whom the commits since the last call have named as their actors.
     pub fn take_actors(&self) -> Vec<Option<Actor>> {
         std::mem::take(&mut self.actors.lock().expect("not poisoned"))
@@ -253,6 +279,18 @@ impl Link for Wire {
                     if self.is_cut_off.load(Ordering::SeqCst) =>
                 {
                     return Err(Failure::new(FailureKind::Unavailable, "the test wants it so"));
+                }
+                Some(MetaRequest::Query(GroupQuery { query: Query::List(_), .. })) => {
+                    _ = self.map_kept.send_replace(Some(0))
+                }
+                Some(MetaRequest::Query(GroupQuery { query: Query::MapChanges(_), .. }))
+                    if self.keeps_map.load(Ordering::SeqCst) =>
+                {
+                    self.map_kept.send_modify(|times| *times = times.map(|times| times + 1));
+                    return Ok(Reply {
+                        header: plinth_protocol::meta::Reply::MapUnchanged.to_bytes(),
+                        payload: Default::default(),
+                    });
                 }
                 Some(MetaRequest::Mutate(mutation)) if Asked::read(&call).is_some() => {
                     self.actors.lock().expect("not poisoned").push(mutation.actor);

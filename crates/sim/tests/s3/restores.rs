@@ -4,6 +4,7 @@ mod again;
 mod lost;
 mod repositories;
 mod rules;
+mod splits;
 
 use crate::s3::callers::{ownership, with_md5};
 use crate::s3::client::{Answer, Request, Server, request};

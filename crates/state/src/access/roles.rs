@@ -84,7 +84,7 @@ pub(crate) fn of_command(command: &Command) -> Permitted {
         | Command::Key(_)
         | Command::Access(_) => OFFICERS,
         Command::Object(_) | Command::Cluster(_) | Command::Archive(_) | Command::Import(_) | Command::Job(_) => NOBODY,
-        Command::Audit(_) => NOBODY,
+        Command::Audit(_) | Command::Shard(_) => NOBODY,
     }
 }
 
@@ -105,7 +105,7 @@ pub fn of_request(request: &AdminRequest) -> (Permitted, bool) {
         | RetireDisk(RetireRequest { dry_run, .. }) => (OPERATORS, !dry_run),
         AddVoter(_) | RemoveVoter(_) | RebuildPlacement | AddDisk(_) | AddDiskFolder(_) | StopNode(_)
         | StartNode(_) | ReplaceDisk(_) | ReturnDisk(_) | RemoveNode(_) | MakePlan(_) | ApplyPlan(_)
-        | ReplaceUnneeded(_) | Corrupt(_) | Restart | FinalizeUpgrade => (OPERATORS, true),
+        | ReplaceUnneeded(_) | Corrupt(_) | Restart | FinalizeUpgrade | SplitShard(_) => (OPERATORS, true),
     }
 }
 

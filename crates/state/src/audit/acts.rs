@@ -10,6 +10,7 @@ use plinth_protocol::audit::AuditCommand;
 use plinth_protocol::backup::archive::ArchiveCommand;
 use plinth_protocol::bucket::BucketChange;
 use plinth_protocol::cluster::map::DiskRecord;
+use plinth_protocol::cluster::ranges::ShardCommand;
 use plinth_protocol::iam::{DirectoryChange, Edit, Entity, EntityKind, Permissions};
 use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::meta::*;
@@ -45,6 +46,10 @@ pub fn describe(command: &Command, by_operator: bool, registry: Registry<'_>) ->
         Command::Key(command) => words.key_command(command),
         Command::Audit(command) => audit_command(command),
         Command::Access(command) => Some(access_command(command)),
+        Command::Shard(ShardCommand::Plan(plan)) => {
+            Some(because(&plan.reason, act("SplitShard", words.bucket(plan.at.bucket), "")))
+        }
+        Command::Shard(_) => None,
     }?;
     act.detail.truncate(act.detail.floor_char_boundary(DETAIL_BYTES_MAX));
     Some(act)
@@ -136,7 +141,8 @@ impl Words<'_> {
             ConfigureBucket(it) => act("ConfigureBucket", self.bucket(it.bucket), change_text(&it.change).trim_end()),
             OpenBucket(_) | CloseBucket(_) | OpenAttempt(_) | CloseAttempt(_) | ActivateBucket(_) | RemoveBucket(_)
             | ActivateAttempt(_) | RemoveAttempt(_) | LearnRules(_) | SettleRules(_) | OpenWithRules(_)
-            | AttachBucket(_) | ReleaseSnapshot(_) => return None,
+            | AttachBucket(_) | ReleaseSnapshot(_) | PrepareSnapshot(_) | TakeSnapshot(_) | ReturnRoom(_)
+            | GrantRoom(_) => return None,
         })
     }
 

@@ -45,6 +45,7 @@ impl<V: View> Apply<'_, V> {
                     snapshot_at: None,
                     ahead: None,
                     imported_at: None,
+                    pause: None,
                 };
                 self.set_bucket(bucket, Some(row))?;
                 self.batch.delete(Family::State, row_keys::closed_bucket(bucket));
@@ -82,7 +83,7 @@ impl<V: View> Apply<'_, V> {
             return Ok(refuse(RefusalKind::Invalid, "no bucket gets these rules after those that it has"));
         }
         if let Some(origin) = rules.origin.filter(|_| known.origin.is_none()) {
-            self.begin_derived(bucket, origin);
+            self.begin_derived(bucket, origin)?;
         }
         if rules.lock.is_some() {
             let shard = &mut self.shard.record;
@@ -134,6 +135,9 @@ impl<V: View> Apply<'_, V> {
             Ok(row) => row.record.objects.saturating_add(row.record.markers.unwrap_or(0)),
             Err(_) => return Ok(Outcome::Done),
         };
+        if objects > 0 && self.shard.record.trim.is_some() && !self.has_own_versions(bucket)? {
+            return Ok(refuse(RefusalKind::TryAgain, "the shard still removes the rows that a split has given away"));
+        }
         if objects > 0 {
             return Ok(refuse(RefusalKind::BucketNotEmpty, format!("{objects} objects are left")));
         }
@@ -142,6 +146,13 @@ impl<V: View> Apply<'_, V> {
         self.release_bucket(bucket)?;
         self.set_bucket(bucket, None)?;
         Ok(Outcome::Done)
+    }
+
+    fn has_own_versions(&self, bucket: BucketId) -> Result<bool, StateError> {
+        let current = row_keys::prefix(bucket, "");
+        let history = crate::store::KeyRange::of_prefix(&row_keys::in_history(&current.start));
+        Ok(!self.scan(Family::Objects, &current, 1)?.is_empty()
+            || !self.scan(Family::Versions, &history, 1)?.is_empty())
     }
 
     /// Removes all open uploads of a bucket: at once where they are few, else as background work. They are gone for

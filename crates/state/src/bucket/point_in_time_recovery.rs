@@ -73,8 +73,15 @@ impl<V: View> Apply<'_, V> {
             count_up(counter, 1);
             next.after = Some(key);
         }
-        let next = Some(next).filter(|_| is_held_up || !walk.has_ended());
+        let next = if is_held_up || !walk.has_ended() { Some(next) } else { self.in_next_shard(next)? };
         Ok(Outcome::Recovered(Box::new(RecoveryState { next, counts })))
+    }
+
+    /// Returns the step with which a recovery goes on beyond this shard's range, if keys with its prefix can lie there.
+    fn in_next_shard(&self, step: RecoverKeys) -> Result<Option<RecoverKeys>, StateError> {
+        let Some(end) = self.shard.record.range.as_ref().and_then(|range| range.end.as_ref()) else { return Ok(None) };
+        let goes_on = end.bucket == crate::ranges::home(self, step.moment.bucket)? && end.key.starts_with(&step.prefix);
+        Ok(goes_on.then(|| RecoverKeys { from: Some(end.key.clone()), ..step }))
     }
 
     /// Gives a key a new version with the bytes of an older one, or a delete marker. No quota refuses either.

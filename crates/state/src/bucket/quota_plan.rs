@@ -1,14 +1,17 @@
 //! Computes the quota updates that each object shard needs, from one voter's replicas of all groups.
 
+use super::quotas::offset;
 use super::quotas::usage;
 use crate::StateError;
 use crate::machine::Reader;
 use crate::machine::paging::read;
+use crate::ranges::plans::home_row;
 use crate::store::row_keys;
 use crate::store::rows::{self, AccountQuotaRow, BucketName, OpenBucketRow};
 use crate::store::{Cursor, Family, KeyRange, Store, View};
 use plinth_protocol::bucket::quotas::{LearnQuotas, QUOTA_BUCKETS_MAX, QuotaUsage};
 use plinth_protocol::cluster::map::ShardRecord;
+use plinth_protocol::cluster::ranges::{holding, range_of};
 use plinth_protocol::iam::{AccountLimits, DirectoryRow, Entity};
 use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, Query, Reply};
 use plinth_protocol::object::BucketRow;
@@ -97,22 +100,30 @@ impl QuotaPlanner {
         let (limits, as_of) = (self.accounts.get(account), self.as_of.ok_or_else(unknown)?);
         let account_quota = limits.and_then(|limits| limits.quota);
         let (mut shards, mut total) = (Vec::new(), QuotaUsage::default());
-        for (group, buckets) in buckets_by_shard(replicas.get(&GROUP_SYSTEM).ok_or_else(unknown)?, account)? {
-            let view = replicas.get(&group).ok_or_else(unknown)?.view();
+        let system = replicas.get(&GROUP_SYSTEM).ok_or_else(unknown)?;
+        let records = system.shards()?;
+        for (group, buckets) in buckets_by_shard(system, &records, account)? {
+            let replica = replicas.get(&group).ok_or_else(unknown)?;
+            let view = replica.view();
+            // In the middle of a split, the replicas and the map would count some buckets twice or not at all.
+            if replica.child() != range_of(&records, group).and_then(|range| range.child) {
+                return Err(unknown());
+            }
             let (mut used, mut changes) = (QuotaUsage::default(), Vec::new());
             for bucket in buckets {
                 let row: Option<OpenBucketRow> = read(&view, Family::State, &row_keys::open_bucket(bucket.bucket))?;
                 let Some(row) = row else { continue };
                 used = used.plus(usage(&row));
+                total = total.wrapping_plus(usage(&row)).wrapping_plus(offset(&view, bucket.bucket)?);
                 let wanted = limits.map(|limits| limits.bucket_quotas.get(&bucket.name).copied().unwrap_or_default());
                 if row.quota.map(|own| own.quota) != wanted {
                     changes.push((bucket.bucket, wanted));
                 }
             }
-            total = total.plus(used);
             let known: Option<AccountQuotaRow> = read(&view, Family::State, &row_keys::account_quota(account))?;
             shards.push((group, used, changes, known));
         }
+        let total = total.not_negative();
         let (quota, mut plan) = (account_quota.unwrap_or_default(), Plan::new());
         for (group, used, changes, known) in shards {
             let elsewhere = account_quota.map(|_| total.minus(used)).unwrap_or_default();
@@ -131,22 +142,26 @@ impl QuotaPlanner {
     }
 }
 
-/// Returns the buckets of an account by the shard that holds their keys. A bucket does not span shards.
-fn buckets_by_shard<S: Store>(system: &Reader<S>, account: &str) -> Result<BTreeMap<GroupId, Vec<BucketRow>>, Failure> {
-    let (mut starts, mut found) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
-    scan(&system.view(), Family::Registry, &KeyRange::of_prefix(&[row_keys::registry::SHARD]), |_, row| {
-        let shard: ShardRecord = rows::decode(Family::Registry, row)?;
-        starts.insert(shard.start.bucket, shard.group);
-        Ok(())
-    })?;
+/// Returns the buckets of an account by the shards that hold their keys.
+fn buckets_by_shard<S: Store>(
+    system: &Reader<S>,
+    shards: &[ShardRecord],
+    account: &str,
+) -> Result<BTreeMap<GroupId, Vec<BucketRow>>, Failure> {
+    let mut found = BTreeMap::<_, Vec<_>>::new();
     let mut query =
         BucketsQuery { prefix: String::new(), after: None, limit: LIST_ENTRIES_MAX, account: Some(account.to_owned()) };
     loop {
         let Reply::Buckets(page) = system.query(&Query::Buckets(query.clone()))? else { return Err(unknown()) };
         query.after = page.buckets.last().map(|row| row.name.clone());
         for row in page.buckets.into_iter().filter(|row| row.owner == account) {
-            let (_, group) = starts.range(..=row.bucket).next_back().ok_or_else(unknown)?;
-            found.entry(*group).or_default().push(row);
+            let home = match row.rules().origin {
+                Some(origin) => home_row(&system.view(), origin.parent)?.ok_or_else(unknown)?.bucket,
+                None => row.bucket,
+            };
+            for shard in holding(shards, home) {
+                found.entry(shard.group).or_default().push(row.clone());
+            }
         }
         if !page.more || query.after.is_none() {
             return Ok(found);

@@ -9,8 +9,9 @@
 use crate::StateError;
 use crate::machine::apply::{Apply, Decided, count_down, count_up, refusal};
 use crate::machine::paging::{Taken, each_row, read};
+use crate::object::version_lookup::Rows;
 use crate::store::row_keys;
-use crate::store::rows::{self, AccountQuotaRow, BucketQuota, OpenBucketRow};
+use crate::store::rows::{self, AccountQuotaRow, BucketQuota, OpenBucketRow, QuotaRoom, UsageOffset};
 use crate::store::{Family, KeyRange, View};
 use plinth_protocol::bucket::quotas::*;
 use plinth_protocol::meta::{LIST_ENTRIES_MAX, Outcome, Refusal, RefusalKind};
@@ -73,12 +74,18 @@ pub(crate) fn usage(row: &OpenBucketRow) -> QuotaUsage {
     QuotaUsage { bytes: row.bytes.saturating_add(parts), objects: row.objects.saturating_add(row.markers.unwrap_or(0)) }
 }
 
-fn counted_bytes(upload: &UploadRow, since: Option<HybridTime>) -> u64 {
+/// Returns what makes the usage of a bucket's shards add up, although both halves of a split have some rows for a while.
+pub(crate) fn offset(rows: &impl Rows, bucket: BucketId) -> Result<QuotaUsage, StateError> {
+    let offset: UsageOffset = rows.record(Family::State, &row_keys::usage_offset(bucket))?.unwrap_or_default();
+    Ok(QuotaUsage { bytes: offset.bytes, objects: offset.objects.wrapping_add(offset.markers) })
+}
+
+pub(super) fn counted_bytes(upload: &UploadRow, since: Option<HybridTime>) -> u64 {
     upload.counted.filter(|counted| Some(counted.since) == since).map_or(0, |counted| counted.bytes)
 }
 
 impl<V: View> Apply<'_, V> {
-    fn bucket_quota(&mut self, bucket: BucketId) -> Result<Option<&mut BucketQuota>, StateError> {
+    pub(super) fn bucket_quota(&mut self, bucket: BucketId) -> Result<Option<&mut BucketQuota>, StateError> {
         Ok(self.bucket(bucket)?.ok().and_then(|row| row.record.quota.as_mut()))
     }
 
@@ -86,11 +93,11 @@ impl<V: View> Apply<'_, V> {
         Ok(self.bucket_quota(bucket)?.map(|quota| quota.parts.since))
     }
 
-    fn account_quota(&self, account: &str) -> Result<AccountQuotaRow, StateError> {
+    pub(super) fn account_quota(&self, account: &str) -> Result<AccountQuotaRow, StateError> {
         Ok(self.read(Family::State, &row_keys::account_quota(account))?.unwrap_or_default())
     }
 
-    fn put_account_quota(&mut self, account: &str, row: &AccountQuotaRow) {
+    pub(super) fn put_account_quota(&mut self, account: &str, row: &AccountQuotaRow) {
         match row.buckets {
             0 => self.batch.delete(Family::State, row_keys::account_quota(account)),
             _ => self.put(Family::State, row_keys::account_quota(account), row),
@@ -102,16 +109,24 @@ impl<V: View> Apply<'_, V> {
         let counted = self.bucket(bucket)?.ok().and_then(|row| Some((row.record.quota.clone()?, usage(&row.record))));
         let Some((own, used)) = counted else { return Ok(Ok(())) };
         let mut account = self.account_quota(&own.account)?;
-        let checked = change.check("bucket", own.quota, used);
+        let [before, after] = change.usage();
+        let is_shared = own.quota != Quota::default() && self.is_cut(bucket)?;
+        let room = is_shared.then(|| own.room.unwrap_or_default());
+        let limit = QuotaUsage { bytes: own.quota.bytes.unwrap_or(0), objects: own.quota.objects.unwrap_or(0) };
+        let checked = change.check("bucket", own.quota, room.map_or(used, |room| limit.minus(room.free)));
+        if checked.is_err() && is_shared && !self.is_room_sought {
+            self.room_wanted = Some(RoomWanted { bucket, growth: after.minus(before) });
+            return Ok(Err(refusal(RefusalKind::TryAgain, "other shards of the bucket may have room")));
+        }
         let checked =
             checked.and_then(|()| change.check("account", account.quota, account.used.plus(account.elsewhere)));
         if checked.is_ok() {
-            let [before, after] = change.usage();
             account.used = account.used.minus(before).plus(after);
             self.put_account_quota(&own.account, &account);
             if let Some(own) = self.bucket_quota(bucket)? {
                 count_down(&mut own.parts.bytes, change.parts[0]);
                 count_up(&mut own.parts.bytes, change.parts[1]);
+                own.room = room.map(|room| QuotaRoom { free: room.free.plus(before).minus(after), ..room });
             }
         }
         Ok(checked)
@@ -185,15 +200,22 @@ impl<V: View> Apply<'_, V> {
         };
         let parts = CountedParts { since: self.now, bytes: 0 };
         for (bucket, quota) in learn.counted.iter().take(QUOTA_BUCKETS_MAX).copied() {
+            if !self.meets(bucket)? {
+                continue;
+            }
             let Ok(row) = self.bucket(bucket)? else { continue };
             if row.record.quota.is_none() {
                 account.used = account.used.plus(usage(&row.record));
                 count_up(&mut account.buckets, 1);
             }
-            row.record
-                .quota
-                .get_or_insert_with(|| BucketQuota { account: learn.account.clone(), quota, parts })
-                .quota = quota;
+            let own = row.record.quota.get_or_insert_with(|| BucketQuota {
+                account: learn.account.clone(),
+                quota,
+                parts,
+                room: None,
+            });
+            // Room is a part of one certain quota.
+            (own.quota, own.room) = (quota, own.room.filter(|_| own.quota == quota));
         }
         self.put_account_quota(&learn.account, &account);
         Ok(Outcome::Done)
@@ -224,6 +246,8 @@ pub(crate) fn fit<V: View>(view: &V, query: &FitQuery) -> Result<Outcome, StateE
         let change = apply.succession(bucket, key, old)?.change(size_bytes);
         apply.charge(bucket, change)?
     };
+    // Only the commit asks the other shards of a bucket for room.
+    let charged = charged.or_else(|refusal| if apply.room_wanted.is_some() { Ok(()) } else { Err(refusal) });
     Ok(charged.map_or_else(Outcome::Refused, |()| Outcome::Done))
 }
 
@@ -236,6 +260,7 @@ pub(crate) fn page<V: View>(view: &V, from: BucketId) -> Result<QuotasPage, Stat
         let used = usage(&row);
         let Some(BucketQuota { account, quota, .. }) = row.quota else { return Ok(Taken::Nothing) };
         let bucket = row_keys::parse_open_bucket(place).map_err(rows::unreadable(Family::State))?;
+        let used = used.wrapping_plus(offset(view, bucket)?);
         let whole: AccountQuotaRow = read(view, Family::State, &row_keys::account_quota(&account))?.unwrap_or_default();
         buckets.push(CountedBucket { bucket, quota, used, account, account_quota: whole.quota });
         Ok(Taken::Line)

@@ -25,6 +25,8 @@ const LEAD_MS: u64 = 1;
 /// Most versions that a deletion passes over because they have arrived after a snapshot. Beyond them it is refused.
 const LATE_VERSIONS_MAX: usize = 32;
 
+const UNFIT_PARENT: &str = "a snapshot needs versioning, and a clone needs a snapshot";
+
 fn wrong(text: impl Into<String>) -> Refusal {
     refusal(RefusalKind::WrongBucketState, text)
 }
@@ -78,22 +80,30 @@ impl<V: View> Apply<'_, V> {
 
 /// Object shards.
 impl<V: View> Apply<'_, V> {
-    fn derived(&self, bucket: BucketId) -> Decided<Derivation> {
+    pub(super) fn derived(&self, bucket: BucketId) -> Decided<Derivation> {
         let absent = || refusal(RefusalKind::NoSuchBucket, "there is no such snapshot or clone");
         Ok(derivation(self, bucket)?.ok_or_else(absent))
     }
 
-    fn keep_derived(&mut self, bucket: BucketId, derived: Derivation) -> Outcome {
+    pub(super) fn keep_derived(&mut self, bucket: BucketId, derived: Derivation) -> Outcome {
         self.put(Family::State, row_keys::derivation(bucket), &derived);
         Outcome::Derived(Box::new(derived))
     }
 
-    /// Takes note of a snapshot or clone that has been opened. It serves nothing until it is attached.
-    pub(crate) fn begin_derived(&mut self, bucket: BucketId, origin: Origin) {
-        self.keep_derived(
-            bucket,
-            Derivation { origin, moment: None, clones: 0, after: None, linked: 0, is_ready: false },
-        );
+    /// Takes note of a snapshot or clone that has been opened. It serves nothing until it is attached. A clone whose deletion has
+    /// found objects in another shard goes on as it was.
+    pub(crate) fn begin_derived(&mut self, bucket: BucketId, origin: Origin) -> Result<(), StateError> {
+        let closed: Option<Derivation> = self.read(Family::State, &row_keys::closed_derivation(bucket))?;
+        let mut derived = Derivation { origin, moment: None, clones: 0, after: None, linked: 0, is_ready: false };
+        if let Some(closed) = closed.filter(|closed| closed.moment.is_some())
+            && let Some(mut snapshot) = derivation(self, origin.parent)?.filter(|it| it.moment == closed.moment)
+        {
+            count_up(&mut snapshot.clones, 1);
+            self.keep_derived(origin.parent, snapshot);
+            derived = closed;
+        }
+        self.keep_derived(bucket, derived);
+        Ok(())
     }
 
     /// Takes a snapshot, or binds a clone to its snapshot.
@@ -103,30 +113,57 @@ impl<V: View> Apply<'_, V> {
         if derived.moment.is_some() {
             return Ok(Outcome::Derived(Box::new(derived)));
         }
-        if decided!(self.bucket(parent)).record.gate.is_some() || decided!(self.bucket(bucket)).record.gate.is_some() {
-            return Ok(Outcome::Refused(wrong("the bucket is shredded, or is being checked for that")));
-        }
-        let of_parent = derivation(self, parent)?;
-        if of_parent.as_ref().is_some_and(|parent| !parent.is_ready) {
-            return Ok(Outcome::Refused(wrong("the bucket that it is made from is not complete")));
-        }
-        match (derived.origin.kind, of_parent.filter(|parent| parent.origin.kind == OriginKind::Snapshot)) {
-            (OriginKind::Snapshot, None) if self.rules(parent)?.versioning.is_some() => {
-                let now = self.now;
-                let earliest = &mut decided!(self.bucket(parent)).record.snapshot_at;
-                let at = *earliest.insert(now.max(earliest.unwrap_or(now)).after(LEAD_MS));
-                let moment = self.moment(parent, at)?;
-                self.put(Family::State, row_keys::snapshot(parent, moment.at), &moment);
-                (derived.moment, derived.is_ready) = (Some(moment), true);
+        decided!(self.check_attachable(bucket, parent));
+        if derived.origin.kind == OriginKind::Snapshot {
+            if self.is_cut(bucket)? {
+                return Ok(refuse(RefusalKind::StaleEpoch, "other shards have keys of the bucket too"));
             }
-            (OriginKind::Clone, Some(mut snapshot)) => {
-                derived.moment = snapshot.moment;
-                count_up(&mut snapshot.clones, 1);
-                self.keep_derived(parent, snapshot);
-            }
-            _ => return Ok(Outcome::Refused(wrong("a snapshot needs versioning, and a clone needs a snapshot"))),
+            let at = decided!(self.next_snapshot_time(parent));
+            return self.attach_snapshot(bucket, derived, at);
         }
+        let Some(mut snapshot) = derivation(self, parent)?.filter(|it| it.origin.kind == OriginKind::Snapshot) else {
+            return Ok(Outcome::Refused(wrong(UNFIT_PARENT)));
+        };
+        derived.moment = snapshot.moment;
+        count_up(&mut snapshot.clones, 1);
+        self.keep_derived(parent, snapshot);
         Ok(self.keep_derived(bucket, derived))
+    }
+
+    /// Refuses to attach a bucket while it or its parent is gated, or the parent is not complete.
+    pub(super) fn check_attachable(&mut self, bucket: BucketId, parent: BucketId) -> Decided<()> {
+        for id in [parent, bucket] {
+            match self.bucket(id)?.map(|row| row.record.gate) {
+                Ok(None) => {}
+                Ok(Some(_)) => return Ok(Err(wrong("the bucket is shredded, or is being checked for that"))),
+                Err(refusal) => return Ok(Err(refusal)),
+            }
+        }
+        let is_ready = derivation(self, parent)?.is_none_or(|parent| parent.is_ready);
+        Ok(if is_ready { Ok(()) } else { Err(wrong("the bucket that it is made from is not complete")) })
+    }
+
+    /// Returns the earliest time that a new snapshot of a bucket can have.
+    pub(super) fn next_snapshot_time(&mut self, source: BucketId) -> Decided<HybridTime> {
+        let is_snapshot = derivation(self, source)?.is_some_and(|it| it.origin.kind == OriginKind::Snapshot);
+        if is_snapshot || self.rules(source)?.versioning.is_none() {
+            return Ok(Err(wrong(UNFIT_PARENT)));
+        }
+        let now = self.now;
+        Ok(self.bucket(source)?.map(|row| now.max(row.record.snapshot_at.unwrap_or(now)).after(LEAD_MS)))
+    }
+
+    pub(super) fn attach_snapshot(
+        &mut self,
+        bucket: BucketId,
+        derived: Derivation,
+        at: HybridTime,
+    ) -> Result<Outcome, StateError> {
+        let source = derived.origin.parent;
+        decided!(self.bucket(source)).record.snapshot_at = Some(at);
+        let moment = self.moment(source, at)?;
+        self.put(Family::State, row_keys::snapshot(source, at), &moment);
+        Ok(self.keep_derived(bucket, Derivation { moment: Some(moment), is_ready: true, ..derived }))
     }
 
     /// Ends a snapshot: what only it has kept may be deleted from now on.
@@ -200,6 +237,9 @@ impl<V: View> Apply<'_, V> {
             self.keep_derived(derived.origin.parent, snapshot);
         }
         self.batch.delete(Family::State, row_keys::derivation(bucket));
+        if self.shard.record.range.is_some() {
+            self.put(Family::State, row_keys::closed_derivation(bucket), &derived);
+        }
         Ok(Ok(()))
     }
 

@@ -373,7 +373,8 @@ impl<V: View> Apply<'_, V> {
         let key = row_keys::shard(shard.group);
         let known = self.read_kept::<ShardRecord>(Family::Registry, &key)?;
         let mut row = known.clone().unwrap_or_else(|| Kept::new(shard.clone()));
-        row.record = shard.clone();
+        // A split may have been planned or entered since the sender read the map.
+        row.record = ShardRecord { parent: row.record.parent, split: row.record.split.clone(), ..shard.clone() };
         if known.as_ref() != Some(&row) {
             self.rewrite(key, &row);
             self.bump_epoch(header);

@@ -123,7 +123,12 @@ impl<V: View> Apply<'_, V> {
             let Some(row) = self.read::<CondemnedStripe>(Family::State, &row_keys::condemned(*stripe))? else {
                 continue;
             };
-            self.batch.delete(Family::Deletes, row_keys::condemned_delete(row.at, *stripe));
+            let delete = row_keys::condemned_delete(row.at, *stripe);
+            // The other half of a split has it.
+            if self.get(Family::Deletes, &delete)?.is_none() {
+                continue;
+            }
+            self.batch.delete(Family::Deletes, delete);
             count_down(&mut self.shard.record.deferred_deletes, 1);
             self.forget_condemned(*stripe);
             restored += 1;

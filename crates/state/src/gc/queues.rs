@@ -173,15 +173,21 @@ impl<V: View> Apply<'_, V> {
         Ok(Outcome::Done)
     }
 
+    /// Removes a deferred delete, and takes it out of the counters.
+    pub(crate) fn forget_delete(&mut self, key: &[u8], row: &DeferredDelete) -> Result<(), StateError> {
+        self.dequeue(key)?;
+        count_down(&mut self.shard.record.deferred_deletes, 1);
+        if !super::deletes::is_condemned(key) {
+            self.count_pending(row, count_down);
+        }
+        Ok(())
+    }
+
     /// Forgets deferred deletes that are done; unknown ones are passed over.
     pub(crate) fn finish_deletes(&mut self, finish: &FinishDeletes) -> Result<Outcome, StateError> {
         for key in &finish.rows {
             let Some(row) = self.read::<DeferredDelete>(Family::Deletes, key)? else { continue };
-            self.dequeue(key)?;
-            count_down(&mut self.shard.record.deferred_deletes, 1);
-            if !super::deletes::is_condemned(key) {
-                self.count_pending(&row, count_down);
-            }
+            self.forget_delete(key, &row)?;
         }
         Ok(Outcome::Done)
     }

@@ -10,6 +10,7 @@ use crate::store::rows::{self, Kept, OpenBucketRow, ShardRow};
 use crate::store::{Batch, Cursor, Family, KeyRange, View};
 use plinth_env::{InjectedFault, RarePath, injected, reached};
 use plinth_protocol::bucket::BucketRules;
+use plinth_protocol::bucket::quotas::RoomWanted;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::events::{Event, QueueName};
 use plinth_protocol::meta::{Outcome, RULES_STRICT, Refusal, RefusalKind};
@@ -51,6 +52,12 @@ pub(crate) struct Apply<'a, V: View> {
     pub(crate) events: u32,
     /// The operator who has sent the present command.
     pub(crate) person: Option<String>,
+    /// Whether its sender has looked for room in the other shards of its bucket.
+    pub(crate) is_room_sought: bool,
+    /// What it lacks, if not.
+    pub(crate) room_wanted: Option<RoomWanted>,
+    /// Rows that go without an entry in the archive, because another shard has them.
+    pub(crate) unarchived_deletes: Vec<(Family, Vec<u8>)>,
 }
 
 /// The changes of an entry up to some moment.
@@ -133,6 +140,9 @@ impl<'a, V: View> Apply<'a, V> {
             raised: Vec::new(),
             events: 0,
             person: None,
+            is_room_sought: false,
+            room_wanted: None,
+            unarchived_deletes: Vec::new(),
         })
     }
 
@@ -156,6 +166,9 @@ impl<'a, V: View> Apply<'a, V> {
             }
         }
         self.archive_changes();
+        for (family, key) in self.unarchived_deletes {
+            self.batch.delete(family, key);
+        }
         if self.shard.record != self.shard_before {
             self.batch.put(Family::State, row_keys::SHARD.to_vec(), self.shard.encode());
         }
@@ -337,7 +350,7 @@ impl<'a, V: View> Apply<'a, V> {
 /// A row's key and value.
 pub(crate) type Row = (Vec<u8>, Vec<u8>);
 
-const EMPTY_SHARD: ShardRow = ShardRow {
+pub(crate) const EMPTY_SHARD: ShardRow = ShardRow {
     fence: WriterId(0),
     objects: 0,
     object_bytes: 0,
@@ -373,4 +386,6 @@ const EMPTY_SHARD: ShardRow = ShardRow {
     jumped_ms: None,
     archive: None,
     is_indexed: None,
+    range: None,
+    trim: None,
 };

@@ -12,6 +12,7 @@ use plinth_protocol::audit::{AuditCommand, Writer};
 use plinth_protocol::backup::archive::ArchiveCommand;
 use plinth_protocol::bucket::{BucketChange, BucketDocument, BucketRules, DocumentKind};
 use plinth_protocol::cluster::map::{DiskMark, Feature, State};
+use plinth_protocol::cluster::ranges::ShardCommand;
 use plinth_protocol::events::{ChangeQueue, QueueChange};
 use plinth_protocol::meta::*;
 use plinth_protocol::object::PartRow;
@@ -125,6 +126,10 @@ commands! { apply, request, whole:
         OpenWithRules(open) => Shards, carriers(&open.rules), rules_feature(&open.rules), apply.open_with_rules(open);
         AttachBucket(bucket) => Shards, OPERATORS, Snapshots, apply.attach_bucket(*bucket);
         ReleaseSnapshot(bucket) => Shards, OPERATORS, Snapshots, apply.release_snapshot(*bucket);
+        PrepareSnapshot(round) => Shards, OPERATORS, Splits, apply.prepare_snapshot(round);
+        TakeSnapshot(round) => Shards, OPERATORS, Splits, apply.take_snapshot(round);
+        ReturnRoom(command) => Shards, GATEWAYS, Splits, apply.return_room(command);
+        GrantRoom(grant) => Shards, GATEWAYS, Splits, apply.grant_room(grant);
     }
     Cluster(ClusterCommand) {
         RaiseFence(writer) => Shards, NOBODY, Base, Ok(apply.raise_fence(*writer));
@@ -244,6 +249,14 @@ commands! { apply, request, whole:
         CancelShred(cancel) => System, OPERATORS, Encryption, apply.cancel_shred(cancel);
         StepShred(step) => System, NOBODY, Encryption, apply.step_shred(step);
         SetGate(set) => Shards, METADATA, Encryption, apply.set_gate(set);
+    }
+    Shard(ShardCommand) {
+        LearnRange(range) => Shards, NOBODY, Splits, Ok(apply.learn_range(range));
+        Plan(plan) => System, NOBODY, Splits, apply.plan_split(plan);
+        // `Machine` applies one that has an entry of its own.
+        Split(split) => Shards, NOBODY, Splits, Ok(super::apply::refuse(RefusalKind::Invalid, "a split needs an entry of its own"));
+        Publish(split) => System, NOBODY, Splits, apply.publish_split(split);
+        Trim => Shards, NOBODY, Splits, apply.trim_range();
     }
     Audit(AuditCommand) {
         AddCheckpoint(checkpoint) => System, if matches!(Writer::of(&checkpoint.stream), Some(Writer::Node(_))) { NODES } else { METADATA }, Audit, apply.add_checkpoint(checkpoint);
@@ -462,6 +475,7 @@ pub fn grows(command: &Command) -> bool {
         )
         | Command::Job(JobCommand::QueueCopies(_) | JobCommand::IndexStripes)
         | Command::Job(JobCommand::FillClone(_) | JobCommand::RecoverKeys(_))
+        | Command::Shard(ShardCommand::Plan(_))
         | Command::Bucket(BucketCommand::CreateBucket(_)) => true,
         _ => false,
     }

@@ -1,5 +1,5 @@
 //! The checks that every mutation passes before its command is applied: the right group, deduplication by request id
-//! and client token, the writer fence, and for an act the profile and four eyes.
+//! and client token, the range, the writer fence, and for an act the profile and four eyes.
 
 use super::apply::{Apply, decided, refuse};
 use super::commands::rule;
@@ -25,7 +25,13 @@ impl<V: View> Apply<'_, V> {
         if let Err(refusal) = self.check_issued(mutation.issued) {
             return Ok(Outcome::Refused(refusal));
         }
+        decided!(self.check_range(&mutation.command));
+        self.is_room_sought = mutation.is_room_sought;
         let outcome = self.decide_new(mutation)?;
+        let wanted = self.room_wanted.take();
+        if matches!(&outcome, Outcome::Refused(refusal) if refusal.kind == RefusalKind::TryAgain) {
+            return Ok(wanted.map_or(outcome, Outcome::NeedsRoom));
+        }
         self.remember_request(mutation.request, &outcome, mutation.issued);
         Ok(outcome)
     }

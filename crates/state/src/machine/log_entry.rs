@@ -94,6 +94,7 @@ mod tests {
             issued: None,
             seen: None,
             actor: None,
+            is_room_sought: false,
         }
     }
 

@@ -13,9 +13,9 @@ use crate::store::rows::{
     self, BucketName, BucketsByAccount, MapHeader, MissingFragments, NodeRow, OpenBucketRow, ShardRow,
 };
 use crate::store::{Cursor, Family, KeyRange, View};
-use crate::{StateError, census, iam, jobs};
+use crate::{OwnRows, StateError, census, iam, jobs, ranges};
 use bytes::Bytes;
-use plinth_protocol::cluster::map::{ClusterMap, NodeRecord};
+use plinth_protocol::cluster::map::{ClusterMap, NodeRecord, ShardRecord};
 use plinth_protocol::cluster::map_changes::MapCursor;
 use plinth_protocol::meta::{
     AccessKeyList, BucketUsage, BucketsPage, BucketsQuery, CertificateList, DiskHistory, DueQuery, FillInPage,
@@ -33,9 +33,12 @@ const REPLY_LIST: u64 = 4;
 type Answered = Result<Reply, StateError>;
 
 /// Answers a query from one view.
-pub(crate) fn answer<V: View>(view: &V, group: GroupId, query: &Query) -> Result<Reply, Failure> {
+pub(crate) fn answer<V: View>(view: &OwnRows<V>, group: GroupId, query: &Query) -> Result<Reply, Failure> {
     if let Query::AuditRecords(after) = query {
         return Ok(Reply::AuditRecords(crate::audit::records(view, group, *after)?));
+    }
+    if let Query::Home(bucket) = query {
+        return Ok(home_of(view, group, *bucket)?.map_or(Reply::Absent(RefusalKind::NoSuchBucket), Reply::Home));
     }
     let of_any = matches!(query, Query::Grants | Query::Rows(_) | Query::RowDigests(_) | Query::Archive(_));
     if !of_any && of_system(query) != (group == GROUP_SYSTEM) {
@@ -46,6 +49,9 @@ pub(crate) fn answer<V: View>(view: &V, group: GroupId, query: &Query) -> Result
     {
         return Err(Failure::new(FailureKind::Unavailable, "the cluster is not founded yet"));
     }
+    if !is_own(view, query)? {
+        return Ok(Reply::Absent(RefusalKind::WrongShard));
+    }
     if is_incomplete(view, query)? {
         return Ok(Reply::Absent(RefusalKind::BucketNotReady));
     }
@@ -54,14 +60,19 @@ pub(crate) fn answer<V: View>(view: &V, group: GroupId, query: &Query) -> Result
 
 /// Answers a query in wire form.
 pub(crate) fn answer_encoded<V: View>(
-    view: &V,
+    view: &OwnRows<V>,
     group: GroupId,
     query: &Query,
     is_late: &dyn Fn() -> bool,
     out: &mut Vec<u8>,
 ) -> Result<(), Failure> {
     match query {
-        Query::List(list) if group != GROUP_SYSTEM && is_open(view, list.bucket)? && !is_incomplete(view, query)? => {
+        Query::List(list)
+            if group != GROUP_SYSTEM
+                && is_own(view, query)?
+                && is_open(view, list.bucket)?
+                && !is_incomplete(view, query)? =>
+        {
             encode_varint(REPLY_LIST, out);
             Ok(listing::list_encoded(view, list, is_late, out)?)
         }
@@ -70,6 +81,23 @@ pub(crate) fn answer_encoded<V: View>(
             Ok(())
         }
     }
+}
+
+/// Returns whether the shard has what a query is about.
+fn is_own<V: View>(view: &OwnRows<V>, query: &Query) -> Result<bool, StateError> {
+    match query.key() {
+        Some((bucket, key)) => view.has(bucket, Some(key)),
+        None => query.bucket_part().map_or(Ok(true), |bucket| view.has(bucket, None)),
+    }
+}
+
+/// Returns the home of a bucket, if the group knows the bucket.
+fn home_of<V: View>(view: &V, group: GroupId, bucket: BucketId) -> Result<Option<BucketId>, StateError> {
+    if group == GROUP_SYSTEM {
+        return Ok(ranges::plans::home_row(view, bucket)?.map(|row| row.bucket));
+    }
+    let home = ranges::home(view, bucket)?;
+    Ok((home != bucket || is_open(view, bucket)?).then_some(home))
 }
 
 fn of_system(query: &Query) -> bool {
@@ -133,6 +161,7 @@ fn of_system(query: &Query) -> bool {
         | Query::Derivation(_)
         | Query::Snapshot(_)
         | Query::AuditRecords(_)
+        | Query::Home(_)
         | Query::ShardStat => false,
     }
 }
@@ -155,8 +184,8 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         }
         // A node that has a KMS answers it before it gets here.
         Query::Kek(_) | Query::SealedKek(_) => Ok(Reply::Absent(RefusalKind::KmsUnavailable)),
-        // The node answers the first, and `answer` the second, before they get here.
-        Query::Location | Query::AuditRecords(_) => Ok(Reply::Absent(RefusalKind::Invalid)),
+        // The node answers the first, and `answer` the others, before they get here.
+        Query::Location | Query::AuditRecords(_) | Query::Home(_) => Ok(Reply::Absent(RefusalKind::Invalid)),
         Query::AuditStreams => registered(view, registry::STREAM).map(Reply::AuditStreams),
         Query::Checkpoints(after) => crate::audit::checkpoints(view, after).map(Reply::Checkpoints),
         Query::Access => one_or_default(view, row_keys::ACCESS, Reply::Access),
@@ -365,23 +394,53 @@ fn fill_ins<V: View>(view: &V, query: &DueQuery, is_wanted: fn(&StripeRef) -> bo
     Ok(Reply::FillIns(page))
 }
 
-fn shard_stat<V: View>(view: &V) -> Answered {
-    let shard: Option<ShardRow> = read(view, Family::State, row_keys::SHARD)?;
-    let mut buckets = Vec::new();
+/// Returns the open buckets with what the shard holds of each, and the offsets of those that it shares.
+fn open_buckets<V: View>(view: &V, shard: Option<&ShardRow>) -> Result<[Vec<(BucketId, BucketUsage)>; 2], StateError> {
+    let range = shard.and_then(|shard| shard.range.as_deref());
+    let (is_trimming, mut buckets, mut offsets) =
+        (shard.is_some_and(|shard| shard.trim.is_some()), Vec::new(), Vec::new());
     let mut cursor = view.cursor(Family::State, &KeyRange::of_prefix(row_keys::OPEN_BUCKETS))?;
     while let Some((place, row)) = cursor.item() {
         let bucket = row_keys::parse_open_bucket(place).map_err(rows::unreadable(Family::State))?;
-        let row: OpenBucketRow = rows::decode(Family::State, row)?;
-        buckets.push((bucket, BucketUsage { objects: row.objects, bytes: row.bytes }));
+        let OpenBucketRow { objects, bytes, .. } = rows::decode(Family::State, row)?;
+        let is_gone = match range.filter(|_| is_trimming && objects > 0) {
+            Some(range) => !range.meets(ranges::home(view, bucket)?),
+            None => false,
+        };
+        buckets.push((
+            bucket,
+            if is_gone { BucketUsage { objects: 0, bytes: 0 } } else { BucketUsage { objects, bytes } },
+        ));
         cursor.step()?;
     }
+    let mut cursor = view.cursor(Family::State, &KeyRange::of_prefix(&[row_keys::USAGE_OFFSET]))?;
+    while let Some(((place, row), range)) = cursor.item().zip(range) {
+        let bucket = row_keys::parse_open_bucket(place).map_err(rows::unreadable(Family::State))?;
+        let rows::UsageOffset { objects, bytes, .. } = rows::decode(Family::State, row)?;
+        if is_open(view, bucket)? && range.meets(ranges::home(view, bucket)?) {
+            offsets.push((bucket, BucketUsage { objects, bytes }));
+        }
+        cursor.step()?;
+    }
+    Ok([buckets, offsets])
+}
+
+fn shard_stat<V: View>(view: &V) -> Answered {
+    let shard: Option<ShardRow> = read(view, Family::State, row_keys::SHARD)?;
+    let [buckets, offsets] = open_buckets(view, shard.as_ref())?;
     let count = |of: fn(&ShardRow) -> u64| shard.as_ref().map_or(0, of);
+    let trimmed = shard.as_ref().and_then(|shard| Some(shard.trim.as_ref()?.removed));
+    // The shard's own counters still have the buckets that a split has given away.
+    let of_buckets =
+        |of: fn(&BucketUsage) -> u64| trimmed.map(|_| buckets.iter().map(|it| of(&it.1)).fold(0, u64::saturating_add));
     let filling: Option<rows::MoveSearch> = read(view, Family::State, row_keys::INDEX_FILL)?;
     let rows = filling.and_then(|walk| walk.passed).unwrap_or(0);
     Ok(Reply::ShardStat(ShardStat {
         index: shard.as_ref().and_then(|shard| shard.is_indexed).map(|is_complete| IndexState { is_complete, rows }),
-        objects: count(|shard| shard.objects),
-        object_bytes: count(|shard| shard.object_bytes),
+        trimmed,
+        offsets,
+        objects: of_buckets(|it| it.objects).unwrap_or(count(|shard| shard.objects)),
+        object_bytes: of_buckets(|it| it.bytes).unwrap_or(count(|shard| shard.object_bytes)),
         uploads: count(|shard| shard.uploads),
         deferred_deletes: count(|shard| shard.deferred_deletes),
         fill_ins: count(|shard| shard.fill_ins),
@@ -429,10 +488,16 @@ fn map_changes<V: View>(view: &V, cursor: &MapCursor) -> Answered {
     Ok(Reply::MapChanges(Box::new(crate::cluster::map_changes::page(view, &known, cursor, bare_map(view, header)?)?)))
 }
 
+/// Returns the shards in the order of their ranges.
+pub(crate) fn shards<V: View>(view: &V) -> Result<Vec<ShardRecord>, StateError> {
+    let mut shards: Vec<ShardRecord> = registered(view, registry::SHARD)?;
+    shards.sort_by(|one, other| one.start.place().cmp(&other.start.place()));
+    Ok(shards)
+}
+
 /// Returns the map without nodes, disks and placement groups.
 fn bare_map<V: View>(view: &V, header: MapHeader) -> Result<ClusterMap, StateError> {
-    let mut shards: Vec<plinth_protocol::cluster::map::ShardRecord> = registered(view, row_keys::registry::SHARD)?;
-    shards.sort_by(|a, b| (a.start.bucket, &a.start.key).cmp(&(b.start.bucket, &b.start.key)));
+    let shards = shards(view)?;
     Ok(ClusterMap {
         cluster: header.cluster,
         epoch: header.epoch,

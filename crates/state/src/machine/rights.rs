@@ -68,6 +68,7 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::AuditStreams => &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin],
         Query::Access => &[Role::Admin],
         Query::Garbage => &[Role::Gateway, Role::Meta, Role::Admin],
+        Query::Home(_) => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::Map(_) | Query::MapChanges(_) => &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin, Role::Backup],
     }
 }
@@ -139,6 +140,7 @@ mod tests {
             issued: None,
             seen: None,
             actor: None,
+            is_room_sought: false,
         })
     }
 

@@ -11,6 +11,7 @@ use plinth_protocol::bucket::{
     BucketChange, DOCUMENT_BYTES_MAX, DOCUMENT_ID_BYTES_MAX, DOCUMENTS_MAX, DocumentKind, NAMED_DOCUMENT_BYTES_MAX,
 };
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, GROUP_MOVES_MAX, PlacementGroup};
+use plinth_protocol::cluster::ranges::ShardCommand;
 use plinth_protocol::iam::secrets::NEW_SECRETS_MAX;
 use plinth_protocol::iam::{ACTOR_BYTES_MAX, Acl, ENTITY_BYTES_MAX, ENTITY_NAME_BYTES_MAX};
 use plinth_protocol::keys::destruction::SHRED_BUCKETS_MAX;
@@ -22,6 +23,7 @@ use plinth_protocol::meta::{
     Mutation, OPERATOR_NAME_BYTES_MAX, ObjectChange, ObjectCommand, REASON_BYTES_MAX, RESTORE_TEXT_BYTES_MAX,
     RESTRICTION_MS_MAX, RegisterNode, RenameStep, STEPS_MAX, SetDiskState, Step,
 };
+use plinth_protocol::object::KEY_BYTES_MAX;
 use plinth_protocol::object::versions::EXPIRIES_MAX;
 use plinth_protocol::object::{
     ACL_BYTES_MAX, ACL_GRANTS_MAX, Body, Compression, INITIATOR_BYTES_MAX, OBJECT_TAGS_MAX, PART_NUMBER_MAX, PartRow,
@@ -107,6 +109,8 @@ pub fn row_operations(command: &Command) -> usize {
         Command::Cluster(ClusterCommand::ChangePlacement(change)) => EACH + 6 * (change.add.len() + change.close.len()),
         // It reads all placement groups.
         Command::Cluster(ClusterCommand::ChangePools(_)) => ENTRY_ROWS_MAX,
+        Command::Shard(ShardCommand::Split(_)) => ENTRY_ROWS_MAX,
+        Command::Shard(ShardCommand::Trim) => EACH + 3 * crate::ranges::trim::ROWS_MAX,
         Command::Job(JobCommand::LearnMoves(moves)) => EACH + 2 * moves.groups.len(),
         Command::Iam(IamCommand::ChangeDirectory(change)) => EACH + 2 * EACH * change.edits.len(),
         Command::Iam(IamCommand::RewrapSecrets(changes)) => EACH + 2 * EACH * changes.len(),
@@ -148,6 +152,13 @@ fn check_command(command: &Command) -> Checked {
     envelopes?;
     match command {
         Command::Key(command) => check_keks(command),
+        Command::Shard(ShardCommand::Plan(plan)) => {
+            check_that(plan.at.key.len() <= KEY_BYTES_MAX, "key").and(check_reason(&plan.reason))
+        }
+        Command::Shard(ShardCommand::Split(split) | ShardCommand::Publish(split)) => {
+            check_count(split.child.0, "group").and(check_that(split.child > split.parent, "group"))
+        }
+        Command::Shard(ShardCommand::LearnRange(_) | ShardCommand::Trim) => Ok(()),
         Command::Object(command) => check_object(command),
         Command::Job(command) => check_job(command),
         Command::Iam(command) => check_iam(command),
@@ -282,6 +293,8 @@ fn check_bucket(command: &BucketCommand) -> Checked {
             check_count(open.rules.revision, "revision").and(check_that(open.change.attempt < u64::MAX, "attempt"))
         }
         BucketCommand::SettleRules(_) | BucketCommand::AttachBucket(_) | BucketCommand::ReleaseSnapshot(_) => Ok(()),
+        BucketCommand::PrepareSnapshot(_) | BucketCommand::TakeSnapshot(_) => Ok(()),
+        BucketCommand::ReturnRoom(_) | BucketCommand::GrantRoom(_) => Ok(()),
         BucketCommand::OpenBucket(_)
         | BucketCommand::CloseBucket(_)
         | BucketCommand::BeginDeleteAttempt(_)

@@ -147,7 +147,7 @@ impl<V: View> Apply<'_, V> {
         Ok(self.get(Family::State, &row_keys::discarded_upload(bucket, key, upload))?.is_some())
     }
 
-    fn discards(&mut self) -> &mut u64 {
+    pub(crate) fn discards(&mut self) -> &mut u64 {
         self.shard.record.discards.get_or_insert(0)
     }
 

@@ -238,7 +238,10 @@ impl<V: View> Apply<'_, V> {
 
     /// Queues the stripes of a write that a quota or a full queue refuses. As orphans they would take their space for weeks.
     pub(crate) fn refuse_body(&mut self, holder: Holder<'_>, body: &Body, why: Refusal) -> Result<Outcome, StateError> {
-        if let Body::Stripes(stripes) = body {
+        // A write that only lacks room in this shard comes again.
+        if let Body::Stripes(stripes) = body
+            && why.kind != RefusalKind::TryAgain
+        {
             if self.since_moves(body)? != Ok(None) {
                 self.note_left();
             }

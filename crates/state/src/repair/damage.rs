@@ -89,7 +89,12 @@ impl<V: View> Apply<'_, V> {
     }
 
     /// Writes or removes a record, and keeps the counters; returns whether anything has changed.
-    fn replace_damage(&mut self, stripe: StripeId, before: Option<DamageRow>, after: Option<DamageRow>) -> bool {
+    pub(crate) fn replace_damage(
+        &mut self,
+        stripe: StripeId,
+        before: Option<DamageRow>,
+        after: Option<DamageRow>,
+    ) -> bool {
         if before == after {
             return false;
         }

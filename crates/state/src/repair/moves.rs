@@ -124,7 +124,7 @@ impl<V: View> Apply<'_, V> {
         Ok(Outcome::Done)
     }
 
-    fn begin_search(&mut self) {
+    pub(crate) fn begin_search(&mut self) {
         let search = MoveSearch { by_index: self.shard.record.is_indexed == Some(true), ..MoveSearch::default() };
         self.put(Family::State, row_keys::MOVE_SEARCH.to_vec(), &search);
     }

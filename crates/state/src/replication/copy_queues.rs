@@ -21,6 +21,7 @@ use plinth_protocol::events::{QUEUE_LEASE_MS, QueueError, QueueLease};
 use plinth_protocol::meta::{LIST_ENTRIES_MAX, ObjectChange, Outcome, RefusalKind};
 use plinth_protocol::object::ObjectRow;
 use plinth_protocol::replication::*;
+use plinth_protocol::wire::WireError;
 use plinth_protocol::{BucketId, HybridTime};
 
 /// What the keys of queues begin with.
@@ -51,6 +52,20 @@ fn entry_key(name: &CopyQueueName, copy: &RemoteCopy, key: &str, row: &ObjectRow
 fn time_of(name: &CopyQueueName, place: &[u8]) -> Option<HybridTime> {
     let bytes = place.get(lane_key(name, Lane::New).len()..)?.first_chunk()?;
     Some(HybridTime(u64::from_be_bytes(*bytes)))
+}
+
+/// The key of an entry, taken apart.
+pub(crate) struct EntryKey {
+    /// Where the queue's name ends, and where the key of the object begins.
+    lane: usize,
+    pub place: usize,
+}
+
+pub(crate) fn parse_entry(key: &[u8]) -> Result<EntryKey, WireError> {
+    let mut ends = key.iter().enumerate().skip(1 + size_of::<u64>()).filter(|(_, byte)| **byte == 0);
+    let lane = ends.nth(1).ok_or(WireError::Truncated)?.0 + 1;
+    let place = lane + 1 + size_of::<u64>();
+    if place <= key.len() { Ok(EntryKey { lane, place }) } else { Err(WireError::Truncated) }
 }
 
 fn is_abandoned(rules: &BucketRules, name: &CopyQueueName) -> bool {
@@ -210,7 +225,35 @@ impl<V: View> Apply<'_, V> {
     /// Removes an entry if it exists. A row that was restored from a backup may name one that does not.
     fn remove_entry(&mut self, name: &CopyQueueName, lane: Lane, place: Vec<u8>) -> Result<(), StateError> {
         let entry: Option<CopyEntry> = if lane.is_queued() { self.read(Family::Outbox, &place)? } else { None };
-        let Some(entry) = entry else { return Ok(()) };
+        entry.map_or(Ok(()), |entry| self.uncount_entry(name, lane, place, &entry))
+    }
+
+    /// Removes an entry that the other half of a split has.
+    pub(crate) fn remove_foreign_copy(&mut self, place: Vec<u8>, row: &[u8]) -> Result<(), StateError> {
+        let at = parse_entry(&place).map_err(rows::unreadable(Family::Outbox))?.lane;
+        let lane = Lane::try_from(place[at]).map_err(rows::unreadable(Family::Outbox))?;
+        match self.read::<CopyQueue>(Family::Outbox, &[&[QUEUE], &place[1..at]].concat())? {
+            Some(queue) => self.uncount_entry(&queue.name, lane, place, &rows::decode(Family::Outbox, row)?)?,
+            None => self.batch.delete(Family::Outbox, place),
+        }
+        Ok(())
+    }
+
+    /// Frees the queues of a new shard: the holders of their leases report to the shard that it is split from.
+    pub(crate) fn leave_copy_leases(&mut self) -> Result<(), StateError> {
+        for (key, row) in self.scan(Family::Outbox, &KeyRange::of_prefix(&[QUEUE]), usize::MAX)? {
+            self.put(Family::Outbox, key, &CopyQueue { lease: None, done: 0, ..rows::decode(Family::Outbox, &row)? });
+        }
+        Ok(())
+    }
+
+    fn uncount_entry(
+        &mut self,
+        name: &CopyQueueName,
+        lane: Lane,
+        place: Vec<u8>,
+        entry: &CopyEntry,
+    ) -> Result<(), StateError> {
         let since = time_of(name, &place);
         self.batch.delete(Family::Outbox, place);
         let Some(mut queue) = self.copy_queue(name)? else { return Ok(()) };
@@ -283,6 +326,10 @@ impl<V: View> Apply<'_, V> {
                 let lanes = [Lane::New, Lane::Old, Lane::Failed, Lane::Deferred];
                 match lanes.into_iter().find(|lane| queue.lane(*lane).since.is_some()) {
                     Some(lane) => self.empty_lane(&mut queue, lane, HybridTime(u64::MAX), None)?,
+                    // The trim still counts entries out of it.
+                    None if self.shard.record.trim.is_some() => {
+                        return Ok(refuse(RefusalKind::JobConflict, "the shard is being trimmed"));
+                    }
                     None => self.batch.delete(Family::Outbox, name_key(QUEUE, name)),
                 }
             }

@@ -15,6 +15,7 @@ use plinth_protocol::wire::{Wire, WireError};
 
 /// Checks a row. The membership is its writer's own, and not looked at.
 pub fn check_row(family: Family, key: &[u8], row: &[u8]) -> Result<(), WireError> {
+    crate::ranges::owners::place_of(family, key, row)?;
     let of_key = || row_keys::parse(key).map(drop);
     match family {
         Family::Objects => of_key().and_then(|()| read::<ObjectRow>(row)),
@@ -84,7 +85,10 @@ fn check_state(key: &[u8], row: &[u8]) -> Result<(), WireError> {
         row_keys::GRANT => read::<plinth_protocol::backup::archive::GrantRow>(row),
         row_keys::REVOKED_GRANT => read::<rows::RevokedGrant>(row),
         row_keys::SNAPSHOT => read::<plinth_protocol::bucket::snapshots::Moment>(row),
-        row_keys::DERIVATION => read::<plinth_protocol::bucket::snapshots::Derivation>(row),
+        row_keys::USAGE_OFFSET => read::<rows::UsageOffset>(row),
+        row_keys::DERIVATION | row_keys::CLOSED_DERIVATION => {
+            read::<plinth_protocol::bucket::snapshots::Derivation>(row)
+        }
         row_keys::LINK_COUNT => read::<rows::LinkCount>(row),
         row_keys::DAMAGE => read::<rows::DamageRow>(row),
         row_keys::HOLD => read::<rows::HoldRow>(row),

@@ -22,7 +22,8 @@
 //! | tokens       | kind 1 (1 request, 2 client token, 3 finished upload), id 16                      |
 //! | token-expiry | kind 1, expiry as hybrid time 8, id 16                                            |
 //! | state        | tag 1: 1 applied, 2 membership, 3 shard; 16 and a bucket id 8: open bucket; 17 likewise: closed bucket; 18 and the key of an upload: discarded upload; 19 and a bucket id 8: discarded bucket; 20 and a placement group 4: its moved slots; 21: rows to be looked through since; 40 and a stripe id 16: condemned stripe; 42, the key of an object, version 8, beginning of the read 8, node 8 and read 16: hold; 43 and the key of a part: kept part; 44, a hybrid time 8 and the key of an upload: kept upload; 45 and a disk id 16: count of parked deletes; 46 and a stripe id 16: damage record; 60 and an account's name: its quota; 70 and a bucket id 8: its rules; 100 likewise: its minimum version and gate |
-//! | state        | snapshots: 234, the bucket id 8 of a source and a hybrid time 8: a snapshot; 235 and a bucket id 8: what a snapshot or clone is made from; 236 and the key of a body: the links to it within its bucket |
+//! | state        | snapshots: 234, the bucket id 8 of a source and a hybrid time 8: a snapshot; 235 and a bucket id 8: what a snapshot or clone is made from; 236 and the key of a body: the links to it within its bucket; 237 and a bucket id 8: as 235, once the bucket is closed |
+//! | state        | 238 and a bucket id 8: the offset of its usage, if several shards hold it |
 //! | registry     | tag 1: 1 header; 2 node 8; 3 disk 16; 4 placement group 4; 5 shard 8; 6 voter 8; 7 writer 8; 8 bucket name; 9 bucket id 8; 10 access key id; 11 join token's hash 32; 12 certificate's serial number 16; 20 account as an object key is written, 00 01, bucket name; 21 progress of 20; 30 job 8; 31 repair token of a node 8; 40 disk's history 16; 150 layout plan 8; 200 bucket id 8, kind 1 and id of a document; 210 versions of the KEK of a bucket id 8, or without one of the secrets; 211 key clock and vetoes; 212 shred 8; 213 an account's name: count of its deleted KEKs |
 //! | state, outbox | 220 and 221: grants and the archive; see `backup/grants.rs` and `backup/archive.rs` |
 //! | registry     | 234, a bucket id 8 and that of a snapshot or clone of it 8: its name |
@@ -374,6 +375,20 @@ pub const SNAPSHOT: u8 = 234;
 pub const DERIVATION: u8 = 235;
 /// What the keys of the counts of links begin with there.
 pub const LINK_COUNT: u8 = 236;
+/// What the keys of the origins of closed snapshots and clones begin with there.
+pub const CLOSED_DERIVATION: u8 = 237;
+/// What the keys of the offsets of buckets' usage begin with there.
+pub const USAGE_OFFSET: u8 = 238;
+
+/// Returns the key of what a closed snapshot or clone was made from. Its deferred deletes stay with that bucket's keys.
+pub fn closed_derivation(bucket: BucketId) -> Vec<u8> {
+    tagged(CLOSED_DERIVATION, &bucket.0.to_be_bytes())
+}
+
+/// Returns the key of the offset of a bucket's usage.
+pub fn usage_offset(bucket: BucketId) -> Vec<u8> {
+    tagged(USAGE_OFFSET, &bucket.0.to_be_bytes())
+}
 
 /// Returns the key of the snapshot of a bucket at a time.
 pub fn snapshot(source: BucketId, at: HybridTime) -> Vec<u8> {

@@ -16,7 +16,7 @@
 //! | fill-ins     | [`MissingFragments`]                                              |
 //! | tokens       | [`Remembered`]                                                 |
 //! | token-expiry | [`Expiring`] of a request with an issue time, else zero bytes   |
-//! | state        | 1 [`AppliedRow`], 2 the Raft membership as it was given (no version byte), 3 [`ShardRow`], 16 [`OpenBucketRow`], 17 [`ClosedBucketRow`], 18 [`DiscardedUpload`], 19 [`DiscardedBucket`], 20 [`MovedSlots`], 21 and 22 [`MoveSearch`], 40 [`CondemnedStripe`], 42 [`HoldRow`], 43 `object::PartRow`, 44 [`KeptUpload`], 45 [`ParkedCount`], 60 [`AccountQuotaRow`], 70 `bucket::BucketRules`, 100 [`BucketKeysRow`] |
+//! | state        | 1 [`AppliedRow`], 2 the Raft membership as it was given (no version byte), 3 [`ShardRow`], 16 [`OpenBucketRow`], 17 [`ClosedBucketRow`], 18 [`DiscardedUpload`], 19 [`DiscardedBucket`], 20 [`MovedSlots`], 21 and 22 [`MoveSearch`], 40 [`CondemnedStripe`], 42 [`HoldRow`], 43 `object::PartRow`, 44 [`KeptUpload`], 45 [`ParkedCount`], 60 [`AccountQuotaRow`], 70 `bucket::BucketRules`, 100 [`BucketKeysRow`], 238 [`UsageOffset`] |
 //! | registry     | 1 [`MapHeader`], 2 [`NodeRow`], 3 `map::DiskRecord`, 4 `map::PlacementGroup`, 5 `map::ShardRecord`, 6 `meta::VoterRecord`, 7 [`WriterRow`], 8 `object::BucketRow`, 9 [`BucketName`], 10 `meta::AccessKeyRow`, 11 `meta::JoinTokenRow`, 12 `meta::CertificateRow`, 20 [`BucketName`], 21 [`BucketsByAccount`], 30 and 32 `meta::JobRow`, 50 no bytes, 40 `meta::DiskHistory`, 150 `meta::LayoutPlan`, 200 `bucket::BucketDocument`, 210 `encryption::KekRing`, 211 `destruction::Destructions`, 212 `destruction::ShredRow`, 213 [`DeletedKeks`] |
 //! | registry     | changes of the map: 140 [`MapRevision`], 141 and 142 [`MapStamp`] |
 //! | registry     | 225 `meta::RestoreRow`, 242 `access::AccessState`; 240 and 241: see `audit.rs` |
@@ -250,6 +250,51 @@ record! {
         120 => archive: Option<plinth_protocol::backup::archive::ArchiveState>,
         /// Whether the index of stripes has all rows. Absent until it is begun.
         130 => is_indexed: Option<bool>,
+        /// Absent before feature level 15: the shard takes any key.
+        140 => range: Option<Box<plinth_protocol::cluster::ranges::ShardRange>>,
+        /// Present while rows are left that a split has given to the other half.
+        141 => trim: Option<Box<TrimWalk>>,
+    }
+}
+
+record! {
+    /// How far the rows of the other half of a split are removed.
+    #[derive(Default)]
+    pub struct TrimWalk {
+        /// Its position among the stages of `ranges/trim.rs`, and the first row there that has not been seen.
+        1 => stage: u8,
+        2 => from: Option<Bytes>,
+        3 => removed: u64,
+    }
+}
+
+record! {
+    /// What is added, modulo 2⁶⁴, to a shard's counts of a bucket that it shares, so that the sum over the shards is exact. The
+    /// new half of a split begins with minus all that it has inherited, and each half adds what it trims.
+    #[derive(Default, Copy)]
+    pub struct UsageOffset {
+        1 => objects: u64,
+        2 => bytes: u64,
+        3 => markers: u64,
+    }
+}
+
+record! {
+    /// By how much a shard may let a bucket grow that it shares.
+    #[derive(Default, Copy)]
+    pub struct QuotaRoom {
+        1 => free: QuotaUsage,
+        /// The round whose grant it would take.
+        2 => round: Option<u128>,
+    }
+}
+
+record! {
+    /// A pause of a bucket's writes for a snapshot.
+    #[derive(Copy)]
+    pub struct WritePause {
+        1 => round: u128,
+        2 => until: HybridTime,
     }
 }
 
@@ -323,6 +368,7 @@ record! {
         /// The time of the last entry in which a restore has written a version. The row of that has its old time, so only this
         /// tells a later restore that the entry has made it.
         360 -> imported_at: Option<HybridTime>,
+        361 => pause: Option<WritePause>,
     }
 }
 
@@ -358,6 +404,8 @@ record! {
         /// The bucket's own.
         2 => quota: Quota,
         3 => parts: CountedParts,
+        /// Counts only if several shards hold the bucket; none is no room.
+        4 => room: Option<QuotaRoom>,
     }
 }
 

@@ -274,6 +274,99 @@ proptest! {
     }
 }
 
+/// A step of a stream on a shard that splits.
+#[derive(Debug, Clone)]
+enum SplitStep {
+    Run(Box<Command>),
+    Split(BucketId, String),
+    /// One command in one of the shards.
+    Trim(usize),
+}
+
+/// Applies a command with the same id at the same time as another shard does.
+fn run_at(shard: &mut Replica<MemoryStore>, step: u64, command: &Command) -> Outcome {
+    (shard.now_ms, shard.requests) = (START_MS + step * 1_000, u128::from(step) << 64);
+    let outcome = shard.run(command.clone());
+    // A search finds the same rows in all shards, in different numbers of steps.
+    while shard.machine.reader().background().unwrap().searches {
+        shard.run(JobCommand::ScanMoved.into());
+    }
+    outcome
+}
+
+fn run_with_splits(steps: Vec<SplitStep>) {
+    use super::splits::{split_at, trim};
+    let (mut whole, mut shards) = (shard(), vec![shard()]);
+    let owner = |shards: &[Replica<MemoryStore>], place: (BucketId, &str)| {
+        shards
+            .iter()
+            .position(|it| it.machine.reader().part().unwrap().range.is_none_or(|it| it.contains(place)))
+            .unwrap()
+    };
+    for (number, step) in (1..).zip(steps) {
+        match step {
+            // One half would close a bucket that the other keeps.
+            SplitStep::Run(command)
+                if matches!(
+                    *command,
+                    Command::Bucket(BucketCommand::CloseBucket(_) | BucketCommand::CloseAttempt(_))
+                ) => {}
+            // These streams name one orphan under several keys, and a stripe has one.
+            SplitStep::Run(command) if matches!(&*command, Command::Job(JobCommand::Condemn(it)) if it.orphans.iter().any(|it| (it.owner.bucket, &*it.owner.key) != (BUCKET, "b"))) =>
+                {}
+            SplitStep::Run(command) => {
+                let (expected, mut own) = (run_at(&mut whole, number, &command), None);
+                command.each_key(|bucket, key| own = Some(owner(&shards, (bucket, key))));
+                match own {
+                    Some(own) => assert_eq!(run_at(&mut shards[own], number, &command), expected),
+                    None => shards.iter_mut().for_each(|shard| drop(run_at(shard, number, &command))),
+                }
+            }
+            SplitStep::Split(bucket, key) => {
+                let (parent, child) = (owner(&shards, (bucket, &key)), shards.len() as u64 + 1);
+                let at = plinth_protocol::cluster::map::ShardStart { bucket, key };
+                if shards[parent].machine.reader().part().unwrap().range.is_none_or(|range| range.splits_at(&at)) {
+                    let new = split_at(&mut shards[parent], child, at);
+                    shards.push(new);
+                }
+            }
+            SplitStep::Trim(turn) => {
+                let count = shards.len();
+                shards[turn % count].run(plinth_protocol::cluster::ranges::ShardCommand::Trim.into());
+            }
+        }
+        let stats = Vec::from_iter(shards.iter().map(Replica::stat));
+        let total = plinth_protocol::cluster::shard_usage::total_of(&stats);
+        assert_eq!((total.objects, total.bytes), (whole.stat().objects, whole.stat().object_bytes));
+    }
+    shards.iter_mut().for_each(trim);
+    shards.iter().for_each(Replica::assert_counters);
+    let of_keys = |shards: &[Replica<MemoryStore>]| {
+        let families = [Family::Objects, Family::Bodies, Family::Uploads, Family::Parts, Family::Registry];
+        let mut rows = Vec::from_iter(shards.iter().flat_map(rows_of).filter(|row| families.contains(&row.0)));
+        let mut doomed = Vec::from_iter(shards.iter().flat_map(Replica::doomed));
+        let mut lacking = Vec::from_iter(shards.iter().flat_map(Replica::lacking).map(|it| it.row));
+        rows.sort();
+        doomed.sort();
+        lacking.sort();
+        (rows, doomed, lacking)
+    };
+    assert_eq!(of_keys(&shards), of_keys(&[whole]));
+}
+
+proptest! {
+    #![proptest_config(plinth_tests::seed::cases(200))]
+
+    #[test]
+    fn the_halves_of_splits_answer_and_hold_what_one_shard_would(steps in proptest::collection::vec(prop_oneof![
+        12 => any_command().prop_map(|command| SplitStep::Run(Box::new(command))),
+        1 => (any_bucket(), prop_oneof![4 => any_key(), 1 => Just(String::new())]).prop_map(|(bucket, key)| SplitStep::Split(bucket, key)),
+        3 => (0usize..6).prop_map(SplitStep::Trim),
+    ], 1..80)) {
+        run_with_splits(steps);
+    }
+}
+
 #[test]
 fn streams_catch_a_position_that_is_not_in_the_batch() {
     let steps =

@@ -272,3 +272,18 @@ fn only_operators_drop_and_replay_and_a_gateway_leases_for_itself_alone() {
     let take = |node| QueueChange::Lease(LeaseQueue { node: NodeId(node), backlog_bytes_max: 1 });
     assert!(allows(take(5), Role::Gateway) && !allows(take(6), Role::Gateway) && !allows(take(5), Role::Storage));
 }
+
+#[test]
+fn events_stay_in_the_left_half_and_the_right_one_waits_for_them() {
+    let mut left = notifying(BucketRules::default());
+    ["a1", "a9", "a9"].into_iter().for_each(|key| drop(write(&mut left, key)));
+    let mut right = super::splits::split(&mut left, "a5");
+    let split_at = left.machine.time();
+    write(&mut right, "a9");
+    [&mut left, &mut right].into_iter().for_each(super::splits::trim);
+    let keys = |half: &Shard| Vec::from_iter(events(half, "a").into_iter().map(|event| event.key));
+    assert_eq!((keys(&left), keys(&right)), (vec!["a1".into(), "a9".into(), "a9".into()], vec!["a9".to_owned()]));
+    assert_eq!(right.rows(Family::Outbox), 2, "the queue and its one event");
+    assert_eq!(row(change(&mut right, QueueChange::Trim)).waits_for, [(left.group, split_at)]);
+    assert_eq!(row(lease(&mut right, 7)).waits_for, []);
+}

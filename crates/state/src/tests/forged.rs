@@ -203,6 +203,7 @@ fn corpus() -> Vec<Vec<u8>> {
             issued: None,
             seen: None,
             actor: None,
+            is_room_sought: false,
         };
         corpus.push(mutation.to_wire());
     };
@@ -323,6 +324,7 @@ fn read_commands(text: &str) -> Vec<Vec<u8>> {
             issued: None,
             seen: None,
             actor: None,
+            is_room_sought: false,
         }
         .to_wire()
     };

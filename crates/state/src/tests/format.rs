@@ -194,6 +194,8 @@ fn shard_rows_are_those_of_the_golden_file() {
         jumped_ms: None,
         archive: None,
         is_indexed: None,
+        range: None,
+        trim: None,
     };
     let ruled = ShardRow { rules: Some(RULES_STRICT), discards: Some(13), ..shard.clone() };
     let open = OpenBucketRow {
@@ -209,6 +211,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         snapshot_at: None,
         ahead: None,
         imported_at: None,
+        pause: None,
     };
     let timed = ShardRow { forgotten: Some(HybridTime(20)), expiry_held_ms: Some(21), ..shard.clone() };
     let moved =
@@ -334,7 +337,7 @@ fn full_pg() -> PlacementGroup {
 
 fn full_registry_shard() -> ShardRecord {
     let start = ShardStart { bucket: BUCKET, key: "m".into() };
-    ShardRecord { group: GroupId(1), start, voters: vec![NodeId(1)] }
+    ShardRecord { group: GroupId(1), start, voters: vec![NodeId(1)], parent: None, split: None }
 }
 
 fn full_access_key() -> AccessKeyRow {
@@ -553,6 +556,7 @@ fn object_commands_are_those_of_the_golden_file() {
         issued: None,
         seen: None,
         actor: None,
+        is_room_sought: false,
     };
     assert_golden(
         "meta_object_commands.hex",
@@ -832,6 +836,7 @@ fn rows_of_versions_keep_their_bytes() {
         snapshot_at: None,
         ahead: None,
         imported_at: None,
+        pause: None,
     };
     assert_golden(
         "meta_version_rows.hex",

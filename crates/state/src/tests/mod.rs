@@ -37,6 +37,7 @@ mod replication;
 mod roles;
 mod safe_point;
 mod snapshots;
+mod splits;
 mod states;
 mod stripe_index;
 mod survivor;
@@ -93,6 +94,7 @@ impl<S: Store> Replica<S> {
             issued: None,
             seen: None,
             actor: None,
+            is_room_sought: false,
         }
     }
 

@@ -209,7 +209,12 @@ fn a_leader_whose_system_group_lags_lifts_no_quota() {
 #[test]
 fn rows_of_quotas_keep_their_bytes() {
     let (quota, used) = (Quota { bytes: Some(300), objects: Some(2) }, QuotaUsage { bytes: 4, objects: 1 });
-    let own = rows::BucketQuota { account: "a".into(), quota, parts: CountedParts { since: HybridTime(9), bytes: 3 } };
+    let own = rows::BucketQuota {
+        account: "a".into(),
+        quota,
+        parts: CountedParts { since: HybridTime(9), bytes: 3 },
+        room: None,
+    };
     let bucket = rows::OpenBucketRow {
         opened: HybridTime(8),
         objects: 1,
@@ -223,6 +228,7 @@ fn rows_of_quotas_keep_their_bytes() {
         snapshot_at: None,
         ahead: None,
         imported_at: None,
+        pause: None,
     };
     let account = AccountQuotaRow { quota, buckets: 1, used, elsewhere: used.plus(used), as_of: Some(HybridTime(7)) };
     let rows = [

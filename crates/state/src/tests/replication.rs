@@ -307,3 +307,26 @@ fn the_later_change_of_each_kind_wins_and_none_shortens_a_retention() {
     let row = object_row(update(ChangeTimes { tags: later, ..ChangeTimes::default() }, none));
     assert_eq!((&*row.tags[0].1, row.lock), ("there", Some(Box::new(lock))));
 }
+
+#[test]
+fn each_half_of_a_split_sends_the_versions_of_its_own_keys() {
+    let mut left = replicating();
+    ["n", "a", "m", "b"].into_iter().for_each(|key| drop(put(&mut left, key)));
+    change(&mut left, CopyChange::Lease(NodeId(7)));
+    let mut right = super::splits::split(&mut left, "m");
+    for half in [&left, &right] {
+        let Reply::Copies(page) =
+            half.query(Query::Copies(CopiesQuery { queue: name(), lane: Lane::New, after: None }))
+        else {
+            panic!()
+        };
+        assert_eq!(page.entries.len(), 2);
+    }
+    assert!(matches!(change(&mut right, CopyChange::Lease(NodeId(8))), Outcome::CopyQueue(_)));
+    for (half, own) in [(&mut left, ["a", "b"]), (&mut right, ["n", "m"])] {
+        super::splits::trim(half);
+        assert!(entries(half, Lane::New).iter().map(|entry| &entry.key).eq(own));
+        let Reply::CopyQueues(page) = half.query(Query::CopyQueues(CopyQueuesQuery { after: None })) else { panic!() };
+        assert_eq!((page.queues[0].new.versions, page.queues[0].new.bytes), (2, 6));
+    }
+}

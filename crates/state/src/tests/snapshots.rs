@@ -117,7 +117,7 @@ fn recover(shard: &mut Shard, step: RecoverKeys) -> RecoveryState {
 fn begin(shard: &mut Shard, at: HybridTime, prefix: &str, is_dry_run: bool) -> RecoveryState {
     let moment = Moment { bucket: BUCKET, at, reach: None };
     shard.now_ms += 10;
-    recover(shard, RecoverKeys { moment, prefix: prefix.into(), after: None, began: None, is_dry_run })
+    recover(shard, RecoverKeys { moment, prefix: prefix.into(), after: None, began: None, is_dry_run, from: None })
 }
 
 fn finish(shard: &mut Shard, mut state: RecoveryState) -> RecoveryCounts {

@@ -19,6 +19,10 @@ pub fn assert_index<S: Store>(shard: &Replica<S>) {
     if !reader.background().is_ok_and(|background| background.is_indexed) {
         return;
     }
+    // A trim removes the rows of the other half before their entries, and hides both.
+    if reader.part().unwrap().is_trimming {
+        return assert!(reader.index_equals_rows().unwrap(), "the index and the rows that are not hidden");
+    }
     let (mut held, mut entered) = (BTreeSet::new(), BTreeSet::new());
     for family in [Family::Bodies, Family::Parts] {
         let look = |place: &[u8], row: &[u8]| {

@@ -49,6 +49,8 @@ pub fn founding() -> Founding {
             group: GroupId(1),
             start: ShardStart { bucket: BucketId(0), key: "".into() },
             voters: vec![NodeId(1)],
+            parent: None,
+            split: None,
         }],
         code: Code::new(1, 2),
         fragment_bytes_max: 1 << 20,
@@ -193,7 +195,7 @@ fn epoch_moves_with_every_change_but_of_statistics() {
         let start = ShardStart { bucket: BucketId(0), key: "".into() };
         let voters = voters.iter().map(|id| NodeId(*id)).collect();
         Command::Cluster(ClusterCommand::SetVoters(SetVoters {
-            shard: ShardRecord { group: GroupId(group), start, voters },
+            shard: ShardRecord { group: GroupId(group), start, voters, parent: None, split: None },
         }))
     };
     let cases = [

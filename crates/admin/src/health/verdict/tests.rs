@@ -82,7 +82,7 @@ fn scene(storage: u64, k: u8, m: u8) -> Scene {
         nodes: metas.chain(stores).chain([node(30, "g1".into(), Role::Gateway)]).collect(),
         disks: (11..=10 + storage).map(disk).collect(),
         pgs: groups(storage, code),
-        shards: vec![ShardRecord { group: SHARD, start, voters: voters.clone() }],
+        shards: vec![ShardRecord { group: SHARD, start, voters: voters.clone(), parent: None, split: None }],
         code,
         fragment_bytes_max: 1,
         name: "test".into(),
@@ -117,6 +117,8 @@ fn scene(storage: u64, k: u8, m: u8) -> Scene {
         recovered: None,
         condemned: None,
         index: None,
+        offsets: Vec::new(),
+        trimmed: None,
     };
     Scene { map, answers, shards: vec![stat], confirmed: true }
 }
@@ -771,7 +773,13 @@ fn a_gateway_that_asked_nobody_judges_by_the_map() {
 fn a_shard_without_a_leader_stops_its_own_buckets_alone() {
     let mut scene = scene(6, 3, 2);
     let start = ShardStart { bucket: BucketId(1 << 63), key: String::new() };
-    scene.map.shards.push(ShardRecord { group: GroupId(2), start, voters: scene.map.voters.clone() });
+    scene.map.shards.push(ShardRecord {
+        group: GroupId(2),
+        start,
+        voters: scene.map.voters.clone(),
+        parent: None,
+        split: None,
+    });
     for name in ["m1", "m2", "m3"] {
         let groups = &mut scene.report(name).raft.as_mut().unwrap().groups;
         groups.push(RaftGroupStatus { group: GroupId(2), leader: None, ..groups[1].clone() });

@@ -27,6 +27,11 @@ fn own_map(inner: &Inner) -> Result<ClusterMap, Failure> {
     }
 }
 
+/// Returns whether a shard has given keys to one that a map lacks. What has just been read of it then leaves those out.
+fn is_ahead(shard: &plinth_state::Reader<plinth_state::Database>, map: &ClusterMap) -> bool {
+    shard.child().is_some_and(|child| map.shards.iter().all(|known| known.group != child))
+}
+
 /// Fails with `Conflict` if a gateway says that moves have ended, and a shard does not confirm it.
 pub(crate) fn check_end(inner: &Inner, mutation: &Mutation) -> Result<(), Failure> {
     let Command::Cluster(ClusterCommand::EndMoves(moves)) = mutation.command else { return Ok(()) };
@@ -38,7 +43,7 @@ pub(crate) fn check_end(inner: &Inner, mutation: &Mutation) -> Result<(), Failur
         let is_settled = map.slot_moves() == moves && reader.settled_moves()? == Some(moves);
         let is_clean =
             matches!(reader.query(&Query::ShardStat)?, Reply::ShardStat(stat) if stat.leftovers != Some(true));
-        if !is_settled || (has_copies && !is_clean) {
+        if !is_settled || (has_copies && !is_clean) || is_ahead(&reader, &map) {
             return Err(Failure::new(FailureKind::Conflict, format!("{group} has not finished these moves of slots")));
         }
     }
@@ -71,7 +76,11 @@ async fn settle_rebuilt(inner: &Inner) -> Result<Duration, Failure> {
             break;
         }
         let reader = inner.group(shard.group)?.raft.shard().reader();
-        rebuilt = inner.wires.env.blocking(move || Ok(reader.keep_rebuilt(&mut rebuilt).map(|()| rebuilt))).await??;
+        let read = reader.clone();
+        rebuilt = inner.wires.env.blocking(move || Ok(read.keep_rebuilt(&mut rebuilt).map(|()| rebuilt))).await??;
+        if is_ahead(&reader, &map) {
+            return Ok(began.elapsed());
+        }
     }
     let looked = began.elapsed();
     for part in rebuilt.slots().chunks(MOVED_GROUPS_MAX) {

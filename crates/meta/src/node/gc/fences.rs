@@ -54,9 +54,12 @@ impl Fences {
 
 /// Refuses to condemn stripes of keys that another shard has: the rows here would say nothing about them.
 ///
-/// A shard can't tell by itself, since it does not know which keys are its own. So its leader looks at the map.
+/// A shard that has not been told its range can't tell by itself. So its leader looks at the map.
 pub(crate) fn check_condemned(inner: &Inner, mutation: &Mutation) -> Result<(), Failure> {
     let Command::Job(JobCommand::Condemn(condemn)) = &mutation.command else { return Ok(()) };
+    if inner.group(mutation.group)?.raft.shard().reader().part()?.range.is_some() {
+        return Ok(());
+    }
     let system = inner.group(GROUP_SYSTEM)?;
     let Ok(Reply::Map(map)) = system.raft.shard().reader().query(&Query::Map(None)) else {
         return Err(Failure::new(FailureKind::Unavailable, "the shards are not known here yet"));
@@ -88,6 +91,8 @@ mod tests {
             group: GroupId(group),
             start: ShardStart { bucket: BucketId(bucket), key: String::new() },
             voters: vec![],
+            parent: None,
+            split: None,
         };
         ClusterMap {
             cluster: ClusterId(7),

@@ -48,6 +48,7 @@ impl Cluster {
             issued: None,
             seen: None,
             actor: None,
+            is_room_sought: false,
         };
         machine.apply(at, HybridTime(*index << 16), &[mutation]).unwrap().remove(0)
     }

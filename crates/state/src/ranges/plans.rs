@@ -1,0 +1,91 @@
+//! The system group's part in a split: it numbers the new shard before the split, and enters it into the map afterwards.
+//!
+//! So the map is never ahead of a shard, and whatever a shard's own range lacks is in a later map.
+
+use super::DESCENT_MAX;
+use crate::StateError;
+use crate::machine::apply::{Apply, decided, refuse};
+use crate::object::version_lookup::Rows;
+use crate::store::rows::BucketName;
+use crate::store::{Family, View, row_keys};
+use plinth_protocol::cluster::map::{ShardRecord, ShardStart};
+use plinth_protocol::cluster::ranges::{PlanSplit, SHARDS_MAX, Split};
+use plinth_protocol::meta::{Outcome, RefusalKind};
+use plinth_protocol::object::BucketRow;
+use plinth_protocol::{BucketId, GroupId};
+
+/// Returns the row of a bucket's home, in the system group; nothing if there is no such bucket.
+pub(crate) fn home_row(rows: &impl Rows, mut bucket: BucketId) -> Result<Option<BucketRow>, StateError> {
+    for _ in 0..DESCENT_MAX {
+        let Some(BucketName { name }) = rows.record(Family::Registry, &row_keys::bucket_id(bucket))? else { break };
+        let row: Option<BucketRow> = rows.record(Family::Registry, &row_keys::bucket_name(&name))?;
+        match row.as_ref().and_then(|row| row.rules().origin) {
+            Some(origin) => bucket = origin.parent,
+            None => return Ok(row),
+        }
+    }
+    Ok(None)
+}
+
+impl<V: View> Apply<'_, V> {
+    pub(crate) fn plan_split(&mut self, plan: &PlanSplit) -> Result<Outcome, StateError> {
+        let header = decided!(self.header());
+        let Some(home) = home_row(self, plan.at.bucket)? else {
+            return Ok(refuse(RefusalKind::NoSuchBucket, "there is no such bucket"));
+        };
+        if home.rules().atomic && !plan.at.key.is_empty() {
+            let text = format!("{} is atomic: its commits and renames need all its keys in one shard", home.name);
+            return Ok(refuse(RefusalKind::WrongBucketState, text));
+        }
+        let at = ShardStart { bucket: home.bucket, key: plan.at.key.clone() };
+        let shards: Vec<ShardRecord> = self.registered(row_keys::registry::SHARD)?;
+        let before = shards.iter().filter(|shard| shard.start.place() <= at.place());
+        let Some(parent) = before.max_by_key(|shard| shard.start.place()) else {
+            return Ok(refuse(RefusalKind::Invalid, "no shard has this place"));
+        };
+        let planned = shards.iter().filter_map(|shard| Some(shard.split.as_ref()?.child));
+        let groups: Vec<GroupId> = shards.iter().map(|shard| shard.group).chain(planned).collect();
+        let group = parent.group;
+        match &parent.split {
+            Some(split) if split.at == at => return Ok(Outcome::Split(split.clone())),
+            Some(_) => return Ok(refuse(RefusalKind::JobConflict, format!("{group} is being split already"))),
+            None if parent.start == at => {
+                return Ok(refuse(RefusalKind::AlreadyExists, format!("{group} begins there")));
+            }
+            None if groups.len() >= SHARDS_MAX => {
+                return Ok(refuse(RefusalKind::LimitExceeded, format!("a cluster has at most {SHARDS_MAX} shards")));
+            }
+            None => {}
+        }
+        let child = GroupId(groups.iter().map(|group| group.0).max().unwrap_or(0).saturating_add(1));
+        let split = Box::new(Split { parent: group, child, at });
+        self.set_plan(group, Some(split.clone()))?;
+        self.bump_epoch(header);
+        Ok(Outcome::Split(split))
+    }
+
+    /// Enters a new shard. It needs no plan: the shard exists, and a recovery from one voter may have lost the plan.
+    pub(crate) fn publish_split(&mut self, split: &Split) -> Result<Outcome, StateError> {
+        let header = decided!(self.header());
+        if self.get(Family::Registry, &row_keys::shard(split.child))?.is_some() {
+            return Ok(Outcome::Done);
+        }
+        let Some(parent) = self.read::<ShardRecord>(Family::Registry, &row_keys::shard(split.parent))? else {
+            return Ok(refuse(RefusalKind::StaleEpoch, format!("{} is not in the map yet", split.parent)));
+        };
+        self.set_plan(split.parent, parent.split.filter(|planned| planned.child != split.child))?;
+        let (group, start, voters) = (split.child, split.at.clone(), parent.voters);
+        let child = ShardRecord { group, start, voters, parent: Some(split.parent), split: None };
+        self.put(Family::Registry, row_keys::shard(group), &child);
+        self.bump_epoch(header);
+        Ok(Outcome::Done)
+    }
+
+    fn set_plan(&mut self, group: GroupId, split: Option<Box<Split>>) -> Result<(), StateError> {
+        if let Some(mut row) = self.read_kept::<ShardRecord>(Family::Registry, &row_keys::shard(group))? {
+            row.record.split = split;
+            self.rewrite(row_keys::shard(group), &row);
+        }
+        Ok(())
+    }
+}
