@@ -135,6 +135,7 @@ class TestPages:
         cluster.command("shard", "split", "--bucket", "cut", "--key", "zz", "--wait")
         console.start()
         tab.enter("technical")
+        tab.go("/")
         tab.follow("Shards")
         assert tab.row(f"cut/{hostile}").locator("td").all_inner_texts()[-4:-1] == ["3", "15 B", "m1"]
         tab.look("shards")
