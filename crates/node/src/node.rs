@@ -219,18 +219,32 @@ impl Node {
                 network,
                 config,
             };
-            // Disks and logs open before the socket does: nobody is answered from a half-open node.
-            node.start_storage().await?;
-            node.listen(&credentials).await?;
-            node.start_meta(&secrets).await?;
             let (reports, requests) = disks::report_requests();
-            if let Some(control) = control.or_else(|| node.own_control(reports)) {
-                let _ = node.service.parts.control.set(control);
+            let control = |node: &Node| control.or_else(|| node.own_control(reports));
+            if let Err(error) = node.open_parts(&credentials, &secrets, control).await {
+                // The spool's thread would write to the folder after the caller has removed it, or opened it again.
+                node.audit().record_stop().await;
+                return Err(error);
             }
-            node.watch().await?;
             node.start_background(secrets, requests);
             Ok(node)
         })
+    }
+
+    /// Opens disks and logs before the socket: nobody is answered from a half-open node.
+    async fn open_parts(
+        &mut self,
+        credentials: &Arc<Credentials>,
+        secrets: &Secrets,
+        control: impl FnOnce(&Node) -> Option<Arc<dyn ProcessControl>>,
+    ) -> Result<(), Error> {
+        self.start_storage().await?;
+        self.listen(credentials).await?;
+        self.start_meta(secrets).await?;
+        if let Some(control) = control(self) {
+            let _ = self.service.parts.control.set(control);
+        }
+        self.watch().await
     }
 
     fn audit(&self) -> Arc<Audit> {
