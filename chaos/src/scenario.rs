@@ -79,6 +79,11 @@ fn images(shape: &mut Shape) {
     shape.images = true;
 }
 
+fn two_sets(shape: &mut Shape) {
+    images(shape);
+    shape.meta = 6;
+}
+
 fn quick_scrub(shape: &mut Shape) {
     shape.set("SCRUB__EVERY_SECONDS", 5);
 }
@@ -223,6 +228,15 @@ const SCENARIOS: &[Scenario] = &[
         needs: Needs::Images,
         tags: &[Tag::Power],
         shape: images,
+    },
+    Scenario {
+        name: "power-cut-move",
+        play: power::cut_move,
+        does: "cuts the power of all nodes while a shard moves between two sets of metadata nodes",
+        proves: "a move that is cut short ends by itself, and loses nothing",
+        needs: Needs::Images,
+        tags: &[Tag::Power],
+        shape: two_sets,
     },
     Scenario {
         name: "node-loss",

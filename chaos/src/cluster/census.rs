@@ -73,10 +73,14 @@ pub(crate) fn offline(cluster: &Cluster, driver: &mut dyn Driver, with_gaps: &[P
             poll(ANSWER_WITHIN, || Some(operator.ask(&["disk", "show", &name]).ok()?["path"].as_str()?.to_string()));
         disks.push(path.ok_or_else(|| Error::Unproved(format!("the cluster does not tell where {name} is")))?);
     }
+    // Older programs know no sets.
+    let shards = operator.ask(&["shard", "list"]).unwrap_or_default();
+    let set_of = |node: &String| each(&shards["sets"]).position(|set| each(&set["nodes"]).any(|it| it == node));
+    let sets: Vec<usize> = meta.iter().map(|node| set_of(node).unwrap_or(0)).collect();
     for nodes in [cluster.of_role(Role::Gateway), cluster.of_role(Role::Storage), meta] {
         driver.inject(&Fault::Stop(nodes), STOPPED_MAX)?;
     }
-    let (mut problems, mut lists, mut newest) = (Vec::new(), Vec::new(), (0, String::new()));
+    let (mut problems, mut lists, mut newest) = (Vec::new(), Vec::new(), std::collections::BTreeMap::new());
     let mut damaged = 0;
     let stores = stores.iter().map(|store| (store.to_string_lossy().into_owned(), "--stripes"));
     for (index, (path, option)) in stores.chain(disks.into_iter().map(|path| (path, "--fragments"))).enumerate() {
@@ -91,14 +95,19 @@ pub(crate) fn offline(cluster: &Cluster, driver: &mut dyn Driver, with_gaps: &[P
         problems.extend(others.map(|problem| format!("fsck {path}: {problem}")));
         match option {
             "--fragments" => lists.push(list),
-            // The replica that has applied the most.
-            _ => newest = newest.max((each(&checked["groups"]).filter_map(|row| row["applied"].as_u64()).sum(), list)),
+            // Of each set, the node that has applied the most.
+            _ => {
+                let applied: u64 = each(&checked["groups"]).filter_map(|row| row["applied"].as_u64()).sum();
+                let best = newest.entry(sets[index]).or_insert((0, String::new()));
+                *best = best.clone().max((applied, list));
+            }
         }
     }
     if let Some(first) = problems.first() {
         return Ok(Count { text: format!("{} problems: {first}", problems.len()), is_damaged: true, is_whole: false });
     }
-    let mut words = vec!["census", "compare", "--stripes", &newest.1];
+    let mut words = vec!["census", "compare"];
+    words.extend(newest.values().flat_map(|(_, list)| ["--stripes", list]));
     words.extend(lists.iter().map(String::as_str));
     let count = Count::of(&operator.ask(&words)?)?;
     Ok(Count { text: format!("fsck finds {damaged} damaged fragments; {}", count.text), ..count })

@@ -19,8 +19,8 @@ const STALLED_FLUSH: disk::Fault = disk::Fault::SlowFlush(Duration::from_secs(2)
 /// Cuts that follow each other before the cluster may serve again.
 const RECOVERY_CUTS: usize = 4;
 const RECOVERY_FLUSH: disk::Fault = disk::Fault::SlowFlush(Duration::from_millis(100));
-/// Cuts that must come before the command of a split has returned.
-const SPLITS_CUT_MIN: usize = 3;
+/// Cuts that must come before the command of a split or a move has returned.
+const CUT_SHORT_MIN: usize = 3;
 const SURVIVORS: [Survivors; 3] = [Survivors::None, Survivors::Sectors, Survivors::Blocks];
 
 fn drive(run: &mut Run, node: &str, fault: disk::Fault, share: f64) -> Fault {
@@ -88,46 +88,70 @@ pub(super) fn cut_recovery(run: &mut Run) -> Result<()> {
 }
 
 pub(super) fn cut_split(run: &mut Run) -> Result<()> {
+    cut_shard_command(run, ("split", 2.5), |shard| format!("shard split {} --wait", shard["group"]))
+}
+
+pub(super) fn cut_move(run: &mut Run) -> Result<()> {
+    let nodes = run.cluster.of_role(Role::Meta);
+    for node in &nodes[nodes.len() / 2..] {
+        run.request(&["raft", "remove", node])?;
+        run.request(&["raft", "add", node, "--set", "2"])?;
+    }
+    cut_shard_command(run, ("move", 9.0), |shard| {
+        format!("shard move {} --to {} --wait", shard["group"], if shard["set"] == 1 { 2 } else { 1 })
+    })
+}
+
+/// Cuts the power while a command changes the largest shard, again and again: up to so many seconds after it has begun.
+fn cut_shard_command(
+    run: &mut Run,
+    (what, seconds_max): (&str, f64),
+    command: fn(&serde_json::Value) -> String,
+) -> Result<()> {
     run.watch = None;
     let (mut cut_short, mut round) = (0, 0);
-    while (run.goes_on(round, 4) || cut_short < SPLITS_CUT_MIN) && round < CUTS_MAX {
+    while (run.goes_on(round, 4) || cut_short < CUT_SHORT_MIN) && round < CUTS_MAX {
         run.hold(1.0)?;
         let shards = run.request(&["shard", "list"])?;
         let largest = each(&shards["items"]).max_by_key(|shard| shard["objects"].as_u64());
-        let shard = largest.map_or(String::new(), |shard| shard["group"].to_string());
-        // Slow flushes give the cut a chance to fall between any two steps of the split.
-        let (seed, seconds) = (run.seed(), run.rng.random_range(0.2..2.5));
+        let line = largest.map_or(String::new(), command);
+        // Slow flushes give the cut a chance to fall between any two steps.
+        let (seed, seconds) = (run.seed(), run.rng.random_range(0.2..seconds_max));
         let slow = run.inject(Fault::Drive(run.cluster.of_role(Role::Meta), RECOVERY_FLUSH, 1.0, seed))?;
         let operator = Operator::of(&run.cluster);
-        let split = std::thread::spawn(move || operator.ask(&["shard", "split", &shard, "--wait"]));
+        let asked = std::thread::spawn(move || operator.ask(&line.split(' ').collect::<Vec<_>>()));
         run.hold(seconds)?;
-        let is_under_way = !split.is_finished();
+        let is_under_way = !asked.is_finished();
         let off = run.inject(Fault::PowerCut(run.cluster.names(), Grade::DriveCache(SURVIVORS[round % 3]), seed))?;
         run.heal(slow)?;
         let on = run.heal(off)?;
         run.writes_resume(on)?;
         run.all_ready()?;
         // The command may fail with the cut. Whatever it has planned is finished without it.
-        drop(split.join());
-        run.expect("no split is unfinished", |run| shard_count_at_rest(run).is_some())?;
-        let has_split = shard_count_at_rest(run) > Some(each(&shards["items"]).count());
-        cut_short += usize::from(is_under_way && has_split);
+        drop(asked.join());
+        run.expect(&format!("no {what} is unfinished"), |run| sets_at_rest(run).is_some())?;
+        let has_changed = sets_at_rest(run).is_some_and(|sets| sets != sets_of(&shards));
+        cut_short += usize::from(is_under_way && has_changed);
         round += 1;
     }
-    run.note(format!("{cut_short} of {round} cuts fell into a split"));
-    if cut_short < SPLITS_CUT_MIN {
-        return Err(Error::Unproved("too few cuts fell into a split".into()));
+    run.note(format!("{cut_short} of {round} cuts fell into a {what}"));
+    if cut_short < CUT_SHORT_MIN {
+        return Err(Error::Unproved(format!("too few cuts fell into a {what}")));
     }
     Ok(())
 }
 
-/// Returns how many shards there are, if each has a leader and none splits.
-fn shard_count_at_rest(run: &Run) -> Option<usize> {
+fn sets_of(shards: &serde_json::Value) -> Vec<Option<u64>> {
+    each(&shards["items"]).map(|shard| shard["set"].as_u64()).collect()
+}
+
+/// Returns the set of each shard, if each has a leader and none splits or moves.
+fn sets_at_rest(run: &Run) -> Option<Vec<Option<u64>>> {
     let shards = run.operator.ask(&["shard", "list"]).ok()?;
     let is_at_rest = |shard: &serde_json::Value| {
-        shard["leader"].is_string() && shard["splits_into"].is_null() && shard["trimmed_rows"].is_null()
+        shard["leader"].is_string() && ["splits_into", "trimmed_rows", "moves_to"].iter().all(|it| shard[it].is_null())
     };
-    each(&shards["items"]).all(is_at_rest).then(|| each(&shards["items"]).count())
+    each(&shards["items"]).all(is_at_rest).then(|| sets_of(&shards))
 }
 
 pub(super) fn cut_one(run: &mut Run) -> Result<()> {

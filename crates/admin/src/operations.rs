@@ -129,6 +129,7 @@ operations! { operator, it:
 
         ListShards => ShardList, shards::list(operator);
         SplitShard => ShardSplit, shards::split(operator, it);
+        MoveShard => ShardMove, shards::move_to(operator, it);
 
         ListPools => PoolList, pools::list(operator);
         CreatePool => PoolChange, pools::create(operator, it);
@@ -144,7 +145,7 @@ operations! { operator, it:
         ShowPlacement => Placement, placement::show(operator, &it.target, it.limit);
 
         ShowRaft => RaftStatus, voters::raft_status(operator);
-        AddVoter => VoterChange, voters::voter(operator, &it.name, AdminRequest::AddVoter);
+        AddVoter => VoterChange, voters::add(operator, &it.name, it.set);
         RemoveVoter => VoterChange, voters::voter(operator, &it.name, AdminRequest::RemoveVoter);
         ConfirmClock => ClockChange, voters::clock_confirm(operator);
 

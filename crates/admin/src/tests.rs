@@ -58,6 +58,7 @@ pub(crate) fn map() -> ClusterMap {
         guards_replicas: false,
         security: None,
         pools: None,
+        sets: Vec::new(),
     }
 }
 

@@ -322,6 +322,7 @@ fn empty_map() -> ClusterMap {
         guards_replicas: false,
         security: None,
         pools: None,
+        sets: Vec::new(),
     }
 }
 

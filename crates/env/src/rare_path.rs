@@ -47,6 +47,10 @@ paths! {
     FragmentMended,
     /// A replica of a shard makes one of the shard that is split off.
     ShardSplit,
+    /// A node has copied a shard that moves to it.
+    ShardCopied,
+    /// A node drops its replica of a shard that has moved away.
+    ReplicaDropped,
 }
 
 #[cfg(debug_assertions)]

@@ -161,6 +161,7 @@ impl World {
             guards_replicas: false,
             security: None,
             pools: None,
+            sets: Vec::new(),
         };
         let machine = Machine::open(MemoryStore::new(), GROUP_SYSTEM).unwrap();
         let system = Arc::new(SystemGroup { machine: Mutex::new((machine, 0)), started: Instant::now() });

@@ -121,6 +121,10 @@ pub struct MetaLimits {
     pub split_bytes: u64,
     /// It also splits after a minute with so many requests a second, if that parts them; 0 for never.
     pub split_requests_per_s: u64,
+    /// Bytes a second at which this node copies a shard that moves to it; 0 for no bound.
+    pub move_bytes_per_s: u64,
+    /// Shards move by themselves if two sets differ by so many bytes of rows, and by a fifth; 0 for never.
+    pub balance_bytes: u64,
 }
 
 impl MetaLimits {
@@ -175,6 +179,8 @@ impl Default for MetaLimits {
             balance_after_ms: 30_000,
             split_bytes: 16 << 30,
             split_requests_per_s: 20_000,
+            move_bytes_per_s: 100 << 20,
+            balance_bytes: 1 << 30,
         }
     }
 }

@@ -32,6 +32,11 @@ impl Retention {
         lock(&self.0).entry(group).or_default().keep_from = keep_from;
     }
 
+    /// Gives the share of a group that has left to the others.
+    pub(crate) fn forget(&self, group: GroupId) {
+        lock(&self.0).remove(&group);
+    }
+
     /// Returns the first entry that some member lacks, where that is known.
     pub(crate) fn keep_from(&self, group: GroupId) -> Option<u64> {
         lock(&self.0).get(&group)?.keep_from

@@ -110,6 +110,16 @@ impl VoterRegistry {
         self.lock().lost = lost.into_iter().collect();
     }
 
+    /// Returns whether a recovery from this very voter has given a node up.
+    pub(crate) fn has_given_up(&self, node: NodeId) -> bool {
+        self.lock().lost.contains(&node)
+    }
+
+    /// Returns whether group 0 has recorded that some recovery has given a node up.
+    pub(crate) fn is_lost(&self, node: NodeId) -> bool {
+        self.lock().recorded.get(&node).is_some_and(|record| record.log == LOST_LOG)
+    }
+
     /// Takes over where the nodes are.
     pub(crate) fn set_addresses(&self, addresses: BTreeMap<NodeId, String>) {
         self.lock().addresses = addresses;

@@ -218,6 +218,13 @@ pub struct MetaSection {
     pub split_bytes: u64,
     /// A shard is also split after a minute with so many requests a second, if each half gets a quarter of them. 0 turns that off.
     pub split_requests_per_second: u64,
+    /// Bytes a second at which the node copies a shard that moves to it. 0 sets no bound.
+    #[serde(deserialize_with = "quantities::bytes")]
+    pub move_bytes_per_second: u64,
+    /// Shards move by themselves when two sets of metadata nodes differ by so many bytes of rows, and by a fifth. 0 turns that
+    /// off. The leader of the system group goes by its own value.
+    #[serde(deserialize_with = "quantities::bytes")]
+    pub balance_bytes: u64,
 }
 
 impl MetaSection {
@@ -233,6 +240,8 @@ impl Default for MetaSection {
             retention_seconds: plinth_client::RETENTION.as_secs(),
             split_bytes: limits.split_bytes,
             split_requests_per_second: limits.split_requests_per_s,
+            move_bytes_per_second: limits.move_bytes_per_s,
+            balance_bytes: limits.balance_bytes,
         }
     }
 }

@@ -159,6 +159,8 @@ pub fn meta_config(config: &Config, identity: &Identity, voters: &Voters, env: E
             retention_ms: config.meta.retention_seconds.saturating_mul(1000),
             split_bytes: config.meta.split_bytes,
             split_requests_per_s: config.meta.split_requests_per_second,
+            move_bytes_per_s: config.meta.move_bytes_per_second,
+            balance_bytes: config.meta.balance_bytes,
             scrub_ms: config.scrub.every_seconds.saturating_mul(1000),
             ..config.test.meta_limits()
         },

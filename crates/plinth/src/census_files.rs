@@ -61,11 +61,11 @@ fn signature_of(file: &Path) -> PathBuf {
     name.into()
 }
 
-/// Compares the stripes of a metadata node with the fragments of disks. Exits with 8 unless every stripe is whole.
-pub fn compare(stripes: &Path, lists: &[PathBuf], key_file: Option<&Path>) -> Result<Report, Error> {
+/// Compares the stripes of metadata nodes with the fragments of disks. Exits with 8 unless every stripe is whole.
+pub fn compare(stripes: &[PathBuf], lists: &[PathBuf], key_file: Option<&Path>) -> Result<Report, Error> {
     let refused = |text: String| Error::new(ErrorCode::CensusFile, text);
     let key = key_file.map(CensusKey::load).transpose()?;
-    for file in lists.iter().map(PathBuf::as_path).chain([stripes]) {
+    for file in lists.iter().chain(stripes) {
         let verified = match &key {
             Some(key) => key.verify(file),
             None if files::exists(&signature_of(file)) => Err("it is signed: name the secret with --key-file".into()),

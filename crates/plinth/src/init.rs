@@ -594,6 +594,7 @@ fn found_map(plan: &Plan, cluster: ClusterId, disks: Vec<DiskRecord>) -> Result<
         guards_replicas: true,
         security: None,
         pools: None,
+        sets: Vec::new(),
     };
     if plan.nvme_domains() > 0 {
         map.pools = Some(Box::new(nvme::pools(plan.nvme_domains(), map.striping(PoolId::DEFAULT))?));

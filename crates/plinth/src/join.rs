@@ -373,6 +373,7 @@ mod tests {
             guards_replicas: false,
             security: None,
             pools: None,
+            sets: Vec::new(),
         };
         JoinReply {
             node,

@@ -97,7 +97,9 @@ fn survey_text(found: &Survivor, file: &Path) -> String {
         vec![held.group.to_string(), held.term.to_string(), held.last.to_string(), time, voters.join(",")]
     });
     let groups = table(&["GROUP", "TERM", "LAST", "TIME", "VOTERS"], &rows.collect::<Vec<_>>());
-    let head = format!("Metadata node {name} of cluster {cluster}. Its Raft log and databases are sound.\n{groups}");
+    let set = found.set.map(|set| format!(", set {set}: other sets stay as they are")).unwrap_or_default();
+    let head =
+        format!("Metadata node {name} of cluster {cluster}{set}. Its Raft log and databases are sound.\n{groups}");
     if found.is_alone {
         return format!(
             "{head}{name} is the only voter of all groups: there is nothing to recover, nothing was changed\n"
@@ -128,9 +130,10 @@ fn recovered_text(found: &Survivor, file: &Path) -> String {
         "{name} is the only voter of {groups} groups now. Next:\n\
          1. Never start {others} again as they are. Join new metadata nodes in their place.\n\
          2. Start {name}: plinth server --config {file}\n\
-         3. Add voters: plinth cluster token create --roles meta, then plinth raft add\n\
+         3. Add voters: plinth cluster token create --roles meta, then plinth raft add{set}\n\
          4. Check what is there. Nothing that was deleted is destroyed until: plinth clock confirm\n",
         others = names(found.others.iter()),
+        set = found.set.map(|set| format!(" NAME --set {set}")).unwrap_or_default(),
         file = file.display(),
     );
     let mixed = names(found.others.iter().filter(|other| other.has_other_roles));

@@ -874,6 +874,10 @@ choice! {
         629 => ShowTrust,
         /// Plans the split of a shard. The leader of the system group answers with `Split`.
         720 => SplitShard(crate::cluster::ranges::SplitRequest),
+        /// As `AddVoter`, for any set of metadata nodes.
+        721 => AddToSet(crate::cluster::sets::SetMember),
+        /// Plans the move of a shard. The leader of the system group answers.
+        722 => MoveShard(crate::cluster::sets::PlanMove),
     }
 }
 

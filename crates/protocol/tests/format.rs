@@ -40,6 +40,7 @@ fn messages() -> Samples {
     samples::pools::samples(&mut samples);
     samples::scale::samples(&mut samples);
     samples::splits::samples(&mut samples);
+    samples::sets::samples(&mut samples);
     samples
 }
 

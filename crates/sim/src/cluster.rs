@@ -34,6 +34,8 @@ pub(crate) const CLIENT_NODE: NodeId = NodeId(100);
 pub(crate) const WAREHOUSE: BucketId = BucketId(1 << 63);
 /// Keys of the workload between the beginnings of two shards.
 const KEYS_PER_SHARD: u64 = 3;
+/// Metadata nodes that found a cluster. Further ones wait for an operator.
+pub(crate) const SET_NODES: u64 = 3;
 /// The cluster's id.
 const CLUSTER: ClusterId = ClusterId(0x51a7);
 
@@ -293,7 +295,7 @@ fn found_as(
     let nodes: Vec<NodeRecord> = metas.chain(storages).chain([gateway]).collect();
     let storages = nodes.iter().filter(|node| node.roles.contains(&Role::Storage));
     let disks: Vec<DiskRecord> = storages.map(|node| format_disk(cluster, &host(node.node), folder, node)).collect();
-    let voters: Vec<NodeId> = (1..=shape.metas).map(NodeId).collect();
+    let voters: Vec<NodeId> = (1..=shape.metas.min(SET_NODES)).map(NodeId).collect();
     let shards = (0..shape.shards).map(|number| {
         let (bucket, key) = match number {
             0 => (BucketId(0), String::new()),
@@ -305,6 +307,8 @@ fn found_as(
             voters: voters.clone(),
             parent: None,
             split: None,
+            set: None,
+            moving: None,
         }
     });
     let mut map = ClusterMap {
@@ -325,6 +329,7 @@ fn found_as(
         guards_replicas: false,
         security: None,
         pools: None,
+        sets: Vec::new(),
     };
     let mut old = map.clone();
     old.disks.retain(|disk| Some(disk.node) != new);

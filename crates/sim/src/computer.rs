@@ -145,6 +145,9 @@ impl Machine {
 
     /// Returns the rows of each running replica, by its folder.
     pub(crate) fn rows(&self) -> BTreeMap<PathBuf, MemoryStore> {
-        lock(&self.open).clone()
+        let mut open = lock(&self.open);
+        // The replica of a shard that has moved away is dropped with its folder.
+        open.retain(|folder, _| self.files.list(folder).is_ok_and(|names| !names.is_empty()));
+        open.clone()
     }
 }

@@ -13,6 +13,7 @@ use crate::run_log::Trace;
 use crate::{SecondPool, Shape, Speed, Weather, Workload, World};
 use plinth_history::{Bounds, History, Report, check};
 use plinth_journal::sim::SeededRng;
+use plinth_protocol::cluster::sets::PlanMove;
 use plinth_protocol::stripe::Code;
 use plinth_protocol::{NodeId, Role};
 use std::fmt;
@@ -50,6 +51,8 @@ const REPACKS_ONE_IN: u64 = 3;
 const REPACK: u64 = 0x4e9a;
 /// Keeps what the faults of a cluster with a cold pool are drawn from apart, too.
 const COLD: u64 = 0xc01d;
+/// What the moves of shards are drawn from, beside the seed.
+const MOVE: u64 = 0x5e75;
 /// One cluster in so many has its shards split, at most so often.
 const SPLITS_ONE_IN: u64 = 3;
 const SPLITS_MAX: usize = 4;
@@ -85,6 +88,8 @@ pub struct Plan {
     pub events: Vec<Event>,
     /// When an operator asks for a split, and at which of the clients' keys.
     pub splits: Vec<(Duration, u64)>,
+    /// When an operator asks for which move of a shard.
+    pub moves: Vec<(Duration, PlanMove)>,
 }
 
 /// What came of a run.
@@ -145,7 +150,8 @@ impl Plan {
         events.extend(repack);
         events.sort_by_key(|event| event.begins);
         events.iter_mut().enumerate().for_each(|(number, event)| event.number = number);
-        let mut plan = Plan { seed, shape, speed, cold: None, workload, weather, events, splits: Vec::new() };
+        let mut plan =
+            Plan { seed, shape, speed, cold: None, workload, weather, events, splits: Vec::new(), moves: Vec::new() };
         if SeededRng::new(seed ^ SPLIT).below(SPLITS_ONE_IN) == 0 {
             plan.add_splits();
         }
@@ -170,7 +176,29 @@ impl Plan {
     pub fn add_cold_pool(&mut self) {
         (self.shape.storages, self.shape.code) = (7, Code::new(1, 2));
         self.cold = Some(SecondPool { storages: 4, speed: Speed::HARD_DISK, code: Code::new(2, 2), is_cold: true });
-        let mut rng = SeededRng::new(self.seed ^ COLD);
+        self.draw_faults_anew(SeededRng::new(self.seed ^ COLD));
+    }
+
+    /// Gives the cluster a second set of metadata nodes, and has shards move there and back around each fault.
+    pub fn add_moves(&mut self) {
+        self.shape.metas = 2 * crate::cluster::SET_NODES;
+        // The storage nodes have other ids now.
+        let added = NodeId(self.shape.metas + self.shape.storages);
+        let removal = self.events.iter().find(|event| matches!(event.fault, Fault::LostDisk(_))).copied();
+        self.draw_faults_anew(SeededRng::new(self.seed ^ MOVE));
+        let number = self.events.len();
+        self.events.extend(removal.map(|event| Event { number, fault: Fault::LostDisk(added), ..event }));
+        let (mut rng, mut sets) = (SeededRng::new(!(self.seed ^ MOVE)), vec![1; self.shape.shards as usize]);
+        for event in &self.events {
+            let (shard, early) = (rng.below(self.shape.shards), rng.below(2 * SPLIT_LEAD.as_millis() as u64));
+            let set = &mut sets[shard as usize];
+            *set = 3 - *set;
+            let plan = PlanMove { group: plinth_protocol::GroupId(1 + shard), set: *set, reason: String::new() };
+            self.moves.push((event.begins.saturating_sub(Duration::from_millis(2 * early)), plan));
+        }
+    }
+
+    fn draw_faults_anew(&mut self, mut rng: SeededRng) {
         self.events.retain(|event| event.lasts > Duration::ZERO && event.fault.removes().is_none());
         for (number, event) in self.events.iter_mut().enumerate() {
             (event.number, event.fault) = (number, Fault::draw(&mut rng, &self.shape));
@@ -236,6 +264,7 @@ impl Plan {
         let pauses = CENSUS_PAUSES_MS_MAX.map(|ms_max| Duration::from_millis(world.draw() % ms_max));
         world.start_censuses(pauses.to_vec(), &censuses);
         world.start_splits(&self.splits);
+        world.start_moves(&self.moves);
         for event in &self.events {
             watch.until(&mut world, event.begins);
             world.begin(event.fault, event.lasts);
@@ -332,7 +361,7 @@ impl Watch {
 
 impl fmt::Display for Plan {
     fn fmt(&self, out: &mut fmt::Formatter) -> fmt::Result {
-        let Plan { seed, shape, speed, cold, workload, weather, events, splits } = self;
+        let Plan { seed, shape, speed, cold, workload, weather, events, splits, moves } = self;
         writeln!(out, "seed {seed}: {shape:?}")?;
         writeln!(out, "  disks: {speed:?}")?;
         cold.map_or(Ok(()), |pool| writeln!(out, "  {pool:?}"))?;
@@ -341,6 +370,9 @@ impl fmt::Display for Plan {
         for Event { number, begins, lasts, fault } in events {
             let (begins, lasts) = (begins.as_secs_f64(), lasts.as_secs_f64());
             writeln!(out, "  fault {number}: from {begins:.3} s for {lasts:.3} s: {fault}")?;
+        }
+        for (begins, PlanMove { group, set, .. }) in moves {
+            writeln!(out, "  move of {group} to set {set}: from {:.3} s", begins.as_secs_f64())?;
         }
         splits
             .iter()

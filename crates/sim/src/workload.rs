@@ -1,7 +1,7 @@
 //! The workload of a simulated run: clients whose requests are generated from the run's seed.
 
 use crate::World;
-use crate::cluster::{WAREHOUSE, key_name};
+use crate::cluster::{SET_NODES, WAREHOUSE, key_name};
 use crate::invariant::v06_write_quorum::Durability;
 use crate::recorder::{BUCKET, Condition, Recorder, Records, content};
 use plinth_client::Client;
@@ -10,9 +10,10 @@ use plinth_history::Verb;
 use plinth_journal::sim::SeededRng;
 use plinth_protocol::cluster::map::ShardStart;
 use plinth_protocol::cluster::ranges::SplitRequest;
+use plinth_protocol::cluster::sets::{PlanMove, SetMember};
 use plinth_protocol::meta::{AdminRequest, Command, CreateBucket, Outcome};
 use plinth_protocol::object::{BucketRow, BucketState};
-use plinth_protocol::{BucketId, Failure, GroupId};
+use plinth_protocol::{BucketId, Failure, GroupId, Role};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -68,6 +69,16 @@ impl World {
         for &(begins, key) in splits {
             let at = ShardStart { bucket: WAREHOUSE, key: key_name(key) };
             self.request_after(begins.saturating_sub(self.elapsed()), AdminRequest::SplitShard(SplitRequest::At(at)));
+        }
+    }
+
+    /// Has an operator make a second set of the spare metadata nodes, and ask for moves, each at its time.
+    pub(crate) fn start_moves(&mut self, moves: &[(Duration, PlanMove)]) {
+        for node in self.nodes_with(Role::Meta).into_iter().skip(SET_NODES as usize) {
+            self.request(AdminRequest::AddToSet(SetMember { node, set: 2 }));
+        }
+        for (begins, plan) in moves {
+            self.request_after(begins.saturating_sub(self.elapsed()), AdminRequest::MoveShard(plan.clone()));
         }
     }
 

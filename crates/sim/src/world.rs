@@ -75,6 +75,7 @@ fn limits() -> MetaLimits {
         lost_after_ms: 60_000,
         writer_age_ms: 25_000,
         balance_after_ms: 3_000,
+        balance_bytes: 1,
         retention_ms: RETENTION.as_millis() as u64,
         ..MetaLimits::default()
     }

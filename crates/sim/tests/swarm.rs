@@ -31,6 +31,16 @@ fn objects_move_to_a_cold_pool_under_drawn_faults() {
     });
 }
 
+#[test]
+fn shards_split_and_move_between_sets_under_drawn_faults() {
+    seed::each(2, |seed| {
+        let mut plan = Plan::draw(seed);
+        plan.add_moves();
+        plan.add_splits();
+        assert_eq!(plan.run(Trace::default()).broken, [""; 0], "seed {seed}");
+    });
+}
+
 /// Runs the program; returns its exit code and all that it printed.
 fn program(arguments: &str) -> (Option<i32>, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_plinth-sim")).args(arguments.split(' ')).output().unwrap();

@@ -183,7 +183,15 @@ fn founding() -> Founding {
         nodes: vec![node(NodeId(1))],
         disks: Vec::new(),
         pgs: Vec::new(),
-        shards: vec![ShardRecord { group: SHARD, start, voters: voters.clone(), parent: None, split: None }],
+        shards: vec![ShardRecord {
+            group: SHARD,
+            start,
+            voters: voters.clone(),
+            parent: None,
+            split: None,
+            set: None,
+            moving: None,
+        }],
         code: Code::new(1, 0),
         fragment_bytes_max: 1 << 20,
         name: String::new(),
@@ -195,6 +203,7 @@ fn founding() -> Founding {
         guards_replicas: false,
         security: None,
         pools: None,
+        sets: Vec::new(),
     };
     Founding { map, keys: Vec::new() }
 }

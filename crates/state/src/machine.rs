@@ -342,6 +342,17 @@ impl<S: Store> Reader<S> {
         query::shards(&self.store.view())
     }
 
+    /// All sets of metadata nodes, from the system group's rows; none before its founding.
+    pub fn sets(&self) -> Result<Vec<plinth_protocol::cluster::sets::MetaSet>, StateError> {
+        let header: Option<MapHeader> = paging::read(&self.store.view(), Family::Registry, &row_keys::header())?;
+        Ok(header.map_or(Vec::new(), |map| plinth_protocol::cluster::sets::all_sets(&map.voters, &map.sets)))
+    }
+
+    /// Whether another reader or a machine keeps the database open.
+    pub fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.store) > 1
+    }
+
     /// Estimates the bytes of the rows in a shard's range.
     pub fn row_bytes(&self, range: &ShardRange) -> Result<u64, StateError> {
         Ok(ranges::middle::weights(&self.own_rows()?, range)?.into_values().fold(0, u64::saturating_add))

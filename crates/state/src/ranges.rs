@@ -8,6 +8,7 @@ pub(crate) mod middle;
 pub(crate) mod own_rows;
 pub(crate) mod owners;
 pub(crate) mod plans;
+pub(crate) mod sets;
 pub(crate) mod split;
 pub(crate) mod trim;
 

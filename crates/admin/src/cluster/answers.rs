@@ -45,13 +45,15 @@ crate::kinds!(
     PoolList,
     PoolChange,
     ShardList,
-    ShardSplit
+    ShardSplit,
+    ShardMove
 );
 
 /// The answer of `plinth shard list`.
 #[derive(Serialize, JsonSchema)]
 pub struct ShardList {
     pub items: Vec<Shard>,
+    pub sets: Vec<MetaSet>,
     /// Whether a majority of the metadata nodes confirmed this.
     pub authoritative: bool,
 }
@@ -71,6 +73,11 @@ pub struct Shard {
     pub splits_into: Option<u64>,
     /// While it removes the rows of the other half of a split: how many have gone. Until then its figures may count those too.
     pub trimmed_rows: Option<u64>,
+    /// Its set of metadata nodes, and the one that it moves to. They are equal while it moves to a new member of its own.
+    pub set: u32,
+    pub moves_to: Option<u32>,
+    /// The copy of its rows that a move is making.
+    pub copy: Option<ShardCopy>,
     pub leader: Option<String>,
     pub voters: Vec<String>,
     /// Buckets that have objects in it.
@@ -81,6 +88,33 @@ pub struct Shard {
     pub indexed: Option<bool>,
     /// While the index is being filled: the objects and parts that have been gone through.
     pub indexed_rows: Option<u64>,
+}
+
+/// Metadata nodes that hold the same shards.
+#[derive(Serialize, JsonSchema)]
+pub struct MetaSet {
+    pub set: u32,
+    pub nodes: Vec<String>,
+    pub shards: usize,
+    /// In the shards that have answered.
+    pub objects: u64,
+}
+
+/// How far a node has copied a shard.
+#[derive(Serialize, JsonSchema)]
+pub struct ShardCopy {
+    pub node: String,
+    pub bytes: u64,
+    pub total_bytes: u64,
+}
+
+/// The answer of `plinth shard move`.
+#[derive(Serialize, JsonSchema)]
+pub struct ShardMove {
+    pub group: u64,
+    pub set: u32,
+    /// Whether it is there.
+    pub moved: bool,
 }
 
 /// The answer of `plinth shard split`.

@@ -10,6 +10,7 @@ use clap::ValueEnum;
 use plinth_local::quantities::Unit;
 use plinth_local::quantities::{duration, size};
 use plinth_protocol::cluster::pools::{POOL_NAME_BYTES_MAX, SMALL_OBJECT_BYTES, SPLIT_BYTES, is_pool_name};
+use plinth_protocol::cluster::sets::{FIRST_SET, SETS_MAX};
 use plinth_protocol::frame::FRAME_BYTES;
 use plinth_protocol::meta::PlanName;
 use plinth_protocol::object::class::StorageClass;
@@ -257,6 +258,9 @@ pub struct ShowRaft;
 pub struct AddVoter {
     /// The node's name.
     pub name: String,
+    /// Its set. The first one has the system group; a new number begins a further set, which takes some of the shards.
+    #[arg(long, default_value_t = FIRST_SET, value_parser = set_number)]
+    pub set: u32,
 }
 
 /// The request of `plinth raft remove`.
@@ -360,6 +364,25 @@ pub struct SplitShard {
     /// Also wait until each half has removed the rows of the other.
     #[arg(long)]
     pub wait: bool,
+}
+
+/// The request of `plinth shard move`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct MoveShard {
+    /// The shard, as plinth shard list names it.
+    #[arg(value_parser = shard_number)]
+    pub shard: u64,
+    /// The set of metadata nodes. The shard's own set takes back a move that is under way.
+    #[arg(long, value_name = "SET", value_parser = set_number)]
+    pub to: u32,
+    /// Wait until the shard is there.
+    #[arg(long)]
+    pub wait: bool,
+}
+
+fn set_number(text: &str) -> Result<u32, String> {
+    let number = text.parse().ok().filter(|number| (FIRST_SET..=SETS_MAX).contains(number));
+    number.ok_or_else(|| format!("wanted the number of a set, from {FIRST_SET} to {SETS_MAX}"))
 }
 
 /// Reads a shard's name, or its number alone.

@@ -1,7 +1,7 @@
-//! `plinth shard`: the object shards with their ranges, leaders and sizes, and the split of one.
+//! `plinth shard`: the object shards with their ranges, leaders and sizes, and the split or move of one.
 
-use super::answers::{Shard, ShardList, ShardSplit};
-use super::requests::SplitShard;
+use super::answers::{MetaSet, Shard, ShardCopy, ShardList, ShardMove, ShardSplit};
+use super::requests::{MoveShard, SplitShard};
 use crate::columns::table;
 use crate::error::{Error, ErrorCode};
 use crate::operator::leader::unexpected_answer;
@@ -11,6 +11,7 @@ use crate::report::Report;
 use crate::wording::bytes_text;
 use plinth_protocol::cluster::map::{ShardRecord, ShardStart};
 use plinth_protocol::cluster::ranges::SplitRequest;
+use plinth_protocol::cluster::sets::PlanMove;
 use plinth_protocol::meta::{AdminReply, AdminRequest, IndexState, Query, Reply, ShardStat};
 use plinth_protocol::object::KEY_BYTES_MAX;
 use plinth_protocol::{BucketId, GroupId, NodeId};
@@ -18,7 +19,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Pause between two looks at a split.
+/// Pause between two looks at a split or a move.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Lists the shards in the order of their ranges. One that does not answer has no figures.
@@ -52,11 +53,41 @@ pub(crate) async fn list(operator: &Operator) -> Result<Report<ShardList>, Error
             or_dash(shard.bytes.map(bytes_text)),
             index,
             split,
+            set_text(shard),
         ]
     };
-    let heads = ["SHARD", "FROM BUCKET ID", "FROM", "LEADER", "VOTERS", "BUCKETS", "OBJECTS", "SIZE", "INDEX", "SPLIT"];
-    let text = table(&heads, &Vec::from_iter(items.iter().map(cells)));
-    Ok(Report::done(ShardList { items, authoritative: look.confirmed }, look.marked(text)))
+    let heads =
+        ["SHARD", "FROM BUCKET ID", "FROM", "LEADER", "VOTERS", "BUCKETS", "OBJECTS", "SIZE", "INDEX", "SPLIT", "SET"];
+    let (mut text, sets) = (table(&heads, &Vec::from_iter(items.iter().map(cells))), sets(&look, &items));
+    if sets.len() > 1 {
+        let cells =
+            |it: &MetaSet| vec![it.set.to_string(), it.nodes.join(","), it.shards.to_string(), it.objects.to_string()];
+        text = format!(
+            "{text}\n{}",
+            table(&["SET", "NODES", "SHARDS", "OBJECTS"], &Vec::from_iter(sets.iter().map(cells)))
+        );
+    }
+    Ok(Report::done(ShardList { items, sets, authoritative: look.confirmed }, look.marked(text)))
+}
+
+fn set_text(shard: &Shard) -> String {
+    let to = match shard.moves_to {
+        None => return shard.set.to_string(),
+        Some(to) if to == shard.set => format!("{to}, changes its voters"),
+        Some(to) => format!("{}, moves to {to}", shard.set),
+    };
+    let copy = |it: &ShardCopy| format!(": {} has {} of {}", it.node, bytes_text(it.bytes), bytes_text(it.total_bytes));
+    to + &shard.copy.as_ref().map(copy).unwrap_or_default()
+}
+
+fn sets(look: &Look, shards: &[Shard]) -> Vec<MetaSet> {
+    let name = |id: &NodeId| look.map.node(*id).map_or(id.to_string(), |node| node.name.clone());
+    let sets = look.map.all_sets().into_iter().map(|set| {
+        let own = shards.iter().filter(|shard| shard.set == set.number);
+        let objects = own.clone().filter_map(|shard| shard.objects).sum();
+        MetaSet { set: set.number, nodes: set.nodes.iter().map(name).collect(), shards: own.count(), objects }
+    });
+    sets.collect()
 }
 
 async fn bucket_names(operator: &Operator) -> Result<BTreeMap<BucketId, String>, Error> {
@@ -74,7 +105,14 @@ fn view(look: &Look, record: &ShardRecord, stat: Option<ShardStat>, names: &BTre
     let sights = look.voters_reports().flat_map(|(_, report)| &report.raft).flat_map(|status| &status.groups);
     let newest = sights.filter(|it| it.group == record.group).max_by_key(|it| (it.term, it.leader));
     let index = stat.as_ref().and_then(|stat| stat.index);
+    let copy = look.voters_reports().find_map(|(node, report)| {
+        let copy = report.raft.as_ref()?.copies.iter().find(|copy| copy.group == record.group)?;
+        Some(ShardCopy { node: node.name.clone(), bytes: copy.bytes, total_bytes: copy.total_bytes })
+    });
     Shard {
+        set: record.set(),
+        moves_to: record.moving.as_ref().map(|moving| moving.to.number),
+        copy,
         group: record.group.0,
         first_bucket: record.start.bucket.to_string(),
         first_bucket_name: names.get(&record.start.bucket).cloned(),
@@ -125,6 +163,29 @@ pub(crate) async fn split(operator: &Operator, args: &SplitShard) -> Result<Repo
     let text = format!("{parent} is split: {child} has the keys from {} on{rest}", place_text(&bucket, &split.at.key));
     let answer = ShardSplit { group: parent.0, new_group: child.0, bucket, key: split.at.key, trimmed: is_trimmed };
     Ok(Report::done(answer, text))
+}
+
+/// Has a shard move to a set.
+pub(crate) async fn move_to(operator: &Operator, args: &MoveShard) -> Result<Report<ShardMove>, Error> {
+    let (group, set) = (GroupId(args.shard), args.to);
+    operator.ask_leader(AdminRequest::MoveShard(PlanMove { group, set, reason: String::new() })).await?;
+    let moved = loop {
+        let map = operator.client.current_map(deadline()).await?;
+        let shard = map.shards.iter().find(|shard| shard.group == group).ok_or_else(unexpected_answer)?;
+        if shard.destination() != set {
+            let text = format!("{group} was sent to set {} meanwhile", shard.destination());
+            return Err(Error::new(ErrorCode::Invalid, text));
+        }
+        if shard.moving.is_none() || !args.wait {
+            break shard.moving.is_none();
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    };
+    let text = match moved {
+        true => format!("{group} is on set {set}"),
+        false => format!("{group} moves to set {set}; see plinth shard list"),
+    };
+    Ok(Report::done(ShardMove { group: group.0, set, moved }, text))
 }
 
 async fn is_trimming(operator: &Operator, halves: [GroupId; 2]) -> Result<bool, Error> {

@@ -8,6 +8,7 @@ use crate::operator::leader::unexpected_answer;
 use crate::operator::{Operator, deadline, find_node, refused};
 use crate::report::Report;
 use plinth_protocol::GROUP_SYSTEM;
+use plinth_protocol::cluster::sets::{FIRST_SET, SetMember};
 use plinth_protocol::meta::{AdminReply, AdminRequest, ClusterCommand as ClusterChange, Command as Change, Outcome};
 
 /// Shows every group as every metadata node sees it.
@@ -43,21 +44,33 @@ pub(crate) async fn raft_status(operator: &Operator) -> Result<Report<answers::R
     Ok(Report::done(answers::RaftStatus { items, authoritative: look.confirmed }, look.marked(text)))
 }
 
+/// Adds a node to a set.
+pub(crate) async fn add(operator: &Operator, name: &str, set: u32) -> Result<Report<answers::VoterChange>, Error> {
+    // Older nodes know only the first request.
+    let request = |node| match set {
+        FIRST_SET => AdminRequest::AddVoter(node),
+        _ => AdminRequest::AddToSet(SetMember { node, set }),
+    };
+    voter(operator, name, request).await
+}
+
 /// Adds or removes a voter.
 pub(crate) async fn voter(
     operator: &Operator,
     name: &str,
-    request: fn(plinth_protocol::NodeId) -> AdminRequest,
+    request: impl FnOnce(plinth_protocol::NodeId) -> AdminRequest,
 ) -> Result<Report<answers::VoterChange>, Error> {
     let map = operator.map().await?;
     let node = find_node(&map, name)?.node;
+    let left = map.set_of(node);
     let AdminReply::Done(text) = operator.ask_leader(request(node)).await? else {
         return Err(unexpected_answer());
     };
     let map = operator.map().await?;
     let name_of = |id: &plinth_protocol::NodeId| map.node(*id).map_or(id.to_string(), |node| node.name.clone());
-    let voters: Vec<String> = map.voters.iter().map(name_of).collect();
-    let (votes, groups) = (map.voters.contains(&node), 1 + map.shards.len());
+    let (votes, set) = (map.set_of(node).is_some(), map.set_of(node).or(left).unwrap_or(FIRST_SET));
+    let voters = map.all_sets().iter().filter(|it| it.number == set).flat_map(|it| &it.nodes).map(name_of).collect();
+    let groups = usize::from(set == FIRST_SET) + map.shards.iter().filter(|shard| shard.set() == set).count();
     Ok(Report::done(
         answers::VoterChange { node: name.into(), id: node.0, votes, voters, groups, message: text.clone() },
         text,

@@ -8,7 +8,7 @@
 use crate::wording::bytes_text;
 use crate::wording::{state_text, time_text};
 use plinth_protocol::cluster::map::{
-    ClusterMap, DiskRecord, FEATURE_LEVEL, Feature, NodeRecord, PlacementGroup, State,
+    ClusterMap, DiskRecord, FEATURE_LEVEL, Feature, NodeRecord, PlacementGroup, ShardRecord, State,
 };
 use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::meta::{JobRow, NodeReason, NodeReport, RaftGroupStatus, ShardStat, VoterSight};
@@ -322,7 +322,10 @@ impl Group {
 impl Votes {
     fn count(collected: &Collected<'_>) -> Votes {
         let map = collected.map;
-        let shards = map.shards.iter().map(|shard| (shard.group, &shard.voters));
+        let members = |id| Some(&group_of(collected.report(leader(collected, id)?.0)?, id)?.voters);
+        // The map has the new voters of a shard only when its move has ended.
+        let moved = |shard: &ShardRecord| shard.moving.as_ref().and_then(|_| members(shard.group));
+        let shards = map.shards.iter().map(|shard| (shard.group, moved(shard).unwrap_or(&shard.voters)));
         let ids: Vec<(GroupId, &Vec<NodeId>)> = std::iter::once((GROUP_SYSTEM, &map.voters)).chain(shards).collect();
         let all: BTreeSet<NodeId> = ids.iter().flat_map(|(_, voters)| voters.iter().copied()).collect();
         let absent: BTreeMap<NodeId, Absence> =
@@ -331,8 +334,7 @@ impl Votes {
         let mut groups = Vec::new();
         for (id, voters) in ids {
             let leader = leader(collected, id);
-            let members =
-                leader.and_then(|(leader, _)| group_of(collected.report(leader)?, id)).map(|group| &group.voters);
+            let members = members(id);
             let mut present = BTreeSet::new();
             for voter in voters.iter().filter(|voter| !absent.contains_key(voter)) {
                 match members {
@@ -474,7 +476,7 @@ impl Votes {
             let text = "both voters must take part: two bear the loss of none, three that of one".to_owned();
             // A node that has joined needs no token any more. One that was removed as a voter is refused or stopped.
             let is_sound = |node: &NodeRecord| collected.report(node.node).is_none_or(|it| it.refused_by.is_empty());
-            let spare = of_role(collected.map, Role::Meta).filter(|node| !collected.map.voters.contains(&node.node));
+            let spare = of_role(collected.map, Role::Meta).filter(|node| collected.map.set_of(node.node).is_none());
             let next = match spare.filter(|node| collected.serves(node) && is_sound(node)).last() {
                 Some(node) => format!("raft add {}", node.name),
                 None => "cluster token create --roles meta".into(),
@@ -918,9 +920,10 @@ fn disk_reasons(collected: &Collected<'_>, found: &mut Found) {
 
 /// What nodes say of themselves, and nodes that don't serve.
 fn node_reasons(collected: &Collected<'_>, found: &mut Found) {
-    let voters = &collected.map.voters;
+    let votes_in_shard = |node| collected.map.shards.iter().any(|shard| shard.voters.contains(&node));
+    let is_voter = |node| collected.map.voters.contains(&node) || votes_in_shard(node);
     // A metadata node that votes nowhere has nothing to do: it was removed, or is to be added.
-    let has_work = |node: &&NodeRecord| voters.contains(&node.node) || node.roles != [Role::Meta];
+    let has_work = |node: &&NodeRecord| collected.map.set_of(node.node).is_some() || node.roles != [Role::Meta];
     for node in collected.map.nodes.iter().filter(|node| node.state != State::Retired).filter(has_work) {
         if let Some(report) = collected.report(node.node) {
             // Its groups may have said the same.
@@ -935,7 +938,7 @@ fn node_reasons(collected: &Collected<'_>, found: &mut Found) {
                 found.add(severity, &reason.code, format!("{} says: {}", node.name, reason.text), next, Stops::Nothing);
             }
         }
-        if collected.serves(node) || voters.contains(&node.node) {
+        if collected.serves(node) || is_voter(node.node) {
             continue;
         }
         if collected.is_denied(node.node) {

@@ -210,12 +210,15 @@ impl ClusterView {
         self.peers.get(&node).cloned()
     }
 
-    /// Returns the voters of a group.
-    pub(crate) fn voters(&self, group: GroupId) -> &[NodeId] {
+    /// Returns the nodes that may lead a group.
+    pub(crate) fn voters(&self, group: GroupId) -> std::borrow::Cow<'_, [NodeId]> {
         if group == GROUP_SYSTEM {
-            return &self.map.voters;
+            return (&self.map.voters).into();
         }
-        self.map.shards.iter().find(|shard| shard.group == group).map_or(&[], |shard| &shard.voters)
+        match self.map.shards.iter().find(|shard| shard.group == group) {
+            Some(shard) if shard.moving.is_none() => (&shard.voters).into(),
+            shard => shard.into_iter().flat_map(|shard| shard.hosts()).collect(),
+        }
     }
 
     /// Returns the object shards' groups, each once.

@@ -201,6 +201,8 @@ fn map_of(shape: &Shape) -> ClusterMap {
         voters: voters.clone(),
         parent: None,
         split: None,
+        set: None,
+        moving: None,
     }];
     for (position, split) in shape.splits.iter().enumerate() {
         let group = GroupId(2 + position as u64);
@@ -210,6 +212,8 @@ fn map_of(shape: &Shape) -> ClusterMap {
             voters: voters.clone(),
             parent: None,
             split: None,
+            set: None,
+            moving: None,
         });
     }
     ClusterMap {
@@ -250,6 +254,7 @@ fn map_of(shape: &Shape) -> ClusterMap {
         guards_replicas: false,
         security: None,
         pools: None,
+        sets: Vec::new(),
     }
 }
 

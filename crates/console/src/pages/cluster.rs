@@ -178,6 +178,10 @@ pub async fn shards(view: &View) -> Content {
             (Value::Null, rows) => Cell::Text(format!("{}: {rows}", view.t("rows trimmed", "số hàng đã dọn"))),
             (child, _) => Cell::Text(format!("{} g{child}", view.t("makes", "đang tạo"))),
         };
+        let set = match &it["moves_to"] {
+            Value::Null => Cell::of(&it["set"]),
+            to => Cell::Text(format!("{}, {} {to}", it["set"], view.t("moves to", "đang chuyển sang"))),
+        };
         let (name, bar) = (Cell::Text(format!("g{}", it["group"])), Cell::share(&it["objects"], &total, share));
         vec![
             name,
@@ -185,6 +189,7 @@ pub async fn shards(view: &View) -> Content {
             bar,
             Cell::of(&it["objects"]),
             Cell::bytes(&it["bytes"]),
+            set,
             Cell::of(&it["leader"]),
             split,
         ]
@@ -195,6 +200,7 @@ pub async fn shards(view: &View) -> Content {
         share,
         view.t("Objects", "Đối tượng"),
         view.t("Size of objects", "Dung lượng đối tượng"),
+        view.t("Set of nodes", "Nhóm nút"),
         view.t("Leader", "Nút dẫn đầu"),
         view.t("Split", "Chia tách"),
     ];

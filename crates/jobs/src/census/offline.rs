@@ -1,4 +1,4 @@
-//! The census of a stopped cluster: compares the files that `plinth fsck` has written of its disks and of a metadata node.
+//! The census of a stopped cluster: compares the files that `plinth fsck` has written of its disks, and of one metadata node of each set.
 //!
 //! It judges as the online census does (`compare.rs`), and in the same parts. Nothing changes meanwhile, so nothing needs a
 //! second look. A fragment counts only if `fsck` has read and verified all of it.
@@ -11,7 +11,7 @@ use plinth_protocol::cluster::map::ClusterMap;
 use plinth_protocol::meta::{Reply, StripeHolder, StripesRow};
 use plinth_protocol::storage::LIST_FRAGMENTS_MAX;
 use plinth_protocol::stripe::StripeRef;
-use plinth_protocol::{BucketId, DiskId, FragmentId, StripeId};
+use plinth_protocol::{BucketId, DiskId, FragmentId, GroupId, StripeId};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -59,23 +59,18 @@ pub struct Finding {
     pub object: Option<String>,
 }
 
-/// Compares a file of stripes with lists of fragments, about `fragments_max` at a time. An error names the file that is
+/// Compares files of stripes with lists of fragments, about `fragments_max` at a time. An error names the file that is
 /// refused, and why.
 pub fn compare<R: BufRead>(
-    stripes: &Path,
+    stripes: &[PathBuf],
     lists: &[PathBuf],
     fragments_max: usize,
     open: impl Fn(&Path) -> io::Result<R>,
 ) -> Result<OfflineReport, String> {
     let open = |path: &Path| open(path).map_err(|error| format!("it can't be read: {error}"));
-    let open_rows = || {
-        let mut file = StripeFile::open(open(stripes)?)?;
-        match file.read()? {
-            Some(Reply::Map(map)) => Ok((map, file)),
-            _ => Err("it does not begin with the cluster map".to_owned()),
-        }
-    };
-    let (map, _) = open_rows().map_err(about(stripes))?;
+    let open_rows = |path: &Path| Rows::open(open(path)?);
+    let heads = stripes.iter().map(|path| open_rows(path).map_err(about(path)));
+    let map = covered_map(&heads.collect::<Result<Vec<_>, _>>()?)?;
     let mut disks = BTreeMap::new();
     for path in lists {
         let list = open(path).and_then(FragmentList::open).map_err(about(path))?;
@@ -97,7 +92,9 @@ pub fn compare<R: BufRead>(
             };
             part.extend(part.asked().into_iter().map(page).collect::<Result<_, String>>()?);
         }
-        open_rows().and_then(|(_, file)| census.read_rows(file, &mut part)).map_err(about(stripes))?;
+        for path in stripes {
+            open_rows(path).and_then(|rows| census.read_rows(rows.file, &mut part)).map_err(about(path))?;
+        }
         census.count_leftovers(&part);
         from = part.to;
     }
@@ -109,6 +106,42 @@ pub fn compare<R: BufRead>(
     let disks_given_up = disks.into_keys().map(|disk| census.disk_name(disk)).collect();
     let CensusReport { stripes, fragments, .. } = census.counts;
     Ok(OfflineReport { stripes, fragments, disks_given_up, ..census.report })
+}
+
+/// A file of stripes, read up to its rows.
+struct Rows<R> {
+    map: ClusterMap,
+    shards: Vec<GroupId>,
+    file: StripeFile<R>,
+}
+
+impl<R: BufRead> Rows<R> {
+    fn open(input: R) -> Result<Self, String> {
+        let mut file = StripeFile::open(input)?;
+        let mut next_map = || match file.read()? {
+            Some(Reply::Map(map)) => Ok(map),
+            _ => Err("it does not begin with the cluster map".to_owned()),
+        };
+        let map = next_map()?;
+        let shards = if map.sets.is_empty() { map.shards.clone() } else { next_map()?.shards };
+        Ok(Rows { map, shards: shards.iter().map(|shard| shard.group).collect(), file })
+    }
+}
+
+/// Returns the newest map of these files, if they have each of its shards once.
+fn covered_map<R>(files: &[Rows<R>]) -> Result<ClusterMap, String> {
+    let map = &files.iter().max_by_key(|rows| rows.map.epoch).ok_or("no file of stripes is named")?.map;
+    if files.iter().any(|rows| rows.map.cluster != map.cluster) {
+        return Err("the files of stripes are of different clusters".into());
+    }
+    for shard in &map.shards {
+        let count = files.iter().filter(|rows| rows.shards.contains(&shard.group)).count();
+        if count != 1 {
+            let (group, set) = (shard.group, shard.set());
+            return Err(format!("{count} files of stripes have {group}: name that of one metadata node of set {set}"));
+        }
+    }
+    Ok(map.clone())
 }
 
 fn about(path: &Path) -> impl Fn(String) -> String {

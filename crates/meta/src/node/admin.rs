@@ -1,10 +1,12 @@
 //! Handles operators' requests to a metadata node: Raft status, changes of voters, and placement.
 
+use super::sets::members;
 use super::voter::Inner;
 use crate::raft::message::{Change, Learner, RaftCall};
 use crate::voter_registry::remedy;
 use bytes::Bytes;
-use plinth_protocol::cluster::map::{ClusterMap, NodeRecord, ShardRecord, ShardStart, State};
+use plinth_protocol::cluster::map::{ClusterMap, Feature, NodeRecord, ShardRecord, ShardStart, State};
+use plinth_protocol::cluster::sets::{FIRST_SET, SETS_MAX};
 use plinth_protocol::meta::{
     AdminReply, AdminRequest, ClusterCommand, Command, LayoutOutcome, LayoutRequest, Outcome, SetVoters,
 };
@@ -27,7 +29,9 @@ const STEP_RETRY: Duration = Duration::from_millis(100);
 pub(super) async fn handle(inner: &Arc<Inner>, request: AdminRequest) -> Result<AdminReply, Failure> {
     match request {
         AdminRequest::RaftStatus => Ok(AdminReply::RaftStatus(inner.raft_status())),
-        AdminRequest::AddVoter(node) => add_voter(inner, node).await.map(AdminReply::Done),
+        AdminRequest::AddVoter(node) => add_voter(inner, node, FIRST_SET).await.map(AdminReply::Done),
+        AdminRequest::AddToSet(member) => add_voter(inner, member.node, member.set).await.map(AdminReply::Done),
+        AdminRequest::MoveShard(plan) => super::sets::plan(inner, plan).await.map(AdminReply::Done),
         AdminRequest::RemoveVoter(node) => remove_voter(inner, node).await.map(AdminReply::Done),
         AdminRequest::RebuildPlacement => rebuild_placement(inner).await.map(AdminReply::Done),
         AdminRequest::ApplyLayout(request) => apply_layout(inner, &request).await.map(AdminReply::Layout),
@@ -91,8 +95,32 @@ fn meta_node(map: &ClusterMap, node: NodeId) -> Result<NodeRecord, Failure> {
     Ok(record.clone())
 }
 
-fn all_groups(map: &ClusterMap) -> Vec<GroupId> {
-    std::iter::once(GROUP_SYSTEM).chain(map.shards.iter().map(|shard| shard.group)).collect()
+/// Returns the groups of the first set. Fails while a shard comes or goes, since its leader changes its members then.
+fn first_groups(map: &ClusterMap) -> Result<Vec<GroupId>, Failure> {
+    let shards = map.shards.iter().filter(|shard| shard.concerns(FIRST_SET));
+    if let Some(shard) = shards.clone().find(|shard| shard.moving.is_some()) {
+        let (group, set) = (shard.group, shard.set());
+        let text = format!("{group} is moving: wait, or take that back by plinth shard move {group} --to {set}");
+        return Err(Failure::new(FailureKind::Conflict, format!("{text}. Nothing was changed")));
+    }
+    Ok(std::iter::once(GROUP_SYSTEM).chain(shards.map(|shard| shard.group)).collect())
+}
+
+/// Fails unless a node may belong to a set.
+fn check_set(map: &ClusterMap, record: &NodeRecord, set: u32) -> Result<(), Failure> {
+    let (kind, text) = match map.set_of(record.node) {
+        _ if !(FIRST_SET..=SETS_MAX).contains(&set) => {
+            (FailureKind::Invalid, format!("sets are numbered up to {SETS_MAX}"))
+        }
+        _ if set != FIRST_SET && !map.has(Feature::Sets) => {
+            (FailureKind::Conflict, "the cluster keeps to an older version: run plinth upgrade finalize first".into())
+        }
+        Some(own) if own != set => {
+            (FailureKind::Conflict, format!("{0} belongs to set {own}: plinth raft remove {0} first", record.name))
+        }
+        _ => return Ok(()),
+    };
+    Err(Failure::new(kind, text))
 }
 
 /// Tells a voter whether this node reaches one that shall become a voter; fails with `Conflict` where it does not.
@@ -112,9 +140,9 @@ pub(super) async fn reach(inner: &Arc<Inner>, newcomer: &Learner) -> Result<(), 
     }
 }
 
-/// Makes a registered node a voter of every group, or of none: a learner everywhere first, a voter once it has caught
-/// up everywhere.
-async fn add_voter(inner: &Arc<Inner>, node: NodeId) -> Result<String, Failure> {
+/// Makes a registered node a voter of every group of the first set, or of none: a learner everywhere first, a voter once it has
+/// caught up everywhere. A further set takes it at once, and its shards follow.
+async fn add_voter(inner: &Arc<Inner>, node: NodeId, set: u32) -> Result<String, Failure> {
     let _alone = inner.voters.lock().await;
     let map = super::splits::await_planned(inner).await?;
     let record = meta_node(&map, node)?;
@@ -122,7 +150,15 @@ async fn add_voter(inner: &Arc<Inner>, node: NodeId) -> Result<String, Failure> 
     if let Some(reason) = inner.voter_registry.refusal_of(node) {
         return Err(never_again(name, &reason));
     }
-    let groups = all_groups(&map);
+    check_set(&map, &record, set)?;
+    if set != FIRST_SET {
+        if map.set_of(node).is_some() {
+            return Ok(format!("{name} belongs to set {set} already: nothing was changed"));
+        }
+        check_reach(inner, &map, &record).await?;
+        return members::join(inner, &map, &record, set).await;
+    }
+    let groups = first_groups(&map)?;
     let missing: Vec<GroupId> = groups.iter().copied().filter(|group| !votes(inner, &map, *group, node)).collect();
     if missing.is_empty() {
         return Ok(format!("{name} votes in all {} groups already: nothing was changed", groups.len()));
@@ -170,8 +206,9 @@ async fn check_reach(inner: &Arc<Inner>, map: &ClusterMap, record: &NodeRecord) 
         Failure::new(FailureKind::Conflict, text)
     };
     reach(inner, &newcomer).await.map_err(refuse)?;
-    let others = map.voters.iter().filter(|voter| **voter != inner.config.node && **voter != record.node);
-    let asked = others.filter_map(|voter| map.node(*voter)).map(|voter| async {
+    let others = map.all_sets().into_iter().flat_map(|set| set.nodes);
+    let others = others.filter(|voter| *voter != inner.config.node && *voter != record.node);
+    let asked = others.filter_map(|voter| map.node(voter)).map(|voter| async {
         let peer = Peer { node: voter.node, incarnation: None, address: voter.address.clone() };
         let body = newcomer.to_bytes();
         inner.wires.call(&peer, GROUP_SYSTEM, RaftCall::Reach, body, Vec::new(), REACH_MAX * 2).await
@@ -226,12 +263,19 @@ async fn remove_voter(inner: &Arc<Inner>, node: NodeId) -> Result<String, Failur
     let _alone = inner.voters.lock().await;
     let map = super::splits::await_planned(inner).await?;
     let name = inner.voter_registry.name(node);
+    if !map.sets.is_empty() {
+        members::release(inner, node).await?;
+    }
+    if let Some(set) = map.set_of(node).filter(|set| *set != FIRST_SET) {
+        change(inner, &map, GROUP_SYSTEM, Change::Remove(node), STEP_MAX).await?;
+        return Ok(format!("{name} has left set {set}, and votes in no group any more"));
+    }
     let takes_part = |group: &GroupId| {
         let status = inner.group(*group).map(|open| open.raft.status());
         let member = status.is_ok_and(|status| status.voters.contains(&node) || status.learners.contains(&node));
         member || voters_of(&map, *group).contains(&node)
     };
-    let groups: Vec<GroupId> = all_groups(&map).into_iter().filter(takes_part).collect();
+    let groups: Vec<GroupId> = first_groups(&map)?.into_iter().filter(takes_part).collect();
     if groups.is_empty() {
         return Ok(format!("{name} votes in no group: nothing was changed"));
     }
@@ -305,7 +349,7 @@ async fn set_voters(inner: &Arc<Inner>, group: GroupId, edit: impl FnOnce(&mut V
     voters.dedup();
     let start = map.shards.iter().find(|shard| shard.group == group).map(|shard| shard.start.clone());
     let start = start.unwrap_or(ShardStart { bucket: BucketId(0), key: String::new() });
-    let shard = ShardRecord { group, start, voters, parent: None, split: None };
+    let shard = ShardRecord { group, start, voters, parent: None, split: None, set: None, moving: None };
     match inner
         .command(GROUP_SYSTEM, Command::Cluster(ClusterCommand::SetVoters(SetVoters { shard })), STEP_MAX)
         .await?

@@ -132,6 +132,9 @@ pub fn check_node<D: Disk>(
     let groups_folder = folder.join(GROUPS);
     let mut groups: BTreeSet<GroupId> = groups_in(files, &groups_folder)?;
     groups.extend(views.iter().flat_map(Groups::all).map(|(group, _)| group));
+    // What is left of a shard that has moved away is never used.
+    let absent = voter_file::find(files, folder).ok().flatten().map(|voter| voter.absent).unwrap_or_default();
+    groups.retain(|group| absent.iter().all(|(gone, _)| gone != group));
     for group in groups {
         let rows = check.read_rows(group, &groups_folder, files, databases)?;
         let last = views.as_ref().and_then(|views| check.compare(group, views, rows));

@@ -3,7 +3,7 @@
 use super::proposer::Proposer;
 use super::reads::Reads;
 use super::voter::{Fenced, Inner, OpenGroup};
-use super::voter_file::{self, LogPlan};
+use super::voter_file::{self, LogPlan, VoterFile};
 use crate::clock::NodeClock;
 use crate::log::LogId;
 use crate::log::handle::{GroupLog, LogConfig, NodeLog};
@@ -46,7 +46,8 @@ pub(super) async fn open_node(
 ) -> Result<(Arc<Inner>, BTreeSet<GroupId>), MetaError> {
     let env = config.env.clone();
     let opening = config.clone();
-    let (log, lost) = env.blocking(move || open_log(&opening)).await?;
+    let (log, voter) = env.blocking(move || open_log(&opening)).await?;
+    let (lost, absent) = voter.map(|voter| (voter.lost, BTreeMap::from_iter(voter.absent))).unwrap_or_default();
     let session = mix(config.seed ^ 0x5e55);
     let voter_registry = Arc::new(VoterRegistry::new(config.node, log.log_id, log.boot, session, log.floor.clone()));
     voter_registry.set_lost(lost);
@@ -73,6 +74,8 @@ pub(super) async fn open_node(
         log: tokio::sync::Mutex::new(Some(log)),
         groups: RwLock::default(),
         conditions: Mutex::default(),
+        absent: Mutex::new(absent),
+        transit: Mutex::default(),
         fenced,
         background: Mutex::default(),
         scrubbed: Mutex::new(super::repair::scrubbed::Scrubbed::new(tokio::time::Instant::now())),
@@ -85,21 +88,22 @@ pub(super) async fn open_node(
     if let Some(found) = inner.config.found.as_ref().map(|found| found.map.clone()) {
         groups.extend(found_groups(&found, inner.config.node).into_keys());
     }
+    groups.retain(|group| !inner.is_absent(*group));
     Ok((inner, groups))
 }
 
-/// Opens the log, or makes one. Returns the voters that are never heard again, too.
-fn open_log(config: &MetaConfig) -> Result<(NodeLog, Vec<NodeId>), MetaError> {
+/// Opens the log, or makes one. Returns the voter file of a log that was there, too.
+fn open_log(config: &MetaConfig) -> Result<(NodeLog, Option<VoterFile>), MetaError> {
     let files = config.env.files.as_ref();
     let folder = log_folder(config);
     let log_id = u128::from(mix(config.seed)) << 64 | u128::from(mix(config.seed ^ 0x1065));
     let plan = voter_file::plan(files, &config.folder, &folder, config.cluster, config.node, log_id)?;
     match plan {
-        LogPlan::Open { lost } => Ok((open_journal(config, None)?, lost)),
+        LogPlan::Open(voter) => Ok((open_journal(config, None)?, Some(voter))),
         LogPlan::Format(log_id) => {
             let log = open_journal(config, Some(log_id))?;
             voter_file::confirm(files, &config.folder)?;
-            Ok((log, Vec::new()))
+            Ok((log, None))
         }
     }
 }
@@ -131,6 +135,10 @@ pub(super) fn existing_groups(config: &MetaConfig) -> Result<BTreeSet<GroupId>, 
     groups_in(config.env.files.as_ref(), &groups_folder(config))
 }
 
+pub(super) fn has_folder(config: &MetaConfig, group: GroupId) -> bool {
+    existing_groups(config).is_ok_and(|groups| groups.contains(&group))
+}
+
 /// Returns the groups that have a folder.
 pub(super) fn groups_in(files: &dyn Files, folder: &Path) -> Result<BTreeSet<GroupId>, MetaError> {
     let names = files.list(folder).map_err(MetaError::io("list the groups"))?;
@@ -160,6 +168,9 @@ pub(super) async fn join(inner: &Arc<Inner>, group: GroupId) -> Result<Arc<OpenG
     let Some(log) = log.as_ref() else {
         return Err(MetaError::Stopped("the voter is stopping".into()));
     };
+    if inner.is_absent(group) {
+        return Err(MetaError::NoGroup(group));
+    }
     if inner.open_groups().len() >= GROUPS_MAX {
         return Err(MetaError::Invalid(format!("more than {GROUPS_MAX} groups")));
     }
@@ -213,20 +224,22 @@ async fn open_group(inner: &Arc<Inner>, group: GroupId, log: GroupLog) -> Result
     })
 }
 
-async fn open_database(inner: &Arc<Inner>, group: GroupId) -> Result<(PathBuf, Arc<Shard>, ShardMachine), MetaError> {
-    let config = &inner.config;
-    let folder = groups_folder(config).join(group.0.to_string());
-    let hook = (group == GROUP_SYSTEM).then(|| registry_hook(inner.voter_registry.clone()));
-    let (env, database, nursery) = (config.env.clone(), folder.clone(), inner.nursery.clone());
-    let opening = move || {
-        let parent = database.parent().map(Path::to_path_buf).unwrap_or_default();
-        env.files.create_folder(&parent).map_err(MetaError::io("make the groups' folder"))?;
-        let making = lock(&nursery.making);
-        env.files.create_folder(&database).map_err(MetaError::io("make a group's folder"))?;
-        drop(making);
-        Shard::open(group, env, database, hook).inspect(|(shard, _)| drop(shard.nursery.set(nursery)))
+/// Makes the folder of a group, where it has none.
+pub(super) async fn make_folder(inner: &Inner, group: GroupId) -> Result<PathBuf, MetaError> {
+    let (files, nursery) = (inner.config.env.files.clone(), inner.nursery.clone());
+    let make = move || {
+        let (folder, _making) = (nursery.groups.join(group.0.to_string()), lock(&nursery.making));
+        files.create_folder(&folder).map_err(MetaError::io("make a group's folder")).map(|()| folder)
     };
-    let (shard, machine) = config.env.blocking(opening).await?;
+    inner.config.env.blocking(make).await
+}
+
+async fn open_database(inner: &Arc<Inner>, group: GroupId) -> Result<(PathBuf, Arc<Shard>, ShardMachine), MetaError> {
+    let folder = make_folder(inner, group).await?;
+    let hook = (group == GROUP_SYSTEM).then(|| registry_hook(inner.voter_registry.clone()));
+    let (env, database, nursery) = (inner.config.env.clone(), folder.clone(), inner.nursery.clone());
+    let opening = move || Shard::open(group, env, database, hook).inspect(|(it, _)| drop(it.nursery.set(nursery)));
+    let (shard, machine) = inner.config.env.blocking(opening).await?;
     Ok((folder, shard, machine))
 }
 

@@ -45,15 +45,18 @@ const FLOOR_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Flushes and purges a replica, and keeps its time running where it leads, for as long as it lives.
 pub(super) async fn keep(group: RaftGroup, proposer: Arc<Proposer>, is_founder: bool) {
-    let mut flushed_at = Instant::now();
+    let (mut flushed_at, mut flushed_sets) = (Instant::now(), Vec::new());
     loop {
         tokio::time::sleep(KEEP_INTERVAL).await;
         // A recovery from one voter needs a map outside the log. A founder has the first one in a file.
         let shard = group.shard();
         let lacks_map = group.group == GROUP_SYSTEM && !is_founder && shard.flushed().is_none();
         let is_due = lacks_map && shard.reader().shards().is_ok_and(|shards| !shards.is_empty());
+        // It also goes by the sets in that map.
+        let sets = (group.group == GROUP_SYSTEM).then(|| shard.reader().sets().ok()).flatten().unwrap_or_default();
+        let is_due = is_due || (sets.len().max(flushed_sets.len()) > 1 && sets != flushed_sets);
         if group.keep(if is_due { Duration::MAX } else { flushed_at.elapsed() }).await {
-            flushed_at = Instant::now();
+            (flushed_at, flushed_sets) = (Instant::now(), sets);
         }
         // As in `tend`: no entry of its own for a damaged database.
         if group.shard().damage().is_none() {

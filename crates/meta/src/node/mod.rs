@@ -9,10 +9,12 @@ pub(crate) mod gc;
 mod groups;
 mod maintenance;
 mod proposer;
+mod questions;
 mod quotas;
 mod reads;
 pub(crate) mod repair;
 mod requests;
+mod sets;
 mod splits;
 pub mod survivor;
 mod voter;
@@ -88,6 +90,12 @@ impl MetaNode {
             let leaders = tokio::spawn(cluster::leaders::run(Arc::downgrade(&inner)));
             let children = tokio::spawn(splits::children::open(Arc::downgrade(&inner), to_open));
             lock(&inner.background).extend([leader, room, settling, quotas, leaders, children]);
+            lock(&inner.background).extend([
+                tokio::spawn(sets::run(Arc::downgrade(&inner))),
+                tokio::spawn(sets::replicas::run(Arc::downgrade(&inner))),
+                tokio::spawn(sets::balance::run(Arc::downgrade(&inner))),
+                tokio::spawn(quotas::ask_other_sets(Arc::downgrade(&inner))),
+            ]);
             lock(&inner.background).extend(scrub::start(&inner));
             Ok(MetaNode { inner })
         })
@@ -179,8 +187,12 @@ impl MetaNode {
                     splits::decide(&self.inner, Wire::decode(&header.body)?).await?;
                     Answer { body: Bytes::new(), payload: Vec::new() }
                 }
+                RaftCall::Ask => {
+                    let body = questions::answer(&self.inner, header.group, Wire::decode(&header.body)?).await?;
+                    Answer { body, payload: Vec::new() }
+                }
                 call => {
-                    let group = self.inner.group_for(header.group, call).await?;
+                    let group = self.inner.group_for(header.group, call, from).await?;
                     if let Some(time) = header.time.filter(|_| call == RaftCall::Append && !group.raft.is_leader()) {
                         clock.follow(header.group, time);
                     }
@@ -292,12 +304,23 @@ impl MetaNode {
 
 impl Inner {
     /// Returns the group that a message is for; one that this node is to join is opened.
-    async fn group_for(self: &Arc<Self>, group: GroupId, call: RaftCall) -> Result<Arc<OpenGroup>, Failure> {
+    async fn group_for(
+        self: &Arc<Self>,
+        group: GroupId,
+        call: RaftCall,
+        from: NodeId,
+    ) -> Result<Arc<OpenGroup>, Failure> {
         match self.group(group) {
             Ok(open) => Ok(open),
             Err(_) if lock(&self.conditions).get(&group).is_some_and(|condition| condition.is_closed) => {
                 self.check_closed(group)?;
                 self.group(group)
+            }
+            Err(_) if sets::replicas::needs_copy(self, group) => {
+                if matches!(call, RaftCall::Append | RaftCall::SnapshotBegin) {
+                    sets::replicas::begin_copy(self, group, from);
+                }
+                Err(Failure::new(FailureKind::Unavailable, format!("this node has no copy of {group}")))
             }
             Err(_) if splits::may_open(self, group, call) => {
                 // A task of its own: the caller's deadline must not end it halfway, with the database still locked.

@@ -1,12 +1,14 @@
 //! The task by which a shard's leader copies quotas, and the usage in other shards, into the shard's log.
 //! `state/bucket/quota_plan.rs` computes the commands.
 
+use super::questions::{self, Buckets, Question, Usage};
 use super::voter::Inner;
 use crate::mutex::lock;
 use futures_util::future::join_all;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{BucketCommand, Command, JobCommand, Mutation, Outcome};
 use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM, GroupId};
+use plinth_state::bucket::quota_plan::ToldUsage;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -14,6 +16,8 @@ use tokio::time::Instant;
 
 /// The pause between two rounds. It bounds by how much an account with buckets in several shards exceeds its quota.
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
+/// The pause between two questions to a shard of another set. It adds to that bound.
+const ASK_PAUSE: Duration = Duration::from_millis(500);
 /// After a round a voter rests at least so many times as long as it has read.
 const REST_FACTOR: u32 = 4;
 /// How long a command may take.
@@ -35,6 +39,33 @@ pub(super) async fn run(node: Weak<Inner>) {
     }
 }
 
+/// Asks the leaders of the shards that have no replica here for the usage that the plans need, for as long as the node lives.
+pub(super) async fn ask_other_sets(node: Weak<Inner>) {
+    loop {
+        tokio::time::sleep(ASK_PAUSE).await;
+        let Some(inner) = node.upgrade() else { return };
+        if inner.own_sets().len() < 2 {
+            continue;
+        }
+        // A plan may hold the lock for long.
+        let (inner, planner) = (&inner, Arc::clone(&inner.quotas));
+        let take = move || Ok(std::mem::take(&mut lock(&planner).wanted));
+        let Ok(wanted) = inner.wires.env.blocking(take).await else { continue };
+        let ask = |(group, ids): (GroupId, std::collections::BTreeSet<BucketId>)| async move {
+            let question = Question::Usage(Buckets { ids: ids.iter().copied().collect() });
+            let Usage { child, parts } = questions::ask(inner, group, question).await.ok()?;
+            Some((group, ToldUsage { child, parts: ids.into_iter().zip(parts).collect() }))
+        };
+        let (told, planner) = (join_all(wanted.into_iter().map(ask)).await, Arc::clone(&inner.quotas));
+        // A shard that does not answer takes no writes either, so its last answer holds.
+        let keep = move || {
+            lock(&planner).told.extend(told.into_iter().flatten());
+            Ok(())
+        };
+        drop(inner.wires.env.blocking(keep).await);
+    }
+}
+
 /// Puts a bucket that a mutation has opened under its quotas. It becomes visible only after that mutation's answer.
 pub(super) async fn cover_opened(inner: &Inner, mutation: &Mutation, outcome: &Outcome) -> Result<(), Failure> {
     let (Command::Bucket(BucketCommand::OpenAttempt(change)), Outcome::Done) = (&mutation.command, outcome) else {
@@ -51,6 +82,10 @@ async fn tell(inner: &Inner, shards: &[GroupId], bucket: Option<BucketId>) -> Re
         return Ok(Duration::ZERO);
     }
     let sound = inner.open_groups().into_iter().filter(|open| !open.is_fenced.load(Ordering::Acquire));
+    // The replica of a shard that has moved away gets no more entries.
+    let records = if inner.own_sets().len() > 1 { super::splits::own_shards(inner) } else { Vec::new() };
+    let has_left = |group| records.iter().any(|it| it.group == group && !it.hosts().any(|it| it == inner.config.node));
+    let sound = sound.filter(|open| shards.contains(&open.raft.group) || !has_left(open.raft.group));
     let replicas = sound.map(|open| (open.raft.group, open.raft.shard().reader())).collect();
     let (planner, began) = (Arc::clone(&inner.quotas), Instant::now());
     let plan = move || match bucket {

@@ -44,7 +44,9 @@ impl Inner {
         let marked = self.fit_audit(mutation);
         let mutation = marked.as_ref().unwrap_or(mutation);
         fences::check_condemned(self, mutation)?;
-        super::cluster::settling::check_end(self, mutation)?;
+        if let Command::Cluster(ClusterCommand::EndMoves(moves)) = mutation.command {
+            Box::pin(super::cluster::settling::check_end(self, moves)).await?;
+        }
         if plinth_state::grows(&mutation.command) {
             self.wires.room.check_growth(self.config.node, || group.raft.status().voters)?;
         }
@@ -116,7 +118,7 @@ impl Inner {
     }
 
     /// Returns a group that may be asked, once it has applied everything that was committed before the call.
-    async fn readable(&self, group: GroupId, deadline: Instant) -> Result<Arc<OpenGroup>, Failure> {
+    pub(super) async fn readable(&self, group: GroupId, deadline: Instant) -> Result<Arc<OpenGroup>, Failure> {
         let open = self.asked_group(group)?;
         if open.is_fenced.load(Ordering::Acquire) {
             return Err(replica_health::fenced());

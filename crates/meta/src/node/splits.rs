@@ -10,7 +10,9 @@ pub(super) mod children;
 pub(crate) mod load;
 mod wishes;
 
+use super::questions::{self, Middle, Question};
 use super::voter::{Inner, OpenGroup};
+use crate::mutex::lock;
 use crate::raft::message::RaftCall;
 use plinth_protocol::cluster::map::{Feature, ShardRecord};
 use plinth_protocol::cluster::ranges::{PlanSplit, ShardCommand, ShardRange, Split, SplitRequest, range_of};
@@ -28,10 +30,10 @@ const STEP_PAUSE: Duration = Duration::from_millis(10);
 /// For how long a new replica looks as often as if there were work: it may be elected, and its keys wait for the map.
 const YOUTH: Duration = Duration::from_secs(3);
 /// How long a command may take.
-const COMMAND_MAX: Duration = Duration::from_secs(10);
+pub(super) const COMMAND_MAX: Duration = Duration::from_secs(10);
 
 /// Returns the shards as this node's replica of the system group has them; none if it can't tell.
-fn own_shards(inner: &Inner) -> Vec<ShardRecord> {
+pub(super) fn own_shards(inner: &Inner) -> Vec<ShardRecord> {
     let system = inner.group(GROUP_SYSTEM).ok();
     system.and_then(|open| open.raft.shard().reader().shards().ok()).unwrap_or_default()
 }
@@ -44,13 +46,16 @@ pub(super) fn may_open(inner: &Inner, group: GroupId, call: RaftCall) -> bool {
     let is_data = matches!(call, RaftCall::Append | RaftCall::SnapshotBegin);
     let open = inner.open_groups();
     let ranges: Vec<ShardRange> = open.iter().filter_map(|it| it.raft.shard().reader().part().ok()?.range).collect();
-    if ranges.is_empty() {
+    if ranges.is_empty() && lock(&inner.absent).is_empty() {
         return is_data;
     }
     let start = own_shards(inner).into_iter().find_map(|shard| match shard.split {
         Some(split) if split.child == group => Some(split.at),
         _ => Some(shard.start).filter(|_| shard.group == group),
     });
+    if ranges.is_empty() && start.is_none() {
+        return is_data;
+    }
     let is_passed = start.is_some_and(|start| !ranges.iter().any(|range| range.contains(start.place())));
     is_passed && (is_data || matches!(call, RaftCall::Vote | RaftCall::PreVote))
 }
@@ -111,8 +116,8 @@ fn due_split(shards: &[ShardRecord], parent: GroupId, range: &ShardRange) -> Opt
     entered.chain(planned).filter(|split| range.splits_at(&split.at)).min_by_key(|split| split.child)
 }
 
-/// Has the leader of the system group decide a plan or enter a shard.
-async fn tell_system(inner: &Arc<Inner>, command: ShardCommand) -> Result<(), Failure> {
+/// Has the leader of the system group decide a step of a split or a move.
+pub(super) async fn tell_system(inner: &Arc<Inner>, command: ShardCommand) -> Result<(), Failure> {
     let leader = inner.group(GROUP_SYSTEM)?.raft.moment().leader;
     let node = leader.ok_or_else(|| Failure::new(FailureKind::Unavailable, "the system group has no leader"))?;
     if node == inner.config.node {
@@ -122,12 +127,14 @@ async fn tell_system(inner: &Arc<Inner>, command: ShardCommand) -> Result<(), Fa
     inner.wires.call(&peer, GROUP_SYSTEM, RaftCall::Shard, command.to_bytes(), Vec::new(), COMMAND_MAX).await.map(drop)
 }
 
-/// Commits a plan or enters a shard, as the leader of the system group.
+/// Commits a step of a split or a move, as the leader of the system group.
 pub(super) async fn decide(inner: &Inner, command: ShardCommand) -> Result<Outcome, Failure> {
-    // A new shard inherits its parent's members, so it must not appear while a voter is being added or removed.
+    // A new shard inherits its parent's members, and a move copies those of a set. So neither is planned while a
+    // voter is being added or removed.
     let busy =
         |_| Failure::new(FailureKind::Conflict, "a metadata node is being added or removed: try again afterwards");
-    let _alone = matches!(command, ShardCommand::Plan(_)).then(|| inner.voters.try_lock()).transpose().map_err(busy)?;
+    let is_plan = matches!(command, ShardCommand::Plan(_) | ShardCommand::PlanMove(_));
+    let _alone = is_plan.then(|| inner.voters.try_lock()).transpose().map_err(busy)?;
     match inner.command(GROUP_SYSTEM, command.into(), COMMAND_MAX).await? {
         Outcome::Refused(refusal) if refusal.kind == RefusalKind::NoSuchBucket => {
             Err(Failure::new(FailureKind::NotFound, refusal.text))
@@ -147,7 +154,10 @@ pub(super) async fn plan(inner: &Arc<Inner>, request: SplitRequest) -> Result<Bo
             let range = range_of(&map.shards, group).ok_or_else(absent)?;
             let text =
                 format!("{group} has too few keys to be halved, or one atomic bucket. Name a place: --bucket, --key");
-            let middle = wishes::middle(inner, &*inner.group(group)?, range).await?;
+            let middle = match map.sets.is_empty() {
+                true => wishes::middle(inner, &*inner.group(group)?, range).await?,
+                false => questions::ask::<Middle>(inner, group, Question::Middle(range)).await?.at,
+            };
             middle.ok_or_else(|| Failure::new(FailureKind::Conflict, text))?
         }
     };

@@ -5,6 +5,9 @@
 //! voter elects itself, and its whole log is committed. So openraft sees nothing unusual: a log that ends with a
 //! membership change.
 //!
+//! Among several sets a recovery concerns the voter's own. The others may hold entries that it lacks: as learners of the system
+//! group, or by a move. So the terms skip ahead, and so does the system group's log, which sends its learners a snapshot.
+//!
 //! Old voters may come back, and two of three are a majority. They must be refused even before the entries are applied,
 //! so the voter file lists them. The file is written before the first log changes, with a flag that a recovery is under
 //! way, and again after the last. In between the voter does not start, and the command can be repeated.
@@ -14,6 +17,7 @@ use super::voter_file::{self, VoterFile};
 use crate::log::LogId;
 use crate::log::handle::{GroupLog, NodeLog};
 use crate::log::record::{EntryKind, LogEntry, VoteWords};
+use crate::raft::child::Nursery;
 use crate::raft::machine::Shard;
 use crate::raft::words::{MembershipWords, StoredMembershipWords};
 use crate::voter_registry::VoterRegistry;
@@ -21,10 +25,13 @@ use crate::{MetaConfig, MetaError};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use plinth_protocol::cluster::map::ClusterMap;
+use plinth_protocol::cluster::map::ShardRecord;
+use plinth_protocol::cluster::ranges::ShardCommand;
+use plinth_protocol::cluster::sets::FIRST_SET;
 use plinth_protocol::meta::{ClusterCommand, Command, Mutation, Query, Recovery, Reply};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{GROUP_SYSTEM, GroupId, HybridTime, NodeId, RequestId, Role};
-use plinth_state::machine::log_entry::{BatchBuilder, encode_mutation};
+use plinth_state::machine::log_entry::{BatchBuilder, decode_batch, encode_mutation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,6 +39,9 @@ use tokio::sync::oneshot;
 
 /// How long a group's last entries may take to become durable: a log without room keeps them waiting.
 const APPEND_TIME_MAX: Duration = Duration::from_secs(30);
+/// Terms and entries that the lost voters may have reached beyond this log.
+const TERMS_SKIPPED: u64 = 1_000_000;
+const ENTRIES_SKIPPED: u64 = 1_000_000_000;
 
 /// What a voter holds that may be all that is left of a cluster's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,7 +50,9 @@ pub struct Survivor {
     pub cluster: String,
     /// The voter's name.
     pub name: String,
-    /// Its groups.
+    /// Its set, if the cluster has several.
+    pub set: Option<u32>,
+    /// The groups that go on from it.
     pub groups: Vec<HeldGroup>,
     /// The other voters and learners.
     pub others: Vec<OtherVoter>,
@@ -123,41 +135,65 @@ async fn survey(config: &MetaConfig, voter: &VoterFile, log: &NodeLog) -> Result
     let mut known = existing_groups(config)?;
     known.extend(log.known_groups());
     let map = system_map(config, log).await?;
-    // A shard whose split has not reached this voter is split off again after the recovery.
-    let needed = || map.shards.iter().filter(|shard| shard.parent.is_none() || known.contains(&shard.group));
-    let shards: Vec<GroupId> = needed().map(|shard| shard.group).collect();
-    let named = std::iter::once(GROUP_SYSTEM).chain(shards.iter().copied());
+    let own = map.set_of(config.node).unwrap_or(FIRST_SET);
+    let is_foreign = |group: &GroupId| match map.shards.iter().find(|shard| shard.group == *group) {
+        Some(shard) => !shard.concerns(own),
+        None => *group == GROUP_SYSTEM && own != FIRST_SET,
+    };
+    known.retain(|group| !is_foreign(group) && voter.absent.iter().all(|(absent, _)| absent != group));
+    let shards = needed_groups(&map, own, voter, &known);
+    let named = shards.iter().copied();
     if let Some(missing) = { named }.find(|group| !known.contains(group)) {
         let text = format!("this node has nothing of {missing}: recover from another one. Nothing was changed");
         return Err(MetaError::Refused(text));
     }
     let (mut held, mut members) = (Vec::new(), BTreeMap::new());
     for group in known {
-        if let Some((group, membership)) = survey_group(config, group, &log.group(group)).await? {
+        // A move may have taken a shard away, or not have brought it yet.
+        if let Some((group, membership)) = survey_group(config, group, &log.group(group)).await?
+            && (map.sets.is_empty() || group.group == GROUP_SYSTEM || group.voters.contains(&config.node))
+        {
             held.push(group);
             members.extend(membership.nodes);
         }
     }
     // A learner that has only just joined has a folder and nothing in it.
-    if let Some(missing) =
-        shards.into_iter().chain([GROUP_SYSTEM]).find(|group| held.iter().all(|held| held.group != *group))
-    {
+    if let Some(missing) = shards.into_iter().find(|group| held.iter().all(|held| held.group != *group)) {
         let text = format!("this node holds nothing of {missing} yet: recover from another one. Nothing was changed");
         return Err(MetaError::Refused(text));
     }
     let is_alone = !voter.is_recovering && held.iter().all(|group| group.voters == [config.node]);
-    let unheard = voter.lost.iter().chain(&map.voters).filter(|node| !is_alone && !members.contains_key(node));
+    let nodes =
+        map.all_sets().into_iter().filter(|set| set.number == own).flat_map(|set| set.nodes).collect::<Vec<_>>();
+    let unheard = voter.lost.iter().chain(&nodes).filter(|node| !is_alone && !members.contains_key(node));
     let unheard: Vec<NodeId> = unheard.copied().collect();
     members.extend(unheard.into_iter().map(|node| (node, String::new())));
-    members.remove(&config.node);
+    members.retain(|node, _| *node != config.node && map.set_of(*node).is_none_or(|set| set == own));
     Ok(Survivor {
         name: map.node(config.node).map_or_else(|| config.node.to_string(), |record| record.name.clone()),
+        set: Some(own).filter(|_| !map.sets.is_empty()),
         groups: held,
         others: members.into_iter().map(|(node, address)| other_voter(&map, node, address)).collect(),
         is_alone,
         is_interrupted: voter.is_recovering,
         cluster: map.name,
     })
+}
+
+/// Returns the groups without which a set can't go on from a voter.
+fn needed_groups(map: &ClusterMap, set: u32, voter: &VoterFile, known: &BTreeSet<GroupId>) -> Vec<GroupId> {
+    let stays = |shard: &&ShardRecord| {
+        // The map may be older than a replica's departure.
+        let has_left = voter.absent.iter().any(|(group, floor)| *group == shard.group && *floor > 0);
+        shard.set() == set && shard.destination() == set && (shard.moving.is_some() || !has_left)
+    };
+    // A shard whose split has not reached this voter is split off again after the recovery, from a parent that is here.
+    let is_made_again = |shard: &ShardRecord| {
+        let parent = map.shards.iter().find(|parent| Some(parent.group) == shard.parent);
+        !known.contains(&shard.group) && parent.is_some_and(|parent| parent.set() == set)
+    };
+    let shards = map.shards.iter().filter(stays).filter(|shard| !is_made_again(shard)).map(|shard| shard.group);
+    (set == FIRST_SET).then_some(GROUP_SYSTEM).into_iter().chain(shards).collect()
 }
 
 fn other_voter(map: &ClusterMap, node: NodeId, address: String) -> OtherVoter {
@@ -241,12 +277,55 @@ async fn go_on_alone(
     let lost: Vec<NodeId> = found.others.iter().map(|other| other.node).collect();
     let begun = VoterFile { lost: lost.clone(), is_recovering: true, ..voter };
     rewrite(config, begun.clone()).await?;
-    let recovery = Recovery { node: config.node, lost, at_ms: (config.env.clock)() };
-    for held in &found.groups {
-        go_on_in_group(config, held.group, &log.group(held.group), &recovery).await?;
+    // A new shard inherits the voters from before the recovery, so the splits in the logs come first.
+    let (mut found, mut applied) = (found, BTreeSet::from([GROUP_SYSTEM]));
+    while let Some(group) = found.groups.iter().map(|held| held.group).find(|group| !applied.contains(group)) {
+        applied.insert(group);
+        let entries = unapplied(config, group, &log.group(group)).await?;
+        if entries.iter().any(is_split) {
+            apply(config, group, entries).await?;
+            found.groups = survey(config, &begun, log).await?.groups;
+        }
+    }
+    let shards = found.groups.iter().map(|held| held.group).filter(|it| *it != GROUP_SYSTEM && found.set.is_some());
+    let recovery = Recovery { node: config.node, lost, at_ms: (config.env.clock)(), groups: shards.collect() };
+    for group in found.groups.iter().map(|held| held.group) {
+        let last = go_on_in_group(config, group, &log.group(group), &recovery, found.set.is_some()).await?;
+        if group == GROUP_SYSTEM && found.set.is_some() {
+            let mut entries = unapplied(config, group, &log.group(group)).await?;
+            let id = LogId { index: last.index + ENTRIES_SKIPPED, ..last };
+            entries.push(LogEntry { id, kind: EntryKind::Blank, payload: Bytes::new() });
+            apply(config, group, entries).await?;
+        }
     }
     rewrite(config, VoterFile { is_recovering: false, ..begun }).await?;
     Ok(found)
+}
+
+/// Returns the entries of a group's log that its rows lack.
+async fn unapplied(config: &MetaConfig, group: GroupId, log: &GroupLog) -> Result<Vec<LogEntry>, MetaError> {
+    let rows = open_rows(config, group).await?;
+    reconcile(log, &rows).await?;
+    let first = rows.flushed().map_or(0, |flushed| flushed.index + 1);
+    config.env.drop_away(rows).await?;
+    log.read(first..log.with_view(|view| view.next_index()), usize::MAX).await
+}
+
+fn is_split(entry: &LogEntry) -> bool {
+    let splits = |mutation: &Mutation| matches!(mutation.command, Command::Shard(ShardCommand::Split(_)));
+    entry.kind == EntryKind::Batch && decode_batch(&entry.payload).is_ok_and(|(_, batch)| batch.iter().any(splits))
+}
+
+/// Applies entries to a group's rows, durably.
+async fn apply(config: &MetaConfig, group: GroupId, entries: Vec<LogEntry>) -> Result<(), MetaError> {
+    let (env, groups) = (config.env.clone(), groups_folder(config));
+    let folder = groups.join(group.0.to_string());
+    let (rows, mut machine) = config.env.blocking(move || Shard::open(group, env, folder, None)).await?;
+    let made = tokio::sync::mpsc::unbounded_channel().0;
+    drop(rows.nursery.set(Arc::new(Nursery { groups, making: Default::default(), made })));
+    machine.apply_offline(entries).await?;
+    config.env.drop_away(machine).await?;
+    config.env.blocking(move || rows.flush().map(drop)).await
 }
 
 async fn rewrite(config: &MetaConfig, voter: VoterFile) -> Result<(), MetaError> {
@@ -255,24 +334,29 @@ async fn rewrite(config: &MetaConfig, voter: VoterFile) -> Result<(), MetaError>
 }
 
 /// Ends a group's log with a membership of this voter alone and with the recovery, as a leader of a later term would.
+/// Returns the last entry.
 async fn go_on_in_group(
     config: &MetaConfig,
     group: GroupId,
     log: &GroupLog,
     recovery: &Recovery,
-) -> Result<(), MetaError> {
+    has_sets: bool,
+) -> Result<LogId, MetaError> {
     let node = config.node;
     let rows = open_rows(config, group).await?;
     reconcile(log, &rows).await?;
-    let address = membership(log, &rows).await?.nodes.remove(&node).unwrap_or_default();
+    let mut nodes = membership(log, &rows).await?.nodes;
+    // The nodes of other sets stay learners of the system group.
+    nodes.retain(|other, _| *other == node || (group == GROUP_SYSTEM && !recovery.lost.contains(other)));
+    nodes.entry(node).or_default();
     let time = log.time().max(rows.time()).next();
     config.env.drop_away(rows).await?;
     let (voted, last, next) = log.with_view(|view| {
         (view.vote.as_ref().map_or(0, |vote| vote.term), view.last().map_or(0, |last| last.term), view.next_index())
     });
-    let term = voted.max(last) + 1;
+    let term = voted.max(last) + if has_sets { TERMS_SKIPPED } else { 1 };
     log.save_vote(VoteWords { term, node, committed: true }).await?;
-    let alone = MembershipWords { configs: vec![vec![node]], nodes: BTreeMap::from([(node, address)]) };
+    let alone = MembershipWords { configs: vec![vec![node]], nodes };
     let entry = |index, kind, payload| LogEntry { id: LogId { term, leader: node, index }, kind, payload };
     let entries = vec![
         entry(next, EntryKind::Membership, alone.to_bytes()),
@@ -282,7 +366,9 @@ async fn go_on_in_group(
     log.append(entries, Box::new(move |result| drop(done.send(result)))).await?;
     let stopped = |why: &str| MetaError::Stopped(format!("the log of {group} can't be written: {why}"));
     match tokio::time::timeout(APPEND_TIME_MAX, durable).await {
-        Ok(Ok(result)) => result.map_err(|reason| stopped(&reason)),
+        Ok(Ok(result)) => {
+            result.map(|()| LogId { term, leader: node, index: next + 1 }).map_err(|reason| stopped(&reason))
+        }
         Ok(Err(_)) => Err(stopped("its thread has ended")),
         Err(_) => Err(stopped("it has no room")),
     }

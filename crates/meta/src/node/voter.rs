@@ -5,11 +5,14 @@ use super::proposer::Proposer;
 use super::reads::Reads;
 use super::repair::scrubbed::Scrubbed;
 use crate::log::handle::NodeLog;
+use crate::mutex::lock;
+use crate::raft::fetch::Progress;
 use crate::raft::group::RaftGroup;
 use crate::raft::network::Wires;
 use crate::voter_registry::VoterRegistry;
 use crate::{MetaConfig, MetaError};
-use plinth_protocol::{Failure, GroupId};
+use plinth_protocol::cluster::sets::MetaSet;
+use plinth_protocol::{Failure, GROUP_SYSTEM, GroupId};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, RwLock};
@@ -37,6 +40,9 @@ pub(crate) struct Inner {
     pub(super) groups: RwLock<BTreeMap<GroupId, Arc<OpenGroup>>>,
     /// Replicas that are being brought back.
     pub(super) conditions: Mutex<BTreeMap<GroupId, Condition>>,
+    /// Shards that must not be opened without a new copy of their rows (`sets/replicas.rs`).
+    pub(super) absent: Mutex<BTreeMap<GroupId, u64>>,
+    pub(super) transit: Mutex<BTreeMap<GroupId, Transit>>,
     /// Takes fenced replicas to `recovery`. Each open one goes once, so no more wait than there are groups.
     pub(super) fenced: UnboundedSender<Fenced>,
     pub(super) nursery: Arc<crate::raft::child::Nursery>,
@@ -62,6 +68,12 @@ pub(crate) struct Condition {
     pub(crate) is_closed: bool,
 }
 
+/// What is being done with the replica of a shard that moves.
+pub(crate) enum Transit {
+    Arriving(Arc<Progress>),
+    Leaving,
+}
+
 /// A replica that answers no reads until it has been brought back, and why.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Fenced {
@@ -76,6 +88,32 @@ impl Inner {
     pub(crate) fn group(&self, group: GroupId) -> Result<Arc<OpenGroup>, Failure> {
         let groups = self.groups.read().unwrap_or_else(|e| e.into_inner());
         groups.get(&group).cloned().ok_or_else(|| MetaError::NoGroup(group).into())
+    }
+
+    /// Closes a replica as it is.
+    pub(crate) async fn close(&self, group: GroupId) {
+        let open = self.groups.write().unwrap_or_else(|e| e.into_inner()).remove(&group);
+        if let Some(open) = open {
+            open.raft.end().await;
+            open.tasks.iter().for_each(JoinHandle::abort);
+        }
+    }
+
+    /// Returns whether a shard must not be opened.
+    pub(crate) fn is_absent(&self, group: GroupId) -> bool {
+        lock(&self.absent).contains_key(&group)
+    }
+
+    /// Claims a replica; returns false if it is in transit already.
+    pub(crate) fn begin_transit(&self, group: GroupId, transit: Transit) -> bool {
+        let mut all = lock(&self.transit);
+        !all.contains_key(&group) && all.insert(group, transit).is_none()
+    }
+
+    /// Returns all sets as this node's replica of the system group has them; none if it can't tell.
+    pub(crate) fn own_sets(&self) -> Vec<MetaSet> {
+        let system = self.group(GROUP_SYSTEM).ok();
+        system.and_then(|open| open.raft.shard().reader().sets().ok()).unwrap_or_default()
     }
 
     /// Returns all open groups.

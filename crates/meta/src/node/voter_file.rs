@@ -7,6 +7,7 @@
 //! | 3   | log id (16 bytes, little-endian), drawn at random |
 //! | 4   | voters that a recovery has given up               |
 //! | 5   | whether a recovery is under way                   |
+//! | 6   | absent shards, each with an entry's number        |
 //!
 //! It is written as `voter.new` before the log is formatted and renamed to `voter` after: a crash in
 //! between leaves a log that was never used, which is made again. A folder with a `voter` file but
@@ -17,7 +18,7 @@
 
 use crate::MetaError;
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{ClusterId, NodeId, record};
+use plinth_protocol::{ClusterId, GroupId, NodeId, record};
 use plinth_state::store::file_system::Files;
 use std::path::Path;
 
@@ -36,16 +37,15 @@ record! {
         4 => lost: Vec<NodeId>,
         /// A recovery has begun and not ended.
         5 => is_recovering: bool,
+        /// Shards that have moved away or are being copied, each with the entry that a copy must have reached.
+        6 -> absent: Vec<(GroupId, u64)>,
     }
 }
 
 /// What is to be done with the log.
 pub(crate) enum LogPlan {
-    /// It exists; these voters are never heard again.
-    Open {
-        /// Those that a recovery has given up.
-        lost: Vec<NodeId>,
-    },
+    /// It exists, and is this voter's.
+    Open(VoterFile),
     /// It is to be formatted under this id.
     Format(u128),
 }
@@ -103,7 +103,7 @@ pub(crate) fn plan(
             let text = "a recovery of this voter was interrupted: repeat `plinth raft recover` with --confirm";
             return Err(MetaError::Stopped(text.into()));
         }
-        return Ok(LogPlan::Open { lost: voter.lost });
+        return Ok(LogPlan::Open(voter));
     }
     let has_log = !files.list(log_folder).map_err(io)?.is_empty();
     let begun = files.read(&folder.join(VOTER_NEW)).map_err(io)?.is_some();
@@ -112,7 +112,7 @@ pub(crate) fn plan(
         return Err(MetaError::Damaged { node, reason });
     }
     files.remove(log_folder).map_err(io)?;
-    let voter = VoterFile { cluster, node, log: log_id, lost: Vec::new(), is_recovering: false };
+    let voter = VoterFile { cluster, node, log: log_id, lost: Vec::new(), is_recovering: false, absent: Vec::new() };
     let path = folder.join(VOTER_NEW);
     files.write_at(&path, 0, &voter.to_wire()).map_err(io)?;
     files.sync_file(&path).map_err(io)?;
@@ -146,10 +146,15 @@ mod tests {
     fn voter_file_is_that_of_the_golden_file() {
         let recovered = VoterFile { lost: vec![NodeId(1), NodeId(3)], is_recovering: true, ..voter() };
         assert_golden("meta_voter_file.hex", &[line("voter", &voter()), line("voter-in-recovery", &recovered)]);
+        let absent = vec![(GroupId(1), 0), (GroupId(300), 70_000)];
+        assert_golden(
+            "meta_voter_file_absent.hex",
+            &[line("voter-with-absent-shards", &VoterFile { absent, ..voter() })],
+        );
     }
 
     fn voter() -> VoterFile {
-        VoterFile { cluster: CLUSTER, node: NODE, log: 0x22, lost: vec![], is_recovering: false }
+        VoterFile { cluster: CLUSTER, node: NODE, log: 0x22, lost: vec![], is_recovering: false, absent: Vec::new() }
     }
 
     #[test]
@@ -172,8 +177,10 @@ mod tests {
                 let fate = |at: usize| if bits >> at & 1 == 1 { Fate::Kept } else { Fate::Lost };
                 let crashed = moment.crash(&(0..moment.pending()).map(fate).collect::<Vec<_>>());
                 match look(&crashed) {
-                    Ok(LogPlan::Open { lost }) if lost.is_empty() => assert_eq!(moment.mark, 0, "begun and forgotten"),
-                    Ok(LogPlan::Open { lost }) => {
+                    Ok(LogPlan::Open(VoterFile { lost, .. })) if lost.is_empty() => {
+                        assert_eq!(moment.mark, 0, "begun and forgotten")
+                    }
+                    Ok(LogPlan::Open(VoterFile { lost, .. })) => {
                         ended += 1;
                         assert_eq!(lost, [NodeId(1)]);
                         assert!(moment.mark > 0, "it has not ended");

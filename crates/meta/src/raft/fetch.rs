@@ -1,4 +1,4 @@
-//! Fetches a copy of a peer's database at a replica's own request, to replace a damaged database.
+//! Fetches a copy of a peer's database at a replica's own request, to replace a damaged database or for a move.
 //!
 //! The peer makes a checkpoint and keeps it while pieces of it are requested. Before the copy is used, the requester
 //! checks sizes, the transport checks each piece, and RocksDB checks every file against the checksum in its manifest.
@@ -19,6 +19,7 @@ use plinth_state::Fault;
 use plinth_transport::Peer;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -105,12 +106,36 @@ impl Giver {
     }
 }
 
+/// How far a copy is, and how fast it may go.
+pub(crate) struct Progress {
+    pub(crate) bytes: AtomicU64,
+    pub(crate) total_bytes: AtomicU64,
+    /// 0 for no bound.
+    bytes_per_s: u64,
+}
+
+impl Progress {
+    pub(crate) fn new(bytes_per_s: u64) -> Self {
+        Progress { bytes: AtomicU64::new(0), total_bytes: AtomicU64::new(0), bytes_per_s }
+    }
+
+    /// Counts bytes that have come, and waits until a copy that began then is no faster than its bound.
+    async fn add(&self, bytes: u64, began: Instant) {
+        let bytes = self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        if let Some(due_ms) = bytes.saturating_mul(1000).checked_div(self.bytes_per_s) {
+            tokio::time::sleep_until(began + Duration::from_millis(due_ms)).await;
+        }
+    }
+}
+
 /// Takes a peer's rows, for a replica that may be closed.
 pub(crate) struct Taker {
     pub(crate) wires: Arc<Wires>,
     pub(crate) group: GroupId,
     /// The folder of the group's databases.
     pub(crate) folder: PathBuf,
+    /// Absent for a repair, which is not slowed down.
+    pub(crate) progress: Option<Arc<Progress>>,
 }
 
 impl Taker {
@@ -147,7 +172,12 @@ impl Taker {
         let mut pieces = stream::iter(wanted.collect::<Vec<_>>())
             .map(|piece| async move { Ok::<_, Failure>((self.fetch_piece(peer, &piece).await?, piece)) })
             .buffered(PIECES_IN_FLIGHT);
+        let (began, total_bytes) = (Instant::now(), offer.files.iter().map(|file| file.size_bytes).sum());
         while let Some((bytes, piece)) = pieces.try_next().await? {
+            if let Some(progress) = &self.progress {
+                progress.total_bytes.store(total_bytes, Ordering::Relaxed);
+                progress.add(bytes.len() as u64, began).await;
+            }
             let taken = self.wires.env.blocking(move || {
                 incoming.take(&piece.name, piece.offset, bytes)?;
                 Ok(incoming)

@@ -1,6 +1,8 @@
 //! `RaftGroup`: one running replica of a Raft group, with its log, state machine and peers. It hides openraft's types
 //! from the rest of the crate.
 
+mod members;
+
 use super::fetch::{Giver, Taker};
 use super::log_store::LogStore;
 use super::machine::{Shard, ShardMachine, SnapshotFolder};
@@ -404,7 +406,7 @@ impl RaftGroup {
     /// Fetches a peer's rows into a folder beside the database, durable and verified on return.
     pub(crate) async fn fetch(&self, peer: NodeId) -> Result<(SnapshotMeta, SnapshotFolder), Failure> {
         let address = self.wires.voter_registry.address(peer).unwrap_or_default();
-        let taker = Taker { wires: self.wires.clone(), group: self.group, folder: self.folder.clone() };
+        let taker = Taker { wires: self.wires.clone(), group: self.group, folder: self.folder.clone(), progress: None };
         let (meta, folder) = taker.fetch(peer, address).await?;
         Ok((meta, SnapshotFolder::Files(folder)))
     }
@@ -450,7 +452,9 @@ impl RaftGroup {
                 let end: FetchBegin = open(body)?;
                 self.giver.drop_offer(Some(end.transfer)).await.map(|()| nothing())
             }
-            RaftCall::Reach | RaftCall::Shard => Err(Failure::new(FailureKind::Invalid, "this call is for no group")),
+            RaftCall::Reach | RaftCall::Shard | RaftCall::Ask => {
+                Err(Failure::new(FailureKind::Invalid, "this call is for no group"))
+            }
         };
         Ok(Answer { body: body?, payload: Vec::new() })
     }

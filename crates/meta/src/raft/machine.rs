@@ -365,6 +365,13 @@ impl ShardMachine {
         self.machine().unwrap().apply_blank(position_of(id)).unwrap();
     }
 
+    /// Applies entries without Raft, for a recovery.
+    pub(crate) async fn apply_offline(&mut self, entries: Vec<crate::log::record::LogEntry>) -> Result<(), MetaError> {
+        let steps = entries.into_iter().map(|entry| Ok(step_of((super::words::from_log_entry(entry)?, None))));
+        let steps = steps.collect::<Result<_, MetaError>>()?;
+        self.take_turn(steps).await.map_err(|error| MetaError::Stopped(error.to_string()))
+    }
+
     /// Applies a run of entries: a few small ones here, the others on the replica's own thread.
     async fn take_turn(&mut self, mut steps: Vec<Step>) -> Result<(), io::Error> {
         if steps.len() <= ENTRIES_HERE_MAX {
@@ -424,6 +431,7 @@ fn changes_registry(mutation: &Mutation) -> bool {
                 | Command::Cluster(ClusterCommand::RecordVoter(_))
                 | Command::Cluster(ClusterCommand::SetVoters(_))
                 | Command::Cluster(ClusterCommand::Recover(_))
+                | Command::Shard(plinth_protocol::cluster::ranges::ShardCommand::RecoverSet(_))
         )
 }
 
@@ -604,6 +612,8 @@ mod tests {
                 voters: vec![NodeId(1)],
                 parent: None,
                 split: None,
+                set: None,
+                moving: None,
             },
         }));
         let mutation = mutation(command);

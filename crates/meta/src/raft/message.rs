@@ -61,8 +61,10 @@ numbered! {
         FetchPiece = 21,
         /// [`FetchBegin`] → nothing: the checkpoint may go.
         FetchEnd = 22,
-        /// A `ShardCommand` for the system group → nothing: a shard's leader asks for a split, or has its new shard entered.
+        /// A `ShardCommand` for the system group → nothing: a shard's leader asks for a split, or tells of a step that is done.
         Shard = 30,
+        /// A `Question` for the group's leader → its answer.
+        Ask = 31,
     }
 }
 

@@ -162,7 +162,15 @@ impl Cluster {
             nodes: voters.iter().copied().map(record).collect(),
             disks: vec![],
             pgs: vec![],
-            shards: vec![ShardRecord { group: SHARD, start, voters: voters.clone(), parent: None, split: None }],
+            shards: vec![ShardRecord {
+                group: SHARD,
+                start,
+                voters: voters.clone(),
+                parent: None,
+                split: None,
+                set: None,
+                moving: None,
+            }],
             code: Code::new(1, 2),
             fragment_bytes_max: 1 << 20,
             name: "test".into(),
@@ -174,6 +182,7 @@ impl Cluster {
             guards_replicas: false,
             security: None,
             pools: None,
+            sets: Vec::new(),
         };
         Cluster {
             network: LocalNetwork::new(),

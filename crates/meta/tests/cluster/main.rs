@@ -15,6 +15,7 @@ mod majority_lost;
 mod reads;
 mod retention;
 mod room;
+mod sets;
 mod virtual_time;
 
 use harness::*;

@@ -238,7 +238,15 @@ fn founding() -> Founding {
         nodes: vec![node],
         disks: vec![],
         pgs: vec![],
-        shards: vec![ShardRecord { group: SHARD, start, voters: vec![NodeId(1)], parent: None, split: None }],
+        shards: vec![ShardRecord {
+            group: SHARD,
+            start,
+            voters: vec![NodeId(1)],
+            parent: None,
+            split: None,
+            set: None,
+            moving: None,
+        }],
         code: Code::new(1, 0),
         fragment_bytes_max: 1 << 20,
         name: "test".into(),
@@ -250,6 +258,7 @@ fn founding() -> Founding {
         guards_replicas: false,
         security: None,
         pools: None,
+        sets: Vec::new(),
     };
     Founding { map, keys: vec![] }
 }

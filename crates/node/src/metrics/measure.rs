@@ -605,7 +605,7 @@ impl PartMeasures {
             if let Some((_, reason)) = report.refused_by.first() {
                 let text =
                     format!("the other voters refuse this one, which must not vote again under its id: {reason}");
-                let votes = self.client().is_none_or(|client| client.map().voters.contains(&self.node));
+                let votes = self.client().is_none_or(|client| client.map().set_of(self.node).is_some());
                 let remedy = match votes {
                     true => format!("plinth raft remove {name} && plinth cluster token create --roles meta"),
                     // That has been done already.

@@ -227,7 +227,7 @@ impl Overview {
                 "How long expiry waits since a jump of time that nobody has confirmed.",
                 one(status.expiry_held_ms / 1000),
             ),
-            gauge("plinth_shards", "Object shards, by whether they are being split.", self.shard_states(map)),
+            gauge("plinth_shards", "Object shards, by whether they are being split or moved.", self.shard_states(map)),
             gauge(
                 "plinth_shard_objects_max",
                 "Objects of the largest shard.",
@@ -248,8 +248,10 @@ impl Overview {
     fn shard_states(&self, map: &ClusterMap) -> Vec<(Vec<(&'static str, String)>, f64)> {
         let splitting = map.shards.iter().filter(|shard| shard.split.is_some()).count();
         let trimming = self.shards.iter().filter(|shard| shard.trimmed.is_some()).count();
+        let moving = map.shards.iter().filter(|shard| shard.moving.is_some()).count();
         let counts = [
-            ("settled", map.shards.len().saturating_sub(splitting + trimming)),
+            ("settled", map.shards.len().saturating_sub(splitting + trimming + moving)),
+            ("moving", moving),
             ("splitting", splitting),
             ("trimming", trimming),
         ];

@@ -74,6 +74,7 @@ pub fn map(disks: Vec<DiskRecord>) -> ClusterMap {
         guards_replicas: false,
         security: None,
         pools: None,
+        sets: Vec::new(),
     }
 }
 

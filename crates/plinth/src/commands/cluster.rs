@@ -6,10 +6,10 @@ use crate::prepare::PrepareArgs;
 use plinth_admin::cluster::requests::{
     AddDisk, AddToPool, AddVoter, ApplyLayout, CheckStop, CheckUpgrade, ConfirmClock, CordonNode, CorruptDisk,
     CreatePool, CreateToken, DenyNode, Drain, FinalizeUpgrade, ListCertificates, ListDisks, ListNodes, ListPlans,
-    ListPools, ListShards, ListTokens, LocateDisk, MapClass, PauseUpgrade, PlanLayout, RemoveNode, RemovePool,
-    RemoveVoter, ReplaceDisk, RetireDisk, ReturnDisk, RevokeCertificate, RevokeToken, ShowDisk, ShowLayout, ShowNode,
-    ShowPlacement, ShowRaft, ShowUpgrade, SplitShard, StartNode, StartUpgrade, StopNode, UncordonNode, UndenyNode,
-    UnmapClass, WipeDisk,
+    ListPools, ListShards, ListTokens, LocateDisk, MapClass, MoveShard, PauseUpgrade, PlanLayout, RemoveNode,
+    RemovePool, RemoveVoter, ReplaceDisk, RetireDisk, ReturnDisk, RevokeCertificate, RevokeToken, ShowDisk, ShowLayout,
+    ShowNode, ShowPlacement, ShowRaft, ShowUpgrade, SplitShard, StartNode, StartUpgrade, StopNode, UncordonNode,
+    UndenyNode, UnmapClass, WipeDisk,
 };
 
 commands! {
@@ -122,10 +122,12 @@ commands! {
 
     /// Shard commands.
     pub enum ShardCommand {
-        /// Lists the object shards with their ranges, leaders and sizes, and how far their splits and indexes are.
+        /// Lists the object shards with their ranges, leaders, sets and sizes, and how far their splits, moves and indexes are.
         List(ListShards),
         /// Splits a shard in two while it serves. Shards split by themselves as they grow; a split can't be undone.
         Split(SplitShard),
+        /// Moves a shard to another set of metadata nodes while it serves. Shards also move by themselves, to even out the sets.
+        Move(MoveShard),
     }
 
     /// Pool commands.
@@ -171,7 +173,7 @@ commands! {
     pub enum RaftCommand {
         /// Shows every group as every metadata node sees it.
         Status(ShowRaft),
-        /// Makes a registered metadata node a voter of every group: learner first.
+        /// Makes a registered metadata node a voter of every group of a set: learner first.
         Add(AddVoter),
         /// Takes a voter out of every group.
         Remove(RemoveVoter),

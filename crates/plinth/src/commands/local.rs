@@ -91,9 +91,9 @@ pub struct CollectOffline {
 /// The options of `plinth census compare`.
 #[derive(Debug, Args)]
 pub struct CompareCensusFiles {
-    /// What `plinth fsck --stripes` has written.
-    #[arg(long, value_name = "FILE")]
-    pub stripes: PathBuf,
+    /// What `plinth fsck --stripes` has written; once for each set of metadata nodes.
+    #[arg(long, value_name = "FILE", required = true)]
+    pub stripes: Vec<PathBuf>,
     /// What `plinth fsck --fragments` has written, one file for each disk.
     #[arg(required = true)]
     pub fragments: Vec<PathBuf>,

@@ -21,6 +21,8 @@ pub fn split(count: u64, voters: &[NodeId]) -> Vec<ShardRecord> {
         voters: voters.to_vec(),
         parent: None,
         split: None,
+        set: None,
+        moving: None,
     };
     (0..count).map(shard).collect()
 }

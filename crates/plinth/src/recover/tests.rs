@@ -27,6 +27,7 @@ fn found() -> Survivor {
         others: vec![other(1), other(2)],
         is_alone: false,
         is_interrupted: false,
+        set: None,
     }
 }
 

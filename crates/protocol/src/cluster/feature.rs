@@ -5,7 +5,7 @@
 //! of November 2026 (02a86df). All levels stay in the table, because old clusters must open.
 
 /// The highest feature level that this version supports.
-pub const FEATURE_LEVEL: u32 = 15;
+pub const FEATURE_LEVEL: u32 = 16;
 
 macro_rules! features {
     ($($level:literal => { $($(#[$doc:meta])* $name:ident,)* })*) => {
@@ -170,5 +170,9 @@ features! {
     15 => {
         /// Shards know their ranges, and split.
         Splits,
+    }
+    16 => {
+        /// Further sets of metadata nodes, and moves of shards between sets.
+        Sets,
     }
 }

@@ -252,6 +252,27 @@ record! {
         4 -> parent: Option<GroupId>,
         /// A split of it whose new shard is not in the map yet.
         5 -> split: Option<Box<Split>>,
+        /// The set of metadata nodes that it lives on; absent for the first one.
+        6 -> set: Option<u32>,
+        /// A move that has not ended. Until then `voters` may be out of date.
+        7 -> moving: Option<Box<ShardMove>>,
+    }
+}
+
+record! {
+    /// Metadata nodes that hold the same shards.
+    pub struct MetaSet {
+        1 => number: u32,
+        2 => nodes: Vec<NodeId>,
+    }
+}
+
+record! {
+    /// A move of a shard to another set, or to the new members of its own.
+    pub struct ShardMove {
+        /// The epoch at which it was planned. No other move of the shard has it.
+        1 => planned: Epoch,
+        2 => to: MetaSet,
     }
 }
 
@@ -294,6 +315,8 @@ record! {
         26 -> security: Option<Box<Security>>,
         /// Absent until one is made: see [`ClusterMap::pools`].
         27 => pools: Option<Box<Pools>>,
+        /// The sets of metadata nodes beside the first one: see [`ClusterMap::all_sets`].
+        28 -> sets: Vec<MetaSet>,
     }
 }
 

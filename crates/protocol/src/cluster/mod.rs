@@ -10,4 +10,5 @@ pub(crate) mod membership;
 pub(crate) mod node_report;
 pub mod pools;
 pub mod ranges;
+pub mod sets;
 pub mod shard_usage;

@@ -67,6 +67,8 @@ record! {
     /// A node's view of its groups.
     pub struct RaftStatus {
         1 => groups: Vec<RaftGroupStatus>,
+        /// The shards that it is copying.
+        2 -> copies: Vec<super::sets::CopyProgress>,
     }
 }
 

@@ -4,12 +4,14 @@
 //! from, so that all rows which share a version lie in one shard. Any other bucket is its own home.
 
 use super::map::{ClusterMap, ShardRecord, ShardStart};
+use super::sets::{EndMove, MetaSet, PlanMove};
 use crate::ids::{BucketId, GroupId};
+use crate::meta::Recovery;
 use crate::{choice, record};
 
 pub use super::map::Split;
 
-/// Most shards of a cluster. Each is a database and a few threads on every metadata node.
+/// Most shards of a cluster. Each is a database and a few threads on every node of its set.
 pub const SHARDS_MAX: usize = 512;
 
 record! {
@@ -44,7 +46,7 @@ choice! {
 }
 
 choice! {
-    /// A step of a split, in their order. Only metadata nodes send them.
+    /// A step of a split or of a move, in their order. Only metadata nodes send them.
     pub enum ShardCommand {
         /// Tells a shard of the founding map its range. It refuses other keys from then on.
         720 => LearnRange(ShardRange),
@@ -56,6 +58,14 @@ choice! {
         723 => Publish(Split),
         /// Removes a bounded number of the rows that belong to the other half.
         724 => Trim,
+        /// Gives a further set its nodes, and has its shards move to them.
+        725 => SetNodes(MetaSet),
+        /// Has the system group record where a shard is to live.
+        726 => PlanMove(PlanMove),
+        /// Enters the shard's new voters into the map.
+        727 => EndMove(EndMove),
+        /// Tells the system group that a further set goes on from one node.
+        728 => RecoverSet(Recovery),
     }
 }
 

@@ -228,6 +228,8 @@ record! {
         2 => lost: Vec<NodeId>,
         /// When, by the wall clock of the voter's machine, in milliseconds.
         3 => at_ms: u64,
+        /// In a cluster with several sets: the shards that go on from the voter. Some may have been moving.
+        4 -> groups: Vec<crate::ids::GroupId>,
     }
 }
 

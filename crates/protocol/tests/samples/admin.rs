@@ -49,7 +49,7 @@ fn lone_group() -> RaftGroupStatus {
 }
 
 fn status() -> RaftStatus {
-    RaftStatus { groups: vec![group(), lone_group()] }
+    RaftStatus { groups: vec![group(), lone_group()], copies: Vec::new() }
 }
 
 fn join_request() -> JoinRequest {
@@ -190,7 +190,7 @@ pub fn samples(samples: &mut Samples) {
     ]);
     let condition = Some("no room for growth".into());
     samples.record([group(), lone_group(), RaftGroupStatus { condition, ..group() }]);
-    samples.record([status(), RaftStatus { groups: vec![] }]);
+    samples.record([status(), RaftStatus { groups: vec![], copies: Vec::new() }]);
     samples.choice([
         AdminReply::Done("epoch 42".into()),
         AdminReply::RaftStatus(status()),

@@ -191,7 +191,7 @@ fn admit_node() -> AdmitNode {
 }
 
 pub fn recovery() -> Recovery {
-    Recovery { node: NodeId(3), lost: vec![NodeId(1), NodeId(2)], at_ms: 1_800_000_000_000 }
+    Recovery { node: NodeId(3), lost: vec![NodeId(1), NodeId(2)], at_ms: 1_800_000_000_000, groups: Vec::new() }
 }
 
 fn shard_commands() -> Vec<Command> {

@@ -25,6 +25,7 @@ pub mod registry;
 pub mod repair;
 pub mod replication;
 pub mod scale;
+pub mod sets;
 pub mod snapshots;
 pub mod splits;
 pub mod states;

@@ -68,6 +68,8 @@ pub fn shard() -> ShardRecord {
         voters: vec![NodeId(1), NodeId(2), NodeId(300)],
         parent: None,
         split: None,
+        set: None,
+        moving: None,
     }
 }
 
@@ -90,6 +92,7 @@ pub fn map() -> ClusterMap {
         guards_replicas: false,
         security: None,
         pools: None,
+        sets: Vec::new(),
     }
 }
 

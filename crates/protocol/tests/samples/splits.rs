@@ -39,7 +39,10 @@ fn splits(samples: &mut Samples) {
     samples.choice([Query::Home(BUCKET)]);
     samples.choice([Reply::Home(BUCKET)]);
     let (voters, parent) = (vec![NodeId(1)], Some(GroupId(1)));
-    samples.grown(LEVEL, ShardRecord { group: GroupId(3), start: at, voters, parent, split: Some(split) });
+    samples.grown(
+        LEVEL,
+        ShardRecord { group: GroupId(3), start: at, voters, parent, split: Some(split), set: None, moving: None },
+    );
     samples
         .grown(LEVEL, TimedReply { time: TIME, reply: Bytes::from_static(b"\x01"), no_room: None, child: Some(child) });
     let offsets = vec![(BUCKET, BucketUsage { objects: u64::MAX, bytes: 300 })];

@@ -63,6 +63,9 @@ pub(crate) struct SwarmArguments {
     /// Each cluster has its clients' bucket split.
     #[arg(long)]
     splits: bool,
+    /// Each cluster has a second set of metadata nodes, and shards move there and back. No disk is emptied or repacked then.
+    #[arg(long, conflicts_with_all = ["results", "transitions"])]
+    moves: bool,
     /// Switches on a bug of ours in all runs; a wrong name lists them all.
     #[arg(long, value_name = "FAULT")]
     inject: Option<InjectedFault>,
@@ -208,6 +211,7 @@ pub(super) fn swarm(arguments: &SwarmArguments) -> ExitCode {
         inject: arguments.inject,
         transitions: arguments.transitions,
         splits: arguments.splits,
+        moves: arguments.moves,
         ..Variant::default()
     };
     let mut total = Summary { is_meaningful: true, ..Summary::default() };

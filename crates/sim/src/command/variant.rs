@@ -19,6 +19,9 @@ pub(crate) struct Variant {
     /// The clients' bucket is split, whether the seed draws that or not.
     #[arg(long)]
     pub(crate) splits: bool,
+    /// The cluster has a second set of metadata nodes, and shards move there and back.
+    #[arg(long, conflicts_with = "transitions")]
+    pub(crate) moves: bool,
     /// How many clients work.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) clients: Option<u32>,
@@ -39,6 +42,9 @@ impl Variant {
     pub(super) fn apply(&self, plan: &mut Plan) {
         if self.transitions {
             plan.add_cold_pool();
+        }
+        if self.moves {
+            plan.add_moves();
         }
         if self.splits {
             plan.add_splits();
@@ -68,6 +74,7 @@ impl Variant {
         }
         options.extend(self.transitions.then(|| "--transitions".to_string()));
         options.extend(self.splits.then(|| "--splits".to_string()));
+        options.extend(self.moves.then(|| "--moves".to_string()));
         options.extend(self.calm.then(|| "--calm".to_string()));
         options.extend(self.clients.iter().flat_map(|clients| ["--clients".to_string(), clients.to_string()]));
         options.extend(self.keys.iter().flat_map(|keys| ["--keys".to_string(), keys.to_string()]));

@@ -1,21 +1,25 @@
-//! Invariant V19: once all splits have ended, the map and the shards agree on the ranges, and no shard has rows of another.
+//! Invariant V19: once all splits and moves have ended, the map and the shards agree on the ranges, and no shard has rows of
+//! another. Only its voters have a replica of a shard.
 
 use super::evidence::Evidence;
 use crate::World;
 use plinth_protocol::GROUP_SYSTEM;
 use plinth_protocol::cluster::ranges::range_of;
 
-/// Returns a split that has not ended.
+/// Returns a split or a move that has not ended.
 pub(super) fn unfinished(world: &World) -> Option<String> {
     let foremost = world.foremost();
     let shards = foremost.get(&GROUP_SYSTEM)?.shards();
     if let Some(shard) = shards.iter().find(|shard| shard.split.is_some()) {
         return Some(format!("{} is not split yet", shard.group));
     }
-    let voters = world.replicas().iter().filter(|replica| replica.group == GROUP_SYSTEM).count();
-    let count = |group| world.replicas().iter().filter(|replica| replica.group == group).count();
-    if let Some(shard) = shards.iter().find(|shard| shard.parent.is_some() && count(shard.group) < voters) {
-        return Some(format!("a voter has no replica of {}", shard.group));
+    let replicas = world.replicas();
+    for shard in &shards {
+        let holders = replicas.iter().filter(|replica| replica.group == shard.group).map(|replica| replica.node);
+        let holders: Vec<_> = holders.collect();
+        if shard.moving.is_some() || holders != shard.voters {
+            return Some(format!("{holders:?} have a replica of {shard:?}"));
+        }
     }
     let mut trimming = foremost.iter().filter(|(_, replica)| replica.shard().is_some_and(|row| row.trim.is_some()));
     trimming.next().map(|(group, _)| format!("{group} is not trimmed yet"))

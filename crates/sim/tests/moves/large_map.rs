@@ -152,7 +152,7 @@ fn a_client_follows_the_map_through_an_upgrade_and_a_recovery() {
             voter.with(|system| system.is_old = true);
             let whole = catch_up(voter, &client).await;
             let disks = client.map().disks.clone();
-            let recovery = Recovery { node: VOTER, lost: vec![], at_ms: 0 };
+            let recovery = Recovery { node: VOTER, lost: vec![], at_ms: 0, groups: Vec::new() };
             voter.with(|system| system.is_old = false);
             for (command, is_whole) in [
                 (report(disks[0].disk, None), true),

@@ -105,7 +105,9 @@ pub fn of_request(request: &AdminRequest) -> (Permitted, bool) {
         | RetireDisk(RetireRequest { dry_run, .. }) => (OPERATORS, !dry_run),
         AddVoter(_) | RemoveVoter(_) | RebuildPlacement | AddDisk(_) | AddDiskFolder(_) | StopNode(_)
         | StartNode(_) | ReplaceDisk(_) | ReturnDisk(_) | RemoveNode(_) | MakePlan(_) | ApplyPlan(_)
-        | ReplaceUnneeded(_) | Corrupt(_) | Restart | FinalizeUpgrade | SplitShard(_) => (OPERATORS, true),
+        | ReplaceUnneeded(_) | Corrupt(_) | Restart | FinalizeUpgrade | SplitShard(_) | AddToSet(_) | MoveShard(_) => {
+            (OPERATORS, true)
+        }
     }
 }
 

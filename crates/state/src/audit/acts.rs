@@ -49,6 +49,15 @@ pub fn describe(command: &Command, by_operator: bool, registry: Registry<'_>) ->
         Command::Shard(ShardCommand::Plan(plan)) => {
             Some(because(&plan.reason, act("SplitShard", words.bucket(plan.at.bucket), "")))
         }
+        Command::Shard(ShardCommand::PlanMove(plan)) => {
+            Some(because(&plan.reason, act("MoveShard", named("group", plan.group.0), format!("set {}", plan.set))))
+        }
+        Command::Shard(ShardCommand::SetNodes(set)) => {
+            Some(act("SetNodes", named("set", set.number), format!("{:?}", set.nodes)))
+        }
+        Command::Shard(ShardCommand::RecoverSet(recovery)) => {
+            Some(act("RecoverSet", named("node", recovery.node.0), format!("{:?}", recovery.lost)))
+        }
         Command::Shard(_) => None,
     }?;
     act.detail.truncate(act.detail.floor_char_boundary(DETAIL_BYTES_MAX));

@@ -1,4 +1,5 @@
-//! Computes the quota updates that each object shard needs, from one voter's replicas of all groups.
+//! Computes the quota updates that each object shard needs, from one voter's replicas, and from what the leaders of
+//! the other shards have told.
 
 use super::quotas::offset;
 use super::quotas::usage;
@@ -29,6 +30,29 @@ pub struct QuotaPlanner {
     number: u64,
     as_of: Option<HybridTime>,
     accounts: BTreeMap<String, AccountLimits>,
+    /// What the shards without a replica here have told last.
+    pub told: BTreeMap<GroupId, ToldUsage>,
+    /// The buckets whose usage the plans have needed from them. The caller takes these, and asks.
+    pub wanted: BTreeMap<GroupId, BTreeSet<BucketId>>,
+}
+
+/// A shard's parts of the usage of some buckets.
+pub struct ToldUsage {
+    /// The last shard that was split from it.
+    pub child: Option<GroupId>,
+    /// As [`parts_of_usage`] returns them.
+    pub parts: BTreeMap<BucketId, QuotaUsage>,
+}
+
+/// Returns a shard's part of the usage of each bucket. During a split it may have wrapped: only the sum over the shards counts.
+pub fn parts_of_usage<S: Store>(shard: &Reader<S>, buckets: &[BucketId]) -> Result<Vec<QuotaUsage>, StateError> {
+    let view = shard.view();
+    let part =
+        |bucket: &BucketId| match read::<_, OpenBucketRow>(&view, Family::State, &row_keys::open_bucket(*bucket))? {
+            Some(row) => Ok(usage(&row).wrapping_plus(offset(&view, *bucket)?)),
+            None => Ok(QuotaUsage::default()),
+        };
+    buckets.iter().map(part).collect()
 }
 
 fn unknown() -> Failure {
@@ -79,7 +103,7 @@ impl QuotaPlanner {
                 Ok(())
             })?;
         }
-        // An account with a bucket in a shard that can't be read here waits, and the others go on.
+        // An account with a bucket in a shard whose usage is not known here waits, and the others go on.
         Ok(accounts.iter().filter_map(|account| self.plan(replicas, account).ok()).flatten().collect())
     }
 
@@ -96,13 +120,39 @@ impl QuotaPlanner {
         if self.accounts.contains_key(&row.owner) { self.plan(replicas, &row.owner) } else { Ok(Plan::new()) }
     }
 
-    fn plan<S: Store>(&self, replicas: &Replicas<S>, account: &str) -> Result<Plan, Failure> {
-        let (limits, as_of) = (self.accounts.get(account), self.as_of.ok_or_else(unknown)?);
-        let account_quota = limits.and_then(|limits| limits.quota);
+    /// Returns the usage of buckets in shards that have no replica here, and notes that it is wanted.
+    fn told_usage(
+        &mut self,
+        records: &[ShardRecord],
+        shards: &BTreeMap<GroupId, Vec<BucketRow>>,
+    ) -> Result<QuotaUsage, Failure> {
+        for (group, buckets) in shards {
+            self.wanted.entry(*group).or_default().extend(buckets.iter().map(|row| row.bucket));
+        }
+        let mut total = QuotaUsage::default();
+        for (group, buckets) in shards {
+            let child = range_of(records, *group).and_then(|range| range.child);
+            let told = self.told.get(group).filter(|told| told.child == child).ok_or_else(unknown)?;
+            for row in buckets {
+                total = total.wrapping_plus(*told.parts.get(&row.bucket).ok_or_else(unknown)?);
+            }
+        }
+        Ok(total)
+    }
+
+    fn plan<S: Store>(&mut self, replicas: &Replicas<S>, account: &str) -> Result<Plan, Failure> {
+        let as_of = self.as_of.ok_or_else(unknown)?;
+        let account_quota = self.accounts.get(account).and_then(|limits| limits.quota);
         let (mut shards, mut total) = (Vec::new(), QuotaUsage::default());
         let system = replicas.get(&GROUP_SYSTEM).ok_or_else(unknown)?;
         let records = system.shards()?;
-        for (group, buckets) in buckets_by_shard(system, &records, account)? {
+        let all = buckets_by_shard(system, &records, account)?;
+        let (here, elsewhere): (BTreeMap<_, _>, _) = all.into_iter().partition(|(it, _)| replicas.contains_key(it));
+        if account_quota.is_some() && !here.is_empty() {
+            total = self.told_usage(&records, &elsewhere)?;
+        }
+        let limits = self.accounts.get(account);
+        for (group, buckets) in here {
             let replica = replicas.get(&group).ok_or_else(unknown)?;
             let view = replica.view();
             // In the middle of a split, the replicas and the map would count some buckets twice or not at all.

@@ -93,9 +93,9 @@ impl<V: View> Apply<'_, V> {
         if deny.denied {
             denied.push(deny.node);
             denied.sort();
-            let voters = &header.record.voters;
-            let left = voters.iter().filter(|voter| !header.record.denied.contains(voter)).count();
-            if voters.contains(&deny.node) && left * 2 <= voters.len() {
+            let sets = plinth_protocol::cluster::sets::all_sets(&header.record.voters, &header.record.sets);
+            let left = |voters: &[_]| voters.iter().filter(|voter| !header.record.denied.contains(voter)).count();
+            if sets.iter().any(|set| set.nodes.contains(&deny.node) && left(&set.nodes) * 2 <= set.nodes.len()) {
                 let text = format!("without {} no majority of the voters is left", row.node.name);
                 return Ok(refuse(RefusalKind::Invalid, text));
             }

@@ -401,6 +401,7 @@ mod tests {
             guards_replicas: false,
             security: None,
             pools: None,
+            sets: Vec::new(),
         };
         let plan = plan(&map, Code::new(1, 2)).unwrap();
         assert_eq!((plan.code, plan.add[0].code, plan.add[0].disks.len()), (None, Code::new(1, 2), 3));

@@ -255,6 +255,7 @@ mod tests {
             guards_replicas: false,
             security: None,
             pools: None,
+            sets: Vec::new(),
         };
         grow(&mut map, nodes);
         map

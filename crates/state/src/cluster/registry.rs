@@ -101,6 +101,7 @@ impl<V: View> Apply<'_, V> {
             guards_replicas: map.guards_replicas,
             security: map.security.clone(),
             pools: map.pools.clone(),
+            sets: map.sets.clone(),
         };
         self.put_header(&Kept::new(header));
         for node in &map.nodes {
@@ -374,7 +375,7 @@ impl<V: View> Apply<'_, V> {
         let known = self.read_kept::<ShardRecord>(Family::Registry, &key)?;
         let mut row = known.clone().unwrap_or_else(|| Kept::new(shard.clone()));
         // A split may have been planned or entered since the sender read the map.
-        row.record = ShardRecord { parent: row.record.parent, split: row.record.split.clone(), ..shard.clone() };
+        (row.record.start, row.record.voters) = (shard.start.clone(), shard.voters.clone());
         if known.as_ref() != Some(&row) {
             self.rewrite(key, &row);
             self.bump_epoch(header);

@@ -269,6 +269,7 @@ mod tests {
             guards_replicas: false,
             security: None,
             pools: None,
+            sets: Vec::new(),
         };
         map.pgs = placement::plan(&map, code).unwrap().add;
         map

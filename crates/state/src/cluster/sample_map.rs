@@ -57,6 +57,7 @@ pub fn founded(nodes: u64, disks: u64, code: Code) -> ClusterMap {
         guards_replicas: false,
         security: None,
         pools: None,
+        sets: Vec::new(),
     };
     map.pgs = placement::plan(&map, code).expect("the test gives enough disks").add;
     map

@@ -9,7 +9,8 @@ use crate::machine::apply::{Apply, decided};
 use crate::store::row_keys;
 use crate::store::rows::{Kept, MapHeader, NodeRow};
 use crate::store::{Family, View};
-use plinth_protocol::cluster::map::{Feature, PlacementGroup, ShardRecord, State};
+use plinth_protocol::cluster::map::{Feature, PlacementGroup, State};
+use plinth_protocol::cluster::sets::{FIRST_SET, MetaSet, set_of};
 use plinth_protocol::meta::{LOST_LOG, Outcome, Recovery, VoterRecord};
 use plinth_protocol::{Epoch, GROUP_SYSTEM, NodeId, PgId, Role, WriterId};
 use std::collections::BTreeSet;
@@ -49,14 +50,10 @@ impl<V: View> Apply<'_, V> {
 
     fn go_on_alone(&mut self, mut header: Kept<MapHeader>, recovery: &Recovery) -> Result<(), StateError> {
         let mut lost: BTreeSet<NodeId> = recovery.lost.iter().chain(&header.record.voters).copied().collect();
-        for shard in self.registered::<ShardRecord>(row_keys::registry::SHARD)? {
-            lost.extend(&shard.voters);
-            let key = row_keys::shard(shard.group);
-            if let Some(mut row) = self.read_kept::<ShardRecord>(Family::Registry, &key)? {
-                row.record.voters = vec![recovery.node];
-                self.rewrite(key, &row);
-            }
-        }
+        header.record.voters = vec![recovery.node];
+        let first = MetaSet { number: FIRST_SET, nodes: vec![recovery.node] };
+        let former = self.leave_shards_to(&header.record, &first, recovery)?;
+        lost.extend(former.into_iter().filter(|node| set_of(&header.record.sets, *node).is_none()));
         lost.remove(&recovery.node);
         for node in lost {
             self.give_voter_up(&mut header.record, node)?;
@@ -66,7 +63,6 @@ impl<V: View> Apply<'_, V> {
             groups.iter().map(|group| group.pg.0).chain(header.record.next_pg.map(|next| next.0)).max().unwrap_or(0);
         let map = &mut header.record;
         map.next_pg = Some(PgId(last.saturating_add(GROUPS_SKIPPED)));
-        map.voters = vec![recovery.node];
         map.epoch = Epoch(map.epoch.0.saturating_add(EPOCHS_SKIPPED));
         map.next_node = NodeId(map.next_node.0.saturating_add(NODES_SKIPPED));
         map.next_writer = WriterId(map.next_writer.0.saturating_add(WRITERS_SKIPPED));
@@ -77,7 +73,7 @@ impl<V: View> Apply<'_, V> {
     }
 
     /// Has nobody hear a voter again. A node with other roles is denied, which can be taken back: its disks may be sound.
-    fn give_voter_up(&mut self, map: &mut MapHeader, node: NodeId) -> Result<(), StateError> {
+    pub(crate) fn give_voter_up(&mut self, map: &mut MapHeader, node: NodeId) -> Result<(), StateError> {
         let never = VoterRecord { node, log: LOST_LOG, boot: u64::MAX, floor: u64::MAX };
         self.put(Family::Registry, row_keys::voter(node), &never);
         self.forget_end_of_denial(node)?;

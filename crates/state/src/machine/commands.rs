@@ -257,6 +257,10 @@ commands! { apply, request, whole:
         Split(split) => Shards, NOBODY, Splits, Ok(super::apply::refuse(RefusalKind::Invalid, "a split needs an entry of its own"));
         Publish(split) => System, NOBODY, Splits, apply.publish_split(split);
         Trim => Shards, NOBODY, Splits, apply.trim_range();
+        SetNodes(set) => System, NOBODY, Sets, apply.set_nodes(set);
+        PlanMove(plan) => System, NOBODY, Sets, apply.plan_move(plan);
+        EndMove(end) => System, NOBODY, Sets, apply.end_move(end);
+        RecoverSet(recovery) => System, NOBODY, Sets, apply.recover_set(recovery);
     }
     Audit(AuditCommand) {
         AddCheckpoint(checkpoint) => System, if matches!(Writer::of(&checkpoint.stream), Some(Writer::Node(_))) { NODES } else { METADATA }, Audit, apply.add_checkpoint(checkpoint);

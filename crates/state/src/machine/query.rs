@@ -516,6 +516,7 @@ fn bare_map<V: View>(view: &V, header: MapHeader) -> Result<ClusterMap, StateErr
         guards_replicas: header.guards_replicas,
         security: header.security,
         pools: header.pools,
+        sets: header.sets,
     })
 }
 

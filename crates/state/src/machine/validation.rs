@@ -109,7 +109,9 @@ pub fn row_operations(command: &Command) -> usize {
         Command::Cluster(ClusterCommand::ChangePlacement(change)) => EACH + 6 * (change.add.len() + change.close.len()),
         // It reads all placement groups.
         Command::Cluster(ClusterCommand::ChangePools(_)) => ENTRY_ROWS_MAX,
-        Command::Shard(ShardCommand::Split(_)) => ENTRY_ROWS_MAX,
+        Command::Shard(ShardCommand::Split(_) | ShardCommand::SetNodes(_) | ShardCommand::RecoverSet(_)) => {
+            ENTRY_ROWS_MAX
+        }
         Command::Shard(ShardCommand::Trim) => EACH + 3 * crate::ranges::trim::ROWS_MAX,
         Command::Job(JobCommand::LearnMoves(moves)) => EACH + 2 * moves.groups.len(),
         Command::Iam(IamCommand::ChangeDirectory(change)) => EACH + 2 * EACH * change.edits.len(),
@@ -158,7 +160,10 @@ fn check_command(command: &Command) -> Checked {
         Command::Shard(ShardCommand::Split(split) | ShardCommand::Publish(split)) => {
             check_count(split.child.0, "group").and(check_that(split.child > split.parent, "group"))
         }
+        Command::Shard(ShardCommand::SetNodes(set)) => check_that(set.is_valid(), "set"),
+        Command::Shard(ShardCommand::PlanMove(plan)) => check_reason(&plan.reason),
         Command::Shard(ShardCommand::LearnRange(_) | ShardCommand::Trim) => Ok(()),
+        Command::Shard(ShardCommand::EndMove(_) | ShardCommand::RecoverSet(_)) => Ok(()),
         Command::Object(command) => check_object(command),
         Command::Job(command) => check_job(command),
         Command::Iam(command) => check_iam(command),

@@ -49,6 +49,9 @@ impl<V: View> Apply<'_, V> {
         match &parent.split {
             Some(split) if split.at == at => return Ok(Outcome::Split(split.clone())),
             Some(_) => return Ok(refuse(RefusalKind::JobConflict, format!("{group} is being split already"))),
+            None if parent.moving.is_some() && parent.start != at => {
+                return Ok(refuse(RefusalKind::JobConflict, format!("{group} is moving: try again afterwards")));
+            }
             None if parent.start == at => {
                 return Ok(refuse(RefusalKind::AlreadyExists, format!("{group} begins there")));
             }
@@ -59,7 +62,7 @@ impl<V: View> Apply<'_, V> {
         }
         let child = GroupId(groups.iter().map(|group| group.0).max().unwrap_or(0).saturating_add(1));
         let split = Box::new(Split { parent: group, child, at });
-        self.set_plan(group, Some(split.clone()))?;
+        self.edit_shard(group, |shard| shard.split = Some(split.clone()))?;
         self.bump_epoch(header);
         Ok(Outcome::Split(split))
     }
@@ -73,17 +76,17 @@ impl<V: View> Apply<'_, V> {
         let Some(parent) = self.read::<ShardRecord>(Family::Registry, &row_keys::shard(split.parent))? else {
             return Ok(refuse(RefusalKind::StaleEpoch, format!("{} is not in the map yet", split.parent)));
         };
-        self.set_plan(split.parent, parent.split.filter(|planned| planned.child != split.child))?;
-        let (group, start, voters) = (split.child, split.at.clone(), parent.voters);
-        let child = ShardRecord { group, start, voters, parent: Some(split.parent), split: None };
+        self.edit_shard(split.parent, |shard| drop(shard.split.take_if(|planned| planned.child == split.child)))?;
+        let (group, start) = (split.child, split.at.clone());
+        let child = ShardRecord { group, start, parent: Some(split.parent), split: None, ..parent };
         self.put(Family::Registry, row_keys::shard(group), &child);
         self.bump_epoch(header);
         Ok(Outcome::Done)
     }
 
-    fn set_plan(&mut self, group: GroupId, split: Option<Box<Split>>) -> Result<(), StateError> {
+    pub(crate) fn edit_shard(&mut self, group: GroupId, edit: impl FnOnce(&mut ShardRecord)) -> Result<(), StateError> {
         if let Some(mut row) = self.read_kept::<ShardRecord>(Family::Registry, &row_keys::shard(group))? {
-            row.record.split = split;
+            edit(&mut row.record);
             self.rewrite(row_keys::shard(group), &row);
         }
         Ok(())

@@ -73,6 +73,15 @@ impl Rebuilt {
         }
     }
 
+    /// Keeps the slots that a shard of another set has found whole, by its own map.
+    pub fn keep_only(&mut self, whole: &[RebuiltSlots]) {
+        let whole: BTreeMap<_, u32> = whole.iter().map(|it| ((it.pg, it.generation), it.slots)).collect();
+        self.groups.retain(|_, (pg, slots)| {
+            *slots &= whole.get(&(pg.pg, pg.generation)).copied().unwrap_or(0);
+            *slots != 0
+        });
+    }
+
     /// Returns the slots that are left.
     pub fn slots(&self) -> Vec<RebuiltSlots> {
         self.groups

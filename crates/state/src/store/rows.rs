@@ -480,6 +480,7 @@ record! {
         25 -> guards_replicas: bool,
         26 -> security: Option<Box<plinth_protocol::access::Security>>,
         27 => pools: Option<Box<plinth_protocol::cluster::pools::Pools>>,
+        28 -> sets: Vec<plinth_protocol::cluster::sets::MetaSet>,
     }
 }
 

@@ -179,7 +179,7 @@ fn only_a_mark_of_the_present_run_is_confirmed() {
     assert_refused(confirm(old), RefusalKind::StaleAttempt);
     assert_refused(confirm(ArchiveMark { next_entry: 1, ..new }), RefusalKind::Invalid);
     assert_refused(confirm(ArchiveMark { time: new.time.next(), ..new }), RefusalKind::Invalid);
-    shard.run(ClusterCommand::Recover(Recovery { node: NodeId(1), lost: vec![], at_ms: 0 }).into());
+    shard.run(ClusterCommand::Recover(Recovery { node: NodeId(1), lost: vec![], at_ms: 0, groups: Vec::new() }).into());
     assert_refused(mark(&mut shard, VAULT), RefusalKind::StaleAttempt);
 }
 

@@ -248,7 +248,7 @@ fn a_census_is_told_which_stripes_are_condemned() {
 fn after_a_recovery_nothing_is_condemned_until_it_is_confirmed() {
     let mut shard = with_rows();
     fence(&mut shard);
-    let recovery = Recovery { node: NodeId(1), lost: vec![NodeId(2)], at_ms: START_MS };
+    let recovery = Recovery { node: NodeId(1), lost: vec![NodeId(2)], at_ms: START_MS, groups: Vec::new() };
     assert_eq!(condemn(&mut shard, vec![orphan("k", None, 4), orphan("k", None, 5)]), 2);
     assert_eq!(shard.run(Command::Cluster(ClusterCommand::Recover(recovery))), Outcome::Done);
     assert_eq!(condemn(&mut shard, vec![orphan("k", None, 3)]), 0);

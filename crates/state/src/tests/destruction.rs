@@ -154,7 +154,11 @@ fn full_list_of_vetoes_and_an_unconfirmed_recovery_hold_everything() {
     assert_eq!(veto(&mut system, "backup", KeyTarget::All, None), Err(RefusalKind::LimitExceeded));
     assert_eq!(run(&mut system, KeyCommand::CondemnKeks(OLD)), Err(RefusalKind::NotDue));
     lift(&mut system, SECRET).unwrap();
-    run(&mut system, ClusterCommand::Recover(Recovery { node: NodeId(1), lost: vec![], at_ms: START_MS })).unwrap();
+    run(
+        &mut system,
+        ClusterCommand::Recover(Recovery { node: NodeId(1), lost: vec![], at_ms: START_MS, groups: Vec::new() }),
+    )
+    .unwrap();
     assert_eq!(run(&mut system, KeyCommand::CondemnKeks(OLD)), Err(RefusalKind::NotDue));
     run(&mut system, ClusterCommand::ConfirmTime).unwrap();
     assert_eq!(run(&mut system, KeyCommand::CondemnKeks(OLD)), Ok(()));

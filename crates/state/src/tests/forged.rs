@@ -151,6 +151,7 @@ fn forged_registry_never_stops_the_system_group() {
         guards_replicas: false,
         security: None,
         pools: None,
+        sets: Vec::new(),
     };
     let found = system.mutation(Command::Cluster(ClusterCommand::Found(Box::new(Founding { map, keys: vec![] }))));
     assert_eq!(check(GROUP_SYSTEM, &found).unwrap_err().kind, FailureKind::Invalid);

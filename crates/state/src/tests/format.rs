@@ -224,7 +224,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         ..shard.clone()
     };
     let leaving = ShardRow { left_at: Some(HybridTime(28)), ..shard.clone() };
-    let recovery = Recovery { node: NodeId(3), lost: vec![NodeId(1)], at_ms: 26 };
+    let recovery = Recovery { node: NodeId(3), lost: vec![NodeId(1)], at_ms: 26, groups: Vec::new() };
     let recovered = ShardRow { recovered: Some(recovery), indexes_skipped: Some(27), ..shard.clone() };
     let slots = MovedSlots {
         slots: vec![MovedSlot { slot: 1, since: 2, from: None, settled: false }],
@@ -337,7 +337,15 @@ fn full_pg() -> PlacementGroup {
 
 fn full_registry_shard() -> ShardRecord {
     let start = ShardStart { bucket: BUCKET, key: "m".into() };
-    ShardRecord { group: GroupId(1), start, voters: vec![NodeId(1)], parent: None, split: None }
+    ShardRecord {
+        group: GroupId(1),
+        start,
+        voters: vec![NodeId(1)],
+        parent: None,
+        split: None,
+        set: None,
+        moving: None,
+    }
 }
 
 fn full_access_key() -> AccessKeyRow {
@@ -419,6 +427,7 @@ fn full_founding() -> Founding {
         guards_replicas: false,
         security: None,
         pools: None,
+        sets: Vec::new(),
     };
     Founding { map, keys: vec![full_access_key()] }
 }
@@ -442,6 +451,7 @@ fn registry_rows_are_those_of_the_golden_file() {
         guards_replicas: false,
         security: None,
         pools: None,
+        sets: Vec::new(),
     };
     let bucket = BucketRow {
         bucket: BUCKET,

@@ -209,7 +209,11 @@ fn copy_drops_the_changes_that_a_recovery_has_lost() {
     let (mut lost, mut survivor, mut follower) = (system(), system(), Follower::default());
     change(&mut lost, "root", [user("lost", "/")]).unwrap();
     let seen = catch_up(&lost, &mut follower).epoch();
-    run(&mut survivor, ClusterCommand::Recover(Recovery { node: NodeId(1), lost: vec![], at_ms: START_MS })).unwrap();
+    run(
+        &mut survivor,
+        ClusterCommand::Recover(Recovery { node: NodeId(1), lost: vec![], at_ms: START_MS, groups: Vec::new() }),
+    )
+    .unwrap();
     change(&mut survivor, "root", [user("new", "/")]).unwrap();
     assert_eq!(change_at(&mut survivor, seen, "root", vec![user("late", "/")]), Err(RefusalKind::StaleEpoch));
     assert_eq!(Vec::from_iter(users(&catch_up(&survivor, &mut follower)).into_keys()), ["new"]);

@@ -5,7 +5,7 @@ use super::*;
 use plinth_protocol::cluster::map::{NodeRecord, State};
 
 fn recovery() -> Recovery {
-    Recovery { node: NodeId(1), lost: vec![NodeId(2)], at_ms: START_MS }
+    Recovery { node: NodeId(1), lost: vec![NodeId(2)], at_ms: START_MS, groups: Vec::new() }
 }
 
 fn recover() -> Command {

@@ -51,6 +51,8 @@ pub fn founding() -> Founding {
             voters: vec![NodeId(1)],
             parent: None,
             split: None,
+            set: None,
+            moving: None,
         }],
         code: Code::new(1, 2),
         fragment_bytes_max: 1 << 20,
@@ -63,6 +65,7 @@ pub fn founding() -> Founding {
         guards_replicas: false,
         security: None,
         pools: None,
+        sets: Vec::new(),
     };
     Founding { map, keys: vec![access_key("first")] }
 }
@@ -195,7 +198,15 @@ fn epoch_moves_with_every_change_but_of_statistics() {
         let start = ShardStart { bucket: BucketId(0), key: "".into() };
         let voters = voters.iter().map(|id| NodeId(*id)).collect();
         Command::Cluster(ClusterCommand::SetVoters(SetVoters {
-            shard: ShardRecord { group: GroupId(group), start, voters, parent: None, split: None },
+            shard: ShardRecord {
+                group: GroupId(group),
+                start,
+                voters,
+                parent: None,
+                split: None,
+                set: None,
+                moving: None,
+            },
         }))
     };
     let cases = [

@@ -58,6 +58,7 @@ fn cluster(nodes: u64, code: Code) -> ClusterMap {
         guards_replicas: false,
         security: None,
         pools: None,
+        sets: Vec::new(),
     };
     map.pgs = placement::plan(&map, code).unwrap().add;
     map

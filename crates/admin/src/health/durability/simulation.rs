@@ -278,6 +278,7 @@ fn empty_cluster() -> ClusterMap {
         guards_replicas: false,
         security: None,
         pools: None,
+        sets: Vec::new(),
     }
 }
 

@@ -82,7 +82,15 @@ fn scene(storage: u64, k: u8, m: u8) -> Scene {
         nodes: metas.chain(stores).chain([node(30, "g1".into(), Role::Gateway)]).collect(),
         disks: (11..=10 + storage).map(disk).collect(),
         pgs: groups(storage, code),
-        shards: vec![ShardRecord { group: SHARD, start, voters: voters.clone(), parent: None, split: None }],
+        shards: vec![ShardRecord {
+            group: SHARD,
+            start,
+            voters: voters.clone(),
+            parent: None,
+            split: None,
+            set: None,
+            moving: None,
+        }],
         code,
         fragment_bytes_max: 1,
         name: "test".into(),
@@ -94,6 +102,7 @@ fn scene(storage: u64, k: u8, m: u8) -> Scene {
         guards_replicas: false,
         security: None,
         pools: None,
+        sets: Vec::new(),
     };
     let answers = map.nodes.iter().map(|node| (node.node, Ok(report(node.node)))).collect();
     let stat = ShardStat {
@@ -137,7 +146,7 @@ fn report(id: NodeId) -> NodeReport {
         condition: None,
     };
     let is_meta = id.0 <= 3;
-    let raft = is_meta.then(|| RaftStatus { groups: vec![group(GROUP_SYSTEM), group(SHARD)] });
+    let raft = is_meta.then(|| RaftStatus { groups: vec![group(GROUP_SYSTEM), group(SHARD)], copies: Vec::new() });
     let sight = |node: u64| VoterSight { node: NodeId(node), heard_ms: Some(100), refused: None, lag_ms: None };
     let voters = if id == NodeId(1) { vec![sight(2), sight(3)] } else { vec![] };
     NodeReport {
@@ -546,7 +555,7 @@ fn expiry_that_is_held_up_by_a_jump_of_time_is_told_with_its_length_until_it_is_
 #[test]
 fn a_recovery_is_told_until_it_is_confirmed() {
     let mut scene = scene(6, 3, 2);
-    let recovery = Recovery { node: NodeId(1), lost: vec![NodeId(8)], at_ms: 1_800_000_000_000 };
+    let recovery = Recovery { node: NodeId(1), lost: vec![NodeId(8)], at_ms: 1_800_000_000_000, groups: Vec::new() };
     scene.shards[0].recovered = Some(recovery);
     let verdict = scene.verdict();
     assert_eq!((verdict.health(), codes(&verdict)), ("WARN", vec!["M114"]));
@@ -779,6 +788,8 @@ fn a_shard_without_a_leader_stops_its_own_buckets_alone() {
         voters: scene.map.voters.clone(),
         parent: None,
         split: None,
+        set: None,
+        moving: None,
     });
     for name in ["m1", "m2", "m3"] {
         let groups = &mut scene.report(name).raft.as_mut().unwrap().groups;

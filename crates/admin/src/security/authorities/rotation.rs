@@ -73,7 +73,7 @@ async fn waiting_nodes(operator: &Operator, map: &ClusterMap, all: &Authorities)
                 Ok(AdminReply::Trust(trust)) => (trust.obstacle.unwrap_or("it follows within seconds".into()), false),
                 Ok(_) => (unexpected_answer().text, false),
                 // Without its voters the cluster could not even be told to go on.
-                Err(error) => (error.text, !map.voters.contains(&node.node) || node.state == State::Down),
+                Err(error) => (error.text, map.set_of(node.node).is_none() || node.state == State::Down),
             };
             Some(WaitingItem { holder: node.name.clone(), why, can_be_left })
         });

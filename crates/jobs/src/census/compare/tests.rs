@@ -71,6 +71,7 @@ fn map() -> ClusterMap {
         guards_replicas: false,
         security: None,
         pools: None,
+        sets: Vec::new(),
     }
 }
 
@@ -348,7 +349,7 @@ fn an_offline_census_in_several_parts_misses_nothing() {
     writer.add(&Reply::Stripes(StripesPage { rows, next: None })).unwrap();
     writer.finish().unwrap();
     for fragments_max in [1, usize::MAX] {
-        let found = offline::compare("rows".as_ref(), &lists, fragments_max, |path| Ok(&files[path][..])).unwrap();
+        let found = offline::compare(&["rows".into()], &lists, fragments_max, |path| Ok(&files[path][..])).unwrap();
         assert_eq!((found.stripes.whole, found.stripes.short, found.stripes.lost), (8_730, 90, 90));
         assert_eq!((found.fragments.missing, found.doubled, found.misplaced, found.orphaned), (360, 90, 0, 450));
         assert!(!found.is_whole() && found.named["lost"].len() == 90 && found.disks_given_up == ["d6"]);

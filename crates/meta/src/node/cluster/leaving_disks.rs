@@ -207,7 +207,7 @@ pub(crate) async fn remove_node(inner: &Arc<Inner>, name: &str) -> Result<String
     if node.state == State::Retired {
         return Ok(format!("{name} was removed before: nothing was changed"));
     }
-    if map.voters.contains(&node.node) || map.shards.iter().any(|shard| shard.voters.contains(&node.node)) {
+    if map.set_of(node.node).is_some() || map.shards.iter().any(|shard| shard.voters.contains(&node.node)) {
         return refuse(FailureKind::Conflict, format!("{name} votes: plinth raft remove {name} first"));
     }
     let is_needed =

@@ -232,6 +232,7 @@ mod tests {
             guards_replicas: false,
             security: None,
             pools: None,
+            sets: Vec::new(),
         }
     }
 

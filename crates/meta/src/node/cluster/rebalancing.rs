@@ -207,6 +207,7 @@ mod tests {
             guards_replicas: false,
             security: None,
             pools: None,
+            sets: Vec::new(),
         }
     }
 

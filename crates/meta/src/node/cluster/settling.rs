@@ -2,12 +2,13 @@
 //! slots.
 //!
 //! The leader of the system group reads its own node's replicas of the shards. They hold only committed state, so a
-//! lagging replica can delay a decision, but never cause an early one.
+//! lagging replica can delay a decision, but never cause an early one. For the shards of other sets it asks their leaders.
 
+use crate::node::questions::{self, Question, Settled, Whole};
 use crate::node::voter::Inner;
-use plinth_protocol::cluster::map::{ClusterMap, Feature};
-use plinth_protocol::meta::{ClusterCommand, Command, MOVED_GROUPS_MAX, Mutation, Query, Reply};
-use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM};
+use plinth_protocol::cluster::map::{ClusterMap, Feature, ShardRecord};
+use plinth_protocol::meta::{ClusterCommand, MOVED_GROUPS_MAX, Query, Reply};
+use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId};
 use plinth_state::repair::rebuilt::Rebuilt;
 use std::sync::Weak;
 use std::time::Duration;
@@ -28,22 +29,26 @@ fn own_map(inner: &Inner) -> Result<ClusterMap, Failure> {
 }
 
 /// Returns whether a shard has given keys to one that a map lacks. What has just been read of it then leaves those out.
-fn is_ahead(shard: &plinth_state::Reader<plinth_state::Database>, map: &ClusterMap) -> bool {
-    shard.child().is_some_and(|child| map.shards.iter().all(|known| known.group != child))
+fn is_ahead(child: Option<GroupId>, map: &ClusterMap) -> bool {
+    child.is_some_and(|child| map.shards.iter().all(|known| known.group != child))
 }
 
-/// Fails with `Conflict` if a gateway says that moves have ended, and a shard does not confirm it.
-pub(crate) fn check_end(inner: &Inner, mutation: &Mutation) -> Result<(), Failure> {
-    let Command::Cluster(ClusterCommand::EndMoves(moves)) = mutation.command else { return Ok(()) };
+fn is_elsewhere(inner: &Inner, map: &ClusterMap, shard: &ShardRecord) -> bool {
+    !map.sets.is_empty() && (shard.moving.is_some() || !shard.voters.contains(&inner.config.node))
+}
+
+/// Fails with `Conflict` unless every shard confirms a gateway's word that these moves have ended.
+pub(crate) async fn check_end(inner: &Inner, moves: u64) -> Result<(), Failure> {
     let map = own_map(inner)?;
     let has_copies = map.has_copies_to_delete();
-    for group in map.shards.iter().map(|shard| shard.group) {
-        let reader = inner.group(group)?.raft.shard().reader();
-        // In this order: a shard that has settled leaves no more copies behind.
-        let is_settled = map.slot_moves() == moves && reader.settled_moves()? == Some(moves);
-        let is_clean =
-            matches!(reader.query(&Query::ShardStat)?, Reply::ShardStat(stat) if stat.leftovers != Some(true));
-        if !is_settled || (has_copies && !is_clean) || is_ahead(&reader, &map) {
+    for shard in &map.shards {
+        let group = shard.group;
+        let state = match is_elsewhere(inner, &map, shard) {
+            true => questions::ask(inner, group, Question::Settled(group)).await?,
+            false => Settled::of(&inner.group(group)?.raft.shard().reader())?,
+        };
+        let is_settled = map.slot_moves() == moves && state.moves == Some(moves);
+        if !is_settled || (has_copies && !state.is_clean) || is_ahead(state.child, &map) {
             return Err(Failure::new(FailureKind::Conflict, format!("{group} has not finished these moves of slots")));
         }
     }
@@ -75,10 +80,18 @@ async fn settle_rebuilt(inner: &Inner) -> Result<Duration, Failure> {
         if rebuilt.is_empty() {
             break;
         }
-        let reader = inner.group(shard.group)?.raft.shard().reader();
-        let read = reader.clone();
-        rebuilt = inner.wires.env.blocking(move || Ok(read.keep_rebuilt(&mut rebuilt).map(|()| rebuilt))).await??;
-        if is_ahead(&reader, &map) {
+        let child = if is_elsewhere(inner, &map, shard) {
+            let whole: Whole = questions::ask(inner, shard.group, Question::Whole(shard.group)).await?;
+            rebuilt.keep_only(&whole.slots);
+            whole.child
+        } else {
+            let reader = inner.group(shard.group)?.raft.shard().reader();
+            let read = reader.clone();
+            let keep = move || Ok(read.keep_rebuilt(&mut rebuilt).map(|()| rebuilt));
+            rebuilt = inner.wires.env.blocking(keep).await??;
+            reader.child()
+        };
+        if is_ahead(child, &map) {
             return Ok(began.elapsed());
         }
     }

@@ -93,6 +93,8 @@ mod tests {
             voters: vec![],
             parent: None,
             split: None,
+            set: None,
+            moving: None,
         };
         ClusterMap {
             cluster: ClusterId(7),
@@ -112,6 +114,7 @@ mod tests {
             guards_replicas: false,
             security: None,
             pools: None,
+            sets: Vec::new(),
         }
     }
 

@@ -122,7 +122,7 @@ fn note_damage(inner: &Inner, group: GroupId, reason: &str) {
 /// Puts a peer's rows in the place of a closed replica's own.
 async fn replace(inner: &Arc<Inner>, group: GroupId) -> Result<(), MetaError> {
     let folder = groups::groups_folder(&inner.config).join(group.0.to_string());
-    let taker = Taker { wires: inner.wires.clone(), group, folder: folder.clone() };
+    let taker = Taker { wires: inner.wires.clone(), group, folder: folder.clone(), progress: None };
     let (meta, received) = fetch_from_any(&taker, peers(inner, group)).await?;
     let purged = match &*inner.log.lock().await {
         Some(log) => log.group(group).with_view(|view| view.purged),
@@ -151,7 +151,7 @@ async fn fetch_from_any(taker: &Taker, peers: Vec<(NodeId, String)>) -> Result<(
 }
 
 /// Returns the other voters that may have a group's rows: by the map, or else those that the node last knew.
-fn peers(inner: &Inner, group: GroupId) -> Vec<(NodeId, String)> {
+pub(super) fn peers(inner: &Inner, group: GroupId) -> Vec<(NodeId, String)> {
     let own = inner.config.node;
     let known: BTreeMap<NodeId, String> = match own_map(inner) {
         Some(map) => voters_of(&map, group),
@@ -173,7 +173,7 @@ fn own_map(inner: &Inner) -> Option<ClusterMap> {
 
 fn voters_of(map: &ClusterMap, group: GroupId) -> BTreeMap<NodeId, String> {
     let shard = map.shards.iter().find(|shard| shard.group == group);
-    let voters = shard.map_or(&map.voters, |shard| &shard.voters);
+    let voters = shard.map_or(map.voters.clone(), |shard| shard.hosts().collect());
     let address = |node: &NodeId| map.node(*node).map(|record| record.address.clone()).unwrap_or_default();
     voters.iter().map(|node| (*node, address(node))).collect()
 }

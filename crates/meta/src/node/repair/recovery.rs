@@ -37,7 +37,7 @@ async fn resume(node: Weak<Inner>, group: GroupId) {
     loop {
         let Some(inner) = node.upgrade() else { return };
         if inner.group(group).is_ok() {
-            close(&inner, group).await;
+            inner.close(group).await;
         }
         let folder = inner.config.folder.clone();
         let free_bytes = inner.wires.env.files.free_bytes(&folder).unwrap_or(0);
@@ -87,7 +87,7 @@ async fn replace(inner: &Arc<Inner>, group: GroupId) -> Result<(), MetaError> {
     // From now on the log must keep what follows the peer's rows.
     open.raft.shard().hold_log(true);
     let (meta, folder) = tokio::select! {
-        fetched = fetch_from_any(&open) => fetched?,
+        fetched = fetch_from_any(inner, &open) => fetched?,
         never = refuse_to_lead(&open) => match never {},
     };
     let SnapshotFolder::Files(folder) = folder else {
@@ -99,7 +99,7 @@ async fn replace(inner: &Arc<Inner>, group: GroupId) -> Result<(), MetaError> {
     }
     let text = "its database was damaged; the copy of a peer takes its place".to_owned();
     inner.set_condition(group, Condition { text, is_fenced: true, is_closed: true });
-    close(inner, group).await;
+    inner.close(group).await;
     let shard = open.raft.shard().clone();
     drop(open);
     let env = &inner.wires.env;
@@ -108,10 +108,13 @@ async fn replace(inner: &Arc<Inner>, group: GroupId) -> Result<(), MetaError> {
 }
 
 /// Fetches the rows of the leader, or else of any other voter.
-async fn fetch_from_any(open: &OpenGroup) -> Result<(SnapshotMeta, SnapshotFolder), MetaError> {
+async fn fetch_from_any(inner: &Inner, open: &OpenGroup) -> Result<(SnapshotMeta, SnapshotFolder), MetaError> {
     let status = open.raft.status();
     let own = open.raft.node();
-    let mut peers: Vec<NodeId> = status.voters.into_iter().filter(|voter| *voter != own).collect();
+    // The shard may have moved while the replica was stopped.
+    let mapped = damaged::peers(inner, status.group).into_iter().map(|(node, _)| node);
+    let others = mapped.filter(|node| !status.voters.contains(node));
+    let mut peers: Vec<NodeId> = status.voters.iter().copied().chain(others).filter(|voter| *voter != own).collect();
     peers.sort_by_key(|peer| Some(*peer) != status.leader);
     let mut last = MetaError::Stopped("there is no other voter".into());
     for peer in peers {
@@ -133,14 +136,5 @@ async fn refuse_to_lead(open: &OpenGroup) -> std::convert::Infallible {
             open.raft.give_away().await;
         }
         tokio::time::sleep(LEAD_LOOK).await;
-    }
-}
-
-/// Closes a replica; its condition says so to whoever asks for it.
-async fn close(inner: &Arc<Inner>, group: GroupId) {
-    let open = inner.groups.write().unwrap_or_else(|e| e.into_inner()).remove(&group);
-    if let Some(open) = open {
-        open.raft.end().await;
-        open.tasks.iter().for_each(tokio::task::JoinHandle::abort);
     }
 }

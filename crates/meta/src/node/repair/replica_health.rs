@@ -2,7 +2,8 @@
 //! and operators. `recovery` brings them back.
 
 use crate::mutex::lock;
-use crate::node::voter::{Condition, Fenced, Inner, OpenGroup};
+use crate::node::voter::{Condition, Fenced, Inner, OpenGroup, Transit};
+use plinth_protocol::cluster::sets::CopyProgress;
 use plinth_protocol::meta::{RaftGroupStatus, RaftStatus};
 use plinth_protocol::{Failure, FailureKind, GroupId};
 use std::sync::atomic::Ordering;
@@ -22,7 +23,12 @@ impl Inner {
                 groups.push(closed_status(*group, condition));
             }
         }
-        RaftStatus { groups }
+        let copy = |(group, transit): (&GroupId, &Transit)| {
+            let Transit::Arriving(progress) = transit else { return None };
+            let [bytes, total_bytes] = [&progress.bytes, &progress.total_bytes].map(|it| it.load(Ordering::Relaxed));
+            Some(CopyProgress { group: *group, bytes, total_bytes })
+        };
+        RaftStatus { groups, copies: lock(&self.transit).iter().filter_map(copy).collect() }
     }
 
     /// Returns how many replicas answer nothing for now and are being brought back.
@@ -77,7 +83,7 @@ pub(crate) fn judge_read<T>(inner: &Inner, open: &OpenGroup, answer: Result<T, F
 /// by silence: what can be read is answered.
 pub(crate) fn fence(inner: &Inner, open: &OpenGroup, why: String) -> Failure {
     let group = open.raft.group;
-    if open.raft.status().voters.len() < 2 {
+    if open.raft.status().voters.iter().all(|voter| *voter == inner.config.node) {
         let text = format!("its database is damaged and no other replica has its rows: {why}");
         if lock(&inner.conditions).contains_key(&group) {
             return Failure::new(FailureKind::Corrupt, text);

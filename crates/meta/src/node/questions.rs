@@ -1,0 +1,169 @@
+//! What one metadata node asks the leader of a group, since it has no replica of the shards of other sets. The leader answers at
+//! a read index.
+
+use super::voter::Inner;
+use crate::raft::message::RaftCall;
+use bytes::Bytes;
+use futures_util::FutureExt;
+use plinth_protocol::bucket::quotas::QuotaUsage;
+use plinth_protocol::cluster::map::ShardStart;
+use plinth_protocol::cluster::ranges::ShardRange;
+use plinth_protocol::meta::{Query, RebuiltSlots, Reply};
+use plinth_protocol::wire::Wire;
+use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM, GroupId, NodeId, choice, record};
+use plinth_state::repair::rebuilt::Rebuilt;
+use plinth_state::{Database, Reader};
+use plinth_transport::Peer;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long an answer may take, and one that reads many rows.
+const ANSWER_MAX: Duration = Duration::from_secs(3);
+const SEARCH_MAX: Duration = Duration::from_secs(60);
+
+choice! {
+    /// A question, with the type of its answer.
+    pub enum Question {
+        /// For the system group → the shard's `ShardRecord`.
+        1 => Record(GroupId),
+        /// → [`Members`].
+        2 => Members(GroupId),
+        /// → about how many bytes the rows have.
+        3 => Bytes(GroupId),
+        /// → [`Middle`].
+        4 => Middle(ShardRange),
+        /// → [`Usage`].
+        5 => Usage(Buckets),
+        /// → [`Settled`].
+        6 => Settled(GroupId),
+        /// → [`Whole`].
+        7 => Whole(GroupId),
+    }
+}
+
+record! {
+    /// The voters and learners of a group, by a committed entry that is not later than `applied`.
+    pub struct Members {
+        1 => nodes: Vec<NodeId>,
+        2 => applied: u64,
+    }
+}
+
+record! {
+    /// The place that halves a shard's rows, if there is one.
+    pub struct Middle {
+        1 => at: Option<ShardStart>,
+    }
+}
+
+record! {
+    /// Buckets whose usage is wanted.
+    pub struct Buckets {
+        1 => ids: Vec<BucketId>,
+    }
+}
+
+record! {
+    /// A shard's part of the usage of each of these buckets.
+    pub struct Usage {
+        /// The last shard that was split from it, as in the two records below: a map that lacks it leaves keys out.
+        1 => child: Option<GroupId>,
+        2 => parts: Vec<QuotaUsage>,
+    }
+}
+
+record! {
+    /// How far a shard is with the moves of slots.
+    pub struct Settled {
+        1 => child: Option<GroupId>,
+        2 => moves: Option<u64>,
+        /// Whether it has no copies left to delete.
+        3 => is_clean: bool,
+    }
+}
+
+record! {
+    /// The slots that are being rebuilt, and in which no stripe of a shard lacks a fragment.
+    pub struct Whole {
+        1 => child: Option<GroupId>,
+        2 => slots: Vec<RebuiltSlots>,
+    }
+}
+
+impl Question {
+    fn time_max(&self) -> Duration {
+        if matches!(self, Question::Middle(_) | Question::Whole(_)) { SEARCH_MAX } else { ANSWER_MAX }
+    }
+}
+
+impl Settled {
+    pub(super) fn of(shard: &Reader<Database>) -> Result<Settled, Failure> {
+        // In this order: a shard that has settled leaves no more copies behind.
+        let moves = shard.settled_moves()?;
+        let is_clean = matches!(shard.query(&Query::ShardStat)?, Reply::ShardStat(it) if it.leftovers != Some(true));
+        Ok(Settled { child: shard.child(), moves, is_clean })
+    }
+}
+
+fn unknown(what: impl std::fmt::Display) -> Failure {
+    Failure::new(FailureKind::Unavailable, format!("{what} is not known here yet"))
+}
+
+/// Asks all nodes that may lead a group at once, so that one which is away costs no time. Only the leader answers.
+pub(super) async fn ask<T: Wire>(inner: &Inner, group: GroupId, question: Question) -> Result<T, Failure> {
+    let system = inner.group(GROUP_SYSTEM)?;
+    let nodes: Vec<NodeId> = match group {
+        GROUP_SYSTEM => system.raft.moment().leader.into_iter().collect(),
+        _ => {
+            let shards = system.raft.shard().reader().shards()?;
+            shards.iter().filter(|shard| shard.group == group).flat_map(|shard| shard.hosts()).collect()
+        }
+    };
+    if nodes.is_empty() {
+        return Err(unknown(format_args!("the leader of {group}")));
+    }
+    let question = &question;
+    let ask_one = |node| async move {
+        if node == inner.config.node {
+            return answer(inner, group, question.clone()).await;
+        }
+        let peer = Peer { node, incarnation: None, address: inner.voter_registry.address(node).unwrap_or_default() };
+        inner.wires.call(&peer, group, RaftCall::Ask, question.to_bytes(), Vec::new(), question.time_max()).await
+    };
+    let answers = futures_util::future::select_ok(nodes.into_iter().map(|node| ask_one(node).boxed()));
+    // A `NotLeader` of another group would send the caller's own client astray.
+    let failed = |failure: Failure| Failure::new(FailureKind::Unavailable, format!("{group}: {}", failure.text));
+    Ok(T::decode(&answers.await.map_err(failed)?.0)?)
+}
+
+/// Answers as the leader of a group.
+pub(super) async fn answer(inner: &Inner, group: GroupId, question: Question) -> Result<Bytes, Failure> {
+    let open = inner.readable(group, Instant::now() + ANSWER_MAX).await?;
+    let (rows, system) = (open.raft.shard().reader(), inner.group(GROUP_SYSTEM)?.raft.shard().reader());
+    let members = open.raft.committed_members();
+    let read = move || -> Result<Bytes, Failure> {
+        Ok(match question {
+            Question::Record(shard) => {
+                rows.shards()?.into_iter().find(|it| it.group == shard).ok_or_else(|| unknown(shard))?.to_bytes()
+            }
+            Question::Members(_) => {
+                let (nodes, applied) = members.ok_or_else(|| unknown("the end of a change of members"))?;
+                Members { nodes, applied }.to_bytes()
+            }
+            Question::Bytes(_) => rows.row_bytes(&rows.part()?.range.ok_or_else(|| unknown("the range"))?)?.to_bytes(),
+            Question::Middle(range) => Middle { at: rows.middle(&range)? }.to_bytes(),
+            Question::Usage(Buckets { ids }) => {
+                let parts = plinth_state::bucket::quota_plan::parts_of_usage(&rows, &ids)?;
+                Usage { child: rows.child(), parts }.to_bytes()
+            }
+            Question::Settled(_) => Settled::of(&rows)?.to_bytes(),
+            Question::Whole(_) => {
+                let Reply::Map(map) = system.query(&Query::Map(None))? else { return Err(unknown("the map")) };
+                let mut rebuilt = Rebuilt::of(&map);
+                rows.keep_rebuilt(&mut rebuilt)?;
+                Whole { child: rows.child(), slots: rebuilt.slots() }.to_bytes()
+            }
+        })
+    };
+    inner.wires.env.blocking(move || Ok(read())).await?
+}

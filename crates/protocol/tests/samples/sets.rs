@@ -1,0 +1,38 @@
+//! Samples of sets of metadata nodes, and of moves of shards.
+
+use super::Samples;
+use plinth_protocol::cluster::map::{ClusterMap, ShardRecord, ShardStart};
+use plinth_protocol::cluster::ranges::ShardCommand;
+use plinth_protocol::cluster::sets::*;
+use plinth_protocol::meta::*;
+use plinth_protocol::{BucketId, Epoch, GroupId, NodeId};
+
+const LEVEL: &str = "level 16";
+
+pub fn samples(samples: &mut Samples) {
+    let (group, set) = (GroupId(300), MetaSet { number: 2, nodes: vec![NodeId(4), NodeId(300)] });
+    let (moving, end) = (ShardMove { planned: Epoch(9), to: set.clone() }, EndMove { group, planned: Epoch(9) });
+    let (member, plan) = (SetMember { node: NodeId(4), set: 2 }, PlanMove { group, set: 2, reason: "room".into() });
+    let copy = CopyProgress { group, bytes: 300, total_bytes: 1 << 34 };
+    let recovery = Recovery { groups: vec![group], ..super::commands::recovery() };
+    samples.record([set.clone()]);
+    samples.record([moving.clone()]);
+    samples.record([end.clone()]);
+    samples.record([member.clone()]);
+    samples.record([plan.clone()]);
+    samples.record([copy.clone()]);
+    samples.choice([AdminRequest::AddToSet(member), AdminRequest::MoveShard(plan.clone())]);
+    let steps = [
+        ShardCommand::SetNodes(set.clone()),
+        ShardCommand::PlanMove(plan),
+        ShardCommand::EndMove(end),
+        ShardCommand::RecoverSet(recovery.clone()),
+    ];
+    samples.families(steps.map(Command::Shard));
+    let (start, voters) = (ShardStart { bucket: BucketId(0xb0), key: "m".into() }, vec![NodeId(7)]);
+    let moving = Some(Box::new(moving));
+    samples.grown(LEVEL, ShardRecord { group, start, voters, parent: None, split: None, set: Some(3), moving });
+    samples.grown(LEVEL, recovery);
+    samples.grown(LEVEL, RaftStatus { groups: Vec::new(), copies: vec![copy] });
+    samples.grown(LEVEL, ClusterMap { sets: vec![set], ..super::registry::map() });
+}
