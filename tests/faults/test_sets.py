@@ -107,7 +107,7 @@ class TestTwoSets(SmallCluster):
         code, answer = cluster.offline("raft", "recover", "--config", second[2].config, "--confirm", "plinth")
         assert code == 0 and [group["group"] for group in answer["groups"]] == [self.moved], answer
         cluster.start(second[2:])
-        until(lambda: at_rest(cluster)[-1]["voters"] == ["m6"] or cluster.command("shard", "list")["sets"][1]["nodes"] == ["m6"], "recovered")
+        until(lambda: cluster.command("shard", "list")["sets"][1]["nodes"] == ["m6"], "the map has the recovery")
         assert_has(s3, "tables", contents)
 
     def test_an_account_quota_counts_both_sets(self):

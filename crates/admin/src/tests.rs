@@ -59,6 +59,7 @@ pub(crate) fn map() -> ClusterMap {
         security: None,
         pools: None,
         sets: Vec::new(),
+        removed_moves: None,
     }
 }
 

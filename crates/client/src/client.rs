@@ -323,6 +323,7 @@ fn empty_map() -> ClusterMap {
         security: None,
         pools: None,
         sets: Vec::new(),
+        removed_moves: None,
     }
 }
 

@@ -6,6 +6,7 @@
 //! repeated or arrive late.
 
 mod judge;
+mod parts;
 mod transitions;
 
 use crate::bucket_scan::{self, META_TIMEOUT, Stop};
@@ -15,9 +16,11 @@ use futures_util::future::BoxFuture;
 use judge::Judge;
 use plinth_client::Client;
 use plinth_protocol::bucket::DocumentKind;
+use plinth_protocol::bucket::lifecycle::{BucketScanCursor, PartBound};
 use plinth_protocol::bucket::lifecycle::{
     JudgedVersion, Lifecycle, LifecycleCursor, LifecyclePlace, LifecycleRule, Transition,
 };
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{
     AbortUpload, Command, JobCommand, JobKind, LIST_ENTRIES_MAX, ObjectCommand, Outcome, RefusalKind, UploadsQuery,
 };
@@ -73,6 +76,11 @@ impl Worker for LifecycleWorker {
     fn divide<'a>(&'a self, client: &'a Client, cursor: Option<Bytes>) -> BoxFuture<'a, Result<Parts, Failure>> {
         Box::pin(async move {
             let whole = cursor.map_or(Ok(LifecycleCursor::default()), |bytes| LifecycleCursor::decode(&bytes))?;
+            let (map, only) = (client.map(), &whole.bucket_scan.only);
+            let is_new = whole.bucket_scan == BucketScanCursor { only: only.clone(), ..BucketScanCursor::default() };
+            if is_new && map.has_cuts() && map.has(Feature::RangeParts) {
+                return parts::divide(client, only.as_deref()).await;
+            }
             let part = |bucket_scan| LifecycleCursor { bucket_scan, ..LifecycleCursor::default() }.to_bytes();
             bucket_scan::divide(client, DocumentKind::Lifecycle, &whole.bucket_scan, part).await
         })
@@ -138,7 +146,12 @@ impl LifecycleWorker {
         let Some(lifecycle) = client.cached_document::<Lifecycle>(bucket, DocumentKind::Lifecycle).await? else {
             return Ok(Page::Last);
         };
-        let pass = Pass { client, bucket, lifecycle: &lifecycle, day_ms: self.day_ms };
+        let here = |bound: &Option<PartBound>| bound.clone().filter(|bound| bound.bucket == bucket.name);
+        let (after, upto) = (here(&cursor.after).map(|bound| bound.key), here(&cursor.upto));
+        let left = &mut cursor.bucket_scan.left;
+        *left = upto.as_ref().map_or(*left, |upto| upto.objects.min(*left));
+        let upto = upto.map(|bound| bound.key);
+        let pass = Pass { client, bucket, lifecycle: &lifecycle, day_ms: self.day_ms, after, upto };
         let place = &mut cursor.place;
         match (next_prefix(&lifecycle, place), place.at_uploads) {
             (Some(prefix), false) => pass.versions(prefix, cursor, progress).await,
@@ -204,6 +217,9 @@ struct Pass<'a> {
     bucket: &'a BucketRow,
     lifecycle: &'a Lifecycle,
     day_ms: u64,
+    /// The keys up to the first of these, and those after the second, belong to other parts of the job.
+    after: Option<String>,
+    upto: Option<String>,
 }
 
 impl Pass<'_> {
@@ -217,7 +233,7 @@ impl Pass<'_> {
             bucket: self.bucket.bucket,
             prefix: prefix.into(),
             delimiter: None,
-            after: last.as_ref().map(|last| last.key.clone()),
+            after: last.as_ref().map(|last| last.key.clone()).or_else(|| self.after.clone()),
             after_version: None,
             after_modified: last
                 .as_ref()
@@ -226,6 +242,7 @@ impl Pass<'_> {
             limit: LIST_ENTRIES_MAX,
         };
         let mut page = self.client.versions(query).await?;
+        page.more &= !self.drop_later(&mut page.entries, |entry| &entry.key);
         let shard = self.shard(page.entries.first().map_or(prefix, |entry| &entry.key));
         let in_shard = page.entries.partition_point(|entry| self.shard(&entry.key) == shard);
         let more = page.more || in_shard < page.entries.len();
@@ -262,8 +279,10 @@ impl Pass<'_> {
     async fn uploads(&self, prefix: &str, cursor: &mut LifecycleCursor) -> Result<Page, Failure> {
         let (bucket, (after_key, after_upload)) = (self.bucket.bucket, cursor.place.upload.clone().unzip());
         let (prefix, limit) = (prefix.to_owned(), UPLOADS_AT_A_TIME);
+        let after_key = after_key.or_else(|| self.after.clone());
         let query = UploadsQuery { bucket, prefix: prefix.clone(), delimiter: None, after_key, after_upload, limit };
-        let page = self.client.uploads(query).await?;
+        let mut page = self.client.uploads(query).await?;
+        page.more &= !self.drop_later(&mut page.uploads, |entry| &entry.key);
         // The shard that has been checked, and its time before that.
         let mut checked: Option<(GroupId, u64)> = None;
         for entry in &page.uploads {
@@ -290,6 +309,12 @@ impl Pass<'_> {
             cursor.place.prefix = Some(prefix);
         }
         Ok(Page::More)
+    }
+
+    /// Removes the entries of later parts from a page; returns whether it had any.
+    fn drop_later<T>(&self, entries: &mut Vec<T>, key: fn(&T) -> &String) -> bool {
+        let own = entries.partition_point(|entry| self.upto.as_ref().is_none_or(|upto| key(entry) <= upto));
+        entries.drain(own..).next().is_some()
     }
 
     fn shard(&self, key: &str) -> GroupId {

@@ -162,6 +162,7 @@ impl World {
             security: None,
             pools: None,
             sets: Vec::new(),
+            removed_moves: None,
         };
         let machine = Machine::open(MemoryStore::new(), GROUP_SYSTEM).unwrap();
         let system = Arc::new(SystemGroup { machine: Mutex::new((machine, 0)), started: Instant::now() });

@@ -112,10 +112,8 @@ async fn the_lane_of_a_gateway_that_does_nothing_passes_to_another() {
     time_until(async || left() == 0).await;
 }
 
-/// Returns a cluster with buckets whose objects expire after a day, and one bucket without a rule.
-async fn with_rules() -> Cluster {
-    let cluster = Cluster::new(Shape::default());
-    let client = cluster.client().await;
+/// Returns a rule by which objects expire after a day.
+fn expiry() -> BucketChange {
     let filter =
         LifecycleFilter { form: FilterForm::And, prefix: None, tags: vec![], larger_than: Some(0), smaller_than: None };
     let rule = LifecycleRule {
@@ -130,11 +128,18 @@ async fn with_rules() -> Cluster {
     };
     let name = DocumentName { kind: DocumentKind::Lifecycle, id: String::new() };
     let document = BucketDocument { name, content: Lifecycle { rules: vec![rule], minimum_varies: false }.to_bytes() };
+    BucketChange::PutDocument(document)
+}
+
+/// Returns a cluster with buckets under that rule, and one bucket without.
+async fn with_rules() -> Cluster {
+    let cluster = Cluster::new(Shape::default());
+    let client = cluster.client().await;
     for number in 0..=BUCKETS {
         let created = client.create_bucket(&format!("bucket-{number}"), "root", None, None, Vec::new()).await;
         let Ok(Outcome::Bucket(row)) = created else { panic!("{created:?}") };
         if number > 0 {
-            client.configure_bucket(&row, BucketChange::PutDocument(document.clone())).await.unwrap();
+            client.configure_bucket(&row, expiry()).await.unwrap();
         }
         for key in 0..OBJECTS {
             publish_in(&client, row.bucket, &format!("k{key}"), 1, Body::Inline(Bytes::from_static(b"x")))
@@ -233,4 +238,35 @@ async fn a_divided_job_rests_when_it_is_paused_and_outlives_the_gateway_that_dir
     assert!(row.is_divided);
     job.runners.remove((row.lease.unwrap().node.0 - GATEWAY.0) as usize);
     job.end().await;
+}
+
+/// Returns the time in which so many gateways expire all objects of one bucket that eight shards hold.
+async fn time_of_cut_bucket(count: u64) -> f64 {
+    const KEYS: u64 = 16_000;
+    let splits = vec!["02000", "04000", "06000", "08000", "10000", "12000", "14000"];
+    let cluster = Cluster::new(Shape { splits, ..Shape::default() });
+    let (client, name, owner) = (cluster.client().await, "lake".into(), "root".into());
+    let create =
+        CreateBucket { bucket: BUCKET, name, owner, location: None, numbered: true, access: None, changes: vec![] };
+    let Ok(Outcome::Bucket(row)) = client.create_bucket_as(create).await else { panic!("no bucket") };
+    client.configure_bucket(&row, expiry()).await.unwrap();
+    for key in 0..KEYS {
+        publish(&client, &format!("{key:05}"), 1, Body::Inline(Bytes::from_static(b"x"))).await.unwrap();
+    }
+    let job = Job::start(&cluster, count).await;
+    let left = || cluster.meta.state.lock().unwrap().object_count();
+    time_until(async || left() < KEYS as usize).await;
+    let time = time_until(async || left() == 0).await;
+    time_until(async || job.row().await.state.is_finished()).await;
+    let row = job.row().await;
+    assert_eq!(row.result.unwrap(), format!("{KEYS} versions expired, 0 uploads aborted"));
+    assert_eq!(row.progress.map(|progress| (progress.done, progress.total)), Some((KEYS, Some(KEYS))));
+    time
+}
+
+#[tokio::test(start_paused = true)]
+async fn four_gateways_share_the_lifecycle_of_one_bucket() {
+    let (one, four) = (time_of_cut_bucket(1).await, time_of_cut_bucket(4).await);
+    println!("lifecycle of one bucket: {one} s with one gateway, {four} s with four");
+    assert!(one >= 3.0 * four, "{one} s and {four} s");
 }

@@ -109,6 +109,8 @@ pub struct MetaLimits {
     pub retention_ms: u64,
     /// Milliseconds for which a condemned stripe waits before that: 14 days at most. Tests shorten it.
     pub condemned_ms: u64,
+    /// Milliseconds for which a closed placement group stays in the map at least, for the uploads that are under way.
+    pub closed_ms: u64,
     /// Milliseconds within which each database is verified again; the Raft log is verified 21 times as often.
     pub scrub_ms: u64,
     /// Records by which a voter's durable floor must have moved before group 0 is told.
@@ -181,6 +183,7 @@ impl Default for MetaLimits {
             split_requests_per_s: 20_000,
             move_bytes_per_s: 100 << 20,
             balance_bytes: 1 << 30,
+            closed_ms: 15 * 60 * 1000,
         }
     }
 }

@@ -595,6 +595,7 @@ fn found_map(plan: &Plan, cluster: ClusterId, disks: Vec<DiskRecord>) -> Result<
         security: None,
         pools: None,
         sets: Vec::new(),
+        removed_moves: None,
     };
     if plan.nvme_domains() > 0 {
         map.pools = Some(Box::new(nvme::pools(plan.nvme_domains(), map.striping(PoolId::DEFAULT))?));

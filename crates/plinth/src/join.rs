@@ -374,6 +374,7 @@ mod tests {
             security: None,
             pools: None,
             sets: Vec::new(),
+            removed_moves: None,
         };
         JoinReply {
             node,

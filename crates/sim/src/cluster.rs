@@ -330,6 +330,7 @@ fn found_as(
         security: None,
         pools: None,
         sets: Vec::new(),
+        removed_moves: None,
     };
     let mut old = map.clone();
     old.disks.retain(|disk| Some(disk.node) != new);

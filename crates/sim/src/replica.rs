@@ -80,6 +80,11 @@ impl Replica {
         rows::records(&self.rows, Family::Registry, &range).into_iter().map(|(_, job)| job).collect()
     }
 
+    /// Returns the moves of slots in the placement groups that have left the map, of a replica of the system group.
+    pub(crate) fn removed_moves(&self) -> Option<u64> {
+        self.row::<plinth_state::store::rows::MapHeader>(Family::Registry, &row_keys::header())?.removed_moves
+    }
+
     /// Returns the placement groups, of a replica of the system group.
     pub(crate) fn placement_groups(&self) -> Vec<PlacementGroup> {
         let range = KeyRange::of_prefix(&[row_keys::registry::PG]);

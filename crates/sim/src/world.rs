@@ -76,6 +76,7 @@ fn limits() -> MetaLimits {
         writer_age_ms: 25_000,
         balance_after_ms: 3_000,
         balance_bytes: 1,
+        closed_ms: 8_000,
         retention_ms: RETENTION.as_millis() as u64,
         ..MetaLimits::default()
     }

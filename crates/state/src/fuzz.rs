@@ -204,6 +204,7 @@ fn founding() -> Founding {
         security: None,
         pools: None,
         sets: Vec::new(),
+        removed_moves: None,
     };
     Founding { map, keys: Vec::new() }
 }

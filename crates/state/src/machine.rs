@@ -22,6 +22,7 @@ use crate::{OwnRows, ranges};
 use apply::Apply;
 use bytes::Bytes;
 use plinth_env::{InjectedFault, injected};
+use plinth_protocol::PgId;
 use plinth_protocol::cluster::map::{ShardRecord, ShardStart};
 use plinth_protocol::cluster::ranges::{ShardRange, Split};
 use plinth_protocol::meta::{Mutation, Outcome, Query, Reply};
@@ -427,6 +428,11 @@ impl<S: Store> Reader<S> {
     pub fn settled_moves(&self) -> Result<Option<u64>, StateError> {
         let shard: Option<ShardRow> = paging::read(&self.store.view(), Family::State, row_keys::SHARD)?;
         Ok(shard.and_then(|shard| shard.settled))
+    }
+
+    /// Returns those of these placement groups that no row of this shard refers to, and that it has sealed if that is asked.
+    pub fn unused_groups(&self, groups: &[PgId], sealed: bool) -> Result<Vec<PgId>, StateError> {
+        crate::repair::empty_groups::unused(&self.own_rows()?, groups, sealed)
     }
 
     /// Removes from `rebuilt` the slots in which a stripe of this shard lacks a fragment, or may lack one.

@@ -180,6 +180,12 @@ impl ClusterView {
         Some(std::iter::once(place).chain(earlier).collect())
     }
 
+    /// Returns every disk in service.
+    pub(crate) fn all_places(&self) -> Vec<&Arc<Location>> {
+        let serving = self.map.disks.iter().filter(|disk| !matches!(disk.state, State::Failed | State::Retired));
+        serving.filter_map(|disk| self.locations.get(&disk.disk)).collect()
+    }
+
     /// Returns the copies that slots have left behind on a disk. What belongs there by now is none of them: its slot
     /// has returned, and may be leaving again. None where this map is older than the copies.
     pub(crate) fn left_copies(

@@ -181,7 +181,9 @@ fn doomed<'a>(view: &'a ClusterView, row: &DueDelete) -> (Vec<(&'a Arc<Location>
             continue;
         }
         for index in stripe.indexes() {
-            let Some(places) = view.fragment_places(stripe, index) else {
+            // Only an orphan can be in a group that has left the map, and nothing says any more which disks that had.
+            let anywhere = || view.map.has_removed(stripe.pg).then(|| view.all_places());
+            let Some(places) = view.fragment_places(stripe, index).or_else(anywhere) else {
                 tracing::warn!(stripe = %stripe.stripe, pg = %stripe.pg, "delete names no known disk: kept");
                 is_all = false;
                 continue;

@@ -284,6 +284,11 @@ impl State {
         self.records(Family::Deletes, &[])
     }
 
+    /// Counts the objects of all shards.
+    pub fn object_count(&self) -> usize {
+        self.rows(Family::Objects, &[]).len()
+    }
+
     /// Counts the pairs of a shard and a bucket that is open in it, [`BUCKET`] apart.
     pub fn open_buckets(&self) -> usize {
         self.rows(Family::State, row_keys::OPEN_BUCKETS)

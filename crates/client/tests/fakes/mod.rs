@@ -255,6 +255,7 @@ fn map_of(shape: &Shape) -> ClusterMap {
         security: None,
         pools: None,
         sets: Vec::new(),
+        removed_moves: None,
     }
 }
 

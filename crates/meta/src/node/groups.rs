@@ -76,6 +76,7 @@ pub(super) async fn open_node(
         conditions: Mutex::default(),
         absent: Mutex::new(absent),
         transit: Mutex::default(),
+        shards: Mutex::default(),
         fenced,
         background: Mutex::default(),
         scrubbed: Mutex::new(super::repair::scrubbed::Scrubbed::new(tokio::time::Instant::now())),

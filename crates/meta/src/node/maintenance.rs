@@ -11,6 +11,7 @@ use crate::raft::group::RaftGroup;
 use crate::room::Sizes;
 use plinth_env::{RarePath, reached};
 use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL, Feature, NodeRecord};
+use plinth_protocol::cluster::map::{MetaSet, ShardRecord};
 use plinth_protocol::meta::{
     ClusterCommand, Command, JobCommand, MOVED_GROUPS_MAX, Member, MovedGroup, Outcome, Query, RULES_STRICT,
     RefusalKind, Reply, SlotMoves,
@@ -19,6 +20,7 @@ use plinth_protocol::wire::Wire;
 use plinth_protocol::{Epoch, Failure, FailureKind, GROUP_SYSTEM, GroupId, Method, NodeId};
 use plinth_state::Background;
 use plinth_state::machine::commands;
+use plinth_state::{Database, Reader};
 use plinth_transport::{Call, Peer};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -45,16 +47,16 @@ const FLOOR_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Flushes and purges a replica, and keeps its time running where it leads, for as long as it lives.
 pub(super) async fn keep(group: RaftGroup, proposer: Arc<Proposer>, is_founder: bool) {
-    let (mut flushed_at, mut flushed_sets) = (Instant::now(), Vec::new());
+    let (mut flushed_at, mut flushed_sets) = (Instant::now(), None);
     loop {
         tokio::time::sleep(KEEP_INTERVAL).await;
         // A recovery from one voter needs a map outside the log. A founder has the first one in a file.
         let shard = group.shard();
         let lacks_map = group.group == GROUP_SYSTEM && !is_founder && shard.flushed().is_none();
         let is_due = lacks_map && shard.reader().shards().is_ok_and(|shards| !shards.is_empty());
-        // It also goes by the sets in that map.
-        let sets = (group.group == GROUP_SYSTEM).then(|| shard.reader().sets().ok()).flatten().unwrap_or_default();
-        let is_due = is_due || (sets.len().max(flushed_sets.len()) > 1 && sets != flushed_sets);
+        // It also goes by the sets in that map, and by the shards of each.
+        let sets = (group.group == GROUP_SYSTEM).then(|| sets_and_shards(&shard.reader())).flatten();
+        let is_due = is_due || sets != flushed_sets;
         if group.keep(if is_due { Duration::MAX } else { flushed_at.elapsed() }).await {
             (flushed_at, flushed_sets) = (Instant::now(), sets);
         }
@@ -63,6 +65,11 @@ pub(super) async fn keep(group: RaftGroup, proposer: Arc<Proposer>, is_founder: 
             proposer.keep_time().await;
         }
     }
+}
+
+/// Returns the sets and the shards in the rows of the system group, if there are several sets.
+fn sets_and_shards(system: &Reader<Database>) -> Option<(Vec<MetaSet>, Vec<ShardRecord>)> {
+    Some((system.sets().ok().filter(|sets| sets.len() > 1)?, system.shards().ok()?))
 }
 
 /// Looks at the room of log and file system, for as long as the node lives. A leader without room gives leadership to
@@ -126,9 +133,10 @@ async fn tell_moves(inner: &Arc<Inner>, group: GroupId) -> Result<(), Failure> {
     let moved = map.pgs.iter().filter(|pg| !pg.moved.is_empty());
     let moved: Vec<MovedGroup> =
         moved.map(|pg| MovedGroup { pg: pg.pg, slots: pg.moved.clone(), generation: pg.generation }).collect();
-    let parts = moved.chunks(MOVED_GROUPS_MAX);
-    let last = parts.len().saturating_sub(1);
-    for (number, part) in parts.enumerate() {
+    // The groups that have moved may all have left the map.
+    let last = moved.len().saturating_sub(1) / MOVED_GROUPS_MAX;
+    for number in 0..=last {
+        let part = moved.chunks(MOVED_GROUPS_MAX).nth(number).unwrap_or_default();
         let moves = SlotMoves { moves: map.slot_moves(), groups: part.to_vec(), complete: number == last };
         inner.command(group, Command::Job(JobCommand::LearnMoves(moves)), COMMAND_MAX).await?;
     }
@@ -146,18 +154,17 @@ pub(super) async fn tend(node: Weak<Inner>, group: GroupId) {
         let Some(inner) = node.upgrade() else { return };
         let Ok(open) = inner.group(group) else { continue };
         // Applying a command over damaged rows stops the replica, and a lone voter would answer no more reads.
-        if open.raft.shard().damage().is_some() {
+        if !open.raft.is_leader() || open.raft.shard().damage().is_some() {
             continue;
         }
         let known = open.raft.shard().reader().background().map_or(u64::MAX, |background| background.moves);
-        if open.raft.is_leader()
-            && inner.level() >= Feature::SlotMoves.level()
+        if inner.level() >= Feature::SlotMoves.level()
             && seen.look(&inner) > known
             && let Err(failure) = tell_moves(&inner, group).await
         {
             tracing::debug!(%group, %failure, "moves of slots not told yet; retrying");
         }
-        if open.raft.is_leader() && inner.level() >= Feature::WriterFences.level() {
+        if inner.level() >= Feature::WriterFences.level() {
             fences.tend(&inner, &open).await;
         }
         super::archive::tend(&inner, &open).await;

@@ -94,6 +94,7 @@ impl MetaNode {
                 tokio::spawn(sets::run(Arc::downgrade(&inner))),
                 tokio::spawn(sets::replicas::run(Arc::downgrade(&inner))),
                 tokio::spawn(sets::balance::run(Arc::downgrade(&inner))),
+                tokio::spawn(cluster::empty_groups::run(Arc::downgrade(&inner))),
                 tokio::spawn(quotas::ask_other_sets(Arc::downgrade(&inner))),
             ]);
             lock(&inner.background).extend(scrub::start(&inner));

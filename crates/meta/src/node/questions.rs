@@ -5,12 +5,13 @@ use super::voter::Inner;
 use crate::raft::message::RaftCall;
 use bytes::Bytes;
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use plinth_protocol::bucket::quotas::QuotaUsage;
 use plinth_protocol::cluster::map::ShardStart;
-use plinth_protocol::cluster::ranges::ShardRange;
+use plinth_protocol::cluster::ranges::{ShardCommand, ShardRange};
 use plinth_protocol::meta::{Query, RebuiltSlots, Reply};
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM, GroupId, NodeId, choice, record};
+use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM, GroupId, NodeId, PgId, choice, record};
 use plinth_state::repair::rebuilt::Rebuilt;
 use plinth_state::{Database, Reader};
 use plinth_transport::Peer;
@@ -38,6 +39,10 @@ choice! {
         6 => Settled(GroupId),
         /// → [`Whole`].
         7 => Whole(GroupId),
+        /// → [`Unused`].
+        8 => Unused(Groups),
+        /// Has the shard seal these groups first → [`Unused`], of those that it has sealed.
+        9 => Seal(Groups),
     }
 }
 
@@ -90,9 +95,28 @@ record! {
     }
 }
 
+record! {
+    /// Closed placement groups.
+    pub struct Groups {
+        1 => ids: Vec<PgId>,
+    }
+}
+
+record! {
+    /// Those of them that no row of a shard refers to.
+    pub struct Unused {
+        1 => child: Option<GroupId>,
+        2 => ids: Vec<PgId>,
+    }
+}
+
 impl Question {
     fn time_max(&self) -> Duration {
-        if matches!(self, Question::Middle(_) | Question::Whole(_)) { SEARCH_MAX } else { ANSWER_MAX }
+        if matches!(self, Question::Middle(_) | Question::Whole(_) | Question::Unused(_) | Question::Seal(_)) {
+            SEARCH_MAX
+        } else {
+            ANSWER_MAX
+        }
     }
 }
 
@@ -115,7 +139,7 @@ pub(super) async fn ask<T: Wire>(inner: &Inner, group: GroupId, question: Questi
     let nodes: Vec<NodeId> = match group {
         GROUP_SYSTEM => system.raft.moment().leader.into_iter().collect(),
         _ => {
-            let shards = system.raft.shard().reader().shards()?;
+            let shards = super::splits::own_shards(inner);
             shards.iter().filter(|shard| shard.group == group).flat_map(|shard| shard.hosts()).collect()
         }
     };
@@ -137,7 +161,16 @@ pub(super) async fn ask<T: Wire>(inner: &Inner, group: GroupId, question: Questi
 }
 
 /// Answers as the leader of a group.
-pub(super) async fn answer(inner: &Inner, group: GroupId, question: Question) -> Result<Bytes, Failure> {
+pub(super) fn answer(inner: &Inner, group: GroupId, question: Question) -> BoxFuture<'_, Result<Bytes, Failure>> {
+    // Boxed: a command may ask a question, and a question may need a command.
+    answer_here(inner, group, question).boxed()
+}
+
+async fn answer_here(inner: &Inner, group: GroupId, question: Question) -> Result<Bytes, Failure> {
+    let is_sealed = matches!(question, Question::Seal(_));
+    if let Question::Seal(Groups { ids }) = &question {
+        inner.command(group, ShardCommand::SealGroups(ids.clone()).into(), ANSWER_MAX).await?;
+    }
     let open = inner.readable(group, Instant::now() + ANSWER_MAX).await?;
     let (rows, system) = (open.raft.shard().reader(), inner.group(GROUP_SYSTEM)?.raft.shard().reader());
     let members = open.raft.committed_members();
@@ -155,6 +188,10 @@ pub(super) async fn answer(inner: &Inner, group: GroupId, question: Question) ->
             Question::Usage(Buckets { ids }) => {
                 let parts = plinth_state::bucket::quota_plan::parts_of_usage(&rows, &ids)?;
                 Usage { child: rows.child(), parts }.to_bytes()
+            }
+            Question::Unused(Groups { ids }) | Question::Seal(Groups { ids }) => {
+                let ids = rows.unused_groups(&ids, is_sealed)?;
+                Unused { child: rows.child(), ids }.to_bytes()
             }
             Question::Settled(_) => Settled::of(&rows)?.to_bytes(),
             Question::Whole(_) => {

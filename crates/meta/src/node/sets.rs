@@ -37,7 +37,8 @@ pub(super) async fn run(node: Weak<Inner>) {
         if let Err(failure) = tell_recovery(&inner).await {
             tracing::debug!(%failure, "the recovery of the set is not recorded yet; retrying");
         }
-        let moving = own_shards(&inner).into_iter().filter(|shard| shard.moving.is_some());
+        let shards = own_shards(&inner);
+        let moving = shards.iter().filter(|shard| shard.moving.is_some());
         let led = moving.filter_map(|shard| inner.group(shard.group).ok()).filter(|open| open.raft.is_leader());
         let steps = led.map(|open| {
             let inner = &inner;

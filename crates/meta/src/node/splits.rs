@@ -33,9 +33,17 @@ const YOUTH: Duration = Duration::from_secs(3);
 pub(super) const COMMAND_MAX: Duration = Duration::from_secs(10);
 
 /// Returns the shards as this node's replica of the system group has them; none if it can't tell.
-pub(super) fn own_shards(inner: &Inner) -> Vec<ShardRecord> {
-    let system = inner.group(GROUP_SYSTEM).ok();
-    system.and_then(|open| open.raft.shard().reader().shards().ok()).unwrap_or_default()
+pub(super) fn own_shards(inner: &Inner) -> Arc<[ShardRecord]> {
+    // Each shard's leader asks several times a second, so they are read once for each entry.
+    let read = || {
+        let rows = inner.group(GROUP_SYSTEM).ok()?.raft.shard().reader();
+        let (applied, mut known) = (rows.applied().ok()?.position?.index, lock(&inner.shards));
+        if known.as_ref().is_none_or(|(at, _)| *at != applied) {
+            *known = Some((applied, rows.shards().ok()?.into()));
+        }
+        known.as_ref().map(|(_, shards)| shards.clone())
+    };
+    read().unwrap_or_default()
 }
 
 /// Returns whether a message may open an empty replica of a group.
@@ -49,9 +57,9 @@ pub(super) fn may_open(inner: &Inner, group: GroupId, call: RaftCall) -> bool {
     if ranges.is_empty() && lock(&inner.absent).is_empty() {
         return is_data;
     }
-    let start = own_shards(inner).into_iter().find_map(|shard| match shard.split {
-        Some(split) if split.child == group => Some(split.at),
-        _ => Some(shard.start).filter(|_| shard.group == group),
+    let start = own_shards(inner).iter().find_map(|shard| match &shard.split {
+        Some(split) if split.child == group => Some(split.at.clone()),
+        _ => Some(shard.start.clone()).filter(|_| shard.group == group),
     });
     if ranges.is_empty() && start.is_none() {
         return is_data;
@@ -85,7 +93,7 @@ async fn step(inner: &Arc<Inner>, open: &OpenGroup, wishes: &mut wishes::Wishes)
         let founded = range_of(&shards, group).filter(|range| range.parent.is_none());
         let Some(range) = founded else { return Ok(false) };
         // After a recovery from one voter the map may have splits that the shard has lost. It does them again.
-        let founding: Vec<ShardRecord> = shards.into_iter().filter(|shard| shard.parent.is_none()).collect();
+        let founding: Vec<ShardRecord> = shards.iter().filter(|shard| shard.parent.is_none()).cloned().collect();
         let range = range_of(&founding, group).unwrap_or(range);
         return inner.command(group, ShardCommand::LearnRange(range).into(), COMMAND_MAX).await.map(|_| true);
     };

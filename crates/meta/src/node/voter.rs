@@ -11,6 +11,7 @@ use crate::raft::group::RaftGroup;
 use crate::raft::network::Wires;
 use crate::voter_registry::VoterRegistry;
 use crate::{MetaConfig, MetaError};
+use plinth_protocol::cluster::map::ShardRecord;
 use plinth_protocol::cluster::sets::MetaSet;
 use plinth_protocol::{Failure, GROUP_SYSTEM, GroupId};
 use std::collections::BTreeMap;
@@ -43,6 +44,8 @@ pub(crate) struct Inner {
     /// Shards that must not be opened without a new copy of their rows (`sets/replicas.rs`).
     pub(super) absent: Mutex<BTreeMap<GroupId, u64>>,
     pub(super) transit: Mutex<BTreeMap<GroupId, Transit>>,
+    /// The shards by the own replica of the system group, with the entry that it had applied.
+    pub(super) shards: Mutex<Option<(u64, Arc<[ShardRecord]>)>>,
     /// Takes fenced replicas to `recovery`. Each open one goes once, so no more wait than there are groups.
     pub(super) fenced: UnboundedSender<Fenced>,
     pub(super) nursery: Arc<crate::raft::child::Nursery>,

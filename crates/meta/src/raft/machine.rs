@@ -277,6 +277,8 @@ impl Shard {
         let mut folder = ShardFolder::open_damaged(env.files.clone(), folder)?;
         let adopted = folder.adopt(received)?;
         check_received(group, env, meta, &adopted)?;
+        // The folder of a shard that has moved here is new.
+        folder.sync_parents()?;
         folder.name(adopted)
     }
 

@@ -155,7 +155,7 @@ impl ShardFolder {
     }
 
     /// Makes the folder itself durable, with those above it that may be new: the groups' and the voter's.
-    fn sync_parents(&self) -> Result<(), MetaError> {
+    pub(crate) fn sync_parents(&self) -> Result<(), MetaError> {
         for folder in self.folder.ancestors().take(3).filter(|folder| !folder.as_os_str().is_empty()) {
             self.files.sync_folder(folder).map_err(MetaError::io(format!("sync {}", folder.display())))?;
         }

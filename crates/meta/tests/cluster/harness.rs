@@ -44,6 +44,8 @@ pub enum Lost {
 /// What a node answers: its voter's calls, and pings.
 struct Door {
     node: Mutex<Option<MetaNode>>,
+    /// What a call begins belongs to the process of the node that was called.
+    process: tokio::runtime::Handle,
     own: NodeId,
     mute: Arc<Mutex<BTreeSet<NodeId>>>,
     snapshot_ends: Arc<Mutex<VecDeque<Lost>>>,
@@ -78,6 +80,7 @@ impl Service for Door {
     fn serve(&self, request: Request) -> BoxFuture<'static, Result<Response, Failure>> {
         let (node, own, mute) = (self.node.lock().unwrap().clone(), self.own, self.mute.clone());
         let lost = if request.method == Method::Raft { self.loss(&request.header) } else { None };
+        let process = self.process.clone();
         Box::pin(async move {
             if lost == Some(Lost::Request) {
                 std::future::pending::<()>().await;
@@ -86,7 +89,12 @@ impl Service for Door {
             match request.method {
                 Method::Raft => {
                     let header = Door::hushed(&mute, request.caller.node, request.header);
-                    let response = node.handle_raft(request.caller.node, header, request.payload).await?;
+                    let mut handling = node.handle_raft(request.caller.node, header, request.payload);
+                    let within = |context: &mut std::task::Context<'_>| {
+                        let _entered = process.enter();
+                        handling.as_mut().poll(context)
+                    };
+                    let response = std::future::poll_fn(within).await?;
                     if lost == Some(Lost::Reply) {
                         std::future::pending::<()>().await;
                     }
@@ -183,6 +191,7 @@ impl Cluster {
             security: None,
             pools: None,
             sets: Vec::new(),
+            removed_moves: None,
         };
         Cluster {
             network: LocalNetwork::new(),
@@ -264,7 +273,13 @@ impl Cluster {
         let deadline = Instant::now() + PATIENCE;
         loop {
             let (empty, mute) = (Mutex::new(None), self.mute.clone());
-            let door = Arc::new(Door { node: empty, own: node, mute, snapshot_ends: self.snapshot_ends.clone() });
+            let door = Arc::new(Door {
+                node: empty,
+                process: process.handle().clone(),
+                own: node,
+                mute,
+                snapshot_ends: self.snapshot_ends.clone(),
+            });
             let starting = MetaNode::start(self.config(node), link.clone());
             match process.handle().spawn(starting).await.unwrap() {
                 Ok(meta) => {

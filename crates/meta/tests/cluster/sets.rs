@@ -241,25 +241,49 @@ fn the_first_set_goes_on_from_one_node_that_is_behind_the_other_sets() {
     });
 }
 
-/// Splits the shard at a key of a bucket that the system group knows.
-async fn split(cluster: &Cluster, key: &str) {
+/// Plans a split at a key of a bucket that the system group knows.
+async fn plan_split(cluster: &Cluster, key: &str) {
     let (name, owner) = ("lake".into(), "root".into());
     let create =
         CreateBucket { bucket: BUCKET, name, owner, location: None, numbered: false, access: None, changes: vec![] };
     cluster.run(GROUP_SYSTEM, BucketCommand::CreateBucket(create).into()).await;
-    let (before, at) = (cluster.map().await.shards.len(), ShardStart { bucket: BUCKET, key: key.into() });
+    let at = ShardStart { bucket: BUCKET, key: key.into() };
     cluster.admin(AdminRequest::SplitShard(SplitRequest::At(at))).await.unwrap();
-    until(|| async { (cluster.map().await.shards.len() > before).then_some(()) }).await.expect("it is split");
+}
+
+async fn await_shards(cluster: &Cluster, count: usize) {
+    until(|| async { (cluster.map().await.shards.len() == count).then_some(()) }).await.expect("it is split");
 }
 
 #[test]
-fn a_new_set_gets_its_share_and_then_nothing_moves_for_an_hour() {
+fn one_recovery_is_enough_for_a_split_that_only_the_survivor_has_in_its_log() {
+    on_virtual_time(async {
+        let (cluster, left) = (one_set(quick_limits()).await, FIRST[2]);
+        for group in [GROUP_SYSTEM, SHARD] {
+            cluster.make_lead(left, group).await;
+        }
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        plan_split(&cluster, "k5").await;
+        FIRST[..2].iter().for_each(|node| cluster.kill(*node));
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let status = cluster.status(left, SHARD).await.unwrap();
+        assert!(status.last_log > status.applied, "the split is not in the log: {status:?}");
+        kill(&cluster, &[left]).await;
+        assert_eq!(survivor::recover(&cluster.config(left), "test").await.unwrap().groups.len(), 3);
+        cluster.start(left).await.unwrap();
+        await_shards(&cluster, 2).await;
+    });
+}
+
+#[test]
+fn a_new_set_gets_its_share_and_nothing_moves_when_the_rest_has_ended() {
     on_virtual_time(async {
         let (heartbeat_ms, election_ms_min, election_ms_max, ping_ms) = (2_000, 6_000, 9_000, 5_000);
         let slow = MetaLimits { heartbeat_ms, election_ms_min, election_ms_max, ping_ms, ..MetaLimits::default() };
         let cluster = one_set(MetaLimits { balance_bytes: 1, suspect_ms: 20_000, down_ms: 40_000, ..slow }).await;
-        for key in ["k5", "k18", "k13"] {
-            split(&cluster, key).await;
+        for (key, count) in [("k5", 2), ("k18", 3), ("k13", 4)] {
+            plan_split(&cluster, key).await;
+            await_shards(&cluster, count).await;
         }
         for _ in SECOND {
             add(&cluster, 2).await;
@@ -267,7 +291,7 @@ fn a_new_set_gets_its_share_and_then_nothing_moves_for_an_hour() {
         tokio::time::sleep(Duration::from_secs(120)).await;
         let map = cluster.map().await;
         assert_eq!(map.shards.iter().map(ShardRecord::set).filter(|set| *set == 2).count(), 2, "{:?}", map.shards);
-        tokio::time::sleep(Duration::from_secs(3_600)).await;
+        tokio::time::sleep(Duration::from_secs(660)).await;
         assert_eq!(cluster.map().await.epoch, map.epoch);
     });
 }

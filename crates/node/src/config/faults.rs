@@ -23,7 +23,8 @@ pub struct TestSection {
     /// The same for the waiting time before this metadata node destroys a key, and for the age of KEKs.
     #[serde(deserialize_with = "plinth_local::quantities::seconds")]
     pub key_day_seconds: u32,
-    /// The same for the times after which this metadata node fences writers, and destroys what failed uploads have left.
+    /// The same for the times after which this metadata node fences writers, destroys what failed uploads have left, and
+    /// removes empty placement groups.
     #[serde(deserialize_with = "plinth_local::quantities::seconds")]
     pub garbage_day_seconds: u32,
     /// Whether this metadata node keeps next to no Raft log, so that a voter that was away needs a snapshot.
@@ -72,7 +73,7 @@ impl TestSection {
         let (mut limits, seconds) = (MetaLimits::default(), self.garbage_day_seconds);
         if seconds != 0 {
             tracing::warn!(seconds, "test.garbage_day_seconds is set: slow uploads fail on purpose");
-            for ms in [&mut limits.writer_age_ms, &mut limits.condemned_ms] {
+            for ms in [&mut limits.writer_age_ms, &mut limits.condemned_ms, &mut limits.closed_ms] {
                 *ms = *ms * u64::from(seconds) * 1000 / DAY_MS;
             }
         }

@@ -259,6 +259,7 @@ fn founding() -> Founding {
         security: None,
         pools: None,
         sets: Vec::new(),
+        removed_moves: None,
     };
     Founding { map, keys: vec![] }
 }

@@ -75,6 +75,7 @@ pub fn map(disks: Vec<DiskRecord>) -> ClusterMap {
         security: None,
         pools: None,
         sets: Vec::new(),
+        removed_moves: None,
     }
 }
 

@@ -203,6 +203,19 @@ record! {
         7 => moved: Option<u64>,
         8 => moved_bytes: Option<u64>,
         9 => unmoved: Option<u64>,
+        /// In a part of a job that begins or ends inside a bucket: the key before its first one, and its last one.
+        10 => after: Option<PartBound>,
+        11 => upto: Option<PartBound>,
+    }
+}
+
+record! {
+    /// The key at which two parts of a job meet.
+    pub struct PartBound {
+        1 => bucket: String,
+        2 => key: String,
+        /// The objects of this bucket that the part has.
+        3 => objects: u64,
     }
 }
 

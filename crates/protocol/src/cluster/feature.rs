@@ -174,5 +174,9 @@ features! {
     16 => {
         /// Further sets of metadata nodes, and moves of shards between sets.
         Sets,
+        /// Closed placement groups leave the map once they are empty.
+        GroupRemoval,
+        /// Parts of a lifecycle job that begin and end inside a bucket.
+        RangeParts,
     }
 }

@@ -317,6 +317,8 @@ record! {
         27 => pools: Option<Box<Pools>>,
         /// The sets of metadata nodes beside the first one: see [`ClusterMap::all_sets`].
         28 -> sets: Vec<MetaSet>,
+        /// The moves of slots in the placement groups that have left the map.
+        29 -> removed_moves: Option<u64>,
     }
 }
 
@@ -416,6 +418,11 @@ impl ClusterMap {
 
     /// Returns the total number of slot moves over all placement groups. It only grows.
     pub fn slot_moves(&self) -> u64 {
-        self.pgs.iter().map(|pg| u64::from(pg.generation.saturating_sub(1))).sum()
+        self.pgs.iter().map(|pg| u64::from(pg.generation.saturating_sub(1))).chain(self.removed_moves).sum()
+    }
+
+    /// Returns whether a placement group has left the map. One that is newer than the map has not.
+    pub fn has_removed(&self, pg: PgId) -> bool {
+        self.removed_moves.is_some() && Some(pg) < self.next_pg && self.pg(pg).is_none()
     }
 }

@@ -5,7 +5,7 @@
 
 use super::map::{ClusterMap, ShardRecord, ShardStart};
 use super::sets::{EndMove, MetaSet, PlanMove};
-use crate::ids::{BucketId, GroupId};
+use crate::ids::{BucketId, GroupId, PgId};
 use crate::meta::Recovery;
 use crate::{choice, record};
 
@@ -46,7 +46,7 @@ choice! {
 }
 
 choice! {
-    /// A step of a split or of a move, in their order. Only metadata nodes send them.
+    /// A step of a split, a move, or the removal of placement groups. Only metadata nodes send them.
     pub enum ShardCommand {
         /// Tells a shard of the founding map its range. It refuses other keys from then on.
         720 => LearnRange(ShardRange),
@@ -66,6 +66,10 @@ choice! {
         727 => EndMove(EndMove),
         /// Tells the system group that a further set goes on from one node.
         728 => RecoverSet(Recovery),
+        /// Has a shard refuse new stripes in those of these closed placement groups in which it has none.
+        740 => SealGroups(Vec<PgId>),
+        /// Has the system group remove placement groups that all shards have sealed.
+        741 => RemoveGroups(Vec<PgId>),
     }
 }
 

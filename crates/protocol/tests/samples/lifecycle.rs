@@ -70,6 +70,8 @@ fn rules(samples: &mut Samples) {
         moved: None,
         moved_bytes: None,
         unmoved: None,
+        after: None,
+        upto: None,
     }]);
     samples.record([bucket_scan()]);
     samples.record([place]);

@@ -93,6 +93,7 @@ pub fn map() -> ClusterMap {
         security: None,
         pools: None,
         sets: Vec::new(),
+        removed_moves: None,
     }
 }
 

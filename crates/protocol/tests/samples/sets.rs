@@ -1,11 +1,12 @@
-//! Samples of sets of metadata nodes, and of moves of shards.
+//! Samples of level 16: sets of metadata nodes, moves of shards, the removal of placement groups, and parts of a bucket.
 
 use super::Samples;
+use plinth_protocol::bucket::lifecycle::{LifecycleCursor, PartBound};
 use plinth_protocol::cluster::map::{ClusterMap, ShardRecord, ShardStart};
 use plinth_protocol::cluster::ranges::ShardCommand;
 use plinth_protocol::cluster::sets::*;
 use plinth_protocol::meta::*;
-use plinth_protocol::{BucketId, Epoch, GroupId, NodeId};
+use plinth_protocol::{BucketId, Epoch, GroupId, NodeId, PgId};
 
 const LEVEL: &str = "level 16";
 
@@ -26,6 +27,8 @@ pub fn samples(samples: &mut Samples) {
         ShardCommand::SetNodes(set.clone()),
         ShardCommand::PlanMove(plan),
         ShardCommand::EndMove(end),
+        ShardCommand::SealGroups(vec![PgId(1), PgId(300)]),
+        ShardCommand::RemoveGroups(vec![PgId(1), PgId(300)]),
         ShardCommand::RecoverSet(recovery.clone()),
     ];
     samples.families(steps.map(Command::Shard));
@@ -33,6 +36,9 @@ pub fn samples(samples: &mut Samples) {
     let moving = Some(Box::new(moving));
     samples.grown(LEVEL, ShardRecord { group, start, voters, parent: None, split: None, set: Some(3), moving });
     samples.grown(LEVEL, recovery);
+    let bound = PartBound { bucket: "lake".into(), key: "m".into(), objects: 300 };
+    samples.record([bound.clone()]);
+    samples.grown(LEVEL, LifecycleCursor { after: Some(bound.clone()), upto: Some(bound), ..Default::default() });
     samples.grown(LEVEL, RaftStatus { groups: Vec::new(), copies: vec![copy] });
-    samples.grown(LEVEL, ClusterMap { sets: vec![set], ..super::registry::map() });
+    samples.grown(LEVEL, ClusterMap { sets: vec![set], removed_moves: Some(300), ..super::registry::map() });
 }

@@ -109,7 +109,8 @@ pub(crate) fn unfinished(world: &World, gone: &[NodeId]) -> Option<String> {
     let groups = foremost.get(&GROUP_SYSTEM).map_or_else(Vec::new, Replica::placement_groups);
     let gone: Vec<DiskId> =
         world.map.disks.iter().filter(|disk| gone.contains(&disk.node)).map(|disk| disk.disk).collect();
-    let moves: u64 = groups.iter().map(|group| u64::from(group.generation - 1)).sum();
+    let removed = foremost.get(&GROUP_SYSTEM).and_then(Replica::removed_moves);
+    let moves: u64 = groups.iter().map(|group| u64::from(group.generation - 1)).chain(removed).sum();
     if groups.iter().flat_map(|group| &group.moved).any(|moved| moved.from.is_some()) {
         return Some("slots have moved, and the disks that had them still count".into());
     }

@@ -15,8 +15,8 @@ use plinth_transport::{BoxFuture, HEADER_BYTES_MAX, Identity, LocalNetwork, Peer
 use std::sync::{Arc, Mutex};
 
 const VOTER: NodeId = NodeId(1);
-const NODES: u64 = 100;
-const DISKS: u64 = 3_000;
+const NODES: u64 = 300;
+const DISKS: u64 = 7_200;
 
 struct System {
     machine: Machine<MemoryStore>,
@@ -122,7 +122,7 @@ fn a_map_of_thousands_of_disks_arrives_in_pages_and_then_by_its_changes() {
     };
     with_cluster(grow, async |voter, client| {
         let small = voter.with(|system| system.map());
-        let parts = placement::in_parts(placement::plan(&small, small.code).unwrap());
+        let parts = placement::in_parts(placement::plan(&small, plinth_protocol::stripe::Code::new(8, 3)).unwrap());
         let mut parts: Vec<_> = parts.into_iter().map(ClusterCommand::ChangePlacement).collect();
         // Between the pages, rows change that the client has already, and more are added than a page holds.
         let mut meanwhile = parts.split_off(parts.len() / 2);
@@ -132,8 +132,9 @@ fn a_map_of_thousands_of_disks_arrives_in_pages_and_then_by_its_changes() {
             parts.into_iter().for_each(|part| system.run(part));
             system.meanwhile = meanwhile;
         });
-        assert!(catch_up(voter, &client).await > 5 * HEADER_BYTES_MAX);
-        let map = client.map();
+        let (bytes, map) = (catch_up(voter, &client).await, client.map());
+        println!("{} placement groups in {bytes} bytes", map.pgs.len());
+        assert!(bytes > 5 * HEADER_BYTES_MAX);
         assert!(map.pgs[0].closed && ClusterMap::clone(&map).abridged().to_wire().len() < HEADER_BYTES_MAX);
         assert!(small.clone().abridged() == small);
         for (state, epochs) in [(None, 0), (Some(State::Down), 1)] {

@@ -53,7 +53,7 @@ impl<V: View> Apply<'_, V> {
         let header = decided!(self.header());
         let groups = self.registered_rows::<PlacementGroup>(row_keys::registry::PG)?;
         let generations = groups.iter().map(|(_, pg)| u64::from(pg.record.generation.saturating_sub(1)));
-        if generations.fold(0, u64::saturating_add) != moves {
+        if generations.chain(header.record.removed_moves).fold(0, u64::saturating_add) != moves {
             return Ok(refuse(RefusalKind::StaleEpoch, "slots have moved meanwhile"));
         }
         let members: BTreeSet<DiskId> = groups.iter().flat_map(|(_, pg)| pg.record.disks.iter().copied()).collect();

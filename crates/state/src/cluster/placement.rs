@@ -402,6 +402,7 @@ mod tests {
             security: None,
             pools: None,
             sets: Vec::new(),
+            removed_moves: None,
         };
         let plan = plan(&map, Code::new(1, 2)).unwrap();
         assert_eq!((plan.code, plan.add[0].code, plan.add[0].disks.len()), (None, Code::new(1, 2), 3));

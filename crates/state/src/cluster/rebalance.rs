@@ -256,6 +256,7 @@ mod tests {
             security: None,
             pools: None,
             sets: Vec::new(),
+            removed_moves: None,
         };
         grow(&mut map, nodes);
         map

@@ -102,6 +102,7 @@ impl<V: View> Apply<'_, V> {
             security: map.security.clone(),
             pools: map.pools.clone(),
             sets: map.sets.clone(),
+            removed_moves: map.removed_moves,
         };
         self.put_header(&Kept::new(header));
         for node in &map.nodes {
@@ -312,6 +313,10 @@ impl<V: View> Apply<'_, V> {
                 return Ok(refuse(RefusalKind::AlreadyExists, format!("{} is given twice", pg.pg)));
             }
             decided!(self.check_pg(pg));
+            let is_old = header.record.removed_moves.is_some() && Some(pg.pg) < header.record.next_pg;
+            if is_old && self.get(Family::Registry, &row_keys::pg(pg.pg))?.is_none() {
+                return Ok(refuse(RefusalKind::StaleEpoch, format!("{} has left the map", pg.pg)));
+            }
         }
         let mut closing = Vec::new();
         for id in &change.close {

@@ -270,6 +270,7 @@ mod tests {
             security: None,
             pools: None,
             sets: Vec::new(),
+            removed_moves: None,
         };
         map.pgs = placement::plan(&map, code).unwrap().add;
         map

@@ -58,6 +58,7 @@ pub fn founded(nodes: u64, disks: u64, code: Code) -> ClusterMap {
         security: None,
         pools: None,
         sets: Vec::new(),
+        removed_moves: None,
     };
     map.pgs = placement::plan(&map, code).expect("the test gives enough disks").add;
     map

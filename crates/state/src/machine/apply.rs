@@ -388,4 +388,5 @@ pub(crate) const EMPTY_SHARD: ShardRow = ShardRow {
     is_indexed: None,
     range: None,
     trim: None,
+    has_sealed: false,
 };

@@ -261,6 +261,8 @@ commands! { apply, request, whole:
         PlanMove(plan) => System, NOBODY, Sets, apply.plan_move(plan);
         EndMove(end) => System, NOBODY, Sets, apply.end_move(end);
         RecoverSet(recovery) => System, NOBODY, Sets, apply.recover_set(recovery);
+        SealGroups(groups) => Shards, NOBODY, GroupRemoval, apply.seal_groups(groups);
+        RemoveGroups(groups) => System, NOBODY, GroupRemoval, apply.remove_groups(groups);
     }
     Audit(AuditCommand) {
         AddCheckpoint(checkpoint) => System, if matches!(Writer::of(&checkpoint.stream), Some(Writer::Node(_))) { NODES } else { METADATA }, Audit, apply.add_checkpoint(checkpoint);

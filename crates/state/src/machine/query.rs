@@ -517,6 +517,7 @@ fn bare_map<V: View>(view: &V, header: MapHeader) -> Result<ClusterMap, StateErr
         security: header.security,
         pools: header.pools,
         sets: header.sets,
+        removed_moves: header.removed_moves,
     })
 }
 

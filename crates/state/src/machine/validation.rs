@@ -112,6 +112,7 @@ pub fn row_operations(command: &Command) -> usize {
         Command::Shard(ShardCommand::Split(_) | ShardCommand::SetNodes(_) | ShardCommand::RecoverSet(_)) => {
             ENTRY_ROWS_MAX
         }
+        Command::Shard(ShardCommand::SealGroups(ids) | ShardCommand::RemoveGroups(ids)) => EACH + 6 * ids.len(),
         Command::Shard(ShardCommand::Trim) => EACH + 3 * crate::ranges::trim::ROWS_MAX,
         Command::Job(JobCommand::LearnMoves(moves)) => EACH + 2 * moves.groups.len(),
         Command::Iam(IamCommand::ChangeDirectory(change)) => EACH + 2 * EACH * change.edits.len(),
@@ -159,6 +160,9 @@ fn check_command(command: &Command) -> Checked {
         }
         Command::Shard(ShardCommand::Split(split) | ShardCommand::Publish(split)) => {
             check_count(split.child.0, "group").and(check_that(split.child > split.parent, "group"))
+        }
+        Command::Shard(ShardCommand::SealGroups(ids) | ShardCommand::RemoveGroups(ids)) => {
+            check_that(ids.len() <= plinth_protocol::meta::MOVED_GROUPS_MAX, "groups")
         }
         Command::Shard(ShardCommand::SetNodes(set)) => check_that(set.is_valid(), "set"),
         Command::Shard(ShardCommand::PlanMove(plan)) => check_reason(&plan.reason),

@@ -1,6 +1,7 @@
 //! The rules for repair: damage records, moved slots, the index of stripes, repacking and repair tokens.
 
 pub(crate) mod damage;
+pub(crate) mod empty_groups;
 pub(crate) mod moves;
 pub mod rebuilt;
 pub(crate) mod repack;

@@ -99,14 +99,14 @@ impl<V: View> Apply<'_, V> {
             let mut slots = group.slots.clone();
             match &known {
                 // A leader that was told late must not take back what a later one has told.
-                Some(known) if known.generation > group.generation => continue,
+                Some(known) if known.generation > group.generation || known.is_sealed => continue,
                 Some(known) if known.generation == group.generation => forget_ended(&mut slots, &known.slots),
                 _ => {}
             }
             let same = known.filter(|known| known.generation == group.generation && known.slots == slots);
             has_news |= same.is_none();
             let is_searched = same.is_some_and(|same| same.is_searched);
-            let row = Kept::new(MovedSlots { slots, generation: group.generation, is_searched });
+            let row = Kept::new(MovedSlots { slots, generation: group.generation, is_searched, is_sealed: false });
             self.batch.put(Family::State, place, row.encode());
         }
         if moves.complete {
@@ -136,8 +136,8 @@ impl<V: View> Apply<'_, V> {
 
     /// The same with the group's generation then; 0 where the shard has not heard of any.
     fn moved_group(&self, pg: PgId) -> Result<MovedSlots, StateError> {
-        let unknown = MovedSlots { slots: Vec::new(), generation: 0, is_searched: false };
-        if self.shard.record.moves.is_none() {
+        let unknown = MovedSlots { slots: Vec::new(), generation: 0, is_searched: false, is_sealed: false };
+        if self.shard.record.moves.is_none() && !self.shard.record.has_sealed {
             return Ok(unknown);
         }
         let mut group = self.read::<MovedSlots>(Family::State, &row_keys::moved_group(pg))?.unwrap_or(unknown);
@@ -220,12 +220,17 @@ impl<V: View> Apply<'_, V> {
     /// stripe that has no fragment to spare since then: its write would have waited for one more.
     pub(crate) fn since_moves(&self, body: &Body) -> Decided<Option<Body>> {
         let Body::Stripes(stripes) = body else { return Ok(Ok(None)) };
-        if self.shard.record.moves.is_none() {
+        if self.shard.record.moves.is_none() && !self.shard.record.has_sealed {
             return Ok(Ok(None));
         }
         let mut changed = None;
         for (position, stripe) in stripes.iter().enumerate() {
-            match judge(stripe, &self.moved_slots(stripe.pg)?) {
+            let group = self.moved_group(stripe.pg)?;
+            if group.is_sealed {
+                let text = "its placement group was given up while it was written";
+                return Ok(Err(refusal(RefusalKind::StaleEpoch, text)));
+            }
+            match judge(stripe, &group.slots) {
                 Since::Whole => {}
                 Since::Lacks(after) if after.missing == stripe.missing || !is_exposed(&after) => {
                     changed.get_or_insert_with(|| stripes.clone())[position] = after;

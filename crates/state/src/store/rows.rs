@@ -254,6 +254,8 @@ record! {
         140 => range: Option<Box<plinth_protocol::cluster::ranges::ShardRange>>,
         /// Present while rows are left that a split has given to the other half.
         141 => trim: Option<Box<TrimWalk>>,
+        /// Whether it has sealed any placement group.
+        150 -> has_sealed: bool,
     }
 }
 
@@ -323,6 +325,8 @@ record! {
         2 => generation: u32,
         /// A search by the index has been through the group since, and no stripe of it is lost.
         3 => is_searched: bool,
+        /// The shard has no stripe in the group, and takes none.
+        4 -> is_sealed: bool,
     }
 }
 
@@ -481,6 +485,7 @@ record! {
         26 -> security: Option<Box<plinth_protocol::access::Security>>,
         27 => pools: Option<Box<plinth_protocol::cluster::pools::Pools>>,
         28 -> sets: Vec<plinth_protocol::cluster::sets::MetaSet>,
+        29 -> removed_moves: Option<u64>,
     }
 }
 

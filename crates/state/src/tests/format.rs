@@ -196,6 +196,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         is_indexed: None,
         range: None,
         trim: None,
+        has_sealed: false,
     };
     let ruled = ShardRow { rules: Some(RULES_STRICT), discards: Some(13), ..shard.clone() };
     let open = OpenBucketRow {
@@ -230,6 +231,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         slots: vec![MovedSlot { slot: 1, since: 2, from: None, settled: false }],
         generation: 2,
         is_searched: false,
+        is_sealed: false,
     };
     let search =
         MoveSearch { parts: true, after: Some(Bytes::from_static(b"row")), lost: 3, by_index: false, passed: None };
@@ -428,6 +430,7 @@ fn full_founding() -> Founding {
         security: None,
         pools: None,
         sets: Vec::new(),
+        removed_moves: None,
     };
     Founding { map, keys: vec![full_access_key()] }
 }
@@ -452,6 +455,7 @@ fn registry_rows_are_those_of_the_golden_file() {
         security: None,
         pools: None,
         sets: Vec::new(),
+        removed_moves: None,
     };
     let bucket = BucketRow {
         bucket: BUCKET,

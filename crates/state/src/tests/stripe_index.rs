@@ -169,7 +169,12 @@ fn the_rows_of_level_14_are_those_of_the_golden_file() {
             ("shard", row(row_keys::SHARD)),
             (
                 "moved-slots",
-                rows::encode(&MovedSlots { slots: vec![lost_slot(1, 2)], generation: 2, is_searched: true }),
+                rows::encode(&MovedSlots {
+                    slots: vec![lost_slot(1, 2)],
+                    generation: 2,
+                    is_searched: true,
+                    is_sealed: false,
+                }),
             ),
             ("search", rows::encode(&MoveSearch { by_index: true, passed: Some(300), ..MoveSearch::default() })),
         ],

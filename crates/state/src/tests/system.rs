@@ -66,6 +66,7 @@ pub fn founding() -> Founding {
         security: None,
         pools: None,
         sets: Vec::new(),
+        removed_moves: None,
     };
     Founding { map, keys: vec![access_key("first")] }
 }

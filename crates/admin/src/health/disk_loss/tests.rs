@@ -59,6 +59,7 @@ fn cluster(nodes: u64, code: Code) -> ClusterMap {
         security: None,
         pools: None,
         sets: Vec::new(),
+        removed_moves: None,
     };
     map.pgs = placement::plan(&map, code).unwrap().add;
     map

@@ -279,6 +279,7 @@ fn empty_cluster() -> ClusterMap {
         security: None,
         pools: None,
         sets: Vec::new(),
+        removed_moves: None,
     }
 }
 

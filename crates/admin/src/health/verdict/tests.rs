@@ -103,6 +103,7 @@ fn scene(storage: u64, k: u8, m: u8) -> Scene {
         security: None,
         pools: None,
         sets: Vec::new(),
+        removed_moves: None,
     };
     let answers = map.nodes.iter().map(|node| (node.node, Ok(report(node.node)))).collect();
     let stat = ShardStat {

@@ -53,7 +53,8 @@ pub(crate) fn without_successor(after: &ClusterMap, goes: impl Fn(&DiskId) -> bo
     let code = stuck().map(|pg| pg.code).max_by_key(|code| code.width())?;
     Some(format!(
         "{} placement groups would find no disk with room in another failure domain. Their code {code} has {} fragments, which \
-         must stay spread as widely as they are, even if new objects get another code: add a storage node first",
+         must stay spread as widely as they are, even if new objects get another code: add a storage node first, or repack to a narrower code \
+         and wait until they have left the map",
         stuck().count(),
         code.width()
     ))

@@ -233,6 +233,7 @@ mod tests {
             security: None,
             pools: None,
             sets: Vec::new(),
+            removed_moves: None,
         }
     }
 

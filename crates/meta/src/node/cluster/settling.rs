@@ -29,7 +29,7 @@ fn own_map(inner: &Inner) -> Result<ClusterMap, Failure> {
 }
 
 /// Returns whether a shard has given keys to one that a map lacks. What has just been read of it then leaves those out.
-fn is_ahead(child: Option<GroupId>, map: &ClusterMap) -> bool {
+pub(super) fn is_ahead(child: Option<GroupId>, map: &ClusterMap) -> bool {
     child.is_some_and(|child| map.shards.iter().all(|known| known.group != child))
 }
 

@@ -115,6 +115,7 @@ mod tests {
             security: None,
             pools: None,
             sets: Vec::new(),
+            removed_moves: None,
         }
     }
 

@@ -28,7 +28,8 @@ const RELEASE_PAUSE: Duration = Duration::from_millis(10);
 pub(crate) fn needs_copy(inner: &Inner, group: GroupId) -> bool {
     let own = inner.config.node;
     let is_coming = || {
-        let shard = own_shards(inner).into_iter().find(|shard| shard.group == group);
+        let shards = own_shards(inner);
+        let shard = shards.iter().find(|shard| shard.group == group);
         shard.is_some_and(|shard| !shard.voters.contains(&own) && shard.hosts().any(|node| node == own))
     };
     inner.is_absent(group) || is_coming()
@@ -127,7 +128,8 @@ pub(crate) async fn run(node: Weak<Inner>) {
         let absent: Vec<GroupId> = lock(&inner.absent).keys().copied().collect();
         let mut gone: Vec<GroupId> = absent.into_iter().filter(has_rest).collect();
         if let Some(own) = set_of(&sets, inner.config.node).filter(|_| sets.len() > 1) {
-            let foreign = own_shards(&inner).into_iter().filter(|shard| !shard.concerns(own));
+            let shards = own_shards(&inner);
+            let foreign = shards.iter().filter(|shard| !shard.concerns(own));
             gone.extend(foreign.map(|shard| shard.group).filter(|group| inner.group(*group).is_ok()));
         }
         for group in gone {
