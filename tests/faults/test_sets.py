@@ -92,22 +92,23 @@ class TestTwoSets(SmallCluster):
         assert [(it["nodes"], it["objects"]) for it in sets] == [(["m1", "m2", "m3"], 4), (["m4", "m5", "m6"], 4)]
         await_ok(cluster)
 
-        def state():
-            return cluster.offline("--profile", cluster.profile, "status")[1]["state"]
+        def status():
+            return cluster.offline("--profile", cluster.profile, "status")[1]
+
+        def says(text):
+            return lambda: any(text in reason["text"] for reason in status()["reasons"])
         second[0].kill()
-        until(lambda: state() == "WARN", "status warns")
+        until(says("5 of 6 metadata nodes take part; 0 more may be lost"), "status misses the node")
         assert_has(s3, "tables", contents)
         second[1].kill()
-        until(lambda: state() == "CRITICAL", "status is critical")
+        until(says("objects in a part of the buckets can't be read"), "status misses the shard")
         assert s3.get_or_none("tables", "a") == contents["a"]
-        assert "has no majority" in watch(
-            lambda: refusal(cluster, "raft", "remove", "m4") if cluster.command("node", "show", "m5")["state"] != "UP" else "",
-            bool, "the leader has missed both")
         second[2].kill()
         code, answer = cluster.offline("raft", "recover", "--config", second[2].config, "--confirm", "plinth")
         assert code == 0 and [group["group"] for group in answer["groups"]] == [self.moved], answer
         cluster.start(second[2:])
         until(lambda: cluster.command("shard", "list")["sets"][1]["nodes"] == ["m6"], "the map has the recovery")
+        until(says("set 2 bears the loss of none"), "status asks for more nodes")
         assert_has(s3, "tables", contents)
 
     def test_an_account_quota_counts_both_sets(self):

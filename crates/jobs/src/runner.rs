@@ -208,12 +208,9 @@ async fn take(client: &Client, kind: JobKind) -> Result<Option<Held<'_>>, Failur
 
 /// Takes the free part with the most work, so that the small ones fill the gaps at the end.
 async fn take_part(client: &Client, job: JobId) -> Result<Option<Held<'_>>, Failure> {
-    for _ in 0..TAKE_TRIES_MAX {
-        let parts = (0..).zip(list(client, Some(job)).await?).filter(|(_, part)| is_free(client, part));
-        let Some((number, _)) = parts.min_by_key(|(_, part)| Reverse(part.progress.as_ref().and_then(|it| it.total)))
-        else {
-            break;
-        };
+    let mut parts = Vec::from_iter((0..).zip(list(client, Some(job)).await?).filter(|(_, part)| is_free(client, part)));
+    parts.sort_by_key(|(_, part)| Reverse(part.progress.as_ref().and_then(|it| it.total)));
+    for (number, _) in parts.into_iter().take(TAKE_TRIES_MAX) {
         if let Some(held) = lease(client, job, Some(number)).await? {
             return Ok(Some(held));
         }

@@ -242,8 +242,8 @@ async fn a_divided_job_rests_when_it_is_paused_and_outlives_the_gateway_that_dir
 
 /// Returns the time in which so many gateways expire all objects of one bucket that eight shards hold.
 async fn time_of_cut_bucket(count: u64) -> f64 {
-    const KEYS: u64 = 16_000;
-    let splits = vec!["02000", "04000", "06000", "08000", "10000", "12000", "14000"];
+    const KEYS: u64 = 32_000;
+    let splits = vec!["04000", "08000", "12000", "16000", "20000", "24000", "28000"];
     let cluster = Cluster::new(Shape { splits, ..Shape::default() });
     let (client, name, owner) = (cluster.client().await, "lake".into(), "root".into());
     let create =

@@ -354,9 +354,10 @@ impl Votes {
         }
         let spare = |group: &Group| group.current().count().saturating_sub(group.quorum());
         let whole = |voter: &&NodeId| !absent.contains_key(voter) && !missing.contains_key(voter);
+        let counted: BTreeSet<&NodeId> = map.voters.iter().chain(all.iter().filter(|_| !map.sets.is_empty())).collect();
         let metadata = Metadata {
-            voters_up: map.voters.iter().filter(whole).count(),
-            voters: map.voters.len(),
+            voters_up: counted.iter().copied().filter(whole).count(),
+            voters: counted.len(),
             can_lose: groups.iter().map(spare).min().unwrap_or(0),
             leaderless: groups.iter().filter(|group| !group.led).count(),
             at_risk: groups.iter().filter(|group| group.led && group.voters.len() > 1 && spare(group) == 0).count(),
@@ -434,7 +435,7 @@ impl Votes {
 
     /// What is wrong with groups whose voters take part.
     fn group_reasons(&self, collected: &Collected<'_>, found: &mut Found) {
-        let voters = self.metadata.voters;
+        let voters = collected.map.voters.len();
         let silent_shards =
             collected.shards.map_or(0, |shards| collected.map.shards.len().saturating_sub(shards.len()));
         if silent_shards > 0 {
@@ -482,6 +483,11 @@ impl Votes {
                 None => "cluster token create --roles meta".into(),
             };
             found.warn("M112", text, collected.command(&next));
+        }
+        let has_shards = |set: u32| collected.map.shards.iter().any(|shard| shard.set() == set);
+        for set in collected.map.sets.iter().filter(|set| set.nodes.len() < voters.min(3) && has_shards(set.number)) {
+            let text = format!("set {} bears the loss of none of its metadata nodes: give it three", set.number);
+            found.warn("M112", text, collected.command("cluster token create --roles meta"));
         }
         for (voter, groups) in &self.missing {
             let name = collected.name(*voter);

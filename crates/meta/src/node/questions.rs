@@ -139,7 +139,7 @@ pub(super) async fn ask<T: Wire>(inner: &Inner, group: GroupId, question: Questi
     let nodes: Vec<NodeId> = match group {
         GROUP_SYSTEM => system.raft.moment().leader.into_iter().collect(),
         _ => {
-            let shards = super::splits::own_shards(inner);
+            let shards = inner.own_shards();
             shards.iter().filter(|shard| shard.group == group).flat_map(|shard| shard.hosts()).collect()
         }
     };

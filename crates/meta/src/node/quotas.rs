@@ -83,7 +83,7 @@ async fn tell(inner: &Inner, shards: &[GroupId], bucket: Option<BucketId>) -> Re
     }
     let sound = inner.open_groups().into_iter().filter(|open| !open.is_fenced.load(Ordering::Acquire));
     // The replica of a shard that has moved away gets no more entries.
-    let records = if inner.own_sets().len() > 1 { super::splits::own_shards(inner) } else { Arc::default() };
+    let records = if inner.own_sets().len() > 1 { inner.own_shards() } else { Arc::default() };
     let has_left = |group| records.iter().any(|it| it.group == group && !it.hosts().any(|it| it == inner.config.node));
     let sound = sound.filter(|open| shards.contains(&open.raft.group) || !has_left(open.raft.group));
     let replicas = sound.map(|open| (open.raft.group, open.raft.shard().reader())).collect();

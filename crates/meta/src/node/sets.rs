@@ -11,7 +11,7 @@ pub(super) mod members;
 pub(super) mod replicas;
 
 use super::questions::{self, Question};
-use super::splits::{COMMAND_MAX, decide, own_shards, tell_system};
+use super::splits::{COMMAND_MAX, decide, tell_system};
 use super::voter::{Inner, OpenGroup};
 use plinth_protocol::cluster::map::ShardRecord;
 use plinth_protocol::cluster::ranges::ShardCommand;
@@ -37,7 +37,7 @@ pub(super) async fn run(node: Weak<Inner>) {
         if let Err(failure) = tell_recovery(&inner).await {
             tracing::debug!(%failure, "the recovery of the set is not recorded yet; retrying");
         }
-        let shards = own_shards(&inner);
+        let shards = inner.own_shards();
         let moving = shards.iter().filter(|shard| shard.moving.is_some());
         let led = moving.filter_map(|shard| inner.group(shard.group).ok()).filter(|open| open.raft.is_leader());
         let steps = led.map(|open| {

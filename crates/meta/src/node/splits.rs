@@ -32,20 +32,6 @@ const YOUTH: Duration = Duration::from_secs(3);
 /// How long a command may take.
 pub(super) const COMMAND_MAX: Duration = Duration::from_secs(10);
 
-/// Returns the shards as this node's replica of the system group has them; none if it can't tell.
-pub(super) fn own_shards(inner: &Inner) -> Arc<[ShardRecord]> {
-    // Each shard's leader asks several times a second, so they are read once for each entry.
-    let read = || {
-        let rows = inner.group(GROUP_SYSTEM).ok()?.raft.shard().reader();
-        let (applied, mut known) = (rows.applied().ok()?.position?.index, lock(&inner.shards));
-        if known.as_ref().is_none_or(|(at, _)| *at != applied) {
-            *known = Some((applied, rows.shards().ok()?.into()));
-        }
-        known.as_ref().map(|(_, shards)| shards.clone())
-    };
-    read().unwrap_or_default()
-}
-
 /// Returns whether a message may open an empty replica of a group.
 ///
 /// A replica that a split is about to make here must not be forestalled: an empty one would need a copy of all rows. But a voter
@@ -57,7 +43,7 @@ pub(super) fn may_open(inner: &Inner, group: GroupId, call: RaftCall) -> bool {
     if ranges.is_empty() && lock(&inner.absent).is_empty() {
         return is_data;
     }
-    let start = own_shards(inner).iter().find_map(|shard| match &shard.split {
+    let start = inner.own_shards().iter().find_map(|shard| match &shard.split {
         Some(split) if split.child == group => Some(split.at.clone()),
         _ => Some(shard.start.clone()).filter(|_| shard.group == group),
     });
@@ -88,7 +74,7 @@ pub(super) async fn tend(node: Weak<Inner>, group: GroupId) {
 
 /// Takes the next step; returns whether there was one.
 async fn step(inner: &Arc<Inner>, open: &OpenGroup, wishes: &mut wishes::Wishes) -> Result<bool, Failure> {
-    let (group, part, shards) = (open.raft.group, open.raft.shard().reader().part()?, own_shards(inner));
+    let (group, part, shards) = (open.raft.group, open.raft.shard().reader().part()?, inner.own_shards());
     let Some(range) = part.range else {
         let founded = range_of(&shards, group).filter(|range| range.parent.is_none());
         let Some(range) = founded else { return Ok(false) };

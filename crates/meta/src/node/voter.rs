@@ -113,6 +113,20 @@ impl Inner {
         !all.contains_key(&group) && all.insert(group, transit).is_none()
     }
 
+    /// Returns the shards as this node's replica of the system group has them; none if it can't tell.
+    pub(crate) fn own_shards(&self) -> Arc<[ShardRecord]> {
+        // Each shard's leader asks several times a second, so they are read once for each entry.
+        let read = || {
+            let rows = self.group(GROUP_SYSTEM).ok()?.raft.shard().reader();
+            let (applied, mut known) = (rows.applied().ok()?.position?.index, lock(&self.shards));
+            if known.as_ref().is_none_or(|(at, _)| *at != applied) {
+                *known = Some((applied, rows.shards().ok()?.into()));
+            }
+            known.as_ref().map(|(_, shards)| shards.clone())
+        };
+        read().unwrap_or_default()
+    }
+
     /// Returns all sets as this node's replica of the system group has them; none if it can't tell.
     pub(crate) fn own_sets(&self) -> Vec<MetaSet> {
         let system = self.group(GROUP_SYSTEM).ok();

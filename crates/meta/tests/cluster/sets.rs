@@ -2,7 +2,7 @@
 
 use crate::harness::*;
 use plinth_meta::{MetaLimits, survivor};
-use plinth_protocol::cluster::map::{ShardRecord, ShardStart, State};
+use plinth_protocol::cluster::map::{NodeRecord, ShardRecord, ShardStart, State};
 use plinth_protocol::cluster::ranges::SplitRequest;
 use plinth_protocol::cluster::sets::{PlanMove, SetMember};
 use plinth_protocol::meta::*;
@@ -202,6 +202,10 @@ fn a_further_set_goes_on_from_one_node() {
         await_on(&cluster, &SECOND).await;
         await_in_step(&cluster, left, SHARD).await;
         kill(&cluster, &SECOND).await;
+        let is_missed = |node: &NodeRecord| !SECOND.contains(&node.node) || node.state != State::Up;
+        until(|| async { cluster.map().await.nodes.iter().all(is_missed).then_some(()) }).await.unwrap();
+        let refused = cluster.admin(AdminRequest::RemoveVoter(SECOND[0])).await.unwrap_err();
+        assert!(refused.text.contains("set 2 has no majority"), "{refused}");
         let found = survivor::recover(&cluster.config(left), "test").await.unwrap();
         assert_eq!(found.groups.iter().map(|held| held.group).collect::<Vec<_>>(), [SHARD]);
         assert_eq!(found.others.iter().map(|other| other.node).collect::<Vec<_>>(), SECOND[..2]);

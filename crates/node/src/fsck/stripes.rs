@@ -49,7 +49,7 @@ fn write_rows(folder: &Path, node: Option<NodeId>, out: &mut dyn Write, env: &En
     let unexpected = || Error::other("the rows gave an unexpected answer");
     let system = open(GROUP_SYSTEM)?;
     let Reply::Map(map) = keep(system.query(&Query::Map(None)))? else { return Err(unexpected()) };
-    let shards = own_shards(&map, node)?;
+    let (shards, mapped) = (own_shards(&map, node)?, Vec::from_iter(map.shards.iter().map(|shard| shard.group)));
     if !map.sets.is_empty() {
         // A second map says which shards the file has.
         let (nodes, disks, pgs) = Default::default();
@@ -65,7 +65,7 @@ fn write_rows(folder: &Path, node: Option<NodeId>, out: &mut dyn Write, env: &En
     while let Some(group) = groups.pop_first() {
         let (rows, mut next) = (open(group)?, Some(None));
         // The voter may have stopped before its map had the new shard of a split.
-        groups.extend(rows.child());
+        groups.extend(rows.child().filter(|child| !mapped.contains(child)));
         while let Some(after) = next {
             let query = StripesQuery { after, from: StripeId(0), to: None, groups: Vec::new() };
             let Reply::Stripes(page) = keep(rows.query(&Query::Stripes(query)))? else { return Err(unexpected()) };

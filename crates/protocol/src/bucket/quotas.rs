@@ -1,7 +1,6 @@
 //! Records of the quotas and usage of accounts and buckets. Operators set quotas in
 //! [`AccountLimits`](crate::iam::AccountLimits); the leader of each shard copies them into its log.
 
-use crate::cluster::ranges::not_negative;
 use crate::ids::{BucketId, HybridTime, UploadId};
 use crate::record;
 
@@ -25,6 +24,11 @@ record! {
         1 => bytes: u64,
         2 => objects: u64,
     }
+}
+
+/// Returns a sum of counts with their offsets. It is negative only if some shard is left out, and then counts as none.
+pub(crate) fn not_negative(sum: u64) -> u64 {
+    sum.cast_signed().max(0).cast_unsigned()
 }
 
 impl QuotaUsage {

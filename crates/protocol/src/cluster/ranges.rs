@@ -132,8 +132,3 @@ pub fn range_of(shards: &[ShardRecord], group: GroupId) -> Option<ShardRange> {
     let (own, end) = (&shards[position], shards.get(position + 1).map(|next| next.start.clone()));
     Some(ShardRange { start: own.start.clone(), end, parent: own.parent, child })
 }
-
-/// Returns a sum of counts with their offsets. It is negative only if some shard is left out, and then counts as none.
-pub fn not_negative(sum: u64) -> u64 {
-    sum.cast_signed().max(0).cast_unsigned()
-}

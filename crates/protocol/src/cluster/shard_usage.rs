@@ -1,6 +1,6 @@
 //! Adds up what shards hold, although both halves of a split have some rows for a while.
 
-use super::ranges::not_negative;
+use crate::bucket::quotas::not_negative;
 use crate::ids::BucketId;
 use crate::meta::{BucketUsage, ShardStat};
 use std::collections::BTreeMap;

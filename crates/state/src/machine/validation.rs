@@ -49,6 +49,9 @@ const ROW_KEY_BYTES_MAX: usize = 64;
 /// its own.
 pub const ENTRY_ROWS_MAX: usize = 15_000;
 
+/// The rows that any command may change.
+const EACH: usize = 10;
+
 /// Returns about how many rows applying a command reads and writes, beyond what it displaces: that is bounded in apply,
 /// where it is known.
 pub fn row_operations(command: &Command) -> usize {
@@ -57,7 +60,6 @@ pub fn row_operations(command: &Command) -> usize {
         Body::Stripes(stripes) => stripes.len() + stripes.iter().filter(|stripe| stripe.missing.is_some()).count(),
         _ => 0,
     };
-    const EACH: usize = 10;
     const UNLISTED_PARTS_USUAL: usize = 1_000;
     match command {
         Command::Object(ObjectCommand::PutObject(put)) => EACH + of_stripes(&put.body.body),
@@ -109,11 +111,7 @@ pub fn row_operations(command: &Command) -> usize {
         Command::Cluster(ClusterCommand::ChangePlacement(change)) => EACH + 6 * (change.add.len() + change.close.len()),
         // It reads all placement groups.
         Command::Cluster(ClusterCommand::ChangePools(_)) => ENTRY_ROWS_MAX,
-        Command::Shard(ShardCommand::Split(_) | ShardCommand::SetNodes(_) | ShardCommand::RecoverSet(_)) => {
-            ENTRY_ROWS_MAX
-        }
-        Command::Shard(ShardCommand::SealGroups(ids) | ShardCommand::RemoveGroups(ids)) => EACH + 6 * ids.len(),
-        Command::Shard(ShardCommand::Trim) => EACH + 3 * crate::ranges::trim::ROWS_MAX,
+        Command::Shard(command) => shard_operations(command),
         Command::Job(JobCommand::LearnMoves(moves)) => EACH + 2 * moves.groups.len(),
         Command::Iam(IamCommand::ChangeDirectory(change)) => EACH + 2 * EACH * change.edits.len(),
         Command::Iam(IamCommand::RewrapSecrets(changes)) => EACH + 2 * EACH * changes.len(),
@@ -149,25 +147,41 @@ fn check_reason(reason: &str) -> Checked {
     check_that(reason.len() <= REASON_BYTES_MAX, "reason")
 }
 
+fn shard_operations(command: &ShardCommand) -> usize {
+    match command {
+        ShardCommand::Split(_) | ShardCommand::SetNodes(_) | ShardCommand::RecoverSet(_) => ENTRY_ROWS_MAX,
+        ShardCommand::SealGroups(ids) | ShardCommand::RemoveGroups(ids) => EACH + 6 * ids.len(),
+        ShardCommand::Trim => EACH + 3 * crate::ranges::trim::ROWS_MAX,
+        _ => EACH,
+    }
+}
+
+fn check_shard(command: &ShardCommand) -> Checked {
+    match command {
+        ShardCommand::Plan(plan) => {
+            check_that(plan.at.key.len() <= KEY_BYTES_MAX, "key").and(check_reason(&plan.reason))
+        }
+        ShardCommand::Split(split) | ShardCommand::Publish(split) => {
+            check_count(split.child.0, "group").and(check_that(split.child > split.parent, "group"))
+        }
+        ShardCommand::SealGroups(ids) | ShardCommand::RemoveGroups(ids) => {
+            check_that(ids.len() <= plinth_protocol::meta::MOVED_GROUPS_MAX, "groups")
+        }
+        ShardCommand::SetNodes(set) => check_that(set.is_valid(), "set"),
+        ShardCommand::PlanMove(plan) => check_reason(&plan.reason),
+        ShardCommand::LearnRange(_) | ShardCommand::Trim | ShardCommand::EndMove(_) | ShardCommand::RecoverSet(_) => {
+            Ok(())
+        }
+    }
+}
+
 fn check_command(command: &Command) -> Checked {
     let mut envelopes = Ok(());
     command.each_envelope(|_, envelope| envelopes = envelope.check().and(envelopes.clone()));
     envelopes?;
     match command {
         Command::Key(command) => check_keks(command),
-        Command::Shard(ShardCommand::Plan(plan)) => {
-            check_that(plan.at.key.len() <= KEY_BYTES_MAX, "key").and(check_reason(&plan.reason))
-        }
-        Command::Shard(ShardCommand::Split(split) | ShardCommand::Publish(split)) => {
-            check_count(split.child.0, "group").and(check_that(split.child > split.parent, "group"))
-        }
-        Command::Shard(ShardCommand::SealGroups(ids) | ShardCommand::RemoveGroups(ids)) => {
-            check_that(ids.len() <= plinth_protocol::meta::MOVED_GROUPS_MAX, "groups")
-        }
-        Command::Shard(ShardCommand::SetNodes(set)) => check_that(set.is_valid(), "set"),
-        Command::Shard(ShardCommand::PlanMove(plan)) => check_reason(&plan.reason),
-        Command::Shard(ShardCommand::LearnRange(_) | ShardCommand::Trim) => Ok(()),
-        Command::Shard(ShardCommand::EndMove(_) | ShardCommand::RecoverSet(_)) => Ok(()),
+        Command::Shard(command) => check_shard(command),
         Command::Object(command) => check_object(command),
         Command::Job(command) => check_job(command),
         Command::Iam(command) => check_iam(command),

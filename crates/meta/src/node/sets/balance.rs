@@ -75,7 +75,7 @@ pub(crate) async fn run(node: Weak<Inner>) {
             continue;
         }
         // Followers take note too, since one of them leads next.
-        stays.note(&crate::node::splits::own_shards(&inner), Instant::now());
+        stays.note(&inner.own_shards(), Instant::now());
         if let Err(failure) = look(&inner, &stays).await {
             tracing::debug!(%failure, "the sets are not balanced now");
         }

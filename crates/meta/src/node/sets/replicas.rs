@@ -8,7 +8,6 @@ use crate::MetaError;
 use crate::mutex::lock;
 use crate::node::questions::{self, Members, Question};
 use crate::node::repair::damaged;
-use crate::node::splits::own_shards;
 use crate::node::voter::{Inner, OpenGroup, Transit};
 use crate::node::{groups, voter_file};
 use crate::raft::fetch::{Progress, Taker};
@@ -28,7 +27,7 @@ const RELEASE_PAUSE: Duration = Duration::from_millis(10);
 pub(crate) fn needs_copy(inner: &Inner, group: GroupId) -> bool {
     let own = inner.config.node;
     let is_coming = || {
-        let shards = own_shards(inner);
+        let shards = inner.own_shards();
         let shard = shards.iter().find(|shard| shard.group == group);
         shard.is_some_and(|shard| !shard.voters.contains(&own) && shard.hosts().any(|node| node == own))
     };
@@ -128,7 +127,7 @@ pub(crate) async fn run(node: Weak<Inner>) {
         let absent: Vec<GroupId> = lock(&inner.absent).keys().copied().collect();
         let mut gone: Vec<GroupId> = absent.into_iter().filter(has_rest).collect();
         if let Some(own) = set_of(&sets, inner.config.node).filter(|_| sets.len() > 1) {
-            let shards = own_shards(&inner);
+            let shards = inner.own_shards();
             let foreign = shards.iter().filter(|shard| !shard.concerns(own));
             gone.extend(foreign.map(|shard| shard.group).filter(|group| inner.group(*group).is_ok()));
         }
