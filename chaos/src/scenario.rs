@@ -81,7 +81,7 @@ fn images(shape: &mut Shape) {
 
 fn two_sets(shape: &mut Shape) {
     images(shape);
-    shape.meta = 6;
+    shape.meta = 5;
 }
 
 fn quick_scrub(shape: &mut Shape) {
@@ -232,7 +232,7 @@ const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "power-cut-move",
         play: power::cut_move,
-        does: "cuts the power of all nodes while a shard moves between two sets of metadata nodes",
+        does: "cuts the power of all nodes but one while a shard moves between two sets of metadata nodes",
         proves: "a move that is cut short ends by itself, and loses nothing",
         needs: Needs::Images,
         tags: &[Tag::Power],

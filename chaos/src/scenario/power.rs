@@ -88,27 +88,33 @@ pub(super) fn cut_recovery(run: &mut Run) -> Result<()> {
 }
 
 pub(super) fn cut_split(run: &mut Run) -> Result<()> {
-    cut_shard_command(run, ("split", 2.5), |shard| format!("shard split {} --wait", shard["group"]))
+    cut_shard_command(run, run.cluster.names(), ("split", 2.5), |shard| {
+        format!("shard split {} --wait", shard["group"])
+    })
 }
 
 pub(super) fn cut_move(run: &mut Run) -> Result<()> {
-    let nodes = run.cluster.of_role(Role::Meta);
-    for node in &nodes[nodes.len() / 2..] {
+    // A node that joins has no image, so it keeps its power.
+    let (nodes, voters) = (run.cluster.names(), run.cluster.of_role(Role::Meta));
+    let new = run.join(Role::Meta, None)?;
+    for node in voters.iter().skip(3).chain([&new]) {
         run.request(&["raft", "remove", node])?;
         run.request(&["raft", "add", node, "--set", "2"])?;
     }
-    cut_shard_command(run, ("move", 9.0), |shard| {
+    cut_shard_command(run, nodes, ("move", 9.0), |shard| {
         format!("shard move {} --to {} --wait", shard["group"], if shard["set"] == 1 { 2 } else { 1 })
     })
 }
 
-/// Cuts the power while a command changes the largest shard, again and again: up to so many seconds after it has begun.
+/// Cuts the power of these nodes while a command changes the largest shard, again and again: up to so many seconds after it has begun.
 fn cut_shard_command(
     run: &mut Run,
+    nodes: Vec<String>,
     (what, seconds_max): (&str, f64),
     command: fn(&serde_json::Value) -> String,
 ) -> Result<()> {
     run.watch = None;
+    let voters = Vec::from_iter(run.cluster.of_role(Role::Meta).into_iter().filter(|node| nodes.contains(node)));
     let (mut cut_short, mut round) = (0, 0);
     while (run.goes_on(round, 4) || cut_short < CUT_SHORT_MIN) && round < CUTS_MAX {
         run.hold(1.0)?;
@@ -117,12 +123,12 @@ fn cut_shard_command(
         let line = largest.map_or(String::new(), command);
         // Slow flushes give the cut a chance to fall between any two steps.
         let (seed, seconds) = (run.seed(), run.rng.random_range(0.2..seconds_max));
-        let slow = run.inject(Fault::Drive(run.cluster.of_role(Role::Meta), RECOVERY_FLUSH, 1.0, seed))?;
+        let slow = run.inject(Fault::Drive(voters.clone(), RECOVERY_FLUSH, 1.0, seed))?;
         let operator = Operator::of(&run.cluster);
         let asked = std::thread::spawn(move || operator.ask(&line.split(' ').collect::<Vec<_>>()));
         run.hold(seconds)?;
         let is_under_way = !asked.is_finished();
-        let off = run.inject(Fault::PowerCut(run.cluster.names(), Grade::DriveCache(SURVIVORS[round % 3]), seed))?;
+        let off = run.inject(Fault::PowerCut(nodes.clone(), Grade::DriveCache(SURVIVORS[round % 3]), seed))?;
         run.heal(slow)?;
         let on = run.heal(off)?;
         run.writes_resume(on)?;
