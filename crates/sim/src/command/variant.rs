@@ -4,6 +4,9 @@ use clap::Args;
 use plinth_env::InjectedFault;
 use plinth_sim::{Plan, Weather};
 
+/// One seed in so many has moves of shards without being asked: such a run takes three times as long.
+const MOVES_EVERY: u64 = 50;
+
 /// How a run differs from what its seed draws.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Variant {
@@ -43,7 +46,7 @@ impl Variant {
         if self.transitions {
             plan.add_cold_pool();
         }
-        if self.moves {
+        if self.moves || (plan.seed % MOVES_EVERY == MOVES_EVERY - 1 && !self.transitions) {
             plan.add_moves();
         }
         if self.splits {
