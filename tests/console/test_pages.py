@@ -137,7 +137,7 @@ class TestPages:
         tab.enter("technical")
         tab.go("/")
         tab.follow("Shards")
-        assert tab.row(f"cut/{hostile}").locator("td").all_inner_texts()[-4:-1] == ["3", "15 B", "m1"]
+        assert tab.row(f"cut/{hostile}").locator("td").all_inner_texts()[-5:-1] == ["3", "15 B", "1", "m1"]
         tab.look("shards")
 
     def test_capacity_has_a_forecast(self, cluster, console, tab):
