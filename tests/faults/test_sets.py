@@ -8,7 +8,7 @@ import wire
 from faults import FaultTest
 from load import BUCKET, Load
 from polling import until, watch
-from test_splits import ACKS_MIN, SmallCluster, assert_has, fill, refusal, s3_of, shards_of
+from test_splits import ACKS_MIN, SmallCluster, assert_has, await_ok, fill, refusal, s3_of, shards_of
 
 
 def add_second_set(cluster):
@@ -26,10 +26,6 @@ def at_rest(cluster):
 
 def holders(cluster, group):
     return [node.name for node in cluster.of_role("meta") if (node.meta_folder / "groups" / str(group)).exists()]
-
-
-def await_ok(cluster):
-    until(lambda: cluster.offline("--profile", cluster.profile, "status")[0] == 0, "the cluster is OK", 60)
 
 
 @pytest.mark.seconds(60)

@@ -29,6 +29,11 @@ def settled(cluster):
     return watch(lambda: shards_of(cluster), lambda shards: all(map(is_over, shards)), "all splits have ended", 60)
 
 
+def await_ok(cluster):
+    # The exit code is 0 whatever the health.
+    until(lambda: cluster.offline("--profile", cluster.profile, "status")[1].get("health") == "OK", "the cluster is OK", 60)
+
+
 def refusal(cluster, *words):
     done = subprocess.run([cluster.plinth, "--profile", cluster.profile, *map(str, words)], capture_output=True, text=True, timeout=60)
     assert done.returncode != 0, done.stdout
@@ -73,7 +78,7 @@ class TestSplitsUnderKills(FaultTest):
         bucket = next(row for row in cluster.command("bucket", "list")["items"] if row["name"] == BUCKET)
         assert len(bucket["shards"]) > 7
         assert bucket["objects"] == sum(shard["objects"] for shard in shards) == len(keys)
-        until(lambda: cluster.offline("--profile", cluster.profile, "status")[0] == 0, "the cluster is OK")
+        await_ok(cluster)
         stripes = cluster.command("census", "run", "--wait")["stripes"]
         assert stripes["whole"] and not stripes["lost"], stripes
 
