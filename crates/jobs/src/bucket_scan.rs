@@ -2,12 +2,12 @@
 //! configuration. It measures progress by the shards' object counters.
 
 use crate::configured::next;
-use crate::runner::{Parts, Progress};
-use bytes::Bytes;
+use crate::runner::Progress;
 use plinth_client::Client;
 use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::bucket::lifecycle::BucketScanCursor;
-use plinth_protocol::meta::{JOB_PARTS_MAX, JobProgress, Query, Reply, ShardStat};
+use plinth_protocol::cluster::map::ShardRecord;
+use plinth_protocol::meta::{Query, Reply, ShardStat};
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::{BucketId, Failure, FailureKind, GroupId};
 use std::collections::BTreeMap;
@@ -28,8 +28,7 @@ pub(crate) async fn bucket(
         return Ok(Some(client.bucket_now(name).await?.map_or(Stop::Gone, Stop::At)));
     }
     if bucket_scan.total.is_none() {
-        let buckets = counted(client, kind, bucket_scan.only.as_deref()).await?;
-        bucket_scan.total = Some(buckets.iter().map(|(_, count)| *count).fold(0, u64::saturating_add));
+        bucket_scan.total = Some(total(client, kind, bucket_scan.only.as_deref()).await?);
     }
     let row = next(client, kind, bucket_scan.only.as_deref(), bucket_scan.bucket.clone()).await?;
     let Some(row) = row.filter(|row| bucket_scan.last.as_ref().is_none_or(|last| row.name <= *last)) else {
@@ -40,41 +39,14 @@ pub(crate) async fn bucket(
     Ok(Some(Stop::At(Arc::new(row))))
 }
 
-/// Returns the names of the buckets of a scan, each with its count of objects.
-async fn counted(
-    client: &Client,
-    kind: Option<DocumentKind>,
-    only: Option<&str>,
-) -> Result<Vec<(String, u64)>, Failure> {
-    let (counts, mut buckets) = (object_counts(client).await?, Vec::<(String, u64)>::new());
-    while let Some(row) = next(client, kind, only, buckets.last().map(|(name, _)| name.clone())).await? {
-        buckets.push((row.name, counts.get(&row.bucket).copied().unwrap_or(0)));
+/// Returns the count of objects in the buckets of a scan.
+async fn total(client: &Client, kind: Option<DocumentKind>, only: Option<&str>) -> Result<u64, Failure> {
+    let (counts, mut after, mut total) = (object_counts(client).await?, None, 0u64);
+    while let Some(row) = next(client, kind, only, after).await? {
+        total = total.saturating_add(counts.get(&row.bucket).copied().unwrap_or(0));
+        after = Some(row.name);
     }
-    Ok(buckets)
-}
-
-/// Divides a scan of all buckets that has not begun into scans of consecutive names. `cursor` makes a job's cursor of one.
-pub(crate) async fn divide(
-    client: &Client,
-    kind: DocumentKind,
-    whole: &BucketScanCursor,
-    cursor: impl Fn(BucketScanCursor) -> Bytes,
-) -> Result<Parts, Failure> {
-    if *whole != BucketScanCursor::default() {
-        return Ok(Vec::new());
-    }
-    let buckets = counted(client, Some(kind), None).await?;
-    let (mut parts, mut before) = (Vec::new(), None);
-    let mut shares = buckets.chunks(buckets.len().div_ceil(JOB_PARTS_MAX).max(1)).peekable();
-    while let Some(share) = shares.next() {
-        let total = Some(share.iter().map(|(_, count)| *count).fold(0, u64::saturating_add));
-        // The parts leave no name out: the last one has no end.
-        let last = shares.peek().and(share.last()).map(|(name, _)| name.clone());
-        let scan =
-            BucketScanCursor { bucket: std::mem::replace(&mut before, last.clone()), total, last, ..whole.clone() };
-        parts.push((cursor(scan), JobProgress { done: 0, total, unit: "objects".into() }));
-    }
-    Ok(parts)
+    Ok(total)
 }
 
 /// Where a bucket scan is.
@@ -115,6 +87,19 @@ pub(crate) async fn shard_stat(client: &Client, shard: GroupId) -> Result<ShardS
         Reply::ShardStat(stat) => Ok(stat),
         _ => Err(Failure::new(FailureKind::Internal, "unexpected answer: ShardStat")),
     }
+}
+
+/// Returns how many objects each shard has of each bucket.
+pub(crate) async fn counts_by_shard(
+    client: &Client,
+    shards: &[ShardRecord],
+) -> Result<BTreeMap<(GroupId, BucketId), u64>, Failure> {
+    let mut counts = BTreeMap::new();
+    for shard in shards {
+        let buckets = shard_stat(client, shard.group).await?.buckets.into_iter();
+        counts.extend(buckets.filter(|(_, it)| it.objects > 0).map(|(id, it)| ((shard.group, id), it.objects)));
+    }
+    Ok(counts)
 }
 
 async fn object_count(client: &Client, bucket: BucketId) -> Result<u64, Failure> {

@@ -39,7 +39,7 @@ pub use encrypt::EncryptWorker;
 pub use inventory::{INVENTORY_FILE_ROWS, InventoryWorker};
 pub use lifecycle::LifecycleWorker;
 pub use maintenance::Maintenance;
-pub use repair::repack::{REPACK_RATE_BYTES, RepackWorker, check_target as check_repack_target};
+pub use repair::repack::{RepackWorker, check_target as check_repack_target};
 pub use runner::{Daily, Next, Parts, Progress, Runner, Step, Worker};
 pub use snapshots::{CloneWorker, RecoverWorker};
 

@@ -78,26 +78,15 @@ impl Worker for LifecycleWorker {
             let whole = cursor.map_or(Ok(LifecycleCursor::default()), |bytes| LifecycleCursor::decode(&bytes))?;
             let (map, only) = (client.map(), &whole.bucket_scan.only);
             let is_new = whole.bucket_scan == BucketScanCursor { only: only.clone(), ..BucketScanCursor::default() };
-            if is_new && map.has_cuts() && map.has(Feature::RangeParts) {
-                return parts::divide(client, only.as_deref()).await;
+            match is_new && (map.has(Feature::RangeParts) || !map.has_cuts()) {
+                true => parts::divide(client, only.as_deref()).await,
+                false => Ok(Vec::new()),
             }
-            let part = |bucket_scan| LifecycleCursor { bucket_scan, ..LifecycleCursor::default() }.to_bytes();
-            bucket_scan::divide(client, DocumentKind::Lifecycle, &whole.bucket_scan, part).await
         })
     }
 
-    fn sum_up(&self, cursors: &[Bytes]) -> Result<String, Failure> {
-        let mut all = LifecycleCursor::default();
-        let add = |sum: Option<u64>, more: Option<u64>| sum.into_iter().chain(more).reduce(u64::saturating_add);
-        for cursor in cursors {
-            let part = LifecycleCursor::decode(cursor)?;
-            (all.expired, all.aborted) =
-                (all.expired.saturating_add(part.expired), all.aborted.saturating_add(part.aborted));
-            (all.held, all.unsteady) = (all.held.saturating_add(part.held), all.unsteady.saturating_add(part.unsteady));
-            (all.moved, all.moved_bytes) = (add(all.moved, part.moved), add(all.moved_bytes, part.moved_bytes));
-            all.unmoved = add(all.unmoved, part.unmoved);
-        }
-        Ok(result(&all))
+    fn sum_up<'a>(&'a self, _client: &'a Client, cursors: &'a [Bytes]) -> BoxFuture<'a, Result<String, Failure>> {
+        Box::pin(async move { Ok(result(&parts::sum(cursors)?)) })
     }
 
     fn step<'a>(

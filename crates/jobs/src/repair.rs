@@ -2,9 +2,13 @@
 //! disks.
 //!
 //! A round handles stripes by their number of spare fragments, fewest first, with one pass over all shards for each
-//! number. Each page of stripes is divided among the storage nodes on which the fragments belong. These nodes work in
+//! number. Pages of several shards are divided among the storage nodes on which the fragments belong. These nodes work in
 //! parallel, each at its own [`Pace`], which counts for each rotating disk. Work for a disk that does not accept it is
 //! parked: shards leave it out of their pages.
+//!
+//! Gateways share the storage nodes by their repair tokens: each keeps to the nodes that it directs, and takes on free ones.
+//! A gateway without work looks only into the shards in which it has a lane (`lanes.rs`). One with work goes through all, since
+//! nobody else can give its nodes the more urgent stripes of another shard.
 
 pub(crate) mod damage;
 mod pace;
@@ -12,6 +16,7 @@ mod parked;
 pub(crate) mod repack;
 
 use crate::controls::Controls;
+use crate::lanes;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use pace::{Effort, Pace};
@@ -19,10 +24,10 @@ use parked::Parked;
 use plinth_client::{Client, Unfilled};
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{DueQuery, JobKind, LIST_ENTRIES_MAX, Query, Reply};
-use plinth_protocol::repair::{Foreground, RepairsPage, RepairsQuery, TOKEN_STRIPES_MAX};
+use plinth_protocol::repair::{Foreground, RepairsPage, RepairsQuery, TOKEN_MS, TOKEN_STRIPES_MAX};
 use plinth_protocol::storage::DeviceClass;
 use plinth_protocol::stripe::{Owner, StripeRef};
-use plinth_protocol::{DiskId, Failure, FailureKind, GroupId, HybridTime, NodeId};
+use plinth_protocol::{DiskId, Failure, FailureKind, GroupId, HybridTime, NodeId, PgId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -40,6 +45,8 @@ const WORK_PER_LOOK: u32 = 10;
 const TURN_EVERY: Duration = Duration::from_secs(60);
 /// Pause between two rounds while work is left.
 const BUSY_PAUSE: Duration = Duration::from_millis(50);
+/// Shards whose pages are worked on at a time. In a large cluster one page has only a few fragments for each node.
+const SHARDS_AT_A_TIME: usize = 8;
 /// Workers that one gateway directs at a time.
 const WORKERS_MAX: usize = 64;
 /// Fragments that one worker has under way.
@@ -47,10 +54,18 @@ const WAVE_FRAGMENTS_MAX: usize = 32;
 
 /// One fragment to be written.
 struct Task<'a> {
+    group: GroupId,
     of: &'a (Owner, StripeRef),
     index: u8,
     disk: DiskId,
     rotates: bool,
+}
+
+/// A page of a shard, and the question that it answers.
+struct Page {
+    group: GroupId,
+    query: RepairsQuery,
+    rows: RepairsPage,
 }
 
 /// What has come of some tasks.
@@ -75,6 +90,8 @@ struct Shared {
     own: Pace,
     /// By what each worker's disks see.
     workers: BTreeMap<NodeId, Pace>,
+    /// When each node's token was last asked for, and whether this gateway got it.
+    tokens: BTreeMap<NodeId, (Instant, bool)>,
 }
 
 /// Rounds of repair, and where the next one goes on.
@@ -85,6 +102,8 @@ pub(crate) struct Repair {
     passes: BTreeMap<u8, VecDeque<(GroupId, Option<Bytes>)>>,
     /// When a round last went on to less urgent stripes although it had left work, or ended without any.
     turn_at: Instant,
+    /// Whether the last round has written nothing.
+    is_idle: bool,
     shared: Mutex<Shared>,
 }
 
@@ -95,6 +114,7 @@ impl Repair {
             controls: Controls::default(),
             passes: BTreeMap::new(),
             turn_at: Instant::now(),
+            is_idle: false,
             shared: Mutex::default(),
         }
     }
@@ -111,7 +131,9 @@ impl Repair {
 
     /// Does one round; returns whether it has left work that can be done now.
     pub(crate) async fn round(&mut self) -> bool {
-        let mut shards: BTreeSet<GroupId> = self.client.map().shards.iter().map(|shard| shard.group).collect();
+        let mut shards = self.shards();
+        let is_narrow = shards.len() < self.client.map().shards.len();
+        self.is_idle = true;
         let (begun, mut next, mut is_busy) = (Instant::now(), Some(0), false);
         while let Some(spare) = next.take() {
             let until = Instant::now() + LOOK_AGAIN_AFTER.max(begun.elapsed() * WORK_PER_LOOK);
@@ -119,17 +141,18 @@ impl Repair {
             // What the earlier part of the pass has left is not known any more.
             let mut tally = Tally { done: 0, has_left: resumed.is_some() };
             let mut pass = resumed.unwrap_or_else(|| shards.iter().map(|group| (*group, None)).collect());
-            while let Some((group, after)) = pass.pop_front() {
-                match self.page(group, spare, after).await {
-                    Ok((page, done)) => {
-                        tally = tally.and(done);
-                        next = next.into_iter().chain(page.next_spare.filter(|more| *more > spare)).min();
-                        pass.extend(page.next.map(|last| (group, Some(last))));
-                    }
-                    Err(failure) => {
-                        tracing::info!(%group, %failure, "repair of a shard stopped for this round");
-                        shards.remove(&group);
-                    }
+            while !pass.is_empty() {
+                let Some(kinds) = self.allowed().await else { break };
+                let places = Vec::from_iter(pass.drain(..pass.len().min(SHARDS_AT_A_TIME)));
+                let pages = self.read_pages(places, spare, kinds, &mut shards).await;
+                tally = tally.and(self.work(&pages, spare).await);
+                for Page { group, rows, .. } in pages {
+                    next = next.into_iter().chain(rows.next_spare.filter(|more| *more > spare)).min();
+                    pass.extend(rows.next.map(|last| (group, Some(last))));
+                }
+                self.is_idle &= tally.done == 0;
+                if is_narrow && !self.is_idle {
+                    return true;
                 }
                 if spare > 0 && !pass.is_empty() && Instant::now() >= until {
                     self.passes.insert(spare, pass);
@@ -147,35 +170,81 @@ impl Repair {
         is_busy
     }
 
-    /// Reads a page of a shard and works on it.
-    async fn page(&mut self, group: GroupId, spare: u8, after: Option<Bytes>) -> Result<(RepairsPage, Tally), Failure> {
-        let (repairs, relocates) = loop {
+    /// Returns the shards of the next round.
+    fn shards(&self) -> BTreeSet<GroupId> {
+        let (map, own, now_ms) = (self.client.map(), self.client.config().node, self.client.now().millis());
+        let gateways = if self.is_idle { lanes::gateways(&map) } else { Vec::new() };
+        let shards = map.shards.iter().enumerate().filter(|(at, _)| lanes::lane(&gateways, own, *at, now_ms).is_some());
+        shards.map(|(_, shard)| shard.group).collect()
+    }
+
+    /// Waits for the rate of repair. Returns whether stripes may be repaired, and relocated; nothing while both are paused.
+    async fn allowed(&mut self) -> Option<(bool, bool)> {
+        loop {
             let repairs = self.controls.allow(&self.client, JobKind::Repair).await;
             let relocates = self.controls.allow(&self.client, JobKind::Relocation).await;
             match self.controls.repair_rest(Instant::now()) {
-                _ if !repairs && !relocates => return Ok((RepairsPage::EMPTY, Tally::default())),
-                Duration::ZERO => break (repairs, relocates),
+                _ if !repairs && !relocates => return None,
+                Duration::ZERO => return Some((repairs, relocates)),
                 rest => tokio::time::sleep(rest.min(PAGE_TIME)).await,
             }
-        };
-        let (query, mut page) = self.read_page(group, spare, after).await?;
-        // A fragment that is both missing and away counts as repair.
-        page.stripes.retain(|(_, stripe)| if stripe.missing.is_some() { repairs } else { relocates });
-        let map = self.client.map();
-        if page.stripes.iter().any(|(_, stripe)| map.pg(stripe.pg).is_none_or(|pg| pg.generation < stripe.generation)) {
-            self.client.refresh_map().await?;
         }
-        let mut shares: Vec<_> = self.divide(&query, &page).into_iter().collect();
+    }
+
+    /// Reads the page at each of these places. A shard that fails is taken out of `shards`.
+    async fn read_pages(
+        &self,
+        places: Vec<(GroupId, Option<Bytes>)>,
+        spare: u8,
+        (repairs, relocates): (bool, bool),
+        shards: &mut BTreeSet<GroupId>,
+    ) -> Vec<Page> {
+        let parked = self.shared().parked.slots(&self.client.map(), Instant::now());
+        let read = async |group, after| {
+            let (query, mut rows) = self.read_page(group, spare, after, parked.clone()).await?;
+            // A fragment that is both missing and away counts as repair.
+            rows.stripes.retain(|(_, stripe)| if stripe.missing.is_some() { repairs } else { relocates });
+            let map = self.client.map();
+            if rows.stripes.iter().any(|(_, it)| map.pg(it.pg).is_none_or(|pg| pg.generation < it.generation)) {
+                self.client.refresh_map().await?;
+            }
+            Ok::<_, Failure>(Page { group, query, rows })
+        };
+        let (mut reads, mut pages) = (Vec::new(), Vec::new());
+        for (group, after) in &places {
+            reads.push(read(*group, after.clone()));
+        }
+        for ((group, _), page) in places.iter().zip(join_all(reads).await) {
+            match page {
+                Ok(page) => pages.push(page),
+                Err(failure) => {
+                    tracing::info!(%group, %failure, "repair of a shard stopped for this round");
+                    shards.remove(group);
+                }
+            }
+        }
+        pages
+    }
+
+    /// Has the storage nodes work on pages.
+    async fn work(&self, pages: &[Page], spare: u8) -> Tally {
+        let mut shares: Vec<_> = self.divide(pages).into_iter().collect();
         let first = (self.client.draw() % shares.len().max(1) as u128) as usize;
         shares.rotate_left(first);
+        if shares.len() > WORKERS_MAX {
+            // Its own nodes first, and those of other gateways last.
+            let tokens = &mut self.shared().tokens;
+            tokens.retain(|_, (asked, _)| asked.elapsed() < Duration::from_millis(TOKEN_MS));
+            shares.sort_by_key(|(node, _)| tokens.get(node).map_or(1, |(_, is_own)| if *is_own { 0 } else { 2 }));
+        }
         let (begun, rest) = (Instant::now(), Tally { done: 0, has_left: shares.len() > WORKERS_MAX });
-        let work = shares.into_iter().take(WORKERS_MAX).map(|(node, tasks)| self.direct(group, spare, node, tasks));
+        let work = shares.into_iter().take(WORKERS_MAX).map(|(node, tasks)| self.direct(spare, node, tasks));
         let tally = join_all(work).await.into_iter().fold(rest, Tally::and);
         // Waiting for disks that are down says nothing of how fast repair is.
         if tally.done > 0 {
             self.client.count_fill_in_time(begun.elapsed());
         }
-        Ok((page, tally))
+        tally
     }
 
     async fn read_page(
@@ -183,6 +252,7 @@ impl Repair {
         group: GroupId,
         spare: u8,
         after: Option<Bytes>,
+        parked: BTreeMap<PgId, u32>,
     ) -> Result<(RepairsQuery, RepairsPage), Failure> {
         let (client, deadline) = (&self.client, Instant::now() + META_TIMEOUT);
         client.learn_time(group, deadline).await?;
@@ -190,7 +260,6 @@ impl Repair {
             0 => HybridTime(u64::MAX),
             age_ms => client.group_time(group).map_or(HybridTime(0), |time| time.before(age_ms)),
         };
-        let parked = self.shared().parked.slots(&client.map(), Instant::now());
         let query = RepairsQuery { before, after: after.clone(), spare, parked };
         let asked = match client.map().has(Feature::RepairQueue) {
             true => Query::Repairs(query.clone()),
@@ -210,16 +279,18 @@ impl Repair {
         }
     }
 
-    /// Returns the tasks of a page by the node on which their fragment belongs.
-    fn divide<'a>(&self, query: &RepairsQuery, page: &'a RepairsPage) -> BTreeMap<NodeId, VecDeque<Task<'a>>> {
+    /// Returns the tasks of pages by the node on which their fragment belongs.
+    fn divide<'a>(&self, pages: &'a [Page]) -> BTreeMap<NodeId, VecDeque<Task<'a>>> {
         let map = self.client.map();
         let mut shares: BTreeMap<NodeId, VecDeque<Task>> = BTreeMap::new();
-        for of @ (_, stripe) in &page.stripes {
-            for index in query.writable(stripe) {
+        for (page, of @ (_, stripe)) in pages.iter().flat_map(|page| page.rows.stripes.iter().map(move |of| (page, of)))
+        {
+            for index in page.query.writable(stripe) {
                 let disk = map.pg(stripe.pg).and_then(|pg| map.disk(*pg.disks.get(stripe.slot(index))?));
                 if let Some(disk) = disk {
                     let rotates = disk.class == Some(DeviceClass::Hdd);
-                    shares.entry(disk.node).or_default().push_back(Task { of, index, disk: disk.disk, rotates });
+                    let task = Task { group: page.group, of, index, disk: disk.disk, rotates };
+                    shares.entry(disk.node).or_default().push_back(task);
                 }
             }
         }
@@ -231,14 +302,17 @@ impl Repair {
     }
 
     /// Has one node do its tasks, for [`PAGE_TIME`] at most.
-    async fn direct(&self, group: GroupId, spare: u8, node: NodeId, mut tasks: VecDeque<Task<'_>>) -> Tally {
+    async fn direct(&self, spare: u8, node: NodeId, mut tasks: VecDeque<Task<'_>>) -> Tally {
         let mut tally = Tally { done: 0, has_left: tasks.len() > TOKEN_STRIPES_MAX };
         tasks.truncate(TOKEN_STRIPES_MAX);
         let mut stripes: BTreeMap<_, Vec<_>> = BTreeMap::new();
         tasks.iter().for_each(|Task { of: (_, stripe), .. }| stripes.entry(stripe.pg).or_default().push(stripe.stripe));
-        let worker = match self.client.engage(node, stripes).await {
+        let engaged = self.client.engage(node, stripes).await;
+        let is_foreign = engaged.as_ref().is_err_and(|failure| failure.kind == FailureKind::Conflict);
+        self.shared().tokens.insert(node, (Instant::now(), !is_foreign));
+        let worker = match engaged {
             Ok(worker) => Some(worker),
-            Err(failure) if failure.kind == FailureKind::Conflict => return Tally::default(),
+            Err(_) if is_foreign => return Tally::default(),
             Err(failure) => {
                 tracing::debug!(%node, %failure, "no worker: the gateway rebuilds the node's fragments");
                 None
@@ -254,7 +328,7 @@ impl Repair {
             let (effort, begun) = (self.effort(node, spare), Instant::now());
             let wave = Self::next_wave(&mut tasks, effort.at_a_time());
             wave.iter().for_each(|task| self.controls.count_repaired(begun, task.of.1.payload_bytes));
-            let results = wave.iter().map(|task| self.client.fill_in(group, task.of, task.index, worker.as_ref()));
+            let results = wave.iter().map(|task| self.client.fill_in(task.group, task.of, task.index, worker.as_ref()));
             for (task, result) in wave.iter().zip(join_all(results).await) {
                 tally.done += usize::from(result.is_ok());
                 if matches!(result, Err(Unfilled::Disk(_))) {

@@ -61,9 +61,10 @@ pub trait Worker: Send + Sync + 'static {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    /// Returns the result of a divided job from the last cursors of its parts.
-    fn sum_up(&self, _cursors: &[Bytes]) -> Result<String, Failure> {
-        Err(Failure::new(FailureKind::Internal, format!("{} has no parts", self.kind())))
+    /// Does what is left of a divided job after its parts, given their last cursors, and returns its result. As a step, it may
+    /// be stopped and done again.
+    fn sum_up<'a>(&'a self, _client: &'a Client, _cursors: &'a [Bytes]) -> BoxFuture<'a, Result<String, Failure>> {
+        Box::pin(async { Err(Failure::new(FailureKind::Internal, format!("{} has no parts", self.kind()))) })
     }
 
     /// Does the next step of the job: from the beginning without a cursor, else from where that one says.
@@ -259,14 +260,17 @@ async fn run(mut held: Held<'_>, worker: &dyn Worker) -> Result<(), Stopped> {
         }
     };
     let parts = held.during(parts).await?;
-    let end = match parts.iter().find(|part| part.state != JobState::Done) {
-        Some(failed) => JobEnd::Failed(failed.result.clone().unwrap_or_default()),
-        None => {
-            let cursors: Vec<Bytes> = parts.into_iter().filter_map(|part| part.cursor).collect();
-            worker.sum_up(&cursors).map_or_else(|failure| JobEnd::Failed(failure.to_string()), JobEnd::Done)
+    if let Some(failed) = parts.iter().find(|part| part.state != JobState::Done) {
+        return held.end(JobEnd::Failed(failed.result.clone().unwrap_or_default())).await;
+    }
+    let cursors: Vec<Bytes> = parts.into_iter().filter_map(|part| part.cursor).collect();
+    loop {
+        match held.during(worker.sum_up(client, &cursors)).await? {
+            Ok(result) => return held.end(JobEnd::Done(result)).await,
+            Err(failure) if passes(failure.kind) => held.wait_after(&failure).await?,
+            Err(failure) => return held.end(JobEnd::Failed(failure.to_string())).await,
         }
-    };
-    held.end(end).await
+    }
 }
 
 /// Tells the sum of the parts' progress until all have ended, and returns them.
@@ -319,8 +323,7 @@ async fn carry_out(mut held: Held<'_>, worker: &dyn Worker) -> Result<(), Stoppe
         let step = match held.during(step).await? {
             Ok(step) => step,
             Err(failure) if passes(failure.kind) => {
-                tracing::info!(job = %held.job, %failure, "a step is done again");
-                held.during(tokio::time::sleep(RETRY_AFTER)).await?;
+                held.wait_after(&failure).await?;
                 continue;
             }
             Err(failure) => return held.end(JobEnd::Failed(failure.to_string())).await,
@@ -374,6 +377,11 @@ impl<'a> Held<'a> {
             done = work => Ok(done),
             stopped = self.keep() => Err(stopped),
         }
+    }
+
+    async fn wait_after(&mut self, failure: &Failure) -> Result<(), Stopped> {
+        tracing::info!(job = %self.job, %failure, "a step is done again");
+        self.during(tokio::time::sleep(RETRY_AFTER)).await
     }
 
     async fn keep(&mut self) -> Stopped {

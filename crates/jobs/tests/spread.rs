@@ -5,14 +5,14 @@
 use crate::fakes::*;
 use bytes::Bytes;
 use plinth_client::Client;
-use plinth_jobs::{LifecycleWorker, Maintenance, Runner};
+use plinth_jobs::{LifecycleWorker, Maintenance, RepackWorker, Runner};
 use plinth_protocol::bucket::lifecycle::*;
 use plinth_protocol::bucket::{BucketChange, BucketDocument, DocumentKind, DocumentName};
-use plinth_protocol::cluster::map::NodeRecord;
+use plinth_protocol::cluster::map::{NodeRecord, PlacementGroup};
 use plinth_protocol::meta::*;
 use plinth_protocol::object::Body;
 use plinth_protocol::object::lock::DAY_MS;
-use plinth_protocol::stripe::StripeRef;
+use plinth_protocol::stripe::{Code, StripeRef};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::*;
 use plinth_transport::{BoxFuture, Request, Response, Service};
@@ -160,17 +160,16 @@ struct Job {
 impl Job {
     async fn start(cluster: &Cluster, count: u64) -> Job {
         let clients = gateways(cluster, count, Duration::from_secs(1)).await;
-        let create = CreateJob {
-            kind: JobKind::Lifecycle,
-            by: "mai".into(),
-            reason: String::new(),
-            idle_ms: None,
-            cursor: None,
-        };
+        Job::start_on(clients, JobKind::Lifecycle, None).await
+    }
+
+    async fn start_on(clients: Vec<Client>, kind: JobKind, cursor: Option<Bytes>) -> Job {
+        let create = CreateJob { kind, by: "mai".into(), reason: String::new(), idle_ms: None, cursor };
         let created = clients[0].mutate(GROUP_SYSTEM, JobCommand::CreateJob(create).into(), None, soon()).await;
         let Ok(Outcome::Job(row)) = created else { panic!("{created:?}") };
-        let runners =
-            clients.iter().map(|client| Runner::start(client, vec![Box::new(LifecycleWorker { day_ms: DAY_MS })]));
+        let runners = clients.iter().map(|client| {
+            Runner::start(client, vec![Box::new(LifecycleWorker { day_ms: DAY_MS }), Box::new(RepackWorker)])
+        });
         Job { runners: runners.collect(), client: clients[0].clone(), id: row.id }
     }
 
@@ -269,4 +268,79 @@ async fn four_gateways_share_the_lifecycle_of_one_bucket() {
     let (one, four) = (time_of_cut_bucket(1).await, time_of_cut_bucket(4).await);
     println!("lifecycle of one bucket: {one} s with one gateway, {four} s with four");
     assert!(one >= 3.0 * four, "{one} s and {four} s");
+}
+
+/// Returns the time in which so many gateways give another code to the objects of eight shards.
+async fn time_of_repack(count: u64) -> f64 {
+    const KEYS: usize = 160;
+    let splits = vec!["020", "040", "060", "080", "100", "120", "140"];
+    let (cluster, code) = (Cluster::new(Shape { splits, ..Shape::default() }), Code::new(2, 3));
+    let client = cluster.client().await;
+    for key in 0..KEYS {
+        put(&client, &format!("{key:03}"), &noise(key as u64, 20_000)).await.unwrap();
+    }
+    {
+        let map = &mut cluster.meta.state.lock().unwrap().map;
+        let new =
+            Vec::from_iter(map.pgs.iter().map(|pg| PlacementGroup { pg: PgId(100 + pg.pg.0), code, ..pg.clone() }));
+        map.pgs.iter_mut().for_each(|pg| pg.closed = true);
+        map.pgs.extend(new);
+        (map.code, map.epoch) = (code, Epoch(map.epoch.0 + 1));
+    }
+    let clients = gateways(&cluster, count, Duration::from_millis(500)).await;
+    let job =
+        Job::start_on(clients, JobKind::Repack, Some(RepackCursor::new(Default::default(), code).to_bytes())).await;
+    let time = time_until(async || job.row().await.state.is_finished()).await;
+    let (row, all) = (job.row().await, KEYS as u64 * 20_000);
+    assert_eq!(row.result.unwrap(), RepackCursor::result(job.client.map().pools(), Default::default(), code));
+    assert_eq!(row.progress.map(|progress| (progress.done, progress.total)), Some((all, Some(all))));
+    time
+}
+
+#[tokio::test(start_paused = true)]
+async fn four_gateways_share_a_repack_by_ranges() {
+    let (one, four) = (time_of_repack(1).await, time_of_repack(4).await);
+    println!("repack: {one} s with one gateway, {four} s with four");
+    assert!(one >= 2.5 * four, "{one} s and {four} s");
+}
+
+/// Returns the time in which so many gateways write 30 fragments on each of 256 nodes.
+async fn time_of_repair(count: u64) -> f64 {
+    let cluster = Cluster::new(Shape { nodes: 256, ..Shape::default() });
+    let client = cluster.client().await;
+    for key in (0..256 * 30).map(|number| format!("{number}")) {
+        let body = write(&client, &key, &noise(1, 10_000), 10_000, true).await.unwrap();
+        let stripe = stripes(&body)[0].clone();
+        let body = Body::Stripes(vec![StripeRef { missing: Some(1), ..stripe }]);
+        publish(&client, &key, 10_000, body).await.unwrap();
+    }
+    for disk in cluster.disks.values() {
+        disk.takes_tokens.store(true, Relaxed);
+        disk.set_mood(Mood::Slow(Duration::from_millis(900)));
+    }
+    let clients = gateways(&cluster, count, Duration::from_millis(5)).await;
+    let _work = Vec::from_iter(clients.iter().map(Maintenance::start));
+    time_until(async || cluster.meta.state.lock().unwrap().fill_ins().is_empty()).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn four_gateways_share_the_storage_nodes_of_a_repair() {
+    let (one, four) = (time_of_repair(1).await, time_of_repair(4).await);
+    println!("repair: {one} s with one gateway, {four} s with four");
+    assert!(one >= 2.0 * four, "{one} s and {four} s");
+}
+
+#[tokio::test(start_paused = true)]
+async fn of_many_idle_gateways_only_some_look_for_repairs_in_a_shard() {
+    let cluster = Cluster::new(Shape { splits: vec!["b", "c", "d"], ..Shape::default() });
+    let clients = gateways(&cluster, 32, Duration::ZERO).await;
+    let _work = Vec::from_iter(clients.iter().map(Maintenance::start));
+    sleep(Duration::from_secs(2)).await;
+    let before = cluster.meta.repair_queries.load(Relaxed);
+    sleep(Duration::from_secs(50)).await;
+    let by_round = (cluster.meta.repair_queries.load(Relaxed) - before) / 100;
+    assert!((20..50).contains(&by_round), "{by_round} questions in a round, where 8 gateways for each shard ask 32");
+    let client = cluster.client().await;
+    crate::repair::mark(&cluster, &client, "c", &[11]).await;
+    assert!(time_until(async || cluster.meta.state.lock().unwrap().fill_ins().is_empty()).await < 3.0);
 }

@@ -189,7 +189,10 @@ impl Usage {
         let overshoot = ratio.map(|_| match shards.len() {
             0 | 1 => "none, because one shard decides every write".to_owned(),
             _ if bucket.is_some() => "none, because its shards share the quota out".to_owned(),
-            all => format!("at most what the account writes to {} of its {all} shards in about 0.5 s", all - 1),
+            all => {
+                let seconds = if self.map.sets.is_empty() { 0.5 } else { 1.0 };
+                format!("at most what the account writes to {} of its {all} shards in about {seconds} s", all - 1)
+            }
         });
         let [buckets, requests, bandwidth] =
             [limits.buckets, limits.requests_per_s, limits.bytes_per_s].map(|max| max.filter(|_| bucket.is_none()));

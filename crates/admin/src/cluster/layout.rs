@@ -16,10 +16,10 @@ use crate::operator::{Operator, deadline, unexpected};
 use crate::report::Report;
 use crate::wording::{bytes_text, time_text};
 use plinth_client::RETENTION;
-use plinth_jobs::REPACK_RATE_BYTES;
 use plinth_protocol::GROUP_SYSTEM;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::cluster::pools::PoolId;
+use plinth_protocol::meta::REPACK_RATE_BYTES;
 use plinth_protocol::meta::{
     AdminReply, AdminRequest, Forecast, JobKind, LayoutOutcome, LayoutPlan, NodeForecast, PlanAnswer, PlanApproval,
     PlanList, PlanName, PlanRequest, Query, Reply,

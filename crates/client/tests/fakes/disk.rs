@@ -54,6 +54,8 @@ pub struct FakeDisk {
     pub forgets: AtomicBool,
     /// Lists fragments that it does not have, without end.
     pub invents: AtomicBool,
+    /// Its node takes repair tokens, but leaves the rebuilding to the gateway that has one.
+    pub takes_tokens: AtomicBool,
 }
 
 impl FakeDisk {
@@ -65,6 +67,7 @@ impl FakeDisk {
             mood: Mutex::new(Mood::Well),
             queue: tokio::sync::Mutex::default(),
             rotten: AtomicBool::new(false),
+            takes_tokens: AtomicBool::new(false),
             puts: AtomicUsize::new(0),
             reads: AtomicUsize::new(0),
             frames: AtomicUsize::new(0),
@@ -138,6 +141,12 @@ impl FakeDisk {
     }
 
     pub async fn serve(&self, request: Request) -> Result<Response, Failure> {
+        if request.method == Method::Repair {
+            return Err(Failure::new(FailureKind::Unavailable, "it rebuilds nothing"));
+        }
+        if request.method == Method::Ping && self.takes_tokens.load(Ordering::Relaxed) {
+            return Ok(reply_bytes(&plinth_protocol::cluster::map::FEATURE_LEVEL));
+        }
         if request.method == Method::Ping {
             // As a node that is no repair worker.
             return Ok(Response::default());

@@ -41,6 +41,8 @@ pub struct FakeMeta {
     /// Nobody is told of jobs.
     pub no_jobs: AtomicBool,
     pub calls: AtomicUsize,
+    /// Pages of the queue of repairs that were asked for.
+    pub repair_queries: AtomicUsize,
     /// Calls are answered one after the other, each after this long, where it is set.
     pub narrow: tokio::sync::Mutex<Duration>,
 }
@@ -58,6 +60,7 @@ impl FakeMeta {
             no_writers: AtomicBool::new(false),
             no_jobs: AtomicBool::new(false),
             calls: AtomicUsize::new(0),
+            repair_queries: AtomicUsize::new(0),
             narrow: tokio::sync::Mutex::default(),
         }
     }
@@ -86,7 +89,10 @@ impl FakeMeta {
             MetaRequest::Query(GroupQuery { query: Query::Jobs(_), .. }) if self.no_jobs.load(Ordering::Relaxed) => {
                 return Err(Failure::new(FailureKind::Unavailable, "group 0 is away"));
             }
-            MetaRequest::Query(query) => (query.group, state.query(query.group, &query.query)?),
+            MetaRequest::Query(query) => {
+                self.repair_queries.fetch_add(usize::from(matches!(query.query, Query::Repairs(_))), Ordering::Relaxed);
+                (query.group, state.query(query.group, &query.query)?)
+            }
             MetaRequest::Mutate(mutation) => {
                 if state.requests.insert(mutation.request) {
                     state.applied.push((mutation.group, mutation.command.clone()));
@@ -131,7 +137,10 @@ impl State {
         let (applied, requests) = Default::default();
         let mut state =
             State { map: map.clone(), applied, requests, machines, index: 0, now_ms: START_MS, stepped_ms: START_MS };
-        map.nodes.push(NodeRecord { node: GATEWAY, roles: vec![Role::Gateway], ..map.nodes[0].clone() });
+        // Only gateways that the system group knows may write.
+        for node in (0..4).map(|number| NodeId(GATEWAY.0 + number)) {
+            map.nodes.push(NodeRecord { node, roles: vec![Role::Gateway], ..map.nodes[0].clone() });
+        }
         state.run(GROUP_SYSTEM, ClusterCommand::Found(Box::new(Founding { map, keys: vec![] })).into());
         state.run_in_shards(ClusterCommand::RaiseRules(RULES_STRICT).into());
         state.run_in_shards(BucketCommand::OpenBucket(BUCKET).into());

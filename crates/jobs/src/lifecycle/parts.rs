@@ -2,9 +2,10 @@
 //!
 //! The parts keep keys, never shards: a later split or move changes nothing for them.
 
-use crate::bucket_scan::shard_stat;
+use crate::bucket_scan::counts_by_shard;
 use crate::configured::next;
 use crate::runner::Parts;
+use bytes::Bytes;
 use plinth_client::Client;
 use plinth_protocol::Failure;
 use plinth_protocol::bucket::DocumentKind;
@@ -12,7 +13,6 @@ use plinth_protocol::bucket::lifecycle::{BucketScanCursor, LifecycleCursor, Part
 use plinth_protocol::cluster::ranges::holding;
 use plinth_protocol::meta::{JOB_PARTS_MAX, JobProgress};
 use plinth_protocol::wire::Wire;
-use std::collections::BTreeMap;
 
 /// The keys of a bucket after one and up to another.
 struct Piece {
@@ -24,11 +24,8 @@ struct Piece {
 
 /// Returns the parts of a job over all buckets, or over the one that is named.
 pub(super) async fn divide(client: &Client, only: Option<&str>) -> Result<Parts, Failure> {
-    let (map, mut counts) = (client.map(), BTreeMap::new());
-    for shard in &map.shards {
-        let buckets = shard_stat(client, shard.group).await?.buckets.into_iter();
-        counts.extend(buckets.filter(|(_, it)| it.objects > 0).map(|(id, it)| ((shard.group, id), it.objects)));
-    }
+    let map = client.map();
+    let counts = counts_by_shard(client, &map.shards).await?;
     let mut pieces = Vec::<Piece>::new();
     while let Some(row) =
         next(client, Some(DocumentKind::Lifecycle), only, pieces.last().map(|it| it.bucket.clone())).await?
@@ -74,4 +71,19 @@ fn cursors(pieces: &[Piece], only: Option<&str>) -> Vec<LifecycleCursor> {
         parts.push(LifecycleCursor { bucket_scan, after, upto, ..LifecycleCursor::default() });
     }
     parts
+}
+
+/// Adds up the figures in the last cursors of the parts.
+pub(super) fn sum(cursors: &[Bytes]) -> Result<LifecycleCursor, Failure> {
+    let mut all = LifecycleCursor::default();
+    let add = |sum: Option<u64>, more: Option<u64>| sum.into_iter().chain(more).reduce(u64::saturating_add);
+    for cursor in cursors {
+        let part = LifecycleCursor::decode(cursor)?;
+        (all.expired, all.aborted) =
+            (all.expired.saturating_add(part.expired), all.aborted.saturating_add(part.aborted));
+        (all.held, all.unsteady) = (all.held.saturating_add(part.held), all.unsteady.saturating_add(part.unsteady));
+        (all.moved, all.moved_bytes) = (add(all.moved, part.moved), add(all.moved_bytes, part.moved_bytes));
+        all.unmoved = add(all.unmoved, part.unmoved);
+    }
+    Ok(all)
 }

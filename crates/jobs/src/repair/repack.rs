@@ -3,18 +3,23 @@
 //! It scans the rows of all shards, and rewrites each object or part that has a stripe of another code. A row that
 //! fails does not block others, and the next pass retries it. The job ends after a pass that finds nothing. A rewritten
 //! row is not found again, so a step may be repeated, and two workers at once only waste work.
+//!
+//! Several gateways divide the job by ranges of shards. A part has all shards that start in its range, also those of later splits.
 
 use crate::controls::time_of;
-use crate::runner::{Next, Progress, Step, Worker};
+use crate::runner::{Next, Parts, Progress, Step, Worker};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use plinth_client::Client;
 use plinth_env::Backoff;
-use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, State};
+use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, Feature, ShardStart, State};
 use plinth_protocol::cluster::pools::PoolId;
-use plinth_protocol::meta::{JobKind, Query, RepackCursor, Reply, StripeHolder, StripesQuery, StripesRow};
+use plinth_protocol::meta::{
+    JOB_PARTS_MAX, JobKind, JobProgress, Query, REPACK_RATE_BYTES, RepackCursor, Reply, StripeHolder, StripesQuery,
+    StripesRow,
+};
 use plinth_protocol::stripe::{Code, StripeRef};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{DiskId, Failure, FailureKind, GroupId, StripeId};
@@ -23,8 +28,6 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Bytes of objects that are rewritten in a second, unless an operator sets another rate.
-pub const REPACK_RATE_BYTES: u64 = 50 << 20;
 /// Rows of one step, and their bytes. A larger row has a step of its own.
 const STEP_ROWS_MAX: usize = 256;
 const STEP_BYTES_MAX: u64 = 32 << 20;
@@ -50,6 +53,32 @@ impl Worker for RepackWorker {
         JobKind::Repack
     }
 
+    fn divide<'a>(&'a self, client: &'a Client, cursor: Option<Bytes>) -> BoxFuture<'a, Result<Parts, Failure>> {
+        Box::pin(async move {
+            let (whole, map) = (RepackCursor::decode(&cursor.unwrap_or_default())?, client.map());
+            if !map.has(Feature::RepackParts) {
+                return Ok(Vec::new());
+            }
+            let mut shares = map.shards.chunks(map.shards.len().div_ceil(JOB_PARTS_MAX).max(1)).peekable();
+            let (mut parts, mut from) = (Vec::new(), None);
+            while let Some(share) = shares.next() {
+                let total = Some(stored_bytes(client, &share.iter().map(|shard| shard.group).collect()).await?);
+                let to = shares.peek().map(|next| next[0].start.clone());
+                let from = std::mem::replace(&mut from, to.clone());
+                let part = RepackCursor { total, from, to, ..RepackCursor::new(whole.pool, whole.code) };
+                parts.push((part.to_bytes(), JobProgress { done: 0, total, unit: "bytes".into() }));
+            }
+            Ok(parts)
+        })
+    }
+
+    fn sum_up<'a>(&'a self, client: &'a Client, cursors: &'a [Bytes]) -> BoxFuture<'a, Result<String, Failure>> {
+        Box::pin(async move {
+            let RepackCursor { pool, code, .. } = RepackCursor::decode(&cursors.first().cloned().unwrap_or_default())?;
+            Ok(RepackCursor::result(client.map().pools(), pool, code))
+        })
+    }
+
     fn step<'a>(
         &'a self,
         client: &'a Client,
@@ -58,7 +87,9 @@ impl Worker for RepackWorker {
     ) -> BoxFuture<'a, Result<Step, Failure>> {
         Box::pin(async move {
             let mut cursor = RepackCursor::decode(&cursor.unwrap_or_default())?;
-            let shards: BTreeSet<GroupId> = client.map().shards.iter().map(|shard| shard.group).collect();
+            // The gateway that wrote the cursor may have known of more splits.
+            client.refresh_map().await?;
+            let shards = shards_of(&client.map(), &cursor)?;
             if cursor.total.is_none() {
                 cursor.total = Some(stored_bytes(client, &shards).await?);
             }
@@ -78,6 +109,18 @@ impl Worker for RepackWorker {
             Ok(Step { bytes: 0, next: Next::GoOn(cursor.to_bytes()) })
         })
     }
+}
+
+/// Returns the shards of a job, or of a part.
+fn shards_of(map: &ClusterMap, cursor: &RepackCursor) -> Result<BTreeSet<GroupId>, Failure> {
+    let position = |bound: &Option<ShardStart>, otherwise| match bound {
+        Some(start) => map.shards.iter().position(|shard| shard.start == *start),
+        None => Some(otherwise),
+    };
+    let range = position(&cursor.from, 0).zip(position(&cursor.to, map.shards.len()));
+    let shards = range.and_then(|(from, to)| map.shards.get(from..to));
+    let shards = shards.ok_or_else(|| Failure::new(FailureKind::Unavailable, "the map lacks a shard of this part"))?;
+    Ok(shards.iter().map(|shard| shard.group).collect())
 }
 
 async fn stored_bytes(client: &Client, shards: &BTreeSet<GroupId>) -> Result<u64, Failure> {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Writes an object, loses the fragments that these nodes have of it, and publishes it without them. Returns its body.
-async fn mark(cluster: &Cluster, client: &Client, key: &str, nodes: &[u64]) -> Body {
+pub async fn mark(cluster: &Cluster, client: &Client, key: &str, nodes: &[u64]) -> Body {
     let body = write(client, key, &noise(1, SIZE), SIZE, true).await.unwrap();
     let (stripe, mut missing) = (&stripes(&body)[0], 0);
     for disk in nodes.iter().map(|node| cluster.disk(*node)) {

@@ -1,10 +1,14 @@
 //! The rotation of KEKs, one bucket at a time. Its steps: create a new version, make it the minimum version in
 //! every shard, rewrap all DEKs, verify in a second pass that none is left, and retire the old versions.
+//!
+//! Each step takes a page from several of the bucket's shards. The job's cursor has the place in the unfinished shard with the
+//! lowest id. The next leader does the others again, and a shard that splits off has a higher id than its parent.
 
 use super::retired::KEK_AGE_MS_MAX;
 use super::steps::{Steps, tell};
 use crate::queries::{self, deadline, unexpected};
 use crate::service::KekError;
+use futures_util::future::try_join_all;
 use plinth_client::Kek;
 use plinth_iam::kms::KmsError;
 use plinth_protocol::keys::destruction::OldKeks;
@@ -15,11 +19,13 @@ use plinth_protocol::keys::rotation::{
 use plinth_protocol::meta::ReportRekey;
 use plinth_protocol::meta::{JobEnd, JobKind, JobProgress, JobRow, JobState, KeyCommand, Outcome, RefusalKind};
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{GROUP_SYSTEM, GroupId};
-use std::collections::BTreeMap;
+use plinth_protocol::{BucketId, Failure, GROUP_SYSTEM, GroupId};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// KEKs that are looked at in one step.
 const RINGS_AT_A_TIME: u32 = 16;
+/// Shards that are worked on at a time.
+const SHARDS_AT_A_TIME: usize = 16;
 
 pub(super) async fn run(steps: &Steps) {
     loop {
@@ -38,7 +44,7 @@ async fn carry_out(steps: &Steps) -> Result<(), KekError> {
         Ok(cursor) => (cursor.unwrap_or_else(old), None),
         Err(error) => (old(), Some(JobEnd::Failed(format!("its cursor can't be read: {error}")))),
     };
-    let mut rotation = Rotation { steps, cursor, keks: BTreeMap::new() };
+    let mut rotation = Rotation { steps, cursor, keks: BTreeMap::new(), pass: Pass::default() };
     loop {
         if end.is_none() {
             end = rotation.step().await?;
@@ -75,6 +81,14 @@ struct Rotation<'a> {
     cursor: RekeyCursor,
     /// The versions of the present bucket's KEK that have been needed.
     keks: BTreeMap<u32, Kek>,
+    pass: Pass,
+}
+
+/// How far the shards of the present bucket are in this pass.
+#[derive(Default)]
+struct Pass {
+    places: BTreeMap<GroupId, RowPlace>,
+    done: BTreeSet<GroupId>,
 }
 
 impl Rotation<'_> {
@@ -122,7 +136,7 @@ impl Rotation<'_> {
 
     /// Finds the next bucket. The number of its new version is recorded before that is made, so that only one is.
     async fn choose(&mut self) -> Result<Option<JobEnd>, KekError> {
-        self.keks.clear();
+        (self.keks, self.pass) = Default::default();
         let query = RingsQuery { target: self.cursor.target.clone(), after: self.cursor.after, limit: RINGS_AT_A_TIME };
         let page = queries::rings_page(&self.steps.client, query).await?;
         if let Some(ring) = page.rings.iter().find(|ring| self.wants(ring))
@@ -162,32 +176,71 @@ impl Rotation<'_> {
             self.steps.tell_shards(bucket, KeyCommand::RaiseMinKekVersion(MinKekVersion { bucket, version })).await?;
             return Ok(Some(RekeyTurn { shard: client.next_shard_of(bucket, None).await?, ..turn }));
         };
-        let query = EnvelopesQuery { bucket, below: version, after: turn.after.clone() };
-        let page = queries::envelopes(client, shard, query).await?;
-        if let Some((place, _)) = page.rows.first().filter(|_| turn.verifies) {
-            let key = plinth_state::store::row_keys::parse(&place.row).map(|row| row.key).unwrap_or_default();
-            return Err(Stop::Failed(format!("the envelope of {key} does not open: delete that object or upload")));
+        self.pass.places.extend(turn.after.clone().map(|place| (shard, place)));
+        self.scan(ring, &turn, shard).await?;
+        if self.unfinished(bucket, shard).await?.is_empty() {
+            // An earlier leader may have met a split that this node has not heard of.
+            client.refresh_map().await?;
         }
-        if !turn.verifies {
-            self.rewrap(ring, &turn, shard, page.rows).await?;
-            self.cursor.objects = self.cursor.objects.saturating_add(page.bodies);
-        }
-        let following = client.next_shard_of(bucket, Some(shard)).await?;
-        Ok(match (page.next, following) {
-            (after @ Some(_), _) => Some(RekeyTurn { after, ..turn }),
-            (None, shard @ Some(_)) => Some(RekeyTurn { shard, after: None, ..turn }),
-            (None, None) if !turn.verifies => Some(RekeyTurn {
-                shard: client.next_shard_of(bucket, None).await?,
-                after: None,
-                verifies: true,
-                ..turn
-            }),
-            (None, None) => {
+        Ok(match self.unfinished(bucket, shard).await?.first() {
+            Some(next) => Some(RekeyTurn { shard: Some(*next), after: self.pass.places.get(next).cloned(), ..turn }),
+            None if !turn.verifies => {
+                self.pass = Pass::default();
+                Some(RekeyTurn {
+                    shard: client.next_shard_of(bucket, None).await?,
+                    after: None,
+                    verifies: true,
+                    ..turn
+                })
+            }
+            None => {
                 self.steps.decide(KeyCommand::RetireKeks(OldKeks { scope: ring.scope, below: version })).await?;
                 self.cursor.buckets = self.cursor.buckets.saturating_add(1);
                 None
             }
         })
+    }
+
+    /// Returns the shards of a bucket, from this one on, that the pass has not finished.
+    async fn unfinished(&self, bucket: BucketId, first: GroupId) -> Result<BTreeSet<GroupId>, Failure> {
+        let shards = self.steps.client.shards_of(bucket).await?.into_iter();
+        Ok(shards.filter(|shard| *shard >= first && !self.pass.done.contains(shard)).collect())
+    }
+
+    /// Rewraps or verifies the next page of the first unfinished shards.
+    async fn scan(&mut self, ring: &KekRing, turn: &RekeyTurn, first: GroupId) -> Result<(), Stop> {
+        let (&RekeyTurn { bucket, version, .. }, client) = (turn, &self.steps.client);
+        let shards = Vec::from_iter(self.unfinished(bucket, first).await?.into_iter().take(SHARDS_AT_A_TIME));
+        let (mut reads, mut commits) = (Vec::new(), Vec::new());
+        for shard in &shards {
+            let query = EnvelopesQuery { bucket, below: version, after: self.pass.places.get(shard).cloned() };
+            reads.push(queries::envelopes(client, *shard, query));
+        }
+        for (shard, page) in shards.into_iter().zip(try_join_all(reads).await?) {
+            if let Some((place, _)) = page.rows.first().filter(|_| turn.verifies) {
+                let key = plinth_state::store::row_keys::parse(&place.row).map(|row| row.key).unwrap_or_default();
+                return Err(Stop::Failed(format!("the envelope of {key} does not open: delete that object or upload")));
+            }
+            let rows = self.rewrap(ring, version, page.rows).await?;
+            if !rows.is_empty() {
+                let command = KeyCommand::Rewrap(Rewrap { bucket, version, rows });
+                commits.push(client.mutate(shard, command.into(), None, deadline()));
+            }
+            self.cursor.objects = self.cursor.objects.saturating_add(if turn.verifies { 0 } else { page.bodies });
+            match page.next {
+                Some(place) => drop(self.pass.places.insert(shard, place)),
+                None => drop(self.pass.done.insert(shard)),
+            }
+        }
+        // After a failure the pass is forgotten, and goes on from the job's cursor.
+        for outcome in try_join_all(commits).await? {
+            match outcome {
+                Outcome::Changed(count) => self.cursor.envelopes = self.cursor.envelopes.saturating_add(count),
+                Outcome::Refused(refusal) => return Err(Stop::Failed(refusal.text)),
+                _ => return Err(unexpected("Changed").into()),
+            }
+        }
+        Ok(())
     }
 
     /// Has the KMS unwrap a version, unless it has before.
@@ -201,15 +254,14 @@ impl Rotation<'_> {
         Ok(())
     }
 
-    /// A row that has changed meanwhile is left out: its envelope has passed the minimum version, or has moved to a
-    /// body.
+    /// Returns envelopes under the new version. The shard leaves out a row that has changed meanwhile: its envelope has passed
+    /// the minimum version, or has moved to a body.
     async fn rewrap(
         &mut self,
         ring: &KekRing,
-        &RekeyTurn { bucket, version, .. }: &RekeyTurn,
-        shard: GroupId,
+        version: u32,
         found: Vec<(RowPlace, Envelope)>,
-    ) -> Result<(), Stop> {
+    ) -> Result<Vec<Rewrapped>, Stop> {
         let mut rows = Vec::new();
         for (place, old) in found {
             self.unwrap_version(ring, version).await?;
@@ -222,15 +274,6 @@ impl Rotation<'_> {
                 rows.push(Rewrapped { wrapped: new.wrapped, place, old });
             }
         }
-        if rows.is_empty() {
-            return Ok(());
-        }
-        let command = KeyCommand::Rewrap(Rewrap { bucket, version, rows });
-        match self.steps.client.mutate(shard, command.into(), None, deadline()).await? {
-            Outcome::Changed(count) => self.cursor.envelopes = self.cursor.envelopes.saturating_add(count),
-            Outcome::Refused(refusal) => return Err(Stop::Failed(refusal.text)),
-            _ => return Err(unexpected("Changed").into()),
-        }
-        Ok(())
+        Ok(rows)
     }
 }

@@ -279,7 +279,16 @@ async fn open_replica(
         tasks.push(tokio::spawn(super::splits::tend(Arc::downgrade(inner), group)));
     }
     let is_fenced = AtomicBool::new(false);
-    Ok(OpenGroup { raft, proposer, reads, leader_changes, is_fenced, load: Default::default(), tasks })
+    Ok(OpenGroup {
+        raft,
+        proposer,
+        reads,
+        leader_changes,
+        is_fenced,
+        load: Default::default(),
+        size: Default::default(),
+        tasks,
+    })
 }
 
 /// Keeps the voter registry in step with what group 0 holds, as far as this replica has applied it.

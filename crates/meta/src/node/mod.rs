@@ -50,6 +50,8 @@ use voter::{Inner, OpenGroup};
 
 /// How long a stopping voter waits for another to take over its groups.
 const HAND_OVER_MAX: Duration = Duration::from_millis(1_500);
+/// For how long a count of a database's bytes serves: it takes a system call for each file.
+const SIZE_AGE_MAX: Duration = Duration::from_secs(10);
 /// How long it waits for calls in flight to let go of the log.
 const CLOSE_MAX: Duration = Duration::from_secs(10);
 
@@ -255,8 +257,8 @@ impl MetaNode {
             None => Default::default(),
         };
         // The sizes of the databases' files are asked of the file system.
-        let groups = self.inner.open_groups();
-        let counting = move || Ok(groups.iter().map(|group| group_stats(group)).collect());
+        let (groups, now) = (self.inner.open_groups(), tokio::time::Instant::now());
+        let counting = move || Ok(groups.iter().map(|group| group_stats(group, now)).collect());
         let counted = self.inner.wires.env.blocking(counting);
         MetaStats {
             groups: counted.await.unwrap_or_default(),
@@ -377,7 +379,10 @@ fn seen_by(request: &MetaRequest) -> (GroupId, Option<HybridTime>) {
     }
 }
 
-fn group_stats(open: &OpenGroup) -> GroupStats {
+fn group_stats(open: &OpenGroup, now: tokio::time::Instant) -> GroupStats {
+    let known = lock(&open.size).filter(|(counted, _)| now < *counted + SIZE_AGE_MAX);
+    let size = known.unwrap_or_else(|| (now, open.raft.shard().database_bytes()));
+    *lock(&open.size) = Some(size);
     let status = open.raft.status();
     let moment = open.raft.moment();
     let proposals = &open.proposer.stats;
@@ -399,7 +404,7 @@ fn group_stats(open: &OpenGroup) -> GroupStats {
         reads: count(&open.reads.answered),
         read_rounds: count(&open.reads.rounds),
         peer_lag: status.matched.iter().map(|(node, at)| (*node, status.last_log.saturating_sub(*at))).collect(),
-        database_bytes: open.raft.shard().database_bytes(),
+        database_bytes: size.1,
         log_entries: log_entries as u64,
         log_bytes,
         clock_stray_ms: open.proposer.stray_ms(),

@@ -29,6 +29,8 @@ pub(crate) struct OpenGroup {
     /// The database is damaged or has stopped: no reads are answered.
     pub(crate) is_fenced: AtomicBool,
     pub(crate) load: super::splits::load::Load,
+    /// When the bytes of the database's files were last counted, and that count.
+    pub(super) size: std::sync::Mutex<Option<(tokio::time::Instant, u64)>>,
     pub(super) tasks: Vec<JoinHandle<()>>,
 }
 
@@ -97,8 +99,9 @@ impl Inner {
     pub(crate) async fn close(&self, group: GroupId) {
         let open = self.groups.write().unwrap_or_else(|e| e.into_inner()).remove(&group);
         if let Some(open) = open {
-            open.raft.end().await;
+            // The tasks first: openraft logs an error for each proposal to a replica that has ended.
             open.tasks.iter().for_each(JoinHandle::abort);
+            open.raft.end().await;
         }
     }
 

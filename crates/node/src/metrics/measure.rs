@@ -15,6 +15,7 @@ use plinth_admin::health::verdict::{self, Answers, Collected, Stops, Verdict};
 use plinth_admin::wording;
 use plinth_client::Client;
 use plinth_meta::{MetaNode, MetaStats, VoterReport};
+use plinth_protocol::cluster::map::ShardRecord;
 use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL, State};
 use plinth_protocol::meta::{CLOCK_BOUND_MS, DueQuery, NodeReason, NodeReport, Query, Repaired};
 use plinth_protocol::{DiskId, Epoch, HybridTime, NodeId, Role};
@@ -33,6 +34,8 @@ use tokio::time::Instant;
 const PROBE_EVERY: Duration = Duration::from_millis(500);
 /// How often the leader of the system group counts the whole cluster, in probes.
 const OVERVIEW_EVERY_PROBES: u32 = 20;
+/// Shards that one probe asks while all answer. Each question costs its shard a round of heartbeats.
+const PROBED_SHARDS_MAX: usize = 8;
 /// Everything that can keep a node from being ready, with how bad it is. Those below S200 are the cluster's.
 pub const CHECKS: [(&str, &str); 22] = [
     ("M101", "critical"),
@@ -187,7 +190,7 @@ impl Measures {
         for count in 0.. {
             self.look_at_groups(count % OVERVIEW_EVERY_PROBES == 0).await;
             if let Some(client) = self.parts.client() {
-                let (outage, silent_shards) = self.ask_metadata(&client).await;
+                let (outage, silent_shards) = self.ask_metadata(&client, count as usize).await;
                 *lock(&self.parts.outage) = outage;
                 self.parts.silent_shards.store(silent_shards, Ordering::Relaxed);
                 self.parts.look_at_clock(&client);
@@ -207,14 +210,26 @@ impl Measures {
         }
     }
 
-    /// Asks the system group, and on a gateway every object shard. Returns why nothing can be served, where that is so;
+    /// Asks the system group, and on a gateway the object shards. Returns why nothing can be served, where that is so;
     /// else how many shards do not answer: a gateway goes on serving the buckets of the others.
-    async fn ask_metadata(&self, client: &Client) -> (Option<String>, usize) {
-        let (map, deadline) = (client.map(), Instant::now() + PROBE_TIME_MAX);
+    async fn ask_metadata(&self, client: &Client, turn: usize) -> (Option<String>, usize) {
+        let map = client.map();
+        let all = if self.parts.is_gateway { &map.shards[..] } else { &[] };
+        let was_well = lock(&self.parts.outage).is_none() && self.parts.silent_shards.load(Ordering::Relaxed) == 0;
+        if was_well && all.len() > PROBED_SHARDS_MAX {
+            let some = all.chunks(PROBED_SHARDS_MAX).nth(turn % all.len().div_ceil(PROBED_SHARDS_MAX));
+            if Self::ask(client, some.unwrap_or_default()).await == (None, 0) {
+                return (None, 0);
+            }
+        }
+        Self::ask(client, all).await
+    }
+
+    async fn ask(client: &Client, shards: &[ShardRecord]) -> (Option<String>, usize) {
+        let deadline = Instant::now() + PROBE_TIME_MAX;
         // The cheapest question to a shard: the first of no rows.
         let none = DueQuery { before: HybridTime(0), after: None, limit: 1, age_ms: None, lane: None };
-        let shards = map.shards.iter().filter(|_| self.parts.is_gateway);
-        let asked = shards.map(|shard| client.query(shard.group, Query::FillIns(none.clone()), deadline));
+        let asked = shards.iter().map(|shard| client.query(shard.group, Query::FillIns(none.clone()), deadline));
         let system = client.current_map(deadline);
         let (system, shards) = tokio::join!(system, futures_util::future::join_all(asked));
         let asked = shards.len();

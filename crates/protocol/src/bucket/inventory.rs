@@ -97,6 +97,16 @@ record! {
         5 => failed: u64,
         /// Why the last abandoned report failed.
         6 => obstacle: Option<String>,
+        /// In a part of a job that writes some of the files of one report, and no manifest.
+        7 => piece: Option<ReportPiece>,
+    }
+}
+
+record! {
+    /// The keys of a report that one part of a job lists. They begin after [`ReportPlace::after`].
+    pub struct ReportPiece {
+        /// The last one; absent in the report's last piece.
+        1 => upto: Option<String>,
     }
 }
 
@@ -113,7 +123,7 @@ record! {
         /// How many files it has, and a digest of their digests.
         5 => files: u32,
         6 => digest: [u8; 16],
-        /// The last version in these files.
+        /// The last version in these files. The time 0 stands for all versions of the key.
         7 => after: Option<(String, HybridTime)>,
         /// Only the manifest is missing.
         8 => is_listed: bool,

@@ -5,7 +5,7 @@
 //! of November 2026 (02a86df). All levels stay in the table, because old clusters must open.
 
 /// The highest feature level that this version supports.
-pub const FEATURE_LEVEL: u32 = 16;
+pub const FEATURE_LEVEL: u32 = 17;
 
 macro_rules! features {
     ($($level:literal => { $($(#[$doc:meta])* $name:ident,)* })*) => {
@@ -178,5 +178,11 @@ features! {
         GroupRemoval,
         /// Parts of a lifecycle job that begin and end inside a bucket.
         RangeParts,
+    }
+    17 => {
+        /// Parts of a repack, each for a range of shards.
+        RepackParts,
+        /// Parts of an inventory job that each write a piece of one report.
+        ReportPieces,
     }
 }

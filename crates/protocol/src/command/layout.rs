@@ -2,6 +2,7 @@
 //! data with another code.
 
 use crate::bucket::lifecycle::Transition;
+use crate::cluster::map::ShardStart;
 use crate::cluster::pools::{POOL_NAME_BYTES_MAX, PoolId, Pools};
 use crate::ids::{HybridTime, StripeId};
 use crate::jobs::{JOB_TEXT_BYTES_MAX, JobChange, StripesPlace};
@@ -210,8 +211,14 @@ record! {
         9 => obstacle: Option<String>,
         /// The pool whose stripes are rewritten.
         10 => pool: PoolId,
+        /// In a part of a job: where its first shard starts, and where the first shard of the next part does.
+        11 => from: Option<ShardStart>,
+        12 => to: Option<ShardStart>,
     }
 }
+
+/// Bytes of objects that a repack rewrites in a second, on all gateways together, unless an operator sets another rate.
+pub const REPACK_RATE_BYTES: u64 = 50 << 20;
 
 impl RepackCursor {
     /// Returns the result text of a job that has rewritten everything. `plinth status` matches this text in stored
@@ -234,6 +241,8 @@ impl RepackCursor {
             found: false,
             fruitless: 0,
             obstacle: None,
+            from: None,
+            to: None,
         }
     }
 }

@@ -113,6 +113,7 @@ fn inventories(samples: &mut Samples) {
         is_listed: true,
     };
     samples.record([InventoryCursor {
+        piece: None,
         bucket_scan: bucket_scan(),
         after: Some("a".into()),
         report: Some(report.clone()),

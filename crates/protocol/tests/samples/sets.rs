@@ -1,6 +1,8 @@
 //! Samples of level 16: sets of metadata nodes, moves of shards, the removal of placement groups, and parts of a bucket.
+//! Also those of level 17: parts of a repack, and pieces of a report.
 
 use super::Samples;
+use plinth_protocol::bucket::inventory::{InventoryCursor, ReportPiece};
 use plinth_protocol::bucket::lifecycle::{LifecycleCursor, PartBound};
 use plinth_protocol::cluster::map::{ClusterMap, ShardRecord, ShardStart};
 use plinth_protocol::cluster::ranges::ShardCommand;
@@ -41,4 +43,10 @@ pub fn samples(samples: &mut Samples) {
     samples.grown(LEVEL, LifecycleCursor { after: Some(bound.clone()), upto: Some(bound), ..Default::default() });
     samples.grown(LEVEL, RaftStatus { groups: Vec::new(), copies: vec![copy] });
     samples.grown(LEVEL, ClusterMap { sets: vec![set], removed_moves: Some(300), ..super::registry::map() });
+    let piece = ReportPiece { upto: Some("m".into()) };
+    samples.record([piece.clone()]);
+    samples.grown("level 17", InventoryCursor { piece: Some(piece), ..Default::default() });
+    let [from, to] = ["g", "m"].map(|key| Some(ShardStart { bucket: BucketId(0xb0), key: key.into() }));
+    let whole = plinth_protocol::meta::RepackCursor::new(Default::default(), plinth_protocol::stripe::Code::new(3, 2));
+    samples.grown("level 17", plinth_protocol::meta::RepackCursor { from, to, ..whole });
 }

@@ -10,8 +10,8 @@ use crate::object::version_lookup::Rows;
 use crate::store::{Family, View, row_keys, rows};
 use plinth_protocol::JobId;
 use plinth_protocol::meta::{
-    DivideJob, JOB_PARTS_MAX, JOB_TEXT_BYTES_MAX, JobChange, JobEnd, JobLease, JobRate, JobRow, JobState, LeaseJob,
-    Outcome, RefusalKind, ReportJob,
+    DivideJob, JOB_PARTS_MAX, JOB_TEXT_BYTES_MAX, JobChange, JobEnd, JobKind, JobLease, JobRate, JobRow, JobState,
+    LeaseJob, Outcome, REPACK_RATE_BYTES, RefusalKind, ReportJob,
 };
 
 /// Returns the parts of a job, in the order of their numbers.
@@ -74,10 +74,11 @@ impl<V: View> Apply<'_, V> {
     /// Stores a part, and answers with it as its worker must see it.
     fn keep_part(&mut self, job: &JobRow, number: u16, mut part: JobRow) -> Result<Outcome, StateError> {
         self.put(Family::Registry, row_keys::job_part(job.id, number), &part);
-        if let Some(rate) = &job.rate {
+        let usual = || JobRate { bytes: REPACK_RATE_BYTES, set: job.created.clone() };
+        if let Some(rate) = job.rate.clone().or_else(|| (job.kind == JobKind::Repack).then(usual)) {
             let is_at_work = |part: &&JobRow| part.lease.as_ref().is_some_and(|lease| lease.until > self.now);
             let workers = listed(self, job.id)?.iter().filter(is_at_work).count().max(1);
-            part.rate = Some(JobRate { bytes: rate.bytes / workers as u64, ..rate.clone() });
+            part.rate = Some(JobRate { bytes: rate.bytes / workers as u64, ..rate });
         }
         if !part.state.is_finished() {
             part.state = job.state;

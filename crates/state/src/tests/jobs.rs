@@ -335,3 +335,15 @@ fn the_parts_share_the_rate_of_their_job_and_rest_with_it() {
     job(system.run(request(FIRST, JobRequest::Resume, "go on")));
     assert_eq!(job(system.run(of_part(0, take(FIRST, 3)))).state, JobState::Running, "the paused part was let go");
 }
+
+#[test]
+fn the_parts_of_a_repack_share_its_usual_rate() {
+    let mut system = system();
+    let create =
+        CreateJob { kind: JobKind::Repack, by: "mai".into(), reason: String::new(), idle_ms: None, cursor: None };
+    job(system.run(JobCommand::CreateJob(create).into()));
+    job(system.run(take(FIRST, 1)));
+    job(system.run(divide(1)));
+    let rates = [0, 1].map(|part| job(system.run(of_part(part, take(FIRST, 1 + u64::from(part))))).rate.unwrap().bytes);
+    assert_eq!(rates, [50 << 20, 25 << 20]);
+}
