@@ -66,6 +66,8 @@ def measure_agent(what: str, cluster: Cluster, process: subprocess.Popen[str]) -
 
 
 def measure_lifecycle(cluster: Cluster) -> None:
+    # The daily job may be under way.
+    cluster.offline("--profile", cluster.profile, "job", "cancel", "lifecycle", "--reason", "a measurement")
     job = cluster.command("job", "start", "lifecycle")["id"]
     until(lambda: cluster.command("job", "show", job)["state"] != "queued", "a gateway takes the job")
     measure("lifecycle", {"node": cluster.nodes[0].pid}, lambda: cluster.command("job", "show", job)["state"] == "done")
