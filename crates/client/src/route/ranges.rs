@@ -7,6 +7,7 @@
 
 use crate::client::{Client, unexpected};
 use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use plinth_env::{InjectedFault, injected};
 use plinth_protocol::cluster::ranges::holding;
 use plinth_protocol::cluster::shard_usage::usage_of;
@@ -20,6 +21,8 @@ use tokio::time::Instant;
 
 /// Most buckets whose homes are kept.
 const HOMES_MAX: usize = 100_000;
+/// Shards that are asked for their usage at a time. All of them share one deadline.
+const SHARDS_AT_A_TIME: usize = 16;
 /// Pause before the map or a shard is asked again while a split or a snapshot is under way.
 const PAUSE: Duration = Duration::from_millis(20);
 /// How long the question for a home may take.
@@ -60,13 +63,14 @@ impl Client {
     pub async fn bucket_usage(&self, deadline: Instant) -> Result<BTreeMap<BucketId, BucketUsage>, Failure> {
         loop {
             // A shard that splits meanwhile may have some buckets counted twice.
-            let (map, mut stats) = (self.map(), Vec::new());
-            for shard in &map.shards {
-                let Reply::ShardStat(stat) = self.query(shard.group, Query::ShardStat, deadline).await? else {
-                    return Err(unexpected("ShardStat"));
-                };
-                stats.push(stat);
-            }
+            let ask = |group| async move {
+                match self.query(group, Query::ShardStat, deadline).await? {
+                    Reply::ShardStat(stat) => Ok(stat),
+                    _ => Err(unexpected("ShardStat")),
+                }
+            };
+            let asked: Vec<_> = self.map().shards.iter().map(|shard| ask(shard.group)).collect();
+            let stats: Vec<_> = stream::iter(asked).buffered(SHARDS_AT_A_TIME).try_collect().await?;
             if self.map().shards.len() == stats.len() {
                 return Ok(usage_of(&stats));
             }
