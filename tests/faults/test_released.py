@@ -16,7 +16,8 @@ from archives import ArchivedCluster, Callers, narrowed
 from backups import Domain
 from cluster import level_of
 from polling import until
-from ports import PORTS_MAX, turn_at
+from ports import PORTS_MAX, free_ports, turn_at
+from test_sets import add_second_set
 
 # The clock of the test begins so long after the archive was made.
 LATER_SECONDS = 60
@@ -69,6 +70,14 @@ def split(cluster, recorded):
             bucket.pop("shard", None)
 
 
+def move(cluster):
+    """Moves the largest shard to a new set of metadata nodes."""
+    cluster.host, cluster.base_port, cluster.ports_given = "127.0.0.1", free_ports("127.0.0.1"), 0
+    add_second_set(cluster)
+    largest = max(cluster.command("shard", "list")["items"], key=lambda shard: shard["objects"])
+    assert cluster.command("shard", "move", largest["group"], "--to", 2, "--wait")["moved"]
+
+
 class TestReleased:
     client = "data of a release"
 
@@ -78,7 +87,7 @@ class TestReleased:
             yield request.param
 
     @pytest.mark.seconds(25)
-    def test_it_opens_is_upgraded_is_split_and_is_restored(self, name, plinth, new_cluster, tmp_path, monkeypatch):
+    def test_it_opens_is_upgraded_is_split_is_moved_and_is_restored(self, name, plinth, new_cluster, tmp_path, monkeypatch):
         recorded, root = recorded_of(name), tmp_path / "archive"
         archives.unpack(name, root)
         credentials = json.loads((root / archives.CREDENTIALS).read_text())
@@ -101,6 +110,8 @@ class TestReleased:
             assert_all_is_there(cluster, callers, recorded)
             split(cluster, recorded)
             assert_all_is_there(cluster, callers, recorded)
+            move(cluster)
+            assert_answers(callers, recorded["reads"])
             for upload in recorded["uploads"]:
                 callers.send("POST", upload["path"], {"uploadId": upload["id"]}, upload["document"].encode())
                 assert hashlib.sha256(callers.send("GET", upload["path"])[2]).hexdigest() == upload["sha256"]

@@ -14,6 +14,7 @@ import wire
 from clients import FULL, MIB
 from locations import BUCKET, to_plain, two_ways
 from polling import until
+from test_sets import add_second_set
 
 STUCK_KEYS = 5000 if FULL else 1600
 KILLS = 12 if FULL else 2
@@ -95,6 +96,21 @@ class TestReplicationFaults:
         south.link.unavailable = None
         north.settle()
         assert north.histories() == south.histories() and north.backlog()["error"] is None
+
+    def test_a_backlog_arrives_whole_and_in_order_after_a_split_and_a_move(self, new_cluster):
+        north, south = two_ways(new_cluster, single=True)
+        north.replicate_to(south)
+        south.link.is_cut = True
+        acknowledged = {north.put(key, bytes(size)) for size in (1, 50_000) for key in "abxy"}
+        add_second_set(north.cluster)
+        right = north.cluster.command("shard", "split", "--bucket", BUCKET, "--key", "m", "--wait")["new_group"]
+        acknowledged |= {north.put(key, b"split") for key in "ax"}
+        assert north.cluster.command("shard", "move", right, "--to", 2, "--wait")["moved"]
+        acknowledged |= {north.s3.delete_object(Bucket=BUCKET, Key=key)["VersionId"] for key in "by"}
+        until(lambda: north.backlog()["pending"] == len(acknowledged), "each version is pending once")
+        south.link.heal()
+        north.settle()
+        assert north.histories() == south.histories() and ids(south.histories()) == acknowledged
 
     @long_only
     def test_no_number_of_objects_that_can_not_be_read_stops_another_key(self, new_cluster):

@@ -113,13 +113,23 @@ fn main() -> Result<(), Box<dyn Error>> {
     shard.flush()?;
     // The first search by the index goes through the groups of the first disk again.
     lose_disk(&mut shard, 1, "the index, first")?;
+    peak_memory()?;
     lose_disk(&mut shard, 2, "the index")?;
+    println!("{}", peak_memory()?);
     let (began, mut found) = (Instant::now(), 0);
     for first in (0..objects).step_by(PART_STRIPES as usize) {
         found += count(&shard, first..first + PART_STRIPES)?;
     }
     println!("a whole census by the index: {found} stripes in {:.2?}", began.elapsed());
+    println!("{}", peak_memory()?);
     Ok(())
+}
+
+/// Returns the kernel's line about the peak of this process's memory, and starts a new peak.
+fn peak_memory() -> Result<String, Box<dyn Error>> {
+    let status = std::fs::read_to_string("/proc/self/status")?;
+    std::fs::write("/proc/self/clear_refs", "5")?;
+    Ok(status.lines().find(|line| line.starts_with("VmHWM")).ok_or("no peak")?.into())
 }
 
 fn lose_disk(shard: &mut Machine<RocksStore>, disk: u32, how: &str) -> Result<(), Box<dyn Error>> {

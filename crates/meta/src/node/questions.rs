@@ -204,3 +204,37 @@ async fn answer_here(inner: &Inner, group: GroupId, question: Question) -> Resul
     };
     inner.wires.env.blocking(move || Ok(read())).await?
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::golden::{assert_golden, line};
+
+    #[test]
+    fn questions_and_answers_are_those_of_the_golden_file() {
+        let (group, child, ids) = (GroupId(3), Some(GroupId(7)), vec![PgId(1), PgId(300)]);
+        let at = ShardStart { bucket: BucketId(0xb0), key: "m".into() };
+        let range = ShardRange { start: at.clone(), end: None, parent: Some(GroupId(1)), child };
+        let slots = vec![RebuiltSlots { pg: PgId(300), generation: 3, slots: 0b101 }];
+        assert_golden(
+            "meta_questions.hex",
+            &[
+                line("ask-record", &Question::Record(group)),
+                line("ask-members", &Question::Members(group)),
+                line("ask-bytes", &Question::Bytes(group)),
+                line("ask-middle", &Question::Middle(range)),
+                line("ask-usage", &Question::Usage(Buckets { ids: vec![at.bucket] })),
+                line("ask-settled", &Question::Settled(group)),
+                line("ask-whole", &Question::Whole(group)),
+                line("ask-unused", &Question::Unused(Groups { ids: ids.clone() })),
+                line("ask-seal", &Question::Seal(Groups { ids: ids.clone() })),
+                line("members", &Members { nodes: vec![NodeId(4), NodeId(5)], applied: 300 }),
+                line("middle", &Middle { at: Some(at) }),
+                line("usage", &Usage { child, parts: vec![QuotaUsage { bytes: 9_000, objects: 2 }] }),
+                line("settled", &Settled { child, moves: Some(300), is_clean: true }),
+                line("whole", &Whole { child, slots }),
+                line("unused", &Unused { child, ids }),
+            ],
+        );
+    }
+}
