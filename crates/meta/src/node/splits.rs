@@ -27,6 +27,9 @@ use tokio::time::Instant;
 /// Pause between two looks of a shard's leader, and between two steps while there is work.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 const STEP_PAUSE: Duration = Duration::from_millis(10);
+/// The pace of a trim. Requests wait behind a step, so short steps keep their latency low. A busy shard gets to fewer steps, and
+/// longer ones then keep the pace.
+const TRIM_ROWS_PER_MS: u32 = 25;
 /// For how long a new replica looks as often as if there were work: it may be elected, and its keys wait for the map.
 const YOUTH: Duration = Duration::from_secs(3);
 /// How long a command may take.
@@ -57,14 +60,16 @@ pub(super) fn may_open(inner: &Inner, group: GroupId, call: RaftCall) -> bool {
 /// Does what the leader of a shard has to do for splits, for as long as the replica lives.
 pub(super) async fn tend(node: Weak<Inner>, group: GroupId) {
     let (opened, mut wishes, mut is_busy) = (Instant::now(), wishes::Wishes::default(), true);
+    let mut looked = opened;
     loop {
         tokio::time::sleep(if is_busy { STEP_PAUSE } else { LOOK_EVERY }).await;
+        let since_last = std::mem::replace(&mut looked, Instant::now()).elapsed();
         let Some(inner) = node.upgrade() else { return };
         let Ok(open) = inner.group(group) else { continue };
         let is_split_off = || open.raft.shard().reader().part().is_ok_and(|part| part.is_trimming);
         is_busy = opened.elapsed() < YOUTH && is_split_off();
         if open.raft.is_leader() && open.raft.shard().damage().is_none() && inner.level() >= Feature::Splits.level() {
-            match step(&inner, &open, &mut wishes).await {
+            match step(&inner, &open, &mut wishes, since_last).await {
                 Ok(has_worked) => is_busy = has_worked,
                 Err(failure) => tracing::debug!(%group, %failure, "a step of a split failed; retrying"),
             }
@@ -73,7 +78,12 @@ pub(super) async fn tend(node: Weak<Inner>, group: GroupId) {
 }
 
 /// Takes the next step; returns whether there was one.
-async fn step(inner: &Arc<Inner>, open: &OpenGroup, wishes: &mut wishes::Wishes) -> Result<bool, Failure> {
+async fn step(
+    inner: &Arc<Inner>,
+    open: &OpenGroup,
+    wishes: &mut wishes::Wishes,
+    since_last: Duration,
+) -> Result<bool, Failure> {
     let (group, part, shards) = (open.raft.group, open.raft.shard().reader().part()?, inner.own_shards());
     let Some(range) = part.range else {
         let founded = range_of(&shards, group).filter(|range| range.parent.is_none());
@@ -89,7 +99,10 @@ async fn step(inner: &Arc<Inner>, open: &OpenGroup, wishes: &mut wishes::Wishes)
     }
     let command = match due_split(&shards, group, &range) {
         Some(split) => ShardCommand::Split(split),
-        None if part.is_trimming => ShardCommand::Trim,
+        None if part.is_trimming && inner.level() < Feature::ShortTrims.level() => ShardCommand::Trim,
+        None if part.is_trimming => {
+            ShardCommand::TrimRows(since_last.clamp(STEP_PAUSE, LOOK_EVERY).as_millis() as u32 * TRIM_ROWS_PER_MS)
+        }
         None => {
             if let Some(plan) = wishes.due(inner, open, range).await? {
                 tell_system(inner, ShardCommand::Plan(plan.clone())).await?;

@@ -184,5 +184,7 @@ features! {
         RepackParts,
         /// Parts of an inventory job that each write a piece of one report.
         ReportPieces,
+        /// Steps of a trim whose length the shard's leader chooses.
+        ShortTrims,
     }
 }

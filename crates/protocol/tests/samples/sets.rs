@@ -1,5 +1,5 @@
 //! Samples of level 16: sets of metadata nodes, moves of shards, the removal of placement groups, and parts of a bucket.
-//! Also those of level 17: parts of a repack, and pieces of a report.
+//! Also those of level 17: parts of a repack, pieces of a report, and short steps of a trim.
 
 use super::Samples;
 use plinth_protocol::bucket::inventory::{InventoryCursor, ReportPiece};
@@ -49,4 +49,5 @@ pub fn samples(samples: &mut Samples) {
     let [from, to] = ["g", "m"].map(|key| Some(ShardStart { bucket: BucketId(0xb0), key: key.into() }));
     let whole = plinth_protocol::meta::RepackCursor::new(Default::default(), plinth_protocol::stripe::Code::new(3, 2));
     samples.grown("level 17", plinth_protocol::meta::RepackCursor { from, to, ..whole });
+    samples.families([Command::Shard(ShardCommand::TrimRows(300))]);
 }

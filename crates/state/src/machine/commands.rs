@@ -256,7 +256,8 @@ commands! { apply, request, whole:
         // `Machine` applies one that has an entry of its own.
         Split(split) => Shards, NOBODY, Splits, Ok(super::apply::refuse(RefusalKind::Invalid, "a split needs an entry of its own"));
         Publish(split) => System, NOBODY, Splits, apply.publish_split(split);
-        Trim => Shards, NOBODY, Splits, apply.trim_range();
+        Trim => Shards, NOBODY, Splits, apply.trim_range(u32::MAX);
+        TrimRows(rows) => Shards, NOBODY, ShortTrims, apply.trim_range(*rows);
         SetNodes(set) => System, NOBODY, Sets, apply.set_nodes(set);
         PlanMove(plan) => System, NOBODY, Sets, apply.plan_move(plan);
         EndMove(end) => System, NOBODY, Sets, apply.end_move(end);

@@ -151,7 +151,7 @@ fn shard_operations(command: &ShardCommand) -> usize {
     match command {
         ShardCommand::Split(_) | ShardCommand::SetNodes(_) | ShardCommand::RecoverSet(_) => ENTRY_ROWS_MAX,
         ShardCommand::SealGroups(ids) | ShardCommand::RemoveGroups(ids) => EACH + 6 * ids.len(),
-        ShardCommand::Trim => EACH + 3 * crate::ranges::trim::ROWS_MAX,
+        ShardCommand::Trim | ShardCommand::TrimRows(_) => EACH + 3 * crate::ranges::trim::ROWS_MAX,
         _ => EACH,
     }
 }
@@ -169,6 +169,7 @@ fn check_shard(command: &ShardCommand) -> Checked {
         }
         ShardCommand::SetNodes(set) => check_that(set.is_valid(), "set"),
         ShardCommand::PlanMove(plan) => check_reason(&plan.reason),
+        ShardCommand::TrimRows(rows) => check_that(*rows > 0, "rows"),
         ShardCommand::LearnRange(_) | ShardCommand::Trim | ShardCommand::EndMove(_) | ShardCommand::RecoverSet(_) => {
             Ok(())
         }

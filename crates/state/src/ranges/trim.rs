@@ -17,7 +17,7 @@ use plinth_protocol::object::{ObjectRow, UploadRow};
 use plinth_protocol::{BucketId, StripeId};
 use std::collections::BTreeMap;
 
-/// Rows that one command looks at; few in unit tests, so that a trim takes several.
+/// Most rows that one command looks at; few in unit tests, so that a trim takes several.
 pub(crate) const ROWS_MAX: usize = if cfg!(test) { 3 } else { 2_000 };
 /// Bytes of those rows, but for the last one.
 const BYTES_MAX: usize = 2 << 20;
@@ -40,10 +40,10 @@ const STAGES: &[(Family, Option<u8>)] = &[
 ];
 
 impl<V: View> Apply<'_, V> {
-    pub(crate) fn trim_range(&mut self) -> Result<Outcome, StateError> {
+    pub(crate) fn trim_range(&mut self, rows_max: u32) -> Result<Outcome, StateError> {
         let shard = &self.shard.record;
         let Some((mut walk, range)) = shard.trim.clone().zip(shard.range.clone()) else { return Ok(Outcome::Done) };
-        let (mut room, mut gone) = ((ROWS_MAX, BYTES_MAX), BTreeMap::new());
+        let (mut room, mut gone) = ((ROWS_MAX.min(rows_max as usize), BYTES_MAX), BTreeMap::new());
         while let Some(&(family, tag)) = STAGES.get(usize::from(walk.stage)).filter(|_| room.0 > 0 && room.1 > 0) {
             for (key, row) in self.next_foreign(&range, (family, tag), &mut walk, &mut room)? {
                 self.remove_foreign(family, key, &row, &mut gone)?;

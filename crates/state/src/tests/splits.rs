@@ -166,6 +166,23 @@ fn the_usage_of_all_halves_is_exact_at_every_step_of_their_trims() {
 }
 
 #[test]
+fn short_steps_of_a_trim_keep_their_bound_and_leave_the_same_rows() {
+    let [mut long, mut short] = [(); 2].map(|()| split(&mut filled("a b c d m n"), "m"));
+    assert!(crate::check(short.group, &short.mutation(ShardCommand::TrimRows(0).into())).is_err());
+    while let Some(before) = short.stat().trimmed {
+        assert_eq!(short.run(ShardCommand::TrimRows(1).into()), Outcome::Done);
+        assert!(short.stat().trimmed.is_none_or(|after| after <= before + 1));
+    }
+    trim(&mut long);
+    let objects = |half: &Shard| {
+        let rows = dump(&half.machine.store().view()).unwrap().into_iter();
+        Vec::from_iter(rows.filter(|(family, ..)| matches!(family, Family::Objects | Family::Bodies)))
+    };
+    assert_eq!((listed(&short), objects(&short)), ("m n".into(), objects(&long)));
+    short.assert_counters();
+}
+
+#[test]
 fn an_empty_half_closes_its_bucket_once_it_is_trimmed() {
     let mut left = filled("y z");
     let mut right = split(&mut left, "m");
