@@ -4,7 +4,7 @@
 //! clocks (of two, the lower), by at most the elapsed time divided by [`SLEW_SHARE`]. It is set to the median only if
 //! no other time is known, after all voters were down. So a wall clock that jumps does not make the group's time jump.
 //! A median that is off by more than [`CLOCK_BOUND_MS`] is reported, and the time keeps its own pace. A median that is
-//! off by more than [`STRAY_MS_MAX`] is ignored.
+//! off by more than [`STRAY_MS_MAX`] is ignored. A shard that a split makes goes on from its parent's time.
 //!
 //! | who | does |
 //! | --- | --- |
@@ -261,6 +261,19 @@ impl NodeClock {
     pub(crate) fn follow(&self, group: GroupId, time: HybridTime) {
         let now_us = self.now_us();
         self.lock().groups.entry(group).or_default().clock.follow(now_us, time);
+    }
+
+    /// Starts a new shard's clock from its parent's. Without a time it would take the median as it stands, as after a cold
+    /// start: a wrong wall clock would then end the retention of deleted data early.
+    pub(crate) fn inherit(&self, parent: GroupId, child: GroupId) {
+        let groups = &mut self.lock().groups;
+        let Some(&GroupClock { anchor, settles_until_us, .. }) = groups.get(&parent).map(|time| &time.clock) else {
+            return;
+        };
+        let clock = &mut groups.entry(child).or_default().clock;
+        if clock.anchor.is_none() {
+            *clock = GroupClock { anchor, settles_until_us, ..GroupClock::default() };
+        }
     }
 
     /// Returns a group's time as this voter knows it.
@@ -527,6 +540,24 @@ mod tests {
         assert_eq!(clock.peek_ms(0), Some(NOON_MS + 400), "and never back");
         clock.merge(0, HybridTime(u64::MAX), Some(noon));
         assert_eq!(clock.peek_ms(0), Some(NOON_MS + 400));
+    }
+
+    #[test]
+    fn a_new_shard_goes_on_from_its_parents_time_although_the_wall_clock_is_wrong() {
+        let clock = NodeClock::new(NodeId(1), std::sync::Arc::new(|| NOON_MS + MINUTES_20));
+        let (noon, earlier) = (HybridTime::from_millis(NOON_MS), HybridTime::from_millis(NOON_MS - MINUTES_20));
+        let minutes_ahead = |group| {
+            let now = clock.now(GroupId(group), earlier, || vec![NodeId(1)], None);
+            (now.millis() as i64 - NOON_MS as i64).div_euclid(600_000) * 10
+        };
+        clock.follow(GroupId(1), noon);
+        clock.inherit(GroupId(1), GroupId(2));
+        assert_eq!(minutes_ahead(2), 0);
+        clock.follow(GroupId(3), earlier);
+        clock.inherit(GroupId(1), GroupId(3));
+        assert_eq!(minutes_ahead(3), -20, "an entry that is applied again changes nothing");
+        clock.inherit(GroupId(4), GroupId(5));
+        assert!(minutes_ahead(5) > 0, "after a cold start, the wall clock is all there is");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! The long run is `make sim`, which gives each seed its own process.
 
-use plinth_sim::{Plan, Trace};
+use plinth_sim::{Fault, Plan, Trace};
 use plinth_tests::seed;
 use std::process::Command;
 
@@ -39,6 +39,19 @@ fn shards_split_and_move_between_sets_under_drawn_faults() {
         plan.add_splits();
         assert_eq!(plan.run(Trace::default()).broken, [""; 0], "seed {seed}");
     });
+}
+
+#[test]
+fn a_split_while_the_only_voters_clock_is_ahead_keeps_the_retention_of_deleted_data() {
+    for seed in [591, 640] {
+        let mut plan = Plan::draw(seed);
+        plan.add_splits();
+        let mut jumps = plan.events.iter().filter(|event| matches!(event.fault, Fault::ClockJump(_, 1..)));
+        let meets =
+            jumps.any(|jump| plan.splits.iter().any(|(at, _)| (jump.begins..jump.begins + jump.lasts).contains(at)));
+        assert!(meets && plan.shape.metas == 1, "seed {seed} draws another plan now:\n{plan}");
+        assert_eq!(plan.run(Trace::default()).broken, [""; 0], "seed {seed}");
+    }
 }
 
 /// Runs the program; returns its exit code and all that it printed.

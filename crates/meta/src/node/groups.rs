@@ -66,8 +66,9 @@ pub(super) async fn open_node(
     });
     let mut groups = existing_groups(&config)?;
     groups.extend(log.known_groups());
+    let clock = Some(wires.clock.clone());
     let inner = Arc::new(Inner {
-        nursery: Arc::new(Nursery { groups: groups_folder(&config), making: Mutex::default(), made }),
+        nursery: Arc::new(Nursery { groups: groups_folder(&config), making: Mutex::default(), made, clock }),
         config,
         wires,
         voter_registry,

@@ -322,7 +322,7 @@ async fn apply(config: &MetaConfig, group: GroupId, entries: Vec<LogEntry>) -> R
     let folder = groups.join(group.0.to_string());
     let (rows, mut machine) = config.env.blocking(move || Shard::open(group, env, folder, None)).await?;
     let made = tokio::sync::mpsc::unbounded_channel().0;
-    drop(rows.nursery.set(Arc::new(Nursery { groups, making: Default::default(), made })));
+    drop(rows.nursery.set(Arc::new(Nursery { groups, making: Default::default(), made, clock: None })));
     machine.apply_offline(entries).await?;
     config.env.drop_away(machine).await?;
     config.env.blocking(move || rows.flush().map(drop)).await

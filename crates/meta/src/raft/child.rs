@@ -6,6 +6,7 @@
 //! replica may have voted.
 
 use super::snapshot::{FolderGuard, ShardFolder};
+use crate::clock::NodeClock;
 use crate::mutex::lock;
 use crate::{Env, MetaError};
 
@@ -15,7 +16,7 @@ use plinth_protocol::cluster::ranges::Split;
 use plinth_protocol::meta::Mutation;
 use plinth_state::{AppliedBatch, LogPosition, Machine, patiently};
 use std::path::PathBuf;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use tokio::sync::mpsc::UnboundedSender;
 
 /// Where a voter's new replicas appear.
@@ -26,6 +27,8 @@ pub(crate) struct Nursery {
     pub(crate) making: Mutex<()>,
     /// Takes each split whose new replica is to be opened. No more wait than there are groups.
     pub(crate) made: UnboundedSender<Split>,
+    /// The voter's clocks; none while it is offline.
+    pub(crate) clock: Option<Arc<NodeClock>>,
 }
 
 impl Nursery {
@@ -39,6 +42,10 @@ impl Nursery {
         (at, time, mutations): (&LogPosition, HybridTime, &[Mutation]),
         is_stopped: &dyn Fn() -> bool,
     ) -> Result<(), MetaError> {
+        // Before the folder exists: any message for the new group may open it.
+        if let Some(clock) = &self.clock {
+            clock.inherit(parent, child);
+        }
         let (files, target) = (&env.files, self.groups.join(child.0.to_string()));
         let io = |error| MetaError::io(format!("make {}", target.display()))(error);
         let exists = || files.list(&self.groups).map(|names| names.contains(&child.0.to_string())).map_err(io);
