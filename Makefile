@@ -4,7 +4,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .PHONY: help demo plinth build test test-system unit unit-root sim sim-faults sim-shrink programs soak sim-soak fuzz \
 	clients clients-shared clients-alone clients-system clients-ipv6 warehouse rust-clients interfaces \
-	faults faults-shared faults-alone faults-system faults-long alone system-alone commands vault terraform minio bench bench-peers \
+	faults faults-shared faults-alone faults-system faults-long splitting alone system-alone commands vault terraform minio bench bench-peers \
 	chaos chaos-all chaos-bugs chaos-tool chaos-packages plinth-chaos monitoring monitoring-rules monitoring-scrape console deb release release-files luks packaging \
 	fmt fmt-check lint lint-scripts deny doc env this-clone tooling build-packages test-packages test-programs system-programs \
 	client-tools system-tools monitoring-tools console-tools packaging-tools
@@ -145,7 +145,7 @@ rotating: programs ## Measure the engine and the read path on the model of a rot
 sim-shrink: programs ## Find the smallest part of a failing run that still fails (SEED=7)
 	@$(SIM) shrink $(or $(SEED),$(error say which run: make sim-shrink SEED=7)) $(ARGS)
 
-soak: fuzz terraform chaos-tool chaos-bugs chaos-all ## What is too long for `make test`: fuzzing, Terraform, all of the chaos tool, then sim-soak
+soak: fuzz terraform splitting chaos-tool chaos-bugs chaos-all ## What is too long for `make test`: fuzzing, Terraform, splits, all of the chaos tool, then sim-soak
 	@$(MAKE) --no-print-directory sim-soak
 
 fuzz: build-packages ## Coverage-guided fuzzing of our parsers, FUZZ_SECONDS for each (ARGS: some of the targets)
@@ -219,6 +219,13 @@ faults: $(if $(ARGS),programs client-tools system-tools,faults-shared faults-alo
 
 faults-shared: programs client-tools
 	$(call faults-with,not system and not alone) -n $(WORKERS)
+
+# A cluster for each file: shards don't merge, and one cluster for all would reach its last split within minutes.
+SPLITTING := awscli boto3 browsers bucket_access encryption events everyday model moves proxied quotas reports rust sts tables tools
+splitting: programs client-tools rust-clients ## The S3 clients and the kill tests while a shard splits every two seconds (not part of `make test`)
+	printf 'tests/s3/test_%s.py\n' $(SPLITTING) \
+		| xargs -n 1 -P 3 $(PYTEST) --rust-clients=$(RUST_CLIENTS) --split-every=2 -m 'not system and not alone and not warehouse'
+	$(PYTEST) --split-every=2 tests/faults/test_kill.py
 
 faults-alone: programs $(VENV)/ready
 	$(call faults-with,not system and alone)

@@ -29,7 +29,7 @@ def pytest_addoption(parser):
         "--shards", metavar="N", type=int, default=os.environ.get("PLINTH_SHARDS", "1"),
         help="object shards of each cluster (PLINTH_SHARDS, else 1)",
     )
-    parser.addoption("--split-every", metavar="SECONDS", type=float, default=0, help="splits the largest shard of each cluster so often")
+    parser.addoption("--split-every", metavar="SECONDS", type=float, default=0, help="splits the busiest shard of each cluster so often")
     parser.addoption("--endpoint", metavar="URL", help="an S3 server that runs already; keys from the environment")
     parser.addoption("--rust-clients", metavar="PROGRAM", help="the driver of the Rust SDKs")
     parser.addoption("--tools", metavar="FOLDER", help="where make has put other people's servers, engines and models")

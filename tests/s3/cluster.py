@@ -136,7 +136,7 @@ class Cluster:
 
     # Object shards of new clusters; the option --shards of the tests sets it.
     shards = 1
-    # Seconds between splits of the largest shard; the option --split-every of the tests sets it.
+    # Seconds between splits of the busiest shard; the option --split-every of the tests sets it.
     split_every = 0
     splitter = None
     # For subclasses that claim no ports.

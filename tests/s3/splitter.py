@@ -1,4 +1,4 @@
-"""Splits the largest shard of a cluster again and again, while tests do something else with it."""
+"""Splits the busiest shard of a cluster again and again, while tests do something else with it."""
 
 import json
 import subprocess
@@ -33,6 +33,10 @@ class Splitter(threading.Thread):
         return json.loads(done.stdout) if done.returncode == 0 else None
 
     def run(self) -> None:
+        before: dict[int, int] = {}
         while not self.ends.wait(self.seconds) and self.splits < SPLITS_MAX:
-            shards = sorted((self.ask("list") or {}).get("items", []), key=lambda shard: -(shard["objects"] or 0))
-            self.splits += any(self.ask("split", shard["group"]) for shard in shards[:3] if (shard["objects"] or 0) > 1)
+            now = {shard["group"]: shard["objects"] or 0 for shard in (self.ask("list") or {}).get("items", [])}
+            # Those that have grown come first: the largest may hold only what an earlier test has left.
+            ranked = sorted(((max(0, count - before.get(group, count)), count, group) for group, count in now.items()), reverse=True)
+            self.splits += any(self.ask("split", group) for _, count, group in ranked[:3] if count > 1)
+            before = now
