@@ -73,11 +73,15 @@ def measure_lifecycle(cluster: Cluster) -> None:
     measure("lifecycle", {"node": cluster.nodes[0].pid}, lambda: cluster.command("job", "show", job)["state"] == "done")
 
 
-def measure_backup(cluster: Cluster, domain: Domain, objects: int) -> None:
-    measure_agent("a full backup", cluster, domain.start("create", "--full"))
-    with Cluster(cluster.plinth, single=True) as target:
-        measure_agent("a restore", target, domain.start("restore", "bucket", BUCKET, "--as", "copy", *domain.to(target)))
-        assert sum(shard["objects"] for shard in target.command("shard", "list")["items"]) >= objects
+def measure_backup(cluster: Cluster, objects: int) -> None:
+    # A new repository for each size: a second backup would also copy every change since the first.
+    with tempfile.TemporaryDirectory() as folder:
+        domain = Domain(cluster, folder)
+        measure_agent("a full backup", cluster, domain.start("create", "--full"))
+        cluster.command("backup", "revoke", "vault")
+        with Cluster(cluster.plinth, single=True) as target:
+            measure_agent("a restore", target, domain.start("restore", "bucket", BUCKET, "--as", "copy", *domain.to(target)))
+            assert sum(shard["objects"] for shard in target.command("shard", "list")["items"]) >= objects
 
 
 def measure_split(program: str, cluster: Cluster, prefix: str, keys: int) -> None:
@@ -105,8 +109,8 @@ def measure_split(program: str, cluster: Cluster, prefix: str, keys: int) -> Non
 
 
 def main(plinth: str, program: str, *sizes: str) -> None:
-    with Cluster(plinth, single=True) as cluster, tempfile.TemporaryDirectory() as folder:
-        s3, domain, have = wire.S3(cluster.endpoint, cluster.access_key, cluster.secret_key), Domain(cluster, folder), 0
+    with Cluster(plinth, single=True) as cluster:
+        s3, have = wire.S3(cluster.endpoint, cluster.access_key, cluster.secret_key), 0
         s3.make_bucket(BUCKET)
         s3.request("PUT", f"/{BUCKET}", {"lifecycle": ""}, RULE, {"content-md5": base64.b64encode(hashlib.md5(RULE).digest()).decode()})
         for size in map(int, sizes):
@@ -114,7 +118,7 @@ def main(plinth: str, program: str, *sizes: str) -> None:
             bench(program, cluster, "fill", prefix, keys, "--clients", 256)
             print(f"{size} objects, filled in {time.monotonic() - began:.0f} s", flush=True)
             measure_lifecycle(cluster)
-            measure_backup(cluster, domain, size)
+            measure_backup(cluster, size)
         measure_split(program, cluster, prefix, keys)
 
 
