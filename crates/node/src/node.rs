@@ -540,6 +540,7 @@ impl Node {
             for task in self.tasks.drain(..) {
                 let abort = task.abort_handle();
                 if tokio::time::timeout(STOP_TIME_MAX, task).await.is_err() {
+                    tracing::warn!("aborting a part of the node that did not stop in time");
                     abort.abort();
                 }
             }

@@ -91,7 +91,8 @@ struct Endpoint {
     gate: Arc<HandshakeGate>,
     /// Places of connections without certificate; one address gets a part of them.
     unauthenticated_gate: Arc<HandshakeGate>,
-    connections: Mutex<Vec<Weak<Shared>>>,
+    /// The connections that a shutdown closes; `None` once it has begun.
+    connections: Mutex<Option<Vec<Weak<Shared>>>>,
 }
 
 impl Server {
@@ -119,7 +120,7 @@ impl Server {
             pool: BufferPool::new(),
             gate: HandshakeGate::new(),
             unauthenticated_gate: HandshakeGate::with_bounds(UNAUTHENTICATED_PER_SECOND_MAX, UNAUTHENTICATED_MAX),
-            connections: Mutex::default(),
+            connections: Mutex::new(Some(Vec::new())),
         });
         let (stop, stopped) = watch::channel(None);
         let listening = tokio::spawn(listen(listener, endpoint.clone(), stopped));
@@ -197,12 +198,14 @@ async fn listen(listener: TcpListener, endpoint: Arc<Endpoint>, mut stopped: wat
     }
     drop(listener);
     let grace = stopped.borrow().unwrap_or_default();
-    for connection in endpoint.lock_connections().drain(..) {
+    for connection in endpoint.lock_connections().take().into_iter().flatten() {
         connection.upgrade().inspect(|connection| connection.close());
     }
     let all = async { while connections.join_next().await.is_some() {} };
     // What is not done by now is aborted with the set.
-    let _ = tokio::time::timeout(grace, all).await;
+    if tokio::time::timeout(grace, all).await.is_err() {
+        tracing::warn!(connections = connections.len(), "aborting calls of other nodes that are still in flight");
+    }
 }
 
 /// A caller that has been let in.
@@ -221,7 +224,7 @@ impl Endpoint {
         *self.credentials.write().unwrap_or_else(PoisonError::into_inner) = credentials;
     }
 
-    fn lock_connections(&self) -> std::sync::MutexGuard<'_, Vec<Weak<Shared>>> {
+    fn lock_connections(&self) -> std::sync::MutexGuard<'_, Option<Vec<Weak<Shared>>>> {
         self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -265,10 +268,13 @@ impl Endpoint {
             counters: self.counters.clone(),
         };
         let (serving, shared) = Serving::new(channel, terms);
-        {
-            let mut connections = self.lock_connections();
-            connections.retain(|connection| connection.strong_count() > 0);
-            connections.push(Arc::downgrade(&shared));
+        match &mut *self.lock_connections() {
+            Some(connections) => {
+                connections.retain(|connection| connection.strong_count() > 0);
+                connections.push(Arc::downgrade(&shared));
+            }
+            // The shutdown began during the handshake. An open connection would hold it up for all its grace.
+            None => shared.close(),
         }
         serving.await;
         drop(unauthenticated);

@@ -1,6 +1,6 @@
 //! Tests of network faults: every call ends with the right kind of failure, and memory stays bounded on both sides.
 
-use crate::rig::raw::RawClient;
+use crate::rig::raw::{self, RawClient};
 use crate::rig::*;
 use bytes::Bytes;
 use plinth_transport::framing::{Frame, FrameHead, FrameKind, OutFrame, PREFIX_BYTES};
@@ -258,6 +258,25 @@ async fn shutdown_answers_what_is_in_flight_and_refuses_what_is_not() {
     }
     gate.open.add_permits(1);
     assert_eq!(calling.await.unwrap().unwrap().header, "kept");
+    stopping.await.unwrap();
+}
+
+#[tokio::test]
+async fn shutdown_ends_a_connection_that_was_in_its_handshake() {
+    let cluster = Cluster::new();
+    let server = cluster.server(1, Arc::new(Gate::new())).await;
+    let certificate = cluster.authority.issue(&identity(2, &[Role::Gateway]), HOUR, SystemTime::now()).unwrap();
+    let address = server.address();
+    let connecting = move || RawClient::connect(address, Some(&certificate), None).unwrap();
+    let mut client = tokio::task::spawn_blocking(connecting).await.unwrap();
+    let stopping = tokio::spawn(server.shutdown(HOUR));
+    eventually("the listener closes", || std::net::TcpStream::connect(address).is_err()).await;
+    let greeting = move || {
+        client.send(&OutFrame::hello(&raw::hello(2))).unwrap();
+        assert_eq!(client.receive().unwrap().head.kind, FrameKind::Hello);
+        assert_eq!(client.receive().unwrap().head.kind, FrameKind::Goodbye);
+    };
+    tokio::task::spawn_blocking(greeting).await.unwrap();
     stopping.await.unwrap();
 }
 
