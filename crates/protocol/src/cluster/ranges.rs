@@ -66,7 +66,7 @@ choice! {
         727 => EndMove(EndMove),
         /// Tells the system group that a further set goes on from one node.
         728 => RecoverSet(Recovery),
-        /// Like `Trim`, but looks at no more rows than this.
+        /// Has a shard remove the other half's rows, in a step that looks at no more rows than this.
         729 => TrimRows(u32),
         /// Has a shard refuse new stripes in those of these closed placement groups in which it has none.
         740 => SealGroups(Vec<PgId>),
