@@ -221,11 +221,16 @@ faults-shared: programs client-tools
 	$(call faults-with,not system and not alone) -n $(WORKERS)
 
 # A cluster for each file: shards don't merge, and one cluster for all would reach its last split within minutes.
-SPLITTING := awscli boto3 browsers bucket_access encryption events everyday model moves proxied quotas reports rust sts tables tools
+SPLITTING := awscli boto3 browsers bucket_access encryption events everyday inspecting mistakes model proxied quotas reports rust sts \
+	tables tls tools
+# Fewer splits in all would mean that most tests met none. The client tests have about 200, the kill tests 25.
+splits-at-least = awk -v least=$(1) '{ print; fflush() } /^Shards were split/ { splits += $$4 } \
+	END { print splits + 0, "splits in all, of at least", least; exit splits < least }'
 splitting: programs client-tools rust-clients ## The S3 clients and the kill tests while a shard splits every two seconds (not part of `make test`)
-	printf 'tests/s3/test_%s.py\n' $(SPLITTING) \
-		| xargs -n 1 -P 3 $(PYTEST) --rust-clients=$(RUST_CLIENTS) --split-every=2 -m 'not system and not alone and not warehouse'
-	$(PYTEST) --split-every=2 tests/faults/test_kill.py
+	set -o pipefail; printf 'tests/s3/test_%s.py\n' $(SPLITTING) \
+		| xargs -n 1 -P 3 $(PYTEST) --rust-clients=$(RUST_CLIENTS) --split-every=2 -m 'not system and not alone and not warehouse' \
+		| $(call splits-at-least,50)
+	set -o pipefail; $(PYTEST) --split-every=2 tests/faults/test_kill.py | $(call splits-at-least,4)
 
 faults-alone: programs $(VENV)/ready
 	$(call faults-with,not system and alone)
