@@ -19,6 +19,8 @@ const SHARD: GroupId = GroupId(1);
 const BUCKET: BucketId = BucketId(1);
 const GROUPS: u32 = 6_500;
 const GROUPS_OF_DISK: u32 = 10;
+/// Distance between the groups of lost disks. Neighbouring groups would find each other's rows in the cache.
+const GROUPS_APART: u32 = 90;
 /// Stripes in one part of a census: 4 million fragments of the code 8+3.
 const PART_STRIPES: u64 = 380_000;
 const PUTS_PER_ENTRY: u64 = 1_000;
@@ -114,7 +116,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     // The first search by the index goes through the groups of the first disk again.
     lose_disk(&mut shard, 1, "the index, first")?;
     peak_memory()?;
-    lose_disk(&mut shard, 2, "the index")?;
+    for disk in 2..7 {
+        lose_disk(&mut shard, disk, "the index")?;
+    }
     println!("{}", peak_memory()?);
     let (began, mut found) = (Instant::now(), 0);
     for first in (0..objects).step_by(PART_STRIPES as usize) {
@@ -134,8 +138,8 @@ fn peak_memory() -> Result<String, Box<dyn Error>> {
 
 fn lose_disk(shard: &mut Machine<RocksStore>, disk: u32, how: &str) -> Result<(), Box<dyn Error>> {
     let slots = vec![MovedSlot { slot: 0, since: 2, from: None, settled: false }];
-    let groups =
-        (0..(disk + 1) * GROUPS_OF_DISK).map(|pg| MovedGroup { pg: PgId(pg), slots: slots.clone(), generation: 2 });
+    let groups = (0..(disk + 1) * GROUPS_OF_DISK).map(|number| PgId(number * GROUPS_APART));
+    let groups = groups.map(|pg| MovedGroup { pg, slots: slots.clone(), generation: 2 });
     let moves = SlotMoves { moves: u64::from(disk) + 1, groups: groups.collect(), complete: true };
     apply(shard, [JobCommand::LearnMoves(moves).into()])?;
     let (began, mut commands) = (Instant::now(), 0);
