@@ -230,7 +230,7 @@ class TestScraped(monitoring.WithPrograms):
         for index in range(60):
             s3.put("busy", f"owing{index}", os.urandom(100_000))
             s3.get("busy", f"owing{index}")
-        cluster.command("job", "throttle", "repair", "100KiB")
+        cluster.restrain("job", "throttle", "repair", "100KiB")
         cluster.start([cluster.node("s3")])
         until(lambda: prometheus.query("plinth_repair_remaining_seconds"), "the repair has a pace")
         cluster.command("job", "throttle", "repair", "none")

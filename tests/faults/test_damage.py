@@ -147,8 +147,8 @@ def check(cluster, how, count):
     beyond = {key for key in shared if count > PARITY and (how != "flipped" or is_flipped(key))}
     assert bool(beyond) == (count > PARITY)
     # So that the damage is still there when `status` is asked.
-    for job in ("repair", "relocation"):
-        scene.command("job", "pause", job, "--reason", "a test")
+    scene.command("job", "pause", "repair", "--reason", "a test")
+    cluster.restrain("job", "pause", "relocation", "--reason", "a test")
     until(lambda: scene.cluster.node("m1").metric("plinth_job_paused", kind="relocation") == [1], "the pause holds")
     for disk in disks:
         DAMAGES[how](disk)

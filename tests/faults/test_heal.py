@@ -128,8 +128,7 @@ class TestHealing(HealTest):
                     self.tell(f"read back without {then_lost}")
 
     def replace_disk(self):
-        # First, because a gateway goes by orders that are up to three seconds old.
-        self.cluster.command("job", "throttle", "repair", SLOW_RATE)
+        self.cluster.restrain("job", "throttle", "repair", SLOW_RATE)
         self.lose_disk("s1")
         self.wait_for(lambda status: "D201" in codes(status), TOLD_SECONDS_MAX, "the loss is told")
         self.cluster.command("disk", "add", "--create", "s1", self.cluster.node("s1").folder / "new")
@@ -151,7 +150,7 @@ class TestHealing(HealTest):
         assert self.wait_for_job("repack")["progress"]["done"] > sum((LARGEST | IN_PARTS).values())
 
     def add_nodes(self):
-        self.cluster.command("job", "throttle", "repair", SLOW_RATE)
+        self.cluster.restrain("job", "throttle", "repair", SLOW_RATE)
         self.cluster.start([self.cluster.admit(name, "storage") for name in ("s7", "s8", "s9")])
         self.wait_for(lambda _: self.are_all_up(), HEALED_SECONDS_MAX, "the new disks are known")
         assert self.apply("--rebalance")["rounds"] > 1
@@ -168,7 +167,7 @@ class TestHealing(HealTest):
         with self.load.paused():
             self.wait_for(is_whole, HEALED_SECONDS_MAX, "nothing is owed")
             assert self.cluster.command("node", "stop-check", "s1", "s2")["safe_to_stop"]
-        self.cluster.command("job", "throttle", "repair", SLOW_RATE)
+        self.cluster.restrain("job", "throttle", "repair", SLOW_RATE)
         three = self.cluster.command("node", "stop-check", "s1", "s2", "s3", wanted=8)
         assert "reads" in three["stops"], three
         wipe = ("disk", "wipe", "s2/d0", "--confirm", "s2/d0")

@@ -184,7 +184,7 @@ class TestDailyJobs(FaultTest):
         self.gateway.settings["PLINTH__TEST__LIFECYCLE_DAY_SECONDS"] = "1"
         self.restart()
         until(lambda: self.cluster.command("gc", "status")["pending_bytes"] == 0, "replaced reports are destroyed")
-        self.cluster.command("gc", "pause", "--reason", "to see what expires")
+        self.cluster.restrain("gc", "pause", "--reason", "to see what expires")
         rules = [
             {"Status": "Enabled", "Filter": {"Prefix": f"{folder:04}/"}, "Expiration": {"Days": 1}}
             for folder in range(RULES)

@@ -19,12 +19,14 @@ import urllib.error
 import urllib.request
 
 import loopback
-from polling import polls
+from polling import let_pass, polls
 from ports import PORTS_MAX, free_ports, release
 from splitter import Splitter
 
 READY_SECONDS_MAX = 60
 STOP_SECONDS_MAX = 20
+# How old the orders may be that a gateway goes by (crates/jobs/src/controls.rs).
+ORDERS_AGE_SECONDS = 3
 # Small segments: founding a cluster writes them, and these clusters live for minutes.
 SEGMENT_MIB = 64
 # By program, what checks its answers. tests/conftest.py enters the program under test; other versions are not checked.
@@ -231,6 +233,11 @@ class Cluster:
         if done.returncode != wanted:
             raise ClusterError(f"plinth {' '.join(map(str, words))}: exit {done.returncode}, wanted {wanted}: {done.stderr}{done.stdout}")
         return answer_of(self.plinth, done.stdout if wanted in (0, 8) else done.stderr)
+
+    def restrain(self, *words):
+        """Runs a command that pauses or throttles standing work, and returns once it holds for every gateway."""
+        self.command(*words)
+        let_pass(ORDERS_AGE_SECONDS, "no gateway tells which orders it knows")
 
     def leader_of(self, bucket, seconds=30):
         """The metadata node that leads the bucket's shard, once all that answer agree on it."""
