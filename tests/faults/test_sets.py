@@ -84,6 +84,8 @@ class TestTwoSets(SmallCluster):
             (["node", "remove", "m4"], "raft remove m4"),
         ]:
             assert said in refusal(cluster, *words), words
+        for words in (["split", "g99"], ["move", "g99", "--to", 2]):
+            cluster.command("shard", *words, wanted=5)
         sets = cluster.command("shard", "list")["sets"]
         assert [(it["nodes"], it["objects"]) for it in sets] == [(["m1", "m2", "m3"], 4), (["m4", "m5", "m6"], 4)]
         await_ok(cluster)

@@ -86,9 +86,10 @@ async fn tell_recovery(inner: &Arc<Inner>) -> Result<(), Failure> {
 /// Plans the move that an operator asks for.
 pub(super) async fn plan(inner: &Inner, plan: PlanMove) -> Result<String, Failure> {
     let (map, PlanMove { group, set, .. }) = (inner.cluster_map().await?, &plan);
-    let shard = map.shards.iter().find(|shard| shard.group == *group);
+    let absent = || Failure::new(FailureKind::NotFound, format!("{group} is no shard; see plinth shard list"));
+    let shard = map.shards.iter().find(|shard| shard.group == *group).ok_or_else(absent)?;
     // A move to the shard's own set takes another one back, which a node that is away may have stalled.
-    if shard.is_some_and(|shard| !shard.concerns(*set))
+    if !shard.concerns(*set)
         && let Some(to) = map.all_sets().into_iter().find(|to| to.number == *set)
         && let Some(node) = to.nodes.iter().find(|node| !members::is_fit(inner, &map, **node))
     {
