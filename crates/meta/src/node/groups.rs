@@ -286,6 +286,7 @@ async fn open_replica(
         reads,
         leader_changes,
         is_fenced,
+        index_differs: AtomicBool::new(false),
         load: Default::default(),
         size: Default::default(),
         tasks,

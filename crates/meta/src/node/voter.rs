@@ -28,6 +28,8 @@ pub(crate) struct OpenGroup {
     pub(crate) leader_changes: Arc<AtomicU64>,
     /// The database is damaged or has stopped: no reads are answered.
     pub(crate) is_fenced: AtomicBool,
+    /// The last scrub has found that the index of stripes differs from the rows.
+    pub(crate) index_differs: AtomicBool,
     pub(crate) load: super::splits::load::Load,
     /// When the bytes of the database's files were last counted, and that count.
     pub(super) size: std::sync::Mutex<Option<(tokio::time::Instant, u64)>>,

@@ -4,6 +4,7 @@ use crate::harness::*;
 use plinth_meta::MetaLimits;
 use plinth_protocol::meta::*;
 use plinth_protocol::*;
+use plinth_state::{Batch, Family, RocksMemory, RocksStore, Store};
 use plinth_transport::Fault;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::sync::Arc;
@@ -296,6 +297,37 @@ fn lone_voter_that_can_not_apply_a_write_acknowledges_nothing_and_says_why() {
         for failure in answers.map(Result::unwrap_err) {
             assert_eq!(failure.kind, FailureKind::Unavailable, "{failure}");
             assert!(failure.text.contains("damaged"), "callers are told, and not sent to the same voter: {failure}");
+        }
+    });
+}
+
+/// The checksums hold here: only the scrub's comparison sees the difference.
+#[test]
+fn an_index_that_differs_from_the_rows_is_told_until_it_agrees_again() {
+    on_virtual_time(async {
+        let (cluster, node) = (Cluster::new(1, MetaLimits { scrub_ms: 2_000, ..quick_limits() }), NodeId(1));
+        cluster.start(node).await.unwrap();
+        cluster.open_bucket().await;
+        cluster.put("k", 900).await;
+        // The tag of the index, a placement group, a stripe, and a row that does not exist.
+        let stray = [&[50][..], &[0; 4], &[7; 16], &[1], b"gone"].concat();
+        for differs in [true, false] {
+            cluster.stop(node).await;
+            cluster.wait_unlocked(node).await;
+            let mut batch = Batch::new();
+            match differs {
+                true => batch.put(Family::Registry, stray.clone(), Vec::new()),
+                false => batch.delete(Family::Registry, stray.clone()),
+            }
+            let folder = cluster.folder(node).join("groups").join("1").join("db.1");
+            let store = RocksStore::open(&folder, &RocksMemory::default()).unwrap();
+            store.write(&batch).and_then(|()| store.flush()).unwrap();
+            drop(store);
+            cluster.start(node).await.unwrap();
+            cluster.await_leader(SHARD).await;
+            let told = until(|| async { cluster.status(node, SHARD).await?.condition }).await;
+            assert_eq!(told.as_ref().map(|told| told.contains("index of stripes of g1")), differs.then_some(true));
+            assert!(cluster.has("k").await, "the replica goes on serving");
         }
     });
 }

@@ -13,10 +13,14 @@ impl Inner {
     pub(crate) fn raft_status(&self) -> RaftStatus {
         let conditions = lock(&self.conditions).clone();
         let shortage = self.wires.room.shortage();
-        let mut groups: Vec<RaftGroupStatus> = self.open_groups().iter().map(|group| group.raft.status()).collect();
-        for status in &mut groups {
-            let condition = conditions.get(&status.group).map(|condition| condition.text.clone());
-            status.condition = condition.or_else(|| shortage.clone().map(|why| format!("no room for growth: {why}")));
+        let mut groups = Vec::new();
+        for open in self.open_groups() {
+            let (group, status) = (open.raft.group, open.raft.status());
+            let differs = open.index_differs.load(Ordering::Relaxed) && status.stopped.is_none();
+            let condition = conditions.get(&group).map(|condition| condition.text.clone());
+            let condition = condition.or_else(|| shortage.clone().map(|why| format!("no room for growth: {why}")));
+            let of_index = || format!("the index of stripes of {group} differs from its rows: repair may miss stripes");
+            groups.push(RaftGroupStatus { condition: condition.or_else(|| differs.then(of_index)), ..status });
         }
         for (group, condition) in conditions.iter().filter(|(_, condition)| condition.is_closed) {
             if groups.iter().all(|status| status.group != *group) {

@@ -7,6 +7,7 @@ use crate::mutex::lock;
 use crate::node::voter::{Inner, OpenGroup};
 use plinth_protocol::{GroupId, NodeId};
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::task::JoinHandle;
@@ -85,14 +86,18 @@ async fn verify(inner: &Inner, open: &OpenGroup) {
     let (group, shard, began) = (open.raft.group, open.raft.shard().clone(), Instant::now());
     let verifying = move || {
         shard.reader().verify()?;
-        if !shard.reader().index_equals_rows()? {
-            tracing::error!(event = "index_differs", %group, "the index of stripes differs from the rows: this is a bug");
-        }
-        Ok(shard.database_bytes())
+        Ok((shard.reader().index_equals_rows()?, shard.database_bytes()))
     };
     match (inner.wires.env.blocking(verifying).await, open.raft.shard().damage()) {
         (_, Some(why)) => drop(fence(inner, open, why)),
-        (Ok(bytes), None) => lock(&inner.scrubbed).note_verified(group, began, bytes),
+        (Ok((agrees, bytes)), None) => {
+            // No fence: the peers have applied the same entries, and may all have the same index.
+            if !agrees {
+                tracing::error!(event = "index_differs", %group, "the index of stripes differs from the rows: this is a bug");
+            }
+            open.index_differs.store(!agrees, Ordering::Relaxed);
+            lock(&inner.scrubbed).note_verified(group, began, bytes);
+        }
         (Err(error), None) => tracing::warn!(%group, %error, "database could not be verified"),
     }
 }
