@@ -30,6 +30,8 @@ struct History {
 struct Kept {
     lines: VecDeque<(u64, String)>,
     bytes: usize,
+    /// Whether older ones have given way.
+    has_dropped: bool,
 }
 
 /// Returns the memory that lines of a kind may take, in bytes.
@@ -60,6 +62,7 @@ impl History {
             && let Some((_, oldest)) = kept.lines.pop_front()
         {
             kept.bytes -= oldest.capacity();
+            kept.has_dropped = true;
         }
     }
 
@@ -80,6 +83,13 @@ impl History {
         lines.reverse();
         lines
     }
+
+    fn latest_requests(&self, limit: usize) -> (Vec<String>, bool) {
+        let kept = &self.kept[LineKind::Request as usize - 1];
+        let mut requests = kept.lines.iter().rev().filter(|(_, line)| line.contains("\"event\":\"s3_request\""));
+        let lines = requests.by_ref().take(limit).map(|(_, line)| line.clone()).collect();
+        (lines, kept.has_dropped || requests.next().is_some())
+    }
 }
 
 /// Keeps a line, which is one JSON object.
@@ -93,9 +103,24 @@ pub fn find(query: &LinesQuery) -> (Vec<String>, u64) {
     (history.find(query), history.last)
 }
 
+/// Returns the lines of the latest S3 requests, the newest first, and whether there may have been earlier ones.
+pub(super) fn latest_requests(limit: usize) -> (Vec<String>, bool) {
+    HISTORY.lock().unwrap_or_else(PoisonError::into_inner).latest_requests(limit)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn requests_are_known_to_be_incomplete_whichever_bound_has_cut_them() {
+        let mut history = History { last: 0, kept: Default::default() };
+        let mut cut_after = |lines: usize, limit: usize| {
+            (0..lines).for_each(|_| history.keep(LineKind::Request, format!("\"event\":\"s3_request\"{:2000}", "")));
+            history.latest_requests(limit).1
+        };
+        assert_eq!([cut_after(10, 10), cut_after(0, 9), cut_after(5_000, 8_192)], [false, true, true]);
+    }
 
     #[test]
     fn a_flood_of_requests_is_bounded_and_pushes_out_no_change() {

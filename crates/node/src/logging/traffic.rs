@@ -2,7 +2,6 @@
 
 use crate::logging::recent;
 use plinth_admin::inspection::facts::Traffic;
-use plinth_protocol::cluster::inspection::{LineKind, LinesQuery};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use time::OffsetDateTime;
@@ -20,23 +19,22 @@ struct Line {
 }
 
 /// Lines that are read for one answer. Under a heavy load they cover less than the time that was asked for.
-const LINES_MAX: u32 = 8192;
+const LINES_MAX: usize = 8192;
 
 /// Sums up the requests that have ended in the last so many milliseconds. Takes some milliseconds of a processor.
 pub fn latest(window_ms: u64) -> Vec<Traffic> {
-    let containing = "\"event\":\"s3_request\"".into();
-    let (lines, _) =
-        recent::find(&LinesQuery { kinds: vec![LineKind::Request], after: 0, containing, limit: LINES_MAX });
-    sum(&lines, crate::clock::wall_clock().into(), window_ms as f64 / 1e3)
+    let (lines, has_earlier) = recent::latest_requests(LINES_MAX);
+    sum(&lines, has_earlier, crate::clock::wall_clock().into(), window_ms as f64 / 1e3)
 }
 
-fn sum(lines: &[String], now: OffsetDateTime, window_s: f64) -> Vec<Traffic> {
-    let aged = lines.iter().rev().filter_map(|line| {
+/// Sums up lines, the newest first.
+fn sum(lines: &[String], has_earlier: bool, now: OffsetDateTime, window_s: f64) -> Vec<Traffic> {
+    let aged = lines.iter().filter_map(|line| {
         let line: Line = serde_json::from_str(line).ok()?;
         Some(((now - OffsetDateTime::parse(&line.ts, &Rfc3339).ok()?).as_seconds_f64(), line))
     });
     let recent: Vec<(f64, Line)> = aged.take_while(|(age, _)| *age <= window_s).collect();
-    let is_cut = recent.len() >= LINES_MAX as usize;
+    let is_cut = has_earlier && recent.len() == lines.len();
     let covered_s = recent.last().filter(|_| is_cut).map_or(window_s, |(age, _)| *age).max(1e-3);
     let mut sums: BTreeMap<(String, String), Traffic> = BTreeMap::new();
     for (_, line) in recent {
@@ -62,9 +60,9 @@ mod tests {
             .to_string()
         };
         let now = OffsetDateTime::from_unix_timestamp(10).unwrap();
-        let [few] = &sum(&[line(1, 200), line(8, 200), line(9, 503)], now, 4.0)[..] else { panic!() };
+        let [few] = &sum(&[line(9, 503), line(8, 200), line(1, 200)], true, now, 4.0)[..] else { panic!() };
         assert_eq!((few.requests, few.errors, few.sent_bytes), (0.5, 0.25, 50.0));
-        let many = sum(&vec![line(9, 200); LINES_MAX as usize], now, 4.0);
-        assert_eq!(many[0].requests, f64::from(LINES_MAX), "earlier ones are not in memory any more");
+        let rate = |has_earlier| sum(&vec![line(9, 200); 100], has_earlier, now, 4.0)[0].requests;
+        assert_eq!((rate(false), rate(true)), (25.0, 100.0), "earlier ones are not in memory any more");
     }
 }
