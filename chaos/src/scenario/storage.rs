@@ -10,6 +10,7 @@ use crate::fault::Fault;
 use crate::run::Run;
 use crate::workload::Client;
 use std::fs;
+use std::time::Duration;
 
 /// Objects that a scenario follows through its faults.
 const MARKED: usize = 24;
@@ -18,6 +19,8 @@ const MARKED_BYTES: u32 = 400_000;
 /// Longer than the retention period of a local cluster.
 const DESTROYED_AFTER_SECONDS: f64 = 15.0;
 const FILLER_BYTES: u32 = 6 << 20;
+/// How long a gateway may take to learn of a throttle.
+const ORDERS_AGE_MAX: Duration = Duration::from_secs(3);
 
 fn write_marked(run: &mut Run, prefix: &str) -> Result<Client> {
     let mut client = run.client();
@@ -101,6 +104,8 @@ pub(super) fn repair_race(run: &mut Run) -> Result<()> {
     let mut client = write_marked(run, "marked")?;
     run.settle()?;
     run.request(&["job", "throttle", "repair", "64KiB"])?;
+    // No gateway tells which orders it knows.
+    std::thread::sleep(ORDERS_AGE_MAX);
     let node = run.pick(Role::Storage);
     lose_disk(run, &node)?;
     replace_disk(run, &node)?;
