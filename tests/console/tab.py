@@ -15,6 +15,8 @@ class Tab:
     def __init__(self, console, page, screenshot):
         self.console, self.page, self.screenshot, self.elsewhere = console, page, screenshot, []
         page.set_default_timeout(WAIT_MS)
+        # A refresh would take the page away under a test that looks at it.
+        self.set_cookie("refresh", "off")
 
     def set_cookie(self, name, value):
         self.page.context.add_cookies([{"name": f"__Host-{name}", "value": value, "url": self.console.url, "secure": True}])

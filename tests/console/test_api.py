@@ -204,7 +204,7 @@ class TestApi:
         s3.make_bucket("described")
         for key in ("object", "folder/object"):
             s3.put("described", key, b"bytes")
-        for name in ("show_session", "status", "alerts", "capacity", "disks", "pools", "shards", "jobs", "buckets", "accounts"):
+        for name in ("show_session", "status", "alerts", "capacity", "traffic", "disks", "pools", "shards", "jobs", "buckets", "accounts"):
             api(name)
         assert [node["name"] for node in api("nodes", contains="s", offset=1, limit=2)["items"]] == ["s2", "s3"]
         api("explain", code="E1003")

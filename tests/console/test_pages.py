@@ -85,7 +85,8 @@ class TestPages:
             tab.press("Replace")
             assert tab.title == "Confirm: s3/d0"
             until(lambda: tab.go("/") and "What changed before" in tab.text, "the overview has the changes")
-            assert tab.fact("Storage nodes") == "4 / 5"
+            assert tab.fact("Storage nodes") == "4 / 5" and "4 / 5" in tab.page.locator(".marked").all_inner_texts()
+            assert tab.page.locator("h2").first.inner_text() == "Warnings"
             assert "before-the-fault" in tab.page.get_by_role("region", name="What changed before").inner_text()
             tab.look("overview-warning")
             code = tab.page.get_by_role("region", name="Warnings").get_by_role("link").first.inner_text()

@@ -54,6 +54,25 @@ pub struct CapacitySample {
     pub used_bytes: u64,
 }
 
+/// The admin API: the S3 traffic of the last hour. A time at which the cluster did not answer has no sample.
+#[derive(Serialize, JsonSchema)]
+pub struct TrafficHistory {
+    pub until: Time,
+    pub every_seconds: u64,
+    pub samples: Vec<TrafficSample>,
+}
+
+/// The traffic of the gateways that answered. Its figures are those of one second.
+#[derive(Clone, Serialize, JsonSchema)]
+pub struct TrafficSample {
+    pub at: Time,
+    pub requests: f64,
+    pub errors: f64,
+    pub received_bytes: u64,
+    pub sent_bytes: u64,
+    pub mean_seconds: Option<f64>,
+}
+
 /// The admin API: one page of a folder.
 #[derive(Serialize, JsonSchema)]
 pub struct ObjectList {
@@ -80,7 +99,7 @@ pub struct Presigned {
     pub expires: Time,
 }
 
-plinth_admin::kinds!(Session, AlertList, Capacity, ObjectList, Presigned);
+plinth_admin::kinds!(Session, AlertList, Capacity, TrafficHistory, ObjectList, Presigned);
 
 /// Adds the schemas of these answers.
 pub fn describe(schemas: &mut plinth_admin::schema::Schemas) {
@@ -88,6 +107,7 @@ pub fn describe(schemas: &mut plinth_admin::schema::Schemas) {
     Session::describe(schemas);
     AlertList::describe(schemas);
     Capacity::describe(schemas);
+    TrafficHistory::describe(schemas);
     ObjectList::describe(schemas);
     Presigned::describe(schemas);
 }

@@ -138,6 +138,7 @@ impl Console {
                 .await
                 .map(describe),
             Work::Capacity => self.sample_capacity().await,
+            Work::Traffic => Ok(document(lock(&self.traffic).answer(self.now_ms()))),
             Work::Alerts => self.alerts().await.map(document),
             Work::ListObjects => objects()?.list(bucket, prefix, text(given, "after")).await.map(document),
             Work::SignLink => {

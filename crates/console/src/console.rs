@@ -10,6 +10,7 @@ use crate::oidc::Provider;
 use crate::refusal::Refusal;
 use crate::sessions::Sessions;
 use crate::settings::Settings;
+use crate::traffic;
 use plinth_admin::answer::Document;
 use plinth_admin::health::requests::ShowStatus;
 use plinth_protocol::audit::ConsoleEvent;
@@ -34,6 +35,7 @@ pub struct Console {
     pub(crate) accounts: Accounts,
     pub(crate) sessions: Mutex<Sessions>,
     pub(crate) failures: Mutex<Failures>,
+    pub(crate) traffic: Mutex<traffic::History>,
     pub(crate) hashes: Semaphore,
     pub(crate) blocklist: String,
     pub(crate) directory: Option<Directory>,
@@ -53,6 +55,15 @@ pub(crate) struct Caller {
     pub token: String,
     /// Whether it asks for pages.
     pub is_browser: bool,
+    /// Whether a page that refreshes itself has sent it. That is no sign of a person, and keeps no session alive.
+    pub is_unattended: bool,
+}
+
+impl Caller {
+    /// Returns what is known before a request is read.
+    pub(crate) fn of_connection(source: IpAddr, certificate: Option<String>) -> Caller {
+        Caller { source, certificate, token: String::new(), is_browser: false, is_unattended: false }
+    }
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -96,6 +107,7 @@ impl Console {
             accounts,
             sessions: Mutex::default(),
             failures: Mutex::default(),
+            traffic: Mutex::default(),
             hashes: Semaphore::new(HASHES_AT_ONCE_MAX),
             blocklist: settings.password_blocklist.as_deref().map(read).transpose()?.unwrap_or_default(),
             directory: directory.transpose()?,
@@ -120,6 +132,13 @@ impl Console {
         if let Err(error) = self.world.commands.record(event) {
             tracing::error!(%error, "an audit record is lost");
         }
+    }
+
+    /// Asks the gateways for their traffic, and keeps the sum.
+    pub(crate) async fn sample_traffic(&self) -> Result<(), Refusal> {
+        let top = self.world.commands.run("console", &traffic::QUESTION, None).await.map_err(Refusal::of_command)?;
+        lock(&self.traffic).note(self.now_ms(), &top);
+        Ok(())
     }
 
     /// Asks the cluster how full it is, keeps that if a sample is due, and returns the forecast.

@@ -37,6 +37,7 @@ mod sign_in;
 #[cfg(test)]
 mod tests;
 mod totp;
+mod traffic;
 
 pub use answers::describe as describe_answers;
 pub use console::Console;

@@ -69,6 +69,7 @@ pub enum Work {
     Prove,
     ChangePassword,
     Capacity,
+    Traffic,
     Alerts,
     ListObjects,
     SignLink,
@@ -169,6 +170,9 @@ pub const OPERATIONS: &[Operation] = operations! {
     capacity: "GET /capacity", "", Some(Technical), Capacity,
         "Used capacity, its history, and a forecast.",
         Work::Capacity;
+    traffic: "GET /traffic", "", Some(Technical), TrafficHistory,
+        "Requests, throughput and latency of the last hour.",
+        Work::Traffic;
     nodes: "GET /nodes", "", Some(Technical), NodeList,
         "All nodes.",
         list!("node list", _ => cluster::ListNodes);

@@ -32,6 +32,8 @@ pub struct Page {
     pub user: String,
     /// The sections of the console, each with whether this page is in it.
     pub sections: Vec<(Link, bool)>,
+    /// Whether the browser is told to load it again.
+    pub refreshes: bool,
     /// Its content.
     pub blocks: Vec<Block>,
 }
@@ -54,14 +56,40 @@ pub enum Block {
     Problem(&'static str, String),
     /// Values with their names.
     Facts(Vec<(&'static str, Cell)>),
+    /// The same as a banner, with the class of its colour.
+    Verdict(&'static str, Vec<(&'static str, Cell)>),
     /// A name, the heads of the columns, and rows.
     Table(&'static str, Vec<&'static str>, Vec<Vec<Cell>>),
     /// A form.
     Form(Form),
     /// Failure domains with their nodes and disks.
     Zones(Vec<Zone>),
-    /// A line through points in a box of 600 by 200, and what it shows.
-    Graph(String, String),
+    /// Graphs, side by side.
+    Graphs(Vec<Graph>),
+}
+
+/// Figures over time, from 0 upwards.
+pub struct Graph {
+    /// What it shows.
+    pub title: &'static str,
+    /// The figure at its upper edge.
+    pub top: String,
+    /// The time at its left edge.
+    pub from: String,
+    /// The time at its right edge.
+    pub to: String,
+    /// One or two figures.
+    pub series: Vec<Series>,
+}
+
+/// One figure of a graph.
+pub struct Series {
+    /// Its name.
+    pub name: &'static str,
+    /// Its present value.
+    pub latest: String,
+    /// The points of each unbroken line.
+    pub lines: Vec<String>,
 }
 
 /// A value.
@@ -70,6 +98,8 @@ pub enum Block {
 pub enum Cell {
     /// A text in the page's language, a name or a number.
     Text(String),
+    /// The same where it needs attention, and the class of its colour.
+    Marked(String, &'static str),
     /// The cluster's own words, which are English.
     English(String),
     /// What is to be copied.
@@ -201,6 +231,13 @@ pub fn plain(value: &Value) -> String {
     }
 }
 
+/// Returns a number of bytes in the unit that suits it.
+pub fn bytes_text(bytes: f64) -> String {
+    let power = (bytes.abs().max(1.0).log2() / 10.0).min(5.0) as i32;
+    let unit = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"][power as usize];
+    format!("{:.*} {unit}", usize::from(power > 0), bytes / 1024f64.powi(power))
+}
+
 impl Cell {
     /// Shows a value of an answer.
     pub fn of(value: &Value) -> Cell {
@@ -219,10 +256,12 @@ impl Cell {
 
     /// Shows a number of bytes.
     pub fn bytes(value: &Value) -> Cell {
-        let Some(bytes) = value.as_f64() else { return Cell::of(value) };
-        let power = (bytes.abs().max(1.0).log2() / 10.0).min(5.0) as i32;
-        let unit = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"][power as usize];
-        Cell::Text(format!("{:.*} {unit}", usize::from(power > 0), bytes / 1024f64.powi(power)))
+        value.as_f64().map_or_else(|| Cell::of(value), |bytes| Cell::Text(bytes_text(bytes)))
+    }
+
+    /// Shows a text, in the colour of `tone` if it needs attention.
+    pub fn marked(text: String, tone: &'static str, needs_attention: bool) -> Cell {
+        if needs_attention { Cell::Marked(text, tone) } else { Cell::Text(text) }
     }
 
     /// Shows a part of a whole.

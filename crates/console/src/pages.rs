@@ -4,6 +4,8 @@ mod audit;
 mod cluster;
 mod context;
 mod door;
+mod graphs;
+mod overview;
 mod tenants;
 
 use crate::operations::Operation;
@@ -22,7 +24,7 @@ type Maker = for<'a> fn(&'a View) -> BoxFuture<'a, Content>;
 
 /// The pages of a session, by their paths.
 pub const PAGES: [(&str, Maker); 16] = [
-    ("/", |view| Box::pin(cluster::overview(view))),
+    ("/", |view| Box::pin(overview::page(view))),
     ("/nodes", |view| Box::pin(cluster::map(view))),
     ("/nodes/{name}", |view| Box::pin(cluster::node(view))),
     ("/jobs", |view| Box::pin(cluster::jobs(view))),
@@ -78,6 +80,8 @@ fn frame(view: &View, session: &Value, (title, mut blocks): (String, Vec<Block>)
         title,
         user: word(&session["name"]).into(),
         sections: sections.collect(),
+        // Also where the cluster does not answer, so that a screen on the wall comes back with it.
+        refreshes: view.refreshes && view.path == "/" && view.role.is_some(),
         blocks,
     };
     Reply::Page(refusal.map_or(StatusCode::OK, |refusal| refusal.status), page)

@@ -5,7 +5,7 @@ use crate::operations::{OPERATIONS, Operation, Parameters, ROOT};
 use crate::page::Language;
 use crate::pages::{self, PAGES, Reply, View};
 use crate::refusal::Refusal;
-use crate::{oidc, openapi};
+use crate::{oidc, openapi, traffic};
 use askama::Template;
 use axum::Router;
 use axum::extract::{FromRequestParts, RawPathParams, Request, State};
@@ -27,6 +27,9 @@ const BODY_TIME_MAX: Duration = Duration::from_secs(10);
 const SESSION: &str = "__Host-session";
 const LANGUAGE: &str = "__Host-language";
 const SIGN_IN: &str = "__Host-sign-in";
+const REFRESH: &str = "__Host-refresh";
+/// The parameter by which a page that refreshes itself says so.
+const UNATTENDED: &str = "refreshed";
 
 type Shared = State<Arc<Console>>;
 
@@ -63,6 +66,8 @@ pub fn router(console: Arc<Console>) -> Router {
             "/language/vi",
             get(async |headers: HeaderMap, console: Shared| choose_language(&console, &headers, "vi")),
         )
+        .route("/refresh/off", get(async || with_cookie(Redirect::to("/"), REFRESH, "off")))
+        .route("/refresh/on", get(async || with_cookie(Redirect::to("/"), REFRESH, "")))
         .route("/uploaded", get(|console: Shared, request| page(console, request, async |view| pages::uploaded(&view))))
         .route("/oidc/begin", get(leave))
         .route(oidc::CALLBACK, get(come_back))
@@ -198,7 +203,10 @@ fn view(console: &Arc<Console>, head: &Parts, given: Parameters) -> View {
     let wanted = Some(cookie(&head.headers, LANGUAGE)).filter(|chosen| !chosen.is_empty());
     let is_vietnamese = wanted.unwrap_or(text_of(&head.headers, header::ACCEPT_LANGUAGE)).starts_with("vi");
     let language = if is_vietnamese { Language::Vietnamese } else { Language::English };
-    View::new(console.clone(), caller(head, true), language, head.uri.path().into(), given)
+    let caller = Caller { is_unattended: given.contains_key(UNATTENDED), ..caller(head, true) };
+    let mut view = View::new(console.clone(), caller, language, head.uri.path().into(), given);
+    view.refreshes = cookie(&head.headers, REFRESH) != "off";
+    view
 }
 
 /// Replaces control and bidirectional characters in the text of a page. Attributes keep them: forms send those back.
@@ -215,7 +223,9 @@ fn honest(html: &str) -> String {
 fn render(reply: Reply) -> Response {
     match reply {
         Reply::Page(status, page) => {
-            (status, Html(honest(&page.render().expect("writing to a text does not fail")))).into_response()
+            let again = format!("{}; url=/?{UNATTENDED}", traffic::SAMPLE_EVERY.as_secs());
+            let html = Html(honest(&page.render().expect("writing to a text does not fail")));
+            (status, page.refreshes.then_some([(header::REFRESH, again)]), html).into_response()
         }
         Reply::Go(path, None) => Redirect::to(&path).into_response(),
         Reply::Go(path, Some(token)) => with_cookie(Redirect::to(&path), SESSION, &token),

@@ -3,7 +3,7 @@
 use crate::capacity::SAMPLE_EVERY_MS;
 use crate::console::{Caller, Console, in_file};
 use crate::refusal::Refusal;
-use crate::routes;
+use crate::{routes, traffic};
 use axum::Router;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -84,10 +84,20 @@ impl Server {
 
     /// Serves until it is dropped.
     pub async fn run(self) {
-        tokio::join!(self.accept(), self.sample());
+        tokio::join!(self.accept(), self.sample_capacity(), self.sample_traffic());
     }
 
-    async fn sample(&self) {
+    async fn sample_traffic(&self) {
+        loop {
+            // The overview names what is wrong with a cluster that does not answer.
+            let (sampled, ()) = tokio::join!(self.console.sample_traffic(), tokio::time::sleep(traffic::SAMPLE_EVERY));
+            if let Err(refusal) = sampled {
+                tracing::debug!(%refusal, "traffic is not sampled");
+            }
+        }
+    }
+
+    async fn sample_capacity(&self) {
         loop {
             if let Err(refusal) = self.console.sample_capacity().await {
                 tracing::warn!(%refusal, "capacity is not sampled");
@@ -135,8 +145,7 @@ async fn serve(stream: TcpStream, source: IpAddr, tls: TlsAcceptor, router: Rout
     let Ok(Ok(stream)) = tokio::time::timeout(HEAD_TIME_MAX, handshake).await else { return };
     let certificate =
         stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(|leaf| plinth_sigv4::sha256_hex(leaf));
-    let (caller, routes) =
-        (Caller { source, certificate, token: String::new(), is_browser: false }, TowerToHyperService::new(router));
+    let (caller, routes) = (Caller::of_connection(source, certificate), TowerToHyperService::new(router));
     let service = service_fn(|mut request: http::Request<hyper::body::Incoming>| {
         request.extensions_mut().insert(caller.clone());
         routes.call(request)

@@ -78,15 +78,13 @@ impl Sessions {
         token
     }
 
-    /// Returns the session of a token unless it has ended, and notes that it is used.
+    /// Returns the session of a token unless it has ended.
     pub fn find(&mut self, token: &str, now_ms: u64) -> Option<&mut Session> {
         let digest = sha256(token.as_bytes());
         if !self.0.get(&digest)?.lasts(now_ms) {
             self.0.remove(&digest);
         }
-        let session = self.0.get_mut(&digest)?;
-        session.used_ms = now_ms;
-        Some(session)
+        self.0.get_mut(&digest)
     }
 
     /// Ends a session, and returns it.

@@ -48,7 +48,13 @@ impl Console {
             tracing::warn!(event = "certificate_unknown", certificate, source = %caller.source, "no service has this certificate");
         }
         let none = || Refusal::unknown_caller("sign in first: there is no session, or it has ended");
-        let session = lock(&self.sessions).find(&caller.token, now_ms).cloned().ok_or_else(none)?;
+        let take = |session: &mut Session| {
+            if !caller.is_unattended {
+                session.used_ms = now_ms;
+            }
+            session.clone()
+        };
+        let session = lock(&self.sessions).find(&caller.token, now_ms).map(take).ok_or_else(none)?;
         // A browser's cookie that has leaked is no token of the API.
         if caller.is_browser != (session.idle_ms == IDLE_MS_IN_BROWSER) {
             return Err(none());

@@ -116,7 +116,7 @@ impl Rig {
 
     async fn send(&self, request: http::request::Builder, body: String) -> (u16, http::HeaderMap, String) {
         let (source, certificate) = ([10, 0, 0, self.source].into(), self.certificate.clone());
-        let request = request.extension(Caller { source, certificate, token: String::new(), is_browser: false });
+        let request = request.extension(Caller::of_connection(source, certificate));
         let routes = TowerToHyperService::new(routes::router(self.console.clone()));
         let (head, body) = routes.call(request.body(Body::from(body)).unwrap()).await.unwrap().into_parts();
         let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
@@ -270,6 +270,26 @@ async fn sessions_end_when_idle_after_eight_hours_and_with_their_account() {
     let reset = rig.browser("mai").await;
     rig.console.accounts.reset("mai").unwrap();
     assert!(!is_in(&reset).await);
+}
+
+#[tokio::test]
+async fn an_overview_that_refreshes_itself_keeps_no_session_alive() {
+    let rig = Rig::new();
+    rig.person("mai", Role::Technical).await;
+    let cookie = format!("__Host-session={}", rig.browser("mai").await);
+    let next = async |path: &str, cookie: &str| {
+        let headers = rig.send(http::Request::get(path).header("cookie", cookie), String::new()).await.1;
+        Some(headers.get("refresh")?.to_str().unwrap().strip_prefix("15; url=").unwrap().to_owned())
+    };
+    assert_eq!((next("/nodes", &cookie).await, next("/", "").await), (None, None));
+    assert_eq!(next("/", &format!("{cookie}; __Host-refresh=off")).await, None);
+    let mut path = next("/", &cookie).await;
+    for minute in 1..=15 {
+        rig.pass(MINUTE);
+        path = next(&path.unwrap(), &cookie).await;
+        assert_eq!(path.is_some(), minute < 15, "{minute}");
+    }
+    assert!(rig.page(cookie.split_once('=').unwrap().1, "/").await.contains("Sign in"));
 }
 
 #[tokio::test]

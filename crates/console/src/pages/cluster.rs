@@ -1,6 +1,7 @@
-//! The console's pages about the cluster itself: overview, map, jobs, capacity, plans and alerts.
+//! The console's pages about the cluster itself: map, jobs, capacity, plans and alerts.
 
 use super::context::{Content, View, items, word};
+use super::graphs;
 use crate::page::{Block, Cell, Field, Link, State, Zone, plain};
 use plinth_remote::encode;
 use serde_json::Value;
@@ -8,10 +9,6 @@ use std::collections::BTreeMap;
 
 /// Up to so many nodes, all zones of the map are unfolded; beyond, those in which something is not up.
 const NODES_UNFOLDED_MAX: usize = 40;
-
-fn of(part: &Value, whole: &Value) -> Cell {
-    Cell::Text(format!("{} / {}", plain(part), plain(whole)))
-}
 
 fn code_link(code: &Value) -> Cell {
     if word(code).is_empty() {
@@ -21,12 +18,13 @@ fn code_link(code: &Value) -> Cell {
     }
 }
 
-fn yes_or_no(view: &View, holds: &Value) -> Cell {
+/// Shows whether something holds.
+pub fn yes_or_no(view: &View, holds: &Value) -> Cell {
     Cell::Text(if *holds == true { view.t("yes", "có") } else { view.t("NO", "KHÔNG") }.into())
 }
 
-/// Shows why a cluster is not OK, and what changed before.
-fn reasons(view: &View, status: &Value) -> Vec<Block> {
+/// Shows why a cluster is not OK.
+pub fn reasons(view: &View, status: &Value) -> Vec<Block> {
     let reason = |it: &Value| {
         vec![
             Cell::state(&it["severity"]),
@@ -42,79 +40,16 @@ fn reasons(view: &View, status: &Value) -> Vec<Block> {
         view.t("Next", "Việc cần làm"),
     ];
     let name = view.t("Warnings", "Cảnh báo của cụm");
-    let mut blocks =
-        vec![Block::Heading(name), Block::Table(name, heads, items(&status["reasons"]).iter().map(reason).collect())];
-    if !status["before"].is_null() {
-        let name = view.t("What changed before", "Các thay đổi trước đó");
-        let rows =
-            items(&status["before"]["changes"]).iter().map(|it| vec![Cell::of(&it["at"]), Cell::english(&it["text"])]);
-        blocks.extend([
-            Block::Heading(name),
-            Block::Table(name, vec![view.t("Time", "Thời điểm"), view.t("Change", "Thay đổi")], rows.collect()),
-        ]);
-    }
-    blocks
+    vec![Block::Heading(name), Block::Table(name, heads, items(&status["reasons"]).iter().map(reason).collect())]
 }
 
-/// Shows the pools of a cluster that has several.
-fn pools(view: &View, status: &Value) -> Vec<Block> {
-    let class = |it: &Value| match it["object_bytes_max"].as_u64() {
-        Some(bytes) => format!("{} ≤ {} KiB", word(&it["class"]), bytes >> 10),
-        None => plain(&it["class"]),
-    };
-    let pool = |it: &Value| {
-        vec![
-            Cell::of(&it["name"]),
-            Cell::of(&it["code"]),
-            of(&it["disks_up"], &it["disks"]),
-            yes_or_no(view, &it["writes"]),
-            Cell::bytes(&it["usable_bytes"]),
-            Cell::bytes(&it["used_bytes"]),
-            Cell::Text(items(&it["classes"]).iter().map(class).collect::<Vec<_>>().join(", ")),
-        ]
-    };
-    let heads = vec![
-        view.t("Pool", "Nhóm ổ đĩa"),
-        view.t("Erasure code", "Mã xóa"),
-        view.t("Disks", "Ổ đĩa"),
-        view.t("Writes work", "Ghi được"),
-        view.t("Usable capacity", "Dung lượng khả dụng"),
-        view.t("On disks, with parity", "Trên ổ đĩa, kể cả dự phòng"),
-        view.t("Storage classes", "Lớp lưu trữ"),
-    ];
-    let (name, rows): (_, Vec<_>) =
-        (view.t("Pools", "Các nhóm ổ đĩa"), items(&status["pools"]).iter().map(pool).collect());
-    if rows.len() > 1 { vec![Block::Heading(name), Block::Table(name, heads, rows)] } else { Vec::new() }
-}
-
-/// The overview.
-pub async fn overview(view: &View) -> Content {
-    let status = view.ask("status", &[]).await?;
-    let mut blocks = vec![Block::Facts(vec![
-        (view.t("Health", "Tình trạng"), Cell::state(&status["health"])),
-        (view.t("Cluster", "Cụm"), Cell::of(&status["cluster"])),
-        (view.t("Reads work", "Đọc được"), yes_or_no(view, &status["reads"])),
-        (view.t("Writes work", "Ghi được"), yes_or_no(view, &status["writes"])),
-        (view.t("Confirmed by a majority", "Được đa số xác nhận"), yes_or_no(view, &status["authoritative"])),
-        (view.t("Metadata nodes", "Nút siêu dữ liệu"), of(&status["voters_up"], &status["voters"])),
-        (view.t("Storage nodes", "Nút lưu trữ"), of(&status["storage_up"], &status["storage"])),
-        (view.t("Disks", "Ổ đĩa"), of(&status["disks_up"], &status["disks"])),
-        (view.t("Gateways", "Cổng S3"), of(&status["gateways_up"], &status["gateways"])),
-        (view.t("Erasure code", "Mã xóa"), Cell::of(&status["code"])),
-        (view.t("Objects", "Đối tượng"), Cell::of(&status["objects"])),
-        (view.t("Size of objects", "Dung lượng đối tượng"), Cell::bytes(&status["object_bytes"])),
-        (view.t("Usable capacity", "Dung lượng khả dụng"), Cell::bytes(&status["usable_bytes"])),
-        (view.t("Stripes to repair", "Dải cần sửa chữa"), Cell::of(&status["owed_stripes"])),
-        (view.t("Version", "Phiên bản"), Cell::of(&status["version"])),
-    ])];
-    blocks.extend(reasons(view, &status));
-    blocks.extend(pools(view, &status));
-    blocks.extend(
-        view.links()
-            .1
-            .map(|url| Block::Line(vec![Cell::link(view.t("Dashboards in Grafana", "Bảng điều khiển Grafana"), url)])),
-    );
-    Ok((view.t("Overview", "Tổng quan").into(), blocks))
+/// Shows what changed before the newest reason began.
+pub fn changes_before(view: &View, status: &Value) -> Vec<Block> {
+    let name = view.t("What changed before", "Các thay đổi trước đó");
+    let rows =
+        items(&status["before"]["changes"]).iter().map(|it| vec![Cell::of(&it["at"]), Cell::english(&it["text"])]);
+    let table = Block::Table(name, vec![view.t("Time", "Thời điểm"), view.t("Change", "Thay đổi")], rows.collect());
+    if status["before"].is_null() { Vec::new() } else { vec![Block::Heading(name), table] }
 }
 
 /// The map: zone, node, disk.
@@ -260,6 +195,28 @@ pub async fn node(view: &View) -> Content {
     Ok((format!("{} {name}", view.t("Node", "Nút")), blocks))
 }
 
+/// Returns seconds in the largest unit of which they make two.
+pub fn duration(view: &View, seconds: &Value) -> Cell {
+    let Some(seconds) = seconds.as_u64() else { return Cell::of(seconds) };
+    let units = [(86_400, view.t("days", "ngày")), (3_600, view.t("hours", "giờ")), (60, view.t("minutes", "phút"))];
+    let (size, unit) = units.into_iter().find(|(size, _)| seconds >= 2 * size).unwrap_or((1, view.t("s", "giây")));
+    Cell::Text(format!("{} {unit}", seconds / size))
+}
+
+/// Shows what a status says about repair.
+pub fn repair(view: &View, status: &Value) -> Block {
+    let count = |field: &str, tone| Cell::marked(plain(&status[field]), tone, status[field].as_u64() > Some(0));
+    Block::Facts(vec![
+        (view.t("Stripes to repair", "Dải cần sửa chữa"), count("owed_stripes", "warn")),
+        (
+            view.t("Stripes that bear no further loss", "Dải không chịu được thêm hư hỏng"),
+            count("exposed_stripes", "bad"),
+        ),
+        (view.t("Lost stripes", "Dải đã mất"), count("lost_stripes", "bad")),
+        (view.t("Time of repair left", "Thời gian sửa chữa còn lại"), duration(view, &status["repair_seconds"])),
+    ])
+}
+
 /// Repair and jobs.
 pub async fn jobs(view: &View) -> Content {
     let (status, jobs) = tokio::try_join!(view.ask("status", &[]), view.ask("jobs", &[]))?;
@@ -294,17 +251,8 @@ pub async fn jobs(view: &View) -> Content {
         view.t("Changed by", "Người thay đổi"),
         view.t("Action", "Thao tác"),
     ];
-    let facts = Block::Facts(vec![
-        (view.t("Stripes to repair", "Dải cần sửa chữa"), Cell::of(&status["owed_stripes"])),
-        (
-            view.t("Stripes that bear no further loss", "Dải không chịu được thêm hư hỏng"),
-            Cell::of(&status["exposed_stripes"]),
-        ),
-        (view.t("Lost stripes", "Dải đã mất"), Cell::of(&status["lost_stripes"])),
-        (view.t("Seconds of repair left", "Số giây sửa chữa còn lại"), Cell::of(&status["repair_seconds"])),
-    ]);
     let table = Block::Table(view.t("Jobs", "Tác vụ"), heads, items(&jobs["items"]).iter().map(job).collect());
-    Ok((view.t("Repair and jobs", "Sửa chữa và tác vụ").into(), vec![facts, table]))
+    Ok((view.t("Repair and jobs", "Sửa chữa và tác vụ").into(), vec![repair(view, &status), table]))
 }
 
 /// Capacity and its forecast.
@@ -315,7 +263,7 @@ pub async fn capacity(view: &View) -> Content {
         (Value::Null, _) => view.t("it does not grow", "dữ liệu không tăng").into(),
         (days, _) => format!("{days} {}", view.t("days", "ngày")),
     };
-    let mut blocks = vec![Block::Facts(vec![
+    let facts = Block::Facts(vec![
         (view.t("Used", "Đã dùng"), Cell::bytes(&found["used_bytes"])),
         (view.t("Usable capacity", "Dung lượng khả dụng"), Cell::bytes(&found["usable_bytes"])),
         (
@@ -324,22 +272,11 @@ pub async fn capacity(view: &View) -> Content {
         ),
         (view.t("Growth a day", "Mức tăng mỗi ngày"), Cell::bytes(&found["daily_growth_bytes"])),
         (view.t("Full in", "Sẽ đầy sau"), Cell::Text(full)),
-    ])];
-    if let samples @ [first, .., last] = items(&found["samples"]) {
-        let seconds = |sample: &Value| plinth_remote::parse_date(word(&sample["at"])).unwrap_or(0) as f64;
-        let (span, top) =
-            ((seconds(last) - seconds(first)).max(1.0), found["usable_bytes"].as_f64().unwrap_or(0.0).max(1.0));
-        let point = |it: &Value| {
-            let height = (it["used_bytes"].as_f64().unwrap_or(0.0) / top).min(1.0);
-            format!("{:.1},{:.1} ", (seconds(it) - seconds(first)) / span * 600.0, 199.0 - height * 198.0)
-        };
-        let what = view.t("Used capacity, from empty to full:", "Dung lượng đã dùng, từ trống đến đầy:");
-        blocks.push(Block::Graph(
-            samples.iter().map(point).collect(),
-            format!("{what} {} – {}", word(&first["at"]), word(&last["at"])),
-        ));
-    }
-    Ok((view.t("Capacity", "Dung lượng").into(), blocks))
+    ]);
+    Ok((
+        view.t("Capacity", "Dung lượng").into(),
+        vec![facts, Block::Graphs(vec![graphs::capacity(view, &found, None)])],
+    ))
 }
 
 /// The plans that were made, and the form for a new one.
@@ -421,7 +358,10 @@ pub async fn plan(view: &View) -> Content {
 /// The cluster's warnings and Alertmanager's alerts. Each is shown although the other does not answer.
 pub async fn alerts(view: &View) -> Content {
     let (status, alerts) = tokio::join!(view.ask("status", &[]), view.ask("alerts", &[]));
-    let mut blocks = status.map_or_else(|refusal| vec![view.problem(&refusal)], |status| reasons(view, &status));
+    let mut blocks = match status {
+        Ok(status) => reasons(view, &status).into_iter().chain(changes_before(view, &status)).collect(),
+        Err(refusal) => vec![view.problem(&refusal)],
+    };
     let alert = |it: &Value| {
         let [name, summary, state] = ["name", "summary", "state"].map(|field| Cell::english(&it[field]));
         vec![Cell::state(&it["severity"]), code_link(&it["code"]), name, summary, state, Cell::of(&it["since"])]

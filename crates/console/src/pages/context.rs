@@ -25,6 +25,8 @@ pub struct View {
     pub language: Language,
     /// The person's role; none before signing in.
     pub role: Option<Role>,
+    /// Whether the person lets the overview refresh itself.
+    pub refreshes: bool,
     /// The page's path.
     pub path: String,
     /// The parameters of its path and its query.
@@ -44,7 +46,7 @@ pub fn word(value: &Value) -> &str {
 impl View {
     /// Begins a page.
     pub fn new(console: Arc<Console>, caller: Caller, language: Language, path: String, given: Parameters) -> View {
-        View { console, caller, language, role: None, path, given }
+        View { console, caller, language, role: None, refreshes: false, path, given }
     }
 
     /// Chooses a text.
