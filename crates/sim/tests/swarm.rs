@@ -54,6 +54,15 @@ fn a_split_while_the_only_voters_clock_is_ahead_keeps_the_retention_of_deleted_d
     }
 }
 
+/// In this run a call is inside a replica at the moment that a move closes it.
+#[test]
+fn a_replica_that_is_dropped_during_a_call_logs_no_error() {
+    let mut plan = Plan::draw(293);
+    plan.add_moves();
+    plan.add_splits();
+    assert_eq!(plan.run(Trace::default()).broken, [""; 0]);
+}
+
 /// Runs the program; returns its exit code and all that it printed.
 fn program(arguments: &str) -> (Option<i32>, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_plinth-sim")).args(arguments.split(' ')).output().unwrap();

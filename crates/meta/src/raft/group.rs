@@ -3,6 +3,7 @@
 
 mod members;
 
+use super::ending::Ending;
 use super::fetch::{Giver, Taker};
 use super::log_store::LogStore;
 use super::machine::{Shard, ShardMachine, SnapshotFolder};
@@ -35,6 +36,7 @@ use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -80,6 +82,7 @@ pub(crate) struct RaftGroup {
     folder: PathBuf,
     receiver: Arc<Receiver>,
     giver: Arc<Giver>,
+    ending: Ending,
 }
 
 /// What a replica answers to a peer's call.
@@ -122,9 +125,10 @@ impl RaftGroup {
         };
         let started: Result<Raft, Fatal<Config>> = Runtime::scope(wires.seed ^ group.0, starting).await;
         let raft = started.map_err(|fatal| MetaError::Stopped(format!("{group}: {fatal}")))?;
-        let receiver = Arc::new(Receiver::new(group, raft.clone(), wires.env.clone(), folder.clone()));
+        let ending = Ending::default();
+        let receiver = Arc::new(Receiver::new(group, raft.clone(), ending.clone(), wires.env.clone(), folder.clone()));
         let giver = Arc::new(Giver::new(shard.clone()));
-        Ok(RaftGroup { group, node, raft, shard, log, wires, folder, receiver, giver })
+        Ok(RaftGroup { group, node, raft, shard, log, wires, folder, receiver, giver, ending })
     }
 
     /// Founds the group with these voters, where it has not been founded. Every founding voter may call it.
@@ -318,6 +322,10 @@ impl RaftGroup {
 
     /// Changes the membership; only on the leader.
     pub(crate) async fn change(&self, change: Change) -> Result<(), Failure> {
+        self.ending.guard(pin!(self.change_members(change))).await?
+    }
+
+    async fn change_members(&self, change: Change) -> Result<(), Failure> {
         let changed = match change {
             Change::AddLearner(learner) => {
                 let node = learner.node;
@@ -422,6 +430,7 @@ impl RaftGroup {
 
     /// Stops the replica as it is: what its database has not flushed, the log has.
     pub(crate) async fn end(&self) {
+        self.ending.begin();
         // An error says that the core task has panicked, which the panic hook has reported.
         let _ = self.raft.shutdown().await;
     }
@@ -482,7 +491,7 @@ impl RaftGroup {
             entries,
             leader_commit: words.committed.map(to_raft),
         };
-        let reply = match self.raft.append_entries(request).await.map_err(fatal_of)? {
+        let reply = match self.ending.guard(pin!(self.raft.append_entries(request))).await?.map_err(fatal_of)? {
             AppendEntriesResponse::Success => AppendReply::Success,
             AppendEntriesResponse::Conflict => AppendReply::Conflict,
             AppendEntriesResponse::HigherVote(vote) => AppendReply::HigherVote(from_raft_vote(&vote)),
@@ -499,8 +508,8 @@ impl RaftGroup {
         let mut request = VoteRequest::new(to_raft_vote(&words.vote), words.last.map(to_raft));
         request.leadership_transfer = words.transfer;
         let response = match call {
-            RaftCall::PreVote => self.raft.pre_vote(request).await,
-            _ => self.raft.vote(request).await,
+            RaftCall::PreVote => self.ending.guard(pin!(self.raft.pre_vote(request))).await?,
+            _ => self.ending.guard(pin!(self.raft.vote(request))).await?,
         }
         .map_err(fatal_of)?;
         let reply = BallotReply {
@@ -514,7 +523,8 @@ impl RaftGroup {
     async fn handle_transfer(&self, words: TransferWords) -> Result<Bytes, Failure> {
         check_term(words.from.term)?;
         let request = TransferLeaderRequest::new(to_raft_vote(&words.from), words.to.0, words.last.map(to_raft));
-        let reply = match self.raft.handle_transfer_leader(request).await.map_err(|fatal| stopped(&fatal))? {
+        let taken = self.ending.guard(pin!(self.raft.handle_transfer_leader(request))).await?;
+        let reply = match taken.map_err(|fatal| stopped(&fatal))? {
             Ok(()) => TransferReply::Accepted,
             Err(TransferLeaderError::VoteChanged { expected, actual }) => TransferReply::VoteChanged(VotePair {
                 expected: from_raft_vote(&expected),

@@ -7,6 +7,7 @@
 
 pub(crate) mod applier;
 pub(crate) mod child;
+mod ending;
 pub(crate) mod fetch;
 pub(crate) mod group;
 pub(crate) mod log_store;

@@ -3,6 +3,7 @@
 //! Any call may arrive twice, because the leader repeats unanswered calls. A second call to end a transfer waits for
 //! the installation that the first one began, and gets the same answer.
 
+use super::ending::Ending;
 use super::machine::{RaftSnapshot, ShardMachine, SnapshotFolder};
 use super::message::{SnapshotBegin, SnapshotChunk, SnapshotEnd, check_term, nothing};
 use super::network::overrules;
@@ -34,6 +35,7 @@ enum Transfer {
 pub(super) struct Receiver {
     group: GroupId,
     raft: Raft<Config, ShardMachine>,
+    ending: Ending,
     env: Env,
     /// The folder of the group's databases.
     folder: PathBuf,
@@ -41,8 +43,14 @@ pub(super) struct Receiver {
 }
 
 impl Receiver {
-    pub(super) fn new(group: GroupId, raft: Raft<Config, ShardMachine>, env: Env, folder: PathBuf) -> Self {
-        Receiver { group, raft, env, folder, transfer: Mutex::default() }
+    pub(super) fn new(
+        group: GroupId,
+        raft: Raft<Config, ShardMachine>,
+        ending: Ending,
+        env: Env,
+        folder: PathBuf,
+    ) -> Self {
+        Receiver { group, raft, ending, env, folder, transfer: Mutex::default() }
     }
 
     /// Begins a transfer, where the sender still leads by this replica's `standing` vote; one that broke off goes.
@@ -99,14 +107,15 @@ impl Receiver {
 
     /// Begins to install a snapshot in a task of its own: it goes on where the caller no longer waits.
     fn install(&self, incoming: Incoming, end: SnapshotEnd) -> Installation {
-        let (group, raft, env) = (self.group, self.raft.clone(), self.env.clone());
+        let (group, raft, ending, env) = (self.group, self.raft.clone(), self.ending.clone(), self.env.clone());
         let installing = tokio::spawn(async move {
             let files = end.files;
             let folder = env.blocking(move || incoming.finish(&files)).await?;
             let meta = end.snapshot.to_raft()?;
             tracing::info!(%group, last = ?end.snapshot.last, "snapshot received");
             let snapshot = RaftSnapshot { meta, snapshot: SnapshotFolder::Files(folder) };
-            let response = raft.install_full_snapshot(to_raft_vote(&end.vote), snapshot).await;
+            let response =
+                ending.guard(Box::pin(raft.install_full_snapshot(to_raft_vote(&end.vote), snapshot))).await?;
             Ok(from_raft_vote(&response.map_err(|fatal| stopped(&fatal))?.vote))
         });
         let installed = async move {

@@ -53,7 +53,7 @@ impl RaftGroup {
             None if status.learners.is_empty() => return Ok(true),
             None => ChangeMembers::RemoveNodes(ids(&status.learners)),
         };
-        let changed = self.raft.change_membership(change, true).await;
+        let changed = self.ending.guard(std::pin::pin!(self.raft.change_membership(change, true))).await?;
         changed.map(|_| false).map_err(|error| Failure::new(FailureKind::Unavailable, error.to_string()))
     }
 }
