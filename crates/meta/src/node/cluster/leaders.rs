@@ -31,6 +31,8 @@ struct Balancer {
     steady_for: Duration,
     /// From when each voter that is in step may be handed a shard.
     ready_at: BTreeMap<NodeId, Instant>,
+    /// Since when this voter has led each of its shards.
+    led_since: BTreeMap<GroupId, Instant>,
     /// Until when shards and voters are left alone.
     resting_shards: BTreeMap<GroupId, Instant>,
     resting_voters: BTreeMap<NodeId, Instant>,
@@ -39,8 +41,8 @@ struct Balancer {
 
 impl Balancer {
     fn new(own: NodeId, steady_for: Duration) -> Self {
-        let (ready_at, resting_shards, resting_voters) = Default::default();
-        Balancer { own, steady_for, ready_at, resting_shards, resting_voters, last: None }
+        let (ready_at, led_since, resting_shards, resting_voters) = Default::default();
+        Balancer { own, steady_for, ready_at, led_since, resting_shards, resting_voters, last: None }
     }
 
     /// Takes this voter's view of the shards, and says which voters are heard and have room. Returns a shard to hand over,
@@ -61,6 +63,8 @@ impl Balancer {
         self.resting_voters.retain(|_, until| *until > now);
         let led_by = |node| shards.iter().filter(move |shard| shard.leader == Some(node));
         let own = self.own;
+        let since = |group| self.led_since.get(&group).copied().unwrap_or(now);
+        self.led_since = led_by(own).map(|shard| (shard.group, since(shard.group))).collect();
         let followers = led_by(own).flat_map(|shard| shard.voters.iter().filter(|node| is_in_step(shard, **node)));
         let fit: BTreeSet<NodeId> = followers.copied().filter(|node| *node != own && is_fit(*node)).collect();
         self.ready_at.retain(|node, _| fit.contains(node));
@@ -75,8 +79,10 @@ impl Balancer {
         if !is_uneven || shards.iter().any(|shard| shard.leader.is_none()) {
             return None;
         }
-        let shard =
-            led_by(own).find(|shard| is_in_step(shard, to) && !self.resting_shards.contains_key(&shard.group))?;
+        // A shard that has just come stays: its giver must see it here, or takes the handover for a failure.
+        let has_stayed = |group| self.led_since[&group] + self.steady_for / 2 <= now;
+        let may_go = |group| has_stayed(group) && !self.resting_shards.contains_key(&group);
+        let shard = led_by(own).find(|shard| is_in_step(shard, to) && may_go(shard.group))?;
         self.resting_shards.insert(shard.group, now + REST);
         self.last = Some((shard.group, to));
         self.last
@@ -165,6 +171,27 @@ mod tests {
             let (most, fewest) = (leads.iter().max().unwrap(), leads.iter().min().unwrap());
             assert!(most - fewest <= 1.max(most / 5), "{counts:?} became {leads:?}");
             assert!(moves[0] >= STEADY && moves[moves.len() - 1] < Duration::from_secs(200), "{counts:?}: {moves:?}");
+        }
+    }
+
+    /// Voters look at different moments, so one may get a shard and look before its giver does again.
+    #[test]
+    fn leaders_even_out_in_whatever_order_the_voters_look() {
+        let orders = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
+        for (first, order, late) in (0..=6)
+            .flat_map(|first| orders.into_iter().flat_map(move |order| (0..4).map(move |late| (first, order, late))))
+        {
+            let (start, mut shards) = (Instant::now(), shards([first, 6 - first, 0]));
+            shards.reverse();
+            let mut balancers = VOTERS.map(|node| Balancer::new(node, STEADY));
+            for (look, voter) in (0..30).flat_map(|look| order.map(|voter| (look, voter))) {
+                let is_fit = |node| node != VOTERS[2] || look >= late;
+                if let Some((group, to)) = balancers[voter].handle_look(start + LOOK_EVERY * look, &shards, is_fit) {
+                    shards.iter_mut().find(|shard| shard.group == group).unwrap().leader = Some(to);
+                }
+            }
+            let leads = VOTERS.map(|node| shards.iter().filter(|shard| shard.leader == Some(node)).count());
+            assert_eq!(leads, [2, 2, 2], "the first led {first}, order {order:?}, the third came {late} looks late");
         }
     }
 
