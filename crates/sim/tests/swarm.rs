@@ -54,13 +54,25 @@ fn a_split_while_the_only_voters_clock_is_ahead_keeps_the_retention_of_deleted_d
     }
 }
 
-/// In this run a call is inside a replica at the moment that a move closes it.
-#[test]
-fn a_replica_that_is_dropped_during_a_call_logs_no_error() {
-    let mut plan = Plan::draw(293);
+fn broken_under_moves_and_splits(seed: u64) -> Vec<String> {
+    let mut plan = Plan::draw(seed);
     plan.add_moves();
     plan.add_splits();
-    assert_eq!(plan.run(Trace::default()).broken, [""; 0]);
+    plan.run(Trace::default()).broken
+}
+
+/// In these runs a call is inside a replica at the moment that a move closes it.
+#[test]
+fn a_replica_that_is_dropped_during_a_call_logs_no_error() {
+    for seed in [293, 406] {
+        assert_eq!(broken_under_moves_and_splits(seed), [""; 0], "{seed}");
+    }
+}
+
+/// In this run a voter's disk fails the write of a vote.
+#[test]
+fn a_replica_names_no_leader_for_which_its_vote_is_not_durable() {
+    assert_eq!(broken_under_moves_and_splits(432), [""; 0]);
 }
 
 /// Runs the program; returns its exit code and all that it printed.

@@ -135,7 +135,8 @@ impl RaftGroup {
     pub(crate) async fn initialize(&self, voters: &BTreeMap<NodeId, String>) -> Result<(), MetaError> {
         let members: BTreeMap<u64, BasicNode> =
             voters.iter().map(|(node, address)| (node.0, BasicNode::new(address))).collect();
-        match self.raft.initialize(members).await {
+        let founded = self.ending.guard(pin!(self.raft.initialize(members))).await;
+        match founded.map_err(|failure| MetaError::Stopped(failure.to_string()))? {
             // An error of the interface means: the log is not empty, so the group has been founded.
             Ok(()) | Err(RaftError::APIError(openraft::errors::InitializeError::NotAllowed(_))) => Ok(()),
             Err(RaftError::APIError(error)) => Err(MetaError::Invalid(error.to_string())),
@@ -175,11 +176,15 @@ impl RaftGroup {
             }
         });
         // Where openraft has stopped it drops the responder, and the guard answers.
-        let _ = self.raft.client_write_ff(Batch(batch), Some(responder)).await;
+        let _ = self.ending.guard(pin!(self.raft.client_write_ff(Batch(batch), Some(responder)))).await;
     }
 
     /// Confirms that this node leads and has applied everything committed before the call.
     pub(crate) async fn read_index(&self) -> Result<(), Failure> {
+        self.ending.guard(pin!(self.confirm_lead())).await?
+    }
+
+    async fn confirm_lead(&self) -> Result<(), Failure> {
         let linearizer = match self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
             Ok(linearizer) => linearizer,
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
@@ -239,9 +244,12 @@ impl RaftGroup {
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         let matched = metrics.replication.iter().flatten();
+        // Openraft names a leader before the vote for it is durable. If that write fails, the replica never followed it.
+        let durable = from_raft_vote(&metrics.vote);
+        let is_followed = |leader: &NodeId| (durable.term, durable.node) == (metrics.current_term, *leader);
         RaftGroupStatus {
             group: self.group,
-            leader: metrics.current_leader.map(NodeId),
+            leader: metrics.current_leader.map(NodeId).filter(is_followed),
             term: metrics.current_term,
             last_log: metrics.last_log_index.unwrap_or(0),
             applied: metrics.last_applied.as_ref().map_or(0, |id| id.index),
@@ -263,13 +271,13 @@ impl RaftGroup {
         let due = due && self.may_flush(bytes);
         if due {
             // An error means that the replica has stopped, which its metrics tell.
-            let _ = self.raft.trigger().snapshot().await;
+            let _ = self.ending.guard(pin!(self.raft.trigger().snapshot())).await;
         }
         if let Err(failure) = self.giver.drop_offer(None).await {
             tracing::debug!(group = %self.group, %failure, "an unused checkpoint goes later");
         }
         if let Some(upto) = self.purge_upto(&limits) {
-            let _ = self.raft.trigger().purge_log(upto).await;
+            let _ = self.ending.guard(pin!(self.raft.trigger().purge_log(upto))).await;
         }
         due
     }
@@ -278,10 +286,10 @@ impl RaftGroup {
     pub(crate) async fn shorten_log(&self) {
         // An error means that the replica has stopped, which its metrics tell.
         if self.may_flush(self.shard.unflushed_bytes.load(Ordering::Relaxed)) {
-            let _ = self.raft.trigger().snapshot().await;
+            let _ = self.ending.guard(pin!(self.raft.trigger().snapshot())).await;
         }
         if let Some(flushed) = self.shard.flushed().filter(|_| !self.shard.is_log_held()) {
-            let _ = self.raft.trigger().purge_log(flushed.index).await;
+            let _ = self.ending.guard(pin!(self.raft.trigger().purge_log(flushed.index))).await;
         }
     }
 
@@ -385,11 +393,11 @@ impl RaftGroup {
     /// Calls for votes now, instead of after a time without a leader.
     pub(crate) async fn stand_for_election(&self) {
         // An error means that the replica has stopped, which its metrics tell.
-        let _ = self.raft.trigger().elect(true).await;
+        let _ = self.ending.guard(pin!(self.raft.trigger().elect(true))).await;
     }
 
     async fn transfer(&self, node: NodeId) -> Result<(), Failure> {
-        self.raft.trigger().transfer_leader(node.0).await.map_err(|fatal| stopped(&fatal))
+        self.ending.guard(pin!(self.raft.trigger().transfer_leader(node.0))).await?.map_err(|fatal| stopped(&fatal))
     }
 
     /// Gives leadership to the voter whose log is longest, where this node leads and there is another.
