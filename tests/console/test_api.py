@@ -196,6 +196,45 @@ class TestApi:
             assert secret not in log
         assert not re.search(rf'"{code}\\?"', log)
 
+    def manage_an_account(self, api, account):
+        own = {"account": account}
+        document = json.dumps({"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}]})
+        for name in ("create_user", "disable_user", "enable_user"):
+            api(name, name="user", **own)
+        api("create_group", name="group", **own)
+        arn = api("create_policy", name="policy", document=document, **own)["arn"]
+        api("update_policy", name="policy", document=document, confirm="policy", **own)
+        assert api("policy", name=arn, **own)["version"] == 2
+        for name in ("add_member", "remove_member"):
+            api(name, name="group", user="user", **own)
+        for kind in ("user", "group"):
+            assert api(f"attach_to_{kind}", name="policy", **{kind: kind}, **own)["policies"] == [arn]
+            assert api(f"detach_from_{kind}", name="policy", **{kind: kind}, **own)["policies"] == []
+        for kind, plural in [("user", "users"), ("group", "groups"), ("policy", "policies")]:
+            assert api(plural, **own)["items"][0]["name"] == kind
+            api(f"delete_{kind}", name=kind, confirm=kind, **own)
+        api("set_quota", bytes="1GiB", requests_per_second="5", **own)
+        assert api("quotas")["items"][0]["bytes_max"] == api("quota", **own)["bytes_max"] == 1 << 30
+        api("suspend_account", name=account, confirm=account)
+        api("resume_account", name=account)
+        api("delete_account", name=account, confirm=account)
+        api("proposals")
+
+    def manage_a_bucket(self, api, cluster):
+        own = {"bucket": "managed"}
+        api("use_key", access_key=cluster.access_key, secret_key=cluster.secret_key)
+        api("create_bucket", **own)
+        assert [it["name"] for it in api("own_buckets", contains="manag")["items"]] == ["managed"]
+        api("set_versioning", status="Enabled", **own)
+        api("set_bucket_policy", document="", confirm="managed", **own)
+        api("add_rule", rule="old", noncurrent_days="5", confirm="managed", **own)
+        assert [it["rule"] for it in api("bucket_settings", **own)["lifecycle"]] == ["old"]
+        api("remove_rule", rule="old", **own)
+        api("delete_object", key="a b", confirm="managed", **own)
+        [marker] = api("versions", **own)["items"]
+        api("delete_object", key=marker["key"], version=marker["version"], confirm="managed", **own)
+        api("delete_bucket", confirm="managed", **own)
+
     def test_every_operation_answers_as_described(self, cluster, console):
         api, user = Described(console.start(s3=console.s3_settings())), console.add("mai", "--role", "administrator")
         api("sign_in", name="mai", password=user.password, code=user.code())
@@ -223,8 +262,8 @@ class TestApi:
         api("disable_key", id=key)
         api("enable_key", id=key)
         api("revoke_key", id=key, confirm=key)
-        api("suspend_account", name="described", confirm="described")
-        api("resume_account", name="described")
+        self.manage_an_account(api, "described")
+        self.manage_a_bucket(api, cluster)
 
         plan = api("make_plan", drain="s5", rebalance=False)["plan"]
         api("plan", plan=plan)

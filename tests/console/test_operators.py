@@ -52,7 +52,7 @@ def test_an_idle_console_follows_the_replacement_of_the_ca(cluster, console, tmp
     done(client.post("/accounts/lake", json={}))
 
 
-def test_each_person_acts_with_an_own_role_and_signs_in_for_a_certificate(cluster, console):
+def test_each_person_acts_with_an_own_role_and_signs_in_for_a_certificate(cluster, console, tab):
     cluster.command("access", "add", "console", "--role", "console", "--dir", console.folder / "profile")
     add(cluster, "mai", "account-administrator", "--with-login")
     people = enforce_roles(cluster, kim="auditor")
@@ -103,3 +103,11 @@ def test_each_person_acts_with_an_own_role_and_signs_in_for_a_certificate(cluste
     second = cluster.folder / "second"
     approved(people["an"], people["binh"], "access", "add", "console-2", "--role", "console", "--dir", second / "profile")
     cluster.command("console", "init", "--dir", second, "--url", console.url)
+
+    people["an"].command("session-key", "rotate", "--because", "<b>it is old", wanted=4)
+    tab.enter("technical", "binh")
+    tab.go("/approvals")
+    tab.look("approvals")
+    people["binh"].command(*tab.row("<b>it is old").locator("code").inner_text().split()[1:])
+    tab.go("/approvals")
+    assert "APPROVED" in tab.row("<b>it is old").inner_text()

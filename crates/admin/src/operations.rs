@@ -295,6 +295,7 @@ operations! { operator, it:
 
         CreatePolicy => Policy, identities::create_policy(operator, it);
         UpdatePolicy => Policy, identities::update_policy(operator, it);
+        WritePolicy => Policy, identities::write_policy(operator, it);
         AttachPolicy => PolicyHolder, identities::attach(operator, it);
         DetachPolicy => PolicyHolder, identities::detach(operator, it);
         SimulatePolicy => Simulation, simulation::run(operator, it);

@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 #[derive(Serialize, JsonSchema)]
 pub struct Session {
     pub name: String,
-    #[schemars(extend("enum" = ["technical", "operator", "administrator"]))]
+    #[schemars(extend("enum" = ["technical", "operator", "administrator", "agency"]))]
     pub role: Role,
-    #[schemars(extend("enum" = ["code", "password", null]))]
+    #[schemars(extend("enum" = ["code", "password", "key", null]))]
     pub needs: Option<&'static str>,
     pub token: Option<String>,
     pub idle_seconds: u64,
@@ -99,7 +99,65 @@ pub struct Presigned {
     pub expires: Time,
 }
 
+/// The admin API: the buckets of the account of the access key in use.
+#[derive(Serialize, JsonSchema)]
+pub struct OwnBucketList {
+    pub account: String,
+    pub items: Vec<OwnBucket>,
+}
+
+/// A bucket of that account.
+#[derive(Serialize, JsonSchema)]
+pub struct OwnBucket {
+    pub name: String,
+    pub created: Option<String>,
+}
+
+/// The admin API: a bucket that the gateway has changed, or in which it has deleted an object.
+#[derive(Serialize, JsonSchema)]
+pub struct BucketChange {
+    pub bucket: String,
+}
+
+/// The admin API: the settings of a bucket. `denied` names those that the access key may not read.
+#[derive(Serialize, JsonSchema)]
+pub struct BucketSettings {
+    pub bucket: String,
+    pub versioning: Option<String>,
+    pub policy: Option<String>,
+    pub lifecycle: Vec<LifecycleRule>,
+    pub denied: Vec<String>,
+}
+
+/// A rule of a bucket's lifecycle.
+#[derive(Serialize, JsonSchema)]
+pub struct LifecycleRule {
+    pub rule: String,
+    pub enabled: bool,
+    pub summary: String,
+}
+
+/// The admin API: one page of versions. Those of a key are sorted from the newest.
+#[derive(Serialize, JsonSchema)]
+pub struct VersionList {
+    pub items: Vec<VersionItem>,
+    pub next_key: Option<String>,
+    pub next_version: Option<String>,
+}
+
+/// A version of an object, or a delete marker.
+#[derive(Serialize, JsonSchema)]
+pub struct VersionItem {
+    pub key: String,
+    pub version: String,
+    pub latest: bool,
+    pub delete_marker: bool,
+    pub bytes: Option<u64>,
+    pub modified: Option<String>,
+}
+
 plinth_admin::kinds!(Session, AlertList, Capacity, TrafficHistory, ObjectList, Presigned);
+plinth_admin::kinds!(OwnBucketList, BucketChange, BucketSettings, VersionList);
 
 /// Adds the schemas of these answers.
 pub fn describe(schemas: &mut plinth_admin::schema::Schemas) {
@@ -110,4 +168,8 @@ pub fn describe(schemas: &mut plinth_admin::schema::Schemas) {
     TrafficHistory::describe(schemas);
     ObjectList::describe(schemas);
     Presigned::describe(schemas);
+    OwnBucketList::describe(schemas);
+    BucketChange::describe(schemas);
+    BucketSettings::describe(schemas);
+    VersionList::describe(schemas);
 }

@@ -3,7 +3,8 @@
 
 use crate::answers::{self, Alert, AlertList};
 use crate::console::{Caller, Console, lock};
-use crate::operations::{Given, Operation, Parameters, Work};
+use crate::objects::Expiry;
+use crate::operations::{DOCUMENT, Given, Operation, Parameters, S3Work, Work};
 use crate::refusal::Refusal;
 use crate::sessions::{LIFE_MS, PROOF_MS_MAX, Session, Stage};
 use crate::settings::Role;
@@ -50,7 +51,7 @@ impl Console {
                 }
             };
 
-            let total = matches!(operation.work, Work::List(..)).then(|| cut(&mut value, given)).transpose()?;
+            let total = operation.is_list().then(|| cut(&mut value, given)).transpose()?;
             Ok(Answer { value, total })
         };
         let answer: Result<Answer, Refusal> = work.await;
@@ -76,7 +77,7 @@ impl Console {
 
     /// Returns whether the cluster's roles decide on an operation instead of the console's, which have no auditor.
     pub(crate) fn leaves_to_cluster(&self, id: &str) -> bool {
-        id == "audit" && self.world.commands.has_roles()
+        ["audit", "proposals"].contains(&id) && self.world.commands.has_roles()
     }
 
     fn authorise(&self, session: &Session, operation: &Operation, given: &Parameters) -> Result<(), Refusal> {
@@ -86,9 +87,9 @@ impl Console {
             (Stage::NeedsCode, _) => return Err(Refusal::denied("give your one-time code first")),
             (Stage::NeedsPassword, _) => return Err(Refusal::denied("choose a new password first")),
         }
-        if let Some(needed) =
-            operation.role.filter(|needed| session.role < *needed && !self.leaves_to_cluster(operation.id))
-        {
+        let is_staff = session.role != Role::Agency;
+        let is_admitted = operation.admits(session.role) || is_staff && self.leaves_to_cluster(operation.id);
+        if let Some(needed) = operation.role.filter(|_| !is_admitted) {
             return Err(Refusal::denied(format!("this needs the role {}", needed.name())));
         }
         match operation.confirmed().map(|name| text(given, name)) {
@@ -109,9 +110,7 @@ impl Console {
         operation: &Operation,
         given: &Parameters,
     ) -> Result<Value, Refusal> {
-        let objects =
-            || self.objects.as_ref().ok_or_else(|| Refusal::not_found("the console's settings have no section s3"));
-        let [bucket, prefix, code] = ["bucket", "prefix", "code"].map(|name| text(given, name));
+        let code = text(given, "code");
         match operation.work {
             Work::Command(words, build) | Work::List(words, build) => {
                 let request = build(&Given(given))?;
@@ -140,12 +139,44 @@ impl Console {
             Work::Capacity => self.sample_capacity().await,
             Work::Traffic => Ok(document(lock(&self.traffic).answer(self.now_ms()))),
             Work::Alerts => self.alerts().await.map(document),
-            Work::ListObjects => objects()?.list(bucket, prefix, text(given, "after")).await.map(document),
-            Work::SignLink => {
-                objects()?.link(bucket, text(given, "key"), text(given, "method"), self.now_ms()).map(document)
+            Work::UseKey => {
+                let key = ["access_key", "secret_key"].map(|name| text(given, name));
+                self.use_key(caller, session, key).await.map(describe)
             }
-            Work::SignForm => {
-                objects()?.form(bucket, prefix, &format!("{}/uploaded", self.settings.url), self.now_ms()).map(document)
+            Work::S3(work) => self.ask_gateway(&session, work, given).await,
+        }
+    }
+
+    async fn ask_gateway(&self, session: &Session, work: S3Work, given: &Parameters) -> Result<Value, Refusal> {
+        let objects = match (&session.key, session.role) {
+            (Some(own), _) => own,
+            // The console's key has rights that are not the agency's.
+            (None, Role::Agency) => return Err(Refusal::denied("give your access key first")),
+            (None, _) => self.gateway()?,
+        };
+        let get = |name| text(given, name);
+        let [bucket, prefix, key, version, rule] = ["bucket", "prefix", "key", "version", "rule"].map(get);
+        match work {
+            S3Work::ListBuckets => objects.buckets().await.map(document),
+            S3Work::CreateBucket => objects.create_bucket(bucket).await.map(document),
+            S3Work::DeleteBucket => objects.delete_bucket(bucket).await.map(document),
+            S3Work::ShowSettings => objects.settings(bucket).await.map(document),
+            S3Work::SetVersioning => objects.set_versioning(bucket, get("status")).await.map(document),
+            S3Work::SetPolicy => objects.set_policy(bucket, get(DOCUMENT)).await.map(document),
+            S3Work::AddRule => {
+                let days = |name| Given(given).read_optional(name, str::parse);
+                let expiry = Expiry { rule, prefix, days: days("days")?, noncurrent_days: days("noncurrent_days")? };
+                objects.add_rule(bucket, &expiry).await.map(document)
+            }
+            S3Work::RemoveRule => objects.remove_rule(bucket, rule).await.map(document),
+            S3Work::ListObjects => objects.list(bucket, prefix, get("after")).await.map(document),
+            S3Work::ListVersions => {
+                objects.versions(bucket, prefix, ["after_key", "after_version"].map(get)).await.map(document)
+            }
+            S3Work::DeleteObject => objects.delete(bucket, key, version).await.map(document),
+            S3Work::SignLink => objects.link(bucket, [key, version], get("method"), self.now_ms()).map(document),
+            S3Work::SignForm => {
+                objects.form(bucket, prefix, &format!("{}/uploaded", self.settings.url), self.now_ms()).map(document)
             }
         }
     }
@@ -183,6 +214,7 @@ fn describe((token, session): (String, Session)) -> Value {
     let needs = match session.stage {
         Stage::NeedsCode => Some("code"),
         Stage::NeedsPassword => Some("password"),
+        Stage::Complete if session.role == Role::Agency && session.key.is_none() => Some("key"),
         Stage::Complete => None,
     };
     document(answers::Session {

@@ -119,6 +119,11 @@ impl Console {
         })
     }
 
+    /// Returns the gateway under the console's own access key.
+    pub(crate) fn gateway(&self) -> Result<&Objects, Refusal> {
+        self.objects.as_ref().ok_or_else(|| Refusal::not_found("the console's settings have no section s3"))
+    }
+
     pub(crate) fn now_ms(&self) -> u64 {
         (self.world.clock)()
     }

@@ -1,5 +1,10 @@
-//! The console's object browser: lists objects and presigns links to them, under the console's S3 access key. Object
-//! data never passes through the console.
+//! The console's object browser: lists objects and presigns links to them, under one S3 access key: the console's, or a
+//! person's own. Object data never passes through the console.
+
+mod buckets;
+mod versions;
+
+pub use buckets::Expiry;
 
 use crate::answers::{ObjectItem, ObjectList, Presigned};
 use crate::env::{World, time_text};
@@ -7,7 +12,8 @@ use crate::refusal::Refusal;
 use crate::settings::{self, origin_of};
 use data_encoding::BASE64;
 use plinth_admin::answer::Time;
-use plinth_remote::{Method, Remote, Request, decode, encode};
+use plinth_remote::xml::Element;
+use plinth_remote::{Method, Remote, RemoteError, Request, decode, encode};
 use plinth_sigv4::{CanonicalRequest, Signer, UNSIGNED_PAYLOAD, canonical_query};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -32,6 +38,21 @@ fn check_bucket(bucket: &str) -> Result<(), Refusal> {
     if is_name { Ok(()) } else { Err(Refusal::invalid("that is no name of a bucket")) }
 }
 
+fn refusal_of(error: RemoteError) -> Refusal {
+    match error.status() {
+        Some(400) => Refusal::invalid(error),
+        Some(403) => Refusal::denied(format!("the gateway refuses this to the access key: {error}")),
+        Some(404) => Refusal::not_found(error),
+        Some(409) => Refusal::conflict(error),
+        _ => Refusal::unavailable(error),
+    }
+}
+
+/// Adds the parameters that have a value.
+fn with_given(request: Request, given: &[(&str, &str)]) -> Request {
+    given.iter().filter(|(_, value)| !value.is_empty()).fold(request, |it, (name, value)| it.query(name, value))
+}
+
 impl Objects {
     /// Reads the files of the settings. The gateway is not asked yet.
     pub fn open(s3: &settings::S3, secret: &str, ca_pem: Option<String>, world: &World) -> Result<Objects, String> {
@@ -42,22 +63,29 @@ impl Objects {
         Ok(Objects { origin, settings, remote })
     }
 
+    /// Returns the same gateway under another key. It is not asked yet.
+    pub fn with_key(&self, id: &str, secret: &str, world: &World) -> Result<Objects, Refusal> {
+        let (id, secret) = (id.trim(), secret.trim());
+        if id.is_empty() || secret.is_empty() || !id.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(Refusal::invalid("give an access key and its secret"));
+        }
+        let credentials = plinth_remote::Settings::new(&self.origin, id, secret).credentials;
+        let settings = plinth_remote::Settings { credentials, ..self.settings.clone() };
+        let remote = Remote::open(&settings, world.clock.clone()).map_err(Refusal::invalid)?;
+        Ok(Objects { origin: self.origin.clone(), settings, remote })
+    }
+
+    async fn document(&self, request: Request, root: &str) -> Result<Element, Refusal> {
+        self.remote.call_once(request).await.and_then(|answer| answer.document(root)).map_err(refusal_of)
+    }
+
     /// Lists one page of a folder.
     pub async fn list(&self, bucket: &str, prefix: &str, after: &str) -> Result<ObjectList, Refusal> {
         check_bucket(bucket)?;
         let fixed = [("list-type", "2"), ("delimiter", "/"), ("encoding-type", "url"), ("max-keys", PAGE_KEYS_MAX)];
-        let given =
-            [("prefix", prefix), ("continuation-token", after)].into_iter().filter(|(_, value)| !value.is_empty());
-        let request = fixed
-            .into_iter()
-            .chain(given)
-            .fold(Request::new(Method::GET, bucket, ""), |it, (name, value)| it.query(name, value));
-        let page = self.remote.call_once(request).await.and_then(|answer| answer.document("ListBucketResult"));
-        let page = page.map_err(|error| match error.status() {
-            Some(403) => Refusal::denied(format!("the console's access key may not list this bucket: {error}")),
-            Some(404) => Refusal::not_found(error),
-            _ => Refusal::unavailable(error),
-        })?;
+        let request = with_given(Request::new(Method::GET, bucket, ""), &fixed);
+        let request = with_given(request, &[("prefix", prefix), ("continuation-token", after)]);
+        let page = self.document(request, "ListBucketResult").await?;
         let folders: Vec<String> =
             page.all("CommonPrefixes").filter_map(|it| it.text_of("Prefix")).map(decode).collect();
         let objects = page.all("Contents").map(|object| {
@@ -84,21 +112,32 @@ impl Objects {
         (signer, timestamp, credential)
     }
 
-    /// Signs a link that reads or writes one object. What it reads is saved, not shown.
-    pub fn link(&self, bucket: &str, key: &str, method: &str, now_ms: u64) -> Result<Presigned, Refusal> {
+    /// Signs a link that reads or writes one object, or reads a version that is not empty. What it reads is saved, not shown.
+    pub fn link(
+        &self,
+        bucket: &str,
+        [key, version]: [&str; 2],
+        method: &str,
+        now_ms: u64,
+    ) -> Result<Presigned, Refusal> {
         check_bucket(bucket)?;
         // Without a key it would be a request for the bucket, and browsers take dots out of a path.
         if !["GET", "PUT"].contains(&method) || key.is_empty() || key.split('/').any(|part| [".", ".."].contains(&part))
         {
             return Err(Refusal::invalid("a link has the method GET or PUT, and a key without the parts . and .."));
         }
+        let reading = match (method, version) {
+            ("GET", "") => "&response-content-disposition=attachment".into(),
+            ("GET", _) => format!("&response-content-disposition=attachment&versionId={}", encode(version)),
+            (_, "") => String::new(),
+            _ => return Err(Refusal::invalid("a version can only be read")),
+        };
         let (mut signer, timestamp, credential) = self.signer(now_ms);
         let path = format!("/{bucket}/{}", key.split('/').map(encode).collect::<Vec<_>>().join("/"));
         let query = canonical_query(&format!(
             "X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={}&X-Amz-Date={timestamp}&X-Amz-Expires={LINK_SECONDS}\
-             &X-Amz-SignedHeaders=host{}",
-            encode(&credential),
-            if method == "GET" { "&response-content-disposition=attachment" } else { "" }
+             &X-Amz-SignedHeaders=host{reading}",
+            encode(&credential)
         ));
         let headers = &[("host", self.origin.split_once("://").unwrap_or_default().1)];
         let request = CanonicalRequest {

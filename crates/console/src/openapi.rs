@@ -1,6 +1,7 @@
 //! The OpenAPI 3.1 description of the admin API, made from the table of operations and the schemas of the program's answers.
 
-use crate::operations::{OPERATIONS, Operation, PAGING, Parameter, Work};
+use crate::operations::{OPERATIONS, Operation, PAGING, Parameter};
+use crate::settings::Role;
 use serde_json::{Map, Value, json};
 
 const SCHEMAS: &str = include_str!("../../../docs/output.schema.json");
@@ -62,9 +63,12 @@ fn describe(operation: &Operation) -> Value {
         described["description"] =
             "Unless it only reads, a session needs a one-time code of the last 5 minutes.".into();
     }
-    if matches!(operation.work, Work::List(..)) {
+    if operation.is_list() {
         let total = json!({"description": "Items whose name has `contains`.", "schema": {"type": "integer"}});
         described["responses"]["200"]["headers"] = json!({ "X-Total-Count": total });
+    }
+    if operation.admits(Role::Agency) {
+        described["x-agency"] = true.into();
     }
     if operation.role.is_none() {
         described["security"] = json!([]);

@@ -3,7 +3,7 @@
 
 use crate::refusal::Refusal;
 use crate::settings::Role::{self, Administrator, Operator, Technical};
-use plinth_admin::bucket::requests::ListBuckets;
+use plinth_admin::bucket::requests::{self as bucket, ListBuckets};
 use plinth_admin::cluster::requests::{self as cluster, restriction_time};
 use plinth_admin::health::requests::ShowStatus;
 use plinth_admin::iam::requests::{self as iam, AccountName, AccountSettings, KeyId};
@@ -11,7 +11,7 @@ use plinth_admin::inspection::requests::ShowEvents;
 use plinth_admin::jobs::requests::{ListJobs, PauseJob, ResumeJob};
 use plinth_admin::operations::AnyOperation;
 use plinth_admin::reason;
-use plinth_admin::security::access::requests::CertifySignIn;
+use plinth_admin::security::access::requests::{CertifySignIn, ListProposals};
 use plinth_admin::security::audit::requests::{SearchAudit, Wanted};
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -22,6 +22,27 @@ pub const ROOT: &str = "/api/v1";
 pub const PAGING: [&str; 3] = ["contains", "offset", "limit"];
 /// Longest value of a parameter, in bytes.
 const VALUE_BYTES_MAX: usize = 2_048;
+/// The parameter that holds a policy.
+pub const DOCUMENT: &str = "document";
+/// Its longest value, in bytes: the limit of a bucket policy.
+const DOCUMENT_BYTES_MAX: usize = 20 << 10;
+/// Operations that can widen access or end a protection, and so need a one-time code.
+const GUARDED: [&str; 14] = [
+    "certify",
+    "enable_key",
+    "enable_user",
+    "add_member",
+    "remove_member",
+    "attach_to_user",
+    "detach_from_user",
+    "attach_to_group",
+    "detach_from_group",
+    "set_quota",
+    "set_versioning",
+    "remove_rule",
+    "sign_form",
+    "create_policy",
+];
 /// Changes of the cluster that are shown.
 const CHANGES_MAX: u32 = 50;
 /// Audit records that are shown.
@@ -50,8 +71,53 @@ impl Given<'_> {
         parse(&text).map_err(|why| Refusal::invalid(format!("invalid value '{text}' for {name}: {why}")))
     }
 
-    fn read_optional<T, E: Display>(&self, name: &str, parse: fn(&str) -> Result<T, E>) -> Result<Option<T>, Refusal> {
+    /// Reads one that may be left out.
+    pub fn read_optional<T, E: Display>(
+        &self,
+        name: &str,
+        parse: fn(&str) -> Result<T, E>,
+    ) -> Result<Option<T>, Refusal> {
         self.optional(name).map(|_| self.read(name, parse)).transpose()
+    }
+
+    /// Returns the user, group or policy that `name` and `account` say.
+    fn name(&self) -> iam::Name {
+        iam::Name { name: self.text("name"), account: self.text("account") }
+    }
+
+    fn new_name(&self) -> iam::NewName {
+        iam::NewName { name: self.name(), path: None }
+    }
+
+    fn members(&self) -> iam::Members {
+        iam::Members { name: self.name(), user: vec![self.text("user")] }
+    }
+
+    fn holder(&self) -> iam::Holder {
+        iam::Holder { user: self.optional("user"), group: self.optional("group"), role: None }
+    }
+
+    fn target(&self) -> bucket::Target {
+        bucket::Target { account: Some(self.text("account")), bucket: self.optional("bucket") }
+    }
+
+    /// Reads limits by the rules of `plinth quota set`.
+    fn limits(&self) -> Result<bucket::Limits, Refusal> {
+        let limits = bucket::Limits {
+            bytes: self.read_optional("bytes", bucket::size)?,
+            objects: self.read_optional("objects", bucket::count)?,
+            buckets: self.read_optional("buckets", bucket::count)?,
+            requests_per_second: self.read_optional("requests_per_second", bucket::request_rate)?,
+            bytes_per_second: self.read_optional("bytes_per_second", bucket::bandwidth)?,
+        };
+        let of_account = limits.buckets.or(limits.requests_per_second).or(limits.bytes_per_second);
+        match (of_account, limits.bytes.or(limits.objects)) {
+            (None, None) => Err(Refusal::invalid("name a limit to change")),
+            (Some(_), _) if self.optional("bucket").is_some() => {
+                Err(Refusal::invalid("a bucket has only the limits bytes and objects"))
+            }
+            _ => Ok(limits),
+        }
     }
 }
 
@@ -71,7 +137,25 @@ pub enum Work {
     Capacity,
     Traffic,
     Alerts,
+    UseKey,
+    /// S3 requests under the person's own access key, or else the console's.
+    S3(S3Work),
+}
+
+/// What is asked of a gateway.
+#[derive(Debug, Clone, Copy)]
+pub enum S3Work {
+    ListBuckets,
+    CreateBucket,
+    DeleteBucket,
+    ShowSettings,
+    SetVersioning,
+    SetPolicy,
+    AddRule,
+    RemoveRule,
     ListObjects,
+    ListVersions,
+    DeleteObject,
     SignLink,
     SignForm,
 }
@@ -85,7 +169,7 @@ pub struct Operation {
     pub route: &'static str,
     /// The other parameters: `name` is optional, `name!` required, and `name?` true or false.
     options: &'static str,
-    /// The least role; none for signing in.
+    /// The least role of the staff; none for signing in.
     pub role: Option<Role>,
     /// What carries it out.
     pub work: Work,
@@ -145,6 +229,9 @@ pub const OPERATIONS: &[Operation] = operations! {
     change_password: "POST /session/password", "password! new_password!", Some(Technical), Session,
         "Changes the caller's password, and ends all its sessions. The answer has a new token.",
         Work::ChangePassword;
+    use_key: "POST /session/key", "access_key! secret_key!", Some(Administrator), Session,
+        "Has the session reach buckets and objects with the caller's own access key, which must be allowed to list buckets.",
+        Work::UseKey;
     certify: "POST /session/certificate", "request!", Some(Technical), SignInCertificate,
         "Certifies the caller's own key as an operator's for 8 hours. It needs a one-time code of the last 5 minutes.",
         command!("", it => CertifySignIn { request: it.text("request") });
@@ -155,6 +242,9 @@ pub const OPERATIONS: &[Operation] = operations! {
             account: it.optional("account"), action: it.optional("action"), since: it.optional("since"),
             until: it.optional("until"), ..Default::default()
         } });
+    proposals: "GET /proposals", "", Some(Administrator), ProposalList,
+        "The acts that need a second person. Once roles are enforced, the caller's role as an operator decides instead.",
+        command!("access proposals", _ => ListProposals);
     status: "GET /status", "", Some(Technical), Status,
         "The verdict on the cluster.",
         command!("status", _ => ShowStatus { exit_status: false });
@@ -240,15 +330,45 @@ pub const OPERATIONS: &[Operation] = operations! {
     buckets: "GET /buckets", "", Some(Technical), BucketList,
         "All buckets.",
         list!("bucket list", _ => ListBuckets);
+    own_buckets: "GET /session/buckets", "", Some(Administrator), OwnBucketList,
+        "The buckets of the account of the access key in use.",
+        Work::S3(S3Work::ListBuckets);
+    create_bucket: "POST /buckets/{bucket}", "", Some(Administrator), BucketChange,
+        "Makes a bucket in the account of the access key in use.",
+        Work::S3(S3Work::CreateBucket);
+    delete_bucket: "POST /buckets/{bucket}/delete", "confirm!", Some(Administrator), BucketChange,
+        "Deletes an empty bucket.",
+        Work::S3(S3Work::DeleteBucket);
+    bucket_settings: "GET /buckets/{bucket}/settings", "", Some(Administrator), BucketSettings,
+        "A bucket's versioning, policy and lifecycle rules.",
+        Work::S3(S3Work::ShowSettings);
+    set_versioning: "POST /buckets/{bucket}/versioning", "status!", Some(Administrator), BucketChange,
+        "Sets a bucket's versioning to Enabled or Suspended.",
+        Work::S3(S3Work::SetVersioning);
+    set_bucket_policy: "POST /buckets/{bucket}/policy", "document! confirm!", Some(Administrator), BucketChange,
+        "Replaces a bucket's policy. An empty document removes it.",
+        Work::S3(S3Work::SetPolicy);
+    add_rule: "POST /buckets/{bucket}/rules", "rule! prefix days noncurrent_days confirm!", Some(Administrator), BucketChange,
+        "Adds a lifecycle rule that deletes objects or old versions by their age, also those that exist.",
+        Work::S3(S3Work::AddRule);
+    remove_rule: "POST /buckets/{bucket}/rules/remove", "rule!", Some(Administrator), BucketChange,
+        "Removes a lifecycle rule.",
+        Work::S3(S3Work::RemoveRule);
+    versions: "GET /buckets/{bucket}/versions", "prefix after_key after_version", Some(Administrator), VersionList,
+        "One page of the versions below a prefix.",
+        Work::S3(S3Work::ListVersions);
+    delete_object: "POST /buckets/{bucket}/objects/delete", "key! version confirm!", Some(Administrator), BucketChange,
+        "Deletes an object. A named version, and an object of a bucket without versioning, are gone for good.",
+        Work::S3(S3Work::DeleteObject);
     objects: "GET /buckets/{bucket}/objects", "prefix after", Some(Administrator), ObjectList,
-        "One page of a folder, as the console's access key sees it.",
-        Work::ListObjects;
-    sign_link: "POST /buckets/{bucket}/links", "key! method!", Some(Administrator), Presigned,
+        "One page of a folder, as the access key in use sees it.",
+        Work::S3(S3Work::ListObjects);
+    sign_link: "POST /buckets/{bucket}/links", "key! method! version", Some(Administrator), Presigned,
         "Signs a link that reads (GET) or writes (PUT) an object for 15 minutes.",
-        Work::SignLink;
+        Work::S3(S3Work::SignLink);
     sign_form: "POST /buckets/{bucket}/forms", "prefix", Some(Administrator), Presigned,
         "Signs a form that writes objects below a prefix for 15 minutes.",
-        Work::SignForm;
+        Work::S3(S3Work::SignForm);
     accounts: "GET /accounts", "", Some(Administrator), AccountList,
         "All accounts of S3.",
         list!("account list", _ => iam::ListAccounts);
@@ -263,6 +383,77 @@ pub const OPERATIONS: &[Operation] = operations! {
     resume_account: "POST /accounts/{name}/resume", "", Some(Administrator), Account,
         "Ends a suspension.",
         command!("account resume", it => iam::ResumeAccount { account: AccountName { name: it.text("name") } });
+    delete_account: "POST /accounts/{name}/delete", "confirm!", Some(Administrator), Account,
+        "Deletes an account that has no buckets, with its users, policies and keys.",
+        command!("account delete", it => iam::DeleteAccount { name: it.text("name"), confirm: it.text("confirm") });
+    users: "GET /users", "account!", Some(Administrator), UserList,
+        "The users of an account.",
+        list!("user list", it => iam::ListUsers { account: it.text("account") });
+    create_user: "POST /users/{name}", "account!", Some(Administrator), User,
+        "Makes a user, without rights.",
+        command!("user create", it => iam::CreateUser {
+            new: it.new_name(), attributes: iam::Attributes { boundary: None, tag: Vec::new() }
+        });
+    disable_user: "POST /users/{name}/disable", "account!", Some(Administrator), User,
+        "Has all requests of a user refused.",
+        command!("user disable", it => iam::DisableUser { name: it.name() });
+    enable_user: "POST /users/{name}/enable", "account!", Some(Administrator), User,
+        "Has them accepted again.",
+        command!("user enable", it => iam::EnableUser { name: it.name() });
+    delete_user: "POST /users/{name}/delete", "account! confirm!", Some(Administrator), Deletion,
+        "Deletes a user who has no keys, policies or groups.",
+        command!("user delete", it => iam::DeleteUser { name: it.name() });
+    groups: "GET /groups", "account!", Some(Administrator), GroupList,
+        "The groups of an account.",
+        list!("group list", it => iam::ListGroups { account: it.text("account") });
+    create_group: "POST /groups/{name}", "account!", Some(Administrator), Group,
+        "Makes a group.",
+        command!("group create", it => iam::CreateGroup { new: it.new_name() });
+    add_member: "POST /groups/{name}/add", "account! user!", Some(Administrator), Group,
+        "Adds a user to a group.",
+        command!("group add", it => iam::AddMembers { members: it.members() });
+    remove_member: "POST /groups/{name}/remove", "account! user!", Some(Administrator), Group,
+        "Takes a user out of a group.",
+        command!("group remove", it => iam::RemoveMembers { members: it.members() });
+    delete_group: "POST /groups/{name}/delete", "account! confirm!", Some(Administrator), Deletion,
+        "Deletes a group that has no members or policies.",
+        command!("group delete", it => iam::DeleteGroup { name: it.name() });
+    policies: "GET /policies", "account!", Some(Administrator), PolicyList,
+        "The managed policies of an account, and the built-in ones.",
+        list!("policy list", it => iam::ListPolicies { account: it.text("account") });
+    policy: "GET /policies/{name}", "account!", Some(Administrator), Policy,
+        "One policy, by its name or its ARN.",
+        command!("policy show", it => iam::ShowPolicy { name: it.name() });
+    create_policy: "POST /policies/{name}", "account! document!", Some(Administrator), Policy,
+        "Makes a managed policy.",
+        command!("policy create", it => iam::WritePolicy { name: it.name(), document: it.text(DOCUMENT), is_new: true });
+    update_policy: "POST /policies/{name}/update", "account! document! confirm!", Some(Administrator), Policy,
+        "Puts a new version of a policy in force, for all who have it.",
+        command!("policy update", it => iam::WritePolicy { name: it.name(), document: it.text(DOCUMENT), is_new: false });
+    delete_policy: "POST /policies/{name}/delete", "account! confirm!", Some(Administrator), Deletion,
+        "Deletes a policy that nobody has.",
+        command!("policy delete", it => iam::DeletePolicy { name: it.name() });
+    attach_to_user: "POST /policies/{name}/attach-user", "account! user!", Some(Administrator), User,
+        "Gives a user a policy.",
+        command!("policy attach", it => iam::AttachPolicy { name: it.name(), holder: it.holder() });
+    detach_from_user: "POST /policies/{name}/detach-user", "account! user!", Some(Administrator), User,
+        "Takes a policy from a user.",
+        command!("policy detach", it => iam::DetachPolicy { name: it.name(), holder: it.holder(), inline: false });
+    attach_to_group: "POST /policies/{name}/attach-group", "account! group!", Some(Administrator), Group,
+        "Gives a group a policy.",
+        command!("policy attach", it => iam::AttachPolicy { name: it.name(), holder: it.holder() });
+    detach_from_group: "POST /policies/{name}/detach-group", "account! group!", Some(Administrator), Group,
+        "Takes a policy from a group.",
+        command!("policy detach", it => iam::DetachPolicy { name: it.name(), holder: it.holder(), inline: false });
+    quotas: "GET /quotas", "", Some(Administrator), QuotaList,
+        "The accounts and buckets that have limits.",
+        command!("quota list", _ => bucket::ListQuotas);
+    quota: "GET /quota", "account! bucket", Some(Administrator), Quota,
+        "What an account or one of its buckets uses, and its limits.",
+        command!("quota show", it => bucket::ShowQuota { target: it.target() });
+    set_quota: "POST /quota", "account! bucket bytes objects buckets requests_per_second bytes_per_second", Some(Administrator), Quota,
+        "Changes the limits that are given. The value none removes one.",
+        command!("quota set", it => bucket::SetQuota { target: it.target(), limits: it.limits()? });
     keys: "GET /keys", "account", Some(Administrator), AccessKeyList,
         "Access keys, without their secrets.",
         list!("key list", it => iam::ListKeys { account: it.optional("account") });
@@ -288,6 +479,20 @@ impl Operation {
         OPERATIONS.iter().find(|operation| operation.id == id)
     }
 
+    /// Returns whether a role may use it. An agency has its own session and its own access key, and never the console's
+    /// certificate: so the gateway alone decides what it sees.
+    pub fn admits(&self, role: Role) -> bool {
+        match role {
+            Role::Agency => self.kind == "Session" || matches!(self.work, Work::S3(_)),
+            _ => self.role <= Some(role),
+        }
+    }
+
+    /// Returns whether its answer is cut by [`PAGING`].
+    pub fn is_list(&self) -> bool {
+        matches!(self.work, Work::List(..) | Work::S3(S3Work::ListBuckets))
+    }
+
     /// Returns whether it is a POST.
     pub fn changes(&self) -> bool {
         self.route.starts_with("POST")
@@ -302,7 +507,7 @@ impl Operation {
     pub fn parameters(&self) -> impl Iterator<Item = Parameter> {
         let path = self.route.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
         let path = path.map(|name| Parameter { name, is_in_path: true, is_required: true, is_flag: false });
-        let paging = PAGING.into_iter().filter(|_| matches!(self.work, Work::List(..)));
+        let paging = PAGING.into_iter().filter(|_| self.is_list());
         path.chain(self.options.split_whitespace().chain(paging).map(|option| Parameter {
             name: option.trim_end_matches(['!', '?']),
             is_in_path: false,
@@ -318,11 +523,8 @@ impl Operation {
 
     /// Returns whether it needs a one-time code of the last minutes: it destroys something, or gives the means to.
     pub fn needs_proof(&self, given: &Parameters) -> bool {
-        let writes = matches!(self.work, Work::SignLink) && given.get("method").is_none_or(|method| method != "GET");
-        writes
-            || matches!(self.work, Work::SignForm)
-            || ["enable_key", "certify"].contains(&self.id)
-            || self.confirmed().is_some()
+        let writes = self.id == "sign_link" && given.get("method").is_none_or(|method| method != "GET");
+        writes || GUARDED.contains(&self.id) || self.confirmed().is_some()
     }
 
     /// Refuses parameters that it does not have, and the lack of one that it needs.
@@ -330,7 +532,7 @@ impl Operation {
         for (name, value) in given {
             match self.parameters().find(|parameter| parameter.name == name) {
                 None => return Err(Refusal::invalid(format!("{} has no parameter {name}", self.id))),
-                Some(_) if value.len() > VALUE_BYTES_MAX => {
+                Some(_) if value.len() > if name == DOCUMENT { DOCUMENT_BYTES_MAX } else { VALUE_BYTES_MAX } => {
                     return Err(Refusal::invalid(format!("{name} is too long")));
                 }
                 Some(it) if it.is_flag && value != "true" && value != "false" => {
@@ -349,10 +551,10 @@ impl Operation {
     pub fn line(&self, command: &str, given: &Parameters) -> String {
         let (mut words, mut arguments) = (vec![command.to_owned()], Vec::new());
         for Parameter { name, is_in_path, is_flag, .. } in self.parameters() {
-            match given.get(name).filter(|value| name != "confirm" && !value.is_empty()) {
+            match given.get(name).filter(|value| !["confirm", DOCUMENT].contains(&name) && !value.is_empty()) {
                 Some(value) if is_in_path => arguments.push(value.clone()),
                 Some(value) if is_flag => words.extend((value == "true").then(|| format!("--{name}"))),
-                Some(value) => words.push(format!("--{name}={value}")),
+                Some(value) => words.push(format!("--{}={value}", name.replace('_', "-"))),
                 None => {}
             }
         }

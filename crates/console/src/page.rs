@@ -52,6 +52,10 @@ pub enum Block {
     Heading(&'static str),
     /// A paragraph.
     Line(Vec<Cell>),
+    /// Links between pages that belong together, each with whether it is this one.
+    Tabs(Vec<(Link, bool)>),
+    /// A text whose lines and spaces count.
+    Document(String),
     /// What went wrong, in the page's language and in the cluster's words.
     Problem(&'static str, String),
     /// Values with their names.
@@ -162,7 +166,7 @@ pub struct Field {
     pub name: &'static str,
     /// Its label.
     pub label: String,
-    /// Its type in HTML.
+    /// Its type in HTML, or `select` or `textarea`.
     pub kind: &'static str,
     /// What a browser may fill in.
     pub autocomplete: &'static str,
@@ -170,6 +174,15 @@ pub struct Field {
     pub is_required: bool,
     /// Its first value.
     pub value: String,
+    /// Of a choice: each value and its text.
+    pub options: Vec<(String, String)>,
+}
+
+impl Block {
+    /// Makes a paragraph of one text.
+    pub fn text(text: &str) -> Block {
+        Block::Line(vec![Cell::Text(text.into())])
+    }
 }
 
 impl Form {
@@ -195,7 +208,13 @@ impl Form {
 impl Field {
     /// Makes an input for a text that may be left out.
     pub fn optional(name: &'static str, label: impl Into<String>) -> Field {
-        Field { name, label: label.into(), kind: "text", autocomplete: "off", is_required: false, value: String::new() }
+        let (value, options) = Default::default();
+        Field { name, label: label.into(), kind: "text", autocomplete: "off", is_required: false, value, options }
+    }
+
+    /// Makes a choice among values, each with its text. None is chosen at first.
+    pub fn choice(name: &'static str, label: &str, options: Vec<(String, String)>) -> Field {
+        Field { kind: "select", options, ..Field::required(name, label) }
     }
 
     /// Makes one that must be filled in.
@@ -209,9 +228,9 @@ impl State {
     pub fn of(word: &Value) -> State {
         let word = word.as_str().unwrap_or("?").to_uppercase();
         let tone = match &*word {
-            "UP" | "OK" | "ACTIVE" | "RUNNING" | "DONE" | "APPLIED" => "good",
+            "UP" | "OK" | "ACTIVE" | "RUNNING" | "DONE" | "APPLIED" | "APPROVED" => "good",
             "DOWN" | "NODE DOWN" | "FAILED" | "CRITICAL" | "DENIED" | "REFUSED" => "bad",
-            "RETIRED" | "CANCELLED" | "EXPIRED" | "STALE" => "idle",
+            "RETIRED" | "CANCELLED" | "EXPIRED" | "STALE" | "USED" | "REJECTED" | "ENDED" => "idle",
             _ => "warn",
         };
         // The initials of two states of disks are taken by others.

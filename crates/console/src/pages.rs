@@ -1,14 +1,19 @@
 //! Serves the console's web pages and handles their forms. Pages reach the cluster only through the admin API.
 
+mod approvals;
 mod audit;
+mod buckets;
 mod cluster;
 mod context;
 mod door;
 mod graphs;
+mod identities;
+mod objects;
 mod overview;
+mod quotas;
 mod tenants;
 
-use crate::operations::Operation;
+use crate::operations::{DOCUMENT, Operation};
 use crate::page::{Block, Cell, Link, Page};
 use crate::refusal::Refusal;
 use crate::settings::Role;
@@ -23,23 +28,35 @@ pub use context::View;
 type Maker = for<'a> fn(&'a View) -> BoxFuture<'a, Content>;
 
 /// The pages of a session, by their paths.
-pub const PAGES: [(&str, Maker); 16] = [
-    ("/", |view| Box::pin(overview::page(view))),
+pub const PAGES: [(&str, Maker); 25] = [
+    ("/", |view| match view.role {
+        Some(Role::Agency) => Box::pin(buckets::list(view)),
+        _ => Box::pin(overview::page(view)),
+    }),
     ("/nodes", |view| Box::pin(cluster::map(view))),
     ("/nodes/{name}", |view| Box::pin(cluster::node(view))),
     ("/jobs", |view| Box::pin(cluster::jobs(view))),
     ("/shards", |view| Box::pin(cluster::shards(view))),
     ("/capacity", |view| Box::pin(cluster::capacity(view))),
-    ("/buckets", |view| Box::pin(tenants::buckets(view))),
-    ("/buckets/{bucket}", |view| Box::pin(tenants::bucket(view))),
+    ("/buckets", |view| Box::pin(buckets::list(view))),
+    ("/buckets/{bucket}", |view| Box::pin(objects::folder(view))),
+    ("/buckets/{bucket}/versions", |view| Box::pin(objects::versions(view))),
+    ("/buckets/{bucket}/settings", |view| Box::pin(buckets::settings(view))),
     ("/accounts", |view| Box::pin(tenants::accounts(view))),
     ("/accounts/{account}", |view| Box::pin(tenants::keys(view))),
+    ("/accounts/{account}/users", |view| Box::pin(identities::users(view))),
+    ("/accounts/{account}/groups", |view| Box::pin(identities::groups(view))),
+    ("/accounts/{account}/policies", |view| Box::pin(identities::policies(view))),
+    ("/accounts/{account}/policies/{policy}", |view| Box::pin(identities::policy(view))),
+    ("/accounts/{account}/quotas", |view| Box::pin(quotas::page(view))),
+    ("/approvals", |view| Box::pin(approvals::page(view))),
     ("/plans", |view| Box::pin(cluster::plans(view))),
     ("/plans/{plan}", |view| Box::pin(cluster::plan(view))),
     ("/alerts", |view| Box::pin(cluster::alerts(view))),
     ("/audit", |view| Box::pin(audit::records(view))),
     ("/codes/{code}", |view| Box::pin(cluster::code(view))),
     ("/password", |view| Box::pin(std::future::ready(Ok(door::form(view, "password"))))),
+    ("/key", |view| Box::pin(std::future::ready(Ok(door::form(view, "key"))))),
 ];
 
 /// What a browser gets.
@@ -69,9 +86,15 @@ fn frame(view: &View, session: &Value, (title, mut blocks): (String, Vec<Block>)
         ("/accounts", view.t("Accounts and keys", "Tài khoản và khóa"), Role::Administrator),
         ("/plans", view.t("Plans", "Kế hoạch"), Role::Technical),
         ("/alerts", view.t("Alerts", "Cảnh báo"), Role::Technical),
+        ("/approvals", view.t("Approvals", "Phê duyệt"), view.least_role("proposals")),
         ("/audit", view.t("Audit trail", "Nhật ký kiểm toán"), view.least_role("audit")),
     ];
-    let sections = sections.into_iter().filter(|(.., role)| Some(*role) <= view.role).map(|(to, text, _)| {
+    let of_agencies = [
+        ("/buckets", view.t("Buckets", "Bucket"), Role::Agency),
+        ("/key", view.t("Your access key", "Khóa truy cập của bạn"), Role::Agency),
+    ];
+    let sections = if view.role == Some(Role::Agency) { &of_agencies[..] } else { &sections };
+    let sections = sections.iter().copied().filter(|(.., role)| Some(*role) <= view.role).map(|(to, text, _)| {
         (Link { text: text.into(), to: to.into() }, view.path.split('/').nth(1) == Some(&to[1..]))
     });
     blocks.splice(..0, refusal.map(|refusal| view.problem(refusal)));
@@ -81,7 +104,7 @@ fn frame(view: &View, session: &Value, (title, mut blocks): (String, Vec<Block>)
         user: word(&session["name"]).into(),
         sections: sections.collect(),
         // Also where the cluster does not answer, so that a screen on the wall comes back with it.
-        refreshes: view.refreshes && view.path == "/" && view.role.is_some(),
+        refreshes: view.refreshes && view.path == "/" && view.role > Some(Role::Agency),
         blocks,
     };
     Reply::Page(refusal.map_or(StatusCode::OK, |refusal| refusal.status), page)
@@ -104,6 +127,11 @@ pub async fn show(mut view: View, maker: Maker) -> Reply {
     if view.role.is_none() {
         return frame(&view, &session, door::form(&view, word(&session["needs"])), None);
     }
+    // The API refuses an agency their data, but the staff's pages also show settings of the console.
+    let section = view.path.split('/').nth(1).unwrap_or_default();
+    if view.role == Some(Role::Agency) && !["", "buckets", "key", "password"].contains(&section) {
+        return refused(&view, &session, &Refusal::denied("this page is not for agencies"), "/");
+    }
     match maker(&view).await {
         Ok(content) => frame(&view, &session, content, None),
         Err(refusal) => refused(&view, &session, &refusal, "/"),
@@ -117,7 +145,7 @@ pub fn ask_for_code(view: &View) -> Reply {
 
 /// Says that an upload is done.
 pub fn uploaded(view: &View) -> Reply {
-    frame(view, &Value::Null, tenants::uploaded(view).unwrap_or_default(), None)
+    frame(view, &Value::Null, objects::uploaded(view).unwrap_or_default(), None)
 }
 
 /// Returns a path of the console for a text that a browser has sent: never another origin.
@@ -140,7 +168,7 @@ pub async fn submit(mut view: View, operation: &Operation) -> Reply {
     if target.is_some() && !given.contains_key("confirm") {
         return frame(&view, &session, door::confirmation(&view, operation, target), None);
     }
-    let needs_proof = operation.needs_proof(&given);
+    let (needs_proof, has_document) = (operation.needs_proof(&given), given.contains_key(DOCUMENT));
     let done = async {
         if let Some(code) = needs_proof.then(|| given.remove("code")).flatten().filter(|code| !code.is_empty()) {
             view.ask("prove", &[("code", &code)]).await?;
@@ -149,11 +177,15 @@ pub async fn submit(mut view: View, operation: &Operation) -> Reply {
     };
     let answer = match (done.await, operation.id) {
         (Ok(answer), _) => answer.value,
-        (Err(refusal), _) if target.is_some() || needs_proof && refusal.status == StatusCode::FORBIDDEN => {
+        // A document that was typed is not lost to a mistake in it.
+        (Err(refusal), _)
+            if target.is_some() || has_document || needs_proof && refusal.status == StatusCode::FORBIDDEN =>
+        {
             return frame(&view, &session, door::confirmation(&view, operation, target), Some(&refusal));
         }
         (Err(refusal), "sign_in") => return frame(&view, &Value::Null, door::form(&view, ""), Some(&refusal)),
         (Err(refusal), "prove") => return frame(&view, &session, door::form(&view, "code"), Some(&refusal)),
+        (Err(refusal), "use_key") => return frame(&view, &session, door::form(&view, "key"), Some(&refusal)),
         (Err(refusal), "change_password") => {
             return frame(&view, &session, door::form(&view, "password"), Some(&refusal));
         }
@@ -165,7 +197,7 @@ pub async fn submit(mut view: View, operation: &Operation) -> Reply {
         ("LayoutPlan", None) => (view.t("The layout needs no change", "Bố trí không cần thay đổi"), Vec::new()),
         ("AccessKey", _) => (view.t("New access key", "Khóa truy cập mới"), tenants::new_key(&view, &answer)),
         ("Presigned", _) => {
-            (view.t("Signed for 15 minutes", "Đã ký, dùng được trong 15 phút"), tenants::presigned(&view, &answer))
+            (view.t("Signed for 15 minutes", "Đã ký, dùng được trong 15 phút"), objects::presigned(&view, &answer))
         }
         _ => return Reply::Go(back, None),
     };

@@ -42,6 +42,11 @@ impl Refusal {
         Refusal::new(StatusCode::NOT_FOUND, "E1004", 5, message)
     }
 
+    /// The present state does not allow it.
+    pub fn conflict(message: impl ToString) -> Self {
+        Refusal::new(StatusCode::CONFLICT, plinth_admin::error::ErrorCode::Conflict.text(), 6, message)
+    }
+
     /// Something that the console needs does not answer.
     pub fn unavailable(message: impl ToString) -> Self {
         Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "E1001", 3, message)

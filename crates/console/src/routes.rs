@@ -19,8 +19,8 @@ use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Largest body of a request, in bytes.
-const BODY_BYTES_MAX: usize = 16 << 10;
+/// Largest body of a request, in bytes: a form takes up to three for each byte of a policy.
+const BODY_BYTES_MAX: usize = 64 << 10;
 /// How long it may take.
 const BODY_TIME_MAX: Duration = Duration::from_secs(10);
 /// The cookies. Their prefix has browsers take them only from this host, over HTTPS.

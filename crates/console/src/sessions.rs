@@ -1,10 +1,12 @@
 //! The sessions of signed-in users. They are kept in memory, so a restart of the console ends them all. Only digests of
 //! their tokens are stored.
 
+use crate::objects::Objects;
 use crate::settings::Role;
 use data_encoding::BASE64URL_NOPAD;
 use plinth_iam::secret::{draw, sha256};
 use std::collections::HashMap;
+use std::sync::Arc;
 
 /// After how long without a request a session ends, in milliseconds: in a browser, and of the API.
 pub const IDLE_MS_IN_BROWSER: u64 = 15 * 60_000;
@@ -29,7 +31,7 @@ pub enum Stage {
 }
 
 /// Somebody who has signed in.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Session {
     /// The account's name.
     pub name: String,
@@ -49,6 +51,8 @@ pub struct Session {
     pub used_ms: u64,
     /// When it last gave a one-time code.
     pub proved_ms: u64,
+    /// The gateway under the person's own access key, once that is given.
+    pub key: Option<Arc<Objects>>,
 }
 
 impl Session {

@@ -4,11 +4,13 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// What somebody may do. Each role may do all that those before it may.
+/// What somebody may do. Of the staff's roles, each may do all that those before it may.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(rename = "ConsoleRole")]
 pub enum Role {
+    /// Not of the staff: reaches buckets and objects with an own access key, and sees nothing else.
+    Agency,
     /// Looks at the cluster.
     Technical,
     /// Changes nodes, disks, jobs and plans.
@@ -19,11 +21,12 @@ pub enum Role {
 
 impl Role {
     /// All roles.
-    pub const ALL: [Role; 3] = [Role::Technical, Role::Operator, Role::Administrator];
+    pub const ALL: [Role; 4] = [Role::Agency, Role::Technical, Role::Operator, Role::Administrator];
 
     /// Returns its name in the settings and the API.
     pub fn name(self) -> &'static str {
         match self {
+            Role::Agency => "agency",
             Role::Technical => "technical",
             Role::Operator => "operator",
             Role::Administrator => "administrator",

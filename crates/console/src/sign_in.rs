@@ -12,6 +12,7 @@ use crate::sessions::{IDLE_MS_IN_BROWSER, IDLE_MS_OF_API, Session, Stage};
 use crate::settings::Role;
 use crate::totp;
 use data_encoding::BASE32_NOPAD;
+use std::sync::Arc;
 use zeroize::Zeroizing;
 
 /// How long every refusal of a sign-in takes, unless a directory takes longer.
@@ -76,6 +77,7 @@ impl Console {
             begun_ms: now_ms,
             used_ms: now_ms,
             proved_ms: now_ms,
+            key: None,
         }
     }
 
@@ -204,6 +206,32 @@ impl Console {
         if let Some(kept) = lock(&self.sessions).find(&caller.token, session.proved_ms) {
             kept.proved_ms = session.proved_ms;
         }
+        Ok((caller.token.clone(), session))
+    }
+
+    /// Has a session use the person's own access key, once the gateway has accepted it. Returns the session and its token.
+    pub(crate) async fn use_key(
+        &self,
+        caller: &Caller,
+        mut session: Session,
+        [id, secret]: [&str; 2],
+    ) -> Result<(String, Session), Refusal> {
+        let objects = self.gateway()?.with_key(id, secret, &self.world)?;
+        // The gateway sees only the console's address, so guesses are bounded here.
+        let tried = format!("{} {} key", session.name, session.generation);
+        if !lock(&self.failures).attempt(&tried, caller.source, self.now_ms()) {
+            return Err(Refusal::denied("there were too many wrong keys; try again in 12 hours"));
+        }
+        let checked = objects.buckets().await;
+        if !checked.as_ref().is_err_and(|refusal| refusal.status == http::StatusCode::FORBIDDEN) {
+            // A right key takes back no wrong one: that may have been a guess at somebody else's.
+            lock(&self.failures).forgive(&tried, caller.source, false);
+        }
+        let account = checked?.account;
+        session.key = Some(Arc::new(objects));
+        let kept = lock(&self.sessions).find(&caller.token, self.now_ms()).map(|it| it.key.clone_from(&session.key));
+        kept.ok_or_else(|| Refusal::invalid("only a person's session keeps a key"))?;
+        self.record(caller, &session.name, ("UseKey", &format!("{} of {account}", id.trim())), "");
         Ok((caller.token.clone(), session))
     }
 

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 const ORIGIN: &str = "https://console.example";
@@ -29,11 +29,12 @@ struct Fake {
     files: Mutex<BTreeMap<PathBuf, String>>,
     ran: Mutex<Vec<String>>,
     now_ms: AtomicU64,
+    has_roles: AtomicBool,
 }
 
 impl Commands for Fake {
     fn has_roles(&self) -> bool {
-        false
+        self.has_roles.load(Relaxed)
     }
 
     fn record(&self, _: plinth_protocol::audit::ConsoleEvent) -> std::io::Result<()> {
@@ -174,16 +175,21 @@ impl Rig {
         let value = |name: &str| match name {
             "job" => "repair",
             "plan" => "p1-0123456789abcdef",
+            "bytes" => "1GiB",
             _ => "xyz",
         };
-        let needed = operation.parameters().filter(|it| it.is_required && !it.is_in_path);
+        let needed = operation.parameters().filter(|it| it.name == "bytes" || it.is_required && !it.is_in_path);
         let mut body: BTreeMap<&str, &str> = needed.map(|it| (it.name, value(it.name))).collect();
         body.extend(operation.confirmed().map(|name| ("confirm", value(name))));
         let parts = operation
             .route
             .split('/')
             .map(|part| part.strip_prefix('{').map_or(part, |name| value(name.trim_end_matches('}'))));
-        self.api(token, &parts.collect::<Vec<_>>().join("/"), json!(body)).await.0
+        let mut route = parts.collect::<Vec<_>>().join("/");
+        if !operation.changes() {
+            route = format!("{route}?{}", form_urlencoded::Serializer::new(String::new()).extend_pairs(&body).finish());
+        }
+        self.api(token, &route, json!(body)).await.0
     }
 }
 
@@ -195,7 +201,7 @@ fn token(session: &Value) -> &str {
 async fn every_operation_needs_its_role_and_a_refusal_runs_nothing() {
     let rig = Rig::new();
     let mut callers = vec![(None, "forged".to_owned())];
-    for role in Role::ALL {
+    for role in Role::ALL.into_iter().filter(|role| *role != Role::Agency) {
         callers.push((Some(role), rig.person(role.name(), role).await));
     }
     for operation in OPERATIONS.iter().filter(|operation| operation.kind != "Session") {
@@ -212,6 +218,34 @@ async fn every_operation_needs_its_role_and_a_refusal_runs_nothing() {
             }
         }
     }
+}
+
+#[tokio::test]
+async fn an_agency_gets_neither_the_certificate_nor_the_access_key_of_the_console() {
+    let rig = Rig::new();
+    let (token, cookie) = (rig.person("lan", Role::Agency).await, rig.browser("lan").await);
+    let (_, session) = rig.api(&token, "GET /session", json!({})).await;
+    assert_eq!(session["needs"], "key");
+    assert!(rig.page(&cookie, "/").await.contains("Your access key"));
+    for has_key in [false, true] {
+        for has_roles in [false, true] {
+            rig.fake.has_roles.store(has_roles, Relaxed);
+            for operation in OPERATIONS.iter().filter(|operation| operation.kind != "Session") {
+                let (status, is_own) = (rig.try_out(&token, operation).await, matches!(operation.work, Work::S3(_)));
+                assert_eq!(status == 403, !(has_key && is_own), "{}: {status}", operation.id);
+            }
+            for (path, _) in crate::pages::PAGES {
+                assert!(rig.page(&cookie, &path.replace(['{', '}'], "")).await.contains("Sign out"), "{path}");
+            }
+        }
+        let own = Arc::new(rig.console.gateway().unwrap().with_key("OWN", "own", &rig.console.world).unwrap());
+        for token in [&token, &cookie] {
+            lock(&rig.console.sessions).find(token, rig.console.now_ms()).unwrap().key = Some(own.clone());
+        }
+    }
+    assert_eq!(*lock(&rig.fake.ran), [""; 0]);
+    let (_, link) = rig.api(&token, "POST /buckets/abc/links", json!({"key": "k", "method": "GET"})).await;
+    assert!(link["url"].as_str().unwrap().contains("X-Amz-Credential=OWN%2F"), "{link}");
 }
 
 #[tokio::test]
@@ -369,9 +403,19 @@ async fn ten_thousand_buckets_and_three_hundred_nodes_make_pages_that_one_can_us
 #[tokio::test]
 async fn a_value_of_the_wrong_form_is_refused_before_the_cluster_is_asked() {
     let rig = Rig::new();
-    let token = rig.person("mai", Role::Operator).await;
+    let token = rig.person("mai", Role::Administrator).await;
     lock(&rig.fake.ran).clear();
     for (route, body) in [
+        ("POST /quota", json!({"account": "a"})),
+        ("POST /quota", json!({"account": "a", "bytes": "much"})),
+        ("POST /quota", json!({"account": "a", "requests_per_second": "0"})),
+        ("POST /quota", json!({"account": "a", "bucket": "abc", "buckets": "1"})),
+        ("POST /policies/p", json!({"account": "a", "document": " ".repeat(21_000)})),
+        ("POST /buckets/abc/objects/delete", json!({"key": "", "confirm": "abc"})),
+        ("POST /buckets/abc/links", json!({"key": "k", "method": "PUT", "version": "1"})),
+        ("POST /buckets/abc/rules", json!({"rule": "r", "confirm": "abc"})),
+        ("POST /buckets/abc/rules", json!({"rule": "r", "days": "-1", "confirm": "abc"})),
+        ("POST /buckets/abc/versioning", json!({"status": "on"})),
         ("POST /jobs/xyz/pause", json!({"reason": "why"})),
         ("POST /jobs/repair/pause", json!({"reason": ""})),
         ("POST /nodes/s1/cordon", json!({"reason": "two\nlines"})),

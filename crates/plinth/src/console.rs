@@ -98,7 +98,7 @@ pub enum UserCommand {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub struct SourceArgs {
-    /// The console keeps the password, and this is the role: technical, operator or administrator.
+    /// The console keeps the password, and this is the role: technical, operator, administrator or agency.
     #[arg(long, value_parser = role)]
     role: Option<Role>,
     /// The directory checks the password, and its groups give the role.
@@ -110,7 +110,7 @@ pub struct SourceArgs {
 }
 
 fn role(text: &str) -> Result<Role, &'static str> {
-    Role::ALL.into_iter().find(|role| role.name() == text).ok_or("wanted technical, operator or administrator")
+    Role::ALL.into_iter().find(|role| role.name() == text).ok_or("wanted technical, operator, administrator or agency")
 }
 
 fn failed(text: String) -> Error {

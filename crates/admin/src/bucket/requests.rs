@@ -140,7 +140,7 @@ pub struct Limits {
     #[arg(long, value_name = "COUNT", value_parser = count, conflicts_with = "bucket")]
     pub buckets: Option<Limit>,
     /// Requests of an account at each gateway.
-    #[arg(long, value_name = "COUNT", value_parser = |text: &str| at_least(count(text)?, 1), conflicts_with = "bucket")]
+    #[arg(long, value_name = "COUNT", value_parser = request_rate, conflicts_with = "bucket")]
     pub requests_per_second: Option<Limit>,
     /// Bytes that an account uploads, downloads and copies at each gateway; at least 1MiB.
     #[arg(long, value_name = "SIZE", value_parser = bandwidth, conflicts_with = "bucket")]
@@ -151,7 +151,8 @@ pub struct Limits {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limit(pub Option<u64>);
 
-fn count(text: &str) -> Result<Limit, String> {
+/// Reads a number, or `none`.
+pub fn count(text: &str) -> Result<Limit, String> {
     (text != "none").then(|| text.parse()).transpose().map(Limit).map_err(|_| "wanted none, or a number".into())
 }
 
@@ -160,7 +161,13 @@ pub fn size(text: &str) -> Result<Limit, String> {
     limit(text, quantities::size)
 }
 
-fn bandwidth(text: &str) -> Result<Limit, String> {
+/// Reads a number of requests a second, or `none`.
+pub fn request_rate(text: &str) -> Result<Limit, String> {
+    at_least(count(text)?, 1)
+}
+
+/// Reads a number of bytes a second, or `none`.
+pub fn bandwidth(text: &str) -> Result<Limit, String> {
     at_least(limit(text, quantities::rate)?, BYTES_PER_S_MIN)
 }
 

@@ -287,24 +287,43 @@ fn version_deletions(arn: &str, row: &PolicyRow) -> impl Iterator<Item = Params>
     })
 }
 
-/// Creates a managed policy.
+/// Creates a managed policy from a file.
 pub(crate) async fn create_policy(
     operator: &Operator,
     CreatePolicy { new, file }: &CreatePolicy,
 ) -> Result<Report<answers::Policy>, Error> {
+    add_policy(operator, new, &document(file)?).await
+}
+
+/// Puts a file in force as the new version of a policy.
+pub(crate) async fn update_policy(
+    operator: &Operator,
+    UpdatePolicy { name, file }: &UpdatePolicy,
+) -> Result<Report<answers::Policy>, Error> {
+    add_version(operator, name, &document(file)?).await
+}
+
+/// Creates or updates a managed policy from a text.
+pub(crate) async fn write_policy(
+    operator: &Operator,
+    WritePolicy { name, document, is_new }: &WritePolicy,
+) -> Result<Report<answers::Policy>, Error> {
+    match is_new {
+        true => add_policy(operator, &NewName { name: name.clone(), path: None }, document).await,
+        false => add_version(operator, name, document).await,
+    }
+}
+
+async fn add_policy(operator: &Operator, new: &NewName, document: &str) -> Result<Report<answers::Policy>, Error> {
     let params = Kind::Policy.call("CreatePolicy", &new.name.name).with_some("Path", new.path.as_ref());
-    let (params, account) = (params.with("PolicyDocument", document(file)?), new.name.account.clone());
+    let (params, account) = (params.with("PolicyDocument", document), new.name.account.clone());
     let answer = perform(operator, &account, |_| Ok(vec![params.clone()])).await?;
     let name = answer.get("Policy").get("Arn").text().expect("a new policy has an ARN").to_owned();
     policies(operator).show(&Name { name, account }).await
 }
 
-/// Puts a new version of a policy in force.
-pub(crate) async fn update_policy(
-    operator: &Operator,
-    UpdatePolicy { name, file }: &UpdatePolicy,
-) -> Result<Report<answers::Policy>, Error> {
-    let create = Params::new("CreatePolicyVersion").with("PolicyDocument", document(file)?);
+async fn add_version(operator: &Operator, name: &Name, document: &str) -> Result<Report<answers::Policy>, Error> {
+    let create = Params::new("CreatePolicyVersion").with("PolicyDocument", document);
     let plan = |account: &Account| {
         let (arn, row) = find_policy(account, &name.name)?;
         let room = version_deletions(&arn, row).take(usize::from(row.versions.len() >= POLICY_VERSIONS_MAX));

@@ -552,6 +552,14 @@ pub struct UpdatePolicy {
     pub file: PathBuf,
 }
 
+/// A console's request to create or update a policy. It has the document itself, where the commands name a file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WritePolicy {
+    pub name: Name,
+    pub document: String,
+    pub is_new: bool,
+}
+
 /// The request of `plinth policy attach`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct AttachPolicy {

@@ -3,8 +3,8 @@
 
 use crate::api::{Answer, text};
 use crate::console::{Caller, Console};
-use crate::operations::{Operation, Parameters};
-use crate::page::{Block, Cell, Field, Form, Language};
+use crate::operations::{DOCUMENT, Operation, Parameters};
+use crate::page::{Block, Cell, Field, Form, Language, Link};
 use crate::refusal::Refusal;
 use crate::settings::Role;
 use plinth_remote::encode;
@@ -43,6 +43,12 @@ pub fn word(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
+/// Returns the input for a policy's document. Characters that a page would hide are written as JSON escapes them.
+pub fn document_field(view: &View, text: &str) -> Field {
+    let value = plinth_protocol::text::escape_json(text).into_owned();
+    Field { kind: "textarea", value, ..Field::optional(DOCUMENT, view.t("Document (JSON)", "Văn bản (JSON)")) }
+}
+
 impl View {
     /// Begins a page.
     pub fn new(console: Arc<Console>, caller: Caller, language: Language, path: String, given: Parameters) -> View {
@@ -62,6 +68,20 @@ impl View {
     /// Returns whether the console has an identity provider, and where Grafana is.
     pub fn links(&self) -> (bool, Option<&str>) {
         (self.console.provider.is_some(), self.console.settings.grafana_url.as_deref())
+    }
+
+    /// Returns whether the console knows a gateway.
+    pub fn has_gateway(&self) -> bool {
+        self.console.objects.is_some()
+    }
+
+    /// Returns links between pages that belong together, with this one marked.
+    pub fn tabs(&self, pages: impl IntoIterator<Item = (&'static str, String)>) -> Block {
+        let tab = |(text, to): (&str, String)| {
+            let is_current = to.split('?').next() == Some(&*self.path);
+            (Link { text: text.into(), to }, is_current)
+        };
+        Block::Tabs(pages.into_iter().map(tab).collect())
     }
 
     /// Returns the least role that the console demands for an operation of administrators.
@@ -87,9 +107,14 @@ impl View {
     /// Asks for the part of a list that the page's parameters name. Returns it, a form to search it, and links to the
     /// other parts.
     pub async fn part_of(&self, id: &str, given: &[(&str, &str)]) -> Result<(Value, [Block; 2]), Refusal> {
+        self.part_of_answer(id, given).await.map(|(mut answer, blocks)| (answer["items"].take(), blocks))
+    }
+
+    /// The same with the whole answer.
+    pub async fn part_of_answer(&self, id: &str, given: &[(&str, &str)]) -> Result<(Value, [Block; 2]), Refusal> {
         let (offset, wanted) = (self.get("offset").parse::<u32>().unwrap_or(0) as usize, self.get("contains"));
         let paging = [("contains", wanted), ("offset", &offset.to_string()), ("limit", &ROWS_MAX.to_string())];
-        let Answer { mut value, total } = self.answer(id, &[given, &paging].concat()).await?;
+        let Answer { value, total } = self.answer(id, &[given, &paging].concat()).await?;
         let (total, last) = (total.unwrap_or(0), offset + items(&value["items"]).len());
         let link = |text, offset: usize| {
             Cell::link(text, format!("{}?contains={}&offset={offset}", self.path, encode(wanted)))
@@ -104,13 +129,18 @@ impl View {
         };
         let search =
             Form { action: self.path.clone(), is_query: true, button: self.t("Search", "Tìm"), ..Form::default() };
-        Ok((value["items"].take(), [Block::Form(search.with(field)), Block::Line(line)]))
+        Ok((value, [Block::Form(search.with(field)), Block::Line(line)]))
     }
 
     /// Returns the form of an operation that leads back to this page, if the person's role may use it.
     pub fn form(&self, id: &str, button: &'static str, given: &[(&str, &str)]) -> Option<Form> {
-        let may = Operation::named(id).is_some_and(|operation| operation.role <= self.role);
-        may.then(|| Form::of(id, button, &[given, &[("back", &*self.path)]].concat()))
+        self.form_to(&self.path, id, button, given)
+    }
+
+    /// The same for one that leads to another path.
+    pub fn form_to(&self, back: &str, id: &str, button: &'static str, given: &[(&str, &str)]) -> Option<Form> {
+        let may = Operation::named(id).zip(self.role).is_some_and(|(operation, role)| operation.admits(role));
+        may.then(|| Form::of(id, button, &[given, &[("back", back)]].concat()))
     }
 
     /// Shows why something is missing.

@@ -1,7 +1,7 @@
 //! The console's forms for signing in, and for confirming a destructive operation.
 
-use super::context::View;
-use crate::operations::Operation;
+use super::context::{View, document_field};
+use crate::operations::{DOCUMENT, Operation};
 use crate::page::{Block, Cell, Field, Form};
 
 fn code(view: &View) -> Field {
@@ -12,9 +12,8 @@ fn password(name: &'static str, label: &'static str, autocomplete: &'static str)
     Field { kind: "password", autocomplete, ..Field::required(name, label) }
 }
 
-/// The form for what a session `needs` next: a code, a password, or else a sign-in.
+/// The form for what a session `needs` next: a code, a password, an access key, or else a sign-in.
 pub fn form(view: &View, needs: &str) -> (String, Vec<Block>) {
-    let line = |text: &str| Block::Line(vec![Cell::Text(text.into())]);
     let (title, blocks) = match needs {
         "code" => {
             let form = Form::of("prove", view.t("Continue", "Tiếp tục"), &[]).with(code(view));
@@ -28,7 +27,17 @@ pub fn form(view: &View, needs: &str) -> (String, Vec<Block>) {
             let form = Form::of("change_password", view.t("Change the password", "Đổi mật khẩu"), &[])
                 .with(password("password", view.t("Present password", "Mật khẩu hiện tại"), "current-password"))
                 .with(password("new_password", view.t("New password", "Mật khẩu mới"), "new-password"));
-            (view.t("Choose a new password", "Chọn mật khẩu mới"), vec![line(rules), Block::Form(form)])
+            (view.t("Choose a new password", "Chọn mật khẩu mới"), vec![Block::text(rules), Block::Form(form)])
+        }
+        "key" => {
+            let use_of = view.t(
+                "Buckets and objects are reached with the rights of this key. The console keeps it in memory, for this session alone.",
+                "Bucket và đối tượng được truy cập theo quyền của khóa này. Khóa chỉ được giữ trong bộ nhớ, cho riêng phiên này.",
+            );
+            let form = Form::of("use_key", view.t("Use the key", "Dùng khóa"), &[("back", "/buckets")])
+                .with(Field::required("access_key", view.t("Access key", "Khóa truy cập")))
+                .with(password("secret_key", view.t("Secret key", "Khóa bí mật"), "off"));
+            (view.t("Your access key", "Khóa truy cập của bạn"), vec![Block::text(use_of), Block::Form(form)])
         }
         _ => {
             let title = view.t("Sign in", "Đăng nhập");
@@ -49,16 +58,22 @@ pub fn form(view: &View, needs: &str) -> (String, Vec<Block>) {
     (title.into(), blocks)
 }
 
-/// Asks for the name of what an operation destroys, and for a one-time code.
+/// Asks for the name of what an operation destroys, and for a one-time code. A document can still be corrected.
 pub fn confirmation(view: &View, operation: &Operation, target: Option<&str>) -> (String, Vec<Block>) {
-    let given = view.given.iter().filter(|(name, _)| !["confirm", "code"].contains(&name.as_str()));
+    let given = view.given.iter().filter(|(name, _)| !["confirm", "code", DOCUMENT].contains(&name.as_str()));
     let given: Vec<(&str, &str)> = given.map(|(name, value)| (&**name, &**value)).collect();
     let title = view.t("Confirm", "Xác nhận");
     let label =
         view.t("One-time code, if your last is 5 minutes old", "Mã dùng một lần, nếu lần nhập trước đã quá 5 phút");
     let name = target.map(|target| Field::required("confirm", format!("{} {target}", view.t("Type", "Hãy gõ"))));
-    let fields = name.into_iter().chain([Field { is_required: false, label: label.into(), ..code(view) }]).collect();
+    let document = view.given.get(DOCUMENT).map(|text| document_field(view, text));
+    let code = Field { is_required: false, label: label.into(), ..code(view) };
+    let fields = [document, name, Some(code)].into_iter().flatten().collect();
+    // The typed name may be that of the bucket or the account, so the person must see what else the act is about.
+    let named = given.iter().filter(|(name, value)| *name != "back" && !value.is_empty() && Some(*value) != target);
+    let about = named.map(|(name, value)| Cell::Code(format!("{name}: {value}")));
+    let summary = Block::Line(std::iter::once(Cell::English(operation.summary.into())).chain(about).collect());
     let form = Form { fields, ..Form::of(operation.id, title, &given) };
     let title = target.map_or(title.into(), |target| format!("{title}: {target}"));
-    (title, vec![Block::Line(vec![Cell::English(operation.summary.into())]), Block::Form(form)])
+    (title, vec![summary, Block::Form(form)])
 }

@@ -1,117 +1,25 @@
-//! The console's pages about tenants' data: buckets, objects, accounts and access keys.
+//! The console's pages about accounts and their access keys.
 
 use super::context::{Content, View, items, word};
-use crate::page::{Block, Cell, Field, Form, plain};
-use crate::settings::Role;
+use crate::page::{Block, Cell, Field, plain};
 use plinth_remote::encode;
 use serde_json::Value;
 
-/// The buckets.
-pub async fn buckets(view: &View) -> Content {
-    let (buckets, [search, parts]) = view.part_of("buckets", &[]).await?;
-    let bucket = |it: &Value| {
-        let name = match view.role {
-            Some(Role::Administrator) => {
-                Cell::link(word(&it["name"]), format!("/buckets/{}", encode(word(&it["name"]))))
-            }
-            _ => Cell::of(&it["name"]),
-        };
-        vec![
-            name,
-            Cell::of(&it["owner"]),
-            Cell::of(&it["objects"]),
-            Cell::bytes(&it["bytes"]),
-            Cell::of(&it["created"]),
-        ]
-    };
-    let heads = vec![
-        "Bucket",
-        view.t("Owner", "Chủ sở hữu"),
-        view.t("Objects", "Đối tượng"),
-        view.t("Size", "Dung lượng"),
-        view.t("Created", "Ngày tạo"),
-    ];
-    let title = view.t("Buckets", "Bucket");
-    Ok((title.into(), vec![search, parts, Block::Table(title, heads, items(&buckets).iter().map(bucket).collect())]))
+/// Returns the path of an account's page.
+pub fn path_of(account: &str) -> String {
+    format!("/accounts/{}", encode(account))
 }
 
-/// A folder of a bucket.
-pub async fn bucket(view: &View) -> Content {
-    let (bucket, prefix) = (view.get("bucket"), view.get("prefix"));
-    let page = view.ask("objects", &[("bucket", bucket), ("prefix", prefix), ("after", view.get("after"))]).await?;
-    let folder = |prefix: &str| format!("{}?prefix={}", view.path, encode(prefix));
-    let short =
-        |key: &Value| word(key).strip_prefix(prefix).filter(|rest| !rest.is_empty()).unwrap_or(word(key)).to_owned();
-    let folders = items(&page["folders"]).iter().map(|it| {
-        std::iter::once(Cell::link(short(it), folder(word(it)))).chain([&Value::Null; 3].map(Cell::of)).collect()
-    });
-    let objects = items(&page["objects"]).iter().map(|it| {
-        let own = [("key", word(&it["key"])), ("bucket", bucket), ("method", "GET")];
-        let link = view.form("sign_link", view.t("Download link", "Liên kết tải xuống"), &own);
-        vec![
-            Cell::Text(short(&it["key"])),
-            Cell::bytes(&it["bytes"]),
-            Cell::of(&it["modified"]),
-            Cell::Forms(link.into_iter().collect()),
-        ]
-    });
-    let heads = vec![
-        view.t("Name", "Tên"),
-        view.t("Size", "Dung lượng"),
-        view.t("Modified", "Ngày sửa"),
-        view.t("Action", "Thao tác"),
-    ];
-    let above = prefix.strip_suffix('/').unwrap_or(prefix).rfind('/').map_or("", |at| &prefix[..=at]);
-    let mut line = Vec::from_iter((!prefix.is_empty()).then(|| Cell::link(view.t("Up", "Lên trên"), folder(above))));
-    line.extend(
-        page["next"]
-            .as_str()
-            .map(|next| Cell::link(view.t("Next", "Trang sau"), format!("{}&after={}", folder(prefix), encode(next)))),
-    );
-    line.push(Cell::Forms(Vec::from_iter(view.form(
-        "sign_form",
-        view.t("Upload a file", "Tải tệp lên"),
-        &[("bucket", bucket), ("prefix", prefix)],
-    ))));
-    let mut blocks =
-        vec![Block::Line(line), Block::Table(view.t("Objects", "Đối tượng"), heads, folders.chain(objects).collect())];
-    let key = Field {
-        value: prefix.into(),
-        ..Field::required("key", view.t("Key of a new object", "Khóa của đối tượng mới"))
-    };
-    let link =
-        view.form("sign_link", view.t("Upload link", "Liên kết tải lên"), &[("bucket", bucket), ("method", "PUT")]);
-    blocks.extend(link.map(|form| Block::Form(form.with(key))));
-    Ok((format!("{bucket}/{prefix}"), blocks))
-}
-
-/// Shows a signed link or form.
-pub fn presigned(view: &View, signed: &Value) -> Vec<Block> {
-    let (url, until) =
-        (word(&signed["url"]), view.t("Anybody who has it can use it until", "Ai có nó đều dùng được cho đến"));
-    let usage = match word(&signed["method"]) {
-        "GET" => Block::Line(vec![Cell::link(view.t("Download", "Tải xuống"), url), Cell::Code(url.into())]),
-        "PUT" => Block::Line(vec![Cell::Code(format!("curl --upload-file FILE '{url}'"))]),
-        _ => {
-            let hidden =
-                signed["fields"].as_object().into_iter().flatten().map(|(name, value)| (name.clone(), plain(value)));
-            let form = Form {
-                action: url.into(),
-                hidden: hidden.collect(),
-                button: view.t("Upload", "Tải lên"),
-                ..Form::default()
-            };
-            Block::Form(form.with(Field { kind: "file", ..Field::required("file", view.t("File", "Tệp")) }))
-        }
-    };
-    vec![usage, Block::Line(vec![Cell::Text(format!("{until} {}.", plain(&signed["expires"])))])]
-}
-
-/// Where a gateway sends a browser after an upload. The session's cookie does not come along, so this asks nothing.
-pub fn uploaded(view: &View) -> Content {
-    let back =
-        Cell::link(view.t("Back to the bucket", "Quay lại bucket"), format!("/buckets/{}", encode(view.get("bucket"))));
-    Ok((view.t("The file is stored", "Đã lưu tệp").into(), vec![Block::Line(vec![back])]))
+/// Returns the links between the pages of an account.
+pub fn tabs(view: &View) -> Block {
+    let path = path_of(view.get("account"));
+    view.tabs([
+        (view.t("Access keys", "Khóa truy cập"), path.clone()),
+        (view.t("Users", "Người dùng"), format!("{path}/users")),
+        (view.t("Groups", "Nhóm"), format!("{path}/groups")),
+        (view.t("Policies", "Chính sách"), format!("{path}/policies")),
+        (view.t("Usage and quotas", "Mức sử dụng và hạn mức"), format!("{path}/quotas")),
+    ])
 }
 
 /// The accounts of S3.
@@ -119,22 +27,26 @@ pub async fn accounts(view: &View) -> Content {
     let (accounts, [search, parts]) = view.part_of("accounts", &[]).await?;
     let account = |it: &Value| {
         let own = [("name", word(&it["name"]))];
-        let button = match word(&it["state"]) {
-            "ACTIVE" => view.form("suspend_account", view.t("Suspend", "Tạm khóa"), &own),
-            _ => view.form("resume_account", view.t("Resume", "Mở khóa"), &own),
+        let buttons = match word(&it["state"]) {
+            "ACTIVE" => [view.form("suspend_account", view.t("Suspend", "Tạm khóa"), &own), None],
+            _ => [
+                view.form("resume_account", view.t("Resume", "Mở khóa"), &own),
+                view.form("delete_account", view.t("Delete", "Xóa"), &own),
+            ],
         };
-        let link = Cell::link(own[0].1, format!("/accounts/{}", encode(own[0].1)));
         vec![
-            link,
+            Cell::link(own[0].1, path_of(own[0].1)),
             Cell::state(&it["state"]),
+            Cell::of(&it["users"]),
             Cell::of(&it["keys"]),
             Cell::of(&it["description"]),
-            Cell::Forms(button.into_iter().collect()),
+            Cell::Forms(buttons.into_iter().flatten().collect()),
         ]
     };
     let heads = vec![
         view.t("Account", "Tài khoản"),
         view.t("State", "Trạng thái"),
+        view.t("Users", "Người dùng"),
         view.t("Keys", "Số khóa"),
         view.t("Description", "Mô tả"),
         view.t("Action", "Thao tác"),
@@ -178,7 +90,7 @@ pub async fn keys(view: &View) -> Content {
         view.t("Action", "Thao tác"),
     ];
     let name = view.t("Access keys", "Khóa truy cập");
-    let mut blocks = vec![search, parts, Block::Table(name, heads, items(&keys).iter().map(key).collect())];
+    let mut blocks = vec![tabs(view), search, parts, Block::Table(name, heads, items(&keys).iter().map(key).collect())];
     blocks.extend(view.form("create_key", view.t("Create a key", "Tạo khóa"), &own).map(|form| {
         let form = form.with(Field::optional(
             "user",

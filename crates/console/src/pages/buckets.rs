@@ -1,0 +1,158 @@
+//! The console's pages about buckets: their list, and the settings of each.
+
+use super::context::{Content, View, document_field, items, word};
+use crate::page::{Block, Cell, Field, Form};
+use crate::settings::Role;
+use plinth_remote::encode;
+use serde_json::Value;
+
+/// Returns the path of a bucket's page.
+pub fn path_of(bucket: &str) -> String {
+    format!("/buckets/{}", encode(bucket))
+}
+
+/// Returns the links between the pages of a bucket.
+pub fn tabs(view: &View, prefix: &str) -> Block {
+    let (path, query) = (path_of(view.get("bucket")), format!("?prefix={}", encode(prefix)));
+    view.tabs([
+        (view.t("Objects", "Đối tượng"), format!("{path}{query}")),
+        (view.t("Versions", "Phiên bản"), format!("{path}/versions{query}")),
+        (view.t("Settings", "Cài đặt"), format!("{path}/settings")),
+    ])
+}
+
+fn creation(view: &View) -> Option<Block> {
+    let form =
+        view.form("create_bucket", view.t("Create a bucket", "Tạo bucket"), &[]).filter(|_| view.has_gateway())?;
+    Some(Block::Form(form.with(Field::required("bucket", view.t("Name of the bucket", "Tên bucket")))))
+}
+
+/// All buckets; for an agency, its own.
+pub async fn list(view: &View) -> Content {
+    if view.role == Some(Role::Agency) {
+        return own(view).await;
+    }
+    let (buckets, [search, parts]) = view.part_of("buckets", &[]).await?;
+    let may_browse = view.role == Some(Role::Administrator);
+    let bucket = |it: &Value| {
+        let name = word(&it["name"]);
+        vec![
+            if may_browse { Cell::link(name, path_of(name)) } else { Cell::of(&it["name"]) },
+            Cell::of(&it["owner"]),
+            Cell::of(&it["objects"]),
+            Cell::bytes(&it["bytes"]),
+            Cell::of(&it["created"]),
+        ]
+    };
+    let heads = vec![
+        "Bucket",
+        view.t("Owner", "Chủ sở hữu"),
+        view.t("Objects", "Đối tượng"),
+        view.t("Size", "Dung lượng"),
+        view.t("Created", "Ngày tạo"),
+    ];
+    let title = view.t("Buckets", "Bucket");
+    let mut blocks = vec![search, parts, Block::Table(title, heads, items(&buckets).iter().map(bucket).collect())];
+    if let Some(form) = creation(view) {
+        let whose = view.t(
+            "A new bucket belongs to the account of the access key in use.",
+            "Bucket mới thuộc về tài khoản của khóa truy cập đang dùng.",
+        );
+        let other = Cell::link(view.t("Use another key", "Dùng khóa khác"), "/key");
+        blocks.extend([form, Block::Line(vec![Cell::Text(whose.into()), other])]);
+    }
+    Ok((title.into(), blocks))
+}
+
+async fn own(view: &View) -> Content {
+    let (list, [search, parts]) = view.part_of_answer("own_buckets", &[]).await?;
+    let bucket = |it: &Value| vec![Cell::link(word(&it["name"]), path_of(word(&it["name"]))), Cell::of(&it["created"])];
+    let (title, heads) = (view.t("Buckets", "Bucket"), vec!["Bucket", view.t("Created", "Ngày tạo")]);
+    let mut blocks =
+        vec![search, parts, Block::Table(title, heads, items(&list["items"]).iter().map(bucket).collect())];
+    blocks.extend(creation(view));
+    Ok((format!("{title}: {}", word(&list["account"])), blocks))
+}
+
+/// The settings of a bucket.
+pub async fn settings(view: &View) -> Content {
+    let own = [("bucket", view.get("bucket"))];
+    let settings = view.ask("bucket_settings", &own).await?;
+    let parts = [
+        ("versioning", view.t("Versioning", "Quản lý phiên bản"), versioning(view, &settings)),
+        ("lifecycle", view.t("Lifecycle", "Vòng đời"), lifecycle(view, &settings)),
+        ("policy", view.t("Bucket policy", "Chính sách bucket"), policy(view, &settings)),
+    ];
+    let mut blocks = vec![tabs(view, "")];
+    for (setting, heading, content) in parts {
+        blocks.push(Block::Heading(heading));
+        // A form for a setting that could not be read would replace it unseen.
+        match items(&settings["denied"]).iter().any(|it| it == setting) {
+            true => blocks.push(Block::text(
+                view.t("The access key may not read this.", "Khóa truy cập không được phép đọc mục này."),
+            )),
+            false => blocks.extend(content),
+        }
+    }
+    let deletion = view.form_to("/buckets", "delete_bucket", view.t("Delete the bucket", "Xóa bucket"), &own);
+    let rule = Cell::Text(view.t("It must be empty.", "Bucket phải trống.").into());
+    blocks.push(Block::Heading(view.t("Deletion", "Xóa")));
+    blocks.push(Block::Line(vec![Cell::Forms(Vec::from_iter(deletion)), rule]));
+    Ok((format!("{}: {}", view.t("Settings", "Cài đặt"), own[0].1), blocks))
+}
+
+fn versioning(view: &View, settings: &Value) -> Vec<Block> {
+    let enable = (view.t("Enable versioning", "Bật quản lý phiên bản"), "Enabled");
+    let (state, (button, next)) = match settings["versioning"].as_str() {
+        Some("Enabled") => (
+            view.t("Replaced and deleted objects are kept.", "Đối tượng bị ghi đè hoặc bị xóa được giữ lại."),
+            (view.t("Suspend versioning", "Tạm dừng quản lý phiên bản"), "Suspended"),
+        ),
+        Some(_) => (view.t("Suspended: no new versions are kept.", "Đã tạm dừng: không giữ phiên bản mới."), enable),
+        None => (view.t("No versions are kept.", "Không giữ phiên bản nào."), enable),
+    };
+    let form = view.form("set_versioning", button, &[("bucket", view.get("bucket")), ("status", next)]);
+    vec![Block::Line(vec![Cell::Text(state.into()), Cell::Forms(Vec::from_iter(form))])]
+}
+
+fn lifecycle(view: &View, settings: &Value) -> Vec<Block> {
+    let own = ("bucket", view.get("bucket"));
+    let rule = |it: &Value| {
+        let removal = view.form("remove_rule", view.t("Remove", "Gỡ bỏ"), &[("rule", word(&it["rule"])), own]);
+        let state = Value::from(if it["enabled"] == true { "ACTIVE" } else { "DISABLED" });
+        vec![
+            Cell::of(&it["rule"]),
+            Cell::state(&state),
+            Cell::english(&it["summary"]),
+            Cell::Forms(Vec::from_iter(removal)),
+        ]
+    };
+    let heads = vec![
+        view.t("Rule", "Quy tắc"),
+        view.t("State", "Trạng thái"),
+        view.t("What it does", "Nội dung"),
+        view.t("Action", "Thao tác"),
+    ];
+    let days = |name, label| Field { kind: "number", ..Field::optional(name, label) };
+    let fields = vec![
+        Field::required("rule", view.t("Name of the rule", "Tên quy tắc")),
+        Field::optional("prefix", view.t("Keys that begin with", "Khóa bắt đầu bằng")),
+        days("days", view.t("Delete objects after days", "Xóa đối tượng sau số ngày")),
+        days("noncurrent_days", view.t("Delete old versions after days", "Xóa phiên bản cũ sau số ngày")),
+    ];
+    let form = view
+        .form("add_rule", view.t("Add a rule", "Thêm quy tắc"), &[own])
+        .map(|it| Block::Form(Form { fields, ..it }));
+    let rules = items(&settings["lifecycle"]).iter().map(rule).collect();
+    std::iter::once(Block::Table(view.t("Rules", "Các quy tắc"), heads, rules)).chain(form).collect()
+}
+
+fn policy(view: &View, settings: &Value) -> Vec<Block> {
+    let form =
+        view.form("set_bucket_policy", view.t("Save the policy", "Lưu chính sách"), &[("bucket", view.get("bucket"))]);
+    let empty = Block::text(view.t("An empty document removes the policy.", "Để trống văn bản để gỡ bỏ chính sách."));
+    form.map(|form| Block::Form(form.with(document_field(view, word(&settings["policy"])))))
+        .into_iter()
+        .chain([empty])
+        .collect()
+}
