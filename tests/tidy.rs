@@ -69,7 +69,8 @@ const FOLDER_FILES_MAX: usize = 25;
 const FUNCTION_LINES_MAX: usize = 70;
 
 /// The only files that may say `unsafe`, each with what it needs it for.
-const UNSAFE_FILES: [(&str, &str); 7] = [
+const UNSAFE_FILES: [(&str, &str); 8] = [
+    ("crates/node/src/usage.rs", "counters in a mapped file"),
     ("crates/memory/src/buffer.rs", "block-aligned memory"),
     ("crates/gateway/src/hashing/lanes.rs", "vector instructions, after asking whether the processor has them"),
     ("crates/journal/src/uring.rs", "buffers that the kernel reads and writes"),

@@ -257,6 +257,11 @@ class TestApi:
         api("sign_form", bucket="described", prefix="folder/")
 
         api("create_account", name="described")
+        api("set_label", bucket="described", agency="Office", personal="no", **{"class": "internal"})
+        made = api("create_share", bucket="described", prefix="folder/", to="described", purpose="a", legal_basis="b", until="1d")
+        assert api("end_share", id=made["id"], confirm=made["id"])["state"] == "ENDED"
+        for name in ("labels", "shares", "own_shares", "publications", "usage", "own_usage"):
+            api(name)
         key = api("create_key", account="described", confirm="described")["access_key"]
         api("keys", account="described")
         api("disable_key", id=key)

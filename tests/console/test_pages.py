@@ -253,7 +253,7 @@ class TestPages:
         english = tab.sections
         tab.follow("Tiếng Việt")
         assert tab.title == "Khóa truy cập: ke-toan"
-        assert len(tab.sections) == 11 and not set(tab.sections) & set(english)
+        assert len(tab.sections) == 13 and not set(tab.sections) & set(english)
         tab.press("Tạo khóa")
         tab.press("Xác nhận", {"Hãy gõ ke-toan": "ke-toan"})
         assert len(tab.fact("Khóa bí mật")) == 40

@@ -1,10 +1,15 @@
 """Setting up an agency in Chromium, and what its administrator sees, held against what the gateway does."""
 
+import datetime
 import json
+import pathlib
 
+import duckdb
+import duckdb_extension_httpfs
 import httpx
 import pytest
 
+from agencies import Agency, share
 from cluster import Cluster
 from consoles import SMALL, s3_of
 from polling import until
@@ -27,6 +32,13 @@ def choose(tab, button, **choices):
     for label, text in choices.items():
         form.get_by_label(label, exact=True).select_option(label=text)
     tab.press(button, within=form)
+
+
+def duckdb_of(cluster, key, secret):
+    database = duckdb.connect()
+    database.execute(f"LOAD '{next(pathlib.Path(duckdb_extension_httpfs.__file__).parent.rglob('httpfs.duckdb_extension'))}'")
+    server = f"ENDPOINT '{cluster.endpoint.removeprefix('http://')}', REGION 'us-east-1', URL_STYLE 'path', USE_SSL false"
+    return database.execute(f"CREATE SECRET (TYPE s3, KEY_ID '{key}', SECRET '{secret}', {server})")
 
 
 class TestTenants:
@@ -117,7 +129,7 @@ class TestTenants:
         assert tab.submit("Use the key", {"Access key": key, "Secret key": "wrong"}) == 403
         tab.press("Use the key", {"Access key": f" {key} ", "Secret key": secret})
         tab.press("Create a bucket", {"Name of the bucket": "ho-so"})
-        assert (tab.title, tab.sections) == ("Buckets: y-te", ["Buckets", "Your access key"])
+        assert (tab.title, tab.sections) == ("Buckets: y-te", ["Buckets", "Sharing", "Usage", "Your access key"])
         assert tab.page.locator("td a").all_inner_texts() == ["ho-so"]
         tab.look("agency")
 
@@ -146,13 +158,68 @@ class TestTenants:
         assert s3.get("ho-so", ODD) == b"second"
 
         staff = ["nodes", "jobs", "shards", "capacity", "accounts", "accounts/y-te/quotas", "plans", "alerts", "audit", "approvals"]
-        for path in [*staff, "buckets/of-another", "buckets/of-another/versions"]:
+        for path in [*staff, "shares/labels", "shares/open-data", "shares", "usage", "buckets/of-another", "buckets/of-another/versions"]:
             assert tab.go(f"/{path}").status == 403 and "their-secret" not in tab.text, path
         tab.go("/buckets/of-another/settings")
         assert tab.text.count("The access key may not read this.") == 3
         cluster.command("key", "disable", key)
         until(lambda: tab.go("/").status == 403, "the session loses what its key has lost")
         assert secret not in console.log.read_text() + (console.folder / "data/accounts.json").read_text()
+
+    def test_a_prefix_is_shared_read_with_duckdb_seen_by_both_sides_and_ended(self, cluster, console, tab):
+        police, third = Agency(cluster, "cong-an"), Agency(cluster, "third")
+        police.bucket("dan-cu", {"private": b"p"})
+        cluster.command(*share(third.bucket("of-third", {"a": b"a"}), "", "cong-an"))
+        duckdb_of(cluster, *police.key).execute("COPY (FROM range(100000)) TO 's3://dan-cu/2026/a.parquet'")
+        console.start(s3=console.s3_settings())
+        tab.enter()
+        staff = tab.page.context.cookies()
+        tab.go("/accounts")
+        tab.press("Create an account", {"Name of the account": "thong-ke"})
+        tab.follow("thong-ke")
+        tab.press("Create a key")
+        tab.confirm("thong-ke")
+        key = tab.fact("Access key"), tab.fact("Secret key")
+        tab.follow("Sharing")
+        tab.follow("Labels")
+        tab.page.get_by_label("Bucket", exact=True).fill("dan-cu")
+        tab.page.get_by_label("Owning agency").fill("Bộ Công an")
+        choose(tab, "Set the label", **{"Class": "important", "Personal data": "yes"})
+        assert "important\tyes\tBộ Công an" in tab.row("dan-cu").inner_text()
+        tab.look("labels")
+        tab.follow("Open data")
+        tab.follow("Shares")
+        form = {"Bucket": "dan-cu", "Prefix; empty for the whole bucket": "2026/", "Purpose": ODD, "Legal basis": "Luật Thống kê"}
+        form |= {"Receiving account": "thongke", "Last day (UTC)": str(datetime.date.today() + datetime.timedelta(90))}
+        assert tab.submit("Share", form) == 404
+        tab.press("Share", {"Receiving account": "thong-ke"})
+        receiver, query = S3(cluster.endpoint, *key), "SELECT sum(range) FROM 's3://dan-cu/2026/*.parquet'"
+        until(lambda: status_of(receiver, "HEAD", "/dan-cu/2026/a.parquet") == 200, "the share holds")
+        assert duckdb_of(cluster, *key).execute(query).fetchone() == (sum(range(100000)),)
+        until(lambda: tab.go("/shares") and "KiB" in tab.row(ODD).inner_text(), "the use shows", every=1)
+        tab.look("shares")
+        tab.follow("Usage")
+        tab.look("usage")
+
+        tab.enter("agency", "lan")
+        for own, others in [(police.key, []), (key, ["third"])]:
+            tab.go("/key")
+            tab.press("Use the key", {"Access key": own[0], "Secret key": own[1]})
+            tab.go("/usage?account=third")
+            assert "third" not in tab.text and ("dan-cu" in tab.text) == (own == police.key)
+            tab.follow("Sharing")
+            assert "KiB" in tab.row(ODD).inner_text() and not any(name in tab.text for name in others)
+        tab.look("agency-shares")
+        tab.follow("dan-cu/2026/")
+        assert "a.parquet" in tab.text and tab.go("/buckets/dan-cu").status == 403
+
+        tab.page.context.add_cookies(staff)
+        tab.go("/shares")
+        tab.press("End", within=tab.row(ODD))
+        tab.confirm(tab.title.split()[-1])
+        until(lambda: status_of(receiver, "HEAD", "/dan-cu/2026/a.parquet") == 403, "the share has ended", 5)
+        with pytest.raises(duckdb.Error, match="403"):
+            duckdb_of(cluster, *key).execute(query)
 
     def test_a_buckets_policy_and_rules_are_changed_and_foreign_rules_are_kept(self, cluster, console, tab):
         s3 = pytest.importorskip("boto3").client(

@@ -282,7 +282,7 @@ def test_breaking_a_control_fails_exactly_its_line(new_cluster, tmp_path):
     probes = ["--s3", url, "--s3-ca", authority, "--owner-key", tmp_path / "owner", "--other-key", tmp_path / "other", "--canary"]
     first = results(cluster, out, *probes, "canary/a/locked")
     assert [first[it] for it in ("C09", "C11", "C17", "C28", "C34", "C47")] == ["pass"] * 5 + ["partial"]
-    assert [first[it] for it in ("C13", "C15", "C23", "C35", "C40", "C50", "C01")] == ["fail"] * 4 + ["external", "missing", "not-checked"]
+    assert [first[it] for it in ("C13", "C15", "C23", "C35", "C40", "C59", "C01")] == ["fail"] * 4 + ["external", "missing", "not-checked"]
 
     def difference(*options, canary="canary/a/locked"):
         return changed(first, results(cluster, out, *probes, canary, *options))
@@ -298,6 +298,9 @@ def test_breaking_a_control_fails_exactly_its_line(new_cluster, tmp_path):
     s3.put_bucket_policy(Bucket="canary", Policy=f'{{"Version":"2012-10-17","Statement":[{allow}]}}')
     assert difference() == {"C47": "fail"}
     s3.delete_bucket_policy(Bucket="canary")
+    cluster.command("label", "set", "canary", "--class", "internal", "--agency", "Office", "--personal", "no")
+    assert (first["C50"], difference()) == ("fail", {"C50": "partial"})
+    cluster.command("label", "clear", "canary")
     (tmp_path / "plan.txt").write_text("<b>whom to call</b>")
     attest = ["compliance", "attest", "--file", tmp_path / "plan.txt", "--out", tmp_path / "signed", "--until"]
     for control in ("C40", "C15"):

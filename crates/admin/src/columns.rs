@@ -40,6 +40,21 @@ fn cell(value: &Value) -> String {
     if text.is_empty() { "-".into() } else { text }
 }
 
+/// Returns a value as a cell of CSV. A text that a spreadsheet would compute gets an apostrophe before it.
+pub fn csv_cell(value: &Value) -> String {
+    let text = match value {
+        Value::Null => return String::new(),
+        // Without an exponent.
+        Value::Number(number) if number.is_f64() => return number.as_f64().unwrap_or_default().to_string(),
+        Value::Number(_) | Value::Bool(_) => return value.to_string(),
+        Value::String(text) => text.clone(),
+        Value::Array(items) if items.is_empty() => String::new(),
+        _ => cell(value),
+    };
+    let is_formula = text.starts_with(['\t', '\r', '\n', '\'']) || text.trim_start().starts_with(['=', '+', '-', '@']);
+    format!("\"{}{}\"", if is_formula { "'" } else { "" }, text.replace('"', "\"\""))
+}
+
 /// Reports one thing, with a line for each field.
 pub(crate) fn one<A: Answer>(answer: A) -> Report<A> {
     let text = field_lines(&serde_json::to_string(&answer).expect("an answer has a JSON form"));

@@ -11,3 +11,4 @@ pub(crate) mod lockouts;
 pub mod requests;
 pub(crate) mod session_keys;
 pub(crate) mod simulation;
+pub mod usage;

@@ -1,6 +1,7 @@
-//! The operators' view of the KMS, key rotation and shreds, and the operations on them.
+//! The operators' view of the KMS, key rotation, shreds and erasures, and the operations on them.
 
 pub mod answers;
+pub(crate) mod erasures;
 pub(crate) mod keks;
 pub mod requests;
 pub(crate) mod secrets;

@@ -34,6 +34,7 @@ pub mod replication;
 pub mod report;
 pub mod schema;
 pub mod security;
+pub mod sharing;
 #[cfg(test)]
 mod tests;
 pub mod wording;

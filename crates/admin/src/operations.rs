@@ -14,10 +14,11 @@ use crate::events::{answers::*, queues, requests::*};
 use crate::gc::{answers::*, condemned, requests::*, status as gc};
 use crate::health::{answers::*, estimate, requests::*, status};
 use crate::iam::identities::{self, PolicyHolder, groups, policies, providers, roles, service_accounts, users};
+use crate::iam::usage::{self, ShowUsage, Usage};
 use crate::iam::{accounts, answers::*, entities, keys, lockouts, requests::*, session_keys, simulation};
 use crate::inspection::{answers::*, doctor, lines, requests::*, top};
 use crate::jobs::{answers::*, control as jobs, requests::*};
-use crate::keys::{answers::*, keks, requests::*, secrets, shreds};
+use crate::keys::{answers::*, erasures, keks, requests::*, secrets, shreds};
 use crate::operator::Operator;
 use crate::repair::{answers::*, census, corrupt, requests::*, stripes};
 use crate::replication::{answers::*, control as replication, requests::*};
@@ -27,6 +28,7 @@ use crate::security::access::{answers::*, operators, requests::*, review};
 use crate::security::audit::{self, answers::*, requests::*};
 use crate::security::authorities::{answers::*, requests::*, rotation};
 use crate::security::compliance::{self, answers::*, requests::*};
+use crate::sharing::{answers::*, labels, open_data, requests::*, shares};
 use futures_util::FutureExt;
 use plinth_protocol::iam::AccountState;
 use plinth_protocol::meta::{AdminRequest, JobRequest};
@@ -78,6 +80,7 @@ macro_rules! operations {
             // No row returns these: an error, a catalogue of codes, lines that are shown one by one, and a file.
             <Either<crate::error::Failed, Either<crate::explain::Code, crate::explain::CodeList>>>::describe(schemas);
             AuditRecord::describe(schemas);
+            ErasureCertificate::describe(schemas);
             <Either<LogLine, plinth_keys::certificate::ShredCertificate>>::describe(schemas);
         }
     };
@@ -96,6 +99,15 @@ async fn with_majority(operator: &Operator) -> Result<(), Error> {
 /// The same for operations that find their shards by the client's own map.
 async fn with_map(operator: &Operator) -> Result<(), Error> {
     with_majority(operator).await?;
+    Ok(operator.client.refresh_map().await?)
+}
+
+/// The same for the operations of feature level 18.
+async fn with_sharing(operator: &Operator) -> Result<(), Error> {
+    if !operator.map().await?.has(plinth_protocol::cluster::map::Feature::Sharing) {
+        let text = "this needs feature level 18: upgrade all nodes, and then run plinth upgrade finalize";
+        return Err(Error::new(crate::error::ErrorCode::Conflict, text));
+    }
     Ok(operator.client.refresh_map().await?)
 }
 
@@ -246,7 +258,26 @@ operations! { operator, it:
         ListShreds => ShredList, shreds::list(operator);
         ShowShred => Shred, shreds::show(operator, it.id);
         CancelShred => Shred, shreds::cancel(operator, it.id, &it.reason);
-        CertifyShred => ShredCertificateFiles, shreds::certificate(operator, it.id, &it.to);
+        CertifyShred => ShredCertificateFiles, shreds::certificate(operator, AdminRequest::CertifyShred(it.id), &it.to);
+    }
+    with_sharing => {
+        SetLabel => LabelledBucket, labels::set(operator, it);
+        ListLabels => LabelList, labels::list(operator, it.account.as_deref());
+        ClearLabel => LabelledBucket, labels::clear(operator, &it.bucket);
+        CreateShare => Share, shares::create(operator, it);
+        ListShares => ShareList, shares::list(operator, it.account.as_deref());
+        EndShare => Share, shares::end(operator, &it.id);
+        Publish => Publication, open_data::publish(operator, it);
+        ListPublications => PublicationList, open_data::list(operator);
+        Withdraw => Publication, open_data::withdraw(operator, &it.snapshot);
+
+        ShowUsage => Usage, usage::run(operator, it);
+
+        StartErasure => Either<ErasureCheck, Erasure>, erasures::start(operator, it);
+        ListErasures => ErasureList, erasures::list(operator);
+        ShowErasure => Erasure, erasures::show(operator, it.id);
+        ConfirmErasure => Erasure, erasures::confirm(operator, it);
+        CertifyErasure => ErasureCertificateFiles, erasures::certificate(operator, it);
     }
     with_majority => {
         CreateAccount => Account, accounts::create(operator, &it.settings);

@@ -93,9 +93,9 @@ impl Operator {
         self.acts_for.as_ref().map_or_else(|| own.into(), |person| format!("{person} ({own})"))
     }
 
-    /// Returns an operator whose calls name a user of the console.
-    pub fn acting_for(&self, person: &str) -> Operator {
-        let link = behalf::link(self.link.clone(), &Behalf { person: Some(person.into()), reason: None });
+    /// Returns an operator whose calls name a user of the console, and the reason for a second person.
+    pub fn acting_for(&self, person: &str, reason: Option<String>) -> Operator {
+        let link = behalf::link(self.link.clone(), &Behalf { person: Some(person.into()), reason });
         let client = Client::unconnected(self.client.config().clone(), link.clone());
         Operator { client, link, acts_for: Some(person.into()), ..self.clone() }
     }

@@ -65,6 +65,8 @@ pub struct Entry<'a> {
     pub version: &'a str,
     /// The account that owns the resource.
     pub owner: &'a str,
+    /// The id of the share that has admitted the actor. Only gateways name one.
+    pub share: &'a str,
     /// How it has ended.
     pub outcome: Outcome,
     /// Why it was refused.
@@ -99,6 +101,7 @@ impl Entry<'_> {
             ("resource", self.resource, RESOURCE_BYTES_MAX),
             ("version", self.version, NAME_BYTES_MAX),
             ("owner", self.owner, NAME_BYTES_MAX),
+            ("share", self.share, NAME_BYTES_MAX),
             ("outcome", self.outcome.name(), NAME_BYTES_MAX),
             ("error", self.error, NAME_BYTES_MAX),
             ("request_id", self.request_id, NAME_BYTES_MAX),
@@ -190,6 +193,7 @@ mod tests {
             resource: long,
             version: long,
             owner: long,
+            share: long,
             outcome: Outcome::Unknown,
             error: long,
             status: 500,

@@ -25,6 +25,8 @@ pub struct Filter {
     pub outcome: String,
     /// The id of the request.
     pub request_id: String,
+    /// The id of a share, which the record names or is about.
+    pub share: String,
     /// The first and the last time, in milliseconds since 1970.
     pub period_ms: (Option<u64>, Option<u64>),
 }
@@ -51,9 +53,10 @@ pub struct Search {
 impl Search {
     /// Prepares a filter.
     pub fn new(filter: Filter) -> Self {
-        let Filter { resource, prefix, actor, account, action, outcome, request_id, period_ms } = &filter;
-        let rarest =
-            [request_id, resource, prefix, actor, action, account, outcome].into_iter().find(|it| !it.is_empty());
+        let Filter { resource, prefix, actor, account, action, outcome, request_id, share, period_ms } = &filter;
+        let rarest = [request_id, share, resource, prefix, actor, action, account, outcome]
+            .into_iter()
+            .find(|it| !it.is_empty());
         let mut needle = Vec::new();
         match rarest {
             Some(text) => write_escaped(text, &mut needle),
@@ -83,7 +86,7 @@ impl Search {
             return true;
         }
         let Ok(record) = serde_json::from_slice::<Record>(line) else { return false };
-        let Filter { resource, prefix, actor, account, action, outcome, request_id, .. } = &self.filter;
+        let Filter { resource, prefix, actor, account, action, outcome, request_id, share, .. } = &self.filter;
         let of = |name| field(&record, name);
         let is = |wanted: &str, name| wanted.is_empty() || of(name) == wanted;
         is(resource, "resource")
@@ -93,6 +96,7 @@ impl Search {
             && of("action").contains(action)
             && is(outcome, "outcome")
             && is(request_id, "request_id")
+            && (is(share, "share") || of("resource").strip_prefix("share:") == Some(share))
     }
 }
 

@@ -30,6 +30,7 @@ mod rng;
 mod route;
 mod share;
 mod task;
+mod usage;
 mod write;
 
 pub use crate::iam::directory::DIRECTORY_AGE_MAX;
@@ -57,5 +58,6 @@ pub use repair::damage::MendedPage;
 pub use repair::examine::Examined;
 pub use repair::fill_in::{Unfilled, Worker};
 pub use share::Tenant;
+pub use usage::{Grain, Month};
 pub use write::deliver::Delivery;
 pub use write::{ObjectWriter, Storing};

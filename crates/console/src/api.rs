@@ -115,7 +115,8 @@ impl Console {
             Work::Command(words, build) | Work::List(words, build) => {
                 let request = build(&Given(given))?;
                 let change = (operation.changes() && !words.is_empty()).then(|| operation.line(words, given));
-                let done = self.world.commands.run(&session.name, &*request, change).await;
+                let because = Given(given).read_optional("because", plinth_admin::reason::any)?;
+                let done = self.world.commands.run(&session.name, &*request, change, because).await;
                 let mut answer = done.map_err(Refusal::of_command)?;
                 // Operators' commands name accounts and keys.
                 if let Some(before) = answer.get_mut("before").filter(|_| session.role < Role::Operator) {
@@ -158,6 +159,8 @@ impl Console {
         let [bucket, prefix, key, version, rule] = ["bucket", "prefix", "key", "version", "rule"].map(get);
         match work {
             S3Work::ListBuckets => objects.buckets().await.map(document),
+            S3Work::ListShares => objects.shares().await.map(document),
+            S3Work::ShowUsage => objects.usage(get("month"), get("utc_offset")).await.map(document),
             S3Work::CreateBucket => objects.create_bucket(bucket).await.map(document),
             S3Work::DeleteBucket => objects.delete_bucket(bucket).await.map(document),
             S3Work::ShowSettings => objects.settings(bucket).await.map(document),
@@ -235,7 +238,7 @@ fn cut(list: &mut Value, given: &Parameters) -> Result<usize, Refusal> {
     };
     let (offset, limit, wanted) = (number("offset", 0)?, number("limit", usize::MAX)?, text(given, "contains"));
     let Some(items) = list["items"].as_array_mut() else { return Ok(0) };
-    let names = ["name", "access_key", "job", "plan"];
+    let names = ["name", "access_key", "job", "plan", "bucket", "receiver"];
     items.retain(|item| {
         wanted.is_empty() || names.iter().any(|field| item[field].as_str().is_some_and(|it| it.contains(wanted)))
     });

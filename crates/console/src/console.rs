@@ -141,14 +141,15 @@ impl Console {
 
     /// Asks the gateways for their traffic, and keeps the sum.
     pub(crate) async fn sample_traffic(&self) -> Result<(), Refusal> {
-        let top = self.world.commands.run("console", &traffic::QUESTION, None).await.map_err(Refusal::of_command)?;
+        let top =
+            self.world.commands.run("console", &traffic::QUESTION, None, None).await.map_err(Refusal::of_command)?;
         lock(&self.traffic).note(self.now_ms(), &top);
         Ok(())
     }
 
     /// Asks the cluster how full it is, keeps that if a sample is due, and returns the forecast.
     pub(crate) async fn sample_capacity(&self) -> Result<Value, Refusal> {
-        let status = self.world.commands.run("console", &ShowStatus { exit_status: false }, None).await;
+        let status = self.world.commands.run("console", &ShowStatus { exit_status: false }, None, None).await;
         let status = status.map_err(Refusal::of_command)?;
         let (used, usable) =
             capacity::figures(&status).ok_or_else(|| Refusal::unavailable("the status has no capacity"))?;

@@ -15,12 +15,13 @@ use zeroize::Zeroizing;
 /// Runs operators' commands.
 pub trait Commands: Send + Sync + 'static {
     /// Carries out a request for a user, and returns its answer as `--output json` prints it. `change` is the command
-    /// line that does the same, for the cluster's history, if the request changes something.
+    /// line that does the same, for the cluster's history, if the request changes something. `because` is for a second person.
     fn run<'a>(
         &'a self,
         user: &'a str,
         request: &'a dyn AnyOperation,
         change: Option<String>,
+        because: Option<String>,
     ) -> BoxFuture<'a, Result<Value, Error>>;
 
     /// Returns whether the cluster is known to check each user's role itself.

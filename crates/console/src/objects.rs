@@ -2,6 +2,7 @@
 //! person's own. Object data never passes through the console.
 
 mod buckets;
+mod sharing;
 mod versions;
 
 pub use buckets::Expiry;

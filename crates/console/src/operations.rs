@@ -7,12 +7,14 @@ use plinth_admin::bucket::requests::{self as bucket, ListBuckets};
 use plinth_admin::cluster::requests::{self as cluster, restriction_time};
 use plinth_admin::health::requests::ShowStatus;
 use plinth_admin::iam::requests::{self as iam, AccountName, AccountSettings, KeyId};
+use plinth_admin::iam::usage::ShowUsage;
 use plinth_admin::inspection::requests::ShowEvents;
 use plinth_admin::jobs::requests::{ListJobs, PauseJob, ResumeJob};
 use plinth_admin::operations::AnyOperation;
 use plinth_admin::reason;
 use plinth_admin::security::access::requests::{CertifySignIn, ListProposals};
 use plinth_admin::security::audit::requests::{SearchAudit, Wanted};
+use plinth_admin::sharing::requests as sharing;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
@@ -27,7 +29,9 @@ pub const DOCUMENT: &str = "document";
 /// Its longest value, in bytes: the limit of a bucket policy.
 const DOCUMENT_BYTES_MAX: usize = 20 << 10;
 /// Operations that can widen access or end a protection, and so need a one-time code.
-const GUARDED: [&str; 14] = [
+const GUARDED: [&str; 16] = [
+    "create_share",
+    "set_label",
     "certify",
     "enable_key",
     "enable_user",
@@ -145,6 +149,8 @@ pub enum Work {
 /// What is asked of a gateway.
 #[derive(Debug, Clone, Copy)]
 pub enum S3Work {
+    ListShares,
+    ShowUsage,
     ListBuckets,
     CreateBucket,
     DeleteBucket,
@@ -235,12 +241,12 @@ pub const OPERATIONS: &[Operation] = operations! {
     certify: "POST /session/certificate", "request!", Some(Technical), SignInCertificate,
         "Certifies the caller's own key as an operator's for 8 hours. It needs a one-time code of the last 5 minutes.",
         command!("", it => CertifySignIn { request: it.text("request") });
-    audit: "GET /audit", "resource prefix actor account action since until", Some(Administrator), AuditRecords,
+    audit: "GET /audit", "resource prefix actor account action share since until", Some(Administrator), AuditRecords,
         "The latest audit records that match. Once roles are enforced, the caller's role as an operator decides instead.",
         command!("audit search", it => SearchAudit { limit: RECORDS_MAX, wanted: Wanted {
             resource: it.optional("resource"), prefix: it.optional("prefix"), actor: it.optional("actor"),
             account: it.optional("account"), action: it.optional("action"), since: it.optional("since"),
-            until: it.optional("until"), ..Default::default()
+            until: it.optional("until"), share: it.optional("share"), ..Default::default()
         } });
     proposals: "GET /proposals", "", Some(Administrator), ProposalList,
         "The acts that need a second person. Once roles are enforced, the caller's role as an operator decides instead.",
@@ -454,10 +460,49 @@ pub const OPERATIONS: &[Operation] = operations! {
     set_quota: "POST /quota", "account! bucket bytes objects buckets requests_per_second bytes_per_second", Some(Administrator), Quota,
         "Changes the limits that are given. The value none removes one.",
         command!("quota set", it => bucket::SetQuota { target: it.target(), limits: it.limits()? });
+    usage: "GET /usage", "month account by utc_offset", Some(Administrator), Usage,
+        "The usage of a month, by account, bucket, day or hour.",
+        list!("usage", it => ShowUsage {
+            month: it.optional("month"), account: it.optional("account"),
+            by: it.read_optional("by", str::parse)?.unwrap_or_default(),
+            utc_offset: it.read_optional("utc_offset", str::parse)?.unwrap_or(0)
+        });
+    own_usage: "GET /session/usage", "month utc_offset", Some(Administrator), Usage,
+        "The usage of the account of the access key in use, which must be allowed iam:GetAccountUsage.",
+        Work::S3(S3Work::ShowUsage);
+    labels: "GET /labels", "account", Some(Administrator), LabelList,
+        "The buckets with their labels.",
+        list!("label list", it => sharing::ListLabels { account: it.optional("account") });
+    set_label: "POST /labels/{bucket}", "class agency personal places restrict_backups? because", Some(Administrator), LabelledBucket,
+        "Labels a bucket. Then only a share admits another account.",
+        command!("label set", it => sharing::SetLabel {
+            bucket: it.text("bucket"), class: it.read_optional("class", sharing::class)?,
+            agency: it.read_optional("agency", sharing::words)?, personal: it.read_optional("personal", sharing::yes_or_no)?,
+            places: it.read_optional("places", |text| text.split(',').map(sharing::place).collect())?.unwrap_or_default(),
+            restrict_backups: it.text("restrict_backups") == "true"
+        });
+    shares: "GET /shares", "account", Some(Administrator), ShareList,
+        "The shares with their use.",
+        list!("share list", it => sharing::ListShares { account: it.optional("account") });
+    own_shares: "GET /session/shares", "", Some(Administrator), ShareList,
+        "The shares that the account of the access key in use has given or got. The key must be allowed iam:ListShares.",
+        Work::S3(S3Work::ListShares);
+    create_share: "POST /buckets/{bucket}/shares", "prefix! to! purpose! legal_basis! until!", Some(Administrator), Share,
+        "Lets another account list and read the objects below a prefix.",
+        command!("share create", it => sharing::CreateShare {
+            bucket: it.text("bucket"), prefix: it.read("prefix", sharing::line)?, to: it.text("to"), until: it.text("until"),
+            purpose: it.read("purpose", sharing::words)?, legal_basis: it.read("legal_basis", sharing::words)?
+        });
+    end_share: "POST /shares/{id}/end", "confirm!", Some(Administrator), Share,
+        "Ends a share for good.",
+        command!("share end", it => sharing::EndShare { id: it.text("id") });
+    publications: "GET /publications", "", Some(Administrator), PublicationList,
+        "The snapshots that are open data.",
+        list!("open-data list", _ => sharing::ListPublications);
     keys: "GET /keys", "account", Some(Administrator), AccessKeyList,
         "Access keys, without their secrets.",
         list!("key list", it => iam::ListKeys { account: it.optional("account") });
-    create_key: "POST /keys", "account! user description confirm!", Some(Administrator), AccessKey,
+    create_key: "POST /keys", "account! user description because confirm!", Some(Administrator), AccessKey,
         "Makes an access key, which can destroy the account's data. Its secret is shown once.",
         command!("key create", it => iam::CreateKey {
             account: it.text("account"), user: it.optional("user"), description: it.optional("description"), ..Default::default()
@@ -490,7 +535,7 @@ impl Operation {
 
     /// Returns whether its answer is cut by [`PAGING`].
     pub fn is_list(&self) -> bool {
-        matches!(self.work, Work::List(..) | Work::S3(S3Work::ListBuckets))
+        matches!(self.work, Work::List(..) | Work::S3(S3Work::ListBuckets | S3Work::ListShares | S3Work::ShowUsage))
     }
 
     /// Returns whether it is a POST.
@@ -553,7 +598,9 @@ impl Operation {
         for Parameter { name, is_in_path, is_flag, .. } in self.parameters() {
             match given.get(name).filter(|value| !["confirm", DOCUMENT].contains(&name) && !value.is_empty()) {
                 Some(value) if is_in_path => arguments.push(value.clone()),
-                Some(value) if is_flag => words.extend((value == "true").then(|| format!("--{name}"))),
+                Some(value) if is_flag => {
+                    words.extend((value == "true").then(|| format!("--{}", name.replace('_', "-"))))
+                }
                 Some(value) => words.push(format!("--{}={value}", name.replace('_', "-"))),
                 None => {}
             }

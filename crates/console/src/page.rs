@@ -104,6 +104,8 @@ pub enum Cell {
     Text(String),
     /// The same where it needs attention, and the class of its colour.
     Marked(String, &'static str),
+    /// A name that stays on one line, although it has hyphens.
+    Word(String),
     /// The cluster's own words, which are English.
     English(String),
     /// What is to be copied.

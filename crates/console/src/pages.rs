@@ -11,7 +11,9 @@ mod identities;
 mod objects;
 mod overview;
 mod quotas;
+mod sharing;
 mod tenants;
+mod usage;
 
 use crate::operations::{DOCUMENT, Operation};
 use crate::page::{Block, Cell, Link, Page};
@@ -28,7 +30,7 @@ pub use context::View;
 type Maker = for<'a> fn(&'a View) -> BoxFuture<'a, Content>;
 
 /// The pages of a session, by their paths.
-pub const PAGES: [(&str, Maker); 25] = [
+pub const PAGES: [(&str, Maker); 29] = [
     ("/", |view| match view.role {
         Some(Role::Agency) => Box::pin(buckets::list(view)),
         _ => Box::pin(overview::page(view)),
@@ -49,6 +51,10 @@ pub const PAGES: [(&str, Maker); 25] = [
     ("/accounts/{account}/policies", |view| Box::pin(identities::policies(view))),
     ("/accounts/{account}/policies/{policy}", |view| Box::pin(identities::policy(view))),
     ("/accounts/{account}/quotas", |view| Box::pin(quotas::page(view))),
+    ("/shares", |view| Box::pin(sharing::shares(view))),
+    ("/shares/labels", |view| Box::pin(sharing::labels(view))),
+    ("/shares/open-data", |view| Box::pin(sharing::open_data(view))),
+    ("/usage", |view| Box::pin(usage::page(view))),
     ("/approvals", |view| Box::pin(approvals::page(view))),
     ("/plans", |view| Box::pin(cluster::plans(view))),
     ("/plans/{plan}", |view| Box::pin(cluster::plan(view))),
@@ -84,6 +90,8 @@ fn frame(view: &View, session: &Value, (title, mut blocks): (String, Vec<Block>)
         ("/capacity", view.t("Capacity", "Dung lượng"), Role::Technical),
         ("/buckets", view.t("Buckets", "Bucket"), Role::Technical),
         ("/accounts", view.t("Accounts and keys", "Tài khoản và khóa"), Role::Administrator),
+        ("/shares", view.t("Sharing", "Chia sẻ"), Role::Administrator),
+        ("/usage", view.t("Usage", "Mức sử dụng"), Role::Administrator),
         ("/plans", view.t("Plans", "Kế hoạch"), Role::Technical),
         ("/alerts", view.t("Alerts", "Cảnh báo"), Role::Technical),
         ("/approvals", view.t("Approvals", "Phê duyệt"), view.least_role("proposals")),
@@ -91,6 +99,8 @@ fn frame(view: &View, session: &Value, (title, mut blocks): (String, Vec<Block>)
     ];
     let of_agencies = [
         ("/buckets", view.t("Buckets", "Bucket"), Role::Agency),
+        ("/shares", view.t("Sharing", "Chia sẻ"), Role::Agency),
+        ("/usage", view.t("Usage", "Mức sử dụng"), Role::Agency),
         ("/key", view.t("Your access key", "Khóa truy cập của bạn"), Role::Agency),
     ];
     let sections = if view.role == Some(Role::Agency) { &of_agencies[..] } else { &sections };
@@ -129,7 +139,7 @@ pub async fn show(mut view: View, maker: Maker) -> Reply {
     }
     // The API refuses an agency their data, but the staff's pages also show settings of the console.
     let section = view.path.split('/').nth(1).unwrap_or_default();
-    if view.role == Some(Role::Agency) && !["", "buckets", "key", "password"].contains(&section) {
+    if view.role == Some(Role::Agency) && !["", "buckets", "shares", "usage", "key", "password"].contains(&section) {
         return refused(&view, &session, &Refusal::denied("this page is not for agencies"), "/");
     }
     match maker(&view).await {
@@ -189,7 +199,12 @@ pub async fn submit(mut view: View, operation: &Operation) -> Reply {
         (Err(refusal), "change_password") => {
             return frame(&view, &session, door::form(&view, "password"), Some(&refusal));
         }
-        (Err(refusal), _) => return refused(&view, &session, &refusal, &back),
+        (Err(refusal), id) => {
+            return match sharing::form(&view, id) {
+                Some(form) => frame(&view, &session, (view.t("Error", "Lỗi").into(), vec![form]), Some(&refusal)),
+                None => refused(&view, &session, &refusal, &back),
+            };
+        }
     };
     let (title, mut blocks) = match (operation.kind, answer["plan"].as_str()) {
         ("Session", _) => return Reply::Go(back, Some(word(&answer["token"]).into())),

@@ -46,6 +46,7 @@ impl Commands for Fake {
         _: &'a str,
         request: &'a dyn AnyOperation,
         _: Option<String>,
+        _: Option<String>,
     ) -> BoxFuture<'a, Result<Value, Error>> {
         let request = format!("{request:?}");
         let items: Vec<Value> = match &*request {

@@ -5,6 +5,7 @@
 use http::{HeaderMap, StatusCode};
 use plinth_audit::{Entry, Outcome, Spool, Tally};
 use plinth_client::Client;
+use plinth_iam::Grant;
 use plinth_protocol::cluster::map::Feature;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -30,6 +31,12 @@ impl Trail {
     /// Returns whether a request may begin. A cluster below feature level 12 keeps no trail.
     pub(crate) fn has_room(&self) -> bool {
         self.spool.has_room() || !self.client.map().has(Feature::Audit)
+    }
+
+    /// Waits for the records so far, and returns whether they are durable.
+    pub(crate) async fn flush(&self) -> bool {
+        self.spool.flush().await;
+        self.spool.state().failure.is_none()
     }
 
     /// Records the refusals that were only counted, once their minute is over or the gateway stops.
@@ -60,6 +67,10 @@ pub(crate) struct Pending {
     detail: String,
     error: String,
     is_read: bool,
+    /// The id of the share that covers it.
+    share: String,
+    /// Whether it reads personal data.
+    is_personal: bool,
     others: Vec<Other>,
 }
 
@@ -70,6 +81,8 @@ struct Other {
     version: String,
     /// Its own error and status. Without them, it has ended as the request has.
     failure: Option<(&'static str, u16)>,
+    /// Of a source that was granted: its owner, and the id of its share.
+    source: Option<(String, String)>,
 }
 
 /// The fields that a request's trace knows anyway.
@@ -78,6 +91,10 @@ pub(crate) struct Known<'a> {
     pub operation: &'a str,
     pub access_key: &'a str,
     pub address: Option<IpAddr>,
+}
+
+fn share_id(grant: &Grant) -> String {
+    grant.share().and_then(|name| name.rsplit('/').next()).unwrap_or_default().into()
 }
 
 fn outcome_of(status: u16) -> Outcome {
@@ -102,6 +119,8 @@ impl Pending {
             detail,
             error,
             is_read: false,
+            share: String::new(),
+            is_personal: false,
             others: Vec::new(),
         })
     }
@@ -148,6 +167,24 @@ impl Pending {
         self.bucket = Some((bucket.bucket, bucket.owner.clone()));
     }
 
+    /// Takes note of what has admitted the request, and of whether its bucket holds personal data.
+    pub fn handle_grant(&mut self, grant: &Grant, is_personal: bool) {
+        (self.share, self.is_personal) = (share_id(grant), is_personal && self.is_read);
+    }
+
+    /// The same for the source of a copy, which is the last further object.
+    pub fn handle_source(&mut self, grant: &Grant, is_personal: bool) {
+        self.is_personal |= is_personal;
+        if let Some((other, bucket)) = self.others.last_mut().zip(grant.bucket()) {
+            other.source = Some((bucket.owner.clone(), share_id(grant)));
+        }
+    }
+
+    /// Returns the trail, if the answer must wait until its record is durable.
+    pub fn awaited(&self) -> Option<Arc<Trail>> {
+        self.is_personal.then(|| self.trail.clone())
+    }
+
     /// Takes note of the error that the request is answered with, and of the policy layer that has denied it.
     pub fn handle_error(&mut self, code: &str, denial: Option<&str>) {
         self.error = denial.map_or_else(|| code.into(), |denial| format!("{code}: {denial}"));
@@ -167,6 +204,7 @@ impl Pending {
             resource: [bucket, key].join("/"),
             version: version.unwrap_or_default().into(),
             failure,
+            source: None,
         });
     }
 
@@ -176,8 +214,9 @@ impl Pending {
         let (map, status) = (client.map(), answer.map_or(0, |(status, _)| status.as_u16()));
         let (outcome, time_ms) = (outcome_of(status), client.now().millis());
         let is_exempt = |(id, _): &(_, _)| map.security().exempt_buckets.iter().any(|(_, exempt)| exempt == id);
+        let is_plain_read = self.is_read && self.share.is_empty() && !self.is_personal;
         if !map.has(Feature::Audit)
-            || (self.is_read && outcome == Outcome::Done && self.bucket.as_ref().is_some_and(is_exempt))
+            || (is_plain_read && outcome == Outcome::Done && self.bucket.as_ref().is_some_and(is_exempt))
         {
             return;
         }
@@ -204,6 +243,7 @@ impl Pending {
             resource: &self.resource,
             version: version.unwrap_or(&self.version),
             owner: self.bucket.as_ref().map_or("", |(_, owner)| owner),
+            share: &self.share,
             outcome,
             error: &self.error,
             status,
@@ -213,11 +253,13 @@ impl Pending {
         };
         spool.add(&entry);
         let own_bucket = self.resource.split('/').next();
-        for Other { action, resource, version, failure } in &self.others {
+        for Other { action, resource, version, failure, source } in &self.others {
             let (error, outcome) =
                 failure.map_or((entry.error, outcome), |(error, status)| (error, outcome_of(status)));
             let owner = if resource.split('/').next() == own_bucket { entry.owner } else { "" };
+            let (owner, share) = source.as_ref().map_or((owner, ""), |(owner, share)| (owner, share));
             spool.add(&Entry {
+                share,
                 action,
                 resource,
                 version,

@@ -29,6 +29,7 @@ use crate::metrics::Metrics;
 use crate::post::File;
 use crate::request_trace::{RequestTrace, Stage};
 use crate::support::{Document, Operation, check_document};
+use crate::usage::{Bill, Payer};
 use crate::xml::{Element, XmlLimits, escaped_bytes, parse};
 
 /// Largest body of an operation that has no use for one.
@@ -73,6 +74,18 @@ pub(crate) struct Call<'a> {
 }
 
 impl Call<'_> {
+    /// Records the source of a copy. One that a share has admitted counts as a use of that share.
+    pub fn note_source(&mut self, grant: &Grant, class: plinth_protocol::object::class::StorageClass) {
+        let Some(bucket) = grant.bucket() else { return };
+        let is_personal = self.access.is_personal(bucket);
+        self.trace.audit(|record| record.handle_source(grant, is_personal));
+        if let Some((counters, share)) = self.inner.config.counters.as_ref().zip(grant.share()) {
+            let mut bill = Bill::new(counters, Payer::Bucket(bucket.clone()), self.access.now_ms(), true);
+            (bill.share, bill.class) = (Some(share.into()), class);
+            bill.count(0, 0);
+        }
+    }
+
     /// Returns the grant for what the path names.
     pub fn grant(&self) -> S3Result<&Grant> {
         self.authorised.grant.as_ref().ok_or_else(|| Code::InternalError.into())

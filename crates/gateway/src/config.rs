@@ -12,6 +12,11 @@ use crate::http::pace::Patience;
 use crate::http::proxies::Proxy;
 use crate::request_trace::KeyLogging;
 
+/// The default of [`GatewayConfig::open_data_requests_per_s`].
+pub const OPEN_DATA_REQUESTS_PER_S: u64 = 500;
+/// The default of [`GatewayConfig::open_data_bytes_per_s`].
+pub const OPEN_DATA_BYTES_PER_S: u64 = 100 << 20;
+
 /// What an operator sets of a gateway.
 #[derive(Clone)]
 pub struct GatewayConfig {
@@ -58,6 +63,16 @@ pub struct GatewayConfig {
     pub drain: Duration,
     /// Where audit records go. Absent: none are made.
     pub trail: Option<Arc<crate::audit::Trail>>,
+    /// Where usage is counted. Absent: nowhere.
+    pub counters: Option<Arc<crate::usage::Counters>>,
+    /// Requests a second of all anonymous readers of open data together.
+    pub open_data_requests_per_s: u64,
+    /// Their bytes a second.
+    pub open_data_bytes_per_s: u64,
+    /// The places of the targets of events that state one.
+    pub event_places: std::collections::BTreeMap<String, String>,
+    /// The same for the targets of replication.
+    pub replication_places: std::collections::BTreeMap<String, String>,
     /// Where access keys come from.
     pub keys: Arc<dyn KeyRing>,
     /// Version 0 of the KEK of the secrets, if the gateway has it in a file. It borrows all others.
@@ -97,6 +112,11 @@ impl GatewayConfig {
             access_log_every: Duration::from_secs(60),
             drain: Duration::from_secs(25),
             trail: None,
+            counters: None,
+            open_data_requests_per_s: OPEN_DATA_REQUESTS_PER_S,
+            open_data_bytes_per_s: OPEN_DATA_BYTES_PER_S,
+            event_places: Default::default(),
+            replication_places: Default::default(),
             keys,
             wrapping_key,
             issuers: None,

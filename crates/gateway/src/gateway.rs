@@ -16,8 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use crate::audit::Pending;
-use crate::auth::access::{Access, public_document};
+use crate::audit::{Pending, Trail};
+use crate::auth::access::{Access, Authorised, public_document};
 use crate::auth::condition_keys::RequestContext;
 use crate::auth::signature::{Verified, Verifier, hex};
 use crate::auth::throttle::Throttle;
@@ -42,6 +42,7 @@ use crate::ops;
 use crate::post::{File, Upload};
 use crate::request_trace::{RequestTrace, Stage};
 use crate::support::{self, Operation, OperationRow};
+use crate::usage::Bill;
 use crate::xml::Writer;
 
 /// What is read of a body after an early error, at most; then the connection closes.
@@ -202,7 +203,19 @@ impl Gateway {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         inner.metrics.in_flight_bytes.set(inner.admission.held_bytes() as i64);
+        if let Some(trail) = trace.audit.as_ref().and_then(|record| record.awaited()) {
+            Box::pin(self.await_record(&trail, &mut response, &mut trace)).await;
+        }
         self.finish(response, &parts.method, trace, Arc::clone(&origin.watch))
+    }
+
+    /// Holds personal data back until the record of its reading is durable.
+    async fn await_record(&self, trail: &Trail, response: &mut Response<Body>, trace: &mut RequestTrace) {
+        trace.record(Some((response.status(), response.headers())));
+        if !trail.flush().await {
+            let error = Code::ServiceUnavailable.with("The gateway's audit trail can't be written.");
+            *response = self.error_response(None, error, trace);
+        }
     }
 
     /// Begins the audit record of a request. Returns its refusal if the trail has no room for one.
@@ -263,6 +276,7 @@ impl Gateway {
             }
         };
         trace.set_access_key(verified.access_key());
+        trace.account = verified.principal.account().cloned();
         trace.audit(|record| record.handle_sender(&verified));
         trace.end(Stage::Authentication);
         Ok(verified)
@@ -305,7 +319,9 @@ impl Gateway {
         let tells_region = row.subresource.is_none() && row.needs.action == plinth_iam::Action::ListBucket;
         let region = access.bucket().filter(|_| tells_region).map(|bucket| bucket.location.as_deref());
         let region = region.map(|location| region_value(location.unwrap_or(&inner.config.region)));
-        let answer = match access.authorise().await {
+        let authorised = access.authorise().await;
+        self.note_decision(&access, authorised.as_ref().ok(), head, trace);
+        let answer = match authorised {
             Ok(authorised) => {
                 let (operation, store) = (support::check(head, row)?, Store::new(client.clone()));
                 let store = store.counting(self.inner.metrics.written_sizes.clone());
@@ -338,6 +354,26 @@ impl Gateway {
             }
         }
         Err(region.into_iter().fold(error, |error, region| error.header(REGION_HEADER, region)))
+    }
+
+    /// Tells the audit record and the usage what the authorisation has found.
+    fn note_decision(
+        &self,
+        access: &Access<'_>,
+        authorised: Option<&Authorised>,
+        head: &Head,
+        trace: &mut RequestTrace,
+    ) {
+        let grant = authorised.and_then(|it| it.grant.as_ref());
+        if let Some((grant, bucket)) = grant.zip(access.bucket()) {
+            trace.audit(|record| record.handle_grant(grant, access.is_personal(bucket)));
+        }
+        trace.bill = self.inner.config.counters.as_ref().zip(access.payer(grant.is_some())).map(|(counters, payer)| {
+            let mut bill =
+                Bill::new(counters, payer, access.now_ms(), matches!(head.method, Method::GET | Method::HEAD));
+            bill.share = grant.and_then(|grant| grant.share()).map(Into::into);
+            bill
+        });
     }
 
     /// PostObject: the form's fields name its sender, and make a PutObject.

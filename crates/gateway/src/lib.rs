@@ -31,6 +31,7 @@ mod post;
 mod request_trace;
 mod s3_control;
 pub mod support;
+pub mod usage;
 mod xml;
 
 pub use crate::audit::Trail;
@@ -39,7 +40,7 @@ pub use crate::bucket::reserved_names::is_name_for_new_bucket;
 pub use crate::http::pace::{BODY_RATE_MIN, Patience};
 pub use crate::http::proxies::Proxy;
 pub use crate::http::server::serve;
-pub use config::GatewayConfig;
+pub use config::{GatewayConfig, OPEN_DATA_BYTES_PER_S, OPEN_DATA_REQUESTS_PER_S};
 pub use error::{Code, S3Error};
 pub use fairness::body_budget::{
     BODY_BYTES_IN_FLIGHT, BODY_BYTES_IN_FLIGHT_MIN, BODY_ENTRY_BYTES, BODY_RESERVE_BYTES_MAX,

@@ -17,6 +17,7 @@ use crate::http::guard::Watch;
 use crate::http::head::Target;
 use crate::http::reply::{Broken, Finish};
 use crate::metrics::Metrics;
+use crate::usage::Bill;
 
 /// The stages of a request, for the slow log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +61,8 @@ const ACCESS_KEY_CHARACTERS_MAX: usize = 64;
 const BUCKET_BYTES_MAX: usize = 63;
 /// Bytes of a key's hash that stand in the log.
 const KEY_HASH_BYTES: usize = 8;
+/// A long answer is counted in steps of so many bytes, so that a crash loses little of it.
+const BILL_STEP_BYTES: u64 = 1 << 20;
 
 impl KeyLogging {
     /// Returns what stands in the log for an object's key.
@@ -105,6 +108,10 @@ pub struct RequestTrace {
     pub(crate) logged: Option<Box<Entry>>,
     /// Present until the audit record is queued.
     pub(crate) audit: Option<Box<Pending>>,
+    /// Present if it counts as some account's usage.
+    pub(crate) bill: Option<Bill>,
+    /// The account of its proved sender.
+    pub(crate) account: Option<Arc<str>>,
     /// Present if it is part of a distributed trace.
     pub(crate) span: Option<Box<Span>>,
 }
@@ -136,6 +143,8 @@ impl RequestTrace {
             is_counted: false,
             meter: None,
             logged: None,
+            bill: None,
+            account: None,
             span: None,
         }
     }
@@ -155,7 +164,8 @@ impl RequestTrace {
         self.audit.as_deref_mut().map(note);
     }
 
-    fn record(&mut self, answer: Option<(StatusCode, &HeaderMap)>) {
+    /// Queues the audit record, unless that is done.
+    pub(crate) fn record(&mut self, answer: Option<(StatusCode, &HeaderMap)>) {
         if let Some(pending) = self.audit.take() {
             let RequestTrace { request_id, operation, access_key, source, .. } = &*self;
             pending.finish(Known { request_id, operation, access_key, address: *source }, answer);
@@ -185,6 +195,11 @@ impl RequestTrace {
         self.access_key.extend(access_key.chars().take(ACCESS_KEY_CHARACTERS_MAX));
     }
 
+    /// Names the storage class of the object that it reads or writes.
+    pub fn set_class(&mut self, class: plinth_protocol::object::class::StorageClass) {
+        self.bill.iter_mut().for_each(|bill| bill.class = class);
+    }
+
     /// Counts bytes of the request's body.
     pub fn received(&mut self, bytes: u64) {
         self.received += bytes;
@@ -204,6 +219,7 @@ impl RequestTrace {
         }
         self.record(Some((status, headers)));
         self.status = status.as_u16();
+        self.bill.take_if(|_| status.is_server_error() || status == StatusCode::FORBIDDEN);
         self.watch = Some(watch);
         self.metrics.answered(self.operation, self.status, self.started.elapsed().as_secs_f64());
     }
@@ -259,6 +275,11 @@ impl Finish for RequestTrace {
 
     fn sent(&mut self, bytes: u64) {
         self.sent += bytes;
+        if let Some(bill) =
+            self.bill.as_mut().filter(|bill| self.sent - bill.counted_out.unwrap_or(0) >= BILL_STEP_BYTES)
+        {
+            bill.count(self.received, self.sent);
+        }
     }
 
     fn broken(&mut self, why: &Broken) {
@@ -269,6 +290,7 @@ impl Finish for RequestTrace {
 
 impl Drop for RequestTrace {
     fn drop(&mut self) {
+        self.bill.iter_mut().for_each(|bill| bill.count(self.received, self.sent));
         self.record(None);
         self.end(Stage::Reply);
         if let Some(meter) = self.meter.take() {
@@ -307,6 +329,7 @@ impl Drop for RequestTrace {
             sent_bytes = self.sent,
             duration_s = duration.as_secs_f64(),
             access_key = %self.access_key,
+            account = self.account.as_deref(),
             source = self.source.map(tracing::field::display),
             bucket = %self.bucket,
             key = %self.key,

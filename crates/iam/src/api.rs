@@ -14,6 +14,7 @@ mod params;
 mod permissions;
 mod policies;
 mod providers;
+mod sharing;
 mod simulation;
 mod summary;
 mod tags;

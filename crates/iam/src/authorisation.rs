@@ -4,6 +4,7 @@
 mod acl;
 mod evaluation;
 mod request;
+mod sharing;
 
 pub use request::{Denial, Explanation, Layer, Matched, ObjectAcl, Resource};
 
@@ -13,7 +14,8 @@ use crate::principal::{Principal, Resolved, Session, has_provider, id_of};
 use evaluation::Evaluation;
 use plinth_protocol::iam::{AccountState, BucketAccess, Ownership};
 use plinth_protocol::object::BucketRow;
-use std::cell::RefCell;
+use plinth_protocol::sharing::Share;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -22,6 +24,7 @@ use std::sync::Arc;
 pub struct Grant {
     action: Action,
     target: Target,
+    share: Option<Box<str>>,
 }
 
 #[derive(Debug, Clone)]
@@ -41,6 +44,11 @@ impl Grant {
     /// Returns the bucket, if the resource is a bucket or an object.
     pub fn bucket(&self) -> Option<&Arc<BucketRow>> {
         if let Target::Bucket(bucket) | Target::Object(bucket, _) = &self.target { Some(bucket) } else { None }
+    }
+
+    /// Returns the directory's name of the share that covers the request, if one does.
+    pub fn share(&self) -> Option<&str> {
+        self.share.as_deref()
     }
 
     /// Returns the key, if the resource is an object.
@@ -71,7 +79,7 @@ pub fn authorise(
         Resource::NewBucket(name) => Target::NewBucket(name.into()),
         Resource::Objects { .. } | Resource::Account { .. } | Resource::Role { .. } => Target::Other,
     };
-    Ok(Grant { action, target })
+    Ok(Grant { action, target, share: request.share.get().map(|share| share.name().into()) })
 }
 
 /// Simulates [`authorise`] and names the statements. Here `context` can also replace the keys about the principal. To try
@@ -95,12 +103,12 @@ pub fn explain(
     }
 }
 
-struct Simulated<'a> {
-    request: &'a Request<'a>,
+struct Simulated<'a, 'b> {
+    request: &'a Request<'b>,
     missing: &'a RefCell<BTreeSet<String>>,
 }
 
-impl Context for Simulated<'_> {
+impl Context for Simulated<'_, '_> {
     fn get(&self, key: &ConditionKey<'_>) -> Option<Values<'_>> {
         let values = self.request.context.get(key).or_else(|| self.request.get(key));
         self.missing.borrow_mut().extend(values.is_none().then(|| key.to_string()));
@@ -117,6 +125,8 @@ struct Request<'a> {
     /// The name of the resource's account.
     owner: &'a str,
     owner_account: Option<&'a Account>,
+    /// The share that the decision has found.
+    share: Cell<Option<&'a Share>>,
 }
 
 impl Context for Request<'_> {
@@ -156,7 +166,7 @@ impl<'a> Request<'a> {
         };
         let owner_account = if caller.belongs_to(owner) { caller.account } else { directory.account(owner) };
         require(owner_account.is_none_or(|account| account.row.state == AccountState::Active), Denial::OwnerSuspended)?;
-        Ok(Request { directory, caller, action, resource, context, owner, owner_account })
+        Ok(Request { directory, caller, action, resource, context, owner, owner_account, share: Cell::new(None) })
     }
 
     fn decide(&self, context: &dyn Context, budget: &Budget, matched: Option<&mut Vec<Matched>>) -> Result<(), Denial> {
@@ -247,6 +257,10 @@ impl<'a> Request<'a> {
         let access = entry.map_or(&private, |entry| &entry.row);
         let block = access.public_access.unwrap_or_default();
         let by_identity = evaluation.identity_allows();
+        if sharing::is_open(self.directory, bucket, action) {
+            // No bucket policy counts: what anybody can read must equal the catalogue.
+            return evaluation.finish();
+        }
         let mut by_policy = Reach::None;
         if let Some((policy, stored)) = entry.and_then(|entry| entry.policy.as_ref()).zip(access.policy.as_ref()) {
             by_policy = evaluation.resource_allows(("bucket", &bucket.name), policy, stored);
@@ -254,9 +268,19 @@ impl<'a> Request<'a> {
                 by_policy = Reach::None;
             }
         }
+        let context = evaluation.context;
         evaluation.finish()?;
+        let is_labelled = self.owner_account.is_some_and(|account| account.label(bucket.labelled_id()).is_some());
+        if !is_own {
+            let sides = self.owner_account.zip(self.caller.principal.account());
+            self.share.set(sides.and_then(|(owner, to)| sharing::find(owner, to, (action, self.resource), context)));
+            match self.share.get() {
+                Some(_) => by_policy = Reach::Account,
+                None => require(!is_labelled, Denial::Unshared)?,
+            }
+        }
         let (owner, acl) = match (acl::on_object(action), object) {
-            _ if access.ownership == Some(Ownership::BucketOwnerEnforced) => (self.owner, None),
+            _ if is_labelled || access.ownership == Some(Ownership::BucketOwnerEnforced) => (self.owner, None),
             (None, _) => (self.owner, access.acl.as_ref().zip(acl::on_bucket(action))),
             (Some(_), ObjectAcl::Known(None)) => (self.owner, None),
             (Some(needed), ObjectAcl::Known(Some(acl))) => (acl.owner.as_str(), Some((acl, needed))),

@@ -9,6 +9,8 @@ use crate::policy::{Policy, PolicyKind};
 use crate::secret::sha256;
 use plinth_protocol::BucketId;
 use plinth_protocol::iam::*;
+use plinth_protocol::object::BucketRow;
+use plinth_protocol::sharing::{BucketLabel, Publication, Share};
 use rpds::RedBlackTreeMapSync as Map;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -150,6 +152,9 @@ pub struct Account {
     pub providers: Table<ProviderRow>,
     /// Who may use its buckets, by bucket id in decimal.
     pub buckets: Table<BucketAccess>,
+    /// The shares that it has given, by [`Share::name`].
+    pub shares: Table<Share>,
+    labels: Map<BucketId, Arc<BucketLabel>>,
     bucket_ids: Map<BucketId, Arc<Entry<BucketAccess>>>,
     /// By [`holder`] and key id.
     held_keys: Map<(String, String), Arc<Entry<KeyRow>>>,
@@ -180,6 +185,8 @@ impl Account {
             activity: Table::default(),
             providers: Table::default(),
             buckets: Table::default(),
+            shares: Table::default(),
+            labels: Map::new_sync(),
             bucket_ids: Map::new_sync(),
             held_keys: Map::new_sync(),
         }
@@ -195,6 +202,17 @@ impl Account {
     /// Returns who may use one of the account's buckets; nothing stands for [`BucketAccess::private`].
     pub fn bucket(&self, bucket: BucketId) -> Option<&Entry<BucketAccess>> {
         self.bucket_ids.get(&bucket).map(Arc::as_ref)
+    }
+
+    /// Returns the label that one of the account's buckets has of its own.
+    pub fn label(&self, bucket: BucketId) -> Option<&BucketLabel> {
+        self.labels.get(&bucket).map(Arc::as_ref)
+    }
+
+    /// Returns the shares of a bucket with one receiver, in any state.
+    pub fn shares_with<'a>(&'a self, bucket: BucketId, receiver: &'a str) -> impl Iterator<Item = &'a Share> {
+        let from = self.shares.after(&Share::names_of(bucket, receiver)).map(|entry| &entry.row);
+        from.take_while(move |share| share.bucket == bucket && share.receiver == receiver)
     }
 
     fn insert(&mut self, name: &str, entity: Entity) {
@@ -233,7 +251,9 @@ impl Account {
             }
             Entity::Provider(row) => drop(self.providers.insert(name, Entry::plain(row))),
             Entity::KeyActivity(row) => drop(self.activity.insert(name, Entry::plain(row))),
-            Entity::SessionKey(_) => {}
+            Entity::Label(row) => self.labels.insert_mut(row.bucket, row.into()),
+            Entity::Share(row) => drop(self.shares.insert(name, Entry::plain(row))),
+            Entity::SessionKey(_) | Entity::Publication(_) => {}
         }
     }
 
@@ -256,13 +276,24 @@ impl Account {
                     self.bucket_ids.remove_mut(&access.row.bucket);
                 }
             }
-            EntityKind::Account | EntityKind::SessionKey => {}
+            EntityKind::Label => drop(name.parse().map(|id| self.labels.remove_mut(&BucketId(id)))),
+            EntityKind::Share => drop(self.shares.remove(name)),
+            EntityKind::Account | EntityKind::SessionKey | EntityKind::Publication => {}
         }
     }
 }
 
 /// An access key with the name of its account.
 type OwnedKey = (Arc<str>, Arc<Entry<KeyRow>>);
+
+/// A publication with the name of its account.
+#[derive(Debug, Clone)]
+pub struct Published {
+    /// The snapshot's owner.
+    pub account: Arc<str>,
+    /// The publication.
+    pub row: Arc<Publication>,
+}
 
 /// All accounts at one epoch. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -274,6 +305,8 @@ pub struct Directory {
     /// Access keys by their ids.
     keys: Map<Arc<str>, OwnedKey>,
     session_keys: Table<SessionKeyRow>,
+    /// By the names of their snapshots.
+    publications: Map<Arc<str>, Published>,
 }
 
 impl Directory {
@@ -318,6 +351,32 @@ impl Directory {
         self.account(owner)?.bucket(bucket)
     }
 
+    /// Returns the label that holds for a bucket.
+    pub fn label(&self, bucket: &BucketRow) -> Option<&BucketLabel> {
+        self.account(&bucket.owner)?.label(bucket.labelled_id())
+    }
+
+    /// Returns all shares, each with the name of the account that has given it.
+    pub fn shares(&self) -> impl Iterator<Item = (&str, &Share)> {
+        self.accounts().flat_map(|account| account.shares.iter().map(|entry| (&*account.name, &entry.row)))
+    }
+
+    /// Returns all publications in the order of their snapshots' names, also those that are not open.
+    pub fn publications(&self) -> impl Iterator<Item = &Published> {
+        self.publications.values()
+    }
+
+    /// Returns the publication of a snapshot.
+    pub fn publication(&self, snapshot: &str) -> Option<&Published> {
+        self.publications.get(snapshot)
+    }
+
+    /// Returns whether anybody may read a publication now. Authorisation and the catalogue both go by this.
+    pub fn is_open(&self, published: &Published) -> bool {
+        let account = self.account(&published.account).filter(|account| account.row.state == AccountState::Active);
+        account.and_then(|account| account.label(published.row.source)).is_some_and(BucketLabel::is_publishable)
+    }
+
     /// Makes edits in this copy alone, without any check.
     pub fn edit(&mut self, account: &str, edits: Vec<Edit>) {
         for edit in edits {
@@ -342,8 +401,13 @@ impl Directory {
         }
         let account = self.accounts.get_mut(key.account.as_str()).expect("inserted above");
         account.remove(key.kind, name);
-        if let Some(entity) = entity {
-            account.insert(name, entity);
+        match entity {
+            Some(Entity::Publication(row)) => {
+                self.publications.insert_mut(name.into(), Published { account: account.name.clone(), row: row.into() });
+            }
+            Some(entity) => account.insert(name, entity),
+            None if key.kind == EntityKind::Publication => drop(self.publications.remove_mut(name)),
+            None => {}
         }
         if key.kind == EntityKind::Key {
             self.keys.remove_mut(name);

@@ -23,17 +23,21 @@ mod configured;
 mod controls;
 mod emptied;
 mod encrypt;
+mod erasure;
 pub mod events;
+mod first_gateway;
 mod gc;
 mod inventory;
 mod lanes;
 mod lifecycle;
 mod maintenance;
+mod open_data;
 mod repair;
 pub mod replication;
 mod runner;
 mod schedule;
 mod snapshots;
+mod usage;
 
 pub use encrypt::EncryptWorker;
 pub use inventory::{INVENTORY_FILE_ROWS, InventoryWorker};
@@ -42,6 +46,14 @@ pub use maintenance::Maintenance;
 pub use repair::repack::{RepackWorker, check_target as check_repack_target};
 pub use runner::{Daily, Next, Parts, Progress, Runner, Step, Worker};
 pub use snapshots::{CloneWorker, RecoverWorker};
+
+/// Samples stored bytes, carries out erasures and writes the catalogue of open data, for ever. Only the first gateway that is up
+/// does this work.
+pub fn first_gateway_work(client: plinth_client::Client) -> futures_util::future::BoxFuture<'static, ()> {
+    Box::pin(async move {
+        tokio::join!(usage::run(&client), erasure::run(&client), open_data::run(&client));
+    })
+}
 
 /// Returns the workers with which every gateway starts its [`Runner`]: one for each kind of one-off job that it can do.
 /// `day_ms` is the length of a day for lifecycle rules and inventories.

@@ -44,7 +44,7 @@ pub struct ShredView {
     pub buckets: Vec<ShreddedBucket>,
 }
 
-/// Who has begun or ended a shred, when, and why.
+/// Who has begun or ended a shred or an erasure, when, and why.
 #[derive(Serialize, JsonSchema)]
 pub struct ShredStep {
     pub by: String,
@@ -69,6 +69,12 @@ pub struct DestroyedKey {
     pub name: String,
 }
 
+impl From<&JobChange> for ShredStep {
+    fn from(change: &JobChange) -> Self {
+        ShredStep { by: change.by.clone(), at: time_text(change.at.millis()), reason: change.reason.clone() }
+    }
+}
+
 impl From<&ShredRow> for ShredView {
     fn from(shred: &ShredRow) -> Self {
         let key = |key: &KmsKey| DestroyedKey { provider: key.provider.clone(), name: key.name.clone() };
@@ -79,17 +85,15 @@ impl From<&ShredRow> for ShredView {
             bytes: of.bytes,
             keys: of.keys.iter().map(key).collect(),
         };
-        let step =
-            |it: &JobChange| ShredStep { by: it.by.clone(), at: time_text(it.at.millis()), reason: it.reason.clone() };
         ShredView {
             id: shred.job.to_string(),
             state: shred.state.name(),
             account: shred.account.clone(),
             of: if shred.is_account { "account" } else { "bucket" },
             erasure_request: shred.is_erasure,
-            ordered: step(&shred.ordered),
+            ordered: (&shred.ordered).into(),
             destroyed: shred.destroyed.map(|at| time_text(at.millis())),
-            ended: shred.ended.as_ref().map(step),
+            ended: shred.ended.as_ref().map(Into::into),
             backup_domains: shred.backups.clone(),
             buckets: shred.buckets.iter().map(bucket).collect(),
         }

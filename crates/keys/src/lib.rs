@@ -8,6 +8,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod certificate;
+pub mod erasure;
 pub mod kms;
 pub mod manager;
 pub mod pending_leases;

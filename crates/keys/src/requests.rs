@@ -1,5 +1,5 @@
 //! A metadata node's handlers for two requests of operators: adding a version to a KEK, and issuing the certificate of
-//! a shred.
+//! a shred or an erasure.
 
 use crate::certificate::{ShredCertificate, Signer};
 use crate::queries;
@@ -37,15 +37,31 @@ pub async fn add_version(
     })
 }
 
-/// Returns the certificate of a shred, to be signed under a root CA. Fails with `Conflict` unless the shred is done.
-pub async fn certificate(client: &Client, ca_sha256: String, job: JobId) -> Result<String, Failure> {
-    let shred = queries::shred(client, job).await?;
-    if shred.state != ShredState::Done {
-        let text = format!("shred {job} has no certificate: it is {}", shred.state.name());
-        return Err(Failure::new(FailureKind::Conflict, text));
-    }
+/// What a certificate is about.
+#[derive(Debug, Clone, Copy)]
+pub enum Certified {
+    /// A shred, which must be done.
+    Shred(JobId),
+    /// An erasure whose deletion has ended.
+    Erasure(u64),
+}
+
+/// Returns a certificate, to be signed under a root CA. Fails with `Conflict` if it is too early for one.
+pub async fn certificate(client: &Client, ca_sha256: String, of: Certified) -> Result<String, Failure> {
     let cluster = Signer { id: client.map().cluster.to_string(), name: client.map().name.clone(), ca_sha256 };
-    let mut document = json!(ShredCertificate { cluster, statement: STATEMENT, shred: (&shred).into() });
-    (document["apiVersion"], document["kind"]) = ("plinth/v1".into(), "ShredCertificate".into());
+    let (kind, mut document) = match of {
+        Certified::Erasure(id) => {
+            ("ErasureCertificate", json!(crate::erasure::certificate(client, cluster, id).await?))
+        }
+        Certified::Shred(job) => {
+            let shred = queries::shred(client, job).await?;
+            if shred.state != ShredState::Done {
+                let text = format!("shred {job} has no certificate: it is {}", shred.state.name());
+                return Err(Failure::new(FailureKind::Conflict, text));
+            }
+            ("ShredCertificate", json!(ShredCertificate { cluster, statement: STATEMENT, shred: (&shred).into() }))
+        }
+    };
+    (document["apiVersion"], document["kind"]) = ("plinth/v1".into(), kind.into());
     Ok(format!("{document}\n"))
 }

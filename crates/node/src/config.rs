@@ -272,6 +272,11 @@ pub struct GatewaySection {
     pub body_bytes_max: u64,
     /// Percent of its throughput that a busy account keeps while it slows down light ones. With 100 none is held back.
     pub busy_keeps_percent: u8,
+    /// Requests a second that all anonymous readers of open data get together at this gateway; 500 unless set.
+    pub open_data_requests_per_second: Option<u64>,
+    /// Bytes a second that they get; 100 MiB unless set.
+    #[serde(deserialize_with = "quantities::bytes_per_second")]
+    pub open_data_bytes_per_second: Option<u64>,
     /// Stores objects in clear unless their request or their bucket asks for encryption.
     pub unencrypted: bool,
     /// Accepts signature version 2. `plinth init` switches it on in a cluster without a security profile.
@@ -343,6 +348,8 @@ impl Default for GatewaySection {
             tls_private_key: None,
             body_bytes_max: plinth_gateway::BODY_BYTES_IN_FLIGHT,
             busy_keeps_percent: 1,
+            open_data_requests_per_second: None,
+            open_data_bytes_per_second: None,
             unencrypted: false,
             signature_v2: false,
             deferred_delete_seconds: plinth_client::RETENTION.as_secs(),
@@ -597,20 +604,28 @@ impl Config {
         {
             return fail("storage.segment_bytes must be whole MiB between 16 MiB and 256 MiB");
         }
-        if self.gateway.body_bytes_max < plinth_gateway::BODY_BYTES_IN_FLIGHT_MIN {
-            return fail("gateway.body_bytes_max must be at least 32 MiB: one body of any kind has to fit");
-        }
-        if self.gateway.busy_keeps_percent > 100 {
-            return fail("gateway.busy_keeps_percent must be at most 100");
-        }
-        if !(1..=LOCK_MS_MAX).contains(&self.gateway.lockout().lock_ms) {
-            return fail("gateway.lockout_seconds must be between 1 s and 7 days");
-        }
-        if self.gateway.tls_certificate.is_some() != self.gateway.tls_private_key.is_some() {
-            return fail("gateway.tls_certificate and gateway.tls_private_key go together");
-        }
+        self.check_gateway().or_else(fail)?;
         let checked = self.gateway.check_names().and_then(|()| self.check_keys());
         checked.and_then(|()| self.check_places()).and_then(|()| self.tracing.check()).or_else(|text| fail(&text))
+    }
+
+    fn check_gateway(&self) -> Result<(), &'static str> {
+        if self.gateway.body_bytes_max < plinth_gateway::BODY_BYTES_IN_FLIGHT_MIN {
+            return Err("gateway.body_bytes_max must be at least 32 MiB: one body of any kind has to fit");
+        }
+        if [self.gateway.open_data_requests_per_second, self.gateway.open_data_bytes_per_second].contains(&Some(0)) {
+            return Err("gateway.open_data_requests_per_second and open_data_bytes_per_second must be above 0");
+        }
+        if self.gateway.busy_keeps_percent > 100 {
+            return Err("gateway.busy_keeps_percent must be at most 100");
+        }
+        if !(1..=LOCK_MS_MAX).contains(&self.gateway.lockout().lock_ms) {
+            return Err("gateway.lockout_seconds must be between 1 s and 7 days");
+        }
+        if self.gateway.tls_certificate.is_some() != self.gateway.tls_private_key.is_some() {
+            return Err("gateway.tls_certificate and gateway.tls_private_key go together");
+        }
+        Ok(())
     }
 
     /// Checks that no target stands where data may not go.
@@ -818,6 +833,8 @@ pub fn default_text() -> String {
             tls_private_key: Some("s3.key".into()),
             website_domains: vec!["web.example.net".into()],
             trusted_proxies: vec!["192.0.2.7".into()],
+            open_data_requests_per_second: Some(plinth_gateway::OPEN_DATA_REQUESTS_PER_S),
+            open_data_bytes_per_second: Some(plinth_gateway::OPEN_DATA_BYTES_PER_S),
             event_targets: vec![TargetSection::example()],
             replication_targets: vec![ReplicationTargetSection::example()],
             oidc_issuers: vec![IssuerSection {

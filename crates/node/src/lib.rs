@@ -25,3 +25,4 @@ pub mod release;
 pub mod server;
 pub mod service;
 pub mod swap;
+mod usage;

@@ -406,6 +406,8 @@ impl Node {
             self.runner = Some(Runner::start(&client, plinth_jobs::workers(self.config.test.lifecycle_day_ms())));
             let mut settings = self.gateway_settings(&client, wrapping_key)?;
             settings.trail = Some(self.start_archiver(&client));
+            let usage = crate::usage::Reporter::open(&self.config.node.data, self.identity.node, client.clone());
+            settings.counters = Some(usage.counters.clone());
             let metrics = plinth_gateway::Metrics::register(self.measures.registry()).map_err(failed)?;
             let tls = https::open(&self.config)?;
             let acceptor = tls.as_ref().map(https::Https::acceptor);
@@ -419,7 +421,9 @@ impl Node {
                 let _ = stop.wait_for(|stop| *stop).await;
             };
             self.client = Some(client);
-            self.tasks.push(tokio::spawn(plinth_gateway::serve(listener, acceptor, gateway, stopped)));
+            self.tasks.push(tokio::spawn(
+                usage.run_beside(Box::pin(plinth_gateway::serve(listener, acceptor, gateway, stopped))),
+            ));
             Ok(())
         })
     }
@@ -443,6 +447,13 @@ impl Node {
         settings.default_block_public_access = self.config.s3.default_block_public_access;
         settings.in_flight_bytes_max = section.body_bytes_max;
         settings.busy_keeps_percent = section.busy_keeps_percent;
+        settings.open_data_requests_per_s =
+            section.open_data_requests_per_second.unwrap_or(settings.open_data_requests_per_s);
+        settings.open_data_bytes_per_s = section.open_data_bytes_per_second.unwrap_or(settings.open_data_bytes_per_s);
+        settings.event_places =
+            section.event_targets.iter().filter_map(|it| Some((it.name.clone(), it.place.clone()?))).collect();
+        settings.replication_places =
+            section.replication_targets.iter().filter_map(|it| Some((it.name.clone(), it.place.clone()?))).collect();
         settings.trace_ratio = self.config.tracing.ratio;
         settings.follows_client_traces = self.config.tracing.follow_clients;
         settings.log_keys = self.config.log.keys.into();
@@ -486,7 +497,7 @@ impl Node {
         }
     }
 
-    /// Starts to deliver events and replicas. What is under way when the node stops is sent again by another gateway.
+    /// Starts the delivery of events and replicas, and the work of the first gateway. Another one repeats what a stop cuts off.
     fn start_delivery(&mut self, client: &Client) -> Result<(), Error> {
         let (section, mut stop) = (&self.config.gateway, self.stop.subscribe());
         let targets = crate::events::open(&section.event_targets)?;
@@ -494,10 +505,12 @@ impl Node {
         let targets = crate::config::replication_targets::open(&section.replication_targets, &self.config.location)?;
         let location = self.config.location.name.clone();
         let replication = plinth_jobs::replication::replicate(client.clone(), targets, location.unwrap_or_default());
+        let first = plinth_jobs::first_gateway_work(client.clone());
         self.tasks.push(tokio::spawn(async move {
             tokio::select! {
                 () = delivery => {}
                 () = replication => {}
+                () = first => {}
                 _ = stop.wait_for(|stop| *stop) => {}
             }
         }));

@@ -21,6 +21,7 @@ use plinth_audit::Entry;
 use plinth_iam::secret::WrappingKey;
 use plinth_keys::kms::KmsHealth;
 use plinth_keys::requests;
+use plinth_keys::requests::Certified;
 use plinth_keys::service::KeyService;
 use plinth_meta::MetaNode;
 use plinth_protocol::backup::archive::Location;
@@ -152,6 +153,22 @@ impl Service for NodeService {
 }
 
 impl Parts {
+    async fn certify_destruction(&self, of: Certified, deadline: Instant) -> Result<AdminReply, Failure> {
+        Box::pin(started(&self.admission, "admission")?.certify_destruction(of, deadline)).await.map(AdminReply::Signed)
+    }
+
+    /// Returns the cluster's place, and the places that both its settings and all labels allow.
+    async fn locate(&self, meta: &MetaNode, deadline: Instant) -> Result<Reply, Failure> {
+        let query = GroupQuery { group: plinth_protocol::GROUP_SYSTEM, query: Query::Location, seen: None };
+        let mut location = self.location.get().cloned().unwrap_or_default();
+        if let Reply::Location(of_labels) = meta.handle_meta(MetaRequest::Query(query), deadline).await?
+            && of_labels.is_restricted
+        {
+            location.narrow(&of_labels.allowed_places);
+        }
+        Ok(Reply::Location(location))
+    }
+
     /// Returns what the node's scrubs have found.
     pub fn scrubs(&self) -> plinth_admin::repair::scrub::Scrubs {
         plinth_admin::repair::scrub::collect(self.storage.get(), self.meta.get())
@@ -185,7 +202,7 @@ impl Parts {
                     return Ok(header_only(&Box::pin(sealed).await?));
                 }
                 if let MetaRequest::Query(GroupQuery { query: Query::Location, .. }) = asked {
-                    return Ok(header_only(&Reply::Location(self.location.get().cloned().unwrap_or_default())));
+                    return Ok(header_only(&Box::pin(self.locate(meta, request.deadline)).await?));
                 }
                 let _turn = self.disk_reports.check(meta, &asked, request.caller.node, request.deadline).await?;
                 let header = meta.handle_meta_encoded(asked, request.deadline).await?;
@@ -249,9 +266,8 @@ impl Parts {
                 let (keys, meta) = (started(&self.keys, "KMS")?, started(&self.meta, "metadata")?);
                 AdminReply::KekVersion(Box::pin(requests::add_version(keys, meta, scope, deadline)).await?)
             }
-            AdminRequest::CertifyShred(job) => {
-                AdminReply::Signed(Box::pin(started(&self.admission, "admission")?.certify_shred(job, deadline)).await?)
-            }
+            AdminRequest::CertifyShred(job) => self.certify_destruction(Certified::Shred(job), deadline).await?,
+            AdminRequest::CertifyErasure(id) => self.certify_destruction(Certified::Erasure(id), deadline).await?,
             AdminRequest::RequestSigner => {
                 AdminReply::Done(Box::pin(started(&self.admission, "admission")?.request_signer(deadline)).await?)
             }

@@ -17,9 +17,11 @@ pub mod local;
 mod repair;
 mod replication;
 mod security;
+mod sharing;
 
 use invocation::commands;
 use plinth_admin::health::requests::{EstimateDurability, ShowStatus};
+use plinth_admin::iam::usage::ShowUsage;
 
 commands! {
     /// What an operator can ask of a cluster.
@@ -89,6 +91,22 @@ commands! {
         /// Quotas of accounts and buckets, and rates of accounts: set, show, list, clear.
         #[command(subcommand)]
         Quota(bucket::QuotaCommand),
+        /// Shows what each account, bucket and storage class has stored and served in a month.
+        ///
+        /// Example: plinth usage --month 2027-01 --output csv
+        Usage(ShowUsage),
+        /// Labels of buckets: class, owning agency, personal data, allowed places.
+        #[command(subcommand)]
+        Label(sharing::LabelCommand),
+        /// Shares: another account reads a prefix for a purpose, on a legal basis, until a date.
+        #[command(subcommand)]
+        Share(sharing::ShareCommand),
+        /// Open data: snapshots that anybody may read, and their catalogue.
+        #[command(subcommand)]
+        OpenData(sharing::OpenDataCommand),
+        /// Erasure of a person's keys or of a prefix, with a signed certificate.
+        #[command(subcommand)]
+        Erasure(sharing::ErasureCommand),
         /// Bucket notifications: list backlogs, test a target, replay or drop its events.
         #[command(subcommand)]
         Event(events::EventCommand),

@@ -196,7 +196,11 @@ fn asked_output(words: impl Iterator<Item = String>) -> Option<OutputFormat> {
 /// Returns a command as the cluster's history has it, unless it changes nothing. Secrets are never among a command's words.
 fn words_of_a_change(mut matches: &ArgMatches, mut words: impl Iterator<Item = String>) -> Option<String> {
     const LOOKING: &str = "bundle certificate check condemned doctor durability events failed history list locate queue show \
-                           simulate status stop-check top watch attest export proposals report search tail verify";
+                           simulate status stop-check top watch attest export proposals report search tail verify usage";
+    // The keys of an erasure can name a person, and every role reads the history. The audit trail has the act.
+    if matches.subcommand_name() == Some("erasure") {
+        return None;
+    }
     let mut verb = "";
     while let Some((name, below)) = matches.subcommand() {
         (verb, matches) = (name, below);

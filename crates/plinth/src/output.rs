@@ -1,7 +1,7 @@
 //! Prints answers and errors in the format that `--output` chooses, and shows the progress of commands that take long.
 
 use clap::ValueEnum;
-use plinth_admin::columns::table;
+use plinth_admin::columns::{csv_cell, table};
 use plinth_admin::error::Error;
 use plinth_admin::operator::Observer;
 use plinth_admin::report::Report;
@@ -28,6 +28,8 @@ pub enum OutputFormat {
     Jsonl,
     /// The same values as json, in YAML.
     Yaml,
+    /// A row for each item of a list, for spreadsheets.
+    Csv,
 }
 
 impl OutputFormat {
@@ -52,6 +54,7 @@ pub fn render(report: &Report, format: OutputFormat) -> String {
             None => lines(vec![json_line(&report.answer.0)]),
         },
         OutputFormat::Yaml => yaml(&report.answer.0),
+        OutputFormat::Csv => csv(report),
     }
 }
 
@@ -166,12 +169,30 @@ pub fn cell(value: &Value) -> String {
     }
 }
 
-/// Lays out a list with a column for each field, its name first.
-fn wide(items: &[Value]) -> Option<String> {
+/// Returns the fields that any item has, its name first.
+fn fields_of(items: &[Value]) -> Vec<&String> {
     let fields: std::collections::BTreeSet<&String> =
         items.iter().filter_map(Value::as_object).flat_map(|it| it.keys()).collect();
     let mut fields = Vec::from_iter(fields);
     fields.sort_by_key(|field| NAMES.iter().position(|name| name == field).unwrap_or(NAMES.len()));
+    fields
+}
+
+/// Lays out a list as CSV. Any other answer is one row.
+fn csv(report: &Report) -> String {
+    let items = items(report).unwrap_or(std::slice::from_ref(&report.answer.0));
+    let fields: Vec<&str> = match report.answer.0["kind"] == "Usage" {
+        // Billing goes by these columns, also in a month without lines.
+        true => plinth_admin::iam::usage::USAGE_COLUMNS.into(),
+        false => fields_of(items).into_iter().map(String::as_str).collect(),
+    };
+    let rows = items.iter().map(|item| Vec::from_iter(fields.iter().map(|field| csv_cell(&item[field]))).join(","));
+    std::iter::once(fields.join(",")).chain(rows).map(|row| harmless(&row) + "\r\n").collect()
+}
+
+/// Lays out a list with a column for each field, its name first.
+fn wide(items: &[Value]) -> Option<String> {
+    let fields = fields_of(items);
     let rows: Vec<Vec<String>> =
         items.iter().map(|item| fields.iter().map(|field| cell(&item[field])).collect()).collect();
     let header: Vec<String> = fields.iter().map(|field| field.to_uppercase()).collect();

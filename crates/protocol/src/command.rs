@@ -5,6 +5,7 @@
 
 mod bucket;
 mod cluster;
+mod erasure;
 mod iam;
 mod import;
 mod job;
@@ -16,6 +17,7 @@ mod state;
 
 pub use bucket::*;
 pub use cluster::*;
+pub use erasure::*;
 pub use iam::*;
 pub use import::*;
 pub use job::*;
@@ -28,6 +30,7 @@ use crate::access::AccessCommand;
 use crate::audit::AuditCommand;
 use crate::backup::archive::ArchiveCommand;
 use crate::cluster::ranges::ShardCommand;
+use crate::usage::UsageCommand;
 use crate::wire::{Choice, Wire, WireError, decode_varint};
 
 /// Declares the enum of families. All share one space of numbers, so the bytes do not say which family a command is of.
@@ -87,6 +90,10 @@ families! {
     Access(AccessCommand),
     /// Ranges and splits of shards.
     Shard(ShardCommand),
+    /// Reports of requests and stored bytes.
+    Usage(UsageCommand),
+    /// Erasures of object keys.
+    Erasure(ErasureCommand),
 }
 
 /// Joins lists of numbers into one in ascending order. Fails to compile where a number is taken twice.

@@ -10,6 +10,7 @@ pub mod secrets;
 use crate::bucket::quotas::Quota;
 use crate::hidden::Hidden;
 use crate::ids::NodeId;
+use crate::sharing::{BucketLabel, Publication, Share};
 use crate::wire::{Wire, WireError};
 use crate::{choice, numbered, record};
 use bytes::Bytes;
@@ -61,6 +62,19 @@ numbered! {
         SessionKey = 10,
         /// The access key id.
         KeyActivity = 11,
+        /// The bucket's id in decimal.
+        Label = 12,
+        /// As [`Share::name`].
+        Share = 13,
+        /// The snapshot's name.
+        Publication = 14,
+    }
+}
+
+impl EntityKind {
+    /// Returns whether it is a label, a share or a publication.
+    pub fn is_of_sharing(self) -> bool {
+        matches!(self, EntityKind::Label | EntityKind::Share | EntityKind::Publication)
     }
 }
 
@@ -88,6 +102,9 @@ choice! {
         9 => Bucket(BucketAccess),
         10 => SessionKey(SessionKeyRow),
         11 => KeyActivity(KeyActivity),
+        12 => Label(BucketLabel),
+        13 => Share(Share),
+        14 => Publication(Publication),
     }
 }
 
@@ -106,6 +123,9 @@ impl Entity {
             Entity::Bucket(row) => (EntityKind::Bucket, row.bucket.0.to_string()),
             Entity::SessionKey(row) => (EntityKind::SessionKey, row.id.clone()),
             Entity::KeyActivity(row) => (EntityKind::KeyActivity, row.id.clone()),
+            Entity::Label(row) => (EntityKind::Label, row.bucket.0.to_string()),
+            Entity::Share(row) => (EntityKind::Share, row.name()),
+            Entity::Publication(row) => (EntityKind::Publication, row.bucket_name.clone()),
         };
         EntityKey { account: account.to_owned(), kind, name }
     }
@@ -477,14 +497,20 @@ impl DirectoryChange {
         self.edits.iter().any(|edit| matches!(edit, Edit::Put(Entity::Account(_))))
     }
 
+    /// Returns whether it edits a label, a share or a publication.
+    pub fn is_of_sharing(&self) -> bool {
+        self.edits.iter().any(|edit| edit.key(ACCOUNT_NONE).kind.is_of_sharing())
+    }
+
     /// Returns whether only operators may send the change: it writes the account's row or an active key of the account
-    /// itself, or removes a key that signs sessions.
+    /// itself, removes a key that signs sessions, or is about sharing.
     pub fn needs_operator(&self) -> bool {
-        self.edits.iter().any(|edit| match edit {
-            Edit::Put(Entity::Account(_)) | Edit::Remove((EntityKind::SessionKey, _)) => true,
-            Edit::Put(Entity::Key(key)) => key.subject == Subject::Root && !key.inactive,
-            _ => false,
-        })
+        self.is_of_sharing()
+            || self.edits.iter().any(|edit| match edit {
+                Edit::Put(Entity::Account(_)) | Edit::Remove((EntityKind::SessionKey, _)) => true,
+                Edit::Put(Entity::Key(key)) => key.subject == Subject::Root && !key.inactive,
+                _ => false,
+            })
     }
 
     /// Checks the bounds, and that no entity is edited twice or in the wrong place.
@@ -502,6 +528,9 @@ impl DirectoryChange {
                 Some(Entity::Account(row)) => check(row.limits.buckets <= Some(BUCKETS_LIMIT_MAX), "buckets")?,
                 // Only reports write these, within bounds of their own.
                 Some(Entity::KeyActivity(_)) => check(false, "kind")?,
+                Some(Entity::Label(row)) => row.check()?,
+                Some(Entity::Share(row)) => row.check()?,
+                Some(Entity::Publication(row)) => row.check()?,
                 Some(_) => {}
                 None => check(kind != EntityKind::Account, "kind")?,
             }

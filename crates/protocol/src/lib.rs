@@ -27,7 +27,9 @@ pub mod meta;
 pub mod object;
 pub mod repair;
 pub mod replication;
+pub mod sharing;
 pub mod text;
+pub mod usage;
 
 pub use hidden::Hidden;
 pub use plinth_wire::ids::*;

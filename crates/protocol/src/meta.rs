@@ -32,6 +32,8 @@ pub const ADDRESS_BYTES_MAX: usize = 261;
 /// The version of a shard's rules from which on impossible bodies are refused, and heavy work is deferred (see
 /// [`ClusterCommand::RaiseRules`]).
 pub const RULES_STRICT: u32 = 1;
+/// The rules by which a shard also counts bytes by storage class.
+pub const RULES_METERED: u32 = 2;
 /// How far a group's time may be from the median of its voters' wall clocks, and an issue time ahead of the group's
 /// time, in milliseconds.
 pub const CLOCK_BOUND_MS: u64 = 500;
@@ -394,6 +396,13 @@ choice! {
         620 => Access,
         /// Of any group: the bucket whose shards hold this bucket's keys.
         720 => Home(BucketId),
+        800 => Usage(crate::usage::UsageQuery),
+        /// The keys whose last sample had bytes, after this one. An empty page is the last.
+        801 => StoredKeys(Option<crate::usage::UsageKey>),
+        /// By the shares' names in the directory.
+        802 => ShareUses(Vec<String>),
+        803 => ClassBytes,
+        810 => Erasures(crate::keys::erasure::ErasuresQuery),
     }
 }
 
@@ -551,6 +560,11 @@ choice! {
         602 => Checkpoints(Vec<crate::audit::Checkpoint>),
         620 => Access(crate::access::AccessState),
         720 => Home(BucketId),
+        800 => Usage(crate::usage::UsagePage),
+        801 => StoredKeys(Vec<crate::usage::UsageKey>),
+        802 => ShareUses(Vec<crate::usage::ShareUse>),
+        803 => ClassBytes(Vec<crate::usage::ClassBytes>),
+        810 => Erasures(Vec<crate::keys::erasure::ErasureRow>),
     }
 }
 
@@ -878,6 +892,7 @@ choice! {
         721 => AddToSet(crate::cluster::sets::SetMember),
         /// Plans the move of a shard. The leader of the system group answers.
         722 => MoveShard(crate::cluster::sets::PlanMove),
+        810 => CertifyErasure(u64),
     }
 }
 

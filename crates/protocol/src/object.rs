@@ -442,6 +442,11 @@ record! {
 }
 
 impl BucketRow {
+    /// Returns the bucket whose label holds for this one: of a snapshot, its source.
+    pub fn labelled_id(&self) -> BucketId {
+        self.rules().origin.filter(|_| self.rules().is_snapshot()).map_or(self.bucket, |origin| origin.parent)
+    }
+
     /// Returns its rules; those of a new bucket if nothing is configured.
     pub fn rules(&self) -> &BucketRules {
         static NONE: std::sync::LazyLock<BucketRules> = std::sync::LazyLock::new(BucketRules::default);

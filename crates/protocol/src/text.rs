@@ -16,6 +16,11 @@ pub fn one_line(text: &str) -> String {
     text.replace(is_deceptive, "\u{fffd}")
 }
 
+/// Returns a text as one line of HTML, for an element or an attribute in double quotes.
+pub fn escape_html(text: &str) -> String {
+    one_line(text).replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+}
+
 /// Writes the deceptive characters that JSON allows in strings as `\uXXXX`. The document's value stays the same.
 pub fn escape_json(document: &str) -> Cow<'_, str> {
     let is_escaped = |one: char| one >= '\u{7f}' && is_deceptive(one);

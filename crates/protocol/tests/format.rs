@@ -41,6 +41,7 @@ fn messages() -> Samples {
     samples::scale::samples(&mut samples);
     samples::splits::samples(&mut samples);
     samples::sets::samples(&mut samples);
+    samples::sharing::samples(&mut samples);
     samples
 }
 

@@ -45,6 +45,8 @@ pub enum RemoteError {
 impl RemoteError {
     pub(crate) fn refused(status: StatusCode, headers: HeaderMap, body: &[u8]) -> Self {
         let document = xml::parse(body).unwrap_or_default();
+        // The IAM API wraps its errors.
+        let document = document.child("Error").unwrap_or(&document);
         let text = |name, header: &str| {
             // The answer to a HEAD has no body. MinIO then says the same in headers.
             let found = document.text_of(name).or_else(|| headers.get(header)?.to_str().ok());

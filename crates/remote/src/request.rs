@@ -62,6 +62,7 @@ pub struct Request {
     query: Vec<String>,
     headers: BTreeMap<String, String>,
     payload: Payload,
+    is_for_iam: bool,
     pub(crate) answer_bytes_max: usize,
 }
 
@@ -72,7 +73,14 @@ impl Request {
         let (bucket, key) = (encode(bucket), format!("{slash}{}", utf8_percent_encode(key, ENCODED_IN_PATH)));
         let payload = Payload::Memory { bytes: Bytes::new(), hash: sha256_hex(b"") };
         let (query, headers) = Default::default();
-        Request { method, bucket, key, query, headers, payload, answer_bytes_max: ANSWER_BYTES_MAX }
+        Request { method, bucket, key, query, headers, payload, is_for_iam: false, answer_bytes_max: ANSWER_BYTES_MAX }
+    }
+
+    /// Makes a request for an action of the IAM API that only reads.
+    pub fn iam(action: &str) -> Self {
+        Request { is_for_iam: true, ..Request::new(Method::GET, "", "") }
+            .query("Action", action)
+            .query("Version", "2010-05-08")
     }
 
     /// Adds a parameter, which is not encoded yet. A subresource has an empty value.
@@ -143,6 +151,7 @@ impl Request {
             query: self.query.clone(),
             headers: self.headers.clone(),
             payload: Payload::Memory { bytes: bytes.clone(), hash: hash.clone() },
+            is_for_iam: self.is_for_iam,
             answer_bytes_max: self.answer_bytes_max,
         })
     }
@@ -175,6 +184,7 @@ impl Request {
         now_ms: u64,
         progress: Arc<Progress>,
     ) -> Result<http::Request<Outgoing>, RemoteError> {
+        let signer = if self.is_for_iam { &mut signer.for_service("iam") } else { signer };
         let Request { method, bucket, key, query, mut headers, payload, .. } = self;
         let path = match (subdomain, &*key) {
             ("", _) => format!("/{bucket}{key}"),

@@ -15,12 +15,13 @@ pub const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 
-/// Signs requests with one access key for one region. The service is always `s3`.
+/// Signs requests with one access key for one region. The service is `s3`, unless another one is named.
 #[derive(Clone)]
 pub struct Signer {
     access_key: String,
     secret_key: String,
     region: String,
+    service: &'static str,
     /// The day (YYYYMMDD) and its derived key.
     day_key: Option<(String, hmac::Key)>,
 }
@@ -61,7 +62,18 @@ impl Signer {
     /// Makes a signer for one access key.
     pub fn new(access_key: &str, secret_key: &str, region: &str) -> Signer {
         let own = str::to_string;
-        Signer { access_key: own(access_key), secret_key: own(secret_key), region: own(region), day_key: None }
+        Signer {
+            access_key: own(access_key),
+            secret_key: own(secret_key),
+            region: own(region),
+            service: "s3",
+            day_key: None,
+        }
+    }
+
+    /// Returns a signer with the same key for another service.
+    pub fn for_service(&self, service: &'static str) -> Signer {
+        Signer { service, day_key: None, ..self.clone() }
     }
 
     /// Returns the value of the `Authorization` header.
@@ -73,7 +85,7 @@ impl Signer {
 
     /// Returns the scope of signatures at a time: day, region, service and terminator.
     pub fn scope(&self, timestamp: &str) -> String {
-        format!("{}/{}/s3/aws4_request", &timestamp[..8], self.region)
+        format!("{}/{}/{}/aws4_request", &timestamp[..8], self.region, self.service)
     }
 
     /// Returns the signature of a request, for the header, the query or the first chunk.
@@ -107,7 +119,7 @@ impl Signer {
     fn key_of(&mut self, day: &str) -> &hmac::Key {
         if self.day_key.as_ref().is_none_or(|(known, _)| known != day) {
             let mut key = hmac::Key::new(hmac::HMAC_SHA256, format!("AWS4{}", self.secret_key).as_bytes());
-            for word in [day, &self.region, "s3", "aws4_request"] {
+            for word in [day, &self.region, self.service, "aws4_request"] {
                 key = hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&key, word.as_bytes()).as_ref());
             }
             self.day_key = Some((day.to_string(), key));

@@ -75,6 +75,8 @@ fn of_command(command: &Command) -> String {
         Command::Audit(command) => variant(command),
         Command::Access(command) => variant(command),
         Command::Shard(command) => variant(command),
+        Command::Usage(command) => variant(command),
+        Command::Erasure(command) => variant(command),
     }
 }
 

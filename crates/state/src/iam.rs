@@ -16,12 +16,13 @@ use super::store::{Family, KeyRange, View};
 use crate::machine::apply::{Apply, Decided, count_down, count_up, decided, refusal, refuse};
 use crate::machine::paging::{Taken, each_row, read};
 use crate::store::row_keys;
-use crate::store::rows::{self, BucketName, DirectoryHeader, DirectoryStamp, KeyOwner, ShardRow};
+use crate::store::rows::{self, DirectoryHeader, DirectoryStamp, KeyOwner, ShardRow};
 use plinth_protocol::BucketId;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::*;
 use plinth_protocol::meta::{AccessKeyRow, CreateBucket, LIST_ENTRIES_MAX, Outcome, RefusalKind, Reply};
 use plinth_protocol::object::BucketRow;
+use plinth_protocol::sharing::{BucketLabel, Publication, Share};
 use plinth_protocol::wire::Wire;
 
 /// Most removals that are remembered. A copy of the directory that has missed more is loaded anew.
@@ -41,6 +42,7 @@ fn weight(entity: Option<&Entity>) -> u64 {
         Some(Entity::User(row)) => Entity::User(UserRow { disabled: false, revoke_before_ms: None, ..row }),
         Some(Entity::Role(row)) => Entity::Role(RoleRow { revoke_before_ms: None, ..row }),
         Some(Entity::Key(row)) => Entity::Key(KeyRow { inactive: false, activated_ms: None, ..row }),
+        Some(Entity::Share(row)) => Entity::Share(Share { ended_ms: None, ..row }),
         Some(other) => other,
     };
     counted.to_wire().len() as u64 + ENTITY_OVERHEAD_BYTES
@@ -84,6 +86,7 @@ impl<V: View> Apply<'_, V> {
         if before.is_none() && entity.is_none() {
             return Ok(());
         }
+        self.follow_sharing(&key, entity.as_ref());
         let mut header = self.directory_header()?;
         let mut account = self.account_stamp(&key.account)?;
         count_up(&mut header.number, 1);
@@ -215,6 +218,11 @@ impl<V: View> Apply<'_, V> {
             Some(Entity::Account(row)) if row.state == AccountState::Closed && self.has_buckets(account, 1)? => {
                 Err(refusal(RefusalKind::BucketNotEmpty, format!("the account {account} still has buckets")))
             }
+            Some(
+                entity @ (Entity::Label(BucketLabel { bucket, .. })
+                | Entity::Share(Share { bucket, .. })
+                | Entity::Publication(Publication { bucket, .. })),
+            ) => self.check_sharing(account, *bucket, entity)?,
             Some(entity) => self.check_secrets_of(account, entity)?,
             None => Ok(()),
         })
@@ -238,11 +246,7 @@ impl<V: View> Apply<'_, V> {
     }
 
     fn owns_bucket(&self, account: &str, bucket: BucketId) -> Result<bool, StateError> {
-        let Some(name) = self.read::<BucketName>(Family::Registry, &row_keys::bucket_id(bucket))? else {
-            return Ok(false);
-        };
-        let row: Option<BucketRow> = self.read(Family::Registry, &row_keys::bucket_name(&name.name))?;
-        Ok(row.is_some_and(|row| row.owner == account))
+        Ok(self.bucket_with_id(bucket)?.is_some_and(|row| row.owner == account))
     }
 
     /// Returns whether an account has at least `count` buckets.
@@ -282,6 +286,7 @@ impl<V: View> Apply<'_, V> {
     }
 
     pub(crate) fn drop_bucket_access(&mut self, row: &BucketRow) -> Result<(), StateError> {
+        self.end_sharing(row)?;
         self.write_entity(entity_key(&row.owner, EntityKind::Bucket, &row.bucket.0.to_string()), None)
     }
 

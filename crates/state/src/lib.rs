@@ -30,11 +30,13 @@ mod ranges;
 pub mod repair;
 mod replication;
 pub mod store;
+mod usage;
 
 mod census;
 mod events;
 mod iam;
 mod jobs;
+mod sharing;
 
 #[cfg(test)]
 mod tests;

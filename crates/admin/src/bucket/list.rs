@@ -17,6 +17,12 @@ pub(crate) async fn find(operator: &Operator, name: &str) -> Result<BucketRow, E
     row.ok_or_else(|| Error::new(ErrorCode::NotFound, format!("there is no bucket {name}; see plinth bucket list")))
 }
 
+/// The same for a bucket that must belong to an account.
+pub(crate) async fn find_of_account(operator: &Operator, name: &str) -> Result<BucketRow, Error> {
+    let row = Some(find(operator, name).await?).filter(|row| row.owner != plinth_protocol::audit::AUDIT_BUCKET);
+    row.ok_or_else(|| Error::new(ErrorCode::Denied, format!("{name} belongs to the cluster itself")))
+}
+
 /// Lists all buckets.
 pub(crate) async fn list(operator: &Operator) -> Result<Report<answers::BucketList>, Error> {
     operator.map().await?;

@@ -89,6 +89,19 @@ async fn all_buckets(operator: &Operator, account: Option<String>) -> Result<Vec
     Ok(operator.client.all_buckets(account).filter(may_matter).await?)
 }
 
+/// Returns the clones of a bucket's snapshots, and their clones in turn.
+pub(crate) async fn clones_of(operator: &Operator, bucket: &BucketRow) -> Result<Vec<BucketRow>, Error> {
+    let mut rest = all_buckets(operator, Some(bucket.owner.clone())).await?;
+    let (mut parents, mut clones) = (vec![bucket.bucket], Vec::new());
+    while let Some(parent) = parents.pop() {
+        for child in rest.extract_if(.., |row| row.rules().origin.is_some_and(|origin| origin.parent == parent)) {
+            parents.push(child.bucket);
+            clones.extend(Some(child).filter(|child| !child.rules().is_snapshot()));
+        }
+    }
+    Ok(clones)
+}
+
 fn children(all: &[BucketRow], parent: BucketId) -> Vec<&str> {
     let is_child = |row: &&BucketRow| row.rules().origin.is_some_and(|origin| origin.parent == parent);
     all.iter().filter(is_child).map(|row| row.name.as_str()).collect()

@@ -27,21 +27,21 @@ impl From<Refusal> for ChangeError {
     }
 }
 
-pub(super) fn not_found(what: &str, name: &str) -> Error {
+pub(crate) fn not_found(what: &str, name: &str) -> Error {
     Error::new(ErrorCode::NotFound, format!("there is no {what} {name}"))
 }
 
-pub(super) fn invalid(text: impl Into<String>) -> Error {
+pub(crate) fn invalid(text: impl Into<String>) -> Error {
     Error::new(ErrorCode::Invalid, text)
 }
 
-pub(super) fn find_account<'a>(directory: &'a Directory, name: &str) -> Result<&'a Account, Error> {
+pub(crate) fn find_account<'a>(directory: &'a Directory, name: &str) -> Result<&'a Account, Error> {
     let account = directory.account(name).filter(|account| account.row.state != AccountState::Closed);
     account.ok_or_else(|| not_found("account", name))
 }
 
 /// Returns the newest directory.
-pub(super) async fn read(operator: &Operator) -> Result<Arc<Directory>, Error> {
+pub(crate) async fn read(operator: &Operator) -> Result<Arc<Directory>, Error> {
     let directory = Some(operator.client.directory_now().await?).filter(|directory| directory.is_adopted());
     let text = "some metadata nodes run an older version: accounts and policies wait until all are upgraded";
     directory.ok_or_else(|| Error::new(ErrorCode::Conflict, text))

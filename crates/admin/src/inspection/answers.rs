@@ -21,7 +21,7 @@ pub struct Doctor {
 /// The answer of `plinth top`. Its figures are those of one second.
 #[derive(Clone, Serialize, JsonSchema)]
 pub struct Top {
-    #[schemars(extend("enum" = ["api", "bucket", "node", "disk"]))]
+    #[schemars(extend("enum" = ["api", "bucket", "account", "node", "disk"]))]
     pub by: String,
     pub items: Vec<TopRow>,
     pub silent: Vec<String>,

@@ -156,6 +156,9 @@ pub struct Traffic {
     pub api: String,
     /// The bucket; empty for none.
     pub bucket: String,
+    /// The sender's account; empty for an anonymous one.
+    #[serde(default)]
+    pub account: String,
     /// Requests that have ended.
     pub requests: f64,
     /// Those with a status of 500 or more.

@@ -14,6 +14,8 @@ pub enum Grouping {
     Api,
     /// Buckets.
     Bucket,
+    /// The accounts that send the requests.
+    Account,
     /// Gateways.
     Node,
     /// Disks, with what they read and write.

@@ -1,4 +1,4 @@
-//! `plinth top`: shows the current S3 traffic by operation, bucket or gateway, and the load of disks.
+//! `plinth top`: shows the current S3 traffic by operation, bucket, account or gateway, and the load of disks.
 
 use super::answers;
 use crate::columns::table;
@@ -59,6 +59,8 @@ async fn requests(operator: &Operator, look: &Look, args: &ShowTop) -> (Rows, Ve
                 Grouping::Api => &part.api,
                 Grouping::Bucket if part.bucket.is_empty() => "-",
                 Grouping::Bucket => &part.bucket,
+                Grouping::Account if part.account.is_empty() => "-",
+                Grouping::Account => &part.account,
                 _ if operator.demo => "demo",
                 _ => &node.name,
             };

@@ -6,6 +6,7 @@
 
 use crate::answer::Time;
 use plinth_keys::certificate::{ShredCertificate, ShredView};
+pub use plinth_keys::erasure::{Erasure, ErasureCertificate};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -18,8 +19,35 @@ crate::kinds!(
     ShredList,
     ShredCertificateFiles,
     Shred,
-    ShredCertificate
+    ShredCertificate,
+    Erasure,
+    ErasureCheck,
+    ErasureList,
+    ErasureCertificate,
+    ErasureCertificateFiles
 );
+
+/// The answer of `plinth erasure start` without a confirmation: what it would erase.
+#[derive(Serialize, JsonSchema)]
+pub struct ErasureCheck {
+    pub account: String,
+    pub buckets: Vec<String>,
+    pub keys: Vec<String>,
+    pub prefixes: Vec<String>,
+}
+
+/// The answer of `plinth erasure list`.
+#[derive(Serialize, JsonSchema)]
+pub struct ErasureList {
+    pub items: Vec<Erasure>,
+}
+
+/// The answer of `plinth erasure certificate`.
+#[derive(Serialize, JsonSchema)]
+pub struct ErasureCertificateFiles {
+    #[serde(flatten)]
+    pub files: ShredCertificateFiles,
+}
 
 /// The answer of `plinth kms show`.
 #[derive(Serialize, JsonSchema)]

@@ -137,6 +137,59 @@ pub struct CertifyShred {
     pub to: PathBuf,
 }
 
+/// The request of `plinth erasure start`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+#[command(group = clap::ArgGroup::new("what").required(true).multiple(true))]
+pub struct StartErasure {
+    /// The bucket. Its clones are erased too.
+    pub bucket: String,
+    /// An object's key. It can be given several times.
+    #[arg(long, group = "what")]
+    pub key: Vec<String>,
+    /// All keys that begin with this. It can be given several times.
+    #[arg(long, group = "what")]
+    pub prefix: Vec<String>,
+    /// The bucket's name again.
+    #[arg(long, value_name = "BUCKET", requires = "reason")]
+    pub confirm: Option<String>,
+    /// The request or the decision behind it. The certificate shows it.
+    #[arg(long, value_parser = reason::required)]
+    pub reason: Option<String>,
+}
+
+/// The request of `plinth erasure list`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ListErasures;
+
+/// The request of `plinth erasure show`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ShowErasure {
+    /// Its id.
+    pub id: u64,
+}
+
+/// The request of `plinth erasure confirm`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ConfirmErasure {
+    /// The erasure's id.
+    pub id: u64,
+    /// The copy, as `plinth erasure show` names it.
+    pub copy: String,
+    /// The evidence. The certificate shows it.
+    #[arg(long, value_parser = reason::required)]
+    pub reason: String,
+}
+
+/// The request of `plinth erasure certificate`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct CertifyErasure {
+    /// Its id.
+    pub id: u64,
+    /// Where to.
+    #[arg(long, value_name = "FILE")]
+    pub to: PathBuf,
+}
+
 /// What a shred is of, and why.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ShredArgs {
@@ -145,7 +198,7 @@ pub struct ShredArgs {
     /// The name again.
     #[arg(long, value_name = "NAME", requires = "reason")]
     pub confirm: Option<String>,
-    /// It answers a person's request for erasure: the waiting time is 72 hours.
+    /// It answers a person's request for erasure: the waiting time is 72 hours, or 24 once roles are enforced.
     #[arg(long)]
     pub erasure_request: bool,
     /// Why. It stands in the certificate, and is kept for ever.

@@ -155,13 +155,13 @@ pub(crate) async fn show(operator: &Operator, job: JobId) -> Result<Report<answe
     Ok(Report::done(answer(&shred, &state), text))
 }
 
-/// Writes the certificate of a shred, and its signature beside it.
+/// Writes the certificate of a shred or an erasure, and its signature beside it.
 pub(crate) async fn certificate(
     operator: &Operator,
-    job: JobId,
+    request: AdminRequest,
     file: &Path,
 ) -> Result<Report<answers::ShredCertificateFiles>, Error> {
-    let AdminReply::Signed(signed) = operator.ask_leader(AdminRequest::CertifyShred(job)).await? else {
+    let AdminReply::Signed(signed) = operator.ask_leader(request).await? else {
         return Err(unexpected_answer());
     };
     let beside = file.with_added_extension("sig");

@@ -3,7 +3,7 @@
 //! The keys that sign sessions stay the target's own, so no session of the source works in another cluster.
 
 use super::check::LOST_NAMES_MAX;
-use super::prepared::{AccountPlan, Restore};
+use super::prepared::{AccountPlan, Restore, Rights};
 use super::request::Scope;
 use super::source::as_loss;
 use super::target_cluster::{ask, unexpected};
@@ -14,7 +14,7 @@ use plinth_protocol::iam::*;
 use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::meta::{Query, Reply};
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{FailureKind, GROUP_SYSTEM};
+use plinth_protocol::{BucketId, FailureKind, GROUP_SYSTEM};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Most edits of one commit, and the bytes at which it is closed.
@@ -39,7 +39,8 @@ fn handle_page(all: &mut Entities, reply: Reply) -> Result<Option<u64>> {
 
 /// Returns whether an entity is written with its account. Those of buckets come with their buckets.
 fn is_identity(kind: EntityKind) -> bool {
-    !matches!(kind, EntityKind::Account | EntityKind::Bucket | EntityKind::SessionKey | EntityKind::KeyActivity)
+    !kind.is_of_sharing()
+        && !matches!(kind, EntityKind::Account | EntityKind::Bucket | EntityKind::SessionKey | EntityKind::KeyActivity)
 }
 
 fn of_account<'a>(all: &'a Entities, name: &'a str) -> impl Iterator<Item = (EntityKey, &'a Entity)> {
@@ -50,7 +51,7 @@ fn of_account<'a>(all: &'a Entities, name: &'a str) -> impl Iterator<Item = (Ent
 
 impl Restore {
     /// Plans the accounts; returns who may use each bucket of the backup.
-    pub(super) async fn plan_accounts(&mut self) -> Result<Vec<BucketAccess>> {
+    pub(super) async fn plan_accounts(&mut self) -> Result<BTreeMap<BucketId, Rights>> {
         let (mut old, mut living, mut next) = (Entities::new(), Entities::new(), Some(0));
         while let Some(after) = next {
             next = handle_page(&mut old, self.source.rows.ask(&Query::Directory(after))?)?;
@@ -59,10 +60,15 @@ impl Restore {
         while let Some(after) = next {
             next = handle_page(&mut living, ask(&self.target, GROUP_SYSTEM, Query::Directory(after)).await?)?;
         }
-        let (scope, mut accesses) = (self.request.scope.clone(), Vec::new());
+        let (scope, mut accesses) = (self.request.scope.clone(), BTreeMap::<_, Rights>::new());
         for ((name, ..), entity) in &old {
             match (entity, &scope) {
-                (Entity::Bucket(access), _) => accesses.push(access.clone()),
+                (Entity::Bucket(access), _) => accesses.entry(access.bucket).or_default().access = Some(access.clone()),
+                (Entity::Label(label), _) => accesses.entry(label.bucket).or_default().label = Some(label.clone()),
+                // Only then is the receiver the same account. A living cluster may have ended the share since.
+                (Entity::Share(share), Scope::Cluster { .. }) => {
+                    accesses.entry(share.bucket).or_default().shares.push(share.clone())
+                }
                 (Entity::Account(row), Scope::Cluster { .. }) => self.plan_account(name, row, &old, &living).await?,
                 (Entity::Account(row), Scope::Account(wanted))
                     if wanted == name && row.state != AccountState::Closed =>

@@ -7,7 +7,7 @@ use super::request::Scope;
 use super::target_cluster::{accepted, unexpected};
 use crate::restore_error::{Result, failed};
 use plinth_client::for_root_alone;
-use plinth_protocol::FailureKind;
+use plinth_iam::directory::{Account, Directory};
 use plinth_protocol::audit::AUDIT_BUCKET;
 use plinth_protocol::bucket::{BucketChange, DocumentKind, DocumentName, DocumentsQuery, Versioning};
 use plinth_protocol::events::Notifications;
@@ -16,6 +16,8 @@ use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::meta::{CreateBucket, LIST_ENTRIES_MAX, Outcome, RefusalKind, RestoreRow};
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::replication::ReplicationChange;
+use plinth_protocol::sharing::{BucketLabel, Share};
+use plinth_protocol::{BucketId, FailureKind};
 
 /// Returns whether a document has the cluster do nothing by itself, and publishes nothing.
 fn is_passive(kind: DocumentKind) -> bool {
@@ -38,7 +40,7 @@ impl Restore {
     pub(super) async fn open_bucket(&self, plan: &BucketPlan, record: &RestoreRow) -> Result<BucketRow> {
         let Some(living) = plan.living.clone() else { return self.create_bucket(plan, record).await };
         if plan.is_over && self.configures(plan) {
-            let access = plan.access.clone().unwrap_or(BucketAccess::private(living.bucket));
+            let access = plan.rights.access.clone().unwrap_or(BucketAccess::private(living.bucket));
             let access = Entity::Bucket(BucketAccess { bucket: living.bucket, ..access });
             self.edit(&plan.owner, vec![Edit::Put(access)]).await?;
             // Its rules may be what has deleted the objects.
@@ -48,6 +50,24 @@ impl Restore {
             }
         }
         Ok(living)
+    }
+
+    /// Gives a bucket the label and the shares of the backup before any object. What the target has of them stays.
+    pub(super) async fn restore_sharing(&self, plan: &BucketPlan, bucket: BucketId) -> Result<()> {
+        let label = plan.rights.label.iter().map(|it| Entity::Label(BucketLabel { bucket, ..it.clone() }));
+        let shares = plan.rights.shares.iter().map(|it| Entity::Share(Share { bucket, ..it.clone() }));
+        for entity in Vec::from_iter(label.chain(shares)) {
+            let has_it = |account: &Account| match &entity {
+                Entity::Share(share) => account.shares.get(&share.name()).is_some(),
+                _ => account.label(bucket).is_some(),
+            };
+            let decide = |directory: &Directory| {
+                let is_new = !directory.account(&plan.owner).is_some_and(has_it);
+                Result::Ok((Vec::from_iter(is_new.then(|| Edit::Put(entity.clone()))), ()))
+            };
+            self.target.change_directory(&plan.owner, decide).await?;
+        }
+        Ok(())
     }
 
     async fn create_bucket(&self, plan: &BucketPlan, record: &RestoreRow) -> Result<BucketRow> {
@@ -74,7 +94,7 @@ impl Restore {
                     // The owner of audit trails is no account.
                     _ if plan.owner == AUDIT_BUCKET => None,
                     true => Some(for_root_alone(bucket, &plan.name, &plan.owner)),
-                    false => plan.access.clone(),
+                    false => plan.rights.access.clone(),
                 },
                 changes: changes.clone(),
             };

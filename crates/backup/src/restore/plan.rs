@@ -2,7 +2,7 @@
 
 use super::deletion::{before_deletion, before_namesake};
 use super::left_out::deleted_before;
-use super::prepared::{BucketPlan, Restore};
+use super::prepared::{BucketPlan, Restore, Rights};
 use super::request::{Forecast, Progress, RestoreRequest, Scope, When};
 use super::source::{Selection, Source};
 use super::target_cluster::{ask, unexpected};
@@ -14,9 +14,10 @@ use plinth_client::Client;
 use plinth_protocol::audit::AUDIT_BUCKET;
 use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::cluster::map::Feature;
-use plinth_protocol::iam::{ACCOUNT_ROOT, AccountState, BucketAccess};
+use plinth_protocol::iam::{ACCOUNT_ROOT, AccountState};
 use plinth_protocol::meta::{BucketsQuery, Query, Reply, RestoreRow};
 use plinth_protocol::object::BucketRow;
+use plinth_protocol::sharing::OPEN_DATA_BUCKET;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, Epoch, FailureKind, GROUP_SYSTEM, HybridTime};
 use plinth_remote::date_text;
@@ -192,7 +193,7 @@ pub(super) async fn plan(
     if matches!(restore.request.scope, Scope::Cluster { .. }) && !restore.forecast.resumes && !only_lost {
         restore.check_empty(succession).await?;
     }
-    let accesses = if only_lost { Vec::new() } else { restore.plan_accounts().await? };
+    let accesses = if only_lost { Default::default() } else { restore.plan_accounts().await? };
     restore.plan_buckets(accesses).await?;
     restore.note_other_times(&backups).await?;
     restore.note_left_out(&backups, asked).await?;
@@ -250,7 +251,7 @@ impl Restore {
         let (buckets, directory, map) = (buckets.await?, self.target.directory_now().await?, self.target.map());
         let has_accounts = directory.accounts().any(|account| &*account.name != ACCOUNT_ROOT);
         // A new cluster makes the bucket of its audit trail by itself.
-        let has_buckets = buckets.buckets.iter().any(|row| row.name != AUDIT_BUCKET);
+        let has_buckets = buckets.buckets.iter().any(|row| ![AUDIT_BUCKET, OPEN_DATA_BUCKET].contains(&&*row.name));
         let has_succeeded = succession.is_some();
         if map.cluster == self.backup.contents.cluster || has_succeeded || has_accounts || has_buckets {
             let advice = match succession {
@@ -271,7 +272,7 @@ impl Restore {
         Ok(())
     }
 
-    async fn plan_buckets(&mut self, mut accesses: Vec<BucketAccess>) -> Result<()> {
+    async fn plan_buckets(&mut self, mut accesses: std::collections::BTreeMap<BucketId, Rights>) -> Result<()> {
         let (scope, mut rows) = (self.request.scope.clone(), self.source.rows.buckets()?);
         let (mut keys, mut new_name, mut new_owner) = (None, None, None);
         match &scope {
@@ -283,7 +284,6 @@ impl Restore {
                 (keys, new_name, new_owner) = (some.clone(), other_name.clone(), other_owner.clone());
             }
         }
-        accesses.sort_by_key(|access| access.bucket);
         for source in rows {
             if let Some(why) = self.why_left_out(&source)? {
                 let text = format!("the bucket {} is not restored: {why}", source.name);
@@ -293,12 +293,11 @@ impl Restore {
                 self.forecast.notes.push(text);
                 continue;
             }
-            let access = accesses.binary_search_by_key(&source.bucket, |access| access.bucket);
             let mut plan = BucketPlan {
                 selection: Selection { bucket: source.bucket, keys: keys.clone().unwrap_or_default(), sample: None },
                 name: new_name.clone().unwrap_or_else(|| source.name.clone()),
                 owner: new_owner.clone().unwrap_or_else(|| source.owner.clone()),
-                access: access.ok().map(|at| accesses[at].clone()),
+                rights: accesses.remove(&source.bucket).unwrap_or_default(),
                 source,
                 living: None,
                 is_over: false,
@@ -333,6 +332,9 @@ impl Restore {
     fn why_left_out(&self, bucket: &BucketRow) -> Result<Option<&'static str>> {
         Ok(match () {
             () if bucket.rules().is_snapshot() => Some("it is a snapshot, whose objects are versions of its source"),
+            () if bucket.name == OPEN_DATA_BUCKET => {
+                Some("it is the catalogue of open data, which must be published anew")
+            }
             () if self.source.rows.is_incomplete(bucket.bucket)? => Some("it is a clone that was not complete"),
             () => self.source.rows.is_shredded(bucket.bucket)?.then_some("it had been shredded"),
         })

@@ -8,6 +8,7 @@ use plinth_protocol::HybridTime;
 use plinth_protocol::iam::{AccountRow, BucketAccess, Edit, Entity};
 use plinth_protocol::meta::RestoreRow;
 use plinth_protocol::object::BucketRow;
+use plinth_protocol::sharing::{BucketLabel, Share};
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
@@ -41,6 +42,14 @@ pub(super) struct AccountPlan {
     pub(super) newer: Vec<Edit>,
 }
 
+/// Who may use a bucket of the backup.
+#[derive(Default)]
+pub(super) struct Rights {
+    pub(super) access: Option<BucketAccess>,
+    pub(super) label: Option<BucketLabel>,
+    pub(super) shares: Vec<Share>,
+}
+
 /// What happens to one bucket.
 pub(crate) struct BucketPlan {
     pub(crate) source: BucketRow,
@@ -48,7 +57,7 @@ pub(crate) struct BucketPlan {
     /// Name and owner in the target.
     pub(crate) name: String,
     pub(super) owner: String,
-    pub(super) access: Option<BucketAccess>,
+    pub(super) rights: Rights,
     /// The bucket of that name that the target has.
     pub(super) living: Option<BucketRow>,
     /// This restore has not made that one.

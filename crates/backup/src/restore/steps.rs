@@ -85,6 +85,7 @@ impl Restore {
         let mut opened = Vec::new();
         for plan in &self.buckets {
             let bucket = self.open_bucket(plan, &record).await?;
+            self.restore_sharing(plan, bucket.bucket).await?;
             opened.push((plan, bucket.bucket));
             if plan.is_over {
                 self.repair_objects(plan).await?;

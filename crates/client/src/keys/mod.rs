@@ -2,6 +2,7 @@
 
 pub(crate) mod bucket_encryption;
 mod cipher;
+mod erasures;
 pub(crate) mod kek_cache;
 pub(crate) mod keks;
 pub(crate) mod reseal;

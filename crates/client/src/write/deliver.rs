@@ -94,7 +94,7 @@ impl Client {
     }
 
     /// Writes an object of the cluster's own into a bucket, whatever its policy says, and returns its MD5.
-    pub(crate) async fn put_own(
+    pub async fn put_own(
         &self,
         row: &BucketRow,
         key: &str,

@@ -11,6 +11,7 @@ pub async fn records(view: &View) -> Content {
         ("actor", view.t("Who", "Người thực hiện")),
         ("action", view.t("Action", "Thao tác")),
         ("prefix", view.t("Resource begins with", "Tài nguyên bắt đầu bằng")),
+        ("share", view.t("Share", "Mã chia sẻ")),
         ("since", view.t("Since, such as 7d ago", "Từ lúc, ví dụ 7d ago")),
         ("until", view.t("Until", "Đến lúc")),
     ];

@@ -49,6 +49,14 @@ pub fn document_field(view: &View, text: &str) -> Field {
     Field { kind: "textarea", value, ..Field::optional(DOCUMENT, view.t("Document (JSON)", "Văn bản (JSON)")) }
 }
 
+/// Returns the input for the reason of an act that may need four eyes.
+pub fn because_field(view: &View) -> Field {
+    Field::optional(
+        "because",
+        view.t("Reason, if a second person must approve", "Lý do, nếu cần người thứ hai phê duyệt"),
+    )
+}
+
 impl View {
     /// Begins a page.
     pub fn new(console: Arc<Console>, caller: Caller, language: Language, path: String, given: Parameters) -> View {

@@ -1,6 +1,6 @@
 //! The console's pages about accounts and their access keys.
 
-use super::context::{Content, View, items, word};
+use super::context::{Content, View, because_field, items, word};
 use crate::page::{Block, Cell, Field, plain};
 use plinth_remote::encode;
 use serde_json::Value;
@@ -96,7 +96,7 @@ pub async fn keys(view: &View) -> Content {
             "user",
             view.t("User, unless it is the account's own", "Người dùng, nếu không phải khóa của tài khoản"),
         ));
-        Block::Form(form.with(Field::optional("description", view.t("Description", "Mô tả"))))
+        Block::Form(form.with(Field::optional("description", view.t("Description", "Mô tả"))).with(because_field(view)))
     }));
     Ok((format!("{name}: {}", own[0].1), blocks))
 }

@@ -30,6 +30,7 @@ use crate::http::head::{Entry, is_bucket_name};
 use crate::object::copy_source::CopySource;
 use crate::object::version_id;
 use crate::support::{Authentication, Needs, Operation, OperationRow, ResourceKind};
+use crate::usage::Payer;
 
 /// How long a request may go on after its credentials have expired: clients renew them only between requests.
 const EXPIRY_GRACE_MS: u64 = 3_600_000;
@@ -331,6 +332,9 @@ impl<'a> Access<'a> {
         let source = self.bucket.as_ref().ok_or(Code::NoSuchBucket)?;
         let found = find_bucket(self.client, bucket, true).await?;
         let delivery = Delivery { from: &source.owner, bucket, owner, encryption: None };
+        if !delivery.is_owned(source) && self.directory.label(source).is_some() {
+            return Code::AccessDenied.fail("A bucket with a label reports only to its own account.");
+        }
         let is_owned = found.as_ref().map(|found| delivery.is_owned(found));
         // Nobody can tell what a user may do in another account's future bucket.
         if found.is_none() && !self.is_root() && !delivery.is_owned(source) {
@@ -419,6 +423,33 @@ impl<'a> Access<'a> {
     /// Returns the bucket in the path, if it exists. The store does nothing for it without a grant.
     pub fn bucket(&self) -> Option<&BucketRow> {
         self.bucket.as_deref()
+    }
+
+    /// Returns who pays for the request. Another account's request counts only if it is granted: nobody can run up another's bill.
+    pub fn payer(&self, is_granted: bool) -> Option<Payer> {
+        match &self.bucket {
+            None => self.principal.account().cloned().map(Payer::Account),
+            Some(bucket) if bucket.owner == plinth_protocol::audit::AUDIT_BUCKET => None,
+            Some(bucket) => {
+                (is_granted || self.account() == Some(&bucket.owner)).then(|| Payer::Bucket(bucket.clone()))
+            }
+        }
+    }
+
+    /// Returns whether a bucket is labelled as holding personal data.
+    pub fn is_personal(&self, bucket: &BucketRow) -> bool {
+        self.directory.label(bucket).is_some_and(|label| label.is_personal)
+    }
+
+    /// Checks that the label of the request's bucket lets its data go to a target at this place.
+    pub fn check_place(&self, target: &str, place: Option<&String>) -> S3Result<()> {
+        match self.bucket().and_then(|bucket| self.directory.label(bucket)) {
+            Some(label) if !label.allows_place(place.map(String::as_str)) => Code::AccessDenied.fail(format!(
+                "The bucket's label keeps its data in {}, and {target} is not there.",
+                label.places.join(", ")
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// Fails with `NoSuchBucket` if the operation needs a bucket and there is none.
@@ -593,7 +624,7 @@ pub(crate) async fn public_document<T: plinth_protocol::wire::Wire + Send + Sync
 }
 
 async fn find_bucket(client: &Client, name: &str, fresh: bool) -> S3Result<Option<Arc<BucketRow>>> {
-    if !is_bucket_name(name) {
+    if !is_bucket_name(name) && name != plinth_protocol::sharing::OPEN_DATA_BUCKET {
         return Err(S3Error::from(Code::InvalidBucketName).element("BucketName", name));
     }
     Ok(if fresh { client.bucket_now(name).await? } else { client.bucket(name).await? })

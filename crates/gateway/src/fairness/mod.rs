@@ -14,7 +14,7 @@ mod shares;
 mod tests;
 
 pub use control::{Kind, Sample};
-pub use shares::{ANONYMOUS, Rates};
+pub use shares::{ANONYMOUS, OPEN_DATA, Rates};
 
 use crate::error::S3Result;
 use body_budget::slow_down;

@@ -11,6 +11,8 @@ use tokio::time::Instant;
 
 /// The account that callers without valid credentials count as. No real account has such a name.
 pub const ANONYMOUS: &str = "*anonymous";
+/// The same for those among them who read open data.
+pub const OPEN_DATA: &str = "*open-data";
 /// Bytes of bodies that cost the cluster about as much as one small request, which is the unit of work.
 pub(super) const UNIT_BYTES: u64 = 32 << 10;
 /// How long a request waits for its account's configured request rate. A refusal takes as long.
@@ -150,7 +152,7 @@ impl Shares {
     pub(super) fn handle_sample(&mut self, now: Instant, name: &str, sample: Sample) {
         if self.top_demand <= LIGHT_REQUESTS_MAX {
             self.control.handle_quiet(sample);
-        } else if name != ANONYMOUS
+        } else if ![ANONYMOUS, OPEN_DATA].contains(&name)
             // Its own burst, which is just ending, is no other account.
             && self.accounts.get(name).is_some_and(|own| !own.is_busy(self.top_demand) && f64::from(own.peak) < self.top_demand)
         {

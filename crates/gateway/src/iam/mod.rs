@@ -3,3 +3,4 @@
 pub(crate) mod large_forms;
 pub(crate) mod query_protocol;
 pub(crate) mod sts;
+mod usage;

@@ -110,6 +110,7 @@ impl Form<'_> {
         };
         drop(body);
         self.trace.set_access_key(verified.access_key());
+        self.trace.account = verified.principal.account().cloned();
         self.trace.audit(|record| record.handle_sender(&verified));
         self.trace.end(Stage::Authentication);
         let account = verified.principal.account();
@@ -254,7 +255,12 @@ async fn perform_iam(
     };
     // Reads and refusals end here: they never queue with the account's changes.
     let (edits, answer) = decide(&*client.directory_now().await?)?;
-    if edits.is_empty() { Ok(answer) } else { client.change_directory(account, decide).await }
+    match params.action() {
+        "ListShares" => super::usage::with_uses(client, answer).await,
+        "GetAccountUsage" => super::usage::with_month(client, account, params, answer).await,
+        _ if edits.is_empty() => Ok(answer),
+        _ => client.change_directory(account, decide).await,
+    }
 }
 
 fn write(xml: &mut Writer, name: &str, value: &Value) {

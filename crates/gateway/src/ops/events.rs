@@ -59,6 +59,7 @@ pub(super) async fn put(call: &mut Call<'_>) -> S3Result<Response<Body>> {
             let text = "Unable to validate the following destination configurations";
             return Err(S3Error::argument(&rule.arn, "The account has no such target.", text));
         }
+        call.access.check_place(rule.target(), config.event_places.get(rule.target()))?;
     }
     let notifications = Notifications { bucket: bucket.name.clone(), account: bucket.owner.clone(), rules };
     if notifications.check().is_err() {

@@ -42,6 +42,8 @@ pub(super) async fn put(call: &mut Call<'_>) -> S3Result<Response<Body>> {
                 "The account has no such target, or no such bucket there.",
             ));
         }
+        let target = &rule.destination.target;
+        call.access.check_place(target, call.inner.config.replication_places.get(target))?;
         if rule.enabled {
             call.access.check_may_read_all(&rule.filter)?;
         }

@@ -8,7 +8,7 @@ use super::call::{Call, Made, On};
 use super::error::ApiResult;
 use super::named::Kind::{Group, Policy, Provider, Role, ServiceAccount, User};
 use super::value::Value;
-use super::{access_keys, identities, permissions, policies, providers, simulation, summary, tags};
+use super::{access_keys, identities, permissions, policies, providers, sharing, simulation, summary, tags};
 use crate::policy::Action;
 use Run::{Change, Make, Read};
 
@@ -86,6 +86,9 @@ macro_rules! table {
 }
 
 table! {
+    // Sharing and usage
+    ListShares: Account, Read(sharing::list_shares), "PAGE";
+    GetAccountUsage: Account, Read(sharing::usage), "Month UtcOffset";
     // Users
     CreateUser: New(User), Make(identities::create_user), "Path PermissionsBoundary TAGS";
     GetUser: UserOrCaller, Read(identities::get_user);

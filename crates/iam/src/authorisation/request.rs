@@ -126,6 +126,9 @@ pub enum Denial {
     /// Policies allow it, but the caller is of another account. S3 answers `MethodNotAllowed`.
     #[error("only the bucket's account can manage its policy")]
     OwnerOnly,
+    /// The caller is of another account than a labelled bucket.
+    #[error("the bucket has a label, and no share allows the action")]
+    Unshared,
     /// The action could give derived credentials more than they have.
     #[error("these credentials cannot be used for the action")]
     Credentials,

@@ -37,7 +37,7 @@ actions! {
         EnableOrganizationsRootSessions EnableOutboundWebIdentityFederation GenerateCredentialReport
         GenerateOrganizationsAccessReport GenerateServiceLastAccessedDetails GetAccessKeyLastUsed
         GetAccountAuthorizationDetails GetAccountEmailAddress GetAccountName GetAccountPasswordPolicy
-        GetAccountProperties GetAccountSummary GetCloudFrontPublicKey GetContextKeysForCustomPolicy
+        GetAccountProperties GetAccountSummary GetAccountUsage GetCloudFrontPublicKey GetContextKeysForCustomPolicy
         GetContextKeysForPrincipalPolicy GetCredentialReport GetDelegationRequest GetGroup GetGroupPolicy
         GetHumanReadableSummary GetInstanceProfile GetLoginProfile GetMFADevice GetOpenIDConnectProvider
         GetOrganizationsAccessReport GetOutboundWebIdentityFederationInfo GetPolicy GetPolicyVersion GetRole
@@ -49,7 +49,7 @@ actions! {
         ListInstanceProfilesForRole ListInstanceProfileTags ListMFADevices ListMFADeviceTags ListOpenIDConnectProviders
         ListOpenIDConnectProviderTags ListOrganizationsFeatures ListPolicies ListPoliciesGrantingServiceAccess
         ListPolicyTags ListPolicyVersions ListRolePolicies ListRoles ListRoleTags ListSAMLProviders ListSAMLProviderTags
-        ListServerCertificates ListServerCertificateTags ListServiceAccounts ListServiceSpecificCredentials
+        ListServerCertificates ListServerCertificateTags ListServiceAccounts ListServiceSpecificCredentials ListShares
         ListSigningCertificates ListSSHPublicKeys ListSTSRegionalEndpointsStatus ListUserPolicies ListUsers ListUserTags
         ListVirtualMFADevices PassRole PutAccountProperties PutGroupPolicy PutRolePermissionsBoundary PutRolePolicy
         PutUserPermissionsBoundary PutUserPolicy RejectDelegationRequest RemoveClientIDFromOpenIDConnectProvider

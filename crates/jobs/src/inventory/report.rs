@@ -102,14 +102,16 @@ impl<'a> Report<'a> {
         }
     }
 
-    fn delivery(&self) -> Delivery<'_> {
+    /// A bucket with a label reports only to its own account, also by a configuration from before the label.
+    async fn delivery(&self) -> Result<Delivery<'_>, Failure> {
+        let is_labelled = self.client.directory().await?.label(self.bucket).is_some();
         let destination = &self.inventory.destination;
-        Delivery {
+        Ok(Delivery {
             from: &self.bucket.owner,
             bucket: &destination.bucket,
-            owner: destination.account.as_deref(),
+            owner: destination.account.as_deref().filter(|_| !is_labelled),
             encryption: destination.encryption.as_ref(),
-        }
+        })
     }
 
     fn data_prefix(&self, place: &ReportPlace) -> String {
@@ -125,7 +127,7 @@ impl<'a> Report<'a> {
         let (began_ms, name) = (bucket_scan::time_ms(self.client, GROUP_SYSTEM)?, self.client.draw() as u64);
         let (id, configuration, digest) = (self.id.clone(), self.configuration, [0; 16]);
         let place = ReportPlace { id, configuration, began_ms, name, files: 0, digest, after: None, is_listed: false };
-        let destination = self.client.check_delivery(self.delivery(), &self.data_prefix(&place)).await?.bucket;
+        let destination = self.client.check_delivery(self.delivery().await?, &self.data_prefix(&place)).await?.bucket;
         if self.inventory.weekly && !is_for_one {
             let day = began_ms / self.day_ms;
             let sunday_ms = day.saturating_sub((day + FIRST_WEEKDAY) % 7) * self.day_ms;
@@ -210,7 +212,7 @@ impl<'a> Report<'a> {
                 InventoryFormat::Parquet => ("parquet", "application/vnd.apache.parquet"),
             };
             let key = format!("{}{:08}.{ending}", self.data_prefix(&place), place.files);
-            let md5 = self.client.deliver(self.delivery(), &key, content_type, &file.finish(&columns)?).await?;
+            let md5 = self.client.deliver(self.delivery().await?, &key, content_type, &file.finish(&columns)?).await?;
             (place.files, place.digest) = (place.files + 1, digest(&place.digest, &md5));
         }
         Ok(place)
@@ -220,7 +222,7 @@ impl<'a> Report<'a> {
     async fn files(&self, place: &ReportPlace) -> Result<Vec<(String, ObjectRow)>, Failure> {
         self.check(place)?;
         let (prefix, mut files) = (self.data_prefix(place), Vec::<(String, ObjectRow)>::new());
-        let bucket = self.client.check_delivery(self.delivery(), &prefix).await?.bucket;
+        let bucket = self.client.check_delivery(self.delivery().await?, &prefix).await?.bucket;
         while files.len() < place.files as usize {
             let page = self.list(bucket, &prefix, files.last().map(|(key, _)| key.clone())).await?;
             let is_last = !page.more || page.entries.is_empty();
@@ -257,7 +259,7 @@ impl<'a> Report<'a> {
         });
         let put = |name: String, content_type: &'static str, content: String| async move {
             self.client
-                .deliver(self.delivery(), &format!("{}{name}", self.folder), content_type, content.as_bytes())
+                .deliver(self.delivery().await?, &format!("{}{name}", self.folder), content_type, content.as_bytes())
                 .await
         };
         let (time, hive_time) = (time_text(began_ms, MANIFEST_TIME), time_text(began_ms, HIVE_TIME));

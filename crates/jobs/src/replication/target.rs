@@ -2,7 +2,8 @@
 //! capabilities.
 
 use super::allowance::{Allowance, Limits};
-use plinth_protocol::replication::{BucketGrants, PEER_HEADER, Peer};
+use plinth_client::Client;
+use plinth_protocol::replication::{BucketGrants, CopyQueue, PEER_HEADER, Peer};
 use plinth_remote::{Method, Remote, Request};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -20,6 +21,8 @@ pub struct Target {
     pub(super) remote: Remote,
     pub(super) buckets: BucketGrants,
     pub(super) allowance: Allowance,
+    /// Where it stands, if operators have stated that.
+    place: Option<String>,
     /// Whether its last answer came from one of [`SERVERS_THAT_KEEP_KEYS`].
     pub(super) keeps_keys: AtomicBool,
 }
@@ -27,7 +30,31 @@ pub struct Target {
 impl Target {
     /// Makes one that has the name which rules use. Fails with a text for operators if a limit is out of range.
     pub fn new(name: &str, remote: Remote, buckets: BucketGrants, limits: Limits) -> Result<Self, String> {
-        Ok(Target { name: name.into(), remote, buckets, allowance: Allowance::new(limits)?, keeps_keys: false.into() })
+        Ok(Target {
+            name: name.into(),
+            remote,
+            buckets,
+            allowance: Allowance::new(limits)?,
+            place: None,
+            keeps_keys: false.into(),
+        })
+    }
+
+    /// States where it stands.
+    #[must_use]
+    pub fn at(self, place: Option<String>) -> Self {
+        Target { place, ..self }
+    }
+
+    /// Checks that the label of a queue's bucket lets its data go here.
+    pub(super) async fn check_label(&self, client: &Client, queue: &CopyQueue) -> Result<(), String> {
+        let directory = client.directory().await.map_err(|failure| failure.text)?;
+        match directory.account(&queue.account).and_then(|account| account.label(queue.name.bucket)) {
+            Some(label) if !label.allows_place(self.place.as_deref()) => {
+                Err(format!("the bucket's label keeps its data in {}", label.places.join(", ")))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Checks that a bucket has versioning. Returns what it says of itself, if it takes replicas as such.

@@ -80,7 +80,11 @@ pub(super) async fn take(client: Client, target: Arc<Target>, location: String, 
     let mut route = Route { client, target, location, group, queue, peer: None };
     let Ok(Some(leased)) = route.change(CopyChange::Lease(route.client.config().node)).await else { return };
     let Some(fence) = leased.lease.as_ref().map(|lease| lease.fence) else { return };
-    let ended = match route.target.probe(&route.queue.name.destination.bucket).await {
+    let probed = match route.target.check_label(&route.client, &route.queue).await {
+        Ok(()) => route.target.probe(&route.queue.name.destination.bucket).await,
+        Err(error) => Err(error),
+    };
+    let ended = match probed {
         Ok(peer) => {
             route.peer = peer;
             let (route, selection, rounds) = (Arc::new(route), Selection::default(), Rounds::new(Instant::now()));

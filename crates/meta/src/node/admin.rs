@@ -78,6 +78,7 @@ pub(super) async fn handle(inner: &Arc<Inner>, request: AdminRequest) -> Result<
         | AdminRequest::ProbeKms
         | AdminRequest::AddKekVersion(_)
         | AdminRequest::CertifyShred(_)
+        | AdminRequest::CertifyErasure(_)
         | AdminRequest::RequestSigner
         | AdminRequest::ShowTrust
         | AdminRequest::CertifyOperator(_) => {

@@ -169,7 +169,8 @@ pub(super) async fn tend(node: Weak<Inner>, group: GroupId) {
         }
         super::archive::tend(&inner, &open).await;
         safe_point.tend(&inner, &open).await;
-        let raise = Command::Cluster(ClusterCommand::RaiseRules(RULES_STRICT));
+        let wanted = commands::rules_at(inner.level());
+        let raise = Command::Cluster(ClusterCommand::RaiseRules(wanted));
         for _ in 0..COMMANDS_PER_ROUND_MAX {
             let Ok(background) = open.raft.shard().reader().background() else { break };
             let command = match background {
@@ -178,7 +179,7 @@ pub(super) async fn tend(node: Weak<Inner>, group: GroupId) {
                 Background { rules, .. } if rules < RULES_STRICT && inner.level() < commands::rule(&raise).level => {
                     break;
                 }
-                Background { rules, .. } if rules < RULES_STRICT => raise.clone(),
+                Background { rules, .. } if rules < wanted => raise.clone(),
                 Background { discards: 1.., .. } => Command::Job(JobCommand::TakeApart),
                 Background { searches: true, .. } => Command::Job(JobCommand::ScanMoved),
                 Background { is_indexed: false, .. } if inner.level() >= Feature::StripeIndex.level() => {

@@ -72,7 +72,8 @@ impl Inner {
                 return Err(Failure::new(FailureKind::Unavailable, "this voter does not know the feature level yet"));
             }
             Ok(_) if self.level() >= Feature::StrictRules.level() => {
-                let raise = self.own_mutation(open.raft.group, ClusterCommand::RaiseRules(RULES_STRICT).into());
+                let rules = plinth_state::machine::commands::rules_at(self.level());
+                let raise = self.own_mutation(open.raft.group, ClusterCommand::RaiseRules(rules).into());
                 // Whatever becomes of this command, the caller's own has not been proposed.
                 let raised = open.proposer.mutate(&raise, deadline).await;
                 raised.map_err(|failure| Failure::new(FailureKind::Unavailable, failure.text))?;

@@ -44,7 +44,7 @@ impl Archiver {
             Writer::Node(node) if map.node(node).is_some_and(|it| !matches!(it.state, State::Up | State::Retired)) => {
                 false
             }
-            _ => gateways().find(|node| node.state == State::Up).is_some_and(|first| first.node == self.audit.node),
+            _ => map.first_gateway() == Some(self.audit.node),
         }
     }
 

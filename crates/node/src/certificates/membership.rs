@@ -92,8 +92,12 @@ impl Admission {
     }
 
     /// Returns the certificate of a shred that is done. The founding CA signs it, and after its replacement this node.
-    pub async fn certify_shred(&self, job: JobId, deadline: Instant) -> Result<destruction::SignedDocument, Failure> {
-        let document = |root| plinth_keys::requests::certificate(&self.client, Fingerprint::of(root).to_string(), job);
+    pub async fn certify_destruction(
+        &self,
+        of: plinth_keys::requests::Certified,
+        deadline: Instant,
+    ) -> Result<destruction::SignedDocument, Failure> {
+        let document = |root| plinth_keys::requests::certificate(&self.client, Fingerprint::of(root).to_string(), of);
         if self.map(deadline).await?.security().authorities.is_none() {
             let authority = self.signers.authority(None).map_err(unavailable)?;
             let text = document(authority.root_der()).await?;

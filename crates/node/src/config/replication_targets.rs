@@ -93,7 +93,7 @@ impl ReplicationTargetSection {
             .map_err(|error| error.to_string())?;
         let in_flight_bytes_max = self.in_flight_bytes_max.unwrap_or(Limits::default().in_flight_bytes_max);
         let limits = Limits { in_flight_bytes_max, bytes_per_second_max: self.bytes_per_second_max };
-        Target::new(&self.name, remote, self.grants(), limits)
+        Ok(Target::new(&self.name, remote, self.grants(), limits)?.at(self.place.clone()))
     }
 
     /// Returns its URL in one spelling.

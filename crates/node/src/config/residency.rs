@@ -4,10 +4,8 @@
 
 use plinth_admin::error::{Error, ErrorCode};
 use plinth_protocol::backup::archive::Location;
+use plinth_protocol::sharing::{check_place, is_place_name, is_within_any};
 use serde::{Deserialize, Serialize};
-
-/// Longest name of a location, and longest place, in bytes.
-const NAME_BYTES_MAX: usize = 64;
 
 /// The cluster's location. Give all nodes the same.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -34,7 +32,7 @@ impl LocationSection {
 
     /// Checks the settings. The cluster itself must stand in an allowed place.
     pub fn check(&self) -> Result<(), String> {
-        if self.name.as_deref().is_some_and(|name| !is_name(name)) {
+        if self.name.as_deref().is_some_and(|name| !is_place_name(name)) {
             return Err("location.name has 1 to 64 letters, digits, - and _".into());
         }
         let mut allowed = self.allowed_places.iter().flatten();
@@ -49,7 +47,7 @@ impl LocationSection {
         let list = allowed.join(", ");
         match place {
             None => Err(format!("its place is not stated, and data may go only to [{list}]")),
-            Some(place) if allowed.iter().any(|outer| is_within(place, outer)) => Ok(()),
+            Some(place) if is_within_any(place, allowed) => Ok(()),
             Some(place) => Err(format!("{place} is outside the places to which data may go, [{list}]")),
         }
     }
@@ -66,22 +64,6 @@ pub fn check_egress(source: &Location, target: &str, place: Option<&str>) -> Res
     let allowed_places = source.is_restricted.then(|| source.allowed_places.clone());
     let judged = LocationSection { allowed_places, ..LocationSection::default() }.judge(place);
     judged.map_err(|why| Error::new(ErrorCode::Denied, format!("the data may not go to {target}: {why}")))
-}
-
-fn is_name(name: &str) -> bool {
-    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
-    is_plain && (1..=NAME_BYTES_MAX).contains(&name.len())
-}
-
-fn check_place(place: &str) -> Result<(), String> {
-    match place.len() <= NAME_BYTES_MAX && place.split('/').all(is_name) {
-        true => Ok(()),
-        false => Err(format!("{place:?} is no place: write up to 64 bytes, such as VN or VN/hanoi")),
-    }
-}
-
-fn is_within(place: &str, outer: &str) -> bool {
-    place.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 #[cfg(test)]

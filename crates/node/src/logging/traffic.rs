@@ -12,6 +12,8 @@ struct Line {
     ts: String,
     operation: String,
     bucket: String,
+    #[serde(default)]
+    account: String,
     status: u16,
     received_bytes: f64,
     sent_bytes: f64,
@@ -36,16 +38,16 @@ fn sum(lines: &[String], has_earlier: bool, now: OffsetDateTime, window_s: f64) 
     let recent: Vec<(f64, Line)> = aged.take_while(|(age, _)| *age <= window_s).collect();
     let is_cut = has_earlier && recent.len() == lines.len();
     let covered_s = recent.last().filter(|_| is_cut).map_or(window_s, |(age, _)| *age).max(1e-3);
-    let mut sums: BTreeMap<(String, String), Traffic> = BTreeMap::new();
+    let mut sums: BTreeMap<(String, String, String), Traffic> = BTreeMap::new();
     for (_, line) in recent {
-        let sum = sums.entry((line.operation, line.bucket)).or_default();
+        let sum = sums.entry((line.operation, line.bucket, line.account)).or_default();
         sum.requests += 1.0 / covered_s;
         sum.errors += f64::from(u8::from(line.status >= 500)) / covered_s;
         sum.received_bytes += line.received_bytes / covered_s;
         sum.sent_bytes += line.sent_bytes / covered_s;
         sum.seconds += line.duration_s / covered_s;
     }
-    sums.into_iter().map(|((api, bucket), sum)| Traffic { api, bucket, ..sum }).collect()
+    sums.into_iter().map(|((api, bucket, account), sum)| Traffic { api, bucket, account, ..sum }).collect()
 }
 
 #[cfg(test)]

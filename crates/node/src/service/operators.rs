@@ -204,7 +204,9 @@ impl Parts {
             Command::Iam(IamCommand::ChangeDirectory(change)) => &change.account,
             Command::Iam(IamCommand::CreateAccessKey(key)) => &key.account,
             Command::Key(KeyCommand::StartShred(shred)) => &shred.account,
-            Command::Bucket(_) | Command::Job(JobCommand::CreateJob(_) | JobCommand::RecoverKeys(_)) => "",
+            Command::Bucket(_)
+            | Command::Erasure(_)
+            | Command::Job(JobCommand::CreateJob(_) | JobCommand::RecoverKeys(_)) => "",
             _ => return Ok(false),
         };
         let Some(peers) = self.peers.get().filter(|_| self.audit.get().is_some()) else { return Ok(false) };

@@ -76,7 +76,7 @@ impl Cluster {
         let operator = if user == ITSELF {
             &session.operator
         } else {
-            users.entry(user.into()).or_insert_with(|| session.operator.acting_for(user))
+            users.entry(user.into()).or_insert_with(|| session.operator.acting_for(user, None))
         };
         Ok(Operator { now_ms: wall_clock_ms(), ..operator.clone() })
     }
@@ -132,9 +132,13 @@ impl Commands for Cluster {
         user: &'a str,
         request: &'a dyn AnyOperation,
         change: Option<String>,
+        because: Option<String>,
     ) -> BoxFuture<'a, Result<Value, Error>> {
         Box::pin(async move {
-            let operator = self.operator(user).await?;
+            let operator = match because {
+                Some(_) => self.operator(ITSELF).await?.acting_for(user, because),
+                None => self.operator(user).await?,
+            };
             let report = request.run_untyped(&operator).await?;
             self.learn_from(&operator);
             if let Some(words) = change {

@@ -377,6 +377,17 @@ record! {
     }
 }
 
+impl Location {
+    /// Leaves allowed only the places that lie within a list too.
+    pub fn narrow(&mut self, places: &[String]) {
+        use crate::sharing::is_within_any;
+        let own = self.allowed_places.iter().filter(|own| is_within_any(own, places));
+        let new = places.iter().filter(|new| !self.is_restricted || is_within_any(new, &self.allowed_places));
+        let both: std::collections::BTreeSet<String> = own.chain(new).cloned().collect();
+        (self.allowed_places, self.is_restricted) = (both.into_iter().collect(), true);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

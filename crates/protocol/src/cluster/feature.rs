@@ -5,7 +5,7 @@
 //! of November 2026 (02a86df). All levels stay in the table, because old clusters must open.
 
 /// The highest feature level that this version supports.
-pub const FEATURE_LEVEL: u32 = 17;
+pub const FEATURE_LEVEL: u32 = 18;
 
 macro_rules! features {
     ($($level:literal => { $($(#[$doc:meta])* $name:ident,)* })*) => {
@@ -186,5 +186,13 @@ features! {
         ReportPieces,
         /// Steps of a trim whose length the shard's leader chooses.
         ShortTrims,
+    }
+    18 => {
+        /// Labels of buckets, shares, and open data.
+        Sharing,
+        /// Usage by hour, for which shards count bytes by storage class.
+        Metering,
+        /// Erasures of object keys.
+        Erasures,
     }
 }

@@ -323,6 +323,11 @@ record! {
 }
 
 impl ClusterMap {
+    /// Returns the first gateway that is up.
+    pub fn first_gateway(&self) -> Option<NodeId> {
+        self.nodes.iter().find(|it| it.roles.contains(&Role::Gateway) && it.state == State::Up).map(|it| it.node)
+    }
+
     /// Returns the security settings.
     pub fn security(&self) -> &Security {
         static NONE: Security = Security::NONE;

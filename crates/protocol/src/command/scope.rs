@@ -1,7 +1,7 @@
 //! What a command or a query needs of a shard's range: certain keys, some part of a bucket, or nothing. A shard refuses by
 //! this, and a client finds the right shard by it.
 
-use super::{BucketCommand, Command, ImportCommand, JobCommand, ObjectCommand};
+use super::{BucketCommand, Command, ErasureCommand, ImportCommand, JobCommand, ObjectCommand};
 use crate::ids::BucketId;
 use crate::meta::Query;
 
@@ -17,7 +17,9 @@ impl Command {
         use {ImportCommand::*, JobCommand::*, ObjectCommand::*};
         match self {
             Command::Object(PutObject(it)) => visit(it.bucket, &it.key),
-            Command::Object(DeleteObject(it)) => visit(it.bucket, &it.key),
+            Command::Object(DeleteObject(it)) | Command::Erasure(ErasureCommand::EraseVersion(it)) => {
+                visit(it.bucket, &it.key)
+            }
             Command::Object(CreateUpload(it)) => visit(it.bucket, &it.key),
             Command::Object(PutPart(it)) => visit(it.bucket, &it.key),
             Command::Object(CompleteUpload(it)) => visit(it.bucket, &it.key),

@@ -14,6 +14,10 @@ use crate::{choice, numbered, record};
 pub const DESTRUCTION_WAIT_MS: u64 = 7 * DAY_MS;
 /// The same for an erasure request.
 pub const ERASURE_WAIT_MS: u64 = 3 * DAY_MS;
+/// The same for the old KEK versions after an erasure of object keys. No row needs them.
+pub const ERASED_KEKS_WAIT_MS: u64 = 2 * DAY_MS;
+/// The same for either, if two persons have ordered it.
+pub const APPROVED_ERASURE_WAIT_MS: u64 = DAY_MS;
 /// Longest time that any client keeps a KEK, in milliseconds.
 pub const KEY_LEASE_MS_MAX: u64 = 60 * 60 * 1000;
 /// Most milliseconds that one tick adds to the [`KeyClock`], at its real speed.

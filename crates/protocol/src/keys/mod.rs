@@ -2,5 +2,6 @@
 
 pub mod destruction;
 pub mod encryption;
+pub mod erasure;
 pub mod reseal;
 pub mod rotation;

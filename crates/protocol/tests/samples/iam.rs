@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 /// Adds a record's sample and returns it.
-fn shown<T: Record + Clone + Debug + PartialEq + 'static>(samples: &mut Samples, value: T) -> T {
+pub fn shown<T: Record + Clone + Debug + PartialEq + 'static>(samples: &mut Samples, value: T) -> T {
     samples.record([value.clone()]);
     value
 }

@@ -26,6 +26,7 @@ pub mod repair;
 pub mod replication;
 pub mod scale;
 pub mod sets;
+pub mod sharing;
 pub mod snapshots;
 pub mod splits;
 pub mod states;

@@ -14,12 +14,32 @@ use plinth_protocol::access::*;
 use plinth_protocol::backup::archive::ArchiveCommand;
 use plinth_protocol::cluster::pools::{PoolChange, PoolId, Pools};
 use plinth_protocol::iam::{DirectoryChange, Edit, Entity, KeyRow, Subject};
-use plinth_protocol::meta::{ClusterCommand, Command, IamCommand, KeyCommand, Outcome, RefusalKind};
+use plinth_protocol::meta::{ClusterCommand, Command, ErasureCommand, IamCommand, KeyCommand, Outcome, RefusalKind};
 use plinth_protocol::object::lock::DAY_MS;
 use plinth_protocol::stripe::Code;
 
 /// How long after an approved grant its certificate may be made.
 const CERTIFICATE_WITHIN_MS: u64 = 10 * 60_000;
+
+/// Bytes that are kept of a statement: all proposals share one row, and one reply.
+const STATEMENT_BYTES_MAX: usize = 1500;
+
+/// Cuts a long statement. The hash of the whole takes the place of its end, so an approval still holds for one act alone.
+fn bounded(statement: String) -> String {
+    if statement.len() <= STATEMENT_BYTES_MAX {
+        return statement;
+    }
+    let hash = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, statement.as_bytes());
+    let shown = &statement[..statement.floor_char_boundary(STATEMENT_BYTES_MAX)];
+    format!("{shown}… and {} bytes more (SHA-256 {})", statement.len() - shown.len(), hex(hash.as_ref()))
+}
+
+/// Joins the statements of several acts. Their count and the short ones come first, so that a long text can't hide one from
+/// the second person.
+fn joined(mut all: Vec<String>) -> Option<String> {
+    all.sort_by_key(String::len);
+    if all.len() > 1 { Some(format!("do {} acts at once: {}", all.len(), all.join("; "))) } else { all.pop() }
+}
 
 fn certificate_statement(grant: &str) -> String {
     format!("make a certificate for the grant {grant}")
@@ -84,7 +104,8 @@ impl<V: View> Apply<'_, V> {
             Command::Iam(IamCommand::CreateAccessKey(key)) if self.account(&key.account)?.is_some() => {
                 format!("make a root key of the account {} that never ends", key.account)
             }
-            Command::Iam(IamCommand::ChangeDirectory(change)) => return self.directory_statement(change),
+            Command::Iam(IamCommand::ChangeDirectory(change)) => return self.change_statement(change),
+            Command::Erasure(ErasureCommand::StartErasure(start)) => self.erasure_statement(start)?,
             Command::Key(KeyCommand::StartShred(shred)) => {
                 let what = shred.bucket.as_ref().map_or("all buckets".into(), |name| format!("the bucket {name}"));
                 let haste = if shred.is_erasure { ", as an erasure request" } else { "" };
@@ -126,6 +147,13 @@ impl<V: View> Apply<'_, V> {
             .then(|| format!("send {class} objects to {}{small}, instead of code {now}", describe(mapping.pool))))
     }
 
+    /// Joins all statements about a change, so that no edit passes under the approval of another.
+    fn change_statement(&self, change: &DirectoryChange) -> Result<Option<String>, StateError> {
+        let mut all = self.sharing_statements(change)?;
+        all.extend(self.directory_statement(change)?);
+        Ok(joined(all))
+    }
+
     /// Counts the root keys that a change makes usable, and the keys that sign sessions: their maker knows them.
     fn directory_statement(&self, change: &DirectoryChange) -> Result<Option<String>, StateError> {
         let mut count = 0;
@@ -156,7 +184,7 @@ impl<V: View> Apply<'_, V> {
         if !security.has_roles {
             return Ok(Ok(None));
         }
-        let Some(statement) = self.statement(security, command)? else { return Ok(Ok(None)) };
+        let Some(statement) = self.statement(security, command)?.map(bounded) else { return Ok(Ok(None)) };
         let (mut state, now) = (self.access_state()?, self.now);
         let is_live = |it: &&Proposal| it.by == person && it.ends > now && it.state <= ProposalState::Approved;
         // An approval ends with the office of the approver.
@@ -250,5 +278,18 @@ impl<V: View> Apply<'_, V> {
         (proposal.state, proposal.decided_by) = (verdict, Some(person.into()));
         self.put(Family::Registry, row_keys::ACCESS.to_vec(), &state);
         Ok(Outcome::Done)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_text_hides_no_other_act_and_its_end_still_counts() {
+        let shown =
+            |end| joined(vec!["ệ".repeat(STATEMENT_BYTES_MAX) + end, "make a key".into()]).map(bounded).unwrap();
+        assert!(shown("a").starts_with("do 2 acts at once: make a key; ệ"));
+        assert!(shown("a") != shown("b") && shown("a").len() < STATEMENT_BYTES_MAX + 120);
     }
 }

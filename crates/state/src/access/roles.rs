@@ -10,7 +10,7 @@ use plinth_protocol::access::{AccessCommand, ActorDetails, Security};
 use plinth_protocol::audit::AuditRequest;
 use plinth_protocol::backup::archive::ArchiveCommand;
 use plinth_protocol::bucket::BucketChange;
-use plinth_protocol::iam::ACCOUNT_NONE;
+use plinth_protocol::iam::{ACCOUNT_NONE, DirectoryChange, Edit, Entity, EntityKind};
 use plinth_protocol::meta::*;
 use plinth_protocol::replication::ReplicationChange;
 
@@ -32,10 +32,12 @@ pub fn of_meta(request: &MetaRequest) -> Permitted {
         MetaRequest::Query(GroupQuery { query, .. }) => match query {
             // The metadata nodes wrap new secrets.
             Query::Kek(_) => NOBODY,
-            Query::Directory(_) | Query::AccessKeys => &[Auditor, AccountAdministrator, SecurityOfficer],
+            Query::Directory(_) | Query::AccessKeys | Query::Usage(_) | Query::ShareUses(_) => {
+                &[Auditor, AccountAdministrator, SecurityOfficer]
+            }
             // After the last record: only the figures of the stream.
             Query::AuditRecords(u64::MAX) => ANYBODY,
-            Query::AuditRecords(_) | Query::Checkpoints(_) => &[Auditor, SecurityOfficer],
+            Query::AuditRecords(_) | Query::Checkpoints(_) | Query::Erasures(_) => &[Auditor, SecurityOfficer],
             _ => ANYBODY,
         },
     }
@@ -64,6 +66,9 @@ pub(crate) fn of_command(command: &Command) -> Permitted {
             | ClusterCommand::CreateJoinToken(_),
         ) => OPERATORS,
         Command::Iam(IamCommand::ChangeDirectory(change)) if change.account == ACCOUNT_NONE => OFFICERS,
+        Command::Iam(IamCommand::ChangeDirectory(change)) if only_ends_sharing(change) => {
+            &[AccountAdministrator, SecurityOfficer]
+        }
         Command::Iam(IamCommand::RevokeAccessKey(_)) => &[AccountAdministrator, SecurityOfficer],
         Command::Iam(_) => ADMINISTRATORS,
         Command::Job(JobCommand::CreateJob(create)) => match create.kind {
@@ -81,10 +86,18 @@ pub(crate) fn of_command(command: &Command) -> Permitted {
         Command::Access(AccessCommand::Reject(_)) => ALL_BUT_AUDITORS,
         Command::Archive(ArchiveCommand::Grant(_) | ArchiveCommand::RevokeGrant(_))
         | Command::Import(ImportCommand::EndRestore(_))
+        | Command::Erasure(ErasureCommand::StartErasure(_) | ErasureCommand::ConfirmErasure(_))
         | Command::Key(_)
         | Command::Access(_) => OFFICERS,
         Command::Object(_) | Command::Cluster(_) | Command::Archive(_) | Command::Import(_) | Command::Job(_) => NOBODY,
-        Command::Audit(_) | Command::Shard(_) => NOBODY,
+        Command::Audit(_) | Command::Shard(_) | Command::Usage(_) | Command::Erasure(_) => NOBODY,
+    }
+}
+
+fn only_ends_sharing(change: &DirectoryChange) -> bool {
+    match &change.edits[..] {
+        [Edit::Put(Entity::Share(share))] => share.ended_ms.is_some(),
+        edits => matches!(edits, [Edit::Remove((EntityKind::Publication, _))]),
     }
 }
 
@@ -94,6 +107,7 @@ pub fn of_request(request: &AdminRequest) -> (Permitted, bool) {
     match request {
         RaftStatus | Report(_) | Inspect(_) | DescribeDisk(_) | LocateDisk(_) | Scrub | ScrubOfDemo | ProbeKms
         | CertifyShred(_) | ShowTrust => (ANYBODY, false),
+        CertifyErasure(_) => (&[Auditor, SecurityOfficer], false),
         NoteCommand(_) => (ALL_BUT_AUDITORS, false),
         // Only an operator's own key is certified, so the one who asks gains nothing.
         CertifyOperator(request) if request.role.is_none() => (ANYBODY, true),

@@ -58,7 +58,8 @@ pub fn describe(command: &Command, by_operator: bool, registry: Registry<'_>) ->
         Command::Shard(ShardCommand::RecoverSet(recovery)) => {
             Some(act("RecoverSet", named("node", recovery.node.0), format!("{:?}", recovery.lost)))
         }
-        Command::Shard(_) => None,
+        Command::Erasure(command) => words.erasure_command(command),
+        Command::Shard(_) | Command::Usage(_) => None,
     }?;
     act.detail.truncate(act.detail.floor_char_boundary(DETAIL_BYTES_MAX));
     Some(act)
@@ -239,14 +240,27 @@ impl Words<'_> {
             let key = edit.key(&change.account);
             match key.kind {
                 EntityKind::Account => format!("account:{}", key.account),
-                EntityKind::Bucket => self.bucket(BucketId(key.name.parse().unwrap_or(0))).0,
+                EntityKind::Share => format!("share:{}", key.name.rsplit('/').next().unwrap_or_default()),
+                EntityKind::Publication => key.name,
+                EntityKind::Bucket | EntityKind::Label => self.bucket(BucketId(key.name.parse().unwrap_or(0))).0,
                 kind => format!("{}:{}", format!("{kind:?}").to_lowercase(), key.name),
             }
         };
         let text = |edit: &Edit| format!("{} {}", resource(edit), edit.entity().map_or("removed".into(), entity_text));
         let detail: Vec<String> = change.edits.iter().take(DETAIL_BYTES_MAX / 8).map(text).collect();
         let first = change.edits.first().map(resource).unwrap_or_default();
-        act("ChangeIdentities", (first, change.account.clone()), detail.join("; "))
+        let action = match change.edits.first() {
+            Some(Edit::Put(Entity::Label(_))) => "SetLabel",
+            Some(Edit::Remove((EntityKind::Label, _))) => "ClearLabel",
+            Some(Edit::Put(Entity::Share(share))) if share.ended_ms.is_some() => "EndShare",
+            Some(Edit::Put(Entity::Share(_))) => "CreateShare",
+            Some(Edit::Put(Entity::Publication(_))) => "Publish",
+            Some(Edit::Remove((EntityKind::Publication, _))) => "Withdraw",
+            _ => "ChangeIdentities",
+        };
+        // A label in front must not hide a change of identities from a search.
+        let is_pure = change.edits.iter().all(|edit| edit.key(&change.account).kind.is_of_sharing());
+        act(if is_pure { action } else { "ChangeIdentities" }, (first, change.account.clone()), detail.join("; "))
     }
 
     fn job_command(&self, command: &JobCommand) -> Option<Act> {
@@ -272,6 +286,21 @@ impl Words<'_> {
             | RecordDamage(_) | AdvanceSafePoint(_) | HoldRead(_) | ReleaseRead(_) | ParkDeletes(_)
             | LearnQuotas(_) | Reseal(_) | QueueCopies(_) | FillClone(_) | ReportUpgrade(_) | IndexStripes
             | DivideJob(_) => return None,
+        })
+    }
+
+    fn erasure_command(&self, command: &ErasureCommand) -> Option<Act> {
+        use ErasureCommand::*;
+        Some(match command {
+            StartErasure(it) => {
+                let about = it.buckets.first().map_or_else(cluster, |id| self.bucket(*id));
+                let keys =
+                    it.selectors.iter().map(|one| format!("{}{}", one.key, if one.is_prefix { "*" } else { "" }));
+                because(&it.reason, act("StartErasure", about, Vec::from_iter(keys).join(" ")))
+            }
+            EraseVersion(it) => self.on_version("DeleteVersion", (it.bucket, &it.key, it.version), "an erasure".into()),
+            ConfirmErasure(it) => because(&it.reason, act("ConfirmErasure", named("erasure", it.id), &it.remnant)),
+            ReportErasure(_) | AdvanceErasure(_) => return None,
         })
     }
 
@@ -322,6 +351,13 @@ fn entity_text(entity: &Entity) -> String {
             let policy = it.policy.as_ref().map_or("none", |policy| &policy.document);
             format!("policy {policy}, {:?}, {:?}, {:?}", it.public_access, it.ownership, it.acl)
         }
+        Entity::Label(it) => it.words(),
+        Entity::Share(it) => {
+            let (until, what) =
+                (plinth_audit::search::time_text(it.until_ms), [&*it.bucket_name, &it.prefix].join("/"));
+            format!("to {} until {until}: {what}, for {}, under {}", it.receiver, it.purpose, it.legal_basis)
+        }
+        Entity::Publication(it) => format!("under {}: {}, by {}", it.licence, it.title, it.publisher),
         Entity::SessionKey(_) | Entity::KeyActivity(_) => "put".into(),
     }
 }

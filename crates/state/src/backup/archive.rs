@@ -49,6 +49,7 @@ const STATE_LEFT_OUT: &[u8] = &[
     row_keys::GRANT,
     row_keys::REVOKED_GRANT,
     row_keys::TRAIL[0],
+    row_keys::CLASS_BYTES,
 ];
 /// The same in the registry.
 const REGISTRY_LEFT_OUT: &[u8] = &[
@@ -75,6 +76,10 @@ const REGISTRY_LEFT_OUT: &[u8] = &[
     registry::STREAM,
     registry::CHECKPOINT,
     registry::ACCESS,
+    registry::USAGE,
+    registry::STORED,
+    registry::USAGE_STREAM,
+    registry::SHARE_USE,
 ];
 
 /// Returns the first bytes of the keys that are not backed up; nothing if no row of the family is.

@@ -145,6 +145,7 @@ impl<V: View> Apply<'_, V> {
             Place::Latest(succession) => self.publish(bucket, key, *succession, &row, body)?,
             Place::History => {
                 self.count_object(bucket, 1, row.size_bytes, count_up)?;
+                self.count_class(bucket, row.class, row.size_bytes)?;
                 self.put_history(bucket, key, &row)?;
                 self.put(Family::Bodies, holder.row(), body);
             }

@@ -71,6 +71,7 @@ impl<V: View> Apply<'_, V> {
         self.put(Family::Registry, row_keys::bucket_id(create.bucket), &name);
         if let Some(origin) = origin {
             self.put(Family::Registry, row_keys::child(origin.parent, create.bucket), &name);
+            self.inherit_label(create.bucket, origin)?;
         }
         if self.lists_by_account()? {
             self.put(Family::Registry, row_keys::bucket_of_account(&create.owner, &create.name), &name);

@@ -201,6 +201,7 @@ impl<V: View> Apply<'_, V> {
                 // An operator has requested it, and half a clone would be of no use.
                 let _ = self.charge(bucket, Change::of_object(None, Some(row.size_bytes)).unchecked())?;
                 self.count_object(bucket, 1, row.size_bytes, count_up)?;
+                self.count_class(bucket, row.class, row.size_bytes)?;
                 self.put(Family::Objects, row_keys::object(bucket, &key), &point_in_time::linked(moment.bucket, &row));
                 count_up(&mut clone.linked, 1);
             }

@@ -2,6 +2,7 @@
 
 pub(crate) mod destruction;
 pub(crate) mod envelopes;
+pub(crate) mod erasures;
 pub(crate) mod keks;
 pub(crate) mod reseal;
 pub(crate) mod shreds;

@@ -93,7 +93,11 @@ impl<V: View> Apply<'_, V> {
             ordered: job.created,
             state: ShredState::Waiting,
             step: 0,
-            due_ms: self.due_after(if command.is_erasure { ERASURE_WAIT_MS } else { DESTRUCTION_WAIT_MS })?,
+            due_ms: self.due_after(if command.is_erasure {
+                self.erasure_wait_ms(ERASURE_WAIT_MS)?
+            } else {
+                DESTRUCTION_WAIT_MS
+            })?,
             is_frozen: false,
             destroyed: None,
             ended: None,

@@ -19,6 +19,7 @@ use plinth_protocol::object::PartRow;
 use plinth_protocol::object::class::StorageClass;
 use plinth_protocol::repair::damage::MarkDisk;
 use plinth_protocol::replication::{ChangeCopies, CopyChange, Replica, ReplicationChange};
+use plinth_protocol::usage::UsageCommand;
 use plinth_protocol::{GROUP_SYSTEM, GroupId, NodeId, RequestId, Role};
 
 /// Which groups decide a command.
@@ -133,7 +134,7 @@ commands! { apply, request, whole:
     }
     Cluster(ClusterCommand) {
         RaiseFence(writer) => Shards, NOBODY, Base, Ok(apply.raise_fence(*writer));
-        RaiseRules(rules) => Shards, NOBODY, StrictRules, Ok(apply.raise_rules(*rules));
+        RaiseRules(rules) => Shards, NOBODY, if *rules > RULES_STRICT { Metering } else { StrictRules }, Ok(apply.raise_rules(*rules));
         ConfirmTime => All, OPERATORS, StrictRules, Ok(apply.confirm_time());
         Recover(recovery) => All, NOBODY, SurvivorRecovery, apply.recover(recovery);
         RegisterWriter(node) => System, GATEWAYS, Base, apply.register_writer(*node);
@@ -175,7 +176,7 @@ commands! { apply, request, whole:
     Iam(IamCommand) {
         CreateAccessKey(key) => System, OPERATORS, Base, apply.create_access_key(key);
         RevokeAccessKey(id) => System, OPERATORS, Base, apply.revoke_access_key(id);
-        ChangeDirectory(change) => System, if change.needs_operator() { &[Role::Admin, Role::Restore] } else { GATEWAYS_AND_OPERATORS }, Iam, apply.change_directory(change);
+        ChangeDirectory(change) => System, if change.needs_operator() { &[Role::Admin, Role::Restore] } else { GATEWAYS_AND_OPERATORS }, if change.is_of_sharing() { Sharing } else { Iam }, apply.change_directory(change);
         ReportKeys(report) => System, GATEWAYS, Iam, apply.report_keys(report);
         ClearLockout(clear) => System, OPERATORS, Iam, apply.clear_lockout(clear);
         RewrapSecrets(changes) => System, NOBODY, Encryption, apply.rewrap_secrets(changes);
@@ -265,6 +266,17 @@ commands! { apply, request, whole:
         SealGroups(groups) => Shards, NOBODY, GroupRemoval, apply.seal_groups(groups);
         RemoveGroups(groups) => System, NOBODY, GroupRemoval, apply.remove_groups(groups);
     }
+    Usage(UsageCommand) {
+        ReportTraffic(report) => System, GATEWAYS, Metering, apply.report_traffic(report);
+        SampleStorage(sizes) => System, GATEWAYS, Metering, apply.sample_storage(sizes);
+    }
+    Erasure(ErasureCommand) {
+        StartErasure(start) => System, OPERATORS, Erasures, apply.start_erasure(start);
+        EraseVersion(delete) => Shards, GATEWAYS, Erasures, apply.delete_object(request, delete);
+        ReportErasure(report) => System, GATEWAYS, Erasures, apply.report_erasure(report);
+        AdvanceErasure(id) => System, GATEWAYS, Erasures, apply.advance_erasure(*id);
+        ConfirmErasure(confirm) => System, OPERATORS, Erasures, apply.confirm_erasure(confirm);
+    }
     Audit(AuditCommand) {
         AddCheckpoint(checkpoint) => System, if matches!(Writer::of(&checkpoint.stream), Some(Writer::Node(_))) { NODES } else { METADATA }, Audit, apply.add_checkpoint(checkpoint);
         NoteArchived(place) => System, GATEWAYS, Audit, apply.note_segments(place, false);
@@ -284,6 +296,11 @@ commands! { apply, request, whole:
         AdvanceRotation(it) => System, OPERATORS, Operators, apply.access_command(whole);
         DenySigner(it) => System, OPERATORS, Operators, apply.access_command(whole);
     }
+}
+
+/// Returns the rules that shards follow at a feature level.
+pub fn rules_at(level: u32) -> u32 {
+    if level >= Feature::Metering.level() { RULES_METERED } else { RULES_STRICT }
 }
 
 /// Returns who may change a mark of damage. A failing disk is emptied, so only its own node may call it that.
@@ -483,6 +500,7 @@ pub fn grows(command: &Command) -> bool {
         | Command::Job(JobCommand::QueueCopies(_) | JobCommand::IndexStripes)
         | Command::Job(JobCommand::FillClone(_) | JobCommand::RecoverKeys(_))
         | Command::Shard(ShardCommand::Plan(_))
+        | Command::Usage(_)
         | Command::Bucket(BucketCommand::CreateBucket(_)) => true,
         _ => false,
     }

@@ -13,7 +13,7 @@ use crate::store::rows::{
     self, BucketName, BucketsByAccount, MapHeader, MissingFragments, NodeRow, OpenBucketRow, ShardRow,
 };
 use crate::store::{Cursor, Family, KeyRange, View};
-use crate::{OwnRows, StateError, census, iam, jobs, ranges};
+use crate::{OwnRows, StateError, census, iam, jobs, ranges, sharing, usage};
 use bytes::Bytes;
 use plinth_protocol::cluster::map::{ClusterMap, NodeRecord, ShardRecord};
 use plinth_protocol::cluster::map_changes::MapCursor;
@@ -54,6 +54,11 @@ pub(crate) fn answer<V: View>(view: &OwnRows<V>, group: GroupId, query: &Query) 
     }
     if is_incomplete(view, query)? {
         return Ok(Reply::Absent(RefusalKind::BucketNotReady));
+    }
+    if let Some(bucket) = bucket_of(query)
+        && !is_open(view, bucket)?
+    {
+        return Ok(Reply::Absent(RefusalKind::NoSuchBucket));
     }
     Ok(answer_from(view, query)?)
 }
@@ -129,6 +134,10 @@ fn of_system(query: &Query) -> bool {
         | Query::AuditStreams
         | Query::Checkpoints(_)
         | Query::Access
+        | Query::Usage(_)
+        | Query::StoredKeys(_)
+        | Query::ShareUses(_)
+        | Query::Erasures(_)
         | Query::Disk(_) => true,
         Query::Object(_)
         | Query::Versions(_)
@@ -162,16 +171,12 @@ fn of_system(query: &Query) -> bool {
         | Query::Snapshot(_)
         | Query::AuditRecords(_)
         | Query::Home(_)
+        | Query::ClassBytes
         | Query::ShardStat => false,
     }
 }
 
 fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
-    if let Some(bucket) = bucket_of(query)
-        && !is_open(view, bucket)?
-    {
-        return Ok(Reply::Absent(RefusalKind::NoSuchBucket));
-    }
     match query {
         Query::Object(query) => object(view, query),
         Query::Snapshot(query) => point_in_time::list(view, query),
@@ -184,8 +189,15 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         }
         // A node that has a KMS answers it before it gets here.
         Query::Kek(_) | Query::SealedKek(_) => Ok(Reply::Absent(RefusalKind::KmsUnavailable)),
-        // The node answers the first, and `answer` the others, before they get here.
-        Query::Location | Query::AuditRecords(_) | Query::Home(_) => Ok(Reply::Absent(RefusalKind::Invalid)),
+        // The node adds its own settings.
+        Query::Location => registered(view, registry::LABEL_PLACES).map(sharing::common_places).map(Reply::Location),
+        Query::Usage(query) => usage::page(view, query).map(Reply::Usage),
+        Query::StoredKeys(after) => usage::stored_keys(view, after.as_ref()).map(Reply::StoredKeys),
+        Query::ShareUses(names) => usage::share_uses(view, names).map(Reply::ShareUses),
+        Query::ClassBytes => usage::class_bytes(view).map(Reply::ClassBytes),
+        Query::Erasures(query) => crate::keys::erasures::page(view, query).map(Reply::Erasures),
+        // `answer` takes these before they get here.
+        Query::AuditRecords(_) | Query::Home(_) => Ok(Reply::Absent(RefusalKind::Invalid)),
         Query::AuditStreams => registered(view, registry::STREAM).map(Reply::AuditStreams),
         Query::Checkpoints(after) => crate::audit::checkpoints(view, after).map(Reply::Checkpoints),
         Query::Access => one_or_default(view, row_keys::ACCESS, Reply::Access),

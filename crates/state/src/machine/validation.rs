@@ -18,10 +18,11 @@ use plinth_protocol::keys::destruction::SHRED_BUCKETS_MAX;
 use plinth_protocol::keys::rotation::ENVELOPES_MAX;
 use plinth_protocol::meta::{
     ADDRESS_BYTES_MAX, BucketCommand, CONDEMNED_AT_A_TIME_MAX, ChangePlacement, ClusterCommand, Command,
-    CompleteUpload, Condemn, CopyStep, CreateBucket, FINISHED_DELETES_MAX, FilledIn, Founding, IMPORTS_MAX, IamCommand,
-    ImportCommand, ImportedVersion, JOB_CURSOR_BYTES_MAX, JobCommand, KeyCommand, LEAVING_DISKS_MAX, MOVED_GROUPS_MAX,
-    Mutation, OPERATOR_NAME_BYTES_MAX, ObjectChange, ObjectCommand, REASON_BYTES_MAX, RESTORE_TEXT_BYTES_MAX,
-    RESTRICTION_MS_MAX, RegisterNode, RenameStep, STEPS_MAX, SetDiskState, Step,
+    CompleteUpload, Condemn, CopyStep, CreateBucket, ErasureCommand, FINISHED_DELETES_MAX, FilledIn, Founding,
+    IMPORTS_MAX, IamCommand, ImportCommand, ImportedVersion, JOB_CURSOR_BYTES_MAX, JOB_TEXT_BYTES_MAX, JobCommand,
+    KeyCommand, LEAVING_DISKS_MAX, MOVED_GROUPS_MAX, Mutation, OPERATOR_NAME_BYTES_MAX, ObjectChange, ObjectCommand,
+    REASON_BYTES_MAX, RESTORE_TEXT_BYTES_MAX, RESTRICTION_MS_MAX, RegisterNode, RenameStep, STEPS_MAX, SetDiskState,
+    Step,
 };
 use plinth_protocol::object::KEY_BYTES_MAX;
 use plinth_protocol::object::versions::EXPIRIES_MAX;
@@ -31,6 +32,7 @@ use plinth_protocol::object::{
 };
 use plinth_protocol::replication::{COPIES_MAX, ChangeCopies, CopyChange, Replica};
 use plinth_protocol::stripe::{Code, Owner, WIDTH_MAX};
+use plinth_protocol::usage::USAGE_LINES_MAX;
 use plinth_protocol::wire::{Wire, WireError};
 use plinth_protocol::{Failure, FailureKind, GroupId};
 
@@ -112,6 +114,7 @@ pub fn row_operations(command: &Command) -> usize {
         // It reads all placement groups.
         Command::Cluster(ClusterCommand::ChangePools(_)) => ENTRY_ROWS_MAX,
         Command::Shard(command) => shard_operations(command),
+        Command::Usage(_) | Command::Erasure(ErasureCommand::AdvanceErasure(_)) => EACH * USAGE_LINES_MAX,
         Command::Job(JobCommand::LearnMoves(moves)) => EACH + 2 * moves.groups.len(),
         Command::Iam(IamCommand::ChangeDirectory(change)) => EACH + 2 * EACH * change.edits.len(),
         Command::Iam(IamCommand::RewrapSecrets(changes)) => EACH + 2 * EACH * changes.len(),
@@ -176,6 +179,18 @@ fn check_shard(command: &ShardCommand) -> Checked {
     }
 }
 
+fn check_erasure(command: &ErasureCommand) -> Checked {
+    match command {
+        ErasureCommand::StartErasure(start) => start.check(),
+        ErasureCommand::EraseVersion(it) => {
+            check_key(&it.key).and(check_that(it.version.is_some() && it.replica.is_none() && !it.bypass, "version"))
+        }
+        ErasureCommand::ReportErasure(report) => report.check(),
+        ErasureCommand::AdvanceErasure(_) => Ok(()),
+        ErasureCommand::ConfirmErasure(confirm) => check_that(confirm.reason.len() <= JOB_TEXT_BYTES_MAX, "reason"),
+    }
+}
+
 fn check_command(command: &Command) -> Checked {
     let mut envelopes = Ok(());
     command.each_envelope(|_, envelope| envelopes = envelope.check().and(envelopes.clone()));
@@ -183,6 +198,8 @@ fn check_command(command: &Command) -> Checked {
     match command {
         Command::Key(command) => check_keks(command),
         Command::Shard(command) => check_shard(command),
+        Command::Usage(command) => command.check(),
+        Command::Erasure(command) => check_erasure(command),
         Command::Object(command) => check_object(command),
         Command::Job(command) => check_job(command),
         Command::Iam(command) => check_iam(command),

@@ -180,6 +180,7 @@ impl<V: View> Apply<'_, V> {
             ..old.clone()
         };
         self.count_object(append.bucket, 0, append.part.size_bytes, count_up)?;
+        self.count_class(append.bucket, row.class, append.part.size_bytes)?;
         self.put(Family::Objects, row_keys::object(append.bucket, &append.key), &row);
         self.put(
             Family::Bodies,

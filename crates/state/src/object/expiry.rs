@@ -36,6 +36,8 @@ impl<V: View> Apply<'_, V> {
     pub(crate) fn change_class(&mut self, transition: &Transition) -> Result<Outcome, StateError> {
         let Some(found) = self.in_transition(transition)? else { return Ok(Outcome::Changed(0)) };
         let (family, place) = found.place(transition.bucket, &transition.version.key);
+        self.count_class(transition.bucket, found.row.class, found.row.size_bytes.wrapping_neg())?;
+        self.count_class(transition.bucket, transition.class, found.row.size_bytes)?;
         self.put(family, place, &ObjectRow { class: transition.class, ..found.row });
         Ok(Outcome::Changed(1))
     }

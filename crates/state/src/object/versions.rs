@@ -135,6 +135,7 @@ impl<V: View> Apply<'_, V> {
         let row = queued.as_ref().unwrap_or(row);
         self.make_way(bucket, key, succession)?;
         self.count_object(bucket, 1, row.size_bytes, count_up)?;
+        self.count_class(bucket, row.class, row.size_bytes)?;
         let place = Holder::of_object(bucket, key, row).row();
         if row.body_id().is_some() {
             self.put(Family::Versions, row_keys::index(&place), &index_row(row));
@@ -277,6 +278,7 @@ impl<V: View> Apply<'_, V> {
             return self.count_marker(bucket, count_down);
         }
         self.count_object(bucket, 1, row.size_bytes, count_down)?;
+        self.count_class(bucket, row.class, row.size_bytes.wrapping_neg())?;
         if row.link.is_some() {
             return self.count_link(bucket, key, row, count_down);
         }

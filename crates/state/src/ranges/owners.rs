@@ -78,6 +78,8 @@ const STATE_OF_BOTH: &[u8] = &[
     row_keys::DERIVATION,
     row_keys::CLOSED_DERIVATION,
     row_keys::USAGE_OFFSET,
+    // The new half begins without them.
+    row_keys::CLASS_BYTES,
     row_keys::TRAIL[0],
 ];
 

@@ -89,6 +89,7 @@ fn check_state(key: &[u8], row: &[u8]) -> Result<(), WireError> {
         row_keys::DERIVATION | row_keys::CLOSED_DERIVATION => {
             read::<plinth_protocol::bucket::snapshots::Derivation>(row)
         }
+        row_keys::CLASS_BYTES => read::<plinth_protocol::usage::ClassBytes>(row),
         row_keys::LINK_COUNT => read::<rows::LinkCount>(row),
         row_keys::DAMAGE => read::<rows::DamageRow>(row),
         row_keys::HOLD => read::<rows::HoldRow>(row),
@@ -137,6 +138,13 @@ fn check_registry(key: &[u8], row: &[u8]) -> Result<(), WireError> {
         registry::STRIPE_INDEX => {
             crate::repair::stripe_index::Entry::parse(key).and_then(|entry| row_keys::parse(entry.place)).map(drop)
         }
+        registry::USAGE => read::<plinth_protocol::usage::UsageRow>(row),
+        registry::STORED => read::<crate::usage::Stored>(row),
+        registry::USAGE_STREAM => read::<crate::usage::LastReport>(row),
+        registry::SHARE_USE => read::<plinth_protocol::usage::ShareUse>(row),
+        registry::LABEL_PLACES => read::<plinth_protocol::sharing::BucketLabel>(row),
+        registry::ERASURE => read::<plinth_protocol::keys::erasure::ErasureRow>(row),
+        registry::ERASURES => read::<crate::keys::erasures::ErasureIds>(row),
         registry::PLAN => read::<plinth_protocol::meta::LayoutPlan>(row),
         registry::DISK_HISTORY => read::<DiskHistory>(row),
         other => Err(WireError::UnknownVariant(other.into())),

@@ -32,6 +32,7 @@
 //! | registry     | 32, a job 8 and a number 2: a part of the job |
 //! | state, registry | 22 and 50: a shard's index of stripes; see `repair/stripe_index.rs` |
 //! | state, outbox, registry | 240 and 241: the audit trail; see `audit.rs` |
+//! | state, registry | 239, and 243 to 246: usage, see `usage.rs`; 247: see `sharing.rs`; 248 and 249: see `keys/erasures.rs` |
 //! | registry     | the IAM directory: 190 its header; 191 row by number 8; 192 account as in 20, kind 1, name; 193 account; 194 removal by number 8; 195 access key id |
 
 use super::{KeyRange, successor};
@@ -379,6 +380,8 @@ pub const LINK_COUNT: u8 = 236;
 pub const CLOSED_DERIVATION: u8 = 237;
 /// What the keys of the offsets of buckets' usage begin with there.
 pub const USAGE_OFFSET: u8 = 238;
+/// What the keys of the bytes by storage class begin with in the state family.
+pub const CLASS_BYTES: u8 = 239;
 
 /// Returns the key of what a closed snapshot or clone was made from. Its deferred deletes stay with that bucket's keys.
 pub fn closed_derivation(bucket: BucketId) -> Vec<u8> {
@@ -566,6 +569,20 @@ pub mod registry {
     pub const CHECKPOINT: u8 = 241;
     /// The proposals, and the operators' last acts.
     pub const ACCESS: u8 = 242;
+    /// The usage of a day.
+    pub const USAGE: u8 = 243;
+    /// The last sample of stored bytes.
+    pub const STORED: u8 = 244;
+    /// The last report of a gateway's process.
+    pub const USAGE_STREAM: u8 = 245;
+    /// The use of a share.
+    pub const SHARE_USE: u8 = 246;
+    /// A label that names places.
+    pub const LABEL_PLACES: u8 = 247;
+    /// An erasure.
+    pub const ERASURE: u8 = 248;
+    /// The ids of erasures.
+    pub const ERASURES: u8 = 249;
 }
 
 fn tagged(tag: u8, rest: &[u8]) -> Vec<u8> {

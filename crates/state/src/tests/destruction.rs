@@ -5,6 +5,7 @@ use super::*;
 use plinth_protocol::iam::{AccountRow, DirectoryChange, Edit, Entity};
 use plinth_protocol::keys::destruction::*;
 use plinth_protocol::keys::encryption::{ALL_VERSIONS, AddKek, KekRing, KekScope, KekVersion, KmsKey, MinKekVersion};
+use plinth_protocol::keys::erasure::{ErasurePlace, ErasuresQuery, ReportErasure, Selector, StartErasure};
 use plinth_protocol::keys::rotation::{KeyTarget, Rewrap, RingsQuery};
 use plinth_protocol::object::lock::DAY_MS;
 
@@ -300,4 +301,41 @@ fn gateway_has_no_part_in_rotations_and_destructions() {
     run(&mut system, KeyCommand::ReportRekey(report)).unwrap();
     let forged = ReportJob { job: JOB, fence: 0, lease_ms: 1, progress: None, cursor: None, end: None, part: None };
     assert_eq!(run(&mut system, JobCommand::ReportJob(forged)), Err(RefusalKind::JobConflict));
+}
+
+/// A bucket with two versions of its KEK, in which erasure 1 has ended its deletion.
+pub(super) fn erased() -> System {
+    let (mut system, selectors) = (rotated(true), vec![Selector { key: "a".into(), is_prefix: false }]);
+    let start = StartErasure { buckets: vec![BUCKET], selectors, reason: "why".into() };
+    run(&mut system, ErasureCommand::StartErasure(start)).unwrap();
+    let to = ErasurePlace { turn: 1, after: None };
+    let report = ErasureCommand::ReportErasure(ReportErasure {
+        id: 1,
+        from: Default::default(),
+        to,
+        findings: Default::default(),
+    });
+    assert_eq!([(); 2].map(|()| run(&mut system, report.clone())), [Ok(()), Err(RefusalKind::JobConflict)]);
+    system
+}
+
+#[test]
+fn an_erasure_is_done_within_72_hours_but_not_before_its_keks_are_destroyed() {
+    let (mut system, all) = (erased(), OldKeks { below: 3, ..OLD });
+    let is_done_after = |system: &mut System, hours| {
+        wait(system, hours);
+        run(system, ErasureCommand::AdvanceErasure(1)).unwrap();
+        system.query(Query::Erasures(ErasuresQuery { from: 0, is_open: true })) == Reply::Erasures(Vec::new())
+    };
+    // A rotation that began before the deletion may have wrapped the erased keys under version 2.
+    run(&mut system, KeyCommand::RetireKeks(OLD)).unwrap();
+    assert!(!is_done_after(&mut system, 0));
+    assert_eq!(job_state(&system), JobState::Queued, "a new rotation is requested");
+    add(&mut system, BUCKET, 3, true).and(run(&mut system, KeyCommand::RetireKeks(all))).unwrap();
+    assert!(!is_done_after(&mut system, 0) && !is_done_after(&mut system, 47));
+    assert_eq!(run(&mut system, KeyCommand::CondemnKeks(all)), Err(RefusalKind::NotDue));
+    assert!(!is_done_after(&mut system, 2));
+    run(&mut system, KeyCommand::CondemnKeks(all)).and(run(&mut system, KeyCommand::ForgetKeks(all))).unwrap();
+    assert!(!is_done_after(&mut system, 0), "gateways may still have them");
+    assert!(is_done_after(&mut system, 2));
 }

@@ -43,6 +43,7 @@ mod stripe_index;
 mod survivor;
 mod system;
 mod uploads;
+mod usage;
 mod validation;
 mod versions;
 

@@ -56,7 +56,7 @@ pub struct ProposalList {
 /// Somebody or something that has access.
 #[derive(Serialize, JsonSchema)]
 pub struct AccessItem {
-    #[schemars(extend("enum" = ["operator", "grant", "key", "role", "provider", "bucket-policy"]))]
+    #[schemars(extend("enum" = ["operator", "grant", "key", "role", "provider", "bucket-policy", "share", "publication"]))]
     pub what: &'static str,
     pub name: String,
     /// What it may do, or whom it trusts.

@@ -53,6 +53,15 @@ async fn collect(operator: &Operator) -> Result<Vec<AccessItem>, Error> {
         let named = buckets.get(&row.bucket).zip(row.policy.as_ref());
         items.extend(named.map(|(name, policy)| lasting("bucket-policy", name.clone(), compact(&policy.document))));
     }
+    for it in
+        crate::sharing::shares::list(operator, None).await?.answer.items.into_iter().filter(|it| it.state == "ACTIVE")
+    {
+        let rights = format!("{} reads {}/{} for {}", it.receiver, it.bucket, it.prefix, it.purpose);
+        items.push(AccessItem { what: "share", name: it.id, rights, ends: Some(it.until), last_used: it.last_used });
+    }
+    items.extend(
+        directory.publications().map(|it| lasting("publication", it.row.bucket_name.clone(), it.row.title.clone())),
+    );
     items.sort_by(|one, other| (one.what, &one.name).cmp(&(other.what, &other.name)));
     Ok(items)
 }

@@ -25,6 +25,8 @@ pub struct AuditRecord {
     pub version: String,
     /// The account that owns the resource.
     pub owner: String,
+    /// The share that has admitted the actor.
+    pub share: String,
     pub outcome: String,
     pub error: String,
     pub request_id: String,

@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 
 /// The columns of CSV.
 const COLUMNS: &str = "time,actor,account,access_key,address,via,action,resource,version,owner,outcome,error,status,\
-                       request_id,detail,reason,approved_by,count,stream,number,hash";
+                       request_id,detail,reason,approved_by,count,stream,number,hash,share";
 
 /// What an export must have. Its operator signs it.
 #[derive(Serialize, Deserialize)]
@@ -37,21 +37,10 @@ pub(super) fn manifest_file(export: &Path) -> PathBuf {
     export.with_added_extension("manifest.json")
 }
 
-/// Appends a record as a row of CSV. A text that a spreadsheet would compute gets an apostrophe before it.
+/// Appends a record as a row of CSV.
 fn write_row(line: &[u8], out: &mut Vec<u8>) {
     let record: Record = serde_json::from_slice(line).unwrap_or_default();
-    let cell = |name: &str| match record.get(name) {
-        Some(serde_json::Value::String(text)) => {
-            let guard =
-                if text.starts_with(['\t', '\r', '\n', '\'']) || text.trim_start().starts_with(['=', '+', '-', '@']) {
-                    "'"
-                } else {
-                    ""
-                };
-            format!("\"{guard}{}\"", text.replace('"', "\"\""))
-        }
-        other => other.and_then(serde_json::Value::as_u64).map(|number| number.to_string()).unwrap_or_default(),
-    };
+    let cell = |name: &str| record.get(name).map(crate::columns::csv_cell).unwrap_or_default();
     out.extend_from_slice(COLUMNS.split(',').map(cell).collect::<Vec<_>>().join(",").as_bytes());
     out.extend_from_slice(b"\r\n");
 }
@@ -177,7 +166,7 @@ mod tests {
         {
             let mut out = Vec::new();
             write_row(serde_json::json!({"resource": name, "status": 200}).to_string().as_bytes(), &mut out);
-            assert_eq!(String::from_utf8(out).unwrap(), format!(",,,,,,,{cell},,,,,200,,,,,,,,\r\n"));
+            assert_eq!(String::from_utf8(out).unwrap(), format!(",,,,,,,{cell},,,,,200,,,,,,,,,\r\n"));
         }
     }
 }

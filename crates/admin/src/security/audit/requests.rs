@@ -29,6 +29,9 @@ pub struct Wanted {
     /// The id of an S3 or IAM request.
     #[arg(long)]
     pub request_id: Option<String>,
+    /// The id of a share: its creation, its use and its end.
+    #[arg(long, value_name = "ID")]
+    pub share: Option<String>,
     /// From this time on: 2031-05-04T09:30Z, or "7d ago".
     #[arg(long, value_name = "TIME")]
     pub since: Option<String>,

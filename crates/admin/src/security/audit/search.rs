@@ -31,11 +31,11 @@ impl Wanted {
         if matches!(period_ms, (Some(since), Some(until)) if since > until) {
             return Err(Error::new(ErrorCode::Invalid, "since is later than until"));
         }
-        let Wanted { resource, prefix, actor, account, action, outcome, request_id, .. } = self;
-        let [resource, prefix, actor, account, action, outcome, request_id] =
-            [resource, prefix, actor, account, action, outcome, request_id]
+        let Wanted { resource, prefix, actor, account, action, outcome, request_id, share, .. } = self;
+        let [resource, prefix, actor, account, action, outcome, request_id, share] =
+            [resource, prefix, actor, account, action, outcome, request_id, share]
                 .map(|text| text.clone().unwrap_or_default());
-        Ok(Filter { resource, prefix, actor, account, action, outcome, request_id, period_ms })
+        Ok(Filter { resource, prefix, actor, account, action, outcome, request_id, share, period_ms })
     }
 }
 

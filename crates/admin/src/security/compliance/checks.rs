@@ -103,6 +103,12 @@ async fn of_directory(operator: &Operator, seen: &mut Observations) -> Result<()
         .filter(|row| row.public_access != plinth_protocol::iam::BucketAccess::private(row.bucket).public_access);
     let open = open.filter_map(|row| Some(format!("{} does not block all public access", names.get(&row.bucket)?)));
     seen.insert("blocked", none_of(open.collect(), "every bucket blocks all public access"));
+    let bare =
+        crate::sharing::labels::list(operator, None).await?.answer.items.into_iter().filter(|it| it.class.is_none());
+    seen.insert(
+        "labels",
+        none_of(bare.map(|it| format!("{} has no label", it.name)).collect(), "every bucket has a label"),
+    );
     Ok(())
 }
 

@@ -1,6 +1,7 @@
 //! The compliance report as one HTML page in Vietnamese and English, without scripts or other files.
 
 use super::answers::{ComplianceReport, ControlItem, ControlResult};
+use plinth_protocol::text::escape_html as escaped;
 
 /// What the report is not, in English and in Vietnamese.
 pub const CAVEAT: [&str; 2] = [
@@ -44,14 +45,6 @@ pub fn words(result: ControlResult) -> [&'static str; 4] {
             ["pass", "đạt", "The checks that are named have passed.", "Các phép kiểm tra được nêu đều đạt."]
         }
     }
-}
-
-fn escaped(text: &str) -> String {
-    plinth_protocol::text::one_line(text)
-        .replace('&', "&amp;")
-        .replace('<', "&lt;")
-        .replace('>', "&gt;")
-        .replace('"', "&quot;")
 }
 
 fn both(english: &str, vietnamese: &str) -> String {

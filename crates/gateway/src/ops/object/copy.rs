@@ -81,6 +81,7 @@ async fn source(call: &mut Call<'_>) -> S3Result<Source> {
     let (source, error) = ((&*named.bucket, &*named.key), found.as_ref().err());
     call.trace.audit(|record| record.handle_other("GetObject", source, named.version.as_deref(), error));
     let (grant, view) = found?;
+    call.note_source(&grant, view.row.class);
     sealed::check_read(call, envelope_of(&view), customer.as_ref())?;
     match conditions::judge_read(call.head, "x-amz-copy-source-", &view.row, call.access.now_ms())? {
         Verdict::Proceed => {}

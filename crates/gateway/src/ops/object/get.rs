@@ -73,6 +73,7 @@ pub(crate) async fn get_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     let mut failed: Option<(ObjectRow, Failure)> = None;
     loop {
         let view = object_view(call, true).await?;
+        call.trace.set_class(view.row.class);
         if let Some((_, failure)) = failed.take_if(|(row, _)| *row == view.row) {
             return Err(read_failure(failure));
         }

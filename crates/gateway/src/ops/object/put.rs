@@ -39,6 +39,9 @@ pub(crate) async fn receive(
     stored: ChecksumAlgorithm,
     key: Option<DataKey>,
 ) -> S3Result<(BodyDigest, Content)> {
+    if let Piece::Object(_, class) | Piece::Part(.., class) | Piece::Appended { class, .. } = piece {
+        call.trace.set_class(class);
+    }
     call.store.check_quotas(call.grant()?, piece, content_length(call.head, call.verified.payload)?).await?;
     let mut payload = call.payload(OBJECT_BODY_BYTES_MAX)?;
     let stalled_after = call.inner.config.patience.stalled_after;

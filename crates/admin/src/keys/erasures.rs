@@ -1,0 +1,153 @@
+//! `plinth erasure`: erases object keys with all their versions, shows what still holds a copy, and certifies that.
+
+use super::answers::{Erasure, ErasureCertificateFiles, ErasureCheck, ErasureList};
+use super::{requests, shreds};
+use crate::answer::Either;
+use crate::bucket::list::find_of_account;
+use crate::bucket::snapshots::clones_of;
+use crate::columns::{self, table};
+use crate::error::Error;
+use crate::iam::calls::invalid;
+use crate::operator::{Operator, unexpected};
+use crate::report::Report;
+use crate::wording::{bytes_text, count_text};
+use plinth_keys::erasure::{RemainingCopy, describe};
+use plinth_protocol::keys::erasure::{ConfirmErasure, ERASURE_BUCKETS_MAX, SELECTORS_MAX, Selector, StartErasure};
+use plinth_protocol::meta::{AdminRequest, ErasureCommand, JOB_TEXT_BYTES_MAX, Outcome, Reply};
+use plinth_protocol::object::{KEY_BYTES_MAX, check_key};
+use std::collections::BTreeSet;
+
+fn selectors(args: &requests::StartErasure) -> Result<Vec<Selector>, Error> {
+    let given = args.key.iter().map(|key| (key, false)).chain(args.prefix.iter().map(|prefix| (prefix, true)));
+    let all = BTreeSet::from_iter(given.map(|(key, is_prefix)| Selector { key: key.clone(), is_prefix }));
+    Err(invalid(match () {
+        () if all.len() > SELECTORS_MAX => format!("one erasure has at most {SELECTORS_MAX} keys and prefixes"),
+        () if all.iter().any(|it| check_key(&it.key).is_err()) => {
+            format!("a key or a prefix has 1 to {KEY_BYTES_MAX} bytes. For a whole bucket: plinth shred bucket")
+        }
+        () if args.prefix.iter().any(|prefix| prefix.ends_with('*')) => {
+            "a prefix has no wildcard: leave out the *".into()
+        }
+        () if args.confirm.as_ref().is_some_and(|name| *name != args.bucket) => {
+            format!("--confirm must repeat {}. Nothing was changed", args.bucket)
+        }
+        () => return Ok(all.into_iter().collect()),
+    }))
+}
+
+fn bounded(reason: &str) -> Result<String, Error> {
+    let fits = reason.len() <= JOB_TEXT_BYTES_MAX;
+    fits.then(|| reason.into()).ok_or_else(|| invalid(format!("--reason has at most {JOB_TEXT_BYTES_MAX} bytes")))
+}
+
+/// Starts an erasure. Without a confirmation it tells what would be erased.
+pub(crate) async fn start(
+    operator: &Operator,
+    args: &requests::StartErasure,
+) -> Result<Report<Either<ErasureCheck, Erasure>>, Error> {
+    let (selectors, row) = (selectors(args)?, find_of_account(operator, &args.bucket).await?);
+    if row.rules().is_snapshot() {
+        return Err(invalid(format!("{} is a snapshot: delete it, and erase its source", row.name)));
+    }
+    let rows = [vec![row.clone()], clones_of(operator, &row).await?].concat();
+    if rows.len() > ERASURE_BUCKETS_MAX {
+        return Err(invalid(format!(
+            "one erasure has at most {ERASURE_BUCKETS_MAX} buckets: delete some clones first"
+        )));
+    }
+    let Some(reason) = args.reason.as_deref().filter(|_| args.confirm.is_some()) else {
+        let (buckets, keys, prefixes) =
+            (rows.into_iter().map(|it| it.name).collect(), args.key.clone(), args.prefix.clone());
+        let mut report = columns::one(ErasureCheck { account: row.owner, buckets, keys, prefixes });
+        let open = args.prefix.iter().filter(|prefix| !prefix.ends_with('/'));
+        report.text.extend(open.map(|it| {
+            format!("The prefix {it:?} has no slash at its end, so it also covers {:?}.\n", format!("{it}0/"))
+        }));
+        report.text += &format!(
+            "All their versions would be deleted at once, for good. To order that, add: --confirm {} --reason TEXT",
+            row.name
+        );
+        return Ok(report.first());
+    };
+    let start =
+        StartErasure { buckets: rows.iter().map(|it| it.bucket).collect(), selectors, reason: bounded(reason)? };
+    match operator.change(ErasureCommand::StartErasure(start).into()).await? {
+        Outcome::Changed(id) => show(operator, id).await.map(Report::second),
+        other => Err(unexpected(&Reply::Outcome(other))),
+    }
+}
+
+/// Shows one erasure, with all that still holds a copy.
+pub(crate) async fn show(operator: &Operator, id: u64) -> Result<Report<Erasure>, Error> {
+    let it = describe(&operator.client, &operator.client.erasure(id).await?).await?;
+    let selected =
+        it.prefixes.iter().map(|prefix| format!("{prefix:?}…")).chain(it.keys.iter().map(|key| format!("{key:?}")));
+    let (versions, uploads) = (count_text(it.versions, "version"), count_text(it.uploads, "upload"));
+    let lines = [
+        ("ERASURE", format!("{id} in {}, of the account {}", it.buckets.join(", "), it.account)),
+        ("KEYS", Vec::from_iter(selected).join(" ")),
+        ("STATE", it.state.into()),
+        ("ORDERED", format!("{} by {}: {}", it.ordered.at, it.ordered.by, it.ordered.reason)),
+        ("DELETED", format!("{versions} with {}, and {uploads}", bytes_text(it.bytes))),
+    ];
+    let mut text: String = lines.iter().map(|(name, text)| format!("{name:<8} {text}\n")).collect();
+    let cells = |copy: &RemainingCopy| match &copy.confirmed {
+        Some(step) => vec![copy.name.clone(), "GONE".into(), format!("confirmed by {}: {}", step.by, step.reason)],
+        None => vec![copy.name.clone(), "OPEN".into(), copy.why.clone()],
+    };
+    if !it.copies.is_empty() {
+        text += &format!("\n{}", table(&["COPY", "STATE", "WHY"], &Vec::from_iter(it.copies.iter().map(cells))));
+    }
+    text.extend((it.unnamed_copies > 0).then(|| format!("And {} more.\n", it.unnamed_copies)));
+    if it.deleted.is_some() && it.versions + it.uploads == 0 {
+        text += "Nothing was deleted. If that is a surprise, check the spelling of the keys.\n";
+    }
+    Ok(Report::done(it, text))
+}
+
+/// Lists all erasures.
+pub(crate) async fn list(operator: &Operator) -> Result<Report<ErasureList>, Error> {
+    let mut items = Vec::new();
+    for row in operator.client.erasures(false).await? {
+        items.push(describe(&operator.client, &row).await?);
+    }
+    let cells = |it: &Erasure| {
+        let open = it.copies.iter().filter(|copy| copy.confirmed.is_none()).count() as u64 + it.unnamed_copies;
+        vec![
+            it.id.to_string(),
+            it.state.into(),
+            it.buckets.join(","),
+            it.ordered.at.clone(),
+            it.versions.to_string(),
+            open.to_string(),
+        ]
+    };
+    let text = table(
+        &["ID", "STATE", "BUCKETS", "ORDERED", "VERSIONS", "OPEN COPIES"],
+        &Vec::from_iter(items.iter().map(cells)),
+    );
+    Ok(Report::done(ErasureList { items }, text))
+}
+
+/// Records that a copy outside the cluster is gone.
+pub(crate) async fn confirm(operator: &Operator, args: &requests::ConfirmErasure) -> Result<Report<Erasure>, Error> {
+    if args.copy.starts_with("kek:") {
+        return Err(invalid("the cluster destroys the old KEK versions itself"));
+    }
+    let confirm = ConfirmErasure { id: args.id, remnant: args.copy.clone(), reason: bounded(&args.reason)? };
+    operator.change(ErasureCommand::ConfirmErasure(confirm).into()).await?;
+    show(operator, args.id).await
+}
+
+/// Writes the signed certificate of an erasure as it stands.
+pub(crate) async fn certificate(
+    operator: &Operator,
+    args: &requests::CertifyErasure,
+) -> Result<Report<ErasureCertificateFiles>, Error> {
+    let state = show(operator, args.id).await?.answer.state;
+    let mut report = shreds::certificate(operator, AdminRequest::CertifyErasure(args.id), &args.to).await?;
+    report.text.extend(
+        (state != "COMPLETE").then(|| format!(" It names copies that remain: plinth erasure show {}", args.id)),
+    );
+    Ok(report.map(|files| ErasureCertificateFiles { files }))
+}

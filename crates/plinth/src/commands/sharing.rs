@@ -1,0 +1,81 @@
+//! The commands for labels, shares, open data and erasures.
+
+use super::invocation::commands;
+use plinth_admin::keys::requests::{CertifyErasure, ConfirmErasure, ListErasures, ShowErasure, StartErasure};
+use plinth_admin::sharing::requests::{
+    ClearLabel, CreateShare, EndShare, ListLabels, ListPublications, ListShares, Publish, SetLabel, Withdraw,
+};
+
+commands! {
+    /// Label commands.
+    pub enum LabelCommand {
+        /// Labels a bucket, or changes the parts of its label that are given. Then only a share admits another account.
+        ///
+        /// Example: plinth label set residents --class important --agency "Bộ Công an" --personal yes
+        Set(SetLabel),
+        /// Lists the buckets with their labels, and those without one.
+        ///
+        /// Example: plinth label list --account police
+        List(ListLabels),
+        /// Removes a bucket's label, so that its policy and ACLs admit other accounts again.
+        ///
+        /// Example: plinth label clear scratch
+        Clear(ClearLabel),
+    }
+
+    /// Share commands.
+    pub enum ShareCommand {
+        /// Lets another account list and read the current objects below a prefix, until a date.
+        ///
+        /// Example: plinth share create residents --prefix 2026/ --to tax --purpose "Check tax codes" --legal-basis "Agreement 12" --until 90d
+        Create(CreateShare),
+        /// Lists the shares with their use, also those that are over.
+        ///
+        /// Example: plinth share list --account tax
+        List(ListShares),
+        /// Ends a share. Every gateway refuses it within 3 seconds.
+        ///
+        /// Example: plinth share end sh-5c1f0a9e27b3d846
+        End(EndShare),
+    }
+
+    /// Open data commands.
+    pub enum OpenDataCommand {
+        /// Lets anybody read a snapshot, and puts it into the catalogue. It takes two persons, so roles must be enforced.
+        ///
+        /// Example: plinth open-data publish rain-2026 --title "Rainfall 2026" --publisher "Weather Office" --licence "$LICENCE_URL"
+        Publish(Publish),
+        /// Lists the published snapshots.
+        ///
+        /// Example: plinth open-data list
+        List(ListPublications),
+        /// Takes a snapshot out of the catalogue, and ends anonymous reads of it.
+        ///
+        /// Example: plinth open-data withdraw rain-2026
+        Withdraw(Withdraw),
+    }
+
+    /// Erasure commands.
+    pub enum ErasureCommand {
+        /// Deletes all versions of keys for good, and destroys the old KEK versions. Without --confirm it only tells what it would do.
+        ///
+        /// Example: plinth erasure start residents --prefix people/7f3a/ --confirm residents --reason "request 2027/114"
+        Start(StartErasure),
+        /// Lists all erasures.
+        ///
+        /// Example: plinth erasure list
+        List(ListErasures),
+        /// Shows how far an erasure is, and what still holds a copy.
+        ///
+        /// Example: plinth erasure show 1
+        Show(ShowErasure),
+        /// Records your statement that a replica, a backup or old disks no longer hold the data.
+        ///
+        /// Example: plinth erasure confirm 1 backup:vault --reason "pruned on 3 May"
+        Confirm(ConfirmErasure),
+        /// Writes a signed certificate that names whatever still holds a copy, and its signature beside it.
+        ///
+        /// Example: plinth erasure certificate 1 --to erasure-1.json
+        Certificate(CertifyErasure),
+    }
+}

@@ -1,0 +1,232 @@
+//! Records of an erasure: the deletion of all versions of some object keys, and then of the KEK versions that could open their
+//! fragments. Whatever the cluster may not or cannot erase stays in the row as a [`Remnant`].
+
+use crate::ids::{BucketId, HybridTime};
+use crate::jobs::{JOB_TEXT_BYTES_MAX, JobChange};
+use crate::object::check_key;
+use crate::wire::WireError;
+use crate::{numbered, record};
+
+/// Most keys and prefixes of one erasure.
+pub const SELECTORS_MAX: usize = 100;
+/// Most buckets of one erasure: a bucket and its clones.
+pub const ERASURE_BUCKETS_MAX: usize = 100;
+/// Most erasures that are not done.
+pub const ERASURES_OPEN_MAX: usize = 1000;
+/// Most remnants of one kind that a row names. The others are counted.
+pub const REMNANTS_MAX: usize = 50;
+/// Longest name of a remnant, in bytes: a bucket, a key and a version.
+const REMNANT_BYTES_MAX: usize = 1200;
+
+record! {
+    /// One object key, or all keys that begin with a text.
+    #[derive(PartialOrd, Ord)]
+    pub struct Selector {
+        1 => key: String,
+        2 => is_prefix: bool,
+    }
+}
+
+impl Selector {
+    /// Returns whether it selects a key.
+    pub fn selects(&self, key: &str) -> bool {
+        if self.is_prefix { key.starts_with(&self.key) } else { key == self.key }
+    }
+}
+
+record! {
+    /// Requests an erasure. The outcome is `Changed` with its id.
+    pub struct StartErasure {
+        /// The bucket, and then its clones.
+        1 => buckets: Vec<BucketId>,
+        2 => selectors: Vec<Selector>,
+        3 => reason: String,
+    }
+}
+
+numbered! {
+    /// What can still hold a copy after an erasure.
+    pub enum RemnantKind {
+        /// A version that a retention, a legal hold or a snapshot keeps.
+        Version = 1,
+        Snapshot = 2,
+        /// The snapshot that the bucket is a clone of.
+        Source = 3,
+        /// A bucket in another location.
+        Replica = 4,
+        /// The repositories of a backup agent.
+        Backup = 5,
+        /// Free space of disks, where versions were not encrypted or their KEK was under a shared key of the KMS.
+        Disks = 6,
+    }
+}
+
+impl RemnantKind {
+    /// Returns the name by which operators know it.
+    pub fn name(self) -> &'static str {
+        ["version", "snapshot", "source", "replica", "backup", "disks"][self as usize - 1]
+    }
+
+    /// Returns whether only a person can know that such a copy is gone. For the others, a new erasure finds out.
+    pub fn is_attested(self) -> bool {
+        self >= RemnantKind::Replica
+    }
+}
+
+record! {
+    /// Something that still holds a copy.
+    pub struct Remnant {
+        1 => kind: RemnantKind,
+        2 => name: String,
+        3 => why: String,
+        /// Who has stated that the copy is gone.
+        4 => confirmed: Option<JobChange>,
+    }
+}
+
+impl Remnant {
+    /// Makes one that nobody has confirmed.
+    pub fn new(kind: RemnantKind, name: impl Into<String>, why: impl Into<String>) -> Self {
+        Remnant { kind, name: name.into(), why: why.into(), confirmed: None }
+    }
+
+    /// Returns how commands name it, such as `backup:vault`.
+    pub fn id(&self) -> String {
+        format!("{}:{}", self.kind.name(), self.name)
+    }
+}
+
+record! {
+    /// What an erasure has deleted and found.
+    #[derive(Default)]
+    pub struct Findings {
+        /// Deleted versions, without delete markers.
+        1 => versions: u64,
+        2 => bytes: u64,
+        3 => uploads: u64,
+        4 => remnants: Vec<Remnant>,
+        /// Remnants beyond [`REMNANTS_MAX`].
+        5 => unnamed: u64,
+    }
+}
+
+impl Findings {
+    /// Adds a remnant, unless it is known.
+    pub fn note(&mut self, new: Remnant) {
+        let alike = || self.remnants.iter().filter(|known| known.kind == new.kind);
+        match alike().count() {
+            _ if alike().any(|known| known.name == new.name) => {}
+            REMNANTS_MAX.. => self.unnamed = self.unnamed.saturating_add(1),
+            _ => self.remnants.push(new),
+        }
+    }
+
+    /// Adds other findings.
+    pub fn add(&mut self, other: Findings) {
+        self.versions = self.versions.saturating_add(other.versions);
+        self.bytes = self.bytes.saturating_add(other.bytes);
+        self.uploads = self.uploads.saturating_add(other.uploads);
+        self.unnamed = self.unnamed.saturating_add(other.unnamed);
+        other.remnants.into_iter().for_each(|remnant| self.note(remnant));
+    }
+}
+
+record! {
+    /// Where the deletion goes on.
+    #[derive(Default)]
+    pub struct ErasurePlace {
+        /// Counts through each selector of each bucket.
+        1 => turn: u32,
+        /// The last key that is done.
+        2 => after: Option<String>,
+    }
+}
+
+record! {
+    /// A step of the deletion. Refused unless the erasure stands at `from`.
+    pub struct ReportErasure {
+        1 => id: u64,
+        2 => from: ErasurePlace,
+        3 => to: ErasurePlace,
+        4 => findings: Findings,
+    }
+}
+
+record! {
+    /// A person's statement that a copy outside the cluster's reach is gone.
+    pub struct ConfirmErasure {
+        1 => id: u64,
+        /// As [`Remnant::id`].
+        2 => remnant: String,
+        3 => reason: String,
+    }
+}
+
+record! {
+    /// A bucket of an erasure.
+    pub struct ErasedBucket {
+        1 => bucket: BucketId,
+        2 => name: String,
+        /// After the deletion: the versions of its KEK below this one must be destroyed.
+        3 => keks_below: u32,
+        /// When the erasure may next request a rotation, by the key clock.
+        4 => rotation_due_ms: u64,
+    }
+}
+
+record! {
+    /// An erasure. It is kept for ever: its certificate is made from it.
+    pub struct ErasureRow {
+        1 => id: u64,
+        2 => account: String,
+        3 => buckets: Vec<ErasedBucket>,
+        4 => selectors: Vec<Selector>,
+        5 => ordered: JobChange,
+        6 => place: ErasurePlace,
+        7 => findings: Findings,
+        /// When the deletion had ended.
+        8 => deleted: Option<HybridTime>,
+        /// Once the old KEK versions are destroyed: when their last lease ends, by the key clock.
+        9 => leases_end_ms: Option<u64>,
+        10 => done: Option<HybridTime>,
+    }
+}
+
+impl ErasureRow {
+    /// Returns the bucket and the selector of the deletion's next step.
+    pub fn turn(&self) -> Option<(&ErasedBucket, &Selector)> {
+        let (turn, each) = (self.place.turn as usize, self.selectors.len().max(1));
+        self.buckets.get(turn / each).zip(self.selectors.get(turn % each))
+    }
+}
+
+record! {
+    /// Asks for erasures from an id on. An empty page is the last.
+    pub struct ErasuresQuery {
+        1 => from: u64,
+        /// Only those that are not done.
+        2 => is_open: bool,
+    }
+}
+
+impl StartErasure {
+    /// Validates the fields that need no state.
+    pub fn check(&self) -> Result<(), WireError> {
+        self.selectors.iter().try_for_each(|selector| check_key(&selector.key))?;
+        let is_sound = (1..=SELECTORS_MAX).contains(&self.selectors.len())
+            && (1..=ERASURE_BUCKETS_MAX).contains(&self.buckets.len())
+            && self.reason.len() <= JOB_TEXT_BYTES_MAX;
+        is_sound.then_some(()).ok_or(WireError::OutOfRange("erasure"))
+    }
+}
+
+impl ReportErasure {
+    /// Validates the fields that need no state. A gateway confirms nothing.
+    pub fn check(&self) -> Result<(), WireError> {
+        self.to.after.as_deref().map_or(Ok(()), check_key)?;
+        let fits = |it: &Remnant| {
+            it.name.len() <= REMNANT_BYTES_MAX && it.why.len() <= JOB_TEXT_BYTES_MAX && it.confirmed.is_none()
+        };
+        self.findings.remnants.iter().all(fits).then_some(()).ok_or(WireError::OutOfRange("remnants"))
+    }
+}

@@ -1,0 +1,225 @@
+//! Erasures in the system group. A gateway deletes the versions, and reports. Fragments carry their envelopes, so each bucket's
+//! KEK is then rotated, and the old versions are destroyed after a short wait. The key manager does both, as for any rotation.
+//!
+//! | family   | key                     | row            |
+//! |----------|-------------------------|----------------|
+//! | registry | 248, id 8, big-endian   | [`ErasureRow`] |
+//! | registry | 249                     | [`ErasureIds`] |
+
+use crate::StateError;
+use crate::machine::apply::{Apply, Decided, count_up, decided, refusal, refuse};
+use crate::machine::paging::{Taken, each_row, read};
+use crate::store::row_keys::registry;
+use crate::store::{Family, KeyRange, View, rows};
+use plinth_protocol::cluster::map::Feature;
+use plinth_protocol::keys::destruction::{APPROVED_ERASURE_WAIT_MS, ERASED_KEKS_WAIT_MS, KEY_LEASE_MS_MAX};
+use plinth_protocol::keys::encryption::KekScope;
+use plinth_protocol::keys::erasure::*;
+use plinth_protocol::keys::rotation::{KeyTarget, RekeyCursor};
+use plinth_protocol::meta::{CreateJob, JobChange, JobKind, LIST_ENTRIES_MAX, Outcome, RefusalKind};
+use plinth_protocol::usage::HOUR_MS;
+use plinth_protocol::wire::Wire;
+use plinth_protocol::{HybridTime, record};
+
+/// Pause between two rotations of a bucket for erasures, by the key clock. Each adds a version to the KEK, which has room for few.
+const ROTATION_EVERY_MS: u64 = 6 * HOUR_MS;
+/// Versions of a KEK up to which a new erasure has it rotated at once. Beyond them, erasures wait and share a rotation.
+const KEKS_FEW: usize = 8;
+
+record! {
+    /// The last id, and the erasures that are not done.
+    #[derive(Default)]
+    pub struct ErasureIds {
+        1 => last: u64,
+        2 => open: Vec<u64>,
+    }
+}
+
+fn row_key(id: u64) -> Vec<u8> {
+    [&[registry::ERASURE][..], &id.to_be_bytes()].concat()
+}
+
+/// Answers [`ErasuresQuery`].
+pub(crate) fn page<V: View>(view: &V, query: &ErasuresQuery) -> Result<Vec<ErasureRow>, StateError> {
+    let ids: ErasureIds = read(view, Family::Registry, &[registry::ERASURES])?.unwrap_or_default();
+    let first = if query.is_open { ids.open.into_iter().find(|id| *id >= query.from) } else { Some(query.from) };
+    let Some(first) = first else { return Ok(Vec::new()) };
+    let (range, mut page) =
+        (KeyRange { start: row_key(first), ..KeyRange::of_prefix(&[registry::ERASURE]) }, Vec::new());
+    each_row(view, Family::Registry, &range, LIST_ENTRIES_MAX, |_, row| {
+        let row: ErasureRow = rows::decode(Family::Registry, row)?;
+        if query.is_open && row.done.is_some() {
+            return Ok(Taken::End);
+        }
+        page.push(row);
+        Ok(Taken::Line)
+    })?;
+    Ok(page)
+}
+
+impl<V: View> Apply<'_, V> {
+    /// Returns how long keys wait for an erasure: `alone_ms`, unless it has taken two persons.
+    pub(crate) fn erasure_wait_ms(&self, alone_ms: u64) -> Result<u64, StateError> {
+        let is_approved = self.has_feature(Feature::Erasures)? && self.security()?.has_roles;
+        Ok(if is_approved { APPROVED_ERASURE_WAIT_MS } else { alone_ms })
+    }
+
+    /// Words an erasure for the second person. The counts and the widest selectors come first, since a long statement is cut.
+    pub(crate) fn erasure_statement(&self, start: &StartErasure) -> Result<String, StateError> {
+        let name = |id: &_| Ok(self.bucket_with_id(*id)?.map_or_else(|| format!("{id}"), |row| row.name));
+        let names: Vec<String> = start.buckets.iter().map(name).collect::<Result<_, StateError>>()?;
+        let mut all = Vec::from_iter(&start.selectors);
+        all.sort_by_key(|it| (!it.is_prefix, it.key.len()));
+        let prefixes = all.iter().filter(|it| it.is_prefix).count();
+        let quoted = all.iter().map(|it| format!("\"{}\"", it.key.replace('\\', "\\\\").replace('"', "\\\"")));
+        let (names, keys, quoted) = (names.join(", "), all.len() - prefixes, Vec::from_iter(quoted).join(" "));
+        Ok(format!("erase all versions of {prefixes} prefixes and {keys} keys in {names}: {quoted}"))
+    }
+
+    fn erasure_ids(&self) -> Result<ErasureIds, StateError> {
+        Ok(self.read(Family::Registry, &[registry::ERASURES])?.unwrap_or_default())
+    }
+
+    fn erasure(&self, id: u64) -> Decided<ErasureRow> {
+        let row = self.read(Family::Registry, &row_key(id))?;
+        Ok(row.ok_or_else(|| refusal(RefusalKind::NoSuchJob, format!("there is no erasure {id}"))))
+    }
+
+    fn keep_erasure(&mut self, row: &ErasureRow) -> Result<Outcome, StateError> {
+        self.put(Family::Registry, row_key(row.id), row);
+        Ok(Outcome::Changed(row.id))
+    }
+
+    fn change_by_person(&self, reason: &str) -> JobChange {
+        JobChange { by: self.person.as_deref().unwrap_or_default().into(), at: self.now, reason: reason.into() }
+    }
+
+    pub(crate) fn start_erasure(&mut self, start: &StartErasure) -> Result<Outcome, StateError> {
+        let mut ids = self.erasure_ids()?;
+        if ids.open.len() >= ERASURES_OPEN_MAX {
+            return Ok(refuse(RefusalKind::LimitExceeded, format!("{ERASURES_OPEN_MAX} erasures are not done yet")));
+        }
+        let (mut account, mut buckets, mut findings) = (None, Vec::new(), Findings::default());
+        for &bucket in &start.buckets {
+            let row = self.bucket_with_id(bucket)?.filter(|row| !row.rules().is_snapshot());
+            let Some(row) = row.filter(|row| *account.get_or_insert_with(|| row.owner.clone()) == row.owner) else {
+                return Ok(refuse(RefusalKind::NoSuchBucket, "a bucket is gone, a snapshot, or of another account"));
+            };
+            for to in row.rules().replication.iter().flat_map(|it| it.destinations()) {
+                findings.note(Remnant::new(RemnantKind::Replica, to.to_string(), "the bucket replicates there"));
+            }
+            buckets.push(ErasedBucket { bucket, name: row.name, keks_below: 0, rotation_due_ms: 0 });
+        }
+        count_up(&mut ids.last, 1);
+        ids.open.push(ids.last);
+        self.put(Family::Registry, vec![registry::ERASURES], &ids);
+        self.keep_erasure(&ErasureRow {
+            id: ids.last,
+            account: account.unwrap_or_default(),
+            buckets,
+            selectors: start.selectors.clone(),
+            ordered: self.change_by_person(&start.reason),
+            place: ErasurePlace::default(),
+            findings,
+            deleted: None,
+            leases_end_ms: None,
+            done: None,
+        })
+    }
+
+    pub(crate) fn report_erasure(&mut self, report: &ReportErasure) -> Result<Outcome, StateError> {
+        let mut row = decided!(self.erasure(report.id));
+        if row.deleted.is_some() || row.place != report.from {
+            return Ok(refuse(RefusalKind::JobConflict, "another gateway has gone on with the erasure"));
+        }
+        row.findings.add(report.findings.clone());
+        row.place = report.to.clone();
+        if row.turn().is_none() {
+            self.end_deletion(&mut row)?;
+        }
+        self.keep_erasure(&row)
+    }
+
+    fn end_deletion(&self, row: &mut ErasureRow) -> Result<(), StateError> {
+        row.deleted = Some(self.now);
+        for of in &mut row.buckets {
+            let created = self.bucket_with_id(of.bucket)?.map_or(HybridTime(0), |bucket| bucket.created);
+            for agent in self.borrowers_since(created)? {
+                let why = "its repositories have the data until every backup from before the deletion is pruned";
+                row.findings.note(Remnant::new(RemnantKind::Backup, agent, why));
+            }
+            let Ok(ring) = self.ring(KekScope::Bucket(of.bucket))? else { continue };
+            of.keks_below = ring.versions.last().map_or(0, |last| last.number.saturating_add(1));
+            of.rotation_due_ms = if ring.versions.len() > KEKS_FEW { self.due_after(ROTATION_EVERY_MS)? } else { 0 };
+            if let Some(why) = ring.why_shared() {
+                row.findings.note(Remnant::new(RemnantKind::Disks, &of.name, why));
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn advance_erasure(&mut self, id: u64) -> Result<Outcome, StateError> {
+        let before = decided!(self.erasure(id));
+        if before.deleted.is_none() || before.done.is_some() {
+            return Ok(Outcome::Done);
+        }
+        let (mut row, clock_ms, mut are_gone) =
+            (before.clone(), super::destruction::destructions(self)?.clock.run_ms, true);
+        for of in &mut row.buckets {
+            are_gone &= self.advance_keks(id, of, clock_ms)?;
+        }
+        if are_gone && *row.leases_end_ms.get_or_insert(self.due_after(KEY_LEASE_MS_MAX)?) <= clock_ms {
+            let mut ids = self.erasure_ids()?;
+            ids.open.retain(|open| *open != id);
+            self.put(Family::Registry, vec![registry::ERASURES], &ids);
+            row.done = Some(self.now);
+        }
+        if row == before { Ok(Outcome::Done) } else { self.keep_erasure(&row) }
+    }
+
+    /// Requests a bucket's rotation, or shortens the wait after it. Returns whether the old KEK versions are destroyed.
+    fn advance_keks(&mut self, id: u64, of: &mut ErasedBucket, clock_ms: u64) -> Result<bool, StateError> {
+        let ring = self.ring(KekScope::Bucket(of.bucket))?.ok();
+        let Some(mut ring) = ring.filter(|ring| ring.versions.iter().any(|it| it.number < of.keks_below)) else {
+            return Ok(true);
+        };
+        let due_ms = self.due_after(self.erasure_wait_ms(ERASED_KEKS_WAIT_MS)?)?;
+        match ring.retired.iter_mut().find(|retired| retired.below >= of.keks_below) {
+            Some(retired) if retired.due_ms > due_ms => {
+                retired.due_ms = due_ms;
+                self.put_ring(&ring)?;
+            }
+            None if of.rotation_due_ms <= clock_ms => {
+                let cursor = Some(RekeyCursor::new(KeyTarget::Bucket(of.bucket), 0).to_bytes());
+                let (by, reason) = ("the cluster".into(), format!("erasure {id}"));
+                // Refused while another rotation runs.
+                if let Outcome::Job(_) =
+                    self.create_job(&CreateJob { kind: JobKind::Rekey, by, reason, idle_ms: None, cursor })?
+                {
+                    of.rotation_due_ms = self.due_after(ROTATION_EVERY_MS)?;
+                }
+            }
+            _ => {}
+        }
+        Ok(false)
+    }
+
+    pub(crate) fn confirm_erasure(&mut self, confirm: &ConfirmErasure) -> Result<Outcome, StateError> {
+        let (mut row, change) = (decided!(self.erasure(confirm.id)), self.change_by_person(&confirm.reason));
+        let Some(remnant) = row.findings.remnants.iter_mut().find(|it| it.id() == confirm.remnant) else {
+            return Ok(refuse(
+                RefusalKind::NoSuchJob,
+                format!("there is no such copy; see plinth erasure show {}", row.id),
+            ));
+        };
+        let why_not = match remnant.kind.is_attested() {
+            false => "the cluster can see this copy itself: remove what keeps it, and start a new erasure",
+            true if row.deleted.is_none() => "the deletion has not ended, so new copies can still be made",
+            true => {
+                remnant.confirmed.get_or_insert(change);
+                return self.keep_erasure(&row);
+            }
+        };
+        Ok(refuse(RefusalKind::JobConflict, why_not))
+    }
+}

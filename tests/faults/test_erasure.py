@@ -1,0 +1,101 @@
+"""Erasures: what the certificate says, held against what can still be read."""
+
+import json
+
+import pytest
+
+from agencies import Agency, status_of
+from backups import Domain
+from locations import BUCKET, two_ways
+from people import approved, enforce_roles
+from polling import until, watch
+from test_rekey import is_signed, started, versions
+
+
+def start(bucket, *what):
+    return ["erasure", "start", bucket, *what, "--confirm", bucket, "--reason", "request 114"]
+
+
+def reached(cluster, erasure, field):
+    return watch(lambda: cluster.command("erasure", "show", erasure["id"]), lambda it: it[field], field, 120)
+
+
+def copies(erasure):
+    return sorted(it["name"].split("?")[0] for it in erasure["copies"] if not it["confirmed"])
+
+
+def keys_of(s3, bucket, kind="Versions"):
+    return [it["Key"] for it in s3.list_object_versions(Bucket=bucket).get(kind, [])]
+
+
+@pytest.mark.seconds(30)
+class TestErasure:
+    client = "erasures"
+
+    def test_the_certificate_names_every_copy_until_none_is_left(self, new_cluster, tmp_path):
+        cluster = new_cluster(meta=1, storage=3)
+        started(cluster)
+        police, stays = Agency(cluster, "police"), {"index/7.bak": b"b", "people/70/a": bytes(20_000)}
+        s3, bucket = police.s3, police.bucket("residents", {"people/7/shown": b"s", **stays}, ObjectLockEnabledForBucket=True)
+        cluster.command("bucket", "snapshot", "create", bucket, "then")
+        cluster.command("bucket", "clone", "then", "clone")
+        until(lambda: police.reads("clone", "index/7.bak") == 200, "the clone is ready")
+        held = {"Bucket": bucket, "Key": "people/7/held"}
+        held["VersionId"] = s3.put_object(Body=b"h", ObjectLockLegalHoldStatus="ON", **held)["VersionId"]
+        for key in ["people/7/held", *["index/7"] * 70, *(f"people/7/{number}" for number in range(70))]:
+            s3.put_object(Bucket=bucket, Key=key, Body=b"personal")
+        s3.delete_object(Bucket=bucket, Key="index/7")
+        s3.create_multipart_upload(Bucket=bucket, Key="people/7/open")
+        Domain(cluster, tmp_path).create()
+        what, file = ["--prefix", "people/7/", "--key", "index/7"], tmp_path / "certificate.json"
+        assert cluster.command("erasure", "start", bucket, *what)["buckets"] == [bucket, "clone"]
+        for words in start(bucket, "--prefix", ""), start(bucket, "--prefix", "people/*"), start("then", *what):
+            cluster.command(*words, wanted=2)
+        assert cluster.command("erasure", "list")["items"] == []
+
+        first = reached(cluster, cluster.command(*start(bucket, *what)), "keys_destroyed")
+        assert (first["state"], first["versions"], first["uploads"]) == ("INCOMPLETE", 142, 1)
+        assert copies(first) == ["backup:vault", "snapshot:then", *(f"version:residents/people/7/{it}" for it in ("held", "shown"))]
+        assert keys_of(s3, bucket) == sorted([*stays, "people/7/held", "people/7/shown"]) and keys_of(s3, "clone") == [*stays]
+        assert [police.reads(bucket, "people/7/held"), status_of(s3.get_object, **held)] == [404, 200]
+        assert police.reads("then", "people/7/shown") == 200 and [it["number"] for it in versions(cluster, bucket)] == [2]
+        cluster.command("erasure", "confirm", 1, "snapshot:then", "--reason", "not true", wanted=6)
+        cluster.command("erasure", "certificate", 1, "--to", file)
+        assert is_signed(cluster, file) and json.loads(file.read_text())["erasure"]["copies"] == first["copies"]
+
+        s3.put_object_legal_hold(LegalHold={"Status": "OFF"}, **held)
+        for key in stays:
+            assert s3.get_object(Bucket="clone", Key=key)["Body"].read() == stays[key]
+            s3.delete_object(Bucket="clone", Key=key)
+        s3.delete_bucket(Bucket="clone")
+        cluster.command("bucket", "snapshot", "delete", "then")
+        people = enforce_roles(cluster, chi="account-administrator")
+        an = people["an"]
+        people["chi"].command(*start(bucket, *what), "--because", "I may not", wanted=4)
+        cluster.node("g1").kill()
+        second = approved(an, people["binh"], *start(bucket, *what))
+        an.command("erasure", "certificate", 2, "--to", file, wanted=6)
+        cluster.kill_all()
+        cluster.start(cluster.nodes)
+        assert copies(reached(an, second, "keys_destroyed")) == ["backup:vault"]
+        assert (keys_of(s3, bucket), keys_of(s3, bucket, "DeleteMarkers")) == ([*stays], [])
+        assert {key: s3.get_object(Bucket=bucket, Key=key)["Body"].read() for key in stays} == stays
+        an.command("erasure", "confirm", 2, "backup:vault", "--reason", "pruned")
+        an.command("erasure", "certificate", 2, "--to", file)
+        certified = json.loads(file.read_text())["erasure"]
+        assert (certified["state"], certified["copies"][0]["confirmed"]["by"]) == ("COMPLETE", "an") and is_signed(cluster, file)
+
+    def test_each_location_names_the_other_and_a_standby_is_erased_too(self, new_cluster):
+        north, south = two_ways(new_cluster, single=True)
+        north.replicate_to(south)
+        south.replicate_to(north)
+        north.put("person", b"personal")
+        north.settle()
+        south.cluster.command("replication", "failover", BUCKET)
+        until(lambda: not north.takes_writes(), "north is a standby")
+        south.s3.delete_bucket_replication(Bucket=BUCKET)
+        for location, other in (north, "south/orders"), (south, "north"):
+            assert "person" in keys_of(location.s3, BUCKET)
+            erasure = reached(location.cluster, location.cluster.command(*start(BUCKET, "--key", "person")), "deleted")
+            assert (erasure["state"], copies(erasure)) == ("DESTROYING KEYS", ["kek:orders", f"replica:{other}"])
+            assert "person" not in keys_of(location.s3, BUCKET)
