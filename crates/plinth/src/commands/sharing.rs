@@ -43,7 +43,7 @@ commands! {
     pub enum OpenDataCommand {
         /// Lets anybody read a snapshot, and puts it into the catalogue. It takes two persons, so roles must be enforced.
         ///
-        /// Example: plinth open-data publish rain-2026 --title "Rainfall 2026" --publisher "Weather Office" --licence "$LICENCE_URL"
+        /// Example: `plinth open-data publish rain-2026 --title "Rainfall 2026" --publisher "Weather Office" --licence https://example.org/by/4.0`
         Publish(Publish),
         /// Lists the published snapshots.
         ///
