@@ -3,6 +3,7 @@
 //! Time is paused: it moves on only when nothing else can, so that waits are exact and cost nothing.
 
 use crate::fakes::*;
+use crate::maintenance::move_slot;
 use plinth_client::Client;
 use plinth_jobs::Maintenance;
 use plinth_jobs::census::{self, CensusLimits, CensusReport, StripeCounts};
@@ -454,6 +455,32 @@ async fn damage_is_recorded_although_the_row_has_changed_since_it_was_read() {
     let page = client.damaged_stripes(client.group_of(BUCKET, "key"), None).await.unwrap();
     let recorded = page.rows.iter().flat_map(|row| &row.damage).flat_map(|damage| &damage.bad);
     assert_eq!(Vec::from_iter(recorded.map(|bad| bad.index)), [0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_loss_is_recorded_although_its_row_is_newer_than_the_map_of_the_census() {
+    let cluster = Cluster::new(Shape { splits: vec!["k"], ..Shape::default() });
+    let client = cluster.client().await;
+    let stripe = stripes(&put(&client, "key", &noise(1, 300_000)).await.unwrap())[0].clone();
+    lose(&cluster, &stripe, 0);
+    // The first progress comes between the rows of the two shards.
+    let moved = std::sync::Once::new();
+    let mut on_progress = |_, _| moved.call_once(|| _ = move_slot(&cluster, &stripe, 0));
+    let found = census::run(&client, &mut on_progress, CensusLimits::default()).await.unwrap();
+    assert_eq!((found.fragments.missing, found.fragments.owed), (1, 0));
+    let applied = &cluster.meta.state.lock().unwrap().applied;
+    assert!(applied.iter().any(|(_, command)| matches!(command, Command::Job(JobCommand::RecordDamage(_)))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_disks_damage_is_recorded_although_its_row_is_newer_than_the_map() {
+    let cluster = Cluster::new(Shape::default());
+    let client = cluster.client().await;
+    let stripe = stripes(&put(&client, "key", &noise(1, 300_000)).await.unwrap())[0].clone();
+    let (disk, _) = move_slot(&cluster, &stripe, 0);
+    cluster.disks[&disk].quarantine(stripe.fragment(0), true);
+    assert!(client.mend_disk(disk, None, false).await.unwrap().is_recorded);
+    assert_eq!(client.damaged_stripes(client.group_of(BUCKET, "key"), None).await.unwrap().rows.len(), 1);
 }
 
 #[tokio::test(start_paused = true)]

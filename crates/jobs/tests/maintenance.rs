@@ -289,7 +289,7 @@ async fn half_way_buckets_are_taken_to_where_they_were_going() {
 }
 
 /// Has the slot of a stripe's fragment move to the disk of another node while its present one is being emptied.
-fn move_slot(cluster: &Cluster, stripe: &StripeRef, index: u8) -> (DiskId, DiskId) {
+pub(crate) fn move_slot(cluster: &Cluster, stripe: &StripeRef, index: u8) -> (DiskId, DiskId) {
     let mut state = cluster.meta.state.lock().unwrap();
     let map = &mut state.map;
     map.epoch.0 += 1;

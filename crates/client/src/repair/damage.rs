@@ -5,7 +5,6 @@
 
 use crate::client::Client;
 use crate::cluster::view::ClusterView;
-use crate::read::check_stripe;
 use futures_util::StreamExt;
 use plinth_protocol::storage::DamagedFragment;
 use plinth_protocol::stripe::{FragmentHeader, Owner, StripeRef};
@@ -67,9 +66,9 @@ impl Client {
         let nameless = || Failure::new(FailureKind::NotFound, "no fragment of the stripe names its owner");
         let owner = header.and_then(|header| header.owner).ok_or_else(nameless)?;
         let Some(stripe) = self.stripe_of(owner.clone(), fragment.stripe).await? else { return Ok(()) };
-        check_stripe(&stripe)?;
+        let view = self.view_for(&stripe).await?;
         let is_here = stripe.indexes().any(|index| index == fragment.index)
-            && self.view().fragment_location(&stripe, fragment.index).is_some_and(|location| location.disk == disk);
+            && view.fragment_location(&stripe, fragment.index).is_some_and(|location| location.disk == disk);
         if is_here {
             self.record_damage(&owner, &stripe).await?;
         }

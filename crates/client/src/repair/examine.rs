@@ -4,6 +4,7 @@
 //! reference or a bad network link records no damage.
 
 use crate::client::{Client, unexpected};
+use crate::cluster::view::ClusterView;
 use crate::read::check_stripe;
 use futures_util::future::join_all;
 use plinth_protocol::cluster::map::{DiskMark, Feature};
@@ -14,7 +15,7 @@ use plinth_protocol::repair::damage::{BadFragment, MarkDisk, RecordDamage, Verif
 use plinth_protocol::storage::{StorageAction, StorageReply};
 use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::{DiskId, Failure, FailureKind, GROUP_SYSTEM, GroupId, StripeId};
-use std::sync::PoisonError;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -118,8 +119,8 @@ impl Client {
         }
     }
 
-    /// Asks for every fragment that the row counts on.
-    async fn examine(&self, stripe: &StripeRef) -> Result<Examined, Failure> {
+    /// Returns a map that is at least as new as a stripe's row. An older one takes moved fragments for lost ones.
+    pub(super) async fn view_for(&self, stripe: &StripeRef) -> Result<Arc<ClusterView>, Failure> {
         check_stripe(stripe)?;
         let is_newer = || self.map().pg(stripe.pg).is_none_or(|pg| pg.generation < stripe.generation);
         if is_newer() {
@@ -128,7 +129,12 @@ impl Client {
         if is_newer() {
             return Err(Failure::new(FailureKind::Unavailable, "the row is newer than the map"));
         }
-        let view = self.view();
+        Ok(self.view())
+    }
+
+    /// Asks for every fragment that the row counts on.
+    async fn examine(&self, stripe: &StripeRef) -> Result<Examined, Failure> {
+        let view = self.view_for(stripe).await?;
         let counted = stripe.indexes().filter(|index| !stripe.is_missing(*index));
         let located = counted.filter_map(|index| Some((index, view.fragment_location(stripe, index)?)));
         let asked = located.map(|(index, location)| async move {

@@ -2,7 +2,7 @@
 //! metadata. It does no I/O.
 
 use plinth_env::{InjectedFault, injected};
-use plinth_protocol::cluster::map::{ClusterMap, FragmentPlace, State, place_fragment};
+use plinth_protocol::cluster::map::{ClusterMap, FragmentPlace, PlacementGroup, State, place_fragment};
 use plinth_protocol::meta::StripeHolder;
 use plinth_protocol::storage::FragmentPage;
 use plinth_protocol::stripe::StripeRef;
@@ -16,13 +16,18 @@ pub(super) enum Place {
     On(DiskId),
     /// It is missing, and will be written to this disk.
     Lacking(DiskId),
-    /// The map does not know its placement group.
+    /// The map does not know its placement group, or is older than its row.
     Unknown,
+}
+
+/// Returns a stripe's placement group, unless the map is older than the row: moved fragments would pass for known losses.
+fn group_of<'a>(map: &'a ClusterMap, stripe: &StripeRef) -> Option<&'a PlacementGroup> {
+    map.pg(stripe.pg).filter(|pg| pg.generation >= stripe.generation)
 }
 
 /// Returns where a fragment belongs by its row and the map. Nothing else in a census decides that.
 pub(super) fn place_of(map: &ClusterMap, stripe: &StripeRef, index: u8) -> Place {
-    let Some(pg) = map.pg(stripe.pg) else { return Place::Unknown };
+    let Some(pg) = group_of(map, stripe) else { return Place::Unknown };
     let Some(&disk) = pg.disks.get(stripe.slot(index)) else { return Place::Unknown };
     // Where the slot has moved since, the row may not say yet what that means for the fragment.
     match place_fragment(&pg.moved, stripe, index) {
@@ -38,7 +43,7 @@ fn may_be_on(map: &ClusterMap, stripe: &StripeRef, index: u8, disk: DiskId) -> b
     if stripe.indexes().all(|own| own != index) {
         return false;
     }
-    let Some(pg) = map.pg(stripe.pg) else { return true };
+    let Some(pg) = group_of(map, stripe) else { return true };
     let slot = stripe.slot(index);
     let is_earlier = pg.moved.iter().any(|moved| moved.slot as usize == slot && moved.from == Some(disk));
     pg.disks.get(slot) == Some(&disk) || is_earlier

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::census::report::CensusReport;
-use plinth_protocol::cluster::map::{DiskRecord, MovedSlot, PlacementGroup};
+use plinth_protocol::cluster::map::{DiskRecord, MovedSlot};
 use plinth_protocol::storage::FragmentEntry;
 use plinth_protocol::stripe::Code;
 use plinth_protocol::{ClusterId, Epoch, Incarnation, NodeId, PgId, WriterId};
