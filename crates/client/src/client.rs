@@ -119,6 +119,7 @@ impl Client {
             client.fetch_map(deadline).await?;
             client.start_hinting();
             tokio::spawn(keep_map_fresh(Arc::downgrade(&client.inner)));
+            client.start_rechecks();
             client.start_holds();
             Ok(client)
         })

@@ -4,6 +4,7 @@
 pub(crate) mod group_times;
 pub(crate) mod majority;
 mod ranges;
+mod room;
 
 use crate::client::Client;
 use crate::cluster::view::ClusterView;
@@ -142,13 +143,18 @@ impl Client {
     /// Asks a group that has never answered yet for its time.
     pub async fn learn_time(&self, group: GroupId, deadline: Instant) -> Result<(), Failure> {
         if self.has_feature(Feature::IssueTimes) && !self.inner.times.knows(group) {
-            let query = match group {
-                GROUP_SYSTEM => self.view().map_query(),
-                _ => Query::ShardStat,
-            };
-            self.query(group, query, deadline).await?;
+            self.ping(group, deadline).await?;
         }
         Ok(())
+    }
+
+    /// Sends a group a cheap query, for the time and the state of room that come with every answer.
+    async fn ping(&self, group: GroupId, deadline: Instant) -> Result<(), Failure> {
+        let query = match group {
+            GROUP_SYSTEM => self.view().map_query(),
+            _ => Query::ShardStat,
+        };
+        self.query(group, query, deadline).await.map(drop)
     }
 
     /// Wraps what a command carries under the newest KEK. Returns whether anything has changed.

@@ -289,3 +289,17 @@ async fn requests_to_a_group_that_is_away_fail_soon_and_go_on_when_it_is_back() 
     let (back, took) = ask().await;
     assert!(back.is_ok() && took < Duration::from_secs(2), "{took:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_client_learns_that_full_shards_have_room_again() {
+    let cluster = Cluster::new(Shape { splits: vec!["m"], ..Shape::default() });
+    let client = cluster.client().await;
+    cluster.meta.no_room.store(true, Relaxed);
+    put_empty(&client, "a").await;
+    put_empty(&client, "z").await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert!(client.is_growth_refused());
+    cluster.meta.no_room.store(false, Relaxed);
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert!(!client.is_growth_refused());
+}

@@ -3,7 +3,7 @@
 //! Requests are stamped with the group's time, never with this machine's clock.
 
 use plinth_protocol::{GroupId, HybridTime};
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::time::Instant;
@@ -20,7 +20,7 @@ struct Seen {
     /// Nothing where the group has answered without telling its time: its voters are older than that.
     groups: HashMap<GroupId, Option<(HybridTime, Instant)>>,
     /// Groups that took no growth when they answered last.
-    full: HashSet<GroupId>,
+    full: BTreeSet<GroupId>,
 }
 
 impl GroupTimes {
@@ -44,6 +44,11 @@ impl GroupTimes {
     /// Returns whether any group took no growth when it answered last.
     pub(crate) fn is_any_full(&self) -> bool {
         !self.lock().full.is_empty()
+    }
+
+    /// Returns the full group with the highest id.
+    pub(crate) fn last_full(&self) -> Option<GroupId> {
+        self.lock().full.last().copied()
     }
 
     /// Returns the group's time now: what it was when last seen, and what has gone by since.

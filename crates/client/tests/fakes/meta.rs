@@ -40,6 +40,8 @@ pub struct FakeMeta {
     pub no_writers: AtomicBool,
     /// Nobody is told of jobs.
     pub no_jobs: AtomicBool,
+    /// Every answer says that its group takes no growth.
+    pub no_room: AtomicBool,
     pub calls: AtomicUsize,
     /// Pages of the queue of repairs that were asked for.
     pub repair_queries: AtomicUsize,
@@ -59,6 +61,7 @@ impl FakeMeta {
             has_lost: AtomicBool::new(false),
             no_writers: AtomicBool::new(false),
             no_jobs: AtomicBool::new(false),
+            no_room: AtomicBool::new(false),
             calls: AtomicUsize::new(0),
             repair_queries: AtomicUsize::new(0),
             narrow: tokio::sync::Mutex::default(),
@@ -108,7 +111,8 @@ impl FakeMeta {
             }
         };
         let time = state.machines[&group].time().max(HybridTime::from_millis(state.now_ms));
-        Ok(reply_bytes(&Reply::Timed(TimedReply { time, reply: reply.to_bytes(), no_room: None, child: None })))
+        let no_room = self.no_room.load(Ordering::Relaxed).then_some(true);
+        Ok(reply_bytes(&Reply::Timed(TimedReply { time, reply: reply.to_bytes(), no_room, child: None })))
     }
 }
 
