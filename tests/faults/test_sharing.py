@@ -2,6 +2,7 @@
 
 import csv
 import json
+import pathlib
 import subprocess
 
 import pytest
@@ -147,6 +148,24 @@ class TestLabelledCopies:
         assert status_of(north.replicate_to, other=south) == 403
         north.cluster.command("label", "set", BUCKET, "--places", "VN")
         domain.create()
+
+    def test_a_collector_of_traces_must_stand_in_the_places_of_a_label(self, new_cluster):
+        cluster = new_cluster(single=True)
+        [node] = cluster.nodes
+        config = pathlib.Path(node.config)
+        placeless = config.read_text() + '[location]\nplace = "VN/north"\nallowed_places = ["VN"]\n'
+        placeless += f'[tracing]\notlp_url = "http://{cluster.free_address()}/v1/traces"\n'
+        config.write_text(placeless)
+        cluster.start([node])
+        words = [*label(Agency(cluster, "police").bucket("residents", {})), "--places"]
+        assert "tracing.otlp_url has no place" in cluster.command(*words, "VN", wanted=6)["message"]
+        node.stop()
+        config.write_text(placeless + 'place = "SG"\n')
+        assert "tracing.place: SG is outside" in cluster.offline("config", "check", "--config", config)[1]["message"]
+        config.write_text(placeless + 'place = "VN/south"\n')
+        cluster.start([node])
+        assert "tracing.otlp_url has the place VN/south" in cluster.command(*words, "VN/north", wanted=6)["message"]
+        assert cluster.command(*words, "VN")["places"] == ["VN"]
 
     def test_a_restore_brings_labels_and_revives_no_share_that_has_ended(self, new_cluster, tmp_path):
         old, new = new_cluster(single=True), new_cluster(single=True)

@@ -635,6 +635,10 @@ impl Config {
         if self.audit.syslog.is_some() {
             self.location.judge(self.audit.place.as_deref()).map_err(|why| format!("audit.syslog: {why}"))?;
         }
+        // Released settings name a collector without a place, and must still start.
+        if let Some(place) = &self.tracing.place {
+            self.location.judge(Some(place)).map_err(|why| format!("tracing.place: {why}"))?;
+        }
         let judge = |key: &str, name: &str, place: &Option<String>| {
             self.location.judge(place.as_deref()).map_err(|why| format!("gateway.{key}: {name}: {why}"))
         };

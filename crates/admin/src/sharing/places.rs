@@ -12,7 +12,10 @@ use serde_json::Value;
 /// Returns each setting of a node that takes data or names of these buckets somewhere, with its place.
 fn destinations<'a>(settings: &'a Value, buckets: &[BucketRow]) -> Vec<(String, &'a Value)> {
     let mut all = vec![("location".to_owned(), &settings["location"]["place"])];
-    all.extend(settings["audit"]["syslog"].is_string().then(|| ("audit.syslog".into(), &settings["audit"]["place"])));
+    for (section, sink) in [("audit", "syslog"), ("tracing", "otlp_url")] {
+        let is_set = settings[section][sink].is_string();
+        all.extend(is_set.then(|| (format!("{section}.{sink}"), &settings[section]["place"])));
+    }
     for rules in buckets.iter().map(BucketRow::rules) {
         let replicas =
             rules.replication.iter().flat_map(|it| it.destinations()).map(|to| ("replication_targets", &*to.target));

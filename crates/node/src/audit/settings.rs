@@ -25,7 +25,7 @@ pub struct AuditSection {
     pub private_key: Option<PathBuf>,
     /// Also offers TLS 1.2.
     pub allow_tls12: bool,
-    /// Where the server stands, as `location.allowed` names places.
+    /// Where the server stands; `location.allowed_places` must allow that.
     pub place: Option<String>,
 }
 

@@ -47,6 +47,8 @@ pub struct TracingSection {
     pub follow_clients: bool,
     /// Where this node sends its spans, such as `http://127.0.0.1:4318/v1/traces`: `https`, or `http` on loopback.
     pub otlp_url: Option<String>,
+    /// Where the collector stands. A label with places needs it, and `location.allowed_places` must allow it.
+    pub place: Option<String>,
     /// The certificates of the CAs that may sign the collector's, PEM. Required for `https`.
     pub ca_certificate: Option<PathBuf>,
     /// Whether TLS 1.2 will do, with ECDHE and AES-GCM.
@@ -83,6 +85,7 @@ impl TracingSection {
     pub(crate) fn example() -> Self {
         TracingSection {
             otlp_url: Some("https://otel.example.com:4318/v1/traces".into()),
+            place: Some("VN/hanoi".into()),
             ca_certificate: Some("otel-ca.crt".into()),
             headers_file: Some("otel.headers".into()),
             ..Self::default()
