@@ -282,8 +282,8 @@ class TestApi:
         assert api("audit", actor="operator/mai", action="ApplyPlan")["items"]
         api("sign_out")
         assert api.send("status").status_code == 401
-        # That one needs a cluster with operators, which test_operators.py has.
-        assert api.succeeded == set(api.operations) - {"certify"}
+        # These need a cluster with operators, which test_operators.py has.
+        assert api.succeeded == set(api.operations) - {"certify", "reject_proposal"}
 
     # The last one: the nodes stay down.
     def test_people_sign_in_while_the_cluster_has_no_majority(self, cluster, console):

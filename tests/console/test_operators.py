@@ -111,3 +111,14 @@ def test_each_person_acts_with_an_own_role_and_signs_in_for_a_certificate(cluste
     people["binh"].command(*tab.row("<b>it is old").locator("code").inner_text().split()[1:])
     tab.go("/approvals")
     assert "APPROVED" in tab.row("<b>it is old").inner_text()
+    tab.press("Reject", within=tab.row("<b>it is old"))
+    assert "REJECTED" in tab.row("<b>it is old").inner_text()
+    assert "second person" in people["an"].command("session-key", "rotate", wanted=4)["message"]
+
+    people["an"].command("session-key", "rotate", "--because", "again", wanted=4)
+    assert as_mai.post("/keys", json={"account": "lake", "confirm": "lake", "because": "it is lost"}).status_code == 403
+    others, hers = (f"/proposals/{it['id']}/reject" for it in done(as_mai.get("/proposals"))["items"][-2:])
+    for client, path in (as_mai, others), (as_kim, hers), (as_nobody, hers):
+        assert client.post(path, json={}).status_code == 403
+    [withdrawn] = done(as_mai.post(hers, json={}))["items"]
+    assert (withdrawn["state"], withdrawn["decided_by"]) == ("REJECTED", "mai")

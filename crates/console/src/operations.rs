@@ -12,7 +12,7 @@ use plinth_admin::inspection::requests::ShowEvents;
 use plinth_admin::jobs::requests::{ListJobs, PauseJob, ResumeJob};
 use plinth_admin::operations::AnyOperation;
 use plinth_admin::reason;
-use plinth_admin::security::access::requests::{CertifySignIn, ListProposals};
+use plinth_admin::security::access::requests::{CertifySignIn, ListProposals, RejectProposal};
 use plinth_admin::security::audit::requests::{SearchAudit, Wanted};
 use plinth_admin::sharing::requests as sharing;
 use std::collections::BTreeMap;
@@ -251,6 +251,9 @@ pub const OPERATIONS: &[Operation] = operations! {
     proposals: "GET /proposals", "", Some(Administrator), ProposalList,
         "The acts that need a second person. Once roles are enforced, the caller's role as an operator decides instead.",
         command!("access proposals", _ => ListProposals);
+    reject_proposal: "POST /proposals/{proposal}/reject", "", Some(Administrator), ProposalList,
+        "Withdraws the caller's own proposal. A security officer rejects any, also an approved one that is not used yet.",
+        command!("access reject", it => RejectProposal { id: it.read("proposal", str::parse)? });
     status: "GET /status", "", Some(Technical), Status,
         "The verdict on the cluster.",
         command!("status", _ => ShowStatus { exit_status: false });

@@ -175,6 +175,7 @@ impl Rig {
     async fn try_out(&self, token: &str, operation: &Operation) -> u16 {
         let value = |name: &str| match name {
             "job" => "repair",
+            "proposal" => "1",
             "plan" => "p1-0123456789abcdef",
             "bytes" => "1GiB",
             _ => "xyz",

@@ -1,10 +1,10 @@
 //! The console's page about acts that wait for a second person.
 
-use super::context::{Content, View, items};
-use crate::page::{Block, Cell};
+use super::context::{Content, View, items, word};
+use crate::page::{Block, Cell, Form};
 use serde_json::Value;
 
-/// The proposals, the newest first. The cluster takes no decision from a console, which could name any person.
+/// The proposals, the newest first. The cluster takes no approval from a console, which could name any person.
 pub async fn page(view: &View) -> Content {
     let proposals = view.ask("proposals", &[]).await?;
     let proposal = |it: &Value| {
@@ -12,8 +12,14 @@ pub async fn page(view: &View) -> Content {
             true => Cell::Code(format!("plinth access approve {}", it["id"])),
             false => Cell::of(&it["decided_by"]),
         };
-        let [id, by, reason, ends] = ["id", "by", "reason", "ends"].map(|field| Cell::of(&it[field]));
-        vec![id, Cell::state(&it["state"]), by, Cell::english(&it["statement"]), reason, ends, decision]
+        let given = [("proposal", &*it["id"].to_string()), ("back", "/approvals")];
+        let is_live = it["state"] == "OPEN" || it["state"] == "APPROVED";
+        // The cluster's roles decide who may, so everybody who sees the page gets the button.
+        let reject = is_live.then(|| Form::of("reject_proposal", view.t("Reject", "Từ chối"), &given));
+        let actions = Cell::Forms(Vec::from_iter(reject));
+        let [id, by, reason] = ["id", "by", "reason"].map(|field| Cell::of(&it[field]));
+        let ends = Cell::Word(word(&it["ends"]).into());
+        vec![id, Cell::state(&it["state"]), by, Cell::english(&it["statement"]), reason, ends, decision, actions]
     };
     let heads = vec![
         view.t("Proposal", "Đề xuất"),
@@ -23,10 +29,13 @@ pub async fn page(view: &View) -> Content {
         view.t("Reason", "Lý do"),
         view.t("Ends", "Hết hạn"),
         view.t("Decision", "Quyết định"),
+        view.t("Actions", "Thao tác"),
     ];
     let rule = view.t(
-        "A security officer decides with an own certificate, so that nobody can be both persons through the console.",
-        "Cán bộ an ninh quyết định bằng chứng thư riêng, để không ai có thể đóng cả hai vai qua giao diện này.",
+        "A proposal's author or a security officer can reject it here. Approving takes the officer's own certificate, so \
+         that nobody can be both persons through the console.",
+        "Người đề xuất hoặc cán bộ an ninh có thể từ chối tại đây. Việc phê duyệt cần chứng thư riêng của cán bộ an ninh, \
+         để không ai có thể đóng cả hai vai qua giao diện này.",
     );
     let rows = items(&proposals["items"]).iter().rev().map(proposal).collect();
     let table = Block::Table(view.t("Proposals", "Các đề xuất"), heads, rows);

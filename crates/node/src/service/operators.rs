@@ -145,8 +145,8 @@ impl Parts {
             self.check_role(&sender, roles::of_meta(asked), &action)?;
         }
         let MetaRequest::Mutate(mutation) = asked else { return Ok(()) };
-        if matches!(mutation.command, Command::Access(_)) && details.behalf.person.is_some() {
-            return Err(Failure::new(FailureKind::Denied, "operators and proposals are not changed through a console"));
+        if needs_own_certificate(&mutation.command) && details.behalf.person.is_some() {
+            return Err(Failure::new(FailureKind::Denied, "a console changes no operator and approves nothing"));
         }
         if details.is_operator && self.touches_archive(&mutation.command).await? {
             let error = "the bucket and the account _audit are the audit trail's own";
@@ -263,5 +263,23 @@ impl Parts {
         };
         audit.spool.add(&Entry { outcome, error, ..sender.entry(action, detail) });
         done
+    }
+}
+
+/// Returns whether no console may send a command. A console can name any person, and so could be both persons of an
+/// approval. A rejection grants nothing.
+fn needs_own_certificate(command: &Command) -> bool {
+    matches!(command, Command::Access(it) if !matches!(it, AccessCommand::Reject(_)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_console_rejects_proposals_and_approves_none() {
+        let commands =
+            [AccessCommand::Reject(1), AccessCommand::Approve(1), AccessCommand::RevokeOperator("an".into())];
+        assert_eq!(commands.map(|it| needs_own_certificate(&it.into())), [false, true, true]);
     }
 }
