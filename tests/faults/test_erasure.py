@@ -1,11 +1,12 @@
 """Erasures: what the certificate says, held against what can still be read."""
 
 import json
+import time
 
 import pytest
 
 from agencies import Agency, status_of
-from backups import Domain
+from backups import Domain, time_text
 from locations import BUCKET, two_ways
 from people import approved, enforce_roles
 from polling import until, watch
@@ -84,6 +85,21 @@ class TestErasure:
         an.command("erasure", "certificate", 2, "--to", file)
         certified = json.loads(file.read_text())["erasure"]
         assert (certified["state"], certified["copies"][0]["confirmed"]["by"]) == ("COMPLETE", "an") and is_signed(cluster, file)
+
+    def test_a_full_backup_and_a_prune_leave_nothing_to_restore(self, new_cluster, tmp_path):
+        cluster = new_cluster(single=True)
+        cluster.start(cluster.nodes)
+        police, domain = Agency(cluster, "police"), Domain(cluster, tmp_path)
+        bucket = police.bucket("residents", {"other": b"o" * 20_000, "person/small": b"p", "person/large": b"p" * 20_000})
+        domain.create()
+        before = ["--at", time_text(time.time())]
+        reached(cluster, cluster.command(*start(bucket, "--prefix", "person/")), "deleted")
+        domain.create("--full")
+        assert domain.restore(cluster, "bucket", bucket, "--as", "early", "--dry-run", *before)["versions"] == 3
+        domain.run("prune", "--keep-last", 1, "--confirm", "local")
+        assert "can restore" in domain.restore(cluster, "bucket", bucket, "--as", "early", *before, wanted=5)["message"]
+        domain.restore(cluster, "bucket", bucket, "--as", "again")
+        assert keys_of(police.s3, "again") == ["other"]
 
     def test_each_location_names_the_other_and_a_standby_is_erased_too(self, new_cluster):
         north, south = two_ways(new_cluster, single=True)

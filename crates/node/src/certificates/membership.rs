@@ -91,7 +91,7 @@ impl Admission {
         Admission { inheritance, ..self }
     }
 
-    /// Returns the certificate of a shred that is done. The founding CA signs it, and after its replacement this node.
+    /// Returns the certificate of a shred or an erasure. The founding CA signs it, and after its replacement this node.
     pub async fn certify_destruction(
         &self,
         of: plinth_keys::requests::Certified,
