@@ -9,7 +9,7 @@ use plinth_tests::tree::{File, Tree, manifest_keys};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The layers of the crates: an import points to a lower layer, never up or sideways.
-const LAYERS: [(&str, u8); 27] = [
+const LAYERS: [(&str, u8); 28] = [
     ("env", 1),
     ("memory", 1),
     ("wire", 1),
@@ -32,11 +32,12 @@ const LAYERS: [(&str, u8); 27] = [
     ("jobs", 6),
     ("backup", 6),
     ("keys", 7),
-    ("admin", 8),
-    ("console", 9),
+    ("diagnostics", 8),
+    ("admin", 9),
     ("node", 9),
+    ("console", 10),
     ("sim", 10),
-    ("plinth", 10),
+    ("plinth", 11),
 ];
 
 /// The system itself: what the simulator replaces. The crates that it runs get it as an argument.
@@ -183,6 +184,14 @@ fn a_new_metadata_command_rebuilds_nothing_of_the_data_path() {
     let broken = ["journal", "transport", "storage"].into_iter();
     let broken = broken.filter(|name| built_from(&tree, name).contains("plinth-protocol"));
     check("These crates take plinth-wire, never plinth-protocol:", broken.map(str::to_string).collect());
+}
+
+#[test]
+fn a_change_to_an_operators_command_rebuilds_neither_node_nor_simulator() {
+    let tree = Tree::read();
+    assert!(built_from(&tree, "console").contains("plinth-admin"), "manifests are read");
+    let broken = ["node", "sim"].into_iter().filter(|name| built_from(&tree, name).contains("plinth-admin"));
+    check("These crates take plinth-diagnostics, never plinth-admin:", broken.map(str::to_string).collect());
 }
 
 #[test]

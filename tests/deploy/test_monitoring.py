@@ -28,7 +28,7 @@ PAGE = ROOT / "docs" / "operations" / "monitoring.md"
 
 
 def metrics_of_the_source():
-    files = [*ROOT.glob("crates/node/src/**/*.rs"), *ROOT.glob("crates/admin/src/**/*.rs"), ROOT / "crates/gateway/src/metrics.rs"]
+    files = [*ROOT.glob("crates/node/src/**/*.rs"), *ROOT.glob("crates/diagnostics/src/**/*.rs"), ROOT / "crates/gateway/src/metrics.rs"]
     # A name, and then its help.
     return {name for file in files for name in re.findall(r'"((?:plinth|process)_\w+)",\s+(?:"[A-Z1]|help,)', file.read_text())}
 

@@ -17,7 +17,7 @@ CRATES = pathlib.Path(__file__).parents[2] / "crates"
 def kinds_in_source():
     """Those that `kinds!` declares."""
     text = "".join(file.read_text() for file in CRATES.glob("*/src/**/*.rs"))
-    lists = re.findall(r"(?m)^(?:crate|plinth_admin)::kinds!\(([^;]*)\);", text)
+    lists = re.findall(r"(?m)^(?:crate|plinth_diagnostics)::kinds!\(([^;]*)\);", text)
     return {one.split()[-1] for names in lists for one in names.split(",") if one.strip()}
 
 

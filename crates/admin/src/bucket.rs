@@ -2,7 +2,6 @@
 
 pub mod answers;
 pub(crate) mod list;
-pub mod quota_usage;
 pub(crate) mod quotas;
 pub mod requests;
 pub(crate) mod snapshots;

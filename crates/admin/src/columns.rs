@@ -1,7 +1,7 @@
 //! Lays out answers for people: tables, and one line for each field.
 
-use crate::answer::Answer;
 use crate::report::Report;
+use plinth_diagnostics::answer::Answer;
 use serde::Serialize;
 use serde::de::{Deserializer, MapAccess};
 use serde_json::Value;

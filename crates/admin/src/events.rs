@@ -1,6 +1,5 @@
 //! The operators' view of bucket notifications, and the operations on them.
 
 pub mod answers;
-pub mod backlog;
 pub(crate) mod queues;
 pub mod requests;

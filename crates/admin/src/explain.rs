@@ -1,9 +1,9 @@
 //! `plinth explain`: what a code means and what to do. `docs/codes.md` is made from the same catalogue.
 
-use crate::answer::Either;
 use crate::columns::table;
-use crate::error::{Error, ErrorCode};
 use crate::report::Report;
+use plinth_diagnostics::answer::Either;
+use plinth_diagnostics::error::{Error, ErrorCode};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::Serialize;
@@ -37,7 +37,7 @@ pub struct CodeTitle {
     pub title: String,
 }
 
-crate::kinds!(Code, CodeList);
+plinth_diagnostics::kinds!(Code, CodeList);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -2,6 +2,5 @@
 
 pub mod answers;
 pub(crate) mod condemned;
-pub mod garbage;
 pub mod requests;
 pub(crate) mod status;

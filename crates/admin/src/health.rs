@@ -4,8 +4,5 @@ pub mod answers;
 pub mod disk_loss;
 pub mod durability;
 pub(crate) mod estimate;
-pub mod pools;
 pub mod requests;
 pub(crate) mod status;
-pub mod verdict;
-pub mod view;

@@ -3,7 +3,6 @@
 pub mod answers;
 pub mod doctor;
 pub(crate) mod exports;
-pub mod facts;
 pub mod findings;
 pub mod lines;
 pub mod questions;

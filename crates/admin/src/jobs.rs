@@ -4,4 +4,3 @@ pub mod answers;
 pub(crate) mod control;
 pub mod requests;
 pub(crate) mod waiting;
-pub mod waits;

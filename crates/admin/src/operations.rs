@@ -4,12 +4,10 @@
 //! A new operation is a type in its feature's `requests`, one in its `answers`, a function, and a row here. To offer it, add
 //! a variant to the command line's tree in `plinth/commands`, or a route to `console/operations.rs`.
 
-use crate::answer::{Answer, Either};
 use crate::bucket::{answers::*, list as buckets, quotas, requests::*, snapshots};
 use crate::cluster::{
     answers::*, certificates, disks, layout, nodes, placement, pools, requests::*, shards, upgrade, voters,
 };
-use crate::error::Error;
 use crate::events::{answers::*, queues, requests::*};
 use crate::gc::{answers::*, condemned, requests::*, status as gc};
 use crate::health::{answers::*, estimate, requests::*, status};
@@ -23,13 +21,15 @@ use crate::operator::Operator;
 use crate::repair::{answers::*, census, corrupt, requests::*, stripes};
 use crate::replication::{answers::*, control as replication, requests::*};
 use crate::report::Report;
-use crate::schema::Schemas;
 use crate::security::access::{answers::*, operators, requests::*, review};
 use crate::security::audit::{self, answers::*, requests::*};
 use crate::security::authorities::{answers::*, requests::*, rotation};
 use crate::security::compliance::{self, answers::*, requests::*};
 use crate::sharing::{answers::*, labels, open_data, requests::*, shares};
 use futures_util::FutureExt;
+use plinth_diagnostics::answer::{Answer, Either};
+use plinth_diagnostics::error::Error;
+use plinth_diagnostics::schema::Schemas;
 use plinth_protocol::iam::AccountState;
 use plinth_protocol::meta::{AdminRequest, JobRequest};
 use plinth_transport::BoxFuture;
@@ -78,7 +78,7 @@ macro_rules! operations {
         pub fn describe(schemas: &mut Schemas) {
             $($(<$answer>::describe(schemas);)*)*
             // No row returns these: an error, a catalogue of codes, lines that are shown one by one, and a file.
-            <Either<crate::error::Failed, Either<crate::explain::Code, crate::explain::CodeList>>>::describe(schemas);
+            <Either<plinth_diagnostics::error::Failed, Either<crate::explain::Code, crate::explain::CodeList>>>::describe(schemas);
             AuditRecord::describe(schemas);
             ErasureCertificate::describe(schemas);
             <Either<LogLine, plinth_keys::certificate::ShredCertificate>>::describe(schemas);
@@ -106,7 +106,7 @@ async fn with_map(operator: &Operator) -> Result<(), Error> {
 async fn with_sharing(operator: &Operator) -> Result<(), Error> {
     if !operator.map().await?.has(plinth_protocol::cluster::map::Feature::Sharing) {
         let text = "this needs feature level 18: upgrade all nodes, and then run plinth upgrade finalize";
-        return Err(Error::new(crate::error::ErrorCode::Conflict, text));
+        return Err(Error::new(plinth_diagnostics::error::ErrorCode::Conflict, text));
     }
     Ok(operator.client.refresh_map().await?)
 }

@@ -5,10 +5,10 @@ pub mod behalf;
 pub(crate) mod leader;
 pub mod look;
 
-use crate::error::{Error, ErrorCode};
 use crate::report::Report;
 use bytes::Bytes;
 use plinth_client::Client;
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_protocol::access::{Behalf, FIRST_OPERATOR};
 use plinth_protocol::cluster::map::{ClusterMap, NodeRecord};
 use plinth_protocol::meta::{AdminReply, AdminRequest, Command as Change, Outcome, Refusal, RefusalKind, Reply};

@@ -3,7 +3,5 @@
 pub mod answers;
 pub(crate) mod census;
 pub(crate) mod corrupt;
-pub mod redundancy;
 pub mod requests;
-pub mod scrub;
 pub(crate) mod stripes;

@@ -1,7 +1,6 @@
 //! The operators' view of bucket replication, and the operations on it.
 
 pub mod answers;
-pub mod backlog;
 pub(crate) mod control;
 pub mod requests;
 pub(crate) mod senders;

@@ -1,7 +1,7 @@
 //! `Report`: the result of an operation. It holds the answer for programs, the same as text for people, and an exit code.
 
-use crate::answer::{Answer, Document, Either};
-use crate::error::Exit;
+use plinth_diagnostics::answer::{Answer, Document, Either};
+use plinth_diagnostics::error::Exit;
 use std::fmt;
 
 /// The result of an operation. Its `Debug` form leaves out answer and text: they may hold a fresh key or token, which

@@ -7,7 +7,7 @@ use crate::env::Files;
 use crate::password::{self, Hash};
 use crate::settings::{Role, Settings};
 use data_encoding::BASE32_NOPAD;
-use plinth_admin::answer::Time;
+use plinth_diagnostics::answer::Time;
 use plinth_iam::secret::draw;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! The answers of the operations that the console carries out itself. Comments become descriptions in the JSON Schema.
 
 use crate::settings::Role;
-use plinth_admin::answer::Time;
+use plinth_diagnostics::answer::Time;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -156,12 +156,12 @@ pub struct VersionItem {
     pub modified: Option<String>,
 }
 
-plinth_admin::kinds!(Session, AlertList, Capacity, TrafficHistory, ObjectList, Presigned);
-plinth_admin::kinds!(OwnBucketList, BucketChange, BucketSettings, VersionList);
+plinth_diagnostics::kinds!(Session, AlertList, Capacity, TrafficHistory, ObjectList, Presigned);
+plinth_diagnostics::kinds!(OwnBucketList, BucketChange, BucketSettings, VersionList);
 
 /// Adds the schemas of these answers.
-pub fn describe(schemas: &mut plinth_admin::schema::Schemas) {
-    use plinth_admin::answer::Answer;
+pub fn describe(schemas: &mut plinth_diagnostics::schema::Schemas) {
+    use plinth_diagnostics::answer::Answer;
     Session::describe(schemas);
     AlertList::describe(schemas);
     Capacity::describe(schemas);

@@ -9,7 +9,7 @@ use crate::refusal::Refusal;
 use crate::sessions::{LIFE_MS, PROOF_MS_MAX, Session, Stage};
 use crate::settings::Role;
 use bytes::Bytes;
-use plinth_admin::answer::{Document, Time};
+use plinth_diagnostics::answer::{Document, Time};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -209,7 +209,7 @@ impl Console {
     }
 }
 
-fn document(answer: impl plinth_admin::answer::Answer) -> Value {
+fn document(answer: impl plinth_diagnostics::answer::Answer) -> Value {
     Document::of(&answer).0
 }
 

@@ -1,7 +1,7 @@
 //! The history of the cluster's used capacity, and a linear forecast of when the cluster will be full.
 
 use crate::answers::{Capacity, CapacitySample};
-use plinth_admin::answer::Time;
+use plinth_diagnostics::answer::Time;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

@@ -1,7 +1,7 @@
 //! The console's interfaces to its environment: the cluster, files, the clock, and the keys of its identity provider.
 
-use plinth_admin::error::Error;
 use plinth_admin::operations::AnyOperation;
+use plinth_diagnostics::error::Error;
 use plinth_env::WallClock;
 use plinth_iam::oidc::Issuers;
 use plinth_protocol::audit::ConsoleEvent;

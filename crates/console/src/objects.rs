@@ -12,7 +12,7 @@ use crate::env::{World, time_text};
 use crate::refusal::Refusal;
 use crate::settings::{self, origin_of};
 use data_encoding::BASE64;
-use plinth_admin::answer::Time;
+use plinth_diagnostics::answer::Time;
 use plinth_remote::xml::Element;
 use plinth_remote::{Method, Remote, RemoteError, Request, decode, encode};
 use plinth_sigv4::{CanonicalRequest, Signer, UNSIGNED_PAYLOAD, canonical_query};

@@ -1,7 +1,7 @@
 //! `Refusal`: an error of the admin API. It has the codes and the JSON form of the command line's errors.
 
 use http::StatusCode;
-use plinth_admin::error::Error;
+use plinth_diagnostics::error::Error;
 use serde_json::{Value, json};
 
 /// An error of the API.
@@ -44,7 +44,7 @@ impl Refusal {
 
     /// The present state does not allow it.
     pub fn conflict(message: impl ToString) -> Self {
-        Refusal::new(StatusCode::CONFLICT, plinth_admin::error::ErrorCode::Conflict.text(), 6, message)
+        Refusal::new(StatusCode::CONFLICT, plinth_diagnostics::error::ErrorCode::Conflict.text(), 6, message)
     }
 
     /// Something that the console needs does not answer.

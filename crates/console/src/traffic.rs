@@ -1,8 +1,8 @@
 //! The history of the cluster's S3 traffic over the last hour, for the overview's graphs. It is kept in memory.
 
 use crate::answers::{TrafficHistory, TrafficSample};
-use plinth_admin::answer::Time;
 use plinth_admin::inspection::requests::{Grouping, ShowTop};
+use plinth_diagnostics::answer::Time;
 use serde_json::Value;
 use std::collections::VecDeque;
 use std::time::Duration;

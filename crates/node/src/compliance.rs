@@ -1,7 +1,7 @@
 //! The demands that an enforced profile makes on a node's settings and drives, beyond those of `security.profile`.
 
 use crate::config::{Config, RoleName};
-use plinth_admin::inspection::facts::Breach;
+use plinth_diagnostics::inspection::facts::Breach;
 use std::net::{IpAddr, SocketAddr};
 
 /// Returns whether only private networks reach a listening address. A wildcard may be reached from anywhere.

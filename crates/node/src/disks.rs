@@ -24,7 +24,7 @@ pub use watch::Watch;
 
 use crate::config::Config;
 use crate::service::ProcessControl;
-use plinth_admin::error::{Error, ErrorCode, Exit, file_error};
+use plinth_diagnostics::error::{Error, ErrorCode, Exit, file_error};
 use plinth_iam::secret::draw;
 use plinth_journal::Host;
 use plinth_local::files;
@@ -132,7 +132,7 @@ impl Memory {
         }
         let level = content.needs_feature_level.unwrap_or(0);
         if level > plinth_protocol::cluster::map::FEATURE_LEVEL {
-            let own = plinth_admin::inspection::facts::Version::own();
+            let own = plinth_diagnostics::inspection::facts::Version::own();
             let text = format!("the cluster's upgrade to feature level {level} is final, and this program is {own}");
             return Err(Error::new(ErrorCode::TooOld, text));
         }

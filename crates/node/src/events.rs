@@ -16,7 +16,7 @@ pub use endpoint::SaslMechanism;
 
 use endpoint::{Endpoint, demand};
 use http::Uri;
-use plinth_admin::error::{Error, ErrorCode};
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_jobs::events::{Sink, SinkError, Target};
 use plinth_local::files;
 use plinth_local::tls::target_connector;

@@ -6,9 +6,9 @@
 pub mod answers;
 mod stripes;
 
-use plinth_admin::answer::Answer;
-use plinth_admin::error::{Error, ErrorCode};
-use plinth_admin::wording::bytes_text;
+use plinth_diagnostics::answer::Answer;
+use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_diagnostics::wording::bytes_text;
 use plinth_jobs::census::{ListedDisk, write_list};
 use plinth_journal::{Disk, DiskIdentity, JournalError, Position, is_disk};
 use plinth_local::files;

@@ -2,7 +2,7 @@
 //! fact that cannot be determined is absent.
 
 use crate::config::{Config, RoleName, parse_meta_peer};
-use plinth_admin::inspection::facts::{Certificate, Folder, Machine, Mount, Route};
+use plinth_diagnostics::inspection::facts::{Certificate, Folder, Machine, Mount, Route};
 use plinth_local::files;
 use rustix::net::{AddressFamily, SocketType, sockopt};
 use std::net::{SocketAddr, ToSocketAddrs};

@@ -2,7 +2,7 @@
 //! two.
 
 use crate::config::Config;
-use plinth_admin::inspection::facts::{Programs, Version};
+use plinth_diagnostics::inspection::facts::{Programs, Version};
 use plinth_local::files;
 use plinth_protocol::cluster::map::Feature;
 use serde::Deserialize;

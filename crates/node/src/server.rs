@@ -3,7 +3,7 @@
 use crate::config::Config;
 use crate::node::{Network, Node};
 use crate::program::Launch;
-use plinth_admin::error::{Error, ErrorCode};
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_meta::Env;
 use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};

@@ -170,8 +170,8 @@ impl Parts {
     }
 
     /// Returns what the node's scrubs have found.
-    pub fn scrubs(&self) -> plinth_admin::repair::scrub::Scrubs {
-        plinth_admin::repair::scrub::collect(self.storage.get(), self.meta.get())
+    pub fn scrubs(&self) -> plinth_diagnostics::repair::scrub::Scrubs {
+        plinth_diagnostics::repair::scrub::collect(self.storage.get(), self.meta.get())
     }
 
     async fn dispatch(&self, request: Request) -> Result<Response, Failure> {

@@ -1,10 +1,8 @@
 //! The output types of the commands that work on this machine's files, such as `plinth init`. Their comments become
 //! descriptions in the JSON Schema.
 
-use plinth_admin::answer::CODE;
-use plinth_admin::answer::SERIAL;
-use plinth_admin::answer::Time;
 use plinth_console::accounts::AccountItem;
+use plinth_diagnostics::answer::{CODE, SERIAL, Time};
 use plinth_jobs::census::offline::OfflineReport;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -372,7 +370,7 @@ fn sections(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
     schemars::json_schema!({"properties": Value::from_iter(sections), "required": ["node"]})
 }
 
-plinth_admin::kinds!(
+plinth_diagnostics::kinds!(
     AccessRequest,
     SignerFile,
     OperatorAccess,
@@ -398,12 +396,12 @@ plinth_admin::kinds!(
     OfflineCensus,
     Config
 );
-plinth_admin::kinds!(OperatorProfile as Operator);
+plinth_diagnostics::kinds!(OperatorProfile as Operator);
 
 /// Adds the schemas of these answers.
 #[cfg(test)]
-pub fn describe(schemas: &mut plinth_admin::schema::Schemas) {
-    use plinth_admin::answer::Answer;
+pub fn describe(schemas: &mut plinth_diagnostics::schema::Schemas) {
+    use plinth_diagnostics::answer::Answer;
     AccessRequest::describe(schemas);
     SignerFile::describe(schemas);
     OperatorAccess::describe(schemas);
@@ -429,5 +427,5 @@ pub fn describe(schemas: &mut plinth_admin::schema::Schemas) {
     OfflineCensus::describe(schemas);
     Config::describe(schemas);
     OperatorProfile::describe(schemas);
-    plinth_admin::inspection::facts::Version::describe(schemas);
+    plinth_diagnostics::inspection::facts::Version::describe(schemas);
 }

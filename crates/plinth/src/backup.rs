@@ -19,9 +19,9 @@ use crate::output::OutputFormat;
 use crate::profile::Choice;
 use agent::{Agent, AgentArgs};
 use clap::{Args, Subcommand};
-use plinth_admin::error::{Error, ErrorCode};
 use plinth_admin::report::Report;
 use plinth_backup::repository::BackupId;
+use plinth_diagnostics::error::{Error, ErrorCode};
 
 /// The command line of `plinth backup`.
 #[derive(Debug, Args)]

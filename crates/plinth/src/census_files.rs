@@ -6,8 +6,8 @@
 
 use crate::answers;
 use aws_lc_rs::{constant_time, hmac};
-use plinth_admin::error::{Error, ErrorCode, Exit, file_error};
 use plinth_admin::report::Report;
+use plinth_diagnostics::error::{Error, ErrorCode, Exit, file_error};
 use plinth_jobs::census::offline;
 use plinth_local::files;
 use std::io::{self, BufRead, Read};

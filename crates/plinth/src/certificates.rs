@@ -4,9 +4,9 @@ pub mod root;
 
 use crate::answers;
 use crate::profile::{PROFILE_FILE, Profile};
-use plinth_admin::error::{Error, ErrorCode, file_error};
 use plinth_admin::operator::Operator;
 use plinth_admin::report::Report;
+use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_local::files;
 use plinth_node::certificates::identity::{self, Secrets, load_certificate, moment_text};
 use plinth_node::certificates::peers::PeerCheck;

@@ -4,20 +4,20 @@
 
 use crate::answers;
 use crate::doctor::of_machine;
-use plinth_admin::answer::Time;
 use plinth_admin::cluster::requests::{ListDisks, ListNodes, ShowLayout, ShowRaft, ShowUpgrade};
-use plinth_admin::error::{Error, ErrorCode, Exit, file_error};
 use plinth_admin::gc::requests::ShowGarbage;
 use plinth_admin::health::requests::ShowStatus;
 use plinth_admin::inspection::doctor;
-use plinth_admin::inspection::facts::Version;
 use plinth_admin::inspection::lines;
 use plinth_admin::inspection::questions::INSPECTION_TIME_MAX;
 use plinth_admin::jobs::requests::ListJobs;
 use plinth_admin::operations::AnyOperation;
 use plinth_admin::operator::Operator;
 use plinth_admin::report::Report;
-use plinth_admin::wording::bytes_text;
+use plinth_diagnostics::answer::Time;
+use plinth_diagnostics::error::{Error, ErrorCode, Exit, file_error};
+use plinth_diagnostics::inspection::facts::Version;
+use plinth_diagnostics::wording::bytes_text;
 use plinth_local::files;
 use plinth_node::config::{Config, RoleName};
 use plinth_node::{clock, fsck};

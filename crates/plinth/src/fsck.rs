@@ -2,9 +2,9 @@
 
 use crate::census_files::CensusKey;
 use clap::Args;
-use plinth_admin::answer::Document;
-use plinth_admin::error::{Error, Exit};
 use plinth_admin::report::Report;
+use plinth_diagnostics::answer::Document;
+use plinth_diagnostics::error::{Error, Exit};
 use plinth_meta::Env;
 use plinth_node::clock::wall_clock_ms;
 use plinth_node::fsck::{self, Checked};

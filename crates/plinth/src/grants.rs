@@ -9,11 +9,11 @@ use clap::Args;
 use plinth_admin::bucket::requests::Limit;
 use plinth_admin::bucket::requests::size;
 use plinth_admin::cluster::certificates;
-use plinth_admin::error::{Error, ErrorCode};
 use plinth_admin::operator::Operator;
 use plinth_admin::report::Report;
-use plinth_admin::wording::bytes_text;
 use plinth_client::{Client, ClientConfig};
+use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_diagnostics::wording::bytes_text;
 use plinth_local::quantities::{Unit, duration};
 use plinth_node::certificates::membership::grant_id;
 use plinth_protocol::backup::archive::{ArchiveCommand, Grant, GrantLimits};
@@ -127,7 +127,7 @@ async fn make(operator: &Operator, own: &Profile, args: &GrantArgs) -> Result<Re
              It must begin anew after {} without a backup, or when {} \
              of deleted data or {} of the archive wait for it in one group.\n",
             bound.as_ref().map_or("WHOEVER MAKES ITS FIRST BACKUP".into(), |key| format!("the recipient {key}")),
-            plinth_admin::health::disk_loss::span_text(limits.hold_ms / 1000),
+            plinth_diagnostics::wording::span_text(limits.hold_ms / 1000),
             bytes_text(limits.hold_bytes),
             bytes_text(limits.archive_bytes)
         ),

@@ -7,8 +7,8 @@ mod span;
 
 use crate::process::{processors, runtime};
 use clap::Subcommand;
-use plinth_admin::error::Error;
 use plinth_admin::report::Report;
+use plinth_diagnostics::error::Error;
 
 /// What `plinth bench` measures.
 #[derive(Debug, Subcommand)]

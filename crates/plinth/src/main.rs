@@ -34,10 +34,10 @@ use crate::profile::{Choice, Profiles};
 use crate::settings::{ConfigCommand, environment, load};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
-use plinth_admin::error::{Error, ErrorCode, Exit, file_error};
 use plinth_admin::explain;
-use plinth_admin::inspection::facts::Version;
 use plinth_admin::report::Report;
+use plinth_diagnostics::error::{Error, ErrorCode, Exit, file_error};
+use plinth_diagnostics::inspection::facts::Version;
 use plinth_node::program::Launch;
 use plinth_node::server::Ending;
 use plinth_node::{logging, swap};
@@ -326,7 +326,7 @@ mod tests {
     #[test]
     fn every_code_is_explained_and_no_other() {
         let errors = ErrorCode::ALL.iter().map(|code| code.text());
-        let reasons = plinth_admin::health::verdict::CODES.iter().map(|(code, _)| *code);
+        let reasons = plinth_diagnostics::health::verdict::CODES.iter().map(|(code, _)| *code);
         let all: std::collections::BTreeSet<&str> =
             errors.chain(reasons).chain(plinth_node::metrics::measure::CHECKS.map(|(code, _)| code)).collect();
         assert_eq!(Vec::from_iter(all), explain::codes());
@@ -336,7 +336,7 @@ mod tests {
     #[test]
     #[allow(clippy::disallowed_methods)]
     fn the_schema_in_the_manual_is_that_of_the_answers() {
-        let mut schemas = plinth_admin::schema::Schemas::default();
+        let mut schemas = plinth_diagnostics::schema::Schemas::default();
         for describe in [
             plinth_admin::operations::describe,
             plinth_console::describe_answers,
@@ -346,7 +346,7 @@ mod tests {
         ] {
             describe(&mut schemas);
         }
-        let made = format!("{:#}\n", schemas.finish(plinth_admin::answer::API_VERSION));
+        let made = format!("{:#}\n", schemas.finish(plinth_diagnostics::answer::API_VERSION));
         let member = std::env::var("CARGO_MANIFEST_DIR").expect("cargo tells its tests");
         let file = Path::new(&member).join("../../docs/output.schema.json");
         if std::env::var_os("PLINTH_BLESS").is_some() {

@@ -4,11 +4,11 @@
 use crate::output::OutputFormat;
 use crate::output::Terminal;
 use crate::profile::Profile;
-use plinth_admin::error::{Error, ErrorCode, Exit};
 use plinth_admin::inspection::lines;
 use plinth_admin::operator::Operator;
 use plinth_admin::report::Report;
 use plinth_client::Client;
+use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use plinth_iam::secret::WrappingKey;
 use plinth_local::files;
 use plinth_node::certificates::identity::{self, SecretsError};

@@ -2,9 +2,9 @@
 
 use clap::ValueEnum;
 use plinth_admin::columns::{csv_cell, table};
-use plinth_admin::error::Error;
 use plinth_admin::operator::Observer;
 use plinth_admin::report::Report;
+use plinth_diagnostics::error::Error;
 use plinth_protocol::text::{escape_json, is_deceptive};
 use serde_json::Value;
 use std::io::{IsTerminal, Write};

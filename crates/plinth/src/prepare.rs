@@ -7,10 +7,10 @@ mod luks;
 mod system;
 
 use crate::answers;
-use plinth_admin::error::{Error, file_error};
-use plinth_admin::inspection::facts::Folder;
 use plinth_admin::report::Report;
-use plinth_admin::wording::bytes_text;
+use plinth_diagnostics::error::{Error, file_error};
+use plinth_diagnostics::inspection::facts::Folder;
+use plinth_diagnostics::wording::bytes_text;
 use plinth_local::files;
 use plinth_node::machine_facts;
 use rustix::fs::{Mode, OFlags};

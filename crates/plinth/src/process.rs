@@ -1,7 +1,7 @@
 //! Process-wide settings: private file permissions, the limit on open files, threads, and two protections for the keys
 //! in memory: forbidding core dumps, and locking memory against swapping.
 
-use plinth_admin::error::{Error, ErrorCode};
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_node::config::{Config, RoleName};
 use std::io;
 

@@ -3,8 +3,8 @@
 use crate::answers;
 use clap::Subcommand;
 use plinth_admin::columns::table;
-use plinth_admin::error::{Error, ErrorCode, file_error};
 use plinth_admin::report::Report;
+use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_local::files;
 use plinth_node::config::{parse_meta_peer, parse_strictly, read_strictly};
 use serde::{Deserialize, Serialize};

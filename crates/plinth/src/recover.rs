@@ -3,9 +3,9 @@
 
 use crate::answers;
 use plinth_admin::columns::table;
-use plinth_admin::error::{Error, ErrorCode};
 use plinth_admin::report::Report;
-use plinth_admin::wording::time_text;
+use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_diagnostics::wording::time_text;
 use plinth_meta::survivor::{self, HeldGroup, OtherVoter, Survivor};
 use plinth_meta::{Env, MetaError};
 use plinth_node::certificates::identity::load_certificate;

@@ -3,10 +3,10 @@
 use crate::answers;
 use clap::Subcommand;
 use plinth_admin::columns::table;
-use plinth_admin::error::{Error, ErrorCode, Exit};
 use plinth_admin::inspection::questions::INSPECTION_TIME_MAX;
 use plinth_admin::operator::{Operator, find_node};
 use plinth_admin::report::Report;
+use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use plinth_node::certificates::identity;
 use plinth_node::cluster::registry;
 use plinth_node::config::{self, Config};

@@ -8,12 +8,12 @@ use clap_complete::engine::{ArgValueCandidates, CompletionCandidate};
 use clap_complete::env::Shells;
 use plinth_admin::bucket::requests::ListBuckets;
 use plinth_admin::cluster::requests::{ListDisks, ListNodes, ListPlans};
-use plinth_admin::error::{Error, ErrorCode, Exit, file_error};
 use plinth_admin::explain;
 use plinth_admin::iam::requests::{ListAccounts, ListKeys};
 use plinth_admin::jobs::requests::ListJobs;
 use plinth_admin::operations::AnyOperation;
 use plinth_admin::report::Report;
+use plinth_diagnostics::error::{Error, ErrorCode, Exit, file_error};
 use std::path::Path;
 use std::time::Duration;
 

@@ -4,11 +4,11 @@
 
 #![allow(missing_docs, reason = "most fields say by their names what they hold")]
 
-use crate::answer::Time;
+use plinth_diagnostics::answer::Time;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-crate::kinds!(BucketList, SnapshotList, QuotaList, Quota, Snapshot);
+plinth_diagnostics::kinds!(BucketList, SnapshotList, QuotaList, Quota, Snapshot);
 
 /// The answer of `plinth bucket list`.
 #[derive(Serialize, JsonSchema)]

@@ -1,12 +1,12 @@
 //! Finds a bucket by its name, and lists all buckets with their usage.
 
 use super::answers;
-use crate::answer::Time;
 use crate::columns::table;
-use crate::error::{Error, ErrorCode};
 use crate::operator::{COMMAND_TIME_MAX, Operator, deadline};
 use crate::report::Report;
-use crate::wording::bytes_text;
+use plinth_diagnostics::answer::Time;
+use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_diagnostics::wording::bytes_text;
 use plinth_protocol::meta::BucketsQuery;
 use plinth_protocol::object::BucketRow;
 
@@ -27,7 +27,7 @@ pub(crate) async fn find_of_account(operator: &Operator, name: &str) -> Result<B
 pub(crate) async fn list(operator: &Operator) -> Result<Report<answers::BucketList>, Error> {
     operator.map().await?;
     let usage = operator.client.bucket_usage(deadline()).await?;
-    let restores = crate::backup::restores::unfinished(&operator.client, deadline()).await?;
+    let restores = plinth_diagnostics::backup::restores::unfinished(&operator.client, deadline()).await?;
     let (mut items, mut rows, mut notes) = (Vec::new(), Vec::new(), String::new());
     let mut buckets = operator.client.all_buckets(None).patience(COMMAND_TIME_MAX);
     while let Some(bucket) = buckets.next().await? {

@@ -2,15 +2,15 @@
 
 use super::answers;
 use super::requests::Target;
-use crate::bucket::quota_usage::{self, used_ratio};
 use crate::bucket::requests::Limit;
 use crate::bucket::requests::Limits;
 use crate::columns::table;
-use crate::error::{Error, ErrorCode, Exit};
 use crate::iam::calls;
 use crate::operator::{Operator, deadline};
 use crate::report::Report;
-use crate::wording::bytes_text;
+use plinth_diagnostics::bucket::quota_usage::{self, used_ratio};
+use plinth_diagnostics::error::{Error, ErrorCode, Exit};
+use plinth_diagnostics::wording::bytes_text;
 use plinth_iam::directory::Directory;
 use plinth_protocol::BucketId;
 use plinth_protocol::bucket::quotas::{Quota, QuotaUsage};

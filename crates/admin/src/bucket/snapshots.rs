@@ -2,17 +2,17 @@
 
 use super::answers;
 use super::list::find;
-use crate::answer::Time;
 use crate::bucket::requests::CloneSnapshot;
 use crate::bucket::requests::RecoverBucket;
 use crate::columns::table;
-use crate::error::{Error, ErrorCode};
 use crate::jobs::answers::JobChange;
 use crate::jobs::control::begin;
 use crate::operator::{Operator, refused};
 use crate::report::Report;
-use crate::wording::time_text;
 use bytes::Bytes;
+use plinth_diagnostics::answer::Time;
+use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_diagnostics::wording::time_text;
 use plinth_protocol::bucket::snapshots::{Derivation, Moment, OriginKind, RecoverKeys};
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{CreateJob, JobKind, JobsQuery, Query, Reply};

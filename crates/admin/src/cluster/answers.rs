@@ -5,19 +5,15 @@
 #![allow(missing_docs, reason = "most fields say by their names what they hold")]
 
 use super::disk_view::DiskShow;
-use crate::answer::CODE;
-use crate::answer::Change;
-use crate::answer::SERIAL;
-use crate::answer::Time;
-use crate::answer::role_name;
-use crate::health::view::{DiskView, LayoutView, NodeView};
-use crate::inspection::facts::Version;
 use crate::inspection::findings::Finding;
+use plinth_diagnostics::answer::{CODE, Change, SERIAL, Time, role_name};
+use plinth_diagnostics::health::view::{DiskView, LayoutView, NodeView};
+use plinth_diagnostics::inspection::facts::Version;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeSet;
 
-crate::kinds!(
+plinth_diagnostics::kinds!(
     NodeList,
     Node,
     NodeChange,
@@ -132,7 +128,7 @@ pub struct ShardSplit {
 /// The answer of `plinth pool list`.
 #[derive(Serialize, JsonSchema)]
 pub struct PoolList {
-    pub items: Vec<crate::health::pools::PoolView>,
+    pub items: Vec<plinth_diagnostics::health::pools::PoolView>,
     /// Whether a majority of the metadata nodes confirmed this.
     pub authoritative: bool,
 }

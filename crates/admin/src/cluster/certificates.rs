@@ -2,12 +2,12 @@
 
 use super::answers;
 use super::requests::RoleChoice;
-use crate::answer::Time;
 use crate::columns::table;
-use crate::error::{Error, ErrorCode, Exit};
 use crate::operator::look::admitting;
 use crate::operator::{COMMAND_TIME_MAX, Operator, deadline, find_node, unexpected};
 use crate::report::Report;
+use plinth_diagnostics::answer::Time;
+use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use plinth_iam::secret::JoinToken;
 use plinth_protocol::HybridTime;
 use plinth_protocol::cluster::map::{ClusterMap, NodeRecord, State};

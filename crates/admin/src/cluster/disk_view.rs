@@ -1,8 +1,8 @@
 //! The details of one disk, as `plinth disk show` presents them.
 
-use crate::health::verdict::Collected;
-use crate::health::view;
-use crate::wording::{bytes_text, time_text};
+use plinth_diagnostics::health::verdict::Collected;
+use plinth_diagnostics::health::view;
+use plinth_diagnostics::wording::{bytes_text, time_text};
 use plinth_protocol::DiskId;
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, MovedSlot, PlacementGroup, State};
 use plinth_protocol::meta::{Cause, DiskDetails, DiskHistory};
@@ -62,7 +62,7 @@ pub struct DiskShow {
     /// What the system group recorded when that state began.
     pub cause: Option<String>,
     /// Since when it is in that state.
-    #[schemars(with = "Option<crate::answer::Time>")]
+    #[schemars(with = "Option<plinth_diagnostics::answer::Time>")]
     pub since: Option<String>,
     /// Its incarnation.
     pub incarnation: u64,
@@ -230,8 +230,8 @@ impl DiskShow {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::verdict::Answers;
     use crate::tests as fake;
+    use plinth_diagnostics::health::verdict::Answers;
     use plinth_protocol::cluster::map::NodeRecord;
     use plinth_protocol::meta::DiskBoot;
     use plinth_protocol::storage::DiskStat;

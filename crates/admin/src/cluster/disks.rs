@@ -2,18 +2,18 @@
 //! remove nodes.
 
 use super::answers;
-use crate::answer::Document;
 use crate::cluster::disk_view::{self, DiskFacts, MissingCount};
 use crate::cluster::nodes;
 use crate::cluster::requests::Drain;
 use crate::columns::table;
-use crate::error::{Error, ErrorCode};
-use crate::health::view;
 use crate::operator::leader::unexpected_answer;
 use crate::operator::look::Look;
 use crate::operator::{COMMAND_TIME_MAX, Operator, deadline, find_node};
 use crate::repair::stripes;
 use crate::report::Report;
+use plinth_diagnostics::answer::Document;
+use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_diagnostics::health::view;
 use plinth_protocol::cluster::map::{ClusterMap, DiskMark, DiskRecord, Feature, NodeRecord, State};
 use plinth_protocol::meta::{
     AdminReply, AdminRequest, Cause, DiskDetails, DiskFolder, DrainRequest, DueQuery, LIST_ENTRIES_MAX, Member, Query,

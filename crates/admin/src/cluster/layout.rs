@@ -2,20 +2,20 @@
 //! hash.
 
 use super::answers;
-use crate::answer::{Change, Either};
 use crate::cluster::requests::PlanLayout;
 use crate::columns::table;
-use crate::error::{Error, ErrorCode};
-use crate::health::disk_loss::{repair_rate, span_text};
-use crate::health::view;
+use crate::health::disk_loss::repair_rate;
 use crate::jobs::control::{self};
-use crate::jobs::waits::Waits;
 use crate::operator::leader::unexpected_answer;
 use crate::operator::look::Look;
 use crate::operator::{Operator, deadline, unexpected};
 use crate::report::Report;
-use crate::wording::{bytes_text, time_text};
 use plinth_client::RETENTION;
+use plinth_diagnostics::answer::{Change, Either};
+use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_diagnostics::health::view;
+use plinth_diagnostics::jobs::waits::Waits;
+use plinth_diagnostics::wording::{bytes_text, span_text, time_text};
 use plinth_protocol::GROUP_SYSTEM;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::cluster::pools::PoolId;
@@ -82,7 +82,8 @@ fn warning_text(warning: &Option<String>) -> String {
 /// Returns what the moves of a plan will wait for.
 async fn waits(operator: &Operator, look: &Look, rounds: u64) -> Vec<String> {
     let (shards, backups) = tokio::join!(operator.shard_stats(look), operator.backups(look));
-    let collected = crate::health::verdict::Collected { backups: &backups, ..look.collected(Some(&shards)) };
+    let collected =
+        plinth_diagnostics::health::verdict::Collected { backups: &backups, ..look.collected(Some(&shards)) };
     Waits { collected, retention_ms: RETENTION.as_millis() as u64, now_ms: operator.cluster_ms() }.of_moves(rounds)
 }
 

@@ -1,17 +1,16 @@
 //! The operators' commands for nodes: listing them, showing a node's state and the reason for it, and cordoning it.
 
 use super::answers;
-use crate::answer::Time;
 use crate::columns::table;
-use crate::error::Exit;
-use crate::error::{Error, ErrorCode};
-use crate::health::view;
 use crate::operator::COMMAND_TIME_MAX;
 use crate::operator::leader::unexpected_answer;
 use crate::operator::look::Look;
 use crate::operator::{Operator, deadline, find_node};
 use crate::report::Report;
-use crate::wording::{state_text, time_text};
+use plinth_diagnostics::answer::Time;
+use plinth_diagnostics::error::{Error, ErrorCode, Exit};
+use plinth_diagnostics::health::view;
+use plinth_diagnostics::wording::{state_text, time_text};
 use plinth_protocol::cluster::map::NodeRecord;
 use plinth_protocol::cluster::map::{ClusterMap, DiskMark, Feature};
 use plinth_protocol::meta::{AdminReply, AdminRequest};

@@ -3,13 +3,12 @@
 use super::answers;
 use crate::cluster::disks;
 use crate::columns::table;
-use crate::error::{Error, ErrorCode};
-use crate::health::disk_loss::span_text;
 use crate::operator::Operator;
 use crate::operator::look::Look;
-use crate::repair::redundancy::Question;
 use crate::report::Report;
-use crate::wording::{bytes_text, disk_state_text};
+use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_diagnostics::repair::redundancy::Question;
+use plinth_diagnostics::wording::{bytes_text, disk_state_text, span_text};
 use plinth_protocol::meta::{BucketsQuery, StripeHolder, StripesPlace, StripesQuery, StripesRow};
 use plinth_protocol::stripe::Code;
 use plinth_protocol::{DiskId, PgId, StripeId};

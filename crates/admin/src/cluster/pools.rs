@@ -3,11 +3,11 @@
 use super::answers::{PoolChange as Changed, PoolList};
 use super::requests::{AddToPool, CreatePool, MapClass};
 use crate::columns::table;
-use crate::error::{Error, ErrorCode};
-use crate::health::pools::{self, PoolView};
 use crate::operator::Operator;
 use crate::report::Report;
-use crate::wording::bytes_text;
+use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_diagnostics::health::pools::{self, PoolView};
+use plinth_diagnostics::wording::bytes_text;
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, Feature, State};
 use plinth_protocol::cluster::pools::{
     ASSIGNED_DISKS_MAX, ClassRecord, PoolChange, PoolId, PoolRecord, SmallObjects, Striping,

@@ -3,12 +3,12 @@
 use super::answers::{MetaSet, Shard, ShardCopy, ShardList, ShardMove, ShardSplit};
 use super::requests::{MoveShard, SplitShard};
 use crate::columns::table;
-use crate::error::{Error, ErrorCode};
 use crate::operator::leader::unexpected_answer;
 use crate::operator::look::Look;
 use crate::operator::{Operator, deadline};
 use crate::report::Report;
-use crate::wording::bytes_text;
+use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_diagnostics::wording::bytes_text;
 use plinth_protocol::cluster::map::{ShardRecord, ShardStart};
 use plinth_protocol::cluster::ranges::SplitRequest;
 use plinth_protocol::cluster::sets::PlanMove;

@@ -4,15 +4,10 @@
 //! remaining work is the set of nodes whose program file has been replaced since they started.
 
 use super::answers;
-use crate::answer::Either;
 use crate::cluster::requests::Conditions;
 use crate::cluster::requests::StartUpgrade;
 use crate::columns::table;
-use crate::error::{Error, ErrorCode, Exit};
 use crate::health::status;
-use crate::health::verdict;
-use crate::health::view::{self, StatusView};
-use crate::inspection::facts::{Programs, Version};
 use crate::inspection::findings::Severity::{Advice, Problem};
 use crate::inspection::findings::{Finding, Findings};
 use crate::inspection::questions::{INSPECTION_TIME_MAX, Inspected};
@@ -25,6 +20,11 @@ use crate::operator::look::Look;
 use crate::operator::{COMMAND_TIME_MAX, Operator, deadline};
 use crate::repair::stripes;
 use crate::report::Report;
+use plinth_diagnostics::answer::Either;
+use plinth_diagnostics::error::{Error, ErrorCode, Exit};
+use plinth_diagnostics::health::verdict;
+use plinth_diagnostics::health::view::{self, StatusView};
+use plinth_diagnostics::inspection::facts::{Programs, Version};
 use plinth_protocol::cluster::inspection::Inspection;
 use plinth_protocol::cluster::map::{Feature, NodeRecord};
 use plinth_protocol::meta::{

@@ -1,12 +1,12 @@
 //! `plinth raft` and `plinth clock`: the state of the Raft groups, changes of their voters, and their time.
 
 use super::answers;
-use crate::answer::Time;
 use crate::columns::table;
-use crate::error::Error;
 use crate::operator::leader::unexpected_answer;
 use crate::operator::{Operator, deadline, find_node, refused};
 use crate::report::Report;
+use plinth_diagnostics::answer::Time;
+use plinth_diagnostics::error::Error;
 use plinth_protocol::GROUP_SYSTEM;
 use plinth_protocol::cluster::sets::{FIRST_SET, SetMember};
 use plinth_protocol::meta::{AdminReply, AdminRequest, ClusterCommand as ClusterChange, Command as Change, Outcome};

@@ -4,11 +4,11 @@
 
 #![allow(missing_docs, reason = "most fields say by their names what they hold")]
 
-use super::backlog::Backlog;
+use plinth_diagnostics::events::backlog::Backlog;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-crate::kinds!(EventList, EventTest, EventReplay, EventDrop);
+plinth_diagnostics::kinds!(EventList, EventTest, EventReplay, EventDrop);
 
 /// The answer of `plinth event list`.
 #[derive(Serialize, JsonSchema)]

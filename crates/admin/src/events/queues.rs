@@ -3,12 +3,12 @@
 use super::answers;
 use super::requests::{DropEvents, ReplayEvents};
 use crate::columns::table;
-use crate::error::{Error, ErrorCode, Exit};
-use crate::events::backlog;
 use crate::events::requests::Queues;
 use crate::operator::{Operator, deadline, refused};
 use crate::report::Report;
-use crate::wording::bytes_text;
+use plinth_diagnostics::error::{Error, ErrorCode, Exit};
+use plinth_diagnostics::events::backlog;
+use plinth_diagnostics::wording::bytes_text;
 use plinth_protocol::GroupId;
 use plinth_protocol::events::{QueueChange, QueueName, QueueRow};
 use std::time::Duration;

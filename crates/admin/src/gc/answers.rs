@@ -4,11 +4,11 @@
 
 #![allow(missing_docs, reason = "most fields say by their names what they hold")]
 
-use crate::answer::Time;
+use plinth_diagnostics::answer::Time;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-crate::kinds!(CondemnedList, CondemnedChange);
+plinth_diagnostics::kinds!(CondemnedList, CondemnedChange);
 
 /// The answer of `plinth gc condemned`.
 #[derive(Serialize, JsonSchema)]

@@ -3,14 +3,14 @@
 
 use super::answers;
 use super::requests::RestoreCondemned;
-use crate::answer::Time;
 use crate::columns::table;
-use crate::error::{Error, ErrorCode};
 use crate::jobs::control::look;
 use crate::operator::{Operator, bucket_names};
 use crate::report::Report;
-use crate::wording::bytes_text;
 use bytes::Bytes;
+use plinth_diagnostics::answer::Time;
+use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_diagnostics::wording::bytes_text;
 use plinth_protocol::meta::{CONDEMNED_AT_A_TIME_MAX, StripeHolder, StripesPlace, StripesQuery};
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{BucketId, GroupId, HybridTime, StripeId};

@@ -1,14 +1,14 @@
 //! `plinth gc status`: shows the garbage collection job, its safe point, and the reasons why it is held back.
 
-use crate::answer::Time;
-use crate::error::Error;
-use crate::gc::garbage::Garbage;
 use crate::jobs::answers::{GarbageState, Job, JobChange};
 use crate::jobs::control::{self, Shown};
 use crate::jobs::requests::JobName;
 use crate::operator::{Operator, deadline};
 use crate::report::Report;
-use crate::wording::{bytes_text, time_text};
+use plinth_diagnostics::answer::Time;
+use plinth_diagnostics::error::Error;
+use plinth_diagnostics::gc::garbage::Garbage;
+use plinth_diagnostics::wording::{bytes_text, time_text};
 use plinth_protocol::meta::JobState;
 use plinth_protocol::meta::{JobKind, JobRequest};
 

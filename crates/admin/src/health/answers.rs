@@ -3,12 +3,12 @@
 //! Comments become descriptions in the JSON Schema.
 
 use super::disk_loss::DurabilityView;
-use super::view::StatusView;
 use crate::inspection::answers::Before;
+use plinth_diagnostics::health::view::StatusView;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-crate::kinds!(Status, Durability);
+plinth_diagnostics::kinds!(Status, Durability);
 
 /// The answer of `plinth status`. Counts that are null were not asked of the shards.
 #[derive(Serialize, JsonSchema)]

@@ -2,8 +2,8 @@
 //! loss. These are pure functions of the cluster map and the gateways' measured repair speed, for `plinth durability`.
 
 use crate::health::durability::{Assumptions, DurabilityError, estimate, rebuild_time};
-use crate::health::verdict::Answers;
-use crate::wording::bytes_text;
+use plinth_diagnostics::health::verdict::Answers;
+use plinth_diagnostics::wording::{bytes_text, span_text};
 use plinth_meta::MetaLimits;
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, NodeRecord, State};
 use plinth_protocol::meta::{JobRow, JobState, Repaired};
@@ -85,7 +85,7 @@ pub struct LossView {
     /// Time until other disks have all of that, once the disk is declared lost.
     pub rebuild_seconds: u64,
     /// The code.
-    #[schemars(extend("pattern" = crate::answer::CODE))]
+    #[schemars(extend("pattern" = plinth_diagnostics::answer::CODE))]
     pub code: String,
     /// Placement groups with it.
     pub placement_groups: u32,
@@ -289,13 +289,6 @@ impl LossView {
             format!("once in {years} years"),
         ]
     }
-}
-
-/// Returns a time for people, in the unit that fits.
-pub fn span_text(seconds: u64) -> String {
-    const UNITS: [(u64, &str); 3] = [(24 * 3_600, "days"), (3_600, "h"), (60, "min")];
-    let unit = UNITS.iter().find(|(length, _)| seconds >= 2 * length);
-    unit.map_or_else(|| format!("{seconds} s"), |(length, name)| format!("{} {name}", (seconds + length / 2) / length))
 }
 
 #[cfg(test)]

@@ -2,12 +2,12 @@
 
 use super::answers;
 use crate::columns::table;
-use crate::error::{Error, ErrorCode};
 use crate::health::disk_loss::{Circumstances, DiskLossError, LossView, foresee};
 use crate::health::requests::EstimateDurability;
 use crate::jobs::control;
 use crate::operator::{Operator, deadline};
 use crate::report::Report;
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::JobKind;
 use plinth_state::cluster::exposure;

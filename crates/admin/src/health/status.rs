@@ -1,8 +1,6 @@
 //! `plinth status`: collects the cluster's state, and shows the health verdict on it.
 
 use super::answers;
-use crate::error::{Error, Exit};
-use crate::health::view::{self, StatusView};
 use crate::inspection::lines;
 use crate::jobs::control;
 use crate::operator::Operator;
@@ -10,6 +8,8 @@ use crate::operator::look::Look;
 use crate::repair::corrupt;
 use crate::repair::stripes;
 use crate::report::Report;
+use plinth_diagnostics::error::{Error, Exit};
+use plinth_diagnostics::health::view::{self, StatusView};
 use plinth_protocol::meta::JobRow;
 
 /// Looks at the cluster and judges it.

@@ -2,13 +2,13 @@
 
 use super::answers;
 use super::calls::{change, find_account, invalid, not_found, read};
-use crate::answer::Time;
 use crate::columns;
 use crate::iam::requests::AccountSettings;
+use plinth_diagnostics::answer::Time;
 
-use crate::error::{Error, ErrorCode};
 use crate::operator::Operator;
 use crate::report::Report;
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_iam::directory::{Account, Table, account_id};
 use plinth_protocol::iam::*;
 use plinth_protocol::meta::BucketsQuery;

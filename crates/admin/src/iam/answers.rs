@@ -4,13 +4,13 @@
 
 #![allow(missing_docs, reason = "most fields say by their names what they hold")]
 
-use crate::answer::Time;
+use plinth_diagnostics::answer::Time;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-crate::kinds!(
+plinth_diagnostics::kinds!(
     AccountList,
     AccessKey,
     AccessKeyList,

@@ -1,8 +1,8 @@
 //! Reads the IAM directory for operators' commands, and changes it by the rules of the IAM API.
 
-use crate::error::{Error, ErrorCode};
 use crate::operator::Operator;
 use crate::operator::refused;
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_iam::api::{self, ApiError, Caller, Inputs, Params, Value};
 use plinth_iam::directory::{Account, Directory};
 use plinth_iam::secret::WrappingKey;

@@ -2,12 +2,12 @@
 
 use super::answers::{self, Document};
 use super::calls::not_found;
-use crate::answer::Time;
 use crate::columns;
+use plinth_diagnostics::answer::Time;
 use std::collections::BTreeMap;
 
-use crate::error::Error;
 use crate::report::Report;
+use plinth_diagnostics::error::Error;
 use plinth_iam::api::Params;
 use plinth_iam::arn;
 use plinth_iam::directory::Account;

@@ -1,7 +1,7 @@
 //! Parses the credential files that `plinth key import` accepts, such as those of AWS and MinIO.
 
 use super::calls::invalid;
-use crate::error::{Error, ErrorCode, file_error};
+use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_iam::session::is_session_id;
 use plinth_local::{files, typed_text};
 use plinth_protocol::meta::{ACCESS_KEY_ID_BYTES_MAX, is_access_key_id};

@@ -3,16 +3,16 @@
 use super::accounts::{check_name, end_sessions};
 use super::answers;
 use super::calls::{change, decide, find_account, not_found, perform, read};
-use crate::answer::Time;
 use crate::columns;
 use crate::iam::requests::CreateKey;
 use crate::iam::requests::ImportKey;
+use plinth_diagnostics::answer::Time;
 
 use super::key_file;
-use crate::error::{Error, ErrorCode};
 use crate::keys::secrets::wrapping_key;
 use crate::operator::{Operator, deadline, unexpected};
 use crate::report::Report;
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_iam::api::{Params, Value};
 use plinth_iam::directory::{Account, Directory};
 use plinth_iam::keys::key_state;

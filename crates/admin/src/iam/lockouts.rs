@@ -1,11 +1,11 @@
 //! `plinth lockout`: the addresses for which wrong signatures have locked an access key.
 
 use super::{answers, requests};
-use crate::answer::Time;
 use crate::columns;
-use crate::error::Error;
 use crate::operator::Operator;
 use crate::report::Report;
+use plinth_diagnostics::answer::Time;
+use plinth_diagnostics::error::Error;
 use plinth_protocol::iam::key_activity::ClearLockout;
 use plinth_protocol::meta::IamCommand;
 use plinth_transport::source_of;

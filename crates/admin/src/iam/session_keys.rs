@@ -2,11 +2,11 @@
 
 use super::answers;
 use super::calls::{change, not_found};
-use crate::answer::Time;
 use crate::columns;
-use crate::error::{Error, ErrorCode};
 use crate::operator::Operator;
 use crate::report::Report;
+use plinth_diagnostics::answer::Time;
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_iam::directory::Directory;
 use plinth_iam::session::{self, draw_session_key, signing_key};
 use plinth_protocol::iam::SessionKeyRow;

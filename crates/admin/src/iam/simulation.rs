@@ -6,10 +6,10 @@ use super::calls::{find_account, invalid, not_found, read};
 use super::requests::SimulatePolicy;
 use crate::columns;
 
-use crate::error::{Error, Exit};
 use crate::operator::Operator;
 use crate::report::Report;
-use crate::wording::time_text;
+use plinth_diagnostics::error::{Error, Exit};
+use plinth_diagnostics::wording::time_text;
 use plinth_iam::arn::Arn;
 use plinth_iam::authorisation::Explanation;
 use plinth_iam::policy::{ConditionKey, Context, MapContext};

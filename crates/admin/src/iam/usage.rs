@@ -1,20 +1,20 @@
 //! `plinth usage`: what each account, bucket and storage class has stored and served in a month.
 
-use crate::answer::Time;
 use crate::columns::table;
-use crate::error::Error;
 use crate::iam::calls::{self, invalid, not_found};
 use crate::operator::Operator;
 use crate::report::Report;
-use crate::wording::bytes_text;
 use clap::{Args, ValueEnum};
 use plinth_client::{Grain, Month};
+use plinth_diagnostics::answer::Time;
+use plinth_diagnostics::error::Error;
+use plinth_diagnostics::wording::bytes_text;
 use plinth_protocol::usage::{self, HOUR_MS, UsageKey};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-crate::kinds!(Usage);
+plinth_diagnostics::kinds!(Usage);
 
 /// The fields of a line, in the order of the columns of CSV.
 pub const USAGE_COLUMNS: [&str; 10] =

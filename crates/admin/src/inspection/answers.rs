@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
 
-crate::kinds!(Doctor, Top, SlowList, Request, LogLines, LogLine);
+plinth_diagnostics::kinds!(Doctor, Top, SlowList, Request, LogLines, LogLine);
 
 /// The answer of `plinth doctor`.
 #[derive(Serialize, JsonSchema)]

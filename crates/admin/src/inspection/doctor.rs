@@ -2,16 +2,16 @@
 //! space.
 
 use super::answers;
-use crate::error::ErrorCode;
-use crate::inspection::facts::Programs;
-use crate::inspection::facts::{Folder, Machine};
 use crate::inspection::findings::Findings;
 use crate::inspection::findings::Severity::{Advice, Problem};
 use crate::inspection::questions::INSPECTION_TIME_MAX;
 use crate::operator::Operator;
 use crate::operator::look::Look;
 use crate::report::Report;
-use crate::wording::bytes_text;
+use plinth_diagnostics::error::ErrorCode;
+use plinth_diagnostics::inspection::facts::Programs;
+use plinth_diagnostics::inspection::facts::{Folder, Machine};
+use plinth_diagnostics::wording::bytes_text;
 use plinth_protocol::NodeId;
 use plinth_protocol::cluster::inspection::Inspection;
 use plinth_protocol::cluster::map::{ClusterMap, Feature};
@@ -116,7 +116,7 @@ fn fullest_rotating(map: &ClusterMap, node: NodeId) -> Option<u64> {
 }
 
 /// Tells where the scrub alone takes half of the reads that a rotating drive is rated for.
-pub(crate) fn judge_workload(found: &mut Findings, node: &str, used_bytes: u64, scrub_every_seconds: u64) {
+fn judge_workload(found: &mut Findings, node: &str, used_bytes: u64, scrub_every_seconds: u64) {
     found.ran("workload");
     let yearly =
         (u128::from(used_bytes) * YEAR_SECONDS).checked_div(scrub_every_seconds.into()).unwrap_or(0) / TERABYTE;
@@ -240,8 +240,8 @@ fn judge_folder(found: &mut Findings, node: &str, folder: &Folder, earlier: &[Fo
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::inspection::facts::{Certificate, Mount, Route};
     use crate::inspection::findings::Severity;
+    use plinth_diagnostics::inspection::facts::{Certificate, Mount, Route};
 
     fn sound() -> Machine {
         let options = vec!["rw".into(), "noatime".into()];
@@ -282,5 +282,15 @@ mod tests {
             ["s1", "s2"].into_iter().for_each(|node| judge(&mut found, node, &machine));
             assert_eq!(problems(found), expected, "{machine:?}");
         }
+    }
+
+    #[test]
+    fn the_doctor_tells_of_a_scrub_that_takes_half_of_a_drives_rating() {
+        let severity = |terabytes: u64| {
+            let mut found = Findings::default();
+            judge_workload(&mut found, "s1", terabytes * 1_000_000_000_000, 21 * 24 * 3600);
+            found.0[0].severity
+        };
+        assert_eq!((severity(15), severity(17)), (Severity::Ok, Severity::Advice));
     }
 }

@@ -1,9 +1,9 @@
 //! The checks of `plinth doctor` for buckets that take replicas or export data under the rules of older releases.
 
-use crate::error::Error;
 use crate::inspection::findings::Findings;
 use crate::inspection::findings::Severity::Advice;
 use crate::operator::Operator;
+use plinth_diagnostics::error::Error;
 use plinth_protocol::bucket::inventory::Inventory;
 use plinth_protocol::bucket::{DocumentKind, DocumentName, DocumentsQuery, Versioning};
 use plinth_protocol::cluster::map::ClusterMap;

@@ -1,7 +1,7 @@
 //! The results of a list of checks, each with its fix: what `doctor` and `upgrade check` print.
 
-use crate::error::Exit;
 use crate::report::Report;
+use plinth_diagnostics::error::Exit;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -3,13 +3,13 @@
 
 use super::answers::{self, Before, Line, RecentChange};
 use crate::columns::table;
-use crate::error::{Error, ErrorCode};
-use crate::health::view::Reason;
 use crate::inspection::questions::{INSPECTION_TIME_MAX, silent, silent_line};
 use crate::inspection::requests::ShowEvents;
 use crate::operator::Operator;
 use crate::operator::look::Look;
 use crate::report::Report;
+use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_diagnostics::health::view::Reason;
 use plinth_protocol::NodeId;
 use plinth_protocol::cluster::inspection::{Inspection, LineKind, LinesQuery};
 use plinth_protocol::cluster::map::State;

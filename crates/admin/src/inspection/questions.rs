@@ -1,10 +1,10 @@
 //! Sends an inspection request to all nodes at once. It works without a majority, since each node answers from its own
 //! state.
 
-use crate::error::{Error, ErrorCode};
-use crate::inspection::facts::answer_bytes_max;
 use crate::operator::Operator;
 use crate::operator::look::Look;
+use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_diagnostics::inspection::facts::answer_bytes_max;
 use plinth_protocol::cluster::inspection::Inspection;
 use plinth_protocol::cluster::map::{NodeRecord, State};
 use plinth_protocol::meta::AdminRequest;

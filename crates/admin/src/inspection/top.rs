@@ -2,15 +2,15 @@
 
 use super::answers;
 use crate::columns::table;
-use crate::error::{Error, ErrorCode};
-use crate::inspection::facts::Traffic;
 use crate::inspection::questions::{INSPECTION_TIME_MAX, silent, silent_line};
 use crate::inspection::requests::Grouping;
 use crate::inspection::requests::ShowTop;
 use crate::operator::Operator;
 use crate::operator::look::Look;
 use crate::report::Report;
-use crate::wording::bytes_text;
+use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_diagnostics::inspection::facts::Traffic;
+use plinth_diagnostics::wording::bytes_text;
 use plinth_protocol::cluster::inspection::Inspection;
 use std::collections::BTreeMap;
 use tokio::time::Instant;

@@ -4,14 +4,13 @@
 
 #![allow(missing_docs, reason = "most fields say by their names what they hold")]
 
-use crate::answer::Change;
-use crate::answer::Time;
+use plinth_diagnostics::answer::{Change, Time};
 use plinth_jobs::census::CensusReport;
 use plinth_protocol::meta::JobKind;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-crate::kinds!(JobList, Job, JobChange);
+plinth_diagnostics::kinds!(JobList, Job, JobChange);
 
 /// The answer of `plinth job list`.
 #[derive(Serialize, JsonSchema)]

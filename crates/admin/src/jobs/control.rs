@@ -3,15 +3,15 @@
 use super::answers;
 use super::requests::StartJob;
 use super::waiting;
-use crate::answer::Change as Changed;
 use crate::columns::table;
-use crate::error::{Error, ErrorCode, Exit};
 use crate::jobs::requests::JobName;
 use crate::jobs::requests::StartedJob;
 use crate::operator::look::Look;
 use crate::operator::{Operator, deadline, unexpected};
 use crate::report::Report;
-use crate::wording::{bytes_text, time_text};
+use plinth_diagnostics::answer::Change as Changed;
+use plinth_diagnostics::error::{Error, ErrorCode, Exit};
+use plinth_diagnostics::wording::{bytes_text, time_text};
 use plinth_jobs::census::CensusReport;
 use plinth_protocol::GROUP_SYSTEM;
 use plinth_protocol::bucket::inventory::InventoryCursor;

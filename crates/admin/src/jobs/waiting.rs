@@ -1,10 +1,10 @@
 //! Collects the cluster state from which [`Waits`] explains why jobs are waiting.
 
-use crate::gc::garbage::Garbage;
-use crate::jobs::waits::Waits;
 use crate::operator::Operator;
 use crate::operator::look::Look;
-use crate::wording::time_text;
+use plinth_diagnostics::gc::garbage::Garbage;
+use plinth_diagnostics::jobs::waits::Waits;
+use plinth_diagnostics::wording::time_text;
 use plinth_keys::queries;
 use plinth_protocol::JobId;
 use plinth_protocol::keys::destruction::ShredState;

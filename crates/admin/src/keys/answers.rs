@@ -4,13 +4,13 @@
 
 #![allow(missing_docs, reason = "most fields say by their names what they hold")]
 
-use crate::answer::Time;
-use plinth_keys::certificate::{ShredCertificate, ShredView};
+use plinth_diagnostics::answer::Time;
+use plinth_keys::certificate::ShredView;
 pub use plinth_keys::erasure::{Erasure, ErasureCertificate};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-crate::kinds!(
+plinth_diagnostics::kinds!(
     Kms,
     VetoChange,
     SecretsRekey,
@@ -19,11 +19,8 @@ crate::kinds!(
     ShredList,
     ShredCertificateFiles,
     Shred,
-    ShredCertificate,
-    Erasure,
     ErasureCheck,
     ErasureList,
-    ErasureCertificate,
     ErasureCertificateFiles
 );
 

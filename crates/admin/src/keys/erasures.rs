@@ -2,15 +2,15 @@
 
 use super::answers::{Erasure, ErasureCertificateFiles, ErasureCheck, ErasureList};
 use super::{requests, shreds};
-use crate::answer::Either;
 use crate::bucket::list::find_of_account;
 use crate::bucket::snapshots::clones_of;
 use crate::columns::{self, table};
-use crate::error::Error;
 use crate::iam::calls::invalid;
 use crate::operator::{Operator, unexpected};
 use crate::report::Report;
-use crate::wording::{bytes_text, count_text};
+use plinth_diagnostics::answer::Either;
+use plinth_diagnostics::error::Error;
+use plinth_diagnostics::wording::{bytes_text, count_text};
 use plinth_keys::erasure::{RemainingCopy, describe};
 use plinth_protocol::keys::erasure::{ConfirmErasure, ERASURE_BUCKETS_MAX, SELECTORS_MAX, Selector, StartErasure};
 use plinth_protocol::meta::{AdminRequest, ErasureCommand, JOB_TEXT_BYTES_MAX, Outcome, Reply};

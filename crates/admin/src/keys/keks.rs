@@ -4,14 +4,14 @@
 use super::answers;
 use super::requests::Target;
 use super::targets::{self, date_of};
-use crate::answer::Either;
 use crate::columns::table;
-use crate::error::{Error, ErrorCode, Exit, file_error};
 use crate::jobs::control::begin;
 use crate::keys::requests::RotateKeks;
 use crate::operator::Operator;
 use crate::operator::leader::unexpected_answer;
 use crate::report::Report;
+use plinth_diagnostics::answer::Either;
+use plinth_diagnostics::error::{Error, ErrorCode, Exit, file_error};
 use plinth_iam::secret::{draw, sha256};
 use plinth_keys::queries;
 use plinth_local::files;

@@ -2,10 +2,10 @@
 //! `plinth kms rekey-secrets`.
 
 use super::answers;
-use crate::error::Error;
 use crate::operator::Operator;
 use crate::operator::leader::unexpected_answer;
 use crate::report::Report;
+use plinth_diagnostics::error::Error;
 use plinth_iam::secret::WrappingKey;
 use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::meta::{AdminReply, AdminRequest};

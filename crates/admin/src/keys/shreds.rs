@@ -3,15 +3,14 @@
 
 use super::answers;
 use super::targets::{self, date_of};
-use crate::answer::Either;
-use crate::answer::Time;
 use crate::columns::table;
-use crate::error::{Error, ErrorCode, file_error};
 use crate::keys::requests::ShredArgs;
 use crate::operator::leader::unexpected_answer;
 use crate::operator::{Operator, unexpected};
 use crate::report::Report;
-use crate::wording::{bytes_text, time_text};
+use plinth_diagnostics::answer::{Either, Time};
+use plinth_diagnostics::error::{Error, ErrorCode, file_error};
+use plinth_diagnostics::wording::{bytes_text, time_text};
 use plinth_keys::queries;
 use plinth_local::files;
 use plinth_protocol::keys::destruction::{

@@ -2,9 +2,9 @@
 
 use super::requests::Target;
 use crate::bucket::list;
-use crate::error::{Error, ErrorCode};
 use crate::operator::Operator;
-use crate::wording::time_text;
+use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_diagnostics::wording::time_text;
 use plinth_keys::queries;
 use plinth_protocol::keys::destruction::Destructions;
 use plinth_protocol::keys::rotation::KeyTarget;

@@ -1,7 +1,7 @@
 //! Sends an operator's request to the leader of the system group, and follows changes of leadership.
 
-use crate::error::{Error, ErrorCode, Exit};
 use crate::operator::{Operator, deadline};
+use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use plinth_protocol::GROUP_SYSTEM;
 use plinth_protocol::meta::{AdminReply, AdminRequest};
 use std::time::Duration;

@@ -4,11 +4,11 @@
 //! All nodes are asked at the same time with a short time-out, so that this takes about two seconds at most, however
 //! many nodes are silent. Without a majority, the newest map that any node has seen is shown, marked as unconfirmed.
 
-use crate::backup::agents;
-use crate::error::{Error, ErrorCode};
-use crate::events::backlog::{self, Backlog};
-use crate::health::verdict::{Answers, Collected};
 use crate::operator::Operator;
+use plinth_diagnostics::backup::agents;
+use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_diagnostics::events::backlog::{self, Backlog};
+use plinth_diagnostics::health::verdict::{Answers, Collected};
 use plinth_protocol::cluster::map::{ClusterMap, NodeRecord};
 use plinth_protocol::meta::{AdminReply, AdminRequest, JobRow, NodeReport, Query, Reply, RestoreRow, ShardStat};
 use plinth_protocol::wire::Wire;
@@ -43,9 +43,9 @@ pub struct Look {
     /// Restores that have not ended, likewise.
     pub restores: Vec<RestoreRow>,
     /// Versions that wait to be replicated, likewise.
-    pub replication: Vec<crate::replication::backlog::Backlog>,
+    pub replication: Vec<plinth_diagnostics::replication::backlog::Backlog>,
     /// Stripes by what they lack, where they were counted.
-    pub stripes: Option<crate::repair::redundancy::Redundancy>,
+    pub stripes: Option<plinth_diagnostics::repair::redundancy::Redundancy>,
     demo: bool,
 }
 
@@ -189,15 +189,19 @@ impl Operator {
         if !look.confirmed {
             return Vec::new();
         }
-        crate::backup::restores::unfinished(&self.client, Instant::now() + SHARD_TIME_MAX).await.unwrap_or_default()
+        plinth_diagnostics::backup::restores::unfinished(&self.client, Instant::now() + SHARD_TIME_MAX)
+            .await
+            .unwrap_or_default()
     }
 
     /// Asks all groups for the versions that wait to be replicated.
-    pub async fn replication(&self, look: &Look) -> Vec<crate::replication::backlog::Backlog> {
+    pub async fn replication(&self, look: &Look) -> Vec<plinth_diagnostics::replication::backlog::Backlog> {
         if !look.confirmed {
             return Vec::new();
         }
-        crate::replication::backlog::ask(&self.client, Instant::now() + SHARD_TIME_MAX).await.unwrap_or_default()
+        plinth_diagnostics::replication::backlog::ask(&self.client, Instant::now() + SHARD_TIME_MAX)
+            .await
+            .unwrap_or_default()
     }
 
     async fn confirmed_map(&self) -> Option<ClusterMap> {
@@ -344,7 +348,7 @@ pub fn admitting(look: &Look) -> Option<&NodeRecord> {
     let signers = look.map.security().authorities.as_ref().map_or(&[][..], |all| &all.signing(true).signers);
     let signs = |node: &&NodeRecord| signers.is_empty() || signers.iter().any(|row| row.node == node.node);
     let metas = || look.map.nodes.iter().filter(|node| node.roles.contains(&Role::Meta)).filter(signs);
-    let verdict = crate::health::verdict::judge(&look.collected(None));
+    let verdict = plinth_diagnostics::health::verdict::judge(&look.collected(None));
     let collected = look.collected(None);
     let votes = |node: &&NodeRecord| {
         let sound = collected.serves(node) && !verdict.states.contains_key(&node.node);
@@ -356,7 +360,7 @@ pub fn admitting(look: &Look) -> Option<&NodeRecord> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::Exit;
+    use plinth_diagnostics::error::Exit;
 
     fn peer(id: u64) -> Peer {
         Peer { node: NodeId(id), incarnation: None, address: format!("host{id}:1") }

@@ -4,12 +4,12 @@
 
 #![allow(missing_docs, reason = "most fields say by their names what they hold")]
 
-use super::redundancy::Redundancy;
+use plinth_diagnostics::repair::redundancy::Redundancy;
 use plinth_jobs::census::CensusReport;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-crate::kinds!(RepairQueue, Census);
+plinth_diagnostics::kinds!(RepairQueue, Census);
 
 /// The answer of `plinth repair queue`.
 #[derive(Serialize, JsonSchema)]

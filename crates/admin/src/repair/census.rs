@@ -3,8 +3,6 @@
 
 use super::answers;
 use super::requests::RunCensus;
-use crate::answer::Either;
-use crate::error::{Error, ErrorCode, Exit};
 use crate::jobs::answers::JobChange;
 use crate::jobs::control::begun;
 use crate::jobs::control::{look, rows, watch};
@@ -12,6 +10,8 @@ use crate::jobs::requests::JobName;
 use crate::operator::{Operator, deadline, unexpected};
 use crate::report::Report;
 use bytes::Bytes;
+use plinth_diagnostics::answer::Either;
+use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use plinth_jobs::census::{ANY_ORPHANS, CensusReport};
 use plinth_protocol::JobId;
 use plinth_protocol::meta::{Command as Change, CreateJob, JobCommand, JobKind, JobRow, JobState, Outcome, Reply};

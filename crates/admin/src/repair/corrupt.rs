@@ -1,12 +1,12 @@
 //! Collects the findings of the nodes' scrubs, and sends the request that makes a demo corrupt its own data.
 
 use crate::cluster::answers::DiskChange;
-use crate::error::{Error, ErrorCode};
 use crate::operator::leader::unexpected_answer;
 use crate::operator::look::Look;
 use crate::operator::{COMMAND_TIME_MAX, Operator};
-use crate::repair::scrub::ScrubView;
 use crate::report::Report;
+use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_diagnostics::repair::scrub::ScrubView;
 use plinth_protocol::meta::{AdminReply, AdminRequest};
 use plinth_protocol::repair::scrub::{CorruptRequest, ScrubPart};
 use std::time::Duration;

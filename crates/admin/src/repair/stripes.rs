@@ -4,13 +4,13 @@
 use super::answers;
 use crate::cluster::answers::StopCheck;
 use crate::columns::table;
-use crate::error::{Error, ErrorCode, Exit};
-use crate::health::verdict;
-use crate::health::view;
 use crate::operator::look::Look;
 use crate::operator::{Operator, bucket_names, find_node};
-use crate::repair::redundancy::{Question, Redundancy, Survey};
 use crate::report::Report;
+use plinth_diagnostics::error::{Error, ErrorCode, Exit};
+use plinth_diagnostics::health::verdict;
+use plinth_diagnostics::health::view;
+use plinth_diagnostics::repair::redundancy::{Question, Redundancy, Survey};
 use plinth_protocol::DiskId;
 use plinth_protocol::cluster::map::{DiskRecord, State};
 use plinth_protocol::meta::ShardStat;

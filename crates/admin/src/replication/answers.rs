@@ -4,11 +4,11 @@
 
 #![allow(missing_docs, reason = "most fields say by their names what they hold")]
 
-use super::backlog::Backlog;
+use plinth_diagnostics::replication::backlog::Backlog;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-crate::kinds!(
+plinth_diagnostics::kinds!(
     ReplicationList,
     Replication,
     ReplicationRetry,

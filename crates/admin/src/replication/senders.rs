@@ -1,7 +1,7 @@
 //! `plinth replication accept`: the principals from which a bucket takes replicas.
 
-use crate::error::{Error, ErrorCode};
 use crate::operator::Operator;
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_iam::arn;
 use plinth_iam::directory::{Directory, account_id};
 use plinth_protocol::cluster::map::Feature;

@@ -2,7 +2,7 @@
 //!
 //! A file is `{"document":DOCUMENT,"signature":"BASE64","certificate":"BASE64"}`. The signature covers the document's bytes.
 
-use crate::error::{Error, ErrorCode, file_error};
+use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_local::files;
 use plinth_protocol::Role;
 use plinth_protocol::access::FIRST_OPERATOR;

@@ -2,11 +2,11 @@
 
 #![allow(missing_docs, reason = "most fields say by their names what they hold")]
 
-use crate::answer::Time;
+use plinth_diagnostics::answer::Time;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-crate::kinds!(LabelledBucket, LabelList, Share, ShareList, Publication, PublicationList);
+plinth_diagnostics::kinds!(LabelledBucket, LabelList, Share, ShareList, Publication, PublicationList);
 
 /// A bucket with its label. Without one, class, agency and personal are null.
 #[derive(Serialize, JsonSchema)]

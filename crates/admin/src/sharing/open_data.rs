@@ -2,13 +2,13 @@
 
 use super::answers;
 use super::requests::Publish;
-use crate::answer::Time;
 use crate::bucket::list::find_of_account;
 use crate::columns;
-use crate::error::{Error, ErrorCode};
 use crate::iam::calls::{self, invalid, not_found};
 use crate::operator::Operator;
 use crate::report::Report;
+use plinth_diagnostics::answer::Time;
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_iam::directory::Directory;
 use plinth_protocol::iam::{Edit, Entity, EntityKind};
 use plinth_protocol::sharing::{OPEN_DATA_BUCKET, Publication};

@@ -1,8 +1,8 @@
 //! Checks a label's places against where the bucket's data goes already, so that no label is false from its beginning.
 
-use crate::error::{Error, ErrorCode};
 use crate::inspection::questions::INSPECTION_TIME_MAX;
 use crate::operator::{Operator, deadline};
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_protocol::cluster::inspection::Inspection;
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::sharing::BucketLabel;

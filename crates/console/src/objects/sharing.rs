@@ -2,9 +2,9 @@
 
 use super::{Objects, with_given};
 use crate::refusal::Refusal;
-use plinth_admin::answer::Time;
 use plinth_admin::iam::usage::{Usage, UsageLine};
 use plinth_admin::sharing::answers::{Share, ShareList};
+use plinth_diagnostics::answer::Time;
 use plinth_remote::xml::Element;
 use plinth_remote::{Request, parse_date};
 

@@ -2,7 +2,7 @@
 
 use crate::config::Config;
 use crate::metrics::measure::Measures;
-use plinth_admin::error::{Error, ErrorCode, file_error};
+use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_local::files;
 use plinth_transport::tls_provider;
 use rustls::ServerConfig;

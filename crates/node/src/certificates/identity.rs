@@ -96,7 +96,7 @@ pub fn load_certificate(
 /// Returns a moment for people and scripts: RFC 3339 in UTC.
 pub fn moment_text(moment: SystemTime) -> String {
     let since = moment.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    plinth_admin::wording::time_text(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+    plinth_diagnostics::wording::time_text(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
 /// Says that the node's certificate has ended, and what to do.

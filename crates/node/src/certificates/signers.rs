@@ -2,7 +2,7 @@
 
 use crate::clock::wall_clock;
 use crate::config::SecuritySection;
-use plinth_admin::wording::time_text;
+use plinth_diagnostics::wording::time_text;
 use plinth_local::files;
 use plinth_protocol::cluster::authorities::{Authorities, Generation, RotationStep};
 use plinth_protocol::cluster::map::{ClusterMap, State};

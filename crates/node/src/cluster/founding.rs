@@ -1,7 +1,7 @@
 //! The file with a cluster's founding record: the first cluster map and the first access key, which every founding
 //! voter proposes.
 
-use plinth_admin::error::{Error, ErrorCode, file_error};
+use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_local::files;
 use plinth_protocol::meta::Founding;
 use plinth_protocol::wire::{Wire, WireError};

@@ -6,7 +6,7 @@
 use crate::config::Config;
 use crate::config::security_profile::SecurityProfile;
 use bytes::Bytes;
-use plinth_admin::error::{Error, ErrorCode, file_error};
+use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_keys::kms::settings::{KmsSection, is_key_name};
 use plinth_local::files;
 use plinth_protocol::Hidden;

@@ -1,7 +1,7 @@
 //! The settings of replication targets: the S3 endpoints to which a gateway may replicate buckets.
 
 use super::residency::LocationSection;
-use plinth_admin::error::{Error, ErrorCode};
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_jobs::replication::{Limits, Target};
 use plinth_local::files;
 use plinth_protocol::replication::{BucketGrants, Destination};

@@ -2,7 +2,7 @@
 //!
 //! A place is a path such as `VN` or `VN/hanoi`. Operators declare the place of each target; Plinth cannot verify it.
 
-use plinth_admin::error::{Error, ErrorCode};
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_protocol::backup::archive::Location;
 use plinth_protocol::sharing::{check_place, is_place_name, is_within_any};
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,7 @@
 //! `plinth disk locate` depends on the file, so a failure to read or write it is only logged.
 
 use crate::machine_facts;
-use plinth_admin::inspection::facts::Mount;
+use plinth_diagnostics::inspection::facts::Mount;
 use plinth_local::files;
 use plinth_protocol::meta::{DiskDetails, DiskPlace};
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! The node's checks of a disk's folder: whether it holds a disk, is mounted, was refused, or has lost files. Data is
 //! read and written only through the journal.
 
-use plinth_admin::error::{Error, ErrorCode, file_error};
+use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_journal::{Host, JournalError};
 use plinth_local::files;
 use plinth_protocol::DiskId;

@@ -85,11 +85,11 @@ pub struct GroupCounts {
     pub last: Option<u64>,
 }
 
-plinth_admin::kinds!(DiskCheck, NodeCheck);
+plinth_diagnostics::kinds!(DiskCheck, NodeCheck);
 
 /// Adds the schemas of these answers.
-pub fn describe(schemas: &mut plinth_admin::schema::Schemas) {
-    use plinth_admin::answer::Answer;
+pub fn describe(schemas: &mut plinth_diagnostics::schema::Schemas) {
+    use plinth_diagnostics::answer::Answer;
     DiskCheck::describe(schemas);
     NodeCheck::describe(schemas);
 }

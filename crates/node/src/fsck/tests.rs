@@ -390,7 +390,7 @@ fn a_folder_that_is_neither_is_refused() {
     ] {
         let refused = check(&path, None, &env()).unwrap_err();
         assert!(refused.code == ErrorCode::NotChecked && refused.text.contains(expected), "{refused}");
-        assert_eq!(refused.exit(), plinth_admin::error::Exit::Usage);
+        assert_eq!(refused.exit(), plinth_diagnostics::error::Exit::Usage);
     }
 }
 

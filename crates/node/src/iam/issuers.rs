@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use http::Request;
-use plinth_admin::error::{Error, ErrorCode};
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_iam::oidc::{self, Algorithm, Issuers, KeySet, UNKNOWN_ISSUER, WebTokenError};
 use plinth_local::tls::connector;
 use plinth_remote::connection::{self, AnyError};

@@ -1,6 +1,6 @@
 //! An in-memory buffer of this process's latest log lines, which `plinth events`, `slow list` and `request show` read.
 
-use plinth_admin::inspection::facts::answer_bytes_max;
+use plinth_diagnostics::inspection::facts::answer_bytes_max;
 use plinth_protocol::cluster::inspection::{LineKind, LinesQuery};
 use std::collections::VecDeque;
 use std::sync::{LazyLock, Mutex, PoisonError};
@@ -139,7 +139,8 @@ mod tests {
         assert_eq!(find(LineKind::ALL, 0, "", 2), [format!("{:0500}", 99_999), "ready".into()]);
         assert_eq!(find(LineKind::ALL, 0, "99998", 9).len(), 1);
         assert!(
-            find(LineKind::ALL, 0, "", u32::MAX).concat().len() <= plinth_admin::inspection::facts::ANSWER_BYTES_MAX
+            find(LineKind::ALL, 0, "", u32::MAX).concat().len()
+                <= plinth_diagnostics::inspection::facts::ANSWER_BYTES_MAX
         );
     }
 }

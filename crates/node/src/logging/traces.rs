@@ -8,7 +8,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::{ExportTraceServiceRequest
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{self as otlp, span::SpanKind, status::StatusCode};
-use plinth_admin::error::{Error, ErrorCode};
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_local::files;
 use plinth_local::tls::target_connector;
 use plinth_remote::connection;

@@ -1,7 +1,7 @@
 //! Summarises the latest S3 requests for `plinth top`, from the log lines that are kept in memory.
 
 use crate::logging::recent;
-use plinth_admin::inspection::facts::Traffic;
+use plinth_diagnostics::inspection::facts::Traffic;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use time::OffsetDateTime;

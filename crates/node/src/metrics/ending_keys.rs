@@ -2,8 +2,8 @@
 //! IAM directory in memory.
 
 use crate::metrics::export::gauge;
-use plinth_admin::wording::{count_text, time_text};
 use plinth_client::Client;
+use plinth_diagnostics::wording::{count_text, time_text};
 use plinth_iam::directory::Directory;
 use plinth_iam::keys::locks_out_ms;
 use plinth_protocol::cluster::map::{ClusterMap, State};

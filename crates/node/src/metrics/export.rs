@@ -1,8 +1,8 @@
 //! Converts snapshots of a node's counters into Prometheus metric families, with their names, units and labels.
 
-use plinth_admin::metrics::{Labels, family, metric};
-pub use plinth_admin::metrics::{counter, gauge};
 use plinth_client::{CALL_TIME_BOUNDS_US, CallTimes, Client, CounterSnapshot};
+use plinth_diagnostics::metrics::{Labels, family, metric};
+pub use plinth_diagnostics::metrics::{counter, gauge};
 use plinth_meta::{COMMIT_BUCKETS_MS, GroupStats, MetaStats, ReplicaState};
 use plinth_protocol::DiskId;
 use plinth_protocol::storage::{DiskStat, IoClass};

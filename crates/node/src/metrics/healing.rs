@@ -2,8 +2,8 @@
 //! the speed of repair.
 
 use crate::metrics::export::{counter_of, gauge};
-use plinth_admin::health::verdict::Collected;
-use plinth_admin::health::view::{self, StatusView};
+use plinth_diagnostics::health::verdict::Collected;
+use plinth_diagnostics::health::view::{self, StatusView};
 use plinth_protocol::meta::{JobKind, JobRow, JobState, RepairPace};
 use prometheus::proto::MetricFamily;
 use std::collections::VecDeque;

@@ -11,9 +11,9 @@ use crate::metrics::observe::{Observed, Readiness, ReadyReason};
 use crate::metrics::overview::{self, Lags, Overview};
 use crate::metrics::process;
 use crate::service::{NodeService, SelfReport};
-use plinth_admin::health::verdict::{self, Answers, Collected, Stops, Verdict};
-use plinth_admin::wording;
 use plinth_client::Client;
+use plinth_diagnostics::health::verdict::{self, Answers, Collected, Stops, Verdict};
+use plinth_diagnostics::wording;
 use plinth_meta::{MetaNode, MetaStats, VoterReport};
 use plinth_protocol::cluster::map::ShardRecord;
 use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL, State};
@@ -683,7 +683,7 @@ impl PartMeasures {
             vec![(
                 vec![
                     ("version", env!("CARGO_PKG_VERSION").into()),
-                    ("commit", plinth_admin::inspection::facts::COMMIT.into()),
+                    ("commit", plinth_diagnostics::inspection::facts::COMMIT.into()),
                     ("role", self.roles.clone()),
                     ("feature_level", FEATURE_LEVEL.to_string()),
                 ],
@@ -700,7 +700,7 @@ impl PartMeasures {
         families.extend(process::families());
         families.extend([lock(&self.busy).family(), crate::metrics::export::span_family()]);
         let map = self.client().map(|client| client.map());
-        families.extend(plinth_admin::repair::scrub::families(&self.service.parts.scrubs(), map.as_deref()));
+        families.extend(plinth_diagnostics::repair::scrub::families(&self.service.parts.scrubs(), map.as_deref()));
         families.extend(certificate_families(&lock(&self.certificates), crate::clock::wall_clock()));
         families.extend(wire_families(&lock(&self.wires)));
         if let Some(storage) = self.service.parts.storage.get() {

@@ -10,7 +10,7 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use plinth_admin::health::verdict::Stops;
+use plinth_diagnostics::health::verdict::Stops;
 use plinth_transport::BoxFuture;
 use prometheus::{Encoder, Registry, TextEncoder};
 use serde_json::json;

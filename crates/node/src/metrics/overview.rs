@@ -3,12 +3,12 @@
 
 use crate::metrics::export::gauge;
 use crate::metrics::healing::{self, Pace};
-use plinth_admin::health::pools::PoolView;
-use plinth_admin::health::verdict::{self, Answers, Collected, Verdict};
-use plinth_admin::health::view;
-use plinth_admin::repair::redundancy::{Question, Redundancy};
-use plinth_admin::wording;
 use plinth_client::Client;
+use plinth_diagnostics::health::pools::PoolView;
+use plinth_diagnostics::health::verdict::{self, Answers, Collected, Verdict};
+use plinth_diagnostics::health::view;
+use plinth_diagnostics::repair::redundancy::{Question, Redundancy};
+use plinth_diagnostics::wording;
 use plinth_meta::{GroupStats, MetaStats, ReplicaState};
 use plinth_protocol::cluster::map::{ClusterMap, Feature, State};
 use plinth_protocol::cluster::shard_usage::usage_of;
@@ -98,12 +98,12 @@ impl Lags {
 pub struct Overview {
     shards: Vec<ShardStat>,
     names: BTreeMap<BucketId, String>,
-    garbage: plinth_admin::gc::garbage::Garbage,
-    quotas: plinth_admin::bucket::quota_usage::Counted,
-    backlogs: Vec<plinth_admin::events::backlog::Backlog>,
-    backups: Vec<plinth_admin::backup::agents::Agent>,
+    garbage: plinth_diagnostics::gc::garbage::Garbage,
+    quotas: plinth_diagnostics::bucket::quota_usage::Counted,
+    backlogs: Vec<plinth_diagnostics::events::backlog::Backlog>,
+    backups: Vec<plinth_diagnostics::backup::agents::Agent>,
     restores: Vec<plinth_protocol::meta::RestoreRow>,
-    replication: Vec<plinth_admin::replication::backlog::Backlog>,
+    replication: Vec<plinth_diagnostics::replication::backlog::Backlog>,
     jobs: Vec<JobRow>,
     stripes: Option<Redundancy>,
     /// The pace of repair, which each overview hands to the next.
@@ -126,12 +126,14 @@ impl Overview {
         {
             overview.jobs = list.jobs;
         }
-        overview.quotas = plinth_admin::bucket::quota_usage::ask(client, deadline).await.unwrap_or_default();
-        overview.backlogs = plinth_admin::events::backlog::ask(client, deadline).await.unwrap_or_default();
-        overview.backups = plinth_admin::backup::agents::ask(client, deadline).await;
-        overview.restores = plinth_admin::backup::restores::unfinished(client, deadline).await.unwrap_or_default();
-        overview.replication = plinth_admin::replication::backlog::ask(client, deadline).await.unwrap_or_default();
-        overview.garbage = plinth_admin::gc::garbage::Garbage::ask(client).await;
+        overview.quotas = plinth_diagnostics::bucket::quota_usage::ask(client, deadline).await.unwrap_or_default();
+        overview.backlogs = plinth_diagnostics::events::backlog::ask(client, deadline).await.unwrap_or_default();
+        overview.backups = plinth_diagnostics::backup::agents::ask(client, deadline).await;
+        overview.restores =
+            plinth_diagnostics::backup::restores::unfinished(client, deadline).await.unwrap_or_default();
+        overview.replication =
+            plinth_diagnostics::replication::backlog::ask(client, deadline).await.unwrap_or_default();
+        overview.garbage = plinth_diagnostics::gc::garbage::Garbage::ask(client).await;
         overview
     }
 
@@ -235,12 +237,12 @@ impl Overview {
             ),
             gauge("plinth_bucket_objects", "Live objects.", objects),
             gauge("plinth_bucket_bytes", "Bytes of live objects.", bytes),
-            plinth_admin::bucket::quota_usage::family(&self.quotas, &self.names),
+            plinth_diagnostics::bucket::quota_usage::family(&self.quotas, &self.names),
         ]
         .into_iter()
-        .chain(plinth_admin::events::backlog::families(&self.backlogs))
-        .chain(plinth_admin::backup::agents::families(&self.backups))
-        .chain(plinth_admin::replication::backlog::families(&self.replication))
+        .chain(plinth_diagnostics::events::backlog::families(&self.backlogs))
+        .chain(plinth_diagnostics::backup::agents::families(&self.backups))
+        .chain(plinth_diagnostics::replication::backlog::families(&self.replication))
         .chain(self.garbage.families(&self.shards, &self.jobs))
         .collect()
     }

@@ -3,7 +3,7 @@
 //! Reports go into the cluster map, which every node needs and keeps in memory. So a compromised node must not be able
 //! to fill the map, pass a disk off as another node's, or undo operators' decisions.
 
-use plinth_admin::health::verdict::advice;
+use plinth_diagnostics::health::verdict::advice;
 use plinth_meta::MetaNode;
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, State};
 use plinth_protocol::meta::{ClusterCommand, Command, GroupQuery, MetaRequest, Query, Reply, SetDiskState};

@@ -3,8 +3,8 @@
 use super::Parts;
 use crate::disks::Memory;
 use crate::logging::recent;
-use plinth_admin::inspection::facts::Machine;
-use plinth_admin::inspection::facts::{Programs, Version};
+use plinth_diagnostics::inspection::facts::Machine;
+use plinth_diagnostics::inspection::facts::{Programs, Version};
 use plinth_protocol::cluster::inspection::Inspection;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::AdminReply;

@@ -4,10 +4,10 @@ use super::answers;
 use crate::operate::Session;
 use crate::output::OutputFormat;
 use clap::Args;
-use plinth_admin::backup::restores::{id_text, unfinished};
-use plinth_admin::error::{Error, ErrorCode};
 use plinth_admin::operator::{Operator, deadline};
 use plinth_admin::report::Report;
+use plinth_diagnostics::backup::restores::{id_text, unfinished};
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_protocol::meta::ImportCommand;
 use std::path::Path;
 

@@ -4,8 +4,8 @@
 use super::settings::{RepositorySection, Settings, invalid, secret_error};
 use crate::profile::Profile;
 use clap::Args;
-use plinth_admin::error::{Error, ErrorCode};
 use plinth_backup::repository::{Damage, Folder, Options, Problem, Repository, RepositoryError};
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_iam::kms::SecretKey;
 use plinth_local::files;
 use plinth_local::typed_text::hexadecimal;

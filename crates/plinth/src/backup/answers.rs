@@ -1,9 +1,7 @@
 //! The output types of the `plinth backup` commands. Their comments become descriptions in the JSON Schema.
 
-use plinth_admin::answer::ERROR_CODE;
-use plinth_admin::answer::SHA256;
-use plinth_admin::answer::Time;
 use plinth_backup::repository::Summary;
+use plinth_diagnostics::answer::{ERROR_CODE, SHA256, Time};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::path::PathBuf;
@@ -350,7 +348,7 @@ pub enum BackupGrant {
     },
 }
 
-plinth_admin::kinds!(
+plinth_diagnostics::kinds!(
     RestoreAbandoned,
     BackupInit,
     BackupCreated,
@@ -368,8 +366,8 @@ plinth_admin::kinds!(
 
 /// Adds the schemas of these answers.
 #[cfg(test)]
-pub fn describe(schemas: &mut plinth_admin::schema::Schemas) {
-    use plinth_admin::answer::Answer;
+pub fn describe(schemas: &mut plinth_diagnostics::schema::Schemas) {
+    use plinth_diagnostics::answer::Answer;
     RestoreAbandoned::describe(schemas);
     BackupInit::describe(schemas);
     BackupCreated::describe(schemas);

@@ -3,13 +3,13 @@
 use super::agent::{Agent, AgentArgs, repository_error};
 use super::answers;
 use clap::Args;
-use plinth_admin::answer::Time;
 use plinth_admin::columns::table;
-use plinth_admin::error::{Error, ErrorCode, Exit};
 use plinth_admin::report::Report;
-use plinth_admin::wording::{bytes_text, time_text};
 use plinth_backup::repository::{BackupId, Folder, PublicKey, State, Summary, Verified, verify_signatures};
 use plinth_backup::seals::verify_seals;
+use plinth_diagnostics::answer::Time;
+use plinth_diagnostics::error::{Error, ErrorCode, Exit};
+use plinth_diagnostics::wording::{bytes_text, time_text};
 use plinth_sigv4::hex;
 use std::path::PathBuf;
 use std::sync::Arc;

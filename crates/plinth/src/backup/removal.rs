@@ -3,12 +3,12 @@
 use super::agent::{Agent, repository_error};
 use super::answers;
 use clap::{ArgGroup, Args, Subcommand};
-use plinth_admin::answer::Time;
 use plinth_admin::columns::table;
-use plinth_admin::error::{Error, ErrorCode, Exit};
 use plinth_admin::report::Report;
-use plinth_admin::wording::{bytes_text, time_text};
 use plinth_backup::repository::{Forgotten, Keep, KekOwner, Repository};
+use plinth_diagnostics::answer::Time;
+use plinth_diagnostics::error::{Error, ErrorCode, Exit};
+use plinth_diagnostics::wording::{bytes_text, time_text};
 use plinth_local::quantities::duration;
 use plinth_protocol::BucketId;
 use plinth_protocol::keys::encryption::KekScope;

@@ -1,7 +1,7 @@
 //! The settings of a backup agent: one TOML file. Relative paths start at its folder. Secrets are in separate files.
 
-use plinth_admin::error::{Error, ErrorCode, file_error};
 use plinth_backup::repository::{Bucket, Folder, Target};
+use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_local::files;
 use plinth_node::clock;
 use plinth_node::config::parse_strictly;

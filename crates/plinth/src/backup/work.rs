@@ -1,8 +1,8 @@
 //! The temporary folder of a restore or a drill. It holds metadata rows without the backup's encryption, so it is
 //! private, and is removed afterwards.
 
-use plinth_admin::error::{Error, file_error};
 use plinth_backup::replay::Scratch;
+use plinth_diagnostics::error::{Error, file_error};
 use plinth_local::files;
 use plinth_state::{Databases, RocksDatabases};
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
 //! The folder of a root CA, and the files that travel to and from the machine that keeps it.
 
-use plinth_admin::error::{Error, ErrorCode, file_error};
+use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_local::files;
 use plinth_node::clock::wall_clock;
 use plinth_protocol::cluster::authorities::{Generation, RootRow, SignerRow};

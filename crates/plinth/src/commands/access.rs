@@ -5,9 +5,9 @@ use crate::operate::Session;
 use crate::profile::{PROFILE_FILE, Profile};
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use plinth_admin::error::{Error, ErrorCode, file_error};
 use plinth_admin::report::Report;
 use plinth_admin::security::access::operators;
+use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_local::files;
 use plinth_local::quantities::Unit;
 use plinth_node::certificates::identity::moment_text;
@@ -146,7 +146,7 @@ pub async fn add(session: &Session, args: &AddOperator) -> Result<Report, Error>
         write_public(&file, &toml::to_string_pretty(&profile).map_err(|error| unusable(&file, error))?)?;
     }
     let (ends, first) = (
-        plinth_admin::wording::time_text(ends_ms),
+        plinth_diagnostics::wording::time_text(ends_ms),
         if *with_login { format!("login {name} --console URL --ca FILE") } else { "status".into() },
     );
     let text = format!(

@@ -2,9 +2,9 @@
 
 use super::invocation::commands;
 use super::invocation::{Invocation, Run};
-use plinth_admin::error::Error;
 use plinth_admin::gc::requests::{ListCondemned, PauseGarbage, RestoreCondemned, ResumeGarbage, ShowGarbage};
 use plinth_admin::report::Report;
+use plinth_diagnostics::error::Error;
 
 commands! {
     /// Garbage collection commands. Pause and resume are short for `job … garbage`.

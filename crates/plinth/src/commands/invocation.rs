@@ -4,9 +4,9 @@ use crate::operate::{self, Session};
 use crate::output::OutputFormat;
 use crate::process::{processors, runtime};
 use crate::profile::Choice;
-use plinth_admin::error::Error;
 use plinth_admin::operations::{AnyOperation, Operation};
 use plinth_admin::report::Report;
+use plinth_diagnostics::error::Error;
 
 /// The global options of a command line.
 #[derive(Clone)]
@@ -55,7 +55,7 @@ macro_rules! commands {
             fn run(
                 &self,
                 invocation: &$crate::commands::invocation::Invocation,
-            ) -> Result<plinth_admin::report::Report, plinth_admin::error::Error> {
+            ) -> Result<plinth_admin::report::Report, plinth_diagnostics::error::Error> {
                 match self { $($group::$word(it) => $crate::commands::invocation::Run::run(it, invocation),)* }
             }
         }

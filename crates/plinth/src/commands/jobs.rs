@@ -3,11 +3,11 @@
 use super::invocation::commands;
 use super::invocation::{Invocation, Run};
 use crate::output::OutputFormat;
-use plinth_admin::error::Error;
 use plinth_admin::jobs::requests::{
     CancelJob, ListJobs, PauseJob, ResumeJob, ShowJob, StartJob, ThrottleJob, WatchJob,
 };
 use plinth_admin::report::Report;
+use plinth_diagnostics::error::Error;
 use std::io::IsTerminal;
 
 commands! {

@@ -8,9 +8,9 @@ use crate::profile::Profile;
 use crate::settings::load;
 use crate::{census_files, certificates, diag, doctor, env, init, prepare, recover};
 use clap::Args;
-use plinth_admin::error::Error;
 use plinth_admin::inspection::requests::CheckMachines;
 use plinth_admin::report::Report;
+use plinth_diagnostics::error::Error;
 use plinth_local::quantities::Unit;
 use std::path::PathBuf;
 

@@ -3,11 +3,11 @@
 use super::access::{AddOperator, RequestAccess};
 use super::invocation::{Invocation, Run, commands};
 use clap::Args;
-use plinth_admin::error::Error;
 use plinth_admin::report::Report;
 use plinth_admin::security::access::requests::*;
 use plinth_admin::security::audit::requests::*;
 use plinth_admin::security::compliance::requests::*;
+use plinth_diagnostics::error::Error;
 use std::path::PathBuf;
 
 commands! {

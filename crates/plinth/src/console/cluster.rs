@@ -4,11 +4,11 @@
 use super::outbox::Outbox;
 use crate::operate::Session;
 use crate::output::OutputFormat;
-use plinth_admin::error::Error;
 use plinth_admin::inspection::lines;
 use plinth_admin::operations::AnyOperation;
 use plinth_admin::operator::Operator;
 use plinth_console::Commands;
+use plinth_diagnostics::error::Error;
 use plinth_node::clock::wall_clock_ms;
 use plinth_protocol::audit::ConsoleEvent;
 use plinth_transport::BoxFuture;
@@ -119,7 +119,8 @@ impl Cluster {
             plinth_admin::security::audit::control::report(&operator, events.collect()).await?;
             self.learn_from(&operator);
             for file in some {
-                plinth_local::files::remove(file).map_err(|error| plinth_admin::error::file_error(file, error))?;
+                plinth_local::files::remove(file)
+                    .map_err(|error| plinth_diagnostics::error::file_error(file, error))?;
             }
         }
         Ok(())

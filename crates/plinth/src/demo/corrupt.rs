@@ -3,7 +3,7 @@
 // The point is to bypass the code that owns these files.
 #![allow(clippy::disallowed_methods)]
 
-use plinth_admin::error::{Error, ErrorCode, file_error};
+use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_journal::HEAD_BYTES;
 use plinth_journal::record::Head;
 use plinth_journal::segment::RECORDS_START;

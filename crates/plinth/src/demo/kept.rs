@@ -2,7 +2,7 @@
 
 use crate::init::{self, Laid, Plan, PlannedNode};
 use crate::profile::{PROFILE_FILE, Profile};
-use plinth_admin::error::{Error, ErrorCode, file_error};
+use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_local::files;
 use plinth_node::cluster::founding;
 use plinth_node::config::{Config, RoleName};

@@ -1,7 +1,7 @@
 //! The demo's nodes: planned on free ports, started and stopped in this process.
 
 use crate::init::{self, Laid, Plan, PlannedNode};
-use plinth_admin::error::{Error, ErrorCode, Exit};
+use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use plinth_keys::kms::settings::KmsSection;
 use plinth_node::config::inheritance::Inheritance;
 use plinth_node::config::{Config, MetaSection, RoleName};

@@ -4,8 +4,8 @@
 use crate::demo::nodes::{BUCKET, Demo};
 use crate::init::{Laid, Plan};
 use bytes::Bytes;
-use plinth_admin::error::{Error, ErrorCode};
 use plinth_client::Client;
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_iam::secret::sha256;
 use plinth_protocol::cluster::map::State;
 use plinth_protocol::meta::{AdminReply, AdminRequest, DueQuery, Query, Reply};

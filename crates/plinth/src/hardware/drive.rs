@@ -5,9 +5,9 @@
 
 use crate::answers;
 use clap::Args;
-use plinth_admin::error::{Error, ErrorCode, file_error};
 use plinth_admin::report::Report;
-use plinth_admin::wording::bytes_text;
+use plinth_diagnostics::error::{Error, ErrorCode, file_error};
+use plinth_diagnostics::wording::bytes_text;
 use plinth_iam::secret::draw;
 use plinth_local::{files, quantities};
 use std::fs::{File, OpenOptions};

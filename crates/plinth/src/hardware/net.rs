@@ -5,9 +5,9 @@
 
 use crate::answers;
 use clap::Args;
-use plinth_admin::error::{Error, ErrorCode, Exit};
 use plinth_admin::report::Report;
-use plinth_admin::wording::bytes_text;
+use plinth_diagnostics::error::{Error, ErrorCode, Exit};
+use plinth_diagnostics::wording::bytes_text;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;

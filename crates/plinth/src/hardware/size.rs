@@ -2,13 +2,12 @@
 
 use crate::answers;
 use clap::Args;
-use plinth_admin::error::{Error, ErrorCode};
-use plinth_admin::health::disk_loss::span_text;
 use plinth_admin::health::durability::{Assumptions, estimate, rebuild_time};
 use plinth_admin::health::requests::FailureRate;
 use plinth_admin::health::requests::bytes_a_second;
 use plinth_admin::report::Report;
-use plinth_admin::wording::bytes_text;
+use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_diagnostics::wording::{bytes_text, span_text};
 use plinth_local::files::SPACE_PERCENT;
 use plinth_local::quantities::{self, duration};
 use plinth_node::config::MetaSection;

@@ -5,8 +5,8 @@
 
 use crate::answers;
 use clap::Args;
-use plinth_admin::error::{Error, ErrorCode, file_error};
 use plinth_admin::report::Report;
+use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_local::files;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,

@@ -1,7 +1,7 @@
 //! The options of `plinth init` that choose a new cluster's key management service (KMS), and the key files for it.
 
 use clap::Args;
-use plinth_admin::error::{Error, ErrorCode, file_error};
+use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_iam::kms::SecretKey;
 use plinth_keys::kms::settings::{KmsSection, ROOT_KEY};
 use plinth_local::files;

@@ -4,7 +4,7 @@
 use super::https::{self, HttpsArgs};
 use super::keys::KeyArgs;
 use super::shards::SHARDS_MAX;
-use plinth_admin::error::{Error, ErrorCode};
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_node::config::RoleName;
 use plinth_node::config::security_profile::SecurityProfile;
 use plinth_protocol::stripe::Code;

@@ -1,6 +1,6 @@
 //! The pool for small objects that `plinth init` founds where nodes have NVMe drives beside their rotating ones.
 
-use plinth_admin::error::{Error, ErrorCode};
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_protocol::cluster::pools::*;
 use plinth_protocol::object::class::StorageClass;
 use plinth_protocol::storage::DeviceClass;

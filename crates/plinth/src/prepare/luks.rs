@@ -1,7 +1,7 @@
 //! Puts LUKS2 below a drive's file system, with `cryptsetup`, and has `clevis` unlock it at boot.
 
 use super::system::{add_line, ask, refuse, run_program};
-use plinth_admin::error::{Error, file_error};
+use plinth_diagnostics::error::{Error, file_error};
 use plinth_local::files;
 use std::path::{Path, PathBuf};
 

@@ -1,6 +1,6 @@
 //! Runs the system's programs and changes its tables, for `plinth disk prepare`.
 
-use plinth_admin::error::{Error, ErrorCode, file_error};
+use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_local::files;
 use std::path::Path;
 use std::process::Command;

@@ -2,8 +2,8 @@
 
 use super::keys::{Unlocked, Unlocker};
 use super::versions::Piece;
-use plinth_admin::error::{Error, ErrorCode};
 use plinth_client::decode_stripe;
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_journal::Disk;
 use plinth_node::fsck::open_disk;
 use plinth_protocol::BucketId;

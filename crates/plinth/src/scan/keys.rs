@@ -1,8 +1,8 @@
 //! Obtains the keys of encrypted stripes for a scan of disks. Their fragments carry the wrapped DEK and the wrapped
 //! KEK, and the KMS unwraps the KEK.
 
-use plinth_admin::error::Error;
 use plinth_client::{DataKey, Kek};
+use plinth_diagnostics::error::Error;
 use plinth_keys::service::KeyService;
 use plinth_node::config::Config;
 use plinth_protocol::ClusterId;

@@ -7,7 +7,7 @@
 
 use crate::World;
 use crate::replica::Replica;
-use plinth_admin::health::verdict::{Answers, Verdict};
+use plinth_diagnostics::health::verdict::{Answers, Verdict};
 use plinth_node::metrics::overview::Overview;
 use plinth_protocol::Role;
 use std::cell::RefCell;

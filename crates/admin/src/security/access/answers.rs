@@ -3,7 +3,7 @@
 
 #![allow(missing_docs)]
 
-use crate::answer::{SHA256, Time};
+use plinth_diagnostics::answer::{SHA256, Time};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -85,4 +85,4 @@ pub struct SignInCertificate {
     pub certificate: String,
 }
 
-crate::kinds!(OperatorList, ProposalList, AccessReview, SignInCertificate);
+plinth_diagnostics::kinds!(OperatorList, ProposalList, AccessReview, SignInCertificate);

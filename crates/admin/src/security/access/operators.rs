@@ -1,13 +1,13 @@
 //! Lists, adds and revokes operators, enforces their roles, and decides on proposals.
 
 use super::answers::{OperatorItem, OperatorList, ProposalItem, ProposalList, SignInCertificate};
-use crate::answer::Time;
 use crate::cluster::certificates;
 use crate::columns;
-use crate::error::{Error, ErrorCode};
 use crate::operator::{Operator, deadline, unexpected};
 use crate::report::Report;
 use crate::security::audit::control::map_with_trail;
+use plinth_diagnostics::answer::Time;
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_protocol::access::*;
 use plinth_protocol::meta::{CertifyOperator, Query, Reply};
 use plinth_protocol::{GROUP_SYSTEM, Role};

@@ -3,9 +3,9 @@
 use super::answers::{AccessItem, AccessReview};
 use super::operators;
 use crate::columns;
-use crate::error::{Error, ErrorCode};
 use crate::operator::{Operator, bucket_names, deadline, unexpected};
 use crate::report::Report;
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_protocol::GROUP_SYSTEM;
 use plinth_protocol::access::AccessCommand;
 use plinth_protocol::meta::{Query, Reply};
@@ -83,7 +83,9 @@ pub(crate) async fn run(operator: &Operator, confirm: Option<&str>) -> Result<Re
     let is_confirmed = review.as_ref().is_some_and(|review| review.digest == hash);
     let mut text = columns::many(&["what", "name", "ends", "last_used", "rights"], &items);
     text.extend(
-        review.iter().map(|it| format!("Last confirmed by {} at {}.\n", it.by, crate::answer::Time::from(it.at))),
+        review
+            .iter()
+            .map(|it| format!("Last confirmed by {} at {}.\n", it.by, plinth_diagnostics::answer::Time::from(it.at))),
     );
     text.extend(
         confirm.is_none().then(|| format!("Revoke what nobody needs. Then: plinth access review --confirm {digest}\n")),

@@ -2,7 +2,7 @@
 
 #![allow(missing_docs)]
 
-use crate::answer::Time;
+use plinth_diagnostics::answer::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -109,4 +109,4 @@ pub struct AuditExport {
     pub silent: Vec<String>,
 }
 
-crate::kinds!(AuditRecord, AuditRecords, AuditStatus, AuditVerification, AuditExport);
+plinth_diagnostics::kinds!(AuditRecord, AuditRecords, AuditStatus, AuditVerification, AuditExport);

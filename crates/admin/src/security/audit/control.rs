@@ -6,9 +6,9 @@ pub(crate) use super::reader::map_with_trail;
 use super::requests::ExemptReads;
 use super::search::with_silent;
 use crate::columns;
-use crate::error::{Error, ErrorCode};
 use crate::operator::Operator;
 use crate::report::Report;
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_protocol::access::AccessCommand;
 use plinth_protocol::audit::{AuditCall, AuditRequest, ConsoleEvent, RETENTION_DAYS, Writer};
 use plinth_protocol::cluster::map::Feature;
@@ -86,7 +86,7 @@ pub(crate) async fn exempt(operator: &Operator, args: &ExemptReads) -> Result<Re
     map_with_trail(operator).await?;
     operator.change(AccessCommand::ExemptReads((args.bucket.clone(), !args.undo)).into()).await?;
     // The change is made, whichever node is silent.
-    Ok(Report { exit: crate::error::Exit::Done, ..status(operator).await? })
+    Ok(Report { exit: plinth_diagnostics::error::Exit::Done, ..status(operator).await? })
 }
 
 /// Has a metadata node record a console's events. A cluster below feature level 12 keeps no trail.

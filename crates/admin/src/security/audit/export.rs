@@ -4,13 +4,13 @@ use super::answers::AuditExport;
 use super::reader::{Part, Reader, Stream, Walk, unless_denied};
 use super::requests::{ExportAudit, ExportFormat, Wanted};
 use super::search::{CLOCK_SLACK_MS, with_silent};
-use crate::error::{Error, ErrorCode, file_error};
 use crate::operator::Operator;
 use crate::report::Report;
 use crate::security::signed;
-use crate::wording::bytes_text;
 use plinth_audit::search::{Record, Search};
 use plinth_audit::segment::Packer;
+use plinth_diagnostics::error::{Error, ErrorCode, file_error};
+use plinth_diagnostics::wording::bytes_text;
 use plinth_local::files;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -137,7 +137,8 @@ pub(crate) async fn run(operator: &Operator, args: &ExportAudit) -> Result<Repor
     let (manifest, mut text) =
         (is_trail.then(|| manifest_file(to)), format!("Wrote {} ({}).\n", to.display(), bytes_text(bytes)));
     if let Some(file) = &manifest {
-        let (cluster, time) = (reader.map.cluster.to_string(), crate::wording::time_text(operator.cluster_ms()));
+        let (cluster, time) =
+            (reader.map.cluster.to_string(), plinth_diagnostics::wording::time_text(operator.cluster_ms()));
         signed::write(
             file,
             &Manifest { cluster, time, streams: expected, silent: silent.clone() },

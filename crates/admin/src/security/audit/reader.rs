@@ -1,12 +1,12 @@
 //! `Reader`: finds the streams of a cluster, and fetches their segments and their writers' pages.
 
-use crate::error::{Error, ErrorCode};
 use crate::operator::Operator;
 use crate::operator::leader::unexpected_answer;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use plinth_audit::chain;
 use plinth_audit::segment::{self, STORED_BYTES_MAX};
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_protocol::audit::*;
 use plinth_protocol::cluster::map::{ClusterMap, Feature, NodeRecord, State};
 use plinth_protocol::wire::Wire;

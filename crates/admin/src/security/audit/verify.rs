@@ -3,13 +3,13 @@
 use super::answers::{AuditFinding, AuditVerification};
 use super::export::{Manifest, manifest_file};
 use super::reader::{Part, Reader, Stream, Walk, unless_denied};
-use crate::error::{Error, ErrorCode, Exit, file_error};
 use crate::operator::Operator;
 use crate::report::Report;
 use crate::security::signed;
-use crate::wording::count_text;
 use plinth_audit::segment;
 use plinth_audit::verify::{Flaw, Judge, Verifier};
+use plinth_diagnostics::error::{Error, ErrorCode, Exit, file_error};
+use plinth_diagnostics::wording::count_text;
 use plinth_local::files;
 use plinth_protocol::Role;
 use plinth_protocol::audit::Writer;

@@ -2,7 +2,7 @@
 
 #![allow(missing_docs)]
 
-use crate::answer::{SHA256, Time};
+use plinth_diagnostics::answer::{SHA256, Time};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -36,4 +36,4 @@ pub struct AuthorityStatus {
     pub waiting: Vec<WaitingItem>,
 }
 
-crate::kinds!(AuthorityStatus);
+plinth_diagnostics::kinds!(AuthorityStatus);

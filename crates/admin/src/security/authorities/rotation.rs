@@ -1,15 +1,15 @@
 //! Finds out for whom a replacement of the CA waits, and takes its next step.
 
 use super::answers::{AuthorityStatus, SignerItem, WaitingItem};
-use crate::answer::Time;
 use crate::cluster::certificates;
 use crate::columns;
-use crate::error::{Error, ErrorCode, file_error};
 use crate::operator::Operator;
 use crate::operator::leader::unexpected_answer;
 use crate::report::Report;
 use crate::security::audit::control::map_with_trail;
 use futures_util::StreamExt;
+use plinth_diagnostics::answer::Time;
+use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_local::files;
 use plinth_protocol::Role;
 use plinth_protocol::access::{AccessCommand, FIRST_OPERATOR};

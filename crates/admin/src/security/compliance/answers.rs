@@ -63,4 +63,4 @@ pub struct Attestation {
     pub until: String,
 }
 
-crate::kinds!(ComplianceReport, Attestation);
+plinth_diagnostics::kinds!(ComplianceReport, Attestation);

@@ -1,11 +1,11 @@
 //! The checks of the compliance report that read the cluster's state. Each is named in `controls.toml`.
 
-use crate::error::Error;
-use crate::inspection::facts::Machine;
 use crate::inspection::questions::INSPECTION_TIME_MAX;
 use crate::operator::Operator;
 use crate::operator::look::Look;
-use crate::wording::time_text;
+use plinth_diagnostics::error::Error;
+use plinth_diagnostics::inspection::facts::Machine;
+use plinth_diagnostics::wording::time_text;
 use plinth_protocol::access::{OperatorRole, ROOT_KEY_MS_MAX, Security};
 use plinth_protocol::cluster::inspection::Inspection;
 use plinth_protocol::object::lock::DAY_MS;

@@ -4,9 +4,9 @@
 
 use super::checks::{Observation, Observations};
 use super::requests::ProbeTarget;
-use crate::error::{Error, ErrorCode, file_error};
 use crate::operator::Operator;
 use http::{Method, Uri};
+use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_local::{files, quantities};
 use plinth_remote::connection::{self, AnyError};
 use plinth_remote::{Remote, Request, Settings, encode};

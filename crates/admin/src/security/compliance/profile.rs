@@ -1,13 +1,13 @@
 //! `plinth compliance enforce`: has the cluster demand a profile of every node and every change.
 
-use crate::error::{Error, ErrorCode};
-use crate::inspection::facts::Machine;
 use crate::inspection::questions::INSPECTION_TIME_MAX;
 use crate::operator::Operator;
 use crate::report::Report;
 use crate::security::access::answers::OperatorList;
 use crate::security::access::operators;
 use crate::security::audit::control::map_with_trail;
+use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_diagnostics::inspection::facts::Machine;
 use plinth_protocol::access::AccessCommand;
 use plinth_protocol::cluster::inspection::Inspection;
 

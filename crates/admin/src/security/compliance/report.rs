@@ -5,12 +5,12 @@ use super::checks::{self, Observations};
 use super::requests::{AttestControl, MakeReport};
 use super::{page, probes};
 use crate::columns;
-use crate::error::{Error, ErrorCode, Exit, file_error};
 use crate::operator::Operator;
 use crate::report::Report;
 use crate::security::audit::control::map_with_trail;
 use crate::security::signed;
-use crate::wording::time_text;
+use plinth_diagnostics::error::{Error, ErrorCode, Exit, file_error};
+use plinth_diagnostics::wording::time_text;
 use plinth_local::{files, quantities};
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -122,7 +122,8 @@ pub(crate) async fn make(operator: &Operator, args: &MakeReport) -> Result<Repor
     seen.extend(checks::observe(operator).await?);
     let items =
         catalogue().into_iter().map(|(id, control)| judge(id.clone(), control, &seen, attested.get(&id))).collect();
-    let (time, version) = (time_text(operator.cluster_ms()), crate::inspection::facts::Version::own().to_string());
+    let (time, version) =
+        (time_text(operator.cluster_ms()), plinth_diagnostics::inspection::facts::Version::own().to_string());
     let report = ComplianceReport { cluster: map.name, cluster_id, time, version, by: operator.name(), items };
     let (json, html) = (args.out.join("report.json"), args.out.join("report.html"));
     signed::write(&json, &report, operator.signer()?)?;
@@ -161,7 +162,7 @@ pub fn verify(file: &Path, authority: &Path) -> Result<Report<ComplianceReport>,
     let (report, by): (ComplianceReport, _) =
         signed::read(file, &files::read_text(authority).map_err(|error| file_error(authority, error))?)?;
     let html = file.with_extension("html");
-    let is_own_version = report.version == crate::inspection::facts::Version::own().to_string();
+    let is_own_version = report.version == plinth_diagnostics::inspection::facts::Version::own().to_string();
     let page = files::read_verbatim(&html).ok().filter(|_| is_own_version).map(|text| text == page::render(&report));
     if by != report.by || page == Some(false) {
         return Err(Error::new(

@@ -142,6 +142,6 @@ pub const SERIAL: &str = "^[0-9a-f]{32}$";
 pub const SHA256: &str = "^[0-9a-f]{64}$";
 
 /// Returns the schema of a role's name.
-pub(crate) fn role_name() -> Value {
+pub fn role_name() -> Value {
     json!({"type": "string", "enum": Vec::from_iter(Role::ALL.iter().map(Role::to_string))})
 }

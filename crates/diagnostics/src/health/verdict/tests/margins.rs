@@ -125,14 +125,3 @@ fn a_cold_pool_that_takes_no_writes_is_critical_and_the_other_classes_go_on() {
     assert_eq!((codes(&verdict)[0], verdict.health(), verdict.writes()), ("L403", "CRITICAL", true));
     assert!(stops(&scene, "s1").0.is_empty());
 }
-
-#[test]
-fn the_doctor_tells_of_a_scrub_that_takes_half_of_a_drives_rating() {
-    use crate::inspection::findings::{Findings, Severity};
-    let severity = |terabytes: u64| {
-        let mut found = Findings::default();
-        crate::inspection::doctor::judge_workload(&mut found, "s1", terabytes * 1_000_000_000_000, 21 * 24 * 3600);
-        found.0[0].severity
-    };
-    assert_eq!((severity(15), severity(17)), (Severity::Ok, Severity::Advice));
-}

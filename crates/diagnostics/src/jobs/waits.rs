@@ -1,8 +1,8 @@
 //! Explains why background jobs are waiting, from the state of the cluster, for `plinth job`, `status` and layout
 //! plans.
 
-use crate::health::disk_loss::span_text;
 use crate::health::verdict::Collected;
+use crate::wording::span_text;
 use plinth_protocol::cluster::map::{DiskRecord, State};
 use plinth_protocol::meta::{JobKind, JobRow, JobState, RepackCursor, ShardStat};
 use plinth_protocol::wire::Wire;

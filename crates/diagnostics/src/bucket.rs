@@ -1,0 +1,3 @@
+//! The usage that counts against quotas.
+
+pub mod quota_usage;

@@ -1,0 +1,3 @@
+//! The state of bucket notifications.
+
+pub mod backlog;

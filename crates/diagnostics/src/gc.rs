@@ -1,0 +1,3 @@
+//! The state of garbage collection.
+
+pub mod garbage;

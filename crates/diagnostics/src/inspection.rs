@@ -1,0 +1,3 @@
+//! The facts that a node reports about itself.
+
+pub mod facts;

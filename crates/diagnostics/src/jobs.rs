@@ -1,0 +1,3 @@
+//! The reasons why background jobs wait.
+
+pub mod waits;

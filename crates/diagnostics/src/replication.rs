@@ -1,0 +1,3 @@
+//! The state of bucket replication.
+
+pub mod backlog;
