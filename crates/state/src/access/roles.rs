@@ -29,17 +29,80 @@ const NOBODY: Permitted = &[];
 pub fn of_meta(request: &MetaRequest) -> Permitted {
     match request {
         MetaRequest::Mutate(mutation) => of_command(&mutation.command),
-        MetaRequest::Query(GroupQuery { query, .. }) => match query {
-            // The metadata nodes wrap new secrets.
-            Query::Kek(_) => NOBODY,
-            Query::Directory(_) | Query::AccessKeys | Query::Usage(_) | Query::ShareUses(_) => {
-                &[Auditor, AccountAdministrator, SecurityOfficer]
-            }
-            // After the last record: only the figures of the stream.
-            Query::AuditRecords(u64::MAX) => ANYBODY,
-            Query::AuditRecords(_) | Query::Checkpoints(_) | Query::Erasures(_) => &[Auditor, SecurityOfficer],
-            _ => ANYBODY,
-        },
+        MetaRequest::Query(GroupQuery { query, .. }) => of_query(query),
+    }
+}
+
+/// Returns who may send a query. A query that is not named here does not compile.
+fn of_query(query: &Query) -> Permitted {
+    match query {
+        // The metadata nodes wrap new secrets.
+        Query::Kek(_) => NOBODY,
+        Query::Directory(_) | Query::AccessKeys | Query::Usage(_) | Query::ShareUses(_) => {
+            &[Auditor, AccountAdministrator, SecurityOfficer]
+        }
+        // After the last record: only the figures of the stream.
+        Query::AuditRecords(u64::MAX) => ANYBODY,
+        Query::AuditRecords(_) | Query::Checkpoints(_) | Query::Erasures(_) => &[Auditor, SecurityOfficer],
+        Query::FillIns(_)
+        | Query::ShardStat
+        | Query::Stripes(_)
+        | Query::Map(_)
+        | Query::Bucket(_)
+        | Query::Buckets(_)
+        | Query::Voters
+        | Query::JoinTokens
+        | Query::Certificates
+        | Query::Jobs(_)
+        | Query::Disk(_)
+        | Query::MapChanges(_)
+        | Query::Plans(_)
+        | Query::Garbage
+        | Query::State(_)
+        | Query::Quotas(_)
+        | Query::Documents(_)
+        | Query::Queues(_)
+        | Query::KekRing(_)
+        | Query::KekRings(_)
+        | Query::Destructions
+        | Query::Shreds(_)
+        | Query::Survey(_)
+        | Query::Grants
+        | Query::Restores
+        | Query::CopyQueues(_)
+        | Query::Copies(_)
+        | Query::Derivation(_)
+        | Query::AuditStreams
+        | Query::Access
+        | Query::Home(_) => ANYBODY,
+        // `machine::rights` refuses these to every operator. Choose their roles before you allow one there.
+        Query::Object(_)
+        | Query::Parts(_)
+        | Query::Upload(_)
+        | Query::List(_)
+        | Query::Uploads(_)
+        | Query::DueDeletes(_)
+        | Query::Exposed(_)
+        | Query::AccessKey(_)
+        | Query::JoinToken(_)
+        | Query::Token(_)
+        | Query::Repairs(_)
+        | Query::DamagedStripes(_)
+        | Query::ParkedDeletes(_)
+        | Query::KeptParts(_)
+        | Query::Fit(_)
+        | Query::Versions(_)
+        | Query::Body(_)
+        | Query::Events(_)
+        | Query::Envelopes(_)
+        | Query::Rows(_)
+        | Query::Archive(_)
+        | Query::RowDigests(_)
+        | Query::SealedKek(_)
+        | Query::Location
+        | Query::Snapshot(_)
+        | Query::StoredKeys(_)
+        | Query::ClassBytes => ANYBODY,
     }
 }
 
