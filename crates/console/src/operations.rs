@@ -28,25 +28,6 @@ const VALUE_BYTES_MAX: usize = 2_048;
 pub const DOCUMENT: &str = "document";
 /// Its longest value, in bytes: the limit of a bucket policy.
 const DOCUMENT_BYTES_MAX: usize = 20 << 10;
-/// Operations that can widen access or end a protection, and so need a one-time code.
-const GUARDED: [&str; 16] = [
-    "create_share",
-    "set_label",
-    "certify",
-    "enable_key",
-    "enable_user",
-    "add_member",
-    "remove_member",
-    "attach_to_user",
-    "detach_from_user",
-    "attach_to_group",
-    "detach_from_group",
-    "set_quota",
-    "set_versioning",
-    "remove_rule",
-    "sign_form",
-    "create_policy",
-];
 /// Changes of the cluster that are shown.
 const CHANGES_MAX: u32 = 50;
 /// Audit records that are shown.
@@ -166,6 +147,17 @@ pub enum S3Work {
     SignForm,
 }
 
+/// Whether an operation needs a one-time code of the last minutes.
+#[derive(Debug, Clone, Copy)]
+enum Guard {
+    /// It does: it can destroy something, widen access or end a protection.
+    Guarded,
+    /// It does, unless its parameter `method` is `GET`.
+    GuardedUnlessGet,
+    /// The session is enough.
+    Unguarded,
+}
+
 /// One request of the API.
 #[derive(Debug)]
 pub struct Operation {
@@ -177,6 +169,8 @@ pub struct Operation {
     options: &'static str,
     /// The least role of the staff; none for signing in.
     pub role: Option<Role>,
+    /// Whether it needs a one-time code.
+    guard: Guard,
     /// What carries it out.
     pub work: Work,
     /// The kind of its answer.
@@ -199,9 +193,10 @@ pub struct Parameter {
 }
 
 macro_rules! operations {
-    ($($id:ident: $route:literal, $options:literal, $role:expr, $kind:ident, $summary:literal, $work:expr;)*) => {
+    ($($id:ident: $route:literal, $options:literal, $role:expr, $guard:ident, $kind:ident, $summary:literal, $work:expr;)*) => {
         &[$(Operation {
-            id: stringify!($id), route: $route, options: $options, role: $role, work: $work, kind: stringify!($kind), summary: $summary
+            id: stringify!($id), route: $route, options: $options, role: $role, guard: Guard::$guard, work: $work,
+            kind: stringify!($kind), summary: $summary
         },)*]
     };
 }
@@ -220,263 +215,263 @@ macro_rules! list {
 
 /// All of them. One with the parameter `confirm` destroys something.
 pub const OPERATIONS: &[Operation] = operations! {
-    sign_in: "POST /session", "name! password! code!", None, Session,
+    sign_in: "POST /session", "name! password! code!", None, Unguarded, Session,
         "Begins a session. Send its token as `Authorization: Bearer`.",
         Work::SignIn;
-    show_session: "GET /session", "", Some(Technical), Session,
+    show_session: "GET /session", "", Some(Technical), Unguarded, Session,
         "Tells who the caller is.",
         Work::ShowSession;
-    sign_out: "POST /session/end", "", Some(Technical), Session,
+    sign_out: "POST /session/end", "", Some(Technical), Unguarded, Session,
         "Ends the session.",
         Work::SignOut;
-    prove: "POST /session/proof", "code!", Some(Technical), Session,
+    prove: "POST /session/proof", "code!", Some(Technical), Unguarded, Session,
         "Takes a one-time code, so that the session may destroy something in the next 5 minutes.",
         Work::Prove;
-    change_password: "POST /session/password", "password! new_password!", Some(Technical), Session,
+    change_password: "POST /session/password", "password! new_password!", Some(Technical), Unguarded, Session,
         "Changes the caller's password, and ends all its sessions. The answer has a new token.",
         Work::ChangePassword;
-    use_key: "POST /session/key", "access_key! secret_key!", Some(Administrator), Session,
+    use_key: "POST /session/key", "access_key! secret_key!", Some(Administrator), Unguarded, Session,
         "Has the session reach buckets and objects with the caller's own access key, which must be allowed to list buckets.",
         Work::UseKey;
-    certify: "POST /session/certificate", "request!", Some(Technical), SignInCertificate,
+    certify: "POST /session/certificate", "request!", Some(Technical), Guarded, SignInCertificate,
         "Certifies the caller's own key as an operator's for 8 hours. It needs a one-time code of the last 5 minutes.",
         command!("", it => CertifySignIn { request: it.text("request") });
-    audit: "GET /audit", "resource prefix actor account action share since until", Some(Administrator), AuditRecords,
+    audit: "GET /audit", "resource prefix actor account action share since until", Some(Administrator), Unguarded, AuditRecords,
         "The latest audit records that match. Once roles are enforced, the caller's role as an operator decides instead.",
         command!("audit search", it => SearchAudit { limit: RECORDS_MAX, wanted: Wanted {
             resource: it.optional("resource"), prefix: it.optional("prefix"), actor: it.optional("actor"),
             account: it.optional("account"), action: it.optional("action"), since: it.optional("since"),
             until: it.optional("until"), share: it.optional("share"), ..Default::default()
         } });
-    proposals: "GET /proposals", "", Some(Administrator), ProposalList,
+    proposals: "GET /proposals", "", Some(Administrator), Unguarded, ProposalList,
         "The acts that need a second person. Once roles are enforced, the caller's role as an operator decides instead.",
         command!("access proposals", _ => ListProposals);
-    reject_proposal: "POST /proposals/{proposal}/reject", "", Some(Administrator), ProposalList,
+    reject_proposal: "POST /proposals/{proposal}/reject", "", Some(Administrator), Unguarded, ProposalList,
         "Withdraws the caller's own proposal. A security officer rejects any, also an approved one that is not used yet.",
         command!("access reject", it => RejectProposal { id: it.read("proposal", str::parse)? });
-    status: "GET /status", "", Some(Technical), Status,
+    status: "GET /status", "", Some(Technical), Unguarded, Status,
         "The verdict on the cluster.",
         command!("status", _ => ShowStatus { exit_status: false });
-    explain: "GET /codes/{code}", "", Some(Technical), Code,
+    explain: "GET /codes/{code}", "", Some(Technical), Unguarded, Code,
         "What a code means.",
         Work::Explain;
-    alerts: "GET /alerts", "", Some(Technical), AlertList,
+    alerts: "GET /alerts", "", Some(Technical), Unguarded, AlertList,
         "The alerts of Alertmanager, if one is configured.",
         Work::Alerts;
-    changes: "GET /changes", "", Some(Operator), LogLines,
+    changes: "GET /changes", "", Some(Operator), Unguarded, LogLines,
         "The latest changes of the cluster.",
         command!("events --changes", _ => ShowEvents { follow: false, changes: true, limit: CHANGES_MAX });
-    capacity: "GET /capacity", "", Some(Technical), Capacity,
+    capacity: "GET /capacity", "", Some(Technical), Unguarded, Capacity,
         "Used capacity, its history, and a forecast.",
         Work::Capacity;
-    traffic: "GET /traffic", "", Some(Technical), TrafficHistory,
+    traffic: "GET /traffic", "", Some(Technical), Unguarded, TrafficHistory,
         "Requests, throughput and latency of the last hour.",
         Work::Traffic;
-    nodes: "GET /nodes", "", Some(Technical), NodeList,
+    nodes: "GET /nodes", "", Some(Technical), Unguarded, NodeList,
         "All nodes.",
         list!("node list", _ => cluster::ListNodes);
-    node: "GET /nodes/{name}", "", Some(Technical), Node,
+    node: "GET /nodes/{name}", "", Some(Technical), Unguarded, Node,
         "One node.",
         command!("node show", it => cluster::ShowNode { name: it.text("name") });
-    stop_check: "GET /nodes/{name}/stop-check", "", Some(Technical), StopCheck,
+    stop_check: "GET /nodes/{name}/stop-check", "", Some(Technical), Unguarded, StopCheck,
         "Whether a node may stop now.",
         command!("node stop-check", it => cluster::CheckStop { names: vec![it.text("name")] });
-    cordon: "POST /nodes/{name}/cordon", "reason for", Some(Operator), NodeChange,
+    cordon: "POST /nodes/{name}/cordon", "reason for", Some(Operator), Unguarded, NodeChange,
         "Keeps new stripes off a node.",
         command!("node cordon", it => cluster::CordonNode {
             name: it.text("name"), reason: it.read("reason", reason::any)?,
             lasts: it.read_optional("for", restriction_time)?
         });
-    uncordon: "POST /nodes/{name}/uncordon", "", Some(Operator), NodeChange,
+    uncordon: "POST /nodes/{name}/uncordon", "", Some(Operator), Unguarded, NodeChange,
         "Has a node take new stripes again.",
         command!("node uncordon", it => cluster::UncordonNode { name: it.text("name") });
-    disks: "GET /disks", "", Some(Technical), DiskList,
+    disks: "GET /disks", "", Some(Technical), Unguarded, DiskList,
         "All disks.",
         list!("disk list", _ => cluster::ListDisks);
-    disk: "GET /disks/{name}", "", Some(Technical), Disk,
+    disk: "GET /disks/{name}", "", Some(Technical), Unguarded, Disk,
         "One disk. Write the slash in its name as %2F.",
         command!("disk show", it => cluster::ShowDisk { name: it.text("name") });
-    replace_disk: "POST /disks/{name}/replace", "confirm!", Some(Operator), DiskChange,
+    replace_disk: "POST /disks/{name}/replace", "confirm!", Some(Operator), Guarded, DiskChange,
         "Gives up a disk that is down, so that what it held is rebuilt.",
         command!("disk replace", it => cluster::ReplaceDisk { name: it.text("name") });
-    jobs: "GET /jobs", "", Some(Technical), JobList,
+    jobs: "GET /jobs", "", Some(Technical), Unguarded, JobList,
         "Background work.",
         list!("job list", _ => ListJobs);
-    pause_job: "POST /jobs/{job}/pause", "reason!", Some(Operator), JobChange,
+    pause_job: "POST /jobs/{job}/pause", "reason!", Some(Operator), Unguarded, JobChange,
         "Pauses a job.",
         command!("job pause", it => PauseJob {
             job: it.read("job", str::parse)?, reason: it.read("reason", reason::required)?
         });
-    resume_job: "POST /jobs/{job}/resume", "reason", Some(Operator), JobChange,
+    resume_job: "POST /jobs/{job}/resume", "reason", Some(Operator), Unguarded, JobChange,
         "Resumes a job.",
         command!("job resume", it => ResumeJob {
             job: it.read("job", str::parse)?, reason: it.read("reason", reason::any)?
         });
-    pools: "GET /pools", "", Some(Technical), PoolList,
+    pools: "GET /pools", "", Some(Technical), Unguarded, PoolList,
         "The pools, and the storage classes that use them.",
         list!("pool list", _ => cluster::ListPools);
-    shards: "GET /shards", "", Some(Technical), ShardList,
+    shards: "GET /shards", "", Some(Technical), Unguarded, ShardList,
         "The object shards with their ranges, leaders and sizes.",
         list!("shard list", _ => cluster::ListShards);
-    plans: "GET /plans", "", Some(Technical), LayoutHistory,
+    plans: "GET /plans", "", Some(Technical), Unguarded, LayoutHistory,
         "The layout plans that were made.",
         list!("layout history", _ => cluster::ListPlans);
-    plan: "GET /plans/{plan}", "", Some(Technical), LayoutPlan,
+    plan: "GET /plans/{plan}", "", Some(Technical), Unguarded, LayoutPlan,
         "A plan and its consequences.",
         command!("layout show", it => cluster::ShowLayout { plan: Some(it.read("plan", str::parse)?) });
-    make_plan: "POST /plans", "code drain rebalance? reason pool", Some(Operator), LayoutPlan,
+    make_plan: "POST /plans", "code drain rebalance? reason pool", Some(Operator), Unguarded, LayoutPlan,
         "Makes a plan. Nothing else is changed.",
         command!("layout plan", it => cluster::PlanLayout {
             pool: it.read_optional("pool", cluster::pool_name)?,
             code: it.read_optional("code", str::parse)?, drain: Vec::from_iter(it.optional("drain")),
             rebalance: it.text("rebalance") == "true", reason: it.read("reason", reason::any)?, ..Default::default()
         });
-    apply_plan: "POST /plans/{plan}/apply", "reason confirm!", Some(Operator), LayoutChange,
+    apply_plan: "POST /plans/{plan}/apply", "reason confirm!", Some(Operator), Guarded, LayoutChange,
         "Applies a plan.",
         command!("layout apply", it => cluster::ApplyLayout {
             plan: Some(it.read("plan", str::parse)?), reason: it.read("reason", reason::any)?
         });
-    buckets: "GET /buckets", "", Some(Technical), BucketList,
+    buckets: "GET /buckets", "", Some(Technical), Unguarded, BucketList,
         "All buckets.",
         list!("bucket list", _ => ListBuckets);
-    own_buckets: "GET /session/buckets", "", Some(Administrator), OwnBucketList,
+    own_buckets: "GET /session/buckets", "", Some(Administrator), Unguarded, OwnBucketList,
         "The buckets of the account of the access key in use.",
         Work::S3(S3Work::ListBuckets);
-    create_bucket: "POST /buckets/{bucket}", "", Some(Administrator), BucketChange,
+    create_bucket: "POST /buckets/{bucket}", "", Some(Administrator), Unguarded, BucketChange,
         "Makes a bucket in the account of the access key in use.",
         Work::S3(S3Work::CreateBucket);
-    delete_bucket: "POST /buckets/{bucket}/delete", "confirm!", Some(Administrator), BucketChange,
+    delete_bucket: "POST /buckets/{bucket}/delete", "confirm!", Some(Administrator), Guarded, BucketChange,
         "Deletes an empty bucket.",
         Work::S3(S3Work::DeleteBucket);
-    bucket_settings: "GET /buckets/{bucket}/settings", "", Some(Administrator), BucketSettings,
+    bucket_settings: "GET /buckets/{bucket}/settings", "", Some(Administrator), Unguarded, BucketSettings,
         "A bucket's versioning, policy and lifecycle rules.",
         Work::S3(S3Work::ShowSettings);
-    set_versioning: "POST /buckets/{bucket}/versioning", "status!", Some(Administrator), BucketChange,
+    set_versioning: "POST /buckets/{bucket}/versioning", "status!", Some(Administrator), Guarded, BucketChange,
         "Sets a bucket's versioning to Enabled or Suspended.",
         Work::S3(S3Work::SetVersioning);
-    set_bucket_policy: "POST /buckets/{bucket}/policy", "document! confirm!", Some(Administrator), BucketChange,
+    set_bucket_policy: "POST /buckets/{bucket}/policy", "document! confirm!", Some(Administrator), Guarded, BucketChange,
         "Replaces a bucket's policy. An empty document removes it.",
         Work::S3(S3Work::SetPolicy);
-    add_rule: "POST /buckets/{bucket}/rules", "rule! prefix days noncurrent_days confirm!", Some(Administrator), BucketChange,
+    add_rule: "POST /buckets/{bucket}/rules", "rule! prefix days noncurrent_days confirm!", Some(Administrator), Guarded, BucketChange,
         "Adds a lifecycle rule that deletes objects or old versions by their age, also those that exist.",
         Work::S3(S3Work::AddRule);
-    remove_rule: "POST /buckets/{bucket}/rules/remove", "rule!", Some(Administrator), BucketChange,
+    remove_rule: "POST /buckets/{bucket}/rules/remove", "rule!", Some(Administrator), Guarded, BucketChange,
         "Removes a lifecycle rule.",
         Work::S3(S3Work::RemoveRule);
-    versions: "GET /buckets/{bucket}/versions", "prefix after_key after_version", Some(Administrator), VersionList,
+    versions: "GET /buckets/{bucket}/versions", "prefix after_key after_version", Some(Administrator), Unguarded, VersionList,
         "One page of the versions below a prefix.",
         Work::S3(S3Work::ListVersions);
-    delete_object: "POST /buckets/{bucket}/objects/delete", "key! version confirm!", Some(Administrator), BucketChange,
+    delete_object: "POST /buckets/{bucket}/objects/delete", "key! version confirm!", Some(Administrator), Guarded, BucketChange,
         "Deletes an object. A named version, and an object of a bucket without versioning, are gone for good.",
         Work::S3(S3Work::DeleteObject);
-    objects: "GET /buckets/{bucket}/objects", "prefix after", Some(Administrator), ObjectList,
+    objects: "GET /buckets/{bucket}/objects", "prefix after", Some(Administrator), Unguarded, ObjectList,
         "One page of a folder, as the access key in use sees it.",
         Work::S3(S3Work::ListObjects);
-    sign_link: "POST /buckets/{bucket}/links", "key! method! version", Some(Administrator), Presigned,
+    sign_link: "POST /buckets/{bucket}/links", "key! method! version", Some(Administrator), GuardedUnlessGet, Presigned,
         "Signs a link that reads (GET) or writes (PUT) an object for 15 minutes.",
         Work::S3(S3Work::SignLink);
-    sign_form: "POST /buckets/{bucket}/forms", "prefix", Some(Administrator), Presigned,
+    sign_form: "POST /buckets/{bucket}/forms", "prefix", Some(Administrator), Guarded, Presigned,
         "Signs a form that writes objects below a prefix for 15 minutes.",
         Work::S3(S3Work::SignForm);
-    accounts: "GET /accounts", "", Some(Administrator), AccountList,
+    accounts: "GET /accounts", "", Some(Administrator), Unguarded, AccountList,
         "All accounts of S3.",
         list!("account list", _ => iam::ListAccounts);
-    create_account: "POST /accounts/{name}", "description", Some(Administrator), Account,
+    create_account: "POST /accounts/{name}", "description", Some(Administrator), Unguarded, Account,
         "Makes an account.",
         command!("account create", it => iam::CreateAccount {
             settings: AccountSettings { name: it.text("name"), description: it.optional("description"), ..Default::default() }
         });
-    suspend_account: "POST /accounts/{name}/suspend", "confirm!", Some(Administrator), Account,
+    suspend_account: "POST /accounts/{name}/suspend", "confirm!", Some(Administrator), Guarded, Account,
         "Has all requests of an account refused.",
         command!("account suspend", it => iam::SuspendAccount { account: AccountName { name: it.text("name") } });
-    resume_account: "POST /accounts/{name}/resume", "", Some(Administrator), Account,
+    resume_account: "POST /accounts/{name}/resume", "", Some(Administrator), Unguarded, Account,
         "Ends a suspension.",
         command!("account resume", it => iam::ResumeAccount { account: AccountName { name: it.text("name") } });
-    delete_account: "POST /accounts/{name}/delete", "confirm!", Some(Administrator), Account,
+    delete_account: "POST /accounts/{name}/delete", "confirm!", Some(Administrator), Guarded, Account,
         "Deletes an account that has no buckets, with its users, policies and keys.",
         command!("account delete", it => iam::DeleteAccount { name: it.text("name"), confirm: it.text("confirm") });
-    users: "GET /users", "account!", Some(Administrator), UserList,
+    users: "GET /users", "account!", Some(Administrator), Unguarded, UserList,
         "The users of an account.",
         list!("user list", it => iam::ListUsers { account: it.text("account") });
-    create_user: "POST /users/{name}", "account!", Some(Administrator), User,
+    create_user: "POST /users/{name}", "account!", Some(Administrator), Unguarded, User,
         "Makes a user, without rights.",
         command!("user create", it => iam::CreateUser {
             new: it.new_name(), attributes: iam::Attributes { boundary: None, tag: Vec::new() }
         });
-    disable_user: "POST /users/{name}/disable", "account!", Some(Administrator), User,
+    disable_user: "POST /users/{name}/disable", "account!", Some(Administrator), Unguarded, User,
         "Has all requests of a user refused.",
         command!("user disable", it => iam::DisableUser { name: it.name() });
-    enable_user: "POST /users/{name}/enable", "account!", Some(Administrator), User,
+    enable_user: "POST /users/{name}/enable", "account!", Some(Administrator), Guarded, User,
         "Has them accepted again.",
         command!("user enable", it => iam::EnableUser { name: it.name() });
-    delete_user: "POST /users/{name}/delete", "account! confirm!", Some(Administrator), Deletion,
+    delete_user: "POST /users/{name}/delete", "account! confirm!", Some(Administrator), Guarded, Deletion,
         "Deletes a user who has no keys, policies or groups.",
         command!("user delete", it => iam::DeleteUser { name: it.name() });
-    groups: "GET /groups", "account!", Some(Administrator), GroupList,
+    groups: "GET /groups", "account!", Some(Administrator), Unguarded, GroupList,
         "The groups of an account.",
         list!("group list", it => iam::ListGroups { account: it.text("account") });
-    create_group: "POST /groups/{name}", "account!", Some(Administrator), Group,
+    create_group: "POST /groups/{name}", "account!", Some(Administrator), Unguarded, Group,
         "Makes a group.",
         command!("group create", it => iam::CreateGroup { new: it.new_name() });
-    add_member: "POST /groups/{name}/add", "account! user!", Some(Administrator), Group,
+    add_member: "POST /groups/{name}/add", "account! user!", Some(Administrator), Guarded, Group,
         "Adds a user to a group.",
         command!("group add", it => iam::AddMembers { members: it.members() });
-    remove_member: "POST /groups/{name}/remove", "account! user!", Some(Administrator), Group,
+    remove_member: "POST /groups/{name}/remove", "account! user!", Some(Administrator), Guarded, Group,
         "Takes a user out of a group.",
         command!("group remove", it => iam::RemoveMembers { members: it.members() });
-    delete_group: "POST /groups/{name}/delete", "account! confirm!", Some(Administrator), Deletion,
+    delete_group: "POST /groups/{name}/delete", "account! confirm!", Some(Administrator), Guarded, Deletion,
         "Deletes a group that has no members or policies.",
         command!("group delete", it => iam::DeleteGroup { name: it.name() });
-    policies: "GET /policies", "account!", Some(Administrator), PolicyList,
+    policies: "GET /policies", "account!", Some(Administrator), Unguarded, PolicyList,
         "The managed policies of an account, and the built-in ones.",
         list!("policy list", it => iam::ListPolicies { account: it.text("account") });
-    policy: "GET /policies/{name}", "account!", Some(Administrator), Policy,
+    policy: "GET /policies/{name}", "account!", Some(Administrator), Unguarded, Policy,
         "One policy, by its name or its ARN.",
         command!("policy show", it => iam::ShowPolicy { name: it.name() });
-    create_policy: "POST /policies/{name}", "account! document!", Some(Administrator), Policy,
+    create_policy: "POST /policies/{name}", "account! document!", Some(Administrator), Guarded, Policy,
         "Makes a managed policy.",
         command!("policy create", it => iam::WritePolicy { name: it.name(), document: it.text(DOCUMENT), is_new: true });
-    update_policy: "POST /policies/{name}/update", "account! document! confirm!", Some(Administrator), Policy,
+    update_policy: "POST /policies/{name}/update", "account! document! confirm!", Some(Administrator), Guarded, Policy,
         "Puts a new version of a policy in force, for all who have it.",
         command!("policy update", it => iam::WritePolicy { name: it.name(), document: it.text(DOCUMENT), is_new: false });
-    delete_policy: "POST /policies/{name}/delete", "account! confirm!", Some(Administrator), Deletion,
+    delete_policy: "POST /policies/{name}/delete", "account! confirm!", Some(Administrator), Guarded, Deletion,
         "Deletes a policy that nobody has.",
         command!("policy delete", it => iam::DeletePolicy { name: it.name() });
-    attach_to_user: "POST /policies/{name}/attach-user", "account! user!", Some(Administrator), User,
+    attach_to_user: "POST /policies/{name}/attach-user", "account! user!", Some(Administrator), Guarded, User,
         "Gives a user a policy.",
         command!("policy attach", it => iam::AttachPolicy { name: it.name(), holder: it.holder() });
-    detach_from_user: "POST /policies/{name}/detach-user", "account! user!", Some(Administrator), User,
+    detach_from_user: "POST /policies/{name}/detach-user", "account! user!", Some(Administrator), Guarded, User,
         "Takes a policy from a user.",
         command!("policy detach", it => iam::DetachPolicy { name: it.name(), holder: it.holder(), inline: false });
-    attach_to_group: "POST /policies/{name}/attach-group", "account! group!", Some(Administrator), Group,
+    attach_to_group: "POST /policies/{name}/attach-group", "account! group!", Some(Administrator), Guarded, Group,
         "Gives a group a policy.",
         command!("policy attach", it => iam::AttachPolicy { name: it.name(), holder: it.holder() });
-    detach_from_group: "POST /policies/{name}/detach-group", "account! group!", Some(Administrator), Group,
+    detach_from_group: "POST /policies/{name}/detach-group", "account! group!", Some(Administrator), Guarded, Group,
         "Takes a policy from a group.",
         command!("policy detach", it => iam::DetachPolicy { name: it.name(), holder: it.holder(), inline: false });
-    quotas: "GET /quotas", "", Some(Administrator), QuotaList,
+    quotas: "GET /quotas", "", Some(Administrator), Unguarded, QuotaList,
         "The accounts and buckets that have limits.",
         command!("quota list", _ => bucket::ListQuotas);
-    quota: "GET /quota", "account! bucket", Some(Administrator), Quota,
+    quota: "GET /quota", "account! bucket", Some(Administrator), Unguarded, Quota,
         "What an account or one of its buckets uses, and its limits.",
         command!("quota show", it => bucket::ShowQuota { target: it.target() });
-    set_quota: "POST /quota", "account! bucket bytes objects buckets requests_per_second bytes_per_second", Some(Administrator), Quota,
+    set_quota: "POST /quota", "account! bucket bytes objects buckets requests_per_second bytes_per_second", Some(Administrator), Guarded, Quota,
         "Changes the limits that are given. The value none removes one.",
         command!("quota set", it => bucket::SetQuota { target: it.target(), limits: it.limits()? });
-    usage: "GET /usage", "month account by utc_offset", Some(Administrator), Usage,
+    usage: "GET /usage", "month account by utc_offset", Some(Administrator), Unguarded, Usage,
         "The usage of a month, by account, bucket, day or hour.",
         list!("usage", it => ShowUsage {
             month: it.optional("month"), account: it.optional("account"),
             by: it.read_optional("by", str::parse)?.unwrap_or_default(),
             utc_offset: it.read_optional("utc_offset", str::parse)?.unwrap_or(0)
         });
-    own_usage: "GET /session/usage", "month utc_offset", Some(Administrator), Usage,
+    own_usage: "GET /session/usage", "month utc_offset", Some(Administrator), Unguarded, Usage,
         "The usage of the account of the access key in use, which must be allowed iam:GetAccountUsage.",
         Work::S3(S3Work::ShowUsage);
-    labels: "GET /labels", "account", Some(Administrator), LabelList,
+    labels: "GET /labels", "account", Some(Administrator), Unguarded, LabelList,
         "The buckets with their labels.",
         list!("label list", it => sharing::ListLabels { account: it.optional("account") });
-    set_label: "POST /labels/{bucket}", "class agency personal places restrict_backups? because", Some(Administrator), LabelledBucket,
+    set_label: "POST /labels/{bucket}", "class agency personal places restrict_backups? because", Some(Administrator), Guarded, LabelledBucket,
         "Labels a bucket. Then only a share admits another account.",
         command!("label set", it => sharing::SetLabel {
             bucket: it.text("bucket"), class: it.read_optional("class", sharing::class)?,
@@ -484,39 +479,39 @@ pub const OPERATIONS: &[Operation] = operations! {
             places: it.read_optional("places", |text| text.split(',').map(sharing::place).collect())?.unwrap_or_default(),
             restrict_backups: it.text("restrict_backups") == "true"
         });
-    shares: "GET /shares", "account", Some(Administrator), ShareList,
+    shares: "GET /shares", "account", Some(Administrator), Unguarded, ShareList,
         "The shares with their use.",
         list!("share list", it => sharing::ListShares { account: it.optional("account") });
-    own_shares: "GET /session/shares", "", Some(Administrator), ShareList,
+    own_shares: "GET /session/shares", "", Some(Administrator), Unguarded, ShareList,
         "The shares that the account of the access key in use has given or got. The key must be allowed iam:ListShares.",
         Work::S3(S3Work::ListShares);
-    create_share: "POST /buckets/{bucket}/shares", "prefix! to! purpose! legal_basis! until!", Some(Administrator), Share,
+    create_share: "POST /buckets/{bucket}/shares", "prefix! to! purpose! legal_basis! until!", Some(Administrator), Guarded, Share,
         "Lets another account list and read the objects below a prefix.",
         command!("share create", it => sharing::CreateShare {
             bucket: it.text("bucket"), prefix: it.read("prefix", sharing::line)?, to: it.text("to"), until: it.text("until"),
             purpose: it.read("purpose", sharing::words)?, legal_basis: it.read("legal_basis", sharing::words)?
         });
-    end_share: "POST /shares/{id}/end", "confirm!", Some(Administrator), Share,
+    end_share: "POST /shares/{id}/end", "confirm!", Some(Administrator), Guarded, Share,
         "Ends a share for good.",
         command!("share end", it => sharing::EndShare { id: it.text("id") });
-    publications: "GET /publications", "", Some(Administrator), PublicationList,
+    publications: "GET /publications", "", Some(Administrator), Unguarded, PublicationList,
         "The snapshots that are open data.",
         list!("open-data list", _ => sharing::ListPublications);
-    keys: "GET /keys", "account", Some(Administrator), AccessKeyList,
+    keys: "GET /keys", "account", Some(Administrator), Unguarded, AccessKeyList,
         "Access keys, without their secrets.",
         list!("key list", it => iam::ListKeys { account: it.optional("account") });
-    create_key: "POST /keys", "account! user description because confirm!", Some(Administrator), AccessKey,
+    create_key: "POST /keys", "account! user description because confirm!", Some(Administrator), Guarded, AccessKey,
         "Makes an access key, which can destroy the account's data. Its secret is shown once.",
         command!("key create", it => iam::CreateKey {
             account: it.text("account"), user: it.optional("user"), description: it.optional("description"), ..Default::default()
         });
-    disable_key: "POST /keys/{id}/disable", "", Some(Administrator), AccessKeyChange,
+    disable_key: "POST /keys/{id}/disable", "", Some(Administrator), Unguarded, AccessKeyChange,
         "Has an access key refused.",
         command!("key disable", it => iam::DisableKey { key: KeyId { id: it.text("id") } });
-    enable_key: "POST /keys/{id}/enable", "", Some(Administrator), AccessKeyChange,
+    enable_key: "POST /keys/{id}/enable", "", Some(Administrator), Guarded, AccessKeyChange,
         "Has it accepted again.",
         command!("key enable", it => iam::EnableKey { key: KeyId { id: it.text("id") } });
-    revoke_key: "POST /keys/{id}/revoke", "confirm!", Some(Administrator), AccessKeyChange,
+    revoke_key: "POST /keys/{id}/revoke", "confirm!", Some(Administrator), Guarded, AccessKeyChange,
         "Removes an access key for good.",
         command!("key revoke", it => iam::RevokeKey { key: KeyId { id: it.text("id") } });
 };
@@ -571,8 +566,12 @@ impl Operation {
 
     /// Returns whether it needs a one-time code of the last minutes: it destroys something, or gives the means to.
     pub fn needs_proof(&self, given: &Parameters) -> bool {
-        let writes = self.id == "sign_link" && given.get("method").is_none_or(|method| method != "GET");
-        writes || GUARDED.contains(&self.id) || self.confirmed().is_some()
+        match self.guard {
+            Guard::Guarded => true,
+            Guard::GuardedUnlessGet => given.get("method").is_none_or(|method| method != "GET"),
+            // A wrong row must not leave a destructive operation open.
+            Guard::Unguarded => self.confirmed().is_some(),
+        }
     }
 
     /// Refuses parameters that it does not have, and the lack of one that it needs.
