@@ -4,7 +4,6 @@
 use crate::cluster::{Cluster, Scheme};
 use crate::load::{self, Operation, Plan};
 use crate::report::Report;
-use crate::results_table::TableOptions;
 use std::fmt::Write;
 use std::path::Path;
 
@@ -39,13 +38,12 @@ pub struct Row {
 ///
 /// # Errors
 /// When a cluster does not start.
-pub async fn measure(options: &TableOptions, folder: &Path, bytes: u64) -> Result<Vec<Row>, String> {
+pub async fn measure(plinth: &Path, base_port: u16, folder: &Path, bytes: u64) -> Result<Vec<Row>, String> {
     let mut rows = Vec::new();
     for (fill, number) in FILLS.iter().zip(0u16..) {
-        let port = options.base_port + PORTS_APART + 100 * number;
+        let port = base_port + PORTS_APART + 100 * number;
         let cluster =
-            Cluster::start(&options.plinth, &folder.with_extension(format!("fill{number}")), port, Scheme::Http)
-                .await?;
+            Cluster::start(plinth, &folder.with_extension(format!("fill{number}")), port, Scheme::Http).await?;
         let plan =
             Plan::new(Operation::Fill, &cluster.endpoint, "first-fill", bytes / fill.size, fill.size, fill.clients);
         let report = load::run(plan, &cluster.servers("")).await?;

@@ -172,7 +172,8 @@ pub async fn table(mut options: TableOptions) -> Result<(), String> {
     }
     // First: a demo wants a disk that the rows below have not filled.
     let demo_bytes = demo_at_rest(&options.plinth).await?;
-    let fills = first_fill::measure(&options, &folder(&options), if options.quick { GIB / 2 } else { 4 * GIB }).await?;
+    let fill_bytes = if options.quick { GIB / 2 } else { 4 * GIB };
+    let fills = first_fill::measure(&options.plinth, options.base_port, &folder(&options), fill_bytes).await?;
     let clusters = Clusters::start(&options).await?;
     let mut measured = Vec::new();
     let mut filled: Vec<&str> = Vec::new();

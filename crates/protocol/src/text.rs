@@ -1,9 +1,12 @@
-//! Escapes control and bidirectional characters in output for people and for programs.
+//! Limits free text, and escapes its control and bidirectional characters in output for people and for programs.
 //!
 //! Names, keys and reasons are chosen by clients. A control character is a command for a terminal, and a bidirectional
 //! one reverses the text after it.
 
 use std::borrow::Cow;
+
+/// Longest reason for a state or a failure, in bytes.
+pub const REASON_BYTES_MAX: usize = 512;
 
 /// Returns whether a character is a control character, a line separator, or changes the direction of text.
 pub fn is_deceptive(one: char) -> bool {

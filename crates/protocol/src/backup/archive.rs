@@ -3,11 +3,12 @@
 //!
 //! The archive holds row changes, not commands, so that every later version replays it with the same result.
 
+use crate::cluster::membership::OPERATOR_NODE_MIN;
 use crate::ids::{HybridTime, NodeId};
 use crate::keys::encryption::WRAPPED_KEY_BYTES;
-use crate::meta::{OPERATOR_NODE_MIN, REASON_BYTES_MAX};
 use crate::object::lock::DAY_MS;
 use crate::rpc::{OPERATOR_NAME_BYTES_MAX, Role};
+use crate::text::REASON_BYTES_MAX;
 use crate::wire::WireError;
 use crate::{choice, record};
 use bytes::Bytes;

@@ -1,7 +1,7 @@
-//! Records of cluster membership: join tokens, node certificates and their renewal, and the deny list.
+//! Records of cluster membership: join tokens, node certificates and their renewal, the deny list, and recoveries.
 
 use crate::cluster::map::NodeRecord;
-use crate::ids::{HybridTime, NodeId};
+use crate::ids::{GroupId, HybridTime, NodeId};
 use crate::record;
 use crate::rpc::Role;
 
@@ -136,5 +136,20 @@ record! {
         3 => days: u64,
         /// The role of the [grant](crate::backup::archive::Grant) with this name, if the certificate is for a grant.
         120 => role: Option<Role>,
+    }
+}
+
+record! {
+    /// A recovery from one voter, after the majority was lost for good. Entries that only the lost voters had
+    /// acknowledged are gone, so deleted data is not destroyed until an operator confirms.
+    pub struct Recovery {
+        /// The voter that was left.
+        1 => node: NodeId,
+        /// The other members of the groups: none of them votes again under its id.
+        2 => lost: Vec<NodeId>,
+        /// When, by the wall clock of the voter's machine, in milliseconds.
+        3 => at_ms: u64,
+        /// In a cluster with several sets: the shards that go on from the voter. Some may have been moving.
+        4 -> groups: Vec<GroupId>,
     }
 }

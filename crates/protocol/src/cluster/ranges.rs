@@ -4,9 +4,9 @@
 //! from, so that all rows which share a version lie in one shard. Any other bucket is its own home.
 
 use super::map::{ClusterMap, ShardRecord, ShardStart};
+use super::membership::Recovery;
 use super::sets::{EndMove, MetaSet, PlanMove};
 use crate::ids::{BucketId, GroupId, PgId};
-use crate::meta::Recovery;
 use crate::{choice, record};
 
 pub use super::map::Split;

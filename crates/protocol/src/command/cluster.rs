@@ -4,7 +4,9 @@ use super::iam::AccessKeyRow;
 use super::layout::{LayoutPlan, PlanApproval, check_that};
 use super::state::{Cordon, DecideState, DiskHint, Restrict};
 use crate::cluster::map::{ClusterMap, DiskRecord, PlacementGroup, ShardRecord, State};
-use crate::cluster::membership::{AdmitNode, CertificateRow, ConsumeJoinToken, DenyNode, JoinTokenRow, RegisterNode};
+use crate::cluster::membership::{
+    AdmitNode, CertificateRow, ConsumeJoinToken, DenyNode, JoinTokenRow, Recovery, RegisterNode,
+};
 use crate::cluster::pools::PoolId;
 use crate::ids::{DiskId, Epoch, HybridTime, Incarnation, NodeId, PgId, WriterId};
 use crate::jobs::JOB_TEXT_BYTES_MAX;
@@ -217,21 +219,6 @@ record! {
 
 /// The log id in the record of a lost voter. No log has this id, so the voter is refused for ever.
 pub const LOST_LOG: u128 = 0;
-
-record! {
-    /// A recovery from one voter, after the majority was lost for good. Entries that only the lost voters had
-    /// acknowledged are gone, so deleted data is not destroyed until an operator confirms.
-    pub struct Recovery {
-        /// The voter that was left.
-        1 => node: NodeId,
-        /// The other members of the groups: none of them votes again under its id.
-        2 => lost: Vec<NodeId>,
-        /// When, by the wall clock of the voter's machine, in milliseconds.
-        3 => at_ms: u64,
-        /// In a cluster with several sets: the shards that go on from the voter. Some may have been moving.
-        4 -> groups: Vec<crate::ids::GroupId>,
-    }
-}
 
 record! {
     /// The changes that applying a layout plan commits. All further work follows from them.

@@ -5,8 +5,7 @@ use crate::cluster::map::{DiskMark, State};
 use crate::ids::{DiskId, HybridTime, NodeId};
 use crate::{choice, record};
 
-/// Longest reason for a state, in bytes.
-pub const REASON_BYTES_MAX: usize = 512;
+pub use crate::text::REASON_BYTES_MAX;
 
 choice! {
     /// A disk or a node.
