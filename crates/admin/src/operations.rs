@@ -5,6 +5,7 @@
 //! a variant to the command line's tree in `plinth/commands`, or a route to `console/operations.rs`.
 
 use crate::bucket::{answers::*, list as buckets, quotas, requests::*, snapshots};
+use crate::cluster::feature::require;
 use crate::cluster::{
     answers::*, certificates, disks, layout, nodes, placement, pools, requests::*, shards, upgrade, voters,
 };
@@ -30,6 +31,7 @@ use futures_util::FutureExt;
 use plinth_diagnostics::answer::{Answer, Either};
 use plinth_diagnostics::error::Error;
 use plinth_diagnostics::schema::Schemas;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::AccountState;
 use plinth_protocol::meta::{AdminRequest, JobRequest};
 use plinth_transport::BoxFuture;
@@ -104,10 +106,7 @@ async fn with_map(operator: &Operator) -> Result<(), Error> {
 
 /// The same for the operations of feature level 18.
 async fn with_sharing(operator: &Operator) -> Result<(), Error> {
-    if !operator.map().await?.has(plinth_protocol::cluster::map::Feature::Sharing) {
-        let text = "this needs feature level 18: upgrade all nodes, and then run plinth upgrade finalize";
-        return Err(Error::new(plinth_diagnostics::error::ErrorCode::Conflict, text));
-    }
+    require(&operator.map().await?, Feature::Sharing)?;
     Ok(operator.client.refresh_map().await?)
 }
 

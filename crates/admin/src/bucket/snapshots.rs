@@ -4,6 +4,7 @@ use super::answers;
 use super::list::find;
 use crate::bucket::requests::CloneSnapshot;
 use crate::bucket::requests::RecoverBucket;
+use crate::cluster::feature::require;
 use crate::columns::table;
 use crate::jobs::answers::JobChange;
 use crate::jobs::control::begin;
@@ -75,10 +76,7 @@ fn only_root(name: &str) -> String {
 
 /// Fails where the cluster has no snapshots yet.
 pub(crate) async fn check_level(operator: &Operator) -> Result<(), Error> {
-    if !operator.map().await?.has(Feature::Snapshots) {
-        let text = "some nodes run a version that knows no snapshots; upgrade them all, see plinth status";
-        return Err(Error::new(ErrorCode::Conflict, text));
-    }
+    require(&operator.map().await?, Feature::Snapshots)?;
     operator.client.refresh_map().await?;
     Ok(())
 }

@@ -3,6 +3,7 @@
 
 use super::answers;
 use crate::cluster::disk_view::{self, DiskFacts, MissingCount};
+use crate::cluster::feature::require;
 use crate::cluster::nodes;
 use crate::cluster::requests::Drain;
 use crate::columns::table;
@@ -109,7 +110,7 @@ pub(crate) async fn retire(
 ) -> Result<Report<answers::DiskChange>, Error> {
     check_confirmation(name, confirm)?;
     let look = operator.look_confirmed().await?;
-    nodes::require_upgraded(&look.map)?;
+    require(&look.map, Feature::StateNotes)?;
     let disk = find_disk(&look.map, name)?;
     stripes::guard(operator, &look, disk).await?;
     change(operator, name, AdminRequest::RetireDisk(RetireRequest { disk: disk.disk, dry_run: confirm.is_none() }))

@@ -2,6 +2,7 @@
 //! hash.
 
 use super::answers;
+use crate::cluster::feature::require;
 use crate::cluster::requests::PlanLayout;
 use crate::columns::table;
 use crate::health::disk_loss::repair_rate;
@@ -12,7 +13,7 @@ use crate::operator::{Operator, deadline, unexpected};
 use crate::report::Report;
 use plinth_client::RETENTION;
 use plinth_diagnostics::answer::{Change, Either};
-use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_diagnostics::error::Error;
 use plinth_diagnostics::health::view;
 use plinth_diagnostics::jobs::waits::Waits;
 use plinth_diagnostics::wording::{bytes_text, span_text, time_text};
@@ -61,10 +62,7 @@ async fn shares(operator: &Operator) -> Result<Report<answers::Layout>, Error> {
 async fn look(operator: &Operator) -> Result<Look, Error> {
     let mut look = operator.look_confirmed().await?;
     look.jobs = control::known(operator, &look).await;
-    if !look.map.has(Feature::LayoutPlans) {
-        let text = "some metadata nodes run a version that knows no layout plans; upgrade them all, see plinth status";
-        return Err(Error::new(ErrorCode::Conflict, text));
-    }
+    require(&look.map, Feature::LayoutPlans)?;
     Ok(look)
 }
 

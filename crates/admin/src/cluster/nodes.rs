@@ -1,6 +1,7 @@
 //! The operators' commands for nodes: listing them, showing a node's state and the reason for it, and cordoning it.
 
 use super::answers;
+use crate::cluster::feature::require;
 use crate::columns::table;
 use crate::operator::COMMAND_TIME_MAX;
 use crate::operator::leader::unexpected_answer;
@@ -27,14 +28,6 @@ pub(crate) async fn note(operator: &Operator, look: &Look, member: Member) -> St
         return note;
     }
     StateNote::default()
-}
-
-/// Fails while some metadata nodes don't know the requests of this version.
-pub(crate) fn require_upgraded(map: &ClusterMap) -> Result<(), Error> {
-    match map.has(Feature::StateNotes) {
-        true => Ok(()),
-        false => Err(Error::new(ErrorCode::Conflict, "some metadata nodes run an older version: upgrade them first")),
-    }
 }
 
 /// Shows all that is known of a node.
@@ -83,12 +76,7 @@ pub(crate) fn restriction(
     cordon: Option<String>,
     lasts: Duration,
 ) -> Result<ClusterCommand, Error> {
-    if !map.has(Feature::TimedRestrictions) {
-        return Err(Error::new(
-            ErrorCode::Conflict,
-            "the cluster keeps to an older version, which lacks --for: see plinth upgrade status",
-        ));
-    }
+    require(map, Feature::TimedRestrictions)?;
     Ok(ClusterCommand::Restrict(Restrict { node, cordon, lasts_ms: lasts.as_millis() as u64 }))
 }
 
@@ -100,7 +88,7 @@ pub(crate) async fn cordon(
     lasts: Option<Duration>,
 ) -> Result<Report<answers::NodeChange>, Error> {
     let map = operator.map().await?;
-    require_upgraded(&map)?;
+    require(&map, Feature::StateNotes)?;
     let node = find_node(&map, name)?;
     if !node.roles.contains(&Role::Storage) {
         return Err(Error::new(ErrorCode::Invalid, format!("{name} keeps no disks: there is nothing to cordon")));

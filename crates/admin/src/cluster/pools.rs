@@ -2,6 +2,7 @@
 
 use super::answers::{PoolChange as Changed, PoolList};
 use super::requests::{AddToPool, CreatePool, MapClass};
+use crate::cluster::feature::require;
 use crate::columns::table;
 use crate::operator::Operator;
 use crate::report::Report;
@@ -48,10 +49,7 @@ pub(crate) async fn list(operator: &Operator) -> Result<Report<PoolList>, Error>
 /// Returns the map; fails where the cluster has no pools yet.
 async fn map(operator: &Operator) -> Result<ClusterMap, Error> {
     let map = operator.look_confirmed().await?.map;
-    if !map.has(Feature::Pools) {
-        let text = "the cluster keeps to an older version, which lacks pools: see plinth upgrade status";
-        return Err(Error::new(ErrorCode::Conflict, text));
-    }
+    require(&map, Feature::Pools)?;
     Ok(map)
 }
 

@@ -1,5 +1,6 @@
 //! Reads the IAM directory for operators' commands, and changes it by the rules of the IAM API.
 
+use crate::cluster::feature::missing;
 use crate::operator::Operator;
 use crate::operator::refused;
 use plinth_diagnostics::error::{Error, ErrorCode};
@@ -7,6 +8,7 @@ use plinth_iam::api::{self, ApiError, Caller, Inputs, Params, Value};
 use plinth_iam::directory::{Account, Directory};
 use plinth_iam::secret::WrappingKey;
 use plinth_protocol::Failure;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::{AccountState, Edit};
 use plinth_protocol::meta::Refusal;
 use std::collections::BTreeMap;
@@ -43,8 +45,7 @@ pub(crate) fn find_account<'a>(directory: &'a Directory, name: &str) -> Result<&
 /// Returns the newest directory.
 pub(crate) async fn read(operator: &Operator) -> Result<Arc<Directory>, Error> {
     let directory = Some(operator.client.directory_now().await?).filter(|directory| directory.is_adopted());
-    let text = "some metadata nodes run an older version: accounts and policies wait until all are upgraded";
-    directory.ok_or_else(|| Error::new(ErrorCode::Conflict, text))
+    directory.ok_or_else(|| missing(Feature::Iam))
 }
 
 /// Commits the edits that `decide` makes on the newest directory.

@@ -3,6 +3,7 @@
 use super::answers;
 use super::requests::StartJob;
 use super::waiting;
+use crate::cluster::feature::require;
 use crate::columns::table;
 use crate::jobs::requests::JobName;
 use crate::jobs::requests::StartedJob;
@@ -307,10 +308,7 @@ fn when(milliseconds: u64) -> Option<String> {
 /// Looks at the cluster; fails where it has no jobs yet.
 pub(crate) async fn look(operator: &Operator) -> Result<Look, Error> {
     let look = operator.look_confirmed().await?;
-    if !look.map.has(Feature::Jobs) {
-        let text = "some metadata nodes run a version that knows no jobs; upgrade them all, see plinth status";
-        return Err(Error::new(ErrorCode::Conflict, text));
-    }
+    require(&look.map, Feature::Jobs)?;
     Ok(look)
 }
 

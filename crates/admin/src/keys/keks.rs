@@ -4,6 +4,7 @@
 use super::answers;
 use super::requests::Target;
 use super::targets::{self, date_of};
+use crate::cluster::feature::require;
 use crate::columns::table;
 use crate::jobs::control::begin;
 use crate::keys::requests::RotateKeks;
@@ -31,11 +32,7 @@ const PROBE_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Fails where the cluster encrypts nothing yet.
 pub(crate) async fn check_level(operator: &Operator) -> Result<(), Error> {
-    if !operator.map().await?.has(Feature::Encryption) {
-        let text = "some nodes run a version that encrypts nothing; upgrade them all, see plinth status";
-        return Err(Error::new(ErrorCode::Conflict, text));
-    }
-    Ok(())
+    require(&operator.map().await?, Feature::Encryption)
 }
 
 /// Starts the job that rotates KEKs. A dry run lists their buckets.

@@ -1,5 +1,6 @@
 //! `plinth replication accept`: the principals from which a bucket takes replicas.
 
+use crate::cluster::feature::require;
 use crate::operator::Operator;
 use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_iam::arn;
@@ -10,9 +11,7 @@ use plinth_protocol::replication::SENDERS_MAX;
 
 /// Returns the ARNs of the senders that an operator has named, if they all exist.
 pub(super) async fn find(operator: &Operator, row: &BucketRow, from: &[String]) -> Result<Vec<String>, Error> {
-    if !operator.client.map().has(Feature::NamedSenders) {
-        return Err(Error::new(ErrorCode::Conflict, "senders need feature level 11: plinth upgrade finalize"));
-    }
+    require(&operator.client.map(), Feature::NamedSenders)?;
     if from.len() > SENDERS_MAX {
         return Err(Error::new(ErrorCode::Invalid, format!("a bucket has at most {SENDERS_MAX} senders")));
     }

@@ -1,5 +1,6 @@
 //! `Reader`: finds the streams of a cluster, and fetches their segments and their writers' pages.
 
+use crate::cluster::feature::require;
 use crate::operator::Operator;
 use crate::operator::leader::unexpected_answer;
 use bytes::Bytes;
@@ -56,9 +57,8 @@ pub struct Reader<'a> {
 pub async fn map_with_trail(operator: &Operator) -> Result<ClusterMap, Error> {
     let map = operator.map().await?;
     operator.client.refresh_map().await?;
-    if !map.has(Feature::Audit) {
-        return Err(Error::new(ErrorCode::UnexpectedAnswer, "this needs feature level 12: see plinth upgrade status"));
-    }
+    // Scripts know this refusal by its released code, E1010.
+    require(&map, Feature::Audit).map_err(|error| Error::new(ErrorCode::UnexpectedAnswer, error.text))?;
     Ok(map)
 }
 
