@@ -7,16 +7,25 @@ import subprocess
 import tarfile
 import time
 import tomllib
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 import archives
+import controls
 import loopback
-from archives import ArchivedCluster, Callers, narrowed
+import trails
+from agencies import anonymously
+from archives import ADMINISTRATOR, AUDITOR, OFFICER, OPERATOR, SECOND_OFFICER, SHARD_LIST, ArchivedCluster, Callers, narrowed, stripped
 from backups import Domain
 from cluster import level_of
-from polling import until
+from contents import body
+from metering import METERED_BYTES, usage_of
+from people import archive, attempt, by, records
+from polling import until, watch
 from ports import PORTS_MAX, free_ports, turn_at
+from spread import OBJECT_OF_POOL
+from test_rekey import is_signed
 from test_sets import add_second_set
 
 # The clock of the test begins so long after the archive was made.
@@ -46,7 +55,15 @@ def recorded_of(name):
         for subresource in read["request"]["query"] or {}:
             for element in SHOWN_BY_LEVEL_ONE.get(subresource, []):
                 del read["answer"]["document"][element]
+    # The cluster writes into its own buckets when it likes.
+    for bucket in answer_to(recorded, "bucket", "list")["items"]:
+        if bucket["name"].startswith("_"):
+            del bucket["objects"], bucket["bytes"]
     return recorded
+
+
+def answer_to(recorded, *words):
+    return next(command["answer"] for command in recorded["commands"] if command["words"] == list(words))
 
 
 def assert_answers(callers, reads):
@@ -57,25 +74,110 @@ def assert_answers(callers, reads):
 def assert_all_is_there(cluster, callers, recorded):
     assert_answers(callers, recorded["reads"])
     for command in recorded["commands"]:
-        assert narrowed(cluster.command(*command["words"]), command["answer"]) == command["answer"], command["words"]
+        assert narrowed(cluster.by(AUDITOR).command(*command["words"]), command["answer"]) == command["answer"], command["words"]
 
 
 def split(cluster, recorded):
-    """Splits the largest shard a few times. Of the recorded answers, only the shard of a bucket may change."""
-    for _ in range(SPLITS):
+    """Splits the largest shard a few times. Of the recorded answers, only the shards may change."""
+    for _ in range(SPLITS if recorded["level"] < 18 else 1):
         largest = max(cluster.command("shard", "list")["items"], key=lambda shard: shard["objects"])
         cluster.command("shard", "split", largest["group"], "--wait")
-    for command in recorded["commands"]:
-        for bucket in command["answer"]["items"] if command["words"] == ["bucket", "list"] else []:
-            bucket.pop("shard", None)
+    buckets = answer_to(recorded, "bucket", "list")
+    buckets["items"] = stripped(buckets["items"], ["shard", "shards"])
+    recorded["commands"] = [command for command in recorded["commands"] if command["words"] != SHARD_LIST]
 
 
 def move(cluster):
-    """Moves the largest shard to a new set of metadata nodes."""
-    cluster.host, cluster.base_port, cluster.ports_given = "127.0.0.1", free_ports("127.0.0.1"), 0
-    add_second_set(cluster)
-    largest = max(cluster.command("shard", "list")["items"], key=lambda shard: shard["objects"])
-    assert cluster.command("shard", "move", largest["group"], "--to", 2, "--wait")["moved"]
+    """Moves the largest shard to a new set of metadata nodes. If the release has moved shards, one of those goes back instead."""
+    shards = cluster.command("shard", "list")["items"]
+    moved = [shard for shard in shards if shard["set"] == 2]
+    if not moved:
+        cluster.give_ports_from(free_ports("127.0.0.1"))
+        add_second_set(cluster)
+    largest = max(moved or shards, key=lambda shard: shard["objects"])
+    assert cluster.command("shard", "move", largest["group"], "--to", 1 if moved else 2, "--wait")["moved"]
+
+
+def assert_roles_hold(cluster):
+    refused = [by(cluster, cluster.founder / "profile.toml"), cluster.by(controls.REVOKED_PERSON)]
+    # Each of these refusals takes two seconds.
+    with ThreadPoolExecutor() as pool:
+        assert list(pool.map(lambda person: attempt(person, "job", "list")[0], refused)) == [4, 4]
+    persons = [OFFICER, AUDITOR, OPERATOR, ADMINISTRATOR]
+    for words, allowed in [
+        ("audit search --limit 1", [OFFICER, AUDITOR]),
+        ("gc resume", [OFFICER, OPERATOR]),
+        ("quota set --bucket empty --objects 5", [ADMINISTRATOR]),
+    ]:
+        codes = {person: attempt(cluster.by(person), *words.split())[0] for person in persons}
+        assert codes == {person: 0 if person in allowed else 4 for person in persons}, words
+
+
+def assert_open_data_is_public(cluster, recorded):
+    [sha256] = [read["answer"]["sha256"] for read in recorded["reads"] if read["request"]["path"] == controls.PUBLISHED]
+    assert hashlib.sha256(anonymously(cluster.endpoint + controls.PUBLISHED)[1]).hexdigest() == sha256
+    until(lambda: sha256.encode() in anonymously(cluster.endpoint + controls.CATALOGUE)[1], "the catalogue has the checksum")
+    assert [anonymously(cluster.endpoint + path)[0] for path in ["/rain/days.csv", "/labelled/file"]] == [403, 403]
+
+
+def assert_erasure_is_certified(cluster):
+    """The release's certificate is valid, and a new one states the same."""
+    files = [cluster.folder / controls.CERTIFICATE, cluster.folder / "certified-again.json"]
+    cluster.by(OFFICER).command("erasure", "certificate", 1, "--to", files[1])
+    assert [is_signed(cluster, file) for file in files] == [True, True]
+    old, new = (stripped(json.loads(file.read_text()), ["issued", "statement", "why"]) for file in files)
+    assert narrowed(new, old) == old and old["erasure"]["state"] == "COMPLETE"
+
+
+def assert_pools_hold_old_and_new_objects(cluster, callers):
+    for pool, (size, headers) in OBJECT_OF_POOL.items():
+        callers.send("PUT", f"/pools/{pool}-new", body=body(pool, size), headers=headers)
+        assert callers.send("GET", f"/pools/{pool}-new")[2] == body(pool, size)
+        assert cluster.pools_of(f"pools/{pool}") == cluster.pools_of(f"pools/{pool}-new") == {pool}
+
+
+def assert_open_acts_go_on(cluster, callers, recorded):
+    """Carries out the release's two proposals, and ends its share."""
+    officer, administrator = cluster.by(OFFICER), cluster.by(ADMINISTRATOR)
+
+    def statuses():
+        reads = {"/residents/people/3/file": "police", "/labelled/file": "tax", "/residents/shared/file": "tax"}
+        return [callers.status(path, who) for path, who in reads.items()]
+
+    assert statuses() == [200, 403, 200]
+    assert officer.command(*controls.APPROVED_ACT)["id"] == 3
+    [waiting] = [it["id"] for it in answer_to(recorded, "access", "proposals")["items"] if not it["decided_by"]]
+    administrator.command(*controls.WAITING_ACT, wanted=4)
+    officer.command("access", "approve", waiting)
+    administrator.command(*controls.WAITING_ACT)
+    [share] = answer_to(recorded, "share", "list", "--account", "tax")["items"]
+    administrator.command("share", "end", share["id"])
+    watch(statuses, lambda seen: seen == [404, 200, 403], "the person is erased, the label is gone and the share has ended", 60)
+
+
+def assert_trail_goes_on(cluster, recorded):
+    auditor = cluster.by(AUDITOR)
+    archive(cluster)
+    assert auditor.command("audit", "verify")["is_whole"]
+    assert auditor.command("audit", "verify", cluster.folder / trails.EXPORT, "--ca", cluster.founder / "admin.crt")["is_whole"]
+    trail, last = records(auditor), {stream["stream"]: stream["last"] for stream in recorded["trail"]}
+    for stream in recorded["trail"]:
+        assert trails.digest(trail, stream) == stream["sha256"], stream["stream"]
+    appended = [it for it in trail if it["stream"] in last and it["number"] > last[it["stream"]]]
+    assert (f"operator/{OFFICER}", SECOND_OFFICER) in {(it["actor"], it.get("approved_by")) for it in appended}
+    assert ("PutObject", "pools/cold-new") in {(it["action"], it.get("resource")) for it in appended}
+
+
+def assert_usage_goes_on(cluster, recorded):
+    """Two reads have come to the reported usage: one that the release has left in its gateway's sheet, and the test's."""
+    old = recorded["usage"]
+    added = {"reads": 2, "bytes_out": 2 * METERED_BYTES, "writes": 0, "bytes_in": 0}
+
+    def has_grown(new):
+        has_paid_for_the_gap = new["byte_hours"] - old["byte_hours"] >= METERED_BYTES * LATER_SECONDS / 3600
+        return has_paid_for_the_gap and {name: new[name] - old[name] for name in added} == added
+
+    watch(lambda: usage_of(cluster, "metered"), has_grown, f"the usage has grown from {old} by {added}", 60, every=0.5)
 
 
 class TestReleased:
@@ -101,6 +203,8 @@ class TestReleased:
             callers = Callers(cluster.endpoint, credentials, offset)
             assert_all_is_there(cluster, callers, recorded)
             assert cluster.command("upgrade", "status")["feature_level"] == recorded["level"]
+            if recorded["level"] >= 18:
+                callers.send("GET", "/metered/file", who="metered")
             if recorded["level"] < level_of(plinth):
                 until(lambda: cluster.command("upgrade", "status")["can_finalize"], "all nodes answer")
                 finalized = cluster.command("upgrade", "finalize", "--confirm", cluster.command("status")["cluster"])
@@ -116,22 +220,36 @@ class TestReleased:
                 callers.send("POST", upload["path"], {"uploadId": upload["id"]}, upload["document"].encode())
                 assert hashlib.sha256(callers.send("GET", upload["path"])[2]).hexdigest() == upload["sha256"]
             until(lambda: all(shard["indexed"] for shard in cluster.command("shard", "list")["items"]), "the older rows are indexed")
-            stripes = cluster.command("census", "run", "--wait")["stripes"]
+            # The census mostly waits, so the checks that change no object run beside it.
+            with ThreadPoolExecutor() as pool:
+                census = pool.submit(cluster.command, "census", "run", "--wait")
+                if recorded["level"] >= 18:
+                    assert_roles_hold(cluster)
+                    assert_open_data_is_public(cluster, recorded)
+                    assert_erasure_is_certified(cluster)
+            stripes = census.result()["stripes"]
             assert stripes.pop("whole") and not any(stripes.values()), stripes
+            if recorded["level"] >= 18:
+                assert_pools_hold_old_and_new_objects(cluster, callers)
+                assert_open_acts_go_on(cluster, callers, recorded)
+                assert_trail_goes_on(cluster, recorded)
+                assert_usage_goes_on(cluster, recorded)
             cluster.kill_all()
 
             if (root / "backup").exists():
                 domain, new = ArchivedDomain(plinth, root / "backup"), new_cluster(single=True)
                 new.start(new.nodes)
+                if recorded["level"] >= 18:
+                    new.command("pool", "map", "STANDARD_IA", "default")
                 domain.run("verify")
                 domain.restore(new, "cluster")
                 assert_answers(Callers(new.endpoint, credentials, offset), [read for read in recorded["reads"] if read["restored"]])
 
     def test_no_key_is_in_an_archive_and_none_is_packaged(self):
-        assert {"02a86df", "8861f64b"} <= set(archives.names())
+        assert {"02a86df", "8861f64b", "cffff54d"} <= set(archives.names())
         for name in archives.names():
             with tarfile.open(archives.FOLDER / f"{name}.tar.xz") as archive:
-                assert not [file for file in archive.getnames() if file.endswith((".key", archives.CREDENTIALS))]
+                assert not [file for file in archive.getnames() if file.endswith((".key", ".token", archives.CREDENTIALS))]
         crate = pathlib.Path(__file__).parents[2] / "crates/plinth"
         assets = tomllib.loads((crate / "Cargo.toml").read_text())["package"]["metadata"]["deb"]["assets"]
         packaged = [file.resolve() for source, *_ in assets for file in crate.glob(source)]

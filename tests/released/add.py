@@ -4,6 +4,7 @@
 import json
 import os
 import pathlib
+import re
 import shutil
 import socket
 import subprocess
@@ -14,14 +15,20 @@ import time
 sys.path[1:1] = [str(pathlib.Path(__file__).parents[1] / folder) for folder in ["s3", "faults"]]
 
 import archives  # noqa: E402
-from archives import ArchivedCluster, Callers, Json  # noqa: E402
+import controls  # noqa: E402
+import metering  # noqa: E402
+import spread  # noqa: E402
+import trails  # noqa: E402
+from archives import AUDITOR, ArchivedCluster, Callers, Json, stripped  # noqa: E402
 from backups import Domain  # noqa: E402
 from contents import Contents  # noqa: E402
 
 # Each archive has 100 ports from here on, below those that other tests draw.
 FIRST_PORT = 10100
 HOST_NAME = "localhost"
-ARCHIVE_BYTES_MAX = 1 << 20
+ARCHIVE_BYTES_MAX = 4 << 20
+# Making an archive and testing it must fall into one month of usage.
+MONTH_LEFT_SECONDS_MIN = 3600
 
 
 def level_of(program: str) -> int:
@@ -34,53 +41,80 @@ def found(program: str, root: pathlib.Path, level: int, port: int) -> Json:
     words = ["init", "cluster", "--dir", root / "nodes", "--base-port", port, "--meta", 3, "--storage", 3, "--gateway", 1]
     words += ["--segment-mib", 16, "--capacity-mib", 1024, "--output", "json"]
     words += ["--shards", 2, "--kms-folder", root / "kms"] if level >= 10 else []
+    words += ["--nvme-disks", 1] if level >= 18 else []
     return json.loads(subprocess.run([program, *map(str, words)], stdout=subprocess.PIPE, check=True).stdout)
+
+
+def fill(contents: Contents, level: int) -> Domain | None:
+    """Writes all that a feature level can store. Returns the backup domain, if the level has backups."""
+    cluster = contents.cluster
+    domain = Domain(cluster, cluster.folder / "backup") if level >= 10 else None
+    if level >= 18:
+        spread.add_pools(contents)
+        controls.add_complete_erasure(contents)
+    contents.add_objects(level)
+    if domain:
+        # Once as rows of a full backup, the rest as changes.
+        domain.create()
+        contents.add_encrypted()
+        contents.add_versions()
+        contents.add_locks()
+        contents.add_users()
+    if level >= 18:
+        metering.add_usage(contents)
+        controls.add_labels_and_shares(contents)
+        spread.add_shards(contents)
+        controls.add_roles(contents)
+        controls.add_open_data(contents)
+        trails.add_segments_and_export(cluster)
+    # An orderly stop writes the databases' tables and the disks' checkpoints.
+    cluster.start(cluster.stop_all())
+    if level >= 18:
+        spread.add_last_split(contents)
+        controls.add_open_acts(contents)
+    contents.add_tail()
+    return domain
 
 
 def make(program: str, root: pathlib.Path, port: int) -> Json:
     """Founds and fills a cluster, kills it, and returns the description."""
     level = level_of(program)
     facts = found(program, root, level, port)
-    nodes = [{name: node.get(name) for name in ["name", "health", "s3"]} for node in facts["nodes"]]
-    cluster = ArchivedCluster(program, root, nodes)
+    cluster = ArchivedCluster(program, root, facts["nodes"])
+    cluster.give_ports_from(port)
     callers = Callers(cluster.endpoint, {"root": {name: facts[name] for name in ["access_key", "secret_key"]}})
     cluster.node("g1").settings = archives.BEHIND_PROXY if level >= 10 else {}
-    contents = Contents(cluster, callers)
+    contents, more = Contents(cluster, callers), {}
     try:
         cluster.start(cluster.nodes)
-        contents.add_objects(level)
-        if level >= 10:
-            domain = Domain(cluster, root / "backup")
-            # Once as rows of a full backup, the rest as changes.
-            domain.create()
-            contents.add_encrypted()
-            contents.add_versions()
-            contents.add_locks()
-            contents.add_users()
-        # An orderly stop writes the databases' tables and the disks' checkpoints.
-        cluster.start(cluster.stop_all())
-        contents.add_tail()
+        domain = fill(contents, level)
         reads = [{**read, "answer": callers.answer(read["request"])} for read in contents.reads]
-        commands = [{"words": words, "answer": cluster.command(*words)} for words in contents.commands]
-        if level >= 10:
+        ask = cluster.by(AUDITOR).command
+        commands = [{"words": words, "answer": stripped(ask(*words), without)} for words, without in contents.commands]
+        if domain:
             domain.create()
+        if level >= 18:
+            more = {"trail": trails.describe(cluster), "usage": metering.add_unreported_read(contents)}
     finally:
         cluster.kill_all()
     (root / archives.CREDENTIALS).write_text(json.dumps(callers.credentials, indent=1) + "\n")
+    nodes = [{"name": node.name, "health": node.health, "s3": node.endpoint} for node in cluster.nodes]
     facts = {"level": level, "made": int(time.time()), "port": port, "nodes": nodes}
-    return {**facts, "uploads": contents.uploads, "commands": commands, "reads": reads}
+    return {**facts, **more, "uploads": contents.uploads, "commands": commands, "reads": reads}
 
 
 def pack(root: pathlib.Path, name: str, private_words: list[str]) -> None:
     """Moves the keys apart, and packs the rest. Fails if a file tells of this machine."""
     keys = root.with_name("keys")
     for file in [file for file in root.rglob("*") if file.is_file()]:
-        # Logs for people: the nodes' and RocksDB's.
-        if file.parent == root and file.suffix == ".log" or file.name.startswith("LOG"):
+        # Logs for people: the nodes' and RocksDB's. Join tokens are used up.
+        if file.parent == root and file.suffix in (".log", ".token") or file.name.startswith("LOG"):
             file.unlink()
             continue
         if file.suffix == ".toml":
             file.write_text(file.read_text().replace(str(root), archives.ROOT))
+        if file.name == "drives.toml":
+            file.write_text(re.sub(r"(?m)^(model|serial) = .*", r'\1 = "unknown"', file.read_text()))
         content = file.read_bytes()
         is_key = file.suffix == ".key" or file.name == archives.CREDENTIALS
         for word in private_words + ([] if is_key else ["PRIVATE KEY"]):
@@ -115,6 +149,8 @@ def text_of(description: Json) -> str:
 def main() -> None:
     if len(sys.argv) != 3 or sys.argv[2] in archives.names():
         sys.exit(f"{__doc__}\nAn archive is never made again. There are: {', '.join(archives.names())}")
+    if time.gmtime().tm_mon != time.gmtime(time.time() + MONTH_LEFT_SECONDS_MIN).tm_mon:
+        sys.exit("the month ends within an hour, which would cut the usage in two: try again then")
     if "PLINTH_MACHINE" not in os.environ:
         # RocksDB writes the host's name into its tables, and commands record their user's.
         os.environ |= {"PLINTH_MACHINE": socket.gethostname(), "USER": "operator", "LOGNAME": "operator", "SUDO_USER": "operator"}

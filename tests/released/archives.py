@@ -8,9 +8,10 @@ import shutil
 import subprocess
 import time
 import xml.etree.ElementTree as xml
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Any
 
+import people
 import wire
 from cluster import Cluster, Node
 
@@ -23,6 +24,9 @@ ROOT = "@ROOT@"
 BEHIND_PROXY = {"PLINTH__GATEWAY__TRUSTED_PROXIES": '["127.0.0.1"]'}
 # Headers of answers that say nothing of what is stored.
 PASSING_HEADERS = {"date", "server", "connection", "x-amz-request-id", "x-amz-id-2"}
+# The persons of an archive with roles. `people.enforce_roles` names the officers.
+OFFICER, SECOND_OFFICER, AUDITOR, OPERATOR, ADMINISTRATOR = "an", "binh", "kim", "long", "mai"
+SHARD_LIST = ["shard", "list"]
 
 Json = dict[str, Any]
 
@@ -52,7 +56,27 @@ class ArchivedCluster(Cluster):
         self.plinth, self.folder, self.keep = plinth, root, False
         self.nodes = [Node(plinth, root, {**node, "config": str(root / "nodes" / node["name"] / "plinth.toml")}) for node in nodes]
         self.endpoint = next(node.endpoint for node in self.nodes if node.endpoint)
-        self.profile = str(root / "nodes" / "admin" / "profile.toml")
+        self.founder = root / "nodes" / "admin"
+        self.profile = self.by(OPERATOR).profile
+
+    def by(self, person: str) -> Cluster:
+        """The cluster as a person commands it. Where there are no roles, the founder does everything."""
+        persons = self.folder / "people"
+        return people.by(self, (persons / person if persons.exists() else self.founder) / "profile.toml")
+
+    def give_ports_from(self, base_port: int) -> None:
+        """Lets nodes join."""
+        self.host, self.base_port, self.ports_given = "127.0.0.1", base_port, 0
+
+    def restart_with(self, meta_settings: dict[str, str]) -> None:
+        for node in self.of_role("meta"):
+            node.settings = meta_settings
+        self.start(self.stop_all())
+
+    def pools_of(self, name: str) -> set[str]:
+        """The pools that hold fragments of BUCKET/KEY."""
+        pools = {disk["name"]: disk["pool"] for disk in self.command("disk", "list")["items"]}
+        return {pools[it["disk"]] for stripe in self.command("placement", "show", name)["items"] for it in stripe["fragments"]}
 
 
 class Callers:
@@ -77,6 +101,9 @@ class Callers:
         finally:
             s3.close()
 
+    def status(self, path: str, who: str) -> int:
+        return int(self.answer({"method": "GET", "path": path, "who": who})["status"])
+
     def answer(self, request: Json) -> Json:
         """Returns what is compared of the answer to a request, which has the arguments of `send`."""
         try:
@@ -99,6 +126,13 @@ def leaves(element: xml.Element, path: str = "") -> Iterator[tuple[str, str]]:
     for child in element:
         name = path + child.tag.split("}")[-1]
         yield from leaves(child, name + "/") if len(child) else [(name, child.text or "")]
+
+
+def stripped(answer: Any, fields: Collection[str]) -> Any:
+    """Returns an answer without these fields, at any depth."""
+    if isinstance(answer, dict):
+        return {name: stripped(value, fields) for name, value in answer.items() if name not in fields}
+    return [stripped(item, fields) for item in answer] if isinstance(answer, list) else answer
 
 
 def narrowed(found: Any, recorded: Any) -> Any:

@@ -5,12 +5,15 @@ import hashlib
 import json
 import os
 import zlib
+from collections.abc import Collection
 
 import wire
 from archives import ArchivedCluster, Callers, Json
+from polling import until
 
 MIB = 1 << 20
 SSE = "x-amz-server-side-encryption"
+VERSIONING = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 
 
 def body(label: str, size: int) -> bytes:
@@ -24,16 +27,27 @@ class Contents:
     def __init__(self, cluster: ArchivedCluster, callers: Callers) -> None:
         self.cluster, self.callers, self.send = cluster, callers, callers.send
         self.reads: list[Json] = []
-        self.commands: list[list[str]] = []
+        self.commands: list[tuple[list[str], Collection[str]]] = []
         self.uploads: list[Json] = []
 
     def read(self, path: str, query: Json | None = None, restored: bool = True, **more: object) -> None:
         """`restored`: whether a cluster that is restored from the backup answers the same."""
         self.reads.append({"request": {"method": "GET", "path": path, "query": query, **more}, "restored": restored})
 
+    def ask(self, *words: str, without: Collection[str] = ()) -> None:
+        """Has a command's answer recorded. `without`: its fields that change by themselves, or by being read."""
+        self.commands.append((list(words), without))
+
+    def await_status(self, path: str, status: int, who: str = "root") -> None:
+        until(lambda: self.callers.status(path, who) == status, f"{path} answers {who} with {status}")
+
     def bucket(self, name: str, headers: Json | None = None, who: str = "root") -> None:
         self.send("PUT", f"/{name}", headers=headers, who=who)
         self.read(f"/{name}", {"list-type": "2"}, who=who)
+
+    def versioned_bucket(self, name: str, who: str = "root") -> None:
+        self.bucket(name, who=who)
+        self.configure(f"/{name}", "versioning", VERSIONING, who)
 
     def configure(self, path: str, subresource: str, document: str, who: str = "root") -> None:
         md5 = base64.b64encode(hashlib.md5(document.encode()).digest()).decode()
@@ -92,7 +106,7 @@ class Contents:
             self.read(path, {"uploadId": self.uploads[-1]["id"]}, restored=False)
             self.read(path.removesuffix("/open"), {"uploads": ""}, restored=False)
         self.read("/", restored=False)
-        self.commands.append(["bucket", "list"])
+        self.ask("bucket", "list")
 
     def add_encrypted(self) -> None:
         self.put("/objects/sse-kms", 5000, {SSE: "aws:kms", f"{SSE}-aws-kms-key-id": "reports"})
@@ -104,7 +118,7 @@ class Contents:
     def add_versions(self) -> None:
         self.bucket("versions")
         self.put("/versions/key", 5000)
-        self.configure("/versions", "versioning", "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>")
+        self.configure("/versions", "versioning", VERSIONING)
         self.read("/versions/key", {"versionId": "null"})
         self.put("/versions/key", 50, {"x-amz-tagging": "state=draft"})
         self.put("/versions/marked", 6000)
@@ -123,8 +137,8 @@ class Contents:
 
     def add_locks(self) -> None:
         self.bucket("locked", {"x-amz-bucket-object-lock-enabled": "true"})
-        until = {"x-amz-object-lock-mode": "COMPLIANCE", "x-amz-object-lock-retain-until-date": "2099-01-01T00:00:00Z"}
-        for key, headers, subresource in [("kept", until, "retention"), ("held", {"x-amz-object-lock-legal-hold": "ON"}, "legal-hold")]:
+        term = {"x-amz-object-lock-mode": "COMPLIANCE", "x-amz-object-lock-retain-until-date": "2099-01-01T00:00:00Z"}
+        for key, headers, subresource in [("kept", term, "retention"), ("held", {"x-amz-object-lock-legal-hold": "ON"}, "legal-hold")]:
             version = self.put(f"/locked/{key}", 5000, headers)
             self.read(f"/locked/{key}", {subresource: ""})
             self.read(f"/locked/{key}", {"versionId": version}, method="DELETE")
@@ -155,8 +169,10 @@ class Contents:
                 self.read(f"/sales/{key}", who=who)
         self.configure("/sales", "policy", policy(Effect="Deny", Principal="*", Resource="arn:aws:s3:::sales/open/denied"), "sales")
         self.read("/sales/closed", {"acl": ""}, who="sales")
-        self.commands += [["user", "show", "ann", *account], ["group", "list", *account], ["quota", "show", *account]]
-        self.commands.append(["bucket", "snapshot", "list", "versions"])
+        self.ask("user", "show", "ann", *account)
+        self.ask("group", "list", *account)
+        self.ask("quota", "show", *account, without=["shards", "overshoot"])
+        self.ask("bucket", "snapshot", "list", "versions")
 
     def add_key(self, who: str, *options: str) -> None:
         key = self.cluster.command("key", "create", *options)
