@@ -1,6 +1,7 @@
 //! The commands of `plinth-sim`.
 
 mod entropy;
+mod faults;
 mod shrink;
 mod summary;
 mod swarm;
@@ -9,6 +10,7 @@ mod variant;
 use clap::{Args, Parser, Subcommand};
 use plinth_env::InjectedFault;
 use plinth_sim::{Plan, Trace};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
@@ -42,7 +44,11 @@ enum Command {
         inject: Option<InjectedFault>,
     },
     /// Injects bugs of ours, one after the other, and fails where no run notices.
-    Faults,
+    Faults {
+        /// A file that keeps the seed which caught each bug last. That seed is tried first.
+        #[arg(long, value_name = "FILE")]
+        last_seeds: Option<PathBuf>,
+    },
     /// Runs many seeds, each in a process of its own; prints volumes, and fails at the first broken promise.
     Swarm(swarm::SwarmArguments),
 }
@@ -70,7 +76,7 @@ impl Arguments {
         match self.command {
             Command::Run(arguments) => run(&arguments),
             Command::Shrink { seed, inject } => shrink::shrink(seed, inject),
-            Command::Faults => swarm::faults(),
+            Command::Faults { last_seeds } => faults::faults(last_seeds.as_deref()),
             Command::Swarm(arguments) => swarm::swarm(&arguments),
         }
     }

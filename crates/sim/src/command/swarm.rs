@@ -5,8 +5,7 @@ use super::summary::{EXIT_BROKEN, EXIT_NOT_PROVED, Summary};
 use super::variant::Variant;
 use clap::Args;
 use plinth_env::InjectedFault;
-use plinth_sim::{Coverage, FaultKind, Plan};
-use plinth_tests::note_caught;
+use plinth_sim::Coverage;
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
@@ -19,26 +18,6 @@ use std::time::{Duration, Instant};
 const COMPLETE_FROM: u64 = 300;
 /// Of these runs, one in so many is done twice, and the two are compared.
 const TWICE_EVERY: u64 = 15;
-/// Bugs of ours that the simulator must notice, each with the invariants that can; the suites of single crates notice the
-/// others.
-const FAULTS: [(InjectedFault, &[&str]); 14] = [
-    (InjectedFault::ReadWithoutConfirmation, &["V1", "V2", "V3", "V4"]),
-    (InjectedFault::CountFragmentsUnderWay, &["V6"]),
-    (InjectedFault::SkipSync, &["V6"]),
-    (InjectedFault::DeleteMovedStripe, &["V7"]),
-    (InjectedFault::ForgetOrphans, &["V8"]),
-    (InjectedFault::ForgetDamage, &["V18"]),
-    (InjectedFault::TrustWallClock, &["V11"]),
-    (InjectedFault::DeleteWithoutRetention, &["V11"]),
-    (InjectedFault::LeakBytesInFlight, &["V14"]),
-    (InjectedFault::ForgetRequests, &["V17"]),
-    (InjectedFault::IgnoreFence, &["V17"]),
-    (InjectedFault::FollowOvertakenChange, &["V17"]),
-    (InjectedFault::SplitBeforeSync, &["V1", "V2", "V3", "V4", "V9", "V10", "V13", "V17", "V19"]),
-    (InjectedFault::CacheKeysForEver, &["stale cache"]),
-];
-/// Runs within which one of them must show.
-const SEEDS_WITH_FAULT: u64 = 120;
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct SwarmArguments {
@@ -116,7 +95,7 @@ fn run_seed(seed: u64, variant: &Variant, twice: bool) -> Summary {
 
 /// Runs seeds, as many at a time as `jobs` says, while `goes_on` says so of the next one's number. Tells `hear` of each;
 /// it returns whether that is enough.
-fn run_seeds(
+pub(super) fn run_seeds(
     jobs: usize,
     goes_on: impl Fn(u64) -> bool + Sync,
     run: impl Fn(u64) -> Summary + Sync,
@@ -145,55 +124,8 @@ fn run_seeds(
     });
 }
 
-fn processors() -> usize {
+pub(super) fn processors() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
-}
-
-/// Returns whether a plan has what it takes for a bug to show.
-fn can_show(fault: InjectedFault, plan: &Plan) -> bool {
-    let has = |kind| plan.events.iter().any(|event| event.fault.kind() == kind);
-    match fault {
-        InjectedFault::DeleteMovedStripe => has(FaultKind::Drain),
-        InjectedFault::TrustWallClock => has(FaultKind::ClockJump),
-        InjectedFault::ReadWithoutConfirmation => plan.shape.metas > 1,
-        _ => true,
-    }
-}
-
-/// Injects each of [`FAULTS`], and fails where none of [`SEEDS_WITH_FAULT`] seeds shows it.
-pub(super) fn faults() -> ExitCode {
-    let mut missed = 0;
-    for (fault, invariants) in FAULTS {
-        let variant = Variant { inject: Some(fault), ..Variant::default() };
-        let (began, mut caught) = (Instant::now(), None);
-        let seeds = (1..=u64::MAX).filter(|seed| can_show(fault, &Plan::draw(*seed)));
-        let seeds: Vec<u64> = seeds.take(SEEDS_WITH_FAULT as usize).collect();
-        let run = |number| run_seed(seeds[number as usize], &variant, false);
-        run_seeds(
-            processors(),
-            |number| number < SEEDS_WITH_FAULT,
-            run,
-            |number, summary| {
-                let failure = invariants.iter().find_map(|invariant| summary.failure_of(Some(invariant)));
-                if let (None, Some(failure)) = (&caught, failure) {
-                    caught = Some(format!("seed {}: {failure}", seeds[number as usize]));
-                }
-                caught.is_some()
-            },
-        );
-        let seconds = began.elapsed().as_secs_f64();
-        match caught {
-            Some(failure) => {
-                println!("{fault:?}: caught after {seconds:.0} s, {failure}");
-                note_caught(fault, "make sim-faults", seconds);
-            }
-            None => {
-                println!("{fault:?}: NOT noticed in {SEEDS_WITH_FAULT} runs. {}", fault.sentence());
-                missed += 1;
-            }
-        }
-    }
-    if missed == 0 { ExitCode::SUCCESS } else { ExitCode::from(EXIT_NOT_PROVED) }
 }
 
 pub(super) fn swarm(arguments: &SwarmArguments) -> ExitCode {
