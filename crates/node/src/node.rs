@@ -421,9 +421,8 @@ impl Node {
                 let _ = stop.wait_for(|stop| *stop).await;
             };
             self.client = Some(client);
-            self.tasks.push(tokio::spawn(
-                usage.run_beside(Box::pin(plinth_gateway::serve(listener, acceptor, gateway, stopped))),
-            ));
+            self.tasks
+                .push(tokio::spawn(usage.run_beside(plinth_gateway::serve(listener, acceptor, gateway, stopped))));
             Ok(())
         })
     }

@@ -29,7 +29,7 @@ use crate::http::guard::{Guarded, Watch};
 use crate::http::head::HEADER_COUNT_MAX;
 use crate::http::proxies::{Forwarded, is_proxy};
 use crate::xml::Writer;
-use plinth_transport::{HandshakeGate, Pass, refuse_plain_http, source_of};
+use plinth_transport::{BoxFuture, HandshakeGate, Pass, refuse_plain_http, source_of};
 
 /// How long a TLS handshake may take.
 pub const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
@@ -50,19 +50,33 @@ const READ_BUFFER_BYTES_MAX: usize = 256 << 10;
 
 /// Serves S3 on a listener until `shutdown` is ready; then takes no more connections, lets requests
 /// in flight finish within the configured time, delivers the access logs, and returns.
-pub async fn serve(
+pub fn serve(
     listener: TcpListener,
     tls: Option<tokio_rustls::TlsAcceptor>,
     gateway: Gateway,
-    shutdown: impl Future<Output = ()> + Send,
-) {
-    let (stop_log, log_stopped) = oneshot::channel();
-    let log = tokio::spawn(gateway.inner.access_log.clone().run(gateway.inner.config.access_log_every, log_stopped));
-    serve_connections(listener, tls, gateway, shutdown).await;
-    drop(stop_log);
-    if tokio::time::timeout(LAST_DELIVERY_TIME_MAX, log).await.is_err() {
-        tracing::warn!("the last lines of access logs may not have been delivered");
-    }
+    shutdown: impl Future<Output = ()> + Send + 'static,
+) -> BoxFuture<'static, ()> {
+    serve_boxed(listener, tls, gateway, Box::pin(shutdown))
+}
+
+/// Neither generic nor `async`, so that the path of a request is compiled in this crate, and not again in each caller's.
+#[inline(never)]
+fn serve_boxed(
+    listener: TcpListener,
+    tls: Option<tokio_rustls::TlsAcceptor>,
+    gateway: Gateway,
+    shutdown: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let (stop_log, log_stopped) = oneshot::channel();
+        let log =
+            tokio::spawn(gateway.inner.access_log.clone().run(gateway.inner.config.access_log_every, log_stopped));
+        serve_connections(listener, tls, gateway, shutdown).await;
+        drop(stop_log);
+        if tokio::time::timeout(LAST_DELIVERY_TIME_MAX, log).await.is_err() {
+            tracing::warn!("the last lines of access logs may not have been delivered");
+        }
+    })
 }
 
 async fn serve_connections(
