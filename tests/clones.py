@@ -7,6 +7,7 @@ clone would take another's programs for its own. This program keeps a list of th
 In another clone, an equal source gets its time from the list, and every other source gets the present time.
 """
 
+import contextlib
 import hashlib
 import json
 import os
@@ -23,6 +24,8 @@ LIST_NAME = "sources.json"
 INPUT_LISTS = ("*/.fingerprint/plinth*/dep-*", "*/*/.fingerprint/plinth*/dep-*")
 # Cargo does not notice a change of its compiler wrapper.
 WRAPPER = "tests/rustc"
+# What tests/cargo-settings writes.
+SETTINGS = ".cargo/local.toml"
 
 
 class Source(NamedTuple):
@@ -41,10 +44,19 @@ def main() -> None:
         # The list says nothing about the sources of what was compiled after it.
         move_input_lists(build, last_clone, str(clone), file.stat().st_mtime_ns if usable else 0)
         sources = read_sources()
+    if last_clone != str(clone):
+        withdraw_settings(pathlib.Path(last_clone), build)
     build.mkdir(parents=True, exist_ok=True)
     with tempfile.NamedTemporaryFile("w", dir=build, prefix=LIST_NAME, delete=False) as written:
         json.dump({"clone": str(clone), "sources": sources}, written)
     os.replace(written.name, file)
+
+
+def withdraw_settings(clone: pathlib.Path, build: pathlib.Path) -> None:
+    """Keeps plain cargo in the last clone out of the build folder, where it would take this clone's programs for its own."""
+    with contextlib.suppress(OSError):
+        if re.search(f'target-dir = "{re.escape(str(build))}/?"', (clone / SETTINGS).read_text()):
+            (clone / SETTINGS).unlink()
 
 
 def read_list(file: pathlib.Path) -> tuple[str, dict[str, Source]] | None:

@@ -15,6 +15,7 @@ import answers
 import ran
 import scheduling
 import skips
+import tiers
 import wire
 from cluster import ANSWER_CHECKS, Cluster
 
@@ -34,7 +35,8 @@ def pytest_addoption(parser):
     parser.addoption("--rust-clients", metavar="PROGRAM", help="the driver of the Rust SDKs")
     parser.addoption("--tools", metavar="FOLDER", help="where make has put other people's servers, engines and models")
     parser.addoption("--totals", metavar="FILE", help="where to write the counts, as JSON")
-    parser.addoption("--ran", metavar="FILE", help="where to append the commands that were carried out (ran.py)")
+    parser.addoption("--ran", metavar="FILE", help="where to write the commands that were carried out (ran.py)")
+    parser.addoption("--tier", choices=tiers.TIERS, help="only the tests whose quickest tier this is (tiers.toml)")
 
 
 def pytest_configure(config):
@@ -45,7 +47,9 @@ def pytest_configure(config):
     if program := config.getoption("plinth"):
         ANSWER_CHECKS[str(pathlib.Path(program).resolve())] = answers.check
         if file := config.getoption("ran"):
-            pathlib.Path(file).parent.mkdir(parents=True, exist_ok=True)
+            if not is_worker(config):
+                pathlib.Path(file).parent.mkdir(parents=True, exist_ok=True)
+                pathlib.Path(file).write_text("")
             ran.record(str(pathlib.Path(program).resolve()), file)
     # Every boto3 client gets this handler, which runs before a retry.
     botocore.handlers.BUILTIN_HANDLERS.append(("response-received", refuse_500_of_boto3))
@@ -68,7 +72,15 @@ def refuse_500_of_boto3(response_dict, event_name, **_):
         raise wire.InternalError(f"{event_name}: {response_dict['body']}")
 
 
+def pytest_ignore_collect(collection_path, config):
+    """The files of other tiers may import libraries that are not installed."""
+    if (tier := config.getoption("tier")) and collection_path.match("test_*.py"):
+        return tier not in tiers.of_file(str(collection_path.relative_to(config.rootpath))) or None
+
+
 def pytest_collection_modifyitems(config, items):
+    if tier := config.getoption("tier"):
+        items[:] = [item for item in items if tiers.of_python(item.nodeid) == tier]
     if is_worker(config):
         scheduling.arrange(items)
 

@@ -1,9 +1,10 @@
 """Checks that the tests have carried out every command of the program: not its help, a dry run or a refusal.
 
-Usage: ran.py PROGRAM FILE. The tests with real processes write the file, through `record`.
+Usage: ran.py PROGRAM FILE... The tests with real processes write the files, through `record`.
 """
 
 import concurrent.futures
+import fileinput
 import json
 import os
 import re
@@ -55,10 +56,10 @@ def command_in(words, known):
 
 
 def main():
-    program, file = sys.argv[1:]
+    program, *files = sys.argv[1:]
     known = helps(program)
     commands = set(known) - {words[:-1] for words in known} - (OF_ROOT if os.geteuid() else set())
-    with open(file) as lines:
+    with fileinput.input(files) as lines:
         calls = [words for words in map(json.loads, lines) if not {"--help", "-h", "help", "--dry-run"} & set(words)]
     missing = sorted(commands - {command_in(words, known) for words in calls})
     for words in missing:

@@ -641,7 +641,8 @@ fn dependencies_come_from_the_workspace() {
 fn no_file_knows_this_machine() {
     let places = [concat!("/ro", "ot/"), concat!("/wo", "rk/"), concat!("/ho", "me/")];
     let mut broken = Vec::new();
-    for file in &Tree::read().files {
+    // make writes that file for this machine, and git ignores it.
+    for file in Tree::read().files.iter().filter(|file| file.path != ".cargo/local.toml") {
         for (index, line) in file.text.lines().enumerate() {
             if places.iter().any(|place| line.contains(place)) {
                 broken.push(format!("{}:{}: {}", file.path, index + 1, line.trim()));
@@ -665,7 +666,7 @@ fn no_program_knows_the_clone_that_compiled_it() {
 #[test]
 fn documented_make_targets_exist() {
     let tree = Tree::read();
-    let makefile = tree.text("Makefile").expect("the project has a Makefile");
+    let makefile: String = tree.ending("Makefile").chain(tree.ending(".mk")).map(|file| file.text.as_str()).collect();
     let readme = tree.text("README.md").unwrap_or_default();
     let mut broken = Vec::new();
     for command in ["make demo", "make test"] {

@@ -1,19 +1,16 @@
-"""Adds up what the stages of `make test` counted, and prints one line that a machine can read.
-
-Usage: totals.py FOLDER. The folder holds rust.log (output of cargo test) and a JSON file for each run of pytest.
-Exit code 1 when there are no counts, or when a file has a failure or no passed test: silence is not success.
-"""
+"""Adds up what the stages of a tier have counted: the output of cargo in STAGE.log, and pytest's counts in STAGE.json."""
 
 import json
 import pathlib
 import re
-import sys
+
+import caught
 
 RUST_LINE = re.compile(r"^test result: \w+\. (\d+) passed; (\d+) failed; (\d+) ignored", re.MULTILINE)
 NEXTEST_LINE = re.compile(r"^ +Summary \[.*\] (\d+) tests? run: (\d+) passed.*?(\d+) skipped", re.MULTILINE)
 
 
-def rust_counts(path):
+def rust_counts(path: pathlib.Path) -> tuple[int, ...]:
     """Sums the result lines of cargo test and cargo-nextest; a crate that failed to compile leaves none and stops the stage itself."""
     text = path.read_text(errors="replace")
     # cargo-nextest indents the result lines of failed tests, so these count once.
@@ -21,36 +18,27 @@ def rust_counts(path):
     return tuple(sum(int(line[i]) for line in lines) for i in range(3))
 
 
-def json_counts(path):
+def json_counts(path: pathlib.Path) -> tuple[int, ...]:
     counts = json.loads(path.read_text())
     return counts["passed"], counts["failed"], counts["skipped"]
 
 
-def print_caught(path):
-    """Prints which suite caught which injected fault; tests/src/catches.rs writes the table."""
-    if not path.exists():
-        return
-    rows = sorted(line.split("\t") for line in path.read_text().splitlines())
-    print(f"\n  injected faults, {len({row[0] for row in rows})}, each caught:")
-    for fault, suite, seconds, _ in rows:
-        print(f"  {fault:27} {suite:45} {seconds:>6} s")
-    print()
+def print_caught(folder: pathlib.Path) -> None:
+    """Prints which suite caught which injected fault."""
+    if rows := caught.rows_in(folder):
+        print(f"\n  injected faults, {len({row[0] for row in rows})} of {len(caught.all_faults())} caught:")
+        for fault, suite, seconds, _ in rows:
+            print(f"  {fault:27} {suite:45} {seconds:>6} s")
+        print()
 
 
-def main():
-    folder = pathlib.Path(sys.argv[1])
-    total = [0, 0, 0]
-    files = [*folder.glob("rust.log"), *sorted(folder.glob("*.json"))]
-    complete = bool(files)
-    for path in files:
-        counts = json_counts(path) if path.suffix == ".json" else rust_counts(path)
-        complete &= counts[0] > 0
-        print(f"  {path.name:26} {counts[0]} passed, {counts[1]} failed, {counts[2]} skipped or ignored")
-        total = [a + b for a, b in zip(total, counts, strict=True)]
-    print_caught(folder / "caught.tsv")
-    print(f"{total[0]} passed, {total[1]} failed, {total[2]} skipped")
-    return 0 if complete and total[1] == 0 else 1
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+def report(folder: pathlib.Path) -> bool:
+    """Prints the counts, last as one line that a machine can read. Returns whether each has a passed test and no failure."""
+    rows = {path.stem: rust_counts(path) for path in sorted(folder.glob("*.log"))}
+    rows |= {path.stem: json_counts(path) for path in sorted(folder.glob("*.json"))}
+    for stage, (passed, failed, skipped) in rows.items():
+        print(f"  {stage:26} {passed} passed, {failed} failed, {skipped} skipped or ignored")
+    print_caught(folder)
+    if rows:
+        print("{} passed, {} failed, {} skipped".format(*map(sum, zip(*rows.values(), strict=True))))
+    return all(passed > 0 and failed == 0 for passed, failed, _ in rows.values())

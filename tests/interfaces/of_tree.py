@@ -3,6 +3,7 @@
 import json
 import pathlib
 import re
+import subprocess
 from collections.abc import Iterator
 from typing import Any
 
@@ -99,4 +100,5 @@ def ansible(root: pathlib.Path) -> set[str]:
 
 def make_targets(root: pathlib.Path) -> set[str]:
     """Those that `make help` lists."""
-    return set(re.findall(r"(?m)^([a-z0-9-]+):.*## ", (root / "Makefile").read_text()))
+    listed = subprocess.run(["make", "--no-print-directory", "help"], cwd=root, check=True, stdout=subprocess.PIPE, text=True).stdout
+    return set(re.findall(r"(?m)^  ([a-z0-9-]+) ", listed))

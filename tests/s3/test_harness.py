@@ -17,6 +17,7 @@ import pytest
 import loopback
 import ports
 import skips
+import tiers
 import wire
 from clients import LOGGED_500
 
@@ -120,19 +121,20 @@ class TestHarness:
         for start in (start for tests in (skips.ON_REQUEST | skips.BY_MACHINE).values() for start in tests):
             assert any(test.startswith(start) for test in ids_in(TESTS / start.partition("::")[0])), start
 
-    def test_every_file_that_is_cited_for_a_promise_has_tests_that_ci_runs(self):
+    def test_every_file_that_is_cited_for_a_promise_has_tests_in_the_named_tier(self):
         table = (ROOT / "docs/internals/promises.md").read_text()
         rows = [line.rsplit(" | ", 1)[1] for line in table.splitlines() if line.startswith("| ") and "`" in line]
-        cited = {path for row in rows for path in re.findall(r"`([\w.-]+/[\w./-]+)`", row)}
+        cited = {pair for row in rows for pair in re.findall(r"`([\w.-]+/[\w./-]+)`(?: \((CI|full)\))?", row)}
         assert len(cited) > 80
-        idle = sorted(path for path in cited if not path.startswith(CHECKERS) and not runs_in_ci(ROOT / path))
-        assert not idle, ", ".join(idle)
+        named = {(path, tier.lower() or "quick") for path, tier in cited if not path.startswith(CHECKERS)}
+        found = {(path, min(tiers_in(ROOT / path), key=tiers.TIERS.index, default="none")) for path, _ in named}
+        assert named == found, sorted(named ^ found)
 
 
 # Not tests, but checks that many tests apply: the simulator's, the load's, the schema's, and the comparison with golden files.
 CHECKERS = ("crates/sim/src/invariant", "tests/faults/load.py", "tests/s3/answers.py", "tests/format/golden.rs")
-FOLDERS_OF_CI = {"console", "faults", "minio", "s3", "vault"}
-RUST_TEST = re.compile(r"((?:#\[[^\n]*\]\s*)+)(?:async )?fn ")
+FOLDERS_OF_TIERS = {"console", "faults", "minio", "s3", "vault"}
+RUST_TEST = re.compile(r"((?:#\[[^\n]*\]\s*)+)(?:async )?fn (\w+)")
 
 
 def ids_in(file):
@@ -143,14 +145,16 @@ def ids_in(file):
     return [f"{file.relative_to(TESTS)}::{owner}{name}" for owner, name in names if name.startswith("test_")]
 
 
-def runs_in_ci(path):
-    """A Python test runs unless its skip is listed. Of the ignored Rust tests, `make test-system` runs those that need root."""
+def tiers_in(path):
+    """A Python test runs unless its skip is listed. Of the ignored Rust tests, the full tier runs those that need root."""
     if path.is_dir():
-        return any(runs_in_ci(file) for file in path.rglob("*") if file.suffix in (".py", ".rs"))
-    text = path.read_text()
+        return {tier for file in path.rglob("*") if file.suffix in (".py", ".rs") for tier in tiers_in(file)}
     if path.suffix == ".rs":
-        tests = [marks for marks in RUST_TEST.findall(text) if re.search(r"#\[(tokio::)?test\b", marks)]
-        return any("#[ignore" not in marks or "root" in marks for marks in tests)
+        tests = [(marks, name) for marks, name in RUST_TEST.findall(path.read_text()) if re.search(r"#\[(tokio::)?test\b", marks)]
+        slow = {name.rpartition("::")[2]: tier for name, tier in tiers.RUST.items()}
+        usual = {slow.get(name, "quick") for marks, name in tests if "#[ignore" not in marks}
+        return usual | {"full" for marks, _ in tests if "needs root" in marks}
     listed = tuple(start for tests in (skips.ON_REQUEST | skips.BY_MACHINE).values() for start in tests)
-    is_collected = path.parent.name in FOLDERS_OF_CI and path.name.startswith("test_") and "mark.warehouse" not in text
-    return is_collected and any(not test.startswith(listed) for test in ids_in(path))
+    is_collected = path.parent.name in FOLDERS_OF_TIERS and path.name.startswith("test_")
+    runs = is_collected and any(not test.startswith(listed) for test in ids_in(path))
+    return tiers.of_file(str(path.relative_to(TESTS))) if runs else set()

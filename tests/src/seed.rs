@@ -2,9 +2,10 @@
 //!
 //! `PLINTH_SEED` is any 64-bit number, or `random`, which draws one; without it every run has the same, so that a change
 //! is judged by its own faults. `PLINTH_SEQUENCES` is the number of cases that a suite tries (sequences, crash states,
-//! inputs); without it each suite has its own. A test that has asked for its seed and panics prints the command that
-//! replays it.
+//! inputs); without it each suite has its own, divided by `PLINTH_DIVISOR` where `make test` sets that. A test that has
+//! asked for its seed and panics prints the command that replays it.
 
+use plinth_env::{InjectedFault, injected};
 use proptest::test_runner::{Config, RngSeed};
 use std::cell::Cell;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -15,6 +16,7 @@ const SEED: &str = "PLINTH_SEED";
 /// The seed where nobody names one.
 const SEED_USUAL: u64 = 1;
 const SEQUENCES: &str = "PLINTH_SEQUENCES";
+const DIVISOR: &str = "PLINTH_DIVISOR";
 
 /// What replays the test that runs on this thread.
 #[derive(Clone, Copy)]
@@ -50,7 +52,13 @@ pub fn seed() -> u64 {
 
 /// Returns how many cases a suite tries that tries `usual` where nobody asks for another number.
 pub fn sequences(usual: u64) -> u64 {
-    setting(SEQUENCES).unwrap_or(usual)
+    setting(SEQUENCES).unwrap_or_else(|| divided(usual, setting(DIVISOR)))
+}
+
+/// Divides a number of cases, and leaves at least one. A search for an injected fault keeps all: its bound is what finds it.
+fn divided(usual: u64, divisor: Option<u64>) -> u64 {
+    let is_search = InjectedFault::ALL.iter().copied().any(injected);
+    divisor.filter(|_| !is_search).map_or(usual, |divisor| usual.div_ceil(divisor.max(1)))
 }
 
 /// Runs each case of a suite with a seed of its own. One that panics is replayed alone.
@@ -88,17 +96,21 @@ fn parse(text: &str) -> Option<u64> {
 
 impl Replay {
     fn command(self) -> String {
-        let sequences = self.sequences.map(|count| format!("{SEQUENCES}={count} ")).unwrap_or_default();
+        let sequences = match (self.sequences, setting(DIVISOR)) {
+            (Some(count), _) => format!("{SEQUENCES}={count} "),
+            (None, Some(divisor)) => format!("{DIVISOR}={divisor} "),
+            (None, None) => String::new(),
+        };
         let program = std::env::current_exe().unwrap_or_default();
         // Cargo tells its tests of which package they are, and the harness names threads after tests.
         let package = std::env::var("CARGO_PKG_NAME").unwrap_or_default();
         let target = target(&program, &package);
         let test = std::thread::current().name().unwrap_or_default().to_string();
-        format!("{SEED}={} {sequences}cargo test -p {package} {target} -- --exact {test}", self.seed)
+        format!("{SEED}={} {sequences}cargo test --workspace {target} -- --exact {test}", self.seed)
     }
 }
 
-/// Returns the option of `cargo test` that runs this program alone: cargo names it `TARGET-HASH`.
+/// Returns the option of `cargo test` that chooses programs like this one: cargo names it `TARGET-HASH`.
 fn target(program: &Path, package: &str) -> String {
     let stem = program.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
     let name = stem.rsplit_once('-').map_or(stem, |(name, _)| name);
@@ -119,17 +131,23 @@ mod tests {
     #[test]
     fn a_failure_names_the_command_that_replays_it() {
         let command = Replay { seed: u64::MAX, sequences: Some(1) }.command();
-        let expected = "PLINTH_SEED=18446744073709551615 PLINTH_SEQUENCES=1 cargo test -p plinth-tests --lib -- --exact \
+        let expected = "PLINTH_SEED=18446744073709551615 PLINTH_SEQUENCES=1 cargo test --workspace --lib -- --exact \
                         seed::tests::a_failure_names_the_command_that_replays_it";
         assert_eq!(command, expected);
         assert_eq!(target(Path::new("/t/deps/crash_states-0123abcd"), "plinth-journal"), "--test crash_states");
     }
 
     #[test]
+    fn a_divisor_leaves_at_least_one_case_and_all_of_a_search() {
+        assert_eq!([divided(100, None), divided(100, Some(5)), divided(2, Some(5))], [100, 20, 1]);
+        assert_eq!(InjectedFault::SkipSync.inject(|| divided(100, Some(5))), 100);
+    }
+
+    #[test]
     fn each_case_has_a_seed_of_its_own() {
         let mut seeds = Vec::new();
         let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            each(10, |seed| {
+            each(100, |seed| {
                 seeds.push(seed);
                 assert!(seeds.len() < 3, "the third case fails");
             });

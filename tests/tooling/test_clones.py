@@ -98,3 +98,14 @@ def test_an_edit_that_is_taken_back_is_compiled_again(first):
 
 def test_another_compiler_wrapper_compiles_everything(first, tmp_path):
     assert Clone(tmp_path / "second", **{"tests/rustc": "another"}).make() == ("one page", BOTH)
+
+
+def test_plain_cargo_in_the_last_clone_leaves_the_shared_folder(first, tmp_path):
+    settings = first.folder / ".cargo/local.toml"
+    settings.parent.mkdir()
+    for build, stays in ((tmp_path / "its own", True), (first.build, False)):
+        settings.write_text(f'[build]\ntarget-dir = "{build}"\n')
+        first.make()
+        assert settings.exists()
+        Clone(tmp_path / "second").make()
+        assert settings.exists() == stays

@@ -13,7 +13,7 @@ pub(crate) fn missing(feature: Feature) -> Error {
     let level = feature.level();
     let text = format!(
         "this needs feature level {level}, but the cluster is at the level of an older version: \
-         upgrade all nodes, then run plinth upgrade finalize"
+         upgrade all nodes, and then run plinth upgrade finalize"
     );
     Error::new(ErrorCode::Conflict, text)
 }

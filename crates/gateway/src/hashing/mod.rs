@@ -275,7 +275,7 @@ mod tests {
         ticks.sum::<f64>() / 100.0
     }
 
-    /// `cargo test -p plinth-gateway measure_large_bodies -- --ignored --nocapture`
+    /// `cargo test --workspace --lib measure_large_bodies -- --ignored --nocapture`
     #[test]
     #[ignore = "a measurement"]
     fn measure_large_bodies() {

@@ -1,7 +1,7 @@
 //! Generates the support matrix of `docs/s3.md` from the support table that the gateway obeys, and tests that the page
 //! is up to date.
 //!
-//! `PLINTH_BLESS=1 cargo test -p plinth-gateway support_matrix` writes the page anew.
+//! `PLINTH_BLESS=1 cargo test --workspace --lib support_matrix` writes the page anew.
 
 use super::*;
 use std::fmt::Write as _;

@@ -1,5 +1,5 @@
 //! The rows of the support table. When you implement an operation, a header or a parameter, change its row here from
-//! refused to implemented. Then `PLINTH_BLESS=1 cargo test -p plinth-gateway support` updates `docs/s3.md`.
+//! refused to implemented. Then `PLINTH_BLESS=1 cargo test --workspace --lib support` updates `docs/s3.md`.
 
 use plinth_iam::policy::Action as A;
 use plinth_protocol::object::class::StorageClass;

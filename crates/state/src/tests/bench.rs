@@ -1,5 +1,5 @@
 //! Benchmarks of the state machine's LIST and PutObject, in processor time of this thread. Run with
-//! `cargo test -p plinth-state --features rocksdb --lib tests::bench -- --ignored --nocapture --test-threads=1`.
+//! `cargo test --workspace --lib tests::bench -- --ignored --nocapture --test-threads=1`.
 
 use super::*;
 use crate::{RocksMemory, RocksStore};

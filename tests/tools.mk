@@ -1,0 +1,59 @@
+# Other people's programs that the tests use, and how each is installed. `make test` needs only the "quick" ones.
+
+QUICK_PACKAGES := git openssl python3-venv softhsm2
+TEST_PACKAGES := awscli jq openssh-client restic s3cmd shellcheck xz-utils zstd
+SYSTEM_PACKAGES := fuse3 s3fs skopeo sqlite3 strace
+
+# One virtual environment for each content of the two lists: a changed pin makes a new one.
+VENV := $(CARGO_TARGET_DIR)/python-$(shell cat tests/requirements-quick.txt tests/requirements.txt | sha256sum | cut -c1-12)
+PYTHON := $(VENV)/bin/python
+PIP_INSTALL := $(VENV)/bin/pip install --quiet --disable-pip-version-check --no-deps --require-hashes
+# Other people's servers, engines and models that tests use, each in a folder of its own. Nothing of it is installed.
+CLIENT_TOOLS := $(CARGO_TARGET_DIR)/client-tools
+
+quick-packages:
+	@tests/debian-packages $(QUICK_PACKAGES)
+
+test-packages:
+	@tests/debian-packages $(TEST_PACKAGES)
+
+$(VENV)/quick: | quick-packages
+	@echo "Installing pytest, boto3, the AWS CLI and DuckDB into $(VENV)"
+	@python3 -m venv --clear $(VENV)
+	@$(PIP_INSTALL) --requirement tests/requirements-quick.txt
+	@touch $@
+
+$(VENV)/ready: $(VENV)/quick | test-packages
+	@echo "Installing the linters and the other S3 clients into $(VENV)"
+	@$(PIP_INSTALL) --requirement tests/requirements.txt
+	@touch $@
+
+# Puts the packages of tests/requirements-NAME.txt into a folder, unless they are there.
+python-unpack = cmp --quiet tests/requirements-$(1).txt $(CLIENT_TOOLS)/$(1)/requirements.txt || { \
+	echo "Unpacking tests/requirements-$(1).txt into $(CLIENT_TOOLS)/$(1)" && rm -rf $(CLIENT_TOOLS)/$(1) \
+	&& $(PIP_INSTALL) --no-compile --use-pep517 --target $(CLIENT_TOOLS)/$(1) --requirement tests/requirements-$(1).txt \
+	&& cp tests/requirements-$(1).txt $(CLIENT_TOOLS)/$(1)/requirements.txt; }
+
+client-tools: $(VENV)/ready
+	@tests/debian-unpack $(CLIENT_TOOLS)/proxies nginx haproxy
+	@tests/debian-unpack $(CLIENT_TOOLS)/rsyslog rsyslog rsyslog-openssl
+	@$(call python-unpack,model)
+
+system-tools: monitoring-tools
+	@tests/debian-packages $(SYSTEM_PACKAGES)
+	@tests/debian-unpack $(CLIENT_TOOLS)/registry docker-registry
+	@tests/debian-unpack $(CLIENT_TOOLS)/xfs xfsprogs
+	@tests/debian-unpack $(CLIENT_TOOLS)/brokers nats-server rabbitmq-server
+	@tests/debian-unpack $(CLIENT_TOOLS)/postgresql postgresql pgbackrest
+
+monitoring-tools: $(VENV)/ready
+	@tests/debian-unpack $(CLIENT_TOOLS)/prometheus prometheus prometheus-alertmanager
+
+# dbconfig-no-thanks keeps Glewlwyd from pulling in a database client.
+console-tools: monitoring-tools
+	@tests/debian-unpack $(CLIENT_TOOLS)/chromium chromium-headless-shell fonts-dejavu-core
+	@tests/debian-unpack $(CLIENT_TOOLS)/slapd slapd
+	@tests/debian-unpack $(CLIENT_TOOLS)/glewlwyd glewlwyd dbconfig-no-thanks
+	@# For the Node.js that Playwright brings.
+	@tests/debian-packages libatomic1
+	@$(call python-unpack,browser)
