@@ -70,13 +70,14 @@ const FOLDER_FILES_MAX: usize = 25;
 const FUNCTION_LINES_MAX: usize = 70;
 
 /// The only files that may say `unsafe`, each with what it needs it for.
-const UNSAFE_FILES: [(&str, &str); 8] = [
+const UNSAFE_FILES: [(&str, &str); 9] = [
     ("crates/node/src/usage.rs", "counters in a mapped file"),
     ("crates/memory/src/buffer.rs", "block-aligned memory"),
     ("crates/gateway/src/hashing/lanes.rs", "vector instructions, after asking whether the processor has them"),
     ("crates/journal/src/uring.rs", "buffers that the kernel reads and writes"),
     ("crates/plinth/src/process.rs", "limits of the process that no crate in use wraps"),
     ("crates/state/src/store/rocks.rs", "RocksDB calls that its crate does not wrap"),
+    ("crates/state/src/store/rocks/memory.rs", "a flush that never waits, which RocksDB's crate does not wrap"),
     ("crates/sim/src/command/entropy.rs", "the same random bytes for each simulated run"),
     ("chaos/src/kernel.rs", "mounts, namespaces, signals and ioctls of the chaos tool"),
 ];

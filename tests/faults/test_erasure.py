@@ -47,7 +47,8 @@ class TestErasure:
             s3.put_object(Bucket=bucket, Key=key, Body=b"personal")
         s3.delete_object(Bucket=bucket, Key="index/7")
         s3.create_multipart_upload(Bucket=bucket, Key="people/7/open")
-        Domain(cluster, tmp_path).create()
+        domain = Domain(cluster, tmp_path)
+        domain.create()
         what, file = ["--prefix", "people/7/", "--key", "index/7"], tmp_path / "certificate.json"
         assert cluster.command("erasure", "start", bucket, *what)["buckets"] == [bucket, "clone"]
         for words in start(bucket, "--prefix", ""), start(bucket, "--prefix", "people/*"), start("then", *what):
@@ -70,6 +71,8 @@ class TestErasure:
             s3.delete_object(Bucket="clone", Key=key)
         s3.delete_bucket(Bucket="clone")
         cluster.command("bucket", "snapshot", "delete", "then")
+        # The second erasure destroys the KEK that the first one has made, once a backup has it.
+        domain.create()
         people = enforce_roles(cluster, chi="account-administrator")
         an = people["an"]
         people["chi"].command(*start(bucket, *what), "--because", "I may not", wanted=4)
@@ -95,7 +98,7 @@ class TestErasure:
         before = ["--at", time_text(time.time())]
         reached(cluster, cluster.command(*start(bucket, "--prefix", "person/")), "deleted")
         domain.create("--full")
-        assert domain.restore(cluster, "bucket", bucket, "--as", "early", "--dry-run", *before)["versions"] == 3
+        assert domain.restore(cluster, "bucket", bucket, "--as", "early", "--dry-run", "--include-erased", *before)["versions"] == 3
         domain.run("prune", "--keep-last", 1, "--confirm", "local")
         assert "can restore" in domain.restore(cluster, "bucket", bucket, "--as", "early", *before, wanted=5)["message"]
         domain.restore(cluster, "bucket", bucket, "--as", "again")

@@ -21,6 +21,7 @@ DOWNLOADS = """
         ?set a dcat:Dataset; dct:title ?title; dct:publisher/<http://xmlns.com/foaf/0.1/name> ?publisher; dcat:distribution ?file .
         ?file dct:license ?licence; dcat:downloadURL ?url; dcat:byteSize ?size;
             spdx:checksum [spdx:algorithm spdx:checksumAlgorithm_sha256; spdx:checksumValue ?sum] .
+        FILTER isIRI(?file)  # CKAN recognises a file by its id.
     }"""
 
 

@@ -239,8 +239,6 @@ class TestReleased:
             if (root / "backup").exists():
                 domain, new = ArchivedDomain(plinth, root / "backup"), new_cluster(single=True)
                 new.start(new.nodes)
-                if recorded["level"] >= 18:
-                    new.command("pool", "map", "STANDARD_IA", "default")
                 domain.run("verify")
                 domain.restore(new, "cluster")
                 assert_answers(Callers(new.endpoint, credentials, offset), [read for read in recorded["reads"] if read["restored"]])

@@ -91,9 +91,12 @@ def test_records_wait_for_the_siem_and_a_full_spool_refuses_requests(new_cluster
     assert status == 503 and served > 500
     until(lambda: {"A902", "A903"} <= codes(cluster), "the status names both")
     assert gateway.metric("plinth_audit_spool_bytes")[0] >= gateway.metric("plinth_audit_spool_capacity_bytes")[0]
+    status = cluster.command("status")
+    assert (status["health"], status["reads"], status["writes"], status["gateways_up"]) == ("CRITICAL", False, False, 0)
     gateway.kill()
-    cluster.start([gateway])
-    assert s3.once("GET", name, "", b"", {})[0] == 503
+    gateway.start()
+    until(lambda: "S216" in str(gateway.readiness()), "the gateway says why it is not ready")
+    assert not gateway.is_ready() and s3.once("GET", name, "", b"", {})[0] == 503
     cluster.command("node", "uncordon", "s1")
     with siem.running():
         until(lambda: s3.once("GET", "/lake", "", b"", {})[0] == 200, "the spool has room again", 120, every=1)

@@ -141,6 +141,7 @@ operations! { operator, it:
         ListShards => ShardList, shards::list(operator);
         SplitShard => ShardSplit, shards::split(operator, it);
         MoveShard => ShardMove, shards::move_to(operator, it);
+        ReindexShard => ShardReindex, shards::reindex(operator, it);
 
         ListPools => PoolList, pools::list(operator);
         CreatePool => PoolChange, pools::create(operator, it);

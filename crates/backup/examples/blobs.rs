@@ -30,6 +30,7 @@ fn contents(latest: u64) -> Contents {
         unreadable: Vec::new(),
         epoch: None,
         location: None,
+        controls: None,
     }
 }
 

@@ -8,6 +8,7 @@
 use plinth_iam::secret::sha256;
 use plinth_protocol::backup::archive::{ArchivedEntry, Location, RowChange};
 use plinth_protocol::cluster::ranges::ShardRange;
+use plinth_protocol::keys::destruction::Veto;
 use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::wire::{Wire, WireError};
@@ -121,5 +122,17 @@ record! {
         8 -> epoch: Option<Epoch>,
         /// Where the cluster stood, and where copies and restores of the backup may go.
         9 => location: Option<Location>,
+        /// At about `latest`. From feature level 19 on.
+        10 -> controls: Option<Controls>,
+    }
+}
+
+record! {
+    /// The controls of a cluster whose rows are not backed up.
+    pub struct Controls {
+        1 => has_roles: bool,
+        2 => profile: Option<u8>,
+        /// Each with the time that it has left, as in a command.
+        3 => vetoes: Vec<Veto>,
     }
 }

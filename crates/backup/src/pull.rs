@@ -19,7 +19,7 @@ mod times;
 
 pub use outcome::{Progress, PullError, Pulled};
 
-use crate::contents::{Changes, Contents, GroupContents};
+use crate::contents::{Changes, Contents, Controls, GroupContents};
 use crate::repository::{Manifest, Repository};
 use copier::{Copier, Origin};
 use futures_util::future::try_join_all;
@@ -28,7 +28,7 @@ use plinth_client::Client;
 use plinth_env::Backoff;
 use plinth_iam::recipient::RecipientKey;
 use plinth_protocol::backup::archive::{ArchiveCommand, ArchiveMark, ArchiveQuery, BindGrant, ConfirmCopy};
-use plinth_protocol::cluster::map::ClusterMap;
+use plinth_protocol::cluster::map::{ClusterMap, Feature};
 use plinth_protocol::meta::{Outcome, Query, Reply};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, NodeId};
@@ -280,6 +280,7 @@ impl Pull<'_> {
             unreadable,
             location,
             epoch: Some(map.epoch),
+            controls: None,
         };
         self.finish(&mut copier, &mut contents, &end).await?;
         if let Some(last) = continued {
@@ -333,6 +334,22 @@ impl Pull<'_> {
         copier.commit(contents).await.map(Some)
     }
 
+    async fn controls(&self) -> Result<Option<Controls>, PullError> {
+        self.client.refresh_map().await?;
+        let map = self.client.map();
+        if !map.has(Feature::RestoredControls) {
+            return Ok(None);
+        }
+        let Reply::Destructions(mut all) = ask(self.client, GROUP_SYSTEM, Query::Destructions).await? else {
+            return Err(unexpected("Destructions"));
+        };
+        all.vetoes
+            .iter_mut()
+            .flat_map(|veto| &mut veto.until_ms)
+            .for_each(|ms| *ms = ms.saturating_sub(all.clock.run_ms));
+        Ok(Some(Controls { has_roles: map.security().has_roles, profile: map.security().profile, vetoes: all.vetoes }))
+    }
+
     async fn copier(&self, parent: Option<&Manifest>) -> Result<Copier<'_>, PullError> {
         let writer = self.repository.writer(parent).await?;
         Ok(Copier::new(self.client, &self.recipient, writer, parent, self.options.bytes_per_s, self.progress))
@@ -340,6 +357,7 @@ impl Pull<'_> {
 
     /// Copies the archive up to the marks, and makes all that was copied durable.
     async fn finish(&self, copier: &mut Copier<'_>, contents: &mut Contents, end: &Marks) -> Result<(), PullError> {
+        contents.controls = self.controls().await?;
         contents.groups = end.continued(&contents.groups)?;
         for (of, mark) in contents.groups.iter_mut().zip(&end.marks) {
             self.copy_changes(copier, of, mark.next_entry).await?;

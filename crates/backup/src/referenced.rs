@@ -8,6 +8,7 @@ use plinth_iam::kms::SecretKey;
 use plinth_protocol::backup::archive::RowChange;
 use plinth_protocol::iam::DirectoryRow;
 use plinth_protocol::iam::secrets::split_version;
+use plinth_protocol::keys::destruction::ShredRow;
 use plinth_protocol::keys::encryption::{Envelope, KekRing, KekScope};
 use plinth_protocol::meta::AccessKeyRow;
 use plinth_protocol::object::{Body, ObjectBody, PartRow, UploadRow};
@@ -28,6 +29,10 @@ pub(crate) struct Named {
     pub(crate) stripes: Vec<(StripeRef, u64)>,
     /// Absent if the stripes are in clear, are of SSE-C, or are those of a part whose upload has not been seen.
     pub(crate) dek: Option<WrappedDek>,
+    /// The KEK without which the row can't be restored, also with SSE-C.
+    pub(crate) needs: Option<KekName>,
+    /// The buckets whose keys the row's shred has destroyed.
+    pub(crate) shredded: Vec<BucketId>,
     pub(crate) keks: Vec<KekName>,
     pub(crate) owner: KekOwner,
 }
@@ -106,12 +111,13 @@ fn of_body(bucket: BucketId, body: &Body, envelope: Option<Envelope>, part: Opti
         stripes.push((stripe.clone(), offset));
         offset = offset.saturating_add(stripe.payload_bytes);
     }
+    let needs = envelope.as_ref().map(|it| KekName { scope: KekScope::Bucket(bucket), number: it.kek });
     let dek = envelope.filter(|envelope| envelope.customer.is_none()).map(|envelope| WrappedDek {
         kek: KekName { scope: KekScope::Bucket(bucket), number: envelope.kek },
         envelope,
         part,
     });
-    Named { stripes, dek, ..Named::default() }
+    Named { stripes, dek, needs, ..Named::default() }
 }
 
 fn of_registry(key: &[u8], value: &[u8]) -> Result<Named, StateError> {
@@ -122,6 +128,10 @@ fn of_registry(key: &[u8], value: &[u8]) -> Result<Named, StateError> {
             named.owner = KekOwner { account, bucket };
             let numbers = versions.iter().map(|version| version.number).filter(|number| Some(*number) >= condemned);
             named.keks = numbers.map(|number| KekName { scope, number }).collect();
+        }
+        Some(registry::SHRED) => {
+            let ShredRow { buckets, .. } = rows::decode(family, value)?;
+            named.shredded = buckets.iter().filter(|of| !of.keys.is_empty()).map(|of| of.bucket).collect();
         }
         Some(registry::DIRECTORY_ROW) => {
             secrets = rows::decode::<DirectoryRow>(family, value)?.entity.map(|it| it.secrets()).unwrap_or_default();

@@ -24,7 +24,7 @@ use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, VersionId};
 use plinth_remote::date_text;
 use plinth_state::store::{row_keys, rows};
-use plinth_state::{Batch, Database, Family, Machine, StateError, Store};
+use plinth_state::{Batch, Cursor, Database, Family, KeyRange, Machine, StateError, Store, View};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Blobs of rows or changes that are fetched ahead.
@@ -247,10 +247,7 @@ impl Replayed {
         scratch: &Scratch,
         needed: &Needed<'_>,
     ) -> Result<Replayed> {
-        let groups = &backup.contents.groups;
-        let system =
-            groups.iter().find(|it| it.group == GROUP_SYSTEM).ok_or_else(|| damaged("it lacks the system group"))?;
-        let mut replayed = Replayed { system: replay(reader, system, at, scratch, None).await?, shards: Vec::new() };
+        let (groups, mut replayed) = (&backup.contents.groups, Replayed::of_system(reader, backup, at, scratch).await?);
         let places = places_of(&replayed.buckets()?, needed);
         let mut shards = Vec::from_iter(groups.iter().filter(|it| it.group != GROUP_SYSTEM));
         shards.sort_by_key(|it| it.range.as_ref().map(|range| range.start.place()));
@@ -258,6 +255,28 @@ impl Replayed {
             replayed.shards.push(replay(reader, shard, at, scratch, places.as_ref()).await?);
         }
         Ok(replayed)
+    }
+
+    /// Replays the system group alone.
+    pub async fn of_system(reader: &Reader, backup: &Manifest, at: HybridTime, scratch: &Scratch) -> Result<Replayed> {
+        let system = backup
+            .contents
+            .groups
+            .iter()
+            .find(|it| it.group == GROUP_SYSTEM)
+            .ok_or_else(|| damaged("it lacks the system group"))?;
+        Ok(Replayed { system: replay(reader, system, at, scratch, None).await?, shards: Vec::new() })
+    }
+
+    /// Returns all rows of the system group's registry that have a tag.
+    pub fn registered<T: Wire>(&self, tag: u8) -> Result<Vec<T>> {
+        let (view, mut all) = (self.system.store().view(), Vec::new());
+        let mut cursor = view.cursor(Family::Registry, &KeyRange::of_prefix(&[tag])).map_err(scratch_error)?;
+        while let Some((_, row)) = cursor.item() {
+            all.push(rows::decode(Family::Registry, row).map_err(|error| damaged(error.to_string()))?);
+            cursor.step().map_err(scratch_error)?;
+        }
+        Ok(all)
     }
 
     /// Answers a query of the system group.

@@ -9,13 +9,17 @@
 //! | `left_out` | keys deleted shortly before a time that the operator has not named |
 //! | `check` | checks of the backup before the target is changed |
 //! | `accounts`, `buckets`, `objects` | the writing, in this order; bucket rules that act on objects come last |
+//! | `erased` | versions that stay out, because they were erased since |
+//! | `controls` | a cluster's erasures and vetoes, and the controls that are only named |
 //! | `lost` | existing versions whose data cannot be read |
 //! | `tombstones` | deleted versions that replication must not bring back |
 
 mod accounts;
 mod buckets;
 mod check;
+mod controls;
 mod deletion;
+mod erased;
 mod left_out;
 mod lost;
 mod objects;

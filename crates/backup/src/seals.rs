@@ -10,6 +10,7 @@ use plinth_client::StripeKey;
 use plinth_iam::kms::SecretKey;
 use plinth_iam::secret::sha256;
 use plinth_protocol::backup::archive::RowChange;
+use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::wire::Wire;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,12 +42,15 @@ struct Check {
     met: KeySet,
     unsound: BTreeSet<[u8; 16]>,
     opened: Opened,
+    /// The KEKs that are gone on purpose: forgotten here, or shredded in the cluster.
+    destroyed: BTreeSet<KekScope>,
 }
 
 /// Opens the stripes of the backups that [`Repository::verify`] has found sound, and adds what it finds to that verdict.
 pub async fn verify_seals(repository: &Repository, verified: &mut Verified) -> Result<Opened> {
     let (rows, keks, blobs, unsound, opened) = Default::default();
-    let mut check = Check { rows, keks, blobs, met: repository.key_set(), unsound, opened };
+    let destroyed = repository.state().await?.forgotten.iter().copied().collect();
+    let mut check = Check { rows, destroyed, keks, blobs, met: repository.key_set(), unsound, opened };
     for (summary, is_sound) in verified.backups.iter_mut().filter(|(_, is_sound)| *is_sound) {
         let found = async { check.backup(repository, &repository.backup(summary.id).await?).await };
         let problems = match found.await {
@@ -74,6 +78,8 @@ fn no_rows(manifest: &Manifest) -> RepositoryError {
 impl Check {
     async fn backup(&mut self, repository: &Repository, manifest: &Manifest) -> Result<Vec<Problem>> {
         let (reader, mut problems) = (repository.reader(manifest).await?, Vec::new());
+        let lacking = manifest.contents.unreadable.iter().take(PROBLEMS_MAX);
+        problems.extend(lacking.map(|id| Problem { file: format!("stripe {id}"), damage: Damage::NotCopied }));
         for group in &manifest.contents.groups {
             for (at, id) in group.rows.iter().chain(&group.changes).enumerate() {
                 if let Some(known) = self.blobs.get(id) {
@@ -89,7 +95,7 @@ impl Check {
                 };
                 let read = |rows: Vec<RowChange>| rows.iter().map(|row| self.rows.read(row).ok()).collect();
                 let named: Vec<Named> = rows.ok().and_then(read).ok_or_else(|| no_rows(manifest))?;
-                let problem = self.stripes(&reader, &named).await?;
+                let problem = self.stripes(&reader, &named).await?.or(self.missing_kek(&reader, &named).await?);
                 // A later backup may have a stripe that this one lacks.
                 let held =
                     named.iter().flat_map(|it| &it.stripes).map(|(stripe, _)| reader.has(BlobId::of_stripe(stripe)));
@@ -112,6 +118,20 @@ impl Check {
             other => Some(other?),
         };
         Ok(self.keks.entry(name).or_insert(kek).clone())
+    }
+
+    /// Returns the first KEK that some rows need and the repository lacks. The system group's shreds come before all such rows.
+    async fn missing_kek(&mut self, reader: &Reader, rows: &[Named]) -> Result<Option<Problem>> {
+        self.destroyed.extend(rows.iter().flat_map(|row| &row.shredded).copied().map(KekScope::Bucket));
+        for name in BTreeSet::from_iter(rows.iter().filter_map(|row| row.needs)) {
+            if let KekScope::Bucket(bucket) = name.scope
+                && !self.destroyed.contains(&name.scope)
+                && self.kek(reader, name).await?.is_none()
+            {
+                return Ok(Some(Problem { file: format!("keks/{bucket}-{}", name.number), damage: Damage::NotCopied }));
+            }
+        }
+        Ok(None)
     }
 
     /// Opens the stripes of some rows, and returns the first problem.

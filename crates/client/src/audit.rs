@@ -9,8 +9,9 @@ use plinth_protocol::bucket::{BucketChange, Versioning};
 use plinth_protocol::meta::*;
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::object::lock::{DefaultRetention, LockRule, RetentionMode};
+use plinth_protocol::object::versions::{VersionEntry, VersionsQuery};
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, Method, NodeId};
+use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM, Method, NodeId, VersionId};
 use plinth_transport::{Call, Reply as CallReply};
 use std::sync::Arc;
 use std::time::Duration;
@@ -159,12 +160,52 @@ impl Client {
         }
     }
 
+    /// Deletes the segments from before a time in the trails that restores have brought from other clusters, and each such
+    /// bucket with its last one. Returns how many it has deleted.
+    pub async fn expire_restored_trails(&self, before_ms: u64) -> Result<u64, Failure> {
+        let (limit, mut deleted) = (LIST_ENTRIES_MAX, 0);
+        let mut buckets =
+            self.walk_buckets(BucketsQuery { prefix: format!("{AUDIT_BUCKET}-"), after: None, limit, account: None });
+        while let Some(BucketRow { bucket, name, .. }) = buckets.next().await? {
+            let (prefix, (delimiter, after, after_version, after_modified)) = (String::new(), Default::default());
+            let mut query = VersionsQuery { bucket, prefix, delimiter, after, after_version, after_modified, limit };
+            let (deleted_before, mut seen, mut more) = (deleted, 0, true);
+            while more {
+                let page = self.versions(query.clone()).await?;
+                (query.after, query.after_modified) =
+                    page.entries.last().map(|it| (it.key.clone(), it.row.modified)).unzip();
+                (seen, more) = (seen + page.entries.len() as u64, page.more);
+                for VersionEntry { key, row, .. } in page.entries {
+                    if row.modified.millis() < before_ms {
+                        deleted += u64::from(!matches!(
+                            self.delete_version(bucket, key, row.version).await?,
+                            Outcome::Refused(_)
+                        ));
+                    }
+                }
+            }
+            if seen > 0 && seen == deleted - deleted_before {
+                self.delete_bucket(&name, bucket).await?;
+            }
+        }
+        Ok(deleted)
+    }
+
+    async fn delete_version(
+        &self,
+        bucket: BucketId,
+        key: String,
+        version: Option<VersionId>,
+    ) -> Result<Outcome, Failure> {
+        let group = self.group_of(bucket, &key);
+        let delete = DeleteObject { bucket, key, expectation: None, version, bypass: false, replica: None };
+        self.mutate(group, ObjectCommand::DeleteObject(delete).into(), None, deadline()).await
+    }
+
     /// Deletes a segment. The shard refuses that while its lock holds.
     pub async fn delete_segment(&self, segment: &Segment) -> Result<(), Failure> {
         let (bucket, key, view) = self.find_segment(segment).await?;
-        let (group, bucket, version) = (self.group_of(bucket.bucket, &key), bucket.bucket, view.row.version);
-        let delete = DeleteObject { bucket, key, expectation: None, version, bypass: false, replica: None };
-        match self.mutate(group, ObjectCommand::DeleteObject(delete).into(), None, deadline()).await? {
+        match self.delete_version(bucket.bucket, key, view.row.version).await? {
             Outcome::Refused(refusal) => Err(Failure::new(FailureKind::Denied, refusal.text)),
             _ => Ok(()),
         }

@@ -14,6 +14,7 @@ pub(crate) mod unknown;
 use crate::client::{Client, unexpected};
 use plinth_protocol::bucket::BucketChange;
 use plinth_protocol::cluster::map::Feature;
+use plinth_protocol::cluster::sets::FIRST_SET;
 use plinth_protocol::iam::BucketAccess;
 use plinth_protocol::meta::{
     BucketsPage, BucketsQuery, Command, CreateBucket, LIST_ENTRIES_MAX, Outcome, Query, Reply,
@@ -76,7 +77,7 @@ impl BucketWalk<'_> {
 }
 
 impl Client {
-    /// Returns an active bucket by name, from memory of the last seconds where possible. When a shard
+    /// Returns a bucket by name, from memory of the last seconds where possible. When a shard
     /// answers `NoSuchBucket`, that memory has been dropped: ask again, once, and see whether the
     /// bucket's id is another one.
     pub async fn bucket(&self, name: &str) -> Result<Option<Arc<BucketRow>>, Failure> {
@@ -86,7 +87,7 @@ impl Client {
         }
     }
 
-    /// Returns an active bucket by name as group 0 has it now.
+    /// Returns a bucket by name as group 0 has it now. One that is being deleted still exists: its deletion may be refused.
     pub async fn bucket_now(&self, name: &str) -> Result<Option<Arc<BucketRow>>, Failure> {
         if self.tenant.account.is_empty() || self.inner.buckets.has_seen(name) {
             return self.look_up(name).await;
@@ -96,11 +97,14 @@ impl Client {
 
     async fn look_up(&self, name: &str) -> Result<Option<Arc<BucketRow>>, Failure> {
         let row = self.bucket_row(name, Instant::now() + BUCKET_TIMEOUT).await?;
-        let Some(row) = row.filter(|row| row.state == BucketState::Active).map(Arc::new) else {
+        let Some(row) = row.filter(|row| row.exists()).map(Arc::new) else {
             self.inner.buckets.forget(name);
             return Ok(None);
         };
-        self.inner.buckets.put(row.clone());
+        match row.state {
+            BucketState::Active => self.inner.buckets.put(row.clone()),
+            _ => self.inner.buckets.forget(name),
+        }
         Ok(Some(row))
     }
 
@@ -153,13 +157,22 @@ impl Client {
     /// `NoSuchBucket`, also where another bucket has the name by now, or `BucketNotEmpty`.
     pub async fn delete_bucket(&self, name: &str, bucket: BucketId) -> Result<Outcome, Failure> {
         self.check_numbers()?;
-        // A shard with an empty part would close the bucket, and drop its uploads, before another one refuses. The listing
-        // comes first, since it also brings the splits that the map lacks.
-        let may_be_cut = self.map().has(plinth_protocol::cluster::map::Feature::Splits);
-        if may_be_cut && self.has_versions(bucket).await && self.shards_of(bucket).await?.len() > 1 {
+        // The listing comes first, since it also brings the splits that the map lacks.
+        if self.has_feature(Feature::Splits) && self.has_versions(bucket).await? && self.map().has_cuts() {
             return Ok(saga::not_empty("objects are left"));
         }
+        self.check_sets_answer(bucket).await?;
         self.delete_checked_bucket(name, bucket).await
+    }
+
+    /// Fails unless every shard of a further set answers. A deletion that waited for one would leave the bucket half closed.
+    async fn check_sets_answer(&self, bucket: BucketId) -> Result<(), Failure> {
+        self.refresh_map().await?;
+        let (map, deadline) = (self.map(), Instant::now() + BUCKET_TIMEOUT);
+        for shard in map.shards.iter().filter(|shard| shard.set() != FIRST_SET) {
+            self.query(shard.group, Query::Home(bucket), deadline).await?;
+        }
+        Ok(())
     }
 
     async fn delete_checked_bucket(&self, name: &str, bucket: BucketId) -> Result<Outcome, Failure> {
@@ -168,8 +181,8 @@ impl Client {
         outcome
     }
 
-    /// Returns whether a bucket is known to have an object, a version or a delete marker.
-    async fn has_versions(&self, bucket: BucketId) -> bool {
+    /// Returns whether a bucket has an object, a version or a delete marker.
+    async fn has_versions(&self, bucket: BucketId) -> Result<bool, Failure> {
         let (prefix, after) = (String::new(), None);
         let first = VersionsQuery {
             bucket,
@@ -180,7 +193,11 @@ impl Client {
             after_modified: None,
             limit: 1,
         };
-        self.versions(first).await.is_ok_and(|page| !page.entries.is_empty())
+        match self.versions(first).await {
+            // A shard has closed it already, or it is an incomplete clone. The shards decide.
+            Err(failure) if failure.kind == FailureKind::NotFound => Ok(false),
+            page => Ok(!page?.entries.is_empty()),
+        }
     }
 
     /// Fails with `Conflict` where some voters may not know numbered changes of buckets.
@@ -227,6 +244,13 @@ impl Groups for ClusterGroups<'_> {
 
     async fn bucket_row(&self, name: &str) -> Result<Option<BucketRow>, Failure> {
         self.client.bucket_row(name, self.deadline).await
+    }
+
+    async fn parts(&self, row: &BucketRow) -> Result<Vec<GroupId>, Failure> {
+        match self.client.has_feature(Feature::PausedDeletions) {
+            true => self.client.shards_of_row(row).await,
+            false => Ok(Vec::new()),
+        }
     }
 
     fn shard_groups(&self) -> Vec<GroupId> {

@@ -21,6 +21,7 @@ use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::frame::SEAL_BYTES;
 use plinth_protocol::object::class::StorageClass;
 use plinth_protocol::object::{Body, COMPRESSED_CHUNK_BYTES, Content, INLINE_BYTES_MAX};
+use plinth_protocol::storage::IoClass;
 use plinth_protocol::stripe::{Owner, Sealing, StripeRef};
 use plinth_protocol::{Failure, FailureKind};
 use send::{Destination, Label};
@@ -52,6 +53,7 @@ impl Client {
             label: None,
             class: StorageClass::Standard,
             pool: None,
+            io_class: IoClass::Write,
             client: self.clone(),
             owner: Owner { ordinal: 0, offset: 0, ..owner },
             size_hint,
@@ -82,6 +84,8 @@ pub struct ObjectWriter {
     class: StorageClass,
     /// Chosen by the class for the first stripe, unless it is given. All stripes of a row are in one pool.
     pub(crate) pool: Option<PoolId>,
+    /// `Repair` may use the space beyond the write stop.
+    io_class: IoClass,
     /// Bytes that have come since the last stripe, while they are too few to open one for: all of them may yet go into
     /// the row, or their sender may be slow.
     staged: Vec<u8>,
@@ -269,7 +273,7 @@ impl ObjectWriter {
         let (owner, label) = (self.owner.clone(), self.label.get_or_insert_with(new).clone());
         self.owner.ordinal += 1;
         self.owner.offset += payload as u64;
-        Destination { pool: self.pool.expect("a stripe was opened"), owner, label }
+        Destination { io_class: self.io_class, pool: self.pool.expect("a stripe was opened"), owner, label }
     }
 
     /// Makes the rest durable; returns where the bytes are. Nothing refers to them until the caller

@@ -69,6 +69,8 @@ faults! {
     ReadWithoutConfirmation,
     /// The voter whose wall clock is furthest ahead sets the group's time.
     TrustWallClock,
+    /// A shard's time follows the wall clocks of its own set, not the system group's time.
+    SteerByOwnSet,
     /// A locked version is deleted like any other.
     IgnoreObjectLock,
     /// A write under an old version of its KEK is committed although the minimum version has risen.

@@ -314,7 +314,7 @@ impl Gateway {
                 trace.logged = Box::pin(inner.access_log.begin(bucket, asked)).await;
             }
         }
-        let bucket_id = access.bucket().map(|bucket| bucket.bucket);
+        let had_bucket = access.bucket().is_some();
         // SDKs find a bucket's region by a request that they expect to be refused.
         let tells_region = row.subresource.is_none() && row.needs.action == plinth_iam::Action::ListBucket;
         let region = access.bucket().filter(|_| tells_region).map(|bucket| bucket.location.as_deref());
@@ -346,12 +346,11 @@ impl Gateway {
             Err(error) => Err(error),
         };
         let Err(error) = answer else { return answer };
-        if error.code() == Code::NoSuchBucket && bucket_id.is_some() {
-            // The name may have been given to a new bucket meanwhile: then the request is to be repeated.
-            let again = client.bucket(head.bucket()).await.map_err(S3Error::from)?;
-            if again.is_some_and(|row| Some(row.bucket) != bucket_id) {
-                return Err(Code::ServiceUnavailable.into());
-            }
+        // A shard has closed the bucket, but its deletion may yet be refused, or the name given to a new one. An error that names
+        // its bucket comes from the system group, and is certain.
+        let is_unsure = error.code() == Code::NoSuchBucket && had_bucket && error.element_text("BucketName").is_none();
+        if is_unsure && client.bucket_now(head.bucket()).await.map_err(S3Error::from)?.is_some() {
+            return Err(Code::ServiceUnavailable.into());
         }
         Err(region.into_iter().fold(error, |error, region| error.header(REGION_HEADER, region)))
     }

@@ -110,6 +110,8 @@ mod tests {
             index: None,
             offsets: Vec::new(),
             trimmed: None,
+            incomplete_snapshots: Vec::new(),
+            wrong_index: None,
         };
         let is_over = |stat: &ShardStat| [false, true].map(|has_copies| super::is_over(stat, 3, has_copies));
         assert_eq!(is_over(&rest), [true, true]);

@@ -180,10 +180,9 @@ impl Turn<'_> {
                 findings.add(Findings { versions: (!row.marker).into(), bytes: row.size_bytes, ..Findings::default() })
             }
             Err(Refusal { kind: RefusalKind::ObjectLocked | RefusalKind::VersionInUse, text }) => {
-                let id = row.version.map_or("null".into(), |id| id.to_string());
                 findings.note(Remnant::new(
                     RemnantKind::Version,
-                    format!("{}/{key}?versionId={id}", self.bucket.name),
+                    Remnant::version_name(&self.bucket.name, key, row.version),
                     text,
                 ));
             }

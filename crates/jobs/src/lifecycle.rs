@@ -16,7 +16,7 @@ use futures_util::future::BoxFuture;
 use judge::Judge;
 use plinth_client::Client;
 use plinth_protocol::bucket::DocumentKind;
-use plinth_protocol::bucket::lifecycle::{BucketScanCursor, PartBound};
+use plinth_protocol::bucket::lifecycle::{BucketScanCursor, PartBound, UNMOVED_TEXT};
 use plinth_protocol::bucket::lifecycle::{
     JudgedVersion, Lifecycle, LifecycleCursor, LifecyclePlace, LifecycleRule, Transition,
 };
@@ -171,7 +171,7 @@ fn result(cursor: &LifecycleCursor) -> String {
         text += &format!(", {moved} versions with {} MiB moved", cursor.moved_bytes.unwrap_or(0) >> 20);
     }
     if let Some(unmoved) = cursor.unmoved {
-        text += &format!("; {unmoved} versions keep their class until the next job, see transition_failed in the log");
+        text += &format!("; {unmoved} {UNMOVED_TEXT}, see transition_failed in the log");
     }
     if cursor.held > 0 {
         text += &format!("; {} buckets wait until their shard's time is confirmed, see plinth status", cursor.held);
@@ -237,12 +237,14 @@ impl Pass<'_> {
         let more = page.more || in_shard < page.entries.len();
         page.entries.truncate(in_shard);
         let mut judge = Judge::new(self.lifecycle, bucket_scan::time_ms(self.client, shard)?, self.day_ms, last);
+        judge.has_versions = self.bucket.rules().versioning.is_some();
         let (objects, is_cut) = judge_page(&mut judge, page.entries).await;
         let (bucket, revision) = (self.bucket.bucket, self.bucket.rules().revision);
         let moves = judge.moves.drain(..);
         let moves = Vec::from_iter(
             moves.map(|(version, class, bytes)| (Transition { bucket, revision, version, class }, bytes)),
         );
+        let late_expiries = std::mem::take(&mut judge.late_expiries);
         let ((last, expiries), more) = (judge.finish(), more || is_cut);
         let last = last.map(|last| if is_cut { JudgedVersion { modified: KEY_DONE, ..last } } else { last });
         if !(expiries.is_empty() && moves.is_empty())
@@ -250,13 +252,15 @@ impl Pass<'_> {
         {
             return Ok(stop);
         }
-        for expiries in expiries.chunks(EXPIRIES_MAX) {
-            match self.expire(shard, expiries.to_vec()).await? {
-                Ok(count) => cursor.expired += count,
-                Err(stop) => return Ok(stop),
+        for (expiries, moves) in [(expiries, moves), (late_expiries, Vec::new())] {
+            for expiries in expiries.chunks(EXPIRIES_MAX) {
+                match self.expire(shard, expiries.to_vec()).await? {
+                    Ok(count) => cursor.expired += count,
+                    Err(stop) => return Ok(stop),
+                }
             }
+            transitions::run(self.client, &moves, cursor, progress).await;
         }
-        transitions::run(self.client, &moves, cursor, progress).await;
         bucket_scan::advance(&mut cursor.bucket_scan, objects, progress);
         cursor.place.version = last.filter(|_| more);
         if !more {

@@ -14,7 +14,7 @@ use crate::controls::Controls;
 use crate::repair::Repair;
 use crate::repair::damage::Damage;
 use plinth_client::Client;
-use plinth_protocol::meta::{BucketsQuery, JobKind};
+use plinth_protocol::meta::JobKind;
 use plinth_protocol::object::BucketState;
 use plinth_protocol::{BucketId, Failure};
 use std::collections::HashMap;
@@ -22,8 +22,6 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// Pages of buckets that are looked at in one round.
-const BUCKET_PAGES_MAX: usize = 10;
 /// How long a bucket must have stood half-way before it counts as left there.
 const HALFWAY_FOR: Duration = Duration::from_secs(30);
 
@@ -101,28 +99,16 @@ impl Rounds {
         if !self.controls.allow(&self.client, JobKind::Buckets).await {
             return Ok(());
         }
-        let mut query = BucketsQuery {
-            prefix: String::new(),
-            after: None,
-            limit: plinth_protocol::meta::LIST_ENTRIES_MAX,
-            account: None,
-        };
-        let mut halfway = HashMap::new();
-        for _ in 0..BUCKET_PAGES_MAX {
-            let page = self.client.buckets(query.clone()).await?;
-            query.after = page.buckets.last().map(|row| row.name.clone());
-            for row in page.buckets.into_iter().filter(|row| row.state != BucketState::Active || row.unsettled) {
-                let seen = self.halfway.get(&row.bucket).copied().unwrap_or_else(Instant::now);
-                halfway.insert(row.bucket, seen);
-                if seen.elapsed() >= HALFWAY_FOR {
-                    self.client.resume_bucket(row).await?;
-                }
-            }
-            if !page.more {
-                break;
+        let rows =
+            self.client.all_buckets(None).filter(|row| row.state != BucketState::Active || row.unsettled).await?;
+        let (known, mut first_failure) = (std::mem::take(&mut self.halfway), Ok(()));
+        for row in rows {
+            let seen = known.get(&row.bucket).copied().unwrap_or_else(Instant::now);
+            self.halfway.insert(row.bucket, seen);
+            if seen.elapsed() >= HALFWAY_FOR {
+                first_failure = first_failure.and(self.client.resume_bucket(row).await);
             }
         }
-        self.halfway = halfway;
-        Ok(())
+        first_failure
     }
 }

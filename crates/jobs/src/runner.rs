@@ -16,8 +16,8 @@ use plinth_client::Client;
 use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{
-    Command, DivideJob, JOB_CURSOR_BYTES_MAX, JOB_RESULT_BYTES_MAX, JobCommand, JobEnd, JobKind, JobProgress, JobRow,
-    JobState, JobsQuery, LeaseJob, Outcome, Query, Reply, ReportJob,
+    Command, DivideJob, JOB_CURSOR_BYTES_MAX, JOB_RESULT_BYTES_MAX, JOB_TEXT_BYTES_MAX, JobCommand, JobEnd, JobKind,
+    JobProgress, JobRow, JobState, JobsQuery, LeaseJob, Outcome, Query, Reply, ReportJob,
 };
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, HybridTime, JobId};
 use std::cmp::Reverse;
@@ -36,6 +36,8 @@ const LEASE: Duration = Duration::from_secs(30);
 const REPORT_EVERY: Duration = Duration::from_secs(5);
 /// Pause before a step or a report is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
+/// For how long steps must fail before the job records why: longer than an election or the restart of a node.
+const FAILING_TIME_MAX: Duration = Duration::from_secs(60);
 /// How often a gateway tries for a part at one look, while others are faster.
 const TAKE_TRIES_MAX: usize = 8;
 /// How often the holder of a divided job looks at its parts.
@@ -97,6 +99,8 @@ pub struct Progress {
     told: Mutex<Option<JobProgress>>,
     /// The job's rate as of the last report; 0 for none.
     rate: AtomicU64,
+    /// Why the steps keep failing, of the job or of one of its parts.
+    failure: Mutex<Option<String>>,
 }
 
 impl Progress {
@@ -108,6 +112,10 @@ impl Progress {
     /// Returns the job's limit in bytes a second, for workers whose steps are too long to rest only after them.
     pub fn rate(&self) -> Option<u64> {
         Some(self.rate.load(Ordering::Relaxed)).filter(|rate| *rate > 0)
+    }
+
+    fn failure(&self) -> MutexGuard<'_, Option<String>> {
+        self.failure.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<JobProgress>> {
@@ -282,6 +290,8 @@ async fn watch_parts(client: &Client, job: JobId, progress: &Progress) -> Vec<Jo
                 total: sum.total.zip(part.total).map(|(sum, part)| sum.saturating_add(part)),
                 ..sum
             });
+            *progress.failure() =
+                parts.iter().find_map(|part| part.result.clone().filter(|_| !part.state.is_finished()));
             if parts.iter().all(|part| part.state.is_finished()) {
                 return parts;
             }
@@ -314,6 +324,7 @@ struct Held<'a> {
     /// When another gateway may have the job, unless a report comes through before.
     ends_at: Instant,
     report_at: Instant,
+    failing_since: Option<Instant>,
 }
 
 async fn carry_out(mut held: Held<'_>, worker: &dyn Worker) -> Result<(), Stopped> {
@@ -328,6 +339,7 @@ async fn carry_out(mut held: Held<'_>, worker: &dyn Worker) -> Result<(), Stoppe
             }
             Err(failure) => return held.end(JobEnd::Failed(failure.to_string())).await,
         };
+        (held.failing_since, *progress.failure()) = (None, None);
         match step.next {
             Next::GoOn(cursor) if cursor.len() <= JOB_CURSOR_BYTES_MAX => held.cursor = Some(cursor),
             Next::GoOn(cursor) => {
@@ -362,11 +374,13 @@ impl<'a> Held<'a> {
             fence: row.lease?.fence,
             progress: Arc::new(Progress {
                 told: Mutex::new(row.progress),
+                failure: Mutex::new(row.result),
                 rate: AtomicU64::new(row.rate.map_or(0, |rate| rate.bytes)),
             }),
             cursor: row.cursor,
             ends_at: sent + LEASE,
             report_at: sent + REPORT_EVERY,
+            failing_since: None,
         })
     }
 
@@ -381,6 +395,10 @@ impl<'a> Held<'a> {
 
     async fn wait_after(&mut self, failure: &Failure) -> Result<(), Stopped> {
         tracing::info!(job = %self.job, %failure, "a step is done again");
+        if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= FAILING_TIME_MAX {
+            *self.progress.failure() =
+                Some(failure.text[..failure.text.floor_char_boundary(JOB_TEXT_BYTES_MAX)].into());
+        }
         self.during(tokio::time::sleep(RETRY_AFTER)).await
     }
 
@@ -417,6 +435,7 @@ impl<'a> Held<'a> {
             cursor: self.cursor.clone(),
             end,
             part: self.part,
+            failure: self.progress.failure().clone().filter(|_| self.client.map().has(Feature::JobFailures)),
         };
         let command = Command::Job(JobCommand::ReportJob(report));
         // A worker that gets no answer before its lease ends has lost the job.

@@ -174,12 +174,16 @@ impl World {
     }
 
     async fn start(&self, gateway: NodeId) -> Runner {
+        self.start_with(gateway, Counter { gateway, counted: self.counted.clone() }).await
+    }
+
+    async fn start_with(&self, gateway: NodeId, worker: impl Worker + 'static) -> Runner {
         let peers = vec![Peer { node: VOTER, incarnation: None, address: String::new() }];
         let seed = [gateway.0 as u8; 32];
         let config = ClientConfig::new(gateway, peers, Arc::new(|| START_MS), seed);
         let link = Arc::new(self.network.link(identity(gateway, Role::Gateway)));
         let client = Client::connect(config, link).await.unwrap();
-        Runner::start(&client, vec![Box::new(Counter { gateway, counted: self.counted.clone() })])
+        Runner::start(&client, vec![Box::new(worker)])
     }
 
     fn create(&self) -> JobId {
@@ -308,4 +312,30 @@ async fn gateways_start_one_census_between_them_without_an_operator() {
     let [census] = &censuses[..] else { panic!("{censuses:?}") };
     assert_eq!((census.state, census.created.reason.as_str()), (JobState::Done, "the weekly census"));
     assert!(census.created.by.starts_with("node-1"), "{census:?}");
+}
+
+struct Failing;
+
+impl Worker for Failing {
+    fn kind(&self) -> JobKind {
+        JobKind::Census
+    }
+
+    fn step<'a>(&'a self, _: &'a Client, _: Option<Bytes>, _: &'a Progress) -> BoxFuture<'a, Result<Step, Failure>> {
+        Box::pin(async { Err(Failure::new(FailureKind::Full, "no room")) })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_records_why_it_keeps_failing_over_a_restart_until_a_step_succeeds() {
+    let world = World::new();
+    let job = world.create();
+    for (gateway, seconds, wanted) in [(21, 50, None), (22, 100, Some("no room")), (23, 50, Some("no room"))] {
+        let _runner = world.start_with(NodeId(gateway), Failing).await;
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        assert_eq!(world.job(job).result.as_deref(), wanted);
+    }
+    let _runner = world.start(GATEWAYS[0]).await;
+    tokio::time::sleep(Duration::from_secs(50)).await;
+    assert_eq!((world.job(job).state, world.job(job).result), (JobState::Running, None));
 }

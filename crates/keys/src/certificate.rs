@@ -39,7 +39,7 @@ pub struct ShredView {
     /// When the keys were destroyed, in RFC 3339.
     pub destroyed: Option<String>,
     pub ended: Option<ShredStep>,
-    /// The backup agents that may hold copies of the keys.
+    /// The backup agents that may hold copies of the keys, and as cluster-ID the clusters that the data was restored from.
     pub backup_domains: Vec<String>,
     pub buckets: Vec<ShreddedBucket>,
 }

@@ -19,7 +19,8 @@ const STATEMENT: &str = "Every version and open upload of these keys that the cl
     are listed as copies. Each listed copy remains, unless a person has confirmed its end; the cluster has not checked that \
     confirmation. Not covered: objects that were written later or copied to other keys; what readers have downloaded; the \
     names, sizes, tags, user metadata and checksums of the objects, which can remain in the audit trail, in logs, in inventories \
-    and in old files of the metadata; unencrypted or replicated versions that were deleted before this erasure.";
+    and in old files of the metadata; unencrypted or replicated versions that were deleted before this erasure; copies \
+    that restores have made in other clusters, or before the last 256 restores into this one.";
 
 /// The signed file that plinth erasure certificate writes.
 #[derive(Serialize, JsonSchema)]
@@ -53,12 +54,14 @@ pub struct Erasure {
     pub copies: Vec<RemainingCopy>,
     /// Further copies, of the kinds of which 50 are named.
     pub unnamed_copies: u64,
+    /// The cluster in which it was ordered, if this one knows it from a backup.
+    pub restored_from: Option<String>,
 }
 
 /// Something that holds erased data, or has until a person confirmed its end.
 #[derive(Serialize, JsonSchema)]
 pub struct RemainingCopy {
-    /// Its kind, a colon and its name. The kinds are version, snapshot, source, replica, backup, disks and kek.
+    /// Its kind, a colon and its name. The kinds are version, snapshot, source, replica, backup, disks, restored and kek.
     pub name: String,
     pub why: String,
     pub confirmed: Option<ShredStep>,
@@ -71,10 +74,14 @@ async fn waiting_keks(client: &Client, row: &ErasureRow) -> Result<Vec<Remaining
     for of in &row.buckets {
         let ring = queries::rings(client, &KeyTarget::Bucket(of.bucket)).await?.pop();
         let ring = ring.filter(|ring| ring.versions.iter().any(|it| it.number < of.keks_below));
+        let awaits_backup = ring.as_ref().is_some_and(|ring| ring.awaits_backup(of.keks_below, &state));
         let retired = ring.map(|ring| ring.retired.into_iter().find(|it| it.below >= of.keks_below));
         let why = match (retired, state.obstacle(KekScope::Bucket(of.bucket), &row.account)) {
             (None, _) => "are destroyed, but gateways may keep them for an hour".into(),
             (_, Some(obstacle)) => format!("are held by {obstacle}"),
+            (Some(Some(_)), None) if awaits_backup => {
+                "wait for a backup, which needs them for other objects: plinth backup create".into()
+            }
             (Some(Some(retired)), None) => format!("are destroyed after {}", date(retired.due_ms)),
             (Some(None), None) => "wait for a rotation: plinth job list".into(),
         };
@@ -118,6 +125,7 @@ pub async fn describe(client: &Client, row: &ErasureRow) -> Result<Erasure, Fail
         keys_destroyed: row.done.map(|at| time_text(at.millis())),
         copies,
         unnamed_copies: found.unnamed,
+        restored_from: row.restored_from.clone(),
     })
 }
 

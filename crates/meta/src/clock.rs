@@ -6,6 +6,9 @@
 //! A median that is off by more than [`CLOCK_BOUND_MS`] is reported, and the time keeps its own pace. A median that is
 //! off by more than [`STRAY_MS_MAX`] is ignored. A shard that a split makes goes on from its parent's time.
 //!
+//! A shard is slewed towards the system group's time instead, which every metadata node follows. So shards on sets with
+//! different wall clocks agree. While that group is away, its last known time runs on by the monotonic clock.
+//!
 //! | who | does |
 //! | --- | --- |
 //! | every voter | tells its wall clock in every Raft message and reply |
@@ -15,7 +18,8 @@
 //! The module reads no clock. Its arguments are this process's monotonic microseconds, and samples of wall clocks.
 
 use plinth_protocol::meta::CLOCK_BOUND_MS;
-use plinth_protocol::{GroupId, HybridTime, NodeId};
+use plinth_protocol::timers::GROUP_OFFSET_MS_WARN;
+use plinth_protocol::{GROUP_SYSTEM, GroupId, HybridTime, NodeId};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::time::Instant;
@@ -38,6 +42,8 @@ const MEDIAN_US_MAX: u64 = 250_000;
 /// How long the median must be out of the bound before that is reported. A message that was delayed looks like a clock that
 /// is behind, until the next one comes or its sample is too old.
 const STRAY_REPORTED_AFTER_US: u64 = SAMPLE_US_MAX + MEDIAN_US_MAX;
+/// How far ahead the system group's time may be for a shard to take it as it stands, after a cold start.
+const ADOPTED_US_MAX: u64 = 60_000_000;
 /// Later wall clocks are nonsense, and would overflow: the year 6429.
 const WALL_MS_MAX: u64 = 1 << 47;
 
@@ -125,6 +131,12 @@ pub(crate) struct GroupClock {
     strays_since_us: Option<u64>,
     /// Whether that has been reported.
     is_reported: bool,
+    /// When the first median of a cold start came.
+    cold_start_us: Option<u64>,
+    /// Of a shard: the system group's time, if this node knows it.
+    system: Option<Median>,
+    /// Since when the time has been too far from that, and by how many milliseconds at last.
+    apart: Option<(u64, u64)>,
 }
 
 /// A moment at which the time was known, in microseconds.
@@ -160,10 +172,13 @@ impl GroupClock {
         *self = GroupClock { anchor, settles_until_us: Some(0), ..GroupClock::default() };
     }
 
-    /// Takes a time that another group gave to a client, within the bound of the median.
+    /// Takes a time that another group gave to a client, within the bound of the median, or of both its own and the
+    /// system group's time.
     pub(crate) fn merge(&mut self, now_us: u64, seen: HybridTime, median: Option<Median>) {
         let Some(anchor) = &mut self.anchor else { return };
-        let within = median.is_some_and(|median| seen.millis() <= median.at_us(now_us) / 1000 + CLOCK_BOUND_MS);
+        let agreed_us = self.system.map(|system| system.at_us(now_us).min(anchor.at(now_us)));
+        let trusted_us = median.map(|median| median.at_us(now_us)).max(agreed_us);
+        let within = trusted_us.is_some_and(|trusted_us| seen.millis() <= trusted_us / 1000 + CLOCK_BOUND_MS);
         if within && seen.millis() * 1000 > anchor.at(now_us) {
             *anchor = Anchor { at_us: now_us, time_us: seen.millis() * 1000 };
         }
@@ -177,6 +192,12 @@ impl GroupClock {
         let mut time_us = before.at(now_us).max(last_stamp_us);
         if let Some(median) = median {
             let median_us = median.at_us(now_us);
+            if self.settles_until_us.is_none() {
+                self.cold_start_us = Some(now_us);
+            }
+            let system_us = self.system.map(|system| system.at_us(now_us));
+            let target_us =
+                system_us.into_iter().chain([median_us]).find(|it| it.abs_diff(time_us) <= STRAY_MS_MAX * 1000);
             let settles_until = *self.settles_until_us.get_or_insert(now_us + SETTLE_US);
             if now_us < settles_until || injected(InjectedFault::TrustWallClock) {
                 // A cold start: what the log says is from before it, and the voters' clocks are all there is.
@@ -184,13 +205,18 @@ impl GroupClock {
                 if median.whole {
                     self.settles_until_us = Some(now_us);
                 }
-            } else if median_us.abs_diff(time_us) <= STRAY_MS_MAX * 1000 {
+            } else if let Some(target_us) = target_us {
                 let step = now_us.saturating_sub(before.at_us) / SLEW_SHARE;
-                time_us = match median_us > time_us {
-                    true => (time_us + step).min(median_us),
-                    false => time_us.saturating_sub(step).max(median_us).max(last_stamp_us),
+                time_us = match target_us > time_us {
+                    true => (time_us + step).min(target_us),
+                    false => time_us.saturating_sub(step).max(target_us).max(last_stamp_us),
                 };
             }
+            if self.cold_start_us.is_some_and(|start_us| now_us < start_us + SETTLE_US) {
+                time_us = time_us.max(system_us.filter(|it| *it <= time_us + ADOPTED_US_MAX).unwrap_or(0));
+            }
+            let apart_ms = system_us.map(|it| it.abs_diff(time_us) / 1000).filter(|ms| *ms > GROUP_OFFSET_MS_WARN);
+            self.apart = apart_ms.map(|ms| (self.apart.map_or(now_us, |(since_us, _)| since_us), ms));
             let stray_us = median_us as i64 - time_us as i64;
             self.stray_us = if stray_us.abs() > BOUND_US { stray_us } else { 0 };
         }
@@ -288,6 +314,13 @@ impl NodeClock {
         self.lock().groups.get(&group).map_or(0, |time| time.clock.stray_ms())
     }
 
+    /// Returns how far a shard's time is from the system group's, once that has been too far for longer than a late message
+    /// explains.
+    pub(crate) fn apart_ms(&self, group: GroupId) -> Option<u64> {
+        let (since_us, ms) = self.lock().groups.get(&group)?.clock.apart?;
+        (self.now_us().saturating_sub(since_us) > STRAY_REPORTED_AFTER_US).then_some(ms)
+    }
+
     /// Moves a group's time on, as its leader, and returns it. `last_stamp` is the latest stamp in the log, `voters`
     /// says who votes; `seen` is what a client saw elsewhere.
     pub(crate) fn now(
@@ -300,7 +333,10 @@ impl NodeClock {
         let now_us = self.now_us();
         let mut shared = self.lock();
         let Shared { samples, groups } = &mut *shared;
+        let is_steered = group != GROUP_SYSTEM && !injected(InjectedFault::SteerByOwnSet);
+        let system = groups.get(&GROUP_SYSTEM).and_then(|system| system.clock.anchor).filter(|_| is_steered);
         let time = groups.entry(group).or_default();
+        time.clock.system = system.map(|it| Median { offset_us: it.time_us as i64 - it.at_us as i64, whole: true });
         let fresh = time.median.filter(|(_, at_us)| now_us.saturating_sub(*at_us) < MEDIAN_US_MAX);
         if fresh.is_none() {
             samples.note(self.node, now_us, (self.wall)());

@@ -7,6 +7,7 @@
 //! readiness.
 
 pub mod audit;
+mod backup_grants;
 pub mod certificates;
 pub mod clock;
 pub mod cluster;

@@ -692,12 +692,13 @@ async fn keep_level(client: Client, memory: Arc<Memory>, mut stop: watch::Receiv
     }
 }
 
-/// Has a metadata node probe its KMS, and rotate and destroy keys while it leads.
+/// Has a metadata node probe its KMS, and look after keys and backup grants while it leads.
 async fn keep_keys(client: Client, parts: Arc<Parts>, speed: u64, mut stop: watch::Receiver<bool>) {
     let Some((meta, keys)) = parts.meta.get().zip(parts.keys.get()) else { return };
     tokio::select! {
         () = KeyManager { meta: meta.clone(), keys: keys.clone(), client: client.clone(), speed }.run() => {}
         () = parts.kms_probe.watch(keys, meta, &client) => {}
+        () = crate::backup_grants::watch(meta, &client) => {}
         _ = stop.wait_for(|stop| *stop) => {}
     }
 }

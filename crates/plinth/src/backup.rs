@@ -12,6 +12,7 @@ mod inspection;
 mod removal;
 mod restore;
 pub mod settings;
+mod settle;
 mod work;
 
 use crate::grants;
@@ -44,6 +45,8 @@ enum BackupCommand {
     Revoke(grants::RevokeArgs),
     /// At the cluster, as its operator: gives up a restore that was interrupted. What it has written stays.
     Abandon(abandon::AbandonArgs),
+    /// Ends the warning about controls that a cluster's restore has left out, and that you do without.
+    Settle(settle::SettleArgs),
     /// Makes the backup key, the settings and a repository. Run it again to add a repository, or to use one that exists.
     ///
     /// Example: plinth backup init --folder /backups --source grant/profile.toml
@@ -113,6 +116,7 @@ pub async fn run(args: BackupArgs, global: Global, environment: &[(String, Strin
     match &args.command {
         BackupCommand::Grant(grant) => grants::grant(&profile()?, grant).await,
         BackupCommand::Revoke(revoke) => grants::revoke(&profile()?, revoke).await,
+        BackupCommand::Settle(settle) => settle::run(&profile()?, settle).await,
         BackupCommand::Abandon(abandon) => abandon::run(&profile()?, abandon).await,
         BackupCommand::Create(create) => create::create(&agent()?, create).await,
         BackupCommand::Schedule(schedule) => create::schedule(&agent()?, schedule, global.output).await,

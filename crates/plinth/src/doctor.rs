@@ -5,7 +5,9 @@ use plinth_admin::inspection::doctor::judge;
 use plinth_admin::inspection::findings::Findings;
 use plinth_admin::inspection::findings::Severity::{Advice, Problem};
 use plinth_admin::report::Report;
+use plinth_diagnostics::inspection::facts::Mount;
 use plinth_node::config::{Config, RoleName};
+use plinth_node::disks::smart;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -23,10 +25,15 @@ pub fn of_machine(config: &Config) -> Report {
     if let Err(error) = plinth_node::node::check(config) {
         found.add(Problem, "settings", name, error.text, "plinth config check --config FILE");
     }
-    let mounts = machine.folders.iter().filter_map(|folder| folder.mount.as_ref());
-    let devices: BTreeSet<&str> = mounts.map(|mount| &*mount.device).filter(|it| it.starts_with("/dev/")).collect();
-    for device in devices {
-        let answer = Command::new("smartctl").args(["--json", "--health", "--attributes", device]).output();
+    // smartctl can't see through LUKS, LVM or md.
+    let drives = |mount: &Mount| match &smart::drives_under(&mount.point)[..] {
+        [] => Vec::from_iter(Some(mount.device.clone()).filter(|it| it.starts_with("/dev/"))),
+        drives => drives.iter().filter_map(|drive| Some(format!("/dev/{}", drive.file_name()?.display()))).collect(),
+    };
+    let devices: BTreeSet<String> =
+        machine.folders.iter().filter_map(|folder| folder.mount.as_ref()).flat_map(drives).collect();
+    for device in &devices {
+        let answer = Command::new("smartctl").args(smart::OPTIONS).arg(device).output();
         let answer = answer.ok().and_then(|answer| serde_json::from_slice(&answer.stdout).ok()).unwrap_or_default();
         judge_smart(&mut found, name, device, &answer);
     }
@@ -35,11 +42,15 @@ pub fn of_machine(config: &Config) -> Report {
 
 fn judge_smart(found: &mut Findings, node: &str, device: &str, answer: &Value) {
     found.ran("smart");
-    let health = plinth_node::disks::smart::Health::parse(answer);
+    let health = smart::Health::parse(answer);
     let replace = "plinth disk drain DISK, then replace the drive";
     match (health.passed, health.defects.unwrap_or(0).saturating_add(health.unreadable.unwrap_or(0))) {
         (Some(false), _) => found.add(Problem, "smart", node, format!("{device} says that it is failing"), replace),
-        (Some(true), 0) => {}
+        (Some(true), 0) => {
+            if let Some(why) = health.complaint() {
+                found.add(Advice, "smart", node, format!("{device} {why}"), replace);
+            }
+        }
         (Some(true), count) => found.add(Advice, "smart", node, format!("{device} has {count} bad sectors"), replace),
         (None, _) => {
             let fix = "install smartmontools and run this as root; a virtual drive has no SMART";

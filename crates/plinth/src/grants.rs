@@ -17,16 +17,17 @@ use plinth_diagnostics::wording::bytes_text;
 use plinth_local::quantities::{Unit, duration};
 use plinth_node::certificates::membership::grant_id;
 use plinth_protocol::backup::archive::{ArchiveCommand, Grant, GrantLimits};
-use plinth_protocol::cluster::map::ClusterMap;
+use plinth_protocol::cluster::map::{ClusterMap, Feature};
 use plinth_protocol::meta::ClusterCommand;
 use plinth_protocol::{GROUP_SYSTEM, Role};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// By default, a domain may keep deleted data in one part in so many of the disks.
-const HELD_PARTS: u64 = 10;
 /// How long the holder of a grant looks for the cluster: longer than an election.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// How long a revocation waits for the shards.
+const TELL_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// What `plinth backup grant` is told.
 #[derive(Debug, Clone, Args)]
@@ -84,14 +85,16 @@ impl GrantArgs {
             archive_bytes: bytes(self.archive_bytes).unwrap_or(known.archive_bytes),
             lag_ms: ms(self.warn_lag).unwrap_or(known.lag_ms),
             drill_ms: ms(self.warn_drill).unwrap_or(known.drill_ms),
+            is_hold_chosen: known.is_hold_chosen || self.hold_bytes.is_some(),
         }
     }
 }
 
 fn default_limits(map: &ClusterMap) -> GrantLimits {
-    let disks = map.disks.iter().map(|disk| disk.size_bytes).fold(0, u64::saturating_add);
-    let usable = disks / map.code.width() as u64 * u64::from(map.code.k);
-    GrantLimits { hold_bytes: usable / HELD_PARTS / map.shards.len().max(1) as u64, ..GrantLimits::default() }
+    GrantLimits {
+        hold_bytes: GrantLimits::default_hold_bytes(map) / map.shards.len().max(1) as u64,
+        ..GrantLimits::default()
+    }
 }
 
 /// Makes a grant under the operator's profile in `file`.
@@ -113,7 +116,8 @@ async fn make(operator: &Operator, own: &Profile, args: &GrantArgs) -> Result<Re
     }
     let role = if args.restore { Role::Restore } else { Role::Backup };
     let bound = args.recipient.or(known.as_ref().and_then(|grant| grant.recipient)).map(|key| plinth_sigv4::hex(&key));
-    let limits = args.limits(known.map_or_else(|| default_limits(&map), |grant| grant.limits));
+    let mut limits = args.limits(known.map_or_else(|| default_limits(&map), |grant| grant.limits));
+    limits.is_hold_chosen &= map.has(Feature::WatchedGrants);
     let command = ArchiveCommand::Grant(Grant { domain, name: name.clone(), role, limits, recipient: args.recipient });
     let misnamed = "a grant's name is 1 to 40 letters, digits, dots, dashes, underlines and @";
     command.check().map_err(|_| Error::new(ErrorCode::CommandLine, misnamed))?;
@@ -132,6 +136,9 @@ async fn make(operator: &Operator, own: &Profile, args: &GrantArgs) -> Result<Re
             bytes_text(limits.archive_bytes)
         ),
     };
+    if !plinth_protocol::timers::warns_before_drop(&limits) {
+        text += "NO WARNING comes before it is dropped: choose a --warn-lag below its --hold.\n";
+    }
     let (mut profile, mut valid_until) = (None, None);
     if let Some(folder) = &args.dir {
         let (file, ends, _) = crate::certificates::issue(operator, own, name, role, folder, args.days, None).await?;
@@ -170,7 +177,12 @@ async fn end(operator: &Operator, name: &str) -> Result<Report, Error> {
     for row in &list.certificates {
         operator.change(ClusterCommand::RevokeCertificate(row.serial).into()).await?;
     }
-    client.tell_all_groups(ArchiveCommand::RevokeGrant(domain)).await?;
+    let told = client.tell_all_groups(ArchiveCommand::RevokeGrant(domain));
+    match client.map().has(Feature::WatchedGrants) {
+        // The leader of the system group tells the shards that this misses.
+        true => drop(tokio::time::timeout(TELL_TIME_MAX, told).await),
+        false => told.await?,
+    }
     if list.certificates.is_empty() && grants.rows.iter().all(|row| row.grant.domain != domain) {
         return Err(Error::new(ErrorCode::NotFound, format!("there is no grant {name}; see plinth status")));
     }

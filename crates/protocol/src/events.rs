@@ -309,6 +309,8 @@ choice! {
         5 => Replay(HybridTime),
         /// Drops the backlog. Its events are kept like delivered ones.
         6 => Drop,
+        /// As `Replay`, once these shards have delivered their earlier events: this one descends from them.
+        7 => ReplayAfter((HybridTime, Vec<crate::ids::GroupId>)),
     }
 }
 
@@ -337,7 +339,11 @@ impl ChangeQueue {
         let text = match &self.change {
             QueueChange::Report(report) => report.error.as_deref().unwrap_or_default(),
             QueueChange::Test(bucket) => bucket,
-            QueueChange::Lease(_) | QueueChange::Trim | QueueChange::Replay(_) | QueueChange::Drop => "",
+            QueueChange::ReplayAfter((_, shards)) if shards.len() > crate::cluster::ranges::SHARDS_MAX => {
+                return Err(WireError::OutOfRange("shards"));
+            }
+            QueueChange::Replay(_) | QueueChange::ReplayAfter(_) => "",
+            QueueChange::Lease(_) | QueueChange::Trim | QueueChange::Drop => "",
         };
         if text.len() > QUEUE_TEXT_BYTES_MAX { Err(WireError::OutOfRange("text")) } else { self.queue.check() }
     }

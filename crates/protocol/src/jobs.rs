@@ -203,7 +203,7 @@ record! {
         8 => progress: Option<JobProgress>,
         /// The position from which another worker continues; only workers of this kind can decode it.
         9 => cursor: Option<Bytes>,
-        /// The job's result, or the reason why it failed.
+        /// The job's result, or the reason why it failed. Before its end: why its steps keep failing.
         10 => result: Option<String>,
         /// Whether the unfinished job has parts.
         11 => is_divided: bool,

@@ -29,6 +29,7 @@ pub mod repair;
 pub mod replication;
 pub mod sharing;
 pub mod text;
+pub mod timers;
 pub mod usage;
 
 pub use hidden::Hidden;

@@ -10,6 +10,7 @@ use crate::cluster::map::{ClusterMap, NodeRecord};
 use crate::cluster::map_changes::{MapCursor, MapPage};
 pub use crate::cluster::membership::*;
 pub use crate::cluster::node_report::*;
+pub use crate::cluster::shard_usage::{BucketUsage, IndexState, ShardStat};
 pub use crate::command::*;
 pub use crate::gc::*;
 use crate::iam::{Actor, DirectoryPage};
@@ -34,6 +35,9 @@ pub const ADDRESS_BYTES_MAX: usize = 261;
 pub const RULES_STRICT: u32 = 1;
 /// The rules by which a shard also counts bytes by storage class.
 pub const RULES_METERED: u32 = 2;
+/// The rules by which a shard also closes the snapshots that a split has given away, counts deleted bytes in only one half of
+/// a split, and leaves shared versions in their pool.
+pub const RULES_SPLIT_SAFE: u32 = 3;
 /// How far a group's time may be from the median of its voters' wall clocks, and an issue time ahead of the group's
 /// time, in milliseconds.
 pub const CLOCK_BOUND_MS: u64 = 500;
@@ -403,6 +407,8 @@ choice! {
         802 => ShareUses(Vec<String>),
         803 => ClassBytes,
         810 => Erasures(crate::keys::erasure::ErasuresQuery),
+        /// As `Object`, but absent as `VersionInUse` if a snapshot or a recovered version shares the version's bytes.
+        820 => UnsharedObject(ObjectQuery),
     }
 }
 
@@ -720,67 +726,6 @@ impl StripesRow {
     pub fn owner(&self) -> Owner {
         let StripesRow { bucket, upload, part, version, .. } = *self;
         Owner { bucket, key: self.key.clone(), upload, part, ordinal: 0, offset: 0, version }
-    }
-}
-
-record! {
-    /// Counts and sizes of one shard.
-    pub struct ShardStat {
-        1 => objects: u64,
-        2 => object_bytes: u64,
-        3 => uploads: u64,
-        4 => deferred_deletes: u64,
-        5 => fill_ins: u64,
-        6 => fence: WriterId,
-        7 => buckets: Vec<(BucketId, BucketUsage)>,
-        /// Dropped uploads and buckets whose rows await background removal; none = 0.
-        8 -> discards: Option<u64>,
-        /// Milliseconds by which expiry is delayed because of an unconfirmed jump of time.
-        20 -> expiry_held_ms: Option<u64>,
-        /// Stripes that miss as many fragments as their code tolerates: they would not survive another loss.
-        21 -> exposed: Option<u64>,
-        /// Stripes that have lost more fragments than that.
-        22 -> lost: Option<u64>,
-        /// The moves of slots whose effect is in these counts, out of
-        /// [`ClusterMap::slot_moves`](crate::cluster::map::ClusterMap::slot_moves).
-        23 -> moves: Option<u64>,
-        /// Stripes with fragments on disks that are being emptied.
-        24 -> away: Option<u64>,
-        /// Stripes that have lacked fragments on their current disks since before the last search.
-        25 -> unsettled: Option<u64>,
-        /// Whether pending deletes concern disks that slots have left.
-        26 -> leftovers: Option<bool>,
-        /// An unconfirmed recovery. While it is present, no deleted data is destroyed.
-        30 -> recovered: Option<Recovery>,
-        /// Condemned stripes. Each has a deferred delete, which is counted there too.
-        40 -> condemned: Option<u64>,
-        /// Stripes with damage records, and those of them that had too few fragments when the record was written.
-        41 -> damaged: Option<u64>,
-        42 -> damaged_lost: Option<u64>,
-        /// The state of the index of stripes; absent until it is begun.
-        43 -> index: Option<IndexState>,
-        /// The rows of the other half that it has removed, while it does so after a split.
-        44 -> trimmed: Option<u64>,
-        /// What [`usage_of`](crate::cluster::shard_usage::usage_of) adds to the buckets that it shares with other shards.
-        45 -> offsets: Vec<(BucketId, BucketUsage)>,
-    }
-}
-
-record! {
-    /// How far a shard's index of stripes is.
-    #[derive(Copy)]
-    pub struct IndexState {
-        1 => is_complete: bool,
-        /// Until then: the objects and parts that have been gone through.
-        2 => rows: u64,
-    }
-}
-
-record! {
-    /// Objects and bytes of one bucket, noncurrent versions among them.
-    pub struct BucketUsage {
-        1 => objects: u64,
-        2 => bytes: u64,
     }
 }
 

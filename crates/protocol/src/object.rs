@@ -461,3 +461,10 @@ pub fn check_key(key: &str) -> Result<(), wire::WireError> {
     }
     Ok(())
 }
+
+impl BucketRow {
+    /// Returns whether clients see the bucket: from the end of its creation until the end of its deletion.
+    pub fn exists(&self) -> bool {
+        self.state != BucketState::Opening
+    }
+}

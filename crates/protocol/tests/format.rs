@@ -42,6 +42,7 @@ fn messages() -> Samples {
     samples::splits::samples(&mut samples);
     samples::sets::samples(&mut samples);
     samples::sharing::samples(&mut samples);
+    samples::controls::samples(&mut samples);
     samples
 }
 

@@ -335,7 +335,7 @@ async fn domain_that_falls_behind_is_dropped_and_begins_anew() {
     }
     until("the garbage is destroyed", async || collect_garbage(&test.gateway).await == 0).await;
     let operator = test.cluster.operator_over(|link| link).await;
-    let warnings = async || plinth_diagnostics::backup::agents::ask(&operator, deadline()).await[0].warnings();
+    let warnings = async || plinth_diagnostics::backup::agents::ask(&operator, deadline()).await.unwrap()[0].warnings();
     assert_eq!(warnings().await[0].0, "B803");
     let pulled = test.pull().await;
     assert!(

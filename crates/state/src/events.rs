@@ -190,8 +190,14 @@ impl<V: View> Apply<'_, V> {
             QueueChange::Lease(_) => return Ok(refuse(RefusalKind::JobConflict, "the queue is not free")),
             QueueChange::Report(report) => decided!(self.take_report(queue, report)),
             QueueChange::Trim | QueueChange::Test(_) => self.trim(queue)?,
-            // Both end the lease: its holder would go on from where it was.
+            // These end the lease: its holder would go on from where it was.
             QueueChange::Replay(since) => (queue.next, queue.lease) = (self.first_since(queue, *since)?, None),
+            QueueChange::ReplayAfter((since, ancestors)) => {
+                (queue.next, queue.lease) = (self.first_since(queue, *since)?, None);
+                if let Some(first) = queue.next.at.filter(|_| queue.backlog() > 0) {
+                    queue.waits_for = ancestors.iter().map(|ancestor| (*ancestor, first)).collect();
+                }
+            }
             QueueChange::Drop => {
                 queue.dropped = queue.dropped.saturating_add(queue.backlog());
                 (queue.next, queue.lease, queue.error) = (queue.end, None, None);
@@ -303,7 +309,9 @@ pub(crate) fn queues<V: View>(view: &V, query: &QueuesQuery) -> Result<QueuesPag
 /// Answers with the beginning of a queue's backlog.
 pub(crate) fn events<V: View>(view: &V, name: &QueueName) -> Result<EventsPage, StateError> {
     let row: Option<QueueRow> = read(view, Family::Outbox, &name_key(QUEUE, name))?;
-    let (first, end) = row.map_or((0, 0), |row| (row.next.number, row.end.number));
+    // The holder of a lease from before a replay must not overtake the shards that the replay waits for.
+    let (first, end) =
+        row.filter(|row| row.waits_for.is_empty()).map_or((0, 0), |row| (row.next.number, row.end.number));
     let mut events = Vec::new();
     if first < end {
         let range = KeyRange { start: event_key(name, first), end: Some(event_key(name, end)) };

@@ -152,6 +152,7 @@ impl<V: View> Apply<'_, V> {
         if lifts_limit && self.has_feature(Feature::OrphanLimit)? {
             return Ok(refuse(RefusalKind::Invalid, "only an operator lets a census condemn any number of orphans"));
         }
+        job.result = report.failure.clone();
         if let Some(end) = &report.end {
             let (state, result) = match end {
                 JobEnd::Done(result) => (JobState::Done, result),

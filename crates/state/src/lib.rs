@@ -41,7 +41,6 @@ mod sharing;
 #[cfg(test)]
 mod tests;
 
-pub use backup::archive::is_backed_up;
 pub use gc::condemned::CONDEMNED_MS;
 pub use gc::safe_point::KEPT_ROWS_MAX;
 pub use keys::keks::why_not_to_grow;
@@ -52,9 +51,9 @@ pub use ranges::own_rows::{OwnRows, confine};
 #[cfg(feature = "rocksdb")]
 pub use store::database::{AppliedBatch, Database, Databases, MemoryDatabases, RocksDatabases, patiently};
 pub use store::error::StateError;
+pub use store::kinds::{check_row, is_backed_up};
 pub use store::memory::MemoryStore;
 #[cfg(feature = "rocksdb")]
 pub use store::rocks::{Fault, RocksMemory, RocksStore};
-pub use store::row_check::check_row;
 pub use store::rows::LogPosition;
 pub use store::{Batch, Cursor, Family, KeyRange, Store, View};

@@ -2,7 +2,8 @@
 //!
 //! A split copies all rows, and narrows the range of each copy (`split.rs`). Until `trim.rs` has removed the rows of the other
 //! half, the view of `own_rows.rs` hides them from all other code: otherwise one half would destroy data that a reader holds in the
-//! other. `owners.rs` says which half a row belongs to. `middle.rs` finds where to split, and `plans.rs` is the system group's part.
+//! other. `store/kinds.rs` says which half a row belongs to.
+//! `middle.rs` finds where to split, and `plans.rs` is the system group's part.
 
 pub(crate) mod middle;
 pub(crate) mod own_rows;

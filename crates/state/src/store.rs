@@ -9,10 +9,11 @@
 pub mod database;
 pub(crate) mod error;
 pub mod file_system;
+pub mod kinds;
 pub mod memory;
 #[cfg(feature = "rocksdb")]
 pub mod rocks;
-pub(crate) mod row_check;
+
 pub mod row_keys;
 pub mod rows;
 

@@ -29,6 +29,8 @@ pub struct BucketItem {
     pub shards: Vec<u64>,
     pub created: Time,
     pub restore_unfinished: bool,
+    /// False if one of its shards does not answer: the counts are then those of the others.
+    pub counted: bool,
 }
 
 /// The answer of `plinth bucket snapshot list`.

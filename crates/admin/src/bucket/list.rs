@@ -5,10 +5,13 @@ use crate::columns::table;
 use crate::operator::{COMMAND_TIME_MAX, Operator, deadline};
 use crate::report::Report;
 use plinth_diagnostics::answer::Time;
-use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use plinth_diagnostics::wording::bytes_text;
+use plinth_protocol::cluster::shard_usage::{BucketUsage, usage_of};
 use plinth_protocol::meta::BucketsQuery;
 use plinth_protocol::object::BucketRow;
+use plinth_protocol::{BucketId, GroupId};
+use std::collections::BTreeMap;
 
 /// Returns the row of a bucket. Operators may list buckets, but not look one up.
 pub(crate) async fn find(operator: &Operator, name: &str) -> Result<BucketRow, Error> {
@@ -23,10 +26,21 @@ pub(crate) async fn find_of_account(operator: &Operator, name: &str) -> Result<B
     row.ok_or_else(|| Error::new(ErrorCode::Denied, format!("{name} belongs to the cluster itself")))
 }
 
+/// Returns what each bucket holds in the shards that answer, and the shards that don't.
+async fn usage(operator: &Operator) -> Result<(BTreeMap<BucketId, BucketUsage>, Vec<GroupId>), Error> {
+    if let Ok(usage) = operator.client.bucket_usage(deadline()).await {
+        return Ok((usage, Vec::new()));
+    }
+    let look = operator.look_confirmed().await?;
+    let stats = operator.stat_of_each_shard(&look).await;
+    let silent = look.map.shards.iter().zip(&stats).filter(|(_, stat)| stat.is_none()).map(|(shard, _)| shard.group);
+    Ok((usage_of(stats.iter().flatten()), silent.collect()))
+}
+
 /// Lists all buckets.
 pub(crate) async fn list(operator: &Operator) -> Result<Report<answers::BucketList>, Error> {
     operator.map().await?;
-    let usage = operator.client.bucket_usage(deadline()).await?;
+    let (usage, silent) = usage(operator).await?;
     let restores = plinth_diagnostics::backup::restores::unfinished(&operator.client, deadline()).await?;
     let (mut items, mut rows, mut notes) = (Vec::new(), Vec::new(), String::new());
     let mut buckets = operator.client.all_buckets(None).patience(COMMAND_TIME_MAX);
@@ -39,11 +53,15 @@ pub(crate) async fn list(operator: &Operator) -> Result<Report<answers::BucketLi
         if is_unfinished {
             notes += &format!("{}: its restore is unfinished; see plinth status\n", bucket.name);
         }
+        let counted = !shards.iter().any(|group| silent.contains(group));
+        notes
+            .extend((!counted).then(|| format!("{}: a shard of it does not answer; see plinth status\n", bucket.name)));
+        let known = |text: String| if counted { text } else { "?".into() };
         rows.push(vec![
             bucket.name.clone(),
             bucket.owner.clone(),
-            objects.to_string(),
-            bytes_text(bytes),
+            known(objects.to_string()),
+            known(bytes_text(bytes)),
             shard.map_or("-".into(), |group| if more > 0 { format!("{group}+{more}") } else { group.to_string() }),
             created.to_string(),
         ]);
@@ -57,10 +75,10 @@ pub(crate) async fn list(operator: &Operator) -> Result<Report<answers::BucketLi
             shards: shards.iter().map(|group| group.0).collect(),
             created,
             restore_unfinished: is_unfinished,
+            counted,
         });
     }
-    Ok(Report::done(
-        answers::BucketList { items },
-        table(&["BUCKET", "OWNER", "OBJECTS", "BYTES", "SHARD", "CREATED"], &rows) + &notes,
-    ))
+    let exit = if items.iter().all(|item| item.counted) { Exit::Done } else { Exit::Partial };
+    let text = table(&["BUCKET", "OWNER", "OBJECTS", "BYTES", "SHARD", "CREATED"], &rows) + &notes;
+    Ok(Report { exit, ..Report::done(answers::BucketList { items }, text) })
 }

@@ -42,6 +42,7 @@ plinth_diagnostics::kinds!(
     PoolChange,
     ShardList,
     ShardSplit,
+    ShardReindex,
     ShardMove
 );
 
@@ -102,6 +103,12 @@ pub struct ShardCopy {
     pub node: String,
     pub bytes: u64,
     pub total_bytes: u64,
+}
+
+/// The answer of `plinth shard reindex`.
+#[derive(Serialize, JsonSchema)]
+pub struct ShardReindex {
+    pub group: u64,
 }
 
 /// The answer of `plinth shard move`.

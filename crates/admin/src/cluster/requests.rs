@@ -366,6 +366,14 @@ pub struct SplitShard {
     pub wait: bool,
 }
 
+/// The request of `plinth shard reindex`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ReindexShard {
+    /// The shard, as plinth shard list names it.
+    #[arg(value_parser = shard_number)]
+    pub shard: u64,
+}
+
 /// The request of `plinth shard move`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct MoveShard {

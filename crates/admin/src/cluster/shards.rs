@@ -1,18 +1,18 @@
-//! `plinth shard`: the object shards with their ranges, leaders and sizes, and the split or move of one.
+//! `plinth shard`: the object shards with their ranges, leaders and sizes, and the split, move or reindexing of one.
 
-use super::answers::{MetaSet, Shard, ShardCopy, ShardList, ShardMove, ShardSplit};
-use super::requests::{MoveShard, SplitShard};
+use super::answers::{MetaSet, Shard, ShardCopy, ShardList, ShardMove, ShardReindex, ShardSplit};
+use super::requests::{MoveShard, ReindexShard, SplitShard};
 use crate::columns::table;
 use crate::operator::leader::unexpected_answer;
 use crate::operator::look::Look;
-use crate::operator::{Operator, deadline};
+use crate::operator::{Operator, deadline, refused};
 use crate::report::Report;
 use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_diagnostics::wording::bytes_text;
-use plinth_protocol::cluster::map::{ShardRecord, ShardStart};
+use plinth_protocol::cluster::map::{Feature, ShardRecord, ShardStart};
 use plinth_protocol::cluster::ranges::SplitRequest;
 use plinth_protocol::cluster::sets::PlanMove;
-use plinth_protocol::meta::{AdminReply, AdminRequest, IndexState, Query, Reply, ShardStat};
+use plinth_protocol::meta::{AdminReply, AdminRequest, IndexState, JobCommand, Outcome, Query, Reply, ShardStat};
 use plinth_protocol::object::KEY_BYTES_MAX;
 use plinth_protocol::{BucketId, GroupId, NodeId};
 use std::collections::BTreeMap;
@@ -128,6 +128,22 @@ fn view(look: &Look, record: &ShardRecord, stat: Option<ShardStat>, names: &BTre
         indexed: stat.map(|_| matches!(index, Some(IndexState { is_complete: true, .. }))),
         indexed_rows: index.filter(|index| !index.is_complete).map(|index| index.rows),
     }
+}
+
+/// Has a shard rebuild its index of stripes.
+pub(crate) async fn reindex(operator: &Operator, args: &ReindexShard) -> Result<Report<ShardReindex>, Error> {
+    let (map, group) = (operator.map().await?, GroupId(args.shard));
+    super::feature::require(&map, Feature::IndexRebuilds)?;
+    if map.shards.iter().all(|shard| shard.group != group) {
+        return Err(Error::new(ErrorCode::NotFound, format!("{group} is no shard; see plinth shard list")));
+    }
+    if let Outcome::Refused(refusal) =
+        operator.client.mutate(group, JobCommand::RebuildIndex.into(), None, deadline()).await?
+    {
+        return Err(refused(&refusal));
+    }
+    let text = format!("{group} rebuilds its index of stripes. plinth shard list shows how far it is.\n");
+    Ok(Report::done(ShardReindex { group: group.0 }, text))
 }
 
 /// Splits a shard, and waits until the new one serves.

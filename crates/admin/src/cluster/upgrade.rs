@@ -67,7 +67,9 @@ async fn programs<'a>(operator: &Operator, look: &'a Look) -> Inspected<'a, Prog
 /// Returns the reasons of a verdict that hold an upgrade up, each with its remedy.
 fn obstacles(status: &StatusView, conditions: &Conditions) -> Vec<(String, String)> {
     // A dead disk whose data is rebuilt, a weak layout and keys that end get no worse by an upgrade.
-    let harmless = ["M113", "D208", "L402", "A901", "A904"];
+    // Nor may a warning that only the new nodes give stop it half-way.
+    let harmless =
+        ["M113", "D208", "L402", "A901", "A904", "B806", "D210", "D211", "J602", "J603", "M116", "M117", "R307"];
     let counts = |code: &String| !harmless.contains(&code.as_str()) && !conditions.accept.contains(code);
     let reasons = status.reasons.iter().filter(|reason| counts(&reason.code));
     let mut found: Vec<_> = reasons.map(|it| (format!("{} {}", it.code, it.text), it.next.clone())).collect();
@@ -426,6 +428,7 @@ impl Driver<'_> {
     async fn report(&self, lease_ms: u64, end: Option<JobEnd>) -> Result<JobState, Error> {
         let cursor = Some(self.step.chars().take(STEP_CHARACTERS_MAX).collect::<String>().into());
         let report = ReportJob {
+            failure: None,
             job: self.id,
             fence: self.fence,
             lease_ms,

@@ -10,6 +10,7 @@ use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use plinth_diagnostics::events::backlog;
 use plinth_diagnostics::wording::bytes_text;
 use plinth_protocol::GroupId;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::events::{QueueChange, QueueName, QueueRow};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -21,10 +22,18 @@ const TEST_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// Has delivered or dropped events sent again.
 pub(crate) async fn replay(operator: &Operator, request: &ReplayEvents) -> Result<Report<answers::EventReplay>, Error> {
-    let mut events = 0;
-    for (group, before) in find(operator, &request.queues).await? {
+    let (mut events, mut queues) = (0, find(operator, &request.queues).await?);
+    // A key's earlier events are in the shards that its own was split from, which have lower numbers.
+    queues.sort_by_key(|(group, _)| *group);
+    let map = operator.client.map();
+    let parent = |group: &GroupId| map.shards.iter().find(|shard| shard.group == *group)?.parent;
+    for (group, before) in queues {
         let now = operator.client.group_time(group).unwrap_or_else(|| operator.client.now());
-        let replay = QueueChange::Replay(now.before(request.since.as_millis() as u64));
+        let since = now.before(request.since.as_millis() as u64);
+        let replay = match parent(&group).filter(|_| map.has(Feature::OrderedReplays)) {
+            None => QueueChange::Replay(since),
+            first => QueueChange::ReplayAfter((since, std::iter::successors(first, parent).collect())),
+        };
         let after = change(operator, group, &before.name, replay).await?;
         events += before.next.number.saturating_sub(after.next.number);
     }

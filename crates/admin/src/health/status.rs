@@ -34,7 +34,8 @@ pub async fn judge(operator: &Operator) -> Result<(Look, StatusView), Error> {
         reasons.map(|reason| format!("{} {} waits for {reason}", job.kind, job.id)).collect::<Vec<_>>()
     };
     let waiting = look.jobs.iter().flat_map(told).collect();
-    Ok((look, StatusView { scrub, waiting, ..status }))
+    let unchecked = look.unchecked.get_mut().map(std::mem::take).unwrap_or_default();
+    Ok((look, StatusView { scrub, unchecked, waiting, ..status }))
 }
 
 /// Carries out `plinth status`.

@@ -97,16 +97,29 @@ pub async fn of_cluster(operator: &Operator, look: &Look) -> Report<answers::Doc
             judge_workload(&mut found, &node.name, bytes, machine.scrub_every_seconds);
         }
     }
+    judge_layout(&mut found, operator, look).await;
+    if look.confirmed {
+        super::exports::check(operator, &look.map, &mut found).await;
+    }
+    found.report(|ok, items| answers::Doctor { ok, items })
+}
+
+async fn judge_layout(found: &mut Findings, operator: &Operator, look: &Look) {
     found.ran("layout");
     let jobs = crate::jobs::control::known(operator, look).await;
     if let Some(exposure) = exposure::judge(&look.map, exposure::repacked(&look.map, &jobs)) {
         let severity = if exposure.loss == Loss::Machine { Problem } else { Advice };
         found.add(severity, "layout", "", exposure.text.clone(), &exposure.remedy());
     }
-    if look.confirmed {
-        super::exports::check(operator, &look.map, &mut found).await;
+    if let Some(text) = plinth_diagnostics::health::verdict::needed_domain(&look.map) {
+        found.add(
+            Advice,
+            "layout",
+            "",
+            text,
+            "add failure domains, or choose a narrower code: docs/operations/sizing.md",
+        );
     }
-    found.report(|ok, items| answers::Doctor { ok, items })
 }
 
 /// Returns the used bytes of a node's fullest rotating disk.

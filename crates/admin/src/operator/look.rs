@@ -5,7 +5,7 @@
 //! many nodes are silent. Without a majority, the newest map that any node has seen is shown, marked as unconfirmed.
 
 use crate::operator::Operator;
-use plinth_diagnostics::backup::agents;
+use plinth_diagnostics::backup::{agents, restores};
 use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_diagnostics::events::backlog::{self, Backlog};
 use plinth_diagnostics::health::verdict::{Answers, Collected};
@@ -14,6 +14,7 @@ use plinth_protocol::meta::{AdminReply, AdminRequest, JobRow, NodeReport, Query,
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Epoch, Failure, FailureKind, GroupId, Method, NodeId, Role};
 use plinth_transport::{Call, Peer};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -46,18 +47,38 @@ pub struct Look {
     pub replication: Vec<plinth_diagnostics::replication::backlog::Backlog>,
     /// Stripes by what they lack, where they were counted.
     pub stripes: Option<plinth_diagnostics::repair::redundancy::Redundancy>,
+    /// What was asked for, and gave no answer.
+    pub unchecked: Mutex<Vec<&'static str>>,
     demo: bool,
 }
 
 impl Look {
+    /// Returns a list, or notes that it is not known.
+    fn or_unchecked<T, E>(&self, what: &'static str, answer: Result<Vec<T>, E>) -> Vec<T> {
+        self.unchecked.lock().unwrap_or_else(PoisonError::into_inner).extend(answer.is_err().then_some(what));
+        answer.unwrap_or_default()
+    }
+
     fn new(map: ClusterMap, confirmed: bool, answers: Answers, demo: bool) -> Look {
         let (jobs, backlogs, backups, restores, replication, stripes) = Default::default();
-        Look { map, confirmed, answers, jobs, backlogs, backups, restores, replication, stripes, demo }
+        Look {
+            map,
+            confirmed,
+            answers,
+            jobs,
+            backlogs,
+            backups,
+            restores,
+            replication,
+            stripes,
+            unchecked: Mutex::default(),
+            demo,
+        }
     }
 
     /// Returns what is known, for the verdict.
     pub fn collected<'a>(&'a self, shards: Option<&'a [ShardStat]>) -> Collected<'a> {
-        let Look { map, confirmed, answers, jobs, backlogs, backups, restores, replication, stripes, demo } = self;
+        let Look { map, confirmed, answers, jobs, backlogs, backups, restores, replication, stripes, demo, .. } = self;
         Collected {
             map,
             confirmed: *confirmed,
@@ -168,12 +189,12 @@ impl Operator {
         stats.collect()
     }
 
-    /// Asks the object shards for the events that wait; there are none if a shard does not answer.
+    /// Asks the object shards for the events that wait.
     pub async fn backlogs(&self, look: &Look) -> Vec<Backlog> {
         if !look.confirmed {
             return Vec::new();
         }
-        backlog::ask(&self.client, Instant::now() + SHARD_TIME_MAX).await.unwrap_or_default()
+        look.or_unchecked("events", backlog::ask(&self.client, Instant::now() + SHARD_TIME_MAX).await)
     }
 
     /// Asks all groups for the grants for backups and restores.
@@ -181,17 +202,15 @@ impl Operator {
         if !look.confirmed {
             return Vec::new();
         }
-        agents::ask(&self.client, Instant::now() + SHARD_TIME_MAX).await
+        look.or_unchecked("backups", agents::ask(&self.client, Instant::now() + SHARD_TIME_MAX).await)
     }
 
-    /// Asks for the restores that have not ended.
+    /// Asks for the restores that have not ended, or have left controls out.
     pub async fn restores(&self, look: &Look) -> Vec<RestoreRow> {
         if !look.confirmed {
             return Vec::new();
         }
-        plinth_diagnostics::backup::restores::unfinished(&self.client, Instant::now() + SHARD_TIME_MAX)
-            .await
-            .unwrap_or_default()
+        look.or_unchecked("restores", restores::open(&self.client, Instant::now() + SHARD_TIME_MAX).await)
     }
 
     /// Asks all groups for the versions that wait to be replicated.
@@ -199,9 +218,8 @@ impl Operator {
         if !look.confirmed {
             return Vec::new();
         }
-        plinth_diagnostics::replication::backlog::ask(&self.client, Instant::now() + SHARD_TIME_MAX)
-            .await
-            .unwrap_or_default()
+        let asked = plinth_diagnostics::replication::backlog::ask(&self.client, Instant::now() + SHARD_TIME_MAX);
+        look.or_unchecked("replication", asked.await)
     }
 
     async fn confirmed_map(&self) -> Option<ClusterMap> {

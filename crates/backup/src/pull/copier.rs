@@ -147,7 +147,7 @@ impl<'a> Copier<'a> {
 
     /// Copies the KEKs that a row names, and begins to copy its stripes.
     pub(super) async fn copy_named(&mut self, row: &RowChange, origin: Origin) -> Result<(), PullError> {
-        let Named { stripes, dek, keks, owner } = self.rows.read(row)?;
+        let Named { stripes, dek, keks, owner, .. } = self.rows.read(row)?;
         self.progress.send_modify(|done| match origin {
             Origin::Cluster => {
                 done.rows += 1;

@@ -62,6 +62,7 @@ mod tests {
             unreadable: vec![],
             epoch: None,
             location: None,
+            controls: None,
         };
         let follow = |(since, next_entry)| {
             let (since, totals) = (HybridTime(since), ArchiveTotals::default());

@@ -57,6 +57,9 @@ pub enum Damage {
     /// It is not there.
     #[error("is missing")]
     Missing,
+    /// The cluster no longer had it when the backup was made.
+    #[error("was gone before it was copied, so the versions that need it can't be restored")]
+    NotCopied,
     /// It has not the length that it was written with.
     #[error("is truncated, or has bytes added")]
     Truncated,

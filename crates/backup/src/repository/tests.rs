@@ -58,6 +58,7 @@ fn contents(mark: u64, rows: BlobId) -> Contents {
         unreadable: Vec::new(),
         epoch: None,
         location: None,
+        controls: None,
     }
 }
 

@@ -28,6 +28,9 @@ const SAMPLE_ONE_IN: u64 = 1000;
 struct Tally {
     versions: Count,
     objects: Count,
+    erased: Count,
+    /// Versions of a storage class that the target has no pool for.
+    unmapped: Count,
     bytes: Count,
     /// The lost ones, and the reasons of the first few.
     lost: Mutex<(LostVersions, Vec<String>)>,
@@ -78,10 +81,22 @@ impl Restore {
         for plan in &self.buckets {
             let tally = self.check_bucket(&plan.selection).await?;
             let (lost, reasons) = std::mem::take(&mut *tally.lost.lock().unwrap_or_else(PoisonError::into_inner));
-            if plan.selection.keys.is_exact && tally.versions.get() == 0 {
+            if plan.selection.keys.is_exact && tally.versions.get() + tally.erased.get() == 0 {
                 return Err(self.absent(format!("object {}/{}", plan.source.name, plan.selection.keys.prefix)));
             }
             self.forecast.versions += tally.versions.get();
+            self.forecast.erased += tally.erased.get();
+            for (count, what) in [
+                (tally.erased.get(), "were erased since, and are left out; see --include-erased"),
+                (
+                    tally.unmapped.get(),
+                    "have a class that the target has no pool for: their bytes go to that of STANDARD",
+                ),
+            ] {
+                self.forecast
+                    .notes
+                    .extend((count > 0).then(|| format!("{count} versions of {} {what}", plan.source.name)));
+            }
             self.forecast.bytes += tally.bytes.get();
             self.forecast.lost += lost.len() as u64;
             self.forecast.lost_names.extend(reasons.iter().map(|reason| format!("{}/{reason}", plan.source.name)));
@@ -102,7 +117,10 @@ impl Restore {
 
     async fn check_bucket(&self, selection: &Selection) -> Result<Arc<Tally>> {
         let (tally, reads) = (Arc::<Tally>::default(), self.request.reads_first && !self.request.only_lost);
-        let check = |batch: Vec<Version>| {
+        let map = self.target.map();
+        let check = |mut batch: Vec<Version>| {
+            tally.erased.add(batch.extract_if(.., |it| selection.erased.contains(&it.key, &it.row)).count() as u64);
+            tally.unmapped.add(batch.iter().filter(|it| map.pools().mapping(it.row.class).is_none()).count() as u64);
             let (source, tally, progress) = (self.source.clone(), tally.clone(), self.progress.clone());
             async move {
                 let checks: Vec<_> = batch.iter().map(|version| source.check_version(version, reads)).collect();
@@ -121,7 +139,7 @@ impl Restore {
                 Ok(())
             }
         };
-        self.source.each_batch(selection, check).await?;
+        self.source.each_batch(&Selection { erased: Arc::default(), ..selection.clone() }, check).await?;
         Ok(tally)
     }
 }

@@ -5,11 +5,13 @@
 //! now. That is harmless if its disks are only offline, since the row has the same bytes either way.
 
 use super::check::LOST_NAMES_MAX;
+use super::plan::plan;
 use super::prepared::{BucketPlan, Restore};
-use super::request::Progress;
+use super::request::{Progress, RestoreRequest, When};
 use super::source::{Source, as_loss};
 use super::target_cluster::{ask, commit, decided, unexpected, with_tries};
-use crate::replay::Version;
+use crate::replay::{Scratch, Version};
+use crate::repository::Manifest;
 use crate::restore_error::{RestoreError, Result, failed};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use plinth_client::Client;
@@ -18,10 +20,13 @@ use plinth_protocol::meta::{ImportCommand, ObjectQuery, ObjectView, Outcome, Par
 use plinth_protocol::object::{Body, Compression, ObjectBody, ObjectRow};
 use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::{BucketId, FailureKind, VersionId};
+use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError};
 
 /// Versions of one batch that are read at a time.
 const VERSIONS_AT_A_TIME: usize = 8;
+/// Most older backups that are tried. Each is replayed into the work folder.
+const OLDER_BACKUPS_MAX: usize = 4;
 
 /// Repairs the versions of one bucket.
 struct Repairer {
@@ -58,6 +63,48 @@ impl<'a> Piece<'a> {
 }
 
 impl Restore {
+    /// Finds the last backups from before the cluster lost stripes. A transition or a repack gives the same bytes new stripes,
+    /// so those backups may have them. A repair uses them; any other restore names them.
+    pub(super) async fn plan_older(&mut self, scratch: &Scratch) -> Result<()> {
+        let lacks = BTreeSet::from_iter(self.backup.contents.unreadable.clone());
+        if self.forecast.lost == 0 || lacks.is_empty() || self.request.backup.is_some() {
+            return Ok(());
+        }
+        let backups = self.repository.backups().await?;
+        let lacking = |backup: &Manifest| backup.contents.unreadable.iter().filter(|id| lacks.contains(id)).count();
+        let before_loss = backups.windows(2).rev().filter(|pair| lacking(&pair[0]) < lacking(&pair[1]));
+        for id in Vec::from_iter(before_loss.take(OLDER_BACKUPS_MAX).map(|pair| pair[0].id)) {
+            if !self.request.only_lost {
+                self.forecast.lost_names.push(format!("an older backup may have them: --backup {id}"));
+                continue;
+            }
+            let request = RestoreRequest { backup: Some(id), when: When::Latest, ..self.request.clone() };
+            match plan(&self.repository, &self.target, scratch, request, Arc::default()).await {
+                Err(RestoreError::Failed(failure)) if failure.kind == FailureKind::NotFound => {}
+                older => self.older.push(older?),
+            }
+        }
+        if !self.older.is_empty() {
+            let lost = std::mem::take(&mut self.forecast.lost);
+            self.forecast.lost_names.clear();
+            self.forecast
+                .notes
+                .push(format!("the backup lacks the data of {lost} versions: older backups are tried for them"));
+        }
+        Ok(())
+    }
+
+    /// Repairs from the older backups first, so that the last pass counts what none of them has.
+    pub(super) async fn repair_all(&self) -> Result<()> {
+        for restore in self.older.iter().chain([self]) {
+            for plan in &restore.buckets {
+                restore.repair_objects(plan).await?;
+            }
+        }
+        self.progress.repaired.add(self.older.iter().map(|older| older.progress.repaired.get()).sum());
+        Ok(())
+    }
+
     /// Reads the selected versions in the living bucket, and writes those again that can't be read.
     pub(super) async fn repair_objects(&self, plan: &BucketPlan) -> Result<()> {
         let Some(living) = &plan.living else { return Ok(()) };

@@ -13,6 +13,7 @@ use crate::restore_error::{Result, failed};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use md5::{Digest, Md5};
 use plinth_client::Client;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::keys::encryption::{Envelope, KekScope};
 use plinth_protocol::meta::*;
 use plinth_protocol::object::class::StorageClass;
@@ -162,7 +163,7 @@ impl Copier {
             lock: old.lock.clone(),
             home,
             encryption: old.encryption,
-            class: self.target.map().pools().mapping_or_standard(old.class).class,
+            class: if self.target.map().has(Feature::Pools) { old.class } else { StorageClass::Standard },
             ..ObjectRow::new(old.size_bytes, old.etag.clone(), old.modified, old.request)
         }
     }

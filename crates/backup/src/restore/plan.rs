@@ -43,7 +43,7 @@ pub fn has_made(record: &RestoreRow, bucket: &BucketRow) -> bool {
     bucket_ids(record, &bucket.name).contains(&bucket.bucket)
 }
 
-/// Describes a scope. The cluster shows that to operators, so it has no key.
+/// Describes a scope. The cluster shows that to operators, so it has no key. [`RestoreRow`] reads these words.
 fn subject(scope: &Scope) -> String {
     match scope {
         Scope::Cluster { is_beside: false } => "the cluster".into(),
@@ -172,9 +172,11 @@ pub(super) async fn plan(
         ended: None,
         succeeds: (request.scope == Scope::Cluster { is_beside: false })
             .then_some(backup.contents.epoch.unwrap_or(Epoch(0))),
+        erased_until: None,
+        unsettled: Vec::new(),
     });
     let (repository, target, source) = (repository.clone(), target.clone(), Arc::new(source));
-    let (buckets, accounts) = (Vec::new(), Vec::new());
+    let (buckets, accounts, erasures, older) = Default::default();
     let mut restore = Restore {
         backup,
         at,
@@ -183,24 +185,33 @@ pub(super) async fn plan(
         buckets,
         accounts,
         request,
+        erasures,
+        older,
         record,
         superseded,
         repository,
         target,
         progress,
     };
-    let only_lost = restore.request.only_lost;
-    if matches!(restore.request.scope, Scope::Cluster { .. }) && !restore.forecast.resumes && !only_lost {
-        restore.check_empty(succession).await?;
-    }
-    let accesses = if only_lost { Default::default() } else { restore.plan_accounts().await? };
-    restore.plan_buckets(accesses).await?;
+    restore.plan_contents(scratch, succession).await?;
     restore.note_other_times(&backups).await?;
     restore.note_left_out(&backups, asked).await?;
     Ok(restore)
 }
 
 impl Restore {
+    async fn plan_contents(&mut self, scratch: &Scratch, succession: Option<RestoreRow>) -> Result<()> {
+        if self.request.only_lost {
+            return self.plan_buckets(Default::default()).await;
+        }
+        if matches!(self.request.scope, Scope::Cluster { .. }) && !self.forecast.resumes {
+            self.check_empty(succession).await?;
+        }
+        let accesses = self.plan_accounts().await?;
+        self.plan_buckets(accesses).await?;
+        self.plan_controls(scratch).await
+    }
+
     pub(super) fn absent(&self, what: String) -> RestoreError {
         failed(FailureKind::NotFound, format!("there was no {what} at {}; see --at", date_text(self.at.millis())))
     }
@@ -294,7 +305,12 @@ impl Restore {
                 continue;
             }
             let mut plan = BucketPlan {
-                selection: Selection { bucket: source.bucket, keys: keys.clone().unwrap_or_default(), sample: None },
+                selection: Selection {
+                    bucket: source.bucket,
+                    keys: keys.clone().unwrap_or_default(),
+                    sample: None,
+                    erased: Arc::default(),
+                },
                 name: new_name.clone().unwrap_or_else(|| source.name.clone()),
                 owner: new_owner.clone().unwrap_or_else(|| source.owner.clone()),
                 rights: accesses.remove(&source.bucket).unwrap_or_default(),
@@ -357,7 +373,10 @@ impl Restore {
                 ));
             }
         }
-        let Some(living) = self.target.bucket_now(name).await? else { return Ok(()) };
+        // The creation of the bucket finishes a deletion that has stopped half-way.
+        let living =
+            self.target.bucket_now(name).await?.filter(|row| row.state == plinth_protocol::object::BucketState::Active);
+        let Some(living) = living else { return Ok(()) };
         // Anybody can take the name of a deleted bucket.
         if living.owner != *owner {
             return conflict(format!("the bucket {name} belongs to {} now, not to {owner}: use --as", living.owner));

@@ -1,5 +1,6 @@
 //! A prepared restore: the plan for each account and bucket, fixed before anything is written.
 
+use super::erased::Known;
 use super::request::{Forecast, Progress, RestoreRequest};
 use super::source::{Selection, Source};
 use crate::repository::{Manifest, Repository};
@@ -23,6 +24,10 @@ pub struct Restore {
     pub(crate) source: Arc<Source>,
     pub(crate) buckets: Vec<BucketPlan>,
     pub(super) accounts: Vec<AccountPlan>,
+    /// The erasures that the backups or the target know, in their order.
+    pub(super) erasures: Vec<Arc<Known>>,
+    /// Repairs from older backups, which have data that this one lacks.
+    pub(super) older: Vec<Restore>,
     pub(super) request: RestoreRequest,
     pub(super) record: RestoreRow,
     /// An unfinished restore of the same things to another time.

@@ -59,6 +59,8 @@ pub struct RestoreRequest {
     /// Only the data that living versions have lost is written. Nothing that clients see changes, so nothing is
     /// confirmed.
     pub only_lost: bool,
+    /// Versions come back although they were erased since.
+    pub includes_erased: bool,
     /// Every needed stripe is read and verified before the target is touched.
     pub reads_first: bool,
     /// The number of versions and access keys that the operator knows to be lost.
@@ -79,6 +81,7 @@ impl RestoreRequest {
             confirm: None,
             keeps_new: false,
             only_lost: false,
+            includes_erased: false,
             reads_first: true,
             accepted_loss: 0,
             bytes_per_s: None,
@@ -143,6 +146,10 @@ pub struct Forecast {
     /// Keys that were deleted shortly before a time that the restore has chosen itself, and the time before most of
     /// them.
     pub left_out: Option<(u64, HybridTime)>,
+    /// Versions and delete markers that are left out because they were erased.
+    pub erased: u64,
+    /// The kinds of state that no such restore brings back.
+    pub not_restored: Vec<&'static str>,
     /// What is left out on purpose.
     pub notes: Vec<String>,
     /// The name that must be confirmed, because something living is written over.

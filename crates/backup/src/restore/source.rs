@@ -1,5 +1,6 @@
 //! The source of a restore: the rows, stripes and keys of a backup at one point in time, shared by the restore's tasks.
 
+use super::erased::Erased;
 use super::request::Progress;
 use crate::contents::{BlobId, KekName};
 use crate::replay::{Keys, Replayed, Version};
@@ -50,6 +51,7 @@ pub(crate) struct Selection {
     pub(crate) bucket: BucketId,
     pub(crate) keys: Keys,
     pub(crate) sample: Option<Sample>,
+    pub(crate) erased: Arc<Erased>,
 }
 
 /// Rows, stripes and keys.
@@ -152,6 +154,9 @@ impl Source {
             let (mut batch, mut bytes) = (Vec::new(), 0u64);
             while batch.len() < BATCH_VERSIONS_MAX && bytes < BATCH_BYTES {
                 let Some(version) = versions.take()? else { break };
+                if selection.erased.contains(&version.key, &version.row) {
+                    continue;
+                }
                 let mut is_in = |sample: Sample| !version.row.marker && numbers.next().is_some_and(|it| sample.has(it));
                 if selection.sample.is_none_or(&mut is_in) {
                     bytes = bytes.saturating_add(version.row.size_bytes);

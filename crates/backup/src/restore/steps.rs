@@ -24,6 +24,7 @@ impl Restore {
     ) -> Result<Restore> {
         let mut restore = plan::plan(repository, target, scratch, request, progress).await?;
         restore.check().await?;
+        restore.plan_older(scratch).await?;
         Ok(restore)
     }
 
@@ -52,10 +53,7 @@ impl Restore {
     pub async fn run(&self) -> Result<()> {
         self.check_consent()?;
         if self.request.only_lost {
-            for plan in &self.buckets {
-                self.repair_objects(plan).await?;
-            }
-            return Ok(());
+            return self.repair_all().await;
         }
         let (target, id) = (&self.target, self.record.id);
         if let Some(other) = self.superseded {
@@ -92,6 +90,7 @@ impl Restore {
             }
             self.copy_objects(plan, bucket, record.began, plan.is_over.then_some(began)).await?;
         }
+        self.restore_controls(&opened.iter().map(|(plan, id)| (plan.source.bucket, *id)).collect()).await?;
         self.copy_tombstones(opened).await?;
         for plan in &self.buckets {
             self.finish_bucket(plan).await?;

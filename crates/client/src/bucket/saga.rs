@@ -12,6 +12,9 @@
 //! | 2      | every shard opens the bucket    | every shard closes it, which proves it empty there |
 //! | 3      | row becomes `Active`            | row goes; or, not empty: a new change, in which all shards open again and the row becomes `Active` |
 //!
+//! Closing drops uploads. So a bucket with keys in several shards is first paused in each of them, which proves it empty.
+//! The shards with its keys come last, so that it goes on serving while the deletion waits for any other.
+//!
 //! Two invariants hold wherever a saga stops: an active bucket is open in every shard, and a bucket whose row was
 //! removed is open in none and never opens again.
 //!
@@ -24,6 +27,7 @@ use plinth_protocol::meta::{
 };
 use plinth_protocol::object::{BucketRow, BucketState};
 use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM, GroupId};
+use std::iter::repeat;
 
 /// The groups as a saga sees them.
 pub trait Groups: Sync {
@@ -35,13 +39,23 @@ pub trait Groups: Sync {
 
     /// Returns the object shards' groups.
     fn shard_groups(&self) -> Vec<GroupId>;
+
+    /// Returns the shards with keys of a bucket, if they can pause it for a deletion.
+    fn parts(&self, _row: &BucketRow) -> impl Future<Output = Result<Vec<GroupId>, Failure>> + Send {
+        async { Ok(Vec::new()) }
+    }
 }
 
 /// Goes through the shards as they are known after each step, so that those are among them which the last one has split off.
-fn each_shard(groups: &impl Groups) -> impl Iterator<Item = GroupId> {
+fn each_shard(groups: &impl Groups, mut except: Vec<GroupId>) -> impl Iterator<Item = GroupId> {
+    except.sort_unstable();
     let mut last = None;
     std::iter::from_fn(move || {
-        last = groups.shard_groups().into_iter().filter(|group| Some(*group) > last).min();
+        last = groups
+            .shard_groups()
+            .into_iter()
+            .filter(|group| Some(*group) > last && except.binary_search(group).is_err())
+            .min();
         last
     })
 }
@@ -111,7 +125,7 @@ async fn settle(groups: &impl Groups, row: BucketRow) -> Result<Outcome, Failure
         return Ok(Outcome::Bucket(row));
     }
     let (bucket, rules) = (row.bucket, row.rules());
-    for group in each_shard(groups) {
+    for group in each_shard(groups, Vec::new()) {
         let learn = BucketCommand::LearnRules(LearnRules { bucket, rules: rules.clone() });
         if let Outcome::Refused(refusal) = groups.mutate(group, learn.into()).await? {
             // The bucket is being deleted. If it is kept after all, it has the change.
@@ -143,7 +157,7 @@ fn attempt(row: &BucketRow) -> BucketAttempt {
 
 /// Opens the bucket in every shard, then shows it.
 async fn open(groups: &impl Groups, row: BucketRow) -> Result<Outcome, Failure> {
-    for group in each_shard(groups) {
+    for group in each_shard(groups, Vec::new()) {
         let open = match row.rules.as_deref().cloned() {
             Some(rules) => BucketCommand::OpenWithRules(OpenWithRules { change: attempt(&row), rules }),
             None => BucketCommand::OpenAttempt(attempt(&row)),
@@ -176,8 +190,14 @@ async fn overtaken(groups: &impl Groups, row: &BucketRow) -> Result<Outcome, Fai
 /// Closes the bucket in every shard, then removes its row; or opens and keeps it where a shard
 /// still has objects.
 async fn close(groups: &impl Groups, row: BucketRow) -> Result<Outcome, Failure> {
-    for group in each_shard(groups) {
-        let refusal = match groups.mutate(group, Command::Bucket(BucketCommand::CloseAttempt(attempt(&row)))).await {
+    let (change, parts) = (attempt(&row), groups.parts(&row).await?);
+    let others: Vec<GroupId> = each_shard(groups, parts.clone()).collect();
+    let parts = if parts.len() > 1 { parts } else { Vec::new() };
+    let pauses = parts.into_iter().zip(repeat(BucketCommand::PauseAttempt(change.clone())));
+    let closes = repeat(BucketCommand::CloseAttempt(change));
+    let first = others.clone().into_iter().zip(closes.clone());
+    for (group, step) in first.chain(pauses).chain(each_shard(groups, others).zip(closes)) {
+        let refusal = match groups.mutate(group, step.into()).await {
             Ok(Outcome::Refused(refusal)) => refusal,
             Ok(_) => continue,
             Err(failure) if failure.kind == FailureKind::Conflict => {

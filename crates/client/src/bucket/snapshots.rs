@@ -139,7 +139,8 @@ impl Client {
 
     /// Deletes a snapshot that has no clones, or finishes that. For operators.
     pub async fn delete_snapshot(&self, snapshot: &BucketRow) -> Decided<()> {
-        if snapshot.state == BucketState::Opening {
+        self.check_sets_answer(snapshot.bucket).await?;
+        if snapshot.state == BucketState::Opening || snapshot.reopening {
             saga::finish(&self.groups(), snapshot.clone()).await?;
         }
         // One shard must not release it while another refuses to.

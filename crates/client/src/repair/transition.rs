@@ -3,6 +3,7 @@
 
 use crate::client::{Client, unexpected};
 use plinth_protocol::bucket::lifecycle::Transition;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::meta::{JobCommand, ObjectQuery, Outcome, PartsQuery, Query, Reply};
 use plinth_protocol::object::Body;
@@ -18,7 +19,7 @@ const PARTS_AT_A_TIME: u32 = 8;
 
 impl Client {
     /// Carries out a transition into a pool. Returns false if the version or the bucket's rules have changed since they
-    /// were judged. `pace` is awaited after each piece, with its bytes.
+    /// were judged, or its bytes are shared. `pace` is awaited after each piece, with its bytes.
     pub async fn transition<F: Future<Output = ()>>(
         &self,
         transition: &Transition,
@@ -28,7 +29,9 @@ impl Client {
         let (bucket, judged) = (transition.bucket, &transition.version);
         let group = self.group_of(bucket, &judged.key);
         let query = ObjectQuery { bucket, key: judged.key.clone(), body: true, version: Some(judged.version) };
-        let Reply::Object(view) = self.ask_shard(group, Query::Object(query)).await? else { return Ok(false) };
+        let query =
+            if self.has_feature(Feature::SplitSafeRules) { Query::UnsharedObject(query) } else { Query::Object(query) };
+        let Reply::Object(view) = self.ask_shard(group, query).await? else { return Ok(false) };
         let (row, body) = (&view.row, view.body.as_ref().ok_or_else(|| unexpected("Object"))?);
         if row.request != judged.request || row.link.is_some() {
             return Ok(false);

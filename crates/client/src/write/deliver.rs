@@ -6,12 +6,14 @@ use plinth_iam::directory::account_id;
 use plinth_iam::policy::{Action, ConditionKey, Context, Values};
 use plinth_iam::principal::Principal;
 use plinth_iam::{ObjectAcl, Resource, authorise};
+use plinth_protocol::audit::AUDIT_BUCKET;
 use plinth_protocol::bucket::inventory::InventoryEncryption;
 use plinth_protocol::iam::Subject;
 use plinth_protocol::meta::{Command, ObjectCommand, Outcome, PutObject};
 use plinth_protocol::object::{
     BucketRow, Checksum, ChecksumAlgorithm, ChecksumKind, Etag, ObjectBody, StoredHeaders, check_key,
 };
+use plinth_protocol::storage::IoClass;
 use plinth_protocol::stripe::Owner;
 use plinth_protocol::{Failure, FailureKind};
 use std::sync::Arc;
@@ -103,12 +105,17 @@ impl Client {
     ) -> Result<[u8; 16], Failure> {
         let bucket = row.bucket;
         // A commit would be refused before it is proposed, and nothing would delete the stripes.
-        if self.is_growth_refused() {
+        let is_audit = row.name == AUDIT_BUCKET;
+        if self.is_growth_refused() && !is_audit {
             return Err(Failure::new(FailureKind::Full, "the metadata has no room for growth"));
         }
         let (version, size_bytes) = (self.draw_version(), content.len() as u64);
         let owner = Owner { bucket, key: key.into(), upload: None, part: None, ordinal: 0, offset: 0, version };
         let mut writer = self.write(owner, Some(size_bytes), self.delivery_key(row, encryption).await?.into());
+        // A gateway that can't archive its records ends by refusing the deletes that would make room.
+        if is_audit {
+            writer.io_class = IoClass::Repair;
+        }
         let (mut md5, mut crc) = (Md5::new(), crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc64Nvme));
         for piece in content.chunks(PIECE_BYTES) {
             md5.update(piece);

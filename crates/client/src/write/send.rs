@@ -48,6 +48,7 @@ pub(crate) struct Label {
 
 /// The pool of a stripe, and what its fragments say of it.
 pub(crate) struct Destination {
+    pub(crate) io_class: IoClass,
     pub(crate) pool: PoolId,
     pub(crate) owner: Owner,
     pub(crate) label: Label,
@@ -102,7 +103,7 @@ impl Client {
     async fn try_stripe(
         &self,
         closed: &ClosedStripe,
-        Destination { pool, owner, label }: &Destination,
+        Destination { io_class, pool, owner, label }: &Destination,
         shunned: &mut Vec<DiskId>,
     ) -> Result<StripeRef, Failure> {
         let view = self.view();
@@ -143,7 +144,7 @@ impl Client {
                     envelope: label.envelope.clone(),
                     is_compressed: label.is_compressed,
                 };
-                let put = self.put_fragment(location, IoClass::Write, header, frames.clone());
+                let put = self.put_fragment(location, *io_class, header, frames.clone());
                 async move { (position, put.await) }
             })
             .collect();

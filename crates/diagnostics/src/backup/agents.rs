@@ -7,7 +7,7 @@ use crate::wording::{bytes_text, time_text};
 use plinth_client::Client;
 use plinth_protocol::backup::archive::{Attempts, GrantRow, Grants, Setback};
 use plinth_protocol::cluster::map::Feature;
-use plinth_protocol::{GROUP_SYSTEM, HybridTime, Role};
+use plinth_protocol::{Failure, GROUP_SYSTEM, HybridTime, Role};
 use prometheus::proto::MetricFamily;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -46,16 +46,16 @@ pub struct Agent {
     now: HybridTime,
 }
 
-/// Asks all groups at once. There are no agents if the system group does not answer.
-pub async fn ask(client: &Client, deadline: Instant) -> Vec<Agent> {
+/// Asks all groups at once. Fails if the system group does not answer.
+pub async fn ask(client: &Client, deadline: Instant) -> Result<Vec<Agent>, Failure> {
     if !client.map().has(Feature::Backups) {
-        return Vec::new();
+        return Ok(Vec::new());
     }
-    let Ok(system) = client.grants(GROUP_SYSTEM, deadline).await else { return Vec::new() };
+    let system = client.grants(GROUP_SYSTEM, deadline).await?;
     let shards = client.all_groups().into_iter().skip(1).filter(|_| !system.rows.is_empty());
     let answers = futures_util::future::join_all(shards.map(|group| client.grants(group, deadline))).await;
     let groups: Vec<Grants> = std::iter::once(system).chain(answers.into_iter().flatten()).collect();
-    join(&groups, client.group_time(GROUP_SYSTEM).unwrap_or_else(|| client.now()))
+    Ok(join(&groups, client.group_time(GROUP_SYSTEM).unwrap_or_else(|| client.now())))
 }
 
 /// Joins the answers of groups, of which the system group's is the first.
@@ -157,7 +157,9 @@ impl Agent {
             warn("B801", format!("backup domain {name} has saved nothing since {}", date(self.saved)), "create");
         }
         if let Some(Setback { at, reason }) = &row.backups.failed {
-            warn("B802", format!("the last backup of {name} has failed on {}: {reason}", date(*at)), "create");
+            // An incremental backup lacks what the one before it does, also after a repair.
+            let command = if reason.starts_with("it lacks") { "create --full" } else { "create" };
+            warn("B802", format!("the last backup of {name} has failed on {}: {reason}", date(*at)), command);
         }
         if let Some(Setback { at, reason }) = &self.dropped {
             let text = format!("backup domain {name} was dropped on {}, and must begin anew: {reason}", date(*at));

@@ -9,13 +9,23 @@ use plinth_protocol::meta::{Query, Reply, RestoreRow};
 use plinth_protocol::{Failure, GROUP_SYSTEM};
 use tokio::time::Instant;
 
+/// Most controls that a warning names.
+const CONTROLS_NAMED_MAX: usize = 10;
+
 /// Asks the system group for them.
 pub async fn unfinished(client: &Client, deadline: Instant) -> Result<Vec<RestoreRow>, Failure> {
+    Ok(open(client, deadline).await?.into_iter().filter(|row| row.ended.is_none()).collect())
+}
+
+/// The same, with the finished ones that have left controls out.
+pub async fn open(client: &Client, deadline: Instant) -> Result<Vec<RestoreRow>, Failure> {
     if !client.map().has(Feature::Backups) {
         return Ok(Vec::new());
     }
     match client.query(GROUP_SYSTEM, Query::Restores, deadline).await? {
-        Reply::Restores(rows) => Ok(rows.into_iter().filter(|row| row.ended.is_none()).collect()),
+        Reply::Restores(rows) => {
+            Ok(rows.into_iter().filter(|row| row.ended.is_none() || !row.unsettled.is_empty()).collect())
+        }
         _ => Err(unexpected("Restores")),
     }
 }
@@ -29,6 +39,14 @@ pub fn id_text(restore: &RestoreRow) -> String {
 pub fn warning(restore: &RestoreRow) -> (&'static str, String, String) {
     // The holder of a grant has chosen these words.
     let [subject, source] = [&restore.subject, &restore.source_name].map(|text| text.escape_debug());
+    if restore.ended.is_some() {
+        let named =
+            Vec::from_iter(restore.unsettled.iter().take(CONTROLS_NAMED_MAX).map(ToString::to_string)).join("; ");
+        let text =
+            format!("{} controls of {source} are not in force since its restore: {named}", restore.unsettled.len());
+        let next = format!("put them in force; to do without: plinth backup settle {} --reason TEXT", id_text(restore));
+        return ("B806", text, next);
+    }
     let [at, began] = [restore.at, restore.began].map(|time| time_text(time.millis()));
     let text = format!(
         "the restore of {subject}, as {source} had it at {at}, has begun on {began} and is unfinished: objects may be missing"

@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 pub mod advice;
 mod codes;
 mod damage;
+mod gateways;
 mod jobs;
 mod lag;
 mod layout;
@@ -28,7 +29,7 @@ mod states;
 mod writes;
 
 pub use codes::CODES;
-pub use writes::takes_writes;
+pub use writes::{needed_domain, takes_writes};
 
 /// Share of a disk's bytes before its write stop, in percent, in which `status` warns of it.
 const WRITE_STOP_NEAR_PERCENT: u64 = 5;
@@ -61,7 +62,7 @@ pub struct Collected<'a> {
     pub backlogs: &'a [crate::events::backlog::Backlog],
     /// Grants for backups and restores, where they were asked for.
     pub backups: &'a [crate::backup::agents::Agent],
-    /// Restores that have not ended, likewise.
+    /// Restores that have not ended or have left controls out, likewise.
     pub restores: &'a [plinth_protocol::meta::RestoreRow],
     /// Versions that wait to be replicated, likewise.
     pub replication: &'a [crate::replication::backlog::Backlog],
@@ -141,14 +142,14 @@ impl Verdict {
         self.reasons.iter().map(|reason| reason.severity).min().unwrap_or("OK")
     }
 
-    /// Returns whether the metadata answers, as all reads and writes need; some object shards may not (M101, M103).
+    /// Returns whether a gateway serves and the metadata answers; some object shards may not (M101, M103).
     pub fn reads(&self) -> bool {
-        self.reasons.iter().all(|reason| reason.stops != Stops::Everything)
+        self.gateways.0 > 0 && self.reasons.iter().all(|reason| reason.stops != Stops::Everything)
     }
 
     /// Returns whether objects of any size can be written.
     pub fn writes(&self) -> bool {
-        self.reasons.iter().all(|reason| reason.stops == Stops::Nothing)
+        self.gateways.0 > 0 && self.reasons.iter().all(|reason| reason.stops == Stops::Nothing)
     }
 }
 
@@ -157,7 +158,7 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
     let votes = Votes::count(collected);
     let storage = Storage::count(collected);
     let gateways: Vec<&NodeRecord> = of_role(collected.map, Role::Gateway).collect();
-    let serving = gateways.iter().filter(|node| collected.serves(node)).count();
+    let serving = gateways.iter().filter(|node| collected.serves_s3(node)).count();
     let mut found = Found::default();
     votes.reasons(collected, &mut found);
     storage.reasons(collected, &mut found);
@@ -165,7 +166,7 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
     disk_reasons(collected, &mut found);
     if serving == 0 && !gateways.is_empty() {
         let names: Vec<&str> = gateways.iter().map(|node| node.name.as_str()).collect();
-        let next = collected.start_of(gateways[0]);
+        let next = collected.remedy_of_gateway(gateways[0]);
         found.critical("G501", format!("no gateway serves S3; there are {}", names.join(", ")), next, Stops::Nothing);
     }
     node_reasons(collected, &mut found);
@@ -174,8 +175,9 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
     if let Some(text) = crate::events::backlog::describe_full(collected.backlogs) {
         found.critical("E701", text, collected.command("event list"), Stops::Nothing);
     }
-    for (code, (text, next)) in
-        jobs::warnings(collected.jobs).chain(crate::replication::backlog::warnings(collected.replication))
+    for (code, (text, next)) in jobs::warnings(collected.jobs)
+        .chain(jobs::of_shards(collected.shards.unwrap_or_default()))
+        .chain(crate::replication::backlog::warnings(collected.replication))
     {
         found.warn(code, text, collected.command(&next));
     }
@@ -203,7 +205,7 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
         let mut answer = StopAnswer::default();
         votes.stop(collected, &BTreeSet::from([node.node]), &mut answer);
         storage.stop(collected, node, &mut answer);
-        if node.roles.contains(&Role::Gateway) && collected.serves(node) && serving == 1 {
+        if node.roles.contains(&Role::Gateway) && collected.serves_s3(node) && serving == 1 {
             answer.stops.push(("service", format!("{} is the only gateway that serves", node.name)));
         }
         (node.node, answer)

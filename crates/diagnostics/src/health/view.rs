@@ -32,10 +32,15 @@ pub struct StatusView {
     pub authoritative: bool,
     /// The map's epoch.
     pub epoch: u64,
-    /// Whether reads work: the metadata answers. Some objects may lack disks all the same (D202).
+    /// Whether reads work: a gateway serves, and the metadata answers. Some objects may lack their shard (`silent_shards`) or
+    /// disks (D202) all the same.
     pub reads: bool,
     /// Whether objects of any size can be written.
     pub writes: bool,
+    /// Why writes would not survive the loss of one failure domain; null if the layout bears that.
+    pub needed_domain: Option<String>,
+    /// What gave no answer in time, so that warnings about it may be missing.
+    pub unchecked: Vec<&'static str>,
     /// Gateways that serve.
     pub gateways_up: usize,
     /// Gateways in all.
@@ -129,6 +134,8 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
         epoch: map.epoch.0,
         reads: verdict.reads(),
         writes: verdict.writes(),
+        needed_domain: verdict::needed_domain(map),
+        unchecked: Vec::new(),
         gateways_up: verdict.gateways.0,
         gateways: verdict.gateways.1,
         voters_up: verdict.metadata.voters_up,
@@ -205,7 +212,9 @@ impl StatusView {
         if !self.authoritative {
             text.push_str(&format!("NOT CONFIRMED by a majority: the map as of epoch {}\n", self.epoch));
         }
-        let goes = |goes| if goes { "yes" } else { "NO" };
+        text.extend((!self.unchecked.is_empty()).then(|| format!("NOT CHECKED: {}\n", self.unchecked.join(", "))));
+        let yes = if self.silent_shards > 0 { "IN PART" } else { "yes" };
+        let goes = |goes| if goes { yes } else { "NO" };
         text.push_str(&format!(
             "SERVICE    reads {}, writes {}, {}/{} gateways\n",
             goes(self.reads),
@@ -221,7 +230,8 @@ impl StatusView {
             "STORAGE    {}/{} nodes, {}/{} disks, code {}\n",
             self.storage_up, self.storage, self.disks_up, self.disks, self.code
         ));
-        text.push_str(&self.redundancy_text());
+        let domains = self.needed_domain.as_deref().unwrap_or("writes go on without any one failure domain");
+        text.push_str(&format!("DOMAINS    {domains}\n{}", self.redundancy_text()));
         text.push_str(&format!(
             "CAPACITY   usable {} (to the write stop)   on disks {} with parity   {}\n",
             bytes_text(self.usable_bytes),

@@ -13,8 +13,8 @@ use plinth_iam::directory::account_id;
 use plinth_iam::policy::Action;
 use plinth_protocol::bucket::{BucketChange, Versioning};
 use plinth_protocol::meta::{BucketsQuery, Outcome};
+use plinth_protocol::object::Tags;
 use plinth_protocol::object::lock::LockRule;
-use plinth_protocol::object::{BucketState, Tags};
 use std::sync::Arc;
 
 use super::answer::{decided, unexpected};
@@ -196,7 +196,7 @@ pub(super) async fn list(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         let page = call.store.buckets(call.grant()?, ask).await?;
         after = page.buckets.last().map(|row| row.name.clone());
         // A database of an older version does not know whose buckets are whose.
-        let own = page.buckets.into_iter().filter(|row| row.owner == account && row.state == BucketState::Active);
+        let own = page.buckets.into_iter().filter(|row| row.owner == account && row.exists());
         let here = |location: Option<&str>| {
             region.as_deref().is_none_or(|region| location.unwrap_or(&call.inner.config.region) == region)
         };

@@ -21,8 +21,12 @@ pub(super) struct Judge<'a> {
     expiries: Vec<Expiry>,
     /// Where in `expiries` the key's current delete marker stands, until a version of the key stays.
     marker: Option<usize>,
-    /// Versions that stay and are due in a colder class, each with its size.
+    /// Versions that are kept and are due in a colder class, each with its size.
     pub moves: Vec<(Expiry, StorageClass, u64)>,
+    /// Whether an expiry leaves a current version as a noncurrent one. Its transition comes first then, as at AWS.
+    pub has_versions: bool,
+    /// The expiries that are committed after those transitions.
+    pub late_expiries: Vec<Expiry>,
 }
 
 impl<'a> Judge<'a> {
@@ -37,6 +41,8 @@ impl<'a> Judge<'a> {
             expiries: Vec::new(),
             marker: None,
             moves: Vec::new(),
+            has_versions: false,
+            late_expiries: Vec::new(),
         }
     }
 
@@ -64,7 +70,13 @@ impl<'a> Judge<'a> {
                 let due = self.lifecycle.expiry(&key, &row, self.day_ms);
                 if latest && due.is_some_and(|(at_ms, _)| at_ms <= self.now_ms) {
                     self.marker = row.marker.then_some(self.expiries.len());
-                    self.expiries.push(expiry(&key, row));
+                    let moves = self.moves.len();
+                    // Under suspended versioning the marker destroys the `null` version, which only wastes the transition.
+                    if self.has_versions {
+                        self.consider_moving(&key, row.clone(), None);
+                    }
+                    let list = if self.moves.len() > moves { &mut self.late_expiries } else { &mut self.expiries };
+                    list.push(expiry(&key, row));
                 } else if latest {
                     self.consider_moving(&key, row, None);
                 }

@@ -69,7 +69,11 @@ fn sums_title(summary: &Summary) -> String {
 
 fn dataset(set: &Publication, summary: Option<&Summary>) -> Value {
     let licence = json!({"@id": set.licence, "@type": "dct:LicenseDocument"});
-    let access = |title: &str, url: &str| json!({"@type": "dcat:Distribution", "dct:title": title, "dcat:accessURL": url, "dct:license": licence});
+    let access = |title: &str, url: &str| {
+        // CKAN recognises a file from an earlier harvest by this id alone.
+        let id = format!("{url}#distribution");
+        json!({"@id": id, "@type": "dcat:Distribution", "dct:title": title, "dcat:accessURL": url, "dct:license": licence})
+    };
     let download = |title: &str, bucket: &str, file: &File| {
         let url = url(set, bucket, &file.key);
         let algorithm = json!({"@id": "spdx:checksumAlgorithm_sha256", "@type": "spdx:ChecksumAlgorithm"});

@@ -2,9 +2,10 @@
 
 use super::voter::Inner;
 use plinth_protocol::GROUP_SYSTEM;
+use plinth_protocol::audit::AUDIT_BUCKET;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::Actor;
-use plinth_protocol::meta::Mutation;
+use plinth_protocol::meta::{BucketCommand, Command, Mutation, ObjectCommand, Query, Reply};
 use plinth_state::audit::acts;
 
 tokio::task_local! {
@@ -13,6 +14,19 @@ tokio::task_local! {
 }
 
 impl Inner {
+    /// Returns whether a command stores a segment of the trail. That may use the room which is kept back from clients: a
+    /// gateway that can't archive its records ends by refusing deletes too.
+    pub(super) fn is_of_audit_bucket(&self, command: &Command) -> bool {
+        let put = match command {
+            Command::Bucket(BucketCommand::CreateBucket(create)) => return create.name == AUDIT_BUCKET,
+            Command::Object(ObjectCommand::PutObject(put)) => put,
+            _ => return false,
+        };
+        let found =
+            self.group(GROUP_SYSTEM).and_then(|it| it.raft.shard().reader().query(&Query::Bucket(AUDIT_BUCKET.into())));
+        matches!(found, Ok(Reply::Bucket(row)) if row.bucket == put.bucket)
+    }
+
     /// Returns the mutation as the log must have it, if that differs: with details exactly if it gets a record.
     pub(super) fn fit_audit(&self, mutation: &Mutation) -> Option<Mutation> {
         let details = mutation.actor.as_ref().and_then(|actor| actor.details.as_deref());

@@ -230,6 +230,11 @@ impl MetaNode {
         }
     }
 
+    /// Returns the warnings about the replicas that take part.
+    pub fn warnings(&self) -> Vec<plinth_protocol::meta::NodeReason> {
+        self.inner.warnings()
+    }
+
     /// Returns the cluster map of this node's own replica, where newer than `known`. Others may have gone on since.
     pub fn own_map(&self, known: Epoch) -> Option<ClusterMap> {
         let group = self.inner.group(GROUP_SYSTEM).ok()?;

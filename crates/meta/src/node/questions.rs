@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use plinth_protocol::bucket::quotas::QuotaUsage;
 use plinth_protocol::cluster::map::ShardStart;
 use plinth_protocol::cluster::ranges::{ShardCommand, ShardRange};
-use plinth_protocol::meta::{Query, RebuiltSlots, Reply};
+use plinth_protocol::meta::{JobCommand, Query, RebuiltSlots, Reply};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM, GroupId, NodeId, PgId, choice, record};
 use plinth_state::repair::rebuilt::Rebuilt;
@@ -43,6 +43,8 @@ choice! {
         8 => Unused(Groups),
         /// Has the shard seal these groups first → [`Unused`], of those that it has sealed.
         9 => Seal(Groups),
+        /// Has the shard record that its index of stripes is wrong → its id.
+        10 => DistrustIndex(GroupId),
     }
 }
 
@@ -171,6 +173,9 @@ async fn answer_here(inner: &Inner, group: GroupId, question: Question) -> Resul
     if let Question::Seal(Groups { ids }) = &question {
         inner.command(group, ShardCommand::SealGroups(ids.clone()).into(), ANSWER_MAX).await?;
     }
+    if let Question::DistrustIndex(_) = question {
+        inner.command(group, JobCommand::DistrustIndex.into(), ANSWER_MAX).await?;
+    }
     let open = inner.readable(group, Instant::now() + ANSWER_MAX).await?;
     let (rows, system) = (open.raft.shard().reader(), inner.group(GROUP_SYSTEM)?.raft.shard().reader());
     let members = open.raft.committed_members();
@@ -193,6 +198,7 @@ async fn answer_here(inner: &Inner, group: GroupId, question: Question) -> Resul
                 let ids = rows.unused_groups(&ids, is_sealed)?;
                 Unused { child: rows.child(), ids }.to_bytes()
             }
+            Question::DistrustIndex(group) => group.to_bytes(),
             Question::Settled(_) => Settled::of(&rows)?.to_bytes(),
             Question::Whole(_) => {
                 let Reply::Map(map) = system.query(&Query::Map(None))? else { return Err(unknown("the map")) };
@@ -234,6 +240,7 @@ mod tests {
                 line("settled", &Settled { child, moves: Some(300), is_clean: true }),
                 line("whole", &Whole { child, slots }),
                 line("unused", &Unused { child, ids }),
+                line("ask-distrust-index", &Question::DistrustIndex(group)),
             ],
         );
     }

@@ -47,8 +47,11 @@ impl Inner {
         if let Command::Cluster(ClusterCommand::EndMoves(moves)) = mutation.command {
             Box::pin(super::cluster::settling::check_end(self, moves)).await?;
         }
-        if plinth_state::grows(&mutation.command) {
-            self.wires.room.check_growth(self.config.node, || group.raft.status().voters)?;
+        if plinth_state::grows(&mutation.command)
+            && let Err(full) = self.wires.room.check_growth(self.config.node, || group.raft.status().voters)
+            && !self.is_of_audit_bucket(&mutation.command)
+        {
+            return Err(full);
         }
         if seen.is_some() {
             group.proposer.now(seen);

@@ -299,3 +299,62 @@ fn a_new_set_gets_its_share_and_nothing_moves_when_the_rest_has_ended() {
         assert_eq!(cluster.map().await.epoch, map.epoch);
     });
 }
+
+/// Writes to a shard on a set with wrong clocks, between two readings of the system group's time.
+async fn write_between_the_system_groups_times(skew_ms: i64) {
+    let cluster = two_sets().await;
+    SECOND.iter().for_each(|node| cluster.set_skew(*node, skew_ms));
+    plan(&cluster, 2).await.unwrap();
+    await_on(&cluster, &SECOND).await;
+    // Long enough to slew 300 ms away.
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    let system_ms = async || {
+        let query = GroupQuery { group: GROUP_SYSTEM, query: Query::Voters, seen: Some(HybridTime(0)) };
+        let Reply::Timed(timed) = cluster.request(MetaRequest::Query(query)).await else { panic!("no time") };
+        timed.time.millis()
+    };
+    let before_ms = system_ms().await;
+    cluster.put("commit", 10).await;
+    let (after_ms, written_ms) = (system_ms().await, cluster.row("commit").await.modified.millis());
+    assert!((before_ms - 50..after_ms + 50).contains(&written_ms), "{written_ms} is outside {before_ms} to {after_ms}");
+    assert!(SECOND.iter().all(|node| cluster.node(*node).warnings().is_empty()));
+    kill(&cluster, &FIRST).await;
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    cluster.put("alone", 10).await;
+    assert!(
+        cluster.row("alone").await.modified.millis().abs_diff(wall_ms()) < 100,
+        "it goes on without the system group"
+    );
+}
+
+#[test]
+fn a_shard_keeps_the_time_of_the_system_group_whether_its_set_is_late_or_early() {
+    for skew_ms in [-5_000, 900] {
+        on_virtual_time(write_between_the_system_groups_times(skew_ms));
+    }
+    plinth_tests::catches(plinth_env::InjectedFault::SteerByOwnSet, "two sets on virtual time", || {
+        on_virtual_time(write_between_the_system_groups_times(-900));
+        Ok::<_, String>(())
+    });
+}
+
+#[test]
+fn a_shard_whose_set_has_started_ahead_is_warned_of_until_it_has_slewed_back() {
+    on_virtual_time(async {
+        let cluster = two_sets().await;
+        plan(&cluster, 2).await.unwrap();
+        await_on(&cluster, &SECOND).await;
+        kill(&cluster, &SECOND).await;
+        for node in SECOND {
+            cluster.set_skew(node, 400);
+            cluster.start(node).await.unwrap();
+        }
+        for (seconds, wanted) in [(15, "M116"), (30, "")] {
+            tokio::time::sleep(Duration::from_secs(seconds)).await;
+            assert_eq!(
+                String::from_iter(SECOND.iter().flat_map(|node| cluster.node(*node).warnings()).map(|it| it.code)),
+                wanted
+            );
+        }
+    });
+}

@@ -86,7 +86,17 @@ impl Archiver {
                 first_failure = first_failure.and(self.expire(&row).await);
             }
         }
+        if expires
+            && map.first_gateway() == Some(self.audit.node)
+            && let deleted @ 1.. = self.client.expire_restored_trails(self.retained_from_ms()).await?
+        {
+            self.audit.record_own("ExpireSegment", &format!("{deleted} segments of restored trails"));
+        }
         first_failure
+    }
+
+    fn retained_from_ms(&self) -> u64 {
+        self.client.now().millis().saturating_sub(u64::from(RETENTION_DAYS + 1) * DAY_MS)
     }
 
     /// Stores the next segment of a stream.
@@ -134,7 +144,7 @@ impl Archiver {
     /// Deletes the segments of a stream whose retention has ended. The mark moves first, so that none is missed.
     async fn expire(&self, row: &StreamRow) -> Result<(), Failure> {
         let place = |number| StreamPlace { stream: row.stream.clone(), number };
-        let before_ms = self.client.now().millis().saturating_sub(u64::from(RETENTION_DAYS + 1) * DAY_MS);
+        let before_ms = self.retained_from_ms();
         let segments = self.client.segments(&place(0)).await?;
         for segment in segments.iter().take_while(|it| it.stored.millis() < before_ms && it.last <= row.archived) {
             // The lock does not count jumps of the clock, so it may outlast the date.

@@ -11,7 +11,7 @@ const LAYERS_MAX: usize = 8;
 const VIRTUAL: [&str; 11] = ["vd", "xvd", "loop", "nbd", "rbd", "zram", "QEMU", "VMware", "Msft", "VBOX", "Google"];
 
 /// Returns the folders in `/sys` of the whole drives that hold a folder.
-pub(super) fn drives_under(folder: &Path) -> Vec<PathBuf> {
+pub fn drives_under(folder: &Path) -> Vec<PathBuf> {
     let device = files::device_of(folder).map(|(major, minor)| format!("/sys/dev/block/{major}:{minor}"));
     device.map(|device| drives_of(Path::new(&device), LAYERS_MAX)).unwrap_or_default()
 }
@@ -28,10 +28,14 @@ fn drives_of(device: &Path, layers: usize) -> Vec<PathBuf> {
 }
 
 fn rotates(drive: &Path) -> bool {
+    files::read_verbatim(&drive.join("queue/rotational")).is_ok_and(|text| text.trim() == "1") && !is_virtual(drive)
+}
+
+pub(super) fn is_virtual(drive: &Path) -> bool {
     let read = |name| files::read_verbatim(&drive.join(name)).unwrap_or_default();
     let name = drive.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let words = [name, read("device/vendor"), read("device/model")];
-    read("queue/rotational").trim() == "1" && !words.iter().any(|word| VIRTUAL.iter().any(|it| word.starts_with(it)))
+    words.iter().any(|word| VIRTUAL.iter().any(|it| word.starts_with(it)))
 }
 
 /// Returns a disk's class: by the setting that names its folder most closely, or else by its drives.

@@ -16,7 +16,7 @@ use plinth_diagnostics::health::verdict::{self, Answers, Collected, Stops, Verdi
 use plinth_diagnostics::wording;
 use plinth_meta::{MetaNode, MetaStats, VoterReport};
 use plinth_protocol::cluster::map::ShardRecord;
-use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL, State};
+use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL, Feature, State};
 use plinth_protocol::meta::{CLOCK_BOUND_MS, DueQuery, NodeReason, NodeReport, Query, Repaired};
 use plinth_protocol::{DiskId, Epoch, HybridTime, NodeId, Role};
 use plinth_transport::BoxFuture;
@@ -37,7 +37,7 @@ const OVERVIEW_EVERY_PROBES: u32 = 20;
 /// Shards that one probe asks while all answer. Each question costs its shard a round of heartbeats.
 const PROBED_SHARDS_MAX: usize = 8;
 /// Everything that can keep a node from being ready, with how bad it is. Those below S200 are the cluster's.
-pub const CHECKS: [(&str, &str); 22] = [
+pub const CHECKS: [(&str, &str); 23] = [
     ("M101", "critical"),
     ("M103", "critical"),
     ("L401", "critical"),
@@ -56,6 +56,7 @@ pub const CHECKS: [(&str, &str); 22] = [
     ("S213", "critical"),
     ("S214", "critical"),
     ("S215", "warning"),
+    ("S216", "critical"),
     ("M105", "critical"),
     ("D201", "warning"),
     ("D202", "critical"),
@@ -341,6 +342,7 @@ impl SelfReport for PartMeasures {
             next: "bring the KMS back, or correct [kms] of this node".into(),
         }));
         reasons.extend(self.service.parts.kms_probe.reason());
+        reasons.extend(meta.into_iter().flat_map(MetaNode::warnings));
         reasons.extend(self.service.parts.audit.get().into_iter().flat_map(|audit| audit.reasons()));
         reasons.extend(self.client().and_then(|client| self.ending_keys()?.reason(&client.map(), node)));
         reasons.extend(self.reason_of_authorities().into_iter().chain(self.drive_reasons()));
@@ -555,9 +557,14 @@ impl PartMeasures {
         }
     }
 
-    /// Returns what is wrong with this node itself, a gateway's clock included.
+    /// Returns what is wrong with this node itself, a gateway's clock and audit spool included.
     fn own_reasons_and_clock(&self) -> Vec<NodeReason> {
         let mut reasons = self.own_reasons();
+        let keeps_trail = self.is_gateway && self.client().is_some_and(|client| client.map().has(Feature::Audit));
+        if keeps_trail && self.service.parts.audit.get().is_some_and(|audit| !audit.spool.has_room()) {
+            let text = "it refuses all S3 requests, because its audit spool takes no records".into();
+            reasons.push(NodeReason { code: "S216".into(), text, next: "plinth audit status".into() });
+        }
         let offset_ms = self.client().and_then(|client| client.clock_offset_ms()).unwrap_or(0);
         if self.is_gateway && offset_ms.unsigned_abs() >= CLOCK_OFFSET_MS_MAX {
             let text =
@@ -655,6 +662,7 @@ impl PartMeasures {
             of_trail
                 .chain(self.reason_of_authorities())
                 .chain(self.drive_reasons())
+                .chain(self.service.parts.meta.get().into_iter().flat_map(MetaNode::warnings))
                 .map(|reason| (reason.code, "warning".into())),
         );
         found.extend(lock(&self.unusable_certificate).iter().map(|_| ("S215".into(), "warning".into())));

@@ -128,9 +128,8 @@ impl Overview {
         }
         overview.quotas = plinth_diagnostics::bucket::quota_usage::ask(client, deadline).await.unwrap_or_default();
         overview.backlogs = plinth_diagnostics::events::backlog::ask(client, deadline).await.unwrap_or_default();
-        overview.backups = plinth_diagnostics::backup::agents::ask(client, deadline).await;
-        overview.restores =
-            plinth_diagnostics::backup::restores::unfinished(client, deadline).await.unwrap_or_default();
+        overview.backups = plinth_diagnostics::backup::agents::ask(client, deadline).await.unwrap_or_default();
+        overview.restores = plinth_diagnostics::backup::restores::open(client, deadline).await.unwrap_or_default();
         overview.replication =
             plinth_diagnostics::replication::backlog::ask(client, deadline).await.unwrap_or_default();
         overview.garbage = plinth_diagnostics::gc::garbage::Garbage::ask(client).await;

@@ -13,6 +13,14 @@ pub struct RestoreAbandoned {
     pub subject: String,
 }
 
+/// The answer of `plinth backup settle`.
+#[derive(Serialize, JsonSchema)]
+pub struct RestoreSettled {
+    pub id: String,
+    /// The controls that the cluster does without.
+    pub controls: Vec<String>,
+}
+
 /// The answer of `plinth backup init`.
 #[derive(Serialize, JsonSchema)]
 pub struct BackupInit {
@@ -225,6 +233,10 @@ pub struct Restore {
     pub left_out_at: Option<String>,
     pub lost: u64,
     pub lost_names: Vec<String>,
+    /// Versions and delete markers that are left out because they were erased.
+    pub erased: u64,
+    /// The kinds of state that no such restore brings back.
+    pub not_restored: Vec<&'static str>,
     pub notes: Vec<String>,
     /// What it writes over.
     pub over: Option<String>,
@@ -350,6 +362,7 @@ pub enum BackupGrant {
 
 plinth_diagnostics::kinds!(
     RestoreAbandoned,
+    RestoreSettled,
     BackupInit,
     BackupCreated,
     BackupList,
@@ -369,6 +382,7 @@ plinth_diagnostics::kinds!(
 pub fn describe(schemas: &mut plinth_diagnostics::schema::Schemas) {
     use plinth_diagnostics::answer::Answer;
     RestoreAbandoned::describe(schemas);
+    RestoreSettled::describe(schemas);
     BackupInit::describe(schemas);
     BackupCreated::describe(schemas);
     BackupList::describe(schemas);

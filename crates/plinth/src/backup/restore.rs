@@ -58,6 +58,9 @@ pub struct RestoreArgs {
     /// Restores the rest although so many versions and access keys can't be. Exit 9.
     #[arg(long, global = true, value_name = "COUNT", default_value_t = 0)]
     accept_data_loss: u64,
+    /// Also brings back versions that were erased since, by mistake or by an intruder. Their erasures become incomplete.
+    #[arg(long, global = true)]
+    include_erased: bool,
     /// Most bytes a second that are read from the repository, such as 100MiB.
     #[arg(long, global = true, value_name = "BYTES", value_parser = bytes_a_second)]
     rate: Option<u64>,
@@ -163,6 +166,7 @@ impl RestoreArgs {
             confirm: self.confirm.clone(),
             keeps_new: self.keep_new,
             only_lost: self.only_lost,
+            includes_erased: self.include_erased,
             reads_first: !self.no_read_first,
             accepted_loss: self.accept_data_loss,
             bytes_per_s: self.rate,
@@ -253,18 +257,23 @@ fn check_time_is_meant(args: &RestoreArgs, restore: &Restore, target: ClusterId)
     Err(Error::new(ErrorCode::Conflict, text))
 }
 
-/// Tells what has been done, or without `progress` what would be.
-fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Progress>) -> Report<answers::Restore> {
-    let Forecast { accounts, buckets, versions, bytes, lost, lost_names, left_out, notes, over, resumes } =
-        &restore.forecast;
-    let (at, backup, source) = (exact_text(restore.at), restore.backup.id, &restore.backup.contents.cluster_name);
-    let verb = match (progress, resumes) {
+fn verb(only_lost: bool, progress: Option<&Progress>, resumes: bool) -> &'static str {
+    match (progress, resumes) {
         (None, _) if only_lost => "Would look for lost data of",
         (Some(_), _) if only_lost => "Looked for lost data of",
         (None, _) => "Would restore",
         (Some(_), true) => "Resumed and restored",
         (Some(_), false) => "Restored",
-    };
+    }
+}
+
+/// Tells what has been done, or without `progress` what would be.
+fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Progress>) -> Report<answers::Restore> {
+    let Forecast { accounts, buckets, versions, bytes, lost, lost_names, left_out, notes, over, resumes, .. } =
+        &restore.forecast;
+    let Forecast { erased, not_restored, .. } = &restore.forecast;
+    let (at, backup, source) = (exact_text(restore.at), restore.backup.id, &restore.backup.contents.cluster_name);
+    let verb = verb(only_lost, progress, *resumes);
     let mut text = format!(
         "{verb} {}, {}, {} ({}) {} {target}\n\
          as {source} had them at {at} (backup {backup}).\n",
@@ -285,6 +294,8 @@ fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Pr
         versions: *versions,
         bytes: *bytes,
         lost: *lost,
+        erased: *erased,
+        not_restored: not_restored.clone(),
         lost_names: lost_names.clone(),
         notes: notes.clone(),
         over: over.clone(),
@@ -307,6 +318,7 @@ fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Pr
         (None, None) => {}
     }
     text.extend(notes.iter().map(|note| format!("note: {note}\n")));
+    text.extend((!not_restored.is_empty()).then(|| format!("Not restored: {}.\n", not_restored.join("; "))));
     text.extend((*lost > 0).then(|| format!("LOST: {lost}, among them:\n  {}\n", lost_names.join("\n  "))));
     let unrepaired = progress.map_or(0, |progress| report_repairs(progress, &mut answer, &mut text));
     let exit = match (*lost + unrepaired, progress) {

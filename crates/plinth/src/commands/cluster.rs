@@ -6,10 +6,10 @@ use crate::prepare::PrepareArgs;
 use plinth_admin::cluster::requests::{
     AddDisk, AddToPool, AddVoter, ApplyLayout, CheckStop, CheckUpgrade, ConfirmClock, CordonNode, CorruptDisk,
     CreatePool, CreateToken, DenyNode, Drain, FinalizeUpgrade, ListCertificates, ListDisks, ListNodes, ListPlans,
-    ListPools, ListShards, ListTokens, LocateDisk, MapClass, MoveShard, PauseUpgrade, PlanLayout, RemoveNode,
-    RemovePool, RemoveVoter, ReplaceDisk, RetireDisk, ReturnDisk, RevokeCertificate, RevokeToken, ShowDisk, ShowLayout,
-    ShowNode, ShowPlacement, ShowRaft, ShowUpgrade, SplitShard, StartNode, StartUpgrade, StopNode, UncordonNode,
-    UndenyNode, UnmapClass, WipeDisk,
+    ListPools, ListShards, ListTokens, LocateDisk, MapClass, MoveShard, PauseUpgrade, PlanLayout, ReindexShard,
+    RemoveNode, RemovePool, RemoveVoter, ReplaceDisk, RetireDisk, ReturnDisk, RevokeCertificate, RevokeToken, ShowDisk,
+    ShowLayout, ShowNode, ShowPlacement, ShowRaft, ShowUpgrade, SplitShard, StartNode, StartUpgrade, StopNode,
+    UncordonNode, UndenyNode, UnmapClass, WipeDisk,
 };
 
 commands! {
@@ -128,6 +128,8 @@ commands! {
         Split(SplitShard),
         /// Moves a shard to another set of metadata nodes while it serves. Shards also move by themselves, to even out the sets.
         Move(MoveShard),
+        /// Rebuilds a shard's index of stripes from its rows, while it serves.
+        Reindex(ReindexShard),
     }
 
     /// Pool commands.

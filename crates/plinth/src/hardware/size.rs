@@ -12,6 +12,8 @@ use plinth_local::files::SPACE_PERCENT;
 use plinth_local::quantities::{self, duration};
 use plinth_node::config::MetaSection;
 use plinth_protocol::cluster::map::WRITE_STOP_PERCENT;
+use plinth_protocol::cluster::pools::SPLIT_BYTES;
+use plinth_protocol::object::INLINE_BYTES_MAX;
 use plinth_protocol::stripe::Code;
 use plinth_state::cluster::placement::MEMBERSHIPS;
 use std::time::Duration;
@@ -84,6 +86,11 @@ fn full_bytes(size: u64) -> u64 {
     size / 100 * SPACE_PERCENT / 100 * WRITE_STOP_PERCENT
 }
 
+/// Returns the data fragments of an object's stripe. A small object is not divided, so it takes 1+m times its size.
+fn data_fragments(object_bytes: u64, k: u64) -> u64 {
+    if (INLINE_BYTES_MAX as u64 + 1..=SPLIT_BYTES.into()).contains(&object_bytes) { 1 } else { k }
+}
+
 /// Returns the code of the NVMe pool, and how many small objects it holds. Each is a copy, and one more for each parity.
 fn nvme_pool(args: &SizeArgs) -> Option<(Code, u64)> {
     let (disks, size) = args.nvme_disks.zip(args.nvme_size)?;
@@ -113,7 +120,8 @@ pub fn run(args: &SizeArgs) -> Result<Report, Error> {
     }
     let full = full_bytes(args.disk_size);
     let raw = args.disk_size.checked_mul(disks.into()).ok_or_else(|| wrong("that is more than 16 EiB".into()))?;
-    let usable = full * u64::from(disks) / width * k;
+    let data = data_fragments(args.object_size, k);
+    let usable = full * u64::from(disks) / (data + width - k) * data;
     let can_heal = u64::from(domains) > width || (args.nodes > 1 && args.disks > 1);
     let (rebuild, notice) =
         (rebuild_time(full, args.repair_rate), if can_heal { args.notice } else { args.notice.max(args.new_disk) });
@@ -124,7 +132,7 @@ pub fn run(args: &SizeArgs) -> Result<Report, Error> {
     let node_rebuild =
         (u64::from(domains) > width && args.nodes > 1).then(|| rebuild.as_secs().saturating_mul(args.disks.into()));
     let (objects, stripes) = (usable / args.object_size, args.object_size.div_ceil(k * FRAGMENT_BYTES));
-    let fragments = objects.saturating_mul(stripes * width) / u64::from(args.nodes);
+    let fragments = objects.saturating_mul(stripes * (data + width - k)) / u64::from(args.nodes);
     let ((storage_memory, gateway_memory), nvme) = (memory(args, fragments), nvme_pool(args));
     let small = nvme.map(|(code, objects)| format!("NVME POOL   {objects} objects of 64 KiB, code {code}\n"));
     let rows = objects.saturating_mul(ROW_BYTES + (stripes - 1) * STRIPE_ROW_BYTES);

@@ -3,6 +3,7 @@
 //!
 //! The archive holds row changes, not commands, so that every later version replays it with the same result.
 
+use crate::cluster::map::ClusterMap;
 use crate::cluster::membership::OPERATOR_NODE_MIN;
 use crate::ids::{HybridTime, NodeId};
 use crate::keys::encryption::WRAPPED_KEY_BYTES;
@@ -15,6 +16,8 @@ use bytes::Bytes;
 
 /// Most grants of a cluster.
 pub const GRANTS_MAX: usize = 16;
+/// By default, an agent may keep deleted data in one part in so many of the disks.
+const HELD_PARTS: u64 = 10;
 /// Mean bytes of a run of rows.
 const RUN_BYTES_MEAN: u64 = 128 << 10;
 /// A run ends at this many bytes, whatever its last row is.
@@ -108,18 +111,32 @@ record! {
         4 => lag_ms: u64,
         /// The cluster warns when the last successful restore drill is older than this.
         5 => drill_ms: u64,
+        /// An operator has chosen `hold_bytes`, so no limit over all shards applies beside it.
+        6 => is_hold_chosen: bool,
+    }
+}
+
+impl GrantLimits {
+    /// The limits of a grant that names none.
+    pub const DEFAULT: GrantLimits = GrantLimits {
+        hold_ms: 3 * DAY_MS,
+        hold_bytes: 1 << 40,
+        archive_bytes: 8 << 30,
+        lag_ms: DAY_MS + DAY_MS / 12,
+        drill_ms: 31 * DAY_MS,
+        is_hold_chosen: false,
+    };
+
+    /// Returns the bytes of deleted objects that an agent may hold over all shards by default.
+    pub fn default_hold_bytes(map: &ClusterMap) -> u64 {
+        let disks = map.disks.iter().map(|disk| disk.size_bytes).fold(0, u64::saturating_add);
+        disks / map.code.width() as u64 * u64::from(map.code.k) / HELD_PARTS
     }
 }
 
 impl Default for GrantLimits {
     fn default() -> Self {
-        GrantLimits {
-            hold_ms: 3 * DAY_MS,
-            hold_bytes: 1 << 40,
-            archive_bytes: 8 << 30,
-            lag_ms: DAY_MS + DAY_MS / 12,
-            drill_ms: 31 * DAY_MS,
-        }
+        GrantLimits::DEFAULT
     }
 }
 
@@ -284,6 +301,8 @@ choice! {
         /// Drops the agents that exceed their limits, and removes some entries that no agent needs.
         346 => TrimArchive,
         347 => BindGrant(BindGrant),
+        /// Drops an agent that holds more than so many bytes over all shards, if it holds this shard's safe point back.
+        823 => DropAgent((NodeId, u64)),
     }
 }
 
@@ -295,7 +314,10 @@ impl ArchiveCommand {
             ArchiveCommand::ConfirmCopy(confirm) => Some(confirm.domain),
             ArchiveCommand::ReportBackup(report) => Some(report.domain),
             ArchiveCommand::BindGrant(bind) => Some(bind.domain),
-            ArchiveCommand::Grant(_) | ArchiveCommand::RevokeGrant(_) | ArchiveCommand::TrimArchive => None,
+            ArchiveCommand::Grant(_)
+            | ArchiveCommand::RevokeGrant(_)
+            | ArchiveCommand::TrimArchive
+            | ArchiveCommand::DropAgent(_) => None,
         }
     }
 

@@ -148,6 +148,9 @@ impl LifecycleRule {
     }
 }
 
+/// The words in the result of a lifecycle job by which the health verdict knows of failed transitions.
+pub const UNMOVED_TEXT: &str = "versions keep their class until the next job";
+
 impl Lifecycle {
     /// Returns the rules that are enabled.
     pub fn enabled(&self) -> impl Iterator<Item = &LifecycleRule> {

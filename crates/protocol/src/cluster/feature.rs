@@ -5,7 +5,7 @@
 //! of November 2026 (02a86df). All levels stay in the table, because old clusters must open.
 
 /// The highest feature level that this version supports.
-pub const FEATURE_LEVEL: u32 = 18;
+pub const FEATURE_LEVEL: u32 = 19;
 
 macro_rules! features {
     ($($level:literal => { $($(#[$doc:meta])* $name:ident,)* })*) => {
@@ -194,5 +194,23 @@ features! {
         Metering,
         /// Erasures of object keys.
         Erasures,
+    }
+    19 => {
+        /// Shards follow [`RULES_SPLIT_SAFE`](crate::meta::RULES_SPLIT_SAFE).
+        SplitSafeRules,
+        /// The deletion of a bucket pauses its writes in all its shards before it closes any.
+        PausedDeletions,
+        /// A replay of events waits for the shards that its shard was split from.
+        OrderedReplays,
+        /// Restores bring erasures and vetoes back, and certificates name the copies that restores have made.
+        RestoredControls,
+        /// Old KEK versions wait for the backup agents, and the cluster watches their grants over all shards.
+        WatchedGrants,
+        /// A wrong index of stripes is recorded, and can be rebuilt.
+        IndexRebuilds,
+        /// A running job records why its steps fail.
+        JobFailures,
+        /// The limit on the shards of one set.
+        SetLimit,
     }
 }

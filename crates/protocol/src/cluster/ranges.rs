@@ -13,6 +13,8 @@ pub use super::map::Split;
 
 /// Most shards of a cluster. Each is a database and a few threads on every node of its set.
 pub const SHARDS_MAX: usize = 512;
+/// Most shards that a split or a move leaves on one set. Each costs every node of the set a database, a thread and heartbeats.
+pub const SET_SHARDS_MAX: usize = 128;
 
 record! {
     /// The places that a shard owns.

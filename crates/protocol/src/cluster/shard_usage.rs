@@ -1,9 +1,75 @@
-//! Adds up what shards hold, although both halves of a split have some rows for a while.
+//! The counts of a shard, and their sums over shards. Both halves of a split have some rows for a while.
 
 use crate::bucket::quotas::not_negative;
-use crate::ids::BucketId;
-use crate::meta::{BucketUsage, ShardStat};
+use crate::cluster::membership::Recovery;
+use crate::ids::{BucketId, GroupId, WriterId};
+use crate::record;
 use std::collections::BTreeMap;
+
+record! {
+    /// Counts and sizes of one shard.
+    pub struct ShardStat {
+        1 => objects: u64,
+        2 => object_bytes: u64,
+        3 => uploads: u64,
+        4 => deferred_deletes: u64,
+        5 => fill_ins: u64,
+        6 => fence: WriterId,
+        7 => buckets: Vec<(BucketId, BucketUsage)>,
+        /// Dropped uploads and buckets whose rows await background removal; none = 0.
+        8 -> discards: Option<u64>,
+        /// Milliseconds by which expiry is delayed because of an unconfirmed jump of time.
+        20 -> expiry_held_ms: Option<u64>,
+        /// Stripes that miss as many fragments as their code tolerates: they would not survive another loss.
+        21 -> exposed: Option<u64>,
+        /// Stripes that have lost more fragments than that.
+        22 -> lost: Option<u64>,
+        /// The moves of slots whose effect is in these counts, out of
+        /// [`ClusterMap::slot_moves`](crate::cluster::map::ClusterMap::slot_moves).
+        23 -> moves: Option<u64>,
+        /// Stripes with fragments on disks that are being emptied.
+        24 -> away: Option<u64>,
+        /// Stripes that have lacked fragments on their current disks since before the last search.
+        25 -> unsettled: Option<u64>,
+        /// Whether pending deletes concern disks that slots have left.
+        26 -> leftovers: Option<bool>,
+        /// An unconfirmed recovery. While it is present, no deleted data is destroyed.
+        30 -> recovered: Option<Recovery>,
+        /// Condemned stripes. Each has a deferred delete, which is counted there too.
+        40 -> condemned: Option<u64>,
+        /// Stripes with damage records, and those of them that had too few fragments when the record was written.
+        41 -> damaged: Option<u64>,
+        42 -> damaged_lost: Option<u64>,
+        /// The state of the index of stripes; absent until it is begun.
+        43 -> index: Option<IndexState>,
+        /// The rows of the other half that it has removed, while it does so after a split.
+        44 -> trimmed: Option<u64>,
+        /// What [`usage_of`] adds to the buckets that it shares with other shards.
+        45 -> offsets: Vec<(BucketId, BucketUsage)>,
+        /// The shard itself, once a scrub has found that its index of stripes differs from its rows.
+        46 -> wrong_index: Option<GroupId>,
+        /// Snapshots that are being created or deleted here, or whose command has ended half-way.
+        47 -> incomplete_snapshots: Vec<BucketId>,
+    }
+}
+
+record! {
+    /// How far a shard's index of stripes is.
+    #[derive(Copy)]
+    pub struct IndexState {
+        1 => is_complete: bool,
+        /// Until then: the objects and parts that have been gone through.
+        2 => rows: u64,
+    }
+}
+
+record! {
+    /// Objects and bytes of one bucket, noncurrent versions among them.
+    pub struct BucketUsage {
+        1 => objects: u64,
+        2 => bytes: u64,
+    }
+}
 
 /// Returns what each bucket holds in these shards together. Rows that both halves of a split still have count once.
 pub fn usage_of<'a>(shards: impl IntoIterator<Item = &'a ShardStat>) -> BTreeMap<BucketId, BucketUsage> {

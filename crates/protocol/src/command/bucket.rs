@@ -56,6 +56,9 @@ choice! {
         732 => ReturnRoom(ReturnRoom),
         /// Gives the shard some; the outcome is `Changed`, with 0 if another round has come between.
         733 => GrantRoom(GrantRoom),
+        /// Holds up the writes of a bucket that several shards hold, until it is closed, or opened by a later change. Refused
+        /// as `BucketNotEmpty` if the shard has a version of it.
+        820 => PauseAttempt(BucketAttempt),
     }
 }
 

@@ -3,6 +3,7 @@
 use super::Repack;
 use crate::ids::{BucketId, ClusterId, Epoch, HybridTime, UploadId, VersionId};
 use crate::keys::encryption::Envelope;
+use crate::keys::erasure::ErasureRow;
 use crate::object::{ObjectBody, ObjectRow, PartRow};
 use crate::{choice, numbered, record};
 
@@ -10,6 +11,8 @@ use crate::{choice, numbered, record};
 pub const IMPORTS_MAX: usize = 256;
 /// Most restores that a cluster remembers.
 pub const RESTORES_MAX: usize = 256;
+/// Most controls that the record of a restore names.
+pub const UNSETTLED_MAX: usize = 2000;
 /// Longest name of a source and longest description of what is restored, in bytes.
 pub const RESTORE_TEXT_BYTES_MAX: usize = 2048;
 
@@ -28,6 +31,12 @@ choice! {
         /// redundancy that a write may have. The outcome is `Changed`: 0 if the row has other stripes by now.
         364 => ReplaceLost(Repack),
         365 => ImportTombstones(ImportTombstones),
+        /// Adds an erasure of the cluster that is being restored, unless it is known.
+        824 => ImportErasure(Box<ErasureRow>),
+        /// The same for the record of a restore into that cluster.
+        825 => ImportRestore(RestoreRow),
+        /// Ends the warning about the controls that a restore has not brought back; with the operator's reason.
+        826 => SettleRestore((u128, String)),
     }
 }
 
@@ -134,5 +143,55 @@ record! {
         /// Present if this cluster replaces the source: the source's epoch. This cluster's epoch is raised far above
         /// it.
         8 => succeeds: Option<Epoch>,
+        /// It leaves out what the erasures have deleted that were ordered up to this time.
+        9 => erased_until: Option<HybridTime>,
+        /// The source's controls that it does not bring back. Replies lack those that are in force again.
+        10 => unsettled: Vec<Control>,
+    }
+}
+
+choice! {
+    /// A control of a cluster that its restore does not put in force.
+    pub enum Control {
+        /// Enforced roles would lock out the operator of the restore.
+        1 => Roles,
+        /// The profile of this level, which needs roles.
+        2 => Profile(u8),
+        /// The shred of the bucket of this name. It needs a fresh approval.
+        3 => Shred(String),
+        /// The veto of this name, from after the restored time. An intruder may have placed it.
+        4 => Veto(String),
+    }
+}
+
+impl std::fmt::Display for Control {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Control::Roles => f.write_str("roles and four eyes (plinth access enforce)"),
+            Control::Profile(level) => write!(f, "the profile vn-l{level} (plinth compliance enforce)"),
+            Control::Shred(bucket) => write!(f, "the shred of {} (plinth shred bucket)", bucket.escape_debug()),
+            Control::Veto(name) => write!(f, "the veto {}, which is newer than the restored time", name.escape_debug()),
+        }
+    }
+}
+
+/// The subject of a restore is all that releases have recorded of its scope, so its wording is part of the format.
+impl RestoreRow {
+    /// Returns whether a whole cluster is restored.
+    pub fn is_of_cluster(&self) -> bool {
+        matches!(&*self.subject, "the cluster" | "a copy of the cluster")
+    }
+
+    /// Returns the names of the only restored bucket: in the backup, and in this cluster.
+    pub fn bucket_names(&self) -> Option<(&str, &str)> {
+        let names = self.subject.trim_start_matches("keys of ").strip_prefix("the bucket ")?;
+        Some(names.split_once(" as ").unwrap_or((names, names)))
+    }
+
+    /// Returns whether it may have written into a bucket of an account.
+    pub fn may_write(&self, account: &str, bucket: &str) -> bool {
+        self.is_of_cluster()
+            || self.subject.strip_prefix("the account ") == Some(account)
+            || self.bucket_names().is_some_and(|(_, target)| target == bucket)
     }
 }

@@ -87,6 +87,10 @@ choice! {
         710 => IndexStripes,
         /// Divides a job into parts, each with a lease of its own; answered with the job.
         711 => DivideJob(DivideJob),
+        /// Records that a replica's index of stripes differs from its rows. The leader sends it.
+        821 => DistrustIndex,
+        /// Has the shard compare its index of stripes with all rows, and correct it.
+        822 => RebuildIndex,
     }
 }
 
@@ -221,6 +225,8 @@ record! {
         6 => end: Option<JobEnd>,
         /// The report and its fencing number are those of this part; answered with the part.
         7 => part: Option<u16>,
+        /// Why the steps of a job that goes on keep failing.
+        8 => failure: Option<String>,
     }
 }
 
@@ -306,6 +312,7 @@ impl ReportJob {
         check_lease(self.lease_ms)?;
         check_length(self.progress.as_ref().map_or(0, |progress| progress.unit.len()), JOB_TEXT_BYTES_MAX, "unit")?;
         check_length(self.cursor.as_ref().map_or(0, Bytes::len), JOB_CURSOR_BYTES_MAX, "cursor")?;
+        check_length(self.failure.as_ref().map_or(0, String::len), JOB_TEXT_BYTES_MAX, "failure")?;
         match &self.end {
             Some(JobEnd::Done(text) | JobEnd::Failed(text)) => check_length(text.len(), JOB_RESULT_BYTES_MAX, "result"),
             None => Ok(()),

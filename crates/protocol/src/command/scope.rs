@@ -79,7 +79,7 @@ impl Query {
     /// Returns the key that the answering shard must own.
     pub fn key(&self) -> Option<(BucketId, &str)> {
         match self {
-            Query::Object(it) => Some((it.bucket, &it.key)),
+            Query::Object(it) | Query::UnsharedObject(it) => Some((it.bucket, &it.key)),
             Query::Parts(it) | Query::KeptParts(it) => Some((it.bucket, &it.key)),
             Query::Upload(it) => Some((it.bucket, &it.key)),
             Query::Body(it) => Some((it.bucket, &it.key)),

@@ -119,6 +119,8 @@ record! {
         2 => vetoes: Vec<Veto>,
         /// Only in replies: the group has an unconfirmed recovery, and may have lost a veto.
         3 => is_recovered: bool,
+        /// Only in replies: every backup agent that follows the cluster has the KEK versions from before this time.
+        4 -> copied: Option<HybridTime>,
     }
 }
 
@@ -137,8 +139,15 @@ impl KekRing {
     /// Returns the bound of the retired versions that may be condemned now. A shred of the bucket goes first.
     pub fn due(&self, state: &Destructions) -> Option<u32> {
         let due = self.retired.iter().filter(|retired| retired.due_ms <= state.clock.run_ms);
+        let due = due.filter(|retired| !self.awaits_backup(retired.below, state));
         let is_free = || self.shred.is_none() && state.obstacle(self.scope, &self.account).is_none();
         due.map(|retired| retired.below).max().filter(|_| is_free())
+    }
+
+    /// Returns whether a backup agent has yet to fetch one of the versions below a number. Without it, the agent's next
+    /// backup could not restore the times at which rows were under that version.
+    pub fn awaits_backup(&self, below: u32, state: &Destructions) -> bool {
+        state.copied.is_some_and(|copied| self.versions.iter().any(|it| it.number < below && it.created > copied))
     }
 
     /// Returns why destroying this KEK's keys would not make the bucket unreadable.

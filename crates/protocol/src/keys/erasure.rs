@@ -58,13 +58,15 @@ numbered! {
         Backup = 5,
         /// Free space of disks, where versions were not encrypted or their KEK was under a shared key of the KMS.
         Disks = 6,
+        /// A bucket into which a restore has written versions from before the erasure.
+        Restored = 7,
     }
 }
 
 impl RemnantKind {
     /// Returns the name by which operators know it.
     pub fn name(self) -> &'static str {
-        ["version", "snapshot", "source", "replica", "backup", "disks"][self as usize - 1]
+        ["version", "snapshot", "source", "replica", "backup", "disks", "restored"][self as usize - 1]
     }
 
     /// Returns whether only a person can know that such a copy is gone. For the others, a new erasure finds out.
@@ -88,6 +90,11 @@ impl Remnant {
     /// Makes one that nobody has confirmed.
     pub fn new(kind: RemnantKind, name: impl Into<String>, why: impl Into<String>) -> Self {
         Remnant { kind, name: name.into(), why: why.into(), confirmed: None }
+    }
+
+    /// Returns the name of a version that stays.
+    pub fn version_name(bucket: &str, key: &str, id: Option<crate::ids::VersionId>) -> String {
+        format!("{bucket}/{key}?versionId={}", id.map_or("null".into(), |id| id.to_string()))
     }
 
     /// Returns how commands name it, such as `backup:vault`.
@@ -189,10 +196,18 @@ record! {
         /// Once the old KEK versions are destroyed: when their last lease ends, by the key clock.
         9 => leases_end_ms: Option<u64>,
         10 => done: Option<HybridTime>,
+        /// The cluster in which it was ordered, if a restore has brought it here.
+        11 => restored_from: Option<String>,
     }
 }
 
 impl ErasureRow {
+    /// Validates the fields of a restored row that need no state.
+    pub fn check(&self) -> Result<(), WireError> {
+        let buckets = self.buckets.iter().map(|of| of.bucket).collect();
+        StartErasure { buckets, selectors: self.selectors.clone(), reason: self.ordered.reason.clone() }.check()
+    }
+
     /// Returns the bucket and the selector of the deletion's next step.
     pub fn turn(&self) -> Option<(&ErasedBucket, &Selector)> {
         let (turn, each) = (self.place.turn as usize, self.selectors.len().max(1));

@@ -57,7 +57,8 @@ fn pages(samples: &mut Samples) {
 }
 
 fn grants(samples: &mut Samples) {
-    let limits = GrantLimits { hold_ms: 1, hold_bytes: 2, archive_bytes: 3, lag_ms: 4, drill_ms: 5 };
+    let limits =
+        GrantLimits { hold_ms: 1, hold_bytes: 2, archive_bytes: 3, lag_ms: 4, drill_ms: 5, is_hold_chosen: false };
     let grant = Grant { domain: DOMAIN, name: "vault".into(), role: Role::Backup, limits, recipient: None };
     let totals = ArchiveTotals { archived_bytes: 300, deleted_bytes: 7 };
     let archive = ArchiveState { first_entry: 1, next_entry: 9, totals, needed: Some(2), copied: Some(TIME) };

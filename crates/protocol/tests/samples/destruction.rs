@@ -88,7 +88,7 @@ fn retirement(samples: &mut Samples) {
     let (clock, tick) = (KeyClock { run_ms: 5, at: Some(TIME), speed: 1 }, KeyTick { elapsed_ms: 60, speed: 1 });
     let veto = Veto { name: "v".into(), target: KeyTarget::All, digest: [3; 32], placed: change(), until_ms: Some(9) };
     let lift = LiftVeto { name: "v".into(), secret: [4; 32].into() };
-    let state = Destructions { clock, vetoes: vec![veto.clone()], is_recovered: true };
+    let state = Destructions { clock, vetoes: vec![veto.clone()], is_recovered: true, copied: None };
     samples.record([retired]);
     samples.record([old]);
     samples.grown("retired", ring);

@@ -28,6 +28,8 @@ pub fn samples(samples: &mut Samples) {
         began: TIME.after(1),
         ended: Some(TIME.after(2)),
         succeeds: Some(Epoch(41)),
+        erased_until: None,
+        unsettled: Vec::new(),
     };
     samples.numbered(Imported::ALL);
     samples.record([version]);

@@ -23,7 +23,15 @@ pub fn samples(samples: &mut Samples) {
         AdminRequest::Restart,
         AdminRequest::FinalizeUpgrade,
     ]);
-    let report =
-        ReportJob { job: JobId(100), fence: 7, lease_ms: 30_000, progress: None, cursor: None, end: None, part: None };
+    let report = ReportJob {
+        job: JobId(100),
+        fence: 7,
+        lease_ms: 30_000,
+        progress: None,
+        cursor: None,
+        end: None,
+        part: None,
+        failure: None,
+    };
     samples.families([Command::Job(JobCommand::ReportUpgrade(report))]);
 }

@@ -56,6 +56,7 @@ pub fn report() -> ReportJob {
         cursor: Some(Bytes::from_static(b"\x00row 1")),
         end: Some(JobEnd::Done("nothing is missing".into())),
         part: None,
+        failure: None,
     }
 }
 

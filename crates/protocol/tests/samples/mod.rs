@@ -4,6 +4,7 @@ pub mod admin;
 pub mod archive;
 pub mod audit;
 pub mod commands;
+pub mod controls;
 pub mod damage;
 pub mod destruction;
 pub mod encryption;

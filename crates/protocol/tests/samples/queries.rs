@@ -217,6 +217,8 @@ pub fn shard_stat() -> ShardStat {
         index: None,
         offsets: Vec::new(),
         trimmed: None,
+        incomplete_snapshots: Vec::new(),
+        wrong_index: None,
     }
 }
 

@@ -114,7 +114,19 @@ fn erasures(samples: &mut Samples) {
     let (account, deleted, leases_end_ms, done) = ("tax".into(), Some(at), Some(300), Some(at));
     let row = shown(
         samples,
-        ErasureRow { id: 1, account, buckets, selectors, ordered, place, findings, deleted, leases_end_ms, done },
+        ErasureRow {
+            id: 1,
+            account,
+            buckets,
+            selectors,
+            ordered,
+            place,
+            findings,
+            deleted,
+            leases_end_ms,
+            done,
+            restored_from: None,
+        },
     );
     let query = shown(samples, ErasuresQuery { from: 300, is_open: true });
     let version = Some(VersionId(7));
@@ -129,7 +141,7 @@ fn erasures(samples: &mut Samples) {
     ];
     samples.family::<ErasureCommand>();
     samples.families(steps.map(Command::Erasure));
-    samples.numbered(RemnantKind::ALL);
+    samples.numbered(&RemnantKind::ALL[..6]);
     samples.choice([Query::Erasures(query)]);
     samples.choice([Reply::Erasures(vec![row])]);
     samples.choice([AdminRequest::CertifyErasure(1)]);

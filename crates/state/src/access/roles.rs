@@ -77,6 +77,7 @@ fn of_query(query: &Query) -> Permitted {
         | Query::Home(_) => ANYBODY,
         // `machine::rights` refuses these to every operator. Choose their roles before you allow one there.
         Query::Object(_)
+        | Query::UnsharedObject(_)
         | Query::Parts(_)
         | Query::Upload(_)
         | Query::List(_)
@@ -142,13 +143,14 @@ pub(crate) fn of_command(command: &Command) -> Permitted {
         Command::Job(JobCommand::ControlJob(_)) => &[Operator, SecurityOfficer],
         Command::Job(
             JobCommand::ReportUpgrade(_)
+            | JobCommand::RebuildIndex
             | JobCommand::Restore(_)
             | JobCommand::ChangeQueue(_)
             | JobCommand::ChangeCopies(_),
         ) => OPERATORS,
         Command::Access(AccessCommand::Reject(_)) => ALL_BUT_AUDITORS,
         Command::Archive(ArchiveCommand::Grant(_) | ArchiveCommand::RevokeGrant(_))
-        | Command::Import(ImportCommand::EndRestore(_))
+        | Command::Import(ImportCommand::EndRestore(_) | ImportCommand::SettleRestore(_))
         | Command::Erasure(ErasureCommand::StartErasure(_) | ErasureCommand::ConfirmErasure(_))
         | Command::Key(_)
         | Command::Access(_) => OFFICERS,

@@ -148,6 +148,7 @@ impl Words<'_> {
             }
             BeginDeleteBucket(id) | BeginDeleteAttempt(id) => act("DeleteBucket", self.bucket(*id), "begins"),
             KeepBucket(id) | ReopenBucket(BucketAttempt { bucket: id, .. }) => act("KeepBucket", self.bucket(*id), ""),
+            PauseAttempt(_) => return None,
             ConfigureBucket(it) => act("ConfigureBucket", self.bucket(it.bucket), change_text(&it.change).trim_end()),
             OpenBucket(_) | CloseBucket(_) | OpenAttempt(_) | CloseAttempt(_) | ActivateBucket(_) | RemoveBucket(_)
             | ActivateAttempt(_) | RemoveAttempt(_) | LearnRules(_) | SettleRules(_) | OpenWithRules(_)
@@ -285,7 +286,8 @@ impl Words<'_> {
             | Condemn(_) | SettleMoves(_) | LeaseJob(_) | ReportJob(_) | IssueToken(_) | MarkMissing(_)
             | RecordDamage(_) | AdvanceSafePoint(_) | HoldRead(_) | ReleaseRead(_) | ParkDeletes(_)
             | LearnQuotas(_) | Reseal(_) | QueueCopies(_) | FillClone(_) | ReportUpgrade(_) | IndexStripes
-            | DivideJob(_) => return None,
+            | DivideJob(_) | DistrustIndex => return None,
+            RebuildIndex => act("RebuildIndex", cluster(), ""),
         })
     }
 
@@ -373,6 +375,7 @@ fn archive_command(command: &ArchiveCommand) -> Option<Act> {
             cluster(),
             it.failure.as_deref().unwrap_or(""),
         ),
+        DropAgent((id, bytes)) => act("DropAgent", named("grant", id), format!("it held more than {bytes} bytes")),
         FollowArchive(_) | MarkArchive(_) | ConfirmCopy(_) | TrimArchive => return None,
     })
 }
@@ -384,7 +387,9 @@ fn import_command(command: &ImportCommand) -> Option<Act> {
             act("BeginRestore", named("restore", it.id), format!("{} of {}", it.subject, it.source_name))
         }
         EndRestore(id) => act("EndRestore", named("restore", id), ""),
-        Import(_) | ImportPart(_) | ReplaceLost(_) | ImportTombstones(_) => return None,
+        SettleRestore((id, reason)) => because(reason, act("SettleRestore", named("restore", id), "")),
+        ImportErasure(it) => act("ImportErasure", named("erasure", it.id), ""),
+        ImportRestore(_) | Import(_) | ImportPart(_) | ReplaceLost(_) | ImportTombstones(_) => return None,
     })
 }
 

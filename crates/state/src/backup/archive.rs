@@ -10,7 +10,8 @@
 
 use crate::StateError;
 use crate::machine::apply::{Apply, count_up};
-use crate::store::row_keys::{self, registry};
+use crate::store::kinds::{self, has_backed_up_rows, is_backed_up};
+use crate::store::row_keys::ARCHIVE_ENTRY;
 use crate::store::rows::{self, ArchiveRow};
 use crate::store::{Cursor, Family, KeyRange, View};
 use aws_lc_rs::digest::{SHA256, digest};
@@ -21,8 +22,6 @@ use plinth_protocol::backup::archive::{
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::wire::Wire;
 
-/// What the keys of archived entries begin with.
-pub(crate) const ENTRY: u8 = 220;
 /// Bytes of an archived entry or of a page, unless it has only one row. A reply has room for 1 MiB. Few in unit tests.
 const PAGE_BYTES_MAX: usize = if cfg!(test) { 2 << 10 } else { 512 << 10 };
 /// A page of digests ends with the run that reaches so many bytes of rows, or is one of so many.
@@ -31,77 +30,8 @@ const DIGESTS_MAX: usize = 256;
 /// Most bytes that a change takes beside its key and its value.
 const CHANGE_BYTES_EXTRA: usize = 16;
 
-/// Tags in the state family that say where data is, or what work is under way. A restore makes its own.
-const STATE_LEFT_OUT: &[u8] = &[
-    row_keys::APPLIED[0],
-    row_keys::MEMBERSHIP[0],
-    row_keys::SHARD[0],
-    row_keys::CLOSED_BUCKET,
-    row_keys::MOVED_GROUP,
-    row_keys::MOVE_SEARCH[0],
-    row_keys::INDEX_FILL[0],
-    row_keys::CONDEMNED,
-    row_keys::HOLD,
-    row_keys::KEPT_PART,
-    row_keys::KEPT_UPLOAD,
-    row_keys::PARKED_COUNT,
-    row_keys::DAMAGE,
-    row_keys::GRANT,
-    row_keys::REVOKED_GRANT,
-    row_keys::TRAIL[0],
-    row_keys::CLASS_BYTES,
-];
-/// The same in the registry.
-const REGISTRY_LEFT_OUT: &[u8] = &[
-    registry::HEADER,
-    registry::NODE,
-    registry::DISK,
-    registry::PG,
-    registry::SHARD,
-    registry::VOTER,
-    registry::WRITER,
-    registry::JOIN_TOKEN,
-    registry::CERTIFICATE,
-    registry::JOB,
-    registry::JOB_PART,
-    registry::STRIPE_INDEX,
-    registry::REPAIR_TOKEN,
-    registry::DISK_HISTORY,
-    registry::MAP_REVISION,
-    registry::MAP_STAMP,
-    registry::MAP_CHANGE,
-    registry::PLAN,
-    registry::STATE_NOTE,
-    registry::DESTRUCTIONS,
-    registry::STREAM,
-    registry::CHECKPOINT,
-    registry::ACCESS,
-    registry::USAGE,
-    registry::STORED,
-    registry::USAGE_STREAM,
-    registry::SHARE_USE,
-];
-
-/// Returns the first bytes of the keys that are not backed up; nothing if no row of the family is.
-///
-/// The lists name what is left out, so that nobody can forget to back a new kind of row up. The archive is replicated state:
-/// a change of them needs a feature level.
-fn left_out(family: Family) -> Option<&'static [u8]> {
-    match family {
-        Family::Objects | Family::Bodies | Family::Versions | Family::Uploads | Family::Parts => Some(&[]),
-        Family::State => Some(STATE_LEFT_OUT),
-        Family::Registry => Some(REGISTRY_LEFT_OUT),
-        Family::Deletes | Family::FillIns | Family::Outbox | Family::Tokens | Family::TokenExpiry => None,
-    }
-}
-
-/// Returns whether backups have the row under a key.
-pub fn is_backed_up(family: Family, key: &[u8]) -> bool {
-    left_out(family).is_some_and(|tags| key.first().is_none_or(|tag| !tags.contains(tag)))
-}
-
 pub(crate) fn entry_key(number: u64) -> Vec<u8> {
-    [&[ENTRY][..], &number.to_be_bytes()].concat()
+    [&[ARCHIVE_ENTRY][..], &number.to_be_bytes()].concat()
 }
 
 fn change_of(family: Family, key: &[u8], value: Option<&[u8]>) -> RowChange {
@@ -131,6 +61,7 @@ impl Page {
 impl<V: View> Apply<'_, V> {
     /// Adds the entry's changes to the archive, if some domain follows the group.
     pub(crate) fn archive_changes(&mut self) {
+        debug_assert!(self.batch.changes().all(|(family, key, row)| row.is_none() || kinds::of(family, key).is_ok()));
         let Some(mut archive) = self.shard.record.archive.filter(|archive| archive.needed.is_some()) else { return };
         let mut pages: Vec<Page> = Vec::new();
         for (family, key, value) in self.batch.changes().filter(|(family, key, _)| is_backed_up(*family, key)) {
@@ -163,7 +94,7 @@ fn each_row<V: View>(
     query: &RowsQuery,
     mut take: impl FnMut(Family, &[u8], &[u8]) -> bool,
 ) -> Result<bool, StateError> {
-    for family in Family::ALL.into_iter().filter(|family| left_out(*family).is_some()) {
+    for family in Family::ALL.into_iter().filter(|family| has_backed_up_rows(*family)) {
         let start = match &query.after {
             Some((last, _)) if *last > family as u8 => continue,
             Some((last, key)) if *last == family as u8 => [key, &[0][..]].concat(),
@@ -174,7 +105,7 @@ fn each_row<V: View>(
             if query.last.as_ref().is_some_and(|last| (family as u8, key) > (last.0, &last.1[..])) {
                 return Ok(false);
             } else if !is_backed_up(family, key) {
-                // No list has the last tag.
+                // No kind has the last tag.
                 let next_tag = [key[0] + 1];
                 cursor.seek(&next_tag)?;
             } else if take(family, key, value) {

@@ -18,7 +18,7 @@ use crate::store::row_keys::{GRANT, REVOKED_GRANT};
 use crate::store::rows::{self, ArchiveRow, RevokedGrant, ShardRow};
 use crate::store::{Family, KeyRange, View};
 use plinth_protocol::backup::archive::*;
-use plinth_protocol::meta::{Outcome, RefusalKind};
+use plinth_protocol::meta::{Outcome, RULES_SPLIT_SAFE, RefusalKind};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{GROUP_SYSTEM, HybridTime, NodeId, Role};
 
@@ -42,11 +42,16 @@ pub(crate) fn all<V: View>(view: &V) -> Result<Grants, StateError> {
     Ok(Grants { rows: tagged(view, GRANT)?, archive: shard.and_then(|shard| shard.archive).unwrap_or_default() })
 }
 
+/// Returns for how long an agent has copied nothing, and whether deleted data stays for that reason alone.
+fn lag(following: &Following, shard: &ShardRow, now: HybridTime) -> (u64, bool) {
+    let lag_ms = now.before(shard.expiry_held_ms.unwrap_or(0)).millis().saturating_sub(following.copied.millis());
+    (lag_ms, shard.safe_point.as_ref().is_some_and(|point| lag_ms > point.periods.retention_ms))
+}
+
 /// Returns why a domain must be dropped at this time of the group. A jump of time that nobody has confirmed drops none.
 fn excess(row: &GrantRow, shard: &ShardRow, now: HybridTime) -> Option<String> {
     let (following, totals, limits) = (row.following?, shard.archive?.totals, row.grant.limits);
-    let lag_ms = now.before(shard.expiry_held_ms.unwrap_or(0)).millis().saturating_sub(following.copied.millis());
-    let holds = shard.safe_point.as_ref().is_some_and(|point| lag_ms > point.periods.retention_ms);
+    let (lag_ms, holds) = lag(&following, shard, now);
     if lag_ms > limits.hold_ms {
         Some(format!("it had copied nothing for more than {} s", limits.hold_ms / 1000))
     } else if totals.archived_bytes.saturating_sub(following.totals.archived_bytes) > limits.archive_bytes {
@@ -211,6 +216,27 @@ impl<V: View> Apply<'_, V> {
         archive.first_entry = first.max(end);
         (first..end).for_each(|number| self.batch.delete(Family::Outbox, entry_key(number)));
         Ok(Outcome::Changed(end.saturating_sub(first)))
+    }
+
+    pub(crate) fn drop_agent(&mut self, (domain, bytes_max): (NodeId, u64)) -> Result<Outcome, StateError> {
+        let (row, following) = decided!(self.follower(domain));
+        if let (_, true) = lag(&following, &self.shard.record, self.now) {
+            self.drop_follower(
+                row,
+                format!("more than {bytes_max} bytes of deleted objects waited for it over all shards"),
+            )?;
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Leaves the count of held bytes to the other half of a split, so that the sum over all shards stays as it is.
+    pub(crate) fn leave_held_bytes(&mut self) -> Result<(), StateError> {
+        let Some(archive) = self.shard.record.archive.filter(|_| self.follows(RULES_SPLIT_SAFE)) else { return Ok(()) };
+        for mut row in tagged::<GrantRow>(self, GRANT)? {
+            row.following.iter_mut().for_each(|it| it.totals.deleted_bytes = archive.totals.deleted_bytes);
+            self.put_grant(&row)?;
+        }
+        Ok(())
     }
 
     /// Has every domain begin anew after a recovery: entries that it has may be lost here, and their numbers used again.

@@ -1,5 +1,4 @@
-//! Applies the commands of a restore from backup: imports object versions with their original ids and times, and
-//! records the restore.
+//! Applies the commands of a restore from backup: imports object versions with their original ids and times.
 
 use crate::StateError;
 use crate::bucket::quotas::Change;
@@ -8,23 +7,19 @@ use crate::object::multipart_hashes;
 use crate::object::objects::Stored;
 use crate::object::stripe_holder::Holder;
 use crate::object::uploads::PartHead;
-use crate::object::version_lookup::{self, Rows, Version};
+use crate::object::version_lookup::{self, Version};
 use crate::object::versions::Succession;
 use crate::store::{Family, KeyRange, View};
 use crate::store::{row_keys, rows};
 use plinth_protocol::bucket::BucketRules;
 use plinth_protocol::keys::encryption::Envelope;
 use plinth_protocol::meta::{
-    IMPORTS_MAX, Import, ImportPart, ImportTombstones, Imported, ImportedVersion, Outcome, RESTORES_MAX, RefusalKind,
-    RestoreRow, Tombstone,
+    IMPORTS_MAX, Import, ImportPart, ImportTombstones, Imported, ImportedVersion, Outcome, RefusalKind, Tombstone,
 };
 use plinth_protocol::object::lock::ObjectLock;
 use plinth_protocol::object::{Body, Etag, ObjectBody, ObjectRow, PartRow, PartSpan, StoredHeaders, UploadRow};
 use plinth_protocol::replication::TOMBSTONE_MS;
-use plinth_protocol::{BucketId, Epoch, HybridTime, RequestId, UploadId, VersionId};
-
-/// By how much the epoch of a successor exceeds that of its source, which may have gone on after its last backup.
-const EPOCHS_SKIPPED: u64 = 1_000_000_000;
+use plinth_protocol::{BucketId, HybridTime, RequestId, UploadId, VersionId};
 
 /// Where a version goes.
 enum Place {
@@ -32,12 +27,6 @@ enum Place {
     Latest(Box<Succession>),
     /// Below the latest.
     History,
-}
-
-/// Returns the restores that are remembered.
-pub(crate) fn restores(rows: &impl Rows) -> Result<Vec<RestoreRow>, StateError> {
-    let found = rows.first(Family::Registry, &KeyRange::of_prefix(&[row_keys::registry::RESTORE]), RESTORES_MAX)?;
-    found.iter().map(|(_, row)| rows::decode(Family::Registry, row)).collect()
 }
 
 /// Returns whether a bucket with these rules can have the row.
@@ -357,38 +346,6 @@ impl<V: View> Apply<'_, V> {
         self.put(Family::Uploads, row_keys::upload(bucket, key, upload), &row);
         count_up(&mut self.shard.record.uploads, 1);
         Ok(Ok(()))
-    }
-
-    pub(crate) fn begin_restore(&mut self, new: &RestoreRow) -> Result<Outcome, StateError> {
-        let known = restores(self)?;
-        if let Some(row) = known.iter().find(|row| row.id == new.id && row.ended.is_none()) {
-            return Ok(Outcome::Restore(Box::new(row.clone())));
-        }
-        if let Some(epoch) = new.succeeds {
-            let mut header = decided!(self.header());
-            if header.record.cluster == new.source || known.iter().any(|row| row.succeeds.is_some()) {
-                return Ok(refuse(RefusalKind::AlreadyExists, "only a new cluster takes the place of another one"));
-            }
-            header.record.epoch = header.record.epoch.max(Epoch(epoch.0.saturating_add(EPOCHS_SKIPPED)));
-            self.bump_epoch(header);
-        }
-        let others = known.iter().filter(|row| row.id != new.id);
-        let oldest =
-            others.clone().filter(|row| row.succeeds.is_none()).min_by_key(|it| (it.ended.is_none(), it.began));
-        if let Some(oldest) = oldest.filter(|_| others.count() >= RESTORES_MAX) {
-            self.batch.delete(Family::Registry, row_keys::restore(oldest.id));
-        }
-        let row = RestoreRow { began: self.now, ended: None, ..new.clone() };
-        self.put(Family::Registry, row_keys::restore(row.id), &row);
-        Ok(Outcome::Restore(Box::new(row)))
-    }
-
-    pub(crate) fn end_restore(&mut self, id: u128) -> Result<Outcome, StateError> {
-        if let Some(row) = self.read::<RestoreRow>(Family::Registry, &row_keys::restore(id))? {
-            let ended = row.ended.or(Some(self.now));
-            self.put(Family::Registry, row_keys::restore(id), &RestoreRow { ended, ..row });
-        }
-        Ok(Outcome::Done)
     }
 }
 

@@ -3,3 +3,4 @@
 pub(crate) mod archive;
 pub(crate) mod grants;
 pub(crate) mod import;
+pub(crate) mod restores;

@@ -16,7 +16,9 @@ impl<V: View> Apply<'_, V> {
     pub(crate) fn check_unpaused(&mut self, bucket: BucketId) -> Decided<()> {
         let now = self.now;
         Ok(match self.bucket(bucket)?.ok().and_then(|row| row.record.pause) {
-            Some(pause) if now < pause.until => Err(refusal(RefusalKind::TryAgain, "a snapshot is being taken")),
+            Some(pause) if now < pause.until => {
+                Err(refusal(RefusalKind::TryAgain, "a snapshot is being taken, or the bucket deleted"))
+            }
             _ => Ok(()),
         })
     }

@@ -9,17 +9,20 @@
 
 use crate::StateError;
 use crate::machine::apply::{Apply, Decided, decided, refusal, refuse};
-use crate::store::rows::{ClosedBucketRow, OpenBucketRow};
+use crate::store::rows::{ClosedBucketRow, OpenBucketRow, WritePause};
 use crate::store::{Family, View};
 use crate::store::{row_keys, rows};
 use plinth_env::{InjectedFault, RarePath, injected, reached};
-use plinth_protocol::BucketId;
 use plinth_protocol::bucket::{BucketRules, Versioning};
-use plinth_protocol::meta::{OpenWithRules, Outcome, RULES_STRICT, RefusalKind};
+use plinth_protocol::meta::{BucketAttempt, OpenWithRules, Outcome, RULES_STRICT, RefusalKind};
+use plinth_protocol::{BucketId, HybridTime};
 
 /// Most open uploads that the entry which closes a bucket drops itself; few in unit tests, so that every suite meets
 /// both ways.
 const UPLOADS_INLINE_MAX: usize = if cfg!(test) { 1 } else { 16 };
+
+/// The end of the pause for a deletion.
+const UNTIL_REOPENED: HybridTime = HybridTime(u64::MAX);
 
 impl<V: View> Apply<'_, V> {
     /// Opens a bucket for a change, unless a later one has been here.
@@ -27,7 +30,10 @@ impl<V: View> Apply<'_, V> {
         decided!(self.check_attempt(bucket, attempt));
         match self.bucket(bucket)? {
             // What came without a number leaves none.
-            Ok(row) if attempt > 0 => row.record.attempt = Some(attempt),
+            Ok(row) if attempt > 0 => {
+                row.record.attempt = Some(attempt);
+                row.record.pause.take_if(|pause| pause.until == UNTIL_REOPENED && pause.round < attempt.into());
+            }
             Ok(_) => {}
             Err(_) => {
                 let (attempt, opened) = ((attempt > 0).then_some(attempt), self.opening_time(bucket)?);
@@ -110,6 +116,21 @@ impl<V: View> Apply<'_, V> {
             true => Err(refusal(RefusalKind::StaleAttempt, format!("change {attempt} comes after change {known}"))),
             false => Ok(()),
         })
+    }
+
+    /// Keeps the shard's part of a bucket empty. Closing drops uploads, so no part closes before all are known to be empty.
+    pub(crate) fn pause_attempt(
+        &mut self,
+        &BucketAttempt { bucket, attempt }: &BucketAttempt,
+    ) -> Result<Outcome, StateError> {
+        decided!(self.check_attempt(bucket, attempt));
+        if self.has_own_versions(bucket)? {
+            return Ok(refuse(RefusalKind::BucketNotEmpty, "objects are left"));
+        }
+        if let Ok(row) = self.bucket(bucket)? {
+            row.record.pause = Some(WritePause { round: attempt.into(), until: UNTIL_REOPENED });
+        }
+        Ok(Outcome::Done)
     }
 
     pub(crate) fn close_bucket(&mut self, bucket: BucketId, attempt: u64) -> Result<Outcome, StateError> {

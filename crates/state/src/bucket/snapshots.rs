@@ -8,15 +8,16 @@ use super::point_in_time::{self, derivation};
 use super::quotas::Change;
 use crate::StateError;
 use crate::machine::apply::{Apply, Decided, count_down, count_up, decided, refusal, refuse};
-use crate::object::version_lookup::Rows;
+use crate::object::version_lookup::{self, Rows};
 use crate::store::row_keys;
 use crate::store::rows::{self, BucketName, LinkCount};
 use crate::store::{Family, KeyRange, View};
 use plinth_protocol::bucket::snapshots::{Derivation, Moment, Origin, OriginKind, STEP_KEYS_MAX};
 use plinth_protocol::bucket::{BucketChange, BucketRules, DocumentKind};
-use plinth_protocol::meta::{CreateBucket, Outcome, Refusal, RefusalKind};
+use plinth_protocol::cluster::ranges::ShardRange;
+use plinth_protocol::meta::{CreateBucket, ObjectQuery, Outcome, RULES_SPLIT_SAFE, Refusal, RefusalKind};
 use plinth_protocol::object::{BucketRow, BucketState, ObjectRow};
-use plinth_protocol::{BucketId, HybridTime, VersionId};
+use plinth_protocol::{BucketId, GroupId, HybridTime, VersionId};
 
 /// Most keys of one commit; few in unit tests.
 pub(crate) const KEYS_AT_A_TIME: u32 = if cfg!(test) { 2 } else { STEP_KEYS_MAX };
@@ -48,6 +49,25 @@ pub(crate) fn check_change(rules: &BucketRules, change: &BucketChange) -> Result
 /// Returns whether a shard has a snapshot of a bucket.
 pub(crate) fn has_snapshots(rows: &impl Rows, bucket: BucketId) -> Result<bool, StateError> {
     Ok(!rows.first(Family::State, &row_keys::snapshots_from(bucket, HybridTime(0)), 1)?.is_empty())
+}
+
+/// Returns the snapshots that show nothing, among those of which a shard with this range has keys.
+pub(crate) fn incomplete<V: View>(view: &V, range: Option<&ShardRange>) -> Result<Vec<BucketId>, StateError> {
+    let (Some(range), mut found) = (range, Vec::new()) else { return Ok(Vec::new()) };
+    for (place, row) in view.first(Family::State, &KeyRange::of_prefix(&[row_keys::DERIVATION]), usize::MAX)? {
+        let Derivation { origin, is_ready, .. } = rows::decode(Family::State, &row)?;
+        if origin.kind == OriginKind::Snapshot && !is_ready && range.meets(crate::ranges::home(view, origin.parent)?) {
+            found.push(row_keys::parse_open_bucket(&place).map_err(rows::unreadable(Family::State))?);
+        }
+    }
+    Ok(found)
+}
+
+/// Returns whether a snapshot shows a version, or a recovered version links to it.
+pub(crate) fn is_shared<V: View>(view: &V, group: GroupId, query: &ObjectQuery) -> Result<bool, StateError> {
+    let Some(found) = version_lookup::find(view, query.bucket, &query.key, query.version)? else { return Ok(false) };
+    // The check writes nothing, and needs neither a log index nor a time.
+    Ok(Apply::begin(view, group, 0, HybridTime(0))?.check_unused(query.bucket, &query.key, &found.row)?.is_err())
 }
 
 /// The system group.
@@ -226,7 +246,15 @@ impl<V: View> Apply<'_, V> {
 
     /// Forgets the origin of an empty bucket that is being closed, unless it is a snapshot or has one.
     pub(crate) fn end_derived(&mut self, bucket: BucketId) -> Decided<()> {
-        let derived = derivation(self, bucket)?;
+        let mut derived = derivation(self, bucket)?;
+        // A split copies snapshots into both halves, and only a half with keys of the bucket is told of their release.
+        if let Some(snapshot) = derived.as_mut().filter(|it| it.origin.kind == OriginKind::Snapshot)
+            && self.follows(RULES_SPLIT_SAFE)
+            && !self.meets(bucket)?
+            && let Some(moment) = snapshot.moment.take()
+        {
+            self.batch.delete(Family::State, row_keys::snapshot(moment.bucket, moment.at));
+        }
         if has_snapshots(self, bucket)?
             || derived.as_ref().is_some_and(|it| it.origin.kind == OriginKind::Snapshot && it.moment.is_some())
         {
@@ -303,7 +331,7 @@ impl<V: View> Apply<'_, V> {
 
     /// Returns whether the `null` version of a key must outlive a write, although versioning is suspended.
     pub(crate) fn keeps_null(&mut self, bucket: BucketId, key: &str) -> Result<bool, StateError> {
-        let Some(null) = crate::object::version_lookup::find(self, bucket, key, Some(VersionId::NULL))? else {
+        let Some(null) = version_lookup::find(self, bucket, key, Some(VersionId::NULL))? else {
             return Ok(false);
         };
         Ok(self.check_unused(bucket, key, &null.row)?.is_err())

@@ -5,6 +5,7 @@
 
 use crate::StateError;
 use crate::machine::apply::{Apply, Decided, decided, refusal, refuse};
+use crate::object::version_lookup::Rows;
 use crate::store::row_keys;
 use crate::store::rows::{self, Kept, MapHeader, NodeRow, WriterRow};
 use crate::store::{Family, KeyRange, View};
@@ -41,7 +42,7 @@ impl<V: View> Apply<'_, V> {
 
     /// Returns whether the cluster's level has a feature.
     pub(crate) fn has_feature(&self, feature: Feature) -> Result<bool, StateError> {
-        Ok(self.header()?.is_ok_and(|header| header.record.feature_level >= feature.level()))
+        has_feature(self, feature)
     }
 
     /// Raises the cluster's feature level; what follows in the log may be what it covers.
@@ -411,4 +412,10 @@ impl<V: View> Apply<'_, V> {
         self.rewrite(key, &row);
         Ok(Outcome::Done)
     }
+}
+
+/// Returns whether the rows of the system group are at a level that has a feature.
+pub(crate) fn has_feature(rows: &impl Rows, feature: Feature) -> Result<bool, StateError> {
+    let header: Option<MapHeader> = rows.record(Family::Registry, &row_keys::header())?;
+    Ok(header.is_some_and(|header| header.feature_level >= feature.level()))
 }

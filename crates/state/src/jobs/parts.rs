@@ -63,7 +63,7 @@ impl<V: View> Apply<'_, V> {
                 part.state = JobState::Failed;
                 part.result = Some(why[..why.floor_char_boundary(JOB_TEXT_BYTES_MAX)].into());
             }
-            None => {}
+            None => part.result = report.failure.clone(),
         }
         let goes_on = job.state == JobState::Running && part.state == JobState::Running;
         part.lease.iter_mut().for_each(|lease| lease.until = self.now.after(if goes_on { report.lease_ms } else { 0 }));

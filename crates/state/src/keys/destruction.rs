@@ -6,6 +6,7 @@
 
 use super::keks;
 use crate::StateError;
+use crate::cluster::registry::has_feature;
 use crate::machine::apply::{Apply, Decided, decided, refusal, refuse};
 use crate::machine::paging::{Taken, each_row};
 use crate::object::version_lookup::Rows;
@@ -14,6 +15,7 @@ use crate::store::rows::{self, DeletedKeks, ShardRow};
 use crate::store::{Family, KeyRange, View};
 use aws_lc_rs::digest::{SHA256, digest};
 use plinth_protocol::BucketId;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::keys::destruction::{
     DELETED_KEKS_MAX, DESTRUCTION_WAIT_MS, Destructions, KeyTick, LiftVeto, OldKeks, VETOES_MAX, Veto,
 };
@@ -30,7 +32,9 @@ const DELETED_KEKS_MIN: u64 = if cfg!(test) { 10 } else { 100 };
 pub(crate) fn destructions(rows: &impl Rows) -> Result<Destructions, StateError> {
     let row: Destructions = rows.record(Family::Registry, row_keys::DESTRUCTIONS)?.unwrap_or_default();
     let shard: Option<ShardRow> = rows.record(Family::State, row_keys::SHARD)?;
-    Ok(Destructions { is_recovered: shard.is_some_and(|shard| shard.recovered.is_some()), ..row })
+    let waits = has_feature(rows, Feature::WatchedGrants)?;
+    let copied = shard.as_ref().and_then(|shard| shard.archive?.copied).filter(|_| waits);
+    Ok(Destructions { copied, is_recovered: shard.is_some_and(|shard| shard.recovered.is_some()), ..row })
 }
 
 /// Answers [`RingsQuery`].
@@ -60,7 +64,11 @@ pub(crate) fn rings<V: View>(view: &V, query: &RingsQuery) -> Result<RingsPage, 
 
 impl<V: View> Apply<'_, V> {
     fn put_destructions(&mut self, row: Destructions) -> Outcome {
-        self.put(Family::Registry, row_keys::DESTRUCTIONS.to_vec(), &Destructions { is_recovered: false, ..row });
+        self.put(
+            Family::Registry,
+            row_keys::DESTRUCTIONS.to_vec(),
+            &Destructions { is_recovered: false, copied: None, ..row },
+        );
         Outcome::Done
     }
 

@@ -7,6 +7,7 @@
 //! | registry | 249                     | [`ErasureIds`] |
 
 use crate::StateError;
+use crate::backup::restores::History;
 use crate::machine::apply::{Apply, Decided, count_up, decided, refusal, refuse};
 use crate::machine::paging::{Taken, each_row, read};
 use crate::store::row_keys::registry;
@@ -46,11 +47,13 @@ pub(crate) fn page<V: View>(view: &V, query: &ErasuresQuery) -> Result<Vec<Erasu
     let Some(first) = first else { return Ok(Vec::new()) };
     let (range, mut page) =
         (KeyRange { start: row_key(first), ..KeyRange::of_prefix(&[registry::ERASURE]) }, Vec::new());
+    let history = History::read(view)?;
     each_row(view, Family::Registry, &range, LIST_ENTRIES_MAX, |_, row| {
-        let row: ErasureRow = rows::decode(Family::Registry, row)?;
+        let mut row: ErasureRow = rows::decode(Family::Registry, row)?;
         if query.is_open && row.done.is_some() {
             return Ok(Taken::End);
         }
+        history.note_copies(view, &mut row)?;
         page.push(row);
         Ok(Taken::Line)
     })?;
@@ -124,7 +127,31 @@ impl<V: View> Apply<'_, V> {
             deleted: None,
             leases_end_ms: None,
             done: None,
+            restored_from: None,
         })
+    }
+
+    /// Takes an erasure of the cluster that is being restored. One that was open goes on here.
+    pub(crate) fn import_erasure(&mut self, old: &ErasureRow) -> Result<Outcome, StateError> {
+        let (restore, mut ids) = (decided!(self.cluster_restore()), self.erasure_ids()?);
+        let is_later = |last: &ErasureRow| (last.ordered.at, last.id) >= (old.ordered.at, old.id);
+        // They come in their order, so the last one tells how far an earlier try has got.
+        if self.erasure(ids.last)?.is_ok_and(|last| last.restored_from.is_some() && is_later(&last)) {
+            return Ok(Outcome::Done);
+        }
+        // It keeps the number that its certificate has.
+        ids.last = old.id.min(u32::MAX.into()).max(ids.last.saturating_add(1));
+        let name = format!("cluster-{}", restore.source);
+        let mut row = ErasureRow { id: ids.last, leases_end_ms: None, ..old.clone() };
+        row.restored_from.get_or_insert_with(|| name.clone());
+        if row.done.is_none() {
+            ids.open.push(row.id);
+            row.buckets.iter_mut().for_each(|of| (of.keks_below, of.rotation_due_ms) = (0, 0));
+            let why = "that cluster had not destroyed the old KEK versions, which open what is left on its disks";
+            row.findings.note(Remnant::new(RemnantKind::Disks, name, why));
+        }
+        self.put(Family::Registry, vec![registry::ERASURES], &ids);
+        self.keep_erasure(&row)
     }
 
     pub(crate) fn report_erasure(&mut self, report: &ReportErasure) -> Result<Outcome, StateError> {
@@ -155,7 +182,7 @@ impl<V: View> Apply<'_, V> {
                 row.findings.note(Remnant::new(RemnantKind::Disks, &of.name, why));
             }
         }
-        Ok(())
+        History::read(self)?.note_copies(self, row)
     }
 
     pub(crate) fn advance_erasure(&mut self, id: u64) -> Result<Outcome, StateError> {
@@ -206,6 +233,7 @@ impl<V: View> Apply<'_, V> {
 
     pub(crate) fn confirm_erasure(&mut self, confirm: &ConfirmErasure) -> Result<Outcome, StateError> {
         let (mut row, change) = (decided!(self.erasure(confirm.id)), self.change_by_person(&confirm.reason));
+        History::read(self)?.note_copies(self, &mut row)?;
         let Some(remnant) = row.findings.remnants.iter_mut().find(|it| it.id() == confirm.remnant) else {
             return Ok(refuse(
                 RefusalKind::NoSuchJob,

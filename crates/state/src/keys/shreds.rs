@@ -15,10 +15,10 @@
 
 use super::destruction::destructions;
 use crate::StateError;
+use crate::backup::restores::History;
 use crate::machine::apply::{Apply, Decided, decided, refusal, refuse};
 use crate::store::{Cursor, Family, KeyRange, View};
 use crate::store::{row_keys, rows};
-use plinth_protocol::JobId;
 use plinth_protocol::keys::destruction::{
     CancelShred, DESTRUCTION_WAIT_MS, ERASURE_WAIT_MS, KEY_LEASE_MS_MAX, SHRED_KEYS_MAX, SHREDS_MAX, ShredBucket,
     ShredRow, ShredState, ShredStep, ShredsPage, StartShred, StepShred,
@@ -27,6 +27,7 @@ use plinth_protocol::keys::encryption::{ALL_VERSIONS, KekRing, KekScope};
 use plinth_protocol::meta::{
     CreateJob, JOB_TEXT_BYTES_MAX, JobChange, JobKind, JobProgress, JobRow, JobState, Outcome, RefusalKind,
 };
+use plinth_protocol::{HybridTime, JobId};
 
 /// Bytes of rows after which a page of shreds ends. The largest row has about 600 KiB.
 const PAGE_BYTES_MAX: usize = 128 << 10;
@@ -165,6 +166,12 @@ impl<V: View> Apply<'_, V> {
         shred.state = ShredState::Destroying;
         if let Some(made) = rings.iter().flat_map(|ring| &ring.versions).map(|version| version.created).min() {
             shred.backups = self.borrowers_since(made)?;
+            let (history, mut others) = (History::read(self)?, std::collections::BTreeSet::new());
+            for of in &shred.buckets {
+                let created = self.bucket_with_id(of.bucket)?.map_or(HybridTime(0), |bucket| bucket.created);
+                others.extend(history.predecessors(&shred.account, &of.name, created));
+            }
+            shred.backups.extend(others);
         }
         // Each bucket has a ring for as long as a shred names it.
         for ((bucket, ring), counts) in shred.buckets.iter_mut().zip(rings).zip(counts) {

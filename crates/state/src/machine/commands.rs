@@ -119,7 +119,8 @@ commands! { apply, request, whole:
         RemoveBucket(bucket) => System, GATEWAYS, Base, apply.remove_bucket(*bucket);
         ActivateAttempt(change) => System, GATEWAYS_AND_OPERATORS, NumberedBucketChanges, apply.activate_attempt(change);
         BeginDeleteAttempt(bucket) => System, GATEWAYS_AND_OPERATORS, NumberedBucketChanges, apply.begin_delete_attempt(*bucket);
-        ReopenBucket(change) => System, GATEWAYS, NumberedBucketChanges, apply.reopen_bucket(change);
+        PauseAttempt(change) => Shards, GATEWAYS_AND_OPERATORS, PausedDeletions, apply.pause_attempt(change);
+        ReopenBucket(change) => System, GATEWAYS_AND_OPERATORS, NumberedBucketChanges, apply.reopen_bucket(change);
         ConfigureBucket(configure) => System, configurers(&configure.change), configure_feature(configure), apply.configure_bucket(configure);
         RemoveAttempt(change) => System, GATEWAYS_AND_OPERATORS, NumberedBucketChanges, apply.remove_attempt(change);
         LearnRules(learn) => Shards, carriers(&learn.rules), rules_feature(&learn.rules), apply.learn_rules(learn.bucket, &learn.rules);
@@ -134,7 +135,7 @@ commands! { apply, request, whole:
     }
     Cluster(ClusterCommand) {
         RaiseFence(writer) => Shards, NOBODY, Base, Ok(apply.raise_fence(*writer));
-        RaiseRules(rules) => Shards, NOBODY, if *rules > RULES_STRICT { Metering } else { StrictRules }, Ok(apply.raise_rules(*rules));
+        RaiseRules(rules) => Shards, NOBODY, match *rules { ..=RULES_STRICT => StrictRules, RULES_METERED => Metering, _ => SplitSafeRules }, Ok(apply.raise_rules(*rules));
         ConfirmTime => All, OPERATORS, StrictRules, Ok(apply.confirm_time());
         Recover(recovery) => All, NOBODY, SurvivorRecovery, apply.recover(recovery);
         RegisterWriter(node) => System, GATEWAYS, Base, apply.register_writer(*node);
@@ -182,8 +183,9 @@ commands! { apply, request, whole:
         RewrapSecrets(changes) => System, NOBODY, Encryption, apply.rewrap_secrets(changes);
     }
     Archive(ArchiveCommand) {
-        Grant(grant) => All, OPERATORS, Backups, apply.grant(grant);
-        RevokeGrant(domain) => All, OPERATORS, Backups, apply.revoke_grant(*domain);
+        Grant(grant) => All, OPERATORS, if grant.limits.is_hold_chosen { WatchedGrants } else { Backups }, apply.grant(grant);
+        DropAgent(it) => Shards, METADATA, WatchedGrants, apply.drop_agent(*it);
+        RevokeGrant(domain) => All, &[Role::Admin, Role::Meta], Backups, apply.revoke_grant(*domain);
         BindGrant(bind) => System, BACKUPS, Backups, apply.bind_grant(bind);
         FollowArchive(domain) => All, BACKUPS, Backups, apply.follow_archive(*domain);
         MarkArchive(domain) => All, BACKUPS, Backups, apply.mark_archive(*domain);
@@ -196,7 +198,11 @@ commands! { apply, request, whole:
         ImportPart(import) => Shards, &[Role::Restore], Backups, apply.import_part(request, import);
         ReplaceLost(repack) => Shards, &[Role::Restore], Backups, apply.replace_lost(repack);
         ImportTombstones(import) => Shards, &[Role::Restore], Backups, apply.import_tombstones(import);
-        BeginRestore(row) => System, &[Role::Restore], Backups, apply.begin_restore(row);
+        ImportErasure(row) => System, &[Role::Restore], RestoredControls, apply.import_erasure(row);
+        ImportRestore(row) => System, &[Role::Restore], RestoredControls, apply.import_restore(row);
+        SettleRestore(it) => System, OPERATORS, RestoredControls, apply.settle_restore(it.0);
+        BeginRestore(row) => System, &[Role::Restore],
+            if row.erased_until.is_some() || !row.unsettled.is_empty() { RestoredControls } else { Backups }, apply.begin_restore(row);
         EndRestore(id) => System, &[Role::Admin, Role::Restore], Backups, apply.end_restore(*id);
     }
     Job(JobCommand) {
@@ -219,18 +225,21 @@ commands! { apply, request, whole:
         LearnQuotas(learn) => Shards, NOBODY, Quotas, apply.learn_quotas(learn);
         ScanMoved => Shards, NOBODY, SlotMoves, apply.scan_moved();
         IndexStripes => Shards, NOBODY, StripeIndex, apply.fill_index();
+        DistrustIndex => Shards, NOBODY, IndexRebuilds, Ok(apply.distrust_index());
+        RebuildIndex => Shards, OPERATORS, IndexRebuilds, Ok(apply.rebuild_index());
         SettleMoves(moves) => Shards, GATEWAYS, SlotMoves, Ok(apply.settle_moves(*moves));
         Condemn(condemn) => Shards, GATEWAYS, Jobs, apply.condemn(condemn);
         // A census takes back what it finds needed after all. Keeping garbage harms nobody.
         Restore(restore) => Shards, GATEWAYS_AND_OPERATORS, Jobs, apply.restore(restore);
-        ChangeQueue(command) => Shards, queue_callers(&command.change), Events, apply.change_queue(request, command);
+        ChangeQueue(command) => Shards, queue_callers(&command.change),
+            if matches!(command.change, QueueChange::ReplayAfter(_)) { OrderedReplays } else { Events }, apply.change_queue(request, command);
         ChangeCopies(command) => Shards, if matches!(command.change, CopyChange::Retry(_) | CopyChange::GiveUp(_)) { OPERATORS } else { GATEWAYS }, Replication, apply.change_copies(command);
         QueueCopies(command) => Shards, GATEWAYS, Replication, apply.queue_copies(command);
         CreateJob(create) => System, creators(create), job_feature(create.kind), apply.create_job(create);
         LeaseJob(take) => System, GATEWAYS, if take.part.is_some() { JobParts } else { Jobs }, apply.lease_job(take);
         DivideJob(divide) => System, GATEWAYS, JobParts, apply.divide_job(divide);
-        ReportJob(report) => System, GATEWAYS, if report.part.is_some() { JobParts } else { Jobs }, apply.report_job(report);
-        ReportUpgrade(report) => System, OPERATORS, if report.part.is_some() { JobParts } else { ManagedUpgrades }, apply.report_upgrade(report);
+        ReportJob(report) => System, GATEWAYS, report_feature(report, Jobs), apply.report_job(report);
+        ReportUpgrade(report) => System, OPERATORS, report_feature(report, ManagedUpgrades), apply.report_upgrade(report);
         ControlJob(control) => System, OPERATORS, Jobs, apply.control_job(control);
         Reseal(reseal) => Shards, GATEWAYS, Encryption, apply.reseal(reseal);
     }
@@ -244,7 +253,7 @@ commands! { apply, request, whole:
         RetireKeks(old) => System, NOBODY, Encryption, apply.retire_keks(old);
         CondemnKeks(old) => System, NOBODY, Encryption, apply.condemn_keks(old);
         ForgetKeks(old) => System, NOBODY, Encryption, apply.forget_keks(old);
-        PlaceVeto(veto) => System, OPERATORS_AND_BACKUPS, Encryption, apply.place_veto(veto);
+        PlaceVeto(veto) => System, &[Role::Admin, Role::Backup, Role::Restore], Encryption, apply.place_veto(veto);
         LiftVeto(lift) => System, OPERATORS_AND_BACKUPS, Encryption, apply.lift_veto(lift);
         StartShred(command) => System, OPERATORS, Encryption, apply.start_shred(command);
         CancelShred(cancel) => System, OPERATORS, Encryption, apply.cancel_shred(cancel);
@@ -300,7 +309,11 @@ commands! { apply, request, whole:
 
 /// Returns the rules that shards follow at a feature level.
 pub fn rules_at(level: u32) -> u32 {
-    if level >= Feature::Metering.level() { RULES_METERED } else { RULES_STRICT }
+    match level {
+        _ if level >= Feature::SplitSafeRules.level() => RULES_SPLIT_SAFE,
+        _ if level >= Feature::Metering.level() => RULES_METERED,
+        _ => RULES_STRICT,
+    }
 }
 
 /// Returns who may change a mark of damage. A failing disk is emptied, so only its own node may call it that.
@@ -329,7 +342,7 @@ fn queue_callers(change: &QueueChange) -> &'static [Role] {
     match change {
         QueueChange::Lease(_) | QueueChange::Report(_) | QueueChange::Trim => GATEWAYS,
         QueueChange::Test(_) => GATEWAYS_AND_OPERATORS,
-        QueueChange::Replay(_) | QueueChange::Drop => OPERATORS,
+        QueueChange::Replay(_) | QueueChange::ReplayAfter(_) | QueueChange::Drop => OPERATORS,
     }
 }
 
@@ -399,6 +412,14 @@ fn change_feature(change: &BucketChange) -> Feature {
         }
         BucketChange::Replication(_) => Feature::Replication,
         _ => Feature::Versions,
+    }
+}
+
+fn report_feature(report: &ReportJob, plain: Feature) -> Feature {
+    match (&report.failure, report.part) {
+        (Some(_), _) => Feature::JobFailures,
+        (None, Some(_)) => Feature::JobParts,
+        (None, None) => plain,
     }
 }
 

@@ -1,6 +1,7 @@
 //! Answers read-only queries from a consistent view of a group's rows.
 
 use super::paging::{Taken, after, each_row, read};
+use crate::bucket::snapshots;
 use crate::bucket::{configuration, point_in_time};
 use crate::gc::{deletes, safe_point};
 use crate::object::stripe_holder::Holder;
@@ -60,7 +61,12 @@ pub(crate) fn answer<V: View>(view: &OwnRows<V>, group: GroupId, query: &Query) 
     {
         return Ok(Reply::Absent(RefusalKind::NoSuchBucket));
     }
-    Ok(answer_from(view, query)?)
+    if let Query::UnsharedObject(query) = query
+        && snapshots::is_shared(view, group, query)?
+    {
+        return Ok(Reply::Absent(RefusalKind::VersionInUse));
+    }
+    Ok(answer_from(view, group, query)?)
 }
 
 /// Answers a query in wire form.
@@ -106,79 +112,25 @@ fn home_of<V: View>(view: &V, group: GroupId, bucket: BucketId) -> Result<Option
 }
 
 fn of_system(query: &Query) -> bool {
+    use Query::*;
     match query {
-        Query::Map(_)
-        | Query::MapChanges(_)
-        | Query::Bucket(_)
-        | Query::Buckets(_)
-        | Query::Documents(_)
-        | Query::KekRing(_)
-        | Query::Kek(_)
-        | Query::SealedKek(_)
-        | Query::Location
-        | Query::KekRings(_)
-        | Query::Destructions
-        | Query::Shreds(_)
-        | Query::Restores
-        | Query::AccessKey(_)
-        | Query::AccessKeys
-        | Query::Directory(_)
-        | Query::State(_)
-        | Query::Voters
-        | Query::Plans(_)
-        | Query::JoinToken(_)
-        | Query::JoinTokens
-        | Query::Token(_)
-        | Query::Certificates
-        | Query::Jobs(_)
-        | Query::AuditStreams
-        | Query::Checkpoints(_)
-        | Query::Access
-        | Query::Usage(_)
-        | Query::StoredKeys(_)
-        | Query::ShareUses(_)
-        | Query::Erasures(_)
-        | Query::Disk(_) => true,
-        Query::Object(_)
-        | Query::Versions(_)
-        | Query::Body(_)
-        | Query::Parts(_)
-        | Query::Upload(_)
-        | Query::List(_)
-        | Query::Uploads(_)
-        | Query::DueDeletes(_)
-        | Query::ParkedDeletes(_)
-        | Query::KeptParts(_)
-        | Query::Fit(_)
-        | Query::Quotas(_)
-        | Query::Garbage
-        | Query::Grants
-        | Query::Rows(_)
-        | Query::RowDigests(_)
-        | Query::Archive(_)
-        | Query::Queues(_)
-        | Query::Events(_)
-        | Query::CopyQueues(_)
-        | Query::Copies(_)
-        | Query::FillIns(_)
-        | Query::Exposed(_)
-        | Query::Repairs(_)
-        | Query::Stripes(_)
-        | Query::DamagedStripes(_)
-        | Query::Envelopes(_)
-        | Query::Survey(_)
-        | Query::Derivation(_)
-        | Query::Snapshot(_)
-        | Query::AuditRecords(_)
-        | Query::Home(_)
-        | Query::ClassBytes
-        | Query::ShardStat => false,
+        Map(_) | MapChanges(_) | Bucket(_) | Buckets(_) | Documents(_) | KekRing(_) | Kek(_) | SealedKek(_)
+        | Location | KekRings(_) | Destructions | Shreds(_) | Restores | AccessKey(_) | AccessKeys | Directory(_)
+        | State(_) | Voters | Plans(_) | JoinToken(_) | JoinTokens | Token(_) | Certificates | Jobs(_)
+        | AuditStreams | Checkpoints(_) | Access | Usage(_) | StoredKeys(_) | ShareUses(_) | Erasures(_) | Disk(_) => {
+            true
+        }
+        Object(_) | Versions(_) | Body(_) | UnsharedObject(_) | Parts(_) | Upload(_) | List(_) | Uploads(_)
+        | DueDeletes(_) | ParkedDeletes(_) | KeptParts(_) | Fit(_) | Quotas(_) | Garbage | Grants | Rows(_)
+        | RowDigests(_) | Archive(_) | Queues(_) | Events(_) | CopyQueues(_) | Copies(_) | FillIns(_) | Exposed(_)
+        | Repairs(_) | Stripes(_) | DamagedStripes(_) | Envelopes(_) | Survey(_) | Derivation(_) | Snapshot(_)
+        | AuditRecords(_) | Home(_) | ClassBytes | ShardStat => false,
     }
 }
 
-fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
+fn answer_from<V: View>(view: &V, group: GroupId, query: &Query) -> Answered {
     match query {
-        Query::Object(query) => object(view, query),
+        Query::Object(query) | Query::UnsharedObject(query) => object(view, query),
         Query::Snapshot(query) => point_in_time::list(view, query),
         Query::Derivation(bucket) => point_in_time::describe(view, *bucket),
         Query::Versions(query) => version_listing::list(view, query).map(Reply::Versions),
@@ -203,7 +155,7 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         Query::Access => one_or_default(view, row_keys::ACCESS, Reply::Access),
         Query::KekRings(query) => crate::keys::destruction::rings(view, query).map(Reply::KekRings),
         Query::Destructions => crate::keys::destruction::destructions(view).map(Reply::Destructions),
-        Query::Restores => crate::backup::import::restores(view).map(Reply::Restores),
+        Query::Restores => crate::backup::restores::with_open_controls(view).map(Reply::Restores),
         Query::Shreds(from) => crate::keys::shreds::page(view, *from).map(Reply::Shreds),
         Query::Envelopes(query) => crate::keys::envelopes::below(view, query).map(Reply::Envelopes),
         Query::Survey(query) => crate::keys::envelopes::survey(view, query).map(Reply::Survey),
@@ -231,7 +183,7 @@ fn answer_from<V: View>(view: &V, query: &Query) -> Answered {
         Query::Exposed(query) => exposed(view, query),
         Query::Stripes(query) => census::stripes(view, query).map(Reply::Stripes),
         Query::DamagedStripes(after) => crate::repair::damage::page(view, after.as_ref()).map(Reply::Stripes),
-        Query::ShardStat => shard_stat(view),
+        Query::ShardStat => shard_stat(view, group),
         Query::Map(known) => map(view, *known).map(|reply| reply.unwrap_or(Reply::MapUnchanged)),
         Query::MapChanges(cursor) => map_changes(view, cursor),
         Query::Bucket(name) => one(view, &row_keys::bucket_name(name), RefusalKind::NoSuchBucket, Reply::Bucket),
@@ -275,7 +227,7 @@ fn one<V: View, T: Wire>(view: &V, key: &[u8], absent: RefusalKind, reply: fn(T)
 /// Returns the bucket that must be open for a query.
 fn bucket_of(query: &Query) -> Option<BucketId> {
     match query {
-        Query::Object(query) => Some(query.bucket),
+        Query::Object(query) | Query::UnsharedObject(query) => Some(query.bucket),
         Query::Versions(query) => Some(query.bucket),
         Query::Parts(query) => Some(query.bucket),
         Query::Upload(query) => Some(query.bucket),
@@ -437,7 +389,7 @@ fn open_buckets<V: View>(view: &V, shard: Option<&ShardRow>) -> Result<[Vec<(Buc
     Ok([buckets, offsets])
 }
 
-fn shard_stat<V: View>(view: &V) -> Answered {
+fn shard_stat<V: View>(view: &V, group: GroupId) -> Answered {
     let shard: Option<ShardRow> = read(view, Family::State, row_keys::SHARD)?;
     let [buckets, offsets] = open_buckets(view, shard.as_ref())?;
     let count = |of: fn(&ShardRow) -> u64| shard.as_ref().map_or(0, of);
@@ -451,6 +403,8 @@ fn shard_stat<V: View>(view: &V) -> Answered {
         index: shard.as_ref().and_then(|shard| shard.is_indexed).map(|is_complete| IndexState { is_complete, rows }),
         trimmed,
         offsets,
+        wrong_index: shard.as_ref().filter(|shard| shard.is_index_wrong).map(|_| group),
+        incomplete_snapshots: snapshots::incomplete(view, shard.as_ref().and_then(|shard| shard.range.as_deref()))?,
         objects: of_buckets(|it| it.objects).unwrap_or(count(|shard| shard.objects)),
         object_bytes: of_buckets(|it| it.bytes).unwrap_or(count(|shard| shard.object_bytes)),
         uploads: count(|shard| shard.uploads),
@@ -493,7 +447,7 @@ fn map<V: View>(view: &V, known: Option<Epoch>) -> Result<Option<Reply>, StateEr
 fn map_changes<V: View>(view: &V, cursor: &MapCursor) -> Answered {
     let header = read(view, Family::Registry, &row_keys::header())?;
     let known: Option<rows::MapRevision> = read(view, Family::Registry, &row_keys::map_revision())?;
-    let Some((header, known)) = header.zip(known) else { return answer_from(view, &Query::Map(None)) };
+    let Some((header, known)) = header.zip(known) else { return answer_from(view, GROUP_SYSTEM, &Query::Map(None)) };
     if cursor.revision == known.revision && cursor.after.is_none() {
         return Ok(Reply::MapUnchanged);
     }

@@ -18,6 +18,7 @@ const fn askers(query: &Query) -> &'static [Role] {
     match query {
         Query::Object(_)
         | Query::Versions(_)
+        | Query::UnsharedObject(_)
         | Query::Body(_)
         | Query::Parts(_)
         | Query::Upload(_)

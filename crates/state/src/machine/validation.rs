@@ -319,6 +319,7 @@ fn check_bucket(command: &BucketCommand) -> Checked {
         | BucketCommand::CloseAttempt(change)
         | BucketCommand::ActivateAttempt(change)
         | BucketCommand::ReopenBucket(change)
+        | BucketCommand::PauseAttempt(change)
         | BucketCommand::RemoveAttempt(change) => check_that(change.attempt < u64::MAX, "attempt"),
         BucketCommand::CreateBucket(create) => {
             check_that(create.changes.len() <= FIRST_CHANGES_MAX, "changes")?;
@@ -445,7 +446,10 @@ fn check_import(command: &ImportCommand) -> Checked {
             check_that(import.tombstones.len() <= IMPORTS_MAX, "tombstones")?;
             import.tombstones.iter().try_for_each(|tombstone| check_key(&tombstone.key))
         }
-        ImportCommand::BeginRestore(row) => {
+        ImportCommand::SettleRestore((_, reason)) => check_that(reason.len() <= RESTORE_TEXT_BYTES_MAX, "reason"),
+        ImportCommand::ImportErasure(row) => row.check(),
+        ImportCommand::BeginRestore(row) | ImportCommand::ImportRestore(row) => {
+            check_that(row.unsettled.len() <= plinth_protocol::meta::UNSETTLED_MAX, "controls")?;
             check_that(row.source_name.len().max(row.subject.len()) <= RESTORE_TEXT_BYTES_MAX, "subject")?;
             row.succeeds.map_or(Ok(()), |epoch| check_count(epoch.0, "epoch"))
         }
@@ -541,6 +545,7 @@ fn check_job(command: &JobCommand) -> Checked {
         JobCommand::ReportJob(report) | JobCommand::ReportUpgrade(report) => report.check(),
         JobCommand::ControlJob(control) => control.check(),
         JobCommand::TakeApart | JobCommand::ScanMoved | JobCommand::IndexStripes | JobCommand::SettleMoves(_) => Ok(()),
+        JobCommand::DistrustIndex | JobCommand::RebuildIndex => Ok(()),
     }
 }
 

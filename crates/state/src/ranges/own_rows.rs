@@ -5,7 +5,7 @@ use super::owners::{self, BUCKET_BYTES, Span};
 use crate::StateError;
 use crate::machine::paging::read;
 use crate::store::rows::{self, ShardRow};
-use crate::store::{Batch, Cursor, Family, KeyRange, Store, View, row_keys, successor};
+use crate::store::{Batch, Cursor, Family, KeyRange, Store, View, kinds, row_keys, successor};
 use plinth_env::{InjectedFault, injected};
 use plinth_protocol::BucketId;
 use plinth_protocol::cluster::ranges::ShardRange;
@@ -36,12 +36,12 @@ pub(crate) fn judge<V: View>(
     (family, key, row): (Family, &[u8], &[u8]),
     skips_own: bool,
 ) -> Result<Verdict, StateError> {
-    let Some(place) = owners::place_of(family, key, row).map_err(rows::unreadable(family))? else {
+    let Some(place) = kinds::place_of(family, key, row).map_err(rows::unreadable(family))? else {
         return Ok(Verdict { is_own: true, border: None });
     };
     let span = span_of(view, range, span, owners::bucket_of(&place).map_err(rows::unreadable(family))?)?;
     let is_own = span.contains(&place);
-    let head = owners::ordered_head(family, key).filter(|_| is_own == skips_own);
+    let head = kinds::ordered_head(family, key).filter(|_| is_own == skips_own);
     let border = head.and_then(|head| Some([&key[..head], &span.next_border(&place)?].concat()));
     Ok(Verdict { is_own, border })
 }
@@ -85,7 +85,7 @@ impl<V: View> OwnRows<V> {
     /// Narrows a range of one bucket's rows to the shard's part. Beyond that lie the tombstones of the trim, which RocksDB would
     /// pass one by one until they are compacted.
     fn narrowed(&self, family: Family, asked: &KeyRange) -> Result<Option<KeyRange>, StateError> {
-        let Some((range, head)) = self.range.as_deref().zip(owners::ordered_head(family, &asked.start)) else {
+        let Some((range, head)) = self.range.as_deref().zip(kinds::ordered_head(family, &asked.start)) else {
             return Ok(None);
         };
         let Some(of_bucket) = asked.start.get(..head + BUCKET_BYTES) else { return Ok(None) };

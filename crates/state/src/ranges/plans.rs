@@ -4,12 +4,12 @@
 
 use super::DESCENT_MAX;
 use crate::StateError;
-use crate::machine::apply::{Apply, decided, refuse};
+use crate::machine::apply::{Apply, Decided, decided, refusal, refuse};
 use crate::object::version_lookup::Rows;
 use crate::store::rows::BucketName;
 use crate::store::{Family, View, row_keys};
-use plinth_protocol::cluster::map::{ShardRecord, ShardStart};
-use plinth_protocol::cluster::ranges::{PlanSplit, SHARDS_MAX, Split};
+use plinth_protocol::cluster::map::{Feature, ShardRecord, ShardStart};
+use plinth_protocol::cluster::ranges::{PlanSplit, SET_SHARDS_MAX, SHARDS_MAX, Split};
 use plinth_protocol::meta::{Outcome, RefusalKind};
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::{BucketId, GroupId};
@@ -58,13 +58,28 @@ impl<V: View> Apply<'_, V> {
             None if groups.len() >= SHARDS_MAX => {
                 return Ok(refuse(RefusalKind::LimitExceeded, format!("a cluster has at most {SHARDS_MAX} shards")));
             }
-            None => {}
+            None => decided!(self.check_room_in_set(parent.set())),
         }
         let child = GroupId(groups.iter().map(|group| group.0).max().unwrap_or(0).saturating_add(1));
         let split = Box::new(Split { parent: group, child, at });
         self.edit_shard(group, |shard| shard.split = Some(split.clone()))?;
         self.bump_epoch(header);
         Ok(Outcome::Split(split))
+    }
+
+    /// Refuses a further shard to a set that has its most, planned ones included.
+    pub(crate) fn check_room_in_set(&self, set: u32) -> Decided<()> {
+        let shards: Vec<ShardRecord> = self.registered(row_keys::registry::SHARD)?;
+        let count: usize =
+            shards.iter().filter(|it| it.concerns(set)).map(|it| 1 + usize::from(it.split.is_some())).sum();
+        if count < SET_SHARDS_MAX || !self.has_feature(Feature::SetLimit)? {
+            return Ok(Ok(()));
+        }
+        let text = format!(
+            "set {set} has {count} shards, and a set carries at most {SET_SHARDS_MAX}: add another one with \
+             plinth raft add NODE --set NUMBER, and move shards there"
+        );
+        Ok(Err(refusal(RefusalKind::LimitExceeded, text)))
     }
 
     /// Enters a new shard. It needs no plan: the shard exists, and a recovery from one voter may have lost the plan.

@@ -88,6 +88,9 @@ impl<V: View> Apply<'_, V> {
             let text = format!("{group} needs {needed} nodes, and set {set} has {}", to.nodes.len());
             return Ok(refuse(RefusalKind::Invalid, format!("{text}: plinth raft add NODE --set {set}")));
         }
+        if shard.set() != *set {
+            decided!(self.check_room_in_set(*set));
+        }
         self.edit_shard(*group, |shard| send(shard, &header.record, to))?;
         self.bump_epoch(header);
         Ok(Outcome::Done)

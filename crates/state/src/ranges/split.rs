@@ -40,6 +40,7 @@ impl<V: View> Apply<'_, V> {
             self.leave_events(split.parent)?;
             self.leave_copy_leases()?;
             self.leave_class_bytes()?;
+            self.leave_held_bytes()?;
             self.batch.delete(Family::State, row_keys::TRAIL.to_vec());
         }
         let shard = &mut self.shard.record;

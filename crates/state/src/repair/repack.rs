@@ -10,7 +10,7 @@ use crate::object::version_lookup::Version;
 use crate::store::rows::Kept;
 use crate::store::{Family, View};
 use plinth_protocol::StripeId;
-use plinth_protocol::meta::{Outcome, RefusalKind, Repack};
+use plinth_protocol::meta::{Outcome, RULES_SPLIT_SAFE, RefusalKind, Repack};
 use plinth_protocol::object::{Body, ObjectBody, PartRow};
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::wire::Record;
@@ -47,7 +47,13 @@ impl<V: View> Apply<'_, V> {
                 (object.bucket, object.key, part) == (holder.bucket, holder.key, holder.part)
                     && (part.is_some() || object.row() == holder.row())
             };
-            if !self.in_transition(transition)?.as_ref().is_some_and(owns) {
+            let Some(found) = self.in_transition(transition)?.filter(owns) else {
+                return self.discard_rewritten(holder, &repack.body);
+            };
+            // The rows that share the bytes would keep their class.
+            if self.follows(RULES_SPLIT_SAFE)
+                && self.check_unused(transition.bucket, &transition.version.key, &found.row)?.is_err()
+            {
                 return self.discard_rewritten(holder, &repack.body);
             }
         }

@@ -1,5 +1,5 @@
 //! Walks through a shard's rows with stripes, a bounded number for each command: the search for the stripes of moved slots, and
-//! the first filling of the index of stripes.
+//! the filling or rebuild of the index of stripes.
 //!
 //! With a complete index, the search reads only placement groups whose slots have changed since they were last searched.
 //! Groups with lost stripes are searched every time, because each search counts those anew. Without the index it reads all rows.
@@ -75,7 +75,10 @@ impl<V: View> Apply<'_, V> {
         }
         let mut walk: MoveSearch = self.read(Family::State, row_keys::INDEX_FILL)?.unwrap_or_default();
         walk.passed.get_or_insert(0);
-        let (rows, is_done) = self.next_rows(&mut walk)?;
+        let (rows, is_done) = match walk.by_index {
+            true => self.drop_wrong_entries(&mut walk).map(|()| (Vec::new(), false))?,
+            false => self.next_rows(&mut walk)?,
+        };
         for found in rows {
             found.open(|holder, stripes| self.index_stripes(holder, stripes))?;
         }
@@ -85,6 +88,46 @@ impl<V: View> Apply<'_, V> {
             false => self.put(Family::State, row_keys::INDEX_FILL.to_vec(), &walk),
         }
         Ok(Outcome::Done)
+    }
+
+    pub(crate) fn distrust_index(&mut self) -> Outcome {
+        // A scrub that ends during a rebuild has seen the index from before it.
+        self.shard.record.is_index_wrong = self.shard.record.is_indexed == Some(true);
+        Outcome::Done
+    }
+
+    /// Begins a rebuild, which the leader continues as it does the first filling. No right entry is removed meanwhile.
+    pub(crate) fn rebuild_index(&mut self) -> Outcome {
+        (self.shard.record.is_indexed, self.shard.record.is_index_wrong) = (Some(false), false);
+        self.put(Family::State, row_keys::INDEX_FILL.to_vec(), &MoveSearch { by_index: true, ..MoveSearch::default() });
+        // Searches by the wrong index may have missed stripes of lost disks.
+        if self.shard.record.moves.is_some_and(|moves| moves > 0) {
+            self.shard.record.searches = true;
+            self.begin_search();
+        }
+        Outcome::Done
+    }
+
+    /// Removes those of the next entries of the index whose row lacks their stripe.
+    fn drop_wrong_entries(&mut self, walk: &mut MoveSearch) -> Result<(), StateError> {
+        let (mut range, mut bytes) = (stripe_index::all(), 0);
+        range.start = range.start.max(after(&walk.after).start);
+        let entries = self.scan(Family::Registry, &range, ROWS_MAX)?;
+        (walk.by_index, walk.after) = (!entries.is_empty(), None);
+        for (key, _) in entries {
+            let Entry { pg, stripe, family, place } = Entry::parse(&key).map_err(rows::unreadable(Family::Registry))?;
+            let found = self.get(family, place)?.map(|row| Found { family, place: place.to_vec(), row });
+            bytes += found.as_ref().map_or(0, |found| found.row.len());
+            let has_it = |found: Found| found.open(|_, all| all.iter().any(|it| (it.pg, it.stripe) == (pg, stripe)));
+            if !found.map_or(Ok(false), has_it)? {
+                self.batch.delete(Family::Registry, key.clone());
+            }
+            walk.after = Some(key.into());
+            if bytes >= BYTES_MAX {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Searches the next of all rows; returns whether they were the last.

@@ -145,6 +145,14 @@ macro_rules! either {
 }
 
 impl Database {
+    /// Returns for how long, at least, [`patiently`] has been repeating a write.
+    pub fn stalled_for(&self) -> Duration {
+        match self {
+            Database::Rocks(store) => STALL_PAUSE * store.stalls(),
+            Database::Memory(_) => Duration::ZERO,
+        }
+    }
+
     /// Returns why the database should be used no longer, where that has shown.
     pub fn fault(&self) -> Option<&Fault> {
         match self {

@@ -5,32 +5,31 @@
 //! does not resume by itself, and this store refuses further writes, so that the replica stops. [`RocksStore::fault`]
 //! tells the owner what to do: reopen the database once there is space, or rebuild it from a peer.
 
+mod memory;
+
+pub use memory::{CACHE_BYTES, RocksMemory, WRITE_BUFFERS_BYTES};
+
 use super::{Batch, Cursor, FAMILIES, Family, KeyRange, Store, View};
 use crate::StateError;
 use librocksdb_sys as ffi;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
-    AsRawPtr, BlockBasedIndexType, BlockBasedOptions, Cache, ChecksumType, ColumnFamily, ColumnFamilyDescriptor, DB,
+    AsRawPtr, BlockBasedIndexType, BlockBasedOptions, ChecksumType, ColumnFamily, ColumnFamilyDescriptor, DB,
     DBCompressionType, DBRawIterator, ErrorKind, FlushOptions, Options, ReadOptions, ReadTier, Snapshot, WriteBatch,
-    WriteBufferManager, WriteOptions,
+    WriteOptions,
 };
 use std::ffi::{CStr, c_char};
 use std::path::Path;
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 
 /// Bytes of one part of an index or filter: a lookup loads one part, never the whole of a large file's index.
 const INDEX_PART_BYTES: usize = 4096;
-/// Leaves it to the cache to learn how large its entries are.
-const ENTRY_BYTES_UNKNOWN: usize = 0;
-/// Default bytes of cached blocks, over all databases that share a [`RocksMemory`].
-pub const CACHE_BYTES: usize = 64 << 20;
-/// Default bytes of rows not yet flushed, over all databases that share a [`RocksMemory`].
-pub const WRITE_BUFFERS_BYTES: usize = 64 << 20;
+
 /// Bytes of unflushed rows in one family of one database that start a flush of all its families.
 const WRITE_BUFFER_BYTES: usize = 16 << 20;
 /// Memory is taken from the system in pieces of this many bytes: most families stay almost empty.
-const ARENA_BLOCK_BYTES: usize = 128 << 10;
+const ARENA_BLOCK_BYTES: usize = 32 << 10;
 /// Bytes of a block of rows before compression: walks like large blocks, single reads small ones.
 const WALK_BLOCK_BYTES: usize = 16 << 10;
 const READ_BLOCK_BYTES: usize = 4 << 10;
@@ -46,12 +45,13 @@ const BODIES_DEAD_MAX: f64 = 0.5;
 /// Bytes that such a move reads at once.
 const BODIES_READ_BYTES: u64 = 2 << 20;
 /// Part of a write buffer that is a filter of its keys, in families where most lookups find nothing.
-const BUFFER_FILTER_RATIO: f64 = 0.02;
+/// An empty buffer has its whole filter, so every shard pays for it.
+const BUFFER_FILTER_RATIO: f64 = 0.005;
 /// Bloom filter bits per key: about 1 % of the lookups of absent keys read a block.
 const FILTER_BITS: f64 = 10.0;
 /// Files that a database keeps open.
 const OPEN_FILES_MAX: i32 = 256;
-/// Flush and compaction threads, shared by all databases of the process.
+/// Flushes and compactions of one database at a time.
 const BACKGROUND_JOBS: i32 = 2;
 /// Deletions within a run of rows of a file that have it compacted: what a queue leaves at its head.
 const TOMBSTONES_WINDOW: usize = 1024;
@@ -69,32 +69,6 @@ const PROTECTION_BYTES: u8 = 8;
 
 /// What the system says of a file that is damaged or gone.
 const DAMAGE_WORDS: [&str; 4] = ["Input/output error", "No such file", "Structure needs cleaning", "Bad message"];
-
-/// Cache and write buffers that the databases of a process share. Cheap to clone.
-#[derive(Clone)]
-pub struct RocksMemory {
-    cache: Cache,
-    buffers: WriteBufferManager,
-}
-
-impl RocksMemory {
-    /// Makes a cache and a bound for unflushed rows, in bytes.
-    pub fn new(cache_bytes: usize, write_buffers_bytes: usize) -> Self {
-        RocksMemory {
-            // Reads take no lock. What was read twice outlives what flushes and compactions leave there; bodies that
-            // stand apart go first. RocksDB's header allows no blob cache of this kind, but their keys are of the one
-            // form that it needs, and its own stress test runs it so.
-            cache: Cache::new_hyper_clock_cache(cache_bytes, ENTRY_BYTES_UNKNOWN),
-            buffers: WriteBufferManager::new_write_buffer_manager(write_buffers_bytes, false),
-        }
-    }
-}
-
-impl Default for RocksMemory {
-    fn default() -> Self {
-        RocksMemory::new(CACHE_BYTES, WRITE_BUFFERS_BYTES)
-    }
-}
 
 /// Why a database is not to be used any longer as it is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -123,7 +97,10 @@ impl Fault {
 
 /// The rows of one shard replica in one folder.
 pub struct RocksStore {
-    db: DB,
+    db: Arc<DB>,
+    memory: RocksMemory,
+    /// Writes in a row that the database has refused for now.
+    stalls: AtomicU32,
     write: WriteOptions,
     failed: AtomicBool,
     fault: OnceLock<Fault>,
@@ -143,7 +120,9 @@ impl RocksStore {
         let families =
             Family::ALL.map(|family| ColumnFamilyDescriptor::new(family.name(), family_options(family, memory)));
         let db = DB::open_cf_descriptors(&options, folder, families).map_err(failure)?;
-        Ok(RocksStore::around(db))
+        let store = RocksStore::around(db, memory.clone());
+        memory.join(&store.db);
+        Ok(store)
     }
 
     /// Opens the database in `folder` for reading alone: nothing there changes.
@@ -153,19 +132,31 @@ impl RocksStore {
             Family::ALL.map(|family| ColumnFamilyDescriptor::new(family.name(), family_options(family, &memory)));
         let db =
             DB::open_cf_descriptors_read_only(&database_options(&memory), folder, families, false).map_err(failure)?;
-        Ok(RocksStore::around(db))
+        Ok(RocksStore::around(db, memory))
     }
 
-    fn around(db: DB) -> Self {
+    fn around(db: DB, memory: RocksMemory) -> Self {
         let mut write = WriteOptions::default();
         write.disable_wal(true);
         write.set_no_slowdown(true);
-        RocksStore { db, write, failed: AtomicBool::new(false), fault: OnceLock::new() }
+        RocksStore {
+            db: Arc::new(db),
+            memory,
+            stalls: AtomicU32::new(0),
+            write,
+            failed: AtomicBool::new(false),
+            fault: OnceLock::new(),
+        }
     }
 
     /// Returns why the database should be used no longer, where that has shown.
     pub fn fault(&self) -> Option<&Fault> {
         self.fault.get()
+    }
+
+    /// Returns how many writes in a row the database has refused, because flushes or compactions have to catch up.
+    pub fn stalls(&self) -> u32 {
+        self.stalls.load(Ordering::Relaxed)
     }
 
     fn view_of(&self, tier: ReadTier) -> RocksView<'_> {
@@ -212,6 +203,12 @@ impl RocksStore {
             self.failed.store(true, Ordering::Release);
             self.note(error)
         })
+    }
+}
+
+impl Drop for RocksStore {
+    fn drop(&mut self) {
+        self.memory.leave(&self.db);
     }
 }
 
@@ -326,10 +323,17 @@ impl Store for RocksStore {
                 }
             }
         }
+        self.memory.make_room(out.size_in_bytes());
         match self.db.write_opt(out, &self.write) {
             // Told instead of waited for: the thread may be the only one of its runtime.
-            Err(error) if error.kind() == ErrorKind::Incomplete => Err(StateError::Stalled),
-            written => self.fail(written),
+            Err(error) if error.kind() == ErrorKind::Incomplete => {
+                self.stalls.fetch_add(1, Ordering::Relaxed);
+                Err(StateError::Stalled)
+            }
+            written => {
+                self.stalls.store(0, Ordering::Relaxed);
+                self.fail(written)
+            }
         }
     }
 
@@ -352,7 +356,7 @@ impl Store for RocksStore {
     #[allow(clippy::disallowed_methods)]
     fn checkpoint(&self, folder: &Path) -> Result<(), StateError> {
         self.check()?;
-        self.fail(Checkpoint::new(&self.db).and_then(|checkpoint| checkpoint.create_checkpoint(folder)))?;
+        self.fail(Checkpoint::new(&*self.db).and_then(|checkpoint| checkpoint.create_checkpoint(folder)))?;
         let sync = |folder: &Path| std::fs::File::open(folder).and_then(|folder| folder.sync_all());
         let parent = folder.parent().unwrap_or(Path::new("."));
         sync(folder)

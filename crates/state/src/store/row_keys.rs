@@ -383,6 +383,9 @@ pub const USAGE_OFFSET: u8 = 238;
 /// What the keys of the bytes by storage class begin with in the state family.
 pub const CLASS_BYTES: u8 = 239;
 
+/// The tag of the archive for backups, in the outbox family.
+pub(crate) const ARCHIVE_ENTRY: u8 = 220;
+
 /// Returns the key of what a closed snapshot or clone was made from. Its deferred deletes stay with that bucket's keys.
 pub fn closed_derivation(bucket: BucketId) -> Vec<u8> {
     tagged(CLOSED_DERIVATION, &bucket.0.to_be_bytes())

@@ -256,6 +256,8 @@ record! {
         141 => trim: Option<Box<TrimWalk>>,
         /// Whether it has sealed any placement group.
         150 -> has_sealed: bool,
+        /// Whether a scrub has found that the index of stripes differs from the rows.
+        160 => is_index_wrong: bool,
     }
 }
 
@@ -340,7 +342,8 @@ record! {
         2 => after: Option<Bytes>,
         /// Stripes found so far that have lost more fragments than their code bears.
         3 => lost: u64,
-        /// The search goes through the index instead, in the placement groups that have changed.
+        /// The search goes through the index instead, in the placement groups that have changed. A rebuild of the index
+        /// goes through all its entries before the rows.
         4 => by_index: bool,
         /// The rows that the filling of the index has passed.
         5 => passed: Option<u64>,

@@ -299,7 +299,16 @@ fn gateway_has_no_part_in_rotations_and_destructions() {
     let progress = JobProgress { done: 0, total: None, unit: "objects".into() };
     let report = ReportRekey { job: JOB, node: NodeId(1), progress, cursor: Bytes::from_static(b"at"), end: None };
     run(&mut system, KeyCommand::ReportRekey(report)).unwrap();
-    let forged = ReportJob { job: JOB, fence: 0, lease_ms: 1, progress: None, cursor: None, end: None, part: None };
+    let forged = ReportJob {
+        job: JOB,
+        fence: 0,
+        lease_ms: 1,
+        progress: None,
+        cursor: None,
+        end: None,
+        part: None,
+        failure: None,
+    };
     assert_eq!(run(&mut system, JobCommand::ReportJob(forged)), Err(RefusalKind::JobConflict));
 }
 

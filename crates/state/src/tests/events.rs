@@ -282,8 +282,9 @@ fn events_stay_in_the_left_half_and_the_right_one_waits_for_them() {
     write(&mut right, "a9");
     [&mut left, &mut right].into_iter().for_each(super::splits::trim);
     let keys = |half: &Shard| Vec::from_iter(events(half, "a").into_iter().map(|event| event.key));
-    assert_eq!((keys(&left), keys(&right)), (vec!["a1".into(), "a9".into(), "a9".into()], vec!["a9".to_owned()]));
+    assert_eq!((keys(&left), keys(&right)), (vec!["a1".into(), "a9".into(), "a9".into()], vec![]));
     assert_eq!(right.rows(Family::Outbox), 2, "the queue and its one event");
     assert_eq!(row(change(&mut right, QueueChange::Trim)).waits_for, [(left.group, split_at)]);
     assert_eq!(row(lease(&mut right, 7)).waits_for, []);
+    assert_eq!(keys(&right), ["a9"], "nobody reads it before the wait has ended");
 }

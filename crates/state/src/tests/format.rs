@@ -197,6 +197,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         range: None,
         trim: None,
         has_sealed: false,
+        is_index_wrong: false,
     };
     let ruled = ShardRow { rules: Some(RULES_STRICT), discards: Some(13), ..shard.clone() };
     let open = OpenBucketRow {
@@ -400,7 +401,16 @@ fn job_commands() -> [JobCommand; 4] {
             cursor: None,
         }),
         JobCommand::LeaseJob(LeaseJob { job, node: NodeId(1), lease_ms: 7, part: None }),
-        JobCommand::ReportJob(ReportJob { job, fence: 2, lease_ms: 7, progress, cursor, end, part: None }),
+        JobCommand::ReportJob(ReportJob {
+            job,
+            fence: 2,
+            lease_ms: 7,
+            progress,
+            cursor,
+            end,
+            part: None,
+            failure: None,
+        }),
         JobCommand::ControlJob(ControlJob {
             job,
             request: JobRequest::Throttle(Some(1 << 20)),

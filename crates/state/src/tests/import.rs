@@ -153,7 +153,18 @@ fn a_cluster_succeeds_one_other_and_raises_its_epoch_once() {
     assert_eq!(system.run(ClusterCommand::Found(Box::new(founding())).into()), Outcome::Done);
     let begin = |id, source, at, succeeds| {
         let (source, source_name, subject, at) = (ClusterId(source), "old".into(), "all".into(), HybridTime(at));
-        let row = RestoreRow { id, source, source_name, subject, at, began: at, ended: None, succeeds };
+        let row = RestoreRow {
+            id,
+            source,
+            source_name,
+            subject,
+            at,
+            began: at,
+            ended: None,
+            succeeds,
+            erased_until: None,
+            unsettled: Vec::new(),
+        };
         Command::from(ImportCommand::BeginRestore(row))
     };
     assert_refused(system.run(begin(1, 1, 5, Some(Epoch(70)))), RefusalKind::AlreadyExists);

@@ -22,7 +22,16 @@ fn take(job: JobId, node: u64) -> Command {
 fn report(job: JobId, fence: u64, done: u64, end: Option<JobEnd>) -> Command {
     let progress = Some(JobProgress { done, total: None, unit: "stripes".into() });
     let cursor = Some(Bytes::copy_from_slice(&done.to_be_bytes()));
-    Command::Job(JobCommand::ReportJob(ReportJob { job, fence, lease_ms: LEASE_MS, progress, cursor, end, part: None }))
+    Command::Job(JobCommand::ReportJob(ReportJob {
+        job,
+        fence,
+        lease_ms: LEASE_MS,
+        progress,
+        cursor,
+        end,
+        part: None,
+        failure: None,
+    }))
 }
 
 fn request(job: JobId, request: JobRequest, reason: &str) -> Command {
@@ -174,6 +183,7 @@ fn the_leader_refuses_what_is_too_long_or_too_slow() {
             cursor,
             end: None,
             part: None,
+            failure: None,
         })),
         report(FIRST, 1, 1, Some(JobEnd::Done("x".repeat(JOB_RESULT_BYTES_MAX + 1)))),
     ] {
@@ -212,7 +222,8 @@ fn a_worker_can_not_let_a_census_condemn_any_number_of_orphans() {
     job(system.run(create("weekly")));
     job(system.run(take(FIRST, 1)));
     let cursor = Some(Bytes::from_static(ANY_ORPHANS));
-    let forged = ReportJob { job: FIRST, fence: 1, lease_ms: 0, progress: None, cursor, end: None, part: None };
+    let forged =
+        ReportJob { job: FIRST, fence: 1, lease_ms: 0, progress: None, cursor, end: None, part: None, failure: None };
     assert_refused(system.run(Command::Job(JobCommand::ReportJob(forged))), RefusalKind::Invalid);
 }
 
@@ -234,7 +245,16 @@ fn older_gateways_are_told_only_of_kinds_that_they_can_read() {
 #[test]
 fn one_program_at_a_time_drives_an_upgrade_and_no_gateway() {
     let step = |fence, end| {
-        let report = ReportJob { job: FIRST, fence, lease_ms: LEASE_MS, progress: None, cursor: None, end, part: None };
+        let report = ReportJob {
+            job: FIRST,
+            fence,
+            lease_ms: LEASE_MS,
+            progress: None,
+            cursor: None,
+            end,
+            part: None,
+            failure: None,
+        };
         Command::Job(JobCommand::ReportUpgrade(report))
     };
     let mut census = system();

@@ -312,3 +312,38 @@ fn the_rows_of_level_15_are_those_of_the_golden_file() {
         ],
     );
 }
+
+#[test]
+fn a_deletion_pauses_an_empty_part_until_a_later_change_opens_it() {
+    let step = |command: fn(BucketAttempt) -> BucketCommand, attempt| {
+        command(BucketAttempt { bucket: BUCKET, attempt }).into()
+    };
+    let mut left = filled("z");
+    let mut right = split(&mut left, "m");
+    assert_eq!(left.run(step(BucketCommand::PauseAttempt, 5)), Outcome::Done);
+    assert_refused(right.run(step(BucketCommand::PauseAttempt, 5)), RefusalKind::BucketNotEmpty);
+    left.run(step(BucketCommand::OpenAttempt, 4));
+    assert_refused(put(&mut left, "a"), RefusalKind::TryAgain);
+    left.run(step(BucketCommand::OpenAttempt, 6));
+    assert_refused(left.run(step(BucketCommand::PauseAttempt, 5)), RefusalKind::StaleAttempt);
+    object_row(put(&mut left, "a"));
+}
+
+#[test]
+fn a_deleted_bucket_leaves_only_the_kinds_of_rows_that_the_table_keeps() {
+    use crate::store::kinds::{self, Fate};
+    let mut left = filled("a z");
+    let right = split(&mut left, "m");
+    for (mut half, key) in [(left, "a"), (right, "z")] {
+        trim(&mut half);
+        half.run(ObjectCommand::DeleteObject(delete(key)).into());
+        assert_eq!(
+            half.run(BucketCommand::CloseAttempt(BucketAttempt { bucket: BUCKET, attempt: 5 }).into()),
+            Outcome::Done
+        );
+        for (family, key, _) in dump(&half.machine.store().view()).unwrap() {
+            let kind = kinds::of(family, &key).unwrap();
+            assert!(!matches!(kind.deletion, Fate::Awaited | Fate::Removed), "{}", kind.name);
+        }
+    }
+}

@@ -259,3 +259,28 @@ proptest! {
         assert!(shard.machine.reader().index_equals_rows().unwrap());
     }
 }
+
+#[test]
+fn a_wrong_index_is_recorded_until_a_rebuild_corrects_it_under_writes() {
+    let mut shard = filled(shard());
+    let entry =
+        dump(&shard.machine.store().view()).unwrap().into_iter().find(|row| row.0 == Family::Registry).unwrap().1;
+    let (mut stray, mut batch) = (entry.clone(), Batch::new());
+    stray[4] ^= 1;
+    batch.delete(Family::Registry, entry);
+    batch.put(Family::Registry, stray, Vec::new());
+    shard.run(JobCommand::DistrustIndex.into());
+    shard.machine.store().write(&batch).unwrap();
+    assert_eq!(shard.stat().wrong_index, Some(shard.group));
+    let row = rows::ShardRow { is_index_wrong: true, ..crate::machine::apply::EMPTY_SHARD };
+    assert_golden("meta_wrong_index.hex", &[("shard", rows::encode(&row))]);
+
+    shard.run(JobCommand::RebuildIndex.into());
+    for key in 10..60 {
+        shard.run(JobCommand::IndexStripes.into());
+        put(&mut shard, key, &[key % 7], |_| 1);
+    }
+    fill_index(&mut shard);
+    assert_index(&shard);
+    assert_eq!(shard.stat().wrong_index, None);
+}

@@ -79,3 +79,17 @@ async fn the_golden_repository_is_restored() {
     let left = node(leaf(manifest.contents.groups[0].rows[0], &rows(1)), leaf(stripe_id(1), b"one"));
     assert_eq!(manifest.root, node(left, leaf(stripe_id(2), b"two")));
 }
+
+#[test]
+fn the_controls_in_a_manifest_are_those_of_the_golden_file() {
+    use plinth_protocol::keys::{destruction::Veto, rotation::KeyTarget};
+    let placed = plinth_protocol::meta::JobChange {
+        by: "an".into(),
+        at: plinth_protocol::HybridTime(7),
+        reason: "a case".into(),
+    };
+    let veto = Veto { name: "court".into(), target: KeyTarget::All, digest: [1; 32], placed, until_ms: Some(300) };
+    let controls = Some(crate::contents::Controls { has_roles: true, profile: Some(3), vetoes: vec![veto] });
+    let bytes = plinth_protocol::wire::Wire::to_wire(&Contents { controls, ..contents(1, BlobId::Content([2; 32])) });
+    golden::assert_golden("backup_controls.hex", &format!("contents {}\n", hex(&bytes)));
+}

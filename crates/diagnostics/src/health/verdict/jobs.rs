@@ -1,7 +1,9 @@
-//! The health verdict's warnings about background work that an operator has paused, and about pending shreds.
+//! The health verdict's warnings about background work that is paused, fails or was left half done, and about pending shreds.
 
 use crate::wording::time_text;
-use plinth_protocol::meta::{JobChange, JobKind, JobRow, JobState};
+use plinth_protocol::bucket::lifecycle::UNMOVED_TEXT;
+use plinth_protocol::meta::{JobChange, JobKind, JobRow, JobState, ShardStat};
+use std::collections::BTreeSet;
 
 pub(super) fn is_repair_paused(jobs: &[JobRow]) -> bool {
     jobs.iter().any(|job| job.kind == JobKind::Repair && job.state == JobState::Paused)
@@ -15,7 +17,35 @@ pub(super) fn warnings(jobs: &[JobRow]) -> impl Iterator<Item = (&'static str, (
         let text = format!("shred {} is pending, {ordered}: it makes data unreadable for good", job.id);
         ("K702", (text, format!("shred show {}", job.id)))
     });
-    paused(jobs).map(|warning| ("J601", warning)).chain(shreds)
+    paused(jobs).map(|warning| ("J601", warning)).chain(shreds).chain(failing(jobs).map(|warning| ("J602", warning)))
+}
+
+/// Warns of a running job whose steps keep failing, and of recurring work whose last two jobs have failed.
+fn failing(jobs: &[JobRow]) -> impl Iterator<Item = (String, String)> {
+    let has_failed = |job: &&JobRow| {
+        job.state == JobState::Failed || job.result.as_ref().is_some_and(|it| it.contains(UNMOVED_TEXT))
+    };
+    let recurring =
+        JobKind::ALL.iter().filter(|kind| kind.is_daily() || matches!(kind, JobKind::Census | JobKind::Rekey));
+    let twice = recurring.filter_map(move |kind| {
+        let mut ended = jobs.iter().rev().filter(|job| job.kind == *kind && job.state.is_finished());
+        ended.next().filter(has_failed).filter(|_| ended.next().filter(has_failed).is_some())
+    });
+    jobs.iter().filter(|job| job.state == JobState::Running).chain(twice).filter_map(|job| {
+        Some((format!("{} keeps failing: {}", job.kind, job.result.as_ref()?), format!("job show {}", job.id)))
+    })
+}
+
+/// As [`warnings`], for the work that shards wait for.
+pub(super) fn of_shards(shards: &[ShardStat]) -> impl Iterator<Item = (&'static str, (String, String))> {
+    let snapshots = BTreeSet::from_iter(shards.iter().flat_map(|shard| &shard.incomplete_snapshots)).len();
+    let text =
+        format!("{snapshots} snapshots are incomplete and show nothing: their creation or deletion has not ended");
+    let indexes = shards.iter().filter_map(|shard| shard.wrong_index).map(|group| {
+        let text = format!("the index of stripes of {group} differs from its rows: repair may miss stripes");
+        ("R307", (text, format!("shard reindex {group}")))
+    });
+    indexes.chain((snapshots > 0).then(|| ("J603", (text, "bucket snapshot list".into()))))
 }
 
 /// Returns what it means that some standing work is paused, each with the command that has it go on.

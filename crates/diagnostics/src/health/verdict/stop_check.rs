@@ -24,8 +24,9 @@ pub fn stop_together(collected: &Collected<'_>, nodes: &BTreeSet<NodeId>) -> Sto
     }
     answer.stops.extend(collected.uncounted_damage(nodes));
     answer.stops.extend(storage.writes.stopped(&map, &pools).map(|why| ("writes", why)));
-    let gateways =
-        |collected: &Collected<'_>| of_role(collected.map, Role::Gateway).filter(|node| collected.serves(node)).count();
+    let gateways = |collected: &Collected<'_>| {
+        of_role(collected.map, Role::Gateway).filter(|node| collected.serves_s3(node)).count()
+    };
     if gateways(collected) > 0 && gateways(&after) == 0 {
         answer.stops.push(("service", "no gateway would be left".into()));
     }

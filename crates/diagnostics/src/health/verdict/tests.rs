@@ -129,6 +129,8 @@ fn scene(storage: u64, k: u8, m: u8) -> Scene {
         index: None,
         offsets: Vec::new(),
         trimmed: None,
+        incomplete_snapshots: Vec::new(),
+        wrong_index: None,
     };
     Scene { map, answers, shards: vec![stat], confirmed: true }
 }
@@ -326,7 +328,7 @@ const WOUNDS: [Row; 17] = [
         (3, 1),
         (true, false),
     ),
-    ("only gateway down", |scene| scene.kill("g1"), "CRITICAL", &["G501", "N201"], (3, 1), (true, true)),
+    ("only gateway down", |scene| scene.kill("g1"), "CRITICAL", &["G501", "N201"], (3, 1), (false, false)),
     (
         "no open placement group",
         |scene| scene.map.pgs.iter_mut().for_each(|pg| pg.closed = true),
@@ -816,4 +818,30 @@ fn an_upgrade_that_is_not_finalized_names_both_levels() {
         let levels = format!("feature level {level}, without what level {FEATURE_LEVEL} adds");
         assert!(text.contains(&levels) && !text.contains("bucket"), "{text}");
     }
+}
+
+#[test]
+fn a_job_that_keeps_failing_and_a_wrong_index_are_warnings() {
+    use plinth_protocol::meta::{JobKind, JobState::*};
+    let mut scene = scene(6, 3, 2);
+    let standing = JobRow::standing(JobKind::Repair.standing_id().unwrap()).unwrap();
+    let job =
+        |state: &_| JobRow { kind: JobKind::Census, state: *state, result: Some("why".into()), ..standing.clone() };
+    for (states, warns) in
+        [(&[Done, Failed][..], false), (&[Failed, Failed], true), (&[Failed, Failed, Done], false), (&[Running], true)]
+    {
+        let jobs = Vec::from_iter(states.iter().map(job));
+        assert_eq!(codes(&judge(&Collected { jobs: &jobs, ..scene.collected() })) == ["J602"], warns, "{states:?}");
+    }
+    scene.shards[0].wrong_index = Some(SHARD);
+    assert_eq!(scene.verdict().reasons[0].next, "plinth shard reindex g1");
+}
+
+#[test]
+fn three_failure_domains_are_too_few_for_writes_with_the_code_5_4() {
+    let mut scene = scene(9, 5, 4);
+    scene.map.nodes.iter_mut().for_each(|node| node.domain = node.name.clone());
+    assert_eq!(needed_domain(&scene.map), None);
+    scene.map.nodes.iter_mut().for_each(|node| node.domain = format!("rack{}", node.node.0 % 3));
+    assert!(needed_domain(&scene.map).unwrap().contains("rack0: code 5+4 needs 8 disks"));
 }

@@ -8,6 +8,32 @@ pub fn takes_writes(collected: &Collected<'_>) -> BTreeSet<PoolId> {
     Writes::count(collected).0.into_iter().filter(|(_, groups)| groups.writable > 0).map(|(pool, _)| pool).collect()
 }
 
+/// Names a failure domain without which writes would stop, by the layout alone.
+pub fn needed_domain(map: &ClusterMap) -> Option<String> {
+    let domain_of = |node: NodeId| Some(&*map.node(node)?.domain);
+    let disks: HashMap<DiskId, &str> = map.disks.iter().filter_map(|it| Some((it.disk, domain_of(it.node)?))).collect();
+    // The domains that have more members than a quorum can spare.
+    let crowded = |members: Vec<&str>, quorum: usize| -> BTreeSet<String> {
+        let is_needed = |domain: &&&str| members.iter().filter(|other| other != domain).count() < quorum;
+        members.iter().filter(is_needed).map(ToString::to_string).collect()
+    };
+    let of_pools = map.pools().mappings().find_map(|mapping| {
+        let open = map.pgs.iter().filter(|pg| pg.pool == mapping.pool && map.is_open(pg));
+        let each = open.map(|pg| {
+            crowded(pg.disks.iter().filter_map(|it| disks.get(it).copied()).collect(), write_quorum(pg.code))
+        });
+        Some((each.reduce(|all, next| &all & &next)?.pop_first()?, need(map, mapping.pool)))
+    });
+    let of_voters = || {
+        std::iter::once(&map.voters).chain(map.shards.iter().map(|shard| &shard.voters)).find_map(|voters| {
+            let domain =
+                crowded(voters.iter().copied().filter_map(domain_of).collect(), voters.len() / 2 + 1).pop_first()?;
+            Some((domain, "the other metadata nodes are no majority".to_owned()))
+        })
+    };
+    of_pools.or_else(of_voters).map(|(domain, why)| format!("writes stop without the failure domain {domain}: {why}"))
+}
+
 /// Says what a write to a pool needs.
 fn need(map: &ClusterMap, pool: PoolId) -> String {
     let code = map.striping(pool).code;

@@ -216,4 +216,10 @@ fn a_version_moves_to_the_coldest_class_that_is_due_unless_it_expires_or_is_smal
     let by_day = [10, 11, 21, 31].map(|today| moved(today, TRANSITION_BYTES_MIN, Standard));
     assert_eq!(by_day, [None, Some(InfrequentAccess), Some(InstantRetrieval), None]);
     assert_eq!((moved(11, TRANSITION_BYTES_MIN - 1, Standard), moved(11, 1 << 20, InstantRetrieval)), (None, None));
+
+    // A delete marker destroys nothing, so the transition comes first.
+    let mut judge = Judge { has_versions: true, ..Judge::new(&lifecycle, 31 * DAY, DAY, None) };
+    let row = ObjectRow::new(1 << 20, Etag { md5: [0; 16], parts: None }, HybridTime::from_millis(1), RequestId(0));
+    judge.handle_version(VersionEntry { key: "k".into(), row, latest: true });
+    assert_eq!((judge.moves.len(), judge.late_expiries.len(), judge.finish().1.len()), (1, 1, 0));
 }

@@ -112,6 +112,7 @@ pub(crate) async fn tend(inner: &Arc<Inner>, seen: &ClusterMap) -> Result<(), Fa
     let total = job.progress.and_then(|progress| progress.total).unwrap_or(0).max(moves as u64);
     let result = "every disk has its share of the data, as far as it has room";
     let report = ReportJob {
+        failure: None,
         job: job.id,
         fence: job.lease.map_or(0, |lease| lease.fence),
         lease_ms: 0,

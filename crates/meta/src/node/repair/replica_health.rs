@@ -4,9 +4,13 @@
 use crate::mutex::lock;
 use crate::node::voter::{Condition, Fenced, Inner, OpenGroup, Transit};
 use plinth_protocol::cluster::sets::CopyProgress;
-use plinth_protocol::meta::{RaftGroupStatus, RaftStatus};
+use plinth_protocol::meta::{NodeReason, RaftGroupStatus, RaftStatus};
 use plinth_protocol::{Failure, FailureKind, GroupId};
 use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// For how long a database must refuse a write before that is a warning.
+const STALL_WARN: Duration = Duration::from_secs(5);
 
 impl Inner {
     /// Returns a node's view of its groups: open ones, and those that are being brought back.
@@ -33,6 +37,31 @@ impl Inner {
             Some(CopyProgress { group: *group, bytes, total_bytes })
         };
         RaftStatus { groups, copies: lock(&self.transit).iter().filter_map(copy).collect() }
+    }
+
+    /// Warns of the worst stalled database, and of the led shard whose time is furthest from the system group's.
+    pub(crate) fn warnings(&self) -> Vec<NodeReason> {
+        let open = self.open_groups();
+        let stalled = open.iter().map(|it| (it.raft.shard().reader().store().stalled_for(), it.raft.group)).max();
+        let stalled = stalled.filter(|(time, _)| *time >= STALL_WARN).map(|(time, group)| NodeReason {
+            code: "M117".into(),
+            text: format!(
+                "the database of {group} has taken no write for {} s: its flushes lag behind",
+                time.as_secs()
+            ),
+            next: "plinth explain M117".into(),
+        });
+        let led = open.iter().filter(|it| it.raft.is_leader()).map(|it| it.raft.group);
+        let apart = led.filter_map(|group| Some((self.wires.clock.apart_ms(group)?, group))).max().map(
+            |(ms, group)| NodeReason {
+                code: "M116".into(),
+                text: format!(
+                    "the time of {group} is {ms} ms from the system group's: a restore to a time may mix two moments"
+                ),
+                next: "plinth explain M116".into(),
+            },
+        );
+        stalled.into_iter().chain(apart).collect()
     }
 
     /// Returns how many replicas answer nothing for now and are being brought back.

@@ -4,7 +4,9 @@
 use super::replica_health::fence;
 use crate::log::scrub::LogScrubStat;
 use crate::mutex::lock;
+use crate::node::questions::{self, Question};
 use crate::node::voter::{Inner, OpenGroup};
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::{GroupId, NodeId};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -70,7 +72,19 @@ async fn scrub_databases(node: Weak<Inner>, every: Duration) {
             {
                 verify(&inner, &open).await;
             }
+            record_wrong_index(&inner, group).await;
         }
+    }
+}
+
+/// Moves a replica's finding of a wrong index into the shard's rows, where it outlasts a restart.
+async fn record_wrong_index(inner: &Inner, group: GroupId) {
+    if let Ok(open) = inner.group(group)
+        && open.index_differs.load(Ordering::Relaxed)
+        && inner.level() >= Feature::IndexRebuilds.level()
+        && questions::ask::<GroupId>(inner, group, Question::DistrustIndex(group)).await.is_ok()
+    {
+        open.index_differs.store(false, Ordering::Relaxed);
     }
 }
 

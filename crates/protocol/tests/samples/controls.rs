@@ -1,0 +1,63 @@
+//! Samples of feature level 19: restored controls, watched grants, and the warnings that outlast a restart.
+
+use super::object::{BUCKET, TIME};
+use super::{Samples, jobs, queries};
+use plinth_protocol::backup::archive::{ArchiveCommand, GrantLimits};
+use plinth_protocol::events::QueueChange;
+use plinth_protocol::keys::destruction::Destructions;
+use plinth_protocol::keys::erasure::*;
+use plinth_protocol::meta::*;
+use plinth_protocol::{ClusterId, GroupId, NodeId};
+
+const LEVEL: &str = "level 19";
+
+pub fn samples(samples: &mut Samples) {
+    let controls = [Control::Roles, Control::Profile(3), Control::Shred("lake".into()), Control::Veto("court".into())];
+    let restore = RestoreRow {
+        id: 0x1d,
+        source: ClusterId(0x50),
+        source_name: "hanoi".into(),
+        subject: "the cluster".into(),
+        at: TIME,
+        began: TIME,
+        ended: None,
+        succeeds: None,
+        erased_until: Some(TIME),
+        unsettled: controls.to_vec(),
+    };
+    let erasure = ErasureRow {
+        id: 1,
+        account: "tax".into(),
+        buckets: vec![ErasedBucket { bucket: BUCKET, name: "lake".into(), keks_below: 2, rotation_due_ms: 300 }],
+        selectors: vec![Selector { key: "a/".into(), is_prefix: true }],
+        ordered: JobChange { by: "an".into(), at: TIME, reason: "request".into() },
+        place: Default::default(),
+        findings: Default::default(),
+        deleted: None,
+        leases_end_ms: None,
+        done: None,
+        restored_from: Some("cluster-50".into()),
+    };
+    samples.choice(controls);
+    samples.numbered(RemnantKind::ALL);
+    samples.grown(LEVEL, restore.clone());
+    samples.grown(LEVEL, erasure.clone());
+    samples.grown(LEVEL, GrantLimits { is_hold_chosen: true, ..GrantLimits::DEFAULT });
+    samples.grown(LEVEL, Destructions { copied: Some(TIME), ..Default::default() });
+    samples.grown(LEVEL, ReportJob { failure: Some("no leader".into()), ..jobs::report() });
+    samples.grown(
+        LEVEL,
+        ShardStat { wrong_index: Some(GroupId(3)), incomplete_snapshots: vec![BUCKET], ..queries::shard_stat() },
+    );
+    samples.choice([QueueChange::ReplayAfter((TIME, vec![GroupId(1)]))]);
+    samples.choice([Query::UnsharedObject(ObjectQuery { bucket: BUCKET, key: "a".into(), body: true, version: None })]);
+    samples.families::<Command>([
+        BucketCommand::PauseAttempt(BucketAttempt { bucket: BUCKET, attempt: 300 }).into(),
+        JobCommand::DistrustIndex.into(),
+        JobCommand::RebuildIndex.into(),
+        ArchiveCommand::DropAgent((NodeId(7), 300)).into(),
+        ImportCommand::ImportErasure(Box::new(erasure)).into(),
+        ImportCommand::ImportRestore(restore).into(),
+        ImportCommand::SettleRestore((0x1d, "a test cluster".into())).into(),
+    ]);
+}
