@@ -14,6 +14,7 @@ use crate::report::Report;
 use plinth_client::RETENTION;
 use plinth_diagnostics::answer::{Change, Either};
 use plinth_diagnostics::error::Error;
+use plinth_diagnostics::health::verdict::planned_writes_warning;
 use plinth_diagnostics::health::view;
 use plinth_diagnostics::jobs::waits::Waits;
 use plinth_diagnostics::wording::{bytes_text, span_text, time_text};
@@ -26,6 +27,7 @@ use plinth_protocol::meta::{
     PlanList, PlanName, PlanRequest, Query, Reply,
 };
 use plinth_state::cluster::exposure;
+use plinth_state::cluster::layout::expected_candidates;
 use plinth_state::cluster::plans::find;
 
 /// Shows each disk's share of the placement groups, or a plan.
@@ -66,11 +68,15 @@ async fn look(operator: &Operator) -> Result<Look, Error> {
     Ok(look)
 }
 
-/// Returns a warning if the loss of one machine or failure domain would lose data once a request is carried out.
+/// Returns a warning if the loss of one machine or failure domain would lose data, or stop writes, once a request is carried out.
 fn warning(look: &Look, request: &PlanRequest) -> Option<String> {
     let after = plinth_meta::map_after_plan(&look.map, request)?;
-    let repacked = super::pools::find(&after, request.pool.as_deref()).ok().filter(|_| request.repack);
-    exposure::judge(&after, repacked.or(exposure::repacked(&after, &look.jobs))).map(|exposure| exposure.line())
+    let pool = super::pools::find(&after, request.pool.as_deref()).ok();
+    let repacked = pool.filter(|_| request.repack).or(exposure::repacked(&after, &look.jobs));
+    exposure::judge(&after, repacked).map(|exposure| exposure.line()).or_else(|| {
+        let map = after.of_pool(pool?);
+        planned_writes_warning(&expected_candidates(&map), map.code)
+    })
 }
 
 fn warning_text(warning: &Option<String>) -> String {

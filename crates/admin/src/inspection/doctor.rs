@@ -111,10 +111,11 @@ async fn judge_layout(found: &mut Findings, operator: &Operator, look: &Look) {
         let severity = if exposure.loss == Loss::Machine { Problem } else { Advice };
         found.add(severity, "layout", "", exposure.text.clone(), &exposure.remedy());
     }
+    found.ran("domains");
     if let Some(text) = plinth_diagnostics::health::verdict::needed_domain(&look.map) {
         found.add(
             Advice,
-            "layout",
+            "domains",
             "",
             text,
             "add failure domains, or choose a narrower code: docs/operations/sizing.md",

@@ -29,7 +29,7 @@ mod states;
 mod writes;
 
 pub use codes::CODES;
-pub use writes::{needed_domain, takes_writes};
+pub use writes::{needed_domain, planned_writes_warning, takes_writes};
 
 /// Share of a disk's bytes before its write stop, in percent, in which `status` warns of it.
 const WRITE_STOP_NEAR_PERCENT: u64 = 5;

@@ -23,7 +23,7 @@ pub fn warning(disks: &[Candidate], code: Code) -> Option<String> {
         Spread { machines: 1, .. } => return Some("all data is on one machine, and would be lost with it".into()),
         _ if !spread.survives_machine(code) => ("machine", spread.per_machine),
         Spread { domains: 2.., per_domain, .. } if per_domain > usize::from(code.m) => ("failure domain", per_domain),
-        _ => return None,
+        _ => return plinth_diagnostics::health::verdict::planned_writes_warning(disks, code),
     };
     Some(format!(
         "the loss of one {place} would lose data: it holds up to {fragments} fragments of a stripe, and code {code} bears the \

@@ -155,7 +155,7 @@ fn checked(code: Code) -> Result<Code, LayoutError> {
 }
 
 /// Returns the disks that a plan without options is over: those that serve, and those that are expected back.
-pub(crate) fn expected_candidates(map: &ClusterMap) -> Vec<Candidate> {
+pub fn expected_candidates(map: &ClusterMap) -> Vec<Candidate> {
     seats(map, false).taken.iter().map(|(disk, node)| candidate(disk, node)).collect()
 }
 

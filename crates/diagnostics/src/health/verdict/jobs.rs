@@ -40,7 +40,7 @@ fn failing(jobs: &[JobRow]) -> impl Iterator<Item = (String, String)> {
 pub(super) fn of_shards(shards: &[ShardStat]) -> impl Iterator<Item = (&'static str, (String, String))> {
     let snapshots = BTreeSet::from_iter(shards.iter().flat_map(|shard| &shard.incomplete_snapshots)).len();
     let text =
-        format!("{snapshots} snapshots are incomplete and show nothing: their creation or deletion has not ended");
+        format!("incomplete snapshots: {snapshots}. They show nothing, since their creation or deletion has not ended");
     let indexes = shards.iter().filter_map(|shard| shard.wrong_index).map(|group| {
         let text = format!("the index of stripes of {group} differs from its rows: repair may miss stripes");
         ("R307", (text, format!("shard reindex {group}")))

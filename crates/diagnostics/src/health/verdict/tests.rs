@@ -844,4 +844,7 @@ fn three_failure_domains_are_too_few_for_writes_with_the_code_5_4() {
     assert_eq!(needed_domain(&scene.map), None);
     scene.map.nodes.iter_mut().for_each(|node| node.domain = format!("rack{}", node.node.0 % 3));
     assert!(needed_domain(&scene.map).unwrap().contains("rack0: code 5+4 needs 8 disks"));
+    let disks = plinth_state::cluster::layout::expected_candidates(&scene.map);
+    assert!(planned_writes_warning(&disks, Code::new(5, 4)).unwrap().contains("needs 8 of its 9 disks"));
+    assert_eq!(planned_writes_warning(&disks, Code::new(1, 2)), None);
 }

@@ -2,6 +2,7 @@
 
 use super::*;
 use plinth_protocol::object::class::StorageClass;
+use plinth_state::cluster::placement::{Candidate, Spread};
 
 /// Returns the pools that take new stripes.
 pub fn takes_writes(collected: &Collected<'_>) -> BTreeSet<PoolId> {
@@ -32,6 +33,19 @@ pub fn needed_domain(map: &ClusterMap) -> Option<String> {
         })
     };
     of_pools.or_else(of_voters).map(|(domain, why)| format!("writes stop without the failure domain {domain}: {why}"))
+}
+
+/// Warns of a planned code whose writes would need every one of several failure domains.
+pub fn planned_writes_warning(disks: &[Candidate], code: Code) -> Option<String> {
+    let (Spread { per_domain, domains, .. }, width, quorum) =
+        (Spread::of(disks, code)?, code.width(), write_quorum(code));
+    let without_one = (domains - 1) * per_domain;
+    (domains > 1 && without_one < quorum).then(|| {
+        format!(
+            "writes would stop with the loss of one failure domain: code {code} needs {quorum} of its {width} disks, and the \
+             other domains have {without_one}. Add failure domains, or choose a narrower code"
+        )
+    })
 }
 
 /// Says what a write to a pool needs.
