@@ -256,7 +256,7 @@ ROWS = [
         ready={"s1": "none", "g1": "read-write"}, log={"s1": r"an old image"}, remedy=("D201",),
         finish=make_it_a_new_disk, whole="OK|WARN"),
     Row("only gateway stopped", of("g1", end="stop"), "CRITICAL", {"G501"}, states={"g1": "DOWN"}, ready={"g1": None},
-        remedy=("G501",), seconds=GOODBYE_SECONDS_MAX),
+        works=(False, False), remedy=("G501",), seconds=GOODBYE_SECONDS_MAX),
     Row("majority lost", of("m1", "m2"), "CRITICAL", {"M106", "M102", "M108"}, voters=(1, 0), works=(False, False),
         stops={"m3": ALL}, states={"m1": "SILENT", "m2": "SILENT"}, ready={"g1": "none", "m3": "none", "s1": "none"},
         log={"g1": r"S202", "m3": r"S202", "s1": r"S202"}, remedy=("M108",)),
