@@ -52,6 +52,20 @@ def test_an_idle_console_follows_the_replacement_of_the_ca(cluster, console, tmp
     done(client.post("/accounts/lake", json={}))
 
 
+def test_the_consoles_key_serves_only_active_operators(cluster, console):
+    cluster.command("access", "add", "console", "--role", "console", "--dir", console.folder / "profile")
+    people = enforce_roles(cluster, mai="account-administrator")
+    console.start(s3=console.s3_settings())
+    mai, nobody = (console.session("administrator", name)[1] for name in ("mai", "nobody"))
+
+    def link(client):
+        return client.post("/buckets/residents/links", json={"key": "a", "method": "GET"}).status_code
+
+    assert [link(mai), link(nobody)] == [200, 403]
+    people["an"].command("access", "revoke", "mai")
+    until(lambda: link(mai) == 403, "her open session gets no more links", 5)
+
+
 def test_each_person_acts_with_an_own_role_and_signs_in_for_a_certificate(cluster, console, tab):
     cluster.command("access", "add", "console", "--role", "console", "--dir", console.folder / "profile")
     add(cluster, "mai", "account-administrator", "--with-login")

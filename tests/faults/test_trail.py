@@ -142,10 +142,12 @@ def test_the_rules_for_a_siem_fire_on_real_records(new_cluster, tmp_path):
         lambda: is_admitted(by(cluster, cluster.folder / "people/sealed/profile.toml")) and records(cluster, action="Emergency"),
         "the alarm",
     )
+    cluster.command("access", "revoke", "sealed")
     found = [it for it in trail() if (it["stream"], it["number"]) != ("group-0", 2)]
     assert alarms(found, **limits) == {
         "gap",
         "new access",
+        "ended access",
         "key destruction",
         "audit settings",
         "emergency",
@@ -240,6 +242,8 @@ def test_the_enforced_profile_stops_each_forbidden_setting(new_cluster, request,
     assert s3.get_bucket_versioning(Bucket="lake")["Status"] == "Enabled"
     with pytest.raises(s3.exceptions.ClientError, match="AccessDenied.*must block all public access"):
         s3.delete_public_access_block(Bucket="lake")
+    with pytest.raises(s3.exceptions.ClientError, match="AccessDenied.*versioning stays enabled"):
+        s3.put_bucket_versioning(Bucket="lake", VersioningConfiguration={"Status": "Suspended"})
     for settings, named in [
         ({name: value for name, value in allowed.items() if name not in tls}, "gateway.tls_certificate"),
         ({name: value for name, value in allowed.items() if "AUDIT" not in name}, "audit.syslog"),
@@ -263,6 +267,7 @@ def test_breaking_a_control_fails_exactly_its_line(new_cluster, tmp_path):
     authority = cluster.command("cert", "s3", "--name", cluster.host, "--to", tmp_path / "s3")["s3_ca"]
     gateway.settings = {
         "PLINTH__GATEWAY__TLS_CERTIFICATE": str(tmp_path / "s3/s3.crt"),
+        "PLINTH__GATEWAY__LOCKOUT_SECONDS": "43200",
         "PLINTH__GATEWAY__TLS_PRIVATE_KEY": str(tmp_path / "s3/s3.key"),
     }
     cluster.start(cluster.nodes)

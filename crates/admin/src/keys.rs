@@ -3,6 +3,7 @@
 pub mod answers;
 pub(crate) mod erasures;
 pub(crate) mod keks;
+mod key_lists;
 pub mod requests;
 pub(crate) mod secrets;
 pub(crate) mod shreds;

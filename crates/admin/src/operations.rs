@@ -277,7 +277,8 @@ operations! { operator, it:
         ListErasures => ErasureList, erasures::list(operator);
         ShowErasure => Erasure, erasures::show(operator, it.id);
         ConfirmErasure => Erasure, erasures::confirm(operator, it);
-        CertifyErasure => ErasureCertificateFiles, erasures::certificate(operator, it);
+        VerifyErasure => ErasureCheck, erasures::verify(operator, it.id);
+    CertifyErasure => ErasureCertificateFiles, erasures::certificate(operator, it);
     }
     with_majority => {
         CreateAccount => Account, accounts::create(operator, &it.settings);

@@ -153,7 +153,12 @@ impl Console {
             (Some(own), _) => own,
             // The console's key has rights that are not the agency's.
             (None, Role::Agency) => return Err(Refusal::denied("give your access key first")),
-            (None, _) => self.gateway()?,
+            (None, _) => {
+                // The gateway sees only the console's key, so the cluster is asked about the person.
+                let gateway = self.gateway()?;
+                self.world.commands.check_user(&session.name).await.map_err(Refusal::of_command)?;
+                gateway
+            }
         };
         let get = |name| text(given, name);
         let [bucket, prefix, key, version, rule] = ["bucket", "prefix", "key", "version", "rule"].map(get);

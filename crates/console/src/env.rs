@@ -24,6 +24,9 @@ pub trait Commands: Send + Sync + 'static {
         because: Option<String>,
     ) -> BoxFuture<'a, Result<Value, Error>>;
 
+    /// Fails if the cluster would refuse a user as an operator now, or can't tell.
+    fn check_user<'a>(&'a self, user: &'a str) -> BoxFuture<'a, Result<(), Error>>;
+
     /// Returns whether the cluster is known to check each user's role itself.
     fn has_roles(&self) -> bool;
 

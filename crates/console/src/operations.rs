@@ -485,7 +485,7 @@ pub const OPERATIONS: &[Operation] = operations! {
     own_shares: "GET /session/shares", "", Some(Administrator), Unguarded, ShareList,
         "The shares that the account of the access key in use has given or got. The key must be allowed iam:ListShares.",
         Work::S3(S3Work::ListShares);
-    create_share: "POST /buckets/{bucket}/shares", "prefix! to! purpose! legal_basis! until!", Some(Administrator), Guarded, Share,
+    create_share: "POST /buckets/{bucket}/shares", "prefix! to! purpose! legal_basis! until! because", Some(Administrator), Guarded, Share,
         "Lets another account list and read the objects below a prefix.",
         command!("share create", it => sharing::CreateShare {
             bucket: it.text("bucket"), prefix: it.read("prefix", sharing::line)?, to: it.text("to"), until: it.text("until"),

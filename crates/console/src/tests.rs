@@ -33,6 +33,10 @@ struct Fake {
 }
 
 impl Commands for Fake {
+    fn check_user<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async { Ok(()) })
+    }
+
     fn has_roles(&self) -> bool {
         self.has_roles.load(Relaxed)
     }

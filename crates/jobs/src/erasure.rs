@@ -95,6 +95,7 @@ impl Turn<'_> {
         }
         if page.is_empty() {
             self.find_snapshots(&mut findings).await?;
+            self.find_spellings(&mut findings).await?;
         }
         Ok((findings, page.pop().map(|last| last.key)))
     }
@@ -230,6 +231,20 @@ impl Turn<'_> {
             return Ok(());
         }
         report(self.client, self.erasure, self.erasure.place.clone(), findings).await
+    }
+
+    async fn find_spellings(&self, findings: &mut Findings) -> Result<(), Failure> {
+        if self.erasure.counts.is_empty() {
+            return Ok(());
+        }
+        for (key, difference) in
+            self.client.other_spellings(&[self.bucket.bucket], self.selector, &self.erasure.selectors).await?
+        {
+            let why =
+                format!("objects have this name {difference}: erase that too, or confirm that it is another person's");
+            findings.note(Remnant::new(RemnantKind::Spelling, format!("{}/{key}", self.bucket.name), why));
+        }
+        Ok(())
     }
 
     /// Notes the bucket's snapshots that show a selected key, and the snapshot that it is a clone of.

@@ -5,7 +5,10 @@ use crate::runner::{Next, Progress, Step, Worker};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use plinth_client::Client;
-use plinth_protocol::bucket::snapshots::{RecoveryCounts, RecoveryState};
+use plinth_protocol::HybridTime;
+use plinth_protocol::bucket::snapshots::{RecoverKeys, RecoveryCounts, RecoveryState};
+use plinth_protocol::cluster::map::Feature;
+use plinth_protocol::keys::erasure::{RemnantKind, Selector};
 use plinth_protocol::meta::{JobKind, Refusal, RefusalKind};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, Failure, FailureKind};
@@ -60,8 +63,12 @@ impl Worker for RecoverWorker {
     ) -> BoxFuture<'a, Result<Step, Failure>> {
         Box::pin(async move {
             let before = RecoveryState::decode(&cursor.unwrap_or_default())?;
-            let request = before.next.ok_or_else(|| Failure::new(FailureKind::Invalid, "the job names no bucket"))?;
+            let mut request =
+                before.next.ok_or_else(|| Failure::new(FailureKind::Invalid, "the job names no bucket"))?;
             let is_dry_run = request.is_dry_run;
+            if client.map().has(Feature::CountedErasures) {
+                request.erased = erased(client, &request).await?;
+            }
             let mut state = client.recover_keys(request).await?.map_err(failure)?;
             state.counts = state.counts.plus(before.counts);
             let keys = state.counts.keys();
@@ -75,9 +82,31 @@ impl Worker for RecoverWorker {
     }
 }
 
-fn result(RecoveryCounts { restored, marked, unchanged, newer }: RecoveryCounts, is_dry_run: bool) -> String {
+/// Most bytes of erased keys that one commit of a recovery names.
+const ERASED_BYTES_MAX: usize = 256 << 10;
+
+/// Returns the selectors under which a recovery may meet versions that an erasure had to leave, each with that one's end.
+async fn erased(client: &Client, request: &RecoverKeys) -> Result<Vec<(Selector, HybridTime)>, Failure> {
+    let mut all = Vec::new();
+    for row in client.erasures(false).await? {
+        let has_kept = row.deleted.is_none() || row.findings.remnants.iter().any(|it| it.kind == RemnantKind::Version);
+        if has_kept && row.buckets.iter().any(|of| of.bucket == request.moment.bucket) {
+            let meeting = row
+                .selectors
+                .into_iter()
+                .filter(|it| it.key.starts_with(&request.prefix) || it.selects(&request.prefix));
+            all.extend(meeting.map(|it| (it, row.deleted.unwrap_or(HybridTime(u64::MAX)))));
+        }
+    }
+    let fits = all.to_wire().len() <= ERASED_BYTES_MAX;
+    fits.then_some(all)
+        .ok_or_else(|| Failure::new(FailureKind::Invalid, "too many erased keys: recover one --prefix at a time"))
+}
+
+fn result(RecoveryCounts { restored, marked, unchanged, newer, erased }: RecoveryCounts, is_dry_run: bool) -> String {
+    let erased = erased.map(|count| format!(", {count} erased and left")).unwrap_or_default();
     let lead = if is_dry_run { "dry run, nothing was changed: " } else { "" };
     format!(
         "{lead}{restored} keys restored, {marked} hidden by a delete marker, {unchanged} unchanged, {newer} written since and left"
-    )
+    ) + &erased
 }

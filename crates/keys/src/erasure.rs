@@ -7,7 +7,7 @@ use crate::queries;
 use plinth_client::Client;
 use plinth_local::quantities::time_text;
 use plinth_protocol::keys::encryption::KekScope;
-use plinth_protocol::keys::erasure::{ErasureRow, Remnant};
+use plinth_protocol::keys::erasure::{EntryCounts, ErasureRow, Matches, Remnant, Selector};
 use plinth_protocol::keys::rotation::KeyTarget;
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM};
 use schemars::JsonSchema;
@@ -20,7 +20,8 @@ const STATEMENT: &str = "Every version and open upload of these keys that the cl
     confirmation. Not covered: objects that were written later or copied to other keys; what readers have downloaded; the \
     names, sizes, tags, user metadata and checksums of the objects, which can remain in the audit trail, in logs, in inventories \
     and in old files of the metadata; unencrypted or replicated versions that were deleted before this erasure; copies \
-    that restores have made in other clusters, or before the last 256 restores into this one.";
+    that restores have made in other clusters, or before the last 256 restores into this one. Nothing is certified for an entry \
+    whose result is NOTHING FOUND.";
 
 /// The signed file that plinth erasure certificate writes.
 #[derive(Serialize, JsonSchema)]
@@ -56,12 +57,45 @@ pub struct Erasure {
     pub unnamed_copies: u64,
     /// The cluster in which it was ordered, if this one knows it from a backup.
     pub restored_from: Option<String>,
+    /// The second person.
+    pub approved_by: Option<String>,
+    /// Empty if it was ordered below feature level 19.
+    pub entries: Vec<ErasedEntry>,
+}
+
+/// One key or prefix of an erasure.
+#[derive(Serialize, JsonSchema)]
+pub struct ErasedEntry {
+    pub key: String,
+    pub is_prefix: bool,
+    /// KEPT: some version had to stay.
+    #[schemars(extend("enum" = ["DELETING", "DELETED", "KEPT", "NOTHING FOUND"]))]
+    pub result: &'static str,
+    /// Deleted versions.
+    pub versions: u64,
+    pub uploads: u64,
+}
+
+fn entries(row: &ErasureRow) -> Vec<ErasedEntry> {
+    let entry = |(of, counts): (&Selector, &EntryCounts)| {
+        let result = match counts {
+            _ if row.deleted.is_none() => "DELETING",
+            EntryCounts { has_kept: true, .. } => "KEPT",
+            EntryCounts { found, deleted, .. } if deleted.is_empty() && found.versions == 0 && found.uploads == 0 => {
+                "NOTHING FOUND"
+            }
+            _ => "DELETED",
+        };
+        let Matches { versions, uploads, .. } = counts.deleted;
+        ErasedEntry { key: of.key.clone(), is_prefix: of.is_prefix, result, versions, uploads }
+    };
+    row.selectors.iter().zip(&row.counts).map(entry).collect()
 }
 
 /// Something that holds erased data, or has until a person confirmed its end.
 #[derive(Serialize, JsonSchema)]
 pub struct RemainingCopy {
-    /// Its kind, a colon and its name. The kinds are version, snapshot, source, replica, backup, disks, restored and kek.
+    /// Its kind, a colon and its name. The kinds are version, snapshot, source, replica, backup, disks, restored, spelling and kek.
     pub name: String,
     pub why: String,
     pub confirmed: Option<ShredStep>,
@@ -126,6 +160,8 @@ pub async fn describe(client: &Client, row: &ErasureRow) -> Result<Erasure, Fail
         copies,
         unnamed_copies: found.unnamed,
         restored_from: row.restored_from.clone(),
+        approved_by: row.approved_by.clone(),
+        entries: entries(row),
     })
 }
 

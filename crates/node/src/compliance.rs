@@ -1,5 +1,6 @@
 //! The demands that an enforced profile makes on a node's settings and drives, beyond those of `security.profile`.
 
+use crate::config::security_profile::LOCKOUT_SECONDS_MIN;
 use crate::config::{Config, RoleName};
 use plinth_diagnostics::inspection::facts::Breach;
 use std::net::{IpAddr, SocketAddr};
@@ -34,6 +35,8 @@ pub fn breaches(config: &Config, level: u8) -> Vec<Breach> {
         }
         let locks = gateway.lockout_failures > 0 && gateway.lockout_known_source_failures > 0;
         demand(locks, "lockout", "gateway.lockout_failures and lockout_known_source_failures must not be 0".into());
+        let text = format!("gateway.lockout_seconds must be at least {LOCKOUT_SECONDS_MIN}");
+        demand(gateway.lockout_seconds >= LOCKOUT_SECONDS_MIN, Breach::LOCKOUT_TIME, text);
         demand(config.s3.default_block_public_access, "public", "s3.default_block_public_access must be true".into());
     }
     let disks = config.storage.disks.iter().filter(|_| config.has_role(RoleName::Storage));
@@ -50,7 +53,8 @@ pub fn breaches(config: &Config, level: u8) -> Vec<Breach> {
 /// Fails with all breaches, if the cluster enforces a profile. Blocks.
 pub fn check(config: &Config, profile: Option<u8>) -> Result<(), String> {
     let Some(level) = profile else { return Ok(()) };
-    let texts: Vec<String> = breaches(config, level).into_iter().map(|breach| breach.text).collect();
+    let texts: Vec<String> =
+        breaches(config, level).into_iter().filter(Breach::stops_start).map(|breach| breach.text).collect();
     if texts.is_empty() {
         Ok(())
     } else {

@@ -14,6 +14,7 @@ pub mod invocation;
 mod jobs;
 mod keys;
 pub mod local;
+mod recover_officer;
 mod repair;
 mod replication;
 mod security;

@@ -694,6 +694,7 @@ fn node_config(plan: &Plan, node: &PlannedNode, folder: &Path, meta: Vec<String>
             deferred_delete_seconds: plan.deferred_delete_seconds,
             // On every node: metadata nodes pass it on to gateways that join.
             signature_v2: plan.keys.signature_v2,
+            lockout_seconds: plan.keys.lockout_seconds(),
             ..GatewaySection::default()
         },
         observability: ObservabilitySection { listen: node.health.to_string() },

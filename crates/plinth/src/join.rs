@@ -288,7 +288,7 @@ fn write_node(
     };
     public("node.crt", admitted.certificate.as_bytes())?;
     let meta = admitted.map.nodes.iter().filter(|node| admitted.map.voters.contains(&node.node));
-    let sealed_once = inherited.sealed_once;
+    let (sealed_once, lockout_seconds) = (inherited.sealed_once, inherited.lockout_seconds());
     let config = Config {
         node: NodeSection {
             name: admitted.node.name.clone(),
@@ -317,6 +317,7 @@ fn write_node(
         gateway: GatewaySection {
             listen: args.s3.map_or_else(|| GatewaySection::default().listen, |address| address.to_string()),
             signature_v2: inherited.signature_v2,
+            lockout_seconds,
             ..GatewaySection::default()
         },
         observability: ObservabilitySection { listen: args.health.to_string() },

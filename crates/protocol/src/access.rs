@@ -101,6 +101,10 @@ record! {
         5 => review: Option<Review>,
         /// Absent while the founding CA is the only one.
         6 -> authorities: Option<Authorities>,
+        /// The cluster has `Feature::StrictAccess`. A node that knows no map judges by these settings alone.
+        7 -> is_strict: bool,
+        /// The officers who were appointed without a second person, since the last review.
+        8 -> unapproved: Vec<String>,
     }
 }
 
@@ -113,6 +117,8 @@ impl Security {
         exempt_buckets: Vec::new(),
         review: None,
         authorities: None,
+        is_strict: false,
+        unapproved: Vec::new(),
     };
 
     /// Returns how many operators can approve a proposal at a time.
@@ -157,6 +163,8 @@ choice! {
         629 => AdvanceRotation(u64),
         /// Begins a replacement by the present signers without that of a node.
         630 => DenySigner(NodeId),
+        /// Appoints a security officer with a metadata node's files. Refused while two persons can approve.
+        827 => RecoverOfficer(OperatorRow),
     }
 }
 
@@ -183,6 +191,8 @@ record! {
         6 => state: ProposalState,
         /// Who has approved or rejected it.
         7 => decided_by: Option<String>,
+        /// What the cluster had found at the first try. It may change, so the approval does not depend on it.
+        8 -> findings: Option<String>,
     }
 }
 

@@ -409,6 +409,8 @@ choice! {
         810 => Erasures(crate::keys::erasure::ErasuresQuery),
         /// As `Object`, but absent as `VersionInUse` if a snapshot or a recovered version shares the version's bytes.
         820 => UnsharedObject(ObjectQuery),
+        /// Counts what an erasure would delete in this shard. It shows no key.
+        821 => Matches((BucketId, crate::keys::erasure::Selector)),
     }
 }
 
@@ -571,6 +573,7 @@ choice! {
         802 => ShareUses(Vec<crate::usage::ShareUse>),
         803 => ClassBytes(Vec<crate::usage::ClassBytes>),
         810 => Erasures(Vec<crate::keys::erasure::ErasureRow>),
+        821 => Matches(crate::keys::erasure::Matches),
     }
 }
 

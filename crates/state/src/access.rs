@@ -11,9 +11,14 @@ use crate::StateError;
 use crate::machine::apply::{Apply, Decided, decided, refusal, refuse};
 use crate::store::row_keys::{self, registry};
 use crate::store::{Family, KeyRange, View, rows};
+use plinth_protocol::Role;
 use plinth_protocol::access::*;
+use plinth_protocol::bucket::{BucketChange, Versioning};
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::{BucketAccess, DirectoryRow, Edit, Entity, Subject};
-use plinth_protocol::meta::{BucketCommand, Command, IamCommand, Outcome, Refusal, RefusalKind};
+use plinth_protocol::meta::{
+    BucketCommand, CertificateRow, Command, IamCommand, Outcome, Refusal, RefusalKind, RevokedCertificate,
+};
 use plinth_protocol::object::BucketRow;
 
 /// By how much the end of a key may exceed its limit: its sender's clock is a little off.
@@ -53,6 +58,9 @@ impl<V: View> Apply<'_, V> {
             Command::Iam(IamCommand::ChangeDirectory(change)) => {
                 change.edits.iter().filter_map(Edit::entity).find_map(breach)
             }
+            Command::Bucket(BucketCommand::ConfigureBucket(it)) if security.is_strict => (it.change
+                == BucketChange::Versioning(Versioning::Suspended))
+            .then(|| "versioning stays enabled".into()),
             Command::Bucket(BucketCommand::CreateBucket(create)) => {
                 create.access.clone().and_then(|access| breach(&Entity::Bucket(access)))
             }
@@ -64,10 +72,26 @@ impl<V: View> Apply<'_, V> {
     /// Applies a command. `person` has sent it.
     fn change_access(&mut self, command: &AccessCommand, person: &str) -> Result<Outcome, StateError> {
         let (mut header, mut security, now_ms) = (decided!(self.header()), self.security()?, self.now.millis());
+        security.is_strict = self.has_feature(Feature::StrictAccess)?;
+        let lacks_approvers = security.has_roles && security.approvers(now_ms) < 2;
         let changed = match command {
             AccessCommand::Approve(id) => return self.decide_proposal(*id, person, ProposalState::Approved),
             AccessCommand::Reject(id) => return self.decide_proposal(*id, person, ProposalState::Rejected),
-            AccessCommand::PutOperator(row) => put_operator(&mut security, row.clone(), now_ms),
+            AccessCommand::RecoverOfficer(_) if !lacks_approvers => {
+                Err(forbidden("no approver is lacking: use plinth access add"))
+            }
+            AccessCommand::PutOperator(row) | AccessCommand::RecoverOfficer(row) => {
+                if security.is_strict && lacks_approvers && !security.unapproved.contains(&row.name) {
+                    security.unapproved.push(row.name.clone());
+                }
+                if security.is_strict
+                    && row.needs_login
+                    && !security.operator(&row.name).is_some_and(|it| it.needs_login)
+                {
+                    header.record.revoked.extend(self.short_certificates(&row.name)?);
+                }
+                put_operator(&mut security, row.clone(), now_ms)
+            }
             AccessCommand::RevokeOperator(name) => {
                 // A name without a row may be in certificates from before the roles.
                 let (name, role) = (name.clone(), OperatorRole::Operator);
@@ -93,6 +117,8 @@ impl<V: View> Apply<'_, V> {
             }
             AccessCommand::ExemptReads((name, is_exempt)) => self.exempt_reads(&mut security, name, *is_exempt)?,
             AccessCommand::ConfirmReview(digest) => {
+                // Nobody vouches for their own appointment.
+                security.unapproved.retain(|name| name == person);
                 security.review = Some(Review { by: person.into(), at: self.now, digest: *digest });
                 Ok(())
             }
@@ -113,6 +139,16 @@ impl<V: View> Apply<'_, V> {
         header.record.security = Some(Box::new(security));
         self.bump_epoch(header);
         Ok(Outcome::Done)
+    }
+
+    /// Returns a person's valid certificates that are so short that they would pass for those of a sign-in.
+    fn short_certificates(&self, name: &str) -> Result<Vec<RevokedCertificate>, StateError> {
+        let mut all: Vec<CertificateRow> = self.registered(registry::CERTIFICATE)?;
+        all.retain(|it| it.operator.as_deref() == Some(name) && it.roles.contains(&Role::Admin));
+        all.retain(|it| {
+            it.valid_until_s >= self.now.millis() / 1000 && roles::lasts_as_a_sign_in(it.valid_from_s, it.valid_until_s)
+        });
+        Ok(all.iter().map(|it| RevokedCertificate { serial: it.serial, valid_until_s: it.valid_until_s }).collect())
     }
 
     fn check_ready_for_profile(&self, security: &Security) -> Decided<()> {
@@ -145,6 +181,7 @@ impl<V: View> Apply<'_, V> {
     /// Applies a command of this family for the operator who has sent it.
     pub(crate) fn access_command(&mut self, command: &Command) -> Result<Outcome, StateError> {
         match (command, self.person.clone()) {
+            (Command::Access(command @ AccessCommand::RecoverOfficer(_)), _) => self.change_access(command, ""),
             (Command::Access(command), Some(person)) => self.change_access(command, &person),
             _ => Ok(refuse(RefusalKind::Invalid, "the command names no operator")),
         }

@@ -77,7 +77,7 @@ impl<V: View> Apply<'_, V> {
         Ok(Err(refusal(RefusalKind::WrongBucketState, format!("{}: {why_not}", row.name))))
     }
 
-    /// Returns what a change publishes, and which labels it lowers.
+    /// Returns what a change publishes, what core or personal data it shares, and which labels it lowers.
     pub(crate) fn sharing_statements(&self, change: &DirectoryChange) -> Result<Vec<String>, StateError> {
         let mut all = Vec::new();
         for edit in &change.edits {
@@ -92,6 +92,19 @@ impl<V: View> Apply<'_, V> {
                         "publish the snapshot {bucket_name} ({bucket}) at {endpoint} as \"{title}\" \
                          of \"{publisher}\" under {licence}, described as \"{description}\""
                     ));
+                }
+                (Some(Entity::Share(it)), None) if self.security()?.is_strict => {
+                    let label = self.bucket_with_id(it.bucket)?.map(|row| self.label_of(&row)).transpose()?.flatten();
+                    if let Some(label) = label
+                        .filter(|label| label.is_personal || label.class == plinth_protocol::sharing::DataClass::Core)
+                    {
+                        let Share { bucket_name, prefix, receiver, purpose, legal_basis, .. } = it;
+                        let (label, life) = (label.words(), self.days_until(it.until_ms));
+                        all.push(format!(
+                            "let {receiver} read {bucket_name} ({label}) for {life}, below \"{prefix}\", \
+                             for \"{purpose}\" under \"{legal_basis}\""
+                        ));
+                    }
                 }
                 (new, Some(Entity::Label(old))) => {
                     let name = self.bucket_with_id(old.bucket)?.map(|row| row.name).unwrap_or_default();

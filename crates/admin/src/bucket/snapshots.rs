@@ -65,6 +65,7 @@ pub(crate) async fn recover(operator: &Operator, args: &RecoverBucket) -> Result
         began: None,
         is_dry_run: args.dry_run,
         from: None,
+        erased: Default::default(),
     };
     let state = operator.client.recover_keys(first).await?.map_err(|refusal| refused(&refusal))?;
     request(operator, JobKind::Recover, state.to_bytes(), &args.reason, args.wait || args.dry_run, "").await

@@ -68,8 +68,10 @@ async fn programs<'a>(operator: &Operator, look: &'a Look) -> Inspected<'a, Prog
 fn obstacles(status: &StatusView, conditions: &Conditions) -> Vec<(String, String)> {
     // A dead disk whose data is rebuilt, a weak layout and keys that end get no worse by an upgrade.
     // Nor may a warning that only the new nodes give stop it half-way.
-    let harmless =
-        ["M113", "D208", "L402", "A901", "A904", "B806", "D210", "D211", "J602", "J603", "M116", "M117", "R307"];
+    let harmless = [
+        "M113", "D208", "L402", "A901", "A904", "A907", "A908", "B806", "D210", "D211", "J602", "J603", "M116", "M117",
+        "R307",
+    ];
     let counts = |code: &String| !harmless.contains(&code.as_str()) && !conditions.accept.contains(code);
     let reasons = status.reasons.iter().filter(|reason| counts(&reason.code));
     let mut found: Vec<_> = reasons.map(|it| (format!("{} {}", it.code, it.text), it.next.clone())).collect();
@@ -221,8 +223,19 @@ pub(crate) async fn finalize(
             _ => return Err(unexpected_answer()),
         },
     };
+    let text = text + &must_sign_in(&look.map, highest);
     let now = if confirm.is_some() { highest.max(level) } else { level };
     Ok(Report::done(answers::UpgradeChange { feature_level: now, changed: now > level, message: text.clone() }, text))
+}
+
+/// Returns a sentence about the persons whose older certificates end with the step to a level, or nothing.
+fn must_sign_in(map: &plinth_protocol::cluster::map::ClusterMap, level: u32) -> String {
+    let persons = map.security().operators.iter().filter(|row| row.needs_login && !row.is_revoked);
+    let names = Vec::from_iter(persons.map(|row| &*row.name)).join(", ");
+    match map.has(Feature::StrictAccess) || level < Feature::StrictAccess.level() || names.is_empty() {
+        true => String::new(),
+        false => format!("\nAt level {level}, only certificates from plinth login work for: {names}"),
+    }
 }
 
 /// Waits until each node has written a level down. Returns a sentence about those that have not, or nothing.

@@ -95,7 +95,11 @@ async fn create_by_api(operator: &Operator, new: &CreateKey) -> Result<Report<an
         .with_some("DurationSeconds", new.expires_in.map(|time| time.as_secs().to_string()));
     let (account, calls) = (&new.account, [params]);
     let answer = change(operator, account, |directory| {
-        find_account(directory, account)?;
+        let advice = |error: Error| {
+            Error::new(error.code, format!("there is no account {account}: plinth account create {account}"))
+        };
+        find_account(directory, account)
+            .map_err(|error| if directory.account(account).is_none() { advice(error) } else { error })?;
         decide(operator, directory, account, &calls, Some(&wrapping_key))
     });
     Ok(created_by_api(account, &answer.await?))

@@ -24,13 +24,28 @@ plinth_diagnostics::kinds!(
     ErasureCertificateFiles
 );
 
-/// The answer of `plinth erasure start` without a confirmation: what it would erase.
+/// The answer of `plinth erasure start` without a confirmation: what it would erase. Also that of `plinth erasure verify`.
 #[derive(Serialize, JsonSchema)]
 pub struct ErasureCheck {
     pub account: String,
     pub buckets: Vec<String>,
     pub keys: Vec<String>,
     pub prefixes: Vec<String>,
+    /// Empty below feature level 19.
+    pub entries: Vec<MatchedEntry>,
+}
+
+/// What one key or prefix matches now.
+#[derive(Serialize, JsonSchema)]
+pub struct MatchedEntry {
+    pub key: String,
+    pub is_prefix: bool,
+    pub versions: u64,
+    pub uploads: u64,
+    /// There may be more: each shard looks at 1,000 versions and delete markers.
+    pub is_partial: bool,
+    /// Names that look the same, have objects, and are not erased with it.
+    pub other_spellings: Vec<String>,
 }
 
 /// The answer of `plinth erasure list`.

@@ -1,20 +1,24 @@
 //! `plinth erasure`: erases object keys with all their versions, shows what still holds a copy, and certifies that.
 
-use super::answers::{Erasure, ErasureCertificateFiles, ErasureCheck, ErasureList};
-use super::{requests, shreds};
+use super::answers::{Erasure, ErasureCertificateFiles, ErasureCheck, ErasureList, MatchedEntry};
+use super::{key_lists, requests, shreds};
 use crate::bucket::list::find_of_account;
 use crate::bucket::snapshots::clones_of;
+use crate::cluster::feature::require;
 use crate::columns::{self, table};
 use crate::iam::calls::invalid;
 use crate::operator::{Operator, unexpected};
 use crate::report::Report;
 use plinth_diagnostics::answer::Either;
-use plinth_diagnostics::error::Error;
+use plinth_diagnostics::error::{Error, Exit};
 use plinth_diagnostics::wording::{bytes_text, count_text};
 use plinth_keys::erasure::{RemainingCopy, describe};
-use plinth_protocol::keys::erasure::{ConfirmErasure, ERASURE_BUCKETS_MAX, SELECTORS_MAX, Selector, StartErasure};
+use plinth_protocol::cluster::map::Feature;
+use plinth_protocol::keys::erasure::{
+    ConfirmErasure, ERASURE_BUCKETS_MAX, Matches, SELECTORS_MAX, Selector, StartErasure,
+};
 use plinth_protocol::meta::{AdminRequest, ErasureCommand, JOB_TEXT_BYTES_MAX, Outcome, Reply};
-use plinth_protocol::object::{KEY_BYTES_MAX, check_key};
+use plinth_protocol::object::{BucketRow, KEY_BYTES_MAX, check_key};
 use std::collections::BTreeSet;
 
 fn selectors(args: &requests::StartErasure) -> Result<Vec<Selector>, Error> {
@@ -40,11 +44,93 @@ fn bounded(reason: &str) -> Result<String, Error> {
     fits.then(|| reason.into()).ok_or_else(|| invalid(format!("--reason has at most {JOB_TEXT_BYTES_MAX} bytes")))
 }
 
+/// Counts what each selector matches. The text warns of those that match nothing, or have another spelling.
+async fn count(
+    operator: &Operator,
+    rows: &[BucketRow],
+    all: &[Selector],
+) -> Result<(Vec<MatchedEntry>, String), Error> {
+    let (client, buckets, mut entries, mut text) =
+        (&operator.client, Vec::from_iter(rows.iter().map(|it| it.bucket)), Vec::new(), String::new());
+    client.refresh_map().await?;
+    if !client.map().has(Feature::CountedErasures) {
+        return Ok((entries, "The entries are not counted: that needs plinth upgrade finalize.\n".into()));
+    }
+    for selector @ Selector { key, is_prefix } in all {
+        let (found, others) =
+            (client.matches(&buckets, selector).await?, client.other_spellings(&buckets, selector, all).await?);
+        let hint = if key.ends_with('/') && !is_prefix { " It is a key, and no prefix." } else { "" };
+        text.extend(found.is_empty().then(|| format!("WARNING: nothing matches {key:?}.{hint}\n")));
+        text.extend(
+            others
+                .iter()
+                .map(|(other, how)| format!("WARNING: objects have the name {other:?}, {how}, which is not erased.\n")),
+        );
+        let (Matches { versions, uploads, is_partial }, other_spellings) =
+            (found, others.into_iter().map(|it| it.0).collect());
+        entries.push(MatchedEntry {
+            key: key.clone(),
+            is_prefix: *is_prefix,
+            versions,
+            uploads,
+            is_partial,
+            other_spellings,
+        });
+    }
+    Ok((entries, text))
+}
+
+fn show_check(check: ErasureCheck) -> Report<ErasureCheck> {
+    let entries = match check.entries.is_empty() {
+        true => format!("KEYS     {:?}\nPREFIXES {:?}\n", check.keys, check.prefixes),
+        false => {
+            columns::many(&["key", "is_prefix", "versions", "uploads", "is_partial", "other_spellings"], &check.entries)
+        }
+    };
+    let text = format!("In {}, of the account {}:\n{entries}", check.buckets.join(", "), check.account);
+    Report::done(check, text)
+}
+
+/// Looks again for the keys of an erasure, also in clones that were made since.
+pub(crate) async fn verify(operator: &Operator, id: u64) -> Result<Report<ErasureCheck>, Error> {
+    require(&operator.map().await?, Feature::CountedErasures)?;
+    let row = operator.client.erasure(id).await?;
+    // By name: a restored bucket has a new id.
+    let is_erased = |it: &BucketRow| it.owner == row.account && row.buckets.iter().any(|of| of.name == it.name);
+    let mut rows = operator.client.all_buckets(None).filter(is_erased).await?;
+    for source in rows.clone() {
+        rows.extend(clones_of(operator, &source).await?);
+    }
+    rows.sort_by(|one, other| one.name.cmp(&other.name));
+    rows.dedup_by_key(|it| it.bucket);
+    let (entries, _) = count(operator, &rows, &row.selectors).await?;
+    let (exit, verdict) = match () {
+        () if entries.iter().any(|it| it.versions + it.uploads > 0 || !it.other_spellings.is_empty()) => {
+            (Exit::Problem, "Objects remain")
+        }
+        () if entries.iter().any(|it| it.is_partial) => (Exit::Partial, "Delete markers have cut the search short"),
+        () => (Exit::Done, "These buckets have none of the keys"),
+    };
+    let Erasure { account, keys, prefixes, .. } = describe(&operator.client, &row).await?;
+    let report = show_check(ErasureCheck {
+        account,
+        buckets: rows.into_iter().map(|it| it.name).collect(),
+        keys,
+        prefixes,
+        entries,
+    });
+    Ok(Report { exit, text: format!("{}{verdict}. For other copies: plinth erasure show {id}", report.text), ..report })
+}
+
 /// Starts an erasure. Without a confirmation it tells what would be erased.
 pub(crate) async fn start(
     operator: &Operator,
     args: &requests::StartErasure,
 ) -> Result<Report<Either<ErasureCheck, Erasure>>, Error> {
+    let args = &mut args.clone();
+    for (file, list) in [(&args.file, &mut args.key), (&args.prefix_file, &mut args.prefix)] {
+        list.extend(file.as_deref().map(key_lists::read).transpose()?.unwrap_or_default());
+    }
     let (selectors, row) = (selectors(args)?, find_of_account(operator, &args.bucket).await?);
     if row.rules().is_snapshot() {
         return Err(invalid(format!("{} is a snapshot: delete it, and erase its source", row.name)));
@@ -55,10 +141,12 @@ pub(crate) async fn start(
             "one erasure has at most {ERASURE_BUCKETS_MAX} buckets: delete some clones first"
         )));
     }
+    let (entries, warnings) = count(operator, &rows, &selectors).await?;
     let Some(reason) = args.reason.as_deref().filter(|_| args.confirm.is_some()) else {
         let (buckets, keys, prefixes) =
             (rows.into_iter().map(|it| it.name).collect(), args.key.clone(), args.prefix.clone());
-        let mut report = columns::one(ErasureCheck { account: row.owner, buckets, keys, prefixes });
+        let mut report = show_check(ErasureCheck { account: row.owner, buckets, keys, prefixes, entries });
+        report.text += &warnings;
         let open = args.prefix.iter().filter(|prefix| !prefix.ends_with('/'));
         report.text.extend(open.map(|it| {
             format!("The prefix {it:?} has no slash at its end, so it also covers {:?}.\n", format!("{it}0/"))
@@ -69,10 +157,14 @@ pub(crate) async fn start(
         );
         return Ok(report.first());
     };
-    let start =
-        StartErasure { buckets: rows.iter().map(|it| it.bucket).collect(), selectors, reason: bounded(reason)? };
+    let start = StartErasure {
+        buckets: rows.iter().map(|it| it.bucket).collect(),
+        selectors,
+        reason: bounded(reason)?,
+        found: Vec::new(),
+    };
     match operator.change(ErasureCommand::StartErasure(start).into()).await? {
-        Outcome::Changed(id) => show(operator, id).await.map(Report::second),
+        Outcome::Changed(id) => show(operator, id).await.map(|it| Report { text: it.text + &warnings, ..it }.second()),
         other => Err(unexpected(&Reply::Outcome(other))),
     }
 }
@@ -91,6 +183,10 @@ pub(crate) async fn show(operator: &Operator, id: u64) -> Result<Report<Erasure>
         ("DELETED", format!("{versions} with {}, and {uploads}", bytes_text(it.bytes))),
     ];
     let mut text: String = lines.iter().map(|(name, text)| format!("{name:<8} {text}\n")).collect();
+    text.extend(it.approved_by.iter().map(|name| format!("APPROVED by {name}\n")));
+    if it.deleted.is_some() && !it.entries.is_empty() {
+        text += &format!("\n{}", columns::many(&["key", "is_prefix", "result", "versions", "uploads"], &it.entries));
+    }
     let cells = |copy: &RemainingCopy| match &copy.confirmed {
         Some(step) => vec![copy.name.clone(), "GONE".into(), format!("confirmed by {}: {}", step.by, step.reason)],
         None => vec![copy.name.clone(), "OPEN".into(), copy.why.clone()],
@@ -99,7 +195,7 @@ pub(crate) async fn show(operator: &Operator, id: u64) -> Result<Report<Erasure>
         text += &format!("\n{}", table(&["COPY", "STATE", "WHY"], &Vec::from_iter(it.copies.iter().map(cells))));
     }
     text.extend((it.unnamed_copies > 0).then(|| format!("And {} more.\n", it.unnamed_copies)));
-    if it.deleted.is_some() && it.versions + it.uploads == 0 {
+    if it.deleted.is_some() && it.versions + it.uploads == 0 && it.entries.iter().all(|it| it.result != "KEPT") {
         text += "Nothing was deleted. If that is a surprise, check the spelling of the keys.\n";
     }
     Ok(Report::done(it, text))

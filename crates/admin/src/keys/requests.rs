@@ -149,6 +149,12 @@ pub struct StartErasure {
     /// All keys that begin with this. It can be given several times.
     #[arg(long, group = "what")]
     pub prefix: Vec<String>,
+    /// A file with one key on each line, as an editor or a spreadsheet saves it.
+    #[arg(long, group = "what")]
+    pub file: Option<PathBuf>,
+    /// The same with prefixes.
+    #[arg(long, group = "what", value_name = "FILE")]
+    pub prefix_file: Option<PathBuf>,
     /// The bucket's name again.
     #[arg(long, value_name = "BUCKET", requires = "reason")]
     pub confirm: Option<String>,
@@ -164,6 +170,13 @@ pub struct ListErasures;
 /// The request of `plinth erasure show`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ShowErasure {
+    /// Its id.
+    pub id: u64,
+}
+
+/// The request of `plinth erasure verify`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct VerifyErasure {
     /// Its id.
     pub id: u64,
 }

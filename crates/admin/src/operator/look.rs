@@ -329,9 +329,20 @@ fn nobody(bootstrap: &[Peer], answers: &Answers) -> Error {
     let said: Vec<String> = bootstrap.iter().map(said).collect();
     let silent: Vec<&String> = answers.values().filter_map(|answer| answer.as_ref().err()).collect();
     let all_say = |words: &str| !silent.is_empty() && silent.iter().all(|why| why.contains(words));
+    for (words, text) in [
+        (
+            "revoked with the operator",
+            "you are revoked as an operator. A security officer can add you under a new name: plinth access add",
+        ),
+        ("needs a second factor", "you need a second factor now: plinth login NAME --console URL --ca FILE"),
+    ] {
+        if silent.iter().any(|why| why.contains(words)) {
+            return Error::new(ErrorCode::CertificateRefused, text);
+        }
+    }
     let (code, remedy) = if silent.iter().any(|why| why.contains("certificate is revoked")) {
-        let remedy =
-            "This profile's certificate is revoked: have another operator run plinth cert operator NAME --dir DIR";
+        let remedy = "This profile's certificate is revoked: have another operator run plinth cert operator NAME --dir DIR, \
+             or with roles plinth access add";
         (ErrorCode::CertificateRefused, remedy)
     } else if silent
         .iter()

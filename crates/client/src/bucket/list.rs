@@ -18,7 +18,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 const PAGE_SHARDS_MAX: usize = 8;
 
 /// The way of one page through the shards of a bucket, in the order of keys.
-pub(super) struct ShardWalk<'a> {
+pub(crate) struct ShardWalk<'a> {
     client: &'a Client,
     bucket: BucketId,
     asked: Vec<GroupId>,
@@ -26,7 +26,7 @@ pub(super) struct ShardWalk<'a> {
 }
 
 impl<'a> ShardWalk<'a> {
-    pub(super) fn new(client: &'a Client, bucket: BucketId, timeout: Duration) -> Self {
+    pub(crate) fn new(client: &'a Client, bucket: BucketId, timeout: Duration) -> Self {
         ShardWalk { client, bucket, asked: Vec::new(), deadline: Instant::now() + timeout }
     }
 
@@ -47,7 +47,7 @@ impl<'a> ShardWalk<'a> {
     }
 
     /// Asks the next shard; returns nothing after the last one.
-    pub(super) async fn ask(
+    pub(crate) async fn ask(
         &mut self,
         prefix: &str,
         after: Option<&str>,

@@ -58,6 +58,7 @@ pub fn form(view: &View, id: &str) -> Option<Block> {
                 Field::required("purpose", view.t("Purpose", "Mục đích")),
                 Field::required("legal_basis", view.t("Legal basis", "Căn cứ pháp lý")),
                 Field { kind: "date", ..Field::required("until", view.t("Last day (UTC)", "Ngày cuối (UTC)")) },
+                because_field(view),
             ],
         ),
         "set_label" => {

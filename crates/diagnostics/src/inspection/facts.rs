@@ -97,6 +97,16 @@ pub struct Breach {
     pub text: String,
 }
 
+impl Breach {
+    /// The topic of a lockout that is too short.
+    pub const LOCKOUT_TIME: &str = "lockout-time";
+
+    /// Returns whether a node refuses to start with it. Released nodes have started with a short lockout.
+    pub fn stops_start(&self) -> bool {
+        self.topic != Breach::LOCKOUT_TIME
+    }
+}
+
 /// The way to a metadata node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Route {

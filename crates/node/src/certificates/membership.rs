@@ -428,7 +428,7 @@ async fn write_down(
 }
 
 /// Returns the node id of an operator: the same for each certificate of the same name.
-fn operator_id(name: &str) -> NodeId {
+pub fn operator_id(name: &str) -> NodeId {
     let hash = plinth_iam::secret::sha256(name.as_bytes());
     let number = hash[..8].iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
     NodeId(OPERATOR_NODE_MIN | number >> 2)

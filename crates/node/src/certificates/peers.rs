@@ -13,7 +13,7 @@ use plinth_protocol::cluster::map::{ClusterMap, State};
 use plinth_protocol::meta::OPERATOR_NODE_MIN;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, NodeId, Role};
-use plinth_state::access::roles::check_holder;
+use plinth_state::access::roles::{check_holder, lasts_as_a_sign_in};
 use plinth_transport::certificate::{CertificateFacts, Issuers};
 use plinth_transport::{Allowed, Identity};
 use std::collections::BTreeSet;
@@ -199,7 +199,15 @@ fn judge_issuers(security: &Security, certificate: &CertificateFacts) -> Result<
 /// Says why the holder of an operator's certificate is not spoken with.
 fn judge_operator(security: &Security, peer: &Identity, certificate: &CertificateFacts) -> Result<(), String> {
     let name = certificate.operator.as_deref().unwrap_or(FIRST_OPERATOR);
-    if peer.roles.contains(&Role::Admin) { check_holder(security, name, &certificate.public_key.0) } else { Ok(()) }
+    if !peer.roles.contains(&Role::Admin) {
+        return Ok(());
+    }
+    check_holder(security, name, &certificate.public_key.0)?;
+    let signs_in = security.is_strict && security.operator(name).is_some_and(|row| row.needs_login);
+    if signs_in && !lasts_as_a_sign_in(certificate.valid_from_s, certificate.valid_until_s) {
+        return Err(format!("the operator {name} needs a second factor now"));
+    }
+    Ok(())
 }
 
 /// Says why a peer is not spoken with.

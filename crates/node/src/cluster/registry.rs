@@ -24,14 +24,18 @@ pub struct Comparison {
 
 /// Compares a node's configuration with the cluster's registry; an `Err` says why it could not be asked.
 pub async fn compare(config: &Config, secrets: &Secrets) -> Result<Comparison, String> {
+    Ok(judge(&connect_as_node(config, secrets).await?.map(), config, secrets.identity.node))
+}
+
+/// Connects a command to the cluster with a node's own certificate.
+pub async fn connect_as_node(config: &Config, secrets: &Secrets) -> Result<Client, String> {
     let credentials = Credentials::new(&secrets.certificate, &secrets.ca_pem, secrets.identity.incarnation)
         .map_err(|error| error.to_string())?;
     let peers = Voters::of_node(&config.node.data).bootstrap(&config.cluster.meta);
     let link = wire_link(std::sync::Arc::new(credentials), None, peers.iter().chain(&config.cluster.meta));
     let mut settings = client_config(secrets.identity.node, &peers, None);
     settings.connect_timeout = CONNECT_TIME_MAX;
-    let client = Client::connect(settings, std::sync::Arc::new(link)).await.map_err(|failure| failure.text)?;
-    Ok(judge(&client.map(), config, secrets.identity.node))
+    Client::connect(settings, std::sync::Arc::new(link)).await.map_err(|failure| failure.text)
 }
 
 /// Compares a configuration with the registry's map.

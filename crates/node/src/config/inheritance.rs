@@ -4,7 +4,7 @@
 //! Key files of which every metadata node has a copy are passed on too. PINs and tokens never are.
 
 use crate::config::Config;
-use crate::config::security_profile::SecurityProfile;
+use crate::config::security_profile::{LOCKOUT_SECONDS_MIN, SecurityProfile};
 use bytes::Bytes;
 use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_keys::kms::settings::{KmsSection, is_key_name};
@@ -45,6 +45,14 @@ impl Inheritance {
             signature_v2: config.gateway.signature_v2,
             sealed_once: config.transport.sealed_once,
             kms: config.kms.clone(),
+        }
+    }
+
+    /// Returns `gateway.lockout_seconds` for a new node.
+    pub fn lockout_seconds(&self) -> u64 {
+        match self.profile {
+            SecurityProfile::None => super::GatewaySection::default().lockout_seconds,
+            _ => LOCKOUT_SECONDS_MIN,
         }
     }
 

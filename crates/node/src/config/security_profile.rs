@@ -4,6 +4,9 @@
 use plinth_keys::kms::settings::{KmsSection, Provider};
 use serde::{Deserialize, Serialize};
 
+/// How long level 3 wants a lockout to last.
+pub const LOCKOUT_SECONDS_MIN: u64 = 12 * 3600;
+
 /// A level of TCVN 11930.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]

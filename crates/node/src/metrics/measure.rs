@@ -345,7 +345,7 @@ impl SelfReport for PartMeasures {
         reasons.extend(meta.into_iter().flat_map(MetaNode::warnings));
         reasons.extend(self.service.parts.audit.get().into_iter().flat_map(|audit| audit.reasons()));
         reasons.extend(self.client().and_then(|client| self.ending_keys()?.reason(&client.map(), node)));
-        reasons.extend(self.reason_of_authorities().into_iter().chain(self.drive_reasons()));
+        reasons.extend(self.reasons_of_access().into_iter().chain(self.drive_reasons()));
         reasons.extend(lock(&self.unusable_certificate).iter().map(|why| NodeReason {
             code: "S215".into(),
             text: format!("the files of its S3 certificate can't be used, so it would not start again: {why}"),
@@ -376,9 +376,13 @@ impl PartMeasures {
         lock(&self.client).clone()
     }
 
-    fn reason_of_authorities(&self) -> Option<NodeReason> {
-        let client = self.client()?;
-        crate::certificates::signers::reason(&client.map(), self.node, client.now().millis())
+    fn reasons_of_access(&self) -> Vec<NodeReason> {
+        let Some((map, now_ms)) = self.client().map(|client| (client.map(), client.now().millis())) else {
+            return Vec::new();
+        };
+        let mut all = crate::certificates::approvers::reasons(&map, self.node, now_ms);
+        all.extend(crate::certificates::signers::reason(&map, self.node, now_ms));
+        all
     }
 
     fn disk_name(&self, id: DiskId) -> String {
@@ -660,7 +664,7 @@ impl PartMeasures {
         let of_trail = self.service.parts.audit.get().into_iter().flat_map(|audit| audit.reasons());
         found.extend(
             of_trail
-                .chain(self.reason_of_authorities())
+                .chain(self.reasons_of_access())
                 .chain(self.drive_reasons())
                 .chain(self.service.parts.meta.get().into_iter().flat_map(MetaNode::warnings))
                 .map(|reason| (reason.code, "warning".into())),

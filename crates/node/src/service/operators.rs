@@ -8,7 +8,9 @@ use plinth_protocol::access::{AccessCommand, ActorDetails, Behalf, FIRST_OPERATO
 use plinth_protocol::audit::AUDIT_BUCKET;
 use plinth_protocol::bucket::BucketRules;
 use plinth_protocol::cluster::authorities::RootRow;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::Actor;
+use plinth_protocol::keys::erasure::StartErasure;
 use plinth_protocol::meta::*;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, Failure, FailureKind, Role};
@@ -171,6 +173,10 @@ impl Parts {
         {
             self.check_rules(*bucket, rules).await?;
         }
+        // The second person sees these counts, so the first one does not supply them.
+        if let Command::Erasure(ErasureCommand::StartErasure(start)) = &mut mutation.command {
+            self.count_matches(start).await?;
+        }
         // The founding CA stays trusted for a while, and no approver sees it: so the client does not name it.
         if let Command::Access(AccessCommand::BeginRotation(begin)) = &mut mutation.command {
             let own = super::started(&self.admission, "admission")?.own_certificate().await?;
@@ -178,6 +184,18 @@ impl Parts {
             begin.founding = own.is_of_founding_authority().then_some(root);
         }
         mutation.actor = Some(sender.actor);
+        Ok(())
+    }
+
+    async fn count_matches(&self, start: &mut StartErasure) -> Result<(), Failure> {
+        start.found.clear();
+        start.check()?;
+        let client = self.peers.get().and_then(|it| it.client());
+        if let Some(client) = client.filter(|it| it.map().has(Feature::CountedErasures)) {
+            start.found =
+                futures_util::future::try_join_all(start.selectors.iter().map(|it| client.matches(&start.buckets, it)))
+                    .await?;
+        }
         Ok(())
     }
 

@@ -21,9 +21,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeroize::Zeroizing;
 
-const KEY_FILE: &str = "admin.key";
-const CERTIFICATE_FILE: &str = "admin.crt";
-const REQUEST_FILE: &str = "request.pem";
+pub(super) const KEY_FILE: &str = "admin.key";
+pub(super) const CERTIFICATE_FILE: &str = "admin.crt";
+pub(super) const REQUEST_FILE: &str = "request.pem";
 /// How long the console may take for one answer.
 const CONSOLE_TIME_MAX: Duration = Duration::from_secs(40);
 
@@ -71,11 +71,11 @@ fn role(name: String) -> Result<OperatorRole, &'static str> {
     OperatorRole::ALL.iter().copied().find(|role| role.name() == name).ok_or("there is no such role")
 }
 
-fn unusable(file: &Path, why: impl std::fmt::Display) -> Error {
+pub(super) fn unusable(file: &Path, why: impl std::fmt::Display) -> Error {
     Error::new(ErrorCode::Secrets, format!("{}: {why}", file.display()))
 }
 
-fn write_public(file: &Path, text: &str) -> Result<(), Error> {
+pub(super) fn write_public(file: &Path, text: &str) -> Result<(), Error> {
     files::write_public(file, text.as_bytes()).map_err(|error| file_error(file, error))
 }
 
@@ -85,7 +85,7 @@ fn load_key(file: &Path) -> Result<NodeKey, Error> {
 }
 
 /// Returns the certificate request for the key in a file, which is made if it is absent.
-fn request_for(file: &Path) -> Result<String, Error> {
+pub(super) fn request_for(file: &Path) -> Result<String, Error> {
     if !files::exists(file) {
         let key = NodeKey::generate().map_err(|error| unusable(file, error))?;
         let made = files::make_folder(file.parent().unwrap_or(Path::new(".")));

@@ -2,6 +2,7 @@
 
 use super::access::{AddOperator, RequestAccess};
 use super::invocation::{Invocation, Run, commands};
+use super::recover_officer::RecoverOfficer;
 use clap::Args;
 use plinth_admin::report::Report;
 use plinth_admin::security::access::requests::*;
@@ -47,6 +48,10 @@ commands! {
         ///
         /// Example: plinth access add mai --role security-officer --dir mai
         Add(AddOperator),
+        /// On a metadata node, while fewer than two persons can approve: appoints a security officer. It raises an alarm.
+        ///
+        /// Example: plinth access recover mai --config /etc/plinth/m1/plinth.toml --dir mai
+        Recover(RecoverOfficer),
         /// Has every certificate of a person refused, for ever.
         Revoke(RevokeOperator),
         /// Switches roles and four eyes on. It can't be undone.

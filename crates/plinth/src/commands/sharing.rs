@@ -1,7 +1,9 @@
 //! The commands for labels, shares, open data and erasures.
 
 use super::invocation::commands;
-use plinth_admin::keys::requests::{CertifyErasure, ConfirmErasure, ListErasures, ShowErasure, StartErasure};
+use plinth_admin::keys::requests::{
+    CertifyErasure, ConfirmErasure, ListErasures, ShowErasure, StartErasure, VerifyErasure,
+};
 use plinth_admin::sharing::requests::{
     ClearLabel, CreateShare, EndShare, ListLabels, ListPublications, ListShares, Publish, SetLabel, Withdraw,
 };
@@ -69,6 +71,10 @@ commands! {
         ///
         /// Example: plinth erasure show 1
         Show(ShowErasure),
+        /// Looks again for the keys of an erasure, and their other spellings. Exit 8: objects remain.
+        ///
+        /// Example: plinth erasure verify 1
+        Verify(VerifyErasure),
         /// Records your statement that a replica, a backup or old disks no longer hold the data.
         ///
         /// Example: plinth erasure confirm 1 backup:vault --reason "pruned on 3 May"

@@ -149,6 +149,10 @@ impl Commands for Cluster {
         })
     }
 
+    fn check_user<'a>(&'a self, user: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { Ok(self.operator(user).await?.client.refresh_map().await?) })
+    }
+
     fn has_roles(&self) -> bool {
         self.has_roles.load(Ordering::Relaxed)
     }

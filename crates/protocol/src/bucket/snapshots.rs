@@ -81,6 +81,8 @@ record! {
         5 => is_dry_run: bool,
         /// The first key of the shard in which it goes on, until it has looked at a key there.
         6 => from: Option<String>,
+        /// Keys whose versions up to a time were erased, but had to stay. The job names them anew for each commit.
+        7 -> erased: Vec<(crate::keys::selector::Selector, HybridTime)>,
     }
 }
 
@@ -117,6 +119,8 @@ record! {
         3 => unchanged: u64,
         /// They have been written since the recovery began.
         4 => newer: u64,
+        /// Their version of that time was erased, so they are left as they are.
+        5 -> erased: Option<u64>,
     }
 }
 
@@ -129,12 +133,15 @@ impl RecoveryCounts {
             marked: self.marked.saturating_add(other.marked),
             unchanged: self.unchanged.saturating_add(other.unchanged),
             newer: self.newer.saturating_add(other.newer),
+            erased: self.erased.into_iter().chain(other.erased).reduce(u64::saturating_add),
         }
     }
 
     /// Returns how many keys have been looked at.
     pub fn keys(self) -> u64 {
-        [self.restored, self.marked, self.unchanged, self.newer].into_iter().fold(0, u64::saturating_add)
+        [self.restored, self.marked, self.unchanged, self.newer, self.erased.unwrap_or(0)]
+            .into_iter()
+            .fold(0, u64::saturating_add)
     }
 }
 

@@ -212,5 +212,9 @@ features! {
         JobFailures,
         /// The limit on the shards of one set.
         SetLimit,
+        /// Second factors bind earlier certificates, four eyes are never waived silently, and they cover shares.
+        StrictAccess,
+        /// Erasures count each entry, close publications, and bind recoveries.
+        CountedErasures,
     }
 }

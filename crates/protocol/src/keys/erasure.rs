@@ -1,6 +1,7 @@
 //! Records of an erasure: the deletion of all versions of some object keys, and then of the KEK versions that could open their
 //! fragments. Whatever the cluster may not or cannot erase stays in the row as a [`Remnant`].
 
+pub use super::selector::Selector;
 use crate::ids::{BucketId, HybridTime};
 use crate::jobs::{JOB_TEXT_BYTES_MAX, JobChange};
 use crate::object::check_key;
@@ -19,18 +20,40 @@ pub const REMNANTS_MAX: usize = 50;
 const REMNANT_BYTES_MAX: usize = 1200;
 
 record! {
-    /// One object key, or all keys that begin with a text.
-    #[derive(PartialOrd, Ord)]
-    pub struct Selector {
-        1 => key: String,
-        2 => is_prefix: bool,
+    /// What a selector matches.
+    #[derive(Default, Copy)]
+    pub struct Matches {
+        /// Without delete markers.
+        1 => versions: u64,
+        2 => uploads: u64,
+        /// There may be more: a shard counts one page.
+        3 => is_partial: bool,
     }
 }
 
-impl Selector {
-    /// Returns whether it selects a key.
-    pub fn selects(&self, key: &str) -> bool {
-        if self.is_prefix { key.starts_with(&self.key) } else { key == self.key }
+impl Matches {
+    /// Returns whether nothing matches.
+    pub fn is_empty(self) -> bool {
+        self == Matches::default()
+    }
+
+    /// Adds other matches.
+    pub fn add(&mut self, other: Matches) {
+        self.versions = self.versions.saturating_add(other.versions);
+        self.uploads = self.uploads.saturating_add(other.uploads);
+        self.is_partial |= other.is_partial;
+    }
+}
+
+record! {
+    /// The counts of one selector of an erasure, over all its buckets.
+    #[derive(Default, Copy)]
+    pub struct EntryCounts {
+        /// At the start.
+        1 => found: Matches,
+        2 => deleted: Matches,
+        /// Some version had to stay.
+        3 => has_kept: bool,
     }
 }
 
@@ -41,6 +64,8 @@ record! {
         1 => buckets: Vec<BucketId>,
         2 => selectors: Vec<Selector>,
         3 => reason: String,
+        /// For each selector. The metadata node sets it.
+        4 -> found: Vec<Matches>,
     }
 }
 
@@ -60,13 +85,15 @@ numbered! {
         Disks = 6,
         /// A bucket into which a restore has written versions from before the erasure.
         Restored = 7,
+        /// Keys that look like selected ones, but have other bytes.
+        Spelling = 8,
     }
 }
 
 impl RemnantKind {
     /// Returns the name by which operators know it.
     pub fn name(self) -> &'static str {
-        ["version", "snapshot", "source", "replica", "backup", "disks", "restored"][self as usize - 1]
+        ["version", "snapshot", "source", "replica", "backup", "disks", "restored", "spelling"][self as usize - 1]
     }
 
     /// Returns whether only a person can know that such a copy is gone. For the others, a new erasure finds out.
@@ -198,6 +225,9 @@ record! {
         10 => done: Option<HybridTime>,
         /// The cluster in which it was ordered, if a restore has brought it here.
         11 => restored_from: Option<String>,
+        /// For each selector. Empty if it was ordered before `Feature::CountedErasures`.
+        12 -> counts: Vec<EntryCounts>,
+        13 -> approved_by: Option<String>,
     }
 }
 
@@ -205,7 +235,13 @@ impl ErasureRow {
     /// Validates the fields of a restored row that need no state.
     pub fn check(&self) -> Result<(), WireError> {
         let buckets = self.buckets.iter().map(|of| of.bucket).collect();
-        StartErasure { buckets, selectors: self.selectors.clone(), reason: self.ordered.reason.clone() }.check()
+        StartErasure {
+            buckets,
+            selectors: self.selectors.clone(),
+            reason: self.ordered.reason.clone(),
+            found: Vec::new(),
+        }
+        .check()
     }
 
     /// Returns the bucket and the selector of the deletion's next step.
@@ -230,6 +266,7 @@ impl StartErasure {
         self.selectors.iter().try_for_each(|selector| check_key(&selector.key))?;
         let is_sound = (1..=SELECTORS_MAX).contains(&self.selectors.len())
             && (1..=ERASURE_BUCKETS_MAX).contains(&self.buckets.len())
+            && [0, self.selectors.len()].contains(&self.found.len())
             && self.reason.len() <= JOB_TEXT_BYTES_MAX;
         is_sound.then_some(()).ok_or(WireError::OutOfRange("erasure"))
     }

@@ -5,3 +5,4 @@ pub mod encryption;
 pub mod erasure;
 pub mod reseal;
 pub mod rotation;
+pub(crate) mod selector;

@@ -70,10 +70,13 @@ fn access(samples: &mut Samples) {
         exempt_buckets,
         review: Some(review.clone()),
         authorities: None,
+        is_strict: false,
+        unapproved: Vec::new(),
     };
     let [statement, by, reason] = ["make a token", "nam", "a new rack"].map(String::from);
     let (ends, state) = (HybridTime(8), ProposalState::Approved);
-    let proposal = Proposal { id: 3, statement, by, reason, ends, state, decided_by: Some(name.clone()) };
+    let proposal =
+        Proposal { id: 3, statement, by, reason, ends, state, decided_by: Some(name.clone()), findings: None };
     let last_acts = [(name.clone(), HybridTime(7))].into();
     let state = AccessState { proposals: vec![proposal.clone()], last_proposal: 3, last_acts };
     let behalf = Behalf { person: Some(name.clone()), reason: Some("why".into()) };

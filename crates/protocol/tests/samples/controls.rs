@@ -2,7 +2,9 @@
 
 use super::object::{BUCKET, TIME};
 use super::{Samples, jobs, queries};
+use plinth_protocol::access::*;
 use plinth_protocol::backup::archive::{ArchiveCommand, GrantLimits};
+use plinth_protocol::bucket::snapshots::{Moment, RecoverKeys, RecoveryCounts};
 use plinth_protocol::events::QueueChange;
 use plinth_protocol::keys::destruction::Destructions;
 use plinth_protocol::keys::erasure::*;
@@ -10,6 +12,38 @@ use plinth_protocol::meta::*;
 use plinth_protocol::{ClusterId, GroupId, NodeId};
 
 const LEVEL: &str = "level 19";
+
+fn of_guards(samples: &mut Samples, erasure: &ErasureRow) {
+    let (found, selector) = (Matches { versions: 3, uploads: 1, is_partial: true }, erasure.selectors[0].clone());
+    let counts = EntryCounts { found, deleted: Matches { versions: 2, ..found }, has_kept: true };
+    samples.record([found]);
+    samples.record([counts]);
+    samples.grown("counted", ErasureRow { counts: vec![counts], approved_by: Some("binh".into()), ..erasure.clone() });
+    samples.grown(
+        LEVEL,
+        StartErasure {
+            buckets: vec![BUCKET],
+            selectors: vec![selector.clone()],
+            reason: "request".into(),
+            found: vec![found],
+        },
+    );
+    samples.choice([Query::Matches((BUCKET, selector.clone()))]);
+    samples.choice([Reply::Matches(found)]);
+    let (moment, erased) = (Moment { bucket: BUCKET, at: TIME, reach: None }, vec![(selector, TIME)]);
+    let (prefix, after, began, from) = Default::default();
+    samples.grown(LEVEL, RecoverKeys { moment, prefix, after, began, is_dry_run: false, from, erased });
+    samples.grown(LEVEL, RecoveryCounts { erased: Some(2), ..Default::default() });
+    samples.grown(LEVEL, Security { is_strict: true, unapproved: vec!["chi".into()], ..Security::NONE });
+    let ([statement, by, reason], findings) = (["erase", "an", "request"].map(String::from), Some("3".into()));
+    samples.grown(
+        LEVEL,
+        Proposal { id: 1, statement, by, reason, ends: TIME, state: ProposalState::Open, decided_by: None, findings },
+    );
+    let (name, role) = ("chi".into(), OperatorRole::SecurityOfficer);
+    let officer = OperatorRow { name, role, key: [7; 32], ends_ms: 300, needs_login: false, is_revoked: false };
+    samples.families::<Command>([AccessCommand::RecoverOfficer(officer).into()]);
+}
 
 pub fn samples(samples: &mut Samples) {
     let controls = [Control::Roles, Control::Profile(3), Control::Shred("lake".into()), Control::Veto("court".into())];
@@ -37,7 +71,10 @@ pub fn samples(samples: &mut Samples) {
         leases_end_ms: None,
         done: None,
         restored_from: Some("cluster-50".into()),
+        counts: Vec::new(),
+        approved_by: None,
     };
+    of_guards(samples, &erasure);
     samples.choice(controls);
     samples.numbered(RemnantKind::ALL);
     samples.grown(LEVEL, restore.clone());

@@ -97,8 +97,15 @@ fn erasures(samples: &mut Samples) {
     let at = HybridTime::from_millis(300);
     let ordered = JobChange { by: "an".into(), at, reason: "request".into() };
     let selectors = vec![shown(samples, Selector { key: "a/".into(), is_prefix: true })];
-    let start =
-        shown(samples, StartErasure { buckets: vec![BUCKET], selectors: selectors.clone(), reason: "request".into() });
+    let start = shown(
+        samples,
+        StartErasure {
+            buckets: vec![BUCKET],
+            selectors: selectors.clone(),
+            reason: "request".into(),
+            found: Vec::new(),
+        },
+    );
     let remnant = Remnant::new(RemnantKind::Backup, "vault", "old backups");
     samples.record([Remnant { confirmed: Some(ordered.clone()), ..remnant.clone() }]);
     let findings =
@@ -126,6 +133,8 @@ fn erasures(samples: &mut Samples) {
             leases_end_ms,
             done,
             restored_from: None,
+            approved_by: None,
+            counts: Vec::new(),
         },
     );
     let query = shown(samples, ErasuresQuery { from: 300, is_open: true });

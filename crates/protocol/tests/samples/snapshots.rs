@@ -31,8 +31,9 @@ pub fn samples(samples: &mut Samples) {
         began: Some(TIME),
         is_dry_run: true,
         from: None,
+        erased: Default::default(),
     };
-    let counts = RecoveryCounts { restored: 1, marked: 2, unchanged: 3, newer: 4 };
+    let counts = RecoveryCounts { restored: 1, marked: 2, unchanged: 3, newer: 4, erased: Default::default() };
     let state = RecoveryState { next: Some(step.clone()), counts };
     samples.numbered(OriginKind::ALL);
     // Replication has a record of this name, too.

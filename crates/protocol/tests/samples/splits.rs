@@ -78,7 +78,15 @@ fn cut_buckets(samples: &mut Samples) {
     let (moment, from) = (Moment { bucket: BUCKET, at: TIME, reach: None }, Some("m".into()));
     samples.grown(
         LEVEL,
-        RecoverKeys { moment, prefix: String::new(), after: None, began: Some(TIME), is_dry_run: false, from },
+        RecoverKeys {
+            moment,
+            prefix: String::new(),
+            after: None,
+            began: Some(TIME),
+            is_dry_run: false,
+            from,
+            erased: Default::default(),
+        },
     );
     let (group, request, command) = (GroupId(3), RequestId(9), ShardCommand::Trim.into());
     let (writer, token, issued, seen, actor) = (None, None, None, None, None);

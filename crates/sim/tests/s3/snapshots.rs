@@ -36,7 +36,15 @@ async fn clone(server: &Server) {
 }
 
 pub async fn recover(server: &Server, moment: Moment, is_dry_run: bool) -> String {
-    let step = RecoverKeys { moment, prefix: String::new(), after: None, began: None, is_dry_run, from: None };
+    let step = RecoverKeys {
+        moment,
+        prefix: String::new(),
+        after: None,
+        began: None,
+        is_dry_run,
+        from: None,
+        erased: Default::default(),
+    };
     let state = server.operator.recover_keys(step).await.unwrap().unwrap();
     run_job(server, &RecoverWorker, state.to_bytes(), false).await
 }

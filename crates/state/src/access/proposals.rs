@@ -56,10 +56,6 @@ impl<V: View> Apply<'_, V> {
             until_ms.saturating_sub(self.now.millis()).saturating_add(unit_ms / 2) / unit_ms
         };
         Ok(Some(match command {
-            // Terms have ended, and nobody is left to approve.
-            Command::Access(AccessCommand::PutOperator(_)) if security.approvers(self.now.millis()) < 2 => {
-                return Ok(None);
-            }
             Command::Access(AccessCommand::PutOperator(row)) => {
                 let (days, how) = (rounded(row.ends_ms, DAY_MS), if row.needs_login { "with" } else { "without" });
                 let (name, role, key) = (&row.name, row.role.name(), hex(&row.key));
@@ -115,6 +111,11 @@ impl<V: View> Apply<'_, V> {
         }))
     }
 
+    /// Words a lifetime. It is rounded, since each try of a command counts it from its own time.
+    pub(crate) fn days_until(&self, end_ms: u64) -> String {
+        format!("up to {} days", end_ms.saturating_sub(self.now.millis() + super::END_SLACK_MS).div_ceil(DAY_MS))
+    }
+
     /// Returns the pools, and the code of the default one.
     fn pools_and_code(&self) -> Result<Option<(Box<Pools>, Code)>, StateError> {
         Ok(self.header()?.ok().map(|header| (header.record.pools.unwrap_or_default(), header.record.code)))
@@ -156,7 +157,7 @@ impl<V: View> Apply<'_, V> {
 
     /// Counts the root keys that a change makes usable, and the keys that sign sessions: their maker knows them.
     fn directory_statement(&self, change: &DirectoryChange) -> Result<Option<String>, StateError> {
-        let mut count = 0;
+        let (mut count, mut last_end_ms) = (0, 0);
         for entity in change.edits.iter().filter_map(Edit::entity) {
             match (entity, self.entity(&entity.key(&change.account))?) {
                 (Entity::SessionKey(_), _) => return Ok(Some("make a key that signs session tokens".into())),
@@ -165,12 +166,19 @@ impl<V: View> Apply<'_, V> {
                     let only_ends_sooner = matches!(known, Some(Entity::Key(known))
                         if end(key) <= end(&known) && KeyRow { expires_ms: key.expires_ms, ..known.clone() } == *key);
                     count += u32::from(!only_ends_sooner);
+                    last_end_ms = last_end_ms.max(end(key));
                 }
                 _ => {}
             }
         }
         let exists = self.account(&change.account)?.is_some();
-        Ok((count > 0 && exists).then(|| format!("make or enable {count} root key of the account {}", change.account)))
+        let life = match last_end_ms {
+            _ if !self.security()?.is_strict => String::new(),
+            u64::MAX => " that never ends".into(),
+            end_ms => format!(" for {}", self.days_until(end_ms)),
+        };
+        Ok((count > 0 && exists)
+            .then(|| format!("make or enable {count} root key of the account {}{life}", change.account)))
     }
 
     /// Returns the approved proposal for an operator's command, if it needs one. Without one it makes the proposal, and
@@ -184,11 +192,25 @@ impl<V: View> Apply<'_, V> {
         if !security.has_roles {
             return Ok(Ok(None));
         }
+        // Terms have ended, and nobody is left to approve.
+        if let Command::Access(AccessCommand::PutOperator(row)) = command
+            && security.approvers(self.now.millis()) < 2
+        {
+            let is_emergency = security.operator(person).is_some_and(|it| it.role == OperatorRole::Emergency);
+            if !security.is_strict || (is_emergency && row.role == OperatorRole::SecurityOfficer) {
+                return Ok(Ok(None));
+            }
+            let text = "nobody is left to approve: appoint a security officer with an emergency certificate, or on a metadata \
+                        node with plinth access recover";
+            return Ok(Err(forbidden(text)));
+        }
         let Some(statement) = self.statement(security, command)?.map(bounded) else { return Ok(Ok(None)) };
         let (mut state, now) = (self.access_state()?, self.now);
         let is_live = |it: &&Proposal| it.by == person && it.ends > now && it.state <= ProposalState::Approved;
         // An approval ends with the office of the approver.
-        let counts = |name: &String| security.operator(name).is_some_and(|row| row.is_active(now.millis()));
+        let holds_office =
+            |row: &OperatorRow| row.is_active(now.millis()) && (row.role.approves() || !security.is_strict);
+        let counts = |name: &String| security.operator(name).is_some_and(holds_office);
         let own = state
             .proposals
             .iter()
@@ -209,9 +231,15 @@ impl<V: View> Apply<'_, V> {
             None => {
                 let (by, reason, ends) = (person.into(), reason.into(), now.after(PROPOSAL_MS));
                 let (statement, open) = (statement.clone(), ProposalState::Open);
+                let findings = match command {
+                    Command::Erasure(ErasureCommand::StartErasure(start)) => {
+                        crate::keys::erasures::findings_text(start)
+                    }
+                    _ => None,
+                };
                 self.add_proposal(
                     &mut state,
-                    Proposal { id: 0, statement, by, reason, ends, state: open, decided_by: None },
+                    Proposal { id: 0, statement, by, reason, ends, state: open, decided_by: None, findings },
                 )
             }
         };

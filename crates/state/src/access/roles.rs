@@ -6,7 +6,7 @@
 use plinth_protocol::access::OperatorRole::{
     self, AccountAdministrator, Auditor, Console, Emergency, Operator, SecurityOfficer,
 };
-use plinth_protocol::access::{AccessCommand, ActorDetails, Security};
+use plinth_protocol::access::{AccessCommand, ActorDetails, LOGIN_SECONDS, Security};
 use plinth_protocol::audit::AuditRequest;
 use plinth_protocol::backup::archive::ArchiveCommand;
 use plinth_protocol::bucket::BucketChange;
@@ -24,6 +24,8 @@ const OPERATORS: Permitted = &[Operator];
 const ADMINISTRATORS: Permitted = &[AccountAdministrator];
 const OFFICERS: Permitted = &[SecurityOfficer];
 const NOBODY: Permitted = &[];
+/// By how much a certificate may begin before it was made.
+const BACKDATED_SECONDS_MAX: u64 = 600;
 
 /// Returns who may send a request to the metadata.
 pub fn of_meta(request: &MetaRequest) -> Permitted {
@@ -35,75 +37,23 @@ pub fn of_meta(request: &MetaRequest) -> Permitted {
 
 /// Returns who may send a query. A query that is not named here does not compile.
 fn of_query(query: &Query) -> Permitted {
+    use Query::*;
     match query {
         // The metadata nodes wrap new secrets.
-        Query::Kek(_) => NOBODY,
-        Query::Directory(_) | Query::AccessKeys | Query::Usage(_) | Query::ShareUses(_) => {
-            &[Auditor, AccountAdministrator, SecurityOfficer]
-        }
+        Kek(_) => NOBODY,
+        Directory(_) | AccessKeys | Usage(_) | ShareUses(_) => &[Auditor, AccountAdministrator, SecurityOfficer],
         // After the last record: only the figures of the stream.
-        Query::AuditRecords(u64::MAX) => ANYBODY,
-        Query::AuditRecords(_) | Query::Checkpoints(_) | Query::Erasures(_) => &[Auditor, SecurityOfficer],
-        Query::FillIns(_)
-        | Query::ShardStat
-        | Query::Stripes(_)
-        | Query::Map(_)
-        | Query::Bucket(_)
-        | Query::Buckets(_)
-        | Query::Voters
-        | Query::JoinTokens
-        | Query::Certificates
-        | Query::Jobs(_)
-        | Query::Disk(_)
-        | Query::MapChanges(_)
-        | Query::Plans(_)
-        | Query::Garbage
-        | Query::State(_)
-        | Query::Quotas(_)
-        | Query::Documents(_)
-        | Query::Queues(_)
-        | Query::KekRing(_)
-        | Query::KekRings(_)
-        | Query::Destructions
-        | Query::Shreds(_)
-        | Query::Survey(_)
-        | Query::Grants
-        | Query::Restores
-        | Query::CopyQueues(_)
-        | Query::Copies(_)
-        | Query::Derivation(_)
-        | Query::AuditStreams
-        | Query::Access
-        | Query::Home(_) => ANYBODY,
+        AuditRecords(u64::MAX) => ANYBODY,
+        AuditRecords(_) | Checkpoints(_) | Erasures(_) | Matches(_) => &[Auditor, SecurityOfficer],
+        FillIns(_) | ShardStat | Stripes(_) | Map(_) | Bucket(_) | Buckets(_) | Voters | JoinTokens | Certificates
+        | Jobs(_) | Disk(_) | MapChanges(_) | Plans(_) | Garbage | State(_) | Quotas(_) | Documents(_) | Queues(_)
+        | KekRing(_) | KekRings(_) | Destructions | Shreds(_) | Survey(_) | Grants | Restores | CopyQueues(_)
+        | Copies(_) | Derivation(_) | AuditStreams | Access | Home(_) => ANYBODY,
         // `machine::rights` refuses these to every operator. Choose their roles before you allow one there.
-        Query::Object(_)
-        | Query::UnsharedObject(_)
-        | Query::Parts(_)
-        | Query::Upload(_)
-        | Query::List(_)
-        | Query::Uploads(_)
-        | Query::DueDeletes(_)
-        | Query::Exposed(_)
-        | Query::AccessKey(_)
-        | Query::JoinToken(_)
-        | Query::Token(_)
-        | Query::Repairs(_)
-        | Query::DamagedStripes(_)
-        | Query::ParkedDeletes(_)
-        | Query::KeptParts(_)
-        | Query::Fit(_)
-        | Query::Versions(_)
-        | Query::Body(_)
-        | Query::Events(_)
-        | Query::Envelopes(_)
-        | Query::Rows(_)
-        | Query::Archive(_)
-        | Query::RowDigests(_)
-        | Query::SealedKek(_)
-        | Query::Location
-        | Query::Snapshot(_)
-        | Query::StoredKeys(_)
-        | Query::ClassBytes => ANYBODY,
+        Object(_) | UnsharedObject(_) | Parts(_) | Upload(_) | List(_) | Uploads(_) | DueDeletes(_) | Exposed(_)
+        | AccessKey(_) | JoinToken(_) | Token(_) | Repairs(_) | DamagedStripes(_) | ParkedDeletes(_) | KeptParts(_)
+        | Fit(_) | Versions(_) | Body(_) | Events(_) | Envelopes(_) | Rows(_) | Archive(_) | RowDigests(_)
+        | SealedKek(_) | Location | Snapshot(_) | StoredKeys(_) | ClassBytes => ANYBODY,
     }
 }
 
@@ -149,6 +99,7 @@ pub(crate) fn of_command(command: &Command) -> Permitted {
             | JobCommand::ChangeCopies(_),
         ) => OPERATORS,
         Command::Access(AccessCommand::Reject(_)) => ALL_BUT_AUDITORS,
+        Command::Access(AccessCommand::RecoverOfficer(_)) => NOBODY,
         Command::Archive(ArchiveCommand::Grant(_) | ArchiveCommand::RevokeGrant(_))
         | Command::Import(ImportCommand::EndRestore(_) | ImportCommand::SettleRestore(_))
         | Command::Erasure(ErasureCommand::StartErasure(_) | ErasureCommand::ConfirmErasure(_))
@@ -211,12 +162,20 @@ pub fn check_holder(security: &Security, name: &str, key: &[u8; 32]) -> Result<(
     }
 }
 
+/// Returns whether a certificate is as short as that of a sign-in, which no other command hands to a person who signs in.
+pub fn lasts_as_a_sign_in(valid_from_s: u64, valid_until_s: u64) -> bool {
+    valid_until_s.saturating_sub(valid_from_s) <= LOGIN_SECONDS + BACKDATED_SECONDS_MAX
+}
+
 /// Says why an operator may not do something. Without roles, only the end of a term and a revocation count.
 pub fn check(security: &Security, sender: &ActorDetails, permitted: Permitted, now_ms: u64) -> Result<(), String> {
     let role_of = |name: &str| match security.operator(name) {
         Some(row) if row.is_revoked => Err(format!("the operator {name} is revoked")),
-        // If terms have ended so that nobody could approve, the former officers may appoint new ones.
-        Some(row) if row.is_active(now_ms) || (row.role.approves() && security.approvers(now_ms) < 2) => {
+        // Older feature levels have no other recovery: if nobody could approve, former officers appoint new ones.
+        Some(row)
+            if row.is_active(now_ms)
+                || (!security.is_strict && row.role.approves() && security.approvers(now_ms) < 2) =>
+        {
             Ok(Some(row.role))
         }
         Some(_) => Err(format!("the term of the operator {name} has ended")),

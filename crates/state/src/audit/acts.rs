@@ -281,7 +281,10 @@ impl Words<'_> {
             Restore(it) => act("RestoreCondemned", cluster(), format!("{} stripes", it.stripes.len())),
             ChangeQueue(it) => act("ChangeEvents", named("target", &it.queue.target), format!("{:?}", it.change)),
             ChangeCopies(it) => act("ChangeReplication", cluster(), format!("{:?} {:?}", it.queue, it.change)),
-            RecoverKeys(it) => act("RecoverBucket", cluster(), format!("{:?} {}", it.moment, it.prefix)),
+            RecoverKeys(it) => {
+                let to = plinth_audit::search::time_text(it.moment.at.millis());
+                act("RecoverBucket", self.bucket(it.moment.bucket), format!("to {to}, below \"{}\"", it.prefix))
+            }
             FillIn(_) | FinishDeletes(_) | TakeApart | Repack(_) | Transition(_) | LearnMoves(_) | ScanMoved
             | Condemn(_) | SettleMoves(_) | LeaseJob(_) | ReportJob(_) | IssueToken(_) | MarkMissing(_)
             | RecordDamage(_) | AdvanceSafePoint(_) | HoldRead(_) | ReleaseRead(_) | ParkDeletes(_)
@@ -403,10 +406,10 @@ fn audit_command(command: &AuditCommand) -> Option<Act> {
 fn access_command(command: &AccessCommand) -> Act {
     use AccessCommand::*;
     match command {
-        PutOperator(it) => {
+        PutOperator(it) | RecoverOfficer(it) => {
             let until = plinth_audit::search::time_text(it.ends_ms);
             act(
-                "PutOperator",
+                if matches!(command, PutOperator(_)) { "PutOperator" } else { "RecoverOfficer" },
                 named("operator", &it.name),
                 format!("{} until {until}, key {}", it.role.name(), hex(&it.key)),
             )

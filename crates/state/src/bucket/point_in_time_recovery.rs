@@ -22,6 +22,7 @@ use plinth_protocol::{BucketId, RequestId, VersionId};
 impl<V: View> Apply<'_, V> {
     pub(crate) fn recover_keys(&mut self, request: RequestId, command: &RecoverKeys) -> Result<Outcome, StateError> {
         let (bucket, mut next, mut counts) = (command.moment.bucket, command.clone(), RecoveryCounts::default());
+        let erased = std::mem::take(&mut next.erased);
         decided!(self.bucket(bucket));
         if self.rules(bucket)?.versioning != Some(Versioning::Enabled) {
             return Ok(refuse(RefusalKind::WrongBucketState, "a recovery needs a bucket with versioning enabled"));
@@ -56,6 +57,9 @@ impl<V: View> Apply<'_, V> {
                     &mut counts.unchanged
                 }
                 _ if is_newer => &mut counts.newer,
+                (Some(then), _) if erased.iter().any(|(it, until)| it.selects(&key) && then.shown_from() <= *until) => {
+                    counts.erased.get_or_insert(0)
+                }
                 _ => {
                     if !command.is_dry_run
                         && let Err(refusal) = self.rewind(request, bucket, &key, then.as_ref(), current)?

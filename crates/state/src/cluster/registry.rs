@@ -56,6 +56,9 @@ impl<V: View> Apply<'_, V> {
                 self.found_directory()?;
             }
             header.record.feature_level = level;
+            if let Some(security) = &mut header.record.security {
+                security.is_strict = level >= Feature::StrictAccess.level();
+            }
             self.bump_epoch(header);
         }
         Ok(Outcome::Done)

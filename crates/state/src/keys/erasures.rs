@@ -13,6 +13,7 @@ use crate::machine::paging::{Taken, each_row, read};
 use crate::store::row_keys::registry;
 use crate::store::{Family, KeyRange, View, rows};
 use plinth_protocol::cluster::map::Feature;
+use plinth_protocol::iam::{Edit, EntityKind};
 use plinth_protocol::keys::destruction::{APPROVED_ERASURE_WAIT_MS, ERASED_KEKS_WAIT_MS, KEY_LEASE_MS_MAX};
 use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::keys::erasure::*;
@@ -38,6 +39,15 @@ record! {
 
 fn row_key(id: u64) -> Vec<u8> {
     [&[registry::ERASURE][..], &id.to_be_bytes()].concat()
+}
+
+/// Tells the second person what each selector matches, in the order of the statement.
+pub(crate) fn findings_text(start: &StartErasure) -> Option<String> {
+    let mut all = Vec::from_iter(start.selectors.iter().zip(&start.found));
+    all.sort_by_key(|(it, _)| (!it.is_prefix, it.key.len()));
+    let counts = all.iter().map(|(_, it)| format!("{}{}", it.versions, if it.is_partial { "+" } else { "" }));
+    let (counts, empty) = (Vec::from_iter(counts).join(" "), all.iter().filter(|(_, it)| it.is_empty()).count());
+    (!all.is_empty()).then(|| format!("entries that match nothing: {empty}; versions of each: {counts}"))
 }
 
 /// Answers [`ErasuresQuery`].
@@ -114,6 +124,8 @@ impl<V: View> Apply<'_, V> {
             buckets.push(ErasedBucket { bucket, name: row.name, keks_below: 0, rotation_due_ms: 0 });
         }
         count_up(&mut ids.last, 1);
+        let is_counted = self.has_feature(Feature::CountedErasures)?;
+        let entry = |at| EntryCounts { found: start.found.get(at).copied().unwrap_or_default(), ..Default::default() };
         ids.open.push(ids.last);
         self.put(Family::Registry, vec![registry::ERASURES], &ids);
         self.keep_erasure(&ErasureRow {
@@ -128,6 +140,8 @@ impl<V: View> Apply<'_, V> {
             leases_end_ms: None,
             done: None,
             restored_from: None,
+            counts: (0..start.selectors.len()).filter(|_| is_counted).map(entry).collect(),
+            approved_by: self.approver.clone().filter(|_| is_counted),
         })
     }
 
@@ -159,12 +173,34 @@ impl<V: View> Apply<'_, V> {
         if row.deleted.is_some() || row.place != report.from {
             return Ok(refuse(RefusalKind::JobConflict, "another gateway has gone on with the erasure"));
         }
-        row.findings.add(report.findings.clone());
+        let mut findings = report.findings.clone();
+        if self.has_feature(Feature::CountedErasures)? {
+            self.withdraw_publications(&row.account, &mut findings)?;
+        }
+        if let Some(counts) = row.counts.get_mut(row.place.turn as usize % row.selectors.len().max(1)) {
+            counts.deleted.add(Matches { versions: findings.versions, uploads: findings.uploads, is_partial: false });
+            counts.has_kept |= findings.remnants.iter().any(|it| it.kind == RemnantKind::Version);
+        }
+        row.findings.add(findings);
         row.place = report.to.clone();
         if row.turn().is_none() {
             self.end_deletion(&mut row)?;
         }
         self.keep_erasure(&row)
+    }
+
+    /// Ends the publication of each snapshot that shows erased data.
+    fn withdraw_publications(&mut self, account: &str, findings: &mut Findings) -> Result<(), StateError> {
+        for snapshot in
+            findings.remnants.iter_mut().filter(|it| matches!(it.kind, RemnantKind::Snapshot | RemnantKind::Source))
+        {
+            let key = Edit::Remove((EntityKind::Publication, snapshot.name.clone())).key(account);
+            if self.entity(&key)?.is_some() {
+                self.edit_entity(key, None)?;
+                snapshot.why.insert_str(0, "IT WAS OPEN DATA, and is withdrawn now; ");
+            }
+        }
+        Ok(())
     }
 
     fn end_deletion(&self, row: &mut ErasureRow) -> Result<(), StateError> {

@@ -52,6 +52,8 @@ pub(crate) struct Apply<'a, V: View> {
     pub(crate) events: u32,
     /// The operator who has sent the present command.
     pub(crate) person: Option<String>,
+    /// The second person of that command.
+    pub(crate) approver: Option<String>,
     /// Whether its sender has looked for room in the other shards of its bucket.
     pub(crate) is_room_sought: bool,
     /// What it lacks, if not.
@@ -140,6 +142,7 @@ impl<'a, V: View> Apply<'a, V> {
             raised: Vec::new(),
             events: 0,
             person: None,
+            approver: None,
             is_room_sought: false,
             room_wanted: None,
             unarchived_deletes: Vec::new(),

@@ -217,7 +217,8 @@ commands! { apply, request, whole:
         ReleaseRead(hold) => Shards, GATEWAYS, SafePoint, apply.release_read(hold);
         Expire(expire) => Shards, GATEWAYS, DailyJobs, apply.expire(request, expire);
         FillClone(bucket) => Shards, GATEWAYS, Snapshots, apply.fill_clone(*bucket);
-        RecoverKeys(recover) => Shards, if recover.began.is_some() { GATEWAYS } else { OPERATORS }, Snapshots, apply.recover_keys(request, recover);
+        RecoverKeys(recover) => Shards, if recover.began.is_some() { GATEWAYS } else { OPERATORS },
+            if recover.erased.is_empty() { Snapshots } else { CountedErasures }, apply.recover_keys(request, recover);
         TakeApart => Shards, NOBODY, StrictRules, apply.take_apart();
         Repack(repack) => Shards, GATEWAYS, if repack.transition.is_some() { Pools } else { LayoutPlans }, apply.repack(repack);
         Transition(transition) => Shards, GATEWAYS, Pools, apply.change_class(transition);
@@ -280,7 +281,7 @@ commands! { apply, request, whole:
         SampleStorage(sizes) => System, GATEWAYS, Metering, apply.sample_storage(sizes);
     }
     Erasure(ErasureCommand) {
-        StartErasure(start) => System, OPERATORS, Erasures, apply.start_erasure(start);
+        StartErasure(start) => System, OPERATORS, if start.found.is_empty() { Erasures } else { CountedErasures }, apply.start_erasure(start);
         EraseVersion(delete) => Shards, GATEWAYS, Erasures, apply.delete_object(request, delete);
         ReportErasure(report) => System, GATEWAYS, Erasures, apply.report_erasure(report);
         AdvanceErasure(id) => System, GATEWAYS, Erasures, apply.advance_erasure(*id);
@@ -294,6 +295,7 @@ commands! { apply, request, whole:
     }
     Access(AccessCommand) {
         PutOperator(it) => System, OPERATORS, Operators, apply.access_command(whole);
+        RecoverOfficer(it) => System, METADATA, StrictAccess, apply.access_command(whole);
         RevokeOperator(it) => System, OPERATORS, Operators, apply.access_command(whole);
         EnforceRoles => System, OPERATORS, Operators, apply.access_command(whole);
         SetProfile(it) => System, OPERATORS, Operators, apply.access_command(whole);

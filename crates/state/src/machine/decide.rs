@@ -69,11 +69,12 @@ impl<V: View> Apply<'_, V> {
             (checked, _) => checked.map(|()| None),
         };
         self.person = person.map(Into::into);
+        self.approver = permitted.as_ref().ok().and_then(|it| it.as_ref()?.decided_by.clone());
         let outcome = match &permitted {
             Ok(_) => self.decide_permitted(mutation)?,
             Err(refusal) => Outcome::Refused(refusal.clone()),
         };
-        self.person = None;
+        (self.person, self.approver) = (None, None);
         let approval = permitted.ok().flatten();
         let enrolled = person.filter(|person| security.operator(person).is_some());
         if let Some(person) = enrolled.filter(|_| !matches!(outcome, Outcome::Refused(_))) {

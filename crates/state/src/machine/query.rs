@@ -18,11 +18,14 @@ use crate::{OwnRows, StateError, census, iam, jobs, ranges, sharing, usage};
 use bytes::Bytes;
 use plinth_protocol::cluster::map::{ClusterMap, NodeRecord, ShardRecord};
 use plinth_protocol::cluster::map_changes::MapCursor;
+use plinth_protocol::keys::encryption::KekScope;
+use plinth_protocol::keys::erasure::{Matches, Selector};
 use plinth_protocol::meta::{
     AccessKeyList, BucketUsage, BucketsPage, BucketsQuery, CertificateList, DiskHistory, DueQuery, FillInPage,
-    FillInRow, IndexState, JobList, JobsQuery, JoinTokenList, ObjectQuery, ObjectView, PartsPage, PartsQuery, Query,
-    RefusalKind, Reply, ShardStat, UploadQuery, VoterList,
+    FillInRow, IndexState, JobList, JobsQuery, JoinTokenList, LIST_ENTRIES_MAX, ObjectQuery, ObjectView, PartsPage,
+    PartsQuery, Query, RefusalKind, Reply, ShardStat, UploadQuery, UploadsQuery, VoterList,
 };
+use plinth_protocol::object::versions::VersionsQuery;
 use plinth_protocol::object::{BucketRow, ObjectBody, PartRow, UploadRow};
 use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::wire::{Wire, WireError, encode_varint};
@@ -124,7 +127,7 @@ fn of_system(query: &Query) -> bool {
         | DueDeletes(_) | ParkedDeletes(_) | KeptParts(_) | Fit(_) | Quotas(_) | Garbage | Grants | Rows(_)
         | RowDigests(_) | Archive(_) | Queues(_) | Events(_) | CopyQueues(_) | Copies(_) | FillIns(_) | Exposed(_)
         | Repairs(_) | Stripes(_) | DamagedStripes(_) | Envelopes(_) | Survey(_) | Derivation(_) | Snapshot(_)
-        | AuditRecords(_) | Home(_) | ClassBytes | ShardStat => false,
+        | AuditRecords(_) | Home(_) | ClassBytes | Matches(_) | ShardStat => false,
     }
 }
 
@@ -136,9 +139,7 @@ fn answer_from<V: View>(view: &V, group: GroupId, query: &Query) -> Answered {
         Query::Versions(query) => version_listing::list(view, query).map(Reply::Versions),
         Query::Body(owner) => body(view, owner),
         Query::Documents(query) => configuration::documents(view, query),
-        Query::KekRing(scope) => {
-            Ok(crate::keys::keks::ring(view, *scope)?.map_or(Reply::Absent(RefusalKind::NoSuchBucket), Reply::KekRing))
-        }
+        Query::KekRing(scope) => kek_ring(view, *scope),
         // A node that has a KMS answers it before it gets here.
         Query::Kek(_) | Query::SealedKek(_) => Ok(Reply::Absent(RefusalKind::KmsUnavailable)),
         // The node adds its own settings.
@@ -146,6 +147,7 @@ fn answer_from<V: View>(view: &V, group: GroupId, query: &Query) -> Answered {
         Query::Usage(query) => usage::page(view, query).map(Reply::Usage),
         Query::StoredKeys(after) => usage::stored_keys(view, after.as_ref()).map(Reply::StoredKeys),
         Query::ShareUses(names) => usage::share_uses(view, names).map(Reply::ShareUses),
+        Query::Matches((bucket, selector)) => matches(view, *bucket, selector).map(Reply::Matches),
         Query::ClassBytes => usage::class_bytes(view).map(Reply::ClassBytes),
         Query::Erasures(query) => crate::keys::erasures::page(view, query).map(Reply::Erasures),
         // `answer` takes these before they get here.
@@ -299,6 +301,27 @@ fn object<V: View>(view: &V, query: &ObjectQuery) -> Answered {
 
 fn body<V: View>(view: &V, owner: &Owner) -> Answered {
     Ok(version_lookup::body_of(view, owner)?.map_or(Reply::Absent(RefusalKind::NoSuchKey), |row| Reply::Body(row.body)))
+}
+
+fn matches<V: View>(view: &V, bucket: BucketId, selector: &Selector) -> Result<Matches, StateError> {
+    let (prefix, limit, (delimiter, after, after_version, after_modified)) =
+        (selector.key.clone(), LIST_ENTRIES_MAX, Default::default());
+    let page = version_listing::list(
+        view,
+        &VersionsQuery { bucket, prefix, delimiter, after, after_version, after_modified, limit },
+    )?;
+    let (prefix, (delimiter, after_key, after_upload)) = (selector.key.clone(), Default::default());
+    let open = listing::uploads(view, &UploadsQuery { bucket, prefix, delimiter, after_key, after_upload, limit })?;
+    Ok(Matches {
+        versions: page.entries.iter().filter(|it| selector.selects(&it.key) && !it.row.marker).count() as u64,
+        uploads: open.uploads.iter().filter(|it| selector.selects(&it.key)).count() as u64,
+        is_partial: (page.more && page.entries.last().is_none_or(|it| selector.selects(&it.key)))
+            || (open.more && open.uploads.last().is_none_or(|it| selector.selects(&it.key))),
+    })
+}
+
+fn kek_ring<V: View>(view: &V, scope: KekScope) -> Answered {
+    Ok(crate::keys::keks::ring(view, scope)?.map_or(Reply::Absent(RefusalKind::NoSuchBucket), Reply::KekRing))
 }
 
 fn certificates<V: View>(view: &V) -> Answered {

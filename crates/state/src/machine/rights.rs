@@ -64,6 +64,7 @@ const fn askers(query: &Query) -> &'static [Role] {
             &[Role::Meta, Role::Admin, Role::Backup]
         }
         Query::Envelopes(_) => &[Role::Meta],
+        Query::Matches(_) => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::Survey(_) => &[Role::Meta, Role::Admin],
         Query::AuditRecords(_) | Query::Checkpoints(_) => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::AuditStreams => &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin],

@@ -274,6 +274,10 @@ fn check_audit(command: &AuditCommand) -> Checked {
 fn check_access(command: &AccessCommand) -> Checked {
     match command {
         AccessCommand::PutOperator(row) => check_that(is_operator_name(&row.name) && !row.is_revoked, "name"),
+        AccessCommand::RecoverOfficer(row) => {
+            let is_officer = row.role == plinth_protocol::access::OperatorRole::SecurityOfficer;
+            check_that(is_operator_name(&row.name) && !row.is_revoked && is_officer, "officer")
+        }
         AccessCommand::RevokeOperator(name) => check_that(is_operator_name(name), "name"),
         AccessCommand::SetProfile(level) => check_that(level.is_none_or(|level| (3..=5).contains(&level)), "profile"),
         AccessCommand::ExemptReads((bucket, _)) => check_that(bucket.len() <= ENTITY_NAME_BYTES_MAX, "bucket"),

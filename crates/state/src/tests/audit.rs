@@ -2,11 +2,15 @@
 
 use super::system::{map, system};
 use super::*;
+use crate::access::roles;
 use crate::audit::acts;
 use plinth_protocol::access::*;
 use plinth_protocol::audit::*;
 use plinth_protocol::iam::Actor;
 use plinth_protocol::object::lock::DAY_MS;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
 
 type System = Replica<MemoryStore>;
 
@@ -84,6 +88,66 @@ fn a_revoked_name_stays_revoked_and_two_officers_remain() {
     assert_refused(run(&mut system, "an", put("chi", OperatorRole::Auditor)), RefusalKind::NeedsApproval);
     assert_eq!(run(&mut system, "binh", AccessCommand::Approve(1)), Outcome::Done);
     assert_refused(run(&mut system, "an", put("chi", OperatorRole::Auditor)), RefusalKind::AlreadyExists);
+}
+
+/// Plays random commands of the officer `an` while terms end. Returns the first act of two persons that takes effect.
+fn act_of_one_person(level: u32, seed: u64) -> Option<AccessCommand> {
+    let (mut system, mut rng) = (super::states::system(level, 1), StdRng::seed_from_u64(seed));
+    let names = ["an", "binh", "chi", "dung", "giang"];
+    let row = |name: &str, role, ends_ms| {
+        let key = [name.as_bytes()[0]; 32];
+        AccessCommand::PutOperator(OperatorRow {
+            name: name.into(),
+            role,
+            key,
+            ends_ms,
+            needs_login: false,
+            is_revoked: false,
+        })
+    };
+    for (name, role) in
+        names.into_iter().zip([[OperatorRole::SecurityOfficer; 3].as_slice(), &[OperatorRole::Emergency]].concat())
+    {
+        run(&mut system, "admin", row(name, role, START_MS + rng.random_range(1..10) * DAY_MS));
+    }
+    assert_eq!(run(&mut system, "admin", AccessCommand::EnforceRoles), Outcome::Done);
+    for _ in 0..60 {
+        system.now_ms += rng.random_range(0..DAY_MS / 3);
+        let (name, role) = (*names.choose(&mut rng).unwrap(), *OperatorRole::ALL.choose(&mut rng).unwrap());
+        let (command, needs_two) = match rng.random_range(0..5) {
+            0 => (AccessCommand::RevokeOperator(name.into()), false),
+            1 => (AccessCommand::Approve(rng.random_range(1..10)), true),
+            2 => (AccessCommand::Reject(rng.random_range(1..10)), false),
+            _ => (row(name, role, system.now_ms + rng.random_range(1..3) * DAY_MS), true),
+        };
+        let mutation = act_of(&mut system, "an", command.clone());
+        let (sender, permitted) = (mutation.actor.clone()?.details?, roles::of_command(&mutation.command));
+        let is_admitted = roles::check(map(&system).security(), &sender, permitted, system.now_ms).is_ok();
+        if is_admitted && system.apply_one(mutation) == Outcome::Done && needs_two {
+            return Some(command);
+        }
+    }
+    None
+}
+
+#[test]
+fn one_officer_never_reaches_an_act_of_two_persons_although_the_older_rules_allow_it() {
+    let (level, first) = (plinth_protocol::cluster::map::Feature::StrictAccess.level(), plinth_tests::seed::seed());
+    let search = |level| (0..200).find_map(|number| act_of_one_person(level, first.wrapping_add(number)));
+    assert!(matches!(search(level - 1), Some(AccessCommand::PutOperator(_))));
+    assert_eq!(search(level), None);
+}
+
+#[test]
+fn an_approval_ends_when_its_approver_gets_a_narrower_role() {
+    let (mut system, dung) = (with_roles(), put("dung", OperatorRole::Auditor));
+    let changes = [put("chi", OperatorRole::SecurityOfficer), put("binh", OperatorRole::Auditor)];
+    for (id, act) in (1..).zip(changes.iter().chain([&dung])) {
+        run(&mut system, "an", act.clone());
+        assert_eq!(run(&mut system, "binh", AccessCommand::Approve(id)), Outcome::Done);
+    }
+    changes.into_iter().for_each(|act| assert_eq!(run(&mut system, "an", act), Outcome::Done));
+    assert_refused(run(&mut system, "an", dung), RefusalKind::NeedsApproval);
 }
 
 #[test]

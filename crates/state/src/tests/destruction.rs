@@ -55,7 +55,10 @@ fn add(system: &mut System, bucket: BucketId, number: u32, is_own: bool) -> Resu
 
 /// A bucket with two versions, of which the first may be under a shared key.
 fn rotated(is_own: bool) -> System {
-    let mut system = system();
+    rotated_in(system(), is_own)
+}
+
+fn rotated_in(mut system: System, is_own: bool) -> System {
     tick(&mut system, 0, 0);
     create(&mut system, BUCKET)
         .and(add(&mut system, BUCKET, 1, is_own))
@@ -313,9 +316,9 @@ fn gateway_has_no_part_in_rotations_and_destructions() {
 }
 
 /// A bucket with two versions of its KEK, in which erasure 1 has ended its deletion.
-pub(super) fn erased() -> System {
-    let (mut system, selectors) = (rotated(true), vec![Selector { key: "a".into(), is_prefix: false }]);
-    let start = StartErasure { buckets: vec![BUCKET], selectors, reason: "why".into() };
+pub(super) fn erased(system: System) -> System {
+    let (mut system, selectors) = (rotated_in(system, true), vec![Selector { key: "a".into(), is_prefix: false }]);
+    let start = StartErasure { buckets: vec![BUCKET], selectors, reason: "why".into(), found: Vec::new() };
     run(&mut system, ErasureCommand::StartErasure(start)).unwrap();
     let to = ErasurePlace { turn: 1, after: None };
     let report = ErasureCommand::ReportErasure(ReportErasure {
@@ -330,7 +333,7 @@ pub(super) fn erased() -> System {
 
 #[test]
 fn an_erasure_is_done_within_72_hours_but_not_before_its_keks_are_destroyed() {
-    let (mut system, all) = (erased(), OldKeks { below: 3, ..OLD });
+    let (mut system, all) = (erased(system()), OldKeks { below: 3, ..OLD });
     let is_done_after = |system: &mut System, hours| {
         wait(system, hours);
         run(system, ErasureCommand::AdvanceErasure(1)).unwrap();

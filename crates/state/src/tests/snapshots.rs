@@ -117,7 +117,18 @@ fn recover(shard: &mut Shard, step: RecoverKeys) -> RecoveryState {
 fn begin(shard: &mut Shard, at: HybridTime, prefix: &str, is_dry_run: bool) -> RecoveryState {
     let moment = Moment { bucket: BUCKET, at, reach: None };
     shard.now_ms += 10;
-    recover(shard, RecoverKeys { moment, prefix: prefix.into(), after: None, began: None, is_dry_run, from: None })
+    recover(
+        shard,
+        RecoverKeys {
+            moment,
+            prefix: prefix.into(),
+            after: None,
+            began: None,
+            is_dry_run,
+            from: None,
+            erased: Default::default(),
+        },
+    )
 }
 
 fn finish(shard: &mut Shard, mut state: RecoveryState) -> RecoveryCounts {
@@ -485,7 +496,10 @@ fn snapshots_and_recoveries_go_by_when_a_version_came_although_its_time_is_in_th
     assert_refused(destroy(200), RefusalKind::VersionInUse);
     assert!(matches!(destroy(100), Outcome::Removed(_)));
     let state = begin(&mut shard, at, "", false);
-    assert_eq!(finish(&mut shard, state), RecoveryCounts { restored: 2, marked: 2, unchanged: 0, newer: 0 });
+    assert_eq!(
+        finish(&mut shard, state),
+        RecoveryCounts { restored: 2, marked: 2, unchanged: 0, newer: 0, erased: Default::default() }
+    );
     assert_eq!(objects(&shard, BUCKET), then);
 }
 
@@ -514,7 +528,10 @@ fn a_recovery_leaves_what_has_been_written_since_it_began() {
     let state = begin(&mut shard, at, "", false);
     shard.run(put_in(BUCKET, "b", 300));
     shard.run(delete_in(BUCKET, "c/d"));
-    assert_eq!(finish(&mut shard, state), RecoveryCounts { restored: 1, marked: 1, unchanged: 3, newer: 2 });
+    assert_eq!(
+        finish(&mut shard, state),
+        RecoveryCounts { restored: 1, marked: 1, unchanged: 3, newer: 2, erased: Default::default() }
+    );
     let now = ["a", "b", "c/d", "new"].map(|key| read(&shard, BUCKET, key, None).ok());
     assert_eq!((now, doomed(&shard)), ([Some(100), Some(300), None, None], Vec::new()));
 }

@@ -85,7 +85,12 @@ fn a_shard_counts_the_bytes_of_cold_classes_once_it_has_the_rules() {
 
 #[test]
 fn the_rows_of_usage_and_erasures_are_those_of_the_golden_file() {
-    let mut system = super::destruction::erased();
+    assert_golden_rows(18, "meta_usage_rows.hex");
+    assert_golden_rows(19, "meta_counted_erasure_rows.hex");
+}
+
+fn assert_golden_rows(level: u32, file: &str) {
+    let mut system = super::destruction::erased(super::states::system(level, 1));
     report(&mut system, 1, 0, "a");
     let now_ms = system.now_ms;
     sample_at(&mut system, now_ms + 1, 300);
@@ -93,5 +98,5 @@ fn the_rows_of_usage_and_erasures_are_those_of_the_golden_file() {
     rows.retain(|row| row.0 == Family::Registry && row.1[0] >= crate::store::row_keys::registry::USAGE);
     let lines = Vec::from_iter(rows.into_iter().flat_map(|(_, key, row)| [("key", key), ("row", row)]));
     assert_eq!(lines.len(), 10);
-    crate::golden::assert_golden("meta_usage_rows.hex", &lines);
+    crate::golden::assert_golden(file, &lines);
 }

@@ -45,6 +45,8 @@ pub struct ProposalItem {
     pub reason: String,
     pub ends: Time,
     pub decided_by: Option<String>,
+    /// What the cluster had found when it was proposed.
+    pub findings: Option<String>,
 }
 
 /// The answer of `plinth access proposals`, `approve` and `reject`.

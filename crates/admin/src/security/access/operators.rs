@@ -165,10 +165,11 @@ pub(crate) async fn proposals(
             reason: it.reason,
             ends: it.ends.into(),
             decided_by: it.decided_by,
+            findings: it.findings,
         }
     };
     let items: Vec<ProposalItem> =
         all.into_iter().filter(|it| decision.is_none_or(|(id, _)| id == it.id)).map(item).collect();
-    let text = columns::many(&["id", "state", "by", "decided_by", "ends", "reason", "statement"], &items);
+    let text = columns::many(&["id", "state", "by", "decided_by", "ends", "reason", "statement", "findings"], &items);
     Ok(Report::done(ProposalList { items }, text))
 }

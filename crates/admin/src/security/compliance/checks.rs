@@ -4,7 +4,7 @@ use crate::inspection::questions::INSPECTION_TIME_MAX;
 use crate::operator::Operator;
 use crate::operator::look::Look;
 use plinth_diagnostics::error::Error;
-use plinth_diagnostics::inspection::facts::Machine;
+use plinth_diagnostics::inspection::facts::{Breach, Machine};
 use plinth_diagnostics::wording::time_text;
 use plinth_protocol::access::{OperatorRole, ROOT_KEY_MS_MAX, Security};
 use plinth_protocol::cluster::inspection::Inspection;
@@ -64,6 +64,7 @@ async fn of_machines(operator: &Operator, look: &Look, seen: &mut Observations) 
         ("node-profile", "profile", "every node runs with a security profile"),
         ("tls", "tls", "S3 and all targets have TLS"),
         ("lockout", "lockout", "every gateway locks out wrong signatures"),
+        ("lockout-time", Breach::LOCKOUT_TIME, "a lockout lasts 12 hours"),
         ("syslog", "syslog", "every node has a syslog server"),
         ("health", "health", "all health ports are on private addresses"),
         ("drives", "drives", "all folders are on dm-crypt"),
@@ -112,6 +113,18 @@ async fn of_directory(operator: &Operator, seen: &mut Observations) -> Result<()
     Ok(())
 }
 
+fn of_standby(look: &Look) -> Observation {
+    let collected = look.collected(None);
+    let needed = look.map.nodes.iter().filter_map(|node| {
+        let (what, _) = plinth_diagnostics::health::verdict::stop_together(&collected, &[node.node].into())
+            .stops
+            .into_iter()
+            .next()?;
+        Some(format!("{what} would stop with {}", node.name))
+    });
+    none_of(needed.collect(), "each node may stop")
+}
+
 /// Runs all checks. One that can't be run is absent, or has no verdict.
 pub async fn observe(operator: &Operator) -> Result<Observations, Error> {
     let (mut seen, (look, status)) = (Observations::new(), crate::health::status::judge(operator).await?);
@@ -120,6 +133,7 @@ pub async fn observe(operator: &Operator) -> Result<Observations, Error> {
     if let Err(error) = of_directory(operator, &mut seen).await {
         seen.extend(["keys-end", "blocked"].map(|check| (check, (None, error.text.clone()))));
     }
+    seen.insert("standby", of_standby(&look));
     let is_anybody_silent = look.answers.values().any(Result::is_err);
     for (check, codes) in [
         ("spool", &["A902", "A905"][..]),

@@ -22,7 +22,8 @@ pub(crate) async fn enforce(operator: &Operator, name: &str) -> Result<Report<Op
         {
             let texts = match machine {
                 Ok(Machine { breaches: Some(breaches), profile, .. }) => {
-                    let others = breaches.into_iter().filter(|it| it.topic != "profile").map(|it| it.text);
+                    let others =
+                        breaches.into_iter().filter(|it| it.topic != "profile" && it.stops_start()).map(|it| it.text);
                     (profile < level)
                         .then(|| format!("security.profile must be {name}"))
                         .into_iter()

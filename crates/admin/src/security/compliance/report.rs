@@ -12,9 +12,13 @@ use crate::security::signed;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit, file_error};
 use plinth_diagnostics::wording::time_text;
 use plinth_local::{files, quantities};
+use plinth_protocol::access::Security;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::Path;
+
+/// How long an attestation may last.
+const ATTESTED_MS_MAX: u64 = 366 * plinth_protocol::object::lock::DAY_MS;
 
 /// A control as the catalogue has it.
 #[derive(Default, Deserialize)]
@@ -50,7 +54,7 @@ fn judge(id: String, control: Control, seen: &Observations, attested: Option<&(S
     };
     evidence.extend(attested.map(|(text, _)| text.clone()));
     let result = match (own, attested) {
-        (ControlResult::Pass | ControlResult::Fail, _) | (_, None) => own,
+        (ControlResult::Pass | ControlResult::Fail | ControlResult::Missing, _) | (_, None) => own,
         (_, Some((_, holds))) => {
             if *holds {
                 ControlResult::Attested
@@ -61,6 +65,20 @@ fn judge(id: String, control: Control, seen: &Observations, attested: Option<&(S
     };
     let Control { clause, title: [title, title_vi], lacks: [lacks, lacks_vi], .. } = control;
     ControlItem { id, clause, title, title_vi, result, evidence, lacks, lacks_vi }
+}
+
+/// Says why an attestation does not count. Its signer makes the file, so the report asks this too.
+fn flaw(security: &Security, by: &str, sha256: &str, left_ms: u64) -> Option<&'static str> {
+    [
+        (
+            security.has_roles && !security.operator(by).is_some_and(|row| row.role.approves()),
+            "only a security officer attests",
+        ),
+        (left_ms > ATTESTED_MS_MAX, "an attestation lasts a year at most"),
+        (sha256 == plinth_sigv4::hex(&plinth_iam::secret::sha256(b"")), "an empty file is no evidence"),
+    ]
+    .into_iter()
+    .find_map(|(applies, why)| applies.then_some(why))
 }
 
 fn attestations(
@@ -74,7 +92,9 @@ fn attestations(
             let (it, by): (Attestation, _) =
                 signed::read(&file, &crate::security::authorities::rotation::all_roots(operator)?)?;
             let is_revoked = security.operator(&by).is_some_and(|row| row.is_revoked);
-            let lasts = quantities::moment(&it.until, 0).is_ok_and(|until_ms| until_ms > operator.cluster_ms());
+            let until_ms = quantities::moment(&it.until, 0).unwrap_or(0);
+            let flaw = flaw(&security, &by, &it.sha256, until_ms.saturating_sub(operator.cluster_ms()));
+            let lasts = until_ms > operator.cluster_ms() && flaw.is_none();
             let text = format!(
                 "attested by {by}{} until {}: {}, SHA-256 {}",
                 if is_revoked { ", who is revoked," } else { "" },
@@ -82,6 +102,7 @@ fn attestations(
                 it.file,
                 it.sha256
             );
+            let text = text + &flaw.map(|why| format!("; but {why}")).unwrap_or_default();
             found.insert(it.control, (text, lasts && !is_revoked && it.cluster_id == cluster_id));
         }
     }
@@ -147,6 +168,11 @@ pub(crate) async fn attest(operator: &Operator, args: &AttestControl) -> Result<
         .map_err(|error| file_error(&args.file, error))?;
     let (sha256, cluster_id) =
         (plinth_sigv4::hex(&plinth_iam::secret::sha256(&content)), map_with_trail(operator).await?.cluster.to_string());
+    let is_missing = catalogue()[&control].absent == Some(ControlResult::Missing);
+    let flaw = flaw(operator.client.map().security(), &operator.name(), &sha256, until_ms - operator.now_ms);
+    if let Some(why) = flaw.or(is_missing.then_some("Plinth lacks this control, so nobody can sign for it")) {
+        return Err(invalid(why.into()));
+    }
     let (to, file) = (
         args.out.join(format!("{control}.attestation.json")),
         args.file.file_name().unwrap_or_default().to_string_lossy().into(),

@@ -1,0 +1,150 @@
+"""Guards against those who are already inside: later rules bind earlier credentials, four eyes hold, and erasures count."""
+
+import json
+import time
+import unicodedata
+
+import pytest
+
+from agencies import Agency, anonymously, label, share
+from combined import connect, contents, make_bucket, reasons, run_job, split
+from people import add, approved, by, enforce_roles, is_admitted, records
+from polling import until
+from test_erasure import copies, reached, start
+from test_open_data import publish
+from test_released import set_clock
+
+DAY = 86_400
+TYPED = "hồ-sơ/7/"
+STORED = unicodedata.normalize("NFD", TYPED)
+
+
+@pytest.fixture
+def cluster(new_cluster):
+    cluster = new_cluster(single=True)
+    cluster.start(cluster.nodes)
+    return cluster
+
+
+class TestFourEyes:
+    client = "operators' guards"
+
+    def test_a_second_factor_and_a_revocation_end_earlier_certificates_with_one_sentence(self, cluster):
+        people = enforce_roles(cluster, mai="account-administrator", kim="auditor")
+        an, mai, kim = people["an"], people["mai"], people["kim"]
+        assert is_admitted(mai)
+        again = ["access", "add", "mai", "--role", "account-administrator", "--dir", cluster.folder / "people/mai"]
+        approved(an, people["binh"], *again, "--with-login")
+        an.command("access", "revoke", "kim")
+        until(lambda: not is_admitted(mai) and not is_admitted(kim), "both are refused", 5)
+        for person, remedy in (mai, "plinth login"), (kim, "plinth access add"):
+            message = person.command("account", "list", wanted=4)["message"]
+            assert remedy in message and len(message) < 120
+
+    @pytest.mark.parametrize("way", ["files", "emergency"])
+    def test_without_approvers_a_new_officer_needs_more_than_an_officer_and_raises_an_alarm(self, new_cluster, tmp_path, monkeypatch, way):
+        with monkeypatch.context() as past:
+            set_clock(time.time() - 2 * DAY, tmp_path, past)
+            cluster = new_cluster(single=True)
+            cluster.start(cluster.nodes)
+            for name in "an", "binh":
+                add(cluster, name, "security-officer", "--days", 1)
+            last = add(cluster, "last", "emergency" if way == "emergency" else "security-officer")
+            cluster.command("access", "enforce", "--confirm", cluster.command("status")["cluster"])
+            cluster.stop_all()
+        cluster.start(cluster.nodes)
+        appoint = ["access", "add", "chi", "--dir", tmp_path / "chi", "--because", "nobody is left", "--role"]
+        recover = ["access", "recover", "chi", "--dir", tmp_path / "chi", "--config", cluster.nodes[0].config]
+        assert "access recover" in last.command(*appoint, "auditor" if way == "emergency" else "security-officer", wanted=4)["message"]
+        assert reasons(last)["A907"]["text"].endswith("fewer than two persons can approve")
+        chi = by(cluster, last.command(*([*appoint, "security-officer"] if way == "emergency" else recover))["profile"])
+        until(lambda: is_admitted(chi) and "A908" in reasons(chi), "the alarm", 5)
+        assert ("within 30 days" in str(reasons(chi).get("A907"))) == (way == "files")
+        assert "done" in [it["outcome"] for it in records(chi, resource="operator:chi")]
+        assert "no approver is lacking" in last.command(*recover, wanted=4)["message"]
+        review = ["access", "review", "--confirm", chi.command("access", "review")["digest"]]
+        chi.command(*review)
+        cluster.start(cluster.stop_all())
+        until(lambda: "A908" in reasons(chi), "neither her own review nor a restart ends the alarm", 5)
+        last.command(*review)
+        until(lambda: "A908" not in reasons(chi), "another person's review does", 5)
+
+    def test_shares_of_personal_data_take_two_persons_and_approvals_have_the_lifetime(self, cluster):
+        police, _ = Agency(cluster, "police"), Agency(cluster, "tax")
+        for name, is_personal in ("residents", "yes"), ("stations", "no"):
+            cluster.command(*label(police.bucket(name, {}), "internal", is_personal))
+        people = enforce_roles(cluster, mai="account-administrator")
+        mai, an, key = people["mai"], people["an"], ["key", "create", "--account", "tax", "--expires-in"]
+        mai.command(*share("stations", prefix="", to="tax"))
+        mai.command("share", "end", approved(mai, an, *share("residents", prefix="", to="tax"))["id"])
+        an.command("access", "approve", mai.command(*key, "30d", "--because", "it is lost", wanted=4)["message"].split()[1])
+        assert "89 days" in mai.command(*key, "89d", wanted=4)["message"]
+        mai.command(*key, "30d")
+        assert "plinth account create new" in mai.command("key", "create", "--account", "new", "--expires-in", "9d", wanted=5)["message"]
+
+    def test_the_report_passes_no_single_node_no_short_lockout_and_no_empty_attestation(self, cluster, tmp_path):
+        (tmp_path / "plan").write_text("whom to call")
+        (tmp_path / "empty").touch()
+
+        def attest(person, control="C40", file="plan", days=30, wanted=2):
+            end = time.strftime("%Y-%m-%dT%H:%MZ", time.gmtime(time.time() + days * DAY))
+            options = ["--file", tmp_path / file, "--until", end, "--out", tmp_path / "signed"]
+            return person.command("compliance", "attest", control, *options, wanted=wanted).get("message")
+
+        attest(cluster, "C48", wanted=0)
+        people = enforce_roles(cluster, long="operator")
+        an = people["an"]
+        assert "officer" in attest(people["long"]) and "empty" in attest(an, file="empty")
+        assert "a year" in attest(an, days=400) and "lacks" in attest(an, "C59")
+        attest(an, wanted=0)
+        report = an.command("compliance", "report", "--out", tmp_path / "report", "--attestations", tmp_path / "signed", wanted=8)
+        items = {it["id"]: it for it in report["items"]}
+        assert [items[it]["result"] for it in ("C07", "C40", "C48")] == ["fail", "attested", "fail"]
+        assert "would stop with" in str(items["C41"]["evidence"])
+
+
+class TestErasedEntries:
+    client = "erasures of lists"
+
+    def test_each_entry_is_counted_and_other_spellings_are_named(self, cluster, tmp_path):
+        s3, file = connect(cluster), tmp_path / "keys.txt"
+        make_bucket(s3, "residents", dict.fromkeys(["index/7", "index/70", "index/8", f"{STORED}a", f"{STORED}z"], b"p"))
+        split(cluster, "residents", f"{STORED}m")
+        people = enforce_roles(cluster, long="operator")
+        an = people["an"]
+        erasure = approved(an, people["binh"], *start("residents", "--key", "index/7", "--key", "index/8\r", "--prefix", TYPED))
+        assert {f"spelling:residents/{STORED}", "spelling:residents/index/8"} < set(copies(reached(an, erasure, "deleted")))
+        assert an.command("access", "proposals")["items"][0]["findings"] == "entries that match nothing: 2; versions of each: 0 1 0"
+        an.command("erasure", "certificate", 1, "--to", tmp_path / "signed.json")
+        signed = json.loads((tmp_path / "signed.json").read_text())["erasure"]
+        assert [it["result"] for it in signed["entries"]] == ["NOTHING FOUND", "DELETED", "NOTHING FOUND"]
+        assert signed["approved_by"] == "binh"
+        assert [it["other_spellings"] for it in an.command("erasure", "verify", 1, wanted=8)["entries"]] == [[STORED], [], ["index/8"]]
+
+        rest = ["--file", file, "--prefix", STORED]
+        for text, encoding in ("\nindex/8\r\n\r\n", "utf-8-sig"), ('"index/8"\r\n', "utf-16"), (" index/8 ", "utf-8"):
+            file.write_bytes(text.encode(encoding))
+            entries = an.command("erasure", "start", "residents", *rest)["entries"]
+            assert [(it["key"], it["versions"]) for it in entries] == [(STORED, 2), ("index/8", 1)]
+        people["long"].command("erasure", "start", "residents", *rest, wanted=4)
+        reached(an, approved(an, people["binh"], *start("residents", *rest)), "deleted")
+        an.command("erasure", "verify", 1)
+        assert [*contents(s3, "residents")] == ["index/70"]
+        s3.put_object(Bucket="residents", Key="index/7")
+        an.command("erasure", "verify", 1, wanted=8)
+
+    def test_a_publication_closes_and_a_recovery_leaves_erased_versions(self, cluster):
+        weather = Agency(cluster, "weather")
+        cluster.command(*label(weather.bucket("rain", {"person": b"p", "other": b"o"}), "public"))
+        cluster.command("bucket", "snapshot", "create", "rain", "rain-1")
+        people = enforce_roles(cluster, mai="account-administrator")
+        an, mai, url = people["an"], people["mai"], f"{cluster.endpoint}/rain-1/person"
+        approved(mai, an, *publish(cluster, "rain-1"))
+        until(lambda: anonymously(url)[0] == 200, "it is public")
+        erasure = reached(an, approved(an, people["binh"], *start("rain", "--key", "person")), "deleted")
+        weather.s3.delete_object(Bucket="rain", Key="other")
+        run_job(mai, "bucket", "recover", "rain", "--snapshot", "rain-1")
+        assert contents(weather.s3, "rain") == {"other": b"o"}
+        until(lambda: anonymously(url)[0] == 403, "it is closed", 5)
+        assert "OPEN DATA" in str(erasure["copies"]) and erasure["entries"][0]["result"] == "KEPT"
+        assert records(an, action="RecoverBucket", resource="rain")
