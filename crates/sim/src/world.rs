@@ -434,6 +434,11 @@ impl World {
         report.raft.groups.into_iter().find(|status| status.group == group)
     }
 
+    /// Sets a node's wall clock ahead by so many milliseconds, or behind.
+    pub fn set_skew(&self, node: NodeId, ms: i64) {
+        self.machines[&node].clock.jump(ms);
+    }
+
     /// Sets how all messages fare that no single cut stops.
     pub fn set_weather(&mut self, weather: Weather) {
         lock(&self.sky).weather = weather;

@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 mod bucket_saga;
+mod clocks;
 mod cluster;
 mod garbage;
 mod keks;
