@@ -159,15 +159,23 @@ class World:
         other = self.draw.choice([it["group"] for it in self.shards() if it["group"] != own])
         for group, number in (own, place), (other, 3 - place):
             self.cluster.command("shard", "move", group, "--to", number, "--wait")
+        # No object keeps the shards from closing this bucket.
+        self.s3.create_bucket(Bucket="unfinished")
+        self.unfinished = self.s3.create_multipart_upload(Bucket="unfinished", Key="k")["UploadId"]
         self.second.kill()
-        full = [*VERSIONED, "plain", "probe"]
+        full = [*VERSIONED, "plain", "probe", "unfinished"]
         with ThreadPoolExecutor(16) as pool:
             agreement = pool.submit(self.check_status)
             assert set(pool.map(lambda name: outcome(self.impatient.delete_bucket, Bucket=name), full)) <= {409, 503}
             assert set(pool.map(lambda name: outcome(self.impatient.get_object, Bucket=name, Key="stays"), self.buckets)) <= {200, 503}
         agreement.result()
-        assert {it["Name"] for it in self.s3.list_buckets()["Buckets"]} == {*self.buckets, "probe"}
+        assert {it["Name"] for it in self.s3.list_buckets()["Buckets"]} == {*self.buckets, "probe", "unfinished"}
         self.start([self.second])
+
+    def end_round(self):
+        """A deletion that was refused with a set down has not been carried out since."""
+        self.s3.upload_part(Bucket="unfinished", Key="k", UploadId=self.unfinished, PartNumber=1, Body=b"p")
+        self.s3.delete_bucket(Bucket="unfinished")
 
     def kill(self):
         victims = self.draw.sample(self.cluster.nodes, self.draw.choice([1, 1, len(self.cluster.nodes)]))
@@ -256,5 +264,6 @@ def test_everything_at_once(new_cluster, tmp_path, seed, rounds):
             world.note_state()
             getattr(world, step)()
             world.check()
+        world.end_round()
     world.restore_all(new_cluster(single=True))
     world.delete_all()
