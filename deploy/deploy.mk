@@ -46,7 +46,7 @@ packaging: $(UNDER_TEST) packaging-tools ## Lint deploy/ and the package (PLINTH
 		tests/deploy/test_installing.py$(if $(PLINTH_FULL),,::TestPackage)
 
 luks: $(UNDER_TEST) ## As root: an encrypted drive in an emulated machine, over a reboot
-	@tests/debian-packages debootstrap e2fsprogs qemu-system-x86
+	@tests/debian-packages debootstrap e2fsprogs qemu-system-x86 swtpm
 	tests/luks/run $(or $(PROGRAM),$(TESTED)) $(CARGO_TARGET_DIR)/luks
 
 monitoring: $(UNDER_TEST) monitoring-tools ## Alert rules, routes, dashboards and runbooks against a real Prometheus (PLINTH_FULL=1: provoke each alert)

@@ -36,7 +36,8 @@ def helps(program):
     """The help of every command and group of commands, by its words."""
 
     def help_of(words):
-        return subprocess.run([program, *words, "--help"], check=True, capture_output=True, text=True).stdout
+        asked = [*words, "--help"] if words else ["help", "--all"]
+        return subprocess.run([program, *asked], check=True, capture_output=True, text=True).stdout
 
     found, level = {}, [()]
     with concurrent.futures.ThreadPoolExecutor(2) as pool:
@@ -50,8 +51,9 @@ def helps(program):
 def command_in(words, known):
     command = ()
     for word in words:
-        if (*command, word) in known:
-            command = (*command, word)
+        aliased = re.findall(rf"(?m)^  ([a-z]\S*) .*(?:\n {{5}}.*)*\[alias(?:es)?:\s+{re.escape(word)}\]", known[command])
+        if (below := (*command, *(aliased or [word]))) in known:
+            command = below
     return command
 
 

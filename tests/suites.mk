@@ -114,12 +114,7 @@ console: $(UNDER_TEST) console-tools ## The web console in a real browser, and i
 
 ##@ Tests with other people's servers
 
-warehouse: programs client-tools ## ClickHouse, Iceberg, Spark and Trino through a proxy (downloads 1.5 GB)
-	@tests/debian-packages default-jdk-headless
-	@$(call python-unpack,engines)
-	@# Trino's server is in conda-forge only. Without it, its test is skipped.
-	@if [ ! -d $(CLIENT_TOOLS)/trino/opt ] && command -v micromamba >/dev/null; then \
-		micromamba create --quiet --yes --no-deps --prefix $(CLIENT_TOOLS)/trino --channel conda-forge trino-server=434; fi
+warehouse: programs warehouse-tools ## ClickHouse, Iceberg, Spark and Trino through a proxy, and further SDKs (downloads 1.5 GB)
 	PYTHONPATH=$(CLIENT_TOOLS)/engines PLINTH_SHARDS=$${PLINTH_SHARDS:-$(SHARDS_OF_CLIENTS)} $(PYTEST) -m warehouse tests/s3
 
 minio: programs $(VENV)/ready ## Replication and backups against a real MinIO, which micromamba installs

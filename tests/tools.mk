@@ -34,7 +34,15 @@ python-unpack = cmp --quiet tests/requirements-$(1).txt $(CLIENT_TOOLS)/$(1)/req
 	&& $(PIP_INSTALL) --no-compile --use-pep517 --target $(CLIENT_TOOLS)/$(1) --requirement tests/requirements-$(1).txt \
 	&& cp tests/requirements-$(1).txt $(CLIENT_TOOLS)/$(1)/requirements.txt; }
 
-client-tools: $(VENV)/ready
+DUCKDB := $(CLIENT_TOOLS)/duckdb
+
+duckdb: $(VENV)/quick ## Put DuckDB's shell beside the program of `make demo`
+	@$(call python-unpack,duckdb)
+	@chmod +x $(DUCKDB)/duckdb_cli/duckdb
+	@printf '#!/bin/sh\nexec "%s" -cmd "LOAD %s" "$$@"\n' $(DUCKDB)/duckdb_cli/duckdb "'$$(find $(DUCKDB) -name httpfs.duckdb_extension)'" \
+		| install -D /dev/stdin $(CARGO_TARGET_DIR)/debug/duckdb
+
+client-tools: $(VENV)/ready duckdb
 	@tests/debian-unpack $(CLIENT_TOOLS)/proxies nginx haproxy
 	@tests/debian-unpack $(CLIENT_TOOLS)/rsyslog rsyslog rsyslog-openssl
 	@$(call python-unpack,model)
@@ -57,3 +65,14 @@ console-tools: monitoring-tools
 	@# For the Node.js that Playwright brings.
 	@tests/debian-packages libatomic1
 	@$(call python-unpack,browser)
+
+warehouse-tools: client-tools
+	@tests/debian-packages default-jdk-headless $(if $(shell command -v npm),,npm)
+	@tests/debian-unpack $(CLIENT_TOOLS)/libs3 libs3-2
+	@$(call python-unpack,sdks)
+	@install -D --target-directory $(CLIENT_TOOLS)/javascript tests/s3/javascript/package*.json
+	@npm ci --prefix $(CLIENT_TOOLS)/javascript --silent --prefer-offline --ignore-scripts --no-audit --no-update-notifier
+	@$(call python-unpack,engines)
+	@# Trino's server is in conda-forge only. Without it, its test is skipped.
+	@if [ ! -d $(CLIENT_TOOLS)/trino/opt ] && command -v micromamba >/dev/null; then \
+		micromamba create --quiet --yes --no-deps --prefix $(CLIENT_TOOLS)/trino --channel conda-forge trino-server=434; fi

@@ -15,6 +15,7 @@ def burst($rule; $limit; sender):
   (.[] | select(.outcome == "done" and .action == "RevokeOperator") | alarm("ended access")),
   (.[] | select(.outcome == "done" and (.action | IN("StartShred", "DestroyKeks"))) | alarm("key destruction")),
   (.[] | select(.outcome == "done" and (.action | IN("ExemptReads", "SetProfile"))) | alarm("audit settings")),
+  (.[] | select(.action == "FlawInTrail") | alarm("flaw")),
   (.[] | select(.action | IN("EmergencyAccess", "RecoverOfficer")) | alarm("emergency")),
   (map(select(.action == "GetObject" and .outcome == "done")) | burst("mass read"; $ARGS.named.reads // 60000; .actor)),
   (map(select(.action == "DeleteObject" and .outcome == "done")) | burst("mass delete"; $ARGS.named.deletes // 10000; .actor)),

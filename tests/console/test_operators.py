@@ -52,6 +52,22 @@ def test_an_idle_console_follows_the_replacement_of_the_ca(cluster, console, tmp
     done(client.post("/accounts/lake", json={}))
 
 
+def test_a_review_lists_the_consoles_accounts_and_the_users_policies(cluster, console):
+    cluster.command("access", "add", "console", "--role", "console", "--dir", console.folder / "profile")
+    cluster.command("user", "create", "etl")
+    cluster.command("policy", "attach", "AmazonS3FullAccess", "--user", "etl")
+    an = enforce_roles(cluster)["an"]
+    console.start().add("mai", "--role", "administrator")
+
+    def listed(what):
+        return {it["name"]: it["rights"] for it in an.command("access", "review")["items"] if it["what"] == what}
+
+    assert listed("user") == {"root/etl": "arn:aws:iam::aws:policy/AmazonS3FullAccess"}
+    until(lambda: listed("console-account") == {f"mai at {console.url}": "administrator"}, "her account is listed", 20)
+    console.user("remove", "mai")
+    until(lambda: not listed("console-account"), "it is gone", 20)
+
+
 def test_the_consoles_key_serves_only_active_operators(cluster, console):
     cluster.command("access", "add", "console", "--role", "console", "--dir", console.folder / "profile")
     people = enforce_roles(cluster, mai="account-administrator")

@@ -26,7 +26,7 @@ def test_traffic_and_backups_appear_without_a_click(cluster, console, tab, tmp_p
     tab.enter("technical")
     tab.go("/")
     tab.follow("Refresh by itself")
-    assert "no backup domain" in tab.text
+    assert "no backup agent" in tab.text
 
     def has_only_uploads():
         s3.put("lake", "k", BODY)

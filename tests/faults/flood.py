@@ -19,7 +19,7 @@ async def repeat(host, request, answers):
             while True:
                 writer.write(request)
                 head = await reader.readuntil(b"\r\n\r\n")
-                await reader.readexactly(int(re.search(rb"content-length: (\d+)", head)[1]))
+                await reader.readexactly(int(re.search(rb"Content-Length: (\d+)", head)[1]))
                 answers[head.split()[1].decode()] += 1
         except (OSError, asyncio.IncompleteReadError):
             pass

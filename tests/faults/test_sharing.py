@@ -35,7 +35,9 @@ class TestShares:
             yield
 
     def listed(self, made, *options):
-        return [it for it in self.cluster.command("share", "list", *options)["items"] if it["id"] == made["id"]]
+        found = [it for it in self.cluster.command("share", "list", *options)["items"] if it["id"] == made["id"]]
+        assert all(self.cluster.command("share", "show", it["id"])["purpose"] == it["purpose"] for it in found)
+        return found
 
     def test_a_share_gives_the_current_objects_of_its_prefix_and_nothing_else(self):
         cluster, police, tax = self.cluster, self.police, self.tax

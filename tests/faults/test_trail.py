@@ -289,8 +289,8 @@ def test_breaking_a_control_fails_exactly_its_line(new_cluster, tmp_path):
     s3.put_object(Bucket="canary", Key="unlocked", Body=b"x")
     probes = ["--s3", url, "--s3-ca", authority, "--owner-key", tmp_path / "owner", "--other-key", tmp_path / "other", "--canary"]
     first = results(cluster, out, *probes, "canary/a/locked")
-    assert [first[it] for it in ("C09", "C11", "C17", "C28", "C34", "C47")] == ["pass"] * 5 + ["partial"]
-    assert [first[it] for it in ("C13", "C15", "C23", "C35", "C40", "C59", "C01")] == ["fail"] * 4 + ["external", "missing", "not-checked"]
+    assert [first[it] for it in ("C09", "C11", "C17", "C28", "C34", "C47")] == ["pass"] * 6
+    assert [first[it] for it in ("C13", "C15", "C23", "C35", "C40", "C59", "C06")] == ["fail"] * 4 + ["external", "missing", "not-checked"]
 
     def difference(*options, canary="canary/a/locked"):
         return changed(first, results(cluster, out, *probes, canary, *options))
@@ -304,7 +304,7 @@ def test_breaking_a_control_fails_exactly_its_line(new_cluster, tmp_path):
     arn = f"arn:aws:iam::{cluster.command('account', 'show', 'other')['id']}:root"
     allow = f'{{"Effect":"Allow","Principal":{{"AWS":"{arn}"}},"Action":"s3:GetObject","Resource":"arn:aws:s3:::canary/*"}}'
     s3.put_bucket_policy(Bucket="canary", Policy=f'{{"Version":"2012-10-17","Statement":[{allow}]}}')
-    assert difference() == {"C47": "fail"}
+    assert difference() == {"C47": "fail", "C52": "fail"}
     s3.delete_bucket_policy(Bucket="canary")
     cluster.command("label", "set", "canary", "--class", "internal", "--agency", "Office", "--personal", "no")
     assert (first["C50"], difference()) == ("fail", {"C50": "partial"})

@@ -53,7 +53,7 @@ def each(work: Callable[[str], Any], items: Iterable[str]) -> dict[str, Any]:
 
 
 def aliases(text: str) -> list[str]:
-    return [name for names in re.findall(r"\[alias(?:es)?:\s([^]]*)\]", text) for name in re.split(r",\s+", names)]
+    return [name for names in re.findall(r"\[alias(?:es)?:\s+([^]]*)\]", text) for name in re.split(r",\s+", names)]
 
 
 def helps(program: str) -> dict[str, str]:
@@ -61,7 +61,9 @@ def helps(program: str) -> dict[str, str]:
     found: dict[str, str] = {}
     level = ["plinth"]
     while level:
-        found |= each(lambda command: run(program, *command.split()[1:], "--help").stdout, level)
+        found |= each(
+            lambda command: run(program, *([*command.split()[1:], "--help"] if " " in command else ["help", "--all"])).stdout, level
+        )
         lists = {command: found[command].partition("\nCommands:\n")[2].partition("\n\n")[0] for command in level}
         names = {command: re.findall(r"(?m)^  (\S+)", text) + aliases(text) for command, text in lists.items()}
         level = [f"{command} {name}" for command in level for name in names[command] if name != "help"]

@@ -96,6 +96,12 @@ class ClientTest:
         endpoint = self.server.gateway_endpoint or self.server.endpoint
         return wire.S3(endpoint, self.server.access_key, self.server.secret_key, self.server.region)
 
+    @classmethod
+    def settings_of(cls, client):
+        """What `plinth connect` prints for the endpoint that speaks HTTPS."""
+        endpoint = cls.server.endpoint if cls.proxy else cls.server.tls_endpoint
+        return cls.server.cluster.command("connect", client, "--endpoint", endpoint, "--ca", cls.server.tls_authority)["text"]
+
     def bucket(self, word):
         """A new, empty bucket with a name of its own."""
         client = re.sub("[^a-z0-9]+", "", self.client.split()[0].lower())

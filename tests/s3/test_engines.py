@@ -6,13 +6,14 @@ import json
 import os
 import pathlib
 import shutil
+import sys
 import time
 import urllib.request
 
 import pytest
 
 import wire
-from clients import ClientTest, require
+from clients import AUTHORITY_VARIABLES, ClientTest, require
 from daemons import running
 from polling import until
 from ports import free_port
@@ -31,6 +32,13 @@ def distribution(name, wanted):
     if found.version != wanted:
         pytest.skip(f"{name}: wanted {wanted}, found {found.version}")
     return pathlib.Path(found.locate_file(""))
+
+
+def in_new_python(test, script):
+    """Runs a script that has the key among its variables, but not the CA."""
+    return test.program(
+        "env", *(f"--unset={name}" for name in AUTHORITY_VARIABLES), f"PYTHONPATH={test.tools}/engines", sys.executable, "-c", script
+    )
 
 
 class TestClickHouse(ClientTest):
@@ -72,6 +80,13 @@ class TestClickHouse(ClientTest):
         assert sql(summary("d.restored")) == expected
         assert any("uploadId" in request.target for request in self.proxied()), "no file was large enough for parts"
 
+    def test_the_printed_settings_suffice(self):
+        (self.folder / "printed.xml").write_text(self.settings_of("clickhouse"))
+        table = f"s3('{self.server.endpoint}/{self.bucket('printed')}/a.parquet')"
+        sql = f"INSERT INTO FUNCTION {table} SELECT * FROM numbers(7); SELECT count() FROM {table}"
+        script = f"from chdb import session; print(session.Session('printed?config-file=printed.xml').query({sql!r}, 'CSV'))"
+        assert in_new_python(self, script).strip() == "7"
+
     def test_drop_leaves_no_object_of_a_disk_with_a_customer_key(self):
         from chdb import session
 
@@ -99,6 +114,17 @@ class TestIceberg(ClientTest):
     @classmethod
     def prepare(cls):
         distribution("pyiceberg", "0.12.0")
+
+    def test_the_printed_settings_suffice(self):
+        script = f"""
+import pyarrow, pyiceberg.catalog
+catalog = pyiceberg.catalog.load_catalog("lake", uri="sqlite:///printed.db", warehouse="s3://{self.bucket("printed")}", **plinth)
+catalog.create_namespace("d")
+rows = pyarrow.table(dict(id=range(7)))
+catalog.create_table("d.t", rows.schema).append(rows)
+print(len(catalog.load_table("d.t").scan().to_arrow()))
+"""
+        assert in_new_python(self, self.settings_of("pyiceberg") + script) == "7\n"
 
     def test_concurrent_appends_a_delete_time_travel_and_a_purge(self):
         import pyarrow
@@ -138,15 +164,14 @@ class TestIceberg(ClientTest):
 
 
 class OnTheJvm(ClientTest):
+    # These programs live for a minute: the optimising compiler would cost more than it saves.
+    QUICK_START = "-XX:TieredStopAtLevel=1"
+
     @classmethod
-    def java_options(cls):
-        """Makes a trust store with the proxy's authority; returns the options that name it."""
+    def configure(cls, client):
+        """Runs what `plinth connect` prints. All that the engine knows of the store comes from there, and from the key."""
         require(shutil.which("java"), ["-version"], r'version "17\.')
-        store = cls.folder / "authorities.p12"
-        add = ["-importcert", "-noprompt", "-file", cls.server.tls_authority, "-keystore", store, "-storepass", "public"]
-        cls().program("keytool", *add)
-        # These programs live for a minute: the optimising compiler would cost more than it saves.
-        return [f"-Djavax.net.ssl.trustStore={store}", "-Djavax.net.ssl.trustStorePassword=public", "-XX:TieredStopAtLevel=1"]
+        cls().program("bash", "-ec", cls.settings_of(client))
 
 
 class TestSpark(OnTheJvm):
@@ -159,19 +184,18 @@ class TestSpark(OnTheJvm):
         jars = distribution("sagemaker-pyspark", "1.4.5") / "sagemaker_pyspark/jars"
         from pyspark.sql import SparkSession
 
-        s3a = {
-            "endpoint": cls.server.endpoint, "path.style.access": "true", "access.key": cls.server.access_key,
-            "secret.key": cls.server.secret_key, "multipart.size": "5M", "multipart.threshold": "8M",
-            "committer.magic.enabled": "true", "buffer.dir": cls.folder / "buffers",
-        }
+        (cls.folder / "conf").mkdir()
+        cls.configure("spark")
+        s3a = {"multipart.size": "5M", "multipart.threshold": "8M", "buffer.dir": cls.folder / "buffers"}
         settings = {f"spark.hadoop.fs.s3a.{name}": str(value) for name, value in s3a.items()} | {
             "spark.driver.extraClassPath": f"{jars}/hadoop-aws-3.3.1.jar:{jars}/aws-java-sdk-bundle-1.11.901.jar",
-            "spark.driver.extraJavaOptions": " ".join(cls.java_options()), "spark.driver.host": "127.0.0.1",
+            "spark.driver.extraJavaOptions": cls.QUICK_START, "spark.driver.host": "127.0.0.1",
             "spark.ui.enabled": "false", "spark.ui.showConsoleProgress": "false", "spark.log.level": "ERROR",
             "spark.local.dir": str(cls.folder), "spark.sql.warehouse.dir": str(cls.folder / "tables"), "spark.sql.shuffle.partitions": "2",
         }
         with pytest.MonkeyPatch.context() as own:
-            own.setenv("SPARK_LOCAL_IP", "127.0.0.1")
+            for name, value in (cls.environment | {"SPARK_LOCAL_IP": "127.0.0.1", "SPARK_CONF_DIR": f"{cls.folder}/conf"}).items():
+                own.setenv(name, value)
             with SparkSession.builder.master("local[2]").config(map=settings).getOrCreate() as session:
                 yield session
 
@@ -186,12 +210,8 @@ class TestSpark(OnTheJvm):
 
     def test_m7_the_magic_committer_completes_uploads_only_when_the_job_ends(self, spark):
         bucket = self.bucket("magic")
-        magic = {
-            "fs.s3a.committer.name": "magic",
-            "mapreduce.outputcommitter.factory.scheme.s3a": "org.apache.hadoop.fs.s3a.commit.S3ACommitterFactory",
-        }
         pairs = spark.sparkContext.parallelize([(str(i), "row") for i in range(4000)], 4)
-        pairs.saveAsNewAPIHadoopFile(f"s3a://{bucket}/t", "org.apache.hadoop.mapreduce.lib.output.TextOutputFormat", conf=magic)
+        pairs.saveAsNewAPIHadoopFile(f"s3a://{bucket}/t", "org.apache.hadoop.mapreduce.lib.output.TextOutputFormat")
         success = json.loads(self.s3().get(bucket, "t/_SUCCESS"))
         assert (success["committer"], len(success["filenames"])) == ("magic", 4)
         assert sorted(spark.sparkContext.textFile(f"s3a://{bucket}/t").collect()) == sorted(f"{i}\trow" for i in range(4000))
@@ -210,7 +230,7 @@ class TestTrino(OnTheJvm):
             pytest.skip("trino-server: not installed; `make warehouse` takes it from conda-forge where micromamba is installed")
 
     def start(self, bucket):
-        self.port, java = free_port(), self.java_options()
+        self.port = free_port()
         for folder in ("plugin", "etc/catalog"):
             (self.folder / folder).mkdir(parents=True)
         for plugin in ("iceberg", "tpch"):
@@ -223,18 +243,20 @@ class TestTrino(OnTheJvm):
             "catalog/tpch": {"connector.name": "tpch"},
             "catalog/lake": {
                 "connector.name": "iceberg", "iceberg.catalog.type": "TESTING_FILE_METASTORE",
-                "hive.metastore.catalog.dir": f"s3://{bucket}/lake", "fs.hadoop.enabled": "false", "fs.native-s3.enabled": "true",
-                "s3.endpoint": self.server.endpoint, "s3.region": self.server.region, "s3.path-style-access": "true",
-                "s3.aws-access-key": self.server.access_key, "s3.aws-secret-key": self.server.secret_key,
+                "hive.metastore.catalog.dir": f"s3://{bucket}/lake",
                 "iceberg.expire_snapshots.min-retention": "0s",
             },
         }
         for name, settings in files.items():
             (self.folder / f"etc/{name}.properties").write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
+        self.configure("trino")
         log = self.folder / "trino.log"
+        java = [*(self.folder / "etc/jvm.config").read_text().splitlines(), "-Dfile.encoding=UTF-8", self.QUICK_START]
         command = ["java", *java, "-Xmx2G", "-XX:+UseG1GC", "-XX:ReservedCodeCacheSize=256M", "-Djdk.attach.allowAttachSelf=true"]
         command += ["-Dconfig=etc/config.properties", "-cp", f"{self.installed}/lib/*", "io.trino.server.TrinoServer"]
-        return running(command, log, lambda: b"SERVER STARTED" in log.read_bytes(), TRINO_SECONDS_MAX, cwd=self.folder)
+        return running(
+            command, log, lambda: b"SERVER STARTED" in log.read_bytes(), TRINO_SECONDS_MAX, cwd=self.folder, env=self.environment
+        )
 
     def sql(self, text):
         ask = urllib.request.Request(f"http://127.0.0.1:{self.port}/v1/statement", text.encode(), {"X-Trino-User": "test"})

@@ -73,19 +73,18 @@ class TestDemo(OfOurOwn):
             lines.append(line.rstrip("\n"))
             if "Break it:" in line:
                 break
-        start = next((index for index, line in enumerate(lines) if line.strip() == "Paste:"), None)
-        assert start is not None, "\n".join(lines)
-        pasted = [line.strip() for line in lines[start + 1:-1]]
-        assert any("s3 cp README.md" in line for line in pasted), pasted
-        broken = lines[-1].split("Break it:")[1].strip()
-        bucket = re.search(r"s3://\S+", " ".join(pasted)).group(0)
-        listing = re.search(r"(aws .*?) s3 cp", " ".join(pasted)).group(1) + f" s3 ls {bucket}"
-        script = "\n".join(["set -e", *pasted, listing, broken, *pasted[-1:], listing])
+        pasted = [line.strip() for line in lines if line.strip().startswith("export ")]
+        readme, page = (
+            re.search(r"(?s)\$ make duckdb.*?\n(.*?)```", (PROJECT / name).read_text())[1] for name in ("README.md", "docs/demo.md")
+        )
+        assert readme == page and lines[-1].split("Break it:")[1].strip() in readme
+        # `make duckdb` has run, also if another build is tested.
+        script = "\n".join(["set -e", f"PATH={self.tools}/../debug:$PATH", *pasted, re.sub(r"(?m)^\$ ", "", readme), "aws s3 ls s3://demo"])
         done = subprocess.run(
             ["bash", "-c", script], env=environment, cwd=PROJECT, capture_output=True, text=True, timeout=PROGRAM_SECONDS_MAX,
         )
         assert done.returncode == 0, f"{script}\n{done.stdout}\n{done.stderr}"
-        assert done.stdout.count("README.md\n") == 2, done.stdout
+        assert done.stdout.count("499999500000") == 2 and "numbers.parquet" in done.stdout, done.stdout
         demo.send_signal(signal.SIGTERM)
         assert demo.wait(30) == 0, "SIGTERM ends a demo gracefully"
 

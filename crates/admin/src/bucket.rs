@@ -4,4 +4,5 @@ pub mod answers;
 pub(crate) mod list;
 pub(crate) mod quotas;
 pub mod requests;
+pub(crate) mod single;
 pub(crate) mod snapshots;

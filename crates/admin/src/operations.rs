@@ -4,7 +4,7 @@
 //! A new operation is a type in its feature's `requests`, one in its `answers`, a function, and a row here. To offer it, add
 //! a variant to the command line's tree in `plinth/commands`, or a route to `console/operations.rs`.
 
-use crate::bucket::{answers::*, list as buckets, quotas, requests::*, snapshots};
+use crate::bucket::{answers::*, list as buckets, quotas, requests::*, single, snapshots};
 use crate::cluster::feature::require;
 use crate::cluster::{
     answers::*, certificates, disks, layout, nodes, placement, pools, requests::*, shards, upgrade, voters,
@@ -193,6 +193,7 @@ operations! { operator, it:
         ShowCensus => Census, census::show(operator);
 
         ListBuckets => BucketList, buckets::list(operator);
+        ShowBucket => Bucket, single::show(operator, &it.bucket);
         SetQuota => Quota, quotas::set(operator, &it.target, &it.limits);
         ShowQuota => Quota, quotas::show(operator, &it.target);
         ListQuotas => QuotaList, quotas::list(operator);
@@ -210,7 +211,8 @@ operations! { operator, it:
         VerifyAudit => AuditVerification, audit::verify::of_cluster(operator);
         ExportAudit => AuditExport, audit::export::run(operator, it);
         ArchiveAudit => AuditStatus, audit::control::archive(operator);
-        ExemptReads => AuditStatus, audit::control::exempt(operator, it);
+        AcknowledgeFlaws => AuditStatus, audit::control::acknowledge(operator, &it.reason);
+    ExemptReads => AuditStatus, audit::control::exempt(operator, it);
 
         ListOperators => OperatorList, operators::list(operator);
         RevokeOperator => OperatorList, operators::revoke(operator, &it.name);
@@ -231,6 +233,8 @@ operations! { operator, it:
         ListSnapshots => SnapshotList, snapshots::list(operator, it.bucket.as_deref());
         DeleteSnapshot => Snapshot, snapshots::delete(operator, &it.name);
         CloneSnapshot => JobChange, snapshots::clone(operator, it);
+        CreateBucket => Bucket, single::create(operator, it);
+        DeleteBucket => Bucket, single::delete(operator, &it.bucket);
         RecoverBucket => JobChange, snapshots::recover(operator, it);
     }
     with_map => {
@@ -263,9 +267,11 @@ operations! { operator, it:
     with_sharing => {
         SetLabel => LabelledBucket, labels::set(operator, it);
         ListLabels => LabelList, labels::list(operator, it.account.as_deref());
+        ShowLabel => LabelledBucket, labels::show(operator, &it.bucket);
         ClearLabel => LabelledBucket, labels::clear(operator, &it.bucket);
         CreateShare => Share, shares::create(operator, it);
         ListShares => ShareList, shares::list(operator, it.account.as_deref());
+        ShowShare => Share, shares::show_one(operator, &it.id);
         EndShare => Share, shares::end(operator, &it.id);
         Publish => Publication, open_data::publish(operator, it);
         ListPublications => PublicationList, open_data::list(operator);

@@ -19,6 +19,8 @@ use std::io::Write;
 
 pub(crate) const RECORD_START: &str = "{\"stream\":\"";
 pub(crate) const CHECKPOINT_START: &str = "{\"checkpoint\":";
+/// What a node sends to keep a quiet connection to a syslog server open. It belongs to no stream.
+pub const MARK: &[u8] = br#"{"mark":true}"#;
 const HASH_START: &[u8] = b",\"hash\":\"";
 const HASH_DIGITS: usize = 64;
 

@@ -7,10 +7,13 @@ use plinth_protocol::text::is_deceptive;
 use std::io::Write;
 
 /// Longest line of a record in bytes. Escapes make a text at most six times as long.
-pub const RECORD_BYTES_MAX: usize = 32 << 10;
-/// Bytes that are kept of a resource, of a free text, and of any other field.
+pub const RECORD_BYTES_MAX: usize = 63 << 10;
+/// Bytes that are kept of a free text.
+pub const TEXT_BYTES_MAX: usize = 512;
+/// Bytes of the detail in one record, with its escapes.
+const DETAIL_BYTES_MAX: usize = 28 << 10;
+/// Bytes that are kept of a resource, and of any other field.
 const RESOURCE_BYTES_MAX: usize = 1_100;
-const TEXT_BYTES_MAX: usize = 512;
 const NAME_BYTES_MAX: usize = 200;
 
 /// How an act has ended.
@@ -57,10 +60,14 @@ pub struct Entry<'a> {
     pub address: &'a str,
     /// The console through which an operator has acted.
     pub via: &'a str,
+    /// The person for whom the holder of the access key says that it acts.
+    pub on_behalf_of: &'a str,
     /// The operation.
     pub action: &'a str,
     /// What was acted on: `BUCKET`, `BUCKET/KEY`, `user/NAME` and so on.
     pub resource: &'a str,
+    /// Of a read in a snapshot or a clone: the buckets that it descends from, with spaces between them.
+    pub source: &'a str,
     /// The version of an object.
     pub version: &'a str,
     /// The account that owns the resource.
@@ -83,9 +90,40 @@ pub struct Entry<'a> {
     pub approved_by: &'a str,
     /// The number of refusals that the record stands for, or 0.
     pub count: u64,
+    /// From 1 on, if the detail takes several records; else 0.
+    pub part: u64,
+}
+
+/// Returns a text of at most so many bytes. One that was longer ends with `…`.
+pub fn shortened(text: &str, bytes_max: usize) -> String {
+    if text.len() <= bytes_max {
+        text.into()
+    } else {
+        format!("{}…", &text[..text.floor_char_boundary(bytes_max - '…'.len_utf8())])
+    }
+}
+
+/// Returns how many bytes of a detail fit into one record.
+fn fitting_bytes(detail: &str) -> usize {
+    let mut escaped_bytes = 0;
+    let is_beyond = |one: char| {
+        escaped_bytes +=
+            if is_deceptive(one) { r"\u0000".len() } else { one.len_utf8() + usize::from(matches!(one, '"' | '\\')) };
+        escaped_bytes > DETAIL_BYTES_MAX
+    };
+    detail.find(is_beyond).unwrap_or(detail.len())
 }
 
 impl Entry<'_> {
+    /// Returns the records that together have the whole detail: nearly always one.
+    pub fn parts(self) -> impl Iterator<Item = Self> {
+        let first = Entry { part: u64::from(fitting_bytes(self.detail) < self.detail.len()), ..self };
+        std::iter::successors(Some(first), |it| {
+            let detail = &it.detail[fitting_bytes(it.detail)..];
+            (!detail.is_empty()).then_some(Entry { detail, part: it.part + 1, ..*it })
+        })
+    }
+
     /// Appends the fields as the members of a JSON object, without its braces.
     pub fn write(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(b"\"time\":\"");
@@ -97,15 +135,17 @@ impl Entry<'_> {
             ("access_key", self.access_key, NAME_BYTES_MAX),
             ("address", self.address, NAME_BYTES_MAX),
             ("via", self.via, NAME_BYTES_MAX),
+            ("on_behalf_of", self.on_behalf_of, NAME_BYTES_MAX),
             ("action", self.action, NAME_BYTES_MAX),
             ("resource", self.resource, RESOURCE_BYTES_MAX),
+            ("source", self.source, TEXT_BYTES_MAX),
             ("version", self.version, NAME_BYTES_MAX),
             ("owner", self.owner, NAME_BYTES_MAX),
             ("share", self.share, NAME_BYTES_MAX),
             ("outcome", self.outcome.name(), NAME_BYTES_MAX),
             ("error", self.error, NAME_BYTES_MAX),
             ("request_id", self.request_id, NAME_BYTES_MAX),
-            ("detail", self.detail, TEXT_BYTES_MAX),
+            ("detail", self.detail, fitting_bytes(self.detail)),
             ("reason", self.reason, TEXT_BYTES_MAX),
             ("approved_by", self.approved_by, NAME_BYTES_MAX),
         ] {
@@ -115,7 +155,7 @@ impl Entry<'_> {
                 out.push(b'"');
             }
         }
-        for (name, number) in [("status", u64::from(self.status)), ("count", self.count)] {
+        for (name, number) in [("status", u64::from(self.status)), ("count", self.count), ("part", self.part)] {
             if number > 0 {
                 let _ = write!(out, ",\"{name}\":{number}");
             }
@@ -180,6 +220,15 @@ mod tests {
     }
 
     #[test]
+    fn a_long_detail_is_whole_over_its_parts() {
+        let detail = &*"\"ộ\u{7f}".repeat(8_000);
+        let read = |part| serde_json::from_str::<serde_json::Value>(&json(part)).unwrap();
+        let parts = Vec::from_iter(Entry { detail, ..Entry::default() }.parts().map(read));
+        assert_eq!(String::from_iter(parts.iter().map(|it| it["detail"].as_str().unwrap())), detail);
+        assert_eq!(Vec::from_iter(parts.iter().map(|it| it["part"].as_u64().unwrap())), [1, 2, 3, 4]);
+    }
+
+    #[test]
     fn the_longest_record_has_room_for_its_place_and_hash() {
         let long = &*"\u{1}".repeat(5_000);
         let entry = Entry {
@@ -189,6 +238,9 @@ mod tests {
             access_key: long,
             address: long,
             via: long,
+            on_behalf_of: long,
+            source: long,
+            part: u64::MAX,
             action: long,
             resource: long,
             version: long,

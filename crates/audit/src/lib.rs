@@ -18,6 +18,6 @@ mod spool;
 mod tally;
 pub mod verify;
 
-pub use entry::{Entry, Outcome, RECORD_BYTES_MAX};
+pub use entry::{Entry, Outcome, RECORD_BYTES_MAX, TEXT_BYTES_MAX, shortened};
 pub use spool::{Spool, SpoolState};
 pub use tally::Tally;

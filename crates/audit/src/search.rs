@@ -11,15 +11,15 @@ pub type Record = Map<String, Value>;
 /// What records must have. An empty field matches all.
 #[derive(Debug, Clone, Default)]
 pub struct Filter {
-    /// The whole resource.
+    /// The whole resource. It and the prefix also find reads through snapshots and clones.
     pub resource: String,
     /// The beginning of the resource.
     pub prefix: String,
-    /// A part of the actor or of the approver, or the access key.
+    /// A part of the actor, the person acted for or the approver, or the access key.
     pub actor: String,
     /// The account of the actor or of the resource.
     pub account: String,
-    /// A part of the action.
+    /// A part of the action, in either case.
     pub action: String,
     /// The outcome.
     pub outcome: String,
@@ -53,8 +53,11 @@ pub struct Search {
 impl Search {
     /// Prepares a filter.
     pub fn new(filter: Filter) -> Self {
-        let Filter { resource, prefix, actor, account, action, outcome, request_id, share, period_ms } = &filter;
-        let rarest = [request_id, share, resource, prefix, actor, action, account, outcome]
+        let Filter { resource, prefix, actor, account, outcome, request_id, share, period_ms, .. } = &filter;
+        // In the record of a read through a snapshot, the bucket and the key stand apart.
+        let [resource, prefix] = [resource, prefix]
+            .map(|it| it.splitn(2, '/').max_by_key(|it| it.len()).filter(|it| !it.is_empty()).unwrap_or(it));
+        let rarest = [request_id.as_str(), share, resource, prefix, actor, account, outcome]
             .into_iter()
             .find(|it| !it.is_empty());
         let mut needle = Vec::new();
@@ -81,19 +84,31 @@ impl Search {
         }
     }
 
+    fn has_action(&self, line: &[u8]) -> bool {
+        const START: &[u8] = b"\"action\":\"";
+        let wanted = self.filter.action.as_bytes();
+        let action = || line[memchr::memmem::find(line, START)? + START.len()..].split(|byte| *byte == b'"').next();
+        wanted.is_empty()
+            || action().is_some_and(|it| it.windows(wanted.len()).any(|it| it.eq_ignore_ascii_case(wanted)))
+    }
+
     fn matches(&self, line: &[u8]) -> bool {
+        if !self.has_action(line) {
+            return false;
+        }
         if self.finder.needle() == RECORD_START.as_bytes() {
             return true;
         }
         let Ok(record) = serde_json::from_slice::<Record>(line) else { return false };
-        let Filter { resource, prefix, actor, account, action, outcome, request_id, share, .. } = &self.filter;
+        let Filter { resource, prefix, actor, account, outcome, request_id, share, .. } = &self.filter;
         let of = |name| field(&record, name);
         let is = |wanted: &str, name| wanted.is_empty() || of(name) == wanted;
-        is(resource, "resource")
-            && of("resource").starts_with(prefix)
-            && (of("actor").contains(actor) || of("approved_by").contains(actor) || is(actor, "access_key"))
+        let is_wanted = |name: &str| (resource.is_empty() || name == resource) && name.starts_with(prefix);
+        let key = of("resource").find('/').map_or("", |at| &of("resource")[at..]);
+        (is_wanted(of("resource")) || of("source").split_whitespace().any(|bucket| is_wanted(&[bucket, key].concat())))
+            && (["actor", "on_behalf_of", "approved_by"].iter().any(|name| of(name).contains(actor))
+                || is(actor, "access_key"))
             && (is(account, "account") || is(account, "owner"))
-            && of("action").contains(action)
             && is(outcome, "outcome")
             && is(request_id, "request_id")
             && (is(share, "share") || of("resource").strip_prefix("share:") == Some(share))

@@ -105,6 +105,12 @@ impl<'a> Verifier<'a> {
         self.streams.entry(stream.into()).or_default().expected = Some((after, last));
     }
 
+    /// Names the checked record that a stream goes on from.
+    pub fn follow(&mut self, stream: &str, head: Head) {
+        let progress = self.streams.entry(stream.into()).or_default();
+        (progress.head, progress.signed) = (head, head.number);
+    }
+
     /// Says that the rest of a stream can't be read, so that its end is not taken for cut off.
     pub fn abandon(&mut self, stream: &str) {
         let progress = self.streams.entry(stream.into()).or_default();
@@ -132,6 +138,7 @@ impl<'a> Verifier<'a> {
             match Link::read(line) {
                 Some(link) if link.head.number <= after => {}
                 Some(link) => self.handle_record(link),
+                None if line == chain::MARK => {}
                 None if line.starts_with(CHECKPOINT_START.as_bytes()) && Claim::read(line).is_some() => {}
                 None => {
                     let (stream, number) = self.place.clone();

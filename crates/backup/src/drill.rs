@@ -131,6 +131,7 @@ fn demand(holds: bool, what: &str) -> Result<()> {
 enum Sum {
     Crc(Box<crc_fast::Digest>, usize),
     Sha(Box<Context>),
+    Md5(Md5),
 }
 
 impl Sum {
@@ -141,6 +142,8 @@ impl Sum {
             ChecksumAlgorithm::Crc32c => crc(CrcAlgorithm::Crc32Iscsi),
             ChecksumAlgorithm::Crc64Nvme => crc(CrcAlgorithm::Crc64Nvme),
             ChecksumAlgorithm::Sha1 => Sum::Sha(Box::new(Context::new(&digest::SHA1_FOR_LEGACY_USE_ONLY))),
+            ChecksumAlgorithm::Md5 => Sum::Md5(Md5::new()),
+            ChecksumAlgorithm::Sha512 => Sum::Sha(Box::new(Context::new(&digest::SHA512))),
             ChecksumAlgorithm::Sha256 => Sum::Sha(Box::new(Context::new(&digest::SHA256))),
         }
     }
@@ -149,12 +152,14 @@ impl Sum {
         match self {
             Sum::Crc(crc, _) => crc.update(bytes),
             Sum::Sha(sha) => sha.update(bytes),
+            Sum::Md5(md5) => md5.update(bytes),
         }
     }
 
     fn finish(self) -> Vec<u8> {
         match self {
             Sum::Crc(crc, bytes) => crc.finalize().to_be_bytes()[8 - bytes..].to_vec(),
+            Sum::Md5(md5) => md5.finalize().to_vec(),
             Sum::Sha(sha) => sha.finish().as_ref().to_vec(),
         }
     }

@@ -2,10 +2,14 @@
 //!
 //! A segment's key is `CLUSTER/STREAM/FIRST-LAST.jsonl.zst`, with numbers of 20 digits.
 
+pub mod latest;
+pub mod reader;
+
 use crate::client::{Client, unexpected};
 use bytes::Bytes;
 use plinth_protocol::audit::*;
 use plinth_protocol::bucket::{BucketChange, Versioning};
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::*;
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::object::lock::{DefaultRetention, LockRule, RetentionMode};
@@ -56,6 +60,40 @@ impl Client {
             Outcome::Refused(refusal) => Err(Failure::new(FailureKind::Conflict, refusal.text)),
             _ => Ok(()),
         }
+    }
+
+    /// Raises the alarm about some records, if the cluster's feature level has one.
+    pub async fn note_flaw(&self, stream: &str, first: u64, last: u64) -> Result<(), Failure> {
+        if !self.has_feature(Feature::CheckedTrail) || Writer::of(stream).is_none() {
+            return Ok(());
+        }
+        self.change_audit(AuditCommand::NoteFlaw(TrailFlaw {
+            stream: stream.into(),
+            first,
+            last: last.max(first),
+            is_acknowledged: false,
+        }))
+        .await
+    }
+
+    /// Returns the names of the buckets that a snapshot or a clone descends from, the oldest first, with spaces between them.
+    pub async fn sources_of(&self, bucket: &BucketRow) -> Result<Option<Arc<str>>, Failure> {
+        if !self.has_feature(Feature::CheckedTrail) {
+            return Ok(None);
+        }
+        if let known @ Some(_) = self.inner.buckets.sources(bucket.bucket) {
+            return Ok(known);
+        }
+        let (mut names, mut origin) = (Vec::new(), bucket.rules().origin);
+        while let Some(parent) = origin.take().map(|origin| origin.parent) {
+            if let Reply::Bucket(row) = self.query(GROUP_SYSTEM, Query::BucketById(parent), deadline()).await? {
+                origin = row.rules().origin;
+                names.insert(0, row.name);
+            }
+        }
+        let names: Arc<str> = names.join(" ").into();
+        self.inner.buckets.put_sources(bucket.bucket, names.clone());
+        Ok(Some(names))
     }
 
     /// Sends a request to a node, or to another one that passes it on.

@@ -161,6 +161,11 @@ impl Client {
         if self.has_feature(Feature::Splits) && self.has_versions(bucket).await? && self.map().has_cuts() {
             return Ok(saga::not_empty("objects are left"));
         }
+        self.delete_unlisted_bucket(name, bucket).await
+    }
+
+    /// As [`Client::delete_bucket`], for an operator, who may not list objects. The shards refuse if there are any.
+    pub async fn delete_unlisted_bucket(&self, name: &str, bucket: BucketId) -> Result<Outcome, Failure> {
         self.check_sets_answer(bucket).await?;
         self.delete_checked_bucket(name, bucket).await
     }

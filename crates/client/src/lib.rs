@@ -10,7 +10,7 @@
 //! and `keks` for encryption, `send` for the write quorum, `fetch` for degraded and hedged reads, and `share` for the
 //! memory budgets.
 
-mod audit;
+pub mod audit;
 mod backup;
 mod bucket;
 mod census;

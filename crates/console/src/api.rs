@@ -59,7 +59,7 @@ impl Console {
             // The parameters of a session's own requests are secrets.
             let shown = operation.parameters().filter(|_| operation.kind != "Session");
             let shown: Parameters = shown
-                .filter_map(|it| Some((it.name.into(), given.get(it.name)?.chars().take(200).collect())))
+                .filter_map(|it| Some((it.name.into(), plinth_audit::shortened(given.get(it.name)?, 200))))
                 .collect();
             let (parameters, result) =
                 (json!(shown).to_string(), answer.as_ref().err().map_or("done", |refusal| &*refusal.code));
@@ -130,6 +130,7 @@ impl Console {
             Work::SignIn | Work::ShowSession => Ok(describe((String::new(), session))),
             Work::SignOut => {
                 lock(&self.sessions).end(&caller.token);
+                *lock(&self.entrance) = crate::demo::Entrance::Closed;
                 Ok(describe((String::new(), session)))
             }
             Work::Prove => self.prove(caller, session, code).map(describe),
@@ -154,18 +155,21 @@ impl Console {
             // The console's key has rights that are not the agency's.
             (None, Role::Agency) => return Err(Refusal::denied("give your access key first")),
             (None, _) => {
-                // The gateway sees only the console's key, so the cluster is asked about the person.
+                // The gateway checks the person too, but only once it is upgraded.
                 let gateway = self.gateway()?;
                 self.world.commands.check_user(&session.name).await.map_err(Refusal::of_command)?;
                 gateway
             }
         };
+        // IAM refuses a parameter that it does not know.
+        let kind = if session.key.is_some() { "console" } else { "operator" };
+        let (iam, objects) = (objects, objects.on_behalf_of(format!("{kind}/{}", session.name)));
         let get = |name| text(given, name);
         let [bucket, prefix, key, version, rule] = ["bucket", "prefix", "key", "version", "rule"].map(get);
         match work {
             S3Work::ListBuckets => objects.buckets().await.map(document),
-            S3Work::ListShares => objects.shares().await.map(document),
-            S3Work::ShowUsage => objects.usage(get("month"), get("utc_offset")).await.map(document),
+            S3Work::ListShares => iam.shares().await.map(document),
+            S3Work::ShowUsage => iam.usage(get("month"), get("utc_offset")).await.map(document),
             S3Work::CreateBucket => objects.create_bucket(bucket).await.map(document),
             S3Work::DeleteBucket => objects.delete_bucket(bucket).await.map(document),
             S3Work::ShowSettings => objects.settings(bucket).await.map(document),

@@ -2,6 +2,7 @@
 
 use crate::accounts::Accounts;
 use crate::capacity::{self, History};
+use crate::demo::Entrance;
 use crate::env::World;
 use crate::failures::Failures;
 use crate::ldap::Directory;
@@ -34,6 +35,7 @@ pub struct Console {
     pub(crate) world: World,
     pub(crate) accounts: Accounts,
     pub(crate) sessions: Mutex<Sessions>,
+    pub(crate) entrance: Mutex<Entrance>,
     pub(crate) failures: Mutex<Failures>,
     pub(crate) traffic: Mutex<traffic::History>,
     pub(crate) hashes: Semaphore,
@@ -106,6 +108,7 @@ impl Console {
         Ok(Console {
             accounts,
             sessions: Mutex::default(),
+            entrance: Mutex::new(Entrance::Closed),
             failures: Mutex::default(),
             traffic: Mutex::default(),
             hashes: Semaphore::new(HASHES_AT_ONCE_MAX),
@@ -130,7 +133,7 @@ impl Console {
 
     /// Puts something that has happened on the audit trail. `refusal` is empty unless it was refused.
     pub(crate) fn record(&self, caller: &Caller, person: &str, (action, detail): (&str, &str), refusal: &str) {
-        let cut = |text: &str| text[..text.floor_char_boundary(RECORDED_BYTES_MAX)].to_owned();
+        let cut = |text: &str| plinth_audit::shortened(text, RECORDED_BYTES_MAX);
         let (at_ms, address, action) = (self.now_ms(), caller.source.to_string(), action.into());
         let event =
             ConsoleEvent { at_ms, person: cut(person), address, action, detail: cut(detail), refusal: cut(refusal) };

@@ -24,7 +24,7 @@ pub trait Commands: Send + Sync + 'static {
         because: Option<String>,
     ) -> BoxFuture<'a, Result<Value, Error>>;
 
-    /// Fails if the cluster would refuse a user as an operator now, or can't tell.
+    /// Fails if the console's access key does not serve a user now, or the cluster can't tell.
     fn check_user<'a>(&'a self, user: &'a str) -> BoxFuture<'a, Result<(), Error>>;
 
     /// Returns whether the cluster is known to check each user's role itself.

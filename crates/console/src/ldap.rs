@@ -1,9 +1,9 @@
-//! Sign-in by LDAP: a directory checks a user's password and lists the user's groups, over TLS only.
+//! Sign-in by LDAP: a directory checks a user's password and the user's groups, over TLS only.
 //!
 //! The user's entry is either derived from the name, or found by a search under the console's own LDAP account.
 
 use crate::settings::{self, LdapSearch, Role};
-use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapError, Scope, dn_escape, ldap_escape};
+use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapError, Scope, SearchResult, dn_escape, ldap_escape};
 use plinth_remote::connection::{AnyError, with_versions};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +13,8 @@ use zeroize::Zeroizing;
 const TIME_MAX: Duration = Duration::from_secs(10);
 /// Results of a bind that mean that the directory can't tell now: busy, unavailable (RFC 4511, appendix A).
 const TRY_LATER: [u32; 2] = [51, 52];
+/// Results of a search for a group that is not there: referral, no such object, invalid name.
+const NO_SUCH_GROUP: [u32; 3] = [10, 32, 34];
 
 /// A directory.
 pub struct Directory {
@@ -66,8 +68,22 @@ impl Directory {
             self.bind_own(&mut ldap, search).await?;
         }
         let filter = self.settings.group_filter.as_deref().unwrap_or("(member={dn})");
-        let groups = find(&mut ldap, &self.settings.group_base, &filter.replace("{dn}", &ldap_escape(&person))).await?;
-        Ok(self.settings.roles.role(|wanted| groups.iter().any(|group| group.eq_ignore_ascii_case(wanted))))
+        let (filter, base) = (filter.replace("{dn}", &ldap_escape(&person)), self.settings.group_base.to_lowercase());
+        // Only the groups with a role are asked about: following all nested groups of a large domain takes too long.
+        let is_below_base = |group: &str| group.to_lowercase().replace(", ", ",").ends_with(&base.replace(", ", ","));
+        for (role, group) in self.settings.roles.highest_first() {
+            if !is_below_base(group) {
+                continue;
+            }
+            let SearchResult(found, result) = ldap.search(group, Scope::Base, &filter, ["1.1"]).await?;
+            if !NO_SUCH_GROUP.contains(&result.rc) {
+                result.success()?;
+            }
+            if found.iter().any(|entry| !entry.is_ref()) {
+                return Ok(Some(role));
+            }
+        }
+        Ok(None)
     }
 
     async fn bind_own(&self, ldap: &mut Ldap, search: &LdapSearch) -> Result<(), AnyError> {

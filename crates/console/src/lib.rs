@@ -18,6 +18,7 @@ mod answers;
 mod api;
 mod capacity;
 mod console;
+mod demo;
 mod env;
 mod failures;
 mod ldap;

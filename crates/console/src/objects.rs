@@ -13,6 +13,7 @@ use crate::refusal::Refusal;
 use crate::settings::{self, origin_of};
 use data_encoding::BASE64;
 use plinth_diagnostics::answer::Time;
+use plinth_protocol::audit::ON_BEHALF_OF;
 use plinth_remote::xml::Element;
 use plinth_remote::{Method, Remote, RemoteError, Request, decode, encode};
 use plinth_sigv4::{CanonicalRequest, Signer, UNSIGNED_PAYLOAD, canonical_query};
@@ -25,11 +26,14 @@ const LINK_SECONDS: u64 = 15 * 60;
 const PAGE_KEYS_MAX: &str = "200";
 
 /// A gateway and a key.
+#[derive(Clone)]
 pub struct Objects {
     /// The gateway's origin.
     pub origin: String,
     settings: plinth_remote::Settings,
     remote: Remote,
+    /// The person that requests, links and forms name to the gateway.
+    person: String,
 }
 
 /// Refuses a name that would change the meaning of a URL.
@@ -61,7 +65,7 @@ impl Objects {
         let settings =
             plinth_remote::Settings { ca_pem, ..plinth_remote::Settings::new(&origin, &s3.access_key, secret.trim()) };
         let remote = Remote::open(&settings, world.clock.clone()).map_err(|error| error.to_string())?;
-        Ok(Objects { origin, settings, remote })
+        Ok(Objects { origin, settings, remote, person: String::new() })
     }
 
     /// Returns the same gateway under another key. It is not asked yet.
@@ -73,11 +77,20 @@ impl Objects {
         let credentials = plinth_remote::Settings::new(&self.origin, id, secret).credentials;
         let settings = plinth_remote::Settings { credentials, ..self.settings.clone() };
         let remote = Remote::open(&settings, world.clock.clone()).map_err(Refusal::invalid)?;
-        Ok(Objects { origin: self.origin.clone(), settings, remote })
+        Ok(Objects { settings, remote, ..self.clone() })
+    }
+
+    /// Returns the same gateway and key for a person.
+    pub fn on_behalf_of(&self, person: String) -> Objects {
+        Objects { person, ..self.clone() }
+    }
+
+    async fn call(&self, request: Request) -> Result<plinth_remote::Answer, RemoteError> {
+        self.remote.call_once(with_given(request, &[(ON_BEHALF_OF, &self.person)])).await
     }
 
     async fn document(&self, request: Request, root: &str) -> Result<Element, Refusal> {
-        self.remote.call_once(request).await.and_then(|answer| answer.document(root)).map_err(refusal_of)
+        self.call(request).await.and_then(|answer| answer.document(root)).map_err(refusal_of)
     }
 
     /// Lists one page of a folder.
@@ -137,8 +150,9 @@ impl Objects {
         let path = format!("/{bucket}/{}", key.split('/').map(encode).collect::<Vec<_>>().join("/"));
         let query = canonical_query(&format!(
             "X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={}&X-Amz-Date={timestamp}&X-Amz-Expires={LINK_SECONDS}\
-             &X-Amz-SignedHeaders=host{reading}",
-            encode(&credential)
+             &X-Amz-SignedHeaders=host{reading}&{ON_BEHALF_OF}={}",
+            encode(&credential),
+            encode(&self.person)
         ));
         let headers = &[("host", self.origin.split_once("://").unwrap_or_default().1)];
         let request = CanonicalRequest {
@@ -163,7 +177,7 @@ impl Objects {
         check_bucket(bucket)?;
         let ((mut signer, timestamp, credential), expires) = (self.signer(now_ms), Time(now_ms + LINK_SECONDS * 1000));
         let mut fields = json!({"x-amz-algorithm": "AWS4-HMAC-SHA256", "x-amz-credential": credential, "x-amz-date": timestamp,
-            "success_action_redirect": done});
+            "success_action_redirect": done, ON_BEHALF_OF: self.person});
         let exact = fields.as_object().into_iter().flatten().map(|(name, value)| json!({ name: value }));
         let conditions: Vec<Value> =
             exact.chain([json!({ "bucket": bucket }), json!(["starts-with", "$key", prefix])]).collect();

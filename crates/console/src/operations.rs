@@ -384,7 +384,7 @@ pub const OPERATIONS: &[Operation] = operations! {
     suspend_account: "POST /accounts/{name}/suspend", "confirm!", Some(Administrator), Guarded, Account,
         "Has all requests of an account refused.",
         command!("account suspend", it => iam::SuspendAccount { account: AccountName { name: it.text("name") } });
-    resume_account: "POST /accounts/{name}/resume", "", Some(Administrator), Unguarded, Account,
+    resume_account: "POST /accounts/{name}/resume", "", Some(Administrator), Guarded, Account,
         "Ends a suspension.",
         command!("account resume", it => iam::ResumeAccount { account: AccountName { name: it.text("name") } });
     delete_account: "POST /accounts/{name}/delete", "confirm!", Some(Administrator), Guarded, Account,

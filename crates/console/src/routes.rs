@@ -69,6 +69,7 @@ pub fn router(console: Arc<Console>) -> Router {
         .route("/refresh/off", get(async || with_cookie(Redirect::to("/"), REFRESH, "off")))
         .route("/refresh/on", get(async || with_cookie(Redirect::to("/"), REFRESH, "")))
         .route("/uploaded", get(|console: Shared, request| page(console, request, async |view| pages::uploaded(&view))))
+        .route("/demo", get(enter_demo))
         .route("/oidc/begin", get(leave))
         .route(oidc::CALLBACK, get(come_back))
         .fallback(async || refusal(&Refusal::not_found("there is no such path")))
@@ -248,6 +249,20 @@ fn choose_language(console: &Console, headers: &HeaderMap, language: &str) -> Re
         .strip_prefix(&console.settings.url)
         .filter(|it| !it.starts_with(oidc::CALLBACK));
     with_cookie(Redirect::to(&pages::own_path(from.unwrap_or_default())), LANGUAGE, language)
+}
+
+async fn enter_demo(console: Shared, request: Request) -> Response {
+    let token = crate::console::lock(&console.entrance).enter(request.uri().query().unwrap_or_default());
+    page(console, request, async |view| match token.is_some() || view.role.is_some() {
+        true => Reply::Go("/".into(), token),
+        false => pages::refused(
+            &view,
+            &Value::Null,
+            &Refusal::denied("the link of a demo works once: start the demo again for a new one"),
+            "/",
+        ),
+    })
+    .await
 }
 
 /// Sends a browser to the identity provider.

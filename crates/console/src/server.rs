@@ -37,7 +37,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 pub struct Server {
     console: Arc<Console>,
     listener: TcpListener,
-    tls: TlsAcceptor,
+    /// None in a demo.
+    tls: Option<TlsAcceptor>,
 }
 
 fn acceptor(console: &Console) -> Result<TlsAcceptor, String> {
@@ -76,10 +77,18 @@ fn acceptor(console: &Console) -> Result<TlsAcceptor, String> {
 impl Server {
     /// Reads the certificates, and opens the socket.
     pub async fn open(console: Console) -> Result<Server, String> {
-        let (tls, address) = (acceptor(&console)?, &console.settings.listen);
+        let (tls, address) = (Some(acceptor(&console)?), &console.settings.listen);
         let listener =
             TcpListener::bind(address).await.map_err(|error| format!("can't listen on {address}: {error}"))?;
         Ok(Server { console: Arc::new(console), listener, tls })
+    }
+
+    /// Opens the console of a demo on a free port of loopback, without TLS. Also returns the link that signs in once.
+    pub async fn of_demo(mut console: Console) -> std::io::Result<(Server, String)> {
+        let (listener, (entrance, secret)) = (TcpListener::bind("127.0.0.1:0").await?, crate::demo::Entrance::open());
+        (console.settings.url, console.entrance) = (format!("http://{}", listener.local_addr()?), entrance.into());
+        let link = format!("{}/demo?{secret}", console.settings.url);
+        Ok((Server { console: Arc::new(console), listener, tls: None }, link))
     }
 
     /// Serves until it is dropped.
@@ -108,6 +117,11 @@ impl Server {
 
     async fn accept(&self) {
         let (router, places) = (routes::router(self.console.clone()), Arc::new(Semaphore::new(CONNECTIONS_MAX)));
+        let router = if self.tls.is_some() {
+            router
+        } else {
+            router.layer(axum::middleware::from_fn(crate::demo::plain_cookies))
+        };
         // Each connection holds a reference to the entry of its address.
         let mut addresses: HashMap<IpAddr, Arc<()>> = HashMap::new();
         while let Ok(place) = places.clone().acquire_owned().await {
@@ -136,8 +150,9 @@ fn plain_http_error() -> Vec<u8> {
     Refusal::invalid(text).to_json().to_string().into_bytes()
 }
 
-async fn serve(stream: TcpStream, source: IpAddr, tls: TlsAcceptor, router: Router) {
+async fn serve(stream: TcpStream, source: IpAddr, tls: Option<TlsAcceptor>, router: Router) {
     let _ = stream.set_nodelay(true);
+    let Some(tls) = tls else { return answer(Box::new(stream), Caller::of_connection(source, None), router).await };
     let handshake = async {
         let stream = refuse_plain_http(stream, "application/json", plain_http_error).await?;
         tls.accept(stream).await
@@ -145,7 +160,11 @@ async fn serve(stream: TcpStream, source: IpAddr, tls: TlsAcceptor, router: Rout
     let Ok(Ok(stream)) = tokio::time::timeout(HEAD_TIME_MAX, handshake).await else { return };
     let certificate =
         stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(|leaf| plinth_sigv4::sha256_hex(leaf));
-    let (caller, routes) = (Caller::of_connection(source, certificate), TowerToHyperService::new(router));
+    answer(Box::new(stream), Caller::of_connection(source, certificate), router).await;
+}
+
+async fn answer(stream: Box<dyn plinth_remote::connection::Stream>, caller: Caller, router: Router) {
+    let routes = TowerToHyperService::new(router);
     let service = service_fn(|mut request: http::Request<hyper::body::Incoming>| {
         request.extensions_mut().insert(caller.clone());
         routes.call(request)

@@ -41,12 +41,18 @@ pub struct Groups(BTreeMap<Role, Vec<String>>);
 impl Groups {
     /// Returns the highest role of somebody who is a member of the groups for which `is_member` holds.
     pub(crate) fn role(&self, is_member: impl Fn(&str) -> bool) -> Option<Role> {
-        self.0.iter().rev().find(|(_, groups)| groups.iter().any(|group| is_member(group))).map(|(role, _)| *role)
+        self.highest_first().find(|(_, group)| is_member(group)).map(|(role, _)| role)
+    }
+
+    /// Returns each group with its role.
+    pub(crate) fn highest_first(&self) -> std::vec::IntoIter<(Role, &str)> {
+        Vec::from_iter(self.0.iter().rev().flat_map(|(role, groups)| groups.iter().map(|group| (*role, &**group))))
+            .into_iter()
     }
 }
 
 /// All settings.
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {
     /// Address and port to listen on.

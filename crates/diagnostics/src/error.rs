@@ -20,6 +20,9 @@ pub struct Failed {
     #[schemars(extend("enum" = [1, 2, 3, 4, 5, 6, 7, 8, 9, 130]))]
     pub exit: u8,
     pub message: String,
+    /// The proposal that waits for a second person, if that is why the command was refused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub proposal: Option<u64>,
 }
 
 crate::kinds!(Failed as Error);
@@ -235,7 +238,15 @@ impl Error {
 
     /// Returns the error as scripts read it.
     pub fn to_json(&self) -> Value {
-        Document::of(&Failed { code: self.code.text().into(), exit: self.exit() as u8, message: self.text.clone() }).0
+        // The wording is replicated state, so it is the same in every release.
+        let waiting = self.text.strip_prefix("proposal ").and_then(|rest| rest.split_once(" waits for "));
+        Document::of(&Failed {
+            proposal: waiting.and_then(|(id, _)| id.parse().ok()),
+            code: self.code.text().into(),
+            exit: self.exit() as u8,
+            message: self.text.clone(),
+        })
+        .0
     }
 }
 

@@ -3,7 +3,7 @@
 //! A record is queued when the head of the answer is ready, so a long download is on record before its last byte.
 
 use http::{HeaderMap, StatusCode};
-use plinth_audit::{Entry, Outcome, Spool, Tally};
+use plinth_audit::{Entry, Outcome, Spool, TEXT_BYTES_MAX, Tally, shortened};
 use plinth_client::Client;
 use plinth_iam::Grant;
 use plinth_protocol::cluster::map::Feature;
@@ -72,6 +72,9 @@ pub(crate) struct Pending {
     /// Whether it reads personal data.
     is_personal: bool,
     others: Vec<Other>,
+    on_behalf_of: String,
+    /// What the bucket that it reads descends from.
+    ancestors: Option<Arc<str>>,
 }
 
 /// A further object of a request: the source of a copy, or a key in its body.
@@ -122,6 +125,8 @@ impl Pending {
             share: String::new(),
             is_personal: false,
             others: Vec::new(),
+            on_behalf_of: String::new(),
+            ancestors: None,
         })
     }
 
@@ -132,7 +137,7 @@ impl Pending {
         self.is_read = matches!(head.method, http::Method::GET | http::Method::HEAD);
         self.version = head.query.get("versionId").unwrap_or_default().into();
         let range = || head.headers.get(http::header::RANGE)?.to_str().ok();
-        self.detail = head.query.get("prefix").or_else(range).unwrap_or_default().into();
+        self.detail = shortened(head.query.get("prefix").or_else(range).unwrap_or_default(), TEXT_BYTES_MAX);
     }
 
     /// Takes note of the entity of an IAM or STS request, and of its other names.
@@ -154,12 +159,22 @@ impl Pending {
             Some(format!("{kind}:{}", if kind == "key" { name.into() } else { name.to_ascii_lowercase() }))
         });
         self.resource = named.next().unwrap_or_default();
-        self.detail = named.collect::<Vec<_>>().join(" ");
+        self.detail = shortened(&named.collect::<Vec<_>>().join(" "), TEXT_BYTES_MAX);
     }
 
     /// Takes note of the proved sender.
     pub fn handle_sender(&mut self, verified: &Verified) {
         self.actor = verified.principal.account().map(|account| (verified.arn.clone(), account.clone()));
+    }
+
+    /// Takes note of the person that the sender names.
+    pub fn handle_person(&mut self, person: &str) {
+        self.on_behalf_of = person.into();
+    }
+
+    /// Takes note of what the snapshot or the clone that is read or copied from descends from.
+    pub fn handle_ancestors(&mut self, names: Option<Arc<str>>) {
+        self.ancestors = names;
     }
 
     /// Takes note of the bucket and its owner.
@@ -233,7 +248,10 @@ impl Pending {
         }
         let version = answer.and_then(|(_, headers)| headers.get("x-amz-version-id")?.to_str().ok());
         let (actor, account) = self.actor.as_ref().map_or(("anonymous", ""), |(arn, account)| (arn, account));
+        let ancestors = self.ancestors.as_deref().unwrap_or_default();
         let entry = Entry {
+            on_behalf_of: &self.on_behalf_of,
+            source: if self.is_read { ancestors } else { "" },
             time_ms,
             actor,
             account,
@@ -260,6 +278,7 @@ impl Pending {
             let (owner, share) = source.as_ref().map_or((owner, ""), |(owner, share)| (owner, share));
             spool.add(&Entry {
                 share,
+                source: ancestors,
                 action,
                 resource,
                 version,

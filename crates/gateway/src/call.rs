@@ -53,6 +53,8 @@ pub(crate) struct Inner {
     pub host_id: HeaderValue,
     /// The budget of IAM and STS requests.
     pub forms: LargeForms,
+    /// Held while an account searches the audit trail, which reads whole segments.
+    pub audit_lookup: tokio::sync::Mutex<()>,
 }
 
 /// One request on its way through an operation.
@@ -84,6 +86,14 @@ impl Call<'_> {
             (bill.share, bill.class) = (Some(share.into()), class);
             bill.count(0, 0);
         }
+    }
+
+    /// Notes for the audit record which buckets a clone or a snapshot stems from.
+    pub async fn note_ancestors(&mut self, grant: &Grant) -> S3Result<()> {
+        if let Some(bucket) = grant.bucket() {
+            self.trace.note_ancestors(&self.inner.client, bucket).await?;
+        }
+        Ok(())
     }
 
     /// Returns the grant for what the path names.

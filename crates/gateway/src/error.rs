@@ -222,6 +222,12 @@ impl S3Error {
         S3Error::new(Code::NotImplemented, format!("{what} is not implemented.")).element("Header", what)
     }
 
+    /// Returns `MalformedXML` that names the element at fault.
+    pub fn wrong_element(name: &str) -> Self {
+        Code::MalformedXML
+            .with(format!("The XML element {name} is missing, repeated, or has content that is not valid there."))
+    }
+
     /// Makes an `InvalidArgument` that names the argument and its value, unless that is a key.
     pub fn argument(name: &str, value: &str, message: impl Into<Cow<'static, str>>) -> Self {
         let value = if holds_a_key(name) { "" } else { value };

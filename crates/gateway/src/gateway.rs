@@ -5,6 +5,7 @@
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::{Body as _, Incoming};
 use plinth_client::{Client, Tenant};
+use plinth_protocol::audit::ON_BEHALF_OF;
 use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::object::KEY_BYTES_MAX;
@@ -18,6 +19,7 @@ use tokio::time::Instant;
 
 use crate::audit::{Pending, Trail};
 use crate::auth::access::{Access, Authorised, public_document};
+use crate::auth::behalf;
 use crate::auth::condition_keys::RequestContext;
 use crate::auth::signature::{Verified, Verifier, hex};
 use crate::auth::throttle::Throttle;
@@ -122,6 +124,7 @@ impl Gateway {
                 throttle,
                 host_id,
                 forms,
+                audit_lookup: Default::default(),
             }),
         }
     }
@@ -252,6 +255,7 @@ impl Gateway {
             _ => {}
         }
         let sender = self.authenticate(head, trace, origin).await?;
+        behalf::admit(&self.inner.client, &sender.verified, head.query.get(ON_BEHALF_OF), trace)?;
         self.answer(head, row, sender, incoming, trace, origin).await
     }
 
@@ -302,11 +306,14 @@ impl Gateway {
         let client = inner.client.on_behalf_of(tenant.clone()).acting_as(verified.arn.clone(), origin.address);
         let client = client.in_request(trace.request_number, row.name);
         // Policies are matched with keys of bounded length only.
-        check_limits(head)?;
+        check_limits(head, &client)?;
         let request = RequestContext { head, address: origin.address, now_ms, region: &inner.config.region };
         let access = Access::prepare(&client, row, &verified, request).await?;
         if let Some(bucket) = access.bucket() {
             trace.audit(|record| record.handle_bucket(bucket));
+            if matches!(head.method, Method::GET | Method::HEAD) {
+                trace.note_ancestors(&client, bucket).await?;
+            }
             if bucket.documents.contains(&DocumentKind::Logging) {
                 let (request_id, host_id) = (trace.request_id(), inner.host_id.to_str().expect("made from digits"));
                 let at = Seconds::from_millis(now_ms);
@@ -396,6 +403,7 @@ impl Gateway {
         let put = upload.put(&mut file, now)?;
         trace.set_target(&put.target, self.inner.config.log_keys);
         trace.audit(|record| record.handle_head(&put));
+        behalf::admit(&self.inner.client, &verified, upload.field(ON_BEHALF_OF), trace)?;
         let sender = Sender { verified, now_ms, file: Some(file) };
         Ok(upload.answer(self.answer(&put, support::route(&put)?, sender, incoming, trace, origin).await?))
     }
@@ -569,7 +577,10 @@ fn name_target(head: &Head, error: &S3Error) -> Vec<(&'static str, String)> {
     }
 }
 
-fn check_limits(head: &Head) -> S3Result<()> {
+fn check_limits(head: &Head, client: &Client) -> S3Result<()> {
+    if !head.method.is_safe() && !client.map().has(plinth_protocol::cluster::map::Feature::MoreChecksumsAndClasses) {
+        crate::object::checksum::refuse_newer(head)?;
+    }
     match &head.target.key {
         Some(key) if key.len() > KEY_BYTES_MAX => Err(S3Error::from(Code::KeyTooLongError)
             .element("Size", key.len().to_string())

@@ -164,6 +164,18 @@ impl RequestTrace {
         self.audit.as_deref_mut().map(note);
     }
 
+    /// Has the audit record name the sources of a bucket that is read, if it is a snapshot or a clone.
+    pub async fn note_ancestors(
+        &mut self,
+        client: &plinth_client::Client,
+        bucket: &plinth_protocol::object::BucketRow,
+    ) -> Result<(), plinth_protocol::Failure> {
+        if let Some(record) = self.audit.as_mut().filter(|_| bucket.rules().origin.is_some()) {
+            record.handle_ancestors(Box::pin(client.sources_of(bucket)).await?);
+        }
+        Ok(())
+    }
+
     /// Queues the audit record, unless that is done.
     pub(crate) fn record(&mut self, answer: Option<(StatusCode, &HeaderMap)>) {
         if let Some(pending) = self.audit.take() {

@@ -87,13 +87,38 @@ pub fn time_text(milliseconds: u64) -> String {
     moment.format(&Rfc3339).unwrap_or_default()
 }
 
-/// Reads a time as milliseconds since 1970: a date and time with its zone, `@` and seconds since 1970, or `5m ago`.
+/// Reads a date alone, as the start of that day in UTC.
+fn day(text: &str) -> Option<u64> {
+    u64::try_from(OffsetDateTime::parse(&format!("{}T00:00:00Z", text.trim()), &Rfc3339).ok()?.unix_timestamp() * 1000)
+        .ok()
+}
+
+/// As [`moment`], for the end of a period: a date alone includes that day.
+pub fn last_moment(text: &str, now_ms: u64) -> Result<u64, String> {
+    const DAY_MS: u64 = 86_400_000;
+    day(text).map_or_else(|| moment(text, now_ms), |start_ms| Ok(start_ms + DAY_MS - 1))
+}
+
+/// As [`last_moment`], for an end that is to come: a duration counts from now on.
+pub fn deadline(text: &str, now_ms: u64) -> Result<u64, String> {
+    duration(text)
+        .map(|span| now_ms.saturating_add(span.as_secs().saturating_mul(1000)))
+        .or_else(|_| last_moment(text, now_ms))
+}
+
+/// Reads a time as milliseconds since 1970: a date and time with its zone, `@` and seconds since 1970, `5m` or `5m ago`.
+/// A date alone is the start of that day in UTC.
 pub fn moment(text: &str, now_ms: u64) -> Result<u64, String> {
-    const WANTED: &str = "wanted a time such as 2031-05-04T09:30:00Z, \"2031-05-04 16:30 +0700\" or \"5m ago\"";
+    const WANTED: &str =
+        "wanted a time such as 2031-05-04, 2031-05-04T09:30:00Z, \"2031-05-04 16:30 +0700\" or \"5m ago\"";
     let text = text.trim();
     let early = || "the time is before 1970".to_owned();
-    if let Some(span) = text.strip_suffix("ago").or(text.strip_suffix("AGO")) {
+    if let Some(span) = text.strip_suffix("ago").or(text.strip_suffix("AGO")).or(duration(text).is_ok().then_some(text))
+    {
         return now_ms.checked_sub(duration(span)?.as_secs().saturating_mul(1000)).ok_or_else(early);
+    }
+    if let Some(start_ms) = day(text) {
+        return Ok(start_ms);
     }
     if text.parse::<u64>().is_ok() {
         return Err(format!("{text} may be a date or seconds since 1970: write 2031-05-04T09:30Z, or @{text}"));

@@ -1,7 +1,7 @@
 //! The demands that an enforced profile makes on a node's settings and drives, beyond those of `security.profile`.
 
 use crate::config::security_profile::LOCKOUT_SECONDS_MIN;
-use crate::config::{Config, RoleName};
+use crate::config::{Config, KeysInLogs, RoleName};
 use plinth_diagnostics::inspection::facts::Breach;
 use std::net::{IpAddr, SocketAddr};
 
@@ -48,6 +48,32 @@ pub fn breaches(config: &Config, level: u8) -> Vec<Breach> {
         demand(crate::swap::is_encrypted(folder), "drives", text);
     }
     found
+}
+
+/// Returns what only the compliance report asks of a node. `status` reads a figure of `/proc/self/status`. Blocks.
+pub fn weaknesses(config: &Config, status: impl Fn(&str) -> Option<u64>) -> Vec<Breach> {
+    let is_set = |name| status(name).is_some_and(|figure| figure > 0);
+    let sends_data = config.has_role(RoleName::Gateway) || config.has_role(RoleName::Meta);
+    let demands = [
+        (
+            crate::swap::exposed_areas(config).is_empty() || is_set("VmLck:"),
+            "swap",
+            "its memory may be swapped in clear",
+        ),
+        (config.log.keys != KeysInLogs::Full, "log", "log.keys puts the names of objects into the log"),
+        (!sends_data || config.location.allowed_places.is_some(), "places", "location.allowed_places is not set"),
+        (is_set("Uid:"), "service", "it runs as root"),
+        (
+            is_set("NoNewPrivs:") && is_set("Seccomp:"),
+            "service",
+            "it may gain privileges, or has no filter of system calls",
+        ),
+    ];
+    demands
+        .into_iter()
+        .filter(|(holds, ..)| !holds)
+        .map(|(_, topic, text)| Breach { topic: topic.into(), text: text.into() })
+        .collect()
 }
 
 /// Fails with all breaches, if the cluster enforces a profile. Blocks.

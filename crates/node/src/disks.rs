@@ -12,12 +12,14 @@
 mod class;
 pub mod drive;
 mod folder;
+mod late;
 mod reporter;
 pub mod smart;
 mod starts;
 mod watch;
 mod wipe;
 
+pub use late::await_late;
 pub use reporter::Reporter;
 pub use starts::Starts;
 pub use watch::Watch;
@@ -110,6 +112,8 @@ pub struct Memory {
     declared_lost: Mutex<BTreeSet<DiskId>>,
     /// What the drives of the disks in service say of themselves.
     pub(crate) drives: smart::Drives,
+    /// Disks whose folders were empty or absent at the start.
+    unmounted: Mutex<Vec<KnownDisk>>,
     /// Held while a disk is added: two requests for one folder must not format it at once.
     adding: tokio::sync::Mutex<()>,
 }
@@ -149,6 +153,7 @@ impl Memory {
             released,
             declared_lost,
             drives: Default::default(),
+            unmounted: Default::default(),
             adding: Default::default(),
         }
     }
@@ -343,6 +348,7 @@ pub fn prepare(host: &Host, config: &Config, identity: &Identity, memory: &Memor
         match prepare_known(host, config, identity, memory, path.clone()) {
             Ok(disk) => disks.push(disk),
             Err(error) => {
+                lock(&memory.unmounted).extend(memory.at(&path).filter(|_| error.code != ErrorCode::DiskRefused));
                 // Only a folder that can be used as it is can become a new disk.
                 let is_unusable = error.code == ErrorCode::DiskRefused || !can_be_added(&path);
                 let next = memory.at(&path).filter(|_| is_unusable);
@@ -395,7 +401,7 @@ fn prepare_known(
     if files::is_blank(&entries) {
         folder::require_mounted(&path)?;
         let text = format!(
-            "{} is empty and held disk {}: mount its file system and start the node again, or make it a new disk: {}",
+            "{} is empty and held disk {}: mount its file system, or make it a new disk: {}",
             path.display(),
             known.id,
             add_command(&config.node.name, &path)

@@ -71,9 +71,16 @@ pub fn look(config: &Config, disks: &[PathBuf]) -> Machine {
         folders: data.into_iter().chain(disks.iter().map(|disk| folder_facts(&mounts, disk, true))).collect(),
         certificates: certificates.into_iter().filter_map(|(what, file)| certificate_facts(what, file?)).collect(),
         breaches: Some(crate::compliance::breaches(config, 3)),
+        weaknesses: Some(crate::compliance::weaknesses(config, |name| figure("/proc/self/status", name, 0))),
         profile: config.security.profile.level(),
         scrub_every_seconds: config.scrub.every_seconds,
         has_attested_drives: config.security.self_encrypting_drives,
+        s3: is_gateway.then(|| {
+            (
+                format!("{}://{}", if s3.is_some() { "https" } else { "http" }, config.gateway.listen),
+                config.gateway.region.clone(),
+            )
+        }),
         plain_s3: (is_gateway && s3.is_none() && is_open).then(|| config.gateway.listen.clone()),
     }
 }

@@ -298,9 +298,11 @@ impl Node {
         let _ = self.service.parts.storage.set(storage.clone());
         let (memory, mut stop) = (self.disks.clone(), self.stop.subscribe());
         let reports = self.config.storage.drive_reports().to_path_buf();
+        let section = self.config.storage.clone();
         self.tasks.push(tokio::spawn(async move {
             tokio::select! {
                 () = memory.drives.follow(&storage, &reports) => {}
+                () = disks::await_late(&storage, &memory, &section) => {}
                 _ = stop.wait_for(|stop| *stop) => {}
             }
         }));
@@ -482,10 +484,14 @@ impl Node {
         trail
     }
 
-    /// Records the stop. A gateway whose spool is in memory archives it, since the records end with the process.
+    /// Signs and records the stop. A gateway whose spool is in memory archives it, since the records end with the process.
     async fn close_trail(&self) {
         let audit = self.audit();
         self.trail.iter().for_each(|trail| trail.record_counts(true));
+        // The record of the stop stays unsigned: a node that is removed after `audit archive` takes nothing signed with it.
+        if let Some(client) = self.peers.client().cloned() {
+            Keeper { audit: audit.clone(), client, meta: None }.sign_last().await;
+        }
         audit.record_stop().await;
         let Some(client) = self.client.clone().filter(|_| !audit.spool.is_durable()) else { return };
         let (keeper, archiver) =
@@ -612,7 +618,7 @@ fn recording(allowed: Allowed, audit: Arc<Audit>) -> Allowed {
 /// Signs and exports the audit trail. Restarts the node if it learns of a profile that forbids its settings: the next
 /// start is refused, with the reasons.
 async fn keep_trail(keeper: Keeper, config: Config, parts: Arc<Parts>, mut stop: watch::Receiver<bool>) {
-    let syslog = Syslog::of(&keeper, &config.audit, &config.node.name);
+    let sender = Syslog::start(&keeper, &config.audit, &config.node.name);
     let watching = async {
         let mut known = None;
         loop {
@@ -629,9 +635,12 @@ async fn keep_trail(keeper: Keeper, config: Config, parts: Arc<Parts>, mut stop:
     };
     tokio::select! {
         () = keeper.run() => {}
-        Some(()) = futures_util::future::OptionFuture::from(syslog.as_ref().map(Syslog::run)) => {}
         () = watching => {}
         _ = stop.wait_for(|stop| *stop) => {}
+    }
+    // In an orderly stop, the sender goes on until it has the last records.
+    if let Some(sender) = sender.filter(|_| !*stop.borrow()) {
+        sender.abort();
     }
 }
 

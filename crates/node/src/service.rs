@@ -189,7 +189,7 @@ impl Parts {
                     Box::pin(self.vouch(&mut asked, &request)).await?;
                 }
                 if let MetaRequest::Query(GroupQuery { query: Query::Kek(query), .. }) = asked {
-                    Box::pin(self.record_lending(&request, format!("{query:?}"))).await?;
+                    Box::pin(self.record_lending(&request, plinth_state::audit::requests::kek(&query))).await?;
                     if request.caller.roles.contains(&plinth_protocol::Role::Admin) {
                         let (operator, version) = (request.caller.node, query.version);
                         tracing::info!(event = "kek_lent", %operator, version, "an operator asks for the KEK of the secrets");
@@ -197,7 +197,7 @@ impl Parts {
                     return Ok(header_only(&Box::pin(self.lend(query, request.deadline)).await?));
                 }
                 if let MetaRequest::Query(GroupQuery { query: Query::SealedKek(query), .. }) = asked {
-                    Box::pin(self.record_lending(&request, format!("{query:?}"))).await?;
+                    Box::pin(self.record_lending(&request, plinth_state::audit::requests::kek(&query))).await?;
                     let sealed = self.lend_sealed(request.caller.node, query, request.deadline);
                     return Ok(header_only(&Box::pin(sealed).await?));
                 }

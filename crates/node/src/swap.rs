@@ -11,8 +11,8 @@ const LAYERS_MAX: u32 = 8;
 /// Has the memory of a gateway or a metadata node locked if it could be swapped in clear. Where that fails, a security
 /// profile refuses the start. Storage nodes see only what they write to their disks anyway.
 pub fn keep_out(config: &Config, lock_memory: impl FnOnce() -> std::io::Result<()>) -> Result<(), String> {
-    let areas = clear_areas(Path::new("/"), |area| files::device_of(Path::new(area)).ok()).join(", ");
-    if areas.is_empty() || config.node.roles.iter().all(|role| *role == RoleName::Storage) {
+    let areas = exposed_areas(config);
+    if areas.is_empty() {
         return Ok(());
     }
     match lock_memory() {
@@ -27,6 +27,14 @@ pub fn keep_out(config: &Config, lock_memory: impl FnOnce() -> std::io::Result<(
         }
     }
     Ok(())
+}
+
+/// Names the swap areas that a node's keys can reach in clear, unless its memory is locked.
+pub(crate) fn exposed_areas(config: &Config) -> String {
+    if config.node.roles.iter().all(|role| *role == RoleName::Storage) {
+        return String::new();
+    }
+    clear_areas(Path::new("/"), |area| files::device_of(Path::new(area)).ok()).join(", ")
 }
 
 /// Returns whether a folder is on a device that dm-crypt encrypts.

@@ -9,6 +9,17 @@ use serde::Serialize;
 use serde_json::Value;
 use std::path::PathBuf;
 
+/// The answer of `plinth connect`.
+#[derive(Serialize, JsonSchema)]
+pub struct ClientSettings {
+    pub endpoint: String,
+    pub region: String,
+    /// The file of the endpoint's CA.
+    pub ca: Option<String>,
+    /// The block to paste.
+    pub text: String,
+}
+
 /// The answer of `plinth demo`, once its self-test has passed.
 #[derive(Serialize, JsonSchema)]
 pub struct Demo {
@@ -18,6 +29,8 @@ pub struct Demo {
     pub access_key: String,
     pub secret_key: String,
     pub metrics: String,
+    /// The link that signs in to the console, once.
+    pub console: String,
     pub selftest: Vec<SelftestStep>,
 }
 
@@ -374,6 +387,7 @@ plinth_diagnostics::kinds!(
     AccessRequest,
     SignerFile,
     OperatorAccess,
+    ClientSettings,
     Demo,
     ClusterInit,
     Joined,

@@ -35,11 +35,11 @@ pub struct BackupArgs {
 
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
-    /// At the cluster, as its operator: makes the credential of a backup domain, which READS ALL DATA, or of a restore.
+    /// At the cluster, as its operator: makes the credential of a backup agent, which READS ALL DATA, or of a restore.
     ///
     /// Either also reads the secrets of all access keys, so its thief can act as any account.
     ///
-    /// Example: plinth backup grant vault --dir vault-grant
+    /// Example: plinth backup grant vault --out vault-grant
     Grant(grants::GrantArgs),
     /// At the cluster, as its operator: ends a grant, and revokes its certificates.
     Revoke(grants::RevokeArgs),
@@ -54,12 +54,16 @@ enum BackupCommand {
     /// Pulls one backup from the cluster: the changes since the last one, or all of it. Exit 9: the cluster has lost stripes.
     ///
     /// If it is interrupted, the next one keeps what it has stored.
+    ///
+    /// Example: plinth backup create --full
     Create(create::CreateArgs),
     /// Pulls one backup after the other, until SIGTERM or Ctrl-C.
     ///
     /// Example: plinth backup schedule --every 60s --full-every 7d
     Schedule(create::ScheduleArgs),
     /// Lists the backups of a repository, oldest first.
+    ///
+    /// Example: plinth backup list
     List,
     /// Shows a backup: what times it restores, its Merkle root and its lock.
     Show {

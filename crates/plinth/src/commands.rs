@@ -6,8 +6,10 @@ mod access;
 mod authorities;
 mod bucket;
 mod cluster;
+pub mod connect;
 mod events;
 mod gc;
+pub mod help;
 mod iam;
 mod inspection;
 pub mod invocation;
@@ -40,7 +42,7 @@ commands! {
         /// Nodes: list them, empty and remove one, deny one that is not to be trusted any more; in a demo stop and start them.
         #[command(subcommand)]
         Node(cluster::NodeCommand),
-        /// Disks: list and show them, add one to a running storage node, empty one, give up one that is lost.
+        /// Disks: list and show them, add one to a running storage node, drain one, declare one lost.
         #[command(subcommand)]
         Disk(cluster::DiskCommand),
         /// Pools: sets of disks with a code of their own, and the storage classes that use them.
@@ -52,7 +54,7 @@ commands! {
         /// Repair: which objects lack fragments, and which are lost.
         #[command(subcommand)]
         Repair(repair::RepairCommand),
-        /// Buckets: list them, make snapshots and clones, recover one to a time.
+        /// Buckets: create, list and delete them, make snapshots and clones, recover one to a time.
         #[command(subcommand)]
         Bucket(bucket::BucketCommand),
         /// Accounts, and all that is in them.

@@ -36,7 +36,7 @@ const REPORT_TIME_MAX: Duration = Duration::from_secs(3);
 pub enum ConsoleCommand {
     /// Makes a folder with the console's settings, its certificate for HTTPS, and an operator's profile of its own.
     ///
-    /// Example: plinth console init --dir console --url https://10.0.0.1:9003
+    /// Example: plinth console init --out console --url https://10.0.0.1:9003
     Init {
         /// The folder; must be empty or absent.
         #[arg(long)]
@@ -76,7 +76,7 @@ pub enum UserCommand {
         #[command(flatten)]
         of: ConfigArgs,
     },
-    /// Lists the accounts.
+    /// Lists the console's accounts.
     List(ConfigArgs),
     /// Gives an account a new second factor and a new first password. Its sessions and its locks end.
     Reset {
@@ -85,7 +85,8 @@ pub enum UserCommand {
         #[command(flatten)]
         of: ConfigArgs,
     },
-    /// Removes an account. Its sessions end.
+    /// Deletes a console account. Its sessions end.
+    #[command(name = "delete", visible_alias = "remove")]
     Remove {
         /// Its name.
         name: String,
@@ -171,7 +172,12 @@ pub async fn run(command: ConsoleCommand, choice: &Choice) -> Result<Report, Err
                 _ => return Err(failed(format!("{} has no section for that source", of.config.display()))),
             };
             let enrolment = of.accounts()?.add(&name, source).map_err(failed)?;
-            of.record("AddUser", format!("{name} {source:?}")).await;
+            let kind = match source {
+                Source::Local(role) => role.name(),
+                Source::Ldap => "ldap",
+                Source::Oidc => "oidc",
+            };
+            of.record("AddUser", format!("{name} {kind}")).await;
             Ok(enrolled(&name, &enrolment))
         }
         ConsoleCommand::User(UserCommand::Reset { name, of }) => {
@@ -258,24 +264,56 @@ async fn lay_out(folder: &Path, url: &str, choice: &Choice) -> Result<Report, Er
 async fn serve(settings: Settings) -> Result<(), Error> {
     logging::start_console().map_err(|text| Error::new(ErrorCode::Logging, text))?;
     tokio::spawn(logging::tell_repeats());
+    let url = settings.url.clone();
+    let (console, relay) = open(settings, false)?;
+    let server = Server::open(console).await.map_err(|text| Error::new(ErrorCode::Start, text))?;
+    eprintln!("The console is at {url}");
+    tokio::select! {
+        () = server.run() => Ok(()),
+        () = relay => Ok(()),
+        ended = crate::process::wait_for_signal() => ended,
+    }
+}
+
+/// Opens the console of a demo, with its files in `data`. Returns the link that signs in, and the work that serves it.
+pub async fn of_demo(
+    data: PathBuf,
+    laid: &init::Laid,
+    s3_url: &str,
+) -> Result<(String, impl Future<Output = ()> + use<>), Error> {
+    let secret_file = data.join("s3.secret");
+    files::make_own_folder(&data)
+        .and_then(|()| files::write_secret(&secret_file, laid.secret_key.as_bytes()))
+        .map_err(|error| file_error(&data, error))?;
+    let s3 = plinth_console::settings::S3 {
+        url: s3_url.into(),
+        ca_certificate: None,
+        access_key: laid.access_key.clone(),
+        secret_file,
+    };
+    let (console, relay) =
+        open(Settings { profile: laid.profile.clone(), data, s3: Some(s3), ..Settings::default() }, true)?;
+    let (server, link) =
+        Server::of_demo(console).await.map_err(|error| Error::new(ErrorCode::Start, error.to_string()))?;
+    Ok((link, async {
+        tokio::join!(server.run(), relay);
+    }))
+}
+
+/// Returns a console, and the work that keeps its cluster informed.
+fn open(settings: Settings, is_demo: bool) -> Result<(Console, impl Future<Output = ()>), Error> {
     let issuer = settings.oidc.iter().map(|oidc| IssuerSection {
         url: oidc.issuer.clone(),
         algorithms: oidc.algorithms.clone(),
         ca_certificate: oidc.ca_certificate.clone(),
     });
     let issuers = Arc::new(PinnedIssuers::open(&issuer.collect::<Vec<_>>())?);
-    let cluster = Arc::new(cluster::Cluster::open(settings.profile.clone(), outbox::Outbox::of(&settings.data))?);
-    let commands = cluster.clone();
+    let cluster =
+        Arc::new(cluster::Cluster::open(settings.profile.clone(), is_demo, outbox::Outbox::of(&settings.data))?);
+    let (commands, accounts) = (cluster.clone(), Accounts::of(&settings, Arc::new(OwnFiles)));
     let (world, url) =
         (World { commands, files: Arc::new(OwnFiles), clock: Arc::new(wall_clock_ms), issuers }, settings.url.clone());
-    let server = Server::open(Console::open(settings, world).map_err(failed)?).await;
-    let server = server.map_err(|text| Error::new(ErrorCode::Start, text))?;
-    eprintln!("The console is at {url}");
-    tokio::select! {
-        () = server.run() => Ok(()),
-        () = cluster.relay() => Ok(()),
-        ended = crate::demo::wait_for_signal() => ended,
-    }
+    Ok((Console::open(settings, world).map_err(failed)?, async move { cluster.relay(&url, accounts).await }))
 }
 
 /// The files of this machine.

@@ -1,6 +1,6 @@
 //! `plinth demo`: runs a whole cluster in one process, with the real roles and code paths.
 //!
-//! Nodes reach each other without sockets. The S3 socket, the metadata nodes' sockets for operators and the
+//! Nodes reach each other without sockets. The S3 socket, the console, the metadata nodes' sockets for operators and the
 //! observability sockets are on loopback. All data is in one folder, which is deleted at Ctrl-C unless `--keep` names
 //! it.
 
@@ -13,7 +13,7 @@ use crate::answers;
 use crate::init::shards::SHARDS_MAX;
 use crate::init::{self, Laid, Plan};
 use crate::output::OutputFormat;
-use crate::profile::{PROFILE_FILE, Profile};
+use crate::profile::{DEMO_ENDPOINT_FILE, PROFILE_FILE, Profile};
 use clap::Args;
 use kept::Kept;
 use nodes::{BUCKET, Demo, plan};
@@ -89,25 +89,36 @@ async fn run_in(args: &DemoArgs, folder: &Path, human: bool) -> Result<(), Error
         }
     };
     let demo = Demo::start(&laid, args.scrub_seconds).await?;
-    let profile = publish_profile(&laid)?;
+    let profile = publish_profile(&plan, &laid)?;
     if is_again {
         // Secrets are shown once: a demo that is started again gets one more key. The earlier ones go on working.
         (laid.access_key, laid.secret_key) = another_key(&laid.profile).await?;
     }
     let test = SelfTest::new(&demo, &plan, &laid, human, started);
-    let outcome = Box::pin(test.run()).await;
-    if let Ok(steps) = &outcome {
-        present(args, &plan, &laid, steps, human)?;
-        if !args.exit_after_selftest {
-            wait_for_signal().await?;
-            if human {
-                println!("stopping");
-            }
-        }
-    }
+    let outcome = Box::pin(async { serve(args, &plan, &laid, &test.run().await?, human).await }).await;
     demo.stop().await;
     let _ = files::remove(&profile);
-    outcome.map(|_| ())
+    let _ = files::remove(&profile.with_file_name(DEMO_ENDPOINT_FILE));
+    outcome
+}
+
+/// Prints what a person needs next, and serves the console until a signal comes.
+async fn serve(args: &DemoArgs, plan: &Plan, laid: &Laid, steps: &[Step], human: bool) -> Result<(), Error> {
+    let (s3, health) = plan.nodes.iter().find_map(|node| Some((node.s3?, node.health))).expect("a demo has a gateway");
+    let endpoint = format!("http://{s3}");
+    let (link, console) = crate::console::of_demo(plan.folder.join("console"), laid, &endpoint).await?;
+    present(args, [endpoint, format!("http://{health}/metrics"), link], laid, steps, human)?;
+    if !args.exit_after_selftest {
+        tokio::select! {
+            biased;
+            ended = crate::process::wait_for_signal() => ended?,
+            () = console => {}
+        }
+        if human {
+            println!("stopping");
+        }
+    }
+    Ok(())
 }
 
 /// Makes one more access key, as an operator does.
@@ -119,22 +130,16 @@ async fn another_key(profile: &Path) -> Result<(String, Hidden<String>), Error> 
     Ok((key.access_key, key.secret_key.into()))
 }
 
-pub(crate) async fn wait_for_signal() -> Result<(), Error> {
-    let failed = |error: std::io::Error| Error::new(ErrorCode::Start, error.to_string());
-    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate()).map_err(failed)?;
-    tokio::select! {
-        _ = terminate.recv() => Ok(()),
-        result = tokio::signal::ctrl_c() => result.map_err(failed),
-    }
-}
-
-/// Leaves the operator's profile where `plinth --demo` finds it.
-fn publish_profile(laid: &Laid) -> Result<PathBuf, Error> {
+/// Leaves the operator's profile and the S3 endpoint where `plinth --demo` finds them.
+fn publish_profile(plan: &Plan, laid: &Laid) -> Result<PathBuf, Error> {
     let environment: Vec<(String, String)> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect();
     let folder = Profile::demo_folder(&environment);
     files::make_own_folder(&folder).map_err(|error| file_error(&folder, error))?;
+    let (s3, file) =
+        (plan.nodes.iter().find_map(|node| node.s3).expect("a demo has a gateway"), folder.join(DEMO_ENDPOINT_FILE));
+    files::write_secret(&file, format!("http://{s3}").as_bytes()).map_err(|error| file_error(&file, error))?;
     let file = folder.join(PROFILE_FILE);
     // What an earlier demo's commands learned is not about this one.
     let _ = files::remove(&file.with_extension("voters"));
@@ -145,11 +150,13 @@ fn publish_profile(laid: &Laid) -> Result<PathBuf, Error> {
     Ok(file)
 }
 
-/// Prints what a person needs next.
-fn present(args: &DemoArgs, plan: &Plan, laid: &Laid, steps: &[Step], human: bool) -> Result<(), Error> {
-    let gateway = plan.nodes.iter().find(|node| node.s3.is_some()).expect("a demo has a gateway");
-    let endpoint = format!("http://{}", gateway.s3.expect("found by its S3 socket"));
-    let metrics = format!("http://{}/metrics", gateway.health);
+fn present(
+    args: &DemoArgs,
+    [endpoint, metrics, console]: [String; 3],
+    laid: &Laid,
+    steps: &[Step],
+    human: bool,
+) -> Result<(), Error> {
     let exports = format!(
         "export AWS_ACCESS_KEY_ID={} AWS_SECRET_ACCESS_KEY={} AWS_DEFAULT_REGION=us-east-1 AWS_ENDPOINT_URL={endpoint}\n",
         laid.access_key, *laid.secret_key
@@ -167,16 +174,22 @@ fn present(args: &DemoArgs, plan: &Plan, laid: &Laid, steps: &[Step], human: boo
             access_key: laid.access_key.clone(),
             secret_key: laid.secret_key.to_string(),
             metrics,
+            console,
             selftest: selftest.collect(),
         };
         println!("{}", Document::of(&answer).0);
         return Ok(());
     }
-    let plinth = std::env::current_exe().map_or_else(|_| "plinth".into(), |path| path.display().to_string());
-    println!("\n  S3 endpoint  {endpoint}   region us-east-1   bucket {BUCKET}");
+    let program = std::env::current_exe().unwrap_or_default();
+    let folder = program.parent().unwrap_or(&program).display().to_string().replace('\'', r"'\''");
+    println!("\n  Console      {console}   (signs in once)");
+    println!("  S3 endpoint  {endpoint}   region us-east-1   bucket {BUCKET}");
     println!("  Access key   {}   Secret key  {} (shown once)", laid.access_key, *laid.secret_key);
     println!("  Metrics      {metrics}");
-    println!("  Paste:\n    {}    aws --endpoint-url {endpoint} s3 cp README.md s3://{BUCKET}/", exports);
-    println!("  Break it:  {plinth} --demo node stop s1 && {plinth} --demo status");
+    println!("  Paste into a second terminal:\n    {exports}    export PATH='{folder}':\"$PATH\"");
+    println!(
+        "  Connect:   plinth --demo connect duckdb   (or spark, trino, clickhouse, pyiceberg, boto3, aws, rclone)"
+    );
+    println!("  Break it:  plinth --demo node stop s1 && plinth --demo status");
     Ok(())
 }

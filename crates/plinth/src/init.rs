@@ -72,7 +72,7 @@ pub enum InitCommand {
     Single(SingleArgs),
     /// Many nodes below one folder, each with its own configuration: on this machine, or to be copied to theirs.
     ///
-    /// Example: plinth init cluster --dir cluster --meta 3 --storage 6 --gateway 1
+    /// Example: plinth init cluster --out cluster --meta 3 --storage 6 --gateway 1
     Cluster(ClusterArgs),
 }
 
@@ -97,7 +97,7 @@ pub struct SingleArgs {
     /// Port of S3; node-to-node and observability take the next two.
     #[arg(long, default_value_t = 9000)]
     port: u16,
-    /// Object shards, 1 to 16: each serves an equal part of the buckets and costs memory and processor time on every metadata node. The number can't be changed later.
+    /// Object shards, 1 to 16: each serves an equal part of the buckets and costs memory and processor time on every metadata node. Shards split by themselves as they grow, and never merge.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=shards::SHARDS_MAX))]
     shards: u64,
     /// The cluster's name for people.
@@ -149,7 +149,7 @@ pub struct ClusterArgs {
     /// Bytes in MiB that each disk may take; 0 = what its file system has.
     #[arg(long, default_value_t = 0, value_parser = Unit::Mib.within::<u64>(0..=u64::MAX >> 20))]
     capacity_mib: u64,
-    /// Object shards, 1 to 16: each serves an equal part of the buckets and costs memory and processor time on every metadata node. The number can't be changed later.
+    /// Object shards, 1 to 16: each serves an equal part of the buckets and costs memory and processor time on every metadata node. Shards split by themselves as they grow, and never merge.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=shards::SHARDS_MAX))]
     shards: u64,
     /// The cluster's name for people.

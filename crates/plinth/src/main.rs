@@ -28,6 +28,7 @@ mod settings;
 mod shell;
 
 use crate::commands::invocation::{Invocation, Run};
+use crate::commands::{connect, help};
 use crate::output::OutputFormat;
 use crate::process::{processors, runtime, workers_of};
 use crate::profile::{Choice, Profiles};
@@ -56,19 +57,19 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 #[command(name = "plinth", version, arg_required_else_help = true, after_help = FIRST_MINUTE)]
 struct Cli {
     /// How answers are printed; with json, jsonl and yaml, errors too.
-    #[arg(long, global = true, value_enum, default_value_t = OutputFormat::Table)]
+    #[arg(long, global = true, help_heading = help::GLOBAL, value_enum, default_value_t = OutputFormat::Table)]
     output: OutputFormat,
     /// The operator's profile file that `plinth init` wrote.
-    #[arg(long, global = true, env = "PLINTH_PROFILE")]
+    #[arg(long, global = true, help_heading = help::GLOBAL, env = "PLINTH_PROFILE")]
     profile: Option<PathBuf>,
     /// Speaks to the cluster that `plinth profile add` has given this name.
-    #[arg(long, global = true, value_name = "NAME", conflicts_with = "demo")]
+    #[arg(long, global = true, help_heading = help::GLOBAL, value_name = "NAME", conflicts_with = "demo")]
     cluster: Option<String>,
     /// Speaks to the demo that runs on this machine.
-    #[arg(long, global = true, conflicts_with = "profile")]
+    #[arg(long, global = true, help_heading = help::GLOBAL, conflicts_with = "profile")]
     demo: bool,
-    /// Why you do it: for the audit trail, and for the person who must approve it.
-    #[arg(long, global = true, value_name = "TEXT", value_parser = plinth_admin::reason::required)]
+    /// Why you do it: for the audit trail, and for the person who must approve it. --reason does the same.
+    #[arg(long, global = true, help_heading = help::GLOBAL, value_name = "TEXT", value_parser = plinth_admin::reason::required)]
     because: Option<String>,
     #[command(subcommand)]
     action: Action,
@@ -80,7 +81,13 @@ const FIRST_MINUTE: &str = "First minute:  plinth demo\nTo stay:       plinth in
 #[derive(Debug, Subcommand)]
 enum Action {
     /// Starts a whole cluster in this process, proves that it works, and prints lines to paste.
+    ///
+    /// Example: plinth demo --keep trial
     Demo(demo::DemoArgs),
+    /// Prints the settings with which an S3 client reaches this cluster. They hold no secret.
+    ///
+    /// Example: plinth connect duckdb
+    Connect(connect::ConnectArgs),
     /// Lays out a new cluster: certificates, configuration, founding record, first access key.
     ///
     /// Without options it asks for the machines.
@@ -88,6 +95,8 @@ enum Action {
     /// Admits this machine to a running cluster by token and writes its configuration.
     Join(join::JoinArgs),
     /// Runs a node until SIGTERM or Ctrl-C.
+    ///
+    /// Example: plinth server --config /var/lib/plinth/s1/plinth.toml
     Server(ServerArgs),
     /// Checks and shows configuration.
     #[command(subcommand)]
@@ -148,7 +157,7 @@ struct ServerArgs {
 }
 
 fn main() -> ExitCode {
-    let completer = clap_complete::CompleteEnv::with_factory(|| shell::with_names(Cli::command())).var(shell::VARIABLE);
+    let completer = clap_complete::CompleteEnv::with_factory(|| shell::with_names(command())).var(shell::VARIABLE);
     if completer.try_complete(std::env::args_os(), std::env::current_dir().ok().as_deref()).unwrap_or(true) {
         return ExitCode::SUCCESS;
     }
@@ -177,8 +186,19 @@ fn main() -> ExitCode {
     }
 }
 
+fn command() -> clap::Command {
+    help::with_one_output_flag(Cli::command())
+}
+
 fn parse() -> Result<(Cli, ArgMatches), clap::Error> {
-    let matches = Cli::command().try_get_matches()?;
+    let words = help::with_one_reason(command, std::env::args_os().collect());
+    let matches =
+        match words.ends_with(&["help".into(), "--all".into()]) && command().try_get_matches_from(&words).is_err() {
+            true => command().try_get_matches_from(["plinth", "--help"])?,
+            false => help::by_task(command())
+                .try_get_matches_from(&words)
+                .map_err(|error| help::suggest(&command(), &words, error))?,
+        };
     // --cluster wins over the variable, which a shell may have had for long.
     if ["cluster", "profile"].iter().all(|option| matches.value_source(option) == Some(ValueSource::CommandLine)) {
         return Err(Cli::command().error(clap::error::ErrorKind::ArgumentConflict, "give --cluster or --profile"));
@@ -196,7 +216,7 @@ fn asked_output(words: impl Iterator<Item = String>) -> Option<OutputFormat> {
 /// Returns a command as the cluster's history has it, unless it changes nothing. Secrets are never among a command's words.
 fn words_of_a_change(mut matches: &ArgMatches, mut words: impl Iterator<Item = String>) -> Option<String> {
     const LOOKING: &str = "bundle certificate check condemned doctor durability events failed history list locate queue show \
-                           simulate status stop-check top watch attest export proposals report search tail verify usage";
+                           simulate status stop-check top watch attest export proposals report search tail verify usage connect";
     // The keys of an erasure can name a person, and every role reads the history. The audit trail has the act.
     if matches.subcommand_name() == Some("erasure") {
         return None;
@@ -248,6 +268,7 @@ fn dispatch(cli: Cli, change: Option<String>) -> Result<Report, Error> {
             process::keep_files_private();
             runtime(processors())?.block_on(demo::run(args, output)).map(nothing)
         }
+        Action::Connect(args) => args.run(&Invocation { choice, output, change: None }),
         Action::Init(args) => init::run(*args),
         Action::Join(args) => runtime(processors())?.block_on(join::run(args)),
         Action::Server(args) => serve(&args.config).map(nothing),
@@ -268,7 +289,7 @@ fn dispatch(cli: Cli, change: Option<String>) -> Result<Report, Error> {
         Action::Bench(command) => command.run(),
         Action::Explain { code } => explain::run(code.as_deref()).map(Report::untyped),
         Action::Completion { shell } => shell::script(&shell),
-        Action::Manual { folder } => shell::manual(Cli::command(), &folder),
+        Action::Manual { folder } => shell::manual(command(), &folder),
         Action::Version => Ok(version()),
         Action::Operate(command) => command.run(&Invocation { choice, output, change }),
     }
@@ -320,7 +341,7 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        shell::with_names(Cli::command()).debug_assert();
+        shell::with_names(command()).debug_assert();
     }
 
     #[test]

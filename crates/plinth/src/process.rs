@@ -5,6 +5,16 @@ use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_node::config::{Config, RoleName};
 use std::io;
 
+/// Waits for SIGTERM or Ctrl-C.
+pub async fn wait_for_signal() -> Result<(), Error> {
+    let failed = |error: io::Error| Error::new(ErrorCode::Start, error.to_string());
+    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate()).map_err(failed)?;
+    tokio::select! {
+        _ = terminate.recv() => Ok(()),
+        result = tokio::signal::ctrl_c() => result.map_err(failed),
+    }
+}
+
 /// Forbids core dumps of this process, also those that the kernel hands to a program, and that other processes of the
 /// same user read its memory.
 pub fn forbid_core_dumps() -> io::Result<()> {

@@ -29,6 +29,8 @@ pub struct Profile {
 
 /// Name of the profile file in its folder.
 pub const PROFILE_FILE: &str = "profile.toml";
+/// The file beside a demo's profile that has its S3 endpoint. Its gateway has no socket at which an operator could ask.
+pub const DEMO_ENDPOINT_FILE: &str = "endpoint";
 
 impl Profile {
     /// Reads a profile and makes its paths absolute.
@@ -119,14 +121,15 @@ pub enum ProfileCommand {
         /// The profile's file.
         file: PathBuf,
     },
-    /// Lists them.
+    /// Lists the named profiles.
     List,
-    /// Has commands that name no cluster speak to this one.
+    /// Makes a profile the default for commands that name no cluster.
     Use {
         /// The name.
         name: String,
     },
-    /// Forgets a name. The profile's files stay.
+    /// Deletes a profile's name. Its files stay.
+    #[command(name = "delete", visible_alias = "remove")]
     Remove {
         /// The name.
         name: String,

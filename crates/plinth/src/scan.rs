@@ -38,7 +38,7 @@ pub enum RecoverCommand {
     /// Objects of up to 4 KiB, names of buckets and headers of objects are not on the disks. Objects that were deleted
     /// lately come back. Exits 9 where something is doubtful or can't be read.
     ///
-    /// Example: plinth recover scan --to /rescue --kms m1/plinth.toml /mnt/s*/d*
+    /// Example: plinth recover scan --out /rescue --kms m1/plinth.toml /mnt/s*/d*
     Scan {
         /// The folder to write to; must be empty or absent.
         #[arg(long, value_name = "DIR")]

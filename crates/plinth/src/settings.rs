@@ -31,9 +31,9 @@ pub enum ConfigCommand {
         #[arg(long)]
         offline: bool,
     },
-    /// Prints every key with its default.
+    /// Prints every setting with its default.
     Default,
-    /// Prints a configuration as it holds after all layers. It names the files of secrets, and holds none.
+    /// Prints the effective configuration. It names the files of secrets, but contains no secret.
     Show {
         /// The node's configuration file.
         #[arg(long)]

@@ -23,6 +23,12 @@ pub const LOGIN_SECONDS: u64 = 8 * 3600;
 pub const ROOT_KEY_MS_MAX: u64 = 90 * DAY_MS;
 /// Longest name of a console's user, in bytes.
 pub const PERSON_BYTES_MAX: usize = 80;
+/// Most consoles whose accounts are kept, and most accounts of each.
+pub const CONSOLES_MAX: usize = 6;
+/// See [`CONSOLES_MAX`].
+pub const CONSOLE_ACCOUNTS_MAX: usize = 500;
+/// Longest URL of a console, in bytes.
+pub const CONSOLE_URL_BYTES_MAX: usize = 300;
 /// The name under which the certificate of `plinth init` acts, which carries none.
 pub const FIRST_OPERATOR: &str = "admin";
 
@@ -105,6 +111,8 @@ record! {
         7 -> is_strict: bool,
         /// The officers who were appointed without a second person, since the last review.
         8 -> unapproved: Vec<String>,
+        /// The known flaws of the audit trail, oldest first.
+        9 -> flaws: Vec<crate::audit::TrailFlaw>,
     }
 }
 
@@ -119,11 +127,22 @@ impl Security {
         authorities: None,
         is_strict: false,
         unapproved: Vec::new(),
+        flaws: Vec::new(),
     };
 
     /// Returns how many operators can approve a proposal at a time.
     pub fn approvers(&self, now_ms: u64) -> usize {
         self.operators.iter().filter(|row| row.role.approves() && row.is_active(now_ms)).count()
+    }
+
+    /// Says why a console's own access key does not serve a person.
+    pub fn check_console_key(&self, person: &str, now_ms: u64) -> Result<(), String> {
+        let row = self.operator(person);
+        let has_role = !self.has_roles || row.is_some_and(|row| row.role == OperatorRole::AccountAdministrator);
+        if has_role && row.is_none_or(|row| row.is_active(now_ms)) {
+            return Ok(());
+        }
+        Err(format!("the console's access key serves only account administrators in office, and {person} is none"))
     }
 
     /// Returns the operator of a name.
@@ -165,6 +184,10 @@ choice! {
         630 => DenySigner(NodeId),
         /// Appoints a security officer with a metadata node's files. Refused while two persons can approve.
         827 => RecoverOfficer(OperatorRow),
+        /// Ends the alarm about the known flaws of the audit trail, for this reason.
+        830 => AcknowledgeFlaws(String),
+        /// Replaces the list of the sending console's accounts.
+        831 => ReportConsole(ConsoleRow),
     }
 }
 
@@ -203,6 +226,23 @@ record! {
         1 => proposals: Vec<Proposal>,
         2 => last_proposal: u64,
         3 => last_acts: std::collections::BTreeMap<String, HybridTime>,
+        /// What the consoles have reported, the latest last.
+        4 -> consoles: Vec<ConsoleRow>,
+    }
+}
+
+record! {
+    /// The accounts of a console, for reviews. The console alone decides who signs in.
+    #[derive(Default)]
+    pub struct ConsoleRow {
+        1 => url: String,
+        /// Each name with its role, or with `ldap` or `oidc` where a directory gives the role.
+        2 => accounts: Vec<(String, String)>,
+        /// Further accounts, beyond [`CONSOLE_ACCOUNTS_MAX`].
+        3 => unlisted: u64,
+        /// The name in its certificate. The system group sets it, and the time.
+        4 => operator: String,
+        5 => reported_ms: u64,
     }
 }
 

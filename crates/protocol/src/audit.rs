@@ -17,6 +17,11 @@ pub const STREAMS_MAX: usize = 8_000;
 /// Longest line of a checkpoint in bytes.
 pub const CHECKPOINT_BYTES_MAX: usize = 4 << 10;
 
+/// Most flaws that the cluster map lists.
+pub const FLAWS_MAX: usize = 64;
+/// The query parameter or form field by which the holder of an access key names the person that it acts for.
+pub const ON_BEHALF_OF: &str = "x-on-behalf-of";
+
 /// The writer of a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Writer {
@@ -60,6 +65,10 @@ choice! {
         602 => NoteExpired(StreamPlace),
         /// Removes a bounded number of a group's own records up to this one. Its leader sends it.
         603 => TrimRecords(u64),
+        /// As `NoteArchived`, with the hash by which the next segment's first record is checked.
+        828 => NoteChecked((String, Head)),
+        /// Raises the alarm about records that are not as they were signed.
+        829 => NoteFlaw(TrailFlaw),
     }
 }
 
@@ -68,6 +77,24 @@ record! {
     pub struct StreamPlace {
         1 => stream: String,
         2 => number: u64,
+    }
+}
+
+record! {
+    /// A run of records of which some are edited or lost.
+    pub struct TrailFlaw {
+        1 => stream: String,
+        2 => first: u64,
+        3 => last: u64,
+        /// A security officer has ended its alarm.
+        4 => is_acknowledged: bool,
+    }
+}
+
+impl TrailFlaw {
+    /// Returns whether a record is among them.
+    pub fn covers(&self, stream: &str, number: u64) -> bool {
+        self.stream == stream && (self.first..=self.last).contains(&number)
     }
 }
 
@@ -107,6 +134,8 @@ record! {
         6 => expired: u64,
         /// Checkpoints that no segment has yet.
         7 => checkpoints: u64,
+        /// The hash of the last archived record, if it is known.
+        8 -> archived_hash: Option<[u8; 32]>,
     }
 }
 
@@ -172,6 +201,8 @@ choice! {
         4 => Sign(bool),
         /// Records what a console reports.
         5 => Report(Vec<ConsoleEvent>),
+        /// Records that the caller begins an export, which these words describe.
+        6 => NoteExport(String),
     }
 }
 

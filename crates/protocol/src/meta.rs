@@ -411,6 +411,8 @@ choice! {
         820 => UnsharedObject(ObjectQuery),
         /// Counts what an erasure would delete in this shard. It shows no key.
         821 => Matches((BucketId, crate::keys::erasure::Selector)),
+        /// As `Bucket`, by the id.
+        822 => BucketById(BucketId),
     }
 }
 

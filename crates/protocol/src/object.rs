@@ -76,6 +76,8 @@ numbered! {
         Sha1 = 4,
         /// SHA-256.
         Sha256 = 5,
+        Sha512 = 6,
+        Md5 = 7,
     }
 }
 

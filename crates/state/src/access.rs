@@ -77,6 +77,11 @@ impl<V: View> Apply<'_, V> {
         let changed = match command {
             AccessCommand::Approve(id) => return self.decide_proposal(*id, person, ProposalState::Approved),
             AccessCommand::Reject(id) => return self.decide_proposal(*id, person, ProposalState::Rejected),
+            AccessCommand::ReportConsole(row) => return self.keep_console(row, person),
+            AccessCommand::AcknowledgeFlaws(_) => {
+                security.flaws.iter_mut().for_each(|flaw| flaw.is_acknowledged = true);
+                Ok(())
+            }
             AccessCommand::RecoverOfficer(_) if !lacks_approvers => {
                 Err(forbidden("no approver is lacking: use plinth access add"))
             }
@@ -92,18 +97,7 @@ impl<V: View> Apply<'_, V> {
                 }
                 put_operator(&mut security, row.clone(), now_ms)
             }
-            AccessCommand::RevokeOperator(name) => {
-                // A name without a row may be in certificates from before the roles.
-                let (name, role) = (name.clone(), OperatorRole::Operator);
-                let unknown =
-                    OperatorRow { name, role, key: [0; 32], ends_ms: 0, needs_login: false, is_revoked: true };
-                match security.operator(&unknown.name).cloned() {
-                    Some(row) if row.is_revoked => Ok(()),
-                    row => {
-                        put_operator(&mut security, OperatorRow { is_revoked: true, ..row.unwrap_or(unknown) }, now_ms)
-                    }
-                }
-            }
+            AccessCommand::RevokeOperator(name) => revoke_operator(&mut security, name, now_ms),
             AccessCommand::EnforceRoles => {
                 let is_officer =
                     |row: &&OperatorRow| row.role == OperatorRole::SecurityOfficer && row.is_active(now_ms);
@@ -138,6 +132,15 @@ impl<V: View> Apply<'_, V> {
         }
         header.record.security = Some(Box::new(security));
         self.bump_epoch(header);
+        Ok(Outcome::Done)
+    }
+
+    fn keep_console(&mut self, row: &ConsoleRow, operator: &str) -> Result<Outcome, StateError> {
+        let mut state = self.access_state()?;
+        state.consoles.retain(|known| known.url != row.url || known.operator != operator);
+        state.consoles.push(ConsoleRow { operator: operator.into(), reported_ms: self.now.millis(), ..row.clone() });
+        state.consoles.drain(..state.consoles.len().saturating_sub(CONSOLES_MAX));
+        self.put(Family::Registry, row_keys::ACCESS.to_vec(), &state);
         Ok(Outcome::Done)
     }
 
@@ -185,6 +188,16 @@ impl<V: View> Apply<'_, V> {
             (Command::Access(command), Some(person)) => self.change_access(command, &person),
             _ => Ok(refuse(RefusalKind::Invalid, "the command names no operator")),
         }
+    }
+}
+
+fn revoke_operator(security: &mut Security, name: &str, now_ms: u64) -> Result<(), Refusal> {
+    // A name without a row may be in certificates from before the roles.
+    let (name, role) = (name.into(), OperatorRole::Operator);
+    let unknown = OperatorRow { name, role, key: [0; 32], ends_ms: 0, needs_login: false, is_revoked: true };
+    match security.operator(&unknown.name).cloned() {
+        Some(row) if row.is_revoked => Ok(()),
+        row => put_operator(security, OperatorRow { is_revoked: true, ..row.unwrap_or(unknown) }, now_ms),
     }
 }
 

@@ -11,9 +11,11 @@
 //! | registry | 241, the stream's name, 00, number 8        | `Checkpoint`   |
 
 pub mod acts;
+mod details;
+pub mod requests;
 
 use crate::StateError;
-use crate::machine::apply::{Apply, Decided, count_down, count_up, refusal, refuse};
+use crate::machine::apply::{Apply, Decided, count_down, count_up, decided, refusal, refuse};
 use crate::machine::paging::{Taken, each_row, read};
 use crate::store::row_keys::{self, registry};
 use crate::store::{Family, KeyRange, View, rows};
@@ -100,7 +102,7 @@ impl<V: View> Apply<'_, V> {
         };
         let ((name, via), act) = (name_actor(actor, details), &details.act);
         let request_id = details.request.as_ref().map(|(id, _)| format!("{id:016X}")).unwrap_or_default();
-        self.append_record(&Entry {
+        let entry = Entry {
             time_ms: self.now.millis(),
             actor: &name,
             address: actor.source.as_deref().unwrap_or_default(),
@@ -116,7 +118,8 @@ impl<V: View> Apply<'_, V> {
             reason,
             approved_by,
             ..Entry::default()
-        })
+        };
+        entry.parts().try_for_each(|part| self.append_record(&part))
     }
 
     fn append_record(&mut self, entry: &Entry<'_>) -> Result<(), StateError> {
@@ -191,6 +194,37 @@ impl<V: View> Apply<'_, V> {
         Ok(gone.is_some())
     }
 
+    /// Moves the mark of a stream's archived records, and keeps the hash of the last one.
+    pub(crate) fn note_checked(&mut self, stream: &str, head: Head) -> Result<Outcome, StateError> {
+        let outcome = self.note_segments(&StreamPlace { stream: stream.into(), number: head.number }, false)?;
+        let row = self.read::<StreamRow>(Family::Registry, &stream_key(stream))?;
+        if let Some(row) = row.filter(|row| row.archived == head.number) {
+            self.put(Family::Registry, stream_key(stream), &StreamRow { archived_hash: Some(head.hash), ..row });
+        }
+        Ok(outcome)
+    }
+
+    /// Lists a flaw in the map, unless it is known. In a full list it replaces one that is acknowledged.
+    pub(crate) fn note_flaw(&mut self, flaw: &TrailFlaw) -> Result<Outcome, StateError> {
+        let (mut header, mut security) = (decided!(self.header()), self.security()?);
+        let flaws = &mut security.flaws;
+        // A flaw beyond the stream's end, once acknowledged, would silence those of later records.
+        let signed =
+            self.read::<StreamRow>(Family::Registry, &stream_key(&flaw.stream))?.map_or(0, |row| row.signed.number);
+        let new = TrailFlaw { last: flaw.last.min(signed.max(flaw.first)), is_acknowledged: false, ..flaw.clone() };
+        if flaws.iter().any(|it| it.covers(&new.stream, new.first) && new.last <= it.last) {
+            return Ok(Outcome::Done);
+        }
+        if flaws.len() >= FLAWS_MAX {
+            let Some(oldest) = flaws.iter().position(|it| it.is_acknowledged) else { return Ok(Outcome::Done) };
+            flaws.remove(oldest);
+        }
+        flaws.push(new);
+        header.record.security = Some(Box::new(security));
+        self.bump_epoch(header);
+        Ok(Outcome::Done)
+    }
+
     /// Moves the mark of a stream's archived records, or that of its expired ones.
     pub(crate) fn note_segments(&mut self, place: &StreamPlace, have_expired: bool) -> Result<Outcome, StateError> {
         let StreamPlace { stream, number } = place;
@@ -207,6 +241,7 @@ impl<V: View> Apply<'_, V> {
                 self.batch.delete(Family::Registry, key);
                 count_down(&mut row.checkpoints, 1);
             }
+            row.archived_hash.take_if(|_| *number > row.archived);
             row.archived = row.archived.max(*number);
         }
         self.put(Family::Registry, stream_key(stream), &row);

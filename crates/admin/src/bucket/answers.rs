@@ -8,7 +8,7 @@ use plinth_diagnostics::answer::Time;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-plinth_diagnostics::kinds!(BucketList, SnapshotList, QuotaList, Quota, Snapshot);
+plinth_diagnostics::kinds!(Bucket, BucketList, SnapshotList, QuotaList, Quota, Snapshot);
 
 /// The answer of `plinth bucket list`.
 #[derive(Serialize, JsonSchema)]
@@ -93,4 +93,23 @@ pub enum Snapshot {
         #[schemars(extend("const" = true))]
         deleted: bool,
     },
+}
+
+/// The answer of `plinth bucket create`, `show` and `delete`.
+#[derive(Serialize, JsonSchema)]
+pub struct Bucket {
+    pub name: String,
+    pub id: String,
+    pub owner: String,
+    pub created: Time,
+    /// Null, like the bytes, if a shard of the bucket does not answer.
+    pub objects: Option<u64>,
+    pub bytes: Option<u64>,
+    #[schemars(extend("enum" = ["off", "enabled", "suspended"]))]
+    pub versioning: &'static str,
+    pub object_lock: bool,
+    pub is_snapshot: bool,
+    pub is_replicated: bool,
+    /// The object shards that hold its keys.
+    pub shards: Vec<u64>,
 }

@@ -27,7 +27,7 @@ pub(crate) async fn find_of_account(operator: &Operator, name: &str) -> Result<B
 }
 
 /// Returns what each bucket holds in the shards that answer, and the shards that don't.
-async fn usage(operator: &Operator) -> Result<(BTreeMap<BucketId, BucketUsage>, Vec<GroupId>), Error> {
+pub(super) async fn usage(operator: &Operator) -> Result<(BTreeMap<BucketId, BucketUsage>, Vec<GroupId>), Error> {
     if let Ok(usage) = operator.client.bucket_usage(deadline()).await {
         return Ok((usage, Vec::new()));
     }
@@ -81,4 +81,12 @@ pub(crate) async fn list(operator: &Operator) -> Result<Report<answers::BucketLi
     let exit = if items.iter().all(|item| item.counted) { Exit::Done } else { Exit::Partial };
     let text = table(&["BUCKET", "OWNER", "OBJECTS", "BYTES", "SHARD", "CREATED"], &rows) + &notes;
     Ok(Report { exit, ..Report::done(answers::BucketList { items }, text) })
+}
+
+pub(super) fn check_new_name(name: &str) -> Result<(), Error> {
+    if plinth_gateway::is_name_for_new_bucket(name) {
+        return Ok(());
+    }
+    let text = format!("{name} can't be a bucket's name: 3 to 63 lower-case letters, digits, hyphens and dots");
+    Err(Error::new(ErrorCode::Invalid, text))
 }

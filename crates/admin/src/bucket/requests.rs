@@ -76,7 +76,7 @@ pub struct RecoverBucket {
     pub reason: String,
 }
 
-fn milliseconds(text: &str) -> Result<u64, String> {
+pub(crate) fn milliseconds(text: &str) -> Result<u64, String> {
     #[allow(clippy::disallowed_methods, reason = "a time such as `5m ago` goes by the clock of the one who types it")]
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     moment(text, now.as_millis() as u64)
@@ -177,4 +177,34 @@ fn limit(text: &str, read: fn(&str) -> Result<u64, String>) -> Result<Limit, Str
 
 fn at_least(limit: Limit, min: u64) -> Result<Limit, String> {
     if limit.0.is_none_or(|value| value >= min) { Ok(limit) } else { Err(format!("wanted none, or at least {min}")) }
+}
+
+/// The request of `plinth bucket create`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct CreateBucket {
+    /// The bucket's name.
+    pub bucket: String,
+    /// The account that owns it.
+    #[arg(long, default_value = "root")]
+    pub account: String,
+    /// Keeps the earlier versions of its objects. An enforced profile always does.
+    #[arg(long)]
+    pub versioning: bool,
+    /// Lets clients lock versions against deletion. It includes --versioning, and can't be undone.
+    #[arg(long)]
+    pub object_lock: bool,
+}
+
+/// The request of `plinth bucket show`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ShowBucket {
+    /// The bucket's name.
+    pub bucket: String,
+}
+
+/// The request of `plinth bucket delete`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct DeleteBucket {
+    /// The bucket's name.
+    pub bucket: String,
 }

@@ -112,10 +112,7 @@ async fn derive(
     kind: OriginKind,
     name: &str,
 ) -> Result<(BucketId, Derivation), Error> {
-    if !plinth_gateway::is_name_for_new_bucket(name) {
-        let text = format!("{name} can't be a bucket's name: 3 to 63 lower-case letters, digits, hyphens and dots");
-        return Err(Error::new(ErrorCode::Invalid, text));
-    }
+    super::list::check_new_name(name)?;
     let parent = find(operator, parent).await?;
     operator.client.derive_bucket(&parent, kind, name).await?.map_err(|refusal| refused(&refusal))
 }

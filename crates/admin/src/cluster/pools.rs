@@ -114,6 +114,7 @@ pub(crate) async fn remove(operator: &Operator, name: &str) -> Result<Report<Cha
 pub(crate) async fn map_class(operator: &Operator, args: &MapClass) -> Result<Report<Changed>, Error> {
     let map = map(operator).await?;
     let pool = find(&map, Some(&args.pool))?;
+    require(&map, args.class.feature())?;
     let small = args.small.as_deref().map(|name| find(&map, Some(name))).transpose()?;
     let small = small.map(|pool| SmallObjects { pool, bytes_max: args.small_size });
     let place = |pool| format!("the pool {}, code {}", map.pools().name(pool), map.striping(pool).code);
@@ -125,7 +126,7 @@ pub(crate) async fn map_class(operator: &Operator, args: &MapClass) -> Result<Re
 
 /// Withdraws a storage class.
 pub(crate) async fn unmap_class(operator: &Operator, class: StorageClass) -> Result<Report<Changed>, Error> {
-    map(operator).await?;
+    require(&map(operator).await?, class.feature())?;
     let text = match class {
         StorageClass::Standard => "New objects of STANDARD go to the default pool".into(),
         _ => format!("New objects of {} are refused, and transitions to it wait. Stored ones stay", class.name()),

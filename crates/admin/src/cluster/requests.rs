@@ -443,7 +443,7 @@ pub struct RemovePool {
 /// The request of `plinth pool map`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct MapClass {
-    /// STANDARD, STANDARD_IA or GLACIER_IR.
+    /// STANDARD, REDUCED_REDUNDANCY, STANDARD_IA, INTELLIGENT_TIERING, ONEZONE_IA or GLACIER_IR.
     pub class: StorageClass,
     /// The pool of its objects.
     pub pool: String,
@@ -458,7 +458,7 @@ pub struct MapClass {
 /// The request of `plinth pool unmap`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct UnmapClass {
-    /// STANDARD, STANDARD_IA or GLACIER_IR.
+    /// STANDARD, REDUCED_REDUNDANCY, STANDARD_IA, INTELLIGENT_TIERING, ONEZONE_IA or GLACIER_IR.
     pub class: StorageClass,
 }
 

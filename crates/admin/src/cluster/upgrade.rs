@@ -69,8 +69,8 @@ fn obstacles(status: &StatusView, conditions: &Conditions) -> Vec<(String, Strin
     // A dead disk whose data is rebuilt, a weak layout and keys that end get no worse by an upgrade.
     // Nor may a warning that only the new nodes give stop it half-way.
     let harmless = [
-        "M113", "D208", "L402", "A901", "A904", "A907", "A908", "B806", "D210", "D211", "J602", "J603", "M116", "M117",
-        "R307",
+        "M113", "D208", "L402", "A901", "A904", "A907", "A908", "A909", "B806", "D210", "D211", "J602", "J603", "M116",
+        "M117", "R307",
     ];
     let counts = |code: &String| !harmless.contains(&code.as_str()) && !conditions.accept.contains(code);
     let reasons = status.reasons.iter().filter(|reason| counts(&reason.code));
@@ -92,6 +92,10 @@ async fn findings(operator: &Operator, conditions: &Conditions) -> Result<Findin
     for node in view::nodes(&look.collected(None)).iter().filter(|node| !node.safe_to_stop) {
         let severity = if conditions.allow_outage { Advice } else { Problem };
         found.add(severity, "no outage", &node.name, node.reason.clone(), "add a node, or pass --allow-outage");
+    }
+    let persons = must_sign_in(&look.map, plinth_protocol::cluster::map::FEATURE_LEVEL);
+    if !persons.is_empty() {
+        found.add(Advice, "no outage", "", persons.trim().into(), "have them sign in before plinth upgrade finalize");
     }
     if status.backups.is_empty() {
         found.add(Advice, "backup", "", "the cluster is not backed up".into(), "plinth backup grant --help");

@@ -23,8 +23,8 @@ pub struct ReplayEvents {
     /// Whose events.
     #[command(flatten)]
     pub queues: Queues,
-    /// The age of the oldest event to send, such as 30m or 2h.
-    #[arg(long, value_name = "TIME", value_parser = duration)]
+    /// The age of the oldest event to send, such as 30m or 2h, or its time.
+    #[arg(long, value_name = "TIME", value_parser = age)]
     pub since: Duration,
 }
 
@@ -47,4 +47,12 @@ pub struct Queues {
     /// Only the events of this account's buckets.
     #[arg(long, value_name = "NAME")]
     pub account: Option<String>,
+}
+
+fn age(text: &str) -> Result<Duration, String> {
+    use crate::bucket::requests::milliseconds;
+    duration(text).or_else(|_| {
+        let age_ms = milliseconds("0s ago")?.checked_sub(milliseconds(text)?);
+        age_ms.map(Duration::from_millis).ok_or_else(|| "that time has not come yet".into())
+    })
 }

@@ -22,6 +22,23 @@ const AT_ONCE_MAX: usize = 32;
 pub type Inspected<'a, T> = Vec<(&'a NodeRecord, Result<T, Error>)>;
 
 impl Operator {
+    /// Returns the URL and the region of the first gateway that answers.
+    pub async fn s3_endpoint(&self) -> Result<(String, String), Error> {
+        use plinth_diagnostics::inspection::facts::Machine;
+        let look = self.look().await?;
+        let machines = self.inspect_all::<Machine>(&look, INSPECTION_TIME_MAX, |_| Inspection::Machine).await;
+        let found = machines.into_iter().find_map(|(node, machine)| {
+            let ((url, region), (host, _)) = (machine.ok()?.s3?, node.address.rsplit_once(':').unwrap_or_default());
+            Some((
+                ["//0.0.0.0:", "//[::]:"].iter().fold(url, |url, any| url.replace(any, &format!("//{host}:"))),
+                region,
+            ))
+        });
+        found.ok_or_else(|| {
+            Error::new(ErrorCode::Unreachable, "no gateway has told its address: give --endpoint and --region")
+        })
+    }
+
     /// Asks one node. One of a version that does not know the question fails with `UnexpectedAnswer`.
     pub async fn inspect<T: DeserializeOwned>(
         &self,

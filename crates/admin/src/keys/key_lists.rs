@@ -11,7 +11,8 @@ pub(super) fn read(file: &Path) -> Result<Vec<String>, Error> {
 }
 
 fn parse(text: &str) -> Result<Vec<String>, String> {
-    let lines = (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty());
+    // A CSV file of one column has two quotes for an empty row.
+    let lines = (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !matches!(*line, "" | "\"\""));
     let key = |(number, line): (u64, &str)| cell(line).map_err(|why| format!("line {number} {why}"));
     let keys: Vec<String> = lines.map(key).collect::<Result<_, _>>()?;
     if keys.is_empty() { Err("it has no keys".into()) } else { Ok(keys) }
@@ -37,7 +38,7 @@ mod tests {
 
     #[test]
     fn a_column_is_read_and_a_table_is_refused() {
-        assert_eq!(parse(" a/1\n\n\"b,\"\"2\"\" \"\n").unwrap(), ["a/1", "b,\"2\" "]);
+        assert_eq!(parse(" a/1\n\n\"\"\n\"b,\"\"2\"\" \"\n").unwrap(), ["a/1", "b,\"2\" "]);
         for second in ["a,", "a;b", "a\tb", "\"a\",\"b\"", "\"a", "a\u{200b}"] {
             assert!(parse(&format!("k\n{second}")).unwrap_err().starts_with("line 2 has"), "{second}");
         }

@@ -2,8 +2,10 @@
 //!
 //! The report is evidence for an appraisal. It gives no level, and what it has not observed never passes.
 
+mod accounts_and_data;
 pub mod answers;
 mod checks;
+mod observation;
 mod page;
 mod probes;
 pub mod profile;

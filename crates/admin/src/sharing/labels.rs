@@ -74,6 +74,12 @@ pub(crate) async fn set(operator: &Operator, args: &SetLabel) -> Result<Report<a
     Ok(report)
 }
 
+/// Shows a bucket's label.
+pub(crate) async fn show(operator: &Operator, name: &str) -> Result<Report<answers::LabelledBucket>, Error> {
+    let row = find_of_account(operator, name).await?;
+    Ok(columns::one(answer(&row, calls::read(operator).await?.label(&row))))
+}
+
 /// Removes a bucket's label.
 pub(crate) async fn clear(operator: &Operator, name: &str) -> Result<Report<answers::LabelledBucket>, Error> {
     let row = find(operator, name).await?;

@@ -164,3 +164,17 @@ pub struct Withdraw {
     /// The snapshot.
     pub snapshot: String,
 }
+
+/// The request of `plinth label show`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ShowLabel {
+    /// The bucket's name.
+    pub bucket: String,
+}
+
+/// The request of `plinth share show`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ShowShare {
+    /// The share's id, as `plinth share list` prints it.
+    pub id: String,
+}

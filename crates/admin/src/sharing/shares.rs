@@ -10,7 +10,7 @@ use crate::report::Report;
 use plinth_diagnostics::answer::Time;
 use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_iam::directory::Directory;
-use plinth_local::quantities::{duration, moment};
+use plinth_local::quantities::deadline;
 use plinth_protocol::iam::{Edit, Entity, EntityKind};
 use plinth_protocol::object::lock::DAY_MS;
 use plinth_protocol::sharing::Share;
@@ -23,9 +23,7 @@ const FORGOTTEN_AT_A_TIME: usize = 100;
 
 /// Reads the end of a share, in whole seconds as gateways compare it.
 fn end_of(text: &str, now_ms: u64) -> Result<u64, Error> {
-    let last_day = moment(&format!("{}T23:59:59Z", text.trim()), now_ms);
-    let span = |_| duration(text).map(|span| now_ms.saturating_add(span.as_secs().saturating_mul(1000)));
-    match last_day.or_else(span).or_else(|_| moment(text, now_ms)).map(|ms| ms - ms % 1000) {
+    match deadline(text, now_ms).map(|ms| ms - ms % 1000) {
         Ok(ms) if ms <= now_ms => Err(invalid(format!("until: {} has passed", Time(ms)))),
         Ok(ms) if ms - now_ms > YEARS_MAX * 366 * DAY_MS => {
             Err(invalid(format!("until: a share lasts at most {YEARS_MAX} years")))
@@ -112,6 +110,13 @@ pub(crate) async fn create(operator: &Operator, args: &CreateShare) -> Result<Re
         report.text += "A snapshot or clone begins with a policy that denies everybody but its root. Its owner must delete that.\n";
     }
     Ok(report)
+}
+
+/// Shows one share.
+pub(crate) async fn show_one(operator: &Operator, id: &str) -> Result<Report<answers::Share>, Error> {
+    let directory = calls::read(operator).await?;
+    let (owner, share) = directory.shares().find(|(_, share)| share.id == id).ok_or_else(|| not_found("share", id))?;
+    show(operator, owner, share).await
 }
 
 /// Ends a share. One that is over stays as it is.

@@ -1,7 +1,7 @@
 //! Copying backups to another repository. Each blob is opened, checked and sealed again, so damage is not copied.
 
 use super::chain::{BackupId, State};
-use super::error::{Damage, RepositoryError, Result};
+use super::error::{Damage, Result};
 use super::handle::Repository;
 use super::manifest::Manifest;
 use super::pack::{Pack, Slot};
@@ -22,13 +22,11 @@ pub struct Copied {
 }
 
 impl Repository {
-    /// Copies what another repository lacks of a backup, or has in quarantine. That one must have the same backup key.
+    /// Copies what another repository lacks of a backup, or has in quarantine. Under another backup key,
+    /// blobs keep their ids, which open nothing.
     ///
     /// It also learns of the successor, and destroys the KEKs that this one has destroyed.
     pub async fn copy(&self, id: BackupId, to: &Repository) -> Result<Copied> {
-        if self.public_key() != to.public_key() {
-            return Err(RepositoryError::Invalid("the repositories have different backup keys".into()));
-        }
         let (manifest, reader, own) = (self.backup(id).await?, self.reader_of(id).await?, self.state().await?);
         let adopt = |state: &mut State| {
             state.check_cluster(manifest.contents.cluster)?;

@@ -57,6 +57,8 @@ impl Documents {
 pub(crate) struct BucketCache {
     entries: ShardedLock<Entries>,
     documents: ShardedLock<Documents>,
+    /// What snapshots and clones descend from. That never changes.
+    sources: ShardedLock<HashMap<BucketId, Arc<str>>>,
     pub(crate) meter: OnceLock<DocumentMeter>,
     pub(crate) unknown: crate::bucket::unknown::UnknownBuckets,
 }
@@ -117,6 +119,18 @@ impl BucketCache {
         documents.bytes += bytes;
         documents.by_size.insert((bytes, name));
         documents.known.insert(name, Known { revision, content, bytes });
+    }
+
+    pub(crate) fn sources(&self, bucket: BucketId) -> Option<Arc<str>> {
+        self.sources.read().unwrap_or_else(PoisonError::into_inner).get(&bucket).cloned()
+    }
+
+    pub(crate) fn put_sources(&self, bucket: BucketId, names: Arc<str>) {
+        let mut sources = self.sources.write().unwrap_or_else(PoisonError::into_inner);
+        if sources.len() >= CACHE_ENTRIES_MAX {
+            sources.clear();
+        }
+        sources.insert(bucket, names);
     }
 
     /// Forgets a bucket.

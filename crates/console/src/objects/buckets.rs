@@ -72,7 +72,7 @@ impl Objects {
 
     pub(super) async fn change(&self, bucket: &str, request: Request) -> Result<BucketChange, Refusal> {
         check_bucket(bucket)?;
-        self.remote.call_once(request).await.map_err(refusal_of)?;
+        self.call(request).await.map_err(refusal_of)?;
         Ok(BucketChange { bucket: bucket.into() })
     }
 
@@ -89,7 +89,7 @@ impl Objects {
     /// Reads a setting. A bucket that lacks it has none; a bucket that does not exist is an error.
     async fn setting(&self, bucket: &str, setting: &str) -> Result<Option<Answer>, Refusal> {
         let is_unset = |error: &RemoteError| error.status() == Some(404) && error.code() != Some("NoSuchBucket");
-        match self.remote.call_once(on(Method::GET, bucket, setting)?).await {
+        match self.call(on(Method::GET, bucket, setting)?).await {
             Err(error) if is_unset(&error) => Ok(None),
             answer => answer.map(Some).map_err(refusal_of),
         }

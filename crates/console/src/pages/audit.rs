@@ -27,8 +27,12 @@ pub async fn records(view: &View) -> Content {
         found => found?,
     };
     let row = |it: &Value| {
-        let notes =
-            ["error", "detail", "reason"].map(|name| word(&it[name])).into_iter().filter(|text| !text.is_empty());
+        let notes = ["on_behalf_of", "source", "error", "detail", "reason"]
+            .map(|name| word(&it[name]))
+            .into_iter()
+            .filter(|text| !text.is_empty());
+        let doubt = (it["is_doubtful"] == true).then(|| view.t("MAY BE EDITED", "CÓ THỂ ĐÃ BỊ SỬA"));
+        let notes = doubt.into_iter().chain(notes);
         let cells = ["time", "actor", "address", "action", "resource", "outcome", "approved_by"]
             .map(|name| Cell::Text(word(&it[name]).into()));
         cells.into_iter().chain([Cell::Text(notes.collect::<Vec<_>>().join("; "))]).collect()

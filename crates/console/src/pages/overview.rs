@@ -76,7 +76,7 @@ fn backups(view: &View, status: &Value) -> [Block; 2] {
     ];
     let rows: Vec<_> = items(&status["backups"]).iter().filter(|it| it["role"] == "backup").map(domain).collect();
     let none = match status["authoritative"] == true {
-        true => view.t("The cluster reports no backup domain.", "Cụm không báo cáo miền sao lưu nào."),
+        true => view.t("The cluster reports no backup agent.", "Cụm không báo cáo miền sao lưu nào."),
         false => view.t("Not known without a majority.", "Không xác định được khi thiếu đa số."),
     };
     let (name, none) = (view.t("Backups", "Sao lưu"), Block::Line(vec![Cell::Marked(none.into(), "warn")]));

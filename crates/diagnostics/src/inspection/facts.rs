@@ -78,8 +78,12 @@ pub struct Machine {
     pub certificates: Vec<Certificate>,
     /// The address at which a gateway speaks plain HTTP, unless that is loopback or it has trusted proxies.
     pub plain_s3: Option<String>,
+    /// A gateway's URL, with the address that it listens on, and its region. Absent from an older program.
+    pub s3: Option<(String, String)>,
     /// What an enforced profile of level 3 would forbid. Absent from an older program.
     pub breaches: Option<Vec<Breach>>,
+    /// What fails the compliance report, but stops no node. Absent from an older program.
+    pub weaknesses: Option<Vec<Breach>>,
     /// The level of its `security.profile`; 0 for none.
     pub profile: u8,
     /// Its settings attest self-encrypting drives.

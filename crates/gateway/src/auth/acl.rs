@@ -187,23 +187,29 @@ fn read_document(body: &[u8]) -> S3Result<StatedAcl> {
     let root = parse(body, XmlLimits::SMALL)?;
     check_document(&root, &ACCESS_CONTROL_POLICY)?;
     let owner = root.child("Owner")?.map(|owner| owner.child_text("ID")).transpose()?.flatten();
-    let owner = owner.ok_or(Code::MalformedXML)?.trim().to_owned();
-    let list = root.child("AccessControlList")?.filter(|list| list.text.trim().is_empty()).ok_or(Code::MalformedXML)?;
+    let owner = owner.ok_or_else(|| S3Error::wrong_element("Owner/ID"))?.trim().to_owned();
+    let list = root
+        .child("AccessControlList")?
+        .filter(|list| list.text.trim().is_empty())
+        .ok_or_else(|| S3Error::wrong_element("AccessControlList"))?;
     let grants = list.children.iter().map(read_grant).collect::<S3Result<_>>()?;
     Ok(StatedAcl::Document(owner, grants))
 }
 
 fn read_grant(grant: &Element) -> S3Result<(Grantee, Permission)> {
     let permission = grant.child_text("Permission")?.unwrap_or_default().trim();
-    let (permission, ..) = PERMISSIONS.iter().find(|(_, name, _)| *name == permission).ok_or(Code::MalformedXML)?;
-    let element = grant.child("Grantee")?.ok_or(Code::MalformedXML)?;
+    let (permission, ..) = PERMISSIONS
+        .iter()
+        .find(|(_, name, _)| *name == permission)
+        .ok_or_else(|| S3Error::wrong_element("Permission"))?;
+    let element = grant.child("Grantee")?.ok_or_else(|| S3Error::wrong_element("Grantee"))?;
     let mut names = element.children.iter().filter(|child| child.name != "DisplayName");
     let fits = |name: &str| {
         element.kind.as_deref().is_none_or(|kind| matches!((kind, name), ("CanonicalUser", "ID") | ("Group", "URI")))
     };
     match (names.next(), names.next()) {
         (Some(only), None) if fits(&only.name) => Ok((grantee(&only.name, only.text.trim())?, *permission)),
-        _ => Err(Code::MalformedXML.into()),
+        _ => Err(S3Error::wrong_element("Grantee")),
     }
 }
 

@@ -62,7 +62,7 @@ impl Cors {
             return Code::InvalidRequest.fail(format!("CORS rules can allow at most {ALLOWED_HEADERS_MAX} headers."));
         }
         match root.children.len() {
-            0 => Err(Code::MalformedXML.into()),
+            0 => Err(S3Error::wrong_element("CORSRule")),
             1..=RULES_MAX => Ok(Cors { rules: root.children.iter().map(CorsRule::read).collect::<S3Result<_>>()? }),
             _ => Code::InvalidRequest.fail(format!("A bucket can have at most {RULES_MAX} CORS rules.")),
         }
@@ -124,10 +124,10 @@ impl CorsRule {
             methods: all("AllowedMethod"),
             headers: all("AllowedHeader"),
             exposed: all("ExposeHeader"),
-            max_age: max_age.map_err(|_| Code::MalformedXML)?.map(|seconds| seconds.to_string()),
+            max_age: max_age.map_err(|_| S3Error::wrong_element("MaxAgeSeconds"))?.map(|seconds| seconds.to_string()),
         };
         if rule.origins.is_empty() || rule.methods.is_empty() {
-            return Err(Code::MalformedXML.into());
+            return Err(S3Error::wrong_element("AllowedOrigin or AllowedMethod"));
         }
         rule.fault().map_or(Ok(rule), |fault| Code::InvalidRequest.fail(fault))
     }

@@ -12,3 +12,4 @@ pub(crate) mod proxies;
 pub(crate) mod range;
 pub(crate) mod reply;
 pub(crate) mod server;
+mod spelling;

@@ -19,7 +19,7 @@ pub struct Patience {
     pub silent_max: Duration,
     /// From so much waiting on, the least rate counts.
     pub grace: Duration,
-    /// From so much silence on, an upload gives memory back that others wait for.
+    /// Idle time after which an upload releases its buffers to waiting uploads.
     pub stalled_after: Duration,
 }
 

@@ -332,7 +332,12 @@ impl Claims {
         for algorithm in checksum::ALGORITHMS {
             let name = checksum::header_name(algorithm);
             let value = head.header(name)?;
+            // The JavaScript SDK puts the checksum of no bytes into each link, since it does not know the body.
+            let is_of_link = presigned && !head.headers.contains_key(name) && head.content_length() != Some(0);
             let claimed = match value {
+                Some(text) if is_of_link && algorithm == ChecksumAlgorithm::Crc32 && text == "AAAAAA==" => {
+                    Claimed::Nothing
+                }
                 Some(text) => match checksum::parse_value(algorithm, &text)? {
                     (value, None) => Claimed::Value(value),
                     (_, Some(_)) => return Code::InvalidRequest.fail(format!("Value for {name} header is invalid.")),

@@ -220,6 +220,7 @@ async fn serve_stream(
             let mut answer = std::pin::pin!(gateway.handle(request, &origin, refusal, span));
             let mut response = poll_fn(|cx| trace::poll_within(context, || answer.as_mut().poll(cx))).await;
             response.body_mut().trace = context;
+            super::spelling::apply(&mut response);
             if let Some(place) = place {
                 response.body_mut().hold(place);
             }

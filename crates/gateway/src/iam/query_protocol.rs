@@ -258,6 +258,7 @@ async fn perform_iam(
     match params.action() {
         "ListShares" => super::usage::with_uses(client, answer).await,
         "GetAccountUsage" => super::usage::with_month(client, account, params, answer).await,
+        "LookupAuditRecords" => Box::pin(super::audit::look_up(inner, account, params)).await,
         _ if edits.is_empty() => Ok(answer),
         _ => client.change_directory(account, decide).await,
     }

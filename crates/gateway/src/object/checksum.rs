@@ -4,18 +4,21 @@ use aws_lc_rs::digest;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use md5::Digest as _;
 use plinth_protocol::object::{Checksum, ChecksumAlgorithm, ChecksumKind, UploadRow};
 
 use crate::error::{Code, S3Error, S3Result};
 use crate::hashing;
 
-/// The five algorithms in the order of S3's documents.
-pub const ALGORITHMS: [ChecksumAlgorithm; 5] = [
+/// The algorithms in the order of S3's documents.
+pub const ALGORITHMS: [ChecksumAlgorithm; 7] = [
     ChecksumAlgorithm::Crc32,
     ChecksumAlgorithm::Crc32c,
     ChecksumAlgorithm::Crc64Nvme,
     ChecksumAlgorithm::Sha1,
     ChecksumAlgorithm::Sha256,
+    ChecksumAlgorithm::Sha512,
+    ChecksumAlgorithm::Md5,
 ];
 
 /// The spellings of an algorithm.
@@ -35,6 +38,8 @@ fn names(algorithm: ChecksumAlgorithm) -> Names {
         ChecksumAlgorithm::Crc64Nvme => of("CRC64NVME", "x-amz-checksum-crc64nvme", "ChecksumCRC64NVME", 8),
         ChecksumAlgorithm::Sha1 => of("SHA1", "x-amz-checksum-sha1", "ChecksumSHA1", 20),
         ChecksumAlgorithm::Sha256 => of("SHA256", "x-amz-checksum-sha256", "ChecksumSHA256", 32),
+        ChecksumAlgorithm::Sha512 => of("SHA512", "x-amz-checksum-sha512", "ChecksumSHA512", 64),
+        ChecksumAlgorithm::Md5 => of("MD5", "x-amz-checksum-md5", "ChecksumMD5", 16),
     }
 }
 
@@ -64,14 +69,31 @@ pub fn kind_name(kind: ChecksumKind) -> &'static str {
 /// Reads an algorithm's name in any letter case.
 ///
 /// # Errors
-/// `InvalidRequest` naming the algorithm where it is not one of the five.
+/// `InvalidRequest` naming the algorithm where it is not one of ours.
 pub fn parse_algorithm(text: &str) -> S3Result<ChecksumAlgorithm> {
     let found = ALGORITHMS.into_iter().find(|algorithm| names(*algorithm).value.eq_ignore_ascii_case(text));
     found.ok_or_else(|| {
         Code::InvalidRequest.with(format!(
-            "The checksum algorithm '{text}' is not supported; use CRC32, CRC32C, CRC64NVME, SHA1 or SHA256."
+            "The checksum algorithm '{text}' is not supported; use CRC32, CRC32C, CRC64NVME, SHA1, SHA256, SHA512 or MD5."
         ))
     })
+}
+
+/// Refuses a request that names an algorithm which nodes below feature level 19 can't read.
+///
+/// # Errors
+/// `InvalidRequest`.
+pub fn refuse_newer(head: &crate::http::head::Head) -> S3Result<()> {
+    for Names { value, header, .. } in [ChecksumAlgorithm::Sha512, ChecksumAlgorithm::Md5].map(names) {
+        let is_in =
+            |name| head.header(name).is_ok_and(|text| text.is_some_and(|it| it.to_ascii_uppercase().contains(value)));
+        if head.has(header)
+            || ["x-amz-checksum-algorithm", "x-amz-sdk-checksum-algorithm", "x-amz-trailer"].into_iter().any(is_in)
+        {
+            return Code::InvalidRequest.fail(format!("{value} checksums work once the cluster's upgrade is final."));
+        }
+    }
+    Ok(())
 }
 
 /// Reads `FULL_OBJECT` or `COMPOSITE`.
@@ -79,7 +101,7 @@ pub fn parse_algorithm(text: &str) -> S3Result<ChecksumAlgorithm> {
 /// # Errors
 /// `InvalidRequest` for anything else.
 pub fn parse_kind(text: &str) -> S3Result<ChecksumKind> {
-    match text {
+    match &*text.to_ascii_uppercase() {
         "FULL_OBJECT" => Ok(ChecksumKind::FullObject),
         "COMPOSITE" => Ok(ChecksumKind::Composite),
         _ => Code::InvalidRequest.fail(format!("'{text}' is no checksum type.")),
@@ -95,11 +117,12 @@ pub fn multipart_kind(algorithm: ChecksumAlgorithm, asked: Option<ChecksumKind>)
     use ChecksumKind::{Composite, FullObject};
     let kind = asked.unwrap_or(if algorithm == A::Crc64Nvme { FullObject } else { Composite });
     match (algorithm, kind) {
-        (A::Crc64Nvme, Composite) | (A::Sha1 | A::Sha256, FullObject) => Code::InvalidRequest.fail(format!(
-            "The {} checksum type cannot be used with the {} checksum algorithm.",
-            kind_name(kind),
-            value_name(algorithm)
-        )),
+        (A::Crc64Nvme, Composite) | (A::Sha1 | A::Sha256 | A::Sha512 | A::Md5, FullObject) => Code::InvalidRequest
+            .fail(format!(
+                "The {} checksum type cannot be used with the {} checksum algorithm.",
+                kind_name(kind),
+                value_name(algorithm)
+            )),
         _ => Ok(kind),
     }
 }
@@ -155,8 +178,10 @@ pub fn parse_md5(text: &str) -> S3Result<[u8; 16]> {
 pub enum Running {
     /// One of the three CRCs.
     Crc(ChecksumAlgorithm, Box<crc_fast::Digest>),
-    /// SHA-1 or SHA-256.
+    /// SHA-1, SHA-256 or SHA-512.
     Sha(ChecksumAlgorithm, Box<digest::Context>),
+    /// MD5.
+    Md5(Box<md5::Md5>),
 }
 
 impl Running {
@@ -170,6 +195,8 @@ impl Running {
             ChecksumAlgorithm::Crc64Nvme => crc(crc_fast::CrcAlgorithm::Crc64Nvme),
             ChecksumAlgorithm::Sha1 => sha(&digest::SHA1_FOR_LEGACY_USE_ONLY),
             ChecksumAlgorithm::Sha256 => sha(&digest::SHA256),
+            ChecksumAlgorithm::Sha512 => sha(&digest::SHA512),
+            ChecksumAlgorithm::Md5 => Running::Md5(Box::default()),
         }
     }
 
@@ -178,6 +205,7 @@ impl Running {
         match self {
             Running::Crc(_, digest) => digest.update(bytes),
             Running::Sha(_, context) => context.update(bytes),
+            Running::Md5(md5) => md5.update(bytes),
         }
     }
 
@@ -189,6 +217,7 @@ impl Running {
                 let value = if algorithm == ChecksumAlgorithm::Crc64Nvme { &value[..] } else { &value[4..] };
                 (algorithm, Bytes::copy_from_slice(value))
             }
+            Running::Md5(md5) => (ChecksumAlgorithm::Md5, Bytes::copy_from_slice(&md5.finalize())),
             Running::Sha(algorithm, context) => (algorithm, Bytes::copy_from_slice(context.finish().as_ref())),
         };
         Checksum { algorithm, kind: ChecksumKind::FullObject, value, parts: None }
@@ -304,6 +333,6 @@ mod tests {
         assert_eq!(parse_md5("abc").expect_err("short").code(), Code::InvalidDigest);
         assert_eq!(parse_value(ChecksumAlgorithm::Crc32, "AAAA").expect_err("short").code(), Code::InvalidRequest);
         assert_eq!(parse_value(ChecksumAlgorithm::Crc32, "AAAAAA==-3").expect("composite").1, Some(3));
-        assert_eq!(parse_algorithm("SHA512").expect_err("not yet").code(), Code::InvalidRequest);
+        assert_eq!(parse_algorithm("XXHASH3").expect_err("not yet").code(), Code::InvalidRequest);
     }
 }

@@ -14,7 +14,10 @@ pub(crate) const HEADER: &str = "x-amz-storage-class";
 pub(crate) fn offered(pools: &Pools, name: &str) -> S3Result<StorageClass> {
     name.parse().ok().filter(|class| pools.mapping(*class).is_some()).ok_or_else(|| {
         let names: Vec<&str> = pools.mappings().map(|mapping| mapping.class.name()).collect();
-        let text = format!("The storage classes of this cluster are: {}.", names.join(", "));
+        let text = format!(
+            "The storage classes of this cluster, for x-amz-storage-class and for rules, are: {}.",
+            names.join(", ")
+        );
         Code::InvalidStorageClass.with(text).element("StorageClassRequested", name)
     })
 }

@@ -87,7 +87,7 @@ fn is_mentioned(head: &Head) -> bool {
 
 /// What a request says about the encryption of the bytes that it writes.
 #[derive(Default)]
-pub(crate) struct Named {
+pub(crate) struct RequestedEncryption {
     pub kind: Option<Encryption>,
     pub customer: Option<Customer>,
     key_id: Option<String>,
@@ -95,11 +95,11 @@ pub(crate) struct Named {
     bucket_key: Option<bool>,
 }
 
-impl Named {
+impl RequestedEncryption {
     /// Reads the headers. The support table has checked those that have few values.
     pub fn read(head: &Head) -> S3Result<Self> {
         if !is_mentioned(head) {
-            return Ok(Named::default());
+            return Ok(RequestedEncryption::default());
         }
         let method = head.header(HEADER)?;
         if let Some(method) = method.as_ref().filter(|_| OF_TARGET.iter().any(|name| head.has(name))) {
@@ -118,7 +118,7 @@ impl Named {
         if let Some(name) = [KEY_ID, CONTEXT].into_iter().find(|name| head.has(name) && kind != Some(Encryption::Kms)) {
             return Err(S3Error::argument(name, "", format!("{name} needs the header {HEADER}: {AWS_KMS}.")));
         }
-        Ok(Named {
+        Ok(RequestedEncryption {
             kind,
             customer,
             key_id: head.header(KEY_ID)?.map(|text| key_id(KEY_ID, &text)).transpose()?,

@@ -6,7 +6,7 @@ use plinth_protocol::object::lock::{DefaultRetention, LegalHold, LockRule, Objec
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::error::{Code, S3Error, S3Result};
+use crate::error::{S3Error, S3Result};
 use crate::http::dates::Seconds;
 use crate::http::head::Head;
 use crate::xml::{Element, Writer};
@@ -98,7 +98,7 @@ pub(crate) fn write_headers(out: &mut HeaderMap, retention: Option<Retention>, l
 }
 
 fn value<T>(parent: &Element, name: &str, parse: fn(&str) -> Option<T>) -> S3Result<T> {
-    Ok(parent.child_text(name)?.map(str::trim).and_then(parse).ok_or(Code::MalformedXML)?)
+    parent.child_text(name)?.map(str::trim).and_then(parse).ok_or_else(|| S3Error::wrong_element(name))
 }
 
 /// Reads a `Retention` document. An empty one asks for none.
@@ -121,12 +121,12 @@ pub(crate) fn read_hold(root: &Element) -> S3Result<LegalHold> {
 pub(crate) fn read_rule(root: &Element) -> S3Result<LockRule> {
     value(root, "ObjectLockEnabled", |text| (text == "Enabled").then_some(()))?;
     let Some(rule) = root.child("Rule")? else { return Ok(LockRule::default()) };
-    let default = rule.child("DefaultRetention")?.ok_or(Code::MalformedXML)?;
+    let default = rule.child("DefaultRetention")?.ok_or_else(|| S3Error::wrong_element("DefaultRetention"))?;
     let mode = value(default, "Mode", parse_mode)?;
     let (name, in_years, most) = match (default.child("Days")?, default.child("Years")?) {
         (Some(_), None) => ("Days", false, DEFAULT_DAYS_MAX),
         (None, Some(_)) => ("Years", true, DEFAULT_YEARS_MAX),
-        _ => return Err(Code::MalformedXML.into()),
+        _ => return Err(S3Error::wrong_element("Days or Years")),
     };
     let count: i64 = value(default, name, |text| text.parse().ok())?;
     let invalid = || {

@@ -69,7 +69,8 @@ pub(crate) fn from_header(head: &Head) -> S3Result<Tags> {
 
 /// Reads a `Tag` element, without checking the tag.
 pub(crate) fn read_tag(tag: &Element) -> S3Result<(String, String)> {
-    let text = |name: &str| Ok::<_, S3Error>(tag.child_text(name)?.ok_or(Code::MalformedXML)?.to_owned());
+    let text =
+        |name: &str| Ok::<_, S3Error>(tag.child_text(name)?.ok_or_else(|| S3Error::wrong_element(name))?.to_owned());
     Ok((text("Key")?, text("Value")?))
 }
 

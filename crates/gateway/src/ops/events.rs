@@ -90,12 +90,13 @@ fn read(body: &[u8], draw_id: impl Fn() -> String) -> S3Result<Vec<EventRule>> {
 
 /// Returns the children of an element that must have no text.
 fn children(element: &Element) -> S3Result<&[Element]> {
-    if element.text.trim().is_empty() { Ok(&element.children) } else { Err(Code::MalformedXML.into()) }
+    if element.text.trim().is_empty() { Ok(&element.children) } else { Err(S3Error::wrong_element(&element.name)) }
 }
 
 fn read_rule(element: &Element, draw_id: impl Fn() -> String) -> S3Result<EventRule> {
-    let (_, name, service) = DESTINATIONS.iter().find(|kind| kind.0 == element.name).ok_or(Code::MalformedXML)?;
-    let arn = element.child_text(name)?.ok_or(Code::MalformedXML)?;
+    let (_, name, service) =
+        DESTINATIONS.iter().find(|kind| kind.0 == element.name).ok_or_else(|| S3Error::wrong_element(&element.name))?;
+    let arn = element.child_text(name)?.ok_or_else(|| S3Error::wrong_element(name))?;
     if !matches!(arn.split(':').collect::<Vec<_>>()[..], ["arn", "aws", stated, _, _, _] if stated == *service) {
         return Err(S3Error::argument(name, arn, "The ARN could not be parsed"));
     }
@@ -109,7 +110,7 @@ fn read_rule(element: &Element, draw_id: impl Fn() -> String) -> S3Result<EventR
         kinds.extend(Some(kind).filter(|kind| !kinds.contains(kind)));
     }
     if kinds.is_empty() {
-        return Err(Code::MalformedXML.into());
+        return Err(S3Error::wrong_element("Event"));
     }
     let (prefix, suffix, filters) = Default::default();
     let mut rule = EventRule { id, arn: arn.to_owned(), kinds, prefix, suffix, filters };
@@ -132,7 +133,10 @@ fn read_kind(name: &str) -> S3Result<EventKind> {
 }
 
 fn read_filter(filter: &Element, rule: &mut EventRule) -> S3Result<()> {
-    let (name, value) = filter.child_text("Name")?.zip(filter.child_text("Value")?).ok_or(Code::MalformedXML)?;
+    let (name, value) = filter
+        .child_text("Name")?
+        .zip(filter.child_text("Value")?)
+        .ok_or_else(|| S3Error::wrong_element("Name or Value"))?;
     let (name, place) = match name.to_ascii_lowercase().as_str() {
         "prefix" => ("Prefix", &mut rule.prefix),
         "suffix" => ("Suffix", &mut rule.suffix),

@@ -8,7 +8,7 @@ use std::future::Future;
 use std::pin::Pin;
 
 use super::answer::{put_future_version, put_replayed, put_version};
-use super::bucket::lifecycle::Outlook;
+use super::bucket::lifecycle::ExpirationRules;
 use crate::call::Call;
 use crate::error::S3Result;
 use crate::http::reply::{self, Body, KEEP_ALIVE_EVERY};
@@ -33,7 +33,7 @@ impl Done {
     }
 
     /// Makes the answer for a new object.
-    pub fn of_object(xml: Writer, replayed: bool, row: &ObjectRow, outlook: &Outlook) -> Self {
+    pub fn of_object(xml: Writer, replayed: bool, row: &ObjectRow, outlook: &ExpirationRules) -> Self {
         let mut done = Done::new(xml, replayed, row.version);
         outlook.put_expiration(&mut done.headers, row);
         done

@@ -93,6 +93,11 @@ impl<'a> Upload<'a> {
         Ok(Some(PolicyClaim { signer, signature: signature?, policy: policy?, token }))
     }
 
+    /// Returns a field's value.
+    pub fn field(&self, name: &str) -> Option<&str> {
+        self.fields.get(name)
+    }
+
     fn is_v2(&self) -> bool {
         self.fields.get("awsaccesskeyid").or(self.fields.get("signature")).is_some()
     }
@@ -162,11 +167,11 @@ fn tagging_header(document: &str) -> S3Result<String> {
     let root = parse(document.as_bytes(), XmlLimits::SMALL)?;
     let set = root.child("TagSet")?.filter(|_| root.name == "Tagging" && root.children.len() == 1);
     let mut pairs = Vec::new();
-    for tag in &set.ok_or(Code::MalformedXML)?.children {
+    for tag in &set.ok_or_else(|| S3Error::wrong_element("TagSet"))?.children {
         let (Some(key), Some(value), "Tag", 2) =
             (tag.child_text("Key")?, tag.child_text("Value")?, tag.name.as_str(), tag.children.len())
         else {
-            return Err(Code::MalformedXML.into());
+            return Err(S3Error::wrong_element("Tag"));
         };
         pairs.push(format!("{}={}", encode(key, is_unreserved), encode(value, is_unreserved)));
     }

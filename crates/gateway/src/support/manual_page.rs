@@ -18,6 +18,7 @@ const REASONS: &[(&str, &[&str])] = &[
     ("never: every storage class is read at once", &["restoreobject"]),
     ("later work: a default storage class for a bucket", &["storageclass"]),
     ("later work: the Iceberg catalog and metadata tables", &["bucketmetadata"]),
+    ("an extension of MinIO", &["snowball"]),
     ("later work: object annotations", &["annotation"]),
     ("later work: further checksums", &["checksum"]),
     ("later work: access by tags of buckets", &["abac"]),

@@ -173,7 +173,9 @@ fn check_header(head: &Head, name: &str, operation: Operation) -> S3Result<()> {
         Support::Refused(_) if name == "x-amz-rdma-token" => Err(not_here("header", name, operation)
             .header(HeaderName::from_static("x-amz-rdma-reply"), HeaderValue::from_static("501"))),
         Support::Refused(Code::NotImplemented) => Err(not_here("header", name, operation)),
-        Support::Refused(code) => Err(code.with(format!("{} ({name})", code.text())).element("Header", name)),
+        Support::Refused(code) => {
+            Err(code.with(format!("{} The header {name} is not supported.", code.text())).element("Header", name))
+        }
         Support::Harmless => Ok(()),
         Support::Implemented if !row.is_known_to(operation) => Err(match row.elsewhere {
             Code::NotImplemented => not_here("header", name, operation),
@@ -191,7 +193,7 @@ fn check_header(head: &Head, name: &str, operation: Operation) -> S3Result<()> {
                 let text = format!("The value '{value}' of {name} is not one of: {}.", values.join(", "));
                 Err(match code {
                     Code::InvalidArgument => S3Error::argument(name, &value, text),
-                    Code::InvalidStorageClass => S3Error::from(code).element("StorageClassRequested", value),
+
                     _ => code.with(text).element("ArgumentValue", value),
                 }
                 .element("Header", name))
@@ -206,7 +208,7 @@ fn check_header(head: &Head, name: &str, operation: Operation) -> S3Result<()> {
 /// `MalformedXML` for another root, `NotImplemented` naming an element that is not in the table.
 pub fn check_document(root: &Element, document: &Document) -> S3Result<()> {
     if root.name != document.root && !OTHER_ROOTS.contains(&(document.root, &root.name)) {
-        return Err(Code::MalformedXML.into());
+        return Code::MalformedXML.fail(format!("The root element must be {}.", document.root));
     }
     let mut path = String::new();
     root.children.iter().try_for_each(|child| check_element(child, document, &mut path))

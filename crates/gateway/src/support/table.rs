@@ -2,13 +2,12 @@
 //! refused to implemented. Then `PLINTH_BLESS=1 cargo test --workspace --lib support` updates `docs/s3.md`.
 
 use plinth_iam::policy::Action as A;
-use plinth_protocol::object::class::StorageClass;
 
 use super::vocabulary::Operation::{self, *};
 use super::vocabulary::ResourceKind::{self, *};
 use super::vocabulary::Support::{self, *};
 use super::vocabulary::{Authentication, Level, Needs, Values};
-use crate::error::Code::{self, InvalidArgument, InvalidStorageClass, NotImplemented};
+use crate::error::Code::{self, InvalidArgument, NotImplemented};
 
 /// One operation and how a request for it looks.
 #[derive(Debug)]
@@ -579,13 +578,15 @@ pub const HEADERS: &[HeaderRow] = &[
     harmless_on_reads(header("x-amz-checksum-crc64nvme", BODIES)),
     harmless_on_reads(header("x-amz-checksum-sha1", BODIES)),
     harmless_on_reads(header("x-amz-checksum-sha256", BODIES)),
-    refuses("x-amz-checksum-sha512", Code::InvalidRequest),
-    refuses("x-amz-checksum-md5", Code::InvalidRequest),
+    harmless_on_reads(header("x-amz-checksum-sha512", BODIES)),
+    harmless_on_reads(header("x-amz-checksum-md5", BODIES)),
     refuses("x-amz-checksum-xxhash*", Code::InvalidRequest),
     // Objects.
     of_objects(header("x-amz-meta-*", CREATES)),
+    // MinIO unpacks such a tar file. Storing it whole would look like success.
+    refuses("x-amz-meta-snowball-auto-extract", NotImplemented),
     of_objects(or_empty(header("x-amz-website-redirect-location", CREATES))),
-    of_objects(or_empty(one_of("x-amz-storage-class", CREATES, StorageClass::NAMES, InvalidStorageClass))),
+    of_objects(or_empty(header("x-amz-storage-class", CREATES))),
     of_objects(or_empty(one_of("x-amz-acl", WITH_ACL, CANNED_ACLS, InvalidArgument))),
     of_objects(or_empty(header("x-amz-grant-read", WITH_ACL))),
     of_objects(or_empty(header("x-amz-grant-write", WITH_ACL))),

@@ -61,7 +61,10 @@ pub fn parse(body: &[u8], limits: XmlLimits) -> S3Result<Element> {
     let mut root = None;
     let mut elements = 0;
     loop {
-        match reader.read_event().map_err(|_| malformed())? {
+        match reader
+            .read_event()
+            .map_err(|why| Code::MalformedXML.with(format!("The XML is not well-formed: {:.200}.", why.to_string())))?
+        {
             Event::Start(start) => {
                 elements += 1;
                 if elements > limits.elements_max || stack.len() >= XML_DEPTH_MAX || root.is_some() {
@@ -163,7 +166,7 @@ impl Element {
     pub fn child(&self, name: &str) -> S3Result<Option<&Element>> {
         let mut found = self.children.iter().filter(|child| child.name == name);
         let first = found.next();
-        if found.next().is_some() { Err(malformed()) } else { Ok(first) }
+        if found.next().is_some() { Err(S3Error::wrong_element(name)) } else { Ok(first) }
     }
 
     /// Returns the text of the only child of this name, or nothing.
@@ -172,7 +175,7 @@ impl Element {
     /// `MalformedXML` where the child stands twice or has children of its own.
     pub fn child_text(&self, name: &str) -> S3Result<Option<&str>> {
         match self.child(name)? {
-            Some(child) if !child.children.is_empty() => Err(malformed()),
+            Some(child) if !child.children.is_empty() => Err(S3Error::wrong_element(name)),
             Some(child) => Ok(Some(&child.text)),
             None => Ok(None),
         }
@@ -183,7 +186,7 @@ impl Element {
     /// # Errors
     /// `MalformedXML` for any other text, and as [`Element::child_text`].
     pub fn child_flag(&self, name: &str) -> S3Result<Option<bool>> {
-        let parse = |text: &str| text.trim().to_ascii_lowercase().parse().map_err(|_| malformed());
+        let parse = |text: &str| text.trim().to_ascii_lowercase().parse().map_err(|_| S3Error::wrong_element(name));
         self.child_text(name)?.map(parse).transpose()
     }
 }

@@ -89,6 +89,7 @@ table! {
     // Sharing and usage
     ListShares: Account, Read(sharing::list_shares), "PAGE";
     GetAccountUsage: Account, Read(sharing::usage), "Month UtcOffset";
+    LookupAuditRecords: Account, Read(sharing::usage), "StartTime EndTime ResourcePrefix Actor EventName PAGE";
     // Users
     CreateUser: New(User), Make(identities::create_user), "Path PermissionsBoundary TAGS";
     GetUser: UserOrCaller, Read(identities::get_user);

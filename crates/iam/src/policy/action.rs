@@ -51,7 +51,8 @@ actions! {
         ListPolicyTags ListPolicyVersions ListRolePolicies ListRoles ListRoleTags ListSAMLProviders ListSAMLProviderTags
         ListServerCertificates ListServerCertificateTags ListServiceAccounts ListServiceSpecificCredentials ListShares
         ListSigningCertificates ListSSHPublicKeys ListSTSRegionalEndpointsStatus ListUserPolicies ListUsers ListUserTags
-        ListVirtualMFADevices PassRole PutAccountProperties PutGroupPolicy PutRolePermissionsBoundary PutRolePolicy
+        ListVirtualMFADevices LookupAuditRecords
+        PassRole PutAccountProperties PutGroupPolicy PutRolePermissionsBoundary PutRolePolicy
         PutUserPermissionsBoundary PutUserPolicy RejectDelegationRequest RemoveClientIDFromOpenIDConnectProvider
         RemoveRoleFromInstanceProfile RemoveUserFromGroup ResetServiceSpecificCredential ResyncMFADevice
         RevokeRoleSessions RevokeUserSessions SendDelegationToken SetDefaultPolicyVersion

@@ -133,8 +133,11 @@ pub(super) fn compile(document: &str, kind: PolicyKind) -> Checked<Compiled> {
         wildcards,
         budget: Budget::of(ACTION_STEPS_PER_BYTE * document.len()),
     };
-    for statement in one_or_more(statements, "Statement")? {
-        compiler.statement(object(statement, "Statement")?)?;
+    for (number, statement) in (1..).zip(one_or_more(statements, "Statement")?) {
+        object(statement, "Statement").and_then(|it| compiler.statement(it)).map_err(|error| match error {
+            PolicyError::Malformed(why) => PolicyError::Malformed(format!("{why} (statement {number})")),
+            other => other,
+        })?;
     }
     let mut output = compiler.output;
     output.public = output.is_public();

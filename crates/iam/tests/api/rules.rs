@@ -147,7 +147,10 @@ fn pages_of_one_item_add_up_to_the_whole_list() {
         let Value::Record(fields) = answer else { panic!("{answer:?}") };
         fields.iter().flat_map(|(_, field)| field.items()).map(|item| format!("{item:?}")).collect()
     };
-    for operation in OPERATIONS.iter().filter(|operation| operation.parameters().contains(&"Marker")) {
+    // The gateway makes the pages of audit records: tests/faults/test_evidence.py has those.
+    for operation in
+        OPERATIONS.iter().filter(|it| it.parameters().contains(&"Marker") && it.name() != "LookupAuditRecords")
+    {
         let (line, _) = world.sample(operation);
         let (mut whole, mut paged, mut marker) = (items(&world.run(&line)), Vec::new(), Some(String::new()));
         while let Some(after) = marker {

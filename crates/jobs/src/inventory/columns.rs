@@ -153,6 +153,8 @@ fn optional<'a>(field: InventoryField, source: &'a Source, entry: &'a VersionEnt
             ChecksumAlgorithm::Crc64Nvme => "CRC64NVME",
             ChecksumAlgorithm::Sha1 => "SHA1",
             ChecksumAlgorithm::Sha256 => "SHA256",
+            ChecksumAlgorithm::Sha512 => "SHA512",
+            ChecksumAlgorithm::Md5 => "MD5",
         }),
         Field::LifecycleExpirationDate => {
             Value::Number(source.lifecycle.as_ref().filter(|_| entry.latest)?.expiry(&entry.key, row, source.day_ms)?.0)

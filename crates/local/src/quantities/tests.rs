@@ -81,11 +81,15 @@ fn times_need_a_zone_but_no_seconds() {
         "2026-03-01 12:00 utc",
         "2026-03-01 12:00:00.000 +0000 UTC",
         "@1772366400",
+        "5m",
         "5m ago",
         "5 minutes ago",
     ] {
         assert_eq!(read(text), Ok(NOON_MS), "{text}");
     }
+    assert_eq!(read("2026-03-01"), Ok(NOON_MS - 43_200_000));
+    assert_eq!(last_moment("2026-03-01", 0), Ok(NOON_MS + 43_199_999));
+    assert_eq!(deadline("1s", NOON_MS), Ok(NOON_MS + 1000));
     assert_refused(
         read,
         &[
@@ -94,7 +98,7 @@ fn times_need_a_zone_but_no_seconds() {
             (&["2026-02-30 12:00Z"], "day"),
             (&["1969-12-31T23:59:59Z", "100 years ago"], "before 1970"),
             (&["5M ago"], "months"),
-            (&["", "01/03/2026 12:00 UTC", "2026-03-01", "@1772366400000", "5m"], "wanted a time"),
+            (&["", "01/03/2026 12:00 UTC", "2026-02-30", "@1772366400000"], "wanted a time"),
         ],
     );
 }

@@ -37,6 +37,7 @@ impl Inner {
             return None;
         }
         let details = act.map(|mut act| {
+            acts::bound(&mut act, self.level());
             let details = details.cloned().unwrap_or_default();
             if let Some((_, operation)) = &details.request {
                 act.action = format!("{operation}:{}", act.action);

@@ -1,4 +1,4 @@
-//! `Archiver`: a gateway's task that moves signed records into locked segments, and deletes segments whose time is over.
+//! `Archiver`: a gateway's task that checks signed records, moves them into locked segments, and deletes expired segments.
 //!
 //! Each gateway archives its own streams. The first gateway that is up archives all others. Should two do the same work,
 //! their segments overlap, which readers allow for.
@@ -6,6 +6,7 @@
 use super::trail::{Audit, blocking};
 use plinth_audit::chain::{self, Link};
 use plinth_audit::segment::Packer;
+use plinth_audit::verify::Verifier;
 use plinth_client::Client;
 use plinth_protocol::audit::*;
 use plinth_protocol::cluster::map::{ClusterMap, Feature, State};
@@ -104,21 +105,50 @@ impl Archiver {
         let place = |number| StreamPlace { stream: row.stream.clone(), number };
         // An earlier try may have stored it without saying so.
         let stored = self.client.segments(&place(row.archived)).await?;
-        let last = match stored.iter().find(|it| it.first == row.archived + 1 && it.last <= row.signed.number) {
-            Some(segment) => segment.last,
+        let (last, hash) = match stored.iter().find(|it| it.first == row.archived + 1 && it.last <= row.signed.number) {
+            Some(segment) => (segment.last, None),
             None => {
-                let (last, content) = self.pack(writer, row).await?;
+                let (last, content, verifier) = self.pack(writer, row).await?;
+                let hash = self.report_flaws(row, last, verifier).await?;
                 self.client.store_segment(&row.stream, row.archived + 1, last, &content).await?;
-                last
+                (last, hash)
             }
         };
-        self.client.change_audit(AuditCommand::NoteArchived(place(last))).await
+        let command = match hash.filter(|_| self.client.map().has(Feature::CheckedTrail)) {
+            Some(hash) => AuditCommand::NoteChecked((row.stream.clone(), Head { number: last, hash })),
+            None => AuditCommand::NoteArchived(place(last)),
+        };
+        self.client.change_audit(command).await
     }
 
-    /// Returns the last number that the next segment covers, and its content. Records that their writer has lost are
+    /// Raises the alarm about a segment's flaws. It is archived all the same, as evidence. Returns its last hash, if it has no flaw.
+    async fn report_flaws(
+        &self,
+        row: &StreamRow,
+        last: u64,
+        verifier: Verifier<'_>,
+    ) -> Result<Option<[u8; 32]>, Failure> {
+        let (streams, mut found) = verifier.finish();
+        // Later checkpoints are those of the next segment.
+        found.retain(|it| it.stream == row.stream && it.first <= last);
+        let Some((first, until)) = found.iter().map(|it| it.first).min().zip(found.iter().map(|it| it.last).max())
+        else {
+            return Ok(streams.get(&row.stream).map(|it| it.head.hash));
+        };
+        self.client.note_flaw(&row.stream, first, until.min(last)).await.map(|()| None)
+    }
+
+    /// Returns the last number that the next segment covers, its content and its check. Records that their writer has lost are
     /// covered too: the checkpoints then show the loss to every verification.
-    async fn pack(&self, writer: Writer, row: &StreamRow) -> Result<(u64, Vec<u8>), Failure> {
+    async fn pack(&self, writer: Writer, row: &StreamRow) -> Result<(u64, Vec<u8>, Verifier<'static>), Failure> {
         let (checkpoints, map) = (self.client.checkpoints(&row.stream).await?, self.client.map());
+        // The system group has taken the checkpoints from their writer alone.
+        let mut verifier = Verifier::new(Box::new(|_, _| true), false);
+        verifier.expect_records(&row.stream, row.archived, row.signed.number);
+        if let Some(hash) = row.archived_hash {
+            verifier.follow(&row.stream, Head { number: row.archived, hash });
+        }
+        verifier.handle_checkpoints(checkpoints.as_bytes());
         let mut packer =
             blocking(move || Packer::new().and_then(|mut it| it.add(checkpoints.as_bytes()).map(|()| it))).await?;
         let is_gone =
@@ -136,9 +166,14 @@ impl Archiver {
                     .sum(),
             );
             reached = chain::last(&lines).map(|link| link.head.number).filter(|last| *last > reached).unwrap_or(signed);
-            packer = blocking(move || packer.add(&lines).map(|()| packer)).await?;
+            let after = row.archived;
+            (packer, verifier) = blocking(move || {
+                verifier.handle_records(&lines, after);
+                packer.add(&lines).map(|()| (packer, verifier))
+            })
+            .await?;
         }
-        Ok((reached, blocking(move || packer.finish()).await?))
+        Ok((reached, blocking(move || packer.finish()).await?, verifier))
     }
 
     /// Deletes the segments of a stream whose retention has ended. The mark moves first, so that none is missed.

@@ -22,6 +22,8 @@ const TICK: Duration = Duration::from_secs(1);
 const WAITING_MAX: usize = 256;
 /// Bytes of a group's records at which they are archived without further waiting.
 const GROUP_CLOSE_BYTES: u64 = 8 << 20;
+/// How long a node that stops waits for its last checkpoint.
+const LAST_TIME_MAX: Duration = Duration::from_secs(1);
 /// How long one round may remove a group's records.
 const TRIM_TIME_MAX: Duration = Duration::from_secs(10);
 
@@ -78,17 +80,44 @@ impl Keeper {
     }
 
     /// Goes on behind the last checkpoint if the folder is older than that, as after a restore of the machine.
+    /// Signed records that are lost that way are a flaw.
     async fn resume(&self) -> Result<(), Failure> {
-        let rows = self.client.audit_streams().await?;
-        let own = rows.iter().find(|row| row.stream == self.audit.spool.stream());
-        if let Some(row) = own.filter(|row| row.signed.number > self.audit.found) {
-            self.audit.spool.resume_after(row.signed);
+        if !self.audit.work().is_resumed {
+            let rows = self.client.audit_streams().await?;
+            let own =
+                rows.iter().find(|row| row.stream == self.audit.spool.stream() && row.signed.number > self.audit.found);
+            let mut work = self.audit.work();
+            // Once another task has come here, the row may show a checkpoint of this process.
+            if !std::mem::replace(&mut work.is_resumed, true)
+                && let Some(row) = own
+            {
+                self.audit.spool.resume_after(row.signed);
+                work.lost_until = Some(row.signed.number).filter(|signed| *signed > row.archived);
+            }
         }
+        let Some(last) = self.audit.work().lost_until else { return Ok(()) };
+        self.client.note_flaw(self.audit.spool.stream(), self.audit.found + 1, last).await?;
+        self.audit.work().lost_until = None;
         Ok(())
+    }
+
+    /// Signs the records of a node that stops, so that nobody can cut them off unseen. Without a majority, only the syslog
+    /// server gets the checkpoint.
+    pub async fn sign_last(&self) {
+        let signing = async {
+            self.audit.spool.flush().await;
+            self.sign_stream(Writer::Node(self.audit.node), &[], false).await
+        };
+        if self.client.map().has(Feature::Audit)
+            && !matches!(tokio::time::timeout(LAST_TIME_MAX, signing).await, Ok(Ok(())))
+        {
+            tracing::info!("the cluster has not taken the last audit checkpoint");
+        }
     }
 
     /// Signs the streams that have grown. With `closes`, their records are archived now.
     pub async fn sign(&self, closes: bool, with_groups: bool) -> Result<(), Failure> {
+        self.resume().await?;
         let (rows, mut first_failure) = (self.client.audit_streams().await?, Ok(()));
         for writer in self.writers().into_iter().take(if with_groups { usize::MAX } else { 1 }) {
             // One group without a majority must not keep the others unsigned.

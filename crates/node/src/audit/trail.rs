@@ -37,6 +37,7 @@ pub struct Audit {
     /// The last record that an earlier process has left.
     pub(super) found: u64,
     pub(super) wake_archiver: tokio::sync::Notify,
+    pub(super) wake_sender: tokio::sync::Notify,
     work: Mutex<Work>,
 }
 
@@ -45,9 +46,15 @@ pub struct Audit {
 pub(super) struct Work {
     /// The last record of each stream that the syslog server is taken to have. Absent without a server.
     pub exported: Option<BTreeMap<String, u64>>,
-    /// Checkpoints for the syslog server.
+    /// Checkpoints that the syslog server may lack.
     pub checkpoints: VecDeque<Checkpoint>,
     pub syslog_failure: Option<String>,
+    /// The task that sends to it, and whether it is to end once it has sent everything.
+    pub sender: Option<tokio::task::JoinHandle<()>>,
+    pub is_closing: bool,
+    /// Whether the spool has been compared with its last checkpoint, and the signed record that it has lost, until the cluster knows.
+    pub is_resumed: bool,
+    pub lost_until: Option<u64>,
     pub archive_failure: Option<String>,
     refusals: Tally,
     /// The last use of an emergency certificate.
@@ -73,9 +80,17 @@ impl Audit {
             Spool::open(None, &fresh, spool_bytes.min(MEMORY_BYTES_MAX))
         })?;
         let found = spool.state().head.number;
-        let audit = Audit { spool, node, signer, found, wake_archiver: Default::default(), work: Mutex::default() };
+        let audit = Audit {
+            spool,
+            node,
+            signer,
+            found,
+            wake_archiver: Default::default(),
+            wake_sender: Default::default(),
+            work: Mutex::default(),
+        };
         let was_interrupted = !last.is_empty() && !last.contains(&format!("\"action\":\"{STOP}\""));
-        let detail = "the last process was interrupted: records of its last 100 ms may be lacking";
+        let detail = "the last process was interrupted: records of its last 100 ms may be lacking, and no checkpoint proves its end";
         audit.record_own("StartNode", if was_interrupted { detail } else { "" });
         Ok(audit)
     }
@@ -89,11 +104,19 @@ impl Audit {
         self.spool.add(&Entry { time_ms: wall_clock_ms(), actor, action, detail, ..Entry::default() });
     }
 
-    /// Records the stop, and waits a bounded time until all records are durable.
+    /// Records the stop, and waits a bounded time until all records are durable and sent to the syslog server.
     pub async fn record_stop(&self) {
         self.record_counts(u64::MAX);
         self.record_own(STOP, "");
         let _ = tokio::time::timeout(RECORD_TIME_MAX, self.spool.flush()).await;
+        self.work().is_closing = true;
+        self.wake_sender.notify_one();
+        let sender = self.work().sender.take();
+        if let Some(mut sender) = sender
+            && tokio::time::timeout(RECORD_TIME_MAX, &mut sender).await.is_err()
+        {
+            sender.abort();
+        }
     }
 
     /// Makes the record of an act durable. Fails if the spool is full or does not answer.

@@ -1,4 +1,4 @@
-//! The warnings about four eyes: too few approvers, and officers who were appointed without one.
+//! The warnings for security officers: too few approvers, officers who were appointed without one, and flaws of the trail.
 
 use plinth_protocol::cluster::map::{ClusterMap, State};
 use plinth_protocol::meta::NodeReason;
@@ -12,7 +12,11 @@ const WARN_DAYS: u64 = 30;
 pub fn reasons(map: &ClusterMap, own: NodeId, now_ms: u64) -> Vec<NodeReason> {
     let speaker = map.nodes.iter().find(|node| node.roles.contains(&Role::Meta) && node.state == State::Up);
     let (security, mut found) = (map.security(), Vec::new());
-    if !security.has_roles || speaker.is_none_or(|node| node.node != own) {
+    if speaker.is_none_or(|node| node.node != own) {
+        return found;
+    }
+    found.extend(flaw_reason(&security.flaws));
+    if !security.has_roles {
         return found;
     }
     let mut warn = |code: &str, text, next: &str| found.push(NodeReason { code: code.into(), text, next: next.into() });
@@ -26,4 +30,12 @@ pub fn reasons(map: &ClusterMap, own: NodeId, now_ms: u64) -> Vec<NodeReason> {
         warn("A908", text, "plinth access review");
     }
     found
+}
+
+/// Returns the alarm about the flaws that nobody has acknowledged.
+fn flaw_reason(flaws: &[plinth_protocol::audit::TrailFlaw]) -> Option<NodeReason> {
+    let mut open = flaws.iter().filter(|flaw| !flaw.is_acknowledged);
+    let (first, more) = (open.next()?, if open.next().is_some() { ", and others" } else { "" });
+    let text = format!("audit records are edited or lost: {} {}-{}{more}", first.stream, first.first, first.last);
+    Some(NodeReason { code: "A909".into(), text, next: "plinth audit verify".into() })
 }

@@ -39,7 +39,7 @@ pub fn require_mounted(path: &Path) -> Result<(), Error> {
         return Ok(());
     }
     let text = format!(
-        "{0} is empty, and the node can't write there, so no drive seems to be mounted. Mount it and start the node again, \
+        "{0} is empty, and the node can't write there, so no drive seems to be mounted. Mount it, \
          or put in a new one: plinth disk prepare {0} --drive DEVICE",
         path.display()
     );

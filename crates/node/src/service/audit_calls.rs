@@ -55,6 +55,13 @@ impl Parts {
                     .await?;
                 AuditReply::Done
             }
+            AuditRequest::NoteExport(words) => {
+                // A full spool has a reserve, and must not keep an auditor from the evidence.
+                if !audit.spool.add_durably(&sender.entry("ExportTrail", &words)).await {
+                    return Err(Failure::new(FailureKind::Full, "the export can't be recorded: plinth explain A902"));
+                }
+                AuditReply::Done
+            }
             AuditRequest::Report(_) => AuditReply::Done,
         };
         Ok(header_only(&reply))

@@ -13,7 +13,7 @@ use plinth_protocol::iam::Actor;
 use plinth_protocol::keys::erasure::StartErasure;
 use plinth_protocol::meta::*;
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{BucketId, Failure, FailureKind, Role};
+use plinth_protocol::{Failure, FailureKind, Role};
 use plinth_state::access::roles::{self, Permitted};
 use plinth_transport::{Fingerprint, Request, Response};
 
@@ -165,13 +165,10 @@ impl Parts {
         {
             client.wrap_handed_secrets(command).await?;
         }
-        if let Command::Bucket(
-            BucketCommand::LearnRules(LearnRules { bucket, rules })
-            | BucketCommand::OpenWithRules(OpenWithRules { change: BucketAttempt { bucket, .. }, rules }),
-        ) = &mutation.command
+        if let Command::Bucket(command) = &mutation.command
             && details.is_operator
         {
-            self.check_rules(*bucket, rules).await?;
+            self.check_rules(command).await?;
         }
         // The second person sees these counts, so the first one does not supply them.
         if let Command::Erasure(ErasureCommand::StartErasure(start)) = &mut mutation.command {
@@ -199,9 +196,15 @@ impl Parts {
         Ok(())
     }
 
-    /// Under roles, fails unless the system group has these rules for a bucket. An operator only carries them to the shards:
+    /// Under roles, fails unless the system group has a command's rules for its bucket. An operator only carries them to the shards:
     /// rules of its own could expire or replicate every object.
-    async fn check_rules(&self, bucket: BucketId, rules: &BucketRules) -> Result<(), Failure> {
+    async fn check_rules(&self, command: &BucketCommand) -> Result<(), Failure> {
+        let (bucket, rules) = match command {
+            BucketCommand::LearnRules(it) => (it.bucket, &it.rules),
+            BucketCommand::OpenWithRules(it) => (it.change.bucket, &it.rules),
+            BucketCommand::OpenAttempt(it) => (it.bucket, &BucketRules::default()),
+            _ => return Ok(()),
+        };
         let Some(peers) = self.peers.get().filter(|peers| peers.security().has_roles) else { return Ok(()) };
         let client = peers.client().ok_or_else(starting)?;
         let mut query = BucketsQuery { prefix: String::new(), after: None, limit: LIST_ENTRIES_MAX, account: None };
@@ -259,12 +262,9 @@ impl Parts {
             AdminRequest::NoteCommand(text) => sender.sign("", text),
             _ => {}
         }
-        let ((permitted, changes), mut text) = (roles::of_request(&asked), format!("{asked:?}"));
-        if let AdminRequest::CertifyOperator(it) = &asked {
-            text = format!("CertifyOperator({:?} for {} days)", it.name, it.days);
-        }
-        let (action, detail) = text.split_at(variant(&text).len());
-        let detail = detail.strip_prefix('(').and_then(|it| it.strip_suffix(')')).unwrap_or(detail);
+        let ((permitted, changes), (action, detail)) =
+            (roles::of_request(&asked), plinth_state::audit::requests::describe(&asked));
+        let (action, detail) = (&*action, &*detail);
         self.check_role(&sender, permitted, action)?;
         let work = MetaNode::for_operator(sender.actor.clone(), self.operate(asked, &sender.actor, request.deadline));
         // The simulator's nodes have no spool.

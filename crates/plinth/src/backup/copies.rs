@@ -2,7 +2,7 @@
 //!
 //! That list is not stored. Each repository is asked, so the list cannot claim a copy that is gone.
 
-use super::agent::{Agent, repository_error};
+use super::agent::{Agent, AgentArgs, repository_error};
 use super::answers;
 use super::inspection::chosen;
 use super::settings::{RepositorySection, invalid};
@@ -28,6 +28,9 @@ pub struct CopyArgs {
     /// The repository that gets the copy.
     #[arg(long, value_name = "NAME")]
     to: String,
+    /// The settings that have that repository. The copy is sealed under their backup key, which is how the key is rotated.
+    #[arg(long, value_name = "FILE")]
+    to_settings: Option<std::path::PathBuf>,
 }
 
 /// What `plinth backup copies` is told.
@@ -39,11 +42,14 @@ pub struct CopiesArgs {
 }
 
 pub(super) async fn copy(agent: &Agent, args: &CopyArgs) -> Result<Report, Error> {
-    let section = agent.settings.repository(Some(&args.to))?;
-    if *section == agent.section {
+    let named = AgentArgs { settings: args.to_settings.clone(), repository: None, skip_damaged: agent.skip_damaged };
+    let other = args.to_settings.is_some().then(|| Agent::load(&named, &[])).transpose()?;
+    let receiver = other.as_ref().unwrap_or(agent);
+    let section = receiver.settings.repository(Some(&args.to))?;
+    if section.location() == agent.section.location() {
         return Err(invalid(format!("{} is where the backups come from; name another with --repository", args.to)));
     }
-    let (from, to) = (agent.repository().await?, agent.open(section).await?);
+    let (from, to) = (agent.repository().await?, receiver.open(section).await?);
     let state = from.state().await.map_err(repository_error)?;
     let backups = if args.all { &state.backups } else { std::slice::from_ref(chosen(&state, args.id)?) };
     for backup in backups {

@@ -220,7 +220,7 @@ pub async fn schedule(agent: &Agent, args: &ScheduleArgs, output: OutputFormat) 
         () = super::drill::keep_drilling(agent, args.drill_every, args.every, |outcome| print(outcome, output)), if !args.no_drills => {
             Ok(Report::printed(Exit::Done))
         }
-        signal = crate::demo::wait_for_signal() => signal.map(|()| Report::printed(Exit::Done)),
+        signal = crate::process::wait_for_signal() => signal.map(|()| Report::printed(Exit::Done)),
     }
 }
 

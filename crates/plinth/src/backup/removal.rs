@@ -48,13 +48,13 @@ pub struct PruneArgs {
 /// What `plinth backup forget` destroys.
 #[derive(Debug, Subcommand)]
 pub enum ForgetCommand {
-    /// The keys of a bucket, by its name or id. Without --confirm it only tells what would be lost.
+    /// Destroys a bucket's encryption keys in all backups. Without --confirm it only tells what would be lost.
     ///
     /// Exit 9: object lock keeps a key for now, or a repository can't be reached.
     ///
     /// Example: plinth backup forget bucket old-hr --confirm old-hr
     Bucket(ForgetArgs),
-    /// The keys of all buckets that an account has or had. Without --confirm it only tells what would be lost.
+    /// Destroys, in all backups, the encryption keys of all buckets that an account has or had. Without --confirm it only tells what would be lost.
     Account(ForgetArgs),
 }
 

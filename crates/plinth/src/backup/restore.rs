@@ -74,14 +74,14 @@ pub struct RestoreArgs {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// A bucket with all versions and its configuration, also one that was deleted.
+    /// Restores a bucket with all versions and its configuration, also one that was deleted.
     Bucket {
         /// Its name in the backup.
         name: String,
         #[command(flatten)]
         naming: Naming,
     },
-    /// The keys of a bucket that begin with a prefix.
+    /// Restores the keys of a bucket that begin with a prefix.
     Prefix {
         /// BUCKET/PREFIX
         #[arg(value_parser = path)]
@@ -89,7 +89,7 @@ enum What {
         #[command(flatten)]
         naming: Naming,
     },
-    /// One key with all its versions.
+    /// Restores one key with all its versions.
     Object {
         /// BUCKET/KEY
         #[arg(value_parser = path)]
@@ -97,12 +97,12 @@ enum What {
         #[command(flatten)]
         naming: Naming,
     },
-    /// An account with its identities, access keys, limits and buckets.
+    /// Restores an account with its identities, access keys, limits and buckets.
     Account {
         /// Its name.
         name: String,
     },
-    /// Everything, into a cluster that was just founded. That one takes the place of the source, which is backed up no more.
+    /// Restores everything, into a cluster that was just founded. That one takes the place of the source, which is backed up no more.
     Cluster {
         /// The source lives on: makes a copy that does not take its place, replicates nothing and sends no events.
         #[arg(long)]

@@ -35,9 +35,9 @@ commands! {
         Rotate(Rotate),
         /// Has each metadata node make a key, and writes their requests for a root on another machine.
         Request(RequestSigners),
-        /// Certifies such requests with the root. Asks no cluster.
+        /// Signs the requests of `plinth ca request` with the root CA. It needs no cluster.
         ///
-        /// Example: plinth ca sign requests.json --root plinth-root --to signed.json
+        /// Example: plinth ca sign requests.json --root plinth-root --out signed.json
         Sign(SignRequests),
         /// Removes the signer of one metadata node, after all that it has signed is renewed. It needs no root.
         Deny(DenySigner),

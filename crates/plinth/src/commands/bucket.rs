@@ -2,15 +2,29 @@
 
 use super::invocation::commands;
 use plinth_admin::bucket::requests::{
-    ClearQuota, CloneSnapshot, CreateSnapshot, DeleteSnapshot, ListBuckets, ListQuotas, ListSnapshots, RecoverBucket,
-    SetQuota, ShowQuota,
+    ClearQuota, CloneSnapshot, CreateBucket, CreateSnapshot, DeleteBucket, DeleteSnapshot, ListBuckets, ListQuotas,
+    ListSnapshots, RecoverBucket, SetQuota, ShowBucket, ShowQuota,
 };
 
 commands! {
     /// Bucket commands.
     pub enum BucketCommand {
         /// Lists buckets with objects and bytes.
+        ///
+        /// Example: plinth bucket list --output csv
         List(ListBuckets),
+        /// Creates a private bucket. Its objects and further settings go through S3.
+        ///
+        /// Example: plinth bucket create lake --account sales --versioning
+        Create(CreateBucket),
+        /// Shows a bucket's owner, size and versioning.
+        ///
+        /// Example: plinth bucket show lake
+        Show(ShowBucket),
+        /// Deletes an empty bucket, with its settings and unfinished uploads.
+        ///
+        /// Example: plinth bucket delete lake
+        Delete(DeleteBucket),
         /// Snapshots: read-only buckets that show another one as it was.
         #[command(subcommand)]
         Snapshot(SnapshotCommand),
@@ -56,7 +70,8 @@ commands! {
         List(ListQuotas),
         /// Removes the limits of an account or a bucket. The buckets of an account keep their own.
         ///
-        /// Example: plinth quota clear --account sales
+        /// Example: plinth quota delete --account sales
+        #[command(name = "delete", visible_alias = "clear")]
         Clear(ClearQuota),
     }
 }

@@ -16,16 +16,22 @@ commands! {
     /// Node commands.
     pub enum NodeCommand {
         /// Lists nodes with role, state and whether they may stop.
+        ///
+        /// Example: plinth node list
         List(ListNodes),
         /// Shows one node: its state with reason and time, its disks, and whether it may stop.
+        ///
+        /// Example: plinth node show s1
         Show(ShowNode),
-        /// Keeps new stripes off a node's disks while the others can take them. What it holds stays and is read.
+        /// Keeps new data off a node's disks, as long as other disks can take it. Its stored data stays readable.
         ///
         /// Example: plinth node cordon s4 --reason "new fans"
         Cordon(CordonNode),
-        /// Has a cordoned node take new stripes again.
+        /// Lets a cordoned node take new data again.
         Uncordon(UncordonNode),
         /// Stops a node of a demo.
+        ///
+        /// Example: plinth --demo node stop s1
         Stop(StopNode),
         /// Starts a stopped node of a demo.
         Start(StartNode),
@@ -39,7 +45,7 @@ commands! {
         Drain(Drain),
         /// Removes a node for good that is stopped, holds no data and does not vote.
         Remove(RemoveNode),
-        /// Has every other node refuse a node and close its connections, within seconds.
+        /// Cuts an untrusted node off: all other nodes refuse it within seconds.
         Deny(DenyNode),
         /// Admits a denied node again.
         Undeny(UndenyNode),
@@ -53,11 +59,11 @@ commands! {
         Revoke(RevokeCertificate),
         /// Makes a certificate and a profile for an operator of that name.
         ///
-        /// Example: plinth cert operator mai --dir mai && plinth --profile mai/profile.toml status
+        /// Example: plinth cert operator mai --out mai && plinth --profile mai/profile.toml status
         Operator(CertifyOperator),
         /// Makes a certificate for HTTPS, for a gateway or the console. The CA's key is beside the profile; the first call makes it.
         ///
-        /// Example: plinth cert s3 --name s3.example.com --name 10.0.0.4 --to g4
+        /// Example: plinth cert s3 --name s3.example.com --name 10.0.0.4 --out g4
         S3(CertifyServer),
         /// Makes certificates anew that have ended, offline: for a cluster whose nodes refuse each other. Runs where a
         /// metadata node's folder is; nodes that run take their new certificate by themselves.
@@ -69,8 +75,10 @@ commands! {
     /// Disk commands.
     pub enum DiskCommand {
         /// Lists disks with state, size and fill.
+        ///
+        /// Example: plinth disk list
         List(ListDisks),
-        /// Shows all that is known of one disk: state and reason, capacity, slots, what is owed to it, errors, scrub.
+        /// Shows all that is known of one disk: state and reason, capacity, slots, missing fragments, errors, scrub.
         ///
         /// Example: plinth disk show s1/d0
         Show(ShowDisk),
@@ -86,8 +94,10 @@ commands! {
         /// Example: plinth disk prepare /srv/plinth/s1/d0 --drive /dev/disk/by-id/wwn-0x5000c500a1
         Prepare(PrepareArgs),
         /// Opens one more disk folder on a running storage node; run `layout plan` to use it.
+        ///
+        /// Example: plinth disk add s1 /srv/plinth/s1/d4
         Add(AddDisk),
-        /// Gives up a disk that is down: other disks take its place, and what it held is rebuilt on them.
+        /// Declares a disk lost that is down. Its data is rebuilt on other disks.
         ///
         /// Refused where too few other disks serve to rebuild from. A disk that has been down for an hour is given up without an
         /// order. One that works again after all can be taken back: `disk return`.
@@ -101,7 +111,7 @@ commands! {
         ///
         /// Example: plinth disk drain s4/d0 && plinth status
         Drain(Drain),
-        /// Lets go of a disk for good that was given up and rebuilt elsewhere, or was never used.
+        /// Retires a disk for good: one that was declared lost and rebuilt elsewhere, or was never used.
         ///
         /// Refused for any other disk, with what would be lost. Without --confirm it only checks.
         ///
@@ -109,14 +119,13 @@ commands! {
         Retire(RetireDisk),
         /// Tells which drive a disk is: node, folder, device, model and serial number.
         Locate(LocateDisk),
-        /// Destroys what is on a disk that the cluster needs no more: one that is retired, or was given up and rebuilt
-        /// elsewhere.
+        /// Erases a disk that is retired, or was declared lost and rebuilt elsewhere.
         ///
         /// Refused for any other disk, with what would be lost. Without --confirm it only tells what would be destroyed.
         ///
         /// Example: plinth disk wipe s4/d0 --confirm s4/d0
         Wipe(WipeDisk),
-        /// Takes a disk back that was given up and works again, or that is being emptied.
+        /// Puts a disk back in service that was declared lost and works again, or is being drained.
         Return(ReturnDisk),
     }
 
@@ -145,6 +154,7 @@ commands! {
         /// Example: plinth pool add cold s21 s22 s23/d0
         Add(AddToPool),
         /// Removes a pool that has no placement groups.
+        #[command(name = "delete", visible_alias = "remove")]
         Remove(RemovePool),
         /// Offers a storage class, and sets where its new objects go.
         ///
@@ -164,6 +174,8 @@ commands! {
     /// Token commands.
     pub enum TokenCommand {
         /// Creates a token that admits one node, once.
+        ///
+        /// Example: plinth cluster token create --roles storage
         Create(CreateToken),
         /// Lists tokens that have not expired, without their secrets.
         List(ListTokens),
@@ -173,11 +185,11 @@ commands! {
 
     /// Raft commands.
     pub enum RaftCommand {
-        /// Shows every group as every metadata node sees it.
+        /// Shows every Raft group as every metadata node sees it.
         Status(ShowRaft),
         /// Makes a registered metadata node a voter of every group of a set: learner first.
         Add(AddVoter),
-        /// Takes a voter out of every group.
+        /// Removes a metadata node from the voters of every Raft group.
         Remove(RemoveVoter),
         /// Has the cluster go on from one metadata node after the majority was lost for good. Offline: on the machine of a
         /// node that is left, while its process is stopped, and as the user that it runs as.
@@ -201,14 +213,14 @@ commands! {
     pub enum LayoutCommand {
         /// Shows each disk's share of the placement groups, or a plan.
         Show(ShowLayout),
-        /// Makes a plan and prints its consequences. Without options it uses all disks for new objects.
+        /// Plans a change of the data's layout, and prints its consequences. Without options it uses all disks for new objects.
         ///
         /// Disks that are down keep their place. The code stays, unless failure domains were added: a code with less
         /// redundancy or over fewer domains must be named. A plan that does not fit is refused.
         ///
         /// Example: plinth layout plan --code 4+2 --repack
         Plan(PlanLayout),
-        /// Applies a plan. A second time changes nothing; a plan that is stale exits with 6.
+        /// Applies a layout plan. A second time changes nothing; a plan that is stale exits with 6.
         ///
         /// Example: plinth layout apply p42-9b1f03c2a7d45e68
         Apply(ApplyLayout),
@@ -238,7 +250,7 @@ commands! {
         Start(StartUpgrade),
         /// Shows what each node runs and has installed, and how far the upgrade is.
         Status(ShowUpgrade),
-        /// Has the upgrade stop after its present step. `upgrade start` goes on.
+        /// Pauses the upgrade after its present step. `upgrade start` resumes it.
         Pause(PauseUpgrade),
         /// Raises the feature level. Until then the older program can be started again; afterwards it is refused.
         ///

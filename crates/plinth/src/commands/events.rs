@@ -18,9 +18,10 @@ commands! {
         ///
         /// Example: plinth event replay search-index --since 2h
         Replay(ReplayEvents),
-        /// Gives up the events that wait for a target, so that its buckets accept changes again.
+        /// Discards the events that wait for a target, so that its buckets accept changes again.
         ///
-        /// Example: plinth event drop search-index --account sales
+        /// Example: plinth event delete search-index --account sales
+        #[command(name = "delete", visible_alias = "drop")]
         Drop(DropEvents),
     }
 }

@@ -11,9 +11,9 @@ commands! {
     pub enum GcCommand {
         /// Shows how many deleted objects wait, the safe point, and what holds garbage collection back.
         Status(ShowGarbage),
-        /// Has the whole cluster stop within seconds to destroy what was deleted.
+        /// Pauses garbage collection on all nodes within seconds.
         Pause(PauseGarbage),
-        /// Has deleted objects destroyed again once their retention period is over.
+        /// Resumes garbage collection.
         Resume(ResumeGarbage),
         /// Lists what failed uploads have left and a census has condemned: it is destroyed 14 days later.
         Condemned(Condemned),
@@ -23,9 +23,9 @@ commands! {
 
     /// Commands for condemned stripes.
     pub enum CondemnedCommand {
-        /// Lists condemned stripes.
+        /// Lists the leftovers of failed uploads that a census has marked for destruction.
         List(ListCondemned),
-        /// Keeps condemned stripes. The next census looks at them again.
+        /// Keeps leftovers of failed uploads from being destroyed. The next census looks at them again.
         Restore(RestoreCondemned),
     }
 }

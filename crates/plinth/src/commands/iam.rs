@@ -15,7 +15,7 @@ use plinth_admin::iam::requests::{
 commands! {
     /// Commands for the keys that sign session tokens.
     pub enum SessionKeyCommand {
-        /// Lists the keys. The first session creates one.
+        /// Lists the keys that sign session tokens. The first session creates one.
         List(ListSessionKeys),
         /// Creates the key that signs from now on, and removes keys that were replaced more than a day ago.
         Rotate(RotateSessionKey),
@@ -29,7 +29,8 @@ commands! {
         List(ListLockouts),
         /// Ends the locks of an access key, and forgets its failures.
         ///
-        /// Example: plinth lockout clear PLKAOFL3UJ5HXT37EKYU --source 192.0.2.7
+        /// Example: plinth lockout delete PLKAOFL3UJ5HXT37EKYU --source 192.0.2.7
+        #[command(name = "delete", visible_alias = "clear")]
         Clear(ClearLockout),
     }
 
@@ -68,6 +69,8 @@ commands! {
         /// Example: plinth account create sales --description "Sales warehouse"
         Create(CreateAccount),
         /// Lists accounts.
+        ///
+        /// Example: plinth account list
         List(ListAccounts),
         /// Shows an account.
         Show(ShowAccount),
@@ -77,7 +80,7 @@ commands! {
         Set(SetAccount),
         /// Refuses all credentials of an account, and all requests for its buckets.
         Suspend(SuspendAccount),
-        /// Ends a suspension.
+        /// Ends an account's suspension.
         Resume(ResumeAccount),
         /// Ends all sessions that the account has now.
         RevokeSessions(RevokeAccountSessions),
@@ -97,15 +100,17 @@ commands! {
         Set(SetUser),
         /// Refuses the keys and sessions of a user and of its service accounts.
         Disable(DisableUser),
-        /// Accepts them again.
+        /// Enables a disabled user.
         Enable(EnableUser),
         /// Ends the sessions of a user and of its service accounts. Those of roles that it has assumed go on.
         RevokeSessions(RevokeUserSessions),
-        /// Lists those of an account.
+        /// Lists the users of an account.
+        ///
+        /// Example: plinth user list --account sales
         List(ListUsers),
-        /// Shows one in full.
+        /// Shows a user's details.
         Show(ShowUser),
-        /// Deletes one. Its keys, memberships and attachments must be removed first.
+        /// Deletes a user. Remove its keys, groups and policies first.
         Delete(DeleteUser),
     }
 
@@ -119,11 +124,11 @@ commands! {
         Add(AddMembers),
         /// Removes users from a group.
         Remove(RemoveMembers),
-        /// Lists those of an account.
+        /// Lists the groups of an account.
         List(ListGroups),
-        /// Shows one in full.
+        /// Shows a group's details.
         Show(ShowGroup),
-        /// Deletes one. Its keys, memberships and attachments must be removed first.
+        /// Deletes a group. Remove its members and policies first.
         Delete(DeleteGroup),
     }
 
@@ -137,11 +142,11 @@ commands! {
         Set(SetRole),
         /// Ends all sessions that the role has now.
         RevokeSessions(RevokeRoleSessions),
-        /// Lists those of an account.
+        /// Lists the roles of an account.
         List(ListRoles),
-        /// Shows one in full.
+        /// Shows a role's details.
         Show(ShowRole),
-        /// Deletes one. Its keys, memberships and attachments must be removed first.
+        /// Deletes a role. Detach its policies first.
         Delete(DeleteRole),
     }
 
@@ -153,11 +158,11 @@ commands! {
         Create(CreateServiceAccount),
         /// Replaces a service account's policy.
         Set(SetServiceAccount),
-        /// Lists those of an account.
+        /// Lists the service accounts of an account.
         List(ListServiceAccounts),
-        /// Shows one in full.
+        /// Shows a service account's details.
         Show(ShowServiceAccount),
-        /// Deletes one. Its keys, memberships and attachments must be removed first.
+        /// Deletes a service account. Revoke its keys first.
         Delete(DeleteServiceAccount),
     }
 
@@ -169,11 +174,11 @@ commands! {
         Create(CreateProvider),
         /// Replaces an issuer's audiences.
         Set(SetProvider),
-        /// Lists those of an account.
+        /// Lists the OpenID Connect issuers of an account.
         List(ListProviders),
-        /// Shows one in full.
+        /// Shows an OpenID Connect issuer's details.
         Show(ShowProvider),
-        /// Deletes one. Its keys, memberships and attachments must be removed first.
+        /// Deletes an OpenID Connect issuer.
         Delete(DeleteProvider),
     }
 
@@ -193,6 +198,8 @@ commands! {
         /// Example: plinth key import --account sales --user ann --file credentials.json
         Import(ImportKey),
         /// Lists access keys with their state and last use, without secrets.
+        ///
+        /// Example: plinth key list --account sales
         List(ListKeys),
         /// Creates a second key for the holder of this one. Both work until the old one is revoked or expires.
         ///
@@ -203,6 +210,8 @@ commands! {
         /// Accepts a disabled or idle key again.
         Enable(EnableKey),
         /// Revokes an access key at once and for good.
+        ///
+        /// Example: plinth key revoke PLKEXAMPLE0123456789
         Revoke(RevokeKey),
     }
 
@@ -212,23 +221,23 @@ commands! {
         ///
         /// Example: plinth policy create teams --account sales --file teams.json
         Create(CreatePolicy),
-        /// Puts a new version in force. Of five versions, the oldest that is not in force makes room.
+        /// Replaces a managed policy by a new version. Of five versions, the oldest unused one is deleted.
         Update(UpdatePolicy),
         /// Attaches a policy of the account, or a built-in one, by its name or ARN.
         ///
         /// Example: plinth policy attach AmazonS3ReadOnlyAccess --account sales --group analysts
         Attach(AttachPolicy),
-        /// Detaches a policy.
+        /// Detaches a policy from a user, a group or a role.
         Detach(DetachPolicy),
         /// Decides a request as a gateway would, and names the deciding statements. Exits 8 if it is denied.
         ///
         /// Example: plinth policy simulate user/ann s3:GetObject arn:aws:s3:::lake/a --account sales
         Simulate(SimulatePolicy),
-        /// Lists those of an account.
+        /// Lists the managed policies of an account.
         List(ListPolicies),
-        /// Shows one in full.
+        /// Shows a managed policy's details.
         Show(ShowPolicy),
-        /// Deletes one. Its keys, memberships and attachments must be removed first.
+        /// Deletes a managed policy. Detach it everywhere first.
         Delete(DeletePolicy),
     }
 }

@@ -16,7 +16,7 @@ commands! {
         /// Collects what is needed to find a fault into one file.
         #[command(subcommand)]
         Diag(DiagCommand),
-        /// Shows what the cluster is busy with, again and again.
+        /// Shows the cluster's present load, and refreshes it.
         ///
         /// Example: plinth top --by bucket --once
         Top(ShowTop),
@@ -39,17 +39,17 @@ commands! {
     pub enum DiagCommand {
         /// Collects the cluster's state, and each node's settings, metrics and latest log lines.
         ///
-        /// Example: plinth diag bundle --to diag.tar.gz
+        /// Example: plinth diag bundle --out diag.tar.gz
         Bundle(BundleArgs),
-        /// Collects what the folders of a node tell that does not run. Reads all that its disks hold.
+        /// Collects diagnostics from the folders of a stopped node. Reads all that its disks hold.
         ///
-        /// Example: plinth diag offline --config /var/lib/plinth/s1/plinth.toml --to s1.tar.gz
+        /// Example: plinth diag offline --config /var/lib/plinth/s1/plinth.toml --out s1.tar.gz
         Offline(CollectOffline),
     }
 
     /// Commands for slow requests.
     pub enum SlowCommand {
-        /// Lists the latest ones, each with the time of its stages.
+        /// Lists the latest slow S3 requests, each with the time of its stages.
         List(ListSlowRequests),
     }
 

@@ -14,6 +14,8 @@ commands! {
     /// Job commands. A job is named by its kind (repair, census, repack …) or by its id, as `job list` shows them.
     pub enum JobCommand {
         /// Lists standing work and one-off jobs with state, progress and who changed them last.
+        ///
+        /// Example: plinth job list
         List(ListJobs),
         /// Applies lifecycle rules or writes inventory reports now, as gateways do after each midnight UTC; or encrypts objects.
         ///
@@ -25,11 +27,11 @@ commands! {
         ///
         /// With --output json it prints a line of JSON for each change. Exits 1 where the job has failed or is cancelled.
         Watch(Watch),
-        /// Has a job rest within seconds, until it is resumed. It stays paused when nodes restart.
+        /// Pauses a job within seconds. It stays paused when nodes restart.
         ///
         /// Example: plinth job pause repair --reason "network maintenance until 14:00"
         Pause(PauseJob),
-        /// Has a paused job go on from where it was.
+        /// Resumes a paused job.
         Resume(ResumeJob),
         /// Ends a one-off job for good. Standing work can only be paused.
         Cancel(CancelJob),

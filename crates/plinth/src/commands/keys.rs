@@ -35,7 +35,8 @@ commands! {
         ///
         /// Example: plinth kms veto weekly-backup --all --for 30d --secret-file veto.secret --reason "restore test"
         Veto(PlaceVeto),
-        /// Ends a veto.
+        /// Revokes a veto against the destruction of keys.
+        #[command(name = "revoke", visible_alias = "lift")]
         Lift(LiftVeto),
     }
 
@@ -45,7 +46,7 @@ commands! {
         ///
         /// Example: plinth shred bucket old-hr --confirm old-hr --reason "ticket 4711"
         Bucket(ShredBucket),
-        /// The same for all buckets that an account has now, and for its deleted ones.
+        /// Destroys the keys of all buckets of an account in 7 days, also those of its deleted buckets.
         Account(ShredAccount),
         /// Lists all shreds.
         List(ListShreds),
@@ -55,7 +56,7 @@ commands! {
         Cancel(CancelShred),
         /// Writes the certificate of a shred that is done, and beside it, as FILE.sig, the signature of the cluster's CA.
         ///
-        /// Example: plinth shred certificate j104 --to old-hr.json
+        /// Example: plinth shred certificate j104 --out old-hr.json
         Certificate(CertifyShred),
     }
 }

@@ -30,12 +30,14 @@ commands! {
         Verify(VerifyTrail),
         /// Writes the trail, or some of its records, to a file.
         ///
-        /// Example: plinth audit export --format csv --account lake --since "30d ago" --to lake.csv
+        /// Example: plinth audit export --format csv --account lake --since "30d ago" --out lake.csv
         Export(ExportAudit),
-        /// Has all records so far signed and stored under lock, as before a backup or the removal of a node.
+        /// Signs all audit records so far, and archives them under lock. Run it before a backup or the removal of a node.
         Archive(ArchiveAudit),
         /// Stops recording the successful reads of a bucket. Changes and refusals are always recorded.
         Exempt(ExemptReads),
+        /// Ends the alarm about the known flaws of the trail (A909). Verification still names them.
+        Acknowledge(AcknowledgeFlaws),
     }
 
     /// Commands for operators and proposals.
@@ -46,21 +48,23 @@ commands! {
         Request(RequestAccess),
         /// Gives a person a role, or another role or term.
         ///
-        /// Example: plinth access add mai --role security-officer --dir mai
+        /// Example: plinth access add mai --role security-officer --out mai
         Add(AddOperator),
         /// On a metadata node, while fewer than two persons can approve: appoints a security officer. It raises an alarm.
         ///
-        /// Example: plinth access recover mai --config /etc/plinth/m1/plinth.toml --dir mai
+        /// Example: plinth access recover mai --config /etc/plinth/m1/plinth.toml --out mai
         Recover(RecoverOfficer),
-        /// Has every certificate of a person refused, for ever.
+        /// Revokes an operator and all their certificates, for ever.
         Revoke(RevokeOperator),
         /// Switches roles and four eyes on. It can't be undone.
         Enforce(EnforceRoles),
         /// Lists the acts that need a second person.
         Proposals(ListProposals),
-        /// Lets the proposer repeat the command once.
+        /// Approves a proposal as its second person. The proposer can then repeat the command once.
+        ///
+        /// Example: plinth access approve 7
         Approve(ApproveProposal),
-        /// Ends a proposal.
+        /// Rejects a proposal, or withdraws your own.
         Reject(RejectProposal),
         /// Lists the people, keys and trusts that have access, and records who has checked the list.
         Review(ReviewAccess),
@@ -68,7 +72,7 @@ commands! {
 
     /// Commands for the profile and the compliance report.
     pub enum ComplianceCommand {
-        /// Has the cluster demand a profile of every node and every change. It names what is in the way.
+        /// Enforces a security profile on every node and every change, or names what prevents that.
         Enforce(EnforceProfile),
         /// Writes a signed report on each control, and a page in Vietnamese and English.
         ///

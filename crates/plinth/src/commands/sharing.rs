@@ -5,7 +5,8 @@ use plinth_admin::keys::requests::{
     CertifyErasure, ConfirmErasure, ListErasures, ShowErasure, StartErasure, VerifyErasure,
 };
 use plinth_admin::sharing::requests::{
-    ClearLabel, CreateShare, EndShare, ListLabels, ListPublications, ListShares, Publish, SetLabel, Withdraw,
+    ClearLabel, CreateShare, EndShare, ListLabels, ListPublications, ListShares, Publish, SetLabel, ShowLabel,
+    ShowShare, Withdraw,
 };
 
 commands! {
@@ -19,9 +20,14 @@ commands! {
         ///
         /// Example: plinth label list --account police
         List(ListLabels),
+        /// Shows a bucket's label.
+        ///
+        /// Example: plinth label show residents
+        Show(ShowLabel),
         /// Removes a bucket's label, so that its policy and ACLs admit other accounts again.
         ///
-        /// Example: plinth label clear scratch
+        /// Example: plinth label delete scratch
+        #[command(name = "delete", visible_alias = "clear")]
         Clear(ClearLabel),
     }
 
@@ -35,9 +41,14 @@ commands! {
         ///
         /// Example: plinth share list --account tax
         List(ListShares),
+        /// Shows a share with its purpose, legal basis and use.
+        ///
+        /// Example: plinth share show ID
+        Show(ShowShare),
         /// Ends a share. Every gateway refuses it within 3 seconds.
         ///
-        /// Example: plinth share end sh-5c1f0a9e27b3d846
+        /// Example: plinth share revoke sh-5c1f0a9e27b3d846
+        #[command(name = "revoke", visible_alias = "end")]
         End(EndShare),
     }
 
@@ -53,7 +64,8 @@ commands! {
         List(ListPublications),
         /// Takes a snapshot out of the catalogue, and ends anonymous reads of it.
         ///
-        /// Example: plinth open-data withdraw rain-2026
+        /// Example: plinth open-data revoke rain-2026
+        #[command(name = "revoke", visible_alias = "withdraw")]
         Withdraw(Withdraw),
     }
 
@@ -81,7 +93,7 @@ commands! {
         Confirm(ConfirmErasure),
         /// Writes a signed certificate that names whatever still holds a copy, and its signature beside it.
         ///
-        /// Example: plinth erasure certificate 1 --to erasure-1.json
+        /// Example: plinth erasure certificate 1 --out erasure-1.json
         Certificate(CertifyErasure),
     }
 }

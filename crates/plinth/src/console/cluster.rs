@@ -8,9 +8,13 @@ use plinth_admin::inspection::lines;
 use plinth_admin::operations::AnyOperation;
 use plinth_admin::operator::Operator;
 use plinth_console::Commands;
-use plinth_diagnostics::error::Error;
+use plinth_console::accounts::Accounts;
+use plinth_console::settings::Role;
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_node::clock::wall_clock_ms;
+use plinth_protocol::access::{AccessCommand, CONSOLE_ACCOUNTS_MAX, ConsoleRow};
 use plinth_protocol::audit::ConsoleEvent;
+use plinth_protocol::cluster::map::Feature;
 use plinth_transport::BoxFuture;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -26,6 +30,8 @@ const PROFILE_AGE_MAX: Duration = Duration::from_secs(600);
 const FOLLOW_EVERY: Duration = Duration::from_secs(10);
 /// The user of the console's own work.
 const ITSELF: &str = "console";
+/// How often unchanged accounts are reported, which shows that the console still runs.
+const LIST_EVERY: Duration = Duration::from_secs(24 * 3600);
 /// Events in one report.
 const REPORTED_MAX: usize = 32;
 /// Pause before a report is sent again.
@@ -49,10 +55,10 @@ pub struct Cluster {
 }
 
 impl Turn {
-    fn begin(profile: &std::path::Path) -> Result<Turn, Error> {
+    fn begin(profile: &std::path::Path, is_demo: bool) -> Result<Turn, Error> {
         Ok(Turn {
             began: Instant::now(),
-            session: Session::open(profile, false, OutputFormat::Json)?,
+            session: Session::open(profile, is_demo, OutputFormat::Json)?,
             users: BTreeMap::new(),
         })
     }
@@ -60,8 +66,8 @@ impl Turn {
 
 impl Cluster {
     /// Reads the profile.
-    pub fn open(profile: PathBuf, outbox: Outbox) -> Result<Cluster, Error> {
-        let turn = Mutex::new(Turn::begin(&profile)?);
+    pub fn open(profile: PathBuf, is_demo: bool, outbox: Outbox) -> Result<Cluster, Error> {
+        let turn = Mutex::new(Turn::begin(&profile, is_demo)?);
         Ok(Cluster { profile, turn, has_roles: AtomicBool::new(false), outbox, has_events: Notify::new() })
     }
 
@@ -70,7 +76,7 @@ impl Cluster {
         if turn.began.elapsed() > PROFILE_AGE_MAX || turn.session.is_behind() {
             let newest = turn.users.values().chain([&turn.session.operator]).max_by_key(|it| it.client.map().epoch);
             turn.session.close_with(&newest.unwrap_or(&turn.session.operator).client).await;
-            *turn = Turn::begin(&self.profile)?;
+            *turn = Turn::begin(&self.profile, turn.session.operator.demo)?;
         }
         let Turn { session, users, .. } = &mut *turn;
         let operator = if user == ITSELF {
@@ -85,9 +91,30 @@ impl Cluster {
         self.has_roles.fetch_or(operator.client.map().security().has_roles, Ordering::Relaxed);
     }
 
-    /// Reports the console's events, and follows the cluster's CAs, for ever.
-    pub async fn relay(&self) {
-        tokio::join!(self.report(), self.follow());
+    /// Reports the console's events and accounts, and follows the cluster's CAs, for ever.
+    pub async fn relay(&self, url: &str, accounts: Accounts) {
+        tokio::join!(self.report(), self.follow(), self.list_accounts(url, accounts));
+    }
+
+    /// Keeps the cluster's list of the console's accounts current, for `plinth access review`.
+    async fn list_accounts(&self, url: &str, accounts: Accounts) {
+        let mut last: Option<(Instant, ConsoleRow)> = None;
+        loop {
+            tokio::time::sleep(RETRY_AFTER).await;
+            let (Ok(mut all), Ok(operator)) = (accounts.list(0), self.operator(ITSELF).await) else { continue };
+            // Of too many, the agencies are left out: they have no right without an access key.
+            all.sort_by_key(|it| it.role == Some(Role::Agency));
+            let unlisted = all.split_off(all.len().min(CONSOLE_ACCOUNTS_MAX)).len() as u64;
+            let accounts = all.into_iter().map(|it| (it.name, it.role.map_or(it.source, Role::name).into())).collect();
+            let row = ConsoleRow { url: url.into(), accounts, unlisted, ..ConsoleRow::default() };
+            let is_known = last.as_ref().is_some_and(|(at, known)| *known == row && at.elapsed() < LIST_EVERY);
+            if !is_known && operator.client.map().has(Feature::CheckedTrail) {
+                match operator.change(AccessCommand::ReportConsole(row.clone()).into()).await {
+                    Ok(_) => last = Some((Instant::now(), row)),
+                    Err(_) => tokio::time::sleep(FOLLOW_EVERY).await,
+                }
+            }
+        }
     }
 
     async fn follow(&self) {
@@ -150,7 +177,12 @@ impl Commands for Cluster {
     }
 
     fn check_user<'a>(&'a self, user: &'a str) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move { Ok(self.operator(user).await?.client.refresh_map().await?) })
+        Box::pin(async move {
+            let operator = self.operator(user).await?;
+            operator.client.refresh_map().await?;
+            let checked = operator.client.map().security().check_console_key(user, operator.cluster_ms());
+            checked.map_err(|why| Error::new(ErrorCode::Denied, why))
+        })
     }
 
     fn has_roles(&self) -> bool {

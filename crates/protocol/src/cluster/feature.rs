@@ -31,7 +31,7 @@ features! {
         /// All that the first release has.
         Base,
     }
-    // Since 0.1.0 of December 2026 (bc286d7).
+    // Since bc286d7.
     2 => {
         /// Numbered changes of buckets.
         NumberedBucketChanges,
@@ -48,7 +48,7 @@ features! {
         /// Disks report the usage at which their writes stop.
         WriteStop,
     }
-    // Since 0.1.0 of December 2026 (0d47c52).
+    // Since 0d47c52.
     3 => {
         /// Slots of placement groups move to other disks: from lost or leaving disks, and to rebalance.
         SlotMoves,
@@ -63,7 +63,7 @@ features! {
         /// Recovery of a cluster from one voter.
         SurvivorRecovery,
     }
-    // Since 0.1.0 of December 2026 (7590b5a).
+    // Since 7590b5a.
     4 => {
         /// Storage nodes repair under repair tokens.
         RepairTokens,
@@ -92,7 +92,7 @@ features! {
         /// Only an operator lifts the limit on the orphans that a census condemns.
         OrphanLimit,
     }
-    // Since 0.1.0 of December 2026 (0425011).
+    // Since 0425011.
     5 => {
         /// The IAM directory, and ACLs of objects.
         Iam,
@@ -101,7 +101,7 @@ features! {
         /// The levels up to this one are reached as soon as all voters know them, whatever other nodes run.
         UpgradeByVoters,
     }
-    // Since 0.1.0 of December 2026 (cea1ced).
+    // Since cea1ced.
     6 => {
         /// Versions of objects; with them came object lock, tags, appends, transactions and configurations of buckets.
         Versions,
@@ -110,12 +110,12 @@ features! {
         /// The daily jobs: lifecycle rules and inventories.
         DailyJobs,
     }
-    // Since 0.1.0 of December 2026 (ccd0506).
+    // Since ccd0506.
     7 => {
         /// Envelopes, KEKs with their leases, rotation and destruction, and compression.
         Encryption,
     }
-    // Since 0.1.0 of December 2026 (824b60b).
+    // Since 824b60b.
     8 => {
         /// The archive for backups, and restored versions.
         Backups,
@@ -124,12 +124,12 @@ features! {
         /// Snapshots and clones of buckets, and point-in-time recovery.
         Snapshots,
     }
-    // Since 0.1.0 of December 2026 (61702a0).
+    // Since 61702a0.
     9 => {
         /// Cordons and denials that end by themselves.
         TimedRestrictions,
     }
-    // Since 0.1.0 of December 2026 (8861f64b).
+    // Since 8861f64b.
     10 => {
         /// Upgrades as jobs: nodes report their programs and levels, and restart on request.
         ManagedUpgrades,
@@ -216,5 +216,12 @@ features! {
         StrictAccess,
         /// Erasures count each entry, close publications, and bind recoveries.
         CountedErasures,
+        /// Audit records have whole policies and the sources of snapshots, flaws of the trail raise an alarm, and consoles list
+        /// their accounts.
+        CheckedTrail,
+        /// The checksums SHA-512 and MD5, and the classes `REDUCED_REDUNDANCY`, `INTELLIGENT_TIERING` and `ONEZONE_IA`.
+        MoreChecksumsAndClasses,
+        /// Operators create buckets.
+        OperatorBuckets,
     }
 }

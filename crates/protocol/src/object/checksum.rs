@@ -14,9 +14,9 @@ pub fn kind_of(algorithm: ChecksumAlgorithm, asked: Option<ChecksumKind>) -> Opt
     use ChecksumKind::*;
     match (algorithm, asked) {
         (Crc64Nvme, None | Some(FullObject)) => Some(FullObject),
-        (Sha1 | Sha256, None | Some(Composite)) => Some(Composite),
+        (Sha1 | Sha256 | Sha512 | Md5, None | Some(Composite)) => Some(Composite),
         (Crc32 | Crc32c, kind) => Some(kind.unwrap_or(Composite)),
-        (Crc64Nvme, Some(Composite)) | (Sha1 | Sha256, Some(FullObject)) => None,
+        (Crc64Nvme, Some(Composite)) | (Sha1 | Sha256 | Sha512 | Md5, Some(FullObject)) => None,
     }
 }
 
@@ -27,6 +27,8 @@ pub fn value_bytes(algorithm: ChecksumAlgorithm) -> usize {
         ChecksumAlgorithm::Crc64Nvme => 8,
         ChecksumAlgorithm::Sha1 => 20,
         ChecksumAlgorithm::Sha256 => 32,
+        ChecksumAlgorithm::Sha512 => 64,
+        ChecksumAlgorithm::Md5 => 16,
     }
 }
 
@@ -48,6 +50,8 @@ fn composite(algorithm: ChecksumAlgorithm, parts: &[(u64, &[u8])]) -> Bytes {
             Bytes::copy_from_slice(digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &joined).as_ref())
         }
         ChecksumAlgorithm::Sha256 => Bytes::copy_from_slice(digest::digest(&digest::SHA256, &joined).as_ref()),
+        ChecksumAlgorithm::Sha512 => Bytes::copy_from_slice(digest::digest(&digest::SHA512, &joined).as_ref()),
+        ChecksumAlgorithm::Md5 => Bytes::copy_from_slice(&<md5::Md5 as md5::Digest>::digest(&joined)),
         _ => crc_value(algorithm, crc_fast::checksum(crc(algorithm), &joined)),
     }
 }
@@ -57,7 +61,11 @@ fn crc(algorithm: ChecksumAlgorithm) -> CrcAlgorithm {
         ChecksumAlgorithm::Crc32 => CrcAlgorithm::Crc32IsoHdlc,
         ChecksumAlgorithm::Crc32c => CrcAlgorithm::Crc32Iscsi,
         // Hashes are composite only (`kind_of`): nobody asks for their CRC.
-        ChecksumAlgorithm::Crc64Nvme | ChecksumAlgorithm::Sha1 | ChecksumAlgorithm::Sha256 => CrcAlgorithm::Crc64Nvme,
+        ChecksumAlgorithm::Crc64Nvme
+        | ChecksumAlgorithm::Sha1
+        | ChecksumAlgorithm::Sha256
+        | ChecksumAlgorithm::Sha512
+        | ChecksumAlgorithm::Md5 => CrcAlgorithm::Crc64Nvme,
     }
 }
 

@@ -1,9 +1,11 @@
 //! The storage classes of S3 that a cluster can offer: those whose objects are read without a restore.
 
+use crate::cluster::map::Feature;
 use crate::wire::{Wire, WireError};
+use std::cmp::Ordering;
 
 /// A storage class. Colder ones compare as greater. `STANDARD` is not written.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub enum StorageClass {
     /// `STANDARD`.
     #[default]
@@ -12,17 +14,47 @@ pub enum StorageClass {
     InfrequentAccess = 2,
     /// `GLACIER_IR`.
     InstantRetrieval = 3,
+    /// `REDUCED_REDUNDANCY`. As for each class, its pool decides about the redundancy.
+    ReducedRedundancy = 4,
+    /// `INTELLIGENT_TIERING`. Its objects move only by lifecycle rules.
+    IntelligentTiering = 5,
+    /// `ONEZONE_IA`.
+    OneZone = 6,
 }
 
 impl StorageClass {
-    /// Every class, the warmest first.
-    pub const ALL: [StorageClass; 3] = [Self::Standard, Self::InfrequentAccess, Self::InstantRetrieval];
-    /// Their names in S3.
-    pub const NAMES: &'static [&'static str] = &["STANDARD", "STANDARD_IA", "GLACIER_IR"];
+    /// Every class in the order of S3's transitions, the warmest first.
+    pub const ALL: [StorageClass; 6] = [
+        Self::Standard,
+        Self::ReducedRedundancy,
+        Self::InfrequentAccess,
+        Self::IntelligentTiering,
+        Self::OneZone,
+        Self::InstantRetrieval,
+    ];
 
     /// Returns its name in S3.
     pub fn name(self) -> &'static str {
-        Self::NAMES[self as usize - 1]
+        ["STANDARD", "STANDARD_IA", "GLACIER_IR", "REDUCED_REDUNDANCY", "INTELLIGENT_TIERING", "ONEZONE_IA"]
+            [self as usize - 1]
+    }
+
+    /// Returns the feature that a cluster needs to offer it.
+    pub fn feature(self) -> Feature {
+        if self as u8 > Self::InstantRetrieval as u8 { Feature::MoreChecksumsAndClasses } else { Feature::Pools }
+    }
+}
+
+impl Ord for StorageClass {
+    fn cmp(&self, other: &Self) -> Ordering {
+        let rank = |class| Self::ALL.iter().position(|it| it == class);
+        rank(self).cmp(&rank(other))
+    }
+}
+
+impl PartialOrd for StorageClass {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 
@@ -30,7 +62,10 @@ impl std::str::FromStr for StorageClass {
     type Err = &'static str;
 
     fn from_str(name: &str) -> Result<Self, Self::Err> {
-        Self::ALL.into_iter().find(|class| class.name() == name).ok_or("wanted STANDARD, STANDARD_IA or GLACIER_IR")
+        Self::ALL
+            .into_iter()
+            .find(|class| class.name() == name)
+            .ok_or("wanted STANDARD, REDUCED_REDUNDANCY, STANDARD_IA, INTELLIGENT_TIERING, ONEZONE_IA or GLACIER_IR")
     }
 }
 

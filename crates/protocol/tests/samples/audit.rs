@@ -19,8 +19,16 @@ fn trail(samples: &mut Samples) {
     let place = StreamPlace { stream: stream(), number: 8 };
     let checkpoint = Checkpoint { stream: stream(), head, line: "{}".into(), closes: true };
     let signed_at = Some(HybridTime(5));
-    let row =
-        StreamRow { stream: stream(), signed: head, signed_at, closed: 8, archived: 7, expired: 6, checkpoints: 2 };
+    let row = StreamRow {
+        archived_hash: None,
+        stream: stream(),
+        signed: head,
+        signed_at,
+        closed: 8,
+        archived: 7,
+        expired: 6,
+        checkpoints: 2,
+    };
     let page = RecordsPage { stream: stream(), head, trimmed: 4, held_bytes: 900, lines: Bytes::from_static(b"{}\n") };
     let segment = Segment { stream: stream(), first: 1, last: 7, bytes: 300, stored: HybridTime(6) };
     let [person, address, action, detail, refusal] = ["mai", "192.0.2.7", "SignIn", "x", "no"].map(String::from);
@@ -72,13 +80,14 @@ fn access(samples: &mut Samples) {
         authorities: None,
         is_strict: false,
         unapproved: Vec::new(),
+        flaws: Vec::new(),
     };
     let [statement, by, reason] = ["make a token", "nam", "a new rack"].map(String::from);
     let (ends, state) = (HybridTime(8), ProposalState::Approved);
     let proposal =
         Proposal { id: 3, statement, by, reason, ends, state, decided_by: Some(name.clone()), findings: None };
     let last_acts = [(name.clone(), HybridTime(7))].into();
-    let state = AccessState { proposals: vec![proposal.clone()], last_proposal: 3, last_acts };
+    let state = AccessState { consoles: Vec::new(), proposals: vec![proposal.clone()], last_proposal: 3, last_acts };
     let behalf = Behalf { person: Some(name.clone()), reason: Some("why".into()) };
     let [action, resource, version, owner, detail, reason] = ["a", "r", "v", "o", "d", "w"].map(String::from);
     let act = Act { action, resource, version, owner, detail, reason };

@@ -3,6 +3,7 @@
 use super::object::{BUCKET, TIME};
 use super::{Samples, jobs, queries};
 use plinth_protocol::access::*;
+use plinth_protocol::audit::*;
 use plinth_protocol::backup::archive::{ArchiveCommand, GrantLimits};
 use plinth_protocol::bucket::snapshots::{Moment, RecoverKeys, RecoveryCounts};
 use plinth_protocol::events::QueueChange;
@@ -45,6 +46,26 @@ fn of_guards(samples: &mut Samples, erasure: &ErasureRow) {
     samples.families::<Command>([AccessCommand::RecoverOfficer(officer).into()]);
 }
 
+fn of_trail(samples: &mut Samples) {
+    let stream = || String::from("group-0");
+    let flaw = TrailFlaw { stream: stream(), first: 3, last: 5, is_acknowledged: true };
+    let (url, accounts) = ("https://console".into(), vec![("mai".into(), "ldap".into())]);
+    let console = ConsoleRow { url, accounts, unlisted: 2, operator: "console".into(), reported_ms: 300 };
+    samples.record([flaw.clone()]);
+    samples.record([console.clone()]);
+    samples.grown("flawed", Security { flaws: vec![flaw.clone()], ..Security::NONE });
+    samples.grown(LEVEL, AccessState { consoles: vec![console.clone()], ..Default::default() });
+    samples.grown(LEVEL, StreamRow { archived_hash: Some([3; 32]), ..Default::default() });
+    samples.choice([Query::BucketById(BUCKET)]);
+    samples.choice([AuditRequest::NoteExport("csv".into())]);
+    samples.families::<Command>([
+        AuditCommand::NoteChecked((stream(), Head { number: 5, hash: [3; 32] })).into(),
+        AuditCommand::NoteFlaw(flaw).into(),
+        AccessCommand::AcknowledgeFlaws("a lost drive".into()).into(),
+        AccessCommand::ReportConsole(console).into(),
+    ]);
+}
+
 pub fn samples(samples: &mut Samples) {
     let controls = [Control::Roles, Control::Profile(3), Control::Shred("lake".into()), Control::Veto("court".into())];
     let restore = RestoreRow {
@@ -75,8 +96,11 @@ pub fn samples(samples: &mut Samples) {
         approved_by: None,
     };
     of_guards(samples, &erasure);
+    of_trail(samples);
     samples.choice(controls);
     samples.numbered(RemnantKind::ALL);
+    samples.numbered(plinth_protocol::object::ChecksumAlgorithm::ALL);
+    samples.numbered(&plinth_protocol::object::class::StorageClass::ALL);
     samples.grown(LEVEL, restore.clone());
     samples.grown(LEVEL, erasure.clone());
     samples.grown(LEVEL, GrantLimits { is_hold_chosen: true, ..GrantLimits::DEFAULT });

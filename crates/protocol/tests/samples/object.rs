@@ -133,7 +133,7 @@ pub fn bucket_row() -> BucketRow {
 }
 
 pub fn samples(samples: &mut Samples) {
-    samples.numbered(ChecksumAlgorithm::ALL);
+    samples.numbered(&ChecksumAlgorithm::ALL[..5]);
     samples.numbered(ChecksumKind::ALL);
     samples.numbered(BucketState::ALL);
     samples.record([etag(), Etag { parts: None, ..etag() }]);

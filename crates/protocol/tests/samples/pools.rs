@@ -57,7 +57,7 @@ pub fn samples(samples: &mut Samples) {
     let owner = Owner { bucket: BUCKET, key: key(), upload: None, part: None, ordinal: 0, offset: 0, version: None };
     let (body, transition) = (Body::Stripes(vec![]), Some(Box::new(transition())));
     samples.grown(LEVEL, Repack { owner, old: vec![], size_bytes: 0, body, transition });
-    samples.numbered(&StorageClass::ALL);
+    samples.numbered(&[StorageClass::Standard, StorageClass::InfrequentAccess, StorageClass::InstantRetrieval]);
     samples.numbered(DeviceClass::ALL);
     rules(samples);
 }

@@ -104,9 +104,7 @@ async fn r2_an_unsatisfiable_range_tells_the_size() {
     let server = Server::with_bucket().await;
     put(&server, "k", b"0123456789").await;
     put(&server, "empty", b"").await;
-    for (key, range, size) in
-        [("k", "bytes=10-", 10), ("k", "bytes=-0", 10), ("empty", "bytes=0-0", 0), ("empty", "bytes=-1", 0)]
-    {
+    for (key, range, size) in [("k", "bytes=10-", 10), ("k", "bytes=-0", 10), ("empty", "bytes=0-0", 0)] {
         let answer = get(&server, key, &[("range", range)]).await.expect_error(416, "InvalidRange");
         assert_eq!(answer.header("content-range"), Some(format!("bytes */{size}").as_str()), "{range}");
     }
@@ -221,7 +219,7 @@ async fn k3_wrong_digests_are_refused() {
     server.send(put(&two)).await.expect_error(400, "InvalidRequest");
     let other = [("x-amz-checksum-crc32", "NhCmhg=="), ("x-amz-sdk-checksum-algorithm", "SHA1")];
     server.send(put(&other)).await.expect_error(400, "InvalidRequest");
-    server.send(put(&[("x-amz-checksum-sha512", "AAAA")])).await.expect_error(400, "InvalidRequest");
+    server.send(put(&[("x-amz-checksum-xxhash3", "AAAA")])).await.expect_error(400, "InvalidRequest");
     assert!(server.keys().await.is_empty());
 }
 

@@ -46,7 +46,7 @@ fn certificate_statement(grant: &str) -> String {
 }
 
 impl<V: View> Apply<'_, V> {
-    fn access_state(&self) -> Result<AccessState, StateError> {
+    pub(super) fn access_state(&self) -> Result<AccessState, StateError> {
         Ok(self.read(Family::Registry, row_keys::ACCESS)?.unwrap_or_default())
     }
 

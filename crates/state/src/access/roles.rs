@@ -7,7 +7,7 @@ use plinth_protocol::access::OperatorRole::{
     self, AccountAdministrator, Auditor, Console, Emergency, Operator, SecurityOfficer,
 };
 use plinth_protocol::access::{AccessCommand, ActorDetails, LOGIN_SECONDS, Security};
-use plinth_protocol::audit::AuditRequest;
+use plinth_protocol::audit::{AuditCommand, AuditRequest};
 use plinth_protocol::backup::archive::ArchiveCommand;
 use plinth_protocol::bucket::BucketChange;
 use plinth_protocol::iam::{ACCOUNT_NONE, DirectoryChange, Edit, Entity, EntityKind};
@@ -53,7 +53,7 @@ fn of_query(query: &Query) -> Permitted {
         Object(_) | UnsharedObject(_) | Parts(_) | Upload(_) | List(_) | Uploads(_) | DueDeletes(_) | Exposed(_)
         | AccessKey(_) | JoinToken(_) | Token(_) | Repairs(_) | DamagedStripes(_) | ParkedDeletes(_) | KeptParts(_)
         | Fit(_) | Versions(_) | Body(_) | Events(_) | Envelopes(_) | Rows(_) | Archive(_) | RowDigests(_)
-        | SealedKek(_) | Location | Snapshot(_) | StoredKeys(_) | ClassBytes => ANYBODY,
+        | SealedKek(_) | Location | Snapshot(_) | StoredKeys(_) | BucketById(_) | ClassBytes => ANYBODY,
     }
 }
 
@@ -100,6 +100,8 @@ pub(crate) fn of_command(command: &Command) -> Permitted {
         ) => OPERATORS,
         Command::Access(AccessCommand::Reject(_)) => ALL_BUT_AUDITORS,
         Command::Access(AccessCommand::RecoverOfficer(_)) => NOBODY,
+        Command::Access(AccessCommand::ReportConsole(_)) => &[Console],
+        Command::Audit(AuditCommand::NoteFlaw(_)) => &[Auditor, SecurityOfficer],
         Command::Archive(ArchiveCommand::Grant(_) | ArchiveCommand::RevokeGrant(_))
         | Command::Import(ImportCommand::EndRestore(_) | ImportCommand::SettleRestore(_))
         | Command::Erasure(ErasureCommand::StartErasure(_) | ErasureCommand::ConfirmErasure(_))
@@ -146,7 +148,9 @@ pub fn of_audit(request: &AuditRequest) -> Permitted {
     match request {
         // After the last record: only the figures of the stream.
         AuditRequest::Records(u64::MAX) | AuditRequest::Sign(false) => ANYBODY,
-        AuditRequest::Records(_) | AuditRequest::Segments(_) | AuditRequest::Read(_) => &[Auditor, SecurityOfficer],
+        AuditRequest::Records(_) | AuditRequest::Segments(_) | AuditRequest::Read(_) | AuditRequest::NoteExport(_) => {
+            &[Auditor, SecurityOfficer]
+        }
         AuditRequest::Sign(true) => &[Operator, SecurityOfficer],
         AuditRequest::Report(_) => &[Console],
     }

@@ -2,6 +2,7 @@
 //!
 //! The leader writes the words into the log entry. So they can change between versions without a feature level.
 
+use super::details::{self, clauses, list, variant};
 use super::hex;
 use crate::store::rows::{self, BucketName, NodeRow};
 use crate::store::{Family, row_keys};
@@ -9,17 +10,18 @@ use plinth_protocol::access::{AccessCommand, Act};
 use plinth_protocol::audit::AuditCommand;
 use plinth_protocol::backup::archive::ArchiveCommand;
 use plinth_protocol::bucket::BucketChange;
-use plinth_protocol::cluster::map::DiskRecord;
+use plinth_protocol::cluster::map::{DiskRecord, Feature};
 use plinth_protocol::cluster::ranges::ShardCommand;
-use plinth_protocol::iam::{DirectoryChange, Edit, Entity, EntityKind, Permissions};
+use plinth_protocol::iam::{DirectoryChange, Edit, Entity, EntityKind};
 use plinth_protocol::keys::encryption::KekScope;
+use plinth_protocol::keys::rotation::KeyTarget;
 use plinth_protocol::meta::*;
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, DiskId, NodeId, VersionId};
 
-/// Bytes of an act's detail. A record keeps no more.
-const DETAIL_BYTES_MAX: usize = 512;
+/// Keys that the record of a lifecycle rule's batch names.
+const EXPIRED_KEYS_MAX: usize = 16;
 
 /// Returns the row of the system group's registry under a key. It may be a moment old.
 pub type Registry<'a> = &'a dyn Fn(&[u8]) -> Option<Vec<u8>>;
@@ -29,13 +31,23 @@ struct Words<'a> {
     by_operator: bool,
 }
 
+/// Bytes of an act's detail. The policies of any one entity fit.
+const DETAIL_BYTES_MAX: usize = 64 << 10;
+
+/// Cuts an act's detail to what the voters of a feature level record alike, and marks the cut.
+pub fn bound(act: &mut Act, level: u32) {
+    let bytes_max =
+        if level >= Feature::CheckedTrail.level() { DETAIL_BYTES_MAX } else { plinth_audit::TEXT_BYTES_MAX };
+    act.detail = plinth_audit::shortened(&act.detail, bytes_max);
+}
+
 /// What an act is about: its resource, and the account that owns that.
 type About = (String, String);
 
 /// Returns the act that a command is, if it gets a record. Steps of an act and background work get none.
 pub fn describe(command: &Command, by_operator: bool, registry: Registry<'_>) -> Option<Act> {
     let words = Words { registry, by_operator };
-    let mut act = match command {
+    match command {
         Command::Object(command) => words.object_command(command),
         Command::Bucket(command) => words.bucket_command(command),
         Command::Cluster(command) => words.cluster_command(command),
@@ -53,16 +65,14 @@ pub fn describe(command: &Command, by_operator: bool, registry: Registry<'_>) ->
             Some(because(&plan.reason, act("MoveShard", named("group", plan.group.0), format!("set {}", plan.set))))
         }
         Command::Shard(ShardCommand::SetNodes(set)) => {
-            Some(act("SetNodes", named("set", set.number), format!("{:?}", set.nodes)))
+            Some(act("SetNodes", named("set", set.number), list(&set.nodes)))
         }
         Command::Shard(ShardCommand::RecoverSet(recovery)) => {
-            Some(act("RecoverSet", named("node", recovery.node.0), format!("{:?}", recovery.lost)))
+            Some(act("RecoverSet", named("node", recovery.node.0), list(&recovery.lost)))
         }
         Command::Erasure(command) => words.erasure_command(command),
         Command::Shard(_) | Command::Usage(_) => None,
-    }?;
-    act.detail.truncate(act.detail.floor_char_boundary(DETAIL_BYTES_MAX));
-    Some(act)
+    }
 }
 
 fn act(action: &str, (resource, owner): About, detail: impl ToString) -> Act {
@@ -120,8 +130,8 @@ impl Words<'_> {
             }
             ChangeObject(it) => {
                 let detail = match &it.change {
-                    ObjectChange::Retention(change) => format!("{change:?}"),
-                    ObjectChange::LegalHold(hold) => format!("legal hold {hold:?}"),
+                    ObjectChange::Retention(change) => details::retention(change),
+                    ObjectChange::LegalHold(hold) => format!("legal hold {}", variant(hold)),
                     ObjectChange::Replica(_) => "the lock and the tags of another location".into(),
                     ObjectChange::Tags(_) | ObjectChange::Envelope(_) => return None,
                 };
@@ -139,7 +149,14 @@ impl Words<'_> {
             BucketChange::PutDocument(document) => format!("put {:?} {}", document.name.kind, document.name.id),
             BucketChange::DeleteDocument(name) => format!("delete {:?} {}", name.kind, name.id),
             BucketChange::Origin(origin) => format!("{:?} of {}", origin.kind, self.bucket(origin.parent).0),
-            other => format!("{other:?}"),
+            BucketChange::Versioning(state) => format!("versioning {}", variant(state)),
+            BucketChange::Lock(rule) => details::lock(rule),
+            BucketChange::Atomic => "atomic commits".into(),
+            BucketChange::Notifications(it) if it.rules.is_empty() => "no events".into(),
+            BucketChange::Notifications(it) => clauses(
+                it.rules.iter().map(|rule| Some(format!("events of {}*{} to {}", rule.prefix, rule.suffix, rule.arn))),
+            ),
+            BucketChange::Replication(change) => details::replication(change),
         };
         Some(match command {
             CreateBucket(it) => {
@@ -173,15 +190,15 @@ impl Words<'_> {
                 because(it.cordon.as_deref().unwrap_or_default(), act(action, self.node(it.node), detail))
             }
             DenyNode(it) => act(if it.denied { "DenyNode" } else { "UndenyNode" }, self.node(it.node), ""),
-            CreateJoinToken(it) => act("CreateJoinToken", token(&it.hash), format!("{:?}", it.roles)),
+            CreateJoinToken(it) => act("CreateJoinToken", token(&it.hash), list(&it.roles)),
             RevokeJoinToken(hash) => act("RevokeJoinToken", token(hash), ""),
-            ConsumeJoinToken(it) => act("UseJoinToken", token(&it.hash), format!("{:?}", it.roles)),
+            ConsumeJoinToken(it) => act("UseJoinToken", token(&it.hash), list(&it.roles)),
             AdmitNode(it) => {
                 let node = &it.register.node;
-                let detail = format!("{:?} at {} by {}", node.roles, node.address, token(&it.token).0);
+                let detail = format!("{} at {} by {}", list(&node.roles), node.address, token(&it.token).0);
                 act("AdmitNode", named("node", &node.name), detail)
             }
-            RegisterNode(it) => act("RegisterNode", named("node", &it.node.name), format!("{:?}", it.node.roles)),
+            RegisterNode(it) => act("RegisterNode", named("node", &it.node.name), list(&it.node.roles)),
             RecordCertificate(it) => {
                 let kind = if it.roles.iter().any(|role| role.is_granted()) { "grant" } else { "operator" };
                 let about = it.operator.as_ref().map_or_else(|| self.node(it.node), |name| named(kind, name));
@@ -197,12 +214,14 @@ impl Words<'_> {
             {
                 return None;
             }
-            CreatePlan(it) => because(&it.request.reason, act("MakePlan", cluster(), format!("{:?}", it.request))),
+            CreatePlan(it) => because(&it.request.reason, act("MakePlan", cluster(), details::plan(&it.request))),
             CommitPlan(it) => because(&it.approval.reason, act("ApplyPlan", named("plan", it.approval.name), "")),
-            ChangePlacement(it) => act("ChangePlacement", cluster(), format!("{} groups, {:?}", it.add.len(), it.code)),
-            ChangePools(it) => act("ChangePools", cluster(), format!("{it:?}")),
+            ChangePlacement(it) => {
+                act("ChangePlacement", cluster(), format!("{} groups {}", it.add.len(), list(it.code)))
+            }
+            ChangePools(it) => act("ChangePools", cluster(), details::pools(it)),
             SetLeaving(it) => act(if it.leaving { "DrainDisks" } else { "ReturnDisks" }, cluster(), disks(&it.disks)),
-            SetVoters(it) => act("SetVoters", named("group", it.shard.group.0), format!("{:?}", it.shard.voters)),
+            SetVoters(it) => act("SetVoters", named("group", it.shard.group.0), list(&it.shard.voters)),
             DecideState(it) => {
                 let about = match it.member {
                     Member::Disk(id) => named("disk", self.disk(id)),
@@ -247,8 +266,9 @@ impl Words<'_> {
                 kind => format!("{}:{}", format!("{kind:?}").to_lowercase(), key.name),
             }
         };
-        let text = |edit: &Edit| format!("{} {}", resource(edit), edit.entity().map_or("removed".into(), entity_text));
-        let detail: Vec<String> = change.edits.iter().take(DETAIL_BYTES_MAX / 8).map(text).collect();
+        let text =
+            |edit: &Edit| format!("{} {}", resource(edit), edit.entity().map_or("removed".into(), details::entity));
+        let detail: Vec<String> = change.edits.iter().map(text).collect();
         let first = change.edits.first().map(resource).unwrap_or_default();
         let action = match change.edits.first() {
             Some(Edit::Put(Entity::Label(_))) => "SetLabel",
@@ -268,7 +288,7 @@ impl Words<'_> {
         use JobCommand::*;
         Some(match command {
             Expire(it) => {
-                let keys: Vec<&str> = it.expiries.iter().take(DETAIL_BYTES_MAX / 8).map(|one| &*one.key).collect();
+                let keys: Vec<&str> = it.expiries.iter().take(EXPIRED_KEYS_MAX).map(|one| &*one.key).collect();
                 act("ExpireVersions", self.bucket(it.bucket), format!("{}: {}", it.expiries.len(), keys.join(" ")))
             }
             CreateJob(_) | ControlJob(_) | Restore(_) | ChangeQueue(_) | ChangeCopies(_) | RecoverKeys(_)
@@ -277,10 +297,21 @@ impl Words<'_> {
                 return None;
             }
             CreateJob(it) => because(&it.reason, act("StartJob", named("job", format!("{:?}", it.kind)), "")),
-            ControlJob(it) => because(&it.reason, act("ControlJob", named("job", it.job), format!("{:?}", it.request))),
+            ControlJob(it) => {
+                let detail = match &it.request {
+                    JobRequest::Throttle(Some(rate)) => format!("Throttle to {rate}"),
+                    JobRequest::Throttle(None) => "Throttle off".into(),
+                    other => variant(other),
+                };
+                because(&it.reason, act("ControlJob", named("job", it.job), detail))
+            }
             Restore(it) => act("RestoreCondemned", cluster(), format!("{} stripes", it.stripes.len())),
-            ChangeQueue(it) => act("ChangeEvents", named("target", &it.queue.target), format!("{:?}", it.change)),
-            ChangeCopies(it) => act("ChangeReplication", cluster(), format!("{:?} {:?}", it.queue, it.change)),
+            ChangeQueue(it) => act("ChangeEvents", named("target", &it.queue.target), details::queue(&it.change)),
+            ChangeCopies(it) => act(
+                "ChangeReplication",
+                self.bucket(it.queue.bucket),
+                format!("{} for {}", variant(&it.change), it.queue.destination),
+            ),
             RecoverKeys(it) => {
                 let to = plinth_audit::search::time_text(it.moment.at.millis());
                 act("RecoverBucket", self.bucket(it.moment.bucket), format!("to {to}, below \"{}\"", it.prefix))
@@ -320,7 +351,12 @@ impl Words<'_> {
             RetireKeks(it) => act("RetireKeks", kek(it.scope), format!("below version {}", it.below)),
             ForgetKeks(it) => act("DestroyKeks", kek(it.scope), format!("below version {}", it.below)),
             PlaceVeto(it) => {
-                because(&it.placed.reason, act("PlaceVeto", named("veto", &it.name), format!("{:?}", it.target)))
+                let target = match &it.target {
+                    KeyTarget::All => "all keys".into(),
+                    KeyTarget::Account(name) => format!("account:{name}"),
+                    KeyTarget::Bucket(id) => self.bucket(*id).0,
+                };
+                because(&it.placed.reason, act("PlaceVeto", named("veto", &it.name), target))
             }
             LiftVeto(it) => act("LiftVeto", named("veto", &it.name), ""),
             StartShred(it) => {
@@ -328,42 +364,11 @@ impl Words<'_> {
                 because(&it.reason, act("StartShred", (resource, it.account.clone()), ""))
             }
             CancelShred(it) => because(&it.reason, act("CancelShred", named("job", it.job), "")),
-            StepShred(it) => act("StepShred", named("job", it.job), format!("{:?}", it.step)),
+            StepShred(it) => act("StepShred", named("job", it.job), variant(&it.step)),
             RaiseMinKekVersion(_) | Rewrap(_) | ReportRekey(_) | TickKeys(_) | CondemnKeks(_) | SetGate(_) => {
                 return None;
             }
         })
-    }
-}
-
-/// Says what an entity permits. It leaves out secrets.
-fn entity_text(entity: &Entity) -> String {
-    let policies =
-        |it: &Permissions| format!("attached {:?}, inline {:?}, boundary {:?}", it.attached, it.inline, it.boundary);
-    match entity {
-        Entity::Account(it) => format!("{:?}, {:?}", it.state, it.limits),
-        Entity::User(it) => format!("disabled {}, groups {:?}, {}", it.disabled, it.groups, policies(&it.permissions)),
-        Entity::Group(it) => policies(&it.permissions),
-        Entity::Role(it) => format!("{}, trusts {}", policies(&it.permissions), it.trust.document),
-        Entity::ServiceAccount(it) => format!("of {}, policy {:?}", it.parent, it.policy),
-        Entity::Policy(it) => {
-            let default = it.versions.iter().find(|version| version.number == it.default_version);
-            format!("version {}: {}", it.default_version, default.map_or("", |version| &version.document))
-        }
-        Entity::Key(it) => format!("of {:?}, inactive {}, expires {:?}", it.subject, it.inactive, it.expires_ms),
-        Entity::Provider(it) => format!("{} for {:?}", it.url, it.audiences),
-        Entity::Bucket(it) => {
-            let policy = it.policy.as_ref().map_or("none", |policy| &policy.document);
-            format!("policy {policy}, {:?}, {:?}, {:?}", it.public_access, it.ownership, it.acl)
-        }
-        Entity::Label(it) => it.words(),
-        Entity::Share(it) => {
-            let (until, what) =
-                (plinth_audit::search::time_text(it.until_ms), [&*it.bucket_name, &it.prefix].join("/"));
-            format!("to {} until {until}: {what}, for {}, under {}", it.receiver, it.purpose, it.legal_basis)
-        }
-        Entity::Publication(it) => format!("under {}: {}, by {}", it.licence, it.title, it.publisher),
-        Entity::SessionKey(_) | Entity::KeyActivity(_) => "put".into(),
     }
 }
 
@@ -399,7 +404,13 @@ fn import_command(command: &ImportCommand) -> Option<Act> {
 fn audit_command(command: &AuditCommand) -> Option<Act> {
     match command {
         AuditCommand::NoteExpired(it) => Some(act("ExpireRecords", named("stream", &it.stream), it.number)),
-        AuditCommand::AddCheckpoint(_) | AuditCommand::NoteArchived(_) | AuditCommand::TrimRecords(_) => None,
+        AuditCommand::NoteFlaw(it) => {
+            Some(act("FlawInTrail", named("stream", &it.stream), format!("records {} to {}", it.first, it.last)))
+        }
+        AuditCommand::NoteChecked(_)
+        | AuditCommand::AddCheckpoint(_)
+        | AuditCommand::NoteArchived(_)
+        | AuditCommand::TrimRecords(_) => None,
     }
 }
 
@@ -415,6 +426,8 @@ fn access_command(command: &AccessCommand) -> Act {
             )
         }
         RevokeOperator(name) => act("RevokeOperator", named("operator", name), ""),
+        AcknowledgeFlaws(reason) => because(reason, act("AcknowledgeFlaws", cluster(), "")),
+        ReportConsole(it) => act("ListAccounts", named("console", &it.url), format!("{} accounts", it.accounts.len())),
         EnforceRoles => act("EnforceRoles", cluster(), ""),
         SetProfile(level) => act("SetProfile", cluster(), level.map_or("none".into(), |level| format!("vn-l{level}"))),
         ExemptReads((bucket, true)) => act("ExemptReads", (bucket.clone(), String::new()), ""),

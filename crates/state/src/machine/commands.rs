@@ -12,6 +12,7 @@ use plinth_protocol::audit::{AuditCommand, Writer};
 use plinth_protocol::backup::archive::ArchiveCommand;
 use plinth_protocol::bucket::{BucketChange, BucketDocument, BucketRules, DocumentKind};
 use plinth_protocol::cluster::map::{DiskMark, Feature, State};
+use plinth_protocol::cluster::pools::{ClassRecord, PoolChange};
 use plinth_protocol::cluster::ranges::ShardCommand;
 use plinth_protocol::events::{ChangeQueue, QueueChange};
 use plinth_protocol::meta::*;
@@ -110,9 +111,9 @@ commands! { apply, request, whole:
     Bucket(BucketCommand) {
         OpenBucket(bucket) => Shards, GATEWAYS, Base, apply.open_bucket(*bucket, 0);
         CloseBucket(bucket) => Shards, GATEWAYS, Base, apply.close_bucket(*bucket, 0);
-        OpenAttempt(change) => Shards, GATEWAYS, NumberedBucketChanges, apply.open_bucket(change.bucket, change.attempt);
+        OpenAttempt(change) => Shards, GATEWAYS_AND_OPERATORS, NumberedBucketChanges, apply.open_bucket(change.bucket, change.attempt);
         CloseAttempt(change) => Shards, GATEWAYS_AND_OPERATORS, NumberedBucketChanges, apply.close_bucket(change.bucket, change.attempt);
-        CreateBucket(create) => System, if is_derived(create) { OPERATORS } else { GATEWAYS }, bucket_feature(create), apply.create_bucket(create);
+        CreateBucket(create) => System, bucket_creators(create), bucket_feature(create), apply.create_bucket(create);
         ActivateBucket(bucket) => System, GATEWAYS, Base, apply.activate_bucket(*bucket);
         BeginDeleteBucket(bucket) => System, GATEWAYS, Base, apply.begin_delete_bucket(*bucket);
         KeepBucket(bucket) => System, GATEWAYS, Base, apply.keep_bucket(*bucket);
@@ -125,7 +126,8 @@ commands! { apply, request, whole:
         RemoveAttempt(change) => System, GATEWAYS_AND_OPERATORS, NumberedBucketChanges, apply.remove_attempt(change);
         LearnRules(learn) => Shards, carriers(&learn.rules), rules_feature(&learn.rules), apply.learn_rules(learn.bucket, &learn.rules);
         SettleRules(settle) => System, GATEWAYS_AND_OPERATORS, Versions, apply.settle_rules(settle);
-        OpenWithRules(open) => Shards, carriers(&open.rules), rules_feature(&open.rules), apply.open_with_rules(open);
+        // An operator's refused deletion opens the bucket again, with whatever rules it has.
+        OpenWithRules(open) => Shards, GATEWAYS_AND_OPERATORS, rules_feature(&open.rules), apply.open_with_rules(open);
         AttachBucket(bucket) => Shards, OPERATORS, Snapshots, apply.attach_bucket(*bucket);
         ReleaseSnapshot(bucket) => Shards, OPERATORS, Snapshots, apply.release_snapshot(*bucket);
         PrepareSnapshot(round) => Shards, OPERATORS, Splits, apply.prepare_snapshot(round);
@@ -146,7 +148,7 @@ commands! { apply, request, whole:
         SetNodeState(set) => System, NODES, Base, apply.set_node_state(set);
         SetDiskState(set) => System, STORAGE, Base, apply.set_disk_state(set);
         ChangePlacement(change) => System, NOBODY, if moves_slots(change) { SlotMoves } else { Base }, apply.change_placement(change);
-        ChangePools(change) => System, OPERATORS, Pools, apply.change_pools(change);
+        ChangePools(change) => System, OPERATORS, pool_feature(change), apply.change_pools(change);
         DecideState(decide) => System, NOBODY, StateNotes, apply.decide_state(decide);
         HintDisk(hint) => System, GATEWAYS, SlowDisks, apply.hint_disk(hint);
         MarkDisk(mark) => System, markers(mark), DamageRecords, apply.mark_disk(mark);
@@ -291,6 +293,8 @@ commands! { apply, request, whole:
         AddCheckpoint(checkpoint) => System, if matches!(Writer::of(&checkpoint.stream), Some(Writer::Node(_))) { NODES } else { METADATA }, Audit, apply.add_checkpoint(checkpoint);
         NoteArchived(place) => System, GATEWAYS, Audit, apply.note_segments(place, false);
         NoteExpired(place) => System, GATEWAYS, Audit, apply.note_segments(place, true);
+        NoteChecked(checked) => System, GATEWAYS, CheckedTrail, apply.note_checked(&checked.0, checked.1);
+        NoteFlaw(flaw) => System, &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin], CheckedTrail, apply.note_flaw(flaw);
         TrimRecords(number) => All, NOBODY, Audit, apply.trim_records(*number);
     }
     Access(AccessCommand) {
@@ -305,6 +309,8 @@ commands! { apply, request, whole:
         ConfirmReview(it) => System, OPERATORS, Operators, apply.access_command(whole);
         BeginRotation(it) => System, OPERATORS, Operators, apply.access_command(whole);
         AdvanceRotation(it) => System, OPERATORS, Operators, apply.access_command(whole);
+        AcknowledgeFlaws(it) => System, OPERATORS, CheckedTrail, apply.access_command(whole);
+        ReportConsole(it) => System, OPERATORS, CheckedTrail, apply.access_command(whole);
         DenySigner(it) => System, OPERATORS, Operators, apply.access_command(whole);
     }
 }
@@ -365,10 +371,14 @@ fn is_derived(create: &CreateBucket) -> bool {
     create.changes.iter().any(|change| matches!(change, BucketChange::Origin(_)))
 }
 
-/// Returns who may tell a shard the rules of a bucket: operators create snapshots and clones, and their failover needs no
-/// gateway.
+/// Returns who may tell a shard the rules of a bucket: operators create buckets, snapshots and clones, and their failover
+/// needs no gateway.
 fn carriers(rules: &BucketRules) -> &'static [Role] {
-    if rules.origin.is_some() || is_replicated(rules) { GATEWAYS_AND_OPERATORS } else { GATEWAYS }
+    if rules.notifications.is_none() || rules.origin.is_some() || is_replicated(rules) {
+        GATEWAYS_AND_OPERATORS
+    } else {
+        GATEWAYS
+    }
 }
 
 fn rules_feature(rules: &BucketRules) -> Feature {
@@ -383,6 +393,26 @@ fn rules_feature(rules: &BucketRules) -> Feature {
 
 fn replica_feature(replica: &Replica) -> Feature {
     if replica.announces { Feature::NamedSenders } else { Feature::Replication }
+}
+
+fn pool_feature(change: &PoolChange) -> Feature {
+    match change {
+        PoolChange::Map(ClassRecord { class, .. }) | PoolChange::Unmap(class) => class.feature(),
+        _ => Feature::Pools,
+    }
+}
+
+/// Returns who may create a bucket. An operator's is private, and has no rule that sends or deletes objects.
+fn bucket_creators(create: &CreateBucket) -> &'static [Role] {
+    let is_plain = create.changes.iter().all(|it| matches!(it, BucketChange::Versioning(_) | BucketChange::Lock(_)))
+        && create.access.is_none()
+        && !create.name.starts_with('_')
+        && !create.owner.starts_with('_');
+    match (is_derived(create), is_plain) {
+        (true, _) => OPERATORS,
+        (false, true) => GATEWAYS_AND_OPERATORS,
+        (false, false) => GATEWAYS,
+    }
 }
 
 fn bucket_feature(create: &CreateBucket) -> Feature {

@@ -120,9 +120,8 @@ fn of_system(query: &Query) -> bool {
         Map(_) | MapChanges(_) | Bucket(_) | Buckets(_) | Documents(_) | KekRing(_) | Kek(_) | SealedKek(_)
         | Location | KekRings(_) | Destructions | Shreds(_) | Restores | AccessKey(_) | AccessKeys | Directory(_)
         | State(_) | Voters | Plans(_) | JoinToken(_) | JoinTokens | Token(_) | Certificates | Jobs(_)
-        | AuditStreams | Checkpoints(_) | Access | Usage(_) | StoredKeys(_) | ShareUses(_) | Erasures(_) | Disk(_) => {
-            true
-        }
+        | AuditStreams | Checkpoints(_) | Access | BucketById(_) | Usage(_) | StoredKeys(_) | ShareUses(_)
+        | Erasures(_) | Disk(_) => true,
         Object(_) | Versions(_) | Body(_) | UnsharedObject(_) | Parts(_) | Upload(_) | List(_) | Uploads(_)
         | DueDeletes(_) | ParkedDeletes(_) | KeptParts(_) | Fit(_) | Quotas(_) | Garbage | Grants | Rows(_)
         | RowDigests(_) | Archive(_) | Queues(_) | Events(_) | CopyQueues(_) | Copies(_) | FillIns(_) | Exposed(_)
@@ -154,6 +153,7 @@ fn answer_from<V: View>(view: &V, group: GroupId, query: &Query) -> Answered {
         Query::AuditRecords(_) | Query::Home(_) => Ok(Reply::Absent(RefusalKind::Invalid)),
         Query::AuditStreams => registered(view, registry::STREAM).map(Reply::AuditStreams),
         Query::Checkpoints(after) => crate::audit::checkpoints(view, after).map(Reply::Checkpoints),
+        Query::BucketById(id) => bucket_by_id(view, *id),
         Query::Access => one_or_default(view, row_keys::ACCESS, Reply::Access),
         Query::KekRings(query) => crate::keys::destruction::rings(view, query).map(Reply::KekRings),
         Query::Destructions => crate::keys::destruction::destructions(view).map(Reply::Destructions),
@@ -219,6 +219,12 @@ fn disk_history<V: View>(view: &V, disk: plinth_protocol::DiskId) -> Answered {
 /// Answers with a row of the registry that is absent while it is empty.
 fn one_or_default<V: View, T: Wire + Default>(view: &V, key: &[u8], reply: fn(T) -> Reply) -> Answered {
     Ok(reply(read(view, Family::Registry, key)?.unwrap_or_default()))
+}
+
+fn bucket_by_id<V: View>(view: &V, id: plinth_protocol::BucketId) -> Answered {
+    let named: Option<crate::store::rows::BucketName> = read(view, Family::Registry, &row_keys::bucket_id(id))?;
+    let absent = RefusalKind::NoSuchBucket;
+    named.map_or(Ok(Reply::Absent(absent)), |it| one(view, &row_keys::bucket_name(&it.name), absent, Reply::Bucket))
 }
 
 /// Answers with one row of the registry.

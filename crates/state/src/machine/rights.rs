@@ -69,6 +69,7 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::AuditRecords(_) | Query::Checkpoints(_) => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::AuditStreams => &[Role::Gateway, Role::Meta, Role::Storage, Role::Admin],
         Query::Access => &[Role::Admin],
+        Query::BucketById(_) => &[Role::Gateway],
         Query::Usage(_) | Query::ShareUses(_) => &[Role::Gateway, Role::Admin],
         Query::StoredKeys(_) | Query::ClassBytes => &[Role::Gateway],
         Query::Erasures(_) => &[Role::Gateway, Role::Meta, Role::Admin],

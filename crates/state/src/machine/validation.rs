@@ -3,7 +3,7 @@
 
 use super::commands::rule;
 use crate::object::discards::TAKE_APART_ROWS_MAX;
-use plinth_protocol::access::{AccessCommand, is_operator_name};
+use plinth_protocol::access::{self, AccessCommand, is_operator_name};
 use plinth_protocol::audit::{AuditCommand, CHECKPOINT_BYTES_MAX, Checkpoint, Writer};
 use plinth_protocol::bucket::quotas::QUOTA_BUCKETS_MAX;
 use plinth_protocol::bucket::snapshots::STEP_KEYS_MAX;
@@ -267,6 +267,8 @@ fn check_audit(command: &AuditCommand) -> Checked {
         AuditCommand::NoteArchived(place) | AuditCommand::NoteExpired(place) => {
             check_that(Writer::of(&place.stream).is_some(), "stream")
         }
+        AuditCommand::NoteChecked((stream, _)) => check_that(Writer::of(stream).is_some(), "stream"),
+        AuditCommand::NoteFlaw(it) => check_that(Writer::of(&it.stream).is_some() && it.first <= it.last, "records"),
         AuditCommand::TrimRecords(_) => Ok(()),
     }
 }
@@ -277,6 +279,14 @@ fn check_access(command: &AccessCommand) -> Checked {
         AccessCommand::RecoverOfficer(row) => {
             let is_officer = row.role == plinth_protocol::access::OperatorRole::SecurityOfficer;
             check_that(is_operator_name(&row.name) && !row.is_revoked && is_officer, "officer")
+        }
+        AccessCommand::AcknowledgeFlaws(reason) => {
+            check_that(reason.len() <= plinth_protocol::meta::JOB_TEXT_BYTES_MAX, "reason")
+        }
+        AccessCommand::ReportConsole(it) => {
+            check_that(it.url.len() <= access::CONSOLE_URL_BYTES_MAX, "url")?;
+            let are_short = it.accounts.iter().all(|(name, role)| name.len() + role.len() <= access::PERSON_BYTES_MAX);
+            check_that(are_short && it.accounts.len() <= access::CONSOLE_ACCOUNTS_MAX, "accounts")
         }
         AccessCommand::RevokeOperator(name) => check_that(is_operator_name(name), "name"),
         AccessCommand::SetProfile(level) => check_that(level.is_none_or(|level| (3..=5).contains(&level)), "profile"),

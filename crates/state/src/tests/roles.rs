@@ -49,7 +49,11 @@ fn each_role_may_send_what_the_table_says_and_an_auditor_changes_nothing() {
         };
         let names: Vec<&str> = OperatorRole::ALL.iter().map(|role| role.name()).filter(may).collect();
         // Each gets a certificate only for its own key.
-        let is_harmless = !changes || title == "AdminRequest::CertifyOperator";
+        let is_own = title == "AdminRequest::CertifyOperator";
+        // An auditor raises the alarm of a flaw, and a console lists its own accounts.
+        let is_report =
+            title == "Command::NoteFlaw" && !may(&"console") || title == "Command::ReportConsole" && !may(&"auditor");
+        let is_harmless = !changes || is_own || is_report;
         assert!(!may(&"nobody") && (is_harmless || !(may(&"auditor") || may(&"console"))), "{title}: {names:?}");
         table.insert(format!("{title}: {}\n", if names.is_empty() { "-".into() } else { names.join(" ") }));
     }

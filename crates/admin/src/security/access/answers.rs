@@ -58,7 +58,8 @@ pub struct ProposalList {
 /// Somebody or something that has access.
 #[derive(Serialize, JsonSchema)]
 pub struct AccessItem {
-    #[schemars(extend("enum" = ["operator", "grant", "key", "role", "provider", "bucket-policy", "share", "publication"]))]
+    #[schemars(extend("enum" = ["operator", "grant", "key", "role", "provider", "bucket-policy", "share", "publication",
+        "console-account", "user", "group", "service-account", "policy", "role-policies"]))]
     pub what: &'static str,
     pub name: String,
     /// What it may do, or whom it trusts.

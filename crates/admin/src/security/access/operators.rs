@@ -13,6 +13,16 @@ use plinth_protocol::meta::{CertifyOperator, Query, Reply};
 use plinth_protocol::{GROUP_SYSTEM, Role};
 use plinth_sigv4::hex;
 
+/// How long the accounts of a console that no longer reports stay listed.
+const CONSOLE_SILENCE_MS_MAX: u64 = 30 * plinth_protocol::object::lock::DAY_MS;
+
+/// Returns the consoles in use, with their accounts.
+pub(crate) async fn consoles(operator: &Operator) -> Result<Vec<plinth_protocol::access::ConsoleRow>, Error> {
+    let mut all = state(operator).await?.consoles;
+    all.retain(|it| operator.cluster_ms().saturating_sub(it.reported_ms) < CONSOLE_SILENCE_MS_MAX);
+    Ok(all)
+}
+
 async fn state(operator: &Operator) -> Result<AccessState, Error> {
     match operator.client.query(GROUP_SYSTEM, Query::Access, deadline()).await? {
         Reply::Access(state) => Ok(state),

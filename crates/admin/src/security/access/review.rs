@@ -8,8 +8,49 @@ use crate::report::Report;
 use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_protocol::GROUP_SYSTEM;
 use plinth_protocol::access::AccessCommand;
+use plinth_protocol::iam::Permissions;
 use plinth_protocol::meta::{Query, Reply};
 use plinth_sigv4::hex;
+
+fn lasting(what: &'static str, name: String, rights: String) -> AccessItem {
+    AccessItem { what, name, rights, ends: None, last_used: None }
+}
+
+fn compact(policy: &str) -> String {
+    serde_json::from_str::<serde_json::Value>(policy).map_or_else(|_| policy.into(), |it| it.to_string())
+}
+
+fn rights(permissions: &Permissions, groups: &[String]) -> String {
+    let mut all = Vec::from_iter(groups.iter().map(|name| format!("group {name}")));
+    all.extend(permissions.attached.iter().cloned().chain(permissions.inline.values().map(|it| compact(it))));
+    all.extend(permissions.boundary.iter().map(|arn| format!("within {arn}")));
+    all.join(", ")
+}
+
+fn identities(account: &plinth_iam::directory::Account) -> Vec<AccessItem> {
+    let mut items = Vec::new();
+    let mut add = |what, name: &str, rights| items.push(lasting(what, format!("{}/{name}", account.name), rights));
+    for it in account.users.iter().map(|it| &it.row).filter(|it| !it.disabled) {
+        add("user", &it.label.name, rights(&it.permissions, &it.groups));
+    }
+    for it in account.groups.iter().map(|it| &it.row) {
+        add("group", &it.label.name, rights(&it.permissions, &[]));
+    }
+    for it in account.roles.iter().map(|it| &it.row) {
+        add("role", &it.label.name, compact(&it.trust.document));
+        add("role-policies", &it.label.name, rights(&it.permissions, &[]));
+    }
+    for it in account.service_accounts.iter().map(|it| &it.row) {
+        let within = it.policy.as_deref().map(|policy| format!(", within {}", compact(policy)));
+        add("service-account", &it.label.name, format!("as {}{}", it.parent, within.unwrap_or_default()));
+    }
+    for it in account.policies.iter().map(|it| &it.row) {
+        let default = it.versions.iter().find(|version| version.number == it.default_version);
+        add("policy", &it.label.name, compact(default.map_or("", |version| &version.document)));
+    }
+    account.providers.iter().for_each(|it| add("provider", &it.row.url, it.row.audiences.join(" ")));
+    items
+}
 
 async fn collect(operator: &Operator) -> Result<Vec<AccessItem>, Error> {
     let people = operators::list(operator).await?.answer.items.into_iter().filter(|it| it.state == "ACTIVE");
@@ -19,7 +60,12 @@ async fn collect(operator: &Operator) -> Result<Vec<AccessItem>, Error> {
         AccessItem { what: "operator", name: it.name, rights, ends: Some(it.ends), last_used: it.last_used }
     };
     let mut items: Vec<AccessItem> = people.map(person).collect();
-    let lasting = |what, name, rights| AccessItem { what, name, rights, ends: None, last_used: None };
+    for console in operators::consoles(operator).await? {
+        let unlisted = (console.unlisted > 0)
+            .then(|| (format!("{} more", console.unlisted), "see plinth console user list".into()));
+        let all = console.accounts.into_iter().chain(unlisted);
+        items.extend(all.map(|(name, role)| lasting("console-account", format!("{name} at {}", console.url), role)));
+    }
     match operator.client.query(GROUP_SYSTEM, Query::Grants, deadline()).await? {
         Reply::Grants(grants) => items
             .extend(grants.rows.into_iter().map(|row| lasting("grant", row.grant.name, row.grant.role.to_string()))),
@@ -38,17 +84,7 @@ async fn collect(operator: &Operator) -> Result<Vec<AccessItem>, Error> {
         });
     }
     let (directory, buckets) = (operator.client.directory_known(), bucket_names(operator).await?);
-    let compact =
-        |text: &str| serde_json::from_str::<serde_json::Value>(text).map_or_else(|_| text.into(), |it| it.to_string());
-    for account in directory.accounts() {
-        let named = |name: &str| format!("{}/{name}", account.name);
-        items.extend(
-            account.roles.iter().map(|it| lasting("role", named(&it.row.label.name), compact(&it.row.trust.document))),
-        );
-        items.extend(
-            account.providers.iter().map(|it| lasting("provider", named(&it.row.url), it.row.audiences.join(" "))),
-        );
-    }
+    items.extend(directory.accounts().flat_map(identities));
     for row in directory.accounts().flat_map(|account| account.buckets.iter()).map(|it| &it.row) {
         let named = buckets.get(&row.bucket).zip(row.policy.as_ref());
         items.extend(named.map(|(name, policy)| lasting("bucket-policy", name.clone(), compact(&policy.document))));

@@ -20,8 +20,12 @@ pub struct AuditRecord {
     pub address: String,
     /// The console through which an operator has acted.
     pub via: String,
+    /// The person for whom the holder of the access key says that it has acted.
+    pub on_behalf_of: String,
     pub action: String,
     pub resource: String,
+    /// Of a read in a snapshot or a clone: the buckets that it descends from.
+    pub source: String,
     pub version: String,
     /// The account that owns the resource.
     pub owner: String,
@@ -37,6 +41,10 @@ pub struct AuditRecord {
     pub status: u64,
     /// The number of refusals that the record stands for.
     pub count: u64,
+    /// From 1 on, if the detail takes several records.
+    pub part: u64,
+    /// It lies in a known flaw of the trail.
+    pub is_doubtful: bool,
     pub hash: String,
 }
 

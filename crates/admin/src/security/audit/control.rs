@@ -1,9 +1,9 @@
-//! `plinth audit status`, `archive` and `exempt`, and the report of a console's events.
+//! `plinth audit status`, `archive`, `exempt` and `acknowledge`, and the report of a console's events.
 
 use super::answers::{AuditStatus, AuditStream};
 use super::reader::Reader;
 pub(crate) use super::reader::map_with_trail;
-use super::requests::ExemptReads;
+use super::requests::{ExemptReads, ExportAudit};
 use super::search::with_silent;
 use crate::columns;
 use crate::operator::Operator;
@@ -11,7 +11,7 @@ use crate::report::Report;
 use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_protocol::access::AccessCommand;
 use plinth_protocol::audit::{AuditCall, AuditRequest, ConsoleEvent, RETENTION_DAYS, Writer};
-use plinth_protocol::cluster::map::Feature;
+use plinth_protocol::cluster::map::{ClusterMap, Feature};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -52,12 +52,12 @@ async fn describe(reader: &Reader<'_>, mut silent: Vec<String>) -> Result<Report
 
 /// Carries out `plinth audit status`.
 pub(crate) async fn status(operator: &Operator) -> Result<Report<AuditStatus>, Error> {
-    describe(&Reader::open(operator).await?, Vec::new()).await
+    describe(&super::reader::open(operator).await?, Vec::new()).await
 }
 
 /// Has all records so far signed and archived, and waits for that.
 pub(crate) async fn archive(operator: &Operator) -> Result<Report<AuditStatus>, Error> {
-    let reader = Reader::open(operator).await?;
+    let reader = super::reader::open(operator).await?;
     let mut silent = reader.sign(true).await?;
     let (streams, _) = reader.streams().await?;
     let (mut left_before, mut moved_at) = (u64::MAX, Instant::now());
@@ -89,15 +89,37 @@ pub(crate) async fn exempt(operator: &Operator, args: &ExemptReads) -> Result<Re
     Ok(Report { exit: plinth_diagnostics::error::Exit::Done, ..status(operator).await? })
 }
 
+/// Carries out `plinth audit acknowledge`.
+pub(crate) async fn acknowledge(operator: &Operator, reason: &str) -> Result<Report<AuditStatus>, Error> {
+    crate::cluster::feature::require(&operator.map().await?, Feature::CheckedTrail)?;
+    operator.change(AccessCommand::AcknowledgeFlaws(reason.into()).into()).await?;
+    Ok(Report { exit: plinth_diagnostics::error::Exit::Done, ..status(operator).await? })
+}
+
 /// Has a metadata node record a console's events. A cluster below feature level 12 keeps no trail.
 pub async fn report(operator: &Operator, events: Vec<ConsoleEvent>) -> Result<(), Error> {
-    let (map, mut last) = (operator.look().await?.map, Error::new(ErrorCode::Unreachable, "no metadata node is known"));
-    if !map.has(Feature::Audit) {
+    let map = operator.look().await?.map;
+    if map.has(Feature::Audit) {
+        tell_a_voter(&operator.client, &map, AuditRequest::Report(events)).await
+    } else {
+        Ok(())
+    }
+}
+
+/// Puts an export on record before it begins.
+pub(super) async fn note_export(reader: &Reader<'_>, args: &ExportAudit) -> Result<(), Error> {
+    if !reader.map.has(Feature::CheckedTrail) {
         return Ok(());
     }
+    let format = clap::ValueEnum::to_possible_value(&args.format).unwrap_or_default();
+    let words = format!("format {}{}", format.get_name(), args.wanted.words());
+    tell_a_voter(reader.client, &reader.map, AuditRequest::NoteExport(words)).await
+}
+
+async fn tell_a_voter(client: &plinth_client::Client, map: &ClusterMap, request: AuditRequest) -> Result<(), Error> {
+    let mut last = Error::new(ErrorCode::Unreachable, "no metadata node is known");
     for node in map.voters.iter().copied() {
-        match operator.client.call_audit(node, &AuditCall { node, request: AuditRequest::Report(events.clone()) }).await
-        {
+        match client.call_audit(node, &AuditCall { node, request: request.clone() }).await {
             Ok(_) => return Ok(()),
             Err(failure) => last = failure.into(),
         }

@@ -3,12 +3,13 @@
 use super::answers::AuditExport;
 use super::reader::{Part, Reader, Stream, Walk, unless_denied};
 use super::requests::{ExportAudit, ExportFormat, Wanted};
-use super::search::{CLOCK_SLACK_MS, with_silent};
+use super::search::with_silent;
 use crate::operator::Operator;
 use crate::report::Report;
 use crate::security::signed;
 use plinth_audit::search::{Record, Search};
 use plinth_audit::segment::Packer;
+use plinth_client::audit::latest::CLOCK_SLACK_MS;
 use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_diagnostics::wording::bytes_text;
 use plinth_local::files;
@@ -20,7 +21,7 @@ use tokio::sync::mpsc;
 
 /// The columns of CSV.
 const COLUMNS: &str = "time,actor,account,access_key,address,via,action,resource,version,owner,outcome,error,status,\
-                       request_id,detail,reason,approved_by,count,stream,number,hash,share";
+                       request_id,detail,reason,approved_by,count,stream,number,hash,share,on_behalf_of,source,part";
 
 /// What an export must have. Its operator signs it.
 #[derive(Serialize, Deserialize)]
@@ -103,7 +104,8 @@ pub(crate) async fn run(operator: &Operator, args: &ExportAudit) -> Result<Repor
     if files::exists(to) {
         return Err(Error::new(ErrorCode::Occupied, format!("{} exists: name a new file", to.display())));
     }
-    let reader = Reader::open(operator).await?;
+    let reader = super::reader::open(operator).await?;
+    super::control::note_export(&reader, args).await?;
     reader.sign(false).await?;
     let (streams, mut silent) = reader.streams().await?;
     let ((out, mut pieces), file) = (mpsc::channel::<Option<Vec<u8>>>(1), to.clone());
@@ -167,7 +169,7 @@ mod tests {
         {
             let mut out = Vec::new();
             write_row(serde_json::json!({"resource": name, "status": 200}).to_string().as_bytes(), &mut out);
-            assert_eq!(String::from_utf8(out).unwrap(), format!(",,,,,,,{cell},,,,,200,,,,,,,,,\r\n"));
+            assert_eq!(String::from_utf8(out).unwrap(), format!(",,,,,,,{cell},,,,,200,,,,,,,,,,,,\r\n"));
         }
     }
 }

@@ -14,13 +14,13 @@ pub struct Wanted {
     /// The beginning of the resource, such as BUCKET/ for all its objects.
     #[arg(long, allow_hyphen_values = true)]
     pub prefix: Option<String>,
-    /// A part of the actor's or the approver's name, or an access key.
+    /// A part of the name of the actor, the person acted for or the approver, or an access key.
     #[arg(long)]
     pub actor: Option<String>,
     /// The account that has acted, or that owns the resource.
     #[arg(long)]
     pub account: Option<String>,
-    /// A part of the action, such as GetObject or Policy.
+    /// A part of the action, such as GetObject or policy, in either case.
     #[arg(long)]
     pub action: Option<String>,
     /// How the act has ended.
@@ -32,7 +32,7 @@ pub struct Wanted {
     /// The id of a share: its creation, its use and its end.
     #[arg(long, value_name = "ID")]
     pub share: Option<String>,
-    /// From this time on: 2031-05-04T09:30Z, or "7d ago".
+    /// From this time on: 2031-05-04, 2031-05-04T09:30Z, or an age such as 7d.
     #[arg(long, value_name = "TIME")]
     pub since: Option<String>,
     /// Up to this time.
@@ -85,6 +85,14 @@ pub struct ExemptReads {
     /// Has its reads recorded again.
     #[arg(long)]
     pub undo: bool,
+}
+
+/// The request of `plinth audit acknowledge`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct AcknowledgeFlaws {
+    /// What the investigation has found.
+    #[arg(long, value_parser = crate::reason::required)]
+    pub reason: String,
 }
 
 /// The form of an export.

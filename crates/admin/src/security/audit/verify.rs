@@ -94,7 +94,7 @@ async fn verify_stream(reader: &Reader<'_>, stream: &Stream, verifier: &mut Veri
 
 /// Checks the trail of a cluster.
 pub(crate) async fn of_cluster(operator: &Operator) -> Result<Report<AuditVerification>, Error> {
-    let reader = Reader::open(operator).await?;
+    let reader = super::reader::open(operator).await?;
     // A node that does not sign now is named below if it does not answer either.
     reader.sign(false).await?;
     let (streams, mut unchecked) = reader.streams().await?;
@@ -110,7 +110,14 @@ pub(crate) async fn of_cluster(operator: &Operator) -> Result<Report<AuditVerifi
             unchecked.push(format!("{}: {why}", stream.row.stream));
         }
     }
-    Ok(conclude(verifier, unchecked))
+    let mut report = conclude(verifier, unchecked);
+    for it in report.answer.findings.iter().take(plinth_protocol::audit::FLAWS_MAX) {
+        if let Err(failure) = operator.client.note_flaw(&it.stream, it.first, it.last).await {
+            report.text += &format!("The alarm A909 is not raised: {failure}\n");
+            break;
+        }
+    }
+    Ok(report)
 }
 
 /// Shows the lines of a file, compressed or not.

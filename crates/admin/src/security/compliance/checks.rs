@@ -1,5 +1,6 @@
 //! The checks of the compliance report that read the cluster's state. Each is named in `controls.toml`.
 
+use super::observation::{NAMED_MAX, Observation, Observations, none_of};
 use crate::inspection::questions::INSPECTION_TIME_MAX;
 use crate::operator::Operator;
 use crate::operator::look::Look;
@@ -9,26 +10,12 @@ use plinth_diagnostics::wording::time_text;
 use plinth_protocol::access::{OperatorRole, ROOT_KEY_MS_MAX, Security};
 use plinth_protocol::cluster::inspection::Inspection;
 use plinth_protocol::object::lock::DAY_MS;
-use std::collections::BTreeMap;
 
 /// Days after which a review is stale at level 3.
 const REVIEW_DAYS_MAX: u64 = 183;
-/// Things that one observation names.
-const NAMED_MAX: usize = 5;
 
-/// Whether something holds, if that is known, and what was seen.
-pub type Observation = (Option<bool>, String);
-/// The observations, by the name of their check.
-pub type Observations = BTreeMap<&'static str, Observation>;
-
-/// Holds if nothing was found.
-fn none_of(found: Vec<String>, otherwise: &str) -> Observation {
-    let more = if found.len() > NAMED_MAX { format!("; and {} more", found.len() - NAMED_MAX) } else { String::new() };
-    (
-        Some(found.is_empty()),
-        if found.is_empty() { otherwise.into() } else { found[..found.len().min(NAMED_MAX)].join("; ") + &more },
-    )
-}
+/// The observation that says why checks of the cluster's state are absent.
+pub const UNRUN: &str = "unrun";
 
 fn of_people(security: &Security, now_ms: u64, seen: &mut Observations) {
     let said = |holds: bool, yes: &str, no: &str| (Some(holds), if holds { yes } else { no }.to_owned());
@@ -57,8 +44,10 @@ fn of_people(security: &Security, now_ms: u64, seen: &mut Observations) {
 
 async fn of_machines(operator: &Operator, look: &Look, seen: &mut Observations) {
     let machines = operator.inspect_all::<Machine>(look, INSPECTION_TIME_MAX, |_| Inspection::Machine).await;
-    let silent =
-        machines.iter().find(|(_, it)| !it.as_ref().is_ok_and(|it| it.breaches.is_some())).map(|(node, _)| &node.name);
+    let silent = machines
+        .iter()
+        .find(|(_, it)| !it.as_ref().is_ok_and(|it| it.weaknesses.is_some()))
+        .map(|(node, _)| &node.name);
     let known = || machines.iter().filter_map(|(node, it)| Some((&node.name, it.as_ref().ok()?)));
     for (check, topic, otherwise) in [
         ("node-profile", "profile", "every node runs with a security profile"),
@@ -69,13 +58,22 @@ async fn of_machines(operator: &Operator, look: &Look, seen: &mut Observations) 
         ("health", "health", "all health ports are on private addresses"),
         ("drives", "drives", "all folders are on dm-crypt"),
         ("public", "public", "new buckets block public access"),
+        ("swap", "swap", "no node with keys can swap them in clear"),
+        ("log", "log", "no node logs the names of objects"),
+        ("places", "places", "gateways and metadata nodes restrict where data may go"),
+        ("service", "service", "no node runs as root, can gain privileges or lacks a filter of system calls"),
     ] {
         let breaches = known().flat_map(|(name, it)| {
-            it.breaches.iter().flatten().filter(|it| it.topic == topic).map(move |it| format!("{name}: {}", it.text))
+            it.breaches
+                .iter()
+                .chain(&it.weaknesses)
+                .flatten()
+                .filter(|it| it.topic == topic)
+                .map(move |it| format!("{name}: {}", it.text))
         });
         let mut observed = none_of(breaches.collect(), otherwise);
         let attesting = known().find(|(_, it)| it.has_attested_drives && topic == "drives");
-        let unknown = silent.map(|name| format!("{name} has not answered"));
+        let unknown = silent.map(|name| format!("{name} has not answered, or is not upgraded"));
         if let Some(why) = unknown
             .or(attesting.map(|(name, _)| format!("{name} is said to have self-encrypting drives")))
             .filter(|_| observed.0 == Some(true))
@@ -99,6 +97,7 @@ async fn of_directory(operator: &Operator, seen: &mut Observations) -> Result<()
         ),
     );
     let (directory, names) = (operator.client.directory_known(), crate::operator::bucket_names(operator).await?);
+    super::accounts_and_data::of_identities(&directory, &names, now_ms, seen);
     let buckets = directory.accounts().flat_map(|account| account.buckets.iter()).map(|it| &it.row);
     let open = buckets
         .filter(|row| row.public_access != plinth_protocol::iam::BucketAccess::private(row.bucket).public_access);
@@ -130,21 +129,23 @@ pub async fn observe(operator: &Operator) -> Result<Observations, Error> {
     let (mut seen, (look, status)) = (Observations::new(), crate::health::status::judge(operator).await?);
     of_people(look.map.security(), operator.cluster_ms(), &mut seen);
     of_machines(operator, &look, &mut seen).await;
-    if let Err(error) = of_directory(operator, &mut seen).await {
-        seen.extend(["keys-end", "blocked"].map(|check| (check, (None, error.text.clone()))));
-    }
+    let failures =
+        [of_directory(operator, &mut seen).await, super::accounts_and_data::observe(operator, &mut seen).await];
+    seen.extend(failures.into_iter().filter_map(Result::err).map(|error| (UNRUN, (None, error.text))));
     seen.insert("standby", of_standby(&look));
     let is_anybody_silent = look.answers.values().any(Result::is_err);
     for (check, codes) in [
         ("spool", &["A902", "A905"][..]),
         ("exported", &["A903"]),
         ("kms", &["K701", "K703"]),
-        ("clocks", &["M111", "S211", "S212"]),
+        ("clocks", &["M111", "M116", "S211"]),
         ("intact", &["R303", "R306"]),
         ("margins", &["R301", "R302", "R305", "D201", "D202", "M102", "M105"]),
         ("layout", &["L401", "L402", "M112"]),
         ("backups", &["B801", "B802", "B803"]),
         ("drills", &["B804"]),
+        ("archived", &["A905", "A909"]),
+        ("replicas", &["R731", "R732"]),
     ] {
         let reasons = status
             .reasons

@@ -2,7 +2,7 @@
 //!
 //! A refusal counts only if the same request is granted to the canary's owner, so that a wrong address passes nothing.
 
-use super::checks::{Observation, Observations};
+use super::observation::{Observation, Observations};
 use super::requests::ProbeTarget;
 use crate::operator::Operator;
 use http::{Method, Uri};
@@ -16,6 +16,8 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 
+/// The names of the probes.
+pub const NAMES: [&str; 5] = ["old-tls", "anonymous", "signature", "tenant", "lock"];
 /// How long one probe may take.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(10);
 /// The canary's lock must last at least this much longer before its deletion is tried, in milliseconds.

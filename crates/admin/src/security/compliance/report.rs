@@ -1,9 +1,9 @@
 //! `plinth compliance report`, `attest` and `verify`: judges each control of the catalogue by its checks and attestations.
 
 use super::answers::{Attestation, ComplianceReport, ControlItem, ControlResult};
-use super::checks::{self, Observations};
+use super::observation::Observations;
 use super::requests::{AttestControl, MakeReport};
-use super::{page, probes};
+use super::{checks, page, probes};
 use crate::columns;
 use crate::operator::Operator;
 use crate::report::Report;
@@ -30,6 +30,8 @@ struct Control {
     lacks: [String; 2],
     /// The names of its checks and probes.
     checks: Vec<String>,
+    /// Why it has none.
+    unchecked: Option<String>,
     /// Where Plinth does nothing of it: `missing` or `external`.
     absent: Option<ControlResult>,
 }
@@ -40,11 +42,13 @@ fn catalogue() -> BTreeMap<String, Control> {
 
 /// Judges a control. An attestation is its text and whether it still holds. It never outweighs a failed check.
 fn judge(id: String, control: Control, seen: &Observations, attested: Option<&(String, bool)>) -> ControlItem {
-    let observed = control
-        .checks
-        .iter()
-        .map(|name| seen.get(&**name).cloned().unwrap_or((None, format!("the probe {name} was not run"))));
+    let unrun = |name: &str| match seen.get(checks::UNRUN).filter(|_| !probes::NAMES.contains(&name)) {
+        Some(why) => why.clone(),
+        None => (None, format!("the probe {name} was not run: it needs --s3, --canary and both keys")),
+    };
+    let observed = control.checks.iter().map(|name| seen.get(&**name).cloned().unwrap_or_else(|| unrun(name)));
     let (verdicts, mut evidence): (Vec<Option<bool>>, Vec<String>) = observed.unzip();
+    evidence.extend(control.unchecked);
     let own = match control.absent {
         Some(absent) => absent,
         None if verdicts.contains(&Some(false)) => ControlResult::Fail,
@@ -119,7 +123,11 @@ fn show(report: ComplianceReport, last: &str) -> Report<ComplianceReport> {
         Exit::Done
     };
     let row = |item: &ControlItem| {
-        let why = if item.result == ControlResult::Fail { item.evidence.join("; ") } else { String::new() };
+        let why = if matches!(item.result, ControlResult::Fail | ControlResult::NotChecked) {
+            item.evidence.join("; ")
+        } else {
+            String::new()
+        };
         vec![item.id.clone(), page::words(item.result)[0].into(), item.title.clone(), why]
     };
     let table =
@@ -158,7 +166,7 @@ pub(crate) async fn attest(operator: &Operator, args: &AttestControl) -> Result<
     if !catalogue().contains_key(&control) {
         return Err(invalid(format!("there is no control {control}: they are C01 to C{}", catalogue().len())));
     }
-    let until_ms = quantities::moment(&args.until, operator.now_ms).map_err(invalid)?;
+    let until_ms = quantities::deadline(&args.until, operator.now_ms).map_err(invalid)?;
     if until_ms <= operator.now_ms {
         return Err(invalid("--until has passed".into()));
     }
@@ -216,6 +224,7 @@ mod tests {
 
     #[test]
     fn nothing_passes_unobserved() {
+        assert!(catalogue().values().all(|it| it.unchecked.is_some() == (it.checks.is_empty() && it.absent.is_none())));
         let all = results(&Observations::new(), None);
         assert_eq!(Vec::from_iter(all.keys().cloned()), Vec::from_iter((1..=60).map(|number| format!("C{number:02}"))));
         assert!(all.values().all(|result| matches!(result, NotChecked | Missing | External)));

@@ -55,7 +55,7 @@ pub struct AttestControl {
     /// The document that shows it. Its SHA-256 is signed.
     #[arg(long)]
     pub file: PathBuf,
-    /// When the attestation ends: 2031-05-04T00:00Z.
+    /// When the attestation ends: a day such as 2031-05-04, a time, or a duration such as 180d.
     #[arg(long, value_name = "TIME")]
     pub until: String,
     /// The folder of the attestations.

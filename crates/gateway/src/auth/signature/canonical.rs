@@ -132,7 +132,9 @@ pub fn check_headers_are_signed(head: &Head, signed_headers: &str) -> S3Result<(
     for name in head.headers.keys() {
         let name = name.as_str();
         let ours = name.starts_with("x-amz-") || name.starts_with("x-plinth-");
-        if ours && !is_signed(name) {
+        // Except in a link, the canonical request ends with this header's value, so the signature covers it anyway.
+        let is_covered = || name == "x-amz-content-sha256" && head.headers.contains_key(http::header::AUTHORIZATION);
+        if ours && !is_signed(name) && !is_covered() {
             unsigned.push(name);
         }
     }

@@ -437,8 +437,9 @@ impl Verifier {
         };
         // IAM and STS have global endpoints, for which clients sign with this region whatever their own is.
         let is_global = service != Service::S3 && region == "us-east-1";
-        let region_is_well_formed = (1..=64).contains(&region.len())
-            && region.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'));
+        // DuckDB signs for the empty region if its secret names none.
+        let region_is_well_formed = region.len() <= 64
+            && region.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'));
         if !region_is_well_formed || self.region_is_strict && region != self.region && !is_global {
             let text = format!("The region '{region}' is wrong; expecting '{}'.", self.region);
             return Err(malformed(&text).element("Region", self.region.clone()));
@@ -598,7 +599,9 @@ fn header_claim<'a>(head: &'a Head, text: &'a str) -> S3Result<Claim<'a>> {
         return Err(malformed("Credential, SignedHeaders and Signature are all required."));
     };
     let date = match head.headers.get("x-amz-date") {
-        Some(value) => value.to_str().ok().and_then(Seconds::parse_amz),
+        Some(value) => {
+            value.to_str().ok().and_then(|text| Seconds::parse_amz(text).or_else(|| Seconds::parse_http(text)))
+        }
         None => head
             .headers
             .get(header::DATE)

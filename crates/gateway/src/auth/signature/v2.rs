@@ -108,7 +108,13 @@ impl<'a> Claim<'a> {
         let (method, md5, media_type) = (&head.method, line("content-md5")?, line("content-type")?);
         let before = format!("{method}\n{md5}\n{media_type}\n{date}\n{}", amz_headers(head)?);
         let parameters = parameters(head)?;
-        Ok(paths(head).into_iter().map(|path| format!("{before}{path}{parameters}")).collect())
+        // Most clients don't sign this parameter. Without it, the request is a listing that needs the same permission.
+        let plain_listing =
+            (parameters == "?list-type=2" && head.method == http::Method::GET && head.target.key.is_none())
+                .then_some("");
+        let (paths, before) = (paths(head), &before);
+        let queries = [&*parameters].into_iter().chain(plain_listing);
+        Ok(queries.flat_map(|query| paths.iter().map(move |path| format!("{before}{path}{query}"))).collect())
     }
 }
 

@@ -92,7 +92,10 @@ fn s12_nothing_that_is_added_changes_the_operation_the_resource_or_the_grants() 
         assert_eq!((code(&signed), route(&signed).unwrap().name), (None, row.name));
         let check = |name: &str, changed: Head, may_pass: bool| {
             let is_same = route(&changed).is_ok_and(|found| found.name == row.name) && changed.target == signed.target;
-            assert!(code(&changed).is_some() || may_pass && is_same, "{name} on {}", row.name);
+            // Both listings need the same permission.
+            let is_listing = (name, row.name) == ("list-type", "ListObjects")
+                && route(&changed).is_ok_and(|it| it.name == "ListObjectsV2");
+            assert!(code(&changed).is_some() || is_listing || may_pass && is_same, "{name} on {}", row.name);
         };
         let in_query = PARAMETERS.iter().map(|row| row.name).chain(SUBRESOURCES.iter().copied());
         for name in in_query.chain(headers.clone().filter(|name| name.starts_with("x-amz-"))) {

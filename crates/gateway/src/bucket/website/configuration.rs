@@ -62,7 +62,7 @@ impl Website {
                 return Err(S3Error::argument("RedirectAllRequestsTo", "not null", text));
             }
             if redirect.host.is_none() {
-                return Err(Code::MalformedXML.into());
+                return Err(S3Error::wrong_element("HostName"));
             }
             return Ok(Website {
                 redirect_all: Some(redirect),
@@ -72,7 +72,9 @@ impl Website {
             });
         }
         let text_in = |parent: &str, name: &str| -> S3Result<Option<&str>> {
-            root.child(parent)?.map(|parent| Ok(parent.child_text(name)?.ok_or(Code::MalformedXML)?)).transpose()
+            root.child(parent)?
+                .map(|parent| parent.child_text(name)?.ok_or_else(|| S3Error::wrong_element(name)))
+                .transpose()
         };
         let Some(suffix) = text_in("IndexDocument", "Suffix")? else {
             let text = "A value for IndexDocument Suffix must be provided if RedirectAllRequestsTo is empty";
@@ -88,7 +90,7 @@ impl Website {
         }
         let rules = match root.child("RoutingRules")?.map(|list| list.children.as_slice()) {
             None => Vec::new(),
-            Some([]) => return Err(Code::MalformedXML.into()),
+            Some([]) => return Err(S3Error::wrong_element("RoutingRules")),
             Some(rules) if rules.len() > RULES_MAX => {
                 return Code::InvalidRequest.fail(format!("A website can have at most {RULES_MAX} routing rules."));
             }
@@ -127,7 +129,7 @@ impl Website {
 
 impl RoutingRule {
     fn read(element: &Element) -> S3Result<Self> {
-        let redirect = Redirect::read(element.child("Redirect")?.ok_or(Code::MalformedXML)?)?;
+        let redirect = Redirect::read(element.child("Redirect")?.ok_or_else(|| S3Error::wrong_element("Redirect"))?)?;
         let Some(condition) = element.child("Condition")? else {
             return Ok(RoutingRule { key_prefix: None, error_status: None, redirect });
         };
@@ -166,7 +168,7 @@ impl Redirect {
             status: status(element, "HttpRedirectCode", |status| matches!(status, 301..=305 | 307 | 308))?,
         };
         if redirect == Redirect::default() {
-            return Err(Code::MalformedXML.into());
+            return Err(S3Error::wrong_element("Redirect"));
         }
         if redirect.protocol.as_deref().is_some_and(|protocol| !matches!(protocol, "http" | "https")) {
             return Code::InvalidRequest.fail("Invalid protocol, protocol can be http or https.");
@@ -196,7 +198,7 @@ fn status(parent: &Element, name: &str, is_valid: fn(u16) -> bool) -> S3Result<O
     match text.trim().parse() {
         Ok(status) if is_valid(status) => Ok(Some(status)),
         Ok(status) => Code::InvalidRequest.fail(format!("The status {status} is not valid as {name}.")),
-        Err(_) => Err(Code::MalformedXML.into()),
+        Err(_) => Err(S3Error::wrong_element(name)),
     }
 }
 

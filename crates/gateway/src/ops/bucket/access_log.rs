@@ -44,8 +44,8 @@ fn wrong_target(bucket: &str) -> S3Error {
 
 fn read(root: &Element) -> S3Result<Option<Logging>> {
     let Some(enabled) = root.child("LoggingEnabled")? else { return Ok(None) };
-    let bucket = enabled.child_text("TargetBucket")?.ok_or(Code::MalformedXML)?.trim();
-    let prefix = enabled.child_text("TargetPrefix")?.ok_or(Code::MalformedXML)?;
+    let bucket = enabled.child_text("TargetBucket")?.ok_or_else(|| S3Error::wrong_element("TargetBucket"))?.trim();
+    let prefix = enabled.child_text("TargetPrefix")?.ok_or_else(|| S3Error::wrong_element("TargetPrefix"))?;
     if !is_bucket_name(bucket) {
         return Err(wrong_target(bucket));
     }
@@ -59,9 +59,9 @@ fn read(root: &Element) -> S3Result<Option<Logging>> {
             None => LogKeys::Partitioned,
             Some("DeliveryTime") => LogKeys::ByDeliveryTime,
             Some("EventTime") => LogKeys::ByEventTime,
-            Some(_) => return Err(Code::MalformedXML.into()),
+            Some(_) => return Err(S3Error::wrong_element("PartitionDateSource")),
         }),
-        Some(_) => return Err(Code::MalformedXML.into()),
+        Some(_) => return Err(S3Error::wrong_element("TargetObjectKeyFormat")),
     };
     Ok(Some(Logging { bucket: bucket.into(), prefix: prefix.into(), keys }))
 }

@@ -119,8 +119,9 @@ pub(crate) async fn put_public_access(call: &mut Call<'_>) -> S3Result<Response<
 /// PutBucketOwnershipControls.
 pub(crate) async fn put_ownership(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let root = call.any_xml(&OWNERSHIP_CONTROLS, XmlLimits::SMALL).await?;
-    let name = root.child("Rule")?.ok_or(Code::MalformedXML)?.child_text("ObjectOwnership")?;
-    let ownership = name.and_then(|name| parse_ownership(name.trim())).ok_or(Code::MalformedXML)?;
+    let name = root.child("Rule")?.ok_or_else(|| S3Error::wrong_element("Rule"))?.child_text("ObjectOwnership")?;
+    let ownership =
+        name.and_then(|name| parse_ownership(name.trim())).ok_or_else(|| S3Error::wrong_element("ObjectOwnership"))?;
     change(call, StatusCode::OK, |_, settings| {
         settings.ownership = Some(ownership);
         check_acl_fits_ownership(settings)

@@ -103,7 +103,7 @@ fn id<'a>(head: &'a Head, parameter: &str) -> S3Result<&'a str> {
 fn read(body: &[u8], id: &str) -> S3Result<Inventory> {
     let root = parse(body, XmlLimits::SMALL)?;
     check_document(&root, &INVENTORY)?;
-    if root.child_text("Id")?.ok_or(Code::MalformedXML)? != id {
+    if root.child_text("Id")?.ok_or_else(|| S3Error::wrong_element("Id"))? != id {
         return Err(Code::IdMismatch.into());
     }
     let prefix = root.child("Filter")?.map(|filter| required(filter, "Prefix")).transpose()?;
@@ -118,11 +118,11 @@ fn read(body: &[u8], id: &str) -> S3Result<Inventory> {
             None if FIELDS_REFUSED.contains(&name) => {
                 return Err(S3Error::not_implemented(&format!("The field {name}")));
             }
-            _ => return Err(Code::MalformedXML.into()),
+            _ => return Err(S3Error::wrong_element("Field")),
         }
     }
     Ok(Inventory {
-        enabled: root.child_flag("IsEnabled")?.ok_or(Code::MalformedXML)?,
+        enabled: root.child_flag("IsEnabled")?.ok_or_else(|| S3Error::wrong_element("IsEnabled"))?,
         destination: read_destination(required(required(&root, "Destination")?, "S3BucketDestination")?)?,
         prefix,
         all_versions: is_second(&root, "IncludedObjectVersions", ["Current", "All"])?,
@@ -158,19 +158,19 @@ fn read_encryption(element: &Element) -> S3Result<InventoryEncryption> {
     let kms_key_id = match (element.child("SSE-S3")?, element.child("SSE-KMS")?) {
         (Some(_), None) => None,
         (None, Some(kms)) => Some(key_id("KeyId", required(kms, "KeyId")?.text.trim())?),
-        _ => return Err(Code::MalformedXML.into()),
+        _ => return Err(S3Error::wrong_element("Encryption")),
     };
     Ok(InventoryEncryption { kms_key_id })
 }
 
 fn required<'a>(parent: &'a Element, name: &str) -> S3Result<&'a Element> {
-    Ok(parent.child(name)?.ok_or(Code::MalformedXML)?)
+    parent.child(name)?.ok_or_else(|| S3Error::wrong_element(name))
 }
 
 /// Reads an element that has one of two values.
 fn is_second(parent: &Element, name: &str, values: [&str; 2]) -> S3Result<bool> {
     let text = required(parent, name)?.text.trim();
-    Ok(values.iter().position(|value| *value == text).ok_or(Code::MalformedXML)? == 1)
+    Ok(values.iter().position(|value| *value == text).ok_or_else(|| S3Error::wrong_element(name))? == 1)
 }
 
 /// Writes a configuration whose element is open, and closes it.

@@ -60,16 +60,16 @@ fn with_minimum(mut response: Response<Body>, lifecycle: &Lifecycle) -> Response
 }
 
 /// What the rules of its bucket will do to the granted key.
-pub(crate) struct Outlook(Option<(Arc<Lifecycle>, String)>);
+pub(crate) struct ExpirationRules(Option<(Arc<Lifecycle>, String)>);
 
-impl Outlook {
+impl ExpirationRules {
     /// Finds the rules, before anything is changed. A request that names a version is told nothing.
-    pub async fn of(call: &mut Call<'_>) -> S3Result<Outlook> {
+    pub async fn of(call: &mut Call<'_>) -> S3Result<ExpirationRules> {
         if !call.bucket()?.documents.contains(&KIND) || call.head.query.has("versionId") {
-            return Ok(Outlook(None));
+            return Ok(ExpirationRules(None));
         }
         let lifecycle = Box::pin(call.store.lifecycle(call.grant()?)).await?;
-        Ok(Outlook(lifecycle.map(|lifecycle| (lifecycle, call.head.key().to_owned()))))
+        Ok(ExpirationRules(lifecycle.map(|lifecycle| (lifecycle, call.head.key().to_owned()))))
     }
 
     /// Tells when the current version expires.

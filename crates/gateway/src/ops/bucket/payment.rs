@@ -4,7 +4,7 @@
 use http::{Response, StatusCode};
 
 use crate::call::Call;
-use crate::error::{Code, S3Error, S3Result};
+use crate::error::{S3Error, S3Result};
 use crate::http::reply::{self, Body};
 use crate::support::REQUEST_PAYMENT;
 use crate::xml::{Writer, XmlLimits};
@@ -23,6 +23,6 @@ pub(crate) async fn put(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     match call.any_xml(&REQUEST_PAYMENT, XmlLimits::SMALL).await?.child_text("Payer")?.map(str::trim) {
         Some("BucketOwner") => Ok(reply::empty(StatusCode::OK)),
         Some("Requester") => Err(S3Error::not_implemented("The payer Requester")),
-        _ => Err(Code::MalformedXML.into()),
+        _ => Err(S3Error::wrong_element("Payer")),
     }
 }

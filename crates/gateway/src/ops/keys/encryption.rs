@@ -49,7 +49,8 @@ pub(crate) async fn delete(call: &mut Call<'_>) -> S3Result<Response<Body>> {
 
 /// Reads the one rule. The default and the block each stay as they are unless it names them.
 fn read(root: &Element, mut configured: BucketEncryption) -> S3Result<BucketEncryption> {
-    let rule = root.child("Rule")?.filter(|rule| !rule.children.is_empty()).ok_or(Code::MalformedXML)?;
+    let rule =
+        root.child("Rule")?.filter(|rule| !rule.children.is_empty()).ok_or_else(|| S3Error::wrong_element("Rule"))?;
     if let Some(default) = rule.child(DEFAULT)? {
         configured.is_kms = match default.child_text("SSEAlgorithm")?.map(str::trim) {
             Some(AES256) => false,
@@ -57,7 +58,7 @@ fn read(root: &Element, mut configured: BucketEncryption) -> S3Result<BucketEncr
             Some(other @ ("aws:kms:dsse" | "aws:fsx" | "aws:backup")) => {
                 return Err(S3Error::not_implemented(&format!("The algorithm {other}")));
             }
-            _ => return Err(Code::MalformedXML.into()),
+            _ => return Err(S3Error::wrong_element("SSEAlgorithm")),
         };
         // Some clients send the element empty where they have no id.
         let named = default.child_text("KMSMasterKeyID")?.map(str::trim).filter(|id| !id.is_empty());
@@ -71,7 +72,7 @@ fn read(root: &Element, mut configured: BucketEncryption) -> S3Result<BucketEncr
     if let Some(blocked) = rule.child(BLOCKED)?.filter(|blocked| !blocked.children.is_empty()) {
         let all_are = |name: &str| blocked.children.iter().all(|kind| kind.text.trim() == name);
         if !all_are("SSE-C") && !all_are("NONE") {
-            return Err(Code::MalformedXML.into());
+            return Err(S3Error::wrong_element("BlockedEncryptionTypes"));
         }
         configured.blocks_customer = Some(all_are("SSE-C"));
     }
@@ -79,8 +80,7 @@ fn read(root: &Element, mut configured: BucketEncryption) -> S3Result<BucketEncr
 }
 
 fn bucket_key(parent: &Element) -> S3Result<Option<bool>> {
-    let text = parent.child_text("BucketKeyEnabled")?;
-    Ok(text.map(|text| text.trim().parse()).transpose().map_err(|_| Code::MalformedXML)?)
+    parent.child_flag("BucketKeyEnabled")
 }
 
 fn write(configured: &BucketEncryption) -> Writer {

@@ -11,11 +11,11 @@ use crate::call::Call;
 use crate::error::{Code, S3Error, S3Result};
 use crate::granted_store::Store;
 use crate::object::checksum::BodyDigest;
-use crate::object::encryption::{Customer, Named, check_reader};
+use crate::object::encryption::{Customer, RequestedEncryption, check_reader};
 use crate::object::token::{FieldHash, TokenScope, add_record};
 
 /// Draws the DEK of a new object or upload: as the request names it, else as its bucket's default.
-pub(crate) async fn new_key(call: &Call<'_>, grant: &Grant, named: &Named) -> S3Result<Option<DataKey>> {
+pub(crate) async fn new_key(call: &Call<'_>, grant: &Grant, named: &RequestedEncryption) -> S3Result<Option<DataKey>> {
     let protection = named.protection(call.store.encryption(grant).await?.as_deref());
     if protection.is_some() {
         Box::pin(check_protection(call, grant, protection.as_ref())).await?;
@@ -24,7 +24,11 @@ pub(crate) async fn new_key(call: &Call<'_>, grant: &Grant, named: &Named) -> S3
 }
 
 /// Draws the DEK of a part that is appended to an object: it has the object's kind of encryption.
-pub(crate) async fn next_key(call: &Call<'_>, named: &Named, object: Option<&Envelope>) -> S3Result<Option<DataKey>> {
+pub(crate) async fn next_key(
+    call: &Call<'_>,
+    named: &RequestedEncryption,
+    object: Option<&Envelope>,
+) -> S3Result<Option<DataKey>> {
     if !named.describes(object) {
         return Err(Code::EncryptionTypeMismatch.into());
     }
@@ -71,7 +75,7 @@ pub(crate) fn check_read(call: &Call<'_>, envelope: Option<&Envelope>, customer:
 }
 
 /// Checks what a request names against its upload. Only a request that `needs_key` must name SSE-C.
-pub(crate) fn check_upload(upload: &UploadRow, named: &Named, needs_key: bool) -> S3Result<()> {
+pub(crate) fn check_upload(upload: &UploadRow, named: &RequestedEncryption, needs_key: bool) -> S3Result<()> {
     let envelope = upload.envelope.as_deref();
     if named.kind.is_none() && is_of_customer(upload) {
         let text = "The upload was created with SSE-C. The request must have its key.";
@@ -89,7 +93,11 @@ pub(crate) fn is_of_customer(upload: &UploadRow) -> bool {
 }
 
 /// Returns the DEK of a part: its upload's. The parts of an upload from before there was encryption get their own.
-pub(crate) async fn part_key(call: &Call<'_>, upload: &UploadRow, named: &Named) -> S3Result<Option<DataKey>> {
+pub(crate) async fn part_key(
+    call: &Call<'_>,
+    upload: &UploadRow,
+    named: &RequestedEncryption,
+) -> S3Result<Option<DataKey>> {
     check_upload(upload, named, true)?;
     if named.customer.is_some() {
         check_not_blocked(&call.store, call.grant()?).await?;

@@ -18,7 +18,7 @@ use crate::http::conditions;
 use crate::http::payload::{Claims, content_length};
 use crate::http::reply::{self, Body};
 use crate::object::checksum::{BodyDigest, BodySums};
-use crate::object::encryption::{self, Named};
+use crate::object::encryption::{self, RequestedEncryption};
 use crate::object::stored;
 use crate::object::token::{TokenScope, add_record};
 use crate::ops::answer::{decided, put_checksum, put_etag, put_replayed, unexpected};
@@ -44,7 +44,7 @@ pub(crate) async fn append(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     // The offset is a condition: a repetition without a token would fail by it.
     let condition = Expectation { kind: ExpectationKind::Present, etag: None };
     let token = TokenScope::read(call.head, call.verified, call.operation, Some(&condition))?;
-    let named = Named::read(call.head)?;
+    let named = RequestedEncryption::read(call.head)?;
     let source = |(grant, view)| Source { grant, view, named: None, customer: named.customer.clone() };
     let mut object = call.access.readable(call.head.key()).await?.map(source);
     object.iter().try_for_each(|object| check_own_data(&object.view))?;
@@ -139,7 +139,7 @@ fn next_part(call: &Call<'_>, object: Option<&ObjectView>) -> S3Result<(UploadId
 async fn first_part(
     call: &Call<'_>,
     plain: &Source,
-    named: &Named,
+    named: &RequestedEncryption,
     upload: UploadId,
     algorithm: ChecksumAlgorithm,
 ) -> S3Result<PartRow> {

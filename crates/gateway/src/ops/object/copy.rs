@@ -29,12 +29,12 @@ use crate::http::range;
 use crate::http::reply::Body;
 use crate::object::checksum::{self, BodyDigest, BodySums, part_algorithm};
 use crate::object::copy_source::parse_source;
-use crate::object::encryption::{self, Customer, Named};
+use crate::object::encryption::{self, Customer, RequestedEncryption};
 use crate::object::stored;
 use crate::object::token::{FieldHash, TokenScope, add_record};
 use crate::object::version_id;
 use crate::ops::answer::{decided, put_future_version, read_version, unexpected};
-use crate::ops::bucket::lifecycle::Outlook;
+use crate::ops::bucket::lifecycle::ExpirationRules;
 use crate::ops::keep_alive::{Done, answer_when_done};
 use crate::ops::keys::sealed;
 use crate::request_trace::Stage;
@@ -82,6 +82,7 @@ async fn source(call: &mut Call<'_>) -> S3Result<Source> {
     call.trace.audit(|record| record.handle_other("GetObject", source, named.version.as_deref(), error));
     let (grant, view) = found?;
     call.note_source(&grant, view.row.class);
+    call.note_ancestors(&grant).await?;
     sealed::check_read(call, envelope_of(&view), customer.as_ref())?;
     match conditions::judge_read(call.head, "x-amz-copy-source-", &view.row, call.access.now_ms())? {
         Verdict::Proceed => {}
@@ -133,8 +134,8 @@ pub(crate) async fn copy_object(call: &mut Call<'_>) -> S3Result<Response<Body>>
     let replaces = directive.as_deref() == Some("REPLACE");
     let given = stored::read(call.head)?;
     let token = TokenScope::read(call.head, call.verified, call.operation, expectation.as_ref())?;
-    let named = Named::read(call.head)?;
-    let (source, outlook) = (source(call).await?, Outlook::of(call).await?);
+    let named = RequestedEncryption::read(call.head)?;
+    let (source, outlook) = (source(call).await?, ExpirationRules::of(call).await?);
     let properties = properties(call, &source).await?;
     let row = &source.view.row;
     if row.size_bytes > COPY_BYTES_MAX {
@@ -213,7 +214,7 @@ fn copy_algorithm(call: &Call<'_>, row: &ObjectRow) -> S3Result<ChecksumAlgorith
 
 /// A copy that has been judged.
 struct Copy {
-    outlook: Outlook,
+    outlook: ExpirationRules,
     grant: Grant,
     version: Option<VersionId>,
     properties: Properties,
@@ -286,7 +287,7 @@ fn write_result(xml: &mut Writer, root: &str, etag: &Etag, modified: HybridTime,
 pub(crate) async fn upload_part_copy(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let (upload, number) = (upload_id(call.head)?, part_number(call.head)?);
     let token = TokenScope::read(call.head, call.verified, call.operation, None)?;
-    let named = Named::read(call.head)?;
+    let named = RequestedEncryption::read(call.head)?;
     let source = source(call).await?;
     let open = open_upload(call, upload).await?;
     let (key, envelope) = (sealed::part_key(call, &open, &named).await?, open.envelope.clone());

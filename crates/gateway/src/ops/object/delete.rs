@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use super::object_lock::bypasses;
 use crate::call::Call;
-use crate::error::{Code, S3Result, echo};
+use crate::error::{Code, S3Error, S3Result, echo};
 use crate::granted_store::{GRANTED_BUCKET, GRANTED_KEY, Store};
 use crate::http::conditions;
 use crate::http::payload::Claims;
@@ -178,10 +178,14 @@ fn read_document(body: &[u8]) -> S3Result<(Vec<Deletion>, bool)> {
     let is_quiet = root.child_flag("Quiet")? == Some(true);
     let objects: Vec<&Element> = root.children.iter().filter(|child| child.name == "Object").collect();
     if objects.is_empty() || objects.len() > KEYS_MAX {
-        return Err(Code::MalformedXML.into());
+        return Err(S3Error::wrong_element("Object"));
     }
     let deletions = objects.into_iter().map(|object| {
-        let key = object.child_text("Key")?.filter(|key| !key.is_empty()).ok_or(Code::MalformedXML)?.to_owned();
+        let key = object
+            .child_text("Key")?
+            .filter(|key| !key.is_empty())
+            .ok_or_else(|| S3Error::wrong_element("Key"))?
+            .to_owned();
         let expectation = object.child_text("ETag")?.map(conditions::matching).transpose()?;
         let version = object.child_text("VersionId")?.filter(|text| !text.is_empty()).map(|text| echo(text).to_owned());
         Ok(Deletion { key, expectation, version })

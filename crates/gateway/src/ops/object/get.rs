@@ -21,7 +21,7 @@ use crate::http::reply::{self, Body};
 use crate::object::encryption::{self, Customer};
 use crate::object::stored;
 use crate::ops::answer::{etag_value, put_checksum, put_etag, put_read_version};
-use crate::ops::bucket::lifecycle::Outlook;
+use crate::ops::bucket::lifecycle::ExpirationRules;
 use crate::ops::keys::sealed;
 use crate::request_trace::Stage;
 use crate::support::Operation;
@@ -69,7 +69,7 @@ pub(crate) async fn get_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
         return Code::InvalidRequest.fail("Cannot specify both Range header and partNumber query parameter");
     }
     let customer = Customer::of_target(call.head)?;
-    let outlook = Outlook::of(call).await?;
+    let outlook = ExpirationRules::of(call).await?;
     let mut failed: Option<(ObjectRow, Failure)> = None;
     loop {
         let view = object_view(call, true).await?;
@@ -146,7 +146,9 @@ fn range_slice(head: &Head, range: Option<&str>, row: &ObjectRow) -> S3Result<Sl
     let whole = Slice { bytes: 0..row.size_bytes, is_partial: false, part: None };
     let Some(range) = range.and_then(ByteRange::parse) else { return Ok(whole) };
     let if_range = head.header("if-range")?;
-    if !conditions::range_still_holds(if_range.as_deref(), row) {
+    // The tail of an empty object is all of it, and no Content-Range can say so.
+    let is_empty_tail = row.size_bytes == 0 && matches!(range, ByteRange::Last(1..));
+    if is_empty_tail || !conditions::range_still_holds(if_range.as_deref(), row) {
         return Ok(whole);
     }
     Ok(Slice { bytes: range.resolve(row.size_bytes)?, is_partial: true, part: None })

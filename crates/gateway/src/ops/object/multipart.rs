@@ -21,11 +21,11 @@ use crate::http::head::Head;
 use crate::http::payload::Claims;
 use crate::http::reply::{self, Body};
 use crate::object::checksum::{self, ALGORITHMS, BodyDigest, part_algorithm};
-use crate::object::encryption::{self, Named};
+use crate::object::encryption::{self, RequestedEncryption};
 use crate::object::stored;
 use crate::object::token::{TokenScope, add_record};
 use crate::ops::answer::{decided, put_checksum, put_etag, put_future_version, put_replayed, unexpected};
-use crate::ops::bucket::lifecycle::Outlook;
+use crate::ops::bucket::lifecycle::ExpirationRules;
 use crate::ops::keep_alive::{Done, answer_when_done};
 use crate::ops::keys::{sealed, sealed_parts};
 use crate::ops::replication::replicas;
@@ -88,12 +88,12 @@ pub(crate) async fn create(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let headers = stored::read(call.head)?;
     let (algorithm, kind) = named_checksum(call.head)?;
     let token = TokenScope::read(call.head, call.verified, call.operation, None)?;
-    let outlook = Outlook::of(call).await?;
+    let outlook = ExpirationRules::of(call).await?;
     let replica = replicas::read(call, Action::ReplicateObject).await?;
     let given =
         replica.as_ref().map(|replica| UploadId(replica.version.0)).or(token.as_ref().map(TokenScope::upload_id));
     let upload = given.unwrap_or_else(|| call.store.draw_upload());
-    let named = Named::read(call.head)?;
+    let named = RequestedEncryption::read(call.head)?;
     let (key, customer) = (sealed::new_key(call, call.grant()?, &named).await?, named.customer.as_ref());
     let create = CreateUpload {
         bucket: GRANTED_BUCKET,
@@ -161,7 +161,7 @@ pub(crate) async fn upload_part(call: &mut Call<'_>) -> S3Result<Response<Body>>
     let (upload, number) = (upload_id(call.head)?, part_number(call.head)?);
     let claims = Claims::read(call.head, call.verified.presigned)?;
     let token = TokenScope::read(call.head, call.verified, call.operation, None)?;
-    let named = Named::read(call.head)?;
+    let named = RequestedEncryption::read(call.head)?;
     let open = open_upload(call, upload).await?;
     let algorithm = part_algorithm(&open);
     if open.algorithm.is_some() && claims.algorithm().is_some_and(|claimed| claimed != algorithm) {
@@ -235,7 +235,7 @@ pub(crate) fn read_parts(parent: &Element) -> S3Result<Vec<Listed>> {
     let parts =
         parent.children.iter().filter(|child| child.name == "Part").map(read_part).collect::<S3Result<Vec<_>>>()?;
     if parts.is_empty() || parts.len() > usize::from(PART_NUMBER_MAX) {
-        return Err(Code::MalformedXML.into());
+        return Err(S3Error::wrong_element("Part"));
     }
     if !parts.windows(2).all(|pair| pair[0].part.number < pair[1].part.number) {
         return Err(Code::InvalidPartOrder.into());
@@ -244,11 +244,12 @@ pub(crate) fn read_parts(parent: &Element) -> S3Result<Vec<Listed>> {
 }
 
 fn read_part(element: &Element) -> S3Result<Listed> {
-    let number = element.child_text("PartNumber")?.ok_or(Code::MalformedXML)?.trim();
+    let number = element.child_text("PartNumber")?.ok_or_else(|| S3Error::wrong_element("PartNumber"))?.trim();
     let number = number.parse().ok().filter(|number| (1..=PART_NUMBER_MAX).contains(number)).ok_or_else(|| {
         S3Error::argument("PartNumber", number, "PartNumber must be an integer between 1 and 10000, inclusive")
     })?;
-    let etag = element.child_text("ETag")?.ok_or(Code::MalformedXML)?.trim().trim_matches('"').to_owned();
+    let etag =
+        element.child_text("ETag")?.ok_or_else(|| S3Error::wrong_element("ETag"))?.trim().trim_matches('"').to_owned();
     let mut found: Option<(ChecksumAlgorithm, Bytes)> = None;
     for algorithm in ALGORITHMS {
         // Encoders that write every field leave the unused ones empty.
@@ -293,7 +294,7 @@ pub(crate) async fn complete(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let stated = stated_checksum(call.head)?;
     let asked = call.head.header("x-amz-checksum-type")?.map(|text| checksum::parse_kind(&text)).transpose()?;
     let token = TokenScope::read(call.head, call.verified, call.operation, expectation.as_ref())?;
-    let named = Named::read(call.head)?;
+    let named = RequestedEncryption::read(call.head)?;
     // The checksum headers speak of the object, not of this document.
     let claims = Claims::read_md5(call.head)?;
     let body = call.document(&claims, XmlLimits::LARGE).await?;
@@ -328,7 +329,7 @@ pub(crate) async fn complete(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         Some(open) => of_open(call, open, &named, &mut complete).await?,
         None => of_completed(call, &named, &mut complete).await?,
     };
-    let (location, outlook) = (location(call.head), Outlook::of(call).await?);
+    let (location, outlook) = (location(call.head), ExpirationRules::of(call).await?);
     let (name, key) = (call.head.bucket().to_owned(), call.head.key().to_owned());
     let (store, grant) = (call.store.clone(), call.grant()?.clone());
     let work = async move {
@@ -351,7 +352,12 @@ pub(crate) async fn complete(call: &mut Call<'_>) -> S3Result<Response<Body>> {
 type Told = (Option<Checksum>, HeaderMap);
 
 /// Prepares the Complete of an open upload for its shard.
-async fn of_open(call: &Call<'_>, open: &UploadRow, named: &Named, complete: &mut CompleteUpload) -> S3Result<Told> {
+async fn of_open(
+    call: &Call<'_>,
+    open: &UploadRow,
+    named: &RequestedEncryption,
+    complete: &mut CompleteUpload,
+) -> S3Result<Told> {
     open.replica.iter().try_for_each(|_| replicas::demand(call, Action::ReplicateObject))?;
     sealed::check_upload(open, named, false)?;
     let (customer, mut headers) = (named.customer.as_ref(), HeaderMap::new());
@@ -360,7 +366,7 @@ async fn of_open(call: &Call<'_>, open: &UploadRow, named: &Named, complete: &mu
 }
 
 /// Prepares one that may be a repetition. Its checksums reach the shard only if they are known not to be hidden.
-async fn of_completed(call: &Call<'_>, named: &Named, complete: &mut CompleteUpload) -> S3Result<Told> {
+async fn of_completed(call: &Call<'_>, named: &RequestedEncryption, complete: &mut CompleteUpload) -> S3Result<Told> {
     let mut headers = HeaderMap::new();
     if !call.store.can_encrypt() {
         return Ok((None, headers));

@@ -8,7 +8,7 @@ use plinth_protocol::object::{OBJECT_TAGS_MAX, Tags};
 use super::object_view::{change_object, object_view};
 use crate::auth::s3_condition_keys::Stated;
 use crate::call::Call;
-use crate::error::{Code, S3Result};
+use crate::error::{Code, S3Error, S3Result};
 use crate::http::reply::{self, Body};
 use crate::object::tags::{self, BUCKET_TAGS_MAX};
 use crate::ops::answer::put_read_version;
@@ -71,7 +71,7 @@ pub(crate) async fn list_of_bucket(call: &mut Call<'_>) -> S3Result<Response<Bod
 /// TagResource of S3 Control: the bucket keeps its tags with other keys.
 pub(crate) async fn add_to_bucket(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let root = call.any_xml(&TAG_RESOURCE, XmlLimits::SMALL).await?;
-    let added = tags::from_xml(root.child("Tags")?.ok_or(Code::MalformedXML)?, BUCKET_TAGS_MAX)?;
+    let added = tags::from_xml(root.child("Tags")?.ok_or_else(|| S3Error::wrong_element("Tags"))?, BUCKET_TAGS_MAX)?;
     replace_some(call, &added, &added).await
 }
 
@@ -108,7 +108,7 @@ pub(crate) fn bucket_change(tags: &Tags) -> S3Result<BucketChange> {
 }
 
 fn read(root: &Element, most: usize) -> S3Result<Tags> {
-    tags::from_xml(root.child("TagSet")?.ok_or(Code::MalformedXML)?, most)
+    tags::from_xml(root.child("TagSet")?.ok_or_else(|| S3Error::wrong_element("TagSet"))?, most)
 }
 
 fn document(tags: &Tags) -> Response<Body> {

@@ -222,7 +222,7 @@ fn check_sources(entries: &[Entry]) -> S3Result<()> {
     Ok(())
 }
 
-/// What a commit has done, and whether it had before; or the step that has failed, and why.
+/// The result of each step, and whether the commit was a replay; or the step that has failed, and why.
 type Committed = Result<(Vec<StepResult>, bool), (usize, S3Error)>;
 
 impl Plan {
@@ -269,7 +269,7 @@ impl Plan {
                 let read = found.as_ref().map(|found| found.grant.clone());
                 if let Some(found) = found {
                     sealed::check_read(call, envelope_of(&found.view), None)?;
-                    let data_key = sealed::new_key(call, &grant, &encryption::Named::default()).await?;
+                    let data_key = sealed::new_key(call, &grant, &encryption::RequestedEncryption::default()).await?;
                     self.copies.push((self.steps.len(), found, data_key));
                 }
                 (Step::Copy(copy), read)
@@ -379,7 +379,7 @@ fn read_document(body: &[u8]) -> S3Result<Vec<Entry>> {
     let root = parse(body, XmlLimits::LARGE)?;
     check_document(&root, &COMMIT)?;
     if !(1..=STEPS_MAX).contains(&root.children.len()) {
-        return Err(Code::MalformedXML.into());
+        return Err(S3Error::wrong_element("Commit"));
     }
     root.children.iter().map(read_entry).collect()
 }
@@ -398,7 +398,7 @@ fn read_entry(element: &Element) -> S3Result<Entry> {
     };
     let kind = match element.name.as_str() {
         "Put" => {
-            let upload = element.child_text("UploadId")?.ok_or(Code::MalformedXML)?.trim();
+            let upload = element.child_text("UploadId")?.ok_or_else(|| S3Error::wrong_element("UploadId"))?.trim();
             Kind::Put(CompleteUpload {
                 bucket: GRANTED_BUCKET,
                 key: String::new(),

@@ -14,8 +14,8 @@ use crate::granted_store::GRANTED_BUCKET;
 use crate::http::dates::Seconds;
 use crate::http::reply::{self, Body};
 use crate::object::checksum;
-use crate::object::encryption::Named;
-use crate::ops::bucket::lifecycle::Outlook;
+use crate::object::encryption::RequestedEncryption;
+use crate::ops::bucket::lifecycle::ExpirationRules;
 use crate::ops::keys::sealed;
 use crate::request_trace::Stage;
 use crate::xml::{UrlEncoded, Writer};
@@ -26,7 +26,7 @@ pub(crate) async fn list_parts(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     let limit = page_size(&call.head.query, "max-parts")?;
     let marker = call.head.query.number("part-number-marker", 0, i32::MAX as u64)?.unwrap_or(0);
     let encoding = encoding(&call.head.query)?;
-    let named = Named::read(call.head)?;
+    let named = RequestedEncryption::read(call.head)?;
     let open = open_upload(call, upload).await?;
     sealed::check_upload(&open, &named, open.algorithm.is_some())?;
     let envelope = open.envelope.as_deref().filter(|_| open.algorithm.is_some());
@@ -68,7 +68,7 @@ pub(crate) async fn list_parts(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     }
     xml.close("ListPartsResult");
     let mut response = reply::xml(xml);
-    Outlook::of(call).await?.put_abort(response.headers_mut(), open.initiated);
+    ExpirationRules::of(call).await?.put_abort(response.headers_mut(), open.initiated);
     Ok(response)
 }
 

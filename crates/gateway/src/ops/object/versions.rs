@@ -57,10 +57,13 @@ pub(crate) async fn put_status(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     match root.child_text("MfaDelete")?.map(str::trim) {
         None | Some("Disabled") => {}
         Some("Enabled") => return Err(S3Error::not_implemented("MFA delete")),
-        Some(_) => return Err(Code::MalformedXML.into()),
+        Some(_) => return Err(S3Error::wrong_element("MfaDelete")),
     }
     let status = root.child_text("Status")?.ok_or(Code::IllegalVersioningConfigurationException)?.trim();
-    let versioning = Versioning::ALL.iter().find(|known| status_name(**known) == status).ok_or(Code::MalformedXML)?;
+    let versioning = Versioning::ALL
+        .iter()
+        .find(|known| status_name(**known) == status)
+        .ok_or_else(|| S3Error::wrong_element("Status"))?;
     let answer = configure(call, StatusCode::OK, BucketChange::Versioning(*versioning)).await;
     let is_refused = answer.as_ref().is_err_and(|error| error.code() == Code::InvalidBucketState);
     // Terraform destroys a locked bucket only if it finds these words.

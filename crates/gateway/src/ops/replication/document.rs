@@ -18,7 +18,7 @@ const ID_CHARACTERS_MAX: usize = 255;
 /// Reads the role and the rules of a document whose elements are all known. Rules without an id get one that begins with
 /// `unique`.
 pub(super) fn read(root: &Element, unique: &str) -> S3Result<(String, Vec<ReplicationRule>)> {
-    let role = root.child_text("Role")?.ok_or(Code::MalformedXML)?;
+    let role = root.child_text("Role")?.ok_or_else(|| S3Error::wrong_element("Role"))?;
     let target = match role.split(':').collect::<Vec<_>>()[..] {
         ["arn", "aws", "iam", "", _, name] if name.starts_with("role/") => name.rsplit('/').next().unwrap_or_default(),
         _ => return Err(S3Error::argument("Role", role, "The role is arn:aws:iam::ACCOUNT:role/TARGET.")),
@@ -32,7 +32,7 @@ pub(super) fn read(root: &Element, unique: &str) -> S3Result<(String, Vec<Replic
             return Code::InvalidRequest.fail("A replication configuration has at most 1000 rules.");
         }
     }
-    if rules.is_empty() { Err(Code::MalformedXML.into()) } else { Ok((role.to_owned(), rules)) }
+    if rules.is_empty() { Err(S3Error::wrong_element("Rule")) } else { Ok((role.to_owned(), rules)) }
 }
 
 fn named<'a>(parent: &'a Element, name: &'a str) -> impl Iterator<Item = &'a Element> {
@@ -43,7 +43,7 @@ fn status(element: &Element) -> S3Result<bool> {
     match element.child_text("Status")?.map(str::trim) {
         Some("Enabled") => Ok(true),
         Some("Disabled") => Ok(false),
-        _ => Err(Code::MalformedXML.into()),
+        _ => Err(S3Error::wrong_element("Status")),
     }
 }
 
@@ -56,9 +56,11 @@ fn read_rule(element: &Element, target: &str, new_id: impl FnOnce() -> String) -
     if id.chars().count() > ID_CHARACTERS_MAX {
         return Err(S3Error::argument("ID", &id, "ID length should not exceed allowed limit of 255"));
     }
-    let (to, criteria) =
-        (element.child("Destination")?.ok_or(Code::MalformedXML)?, element.child("SourceSelectionCriteria")?);
-    let arn = to.child_text("Bucket")?.ok_or(Code::MalformedXML)?;
+    let (to, criteria) = (
+        element.child("Destination")?.ok_or_else(|| S3Error::wrong_element("Destination"))?,
+        element.child("SourceSelectionCriteria")?,
+    );
+    let arn = to.child_text("Bucket")?.ok_or_else(|| S3Error::wrong_element("Bucket"))?;
     let destination = match arn.split(':').collect::<Vec<_>>()[..] {
         ["arn", "aws", "s3", own, "", bucket] if is_bucket_name(bucket) => {
             Destination { target: if own.is_empty() { target } else { own }.into(), bucket: bucket.into() }
@@ -70,7 +72,8 @@ fn read_rule(element: &Element, target: &str, new_id: impl FnOnce() -> String) -
         return Err(Code::InvalidStorageClass.into());
     }
     let kms_key = to.child("EncryptionConfiguration")?.map(|keys| keys.child_text("ReplicaKmsKeyID")).transpose()?;
-    let priority = element.child_text("Priority")?.map(|text| text.trim().parse().map_err(|_| Code::MalformedXML));
+    let priority =
+        element.child_text("Priority")?.map(|text| text.trim().parse().map_err(|_| S3Error::wrong_element("Priority")));
     let rule = ReplicationRule {
         id,
         enabled: status(element)?,
@@ -128,7 +131,7 @@ fn read_filter(rule: &Element) -> S3Result<ReplicationFilter> {
         (None, Some(filter)) if filter.children.len() <= 1 && filter.text.trim().is_empty() => {
             filter.child("And")?.map_or((FilterForm::Single, filter), |and| (FilterForm::And, and))
         }
-        _ => return Err(Code::MalformedXML.into()),
+        _ => return Err(S3Error::wrong_element("Filter")),
     };
     let filter = ReplicationFilter {
         form,
@@ -136,14 +139,18 @@ fn read_filter(rule: &Element) -> S3Result<ReplicationFilter> {
         tags: tags::from_xml(conditions, OBJECT_TAGS_MAX)?,
         not: conditions.child("Not")?.map(read_not).transpose()?,
     };
-    if conditions.children.is_empty() && form == FilterForm::And { Err(Code::MalformedXML.into()) } else { Ok(filter) }
+    if conditions.children.is_empty() && form == FilterForm::And {
+        Err(S3Error::wrong_element("And"))
+    } else {
+        Ok(filter)
+    }
 }
 
 fn read_not(not: &Element) -> S3Result<Exclusion> {
     let list = not.child("Or")?;
     let conditions = list.unwrap_or(not);
     if not.children.len() != 1 || conditions.children.is_empty() {
-        return Err(Code::MalformedXML.into());
+        return Err(S3Error::wrong_element("Not"));
     }
     // Several values of one key make sense here.
     let tags = named(conditions, "Tag").map(tags::read_tag).collect::<S3Result<Tags>>()?;

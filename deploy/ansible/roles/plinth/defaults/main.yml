@@ -12,9 +12,11 @@ plinth_disks: []
 plinth_nvme_disks: []
 # The cluster's name once more. Without it no drive is formatted.
 plinth_confirm: ""
-# How drives with LUKS are unlocked at boot: tpm2, or the URL of a Tang server. Without it, drives are not encrypted.
+# How drives with LUKS are unlocked at boot: tpm2, URLs of Tang servers, or both, with commas. Without it, drives are not encrypted.
 plinth_encrypt: ""
-# The thumbprint of that server's key.
+# The PCRs that the TPM checks, such as "7".
+plinth_tpm_pcrs: ""
+# The thumbprints of these servers' keys.
 plinth_tang_thumbprint: ""
 # A file whose content opens the drives too, on the machine that runs Ansible. It may be in Ansible's vault.
 plinth_recovery_key: ""

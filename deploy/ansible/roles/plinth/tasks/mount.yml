@@ -20,6 +20,7 @@
       environment:
         PLINTH_LUKS_UNLOCK: "{{ plinth_encrypt }}"
         PLINTH_LUKS_THUMBPRINT: "{{ plinth_tang_thumbprint }}"
+        PLINTH_LUKS_PCRS: "{{ plinth_tpm_pcrs }}"
         PLINTH_LUKS_KEY: "{{ plinth_key_copy }}"
       loop: "{{ plinth_drives }}"
       register: plinth_mounted

@@ -56,7 +56,7 @@ fn read_rule(element: &Element, classes: Classes<'_>, new_id: impl FnOnce() -> S
     let enabled = match element.child_text("Status")?.map(str::trim) {
         Some("Enabled") => true,
         Some("Disabled") => false,
-        _ => return Err(Code::MalformedXML.into()),
+        _ => return Err(S3Error::wrong_element("Status")),
     };
     let abort = element.child("AbortIncompleteMultipartUpload")?;
     let all = |name: &'static str| element.children.iter().filter(move |child| child.name == name);
@@ -122,8 +122,11 @@ fn check_transitions(rule: &LifecycleRule) -> S3Result<()> {
 }
 
 fn read_class(transition: &Element, classes: Classes<'_>) -> S3Result<StorageClass> {
-    match classes(transition.child_text("StorageClass")?.ok_or(Code::MalformedXML)?.trim())? {
-        StorageClass::Standard => Code::InvalidStorageClass.fail("A transition leads to a colder class than STANDARD."),
+    match classes(transition.child_text("StorageClass")?.ok_or_else(|| S3Error::wrong_element("StorageClass"))?.trim())?
+    {
+        StorageClass::Standard | StorageClass::ReducedRedundancy => {
+            Code::InvalidStorageClass.fail("A transition leads to a colder class than STANDARD.")
+        }
         class => Ok(class),
     }
 }
@@ -133,13 +136,13 @@ fn read_transition(element: &Element, classes: Classes<'_>) -> S3Result<CurrentT
     let due = match (days_from_zero(element, "Days")?, element.child_text("Date")?) {
         (days, None) => Expiration::Days(days.unwrap_or(0)),
         (None, Some(text)) => read_date(text.trim())?,
-        (Some(_), Some(_)) => return Err(Code::MalformedXML.into()),
+        (Some(_), Some(_)) => return Err(S3Error::wrong_element("Days or Date")),
     };
     Ok(CurrentTransition { class: read_class(element, classes)?, due })
 }
 
 fn read_noncurrent_transition(element: &Element, classes: Classes<'_>) -> S3Result<NoncurrentTransition> {
-    let days = days_from_zero(element, "NoncurrentDays")?.ok_or(Code::MalformedXML)?;
+    let days = days_from_zero(element, "NoncurrentDays")?.ok_or_else(|| S3Error::wrong_element("NoncurrentDays"))?;
     let due = NoncurrentExpiration { days, newer: positive(element, "NewerNoncurrentVersions")? };
     Ok(NoncurrentTransition { class: read_class(element, classes)?, due })
 }
@@ -156,10 +159,10 @@ fn read_filter(rule: &Element) -> S3Result<LifecycleFilter> {
         (None, Some(filter)) if filter.children.len() <= 1 && filter.text.trim().is_empty() => {
             filter.child("And")?.map_or((FilterForm::Single, filter), |and| (FilterForm::And, and))
         }
-        _ => return Err(Code::MalformedXML.into()),
+        _ => return Err(S3Error::wrong_element("Filter")),
     };
     if form == FilterForm::And && conditions.children.is_empty() {
-        return Err(Code::MalformedXML.into());
+        return Err(S3Error::wrong_element("And"));
     }
     let tags = conditions.children.iter().filter(|child| child.name == "Tag");
     let filter = LifecycleFilter {
@@ -185,8 +188,10 @@ fn read_filter(rule: &Element) -> S3Result<LifecycleFilter> {
 }
 
 fn read_tag(tag: &Element) -> S3Result<(String, String)> {
-    let (key, value) =
-        (tag.child_text("Key")?.ok_or(Code::MalformedXML)?, tag.child_text("Value")?.unwrap_or_default());
+    let (key, value) = (
+        tag.child_text("Key")?.ok_or_else(|| S3Error::wrong_element("Key"))?,
+        tag.child_text("Value")?.unwrap_or_default(),
+    );
     if !(1..=TAG_CHARACTERS_MAX.0).contains(&key.chars().count()) || value.chars().count() > TAG_CHARACTERS_MAX.1 {
         return Code::InvalidRequest.fail("The key of a tag has 1 to 128 characters, and its value at most 256.");
     }
@@ -194,16 +199,18 @@ fn read_tag(tag: &Element) -> S3Result<(String, String)> {
 }
 
 fn read_expiration(element: &Element) -> S3Result<Expiration> {
-    let [only] = &element.children[..] else { return Err(Code::MalformedXML.into()) };
+    let [only] = &element.children[..] else { return Err(S3Error::wrong_element("Expiration")) };
     match (only.name.as_str(), only.text.trim()) {
         ("Days", _) => required(element, "Days").map(Expiration::Days),
         ("Date", text) => read_date(text),
-        (_, text) => Ok(Expiration::Markers(text.parse().map_err(|_| Code::MalformedXML)?)),
+        (_, text) => {
+            Ok(Expiration::Markers(text.parse().map_err(|_| S3Error::wrong_element("ExpiredObjectDeleteMarker"))?))
+        }
     }
 }
 
 fn read_date(text: &str) -> S3Result<Expiration> {
-    let date = OffsetDateTime::parse(text, &Rfc3339).map_err(|_| Code::MalformedXML)?;
+    let date = OffsetDateTime::parse(text, &Rfc3339).map_err(|_| S3Error::wrong_element("Date"))?;
     let at_ms = u64::try_from(date.unix_timestamp()).map(|seconds| seconds * 1000).ok();
     let midnight = at_ms.filter(|at_ms| at_ms % DAY_MS == 0 && date.nanosecond() == 0);
     midnight.map(Expiration::Date).ok_or_else(|| S3Error::argument("Date", text, "'Date' must be at midnight GMT"))
@@ -215,7 +222,7 @@ fn read_noncurrent(element: &Element) -> S3Result<NoncurrentExpiration> {
 }
 
 fn number<T: FromStr>(parent: &Element, name: &str) -> S3Result<Option<T>> {
-    parent.child_text(name)?.map(|text| text.trim().parse().map_err(|_| Code::MalformedXML.into())).transpose()
+    parent.child_text(name)?.map(|text| text.trim().parse().map_err(|_| S3Error::wrong_element(name))).transpose()
 }
 
 fn positive(parent: &Element, name: &str) -> S3Result<Option<u32>> {
@@ -229,7 +236,7 @@ fn positive(parent: &Element, name: &str) -> S3Result<Option<u32>> {
 }
 
 fn required(parent: &Element, name: &str) -> S3Result<u32> {
-    Ok(positive(parent, name)?.ok_or(Code::MalformedXML)?)
+    positive(parent, name)?.ok_or_else(|| S3Error::wrong_element(name))
 }
 
 fn size(parent: &Element, name: &str, least: u64) -> S3Result<Option<u64>> {

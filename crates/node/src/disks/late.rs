@@ -1,0 +1,48 @@
+//! Takes disks into service whose drives are mounted after the node's start, as when a Tang server is late.
+
+use super::{KnownDisk, Memory, at, blocking, class, folder, lock};
+use crate::config::StorageSection;
+use plinth_storage::{DiskConfig, StorageNode};
+use std::time::Duration;
+
+/// Pause between two looks at the folders.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+/// Opens each disk whose folder held none at the start, once the same disk is there. Formats nothing, and never returns.
+pub async fn await_late(storage: &StorageNode, memory: &Memory, section: &StorageSection) {
+    let mut awaited = std::mem::take(&mut *lock(&memory.unmounted));
+    while !awaited.is_empty() {
+        tokio::time::sleep(LOOK_EVERY).await;
+        for known in std::mem::take(&mut awaited) {
+            if !try_open(storage, memory, section, &known).await {
+                awaited.push(known);
+            }
+        }
+    }
+    std::future::pending().await
+}
+
+/// Returns whether the wait for a disk is over.
+async fn try_open(storage: &StorageNode, memory: &Memory, section: &StorageSection, known: &KnownDisk) -> bool {
+    let (_alone, path) = (memory.adding.lock().await, &known.path);
+    let Some((id, _)) = known.identity().filter(|_| at(storage, path).is_none()) else { return true };
+    let (host, section, folder) = (storage.host().clone(), section.clone(), path.clone());
+    let found = blocking(move || {
+        let is_there = folder::disk_in(&host, &folder).ok()? == Some(id) && folder::require_accepted(&folder).is_ok();
+        is_there.then(|| DiskConfig { class: class::class_of(&section, &folder), path: folder, expected: None })
+    });
+    let Some(disk) = found.await else { return false };
+    // Opening a copy of a disk in service would make it look newer than that.
+    if storage.disks().iter().any(|open| open.disk == id) {
+        return true;
+    }
+    match storage.add_disk(disk).await {
+        Ok(_) => {
+            lock(&memory.obstacles).remove(path);
+            tracing::info!(disk = %id, "disk is mounted and in service");
+        }
+        Err(error) if error.is_locked() => return false,
+        Err(error) => memory.note_error(path, &error.to_string()),
+    }
+    true
+}
