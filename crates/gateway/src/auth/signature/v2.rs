@@ -109,9 +109,9 @@ impl<'a> Claim<'a> {
         let before = format!("{method}\n{md5}\n{media_type}\n{date}\n{}", amz_headers(head)?);
         let parameters = parameters(head)?;
         // Most clients don't sign this parameter. Without it, the request is a listing that needs the same permission.
-        let plain_listing =
-            (parameters == "?list-type=2" && head.method == http::Method::GET && head.target.key.is_none())
-                .then_some("");
+        let is_of_bucket = head.target.bucket.is_some() && head.target.key.is_none();
+        let is_listing = parameters == "?list-type=2" && head.method == http::Method::GET && is_of_bucket;
+        let plain_listing = is_listing.then_some("");
         let (paths, before) = (paths(head), &before);
         let queries = [&*parameters].into_iter().chain(plain_listing);
         Ok(queries.flat_map(|query| paths.iter().map(move |path| format!("{before}{path}{query}"))).collect())
