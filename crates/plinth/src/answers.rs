@@ -419,6 +419,7 @@ pub fn describe(schemas: &mut plinth_diagnostics::schema::Schemas) {
     AccessRequest::describe(schemas);
     SignerFile::describe(schemas);
     OperatorAccess::describe(schemas);
+    ClientSettings::describe(schemas);
     Demo::describe(schemas);
     ClusterInit::describe(schemas);
     Joined::describe(schemas);
