@@ -264,6 +264,7 @@ def test_everything_at_once(new_cluster, tmp_path, seed, rounds):
             world.note_state()
             getattr(world, step)()
             world.check()
-        world.end_round()
+        if "stop_set" in STEPS:
+            world.end_round()
     world.restore_all(new_cluster(single=True))
     world.delete_all()
