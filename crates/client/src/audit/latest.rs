@@ -28,7 +28,7 @@ pub struct Found {
     pub streams: Vec<Stream>,
 }
 
-/// Starts the search of one segment, which takes a processor for some milliseconds.
+/// Starts the search of one segment, which unpacks up to 64 MiB without yielding.
 pub type Start = fn(plinth_env::Work);
 
 /// Returns the latest matches, or the latest ones before a place.
