@@ -120,6 +120,8 @@ S3 = {
         ),
         graph("Calls to other nodes, p99", "s", p99("client_call_duration_seconds", "kind")),
         graph("Fragments read", "ops", rate("fragment_reads_total", "kind")),
+        graph("Frames asked of the cache", "ops", hits=rate("cache_hits_total"), misses=rate("cache_misses_total")),
+        graph("Memory of the cache", "bytes", total("cache_bytes", "instance")),
         graph(
             "Stripes", "ops", written=rate("stripes_written_total"), sent_again=rate("stripes_resent_total"),
             with_a_fragment_owed=rate("stripes_short_total"),

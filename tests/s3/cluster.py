@@ -9,6 +9,7 @@ import functools
 import json
 import os
 import pathlib
+import re
 import shutil
 import signal
 import subprocess
@@ -65,6 +66,10 @@ class Node:
     @property
     def pid(self):
         return self.process.pid
+
+    def remove_cache(self):
+        config = pathlib.Path(self.config)
+        config.write_text(re.sub(r"(?m)^(\[gateway\]\n(?:[^\[\n].*\n)*?)cache_bytes = .*\n", r"\1", config.read_text()))
 
     def start(self):
         assert not self.is_running(), f"{self.name} runs already"
@@ -144,8 +149,13 @@ class Cluster:
     # For subclasses that claim no ports.
     base_port = 0
 
-    def __init__(self, plinth, meta=3, storage=6, gateway=1, single=False, options=(), certificate_lifetime=None, kms=None, host=None):
-        """`kms`: the options of `plinth init` about keys; without any, a shared folder, so that keys can be shredded."""
+    def __init__(
+        self, plinth, meta=3, storage=6, gateway=1, single=False, options=(), certificate_lifetime=None, kms=None, host=None, cache=False,
+    ):
+        """`kms`: the options of `plinth init` about keys; without any, a shared folder, so that keys can be shredded.
+
+        `cache`: whether the gateways keep the cache that `plinth init` gives them. It would hide what the disks have lost.
+        """
         self.plinth = str(pathlib.Path(plinth).resolve())
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="plinth-cluster-"))
         self.host = host or loopback.HOST
@@ -179,6 +189,8 @@ class Cluster:
         self.secret_key = facts["secret_key"]
         self.profile = facts.get("profile", "")
         self.nodes = [Node(self.plinth, self.folder, node) for node in facts["nodes"]]
+        for node in [] if cache else self.nodes:
+            node.remove_cache()
 
     def __enter__(self):
         try:

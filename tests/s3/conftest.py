@@ -46,7 +46,7 @@ def server(request):
         return
     plinth = request.getfixturevalue("plinth")
     # A second gateway speaks HTTPS: SDKs send trailers only there.
-    cluster = Cluster(plinth, gateway=2)
+    cluster = Cluster(plinth, gateway=2, cache=True)
     tls_endpoint, tls_authority = speak_tls(cluster)
     for node in cluster.of_role("gateway"):
         configure_gateway(node, base_domains=[proxies.DOMAIN], trusted_proxies=[proxies.SOURCE])

@@ -189,6 +189,15 @@ fn init(folder: &Path, shape: &Shape) -> Result<serde_json::Value> {
     Operator { plinth: shape.binary.clone(), profile: None }.ask(&words)
 }
 
+/// Takes the gateway's cache out of a node's settings: it would hide from the checks what the disks have lost.
+fn remove_cache(file: &Path) -> Result<()> {
+    let mut settings: toml::Table = fs::read_to_string(file)?.parse().doing("read a node's settings")?;
+    if settings.get_mut("gateway").and_then(|gateway| gateway.as_table_mut()?.remove("cache_bytes")).is_some() {
+        fs::write(file, toml::to_string(&settings).doing("write a node's settings")?)?;
+    }
+    Ok(())
+}
+
 fn configure(cluster: &Cluster, moves: &[(String, String)]) -> Result<()> {
     let edit = |file: &Path, more: &[(String, String)]| {
         let edited = moves.iter().chain(more).fold(fs::read_to_string(file)?, |all, (old, new)| all.replace(old, new));
@@ -209,6 +218,7 @@ fn configure(cluster: &Cluster, moves: &[(String, String)]) -> Result<()> {
             fs::File::open(data)?.sync_all()?;
         }
         edit(&folder.join("plinth.toml"), &places)?;
+        remove_cache(&folder.join("plinth.toml"))?;
         install(cluster, &node.name, &cluster.plinth)?;
     }
     Ok(fs::write(cluster.folder.join(Cluster::FILE), toml::to_string(cluster).doing("describe the cluster")?)?)

@@ -8,7 +8,9 @@ use crate::config::{ClientConfig, META_CALLS_MAX, REBUILD_BYTES_MAX};
 use crate::counters::{CounterSnapshot, Counters};
 use crate::iam::directory_copy::DirectoryCopy;
 use crate::keys::kek_cache::Keks;
+use crate::read::cache::FrameCache;
 use crate::read::readers::Readers;
+use crate::read::shared::SharedReads;
 use crate::rng::SharedRng;
 use crate::route::group_times::GroupTimes;
 use crate::share::{Shared, Tenant};
@@ -86,6 +88,8 @@ pub(crate) struct Inner {
     /// Bytes that are being fetched at a time.
     pub(crate) fetch_turns: Shared,
     pub(crate) readers: Readers,
+    pub(crate) shared_reads: Arc<SharedReads>,
+    pub(crate) cache: Option<FrameCache>,
     /// Disks that have failed a delete, and not answered since.
     pub(crate) silent_disks: Mutex<BTreeSet<plinth_protocol::DiskId>>,
     /// Inputs of ranges that are being rebuilt, beside what their readers hold.
@@ -199,6 +203,7 @@ impl Client {
         let mut snapshot = self.inner.counters.snapshot();
         snapshot.write_bytes_held = self.inner.write_budget.held_bytes();
         snapshot.read_bytes_held = self.inner.read_budget.held_bytes();
+        snapshot.cache_bytes_held = self.inner.cache.as_ref().map_or(0, FrameCache::bytes);
         snapshot
     }
 
@@ -291,6 +296,8 @@ impl Inner {
             read_budget: Shared::new(config.read_bytes_max),
             fetch_turns: Shared::new(config.fetch_bytes_max),
             readers: Readers::default(),
+            shared_reads: Arc::default(),
+            cache: FrameCache::new(config.cache_bytes),
             silent_disks: Mutex::default(),
             rebuild_budget: Shared::new(REBUILD_BYTES_MAX),
             pool: Pool::new(config.pool_bytes_max),

@@ -88,6 +88,8 @@ pub struct ClientConfig {
     pub write_bytes_max: usize,
     /// Bytes that all readers of the client may hold or have asked for; further ones wait.
     pub read_bytes_max: usize,
+    /// Bytes of the cache of sealed frames; 0 for none.
+    pub cache_bytes: usize,
     /// Calls of the metadata at a time; further ones wait for their turn, which a call keeps for 500 ms at most.
     pub meta_turns_max: usize,
     /// Bytes that the readers of the client fetch at a time; further fetches wait for their turn.
@@ -119,6 +121,7 @@ impl ClientConfig {
             map_refresh_every: Duration::from_millis(500),
             write_bytes_max: WRITE_BYTES_MAX,
             read_bytes_max: READ_BYTES_MAX,
+            cache_bytes: 0,
             meta_turns_max: processors.saturating_mul(META_TURNS_PER_PROCESSOR).max(META_TURNS_MIN),
             fetch_bytes_max: processors.saturating_mul(FETCH_BYTES_PER_PROCESSOR).max(FETCH_BYTES_MIN),
             pool_bytes_max: POOL_BYTES_MAX,

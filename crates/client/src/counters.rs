@@ -17,6 +17,8 @@ macro_rules! counters {
             pub write_bytes_held: u64,
             /// Bytes that readers hold or have asked for now (a gauge).
             pub read_bytes_held: u64,
+            /// Bytes that the cache of frames holds now (a gauge).
+            pub cache_bytes_held: u64,
             /// Calls to metadata groups that were answered.
             pub meta_calls: CallTimes,
             /// Fragment reads that were answered.
@@ -33,6 +35,7 @@ macro_rules! counters {
                     $($name: self.$name.get(),)*
                     write_bytes_held: 0,
                     read_bytes_held: 0,
+                    cache_bytes_held: 0,
                     meta_calls: self.times[Timed::Meta as usize].get(),
                     read_calls: self.times[Timed::Read as usize].get(),
                     write_calls: self.times[Timed::Write as usize].get(),
@@ -50,6 +53,12 @@ counters! {
     fragment_reads_degraded,
     /// Of those: begun because the plain read was slow.
     fragment_reads_hedged,
+    /// Ranges that were read again with all checks, because they did not open.
+    fragment_reads_repeated,
+    /// Frames that readers took from the cache.
+    frames_cached,
+    /// Frames that they looked for there, and had to fetch.
+    frames_uncached,
     /// Payload bytes handed to readers.
     bytes_read,
     /// Object bytes in stripes that are durable.

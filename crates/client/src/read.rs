@@ -1,9 +1,11 @@
 //! The object reader: it fetches pieces of an object's stripes ahead of its caller, and returns their bytes in order.
 
+pub(crate) mod cache;
 pub(crate) mod decode;
 pub(crate) mod fetch;
 pub(crate) mod opening;
 pub(crate) mod readers;
+pub(crate) mod shared;
 
 use crate::client::{Client, unexpected};
 use crate::config::{
@@ -85,6 +87,7 @@ impl Client {
             failure: None,
             asked: Instant::now(),
             is_awaited: false,
+            uses_cache: false,
         };
         let body = view.body.as_ref().filter(|_| range.start <= range.end && range.end <= view.row.size_bytes);
         let named = data_key.as_ref().map(|key| key.envelope().key);
@@ -118,6 +121,12 @@ pub struct ObjectReader {
 }
 
 impl ObjectReader {
+    /// Has the reader use the client's cache of frames. Jobs and checks don't: they must see what the disks have.
+    pub fn cached(self) -> Self {
+        self.window.lock().unwrap_or_else(PoisonError::into_inner).uses_cache = true;
+        self
+    }
+
     /// Returns the next bytes; nothing at the end. An error ends the body: bytes that were handed
     /// out before it are right, those that follow are lost.
     pub async fn next(&mut self) -> Option<Result<Bytes, Failure>> {
@@ -175,6 +184,7 @@ struct Window {
     asked: Instant,
     /// Whether the caller waits for what it asked.
     is_awaited: bool,
+    uses_cache: bool,
 }
 
 /// Where some of the bytes are.
@@ -216,7 +226,8 @@ impl Reclaimable for Window {
     }
 
     fn is_stalled(&self, now: Instant, after: Duration) -> bool {
-        !self.is_awaited && now >= self.asked + after && (self.fetching_bytes > 0 || !self.ready.is_empty())
+        let keeps = || self.current.iter().chain(&self.pieces).any(|(stripe, _)| stripe.kept.holds_memory());
+        !self.is_awaited && now >= self.asked + after && (self.fetching_bytes > 0 || !self.ready.is_empty() || keeps())
     }
 
     fn give_back(&mut self) {
@@ -225,6 +236,7 @@ impl Reclaimable for Window {
         while let Some(piece) = self.fetching.pop_back() {
             self.pieces.push_front(piece);
         }
+        self.current.iter().chain(&self.pieces).for_each(|(stripe, _)| stripe.kept.give_back());
         // Bytes that came with a row take no memory that is shared.
         let Some((stripe, piece)) = self.current.take().filter(|_| !self.ready.is_empty()) else { return };
         let handed_out = piece.count - self.ready.len();
@@ -398,10 +410,12 @@ impl Window {
                 return false;
             }
             let Some(Source::Stripe(stripe, range)) = self.sources.pop_front() else { return false };
-            let class = self.client.view().class_of(&stripe.reference);
+            let view = self.client.view();
+            let class = view.class_of(&stripe.reference);
             self.ahead_bytes_max =
                 if class == DeviceClass::Hdd { READ_AHEAD_BYTES_ROTATING } else { READ_AHEAD_BYTES_MAX };
             let cut = pieces(&stripe.reference, range, piece_frames(class));
+            stripe.kept.plan(&view, &stripe.reference, &cut);
             self.pieces.extend(cut.into_iter().map(|piece| (stripe.clone(), piece)));
         }
         true
@@ -409,12 +423,12 @@ impl Window {
 
     fn fetch_next(&mut self, held: Option<Share>) {
         let (stripe, piece) = self.pieces.pop_front().expect("the caller saw it");
-        let client = self.client.clone();
+        let (client, uses_cache) = (self.client.clone(), self.uses_cache);
         self.fetching_bytes += piece.wanted.len();
         self.fetching.push_back((stripe.clone(), piece.clone()));
         // A task of its own: it goes on, and gives its turn back, also while nobody takes what the reader has.
         let fetch = Task::spawn(async move {
-            let frames = client.fetch_opened(&stripe, &piece).await?;
+            let frames = client.fetch_opened(&stripe, &piece, uses_cache).await?;
             Ok(Chunk { frames: with_held(frames, held), wanted: piece.wanted })
         });
         self.fetches.push_back(Box::pin(fetch.done()));
@@ -469,8 +483,8 @@ impl Window {
             let end = start + stripe.payload_bytes;
             let wanted = range.start.max(start)..range.end.min(end);
             if wanted.start < wanted.end {
-                let (reference, key) = (stripe.clone(), whole.key.clone());
-                let stripe = Arc::new(SealedStripe { reference, key, part: whole.part, offset: start });
+                let (reference, key, kept) = (stripe.clone(), whole.key.clone(), Default::default());
+                let stripe = Arc::new(SealedStripe { reference, key, part: whole.part, offset: start, kept });
                 self.sources.push_back(Source::Stripe(stripe, wanted.start - start..wanted.end - start));
             }
             start = end;

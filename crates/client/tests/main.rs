@@ -6,5 +6,6 @@ mod fakes;
 mod faults;
 mod namespace;
 mod objects;
+mod reading_once;
 mod sealing;
 mod slow_disks;

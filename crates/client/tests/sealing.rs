@@ -14,18 +14,18 @@ use plinth_protocol::{Failure, FailureKind, HybridTime, PgId, RequestId, StripeI
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 
-fn kek() -> Kek {
+pub fn kek() -> Kek {
     Kek { version: 1, key: SecretKey::draw(), stored: None }
 }
 
-struct Object {
-    view: ObjectView,
-    key: DataKey,
+pub struct Object {
+    pub view: ObjectView,
+    pub key: DataKey,
     bytes: Vec<u8>,
 }
 
 impl Object {
-    async fn write(client: &Client, key: &DataKey, bytes: Vec<u8>, compresses: bool, is_known: bool) -> Object {
+    pub async fn write(client: &Client, key: &DataKey, bytes: Vec<u8>, compresses: bool, is_known: bool) -> Object {
         let (size, storing) = (bytes.len() as u64, Storing { key: Some(key.clone()), compresses });
         let mut writer = client.write(owner("key"), is_known.then_some(size), storing);
         for piece in bytes.chunks(50_001) {
@@ -40,15 +40,15 @@ impl Object {
         self.view.body.as_mut().unwrap()
     }
 
-    fn stripes(&self) -> &[StripeRef] {
+    pub fn stripes(&self) -> &[StripeRef] {
         self.view.body.as_ref().unwrap().body.stripes()
     }
 
     /// Reads a range. What comes before an error must be right too.
-    async fn read(&self, client: &Client, range: Range<usize>) -> Result<(), Failure> {
+    pub async fn read(&self, client: &Client, range: Range<usize>) -> Result<(), Failure> {
         let wanted = range.start as u64..range.end as u64;
         let (mut reader, mut at) =
-            (client.open(BUCKET, "key", &self.view, wanted, Some(self.key.clone())), range.start);
+            (client.open(BUCKET, "key", &self.view, wanted, Some(self.key.clone())).cached(), range.start);
         while let Some(piece) = reader.next().await.transpose()? {
             assert!(piece == self.bytes[at..at + piece.len()], "wrong bytes at {at}");
             at += piece.len();
@@ -57,11 +57,11 @@ impl Object {
         Ok(())
     }
 
-    async fn read_all(&self, client: &Client) -> Result<(), Failure> {
+    pub async fn read_all(&self, client: &Client) -> Result<(), Failure> {
         self.read(client, 0..self.view.row.size_bytes as usize).await
     }
 
-    async fn read_ranges(&self, client: &Client) {
+    pub async fn read_ranges(&self, client: &Client) {
         let size = self.bytes.len();
         let mut edges =
             vec![0, 1, FRAME_PAYLOAD_BYTES, COMPRESSED_CHUNK_BYTES + 1, size / 2, size.saturating_sub(1), size];

@@ -394,7 +394,7 @@ impl Store {
         data_key: Option<DataKey>,
     ) -> Result<ObjectReader, Failure> {
         let (bucket, key) = object_of(grant, &[Action::GetObject, Action::GetObjectVersion])?;
-        Ok(self.client.open(bucket, key, view, bytes, data_key))
+        Ok(self.client.open(bucket, key, view, bytes, data_key).cached())
     }
 
     /// Reads an open upload to the granted key.

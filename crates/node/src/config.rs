@@ -5,6 +5,7 @@
 //! known key, so that a misspelt setting is never silently ignored.
 
 mod faults;
+mod gateway;
 pub mod inheritance;
 pub mod replication_targets;
 pub mod residency;
@@ -13,6 +14,7 @@ mod storage;
 pub mod temporary_keys;
 
 pub use faults::TestSection;
+pub use gateway::GatewaySection;
 pub use storage::StorageSection;
 
 use crate::audit::settings::AuditSection;
@@ -22,7 +24,7 @@ use crate::logging::traces::TracingSection;
 use plinth_keys::kms::settings::{KmsSection, Provider};
 use plinth_local::quantities::{self, Unit};
 use plinth_protocol::Role;
-use plinth_protocol::iam::key_activity::{LOCK_MS_MAX, LockoutRules};
+use plinth_protocol::iam::key_activity::LOCK_MS_MAX;
 use replication_targets::ReplicationTargetSection;
 use residency::LocationSection;
 use security_profile::SecurityProfile;
@@ -242,123 +244,6 @@ impl Default for MetaSection {
             split_requests_per_second: limits.split_requests_per_s,
             move_bytes_per_second: limits.move_bytes_per_s,
             balance_bytes: limits.balance_bytes,
-        }
-    }
-}
-
-/// The S3 socket of the gateway role.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct GatewaySection {
-    /// Address and port to listen on.
-    pub listen: String,
-    /// The region that the cluster reports; any well-formed region is accepted in signatures.
-    pub region: String,
-    /// Domains below which a host name is a bucket's (virtual-host style), without ports.
-    pub base_domains: Vec<String>,
-    /// Domains below which a host name is that of a bucket's static website.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub website_domains: Vec<String>,
-    /// Addresses and networks of the proxies whose `Forwarded` and `X-Forwarded-*` headers say who the client is.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub trusted_proxies: Vec<String>,
-    /// Certificate and key for HTTPS, PEM; without them the socket speaks plain HTTP.
-    pub tls_certificate: Option<PathBuf>,
-    /// Private key for HTTPS, PEM.
-    pub tls_private_key: Option<PathBuf>,
-    /// Body bytes in flight, all requests together, each counted with at most 4 MiB; beyond it `SlowDown`. At least
-    /// 32 MiB.
-    #[serde(deserialize_with = "quantities::bytes")]
-    pub body_bytes_max: u64,
-    /// Percent of its throughput that a busy account keeps while it slows down light ones. With 100 none is held back.
-    pub busy_keeps_percent: u8,
-    /// Requests a second that all anonymous readers of open data get together at this gateway; 500 unless set.
-    pub open_data_requests_per_second: Option<u64>,
-    /// Bytes a second that they get; 100 MiB unless set.
-    #[serde(deserialize_with = "quantities::bytes_per_second")]
-    pub open_data_bytes_per_second: Option<u64>,
-    /// Stores objects in clear unless their request or their bucket asks for encryption.
-    pub unencrypted: bool,
-    /// Accepts signature version 2. `plinth init` switches it on in a cluster without a security profile.
-    pub signature_v2: bool,
-    /// How old deleted data must be before this gateway destroys it, in seconds of the cluster's own time. It can only
-    /// lengthen `meta.retention_seconds` of the metadata nodes.
-    #[serde(deserialize_with = "quantities::seconds")]
-    pub deferred_delete_seconds: u64,
-    /// Consecutive wrong signatures that lock an access key for an address from which it has not succeeded lately;
-    /// 0 = never. Give all gateways the same lockout settings.
-    pub lockout_failures: u32,
-    /// The same for an address from which it has.
-    pub lockout_known_source_failures: u32,
-    /// How long a lock lasts, in seconds: 1 second to 7 days.
-    #[serde(deserialize_with = "quantities::seconds")]
-    pub lockout_seconds: u64,
-    /// The OpenID Connect issuers whose tokens accounts may trust.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub oidc_issuers: Vec<IssuerSection>,
-    /// Where buckets may have their events sent. Give all gateways the same.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub event_targets: Vec<TargetSection>,
-    /// Where buckets may be replicated to. Give all gateways the same.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub replication_targets: Vec<ReplicationTargetSection>,
-}
-
-impl GatewaySection {
-    /// Returns the trusted proxies, or what is wrong with one.
-    pub fn proxies(&self) -> Result<Vec<plinth_gateway::Proxy>, String> {
-        let parse = |text: &String| text.parse().map_err(|why| format!("gateway.trusted_proxies: \"{text}\" {why}"));
-        self.trusted_proxies.iter().map(parse).collect()
-    }
-
-    /// Checks domains and proxies. One that no request can match would be without effect.
-    fn check_names(&self) -> Result<(), String> {
-        let is_letter = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_');
-        let is_domain = |name: &str| name.split('.').all(|label| !label.is_empty() && label.bytes().all(is_letter));
-        for (key, domains) in [("base_domains", &self.base_domains), ("website_domains", &self.website_domains)] {
-            if let Some(bad) = domains.iter().find(|name| !is_domain(name)) {
-                return Err(format!("gateway.{key}: \"{bad}\" is no domain name in lower case without a port"));
-            }
-        }
-        if let Some(both) = self.website_domains.iter().find(|name| self.base_domains.contains(name)) {
-            return Err(format!("gateway.website_domains: \"{both}\" is also in gateway.base_domains"));
-        }
-        self.proxies().map(drop)
-    }
-
-    /// Returns the lockout settings.
-    pub fn lockout(&self) -> LockoutRules {
-        LockoutRules {
-            failures: self.lockout_failures,
-            known_source_failures: self.lockout_known_source_failures,
-            lock_ms: self.lockout_seconds.saturating_mul(1000),
-        }
-    }
-}
-
-impl Default for GatewaySection {
-    fn default() -> Self {
-        GatewaySection {
-            listen: "127.0.0.1:9000".into(),
-            region: "us-east-1".into(),
-            base_domains: Vec::new(),
-            website_domains: Vec::new(),
-            trusted_proxies: Vec::new(),
-            tls_certificate: None,
-            tls_private_key: None,
-            body_bytes_max: plinth_gateway::BODY_BYTES_IN_FLIGHT,
-            busy_keeps_percent: 1,
-            open_data_requests_per_second: None,
-            open_data_bytes_per_second: None,
-            unencrypted: false,
-            signature_v2: false,
-            deferred_delete_seconds: plinth_client::RETENTION.as_secs(),
-            lockout_failures: LockoutRules::default().failures,
-            lockout_known_source_failures: LockoutRules::default().known_source_failures,
-            lockout_seconds: LockoutRules::default().lock_ms / 1000,
-            oidc_issuers: Vec::new(),
-            event_targets: Vec::new(),
-            replication_targets: Vec::new(),
         }
     }
 }

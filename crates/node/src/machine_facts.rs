@@ -74,6 +74,7 @@ pub fn look(config: &Config, disks: &[PathBuf]) -> Machine {
         weaknesses: Some(crate::compliance::weaknesses(config, |name| figure("/proc/self/status", name, 0))),
         profile: config.security.profile.level(),
         scrub_every_seconds: config.scrub.every_seconds,
+        lacks_cache: is_gateway && config.gateway.cache_bytes == 0,
         has_attested_drives: config.security.self_encrypting_drives,
         s3: is_gateway.then(|| {
             (

@@ -389,6 +389,7 @@ impl Node {
             let meta = self.voters.bootstrap(&self.config.cluster.meta);
             let mut config = client_config(self.identity.node, &meta, deferred);
             config.writes_in_clear = self.config.gateway.unencrypted;
+            config.cache_bytes = self.config.gateway.cache_bytes as usize;
             // A retention period that is shorter than a round of background work would have no effect.
             if matches!(self.network, Network::Local(_)) || config.deferred_delete_after < config.maintenance_every {
                 (config.fill_in_after, config.maintenance_every) = (EMBEDDED_FILL_IN_AFTER, EMBEDDED_MAINTENANCE_EVERY);

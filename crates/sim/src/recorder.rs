@@ -299,7 +299,7 @@ impl Recorder {
                 return Ok(Output { etag, size, ..status(200) });
             }
             let data_key = self.client.key_of(self.bucket, &view, None).await?;
-            let mut reader = self.client.open(self.bucket, key, &view, 0..view.row.size_bytes, data_key);
+            let mut reader = self.client.open(self.bucket, key, &view, 0..view.row.size_bytes, data_key).cached();
             let mut bytes = Vec::new();
             while let Some(piece) = reader.next().await {
                 bytes.extend_from_slice(&piece?);

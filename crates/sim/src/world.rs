@@ -353,6 +353,8 @@ impl World {
         if self.rng.below(FRESH_MAP_ONE_IN) > 0 {
             config.map_refresh_every = STALE_MAP;
         }
+        // Half of the clients have a cache, so small that it evicts. The last reads of a run are a new client's.
+        config.cache_bytes = usize::from(config.seed[1] % 2) << 20;
         config.fill_in_after = Duration::from_secs(1);
         config.maintenance_every = Duration::from_secs(2);
         // Shorter than the shards allow: it must not count.

@@ -3,7 +3,8 @@
 //! This module decides which payloads may travel so, and authenticates them. Each has a GMAC (AES-256-GCM without
 //! plaintext, NIST SP 800-38D), whose tag travels inside TLS. Each direction of a connection has its own random key, which
 //! its sender names in the hello. The nonce counts the direction's bare payloads, so one that is repeated, left out or
-//! moved fails as a changed one does.
+//! moved fails as a changed one does. A payload that its caller authenticates itself
+//! ([`Link::call_unchecked`](crate::Link::call_unchecked)) has no tag, and is not counted.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use bytes::Bytes;

@@ -10,7 +10,7 @@ use crate::error::TransportError;
 use crate::framing::{Frame, FrameError, FrameHead, FrameKind, OutFrame};
 use crate::heartbeat::{Heartbeat, PING_INTERVAL};
 use crate::rpc::{Allowed, Call, Identity, Reply};
-use crate::slots::{CallId, Outcome, Slots};
+use crate::slots::{CallId, Checker, Outcome, Slots};
 use bytes::Bytes;
 use plinth_wire::wire::Wire;
 use plinth_wire::{Failure, FailureKind, Incarnation, Method};
@@ -154,7 +154,7 @@ impl Connection {
     }
 
     /// Makes a call. `Unavailable` means that nothing was sent.
-    pub(crate) async fn call(&self, call: Call, payload_bytes: usize, deadline: Instant) -> Outcome {
+    pub(crate) async fn call(&self, call: Call, checker: Checker, payload_bytes: usize, deadline: Instant) -> Outcome {
         let charge = u32::try_from(REQUEST_BYTES + call.header.len() + payload_bytes).expect("bounds were checked");
         match self.shared.room.try_acquire_many(charge) {
             Ok(permit) => permit.forget(),
@@ -168,17 +168,17 @@ impl Connection {
                 }
             }
         }
-        let id = self.enqueue(call, charge, deadline)?;
+        let id = self.enqueue(call, checker, charge, deadline)?;
         answer(&self.shared, id, deadline).await
     }
 
-    fn enqueue(&self, call: Call, charge: u32, deadline: Instant) -> Result<CallId, Failure> {
+    fn enqueue(&self, call: Call, checker: Checker, charge: u32, deadline: Instant) -> Result<CallId, Failure> {
         let Call { method, header, payload, .. } = call;
         let trace = crate::trace::current().map(Box::new);
         let mut state = self.shared.lock();
         let refusal = match &state.closing {
             Some(error) => error.to_failure(false),
-            None => match state.slots.allocate() {
+            None => match state.slots.allocate(checker) {
                 Some(id) => {
                     state.queue.push_back(Queued::Request { id, method, deadline, header, payload, charge, trace });
                     let driver = state.driver.take();
@@ -402,9 +402,11 @@ impl Driver {
                         bytes += charge as usize;
                         let deadline_ms = milliseconds_up(deadline - now);
                         let head = FrameHead { kind: FrameKind::Request, method: Some(method), deadline_ms, id: id.0 };
+                        let accepts_unchecked = state.slots.checker(id) == Some(Checker::Caller);
                         // A payload's checksum takes long, and every caller to this peer needs the lock.
                         let kept = payload.is_empty().then_some(state);
                         let frame = self.channel.frame(method, head, header, payload);
+                        let frame = if accepts_unchecked { frame.accepting_unchecked() } else { frame };
                         self.batch.push_back(frame.traced(trace.map(|context| *context)));
                         state = kept.unwrap_or_else(|| self.shared.lock());
                     }
@@ -473,6 +475,9 @@ impl Driver {
 fn receive(state: &mut State, frame: Frame, wakers: &mut Vec<Waker>) -> Result<(), TransportError> {
     let id = CallId(frame.head.id);
     match frame.head.kind {
+        FrameKind::Response if frame.is_unchecked && state.slots.checker(id) == Some(Checker::Transport) => {
+            return Err(FrameError::Unexpected("unchecked payload").into());
+        }
         FrameKind::Response => {
             let reply = Reply { header: frame.header, payload: frame.payload };
             wakers.extend(state.slots.finish(id, Ok(reply)));

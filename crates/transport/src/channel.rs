@@ -133,6 +133,12 @@ impl Channel {
         OutFrame::new(head, header, payload)
     }
 
+    /// Makes the answer to a call of `method` that accepts an unchecked payload.
+    pub(crate) fn unchecked(&self, method: Method, head: FrameHead, header: Bytes, payload: Vec<Bytes>) -> OutFrame {
+        let is_bare = self.tags.is_some() && may_be_bare(method, &header, &payload);
+        OutFrame::unchecked(head, is_bare, header, payload)
+    }
+
     /// Drives the TLS handshake to its end.
     pub(crate) async fn handshake(&mut self) -> Result<(), TransportError> {
         loop {
@@ -270,9 +276,11 @@ impl Channel {
 
     fn push_bare(&mut self, mut frame: OutFrame) -> Result<(), TransportError> {
         let rest = frame.payload.pop().expect("a bare payload has one part");
-        let tag = self.tags.as_mut().expect("this channel has made the frame").make(&rest);
         self.gather(&frame.header)?;
-        self.gather(&tag)?;
+        if !frame.is_unchecked() {
+            let tag = self.tags.as_mut().expect("this channel has made the frame").make(&rest);
+            self.gather(&tag)?;
+        }
         self.encrypt_record()?;
         self.leaving = Some(Leaving { bytes_before: self.output.pending().len(), rest });
         Ok(())

@@ -26,6 +26,11 @@
 //! Flag bit 1, in requests and responses, if both hellos have a key: the payload is [bare](crate::bare), and its CRC is 0.
 //! Its tag follows the header and ends a TLS record. The payload follows that record on the socket.
 //!
+//! Flag bit 4, in requests: the caller authenticates the answer's payload itself, so it may come unchecked. Older nodes
+//! ignore the flag.
+//!
+//! Flag bit 2, in the responses to such requests: the payload is unchecked. Its CRC is 0, and a bare one has no tag.
+//!
 //! The decoder allocates only what a checked length asks for: the header grows as its bytes arrive,
 //! the payload's buffer is made after the checksum of prefix and header has been verified.
 
@@ -58,6 +63,10 @@ const FLAGS_REQUIRED: u8 = 0x0f;
 const FLAG_TRACED: u8 = 0x01;
 /// The flag of a frame whose payload is bare.
 const FLAG_BARE: u8 = 0x02;
+/// The flag of a response whose payload has neither a CRC nor a tag.
+const FLAG_UNCHECKED: u8 = 0x04;
+/// The flag of a request that accepts such a response.
+const FLAG_ACCEPTS_UNCHECKED: u8 = 0x10;
 
 numbered! {
     /// What a frame is for.
@@ -162,7 +171,7 @@ pub struct FrameHead {
     pub id: u64,
 }
 
-/// A frame that arrived whole and verified.
+/// A frame that arrived whole and, but for an unchecked payload, verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame {
     /// The fields of the prefix.
@@ -173,6 +182,8 @@ pub struct Frame {
     pub payload: Bytes,
     /// The context of a request that is traced.
     pub trace: Option<Context>,
+    /// For a response, whether its payload is unchecked. For a request, whether it accepts such a response.
+    pub is_unchecked: bool,
 }
 
 /// A frame ready to leave: nothing but the prefix is copied.
@@ -199,8 +210,25 @@ impl OutFrame {
         Self::with(head, FLAG_BARE, 0, header, payload)
     }
 
+    /// Makes a response whose payload is unchecked.
+    pub fn unchecked(head: FrameHead, is_bare: bool, header: Bytes, payload: Vec<Bytes>) -> Self {
+        Self::with(head, if is_bare { FLAG_UNCHECKED | FLAG_BARE } else { FLAG_UNCHECKED }, 0, header, payload)
+    }
+
+    /// Makes a request accept an unchecked response.
+    pub(crate) fn accepting_unchecked(mut self) -> Self {
+        self.prefix[3] |= FLAG_ACCEPTS_UNCHECKED;
+        let sum = head_sum(&self.prefix, &self.header);
+        self.prefix[28..32].copy_from_slice(&sum.to_le_bytes());
+        self
+    }
+
     pub(crate) fn is_bare(&self) -> bool {
         self.prefix[3] & FLAG_BARE != 0
+    }
+
+    pub(crate) fn is_unchecked(&self) -> bool {
+        self.prefix[3] & FLAG_UNCHECKED != 0
     }
 
     fn with(head: FrameHead, flags: u8, payload_sum: u32, header: Bytes, payload: Vec<Bytes>) -> Self {
@@ -296,7 +324,11 @@ impl Prefix {
             (_, 0) => None,
             (_, method) => return Err(FrameError::Method(method)),
         };
-        let known = if kind == FrameKind::Request { FLAG_TRACED } else { 0 };
+        let known = match kind {
+            FrameKind::Request => FLAG_TRACED,
+            FrameKind::Response => FLAG_UNCHECKED,
+            _ => 0,
+        };
         let known = if takes_bare && word(20) > 0 { known | FLAG_BARE } else { known };
         if raw[3] & FLAGS_REQUIRED & !known != 0 {
             return Err(FrameError::Flags(raw[3]));
@@ -322,7 +354,12 @@ impl Prefix {
             trace = Some(Context::decode(&header).ok_or(FrameError::Unexpected("end of a trace context"))?);
             header = header.slice(CONTEXT_BYTES..);
         }
-        Ok(Frame { head: self.head, header, payload, trace })
+        let flag = if self.head.kind == FrameKind::Request { FLAG_ACCEPTS_UNCHECKED } else { FLAG_UNCHECKED };
+        Ok(Frame { head: self.head, header, payload, trace, is_unchecked: self.raw[3] & flag != 0 })
+    }
+
+    fn is_checked(&self) -> bool {
+        self.raw[3] & FLAG_UNCHECKED == 0
     }
 
     fn is_bare(&self) -> bool {
@@ -331,7 +368,7 @@ impl Prefix {
 
     /// Returns the bytes between prefix and payload: the header, and the tag of a bare payload.
     fn bytes_before_payload(&self) -> usize {
-        self.header_bytes + if self.is_bare() { TAG_BYTES } else { 0 }
+        self.header_bytes + if self.is_bare() && self.is_checked() { TAG_BYTES } else { 0 }
     }
 
     fn payload_sum(&self) -> u32 {
@@ -364,7 +401,7 @@ enum Stage {
     Prefix { raw: [u8; PREFIX_BYTES], filled: usize },
     Header { prefix: Prefix, header: Vec<u8> },
     Payload { prefix: Prefix, header: Bytes, payload: AlignedBuf, filled: usize, sum: crc32fast::Hasher },
-    Bare { prefix: Prefix, header: Bytes, payload: AlignedBuf, filled: usize, tag: [u8; TAG_BYTES] },
+    Bare { prefix: Prefix, header: Bytes, payload: AlignedBuf, filled: usize, tag: Option<[u8; TAG_BYTES]> },
 }
 
 impl Stage {
@@ -402,7 +439,8 @@ impl Decoder {
         Some(&mut payload[*filled..])
     }
 
-    /// Takes note that `count` bytes of [`Decoder::bare_room`] are filled. Returns the frame once it is whole and authentic.
+    /// Takes note that `count` bytes of [`Decoder::bare_room`] are filled. Returns the frame once it is whole and
+    /// fits its tag.
     pub(crate) fn take_bare(&mut self, count: usize) -> Result<Option<Frame>, FrameError> {
         let Stage::Bare { prefix, header, payload, filled, tag } = std::mem::replace(&mut self.stage, Stage::START)
         else {
@@ -412,7 +450,7 @@ impl Decoder {
             self.stage = Stage::Bare { prefix, header, payload, filled: filled + count, tag };
             return Ok(None);
         }
-        if !self.tags.as_mut().is_some_and(|tags| tags.check(&payload, tag)) {
+        if tag.is_some_and(|tag| !self.tags.as_mut().is_some_and(|tags| tags.check(&payload, tag))) {
             return Err(FrameError::Tag);
         }
         prefix.frame(header, payload.freeze()).map(Some)
@@ -500,7 +538,7 @@ fn decode_header(
         return Ok((Stage::START, Some(prefix.frame(header, Bytes::new())?)));
     }
     let payload = pool.take(prefix.payload_bytes);
-    if let Some(tag) = tag {
+    if prefix.is_bare() {
         return Ok((Stage::Bare { prefix, header, payload, filled: 0, tag }, None));
     }
     Ok((Stage::Payload { prefix, header, payload, filled: 0, sum: crc32fast::Hasher::new() }, None))
@@ -516,7 +554,9 @@ fn decode_payload(
 ) -> Result<(Stage, Option<Frame>), FrameError> {
     let piece = take(input, prefix.payload_bytes - filled);
     payload[filled..filled + piece.len()].copy_from_slice(piece);
-    sum.update(piece);
+    if prefix.is_checked() {
+        sum.update(piece);
+    }
     let filled = filled + piece.len();
     if filled < prefix.payload_bytes {
         return Ok((Stage::Payload { prefix, header, payload, filled, sum }, None));

@@ -18,6 +18,7 @@ use crate::error::TransportError;
 use crate::framing::{Bounds, FrameKind, HELLO_VERSION, Hello, Lane, OutFrame};
 use crate::local::serve_in_process;
 use crate::rpc::{Allowed, BoxFuture, Call, DEADLINE_MAX, Identity, Link, Peer, Reply, Service, check_bounds};
+use crate::slots::Checker;
 use crate::spread::{InFlight, Spread};
 use crate::tls_session::Session;
 use crossbeam_utils::sync::ShardedLock;
@@ -162,7 +163,7 @@ impl TlsLink {
         self.credentials.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    async fn deliver(&self, peer: &Peer, call: Call) -> Result<Reply, Failure> {
+    async fn deliver(&self, peer: &Peer, call: Call, checker: Checker) -> Result<Reply, Failure> {
         let begun = Instant::now();
         let deadline = begun + call.deadline.min(DEADLINE_MAX);
         let payload_bytes = check_bounds(&call.header, &call.payload)?;
@@ -170,7 +171,7 @@ impl TlsLink {
         let (method, sent_bytes) = (call.method, call.header.len() + payload_bytes);
         let outcome = match self.own(peer) {
             Some((service, credentials)) => serve_in_process(credentials.identity(), service, call, deadline).await,
-            None => self.send(peer, &lanes, call, payload_bytes, deadline).await,
+            None => self.send(peer, &lanes, call, checker, payload_bytes, deadline).await,
         };
         let received_bytes = outcome.as_ref().map_or(0, |reply| reply.header.len() + reply.payload.len());
         lanes.counters.add_bytes(sent_bytes, received_bytes);
@@ -209,6 +210,7 @@ impl TlsLink {
         peer: &Peer,
         lanes: &PeerLanes,
         call: Call,
+        checker: Checker,
         payload_bytes: usize,
         deadline: Instant,
     ) -> Result<Reply, Failure> {
@@ -217,10 +219,10 @@ impl TlsLink {
         loop {
             let connection = self.connection(peer, slot, payload_bytes, deadline).await?;
             if attempt == ATTEMPTS_MAX {
-                return connection.call(call, payload_bytes, deadline).await;
+                return connection.call(call, checker, payload_bytes, deadline).await;
             }
             // The copy is of reference counts: bytes are shared.
-            let outcome = connection.call(call.clone(), payload_bytes, deadline).await;
+            let outcome = connection.call(call.clone(), checker, payload_bytes, deadline).await;
             match outcome {
                 Err(failure) if failure.kind == FailureKind::Unavailable && !connection.is_open() => attempt += 1,
                 outcome => return outcome,
@@ -296,7 +298,11 @@ impl TlsLink {
 
 impl Link for TlsLink {
     fn call<'a>(&'a self, peer: &'a Peer, call: Call) -> BoxFuture<'a, Result<Reply, Failure>> {
-        crate::rpc::spanned(peer, call.method, self.deliver(peer, call))
+        crate::rpc::spanned(peer, call.method, self.deliver(peer, call, Checker::Transport))
+    }
+
+    fn call_unchecked<'a>(&'a self, peer: &'a Peer, call: Call) -> BoxFuture<'a, Result<Reply, Failure>> {
+        crate::rpc::spanned(peer, call.method, self.deliver(peer, call, Checker::Caller))
     }
 
     fn learn_address(&self, node: NodeId, address: &str) {
@@ -615,7 +621,7 @@ pub async fn call_joining(
     // As long as the call at most: only the handshake decides.
     let standing = Standing { callee, certificate, allowed: Arc::new(|_, _| Ok(())), expires: deadline };
     let (connection, driver) = Connection::new(channel, standing, Arc::default());
-    let calling = connection.call(call, payload_bytes, deadline);
+    let calling = connection.call(call, Checker::Transport, payload_bytes, deadline);
     tokio::select! {
         reply = calling => reply,
         () = driver => Err(Failure::new(FailureKind::Unknown, "connection ended during the call")),

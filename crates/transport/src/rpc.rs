@@ -137,6 +137,12 @@ pub trait Link: Send + Sync + 'static {
     /// the call breaks a bound, and with whatever the service answers.
     fn call<'a>(&'a self, peer: &'a Peer, call: Call) -> BoxFuture<'a, Result<Reply, Failure>>;
 
+    /// As [`Link::call`], for a caller that authenticates the reply's payload itself: **an attacker on the network may
+    /// have changed it**. The reply's header and the payload's length are authentic.
+    fn call_unchecked<'a>(&'a self, peer: &'a Peer, call: Call) -> BoxFuture<'a, Result<Reply, Failure>> {
+        self.call(peer, call)
+    }
+
     /// Takes note of an address at which a node may be found, beside the one that a caller names.
     fn learn_address(&self, _node: NodeId, _address: &str) {}
 

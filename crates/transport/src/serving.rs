@@ -97,6 +97,7 @@ struct InFlight {
     /// What it counts in bytes in flight.
     charge: usize,
     task: Option<AbortHandle>,
+    accepts_unchecked: bool,
 }
 
 /// The task of one connection.
@@ -237,7 +238,7 @@ impl Serving {
 
     /// Checks a request and starts it.
     fn admit(&mut self, frame: Frame, now: Instant) -> Result<(), TransportError> {
-        let Frame { head, header, payload, trace } = frame;
+        let Frame { head, header, payload, trace, is_unchecked: accepts_unchecked } = frame;
         let method = head.method.ok_or(FrameError::Unexpected("request without method"))?;
         if self.in_flight.contains_key(&head.id) {
             return Err(FrameError::Unexpected("request id in use").into());
@@ -246,7 +247,7 @@ impl Serving {
         let estimate = self.terms.service.reply_bytes(method, &header);
         let charge = REQUEST_BYTES + received_bytes + estimate;
         self.charge(charge);
-        let mut request = InFlight { method, begun: now, received_bytes, charge, task: None };
+        let mut request = InFlight { method, begun: now, received_bytes, charge, task: None, accepts_unchecked };
         let refusal = self.terms.caller.check_role(method).err().or_else(|| self.refusal(head));
         if let Some(failure) = refusal {
             self.answer(head.id, request, Err(failure));
@@ -296,7 +297,10 @@ impl Serving {
         let frame = match result {
             Ok(response) => {
                 let head = FrameHead { kind: FrameKind::Response, method: None, deadline_ms: 0, id };
-                self.channel.frame(request.method, head, response.header, response.payload)
+                match request.accepts_unchecked {
+                    true => self.channel.unchecked(request.method, head, response.header, response.payload),
+                    false => self.channel.frame(request.method, head, response.header, response.payload),
+                }
             }
             Err(mut failure) => {
                 failure.text.truncate(failure.text.floor_char_boundary(FAILURE_TEXT_BYTES_MAX));

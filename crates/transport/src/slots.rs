@@ -16,9 +16,16 @@ pub(crate) struct CallId(pub(crate) u64);
 
 pub(crate) type Outcome = Result<Reply, Failure>;
 
+/// Who authenticates the payload of a call's answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Checker {
+    Transport,
+    Caller,
+}
+
 enum Slot {
     Free,
-    Waiting { sent: bool, waker: Option<Waker> },
+    Waiting { sent: bool, waker: Option<Waker>, checker: Checker },
     Done(Outcome),
 }
 
@@ -31,8 +38,8 @@ pub(crate) struct Slots {
 
 impl Slots {
     /// Takes a slot, or nothing where all are taken.
-    pub(crate) fn allocate(&mut self) -> Option<CallId> {
-        let waiting = Slot::Waiting { sent: false, waker: None };
+    pub(crate) fn allocate(&mut self, checker: Checker) -> Option<CallId> {
+        let waiting = Slot::Waiting { sent: false, waker: None, checker };
         if let Some(index) = self.free.pop() {
             let (generation, slot) = &mut self.slots[index as usize];
             *slot = waiting;
@@ -78,6 +85,14 @@ impl Slots {
         }
     }
 
+    /// Returns who checks the answer of a call that still waits.
+    pub(crate) fn checker(&mut self, id: CallId) -> Option<Checker> {
+        match self.slot(id)? {
+            Slot::Waiting { checker, .. } => Some(*checker),
+            _ => None,
+        }
+    }
+
     /// Puts an answer in its slot and returns who waits for it; answers to ended calls are dropped.
     pub(crate) fn finish(&mut self, id: CallId, outcome: Outcome) -> Option<Waker> {
         match self.slot(id) {
@@ -109,7 +124,7 @@ impl Slots {
     pub(crate) fn fail(&mut self, only_unsent: bool, failure: impl Fn(bool) -> Failure) -> Vec<Waker> {
         let mut wakers = Vec::new();
         for (_, slot) in &mut self.slots {
-            if let Slot::Waiting { sent, waker } = slot
+            if let Slot::Waiting { sent, waker, .. } = slot
                 && !(only_unsent && *sent)
             {
                 wakers.extend(waker.take());

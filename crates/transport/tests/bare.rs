@@ -197,3 +197,35 @@ async fn bare_payloads_and_records_share_full_sockets() {
     assert_eq!(link.counters().connections_closed, 0);
     eventually("nothing is in flight", || server.bytes_in_flight() == 0).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unchecked_answers_mix_with_checked_ones_and_keep_plaintext_in_tls() {
+    for agree in [true, false] {
+        let (link, server) = pair(agree, agree, slow_echo()).await;
+        let (peer, capture, _relay) = relay(&server, [None; 2]).await;
+        let plain = without_seal(&sealed(0, PAYLOAD_BYTES), 1);
+        let ask = async |number: u8| {
+            let payload = if number < 4 { plain.clone() } else { sealed(number, PAYLOAD_BYTES) };
+            let call = call(Method::Storage, NAME, vec![payload.clone()]);
+            let reply = if number % 3 == 0 { link.call(&peer, call) } else { link.call_unchecked(&peer, call) };
+            assert!(reply.await.unwrap().payload == payload, "call {number}");
+        };
+        join_all((0..24).map(ask)).await;
+        let Capture { records, payloads } = &*capture.lock().unwrap();
+        assert_eq!((payloads.len(), link.counters().connections_closed), (if agree { 40 } else { 0 }, 0));
+        assert!(!payloads.contains(&plain.to_vec()) && !contains(records, NAME.as_bytes()));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_payload_of_an_unchecked_answer_is_left_to_its_caller() {
+    let (link, server) = pair(true, true, echo()).await;
+    let (peer, _, _relay) = relay(&server, [None, Some(|held| held.first[9] ^= 1)]).await;
+    let ask = async |number: u8| {
+        let payload = sealed(number, PAYLOAD_BYTES);
+        let reply = link.call_unchecked(&peer, call(Method::Storage, NAME, vec![payload.clone()])).await;
+        reply.unwrap().payload == payload
+    };
+    assert!(join_all((0..8).map(ask)).await.contains(&false));
+    assert_eq!(link.counters().connections_closed, 0);
+}

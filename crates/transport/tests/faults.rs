@@ -480,6 +480,15 @@ async fn callee_that_answers_nonsense_fails_calls_and_loses_the_connection() {
                 bytes
             }),
         ),
+        (
+            "unchecked payload that nobody asked for",
+            FailureKind::Unknown,
+            0,
+            Box::new(|frame| {
+                let head = FrameHead { kind: FrameKind::Response, method: None, deadline_ms: 0, id: frame.head.id };
+                bytes_of(&OutFrame::unchecked(head, false, Bytes::new(), vec![Bytes::from_static(b"payload")]))
+            }),
+        ),
         ("noise", FailureKind::Unknown, 0, Box::new(|_| pattern(5, 999).to_vec())),
         ("request", FailureKind::Unknown, 0, Box::new(|_| bytes_of(&request(1, vec![])))),
         (

@@ -172,6 +172,10 @@ pub fn judge(found: &mut Findings, node: &str, machine: &Machine) {
         let text = format!("less than {} of memory is left", bytes_text(MEMORY_BYTES_MIN));
         found.add(Problem, "memory", node, text, "move other work away, or add memory: plinth size tells how much");
     }
+    if machine.lacks_cache {
+        let text = "the gateway has no cache, so every read goes to the disks".into();
+        found.add(Advice, "memory", node, text, "set gateway.cache_bytes, such as \"512MiB\", then restart the node");
+    }
     for route in &machine.routes {
         if let Some(error) = &route.error {
             let fix = "correct cluster.meta, the name's record, or the machine's routes";

@@ -5,6 +5,7 @@ use crate::client::{Client, Inner, unexpected};
 use crate::cluster::health::DiskHealth;
 use crate::cluster::view::Location;
 use crate::counters::Timed;
+use crate::read::fetch::Proof;
 use bytes::Bytes;
 use plinth_protocol::frame::verify_frames;
 use plinth_protocol::repair::{RepairRequest, RequestWithToken};
@@ -64,7 +65,8 @@ impl Client {
         count: usize,
         bytes: usize,
     ) -> Result<Bytes, Failure> {
-        let frames = self.read_frames_unverified(location, class, fragment, first, count, bytes).await?;
+        let read = ReadFrames { fragment, first: first as u16, count: count as u16 };
+        let frames = self.read_frames_unverified(location, class, read, bytes, Proof::Checksums).await?;
         if let Err(error) = verify_frames(&frames, fragment, first as u16) {
             self.inner.counters.fragments_corrupt.add(1);
             tracing::warn!(%fragment, disk = %location.disk, %error, "fragment damaged");
@@ -73,21 +75,20 @@ impl Client {
         Ok(frames)
     }
 
-    /// As [`Client::read_frames`], for a caller that proves the frames by their seals. Only the storage node has
-    /// compared their checksums.
+    /// As [`Client::read_frames`], for a caller that applies the proof itself. The storage node has compared the
+    /// checksums. Frames that their seals will prove are not checked on their way from there.
     pub(crate) async fn read_frames_unverified(
         &self,
         location: &Location,
         class: IoClass,
-        fragment: FragmentId,
-        first: usize,
-        count: usize,
+        read: ReadFrames,
         bytes: usize,
+        proof: Proof,
     ) -> Result<Bytes, Failure> {
         let _carried = location.health.carry(bytes);
-        let started = Instant::now();
-        let action = StorageAction::Read(ReadFrames { fragment, first: first as u16, count: count as u16 });
-        let reply = self.ask_disk(location, class, action, None, self.patience(location.class).read_timeout()).await;
+        let (started, fragment, timeout) =
+            (Instant::now(), read.fragment, self.patience(location.class).read_timeout());
+        let reply = self.call_disk(location, class, StorageAction::Read(read), None, timeout, proof).await;
         let counters = &self.inner.counters;
         let (answer, reply) = match reply {
             Ok(answered) => answered,
@@ -161,8 +162,7 @@ impl Client {
         }
     }
 
-    /// Sends a request to a disk; waits and repeats while its queue is full. Notes at the disk's
-    /// health what the outcome says.
+    /// As [`Client::call_disk`], with all checks of the transport.
     async fn ask_disk(
         &self,
         location: &Location,
@@ -170,6 +170,20 @@ impl Client {
         action: StorageAction,
         payload: Option<Bytes>,
         timeout: Duration,
+    ) -> Result<(StorageReply, Reply), Failure> {
+        self.call_disk(location, class, action, payload, timeout, Proof::Checksums).await
+    }
+
+    /// Sends a request to a disk; waits and repeats while its queue is full. Notes at the disk's
+    /// health what the outcome says.
+    async fn call_disk(
+        &self,
+        location: &Location,
+        class: IoClass,
+        action: StorageAction,
+        payload: Option<Bytes>,
+        timeout: Duration,
+        proof: Proof,
     ) -> Result<(StorageReply, Reply), Failure> {
         let is_put = matches!(action, StorageAction::Put(_));
         let request = StorageRequest { disk: location.disk, incarnation: location.incarnation, class, action };
@@ -182,7 +196,11 @@ impl Client {
         loop {
             let started = Instant::now();
             let call = Call { method, header: header.clone(), payload: payload.clone(), deadline: timeout };
-            let failure = match self.inner.link.call(&location.peer, call).await {
+            let calling = match proof {
+                Proof::Checksums => self.inner.link.call(&location.peer, call),
+                Proof::Seals => self.inner.link.call_unchecked(&location.peer, call),
+            };
+            let failure = match calling.await {
                 Ok(reply) => {
                     let took = started.elapsed();
                     location.health.answered(took);

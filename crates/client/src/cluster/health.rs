@@ -71,6 +71,11 @@ impl DiskHealth {
         self.strikes.load(Relaxed) == 0 || now_ms >= self.avoid_until_ms.load(Relaxed)
     }
 
+    /// Returns whether the disk has answered since its last strike.
+    pub(crate) fn has_answered(&self) -> bool {
+        self.strikes.load(Relaxed) == 0
+    }
+
     /// Returns whether new stripes may go to the disk.
     pub(crate) fn takes_stripes(&self, now_ms: u64) -> bool {
         !self.is_out.load(SeqCst) && now_ms >= self.full_until_ms.load(Relaxed)

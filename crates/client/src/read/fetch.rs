@@ -9,6 +9,7 @@
 use crate::client::Client;
 use crate::cluster::view::{ClusterView, Location};
 use crate::geometry::{frame_range, run_bytes};
+use crate::read::shared::KeptReads;
 use crate::write::filling::codec_of;
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -16,7 +17,7 @@ use futures_util::stream::FuturesUnordered;
 use plinth_env::{Backoff, RarePath, reached};
 use plinth_erasure::{Plan, WIDTH_MAX};
 use plinth_protocol::frame::{FRAME_BYTES, TRAILER_BYTES};
-use plinth_protocol::storage::IoClass;
+use plinth_protocol::storage::{IoClass, ReadFrames};
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{Failure, FailureKind};
 use std::collections::VecDeque;
@@ -40,10 +41,13 @@ pub(crate) struct Rows<'a> {
     pub(crate) first: usize,
     pub(crate) count: usize,
     pub(crate) proof: Proof,
+    /// What the reader of an object keeps of this stripe. Rows without it are read from the disk anew, and shared with
+    /// nobody: checks and repairs need that.
+    pub(crate) kept: Option<&'a KeptReads>,
 }
 
 /// What shows that fetched frames are the ones that were written.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Proof {
     /// Their checksums, which the fetch compares.
     Checksums,
@@ -54,18 +58,18 @@ pub(crate) enum Proof {
 impl<'a> Rows<'a> {
     /// Names rows whose checksums are to be compared.
     pub(crate) fn new(stripe: &'a StripeRef, index: u8, first: usize, count: usize) -> Self {
-        Rows { stripe, index, first, count, proof: Proof::Checksums }
+        Rows { stripe, index, first, count, proof: Proof::Checksums, kept: None }
     }
 
     /// Returns the bytes that the rows take in fragment `index` of the stripe: none where that
     /// fragment ends before them.
-    fn bytes_in(&self, index: u8) -> usize {
+    pub(super) fn bytes_in(&self, index: u8) -> usize {
         let payload = self.stripe.fragment_payload(index);
         if payload == 0 { 0 } else { run_bytes(payload, self.first, self.count) }
     }
 
     /// Returns how many frames of fragment `index` the rows meet.
-    fn frames_in(&self, index: u8) -> usize {
+    pub(super) fn frames_in(&self, index: u8) -> usize {
         self.bytes_in(index).div_ceil(FRAME_BYTES)
     }
 }
@@ -134,22 +138,31 @@ impl Client {
     }
 
     async fn read_plain(&self, location: &Location, rows: Rows<'_>) -> Result<Bytes, Failure> {
-        let started = Instant::now();
-        let frames = self.read_rows(location, IoClass::Read, rows).await;
-        let frames = frames.inspect_err(|failure| self.note_damage(rows.stripe, rows.index, failure))?;
-        self.patience(location.class).reads.note(started.elapsed());
-        self.inner.counters.fragment_reads_plain.add(1);
-        Ok(frames)
+        let frames = self.read_shared(location, IoClass::Read, rows).await;
+        frames.inspect_err(|failure| self.note_damage(rows.stripe, rows.index, failure))
     }
 
     /// Reads the frames that a fragment has in the rows from its disk.
-    async fn read_rows(&self, location: &Location, class: IoClass, rows: Rows<'_>) -> Result<Bytes, Failure> {
-        let Rows { stripe, index, first, proof, .. } = rows;
+    pub(super) async fn read_rows(
+        &self,
+        location: &Location,
+        class: IoClass,
+        rows: Rows<'_>,
+    ) -> Result<Bytes, Failure> {
+        let (Rows { stripe, index, first, proof, .. }, started) = (rows, Instant::now());
         let (fragment, count, bytes) = (stripe.fragment(index), rows.frames_in(index), rows.bytes_in(index));
-        match proof {
-            Proof::Checksums => self.read_frames(location, class, fragment, first, count, bytes).await,
-            Proof::Seals => self.read_frames_unverified(location, class, fragment, first, count, bytes).await,
+        let frames = match proof {
+            Proof::Checksums => self.read_frames(location, class, fragment, first, count, bytes).await?,
+            Proof::Seals => {
+                let read = ReadFrames { fragment, first: first as u16, count: count as u16 };
+                self.read_frames_unverified(location, class, read, bytes, proof).await?
+            }
+        };
+        if class == IoClass::Read {
+            self.patience(location.class).reads.note(started.elapsed());
+            self.inner.counters.fragment_reads_plain.add(1);
         }
+        Ok(frames)
     }
 
     /// Ends when a read that began now should be hedged.
@@ -193,10 +206,10 @@ impl Client {
         // Fragments that end before the rows are known without a read: zeros.
         let (beyond, read): (Vec<u8>, Vec<u8>) = others.into_iter().partition(|&index| rows.bytes_in(index) == 0);
         let mut have: Vec<(u8, Bytes)> = beyond.into_iter().map(|index| (index, Bytes::new())).collect();
-        let mut queue = self.in_order_of_trust(view, rows.stripe, read);
+        let mut queue = self.in_order_of_trust(view, rows, read);
         let mut reads = FuturesUnordered::new();
         let start = |index: u8, location: Arc<Location>| async move {
-            (index, self.read_rows(&location, class, Rows { index, ..rows }).await)
+            (index, self.read_shared(&location, class, Rows { index, ..rows }).await)
         };
         let mut last = Failure::new(FailureKind::Unavailable, format!("{}: too few fragments", rows.stripe.stripe));
         let patience = self.patience(view.class_of(rows.stripe)).read_stall();
@@ -231,9 +244,11 @@ impl Client {
     fn in_order_of_trust(
         &self,
         view: &ClusterView,
-        stripe: &StripeRef,
+        Rows { stripe, kept, .. }: Rows<'_>,
         indexes: Vec<u8>,
     ) -> VecDeque<(u8, Arc<Location>)> {
+        // A reader that keeps its reads takes the data fragments, which it needs anyway, and always the same parity.
+        let by_load = !kept.is_some_and(KeptReads::is_keeping);
         let present = indexes.into_iter().filter(|&index| !stripe.is_missing(index));
         let now_ms = self.inner.uptime.ms();
         let located = present.filter_map(|index| {
@@ -244,7 +259,7 @@ impl Client {
                 None => 2,
                 Some(_) => u8::from(!location.readable || location.ejected || !location.health.is_sound(now_ms)),
             };
-            Some(((doubt, location.health.load() >> 20), index, location.clone()))
+            Some(((doubt, if by_load { location.health.load() >> 20 } else { 0 }), index, location.clone()))
         });
         let mut located: Vec<_> = located.collect();
         located.sort_by_key(|(order, ..)| *order);

@@ -90,6 +90,8 @@ pub struct Machine {
     pub has_attested_drives: bool,
     /// The length of a round of its scrub; 0 from an older program.
     pub scrub_every_seconds: u64,
+    /// It is a gateway that could have a cache, and has none.
+    pub lacks_cache: bool,
 }
 
 /// Something of a node that a profile forbids.

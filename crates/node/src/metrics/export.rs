@@ -335,11 +335,13 @@ pub fn client_families(client: &Client) -> Vec<MetricFamily> {
         histogram("plinth_client_call_duration_seconds", "Time of answered calls by what was asked.", durations.into()),
         counter(
             "plinth_fragment_reads_total",
-            "Reads of fragments: plain, rebuilt from others, rebuilt because the plain one was slow.",
+            "Reads of fragments: plain, rebuilt from others, rebuilt because the plain one was slow, repeated \
+             because they did not open.",
             vec![
                 (kind("plain"), now.fragment_reads_plain),
                 (kind("degraded"), now.fragment_reads_degraded),
                 (kind("hedged"), now.fragment_reads_hedged),
+                (kind("repeated"), now.fragment_reads_repeated),
             ],
         ),
         counter("plinth_stripes_written_total", "Stripes made durable.", one(now.stripes_written)),
@@ -372,8 +374,18 @@ pub fn client_families(client: &Client) -> Vec<MetricFamily> {
         ),
     ]
     .into_iter()
+    .chain(cache_families(&now))
     .chain(repair_families(&now))
     .collect()
+}
+
+fn cache_families(now: &CounterSnapshot) -> [MetricFamily; 3] {
+    let one = |value: u64| vec![(vec![], value)];
+    [
+        counter("plinth_cache_hits_total", "Frames that were read from the gateway's cache.", one(now.frames_cached)),
+        counter("plinth_cache_misses_total", "Frames that were not in it.", one(now.frames_uncached)),
+        gauge("plinth_cache_bytes", "Bytes that it holds.", vec![(vec![], now.cache_bytes_held as f64)]),
+    ]
 }
 
 fn repair_families(now: &CounterSnapshot) -> [MetricFamily; 6] {

@@ -10,7 +10,7 @@ use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_diagnostics::wording::{bytes_text, span_text};
 use plinth_local::files::SPACE_PERCENT;
 use plinth_local::quantities::{self, duration};
-use plinth_node::config::MetaSection;
+use plinth_node::config::{GatewaySection, MetaSection};
 use plinth_protocol::cluster::map::WRITE_STOP_PERCENT;
 use plinth_protocol::cluster::pools::SPLIT_BYTES;
 use plinth_protocol::object::INLINE_BYTES_MAX;
@@ -98,13 +98,14 @@ fn nvme_pool(args: &SizeArgs) -> Option<(Code, u64)> {
     Some((code, full_bytes(size) / SMALL_COPY_BYTES * u64::from(disks * args.nodes) / (u64::from(code.m) + 1)))
 }
 
-/// Returns the memory of a storage node with so many fragments on its main disks, and that of a gateway.
+/// Returns the memory of a storage node with so many fragments on its main disks, and that of a gateway with its
+/// cache.
 fn memory(args: &SizeArgs, fragments: u64) -> (u64, u64) {
     let small = nvme_pool(args).map_or(0, |(code, objects)| objects / u64::from(args.nodes) * (u64::from(code.m) + 1));
     let in_flight = u64::from(args.rotating) * u64::from(args.disks) * plinth_storage::BYTES_IN_FLIGHT_ROTATING;
     let index = fragments.saturating_add(small).saturating_mul(INDEX_BYTES);
     let gateway = if args.rotating { GATEWAY_MEMORY_BYTES_ROTATING } else { GATEWAY_MEMORY_BYTES };
-    ((STORAGE_MEMORY_BYTES + in_flight).saturating_add(index), gateway)
+    ((STORAGE_MEMORY_BYTES + in_flight).saturating_add(index), gateway + GatewaySection::CACHE_BYTES_NEW)
 }
 
 /// Carries out `plinth size`.

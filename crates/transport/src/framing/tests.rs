@@ -118,6 +118,23 @@ fn a_bare_frame_is_that_of_the_golden_file_and_needs_an_agreement() {
 }
 
 #[test]
+fn unchecked_frames_are_those_of_the_golden_file() {
+    let head = FrameHead { kind: FrameKind::Response, method: None, deadline_ms: 0, id: 2 };
+    let response = |is_bare| OutFrame::unchecked(head, is_bare, "reply".into(), vec!["sealed".into()]);
+    let [asking, in_tls, bare] =
+        [request(2, b"header", vec![]).accepting_unchecked(), response(false), response(true)].map(|it| bytes_of(&it));
+    let text =
+        format!("# request\n{}# response\n{}# bare response\n{}", to_hex(&asking), to_hex(&in_tls), to_hex(&bare));
+    golden::assert_golden("transport_unchecked.hex", &text);
+    let frames = decode_all(&[asking, in_tls].concat(), 5, Bounds::NODE).unwrap();
+    assert!(frames[0].is_unchecked && frames[1].is_unchecked && frames[1].payload == "sealed");
+    assert_eq!(decode_all(&bare, 5, Bounds::NODE), Err(FrameError::Flags(FLAG_BARE | FLAG_UNCHECKED)));
+    let head = FrameHead { kind: FrameKind::Request, method: Some(Method::Storage), ..head };
+    let put = bytes_of(&OutFrame::unchecked(head, false, "put".into(), vec!["frames".into()]));
+    assert_eq!(decode_all(&put, 5, Bounds::NODE), Err(FrameError::Flags(FLAG_UNCHECKED)), "a request is checked");
+}
+
+#[test]
 fn every_flipped_bit_shows() {
     let bytes = bytes_of(&request(9, b"some header", vec![Bytes::from(vec![0xa5; 300])]));
     assert_eq!(decode_all(&bytes, 7, Bounds::NODE).unwrap().len(), 1);
