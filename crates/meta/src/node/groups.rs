@@ -63,6 +63,8 @@ pub(super) async fn open_node(
         seed: config.seed,
         retention: Retention::default(),
         transfers: AtomicU64::new(0),
+        confirmations: Default::default(),
+        started: tokio::time::Instant::now(),
     });
     let mut groups = existing_groups(&config)?;
     groups.extend(log.known_groups());
@@ -272,6 +274,7 @@ async fn open_replica(
     let mut tasks = vec![
         tokio::spawn(proposer.clone().run()),
         tokio::spawn(reads.clone().run()),
+        tokio::spawn(raft.clone().beat()),
         tokio::spawn(super::maintenance::keep(raft.clone(), proposer.clone(), config.found.is_some())),
         tokio::spawn(super::maintenance::watch(Arc::downgrade(inner), raft.clone(), leader_changes.clone())),
     ];

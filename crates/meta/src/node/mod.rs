@@ -29,7 +29,7 @@ use crate::mutex::lock;
 use crate::node::cluster::settling;
 use crate::node::repair::{damaged, recovery, scrub};
 use crate::raft::group::Answer;
-use crate::raft::message::{Learner, RaftCall, RaftHeader, RaftReply};
+use crate::raft::message::{Leaderships, Learner, RaftCall, RaftHeader, RaftReply};
 use crate::stats::{GroupStats, MetaStats};
 use crate::{MetaConfig, MetaError};
 use bytes::Bytes;
@@ -193,6 +193,11 @@ impl MetaNode {
                 RaftCall::Ask => {
                     let body = questions::answer(&self.inner, header.group, Wire::decode(&header.body)?).await?;
                     Answer { body, payload: Vec::new() }
+                }
+                RaftCall::Confirm => {
+                    let mut asked = Leaderships::decode(&header.body)?;
+                    asked.votes.retain(|group, vote| self.inner.group(*group).is_ok_and(|it| it.raft.has_vote(vote)));
+                    Answer { body: asked.to_bytes(), payload: Vec::new() }
                 }
                 call => {
                     let group = self.inner.group_for(header.group, call, from).await?;

@@ -109,6 +109,7 @@ fn requests_are_those_of_the_golden_file() {
             line("fetch-piece-words", &piece),
             line("heartbeat-timed", &RaftHeader { wall_ms, time, ..request(RaftCall::Append, &heartbeat) }),
             line("vote-with-level", &RaftHeader { level: Some(2), ..request(RaftCall::Vote, &ballot) }),
+            line("confirm", &request(RaftCall::Confirm, &Leaderships { votes: [(GroupId(1), vote())].into() })),
         ],
     );
 }

@@ -2,6 +2,7 @@
 //! from the rest of the crate.
 
 mod members;
+mod rounds;
 
 use super::ending::Ending;
 use super::fetch::{Giver, Taker};
@@ -37,8 +38,8 @@ use plinth_protocol::{Failure, FailureKind, GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -83,6 +84,8 @@ pub(crate) struct RaftGroup {
     receiver: Arc<Receiver>,
     giver: Arc<Giver>,
     ending: Ending,
+    /// When the replica last accepted a leader's message.
+    leader_heard: Arc<Mutex<Option<Instant>>>,
 }
 
 /// What a replica answers to a peer's call.
@@ -128,7 +131,19 @@ impl RaftGroup {
         let ending = Ending::default();
         let receiver = Arc::new(Receiver::new(group, raft.clone(), ending.clone(), wires.env.clone(), folder.clone()));
         let giver = Arc::new(Giver::new(shard.clone()));
-        Ok(RaftGroup { group, node, raft, shard, log, wires, folder, receiver, giver, ending })
+        Ok(RaftGroup {
+            group,
+            node,
+            raft,
+            shard,
+            log,
+            wires,
+            folder,
+            receiver,
+            giver,
+            ending,
+            leader_heard: Arc::default(),
+        })
     }
 
     /// Founds the group with these voters, where it has not been founded. Every founding voter may call it.
@@ -185,6 +200,9 @@ impl RaftGroup {
     }
 
     async fn confirm_lead(&self) -> Result<(), Failure> {
+        if self.confirm_with_others().await {
+            return Ok(());
+        }
         let linearizer = match self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
             Ok(linearizer) => linearizer,
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
@@ -469,7 +487,7 @@ impl RaftGroup {
                 let end: FetchBegin = open(body)?;
                 self.giver.drop_offer(Some(end.transfer)).await.map(|()| nothing())
             }
-            RaftCall::Reach | RaftCall::Shard | RaftCall::Ask => {
+            RaftCall::Reach | RaftCall::Shard | RaftCall::Ask | RaftCall::Confirm => {
                 Err(Failure::new(FailureKind::Invalid, "this call is for no group"))
             }
         };
@@ -508,6 +526,9 @@ impl RaftGroup {
                 return Err(Failure::new(FailureKind::Internal, "nothing of the entries was appended"));
             }
         };
+        if !matches!(reply, AppendReply::HigherVote(_)) {
+            self.note_leader();
+        }
         Ok(reply.to_bytes())
     }
 

@@ -17,6 +17,7 @@
 //! | 20 fetch begin    | 1 transfer                                                   | none              | 1 snapshot, 2 files (1 name, 2 bytes)       |
 //! | 21 fetch piece    | 1 transfer, 2 name, 3 offset, 4 length                       | none              | none; payload: the piece                    |
 //! | 22 fetch end      | 1 transfer                                                   | none              | none                                        |
+//! | 32 confirm        | 1 votes by group                                             | none              | 1 those that the receiver has too           |
 //!
 //! A request's header is 1 call, 2 group, 3 from, 4 expected log id, 5 the record, 6 why the receiver is refused, 7 the
 //! sender's address, 20 wall clock, 21 the group's time, 22 the sender's feature level; a reply's is 1 from, 2 the record,
@@ -33,6 +34,7 @@ use crate::voter_registry::VoterIdentity;
 use bytes::Bytes;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, GroupId, HybridTime, NodeId, choice, numbered, record};
+use std::collections::BTreeMap;
 
 numbered! {
     /// What a message asks for.
@@ -65,6 +67,8 @@ numbered! {
         Shard = 30,
         /// A `Question` for the group's leader → its answer.
         Ask = 31,
+        /// [`Leaderships`] → those of them that are the receiver's votes too. It is for no single group.
+        Confirm = 32,
     }
 }
 
@@ -129,6 +133,13 @@ choice! {
         3 => HigherVote(VoteWords),
         /// Appended up to here only.
         4 => Partial(LogId),
+    }
+}
+
+record! {
+    /// Groups that a node leads, each with its vote.
+    pub struct Leaderships {
+        1 => votes: BTreeMap<GroupId, VoteWords>,
     }
 }
 

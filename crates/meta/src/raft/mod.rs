@@ -7,6 +7,7 @@
 
 pub(crate) mod applier;
 pub(crate) mod child;
+pub(crate) mod confirmations;
 mod ending;
 pub(crate) mod fetch;
 pub(crate) mod group;

@@ -3,6 +3,7 @@
 //! Requests and replies carry the sender's identity. A reply from a refused voter becomes an error here, so that
 //! openraft never counts it.
 
+use super::confirmations::Confirmations;
 use super::machine::{RaftSnapshot, SnapshotFolder};
 use super::message::{
     AppendReply, AppendWords, BallotReply, BallotWords, RaftCall, RaftHeader, RaftReply, SnapshotBegin, SnapshotChunk,
@@ -62,6 +63,9 @@ pub(crate) struct Wires {
     pub(crate) seed: u64,
     /// Counts snapshot transfers; with the session it makes their ids unique.
     pub(crate) transfers: AtomicU64,
+    pub(crate) confirmations: Confirmations,
+    /// The origin of the timer of all heartbeats.
+    pub(crate) started: Instant,
 }
 
 impl Wires {

@@ -62,3 +62,62 @@ fn a_write_that_was_acknowledged_is_read_after_all_voters_were_killed() {
         }
     });
 }
+
+/// The call that confirms leaderships, as the first field of a Raft message's header.
+const CONFIRM: &[u8] = &[2, 1, 32];
+
+fn read_of(group: GroupId, key: &str) -> MetaRequest {
+    let object = Query::Object(ObjectQuery { bucket: BUCKET, key: key.into(), body: false, version: None });
+    MetaRequest::Query(GroupQuery { group, query: if group == SHARD { object } else { Query::Voters }, seen: None })
+}
+
+#[test]
+fn the_reads_of_several_groups_share_one_message_to_each_peer() {
+    on_virtual_time(async {
+        let cluster = Cluster::started(3).await;
+        cluster.open_bucket().await;
+        let leader = cluster.await_leader(GROUP_SYSTEM).await;
+        while cluster.await_leader(SHARD).await != leader {
+            let (from, to) = (cluster.await_leader(SHARD).await, leader);
+            cluster.network.set_judge(Some(Arc::new(move |it: Passage| {
+                // Only the node that is to lead the shard is heard in its elections. The group is a header's second field.
+                let is_of_shard = it.method == Method::Raft && it.header[3..].starts_with(&[4, 1, 1]);
+                if is_of_shard && !it.reply && it.from != to { Fault::Refuse } else { Fault::None }
+            })));
+            until(|| async { cluster.leader(SHARD).await.filter(|now| *now != from) }).await.unwrap();
+        }
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let sent = Arc::new(AtomicU64::new(0));
+        let counted = sent.clone();
+        cluster.network.set_judge(Some(Arc::new(move |it: Passage| {
+            counted.fetch_add((!it.reply && it.header.starts_with(CONFIRM)).into(), Ordering::Relaxed);
+            Fault::None
+        })));
+        let ask = |group| cluster.ask(leader, read_of(group, "k"), PATIENCE);
+        let (system, shard) = tokio::join!(ask(GROUP_SYSTEM), ask(SHARD));
+        assert!(system.is_ok() && shard.is_ok());
+        assert_eq!(sent.load(Ordering::Relaxed), 2);
+    });
+}
+
+#[test]
+fn a_leader_that_has_not_heard_of_its_successor_answers_no_read() {
+    on_virtual_time(async {
+        let cluster = Cluster::started(3).await;
+        cluster.open_bucket().await;
+        let old = cluster.await_leader(SHARD).await;
+        assert!(matches!(cluster.ask(old, read_of(SHARD, "k"), PATIENCE).await, Ok(Reply::Absent(_))));
+        let asked = Arc::new(AtomicU64::new(0));
+        let counted = asked.clone();
+        // Nothing else passes from or to the old leader, so it never learns of the new one.
+        cluster.network.set_judge(Some(Arc::new(move |it: Passage| {
+            let is_confirmation = it.header.starts_with(CONFIRM);
+            counted.fetch_add((is_confirmation && it.reply && it.to == old).into(), Ordering::Relaxed);
+            if is_confirmation || (it.from != old && it.to != old) { Fault::None } else { Fault::Refuse }
+        })));
+        cluster.put("k", 100).await;
+        let before = asked.load(Ordering::Relaxed);
+        let answer = cluster.ask(old, read_of(SHARD, "k"), Duration::from_secs(3)).await;
+        assert!(answer.is_err() && asked.load(Ordering::Relaxed) > before, "{answer:?}");
+    });
+}

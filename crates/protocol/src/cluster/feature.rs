@@ -219,6 +219,8 @@ features! {
         /// Audit records have whole policies and the sources of snapshots, flaws of the trail raise an alarm, and consoles list
         /// their accounts.
         CheckedTrail,
+        /// Voters confirm the leadership of many groups in one message.
+        SharedRounds,
         /// The checksums SHA-512 and MD5, and the classes `REDUCED_REDUNDANCY`, `INTELLIGENT_TIERING` and `ONEZONE_IA`.
         MoreChecksumsAndClasses,
         /// Operators create buckets.
