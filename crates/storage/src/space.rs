@@ -7,8 +7,12 @@
 use plinth_wire::storage::WRITE_STOP_PERCENT;
 use std::collections::BTreeMap;
 
-/// Below this share of live bytes, in percent, a finished segment is compacted.
-pub const COMPACT_LIVE_PERCENT: u64 = 75;
+/// Below this share of live bytes, in percent, a finished segment is compacted. That moves less than it frees.
+const COMPACT_LIVE_PERCENT: u64 = 50;
+/// The same while space is tight. Compaction that begins so early moves three bytes for each that it frees.
+const COMPACT_LIVE_PERCENT_TIGHT: u64 = 75;
+/// Space is tight when the dead bytes are so many times the free ones.
+const TIGHT_DEAD_TIMES_FREE: u64 = 7;
 /// Below this share of used bytes, in percent, a segment was closed early and counts as compactable.
 const CLOSED_EARLY_PERCENT: u64 = 50;
 /// Under pressure a segment is compacted where at least one part in so many comes free.
@@ -58,6 +62,17 @@ pub struct Candidate {
     pub used_bytes: u64,
     /// Needed tombstones in it.
     pub tombstones: u64,
+}
+
+/// How much room a disk has left.
+#[derive(Debug, Clone, Copy)]
+pub struct Room {
+    /// The size of its segments.
+    pub segment_bytes: u64,
+    /// What puts can still take without compaction.
+    pub free_bytes: u64,
+    /// Whether that is so little that even a small gain is worth the work.
+    pub pressure: bool,
 }
 
 impl Space {
@@ -155,17 +170,21 @@ impl Space {
     }
 
     /// Returns the candidates that are worth the work, those with the fewest live bytes first.
-    pub fn victims(&self, candidates: impl Iterator<Item = Candidate>, segment_bytes: u64, pressure: bool) -> Vec<u32> {
-        let free = candidates.filter(|candidate| !self.is_pinned(candidate.segment));
-        let weighed = free.map(|candidate| {
+    pub fn victims(&self, candidates: impl Iterator<Item = Candidate>, room: Room) -> Vec<u32> {
+        let Room { segment_bytes, free_bytes, pressure } = room;
+        let movable = candidates.filter(|candidate| !self.is_pinned(candidate.segment));
+        let weighed = Vec::from_iter(movable.map(|candidate| {
             let live = self.live_in(candidate.segment) + candidate.tombstones * TOMBSTONE_BYTES;
             (live, candidate)
-        });
+        }));
+        let dead_bytes: u64 = weighed.iter().map(|(live, candidate)| candidate.used_bytes.saturating_sub(*live)).sum();
+        let is_tight = dead_bytes > free_bytes.saturating_mul(TIGHT_DEAD_TIMES_FREE);
+        let live_percent = if is_tight { COMPACT_LIVE_PERCENT_TIGHT } else { COMPACT_LIVE_PERCENT };
         // What holds nothing live is released as it is.
-        let worthy = weighed.filter(|&(live, candidate)| {
+        let worthy = weighed.into_iter().filter(|&(live, candidate)| {
             let closed_early = candidate.used_bytes * 100 < segment_bytes * CLOSED_EARLY_PERCENT;
             let records = candidate.used_bytes.saturating_sub(SEGMENT_OVERHEAD_BYTES);
-            let mostly_dead = live * 100 < records * COMPACT_LIVE_PERCENT;
+            let mostly_dead = live * 100 < records * live_percent;
             // Only what is dead comes free: moving a segment without dead records would go on for ever.
             let gains = records >= live + segment_bytes / PRESSURE_GAIN_PART;
             live > 0 && (mostly_dead || closed_early || pressure && gains)
@@ -193,14 +212,17 @@ mod tests {
         space.pin(3);
         let used = 1012 << 10;
         let all = candidates(&[(1, used), (2, used), (3, used), (4, used)]);
-        assert_eq!(space.victims(all.iter().copied(), 1 << 20, false), [2, 1]);
+        let tight = Room { segment_bytes: 1 << 20, free_bytes: 100 << 10, pressure: false };
+        let pressed = Room { pressure: true, ..tight };
+        assert_eq!(space.victims(all.iter().copied(), Room { free_bytes: 1 << 20, ..tight }), [2]);
+        assert_eq!(space.victims(all.iter().copied(), tight), [2, 1]);
         space.remove(2, 300 << 10);
         assert!(space.is_releasable(2, 0) && !space.is_releasable(2, 1) && !space.is_releasable(3, 0));
         let full = candidates(&[(4, used)]);
-        assert_eq!(space.victims(full.iter().copied(), 1 << 20, false), [0; 0]);
-        assert_eq!(space.victims(full.iter().copied(), 1 << 20, true), [4]);
+        assert_eq!(space.victims(full.iter().copied(), tight), [0; 0]);
+        assert_eq!(space.victims(full.iter().copied(), pressed), [4]);
         space.add(4, 40 << 10);
-        assert_eq!(space.victims(full.iter().copied(), 1 << 20, true), [0; 0], "all records in it live");
+        assert_eq!(space.victims(full.iter().copied(), pressed), [0; 0], "all records in it live");
         assert_eq!(space.live_bytes(), 1790 << 10);
         let byte = |kibibytes: u64| space.segment_of_byte(kibibytes << 10);
         assert_eq!([byte(0), byte(699), byte(700), byte(800), byte(1789), byte(1790)], [1, 1, 3, 4, 4, 0]);

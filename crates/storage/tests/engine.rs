@@ -4,7 +4,7 @@ use crate::sim::{Content, IDENTITY, Sim, Slip, format_sim, small_options, start_
 use bytes::Bytes;
 use plinth_journal::sim::{SimFaults, SimOp};
 use plinth_journal::{Append, Area, JournalError, JournalOptions, Position, Recovery, SegmentIndex, SimDisk, Stream};
-use plinth_storage::Engine;
+use plinth_storage::{Engine, EngineOptions};
 use plinth_storage::tombstone::KIND_FRAGMENT;
 use plinth_wire::frame::write_trailer;
 use plinth_wire::storage::{IoClass, ReadFrames, StorageAction, StorageReply};
@@ -514,4 +514,23 @@ fn segments_are_not_looked_through_in_every_turn() {
     let turns = (sim.now - before).as_millis() as u64;
     let looks = sim.engine.looks() - looks;
     assert!(turns >= 400 && looks <= turns / 200 + 2, "{looks} looks in {turns} turns");
+}
+
+#[test]
+fn random_overwrites_of_a_well_filled_disk_move_about_as_much_as_they_write() {
+    // 63 % of the disk, which is 73 % of what puts may fill.
+    const FRAGMENTS: u64 = 640;
+    let mut sim = Sim::new(1, 1 << 20, 64, EngineOptions { checkpoint_log_bytes: 1 << 30, ..small_options() });
+    let mut live = Vec::from_iter((0..FRAGMENTS).map(|stripe| Content::new(stripe, 60_000)));
+    live.iter().for_each(|content| sim.put_now(content).unwrap());
+    let mut rng = plinth_journal::sim::SeededRng::new(1);
+    for stripe in FRAGMENTS..4 * FRAGMENTS {
+        let new = Content::new(stripe, 60_000);
+        sim.put_now(&new).unwrap();
+        let old = std::mem::replace(&mut live[rng.below(FRAGMENTS) as usize], new);
+        assert_eq!(sim.delete_now(&[old.id()]), Ok(1));
+    }
+    let moved = sim.engine.stats().snapshot().moved_bytes as f64 / (3 * FRAGMENTS * 65_536) as f64;
+    assert!(moved < 1.3, "{moved:.2} bytes moved for each byte written");
+    live.iter().for_each(|content| assert_eq!(sim.read_now(content.id()).unwrap(), content.frames()));
 }

@@ -11,7 +11,7 @@ use super::read::{READ_TRIES_MAX, body_of, check_frames, header_of, records_of};
 use super::request::Responder;
 use super::{Engine, Phase};
 use crate::index::{IndexEntry, Place};
-use crate::space::Candidate;
+use crate::space::{Candidate, Room};
 use crate::stats::add;
 use crate::tombstone::{KIND_FRAGMENT, TOMBSTONE_FRAGMENTS_MAX, TombstoneBody};
 use bytes::Bytes;
@@ -62,7 +62,8 @@ impl<T: Responder> Engine<T> {
         if self.compaction_stuck {
             return Vec::new();
         }
-        let mut victims = self.space.victims(self.finished(), self.segment_bytes, self.is_pressed());
+        let (segment_bytes, free_bytes) = (self.segment_bytes, self.journal.free_bytes());
+        let mut victims = self.space.victims(self.finished(), Room { segment_bytes, free_bytes, pressure: self.is_pressed() });
         // Under pressure even little gain counts, so each segment is chosen anew.
         victims.truncate(if self.is_pressed() { 1 } else { (self.space.segment_count() / WALKS_PER_DISK).max(1) });
         victims
