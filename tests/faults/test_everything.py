@@ -40,6 +40,8 @@ class World:
         self.buckets, self.snapshots, self.clones = {name: {} for name in [*VERSIONED, "plain"]}, {}, {}
         # Earlier states by time. None stands for an erased key of which a snapshot has kept some version.
         self.past = {}
+        # The copies that erasures have named, such as `snapshot:NAME`.
+        self.copies = set()
         self.uploads, self.probe_sets = [], itertools.cycle([1, 2])
         for name in [*self.buckets, "probe"]:
             make_bucket(self.s3, name, {"stays": b"s"}, name in VERSIONED)
@@ -101,6 +103,9 @@ class World:
 
     def clone(self):
         snapshot, name = self.any_snapshot(), self.name("clone")
+        if f"snapshot:{snapshot}" in self.copies:
+            self.cluster.command("bucket", "clone", snapshot, name, wanted=6)
+            snapshot = self.snapshot()
         run_job(self.cluster, "bucket", "clone", snapshot, name)
         self.buckets[name], self.clones[name] = dict(self.buckets[snapshot]), self.snapshots[snapshot]
 
@@ -118,7 +123,9 @@ class World:
 
     def erase(self):
         bucket, prefix = self.draw.choice([*VERSIONED, "plain"]), f"{self.draw.choice(FOLDERS)}/"
-        kept = str(combined.erase(self.cluster, bucket, prefix)["copies"])
+        copies = combined.erase(self.cluster, bucket, prefix)["copies"]
+        self.copies |= {it["name"] for it in copies}
+        kept = str(copies)
         names = [bucket, *(clone for clone, source in self.clones.items() if source == bucket)]
         for state, name, key in itertools.product([self.buckets, *self.past.values()], names, [f"{prefix}0", f"{prefix}1"]):
             state.get(name, {}).pop(key, None)

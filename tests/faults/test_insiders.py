@@ -8,7 +8,7 @@ import pytest
 
 from agencies import Agency, anonymously, label, share
 from combined import connect, contents, make_bucket, reasons, run_job, split
-from people import add, approved, by, enforce_roles, is_admitted, records
+from people import add, approved, attempt, by, enforce_roles, is_admitted, records
 from polling import until
 from test_erasure import copies, reached, start
 from test_open_data import publish
@@ -148,3 +148,23 @@ class TestErasedEntries:
         until(lambda: anonymously(url)[0] == 403, "it is closed", 5)
         assert "OPEN DATA" in str(erasure["copies"]) and erasure["entries"][0]["result"] == "KEPT"
         assert records(an, action="RecoverBucket", resource="rain")
+
+    def test_a_snapshot_with_erased_data_is_not_cloned_shared_or_published(self, cluster):
+        weather, _ = Agency(cluster, "weather"), Agency(cluster, "tax")
+        cluster.command(*label(weather.bucket("rain", {"other": b"o"}), "public"))
+        cluster.command("bucket", "snapshot", "create", "rain", "before")
+        weather.s3.put_object(Bucket="rain", Key="person", Body=b"p")
+        cluster.command("bucket", "snapshot", "create", "rain", "rain-1")
+        people = enforce_roles(cluster, mai="account-administrator")
+        an, mai = people["an"], people["mai"]
+        earlier = mai.command(*share("rain-1", prefix="", to="tax"))
+        reached(an, approved(an, people["binh"], *start("rain", "--key", "person")), "deleted")
+        for words in ["bucket", "clone", "rain-1", "back"], share("rain-1", prefix="p", to="tax"), publish(cluster, "rain-1"):
+            code, answer = attempt(mai, *words)
+            assert code != 0 and "erasure 1 has found erased data" in answer["message"], words
+        mai.command("share", "end", earlier["id"])
+        mai.command("bucket", "snapshot", "delete", "rain-1")
+        mai.command("bucket", "snapshot", "create", "rain", "rain-1")
+        for snapshot in "before", "rain-1":
+            run_job(mai, "bucket", "clone", snapshot, f"of-{snapshot}")
+            assert contents(weather.s3, f"of-{snapshot}") == {"other": b"o"}

@@ -59,6 +59,7 @@ impl<V: View> Apply<'_, V> {
                 {
                     "a share can only be ended"
                 }
+                None => return self.check_shows_nothing_erased(&row),
                 _ => return Ok(Ok(())),
             },
             Entity::Publication(it) if !row.rules().is_snapshot() || row.labelled_id() != it.source => {
@@ -66,7 +67,9 @@ impl<V: View> Apply<'_, V> {
             }
             Entity::Publication(_) => match self.label_of(&row)? {
                 Some(label) if label.is_personal => "its source holds personal data",
-                Some(label) if label.is_publishable() && self.security()?.has_roles => return Ok(Ok(())),
+                Some(label) if label.is_publishable() && self.security()?.has_roles => {
+                    return self.check_shows_nothing_erased(&row);
+                }
                 Some(label) if label.is_publishable() => {
                     "a publication takes two persons, so roles must be enforced: plinth access enforce"
                 }

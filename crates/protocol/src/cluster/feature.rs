@@ -214,7 +214,7 @@ features! {
         SetLimit,
         /// Second factors bind earlier certificates, four eyes are never waived silently, and they cover shares.
         StrictAccess,
-        /// Erasures count each entry, close publications, and bind recoveries.
+        /// Erasures count each entry, close publications, and bind recoveries, clones and shares of snapshots.
         CountedErasures,
         /// Audit records have whole policies and the sources of snapshots, flaws of the trail raise an alarm, and consoles list
         /// their accounts.

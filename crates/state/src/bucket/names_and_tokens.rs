@@ -47,6 +47,8 @@ impl<V: View> Apply<'_, V> {
         let origin = rules.as_ref().and_then(|rules| rules.origin);
         if let Some(origin) = origin {
             decided!(self.check_parent(create, origin));
+            let parent = decided!(self.bucket_row(origin.parent));
+            decided!(self.check_shows_nothing_erased(&parent.record));
         }
         decided!(self.admit_bucket(create));
         let mut row = BucketRow {

@@ -19,6 +19,7 @@ use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::keys::erasure::*;
 use plinth_protocol::keys::rotation::{KeyTarget, RekeyCursor};
 use plinth_protocol::meta::{CreateJob, JobChange, JobKind, LIST_ENTRIES_MAX, Outcome, RefusalKind};
+use plinth_protocol::object::BucketRow;
 use plinth_protocol::usage::HOUR_MS;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{HybridTime, record};
@@ -48,6 +49,25 @@ pub(crate) fn findings_text(start: &StartErasure) -> Option<String> {
     let counts = all.iter().map(|(_, it)| format!("{}{}", it.versions, if it.is_partial { "+" } else { "" }));
     let (counts, empty) = (Vec::from_iter(counts).join(" "), all.iter().filter(|(_, it)| it.is_empty()).count());
     (!all.is_empty()).then(|| format!("entries that match nothing: {empty}; versions of each: {counts}"))
+}
+
+/// Says why a snapshot may show data that an erasure was to delete.
+fn why_shown(erasure: &ErasureRow, snapshot: &BucketRow) -> Option<&'static str> {
+    let Findings { remnants, unnamed, .. } = &erasure.findings;
+    let is_of_erased = erasure.buckets.iter().any(|of| of.bucket == snapshot.labelled_id());
+    let named = || remnants.iter().filter(|it| matches!(it.kind, RemnantKind::Snapshot | RemnantKind::Source));
+    // A later snapshot can have the name of a deleted one.
+    if erasure.account != snapshot.owner || erasure.deleted.is_some_and(|deleted| deleted < snapshot.created) {
+        None
+    } else if named().any(|it| it.name == snapshot.name) {
+        Some("has found erased data in it: use a new snapshot")
+    } else if is_of_erased && erasure.deleted.is_none() {
+        Some("is still deleting in its source: try again after that")
+    } else if is_of_erased && *unnamed > 0 && named().count() >= REMNANTS_MAX {
+        Some("has found erased data in more snapshots than it names: use a new snapshot")
+    } else {
+        None
+    }
 }
 
 /// Answers [`ErasuresQuery`].
@@ -87,6 +107,21 @@ impl<V: View> Apply<'_, V> {
         let quoted = all.iter().map(|it| format!("\"{}\"", it.key.replace('\\', "\\\\").replace('"', "\\\"")));
         let (names, keys, quoted) = (names.join(", "), all.len() - prefixes, Vec::from_iter(quoted).join(" "));
         Ok(format!("erase all versions of {prefixes} prefixes and {keys} keys in {names}: {quoted}"))
+    }
+
+    /// Refuses a new clone, share or publication of a snapshot that may show erased data.
+    pub(crate) fn check_shows_nothing_erased(&self, bucket: &BucketRow) -> Decided<()> {
+        let mut found = None;
+        if bucket.rules().is_snapshot() && self.has_feature(Feature::CountedErasures)? {
+            self.each(Family::Registry, &KeyRange::of_prefix(&[registry::ERASURE]), |_, row| {
+                let erasure: ErasureRow = rows::decode(Family::Registry, row)?;
+                found = why_shown(&erasure, bucket).map(|why| (erasure.id, why));
+                Ok(found.is_none())
+            })?;
+        }
+        let Some((id, why)) = found else { return Ok(Ok(())) };
+        let text = format!("{} can't be cloned, shared or published, because erasure {id} {why}", bucket.name);
+        Ok(Err(refusal(RefusalKind::WrongBucketState, text)))
     }
 
     fn erasure_ids(&self) -> Result<ErasureIds, StateError> {
