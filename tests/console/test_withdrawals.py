@@ -17,7 +17,8 @@ from test_released import set_clock
 
 CERTIFICATE, LINKS = {"command line"}, {"link", "form"}
 SESSIONS = {"admin API", "page", "console's key"}
-ALL = CERTIFICATE | LINKS | SESSIONS
+ACCOUNT = LINKS | SESSIONS
+ALL = CERTIFICATE | ACCOUNT
 ROLE = "account-administrator"
 
 
@@ -62,7 +63,7 @@ def uses_of(console, person, signs_in=False):
     }
 
 
-WAYS = {"revoke": ALL, "narrower": ALL, "new key": CERTIFICATE, "serial": CERTIFICATE, "remove": SESSIONS, "reset": SESSIONS}
+WAYS = {"revoke": ALL, "narrower": ALL, "new key": CERTIFICATE, "serial": CERTIFICATE, "remove": ACCOUNT, "reset": ACCOUNT}
 
 
 @pytest.mark.parametrize(("way", "signs_in"), [*((way, it) for way in WAYS for it in (False, True)), ("second factor", False)])
@@ -88,6 +89,22 @@ def test_the_credentials_of_an_operator(plinth, tmp_path, way, signs_in):
         assert_ends(uses_of(console.start(s3=console.s3_settings()), mai, signs_in), withdraw, WAYS.get(way, CERTIFICATE))
         found = {(it["action"], it["resource"]) for it in records(an, actor="operator/mai", account="root", outcome="done")}
         assert found >= {("GetObject", "lake/a"), ("PostObject", "lake/b"), ("ListObjectsV2", "lake")}
+
+
+def test_a_new_account_of_the_same_name_gets_links_and_revives_none(plinth, tmp_path):
+    with Cluster(plinth, single=True) as cluster, lay_out(cluster, tmp_path) as console:
+        console.start(s3=console.s3_settings())
+
+        def link_of(api):
+            return done(api.post("/buckets/lake/links", json={"key": "a", "method": "GET"}))["url"]
+
+        def status(link):
+            return httpx.get(link, trust_env=False).status_code
+
+        old, others = (link_of(console.session("administrator", name)[1]) for name in ("mai", "nam"))
+        console.user("remove", "mai")
+        _, api = console.session("administrator", "mai")
+        until(lambda: [status(it) for it in (old, others, link_of(api))] == [403, 200, 200], "only her old link ends", 5)
 
 
 def test_the_credentials_of_an_operator_whose_term_ends(plinth, tmp_path, monkeypatch):

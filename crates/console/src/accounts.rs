@@ -9,6 +9,7 @@ use crate::settings::{Role, Settings};
 use data_encoding::BASE32_NOPAD;
 use plinth_diagnostics::answer::Time;
 use plinth_iam::secret::draw;
+use plinth_protocol::access::add_ended_links;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -156,6 +157,27 @@ impl Accounts {
     /// Removes an account. Its sessions end.
     pub fn remove(&self, name: &str) -> Result<(), String> {
         self.update(|all| all.remove(name).map(drop))?.ok_or_else(|| format!("there is no account {name}"))
+    }
+
+    /// Notes that the links and forms end which were signed for an account until now. The running console tells the cluster.
+    pub fn end_links(&self, name: &str, now_ms: u64) -> Result<(), String> {
+        self.update_ended_links(&[(now_ms, name.into())], now_ms).map(drop)
+    }
+
+    /// Returns the times and names of [`Accounts::end_links`], as long as such a link may be unexpired.
+    pub fn ended_links(&self, now_ms: u64) -> Result<Vec<(u64, String)>, String> {
+        self.update_ended_links(&[], now_ms)
+    }
+
+    fn update_ended_links(&self, new: &[(u64, String)], now_ms: u64) -> Result<Vec<(u64, String)>, String> {
+        // A file of its own: older versions refuse a file of accounts with a field that they don't know.
+        let (file, mut all) = (self.file.with_file_name("ended-links.json"), Vec::<(u64, String)>::new());
+        let updated = self.files.update(&file, &mut |text| {
+            all = serde_json::from_str(text).unwrap_or_default();
+            add_ended_links(&mut all, new, now_ms);
+            serde_json::to_string(&all).ok().filter(|_| !new.is_empty())
+        });
+        crate::console::in_file(&file, updated).map(|()| all)
     }
 
     /// Lists the accounts, without their secrets.

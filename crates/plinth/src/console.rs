@@ -149,6 +149,13 @@ impl ConfigArgs {
         }
     }
 
+    /// Ends the links of an account that has been deleted or reset, and records that change in any case.
+    async fn withdraw(&self, action: &str, name: &str) -> Result<(), Error> {
+        let ended = self.accounts().and_then(|accounts| accounts.end_links(name, wall_clock_ms()).map_err(failed));
+        self.record(action, name.into()).await;
+        ended
+    }
+
     fn accounts(&self) -> Result<Accounts, Error> {
         Ok(Accounts::of(&self.load()?, Arc::new(OwnFiles)))
     }
@@ -182,12 +189,12 @@ pub async fn run(command: ConsoleCommand, choice: &Choice) -> Result<Report, Err
         }
         ConsoleCommand::User(UserCommand::Reset { name, of }) => {
             let enrolment = of.accounts()?.reset(&name).map_err(failed)?;
-            of.record("ResetUser", name.clone()).await;
+            of.withdraw("ResetUser", &name).await?;
             Ok(enrolled(&name, &enrolment))
         }
         ConsoleCommand::User(UserCommand::Remove { name, of }) => {
             of.accounts()?.remove(&name).map_err(failed)?;
-            of.record("RemoveUser", name).await;
+            of.withdraw("RemoveUser", &name).await?;
             list(&of)
         }
         ConsoleCommand::User(UserCommand::List(of)) => list(&of),

@@ -29,6 +29,10 @@ pub const CONSOLES_MAX: usize = 6;
 pub const CONSOLE_ACCOUNTS_MAX: usize = 500;
 /// Longest URL of a console, in bytes.
 pub const CONSOLE_URL_BYTES_MAX: usize = 300;
+/// Most withdrawals of consoles' accounts that are kept, to end their links.
+pub const ENDED_LINKS_MAX: usize = 200;
+/// How long each is kept: the 15 minutes of a link, and as many by which a console's clock may differ.
+const ENDED_LINKS_MS: u64 = 30 * 60_000;
 /// The name under which the certificate of `plinth init` acts, which carries none.
 pub const FIRST_OPERATOR: &str = "admin";
 
@@ -113,6 +117,8 @@ record! {
         8 -> unapproved: Vec<String>,
         /// The known flaws of the audit trail, oldest first.
         9 -> flaws: Vec<crate::audit::TrailFlaw>,
+        /// The latest [`ConsoleRow::ended_links`] of all consoles.
+        10 -> ended_links: Vec<(u64, String)>,
     }
 }
 
@@ -128,6 +134,7 @@ impl Security {
         is_strict: false,
         unapproved: Vec::new(),
         flaws: Vec::new(),
+        ended_links: Vec::new(),
     };
 
     /// Returns how many operators can approve a proposal at a time.
@@ -243,7 +250,19 @@ record! {
         /// The name in its certificate. The system group sets it, and the time.
         4 => operator: String,
         5 => reported_ms: u64,
+        /// When accounts were deleted or reset, in milliseconds by the console's clock, each with the name. What was signed
+        /// for the name until then is refused. The system group moves them into [`Security`].
+        6 -> ended_links: Vec<(u64, String)>,
     }
+}
+
+/// Adds to a list of [`ConsoleRow::ended_links`], and drops the entries whose links have expired, or the oldest of too many.
+pub fn add_ended_links(all: &mut Vec<(u64, String)>, new: &[(u64, String)], now_ms: u64) {
+    all.extend_from_slice(new);
+    all.retain(|(ended_ms, _)| ended_ms.abs_diff(now_ms) <= ENDED_LINKS_MS);
+    all.sort();
+    all.dedup();
+    all.drain(..all.len().saturating_sub(ENDED_LINKS_MAX));
 }
 
 record! {

@@ -136,9 +136,22 @@ impl<V: View> Apply<'_, V> {
     }
 
     fn keep_console(&mut self, row: &ConsoleRow, operator: &str) -> Result<Outcome, StateError> {
+        let (mut header, mut security) = (decided!(self.header()), self.security()?);
+        let before = security.ended_links.clone();
+        add_ended_links(&mut security.ended_links, &row.ended_links, self.now.millis());
+        if security.ended_links != before {
+            security.is_strict = self.has_feature(Feature::StrictAccess)?;
+            header.record.security = Some(Box::new(security));
+            self.bump_epoch(header);
+        }
         let mut state = self.access_state()?;
         state.consoles.retain(|known| known.url != row.url || known.operator != operator);
-        state.consoles.push(ConsoleRow { operator: operator.into(), reported_ms: self.now.millis(), ..row.clone() });
+        state.consoles.push(ConsoleRow {
+            operator: operator.into(),
+            reported_ms: self.now.millis(),
+            ended_links: Vec::new(),
+            ..row.clone()
+        });
         state.consoles.drain(..state.consoles.len().saturating_sub(CONSOLES_MAX));
         self.put(Family::Registry, row_keys::ACCESS.to_vec(), &state);
         Ok(Outcome::Done)

@@ -32,6 +32,8 @@ const FOLLOW_EVERY: Duration = Duration::from_secs(10);
 const ITSELF: &str = "console";
 /// How often unchanged accounts are reported, which shows that the console still runs.
 const LIST_EVERY: Duration = Duration::from_secs(24 * 3600);
+/// How often the accounts are read. The links of a withdrawn one must end within 5 s.
+const ACCOUNTS_EVERY: Duration = Duration::from_secs(1);
 /// Events in one report.
 const REPORTED_MAX: usize = 32;
 /// Pause before a report is sent again.
@@ -96,17 +98,18 @@ impl Cluster {
         tokio::join!(self.report(), self.follow(), self.list_accounts(url, accounts));
     }
 
-    /// Keeps the cluster's list of the console's accounts current, for `plinth access review`.
+    /// Keeps the cluster's list of the console's accounts current, for `plinth access review` and to end links.
     async fn list_accounts(&self, url: &str, accounts: Accounts) {
         let mut last: Option<(Instant, ConsoleRow)> = None;
         loop {
-            tokio::time::sleep(RETRY_AFTER).await;
+            tokio::time::sleep(ACCOUNTS_EVERY).await;
             let (Ok(mut all), Ok(operator)) = (accounts.list(0), self.operator(ITSELF).await) else { continue };
             // Of too many, the agencies are left out: they have no right without an access key.
             all.sort_by_key(|it| it.role == Some(Role::Agency));
             let unlisted = all.split_off(all.len().min(CONSOLE_ACCOUNTS_MAX)).len() as u64;
+            let ended_links = accounts.ended_links(wall_clock_ms()).unwrap_or_default();
             let accounts = all.into_iter().map(|it| (it.name, it.role.map_or(it.source, Role::name).into())).collect();
-            let row = ConsoleRow { url: url.into(), accounts, unlisted, ..ConsoleRow::default() };
+            let row = ConsoleRow { url: url.into(), accounts, unlisted, ended_links, ..ConsoleRow::default() };
             let is_known = last.as_ref().is_some_and(|(at, known)| *known == row && at.elapsed() < LIST_EVERY);
             if !is_known && operator.client.map().has(Feature::CheckedTrail) {
                 match operator.change(AccessCommand::ReportConsole(row.clone()).into()).await {

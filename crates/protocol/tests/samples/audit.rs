@@ -81,6 +81,7 @@ fn access(samples: &mut Samples) {
         is_strict: false,
         unapproved: Vec::new(),
         flaws: Vec::new(),
+        ended_links: Vec::new(),
     };
     let [statement, by, reason] = ["make a token", "nam", "a new rack"].map(String::from);
     let (ends, state) = (HybridTime(8), ProposalState::Approved);

@@ -50,10 +50,20 @@ fn of_trail(samples: &mut Samples) {
     let stream = || String::from("group-0");
     let flaw = TrailFlaw { stream: stream(), first: 3, last: 5, is_acknowledged: true };
     let (url, accounts) = ("https://console".into(), vec![("mai".into(), "ldap".into())]);
-    let console = ConsoleRow { url, accounts, unlisted: 2, operator: "console".into(), reported_ms: 300 };
+    let console = ConsoleRow {
+        url,
+        accounts,
+        unlisted: 2,
+        operator: "console".into(),
+        reported_ms: 300,
+        ended_links: Vec::new(),
+    };
     samples.record([flaw.clone()]);
     samples.record([console.clone()]);
     samples.grown("flawed", Security { flaws: vec![flaw.clone()], ..Security::NONE });
+    let ended_links = vec![(200, String::from("nam"))];
+    samples.grown("ended links", ConsoleRow { ended_links: ended_links.clone(), ..console.clone() });
+    samples.grown("ended links", Security { ended_links, ..Security::NONE });
     samples.grown(LEVEL, AccessState { consoles: vec![console.clone()], ..Default::default() });
     samples.grown(LEVEL, StreamRow { archived_hash: Some([3; 32]), ..Default::default() });
     samples.choice([Query::BucketById(BUCKET)]);

@@ -285,6 +285,8 @@ fn check_access(command: &AccessCommand) -> Checked {
         }
         AccessCommand::ReportConsole(it) => {
             check_that(it.url.len() <= access::CONSOLE_URL_BYTES_MAX, "url")?;
+            let are_names = it.ended_links.iter().all(|(_, name)| name.len() <= access::PERSON_BYTES_MAX);
+            check_that(are_names && it.ended_links.len() <= access::ENDED_LINKS_MAX, "ended links")?;
             let are_short = it.accounts.iter().all(|(name, role)| name.len() + role.len() <= access::PERSON_BYTES_MAX);
             check_that(are_short && it.accounts.len() <= access::CONSOLE_ACCOUNTS_MAX, "accounts")
         }
