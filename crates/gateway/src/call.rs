@@ -54,7 +54,7 @@ pub(crate) struct Inner {
     /// The budget of IAM and STS requests.
     pub forms: LargeForms,
     /// Held while an account searches the audit trail, which reads whole segments.
-    pub audit_lookup: tokio::sync::Mutex<()>,
+    pub audit_lookup: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// One request on its way through an operation.

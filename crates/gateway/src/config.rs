@@ -1,5 +1,6 @@
 //! The gateway's configuration.
 
+use plinth_env::{Executor, Threads};
 use plinth_iam::oidc::Issuers;
 use plinth_iam::secret::WrappingKey;
 use plinth_protocol::iam::Ownership;
@@ -63,6 +64,8 @@ pub struct GatewayConfig {
     pub drain: Duration,
     /// Where audit records go. Absent: none are made.
     pub trail: Option<Arc<crate::audit::Trail>>,
+    /// Runs the work that would stall the tasks of requests.
+    pub executor: Arc<dyn Executor>,
     /// Where usage is counted. Absent: nowhere.
     pub counters: Option<Arc<crate::usage::Counters>>,
     /// Requests a second of all anonymous readers of open data together.
@@ -112,6 +115,7 @@ impl GatewayConfig {
             access_log_every: Duration::from_secs(60),
             drain: Duration::from_secs(25),
             trail: None,
+            executor: Arc::new(Threads),
             counters: None,
             open_data_requests_per_s: OPEN_DATA_REQUESTS_PER_S,
             open_data_bytes_per_s: OPEN_DATA_BYTES_PER_S,

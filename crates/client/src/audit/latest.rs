@@ -29,7 +29,7 @@ pub struct Found {
 }
 
 /// Starts the search of one segment, which unpacks up to 64 MiB without yielding.
-pub type Start = fn(plinth_env::Work);
+pub type Start = Box<dyn Fn(plinth_env::Work) + Send + Sync>;
 
 /// Returns the latest matches, or the latest ones before a place.
 pub async fn find(
@@ -110,10 +110,9 @@ async fn search_stream(reader: &Reader<'_>, stream: &Stream, latest: &Arc<Latest
         if last_ms < latest.since_ms || !latest.takes(&time_text(last_ms)) {
             return Ok(());
         }
-        let (part, latest) = (reader.fetch(segment).await?, latest.clone());
+        let (part, shared) = (reader.fetch(segment).await?, latest.clone());
         let (sender, done) = tokio::sync::oneshot::channel();
-        let start = latest.start;
-        start(Box::new(move || drop(sender.send(latest.handle(&part)))));
+        (latest.start)(Box::new(move || drop(sender.send(shared.handle(&part)))));
         let done = done.await.unwrap_or_else(|error| Err(std::io::Error::other(error)));
         done.map_err(|error| Failure::new(FailureKind::Corrupt, format!("{name}: {error}")))
     };

@@ -2,13 +2,16 @@
 
 use crate::call::Inner;
 use plinth_audit::search::{Filter, Record, field};
-use plinth_client::audit::latest::{self, Place};
+use plinth_client::audit::latest::{self, Place, Start};
 use plinth_client::audit::reader::Reader;
+use plinth_env::{Executor, Work};
 use plinth_iam::api::{ApiError, ApiResult, Params, Value};
 use plinth_protocol::cluster::map::{ClusterMap, Feature};
 use plinth_protocol::object::lock::DAY_MS;
+use std::sync::Arc;
 use std::time::Duration;
 use time::format_description::well_known::Rfc3339;
+use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 
 /// How long a search may wait for its turn, and how long it may take.
@@ -54,6 +57,19 @@ fn shown(record: &Record, account: &str) -> Value {
     })
 }
 
+/// Has the executor search segments. Work that has begun can't be cancelled, so it keeps the turn of its search: otherwise
+/// clients that hang up could pile up threads and segments.
+fn off_the_workers(executor: Arc<dyn Executor>, turn: OwnedMutexGuard<()>) -> Start {
+    let turn = Arc::new(turn);
+    Box::new(move |work: Work| {
+        let turn = Arc::clone(&turn);
+        executor.block(Box::new(move || {
+            work();
+            drop(turn);
+        }));
+    })
+}
+
 /// Returns a page of an account's records, the newest first.
 pub(super) async fn look_up(inner: &Inner, account: &str, params: &Params) -> ApiResult<Value> {
     let (client, text) = (&inner.client, |name| params.get(name).unwrap_or_default().to_owned());
@@ -80,12 +96,12 @@ pub(super) async fn look_up(inner: &Inner, account: &str, params: &Params) -> Ap
         params.get("Marker").map(|it| place(it).ok_or_else(|| ApiError::validation("The Marker is not one of ours.")));
     let (before, limit) = (before.transpose()?, params.number("MaxItems", 1..=1000)?.unwrap_or(100).min(RECORDS_MAX));
     let busy = |_| ApiError::new(400, "Throttling", "Other searches of the audit trail are running.");
-    let _turn = timeout(TIME_MAX, inner.audit_lookup.lock()).await.map_err(busy)?;
+    let turn = timeout(TIME_MAX, Arc::clone(&inner.audit_lookup).lock_owned()).await.map_err(busy)?;
+    let start = off_the_workers(Arc::clone(&inner.config.executor), turn);
     let slow =
         |_| ApiError::validation("The search takes too long: give a later StartTime, or ask an auditor for an export.");
-    let found = timeout(TIME_MAX, latest::find(&reader, filter, limit as usize, before, |work| work()))
-        .await
-        .map_err(slow)??;
+    let found =
+        timeout(TIME_MAX, latest::find(&reader, filter, limit as usize, before, start)).await.map_err(slow)??;
     let marker = found.lines.keys().next().map(|(time, stream, number)| format!("{time}_{stream}_{number}"));
     let records = found.lines.iter().rev().filter_map(|((_, stream, number), line)| {
         let is_doubtful = reader.map.security().flaws.iter().any(|flaw| flaw.covers(stream, *number));
@@ -93,4 +109,21 @@ pub(super) async fn look_up(inner: &Inner, account: &str, params: &Params) -> Ap
     });
     let page = Value::record().with("Records", Value::list(records)).with("IsComplete", found.silent.is_empty());
     Ok(page.with("IsTruncated", found.is_cut).with("Marker", marker.filter(|_| found.is_cut)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_segment_is_searched_on_another_thread_and_keeps_the_turn_of_a_cancelled_search() {
+        let turns = Arc::new(tokio::sync::Mutex::new(()));
+        let start = off_the_workers(Arc::new(plinth_env::Threads), Arc::clone(&turns).lock_owned().await);
+        let (finish, finished) = std::sync::mpsc::channel::<()>();
+        start(Box::new(move || assert!(finished.recv_timeout(TIME_MAX).is_ok(), "the work has blocked its caller")));
+        drop(start);
+        assert!(turns.try_lock().is_err());
+        finish.send(()).unwrap();
+        assert!(timeout(TIME_MAX, turns.lock()).await.is_ok());
+    }
 }

@@ -8,7 +8,7 @@ use crate::operator::Operator;
 use crate::report::Report;
 use plinth_audit::chain;
 use plinth_audit::search::{Filter, Search};
-use plinth_client::audit::latest::{self, Found};
+use plinth_client::audit::latest::{self, Found, Start};
 use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use plinth_local::quantities::{last_moment, moment};
 use std::collections::BTreeMap;
@@ -76,8 +76,8 @@ pub(super) fn with_silent<A>(mut report: Report<A>, silent: &[String]) -> Report
 }
 
 async fn find(reader: &Reader<'_>, filter: Filter, limit: u32) -> Result<(Report<AuditRecords>, Vec<Stream>), Error> {
-    let Found { lines, is_cut, silent, streams } =
-        latest::find(reader, filter, limit as usize, None, |work| drop(tokio::task::spawn_blocking(work))).await?;
+    let start: Start = Box::new(|work| drop(tokio::task::spawn_blocking(work)));
+    let Found { lines, is_cut, silent, streams } = latest::find(reader, filter, limit as usize, None, start).await?;
     let mut items: Vec<AuditRecord> =
         lines.into_values().filter_map(|line| serde_json::from_slice(&line).ok()).collect();
     for item in &mut items {
