@@ -90,6 +90,14 @@ def test_policies_are_whole_exports_are_recorded_and_details_are_words(cluster, 
     assert cluster.command("audit", "verify")["is_whole"] and not reasons(cluster)
 
 
+def test_searches_are_recorded_with_their_options(cluster):
+    kim = enforce_roles(cluster, kim="auditor")["kim"]
+    kim.command("audit", "search", "--resource", "lake/a", "--limit", 5)
+    kim.command("audit", "tail", "--account", "root", "--limit", 1)
+    found = [(it["actor"], it["detail"]) for it in records(kim, action="SearchTrail")]
+    assert found == [("operator/kim", "limit 5, resource lake/a"), ("operator/kim", "limit 1, account root")]
+
+
 def test_an_account_reads_its_own_records_and_no_others(cluster):
     police, tax = Agency(cluster, "police"), Agency(cluster, "tax")
     police.bucket("residents", dict.fromkeys("abc", b"p"))

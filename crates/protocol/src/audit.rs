@@ -203,6 +203,8 @@ choice! {
         5 => Report(Vec<ConsoleEvent>),
         /// Records that the caller begins an export, which these words describe.
         6 => NoteExport(String),
+        /// Records that the caller has searched the trail, as these words describe.
+        7 => NoteSearch(String),
     }
 }
 

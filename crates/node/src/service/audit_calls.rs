@@ -62,6 +62,13 @@ impl Parts {
                 }
                 AuditReply::Done
             }
+            AuditRequest::NoteSearch(words) => {
+                // Searches are many, and must not use up the reserve of the commands that repair.
+                if !audit.spool.has_room() || !audit.spool.add_durably(&sender.entry("SearchTrail", &words)).await {
+                    return Err(Failure::new(FailureKind::Full, "the search can't be recorded: plinth explain A902"));
+                }
+                AuditReply::Done
+            }
             AuditRequest::Report(_) => AuditReply::Done,
         };
         Ok(header_only(&reply))

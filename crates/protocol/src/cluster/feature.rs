@@ -217,7 +217,7 @@ features! {
         /// Erasures count each entry, close publications, and bind recoveries, clones and shares of snapshots.
         CountedErasures,
         /// Audit records have whole policies and the sources of snapshots, flaws of the trail raise an alarm, and consoles list
-        /// their accounts and end the links of withdrawn ones.
+        /// their accounts and end the links of withdrawn ones. Exports and searches of the trail are recorded.
         CheckedTrail,
         /// Voters confirm the leadership of many groups in one message.
         SharedRounds,

@@ -67,7 +67,7 @@ fn of_trail(samples: &mut Samples) {
     samples.grown(LEVEL, AccessState { consoles: vec![console.clone()], ..Default::default() });
     samples.grown(LEVEL, StreamRow { archived_hash: Some([3; 32]), ..Default::default() });
     samples.choice([Query::BucketById(BUCKET)]);
-    samples.choice([AuditRequest::NoteExport("csv".into())]);
+    samples.choice([AuditRequest::NoteExport("csv".into()), AuditRequest::NoteSearch("limit 9".into())]);
     samples.families::<Command>([
         AuditCommand::NoteChecked((stream(), Head { number: 5, hash: [3; 32] })).into(),
         AuditCommand::NoteFlaw(flaw).into(),

@@ -148,9 +148,11 @@ pub fn of_audit(request: &AuditRequest) -> Permitted {
     match request {
         // After the last record: only the figures of the stream.
         AuditRequest::Records(u64::MAX) | AuditRequest::Sign(false) => ANYBODY,
-        AuditRequest::Records(_) | AuditRequest::Segments(_) | AuditRequest::Read(_) | AuditRequest::NoteExport(_) => {
-            &[Auditor, SecurityOfficer]
-        }
+        AuditRequest::Records(_)
+        | AuditRequest::Segments(_)
+        | AuditRequest::Read(_)
+        | AuditRequest::NoteExport(_)
+        | AuditRequest::NoteSearch(_) => &[Auditor, SecurityOfficer],
         AuditRequest::Sign(true) => &[Operator, SecurityOfficer],
         AuditRequest::Report(_) => &[Console],
     }

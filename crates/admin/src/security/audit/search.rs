@@ -1,6 +1,7 @@
 //! `plinth audit search` and `plinth audit tail`: the latest records that match, from all streams.
 
 use super::answers::{AuditRecord, AuditRecords};
+use super::control::note_search;
 use super::reader::{Reader, Stream, unless_denied};
 use super::requests::{TailAudit, Wanted};
 use crate::columns::table;
@@ -97,14 +98,18 @@ async fn find(reader: &Reader<'_>, filter: Filter, limit: u32) -> Result<(Report
 
 /// Carries out `plinth audit search`.
 pub(crate) async fn search(operator: &Operator, wanted: &Wanted, limit: u32) -> Result<Report<AuditRecords>, Error> {
-    let filter = wanted.filter(operator.now_ms)?;
-    Ok(find(&super::reader::open(operator).await?, filter, limit).await?.0)
+    let (filter, reader) = (wanted.filter(operator.now_ms)?, super::reader::open(operator).await?);
+    let (report, _) = find(&reader, filter, limit).await?;
+    // Before anything is shown, but so late that a search does not find itself.
+    note_search(&reader, wanted, limit).await;
+    Ok(report)
 }
 
 /// Carries out `plinth audit tail`.
 pub(crate) async fn tail(operator: &Operator, args: &TailAudit) -> Result<Report<AuditRecords>, Error> {
     let (filter, mut reader) = (args.wanted.filter(operator.now_ms)?, super::reader::open(operator).await?);
     let (mut report, streams) = find(&reader, filter.clone(), args.limit).await?;
+    note_search(&reader, &args.wanted, args.limit).await;
     if !args.follow {
         return Ok(report);
     }
