@@ -9,7 +9,7 @@ use plinth_protocol::access::OperatorRole::{
 use plinth_protocol::access::{AccessCommand, ActorDetails, LOGIN_SECONDS, Security};
 use plinth_protocol::audit::{AuditCommand, AuditRequest};
 use plinth_protocol::backup::archive::ArchiveCommand;
-use plinth_protocol::bucket::BucketChange;
+use plinth_protocol::bucket::{BucketChange, DocumentKind};
 use plinth_protocol::iam::{ACCOUNT_NONE, DirectoryChange, Edit, Entity, EntityKind};
 use plinth_protocol::meta::*;
 use plinth_protocol::replication::ReplicationChange;
@@ -45,10 +45,17 @@ fn of_query(query: &Query) -> Permitted {
         // After the last record: only the figures of the stream.
         AuditRecords(u64::MAX) => ANYBODY,
         AuditRecords(_) | Checkpoints(_) | Erasures(_) | Matches(_) => &[Auditor, SecurityOfficer],
-        FillIns(_) | ShardStat | Stripes(_) | Map(_) | Bucket(_) | Buckets(_) | Voters | JoinTokens | Certificates
-        | Jobs(_) | Disk(_) | MapChanges(_) | Plans(_) | Garbage | State(_) | Quotas(_) | Documents(_) | Queues(_)
-        | KekRing(_) | KekRings(_) | Destructions | Shreds(_) | Survey(_) | Grants | Restores | CopyQueues(_)
-        | Copies(_) | Derivation(_) | AuditStreams | Access | Home(_) => ANYBODY,
+        // It names object keys. Each person may run `replication show`; a console has no such page.
+        Copies(_) => &[Auditor, Operator, AccountAdministrator, SecurityOfficer],
+        // `doctor` checks inventories. No other command reads a bucket's tags, rules or other documents.
+        Documents(query) if query.from.kind == DocumentKind::Inventory => ANYBODY,
+        Documents(_) => ADMINISTRATORS,
+        // It names object keys too, but `status` counts the stripes of a damaged cluster with it.
+        Stripes(_) => ANYBODY,
+        FillIns(_) | ShardStat | Map(_) | Bucket(_) | Buckets(_) | Voters | JoinTokens | Certificates | Jobs(_)
+        | Disk(_) | MapChanges(_) | Plans(_) | Garbage | State(_) | Quotas(_) | Queues(_) | KekRing(_)
+        | KekRings(_) | Destructions | Shreds(_) | Survey(_) | Grants | Restores | CopyQueues(_) | Derivation(_)
+        | AuditStreams | Access | Home(_) => ANYBODY,
         // `machine::rights` refuses these to every operator. Choose their roles before you allow one there.
         Object(_) | UnsharedObject(_) | Parts(_) | Upload(_) | List(_) | Uploads(_) | DueDeletes(_) | Exposed(_)
         | AccessKey(_) | JoinToken(_) | Token(_) | Repairs(_) | DamagedStripes(_) | ParkedDeletes(_) | KeptParts(_)

@@ -60,3 +60,15 @@ fn each_role_may_send_what_the_table_says_and_an_auditor_changes_nothing() {
     assert!(table.len() > 200);
     assert_golden("roles.txt", &table.into_iter().collect::<String>());
 }
+
+#[test]
+fn of_a_buckets_documents_every_role_reads_only_the_inventories() {
+    use plinth_protocol::bucket::{DocumentKind, DocumentName, DocumentsQuery};
+    let readers = |kind| {
+        let from = DocumentName { kind, id: String::new() };
+        let query = Query::Documents(DocumentsQuery { bucket: plinth_protocol::BucketId(1), from, limit: 1 });
+        roles::of_meta(&MetaRequest::Query(GroupQuery { group: GROUP_SYSTEM, query, seen: None }))
+    };
+    assert!(readers(DocumentKind::Inventory).contains(&OperatorRole::Console));
+    assert_eq!(readers(DocumentKind::Tags), [OperatorRole::AccountAdministrator]);
+}
