@@ -6,13 +6,16 @@ import unicodedata
 
 import pytest
 
+import archives
+import loopback
 from agencies import Agency, anonymously, label, share
-from combined import connect, contents, make_bucket, reasons, run_job, split
+from combined import MIB, SMALL_DISKS, connect, contents, empty, fill_disks, make_bucket, reasons, run_job, split
 from people import add, approved, attempt, by, enforce_roles, is_admitted, records
 from polling import until
+from ports import PORTS_MAX, turn_at
 from test_erasure import copies, reached, start
 from test_open_data import publish
-from test_released import set_clock
+from test_released import LATER_SECONDS, set_clock
 
 DAY = 86_400
 TYPED = "hồ-sơ/7/"
@@ -24,6 +27,22 @@ def cluster(new_cluster):
     cluster = new_cluster(single=True)
     cluster.start(cluster.nodes)
     return cluster
+
+
+@pytest.fixture
+def at_level_18(plinth, tmp_path, monkeypatch):
+    """The archived cluster of that level, which enforces roles."""
+    name, root = "cffff54d", tmp_path / "archive"
+    recorded = archives.description(name)
+    ports = range(recorded["port"], recorded["port"] + PORTS_MAX)
+    with turn_at(f"the archive {name}"):
+        archives.unpack(name, root)
+        set_clock(recorded["made"] + LATER_SECONDS, tmp_path, monkeypatch)
+        for setting, value in archives.BEHIND_PROXY.items():
+            monkeypatch.setenv(setting, value)
+        until(lambda: all(loopback.can_bind("127.0.0.1", port) for port in ports), "the archive's ports are free")
+        with archives.ArchivedCluster(plinth, root, recorded["nodes"]) as cluster:
+            yield cluster
 
 
 class TestFourEyes:
@@ -40,6 +59,69 @@ class TestFourEyes:
         for person, remedy in (mai, "plinth login"), (kim, "plinth access add"):
             message = person.command("account", "list", wanted=4)["message"]
             assert remedy in message and len(message) < 120
+
+    def test_an_upgrade_names_who_must_sign_in_and_spares_the_emergency_certificate(self, at_level_18):
+        cluster = at_level_18
+        for name, *role in ("sealed", "emergency"), ("mai", "account-administrator", "--with-login"):
+            folder = cluster.folder / "people" / name
+            approved(cluster.by("an"), cluster.by("binh"), "access", "add", name, "--dir", folder, "--role", *role)
+        until(lambda: cluster.command("upgrade", "status")["can_finalize"], "all nodes answer")
+        texts = [it["text"] for it in attempt(cluster, "upgrade", "check")[1]["items"]]
+        assert [it.split(": ")[-1] for it in texts if "plinth login" in it] == ["mai"]
+        assert is_admitted(cluster.by("mai"))
+        cluster.command("upgrade", "finalize", "--confirm", cluster.command("status")["cluster"])
+        until(lambda: not is_admitted(cluster.by("mai")), "her old certificate ends", 5)
+        cluster.by("sealed").command("account", "create", "after-the-upgrade")
+        assert "plinth login" not in str(attempt(cluster, "upgrade", "check"))
+
+    @pytest.mark.seconds(40)
+    def test_officers_work_with_full_disks_and_a_stopped_node(self, new_cluster, tmp_path, monkeypatch):
+        with monkeypatch.context() as past:
+            set_clock(int(time.time()) - 2 * DAY, tmp_path, past)
+            cluster = new_cluster(meta=1, storage=3, options=SMALL_DISKS)
+            cluster.start(cluster.nodes)
+            add(cluster, "gone", "security-officer", "--days", 1)
+            an, kim = add(cluster, "an", "security-officer"), add(cluster, "kim", "auditor")
+            cluster.command("access", "enforce", "--confirm", cluster.command("status")["cluster"])
+            cluster.stop_all()
+        cluster.start(cluster.nodes)
+        s3 = connect(cluster)
+        make_bucket(s3, "residents", {"person": b"p" * MIB})
+        fill_disks(s3, "residents", (4 * MIB, MIB // 2, 20_000))
+        cluster.node("s1").stop()
+        until(lambda: "s1" in str(reasons(an)), "status names the node")
+
+        recover = ["access", "recover", "chi", "--dir", tmp_path / "chi", "--config", cluster.node("m1").config]
+        chi = by(cluster, an.command(*recover)["profile"])
+        until(lambda: is_admitted(chi), "the new officer is admitted", 5)
+        an.command("access", "revoke", "kim")
+        until(lambda: not is_admitted(kim), "the auditor is refused", 5)
+        erasure = reached(an, approved(an, chi, *start("residents", "--key", "person")), "deleted")
+        assert (erasure["versions"], erasure["entries"][0]["result"]) == (1, "DELETED")
+        an.command("erasure", "verify", erasure["id"])
+        items = {it["id"]: it for it in an.command("compliance", "report", "--out", tmp_path / "report", wanted=8)["items"]}
+        assert items["C41"]["result"] == "fail" and "s1" in str(items)
+        assert attempt(an, "audit", "search", "--action", "RevokeOperator")[1]["items"]
+
+    def test_only_an_account_administrator_creates_and_deletes_a_bucket_also_a_split_one(self, cluster):
+        people, s3 = enforce_roles(cluster, mai="account-administrator", long="operator", kim="auditor"), connect(cluster)
+        mai = people.pop("mai")
+        for other in people.values():
+            other.command("bucket", "create", "lake", wanted=4)
+        mai.command("bucket", "create", "lake", "--versioning")
+        for key in "az":
+            s3.put_object(Bucket="lake", Key=key, Body=b"p")
+        split(people["long"], "lake", "m")
+        for person in mai, *people.values():
+            shown = person.command("bucket", "show", "lake")
+            assert (shown["objects"], len(shown["shards"])) == (2, 2)
+        mai.command("bucket", "delete", "lake", wanted=6)
+        empty(s3, "lake")
+        for other in people.values():
+            other.command("bucket", "delete", "lake", wanted=4)
+        mai.command("bucket", "delete", "lake")
+        mai.command("bucket", "show", "lake", wanted=5)
+        assert mai.command("bucket", "create", "lake")["objects"] == 0
 
     @pytest.mark.parametrize("way", ["files", "emergency"])
     def test_without_approvers_a_new_officer_needs_more_than_an_officer_and_raises_an_alarm(self, new_cluster, tmp_path, monkeypatch, way):
