@@ -5,6 +5,7 @@ import datetime
 import hashlib
 import io
 import json
+import ssl
 import urllib.error
 import urllib.request
 
@@ -17,9 +18,9 @@ import wire
 from clients import MIB, OfOurOwn
 
 
-def status_of(url, **options):
+def status_of(url, context=None, **options):
     try:
-        with urllib.request.urlopen(urllib.request.Request(url, **options), timeout=30) as response:
+        with urllib.request.urlopen(urllib.request.Request(url, **options), timeout=30, context=context) as response:
             return response.status
     except urllib.error.HTTPError as error:
         return wire.code_of(error.read())
@@ -81,6 +82,16 @@ class TestDefaults(OfOurOwn):
             assert (
                 status_of(self.server.endpoint + path, method="PUT", data=body, headers=headers | {"x-amz-content-sha256": sent}) == wanted
             )
+
+    def test_s1_a_tab_is_signed_as_it_is_or_as_a_space_but_not_in_a_link(self):
+        api, place = self.api(signature_version="s3v4"), {"Bucket": self.bucket("tabs"), "Key": "k"}
+        self.s3().put(*place.values(), b"", {"x-amz-meta-a": "b\tc"})
+        api.put_object(**place, Metadata={"a": "b \td"})
+        assert api.head_object(**place)["Metadata"] == {"a": "b \td"}
+        link = api.generate_presigned_url("put_object", place | {"Metadata": {"a": "b c"}})
+        trusted = ssl.create_default_context(cafile=self.server.tls_authority)
+        for sent, wanted in (("b c", 200), ("b\tc", "SignatureDoesNotMatch")):
+            assert status_of(link, trusted, method="PUT", data=b"", headers={"x-amz-meta-a": sent}) == wanted
 
     def test_further_classes_work_once_they_are_mapped(self):
         api, bucket = self.api(), self.bucket("classes")

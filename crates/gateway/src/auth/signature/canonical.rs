@@ -64,11 +64,12 @@ pub fn query(raw: &str) -> String {
     out
 }
 
-/// Appends a header value trimmed, runs of spaces folded into one.
-fn push_value(out: &mut Vec<u8>, value: &[u8]) {
+/// Appends a header value trimmed, runs of spaces folded into one. `tab` is the byte that stands for a tab.
+fn push_value(out: &mut Vec<u8>, value: &[u8], tab: u8) {
     let value = value.trim_ascii();
     let mut last = 0;
     for &byte in value {
+        let byte = if byte == b'\t' { tab } else { byte };
         if byte == b' ' && last == b' ' {
             continue;
         }
@@ -77,8 +78,15 @@ fn push_value(out: &mut Vec<u8>, value: &[u8]) {
     }
 }
 
-/// Builds the canonical request.
-pub fn canonical_request(head: &Head, path: &str, query: &str, signed_headers: &str, payload: &str) -> Vec<u8> {
+/// Builds the canonical request. `tab` is the byte that stands for a tab within a header's value.
+pub fn canonical_request(
+    head: &Head,
+    path: &str,
+    query: &str,
+    signed_headers: &str,
+    payload: &str,
+    tab: u8,
+) -> Vec<u8> {
     let mut out = Vec::with_capacity(1024);
     out.extend_from_slice(head.method.as_str().as_bytes());
     out.push(b'\n');
@@ -93,7 +101,7 @@ pub fn canonical_request(head: &Head, path: &str, query: &str, signed_headers: &
             if at > 0 {
                 out.push(b',');
             }
-            push_value(&mut out, value.as_bytes());
+            push_value(&mut out, value.as_bytes(), tab);
         }
         out.push(b'\n');
     }
@@ -215,8 +223,10 @@ mod tests {
 
     #[test]
     fn values_are_trimmed_and_spaces_folded() {
-        let mut out = Vec::new();
-        push_value(&mut out, b"  a   b\t ");
-        assert_eq!(out, b"a b");
+        for (tab, wanted) in [(b'\t', "a b \tc"), (b' ', "a b c")] {
+            let mut out = Vec::new();
+            push_value(&mut out, b"  a   b \tc\t ", tab);
+            assert_eq!(out, wanted.as_bytes());
+        }
     }
 }

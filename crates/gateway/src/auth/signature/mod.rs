@@ -515,8 +515,12 @@ fn check_times(claim: &Claim<'_>, scope: &Scope<'_>, now: Seconds) -> S3Result<(
 
 fn check_signature(head: &Head, claim: &Claim<'_>, scope: &Scope<'_>, payload: &str, key: &hmac::Key) -> S3Result<()> {
     let mut shown = None;
-    for (path, query) in forms(head) {
-        let request = canonical_request(head, &path, &query, claim.signed_headers, payload);
+    // botocore, the JavaScript SDK and the CRT sign a tab as a space; the SDKs of Go and Rust keep it. A link has only the
+    // latter form, so that its holder can't put a tab where a space was signed.
+    let may_fold = || claim.expires.is_none() && head.headers.values().any(|value| value.as_bytes().contains(&b'\t'));
+    let tabs = b"\t ".iter().copied().filter(|&tab| tab == b'\t' || may_fold());
+    for ((path, query), tab) in tabs.flat_map(|tab| forms(head).map(move |form| (form, tab))) {
+        let request = canonical_request(head, &path, &query, claim.signed_headers, payload, tab);
         let hash = hex(digest::digest(&digest::SHA256, &request).as_ref());
         let to_sign = [ALGORITHM, &claim.date.amz(), scope.text, &hash].join("\n");
         let computed = hex(hmac::sign(key, to_sign.as_bytes()).as_ref());
