@@ -435,6 +435,16 @@ const fn harmless_on_reads(row: HeaderRow) -> HeaderRow {
     }
 }
 
+/// A condition on the source of a copy. The CRT sends it with each part, and again when it ends the upload.
+const fn of_source(row: HeaderRow) -> HeaderRow {
+    let because = "where a multipart upload ends, which reads no source (the CRT); others refuse it";
+    HeaderRow { harmless_because: Some(because), ignored_on: ends_upload, ..row }
+}
+
+fn ends_upload(row: &OperationRow) -> bool {
+    matches!(row.operation, Some(CompleteMultipartUpload | AbortMultipartUpload))
+}
+
 const fn or_empty(row: HeaderRow) -> HeaderRow {
     HeaderRow { may_be_empty: true, ..row }
 }
@@ -612,11 +622,17 @@ pub const HEADERS: &[HeaderRow] = &[
     // Copies.
     header("x-amz-copy-source", COPIES),
     header("x-amz-copy-source-range", &[UploadPartCopy]),
-    header("x-amz-copy-source-if-match", COPIES),
-    header("x-amz-copy-source-if-none-match", COPIES),
-    header("x-amz-copy-source-if-modified-since", COPIES),
-    header("x-amz-copy-source-if-unmodified-since", COPIES),
-    header("x-amz-source-expected-bucket-owner", COPIES),
+    of_source(header("x-amz-copy-source-if-match", COPIES)),
+    of_source(header("x-amz-copy-source-if-none-match", COPIES)),
+    of_source(header("x-amz-copy-source-if-modified-since", COPIES)),
+    of_source(header("x-amz-copy-source-if-unmodified-since", COPIES)),
+    HeaderRow {
+        ignored_on: |row| row.operation == Some(CreateMultipartUpload) || ends_upload(row),
+        harmless_because: Some(
+            "where a multipart upload begins or ends, which reads no source (the CRT); others refuse it",
+        ),
+        ..header("x-amz-source-expected-bucket-owner", COPIES)
+    },
     elsewhere_harmless(
         or_empty(one_of("x-amz-metadata-directive", &[CopyObject], &["COPY", "REPLACE"], InvalidArgument)),
         "says what a copy does with its source's metadata; without a source nothing is copied (s3fs-fuse, libs3)",
