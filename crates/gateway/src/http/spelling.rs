@@ -2,6 +2,9 @@
 //!
 //! hyper writes other spellings only from an extension whose type is private, and which it makes while it parses a request.
 //! So each thread has it parse one request with all these names, and responses get copies of the extension.
+//!
+//! A copy costs five allocations, whatever the number of names: three for `Extensions` and two for the map in it. The names
+//! themselves are shared. hyper drops the extension once it has written the head, so a copy can't be used again.
 
 use http::{Extensions, Request, Response};
 use hyper::body::Incoming;
