@@ -6,6 +6,7 @@
 use crate::endpoint::Endpoint;
 use crate::meter::Servers;
 use plinth_remote::connection::fetch;
+use rustix::fs::{Advice, fadvise};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -61,6 +62,24 @@ pub fn printed(command: &mut Command) -> Result<String, String> {
         return Err(format!("{program}: {}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim()));
     }
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_string())
+}
+
+/// Drops all files below a folder from the page cache. The servers may remove some meanwhile.
+fn drop_pages(folder: &Path) -> std::io::Result<()> {
+    for entry in std::fs::read_dir(folder)? {
+        let path = entry?.path();
+        let dropped = if path.is_dir() {
+            drop_pages(&path)
+        } else if path.is_file() {
+            std::fs::File::open(&path).and_then(|file| Ok(fadvise(file, 0, None, Advice::DontNeed)?))
+        } else {
+            Ok(())
+        };
+        if dropped.as_ref().is_err_and(|error| error.kind() != std::io::ErrorKind::NotFound) {
+            return dropped;
+        }
+    }
+    Ok(())
 }
 
 impl Cluster {
@@ -142,6 +161,13 @@ impl Cluster {
     /// All processes, or those of nodes whose name begins with `prefix`.
     pub fn servers(&self, prefix: &str) -> Servers {
         Servers::of(self.nodes.iter().filter(|node| node.name.starts_with(prefix)).map(|node| node.process.id()))
+    }
+
+    /// Drops the cluster's files from the page cache.
+    pub fn drop_page_cache(&self) -> Result<(), String> {
+        // The kernel drops only pages that are on the disk.
+        let synced = std::fs::File::open(&self.folder).and_then(|folder| Ok(rustix::fs::syncfs(folder)?));
+        synced.and_then(|()| drop_pages(&self.folder)).map_err(|error| format!("{}: {error}", self.folder.display()))
     }
 
     /// Kills the last storage node.

@@ -12,6 +12,7 @@ use crate::peers::{BUCKET, Peer};
 use crate::report::Report;
 use figures::{Figures, Measured};
 use rows::{ROWS, Row, Setting, Work};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -33,7 +34,7 @@ pub struct ComparisonOptions {
     /// Another build of Plinth, which is measured instead of the peers.
     #[arg(long, value_name = "PROGRAM")]
     compare: Option<PathBuf>,
-    /// A Python with the packages duckdb and duckdb-extension-httpfs. Without it, their row is left out.
+    /// A Python with duckdb, duckdb-extension-httpfs and tests/requirements-bench.txt. Without it, DuckDB's rows are left out.
     #[arg(long)]
     python: Option<PathBuf>,
     /// Measures only the row of this name; repeatable.
@@ -49,7 +50,7 @@ pub struct ComparisonOptions {
     /// First port of the first cluster; each further one's are a hundred higher.
     #[arg(long, default_value_t = 19_100, value_parser = clap::value_parser!(u16).range(1024..=20_000))]
     base_port: u16,
-    /// Milliseconds for which a round begins requests. It ends with their last answer.
+    /// Milliseconds for which a round begins requests. It ends with their last answer. A first read takes as long as it needs.
     #[arg(long, default_value_t = 1500, value_parser = clap::value_parser!(u64).range(1..=3_600_000))]
     round_ms: u64,
     /// Rounds of each row; the median counts.
@@ -107,17 +108,20 @@ pub async fn compare(options: ComparisonOptions) -> Result<(), String> {
     let versions = contenders.iter().map(|one| Ok(format!("{} `{}`", one.name(), one.version()?)));
     let versions = versions.collect::<Result<Vec<_>, String>>()?.join("; ");
     let is_chosen = |row: &&Row| options.row.is_empty() || options.row.iter().any(|name| name == row.name);
-    let can_run = |row: &&Row| row.work != Work::Scan || options.python.is_some();
+    let can_run = |row: &&Row| !matches!(row.work, Work::DuckDb(_)) || options.python.is_some();
     let rows = Vec::from_iter(ROWS.iter().filter(is_chosen).filter(can_run));
     if rows.len() < ROWS.iter().filter(is_chosen).count() && !options.row.is_empty() {
-        return Err("the row of DuckDB needs --python".into());
+        return Err("the rows of DuckDB need --python".into());
     }
 
     let yardstick = machine::yardstick().await.map_err(|error| format!("the yardstick: {error}"))?;
     let folder = absolute(options.dir.as_ref().unwrap_or(&beside))?;
-    let mut measured = Vec::new();
-    for scheme in [Scheme::Http, Scheme::Https, Scheme::AllInTls] {
-        let rows = Vec::from_iter(rows.iter().copied().filter(|row| row.scheme() == scheme));
+    let mut measured: Vec<Measured> = Vec::new();
+    // First reads need much disk space, so they get clusters of their own.
+    let schemes = [Scheme::Http, Scheme::Https, Scheme::AllInTls];
+    for (scheme, is_first) in schemes.into_iter().flat_map(|scheme| [(scheme, false), (scheme, true)]) {
+        let rows =
+            Vec::from_iter(rows.iter().copied().filter(|row| row.scheme() == scheme && row.is_first == is_first));
         if !rows.is_empty() {
             let mut clusters = Vec::new();
             for (contender, number) in contenders.iter().zip(0..) {
@@ -127,6 +131,7 @@ pub async fn compare(options: ComparisonOptions) -> Result<(), String> {
             measured.extend(measure(&mut clusters, &rows, &options).await);
         }
     }
+    measured.sort_by_key(|done| ROWS.iter().position(|row| row.name == done.row.name));
 
     let is_headline = options.compare.is_none() && options.row.is_empty();
     let page = options.page.clone();
@@ -150,17 +155,18 @@ pub async fn compare(options: ComparisonOptions) -> Result<(), String> {
     }
 }
 
-/// Measures rows that need the same scheme. Those with a killed node must be the last ones.
+/// Measures rows that need the same scheme. Only the last one may have a killed node.
 async fn measure(clusters: &mut [Cluster], rows: &[&'static Row], options: &ComparisonOptions) -> Vec<Measured> {
-    let (mut measured, mut filled) = (Vec::new(), Vec::new());
+    let (mut measured, mut filled) = (Vec::new(), BTreeSet::new());
     for &row in rows {
         let mut cells: Vec<Result<Vec<Report>, String>> = clusters.iter().map(|_| Ok(Vec::new())).collect();
-        if row.reads() && !filled.contains(&row.size) {
-            eprintln!("{}: writing the objects", row.name);
-            filled.push(row.size);
-            for (cluster, cell) in clusters.iter().zip(&mut cells) {
-                if let Err(error) = fill(cluster, row, options).await {
-                    *cell = Err(error);
+        for number in 0..options.rounds {
+            if row.reads() && filled.insert(row.prefix(number)) {
+                eprintln!("{}: writing the objects", row.name);
+                for (cluster, cell) in clusters.iter().zip(&mut cells) {
+                    if let Err(error) = fill(cluster, row, number, options).await {
+                        *cell = Err(error);
+                    }
                 }
             }
         }
@@ -185,36 +191,48 @@ async fn measure(clusters: &mut [Cluster], rows: &[&'static Row], options: &Comp
     measured
 }
 
-/// Writes the objects that a row reads.
-async fn fill(cluster: &Cluster, row: &Row, options: &ComparisonOptions) -> Result<(), String> {
-    if row.work == Work::Scan {
-        return duckdb(cluster, options, &["write"]).map(drop);
+/// Writes the objects that a round reads.
+async fn fill(cluster: &Cluster, row: &Row, number: u64, options: &ComparisonOptions) -> Result<(), String> {
+    if let Work::DuckDb(workload) = row.work {
+        return duckdb(cluster, options, &[workload, &row.prefix(number), "write"]).map(drop);
     }
-    let plan = Plan { operation: Operation::Fill, ..row.plan(&cluster.endpoint, BUCKET) };
+    let plan = Plan { operation: Operation::Fill, ..row.plan(&cluster.endpoint, BUCKET, number) };
     figures::without_errors(&load::run(plan, &cluster.servers("")).await?)
 }
 
+/// Measures one round. Before it, the caches are emptied for a first read, or filled for the first round of a repeated one.
 async fn round(cluster: &Cluster, row: &Row, number: u64, options: &ComparisonOptions) -> Result<Report, String> {
-    let duration = Duration::from_millis(options.round_ms);
-    if row.work == Work::Scan {
-        return duckdb(cluster, options, &["scan", &duration.as_secs_f64().to_string()]);
+    if row.is_first {
+        cluster.drop_page_cache()?;
+    }
+    let (duration, warms) = (Duration::from_millis(options.round_ms), !row.is_first && number == 0);
+    if let Work::DuckDb(workload) = row.work {
+        let query = |seconds: f64| duckdb(cluster, options, &[workload, &row.prefix(number), &seconds.to_string()]);
+        if warms {
+            query(0.0)?;
+        }
+        return query(if row.is_first { 0.0 } else { duration.as_secs_f64() });
+    }
+    let plan = row.plan(&cluster.endpoint, BUCKET, number);
+    if warms && plan.operation == Operation::Get {
+        let pass = Plan { operation: Operation::GetOnce, range_bytes: 0, ..plan.clone() };
+        figures::without_errors(&load::run(pass, &cluster.servers("")).await?)?;
     }
     // With a count, the last requests are waited for: a round may be hardly longer than one of them.
-    let plan = Plan { duration, count_max: Some(u64::MAX), seed: 1 + number, ..row.plan(&cluster.endpoint, BUCKET) };
-    load::run(plan, &cluster.servers("")).await
+    load::run(Plan { duration, count_max: Some(u64::MAX), seed: 1 + number, ..plan }, &cluster.servers("")).await
 }
 
-/// Runs `scan.py`, and measures the servers meanwhile.
+/// Runs `queries.py`, and measures the servers meanwhile.
 fn duckdb(cluster: &Cluster, options: &ComparisonOptions, arguments: &[&str]) -> Result<Report, String> {
     let (servers, endpoint) = (cluster.servers(""), &cluster.endpoint);
     let mut python = Command::new(options.python.as_ref().expect("without a Python the row is left out"));
-    python.args(["-c", include_str!("../scan.py")]).args(arguments);
+    python.args(["-c", include_str!("../queries.py")]).args(arguments);
     python.envs([("AWS_ACCESS_KEY_ID", &endpoint.access_key), ("AWS_SECRET_ACCESS_KEY", &endpoint.secret_key)]);
     let before = servers.read();
     let answer = printed(python.env("ENDPOINT", &endpoint.url).env("BUCKET", BUCKET))?;
     let server_cpu_seconds = servers.read().seconds_since(&before);
     let numbers =
-        answer.split_once(' ').and_then(|(scans, seconds)| Some((scans.parse().ok()?, seconds.parse().ok()?)));
-    let (operations, seconds) = numbers.ok_or_else(|| format!("scan.py printed {answer}"))?;
+        answer.split_once(' ').and_then(|(count, seconds)| Some((count.parse().ok()?, seconds.parse().ok()?)));
+    let (operations, seconds) = numbers.ok_or_else(|| format!("queries.py printed {answer}"))?;
     Ok(Report { operations, seconds, server_cpu_seconds, ..Report::default() })
 }

@@ -31,6 +31,12 @@ pub enum Operation {
     Put,
     /// Reads random keys of the filled key space.
     Get,
+    /// Reads every key of the filled key space once, or every aligned range of each, then ends.
+    GetOnce,
+    /// Copies random keys of the filled key space, each to a key beside it.
+    Copy,
+    /// Copies random keys of the filled key space to themselves, with new metadata.
+    CopyToItself,
     /// Asks for the head of random keys.
     Head,
     /// Reads pages of 1,000 keys from random places on.
@@ -64,7 +70,7 @@ pub struct Plan {
     pub range_bytes: u64,
     /// Requests under way at a time.
     pub clients: usize,
-    /// How long to measure; `fill` and `delete` end by themselves.
+    /// How long to measure; `fill`, `get-once` and `delete` end by themselves.
     pub duration: Duration,
     /// Not measured, at the beginning.
     pub warm_up: Duration,
@@ -151,7 +157,17 @@ impl Plan {
 
     /// Tells whether the operation goes once over the key space and then ends.
     fn is_one_pass(&self) -> bool {
-        matches!(self.operation, Operation::Fill | Operation::Delete)
+        matches!(self.operation, Operation::Fill | Operation::GetOnce | Operation::Delete)
+    }
+
+    /// Returns the requests that one pass makes for each key.
+    fn requests_per_key(&self) -> u64 {
+        if self.operation == Operation::GetOnce { self.size.checked_div(self.range_bytes).unwrap_or(1) } else { 1 }
+    }
+
+    /// Returns the key and the offset that a request of `get-once` reads. A prime step keeps neighbouring ranges apart in time.
+    fn place_of(&self, ticket: u64) -> (u64, u64) {
+        (ticket % self.keys, ticket / self.keys * 1_048_573 % self.requests_per_key() * self.range_bytes)
     }
 
     /// Tells whether the measurement ends with the last answer, and not at a time.
@@ -276,7 +292,7 @@ impl Client {
         let plan = &self.run.plan;
         let ticket = self.run.tickets.fetch_add(1, Ordering::Relaxed);
         let more = ticket < plan.count_max.unwrap_or(u64::MAX) && Instant::now() < self.run.closes;
-        (more && (!plan.is_one_pass() || ticket < plan.keys)).then_some(ticket)
+        (more && (!plan.is_one_pass() || ticket < plan.keys * plan.requests_per_key())).then_some(ticket)
     }
 
     fn choose(&mut self) -> Operation {
@@ -300,7 +316,13 @@ impl Client {
                 let key = format!("{}-{}-{}", self.key(number), self.id, self.serial);
                 self.put(key, number).await
             }
-            Operation::Get | Operation::Mixed => self.get(number).await,
+            Operation::Get | Operation::Mixed => self.get(number, None).await,
+            Operation::GetOnce => {
+                let (number, offset) = self.run.plan.place_of(ticket);
+                self.get(number, Some(offset)).await
+            }
+            Operation::Copy => self.copy(number, "-copy", ticket).await,
+            Operation::CopyToItself => self.copy(number, "", ticket).await,
             Operation::Head => self.plain(Method::HEAD, number).await,
             Operation::Delete => self.plain(Method::DELETE, ticket).await,
             Operation::List => self.list(number, ("list-type", "2"), "start-after").await,
@@ -330,12 +352,27 @@ impl Client {
         Ok(Moved { bytes: 0, keys: 0 })
     }
 
-    async fn get(&mut self, number: u64) -> Result<Moved, Failed> {
+    /// Copies an object to its key with a suffix. Without one, the copy gets new metadata.
+    async fn copy(&mut self, number: u64, suffix: &str, ticket: u64) -> Result<Moved, Failed> {
+        let key = self.key(number);
+        let source = format!("/{}/{key}", self.run.plan.bucket);
+        let mut request = self.request(Method::PUT, &format!("{key}{suffix}")).header("x-amz-copy-source", source);
+        if suffix.is_empty() {
+            request =
+                request.header("x-amz-metadata-directive", "REPLACE").header("x-amz-meta-serial", ticket.to_string());
+        }
+        // A copy can fail after its status 200.
+        self.remote.call_once(request).await?.document("CopyObjectResult")?;
+        Ok(Moved { bytes: self.run.plan.size, keys: 0 })
+    }
+
+    /// Reads an object, or a range of it: from `offset`, or else from a random place.
+    async fn get(&mut self, number: u64, offset: Option<u64>) -> Result<Moved, Failed> {
         let Plan { size, range_bytes, verify, .. } = self.run.plan;
         let mut request = self.request(Method::GET, &self.key(number));
         let (mut from, mut wanted) = (0, size);
         if range_bytes > 0 {
-            (from, wanted) = (self.rng.random_range(0..=size - range_bytes), range_bytes);
+            (from, wanted) = (offset.unwrap_or_else(|| self.rng.random_range(0..=size - range_bytes)), range_bytes);
             request = request.header("range", format!("bytes={from}-{}", from + wanted - 1));
         }
         let mut expected = self.run.pool.stretch(number, from, wanted);
@@ -413,6 +450,19 @@ fn keys_of(page: &[u8]) -> (u64, Option<String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pass_reads_every_range_of_every_key_once() {
+        let endpoint = Endpoint::new("http://127.0.0.1:9000", None, "a", "b");
+        let places = |range_bytes| {
+            let plan = Plan { range_bytes, ..Plan::new(Operation::GetOnce, &endpoint, "b", 2, 30, 1) };
+            let mut places = Vec::from_iter((0..2 * plan.requests_per_key()).map(|ticket| plan.place_of(ticket)));
+            places.sort_unstable();
+            places
+        };
+        assert_eq!(places(0), [(0, 0), (1, 0)]);
+        assert_eq!(places(10), [(0, 0), (0, 10), (0, 20), (1, 0), (1, 10), (1, 20)]);
+    }
 
     #[test]
     fn keys_of_a_page_are_counted() {

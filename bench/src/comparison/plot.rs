@@ -8,7 +8,7 @@ const COLOURS: [&str; 4] = ["#000000", "#d55e00", "#e69f00", "#0072b2"];
 /// The least and the greatest multiple on the axis, as powers of two.
 const AXIS: (i32, i32) = (-2, 7);
 /// Pixels left of the axis, of a doubling, above the first row, and of a row.
-const LEFT: f64 = 200.0;
+const LEFT: f64 = 240.0;
 const DOUBLING: f64 = 64.0;
 const TOP: f64 = 76.0;
 const ROW: f64 = 30.0;

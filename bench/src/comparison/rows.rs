@@ -7,6 +7,8 @@ use crate::report::Report;
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
+/// Bytes that a round of first reads gets at least.
+const FIRST_BYTES_MIN: u64 = 128 * MIB;
 
 /// What the clients of a row do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,12 +17,15 @@ pub enum Work {
     /// Multipart uploads in parts of so many bytes.
     PutParts(u64),
     Get,
-    /// Reads of so many bytes from random places.
+    /// Reads of so many bytes from scattered places.
     GetRange(u64),
     Head,
     List,
-    /// DuckDB reads all columns of a Parquet file.
-    Scan,
+    Copy,
+    /// A copy to the same key, with new metadata.
+    CopyToItself,
+    /// DuckDB runs the queries of this workload of `queries.py` over Parquet files.
+    DuckDb(&'static str),
 }
 
 /// The state of the clusters during a row.
@@ -41,14 +46,20 @@ pub struct Row {
     pub size: u64,
     pub clients: usize,
     pub setting: Setting,
+    /// Whether each round reads objects of its own, once, that are in no cache.
+    pub is_first: bool,
 }
 
 const fn row(name: &'static str, work: Work, size: u64, clients: usize) -> Row {
-    Row { name, work, size, clients, setting: Setting::Healthy }
+    Row { name, work, size, clients, setting: Setting::Healthy, is_first: false }
 }
 
-/// All rows, in the order of their measurement.
-pub static ROWS: [Row; 21] = [
+const fn first(name: &'static str, work: Work, size: u64, clients: usize) -> Row {
+    Row { is_first: true, ..row(name, work, size, clients) }
+}
+
+/// All rows, in the order of the table. Those that share clusters are measured in this order too.
+pub static ROWS: [Row; 33] = [
     row("PUT 4 KiB", Work::Put, 4 * KIB, 16),
     row("GET 4 KiB", Work::Get, 4 * KIB, 16),
     row("HEAD", Work::Head, 4 * KIB, 16),
@@ -56,20 +67,32 @@ pub static ROWS: [Row; 21] = [
     row("PUT 64 KiB", Work::Put, 64 * KIB, 16),
     row("GET 64 KiB", Work::Get, 64 * KIB, 16),
     row("PUT 1 MiB", Work::Put, MIB, 8),
-    row("GET 1 MiB", Work::Get, MIB, 8),
+    first("GET 1 MiB, first", Work::Get, MIB, 8),
+    row("GET 1 MiB, repeated", Work::Get, MIB, 8),
     row("PUT 64 MiB", Work::Put, 64 * MIB, 4),
     row("PUT 64 MiB in parts of 8", Work::PutParts(8 * MIB), 64 * MIB, 4),
-    row("GET 64 MiB", Work::Get, 64 * MIB, 4),
-    row("GET 64 MiB, one reader", Work::Get, 64 * MIB, 1),
+    first("GET 64 MiB, first", Work::Get, 64 * MIB, 4),
+    row("GET 64 MiB, repeated", Work::Get, 64 * MIB, 4),
+    first("GET 64 MiB, one reader, first", Work::Get, 64 * MIB, 1),
+    row("GET 64 MiB, one reader, repeated", Work::Get, 64 * MIB, 1),
     row("range of 16 KiB", Work::GetRange(16 * KIB), 64 * MIB, 16),
-    row("range of 1 MiB", Work::GetRange(MIB), 64 * MIB, 8),
-    row("DuckDB scans Parquet", Work::Scan, 0, 1),
-    Row { setting: Setting::NodeKilled, ..row("GET 64 MiB, a node killed", Work::Get, 64 * MIB, 4) },
+    first("range of 1 MiB, first", Work::GetRange(MIB), 64 * MIB, 8),
+    row("range of 1 MiB, repeated", Work::GetRange(MIB), 64 * MIB, 8),
+    row("copy of 128 MiB", Work::Copy, 128 * MIB, 1),
+    row("copy of 128 MiB to itself", Work::CopyToItself, 128 * MIB, 1),
+    first("DuckDB scans Parquet, first", Work::DuckDb("scan"), 0, 1),
+    row("DuckDB scans Parquet, repeated", Work::DuckDb("scan"), 0, 1),
+    first("TPC-H query, first", Work::DuckDb("tpch"), 0, 1),
+    row("TPC-H query, repeated", Work::DuckDb("tpch"), 0, 1),
+    Row { setting: Setting::NodeKilled, ..first("GET 64 MiB, a node killed, first", Work::Get, 64 * MIB, 4) },
+    Row { setting: Setting::NodeKilled, ..row("GET 64 MiB, a node killed, repeated", Work::Get, 64 * MIB, 4) },
     Row { setting: Setting::Https, ..row("GET 4 KiB, HTTPS", Work::Get, 4 * KIB, 16) },
     Row { setting: Setting::Https, ..row("PUT 64 MiB, HTTPS", Work::Put, 64 * MIB, 4) },
-    Row { setting: Setting::Https, ..row("GET 64 MiB, HTTPS", Work::Get, 64 * MIB, 4) },
+    Row { setting: Setting::Https, ..first("GET 64 MiB, HTTPS, first", Work::Get, 64 * MIB, 4) },
+    Row { setting: Setting::Https, ..row("GET 64 MiB, HTTPS, repeated", Work::Get, 64 * MIB, 4) },
     Row { setting: Setting::AllInTls, ..row("PUT 64 MiB, as vn-l3", Work::Put, 64 * MIB, 4) },
-    Row { setting: Setting::AllInTls, ..row("GET 64 MiB, as vn-l3", Work::Get, 64 * MIB, 4) },
+    Row { setting: Setting::AllInTls, ..first("GET 64 MiB, as vn-l3, first", Work::Get, 64 * MIB, 4) },
+    Row { setting: Setting::AllInTls, ..row("GET 64 MiB, as vn-l3, repeated", Work::Get, 64 * MIB, 4) },
 ];
 
 impl Row {
@@ -82,25 +105,43 @@ impl Row {
         }
     }
 
-    /// Returns whether it needs objects. Rows of one size share theirs.
+    /// Returns whether it needs objects.
     pub fn reads(&self) -> bool {
         !matches!(self.work, Work::Put | Work::PutParts(_))
     }
 
-    /// Returns its requests to one endpoint.
-    pub fn plan(&self, endpoint: &Endpoint, bucket: &str) -> Plan {
+    /// Returns what the keys of a round begin with. Rows with the same prefix share their objects.
+    pub fn prefix(&self, round: u64) -> String {
+        match self.work {
+            _ if self.is_first => format!("{}-{round}/", self.name.replace(',', "").replace(' ', "-")),
+            Work::DuckDb(workload) => format!("{workload}/"),
+            _ => format!("{}-{}/", if self.reads() { "read" } else { "written" }, self.size),
+        }
+    }
+
+    /// Returns the requests of a round to one endpoint.
+    pub fn plan(&self, endpoint: &Endpoint, bucket: &str, round: u64) -> Plan {
+        let get = if self.is_first { Operation::GetOnce } else { Operation::Get };
         let (operation, part_bytes, range_bytes) = match self.work {
             Work::Put => (Operation::Put, 0, 0),
             Work::PutParts(bytes) => (Operation::Put, bytes, 0),
-            Work::Get | Work::Scan => (Operation::Get, 0, 0),
-            Work::GetRange(bytes) => (Operation::Get, 0, bytes),
+            Work::Get | Work::DuckDb(_) => (get, 0, 0),
+            Work::GetRange(bytes) => (get, 0, bytes),
             Work::Head => (Operation::Head, 0, 0),
             Work::List => (Operation::List, 0, 0),
+            Work::Copy => (Operation::Copy, 0, 0),
+            Work::CopyToItself => (Operation::CopyToItself, 0, 0),
         };
-        let keys = if self.reads() { (64 * MIB / self.size.max(1)).clamp(4, 2_000) } else { 1_000_000 };
-        let prefix = format!("{}-{}/", if self.reads() { "read" } else { "written" }, self.size);
+        let size = self.size.max(1);
+        let keys = match self.work {
+            Work::Put | Work::PutParts(_) => 1_000_000,
+            Work::Copy | Work::CopyToItself => 1,
+            Work::Get if self.is_first => (FIRST_BYTES_MIN / size).max(self.clients as u64),
+            _ if self.is_first => FIRST_BYTES_MIN / size,
+            _ => (64 * MIB / size).clamp(4, 2_000),
+        };
         Plan {
-            prefix,
+            prefix: self.prefix(round),
             part_bytes,
             range_bytes,
             ..Plan::new(operation, endpoint, bucket, keys, self.size, self.clients)
@@ -126,6 +167,24 @@ impl Row {
     }
 
     fn is_large(&self) -> bool {
-        MIB <= if let Work::GetRange(bytes) = self.work { bytes } else { self.size }
+        match self.work {
+            Work::Copy | Work::CopyToItself => false,
+            Work::GetRange(bytes) => bytes >= MIB,
+            _ => self.size >= MIB,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_other_round_or_row_has_the_objects_of_a_first_read() {
+        let prefixes = Vec::from_iter(ROWS.iter().flat_map(|row| [row.prefix(0), row.prefix(1)]));
+        for row in ROWS.iter().filter(|row| row.is_first) {
+            let own = row.prefix(0);
+            assert_eq!(prefixes.iter().filter(|prefix| **prefix == own).count(), 1, "{own}");
+        }
     }
 }
