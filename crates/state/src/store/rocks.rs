@@ -6,6 +6,7 @@
 //! tells the owner what to do: reopen the database once there is space, or rebuild it from a peer.
 
 mod memory;
+mod tombstones;
 
 pub use memory::{CACHE_BYTES, RocksMemory, WRITE_BUFFERS_BYTES};
 
@@ -22,6 +23,7 @@ use std::ffi::{CStr, c_char};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
+use tombstones::{Compactor, Tally};
 
 /// Bytes of one part of an index or filter: a lookup loads one part, never the whole of a large file's index.
 const INDEX_PART_BYTES: usize = 4096;
@@ -99,6 +101,7 @@ impl Fault {
 pub struct RocksStore {
     db: Arc<DB>,
     memory: RocksMemory,
+    compactor: Arc<Compactor>,
     /// Writes in a row that the database has refused for now.
     stalls: AtomicU32,
     write: WriteOptions,
@@ -142,6 +145,7 @@ impl RocksStore {
         RocksStore {
             db: Arc::new(db),
             memory,
+            compactor: Arc::default(),
             stalls: AtomicU32::new(0),
             write,
             failed: AtomicBool::new(false),
@@ -208,6 +212,8 @@ impl RocksStore {
 
 impl Drop for RocksStore {
     fn drop(&mut self) {
+        // SAFETY: the database is open as long as `self.db` lives.
+        self.compactor.stop(|| unsafe { ffi::rocksdb_disable_manual_compaction(self.db.as_raw_ptr()) });
         self.memory.leave(&self.db);
     }
 }
@@ -418,10 +424,9 @@ impl View for RocksView<'_> {
         if let Some(end) = &range.end {
             options.set_iterate_upper_bound(end.as_slice());
         }
-        let mut rows = self.snapshot.raw_iterator_cf_opt(self.store.family(family), options);
-        rows.seek(&range.start);
-        let cursor = RocksCursor { store: self.store, rows };
-        cursor.check()?;
+        let rows = self.snapshot.raw_iterator_cf_opt(self.store.family(family), options);
+        let mut cursor = RocksCursor { store: self.store, rows, tally: Tally::new(family, range) };
+        cursor.seek(&range.start)?;
         Ok(cursor)
     }
 }
@@ -430,10 +435,29 @@ impl View for RocksView<'_> {
 pub struct RocksCursor<'a> {
     store: &'a RocksStore,
     rows: DBRawIterator<'a>,
+    tally: Option<Tally>,
+}
+
+impl Drop for RocksCursor<'_> {
+    fn drop(&mut self) {
+        if let Some((family, range)) = self.tally.take().and_then(|tally| tally.finish(self.rows.key())) {
+            self.store.compactor.request(&self.store.db, family, range);
+        }
+    }
 }
 
 impl RocksCursor<'_> {
-    fn check(&self) -> Result<(), StateError> {
+    /// Seeks a key, or else takes a step.
+    fn advance(&mut self, sought: Option<&[u8]>) -> Result<(), StateError> {
+        let rows = &mut self.rows;
+        let mut advance = || match sought {
+            Some(key) => rows.seek(key),
+            None => rows.next(),
+        };
+        match &mut self.tally {
+            Some(tally) => tally.count(sought, advance),
+            None => advance(),
+        }
         match self.rows.valid() {
             true => Ok(()),
             false => self.rows.status().map_err(|error| self.store.note(error)),
@@ -447,12 +471,10 @@ impl Cursor for RocksCursor<'_> {
     }
 
     fn step(&mut self) -> Result<(), StateError> {
-        self.rows.next();
-        self.check()
+        self.advance(None)
     }
 
     fn seek(&mut self, key: &[u8]) -> Result<(), StateError> {
-        self.rows.seek(key);
-        self.check()
+        self.advance(Some(key))
     }
 }
