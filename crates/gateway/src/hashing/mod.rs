@@ -61,6 +61,8 @@ pub enum Running {
     Alone(Md5),
     /// Hashed by the thread.
     Together(Box<Together>),
+    /// Not hashed again: the body is a copy.
+    Known(Digest),
 }
 
 /// A body's end of the way to the thread.
@@ -120,6 +122,7 @@ impl Running {
         match self {
             Running::Alone(md5) => md5.update(piece),
             Running::Together(together) => together.update(piece).await,
+            Running::Known(_) => {}
         }
     }
 
@@ -134,6 +137,7 @@ impl Running {
         match self {
             Running::Alone(md5) => (md5.finalize().into(), other.await),
             Running::Together(together) => together.finish_beside(other).await,
+            Running::Known(digest) => (digest, other.await),
         }
     }
 }

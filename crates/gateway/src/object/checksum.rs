@@ -182,6 +182,8 @@ pub enum Running {
     Sha(ChecksumAlgorithm, Box<digest::Context>),
     /// MD5.
     Md5(Box<md5::Md5>),
+    /// Not computed again: the body is a copy.
+    Known(Box<Checksum>),
 }
 
 impl Running {
@@ -206,6 +208,7 @@ impl Running {
             Running::Crc(_, digest) => digest.update(bytes),
             Running::Sha(_, context) => context.update(bytes),
             Running::Md5(md5) => md5.update(bytes),
+            Running::Known(_) => {}
         }
     }
 
@@ -219,6 +222,7 @@ impl Running {
             }
             Running::Md5(md5) => (ChecksumAlgorithm::Md5, Bytes::copy_from_slice(&md5.finalize())),
             Running::Sha(algorithm, context) => (algorithm, Bytes::copy_from_slice(context.finish().as_ref())),
+            Running::Known(checksum) => return *checksum,
         };
         Checksum { algorithm, kind: ChecksumKind::FullObject, value, parts: None }
     }
@@ -262,6 +266,17 @@ impl BodySums {
             verified: verified.filter(|verified| stored != Some(*verified)).map(Running::new),
             size_bytes: 0,
         }
+    }
+
+    /// Starts for a body whose MD5 is known. Its checksum is computed only if the known one has another algorithm.
+    pub fn known(md5: [u8; 16], checksum: Option<&Checksum>, stored: ChecksumAlgorithm) -> Self {
+        let checksum = match checksum {
+            Some(known) if known.algorithm == stored && known.kind == ChecksumKind::FullObject => {
+                Running::Known(Box::new(known.clone()))
+            }
+            _ => Running::new(stored),
+        };
+        BodySums { md5: hashing::Running::Known(md5), checksum: Some(checksum), verified: None, size_bytes: 0 }
     }
 
     /// Takes the next bytes; waits where the MD5 of a large body is behind.
@@ -313,6 +328,19 @@ mod tests {
             running.update(b"1234");
             running.update(b"56789");
             assert_eq!(crate::auth::signature::hex(&running.finish().value), hex, "{algorithm:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn known_digests_are_not_computed_again() {
+        let (algorithm, value) = (ChecksumAlgorithm::Crc32, Bytes::from_static(b"fake"));
+        let known = Checksum { algorithm, kind: ChecksumKind::FullObject, value, parts: None };
+        for (stored, shown) in [(algorithm, "ZmFrZQ=="), (ChecksumAlgorithm::Crc32c, "4waSgw==")] {
+            let mut sums = BodySums::known([7; 16], Some(&known), stored);
+            sums.update(&Bytes::from_static(b"123456789")).await;
+            let (digest, md5) = sums.finish();
+            assert_eq!((md5.finish().await, digest.size_bytes), ([7; 16], 9));
+            assert_eq!(show(&digest.checksum.unwrap()), shown);
         }
     }
 

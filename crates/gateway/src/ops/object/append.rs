@@ -17,7 +17,7 @@ use crate::granted_store::{GRANTED_BUCKET, GRANTED_KEY, Piece};
 use crate::http::conditions;
 use crate::http::payload::{Claims, content_length};
 use crate::http::reply::{self, Body};
-use crate::object::checksum::{BodyDigest, BodySums};
+use crate::object::checksum::BodyDigest;
 use crate::object::encryption::{self, RequestedEncryption};
 use crate::object::stored;
 use crate::object::token::{TokenScope, add_record};
@@ -144,7 +144,7 @@ async fn first_part(
     algorithm: ChecksumAlgorithm,
 ) -> S3Result<PartRow> {
     let size_bytes = plain.view.row.size_bytes;
-    let sums = BodySums::new(call.inner.hasher.body(size_bytes), Some(algorithm), None);
+    let sums = plain.sums(&call.inner.hasher, size_bytes, algorithm);
     let meter = call.trace.meter.as_ref().map(|meter| meter.for_copy(size_bytes));
     let key = sealed::next_key(call, named, envelope_of(&plain.view)).await?;
     let piece = (Piece::Appended { home: None, upload, number: 1, class: plain.view.row.class }, key.clone());

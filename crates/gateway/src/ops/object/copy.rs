@@ -21,6 +21,7 @@ use crate::call::Call;
 use crate::error::{Code, S3Error, S3Result};
 use crate::fairness::Meter;
 use crate::granted_store::{GRANTED_BUCKET, GRANTED_KEY, Piece, Store};
+use crate::hashing::Hasher;
 use crate::http::conditions::{self, Verdict};
 use crate::http::dates::Seconds;
 use crate::http::head::Head;
@@ -54,6 +55,17 @@ pub(crate) struct Source {
 }
 
 impl Source {
+    /// Starts the digests of a copy of so many of its bytes. A whole plain object has them in its row, unless they are hidden.
+    pub fn sums(&self, hasher: &Hasher, length: u64, algorithm: ChecksumAlgorithm) -> BodySums {
+        let row = &self.view.row;
+        let is_hidden = envelope_of(&self.view).is_some_and(|envelope| envelope.hides_digests);
+        if length == row.size_bytes && row.etag.parts.is_none() && !is_hidden {
+            BodySums::known(row.etag.md5, row.checksum.as_ref(), algorithm)
+        } else {
+            BodySums::new(hasher.body(length), Some(algorithm), None)
+        }
+    }
+
     /// Adds the source's name to the parameters of a client token.
     fn add_to(&self, hash: &mut FieldHash) {
         let bucket = self.grant.bucket().map_or(0, |row| row.bucket.0);
@@ -158,7 +170,7 @@ pub(crate) async fn copy_object(call: &mut Call<'_>) -> S3Result<Response<Body>>
         (false, Some(body)) => stored::copied(&body.headers, given),
         (false, None) => StoredHeaders { standard: Vec::new(), user: Vec::new() },
     };
-    let sums = BodySums::new(call.inner.hasher.body(row.size_bytes), Some(algorithm), None);
+    let sums = source.sums(&call.inner.hasher, row.size_bytes, algorithm);
     let meter = call.trace.meter.as_ref().map(|meter| meter.for_copy(row.size_bytes));
     let (version, copied) = (call.store.draw_version(), source.version_header());
     let (key, customer) = (sealed::new_key(call, &grant, &named).await?, named.customer.clone());
@@ -302,7 +314,7 @@ pub(crate) async fn upload_part_copy(call: &mut Call<'_>) -> S3Result<Response<B
             .fail("The specified copy source is larger than the maximum allowable size for a copy source: 5368709120");
     }
     let (store, grant) = (call.store.clone(), call.grant()?.clone());
-    let sums = BodySums::new(call.inner.hasher.body(bytes.end - bytes.start), Some(algorithm), None);
+    let sums = source.sums(&call.inner.hasher, bytes.end - bytes.start, algorithm);
     let meter = call.trace.meter.as_ref().map(|meter| meter.for_copy(bytes.end - bytes.start));
     let copied = source.version_header();
     let work = async move {

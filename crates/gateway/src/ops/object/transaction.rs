@@ -30,7 +30,6 @@ use crate::http::conditions::{self, Verdict};
 use crate::http::head::decode;
 use crate::http::payload::Claims;
 use crate::http::reply::{self, Body};
-use crate::object::checksum::BodySums;
 use crate::object::encryption;
 use crate::object::token::{TokenScope, add_record};
 use crate::ops::answer::{decided, put_replayed, unexpected};
@@ -312,7 +311,7 @@ impl Plan {
             let GrantedStep { step: Step::Copy(copy), grant, .. } = &mut self.steps[*at] else { continue };
             let size_bytes = source.view.row.size_bytes;
             let algorithm = copy.checksum.as_ref().map_or(ChecksumAlgorithm::Crc64Nvme, |checksum| checksum.algorithm);
-            let sums = BodySums::new(hasher.body(size_bytes), Some(algorithm), None);
+            let sums = source.sums(hasher, size_bytes, algorithm);
             inline_bytes += if size_bytes <= INLINE_BYTES_MAX as u64 { size_bytes } else { 0 };
             let has_room = inline_bytes <= INLINE_COPIES_BYTES_MAX;
             let piece = if has_room {
