@@ -17,7 +17,7 @@ from combined import COLD, MIB, SMALL_DISKS, connect, contents, empty, keys_of, 
 from polling import until, watch
 from test_rekey import SETTINGS
 
-STEPS = "split split move snapshot snapshot clone recover transition rotate erase back_up restore fill stop_set kill"
+STEPS = "split split move snapshot snapshot clone recover touch transition rotate erase back_up restore fill stop_set kill"
 STEPS = os.environ.get("PLINTH_STEPS", STEPS).replace(",", " ").split()
 FIRST, LAST = map(int, os.environ.get("PLINTH_SEEDS", "1-3").split("-"))
 VERSIONED, FOLDERS = ["lake", "people"], "abcdef"
@@ -113,6 +113,16 @@ class World:
         snapshot = self.any_snapshot()
         run_job(self.cluster, "bucket", "recover", self.snapshots[snapshot], "--snapshot", snapshot)
         self.buckets[self.snapshots[snapshot]] = dict(self.buckets[snapshot])
+
+    def touch(self):
+        """Gives the objects of the bucket without versions new metadata. One of them is sure to keep its stripes."""
+        key, objects = f"{self.draw.choice(FOLDERS)}/0", self.buckets["plain"]
+        objects[key] = self.draw.randbytes(300_000)
+        self.s3.put_object(Bucket="plain", Key=key, Body=objects[key])
+        for key in objects:
+            where, metadata = {"Bucket": "plain", "Key": key}, {"mode": self.name("mode")}
+            self.s3.copy_object(**where, CopySource=where, MetadataDirective="REPLACE", Metadata=metadata)
+            assert self.s3.head_object(**where)["Metadata"] == metadata
 
     def transition(self):
         combined.set_rule(self.s3, self.draw.choice([*VERSIONED, "plain"]), Transitions=[COLD])

@@ -105,3 +105,33 @@ class TestEncryption(ClientTest):
         self.api.update_object_encryption(Bucket=bucket, Key="old", ObjectEncryption={"SSEKMS": {"KMSKeyArn": ARN}})
         after = self.api.get_object(Bucket=bucket, Key="old")
         assert (told(after), after["ETag"], after["Body"].read()) == (MODES["SSE-KMS"][2], before["ETag"], b"v")
+
+    def moved_by_new_metadata(self, bucket, old, new):
+        """Writes an object in one mode and copies it onto itself in another. Returns the fragments read and the stripes written."""
+        (write, read, _), (other, needs, shown) = MODES[old], MODES[new]
+        where, content = {"Bucket": bucket, "Key": "k"}, random.Random(0).randbytes(MIB)
+        put = self.api.put_object(**where, Body=content, Metadata={"owner": "an"}, ChecksumAlgorithm="CRC32", **write)
+
+        def counts():
+            gateways = self.server.cluster.of_role("gateway")
+            names = ["plinth_fragment_reads_total", "plinth_stripes_written_total"]
+            return [sum(value for node in gateways for value in node.metric(name)) for name in names]
+
+        before, source = counts(), {f"CopySource{name}": value for name, value in read.items()}
+        copied = self.api.copy_object(**where, CopySource=where, MetadataDirective="REPLACE", Metadata={"mode": "644"}, **other, **source)
+        moved = [now - then for now, then in zip(counts(), before, strict=True)]
+        got, result = self.api.get_object(**where, ChecksumMode="ENABLED", **needs), copied["CopyObjectResult"]
+        assert (told(copied), told(got), got["Metadata"], got["Body"].read()) == (shown, shown, {"mode": "644"}, content)
+        assert result["ChecksumCRC32"] == got["ChecksumCRC32"] == put["ChecksumCRC32"]
+        assert result["ETag"] == got["ETag"]
+        return moved
+
+    @pytest.mark.parametrize("mode", MODES)
+    def test_new_metadata_moves_no_fragment_unless_the_key_changes_or_versions_are_kept(self, mode):
+        bucket = self.bucket("sse")
+        # The gateways' own work, such as the audit trail, may move fragments during one try.
+        assert any(self.moved_by_new_metadata(bucket, mode, mode) == [0, 0] for _ in range(5))
+        for other in MODES.keys() - {mode}:
+            assert min(self.moved_by_new_metadata(bucket, mode, other)) > 0, other
+        self.api.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Suspended"})
+        assert min(self.moved_by_new_metadata(bucket, mode, mode)) > 0

@@ -21,8 +21,8 @@ use plinth_protocol::meta::{
 };
 use plinth_protocol::object::class::StorageClass;
 use plinth_protocol::object::versions::{VersionsPage, VersionsQuery};
-use plinth_protocol::object::{BucketRow, INLINE_BYTES_MAX, ObjectRow, Tags, UploadRow};
-use plinth_protocol::stripe::Owner;
+use plinth_protocol::object::{BucketRow, INLINE_BYTES_MAX, ObjectBody, ObjectRow, Tags, UploadRow};
+use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, Failure, FailureKind, UploadId, VersionId};
 use std::ops::Range;
@@ -182,6 +182,7 @@ impl Store {
             }
             ObjectCommand::ChangeObject(ChangeObject { bucket, key, change, .. }) => (bucket, key, changers(change)),
             ObjectCommand::AppendObject(append) => (&mut append.bucket, &mut append.key, &[Action::PutObject]),
+            ObjectCommand::ReplaceMetadata(new) => (&mut new.bucket, &mut new.key, &[Action::PutObject]),
             // Each step has its own grants.
             ObjectCommand::Transact(_) => return Err(misused(grant).into()),
             ObjectCommand::SetObjectAcl(set) => {
@@ -364,10 +365,7 @@ impl Store {
         size_bytes: u64,
         data_key: Option<DataKey>,
     ) -> S3Result<ObjectWriter> {
-        let tags = self.client.cached_document::<Tags>(bucket_of(grant, &[Action::PutObject])?, DocumentKind::Tags);
-        let compresses = size_bytes > INLINE_BYTES_MAX as u64
-            && self.client.can_encrypt()
-            && tags.await?.is_some_and(|tags| crate::object::tags::asks_for_compression(&tags));
+        let compresses = self.compresses(grant, size_bytes).await?;
         let (bucket, key) = object_of(grant, &[Action::PutObject])?;
         let (upload, part) = piece.part().unzip();
         let key = if let Piece::Appended { home: Some(home), .. } = piece { home } else { key };
@@ -383,6 +381,34 @@ impl Store {
             writer.keep_out_of_row();
         }
         Ok(writer)
+    }
+
+    async fn compresses(&self, grant: &Grant, size_bytes: u64) -> S3Result<bool> {
+        let tags = self.client.cached_document::<Tags>(bucket_of(grant, &[Action::PutObject])?, DocumentKind::Tags);
+        Ok(size_bytes > INLINE_BYTES_MAX as u64
+            && self.client.can_encrypt()
+            && tags.await?.is_some_and(|tags| crate::object::tags::asks_for_compression(&tags)))
+    }
+
+    /// Returns whether a body has stripes of its own, with the pool, erasure code and compression that a write of the granted
+    /// key in this class would choose now.
+    pub async fn stores_alike(
+        &self,
+        grant: &Grant,
+        class: StorageClass,
+        body: &ObjectBody,
+        size_bytes: u64,
+    ) -> S3Result<bool> {
+        let compresses = self.compresses(grant, size_bytes).await?;
+        let (map, stripes) = (self.client.map(), body.body.stripes());
+        let mapping = map.pools().mapping_or_standard(class);
+        let stored_bytes: u64 = stripes.iter().map(StripeRef::object_bytes).sum();
+        let pool =
+            mapping.small.filter(|small| stored_bytes <= small.bytes_max).map_or(mapping.pool, |small| small.pool);
+        let code = map.striping(pool).code;
+        Ok(map.pool_of(stripes) == Some(pool)
+            && stripes.iter().all(|stripe| stripe.code == code && stripe.pack_offset.is_none())
+            && compresses == body.compression.is_some())
     }
 
     /// Starts to read the granted object.

@@ -124,7 +124,7 @@ record! {
         73 => lock: Option<Box<ObjectLock>>,
         /// Present in atomic buckets.
         74 => home: Option<Box<Home>>,
-        /// When it was first committed, if it has been renamed or appended to since.
+        /// When it was first committed, if it has been renamed, appended to or given new metadata since.
         75 -> made: Option<HybridTime>,
         /// The kind of its body's envelope; absent if that has none.
         100 => encryption: Option<Encryption>,

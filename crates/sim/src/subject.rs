@@ -91,6 +91,7 @@ fn key(command: &ObjectCommand) -> &str {
         ObjectCommand::SetObjectAcl(set) => &set.key,
         ObjectCommand::ChangeObject(change) => &change.key,
         ObjectCommand::AppendObject(append) => &append.key,
+        ObjectCommand::ReplaceMetadata(replace) => &replace.key,
         ObjectCommand::Transact(_) => "several keys",
     }
 }

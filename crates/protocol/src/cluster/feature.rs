@@ -225,5 +225,7 @@ features! {
         MoreChecksumsAndClasses,
         /// Operators create buckets.
         OperatorBuckets,
+        /// A copy of an object onto itself with new metadata keeps its stripes.
+        CopiesInPlace,
     }
 }

@@ -1,7 +1,7 @@
 //! Commands for objects and multipart uploads: one shard decides each, in one commit.
 
 use crate::iam::Acl;
-use crate::ids::{BucketId, HybridTime, RequestId, UploadId, VersionId};
+use crate::ids::{BucketId, HybridTime, RequestId, StripeId, UploadId, VersionId};
 use crate::keys::encryption::Envelope;
 use crate::object::class::StorageClass;
 use crate::object::lock::{LegalHold, ObjectLock, Retention};
@@ -25,6 +25,7 @@ choice! {
         240 => ChangeObject(ChangeObject),
         241 => AppendObject(Box<AppendObject>),
         242 => Transact(Transaction),
+        243 => ReplaceMetadata(ReplaceMetadata),
     }
 }
 
@@ -71,6 +72,29 @@ record! {
         /// Makes the write a replica. Refused as `StaleGeneration`, `SourceInFuture` or `VersionDeleted`.
         130 => replica: Option<Box<Replica>>,
         150 => class: StorageClass,
+    }
+}
+
+record! {
+    /// Copies an object onto itself without moving its data: it keeps its stripes, DEK, ETag and checksum, and gets a new
+    /// time. The outcome is its new row.
+    ///
+    /// Refused as `SourceChanged` unless the bucket has no versioning, and the object is still the one that the gateway
+    /// has judged by `request`, `stripe` and `envelope`. The gateway then copies the bytes.
+    pub struct ReplaceMetadata {
+        1 => bucket: BucketId,
+        2 => key: String,
+        /// The request that made the object.
+        3 => request: RequestId,
+        /// Its first stripe. A repack, a transition and a new DEK replace all stripes at once.
+        4 => stripe: StripeId,
+        /// Its envelope, which is only compared.
+        5 => envelope: Option<Box<Envelope>>,
+        6 => expectation: Option<Expectation>,
+        7 => headers: StoredHeaders,
+        8 => acl: Option<Box<Acl>>,
+        9 => tags: Tags,
+        10 => class: StorageClass,
     }
 }
 

@@ -27,6 +27,7 @@ impl Command {
             Command::Object(SetObjectAcl(it)) => visit(it.bucket, &it.key),
             Command::Object(ChangeObject(it)) => visit(it.bucket, &it.key),
             Command::Object(AppendObject(it)) => visit(it.bucket, &it.key),
+            Command::Object(ReplaceMetadata(it)) => visit(it.bucket, &it.key),
             // An atomic bucket is never cut.
             Command::Object(Transact(it)) => visit(it.bucket, ""),
             Command::Import(Import(it)) => it.versions.iter().for_each(|one| visit(it.bucket, &one.key)),

@@ -1,7 +1,7 @@
 //! Samples of feature level 19: restored controls, watched grants, and the warnings that outlast a restart.
 
-use super::object::{BUCKET, TIME};
-use super::{Samples, jobs, queries};
+use super::object::{BUCKET, REQUEST, TIME, headers, key, object_acl};
+use super::{Samples, encryption, jobs, queries};
 use plinth_protocol::access::*;
 use plinth_protocol::audit::*;
 use plinth_protocol::backup::archive::{ArchiveCommand, GrantLimits};
@@ -10,7 +10,8 @@ use plinth_protocol::events::QueueChange;
 use plinth_protocol::keys::destruction::Destructions;
 use plinth_protocol::keys::erasure::*;
 use plinth_protocol::meta::*;
-use plinth_protocol::{ClusterId, GroupId, NodeId};
+use plinth_protocol::object::class::StorageClass;
+use plinth_protocol::{ClusterId, GroupId, NodeId, StripeId, WriterId};
 
 const LEVEL: &str = "level 19";
 
@@ -76,6 +77,23 @@ fn of_trail(samples: &mut Samples) {
     ]);
 }
 
+fn of_copies(samples: &mut Samples) {
+    let replace = ReplaceMetadata {
+        bucket: BUCKET,
+        key: key(),
+        request: REQUEST,
+        stripe: StripeId::new(WriterId(5), 300, 0),
+        envelope: encryption::envelope(),
+        expectation: Some(Expectation { kind: ExpectationKind::Present, etag: None }),
+        headers: headers(),
+        acl: object_acl(),
+        tags: vec![("team".into(), "tax".into())],
+        class: StorageClass::InfrequentAccess,
+    };
+    samples.record([replace.clone()]);
+    samples.families::<Command>([ObjectCommand::ReplaceMetadata(replace).into()]);
+}
+
 pub fn samples(samples: &mut Samples) {
     let controls = [Control::Roles, Control::Profile(3), Control::Shred("lake".into()), Control::Veto("court".into())];
     let restore = RestoreRow {
@@ -110,7 +128,7 @@ pub fn samples(samples: &mut Samples) {
     samples.choice(controls);
     samples.numbered(RemnantKind::ALL);
     samples.numbered(plinth_protocol::object::ChecksumAlgorithm::ALL);
-    samples.numbered(&plinth_protocol::object::class::StorageClass::ALL);
+    samples.numbered(&StorageClass::ALL);
     samples.grown(LEVEL, restore.clone());
     samples.grown(LEVEL, erasure.clone());
     samples.grown(LEVEL, GrantLimits { is_hold_chosen: true, ..GrantLimits::DEFAULT });
@@ -131,4 +149,5 @@ pub fn samples(samples: &mut Samples) {
         ImportCommand::ImportRestore(restore).into(),
         ImportCommand::SettleRestore((0x1d, "a test cluster".into())).into(),
     ]);
+    of_copies(samples);
 }

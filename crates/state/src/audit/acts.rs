@@ -139,7 +139,7 @@ impl Words<'_> {
             }
             // Data access: the gateway records it.
             PutObject(_) | CreateUpload(_) | PutPart(_) | CompleteUpload(_) | AbortUpload(_) | SetObjectAcl(_)
-            | AppendObject(_) | Transact(_) => None,
+            | AppendObject(_) | Transact(_) | ReplaceMetadata(_) => None,
         }
     }
 

@@ -133,6 +133,7 @@ fn changed_bucket(command: &Command) -> Option<(BucketId, bool)> {
             ObjectCommand::PutPart(put) => (put.bucket, false),
             ObjectCommand::CompleteUpload(complete) => (complete.bucket, false),
             ObjectCommand::AppendObject(append) => (append.bucket, false),
+            ObjectCommand::ReplaceMetadata(replace) => (replace.bucket, false),
             ObjectCommand::DeleteObject(delete) => (delete.bucket, true),
             ObjectCommand::AbortUpload(abort) => (abort.bucket, true),
             ObjectCommand::SetObjectAcl(set) => (set.bucket, true),

@@ -107,6 +107,7 @@ commands! { apply, request, whole:
         ChangeObject(change) => Shards, GATEWAYS, match &change.change { ObjectChange::Replica(state) => replica_feature(&state.replica), ObjectChange::Envelope(_) => Encryption, _ => Versions }, apply.change_object(change);
         AppendObject(append) => Shards, GATEWAYS, append.head.iter().fold(part_feature(&append.part, Versions), |feature, head| part_feature(head, feature)), apply.append_object(request, append);
         Transact(transaction) => Shards, GATEWAYS, transaction_feature(transaction), apply.transact(request, transaction);
+        ReplaceMetadata(replace) => Shards, GATEWAYS, CopiesInPlace, apply.replace_metadata(request, replace);
     }
     Bucket(BucketCommand) {
         OpenBucket(bucket) => Shards, GATEWAYS, Base, apply.open_bucket(*bucket, 0);
@@ -546,6 +547,7 @@ pub fn grows(command: &Command) -> bool {
         Command::Object(
             ObjectCommand::PutObject(_)
             | ObjectCommand::AppendObject(_)
+            | ObjectCommand::ReplaceMetadata(_)
             | ObjectCommand::CreateUpload(_)
             | ObjectCommand::PutPart(_)
             | ObjectCommand::CompleteUpload(_),

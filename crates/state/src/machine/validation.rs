@@ -432,6 +432,9 @@ fn check_object(command: &ObjectCommand) -> Checked {
             check_acl(append.acl.as_deref()).and(check_tags(&append.tags))?;
             append.head.iter().chain([&append.part]).try_for_each(check_part)
         }
+        ObjectCommand::ReplaceMetadata(replace) => {
+            check_key(&replace.key).and(check_acl(replace.acl.as_deref())).and(check_tags(&replace.tags))
+        }
         ObjectCommand::Transact(transaction) => {
             check_that((1..=STEPS_MAX).contains(&transaction.steps.len()), "steps")?;
             transaction.steps.iter().try_for_each(check_step)

@@ -12,7 +12,7 @@ use plinth_protocol::events::EventKind;
 use plinth_protocol::keys::encryption::Envelope;
 use plinth_protocol::meta::{
     ChangeObject, DeleteObject, Expectation, ExpectationKind, ObjectChange, Outcome, PutObject, RULES_STRICT, Refusal,
-    RefusalKind, SetObjectAcl, WriteKind,
+    RefusalKind, ReplaceMetadata, SetObjectAcl, WriteKind,
 };
 use plinth_protocol::object::versions::Removal;
 use plinth_protocol::object::{
@@ -125,6 +125,51 @@ impl<V: View> Apply<'_, V> {
         }
         self.publish(bucket, key, succession, &row, body)?;
         self.track_stripes(holder, &body.body);
+        Ok(Outcome::Object(row))
+    }
+
+    /// Copies an object onto itself. Its body stays in the row that its fragments name, so the stripes keep their one owner.
+    pub(crate) fn replace_metadata(
+        &mut self,
+        request: RequestId,
+        new: &ReplaceMetadata,
+    ) -> Result<Outcome, StateError> {
+        let ReplaceMetadata { bucket, ref key, .. } = *new;
+        decided!(self.bucket(bucket));
+        let current: Option<ObjectRow> = self.read(Family::Objects, &row_keys::object(bucket, key))?;
+        // A late copy of the same request.
+        if let Some(own) = current.as_ref().filter(|row| row.request == request) {
+            return Ok(Outcome::Object(own.clone()));
+        }
+        if let Err(refusal) = check_expectation(new.expectation.as_ref(), current.as_ref().map(|row| &row.etag)) {
+            return Ok(Outcome::Refused(refusal));
+        }
+        let changed = || Ok(refuse(RefusalKind::SourceChanged, "the object can't keep its stripes"));
+        // Locks, snapshots and replication all need versioning, and a link has no body.
+        let has_versions = self.rules(bucket)?.versioning.is_some();
+        let Some(old) = current.filter(|row| row.request == new.request && row.link.is_none() && !has_versions) else {
+            return changed();
+        };
+        let place = Holder::of_object(bucket, key, &old).row();
+        let is_judged = |body: &ObjectBody| {
+            body.envelope == new.envelope && body.body.stripes().first().is_some_and(|it| it.stripe == new.stripe)
+        };
+        let Some(body) = self.read::<ObjectBody>(Family::Bodies, &place)?.filter(is_judged) else { return changed() };
+        let row = ObjectRow {
+            modified: self.now,
+            // Readers hold the stripes by this time.
+            made: Some(old.made()),
+            request,
+            acl: new.acl.clone(),
+            tags: new.tags.clone(),
+            class: new.class,
+            ..old.clone()
+        };
+        decided!(self.announce(bucket, key, EventKind::Copy, Subject::Object(&row)));
+        self.count_class(bucket, old.class, old.size_bytes.wrapping_neg())?;
+        self.count_class(bucket, row.class, row.size_bytes)?;
+        self.put(Family::Objects, row_keys::object(bucket, key), &row);
+        self.put(Family::Bodies, place, &ObjectBody { headers: new.headers.clone(), ..body });
         Ok(Outcome::Object(row))
     }
 

@@ -288,3 +288,12 @@ fn events_stay_in_the_left_half_and_the_right_one_waits_for_them() {
     assert_eq!(row(lease(&mut right, 7)).waits_for, []);
     assert_eq!(keys(&right), ["a9"], "nobody reads it before the wait has ended");
 }
+
+#[test]
+fn new_metadata_is_announced_as_a_copy() {
+    let mut shard = notifying(BucketRules::default());
+    shard.run(ObjectCommand::PutObject(put_stripes("a", vec![stripe(1, 9000)])).into());
+    let new = super::copies::new_metadata(&shard, "a");
+    object_row(shard.run(ObjectCommand::ReplaceMetadata(new).into()));
+    assert_eq!(told(&shard), ["Put a", "Copy a"]);
+}

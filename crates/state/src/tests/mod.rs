@@ -8,6 +8,7 @@ mod buckets;
 mod census;
 mod condemned;
 mod configuration;
+mod copies;
 mod damage;
 mod deduplication;
 mod destruction;

@@ -122,6 +122,13 @@ pub(crate) fn hides(key: Option<&DataKey>) -> bool {
     key.is_some_and(|key| key.envelope().hides_digests)
 }
 
+/// Returns whether bytes with this envelope are protected as those with a new DEK would be.
+pub(crate) fn protects_alike(old: Option<&Envelope>, new: Option<&DataKey>) -> bool {
+    let (Some(old), Some(new)) = (old, new) else { return old.is_none() && new.is_none() };
+    (&old.kms, old.hides_digests) == (&new.envelope().kms, new.envelope().hides_digests)
+        && new.customer().map_or(old.customer.is_none(), |customer| customer.fits(old))
+}
+
 /// Returns what a row keeps of the digests of bytes with this DEK.
 pub(crate) fn kept(digest: &BodyDigest, key: Option<&DataKey>) -> BodyDigest {
     let mut kept = BodyDigest { md5: digest.md5, checksum: digest.checksum.clone(), size_bytes: digest.size_bytes };

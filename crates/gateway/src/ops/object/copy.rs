@@ -1,12 +1,16 @@
 //! The S3 operations that copy objects: CopyObject and UploadPartCopy, which follow the same rules. Copies are
-//! physical: the bytes are read, verified and written again.
+//! physical: the bytes are read, verified and written again, so two keys never share stripes. Only an object that is copied
+//! onto itself with new metadata may keep its own.
 
 use http::{HeaderName, HeaderValue, Response};
 use plinth_client::DataKey;
 use plinth_iam::Grant;
 use plinth_iam::policy::Action;
 use plinth_protocol::bucket::DocumentKind;
-use plinth_protocol::meta::{ObjectCommand, ObjectView, Outcome, PutObject, PutPart, WriteKind};
+use plinth_protocol::cluster::map::Feature;
+use plinth_protocol::meta::{
+    ClientToken, ObjectCommand, ObjectView, Outcome, PutObject, PutPart, RefusalKind, ReplaceMetadata, WriteKind,
+};
 use plinth_protocol::object::{
     Checksum, ChecksumAlgorithm, Content, Etag, KEY_BYTES_MAX, ObjectBody, ObjectRow, StoredHeaders,
 };
@@ -174,12 +178,17 @@ pub(crate) async fn copy_object(call: &mut Call<'_>) -> S3Result<Response<Body>>
     let meter = call.trace.meter.as_ref().map(|meter| meter.for_copy(row.size_bytes));
     let (version, copied) = (call.store.draw_version(), source.version_header());
     let (key, customer) = (sealed::new_key(call, &grant, &named).await?, named.customer.clone());
-    let copy =
-        Copy { outlook, grant, version, properties, headers, expectation, sums, meter, key: key.clone(), customer };
+    let is_edit = is_self && replaces && source.named.is_none() && call.store.has_feature(Feature::CopiesInPlace);
+    let copy = Copy { outlook, grant, version, properties, headers, expectation, key: key.clone(), customer, is_edit };
     // A repetition answers with the version of the first try.
     let expected = version.filter(|_| token.is_none());
     let store = call.store.clone();
-    let work = async move { copy.run(&store, source, token).await };
+    let work = async move {
+        if let Some(done) = copy.run_in_place(&store, &source, algorithm, token.as_ref()).await? {
+            return Ok(done);
+        }
+        copy.run(&store, &source, sums, meter, token.as_ref()).await
+    };
     let mut response = answer_when_done(call, expected, Box::pin(work)).await?;
     response.headers_mut().extend(copied);
     encryption::put_new_headers(response.headers_mut(), key.as_ref().map(DataKey::envelope), named.customer.as_ref());
@@ -232,30 +241,85 @@ struct Copy {
     properties: Properties,
     headers: StoredHeaders,
     expectation: Option<plinth_protocol::meta::Expectation>,
-    sums: BodySums,
-    meter: Option<Meter>,
     key: Option<DataKey>,
     customer: Option<Customer>,
+    /// It gives its own source new metadata, in a cluster that can do so in place.
+    is_edit: bool,
 }
 
 impl Copy {
-    async fn run(self, store: &Store, source: Source, token: Option<TokenScope>) -> S3Result<Done> {
+    /// Commits only the new metadata, if a rewrite would change nothing else. Returns nothing if the bytes must be copied.
+    async fn run_in_place(
+        &self,
+        store: &Store,
+        source: &Source,
+        algorithm: ChecksumAlgorithm,
+        token: Option<&TokenScope>,
+    ) -> S3Result<Option<Done>> {
+        let (row, class) = (&source.view.row, self.properties.class);
+        let Some(body) = source.view.body.as_ref().filter(|_| self.is_edit) else { return Ok(None) };
+        // A multipart object has no stripes but those of its parts, and its copy has another ETag (E2).
+        let Some(first) = body.body.stripes().first() else { return Ok(None) };
+        let Some(kept) = row.checksum.as_ref().filter(|kept| kept.algorithm == algorithm) else { return Ok(None) };
+        let may_stay = self.grant.bucket().is_some_and(|bucket| bucket.rules().versioning.is_none())
+            && row.link.is_none()
+            && self.properties.lock.is_none()
+            && sealed::protects_alike(body.envelope.as_deref(), self.key.as_ref());
+        if !may_stay || !store.stores_alike(&self.grant, class, body, row.size_bytes).await? {
+            return Ok(None);
+        }
+        let hiding = body.envelope.as_deref().filter(|envelope| envelope.hides_digests);
+        let key = store.open_key(&source.grant, hiding, source.customer.as_ref()).await?;
+        let checksum = sealed::opened(kept, key.as_ref())?;
+        let command = ObjectCommand::ReplaceMetadata(ReplaceMetadata {
+            bucket: GRANTED_BUCKET,
+            key: GRANTED_KEY,
+            request: row.request,
+            stripe: first.stripe,
+            envelope: body.envelope.clone(),
+            expectation: self.expectation.clone(),
+            headers: self.headers.clone(),
+            acl: self.properties.acl.clone(),
+            tags: self.properties.tags.clone(),
+            class,
+        });
+        let token = token.map(|token| self.complete(token, source, &row.etag.md5));
+        match store.commit(&self.grant, command, token).await? {
+            Outcome::Refused(refusal) if refusal.kind == RefusalKind::SourceChanged => Ok(None),
+            outcome => answer(outcome, sealed::hides(key.as_ref()).then_some(&checksum), &self.outlook).map(Some),
+        }
+    }
+
+    /// Completes a client token. Its parameters are the same in place and with a rewrite, since a retry may take the other way.
+    fn complete(&self, token: &TokenScope, source: &Source, md5: &[u8; 16]) -> ClientToken {
+        token.complete(|hash| {
+            sealed::add_to(hash, token, self.key.as_ref(), self.customer.as_ref());
+            source.add_to(hash);
+            // Only a rewrite learns an MD5 that is hidden.
+            if !(self.is_edit && sealed::hides(self.key.as_ref())) {
+                hash.field(md5);
+            }
+            add_record(hash, &self.headers);
+            self.properties.add_to(hash);
+            if let Some(expectation) = &self.expectation {
+                add_record(hash, expectation);
+            }
+        })
+    }
+
+    /// Reads the bytes and writes them again.
+    async fn run(
+        self,
+        store: &Store,
+        source: &Source,
+        sums: BodySums,
+        meter: Option<Meter>,
+        token: Option<&TokenScope>,
+    ) -> S3Result<Done> {
         let size_bytes = source.view.row.size_bytes;
         let piece = (Piece::Object(self.version, self.properties.class), self.key.clone());
-        let (digest, content) =
-            transfer(store, &source, 0..size_bytes, &self.grant, piece, self.sums, self.meter).await?;
-        let token = token.map(|token| {
-            token.complete(|hash| {
-                sealed::add_to(hash, &token, self.key.as_ref(), self.customer.as_ref());
-                source.add_to(hash);
-                hash.field(&digest.md5);
-                add_record(hash, &self.headers);
-                self.properties.add_to(hash);
-                if let Some(expectation) = &self.expectation {
-                    add_record(hash, expectation);
-                }
-            })
-        });
+        let (digest, content) = transfer(store, source, 0..size_bytes, &self.grant, piece, sums, meter).await?;
+        let token = token.map(|token| self.complete(token, source, &digest.md5));
         let kept = sealed::kept(&digest, self.key.as_ref());
         let put = PutObject {
             bucket: GRANTED_BUCKET,
@@ -276,12 +340,16 @@ impl Copy {
         };
         let command = ObjectCommand::PutObject(put);
         let outcome = store.commit(&self.grant, command, token).await?;
-        let (Outcome::Object(row), replayed) = decided(outcome)? else { return Err(unexpected("Object")) };
-        let mut xml = Writer::document(400);
-        let checksum = if sealed::hides(self.key.as_ref()) { &digest.checksum } else { &row.checksum };
-        write_result(&mut xml, "CopyObjectResult", &row.etag, row.modified, checksum.as_ref());
-        Ok(Done::of_object(xml, replayed, &row, &self.outlook))
+        answer(outcome, digest.checksum.as_ref().filter(|_| sealed::hides(self.key.as_ref())), &self.outlook)
     }
+}
+
+/// Makes the response to CopyObject. `hidden` is the checksum, if the row has it only sealed.
+fn answer(outcome: Outcome, hidden: Option<&Checksum>, outlook: &ExpirationRules) -> S3Result<Done> {
+    let (Outcome::Object(row), replayed) = decided(outcome)? else { return Err(unexpected("Object")) };
+    let mut xml = Writer::document(400);
+    write_result(&mut xml, "CopyObjectResult", &row.etag, row.modified, hidden.or(row.checksum.as_ref()));
+    Ok(Done::of_object(xml, replayed, &row, outlook))
 }
 
 fn write_result(xml: &mut Writer, root: &str, etag: &Etag, modified: HybridTime, checksum: Option<&Checksum>) {
