@@ -114,8 +114,10 @@ impl Restore {
     }
 }
 
+/// Returns whether two rows have the bytes of one write. New metadata changes a row's request, but not the time `made`.
 fn is_same_write(one: &ObjectRow, other: &ObjectRow) -> bool {
-    (one.request, one.size_bytes, &one.etag) == (other.request, other.size_bytes, &other.etag)
+    (one.request == other.request || one.made == Some(other.made()))
+        && (one.size_bytes, &one.etag) == (other.size_bytes, &other.etag)
 }
 
 impl Repairer {

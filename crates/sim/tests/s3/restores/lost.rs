@@ -116,3 +116,19 @@ async fn a_lost_version_that_was_encrypted_since_the_backup_is_named_and_stops_n
     assert!(done.unrepaired_names.lock().unwrap()[0].contains("bucket/a: it was encrypted anew"));
     assert!(s3.done(request("GET", "/bucket/b")).await.body == content(9000));
 }
+
+#[tokio::test]
+async fn a_lost_object_that_got_new_metadata_since_the_backup_is_repaired_and_keeps_it() {
+    let old = Backed::start().await;
+    let s3 = &old.s3;
+    s3.done(request("PUT", "/bucket")).await;
+    s3.store("/bucket/k", 9000).await;
+    old.back_up().await;
+    assert_eq!(s3.lose("bucket", "").await, 1);
+    let copy = request("PUT", "/bucket/k").header("x-amz-copy-source", "/bucket/k");
+    s3.done(copy.header("x-amz-metadata-directive", "REPLACE").header("x-amz-meta-mode", "644")).await;
+    let done = old.restore(s3, RestoreRequest { only_lost: true, ..old.bucket("bucket", None, None) }).await.unwrap();
+    assert_eq!((done.repaired.get(), done.unrepaired.get()), (1, 0));
+    let got = s3.done(request("GET", "/bucket/k")).await;
+    assert!(got.body == content(9000) && got.header("x-amz-meta-mode") == Some("644"));
+}
