@@ -37,8 +37,8 @@ pub struct ComparisonOptions {
     /// A Python with duckdb, duckdb-extension-httpfs and tests/requirements-bench.txt. Without it, DuckDB's rows are left out.
     #[arg(long)]
     python: Option<PathBuf>,
-    /// Measures only the row of this name; repeatable.
-    #[arg(long, value_parser = clap::builder::PossibleValuesParser::new(ROWS.iter().map(|row| row.name)))]
+    /// Measures only the row of this name; repeatable. Without "first" or "repeated", a name stands for both rows.
+    #[arg(long, value_parser = clap::builder::PossibleValuesParser::new(BTreeSet::from_iter(ROWS.iter().flat_map(Row::names))))]
     row: Vec<String>,
     /// The page to write, with its plot beside it. Unless told: bench/PEERS.md, but with --compare or --row,
     /// comparison.md beside the program.
@@ -107,7 +107,8 @@ pub async fn compare(options: ComparisonOptions) -> Result<(), String> {
     }
     let versions = contenders.iter().map(|one| Ok(format!("{} `{}`", one.name(), one.version()?)));
     let versions = versions.collect::<Result<Vec<_>, String>>()?.join("; ");
-    let is_chosen = |row: &&Row| options.row.is_empty() || options.row.iter().any(|name| name == row.name);
+    let is_chosen =
+        |row: &&Row| options.row.is_empty() || options.row.iter().any(|name| row.names().contains(&&**name));
     let can_run = |row: &&Row| !matches!(row.work, Work::DuckDb(_)) || options.python.is_some();
     let rows = Vec::from_iter(ROWS.iter().filter(is_chosen).filter(can_run));
     if rows.len() < ROWS.iter().filter(is_chosen).count() && !options.row.is_empty() {
@@ -205,16 +206,18 @@ async fn round(cluster: &Cluster, row: &Row, number: u64, options: &ComparisonOp
     if row.is_first {
         cluster.drop_page_cache()?;
     }
-    let (duration, warms) = (Duration::from_millis(options.round_ms), !row.is_first && number == 0);
+    let duration = Duration::from_millis(options.round_ms);
+    // Plinth's cache, like the kernel's active list, takes data at its second read.
+    let warming_passes = if row.is_first || number > 0 { 0 } else { 2 };
     if let Work::DuckDb(workload) = row.work {
         let query = |seconds: f64| duckdb(cluster, options, &[workload, &row.prefix(number), &seconds.to_string()]);
-        if warms {
+        for _ in 0..warming_passes {
             query(0.0)?;
         }
         return query(if row.is_first { 0.0 } else { duration.as_secs_f64() });
     }
     let plan = row.plan(&cluster.endpoint, BUCKET, number);
-    if warms && plan.operation == Operation::Get {
+    for _ in (0..warming_passes).filter(|_| plan.operation == Operation::Get) {
         let pass = Plan { operation: Operation::GetOnce, range_bytes: 0, ..plan.clone() };
         figures::without_errors(&load::run(pass, &cluster.servers("")).await?)?;
     }

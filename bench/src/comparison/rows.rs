@@ -105,6 +105,11 @@ impl Row {
         }
     }
 
+    /// Returns the names that choose it: its own, and the one that it shares with its twin.
+    pub fn names(&self) -> [&'static str; 2] {
+        [self.name, self.name.trim_end_matches(", first").trim_end_matches(", repeated")]
+    }
+
     /// Returns whether it needs objects.
     pub fn reads(&self) -> bool {
         !matches!(self.work, Work::Put | Work::PutParts(_))

@@ -4,8 +4,8 @@ use crate::sim::{Content, IDENTITY, Sim, Slip, format_sim, small_options, start_
 use bytes::Bytes;
 use plinth_journal::sim::{SimFaults, SimOp};
 use plinth_journal::{Append, Area, JournalError, JournalOptions, Position, Recovery, SegmentIndex, SimDisk, Stream};
-use plinth_storage::{Engine, EngineOptions};
 use plinth_storage::tombstone::KIND_FRAGMENT;
+use plinth_storage::{Engine, EngineOptions};
 use plinth_wire::frame::write_trailer;
 use plinth_wire::storage::{IoClass, ReadFrames, StorageAction, StorageReply};
 use plinth_wire::stripe::{FragmentHeader, Owner};

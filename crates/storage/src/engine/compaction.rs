@@ -63,7 +63,8 @@ impl<T: Responder> Engine<T> {
             return Vec::new();
         }
         let (segment_bytes, free_bytes) = (self.segment_bytes, self.journal.free_bytes());
-        let mut victims = self.space.victims(self.finished(), Room { segment_bytes, free_bytes, pressure: self.is_pressed() });
+        let mut victims =
+            self.space.victims(self.finished(), Room { segment_bytes, free_bytes, pressure: self.is_pressed() });
         // Under pressure even little gain counts, so each segment is chosen anew.
         victims.truncate(if self.is_pressed() { 1 } else { (self.space.segment_count() / WALKS_PER_DISK).max(1) });
         victims
