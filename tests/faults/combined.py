@@ -67,7 +67,12 @@ def fill_disks(s3: Any, bucket: str, sizes: tuple[int, ...] = (4 * MIB, MIB // 2
 
 
 def reasons(cluster: Cluster) -> dict[str, Any]:
-    return {it["code"]: it for it in cluster.command("status")["reasons"]}
+    found = {it["code"]: it for it in cluster.command("status")["reasons"]}
+    # `status` shows this command in place of a node's advice that it does not know.
+    unknown = [it for it in found.values() if " says: " in it["text"] and " node show " in it["next"]]
+    if unknown:
+        raise AssertionError(f"advice of an unknown form: {unknown}")
+    return found
 
 
 def split(cluster: Cluster, bucket: str, key: str) -> int:

@@ -81,13 +81,13 @@ pub fn reason(map: &ClusterMap, own: NodeId, now_ms: u64) -> Option<NodeReason> 
     let speaker = map.nodes.iter().find(|node| node.roles.contains(&Role::Meta) && node.state == State::Up);
     let all = map.security().authorities.as_ref().filter(|_| speaker.is_some_and(|node| node.node == own))?;
     let ends_ms = all.generations().flat_map(|it| &it.signers).map(|row| row.ends_s.saturating_mul(1000)).min()?;
-    let (text, next) = if now_ms + WARN_DAYS * 86_400_000 >= ends_ms {
-        let text = format!("a signer of the CA ends at {}, and all certificates of it", time_text(ends_ms));
-        (text, "plinth ca rotate --root FOLDER")
+    let text = if now_ms + WARN_DAYS * 86_400_000 >= ends_ms {
+        format!("a signer of the CA ends at {}, and all certificates of it", time_text(ends_ms))
     } else if all.step == RotationStep::Done {
         return None;
     } else {
-        ("the replacement of the CA is not finished".into(), "plinth ca rotate")
+        "the replacement of the CA is not finished".into()
     };
-    Some(NodeReason { code: "A906".into(), text, next: next.into() })
+    // Operators are shown no node's advice that changes the whole cluster.
+    Some(NodeReason { code: "A906".into(), text, next: "plinth explain A906".into() })
 }

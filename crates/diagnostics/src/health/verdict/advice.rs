@@ -6,19 +6,24 @@
 
 use plinth_protocol::cluster::map::{ClusterMap, NodeRecord};
 
-/// All advice that nodes give (`measure`, `disks`). NODE stands for the node's name, DISK for the id or the name of one of
+/// All advice that nodes give in a `NodeReason`. NODE stands for the node's name, DISK for the id or the name of one of
 /// its disks, and WORD for a path, an address or the id of an access key.
 const FORMS: &[&str] = &[
     "bring the KMS back, or correct [kms] of this node",
     "bring the server back, or correct [audit] of this node",
     "free room on its file system",
+    "plinth access list",
+    "plinth access review",
     "plinth audit search --action EmergencyAccess",
     "plinth audit status",
+    "plinth audit verify",
     "plinth cert reissue --config A_METADATA_NODES_PLINTH_TOML --node THIS_NODES_FOLDER",
     "plinth disk add NODE WORD",
     "plinth disk drain DISK",
     "plinth disk list",
     "plinth disk replace DISK",
+    "plinth explain A906",
+    "plinth explain A907",
     "plinth explain D211",
     "plinth explain K703",
     "plinth explain M116",
