@@ -42,6 +42,8 @@ class World:
         self.past = {}
         # The copies that erasures have named, such as `snapshot:NAME`.
         self.copies = set()
+        # By snapshot, the keys that have been erased in its source since.
+        self.erased = {}
         self.uploads, self.probe_sets = [], itertools.cycle([1, 2])
         for name in [*self.buckets, "probe"]:
             make_bucket(self.s3, name, {"stays": b"s"}, name in VERSIONED)
@@ -112,7 +114,10 @@ class World:
     def recover(self):
         snapshot = self.any_snapshot()
         run_job(self.cluster, "bucket", "recover", self.snapshots[snapshot], "--snapshot", snapshot)
-        self.buckets[self.snapshots[snapshot]] = dict(self.buckets[snapshot])
+        # A key whose version of then has been erased stays as it is.
+        then, now, erased = self.buckets[snapshot], self.buckets[self.snapshots[snapshot]], self.erased.get(snapshot, set())
+        kept = {key: now[key] for key in erased if key in now}
+        self.buckets[self.snapshots[snapshot]] = {key: body for key, body in then.items() if key not in erased} | kept
 
     def touch(self):
         """Gives the objects of the bucket without versions new metadata. One of them is sure to keep its stripes."""
@@ -135,6 +140,8 @@ class World:
         bucket, prefix = self.draw.choice([*VERSIONED, "plain"]), f"{self.draw.choice(FOLDERS)}/"
         copies = combined.erase(self.cluster, bucket, prefix)["copies"]
         self.copies |= {it["name"] for it in copies}
+        for snapshot in (name for name, source in self.snapshots.items() if source == bucket):
+            self.erased.setdefault(snapshot, set()).update(key for key in self.buckets[snapshot] if key.startswith(prefix))
         kept = str(copies)
         names = [bucket, *(clone for clone, source in self.clones.items() if source == bucket)]
         for state, name, key in itertools.product([self.buckets, *self.past.values()], names, [f"{prefix}0", f"{prefix}1"]):

@@ -94,6 +94,12 @@ def join_in_place_of_m3(test):
     test.cluster.command("raft", "add", "m4")
 
 
+def acknowledge_and_replace_m3(test):
+    """The old folder also lacks the audit records that m3 has signed since."""
+    test.cluster.command("audit", "acknowledge", "--reason", "m3 was started from an image")
+    join_in_place_of_m3(test)
+
+
 def wipe_disk(test):
     node = test.cluster.node("s1")
     node.stop()
@@ -224,10 +230,10 @@ ROWS = [
         remedy=("M108",), seconds=GOODBYE_SECONDS_MAX),
     Row("voter killed", of("m3"), "CRITICAL", {"M102", "M108"}, voters=(2, 0),
         stops={"m1": ALL, "m2": ALL}, states={"m3": "SILENT|SUSPECT|DOWN"}, remedy=("M108",)),
-    Row("voter rolled back", roll_back_voter, "CRITICAL", {"M102", "M110"}, voters=(2, 0),
+    Row("voter rolled back", roll_back_voter, "CRITICAL", {"M102", "M110", "A909"}, voters=(2, 0),
         stops={"m1": ALL, "m2": ALL, "m3": NONE}, states={"m3": "REFUSED"}, ready={"m3": "none", "g1": "read-write"},
         log={"m3": r"refused.*plinth raft remove m3", "m1|m2": r"rolled back.*plinth raft remove m3"},
-        remedy=("M110",), finish=join_in_place_of_m3),
+        remedy=("M110",), finish=acknowledge_and_replace_m3),
     Row("voter wiped", wipe_voter, "CRITICAL", {"M102", "M110"}, voters=(2, 0),
         stops={"m1": ALL, "m2": ALL}, states={"m3": "REFUSED"}, ready={"m3": "none"},
         log={"m3": r"it was wiped.*plinth raft remove m3"}, remedy=("M110",), finish=join_in_place_of_m3),
@@ -329,7 +335,7 @@ class TestTruth:
             wrong.append(f"codes: {status['reasons']}, wanted {row.codes}")
         expect("voters", (status["voters_up"], status["can_lose"]), row.voters)
         expect("reads and writes", (status.get("reads"), status.get("writes")), row.works)
-        expect("authoritative", status.get("authoritative"), row.works[0])
+        expect("authoritative", status.get("authoritative"), "M106" not in row.codes)
         for name, stops in row.stops.items():
             # A write may have left a fragment out. While that is owed, the answer is one disk more cautious.
             if stops == {"writes"} and status.get("owed_stripes") and "owe a fragment" in nodes[name]["reason"]:
