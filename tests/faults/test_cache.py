@@ -49,8 +49,8 @@ def test_a_warm_cache_changes_no_answer(new_cluster):
     for node in gateways:
         node.settings["PLINTH__GATEWAY__TRUSTED_PROXIES"] = '["127.0.0.1"]'
     started(cluster)
-    advice = [it["node"] for it in cluster.command("doctor")["items"] if "gateway.cache_bytes" in it["fix"]]
-    assert advice == [plain.name]
+    advice = [it["nodes"] for it in cluster.command("doctor")["items"] if "gateway.cache_bytes" in it["fix"]]
+    assert advice == [[plain.name]]
     cluster.command("account", "create", "agency")
     keys = [cluster.command("key", "create", "--account", "agency") for _ in range(2)]
     owner, leaver = ([client(node.endpoint, key["access_key"], key["secret_key"]) for node in gateways] for key in keys)
@@ -80,7 +80,7 @@ def test_a_warm_cache_changes_no_answer(new_cluster):
         s3.create_bucket(Bucket=bucket)
     first = warm("lake", "a")
     assert both(leaver, "lake", "a") == first
-    cluster.command("key", "revoke", keys[1]["access_key"], "--yes")
+    cluster.command("key", "revoke", keys[1]["access_key"])
     until(lambda: set(both(leaver, "lake", "a").values()) == {"InvalidAccessKeyId"}, "the key is refused", seconds=5)
 
     for name, size in SIZES.items():

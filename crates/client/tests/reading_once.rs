@@ -38,7 +38,8 @@ async fn frames_read(cluster: &Cluster, work: impl Future<Output = Result<(), Fa
 async fn a_footer_is_fetched_once_and_a_whole_object_twice() {
     let cluster = cluster();
     let client = cluster.client_with(with_cache(&cluster)).await;
-    let (size, object) = (3 * MIB, object(&client, 3 * MIB).await);
+    let size = 48 * FRAME_PAYLOAD_BYTES;
+    let object = object(&client, size).await;
     for expected in [1, 0] {
         assert_eq!(frames_read(&cluster, object.read(&client, size - 8..size)).await, expected);
     }

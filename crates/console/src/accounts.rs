@@ -177,7 +177,7 @@ impl Accounts {
             add_ended_links(&mut all, new, now_ms);
             serde_json::to_string(&all).ok().filter(|_| !new.is_empty())
         });
-        crate::console::in_file(&file, updated).map(|()| all)
+        updated.map(|()| all).map_err(|error| format!("{}: {error}", file.display()))
     }
 
     /// Lists the accounts, without their secrets.

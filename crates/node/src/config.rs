@@ -748,6 +748,7 @@ pub fn default_text() -> String {
         "[security]\nself_encrypting_drives = false\nrelease_key = \"\"\nrelease_checksums = \"/etc/plinth/SHA256SUMS\"\n",
         1,
     );
+    let text = text.replacen("[gateway]\n", "[gateway]\ncache_bytes = 0\n", 1);
     let s3 = toml::to_string_pretty(&config.s3).expect("the section has a TOML form");
     let test = "clock_offset_ms = 0\nclock_file = \"\"\nlifecycle_day_seconds = 0\nkey_day_seconds = 0\n\
                 garbage_day_seconds = 0\nshort_log = false\ninject = \"\"";

@@ -695,7 +695,7 @@ fn node_config(plan: &Plan, node: &PlannedNode, folder: &Path, meta: Vec<String>
             // On every node: metadata nodes pass it on to gateways that join.
             signature_v2: plan.keys.signature_v2,
             lockout_seconds: plan.keys.lockout_seconds(),
-            ..GatewaySection::of_new_node(&node.roles)
+            ..GatewaySection::of_new_node(node.roles.contains(&RoleName::Gateway))
         },
         observability: ObservabilitySection { listen: node.health.to_string() },
         log: LogSection::default(),

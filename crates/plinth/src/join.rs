@@ -318,7 +318,7 @@ fn write_node(
             listen: args.s3.map_or_else(|| GatewaySection::default().listen, |address| address.to_string()),
             signature_v2: inherited.signature_v2,
             lockout_seconds,
-            ..GatewaySection::of_new_node(&args.roles)
+            ..GatewaySection::of_new_node(args.roles.contains(&RoleName::Gateway))
         },
         observability: ObservabilitySection { listen: args.health.to_string() },
         log: LogSection::default(),

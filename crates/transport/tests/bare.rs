@@ -207,7 +207,8 @@ async fn unchecked_answers_mix_with_checked_ones_and_keep_plaintext_in_tls() {
         let ask = async |number: u8| {
             let payload = if number < 4 { plain.clone() } else { sealed(number, PAYLOAD_BYTES) };
             let call = call(Method::Storage, NAME, vec![payload.clone()]);
-            let reply = if number % 3 == 0 { link.call(&peer, call) } else { link.call_unchecked(&peer, call) };
+            let reply =
+                if number.is_multiple_of(3) { link.call(&peer, call) } else { link.call_unchecked(&peer, call) };
             assert!(reply.await.unwrap().payload == payload, "call {number}");
         };
         join_all((0..24).map(ask)).await;

@@ -113,7 +113,8 @@ impl FrameCache {
     /// Admits frames that were fetched and have opened, if they are due. Each is copied, so that it pins no larger buffer.
     pub(crate) fn offer(&self, fragment: FragmentId, first: usize, frames: &[u8]) {
         let keyed = (first as u16..).map(|number| (fragment, number)).zip(frames.chunks(FRAME_BYTES));
-        let due: Vec<_> = if frames.len() <= ADMITTED_AT_ONCE_BYTES_MAX {
+        let is_short = frames.len() <= ADMITTED_AT_ONCE_BYTES_MAX;
+        let due: Vec<_> = if is_short {
             keyed.collect()
         } else {
             let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
@@ -122,6 +123,10 @@ impl FrameCache {
         for (key, frame) in due {
             if !self.frames.contains_key(&key) {
                 self.frames.insert(key, Bytes::copy_from_slice(frame));
+            }
+            if !is_short {
+                // This is its second read. The policy must know, or a full cache would take it for part of a scan.
+                self.frames.get(&key);
             }
         }
     }
@@ -160,6 +165,16 @@ mod tests {
             assert!(cache.bytes() <= CAPACITY as u64);
         }
         assert_eq!(hot(), [true, true]);
+    }
+
+    #[test]
+    fn a_full_cache_takes_a_new_working_set_at_its_second_read() {
+        let cache = FrameCache::new(CAPACITY).unwrap();
+        let cached = |stripes: Range<u128>| stripes.filter(|stripe| read(&cache, *stripe, 4)).count();
+        for stripes in [0..24, 100..124] {
+            let passes = [(); 3].map(|()| cached(stripes.clone()));
+            assert!(passes[..2] == [0, 0] && passes[2] >= 20, "{passes:?} of 24");
+        }
     }
 
     #[test]

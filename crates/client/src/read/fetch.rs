@@ -9,7 +9,7 @@
 use crate::client::Client;
 use crate::cluster::view::{ClusterView, Location};
 use crate::geometry::{frame_range, run_bytes};
-use crate::read::shared::KeptReads;
+use crate::read::shared::{KeptReads, ReadKey};
 use crate::write::filling::codec_of;
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -47,7 +47,7 @@ pub(crate) struct Rows<'a> {
 }
 
 /// What shows that fetched frames are the ones that were written.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Proof {
     /// Their checksums, which the fetch compares.
     Checksums,
@@ -69,7 +69,7 @@ impl<'a> Rows<'a> {
     }
 
     /// Returns how many frames of fragment `index` the rows meet.
-    pub(super) fn frames_in(&self, index: u8) -> usize {
+    fn frames_in(&self, index: u8) -> usize {
         self.bytes_in(index).div_ceil(FRAME_BYTES)
     }
 }
@@ -142,13 +142,34 @@ impl Client {
         frames.inspect_err(|failure| self.note_damage(rows.stripe, rows.index, failure))
     }
 
+    /// As [`Client::read_rows`], but the rows of an object's reader may come from a read that is in flight or kept.
+    async fn read_shared(&self, location: &Location, class: IoClass, rows: Rows<'_>) -> Result<Bytes, Failure> {
+        let Some(kept) = rows.kept else { return self.read_rows(location, class, rows).await };
+        let (Rows { stripe, index, first, proof, .. }, budget) = (rows, &self.inner.read_budget);
+        let join = |rows: Rows<'_>| {
+            let (disk, fragment, is_checked) = (location.disk, stripe.fragment(index), proof == Proof::Checksums);
+            let key = ReadKey { disk, fragment, first: rows.first, count: rows.frames_in(index), is_checked };
+            self.inner.shared_reads.join(key)
+        };
+        let keeping = kept.widened(stripe, index, first..first + rows.frames_in(index)).and_then(|frames| {
+            let whole = Rows { first: frames.start, count: frames.len(), ..rows };
+            let (read, bytes) = (join(whole), whole.bytes_in(index));
+            let share = || {
+                // The other half of the budget is for reading ahead.
+                let (free, own) = budget.free_and_own(&self.tenant);
+                (own + 2 * bytes <= free).then(|| budget.try_acquire(&self.tenant, bytes))?
+            };
+            kept.keep(&read, share).then_some((read, whole))
+        });
+        let (read, whole) = keeping.unwrap_or_else(|| (join(rows), rows));
+        let outcome = read.outcome.get_or_init(|| self.read_rows(location, class, whole)).await;
+        let frames = outcome.as_ref().map_err(Failure::clone).inspect_err(|_| kept.discard(&read))?;
+        let start = (first - whole.first) * FRAME_BYTES;
+        Ok(frames.slice(start..start + rows.bytes_in(index)))
+    }
+
     /// Reads the frames that a fragment has in the rows from its disk.
-    pub(super) async fn read_rows(
-        &self,
-        location: &Location,
-        class: IoClass,
-        rows: Rows<'_>,
-    ) -> Result<Bytes, Failure> {
+    async fn read_rows(&self, location: &Location, class: IoClass, rows: Rows<'_>) -> Result<Bytes, Failure> {
         let (Rows { stripe, index, first, proof, .. }, started) = (rows, Instant::now());
         let (fragment, count, bytes) = (stripe.fragment(index), rows.frames_in(index), rows.bytes_in(index));
         let frames = match proof {

@@ -105,6 +105,8 @@ fn a_leader_that_has_not_heard_of_its_successor_answers_no_read() {
     on_virtual_time(async {
         let cluster = Cluster::started(3).await;
         cluster.open_bucket().await;
+        // A new shard's own commands end first: a leader with an entry in flight leaves its reads to openraft.
+        tokio::time::sleep(Duration::from_secs(10)).await;
         let old = cluster.await_leader(SHARD).await;
         assert!(matches!(cluster.ask(old, read_of(SHARD, "k"), PATIENCE).await, Ok(Reply::Absent(_))));
         let asked = Arc::new(AtomicU64::new(0));
@@ -115,6 +117,8 @@ fn a_leader_that_has_not_heard_of_its_successor_answers_no_read() {
             counted.fetch_add((is_confirmation && it.reply && it.to == old).into(), Ordering::Relaxed);
             if is_confirmation || (it.from != old && it.to != old) { Fault::None } else { Fault::Refuse }
         })));
+        // Its lease ends, so that it puts the write into no log.
+        tokio::time::sleep(Duration::from_secs(5)).await;
         cluster.put("k", 100).await;
         let before = asked.load(Ordering::Relaxed);
         let answer = cluster.ask(old, read_of(SHARD, "k"), Duration::from_secs(3)).await;

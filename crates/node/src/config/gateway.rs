@@ -1,6 +1,5 @@
 //! The settings of the gateway role.
 
-use super::RoleName;
 use super::replication_targets::ReplicationTargetSection;
 use crate::events::TargetSection;
 use crate::iam::issuers::IssuerSection;
@@ -79,10 +78,9 @@ impl GatewaySection {
     /// The cache of a new gateway.
     pub const CACHE_BYTES_NEW: u64 = 512 << 20;
 
-    /// Returns the settings of a new node with these roles.
-    pub fn of_new_node(roles: &[RoleName]) -> Self {
-        let cache_bytes = if roles.contains(&RoleName::Gateway) { Self::CACHE_BYTES_NEW } else { 0 };
-        GatewaySection { cache_bytes, ..Self::default() }
+    /// Returns the settings of a new node.
+    pub fn of_new_node(is_gateway: bool) -> Self {
+        GatewaySection { cache_bytes: if is_gateway { Self::CACHE_BYTES_NEW } else { 0 }, ..Self::default() }
     }
 
     /// Returns the trusted proxies, or what is wrong with one.

@@ -3,7 +3,7 @@
 use super::answers::{AuditStatus, AuditStream};
 use super::reader::Reader;
 pub(crate) use super::reader::map_with_trail;
-use super::requests::{ExemptReads, ExportAudit, Wanted};
+use super::requests::{ExemptReads, ExportAudit};
 use super::search::with_silent;
 use crate::columns;
 use crate::operator::Operator;
@@ -19,8 +19,6 @@ use tokio::time::Instant;
 const STALL_TIME_MAX: Duration = Duration::from_secs(60);
 /// How often it looks.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// How long a search waits for one metadata node to record it.
-const NOTE_TIME_MAX: Duration = Duration::from_secs(2);
 
 async fn describe(reader: &Reader<'_>, mut silent: Vec<String>) -> Result<Report<AuditStatus>, Error> {
     let (streams, unanswered) = reader.streams().await?;
@@ -116,20 +114,6 @@ pub(super) async fn note_export(reader: &Reader<'_>, args: &ExportAudit) -> Resu
     let format = clap::ValueEnum::to_possible_value(&args.format).unwrap_or_default();
     let words = format!("format {}{}", format.get_name(), args.wanted.words());
     tell_a_voter(reader.client, &reader.map, AuditRequest::NoteExport(words)).await
-}
-
-/// Puts a search on record, if some metadata node can: a damaged or full cluster must not keep an auditor from the evidence.
-pub(super) async fn note_search(reader: &Reader<'_>, wanted: &Wanted, limit: u32) {
-    if !reader.map.has(Feature::CheckedTrail) {
-        return;
-    }
-    let words = format!("limit {limit}{}", wanted.words());
-    for node in reader.map.voters.iter().copied() {
-        let call = AuditCall { node, request: AuditRequest::NoteSearch(words.clone()) };
-        if matches!(tokio::time::timeout(NOTE_TIME_MAX, reader.client.call_audit(node, &call)).await, Ok(Ok(_))) {
-            return;
-        }
-    }
 }
 
 async fn tell_a_voter(client: &plinth_client::Client, map: &ClusterMap, request: AuditRequest) -> Result<(), Error> {

@@ -1,7 +1,6 @@
 //! `plinth audit search` and `plinth audit tail`: the latest records that match, from all streams.
 
 use super::answers::{AuditRecord, AuditRecords};
-use super::control::note_search;
 use super::reader::{Reader, Stream, unless_denied};
 use super::requests::{TailAudit, Wanted};
 use crate::columns::table;
@@ -12,12 +11,15 @@ use plinth_audit::search::{Filter, Search};
 use plinth_client::audit::latest::{self, Found, Start};
 use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use plinth_local::quantities::{last_moment, moment};
+use plinth_protocol::audit::{AuditCall, AuditRequest};
+use plinth_protocol::cluster::map::Feature;
 use std::collections::BTreeMap;
-
 use std::time::Duration;
 
 /// How often `--follow` asks.
 const FOLLOW_EVERY: Duration = Duration::from_secs(1);
+/// How long a search waits for one metadata node to record it.
+const NOTE_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl Wanted {
     /// Returns the options as they were given.
@@ -94,6 +96,20 @@ async fn find(reader: &Reader<'_>, filter: Filter, limit: u32) -> Result<(Report
         format!("These are the latest {limit}. For earlier ones: --limit, --until, or plinth audit export\n")
     }));
     Ok((with_silent(Report::done(AuditRecords { items, is_cut, silent: silent.clone() }, text), &silent), streams))
+}
+
+/// Puts a search on record, if some metadata node can: a damaged or full cluster must not keep an auditor from the evidence.
+async fn note_search(reader: &Reader<'_>, wanted: &Wanted, limit: u32) {
+    if !reader.map.has(Feature::CheckedTrail) {
+        return;
+    }
+    let words = format!("limit {limit}{}", wanted.words());
+    for node in reader.map.voters.iter().copied() {
+        let call = AuditCall { node, request: AuditRequest::NoteSearch(words.clone()) };
+        if matches!(tokio::time::timeout(NOTE_TIME_MAX, reader.client.call_audit(node, &call)).await, Ok(Ok(_))) {
+            return;
+        }
+    }
 }
 
 /// Carries out `plinth audit search`.
