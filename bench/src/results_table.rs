@@ -85,6 +85,10 @@ enum Bar {
 /// How long 64 clients write large objects at least, in seconds.
 const CROWD_SECONDS_MIN: u64 = 30;
 
+/// A gateway's memory under load without its cache, and the cache that `plinth init` gives it. The GETs fill that cache.
+const GATEWAY_MIB_MAX: f64 = 768.0;
+const CACHE_MIB: f64 = 512.0;
+
 /// How long a demo rests before its memory is read.
 const REST: Duration = Duration::from_secs(5);
 
@@ -262,9 +266,9 @@ async fn memory_rows(cluster: &Cluster, options: &TableOptions, demo_bytes: u64)
     Ok(vec![
         MemoryRow { name: "`plinth demo` at rest".into(), found_mib: mib(demo_bytes), bar_mib: 500.0 },
         MemoryRow {
-            name: format!("gateway, peak under {clients}"),
+            name: format!("gateway with a cache of {CACHE_MIB} MiB, peak under {clients}"),
             found_mib: largest(gateway.memory()),
-            bar_mib: 768.0,
+            bar_mib: GATEWAY_MIB_MAX + CACHE_MIB,
         },
         MemoryRow {
             name: format!("largest storage process, peak under {clients}"),

@@ -69,7 +69,7 @@ fn read_rule(element: &Element, target: &str, new_id: impl FnOnce() -> String) -
     };
     let class = to.child_text("StorageClass")?;
     if class.is_some_and(|class| class.trim() != "STANDARD") {
-        return Err(Code::InvalidStorageClass.into());
+        return Code::InvalidStorageClass.fail("The StorageClass of a replication rule can only be STANDARD.");
     }
     let kms_key = to.child("EncryptionConfiguration")?.map(|keys| keys.child_text("ReplicaKmsKeyID")).transpose()?;
     let priority =
