@@ -22,6 +22,10 @@ const PORTS_APART: u16 = 100;
 /// How long the clusters get to notice a killed node.
 const NOTICE_TIME: Duration = Duration::from_secs(10);
 
+/// How often a peer gets the objects of a row before its cell counts as failed. SeaweedFS fails a few writes of some runs, and
+/// without its cell the ratios would flatter Plinth.
+const PEER_FILLS_MAX: usize = 3;
+
 /// How a comparison is made.
 #[derive(Clone, Debug, clap::Args)]
 pub struct ComparisonOptions {
@@ -164,8 +168,15 @@ async fn measure(clusters: &mut [Cluster], rows: &[&'static Row], options: &Comp
         for number in 0..options.rounds {
             if row.reads() && filled.insert(row.prefix(number)) {
                 eprintln!("{}: writing the objects", row.name);
-                for (cluster, cell) in clusters.iter().zip(&mut cells) {
-                    if let Err(error) = fill(cluster, row, number, options).await {
+                for (column, (cluster, cell)) in clusters.iter().zip(&mut cells).enumerate() {
+                    let is_peer = column > 0 && options.compare.is_none();
+                    let mut outcome = fill(cluster, row, number, options).await;
+                    for _ in (1..PEER_FILLS_MAX).filter(|_| is_peer) {
+                        let Err(error) = &outcome else { break };
+                        eprintln!("{}: {error}; writing the objects again", row.name);
+                        outcome = fill(cluster, row, number, options).await;
+                    }
+                    if let Err(error) = outcome {
                         *cell = Err(error);
                     }
                 }
