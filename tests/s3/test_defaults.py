@@ -124,3 +124,41 @@ class TestDefaults(OfOurOwn):
         good = {"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", "Resource": f"arn:aws:s3:::{bucket}/*"}
         with pytest.raises(ClientError, match=r"(?i)MalformedPolicy.*statement 2"):
             api.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Version": "2012-10-17", "Statement": [good, good | {"Effect": "No"}]}))
+
+    def test_each_value_in_the_sdks_model_of_a_configuration_is_read_or_its_refusal_says_why(self):
+        api, bucket = self.api(), self.bucket("values")
+
+        def values(shape):
+            return api.meta.service_model.shape_for(shape).enum
+
+        def check(call, value, *harmless, **request):
+            try:
+                call(Bucket=bucket, **request)
+            except ClientError as error:
+                code, message = error.response["Error"]["Code"], error.response["Error"]["Message"]
+                assert (code == "NotImplemented" and value in message) or any(text in message for text in harmless), (value, error)
+
+        for event in values("Event"):
+            rule = {"QueueArn": "arn:aws:sqs:::nowhere", "Events": [event]}
+            # The destination is looked up only after the whole document was read.
+            rules = {"QueueConfigurations": [rule]}
+            check(api.put_bucket_notification_configuration, event, "Unable to validate", NotificationConfiguration=rules)
+
+        for name in values("StorageClass"):
+            rule = {"Status": "Enabled", "Prefix": "", "Destination": {"Bucket": "arn:aws:s3:::copy", "StorageClass": name}}
+            rules = {"Role": "arn:aws:iam::a:role/nowhere", "Rules": [rule]}
+            check(api.put_bucket_replication, name, "no such target", "can only be STANDARD", ReplicationConfiguration=rules)
+
+        usual = {"InventoryFormat": "CSV", "InventoryFrequency": "Daily", "InventoryIncludedObjectVersions": "All",
+                 "InventoryOptionalField": "Size"}
+        for shape, value in ((shape, value) for shape in usual for value in values(shape)):
+            form, frequency, versions, field = (usual | {shape: value}).values()
+            inventory = {
+                "Id": "i", "IsEnabled": False, "IncludedObjectVersions": versions, "Schedule": {"Frequency": frequency},
+                "OptionalFields": [field], "Destination": {"S3BucketDestination": {"Bucket": f"arn:aws:s3:::{bucket}", "Format": form}},
+            }
+            check(api.put_bucket_inventory_configuration, value, Id="i", InventoryConfiguration=inventory)
+
+        for protocol in values("Protocol"):
+            website = {"RedirectAllRequestsTo": {"HostName": "example.org", "Protocol": protocol}}
+            api.put_bucket_website(Bucket=bucket, WebsiteConfiguration=website)
