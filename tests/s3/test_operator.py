@@ -38,6 +38,17 @@ class TestDemo(OfOurOwn):
         text = self.program(self.plinth, "demo", "--exit-after-selftest")
         assert text.count("✔") == 5, text
 
+    def test_it_removes_its_folder_when_its_reader_has_gone(self):
+        reader, writer = os.pipe()
+        os.close(reader)
+        with open(writer, "wb") as output:
+            demo = subprocess.run(
+                [self.plinth, "demo", "--exit-after-selftest"], env=self.environment | {"TMPDIR": str(self.folder)},
+                stdout=output, stderr=subprocess.PIPE, timeout=PROGRAM_SECONDS_MAX,
+            )
+        assert demo.returncode == 0, demo.stderr
+        assert not list(self.folder.glob("plinth-demo-[0-9]*"))
+
     def test_a_kept_demo_is_started_again_with_its_data(self):
         folder = self.folder / "kept"
         first = answer_of(self.plinth, self.program(self.plinth, "--output", "json", "demo", "--keep", folder, "--exit-after-selftest"))

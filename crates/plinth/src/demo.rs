@@ -12,7 +12,7 @@ pub mod selftest;
 use crate::answers;
 use crate::init::shards::SHARDS_MAX;
 use crate::init::{self, Laid, Plan};
-use crate::output::OutputFormat;
+use crate::output::{OutputFormat, print_line};
 use crate::profile::{DEMO_ENDPOINT_FILE, PROFILE_FILE, Profile};
 use clap::Args;
 use kept::Kept;
@@ -73,7 +73,7 @@ async fn run_in(args: &DemoArgs, folder: &Path, human: bool) -> Result<(), Error
     let started = Instant::now();
     if human {
         let fate = if args.keep.is_some() { "kept" } else { "thrown away at Ctrl-C (keep: --keep DIR)" };
-        println!("plinth {} demo: loopback only, {fate}", env!("CARGO_PKG_VERSION"));
+        print_line(&format!("plinth {} demo: loopback only, {fate}", env!("CARGO_PKG_VERSION")));
     }
     let kept = if args.keep.is_some() { kept::find(folder)? } else { None };
     let is_again = kept.is_some();
@@ -115,7 +115,7 @@ async fn serve(args: &DemoArgs, plan: &Plan, laid: &Laid, steps: &[Step], human:
             () = console => {}
         }
         if human {
-            println!("stopping");
+            print_line("stopping");
         }
     }
     Ok(())
@@ -177,19 +177,19 @@ fn present(
             console,
             selftest: selftest.collect(),
         };
-        println!("{}", Document::of(&answer).0);
+        print_line(&Document::of(&answer).0.to_string());
         return Ok(());
     }
     let program = std::env::current_exe().unwrap_or_default();
     let folder = program.parent().unwrap_or(&program).display().to_string().replace('\'', r"'\''");
-    println!("\n  Console      {console}   (signs in once)");
-    println!("  S3 endpoint  {endpoint}   region us-east-1   bucket {BUCKET}");
-    println!("  Access key   {}   Secret key  {} (shown once)", laid.access_key, *laid.secret_key);
-    println!("  Metrics      {metrics}");
-    println!("  Paste into a second terminal:\n    {exports}    export PATH='{folder}':\"$PATH\"");
-    println!(
-        "  Connect:   plinth --demo connect duckdb   (or spark, trino, clickhouse, pyiceberg, boto3, aws, rclone)"
+    print_line(&format!("\n  Console      {console}   (signs in once)"));
+    print_line(&format!("  S3 endpoint  {endpoint}   region us-east-1   bucket {BUCKET}"));
+    print_line(&format!("  Access key   {}   Secret key  {} (shown once)", laid.access_key, *laid.secret_key));
+    print_line(&format!("  Metrics      {metrics}"));
+    print_line(&format!("  Paste into a second terminal:\n    {exports}    export PATH='{folder}':\"$PATH\""));
+    print_line(
+        "  Connect:   plinth --demo connect duckdb   (or spark, trino, clickhouse, pyiceberg, boto3, aws, rclone)",
     );
-    println!("  Break it:  plinth --demo node stop s1 && plinth --demo status");
+    print_line("  Break it:  plinth --demo node stop s1 && plinth --demo status");
     Ok(())
 }

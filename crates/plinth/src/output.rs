@@ -13,6 +13,11 @@ use std::sync::{Mutex, PoisonError};
 /// The fields that name an item of a list: the first one that it has counts.
 const NAMES: [&str; 10] = ["name", "access_key", "plan", "serial", "object", "request_id", "id", "code", "key", "node"];
 
+/// Prints a line. Unlike `println!`, it does not panic when the reader has gone (`| head`).
+pub fn print_line(line: &str) {
+    let _ = writeln!(std::io::stdout(), "{line}");
+}
+
 /// How answers are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum OutputFormat {

@@ -3,6 +3,7 @@
 
 use crate::demo::nodes::{BUCKET, Demo};
 use crate::init::{Laid, Plan};
+use crate::output::print_line;
 use bytes::Bytes;
 use plinth_client::Client;
 use plinth_diagnostics::error::{Error, ErrorCode};
@@ -72,7 +73,7 @@ impl<'a> SelfTest<'a> {
         let text = tokio::time::timeout(STEP_TIME_MAX, work).await.map_err(|_| broken("a step took too long"))??;
         let step = Step { text, milliseconds: since.elapsed().as_millis() };
         if self.human {
-            println!("  ✔ {:<60} {:>6} ms", step.text, step.milliseconds);
+            print_line(&format!("  ✔ {:<60} {:>6} ms", step.text, step.milliseconds));
         }
         steps.push(step);
         Ok(())
