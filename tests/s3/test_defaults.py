@@ -151,7 +151,7 @@ class TestDefaults(OfOurOwn):
 
         usual = {"InventoryFormat": "CSV", "InventoryFrequency": "Daily", "InventoryIncludedObjectVersions": "All",
                  "InventoryOptionalField": "Size"}
-        for shape, value in ((shape, value) for shape in usual for value in values(shape)):
+        for shape, value in [(name, value) for name in usual for value in values(name)]:
             form, frequency, versions, field = (usual | {shape: value}).values()
             inventory = {
                 "Id": "i", "IsEnabled": False, "IncludedObjectVersions": versions, "Schedule": {"Frequency": frequency},
