@@ -325,7 +325,10 @@ impl Store for RocksStore {
             for (key, value) in batch.family(family) {
                 match value {
                     Some(value) => out.put_cf(handle, key, value),
-                    None => out.delete_cf(handle, key),
+                    None => {
+                        out.delete_cf(handle, key);
+                        self.compactor.note_delete(&self.db, family, key);
+                    }
                 }
             }
         }
