@@ -17,6 +17,7 @@ from cluster import Cluster
 from locations import BUCKET, ERRORS, Location
 from polling import until
 from ports import free_port
+from replicated_tables import SLOW_LINK, Table, append_overwrite_and_vacuum, options_of
 from test_replication import change_every_kind
 
 MANUAL = pathlib.Path(__file__).parents[2] / "docs" / "operations"
@@ -127,6 +128,17 @@ class TestMinio:
             (*own, facts), (*copied, copied_facts) = north.describe(key), Location.describe(there, key)
             assert (own, facts[1:4]) == (copied, copied_facts[1:4]), key
         assert "Contents" not in minio.s3.list_objects_v2(Bucket=BUCKET, Prefix="deleted")
+
+    def test_a_table_is_whole_behind_a_slow_link(self, request, plinth, minio):
+        cluster, failed_before = Cluster(plinth, single=True), request.session.testsfailed
+        request.addfinalizer(lambda: cluster.close(failed=request.session.testsfailed > failed_before))
+        slow, key = Location("north", cluster), types.SimpleNamespace(access_key="replicator", secret_key=SECRET)
+        south = types.SimpleNamespace(name="south", link=minio, cluster=key)
+        slow.start(south, SLOW_LINK)
+        slow.create()
+        slow.replicate_to(south)
+        cluster.command("shard", "split", "--bucket", BUCKET, "--key", "table/a", "--wait")
+        append_overwrite_and_vacuum(Table.at(slow, "table"), Table(minio.s3, options_of(minio.url, "admin", SECRET), "table"))
 
     def test_a_key_with_an_alias_fails_and_touches_no_other_object(self, north, minio):
         for key in "twin", "keep", "folder/":

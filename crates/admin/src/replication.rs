@@ -4,3 +4,4 @@ pub mod answers;
 pub(crate) mod control;
 pub mod requests;
 pub(crate) mod senders;
+mod tables;

@@ -4,7 +4,7 @@ use crate::client::{Client, unexpected};
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{JobCommand, Outcome, Query, Refusal, Reply};
 use plinth_protocol::replication::{
-    ChangeCopies, CopiesPage, CopiesQuery, CopyChange, CopyQueue, CopyQueueName, CopyQueuesQuery,
+    ChangeCopies, CopiesPage, CopiesQuery, CopyChange, CopyEntry, CopyQueue, CopyQueueName, CopyQueuesQuery, Lane,
 };
 use plinth_protocol::{Failure, GroupId};
 use tokio::time::Instant;
@@ -35,6 +35,27 @@ impl Client {
             Reply::Copies(page) => Ok(page),
             _ => Err(unexpected("Copies")),
         }
+    }
+
+    /// Reads a lane until it ends, or more than `entries_max` entries are read. Returns them, and whether they are all.
+    pub async fn first_copies(
+        &self,
+        group: GroupId,
+        queue: &CopyQueueName,
+        lane: Lane,
+        entries_max: usize,
+        deadline: Instant,
+    ) -> Result<(Vec<CopyEntry>, bool), Failure> {
+        let (mut entries, mut after) = (Vec::new(), None);
+        while entries.len() <= entries_max {
+            let page = self.copies(group, CopiesQuery { queue: queue.clone(), lane, after }, deadline).await?;
+            if page.last.is_none() {
+                return Ok((entries, true));
+            }
+            entries.extend(page.entries);
+            after = page.last;
+        }
+        Ok((entries, false))
     }
 
     /// Changes a queue, and returns its new row or the shard's refusal.

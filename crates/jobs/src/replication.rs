@@ -2,14 +2,17 @@
 //!
 //! Every gateway polls the queues of all shards, and takes the lease of those that have entries and a target in its
 //! configuration. `turn` sends many keys at a time, and the versions of one key in sequence; `selection` chooses the
-//! next entries, and `allowance` limits the traffic. `transfer` sends one version. `watch` asks the targets whether
-//! they have had a failover, and `resync` is the job that queues existing versions.
+//! next entries, `holds` keeps the commits of tables behind their files, and `allowance` limits the traffic. `transfer`
+//! sends one version. `failovers` asks the targets whether they have had a failover, and
+//! `resync` is the job that queues existing versions.
 
 mod allowance;
 mod failovers;
+mod holds;
 mod plain;
 mod resync;
 mod selection;
+mod stuck;
 mod target;
 mod transfer;
 mod turn;
@@ -20,6 +23,7 @@ pub use resync::ResyncWorker;
 pub use target::Target;
 
 use futures_util::future::join_all;
+use holds::{Gate, HELD_LANES, Sight};
 use plinth_client::Client;
 use plinth_protocol::GroupId;
 use plinth_protocol::replication::{CopyChange, CopyQueue, CopyQueueName};
@@ -27,6 +31,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use target::META_TIMEOUT;
+use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
@@ -34,6 +39,9 @@ use tokio::time::Instant;
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How often one without targets does. It only clears abandoned queues.
 const LOOK_WITHOUT_TARGETS_EVERY: Duration = Duration::from_secs(60);
+
+/// The queues of each shard that has answered.
+type Look = BTreeMap<GroupId, BTreeMap<CopyQueueName, CopyQueue>>;
 
 /// Replicates until the future is dropped. `location` is the name of this cluster's.
 pub async fn replicate(client: Client, targets: Vec<Target>, location: String) {
@@ -44,13 +52,20 @@ pub async fn replicate(client: Client, targets: Vec<Target>, location: String) {
 async fn send(client: &Client, targets: &[Arc<Target>], location: &str) {
     let pause = if targets.is_empty() { LOOK_WITHOUT_TARGETS_EVERY } else { LOOK_EVERY };
     let (mut tasks, mut busy) = (JoinSet::new(), BTreeMap::<(GroupId, CopyQueueName), AbortHandle>::new());
+    let mut gates = BTreeMap::<(GroupId, CopyQueueName), watch::Sender<Gate>>::new();
     loop {
         tokio::time::sleep(client.jitter(pause)).await;
         let queues = look(client).await;
         while tasks.try_join_next().is_some() {}
         busy.retain(|_, task| !task.is_finished());
-        for (group, queue) in queues {
+        gates.retain(|id, _| busy.contains_key(id) || queues.get(&id.0).is_none_or(|own| own.contains_key(&id.1)));
+        let all: Vec<(GroupId, &CopyQueue)> =
+            queues.iter().flat_map(|(group, own)| own.values().map(move |queue| (*group, queue))).collect();
+        for (group, queue) in all {
             let (id, now) = ((group, queue.name.clone()), client.group_time(group).unwrap_or_else(|| client.now()));
+            let shards = sights(client, &queues, queue).await;
+            let gate = gates.entry(id.clone()).or_insert_with(|| watch::Sender::new(Gate::default()));
+            gate.send_modify(|gate| gate.handle_look(queue, shards.as_deref()));
             if busy.contains_key(&id) {
                 continue;
             }
@@ -60,22 +75,33 @@ async fn send(client: &Client, targets: &[Arc<Target>], location: &str) {
                 |target: &&Arc<Target>| target.name == to.target && target.buckets.allows(&queue.account, &to.bucket);
             let is_due = queue.is_pending() && queue.is_free(client.config().node, now);
             if queue.is_abandoned {
-                busy.insert(id, tasks.spawn(clear(client.clone(), group, queue)));
+                busy.insert(id, tasks.spawn(clear(client.clone(), group, queue.clone())));
             } else if let Some(target) = targets.iter().find(takes).filter(|_| is_due) {
-                busy.insert(id, tasks.spawn(turn::take(client.clone(), target.clone(), location.into(), group, queue)));
+                let turn =
+                    turn::take(client.clone(), target.clone(), location.into(), group, queue.clone(), gate.subscribe());
+                busy.insert(id, tasks.spawn(turn));
             }
         }
     }
 }
 
 /// Returns the queues of the shards that answer.
-async fn look(client: &Client) -> Vec<(GroupId, CopyQueue)> {
+async fn look(client: &Client) -> Look {
     let groups: BTreeSet<GroupId> = client.map().shards.iter().map(|shard| shard.group).collect();
     let answers = join_all(groups.iter().map(|group| client.copy_queues(*group, Instant::now() + META_TIMEOUT))).await;
-    let answered = groups.into_iter().zip(answers);
-    answered
-        .flat_map(|(group, queues)| queues.unwrap_or_default().into_iter().map(move |queue| (group, queue)))
-        .collect()
+    let by_name = |queues: Vec<CopyQueue>| BTreeMap::from_iter(queues.into_iter().map(|it| (it.name.clone(), it)));
+    groups.into_iter().zip(answers).filter_map(|(group, queues)| Some((group, by_name(queues.ok()?)))).collect()
+}
+
+/// Returns what each shard of a queue's bucket has answered, if the queue holds entries back and all have answered.
+///
+/// The map is read after the look: the answer of a shard that has split waits until the map has the other half.
+async fn sights<'a>(client: &Client, look: &'a Look, queue: &CopyQueue) -> Option<Vec<Sight<'a>>> {
+    if HELD_LANES.into_iter().all(|lane| queue.count(lane).versions == 0) {
+        return None;
+    }
+    let shards = client.shards_of(queue.name.bucket).await.ok()?;
+    shards.into_iter().map(|group| Some((group, look.get(&group)?.get(&queue.name)))).collect()
 }
 
 /// Removes a queue whose bucket no longer has the destination. The shard refuses once it has gone.

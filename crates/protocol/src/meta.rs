@@ -36,7 +36,7 @@ pub const RULES_STRICT: u32 = 1;
 /// The rules by which a shard also counts bytes by storage class.
 pub const RULES_METERED: u32 = 2;
 /// The rules by which a shard also closes the snapshots that a split has given away, counts deleted bytes in only one half of
-/// a split, and leaves shared versions in their pool.
+/// a split, leaves shared versions in their pool, and holds the commits of tables back in replication.
 pub const RULES_SPLIT_SAFE: u32 = 3;
 /// How far a group's time may be from the median of its voters' wall clocks, and an issue time ahead of the group's
 /// time, in milliseconds.

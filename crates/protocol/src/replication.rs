@@ -5,6 +5,9 @@
 //! So a queue can't overflow, and never refuses a write.
 
 pub(crate) mod selection;
+mod tables;
+
+pub use tables::{CATALOG_KEY, commit_folder, is_table_commit, outside_commit_folder, table_folder};
 
 use crate::bucket::filter_form::FilterForm;
 use crate::events::{QUEUE_TEXT_BYTES_MAX, QueueError, QueueLease, QueueName};
@@ -36,6 +39,10 @@ pub const SENDERS_MAX: usize = 16;
 const SENDER_BYTES_MAX: usize = 1024;
 /// A version's replication fails after this many errors that concern that version.
 pub const COPY_TRIES_MAX: u32 = 8;
+/// Most deferred and failed entries that are read to find the tables that they hold back. More hold all tables.
+pub const STUCK_COPIES_MAX: usize = 8192;
+/// The reason for which a version fails that was left over at a failover. Queue entries store this text.
+pub const FENCED: &str = "it was written before a failover or failback at the destination";
 
 /// The header that makes a write a replica. Its value is a [`Replica`].
 pub const REPLICA_HEADER: &str = "x-plinth-replica";
@@ -370,7 +377,7 @@ impl Replicated {
         match &self.origin {
             Some(_) => Some("REPLICA"),
             None if is_in(&[Lane::Failed, Lane::GivenUp]) => Some("FAILED"),
-            None if is_in(&[Lane::New, Lane::Old, Lane::Deferred]) => Some("PENDING"),
+            None if is_in(&Lane::PENDING) => Some("PENDING"),
             None => is_in(&[Lane::Done]).then_some("COMPLETED"),
         }
     }
@@ -407,13 +414,20 @@ numbered! {
         /// The version could not be sent yet, or an earlier version of its key is in this lane. It keeps its original
         /// entry time.
         Deferred = 6,
+        /// A table's commit, which is sent after the bucket's earlier files. From feature level 19 on.
+        Commits = 7,
+        /// Another delete marker or the catalog, which is sent after the bucket's earlier commits. From the same level on.
+        Trailing = 8,
     }
 }
 
 impl Lane {
+    /// The lanes whose versions wait to be sent.
+    pub const PENDING: [Lane; 5] = [Lane::New, Lane::Old, Lane::Deferred, Lane::Commits, Lane::Trailing];
+
     /// Returns whether its versions have entries.
     pub fn is_queued(self) -> bool {
-        matches!(self, Lane::New | Lane::Old | Lane::Failed | Lane::Deferred)
+        !matches!(self, Lane::Done | Lane::GivenUp)
     }
 }
 
@@ -438,8 +452,23 @@ record! {
         5 => tries: u32,
         /// Why it has failed, or is deferred.
         6 => reason: Option<String>,
-        /// The lane from which it was deferred.
+        /// The lane from which it was deferred, or in place of which it has entered a held one.
         7 => from: Option<Lane>,
+        /// When it entered a held lane. In the lane of new versions: when a rewrite of its key moved delete markers there.
+        8 => queued: Option<HybridTime>,
+    }
+}
+
+impl CopyEntry {
+    /// Returns whether it has failed because it was left over at a failover.
+    pub fn is_fenced(&self) -> bool {
+        self.reason.as_deref() == Some(FENCED)
+    }
+
+    /// Returns whether the commits of its table wait while it is deferred or has failed. No commit needs a delete marker,
+    /// an empty object, or what a failover has left behind.
+    pub fn holds_commits(&self) -> bool {
+        !self.is_fenced() && (self.size_bytes > 0 || is_table_commit(&self.key))
     }
 }
 
@@ -452,6 +481,25 @@ record! {
         2 => bytes: u64,
         /// When the first entry arrived. Reads of the lane can start there.
         3 => since: Option<HybridTime>,
+    }
+}
+
+record! {
+    /// The held lanes of a queue, and the times by which senders decide when those may go.
+    #[derive(Default, Copy)]
+    pub struct Holds {
+        1 => commits: LaneCount,
+        2 => trailing: LaneCount,
+        /// When the queue got its latest entry.
+        3 => latest: Option<HybridTime>,
+        /// When a resync or a retry has last queued a version.
+        4 => requeued: Option<HybridTime>,
+        /// When the lane of commits was last empty.
+        5 => commits_since: Option<HybridTime>,
+        /// The queue has had a commit.
+        6 => has_commits: bool,
+        /// Only in answers: a resync has more versions to queue.
+        7 => is_resyncing: bool,
     }
 }
 
@@ -473,6 +521,8 @@ record! {
         10 => is_abandoned: bool,
         /// Absent until a version is deferred.
         11 => deferred: Option<LaneCount>,
+        /// Absent until the queue gets an entry at feature level 19.
+        12 => holds: Option<Holds>,
     }
 }
 
@@ -480,8 +530,8 @@ impl CopyQueue {
     /// Returns a queue without entries.
     pub fn new(name: CopyQueueName, of: &Replication) -> Self {
         let (bucket, account, [new, old, failed]) = (of.bucket.clone(), of.account.clone(), Default::default());
-        let (done, lease, error, is_abandoned, deferred) = Default::default();
-        CopyQueue { name, bucket, account, new, old, failed, done, lease, error, is_abandoned, deferred }
+        let (done, lease, error, is_abandoned, deferred, holds) = Default::default();
+        CopyQueue { name, bucket, account, new, old, failed, done, lease, error, is_abandoned, deferred, holds }
     }
 
     /// Returns the counters of the deferred versions.
@@ -489,17 +539,44 @@ impl CopyQueue {
         self.deferred.unwrap_or_default()
     }
 
+    /// Returns its held lanes.
+    pub fn holds(&self) -> Holds {
+        self.holds.unwrap_or_default()
+    }
+
     /// Returns whether versions wait to be sent.
     pub fn is_pending(&self) -> bool {
-        [self.new, self.old, self.deferred()].iter().any(|count| count.versions > 0)
+        Lane::PENDING.into_iter().any(|lane| self.count(lane).versions > 0)
+    }
+
+    /// Returns the time from which its lag counts, if it has any.
+    pub fn lags_since(&self) -> Option<HybridTime> {
+        let holds = self.holds();
+        // A commit that a resync has queued stands at the time when it was written.
+        let commits = holds.commits.since.and_then(|since| holds.commits_since.max(Some(since)));
+        [self.new.since, self.deferred().since, holds.trailing.since, commits].into_iter().flatten().min()
     }
 
     /// Returns the counters of a lane that has entries.
+    pub fn count(&self, lane: Lane) -> LaneCount {
+        match lane {
+            Lane::New => self.new,
+            Lane::Old => self.old,
+            Lane::Deferred => self.deferred(),
+            Lane::Commits => self.holds().commits,
+            Lane::Trailing => self.holds().trailing,
+            Lane::Failed | Lane::Done | Lane::GivenUp => self.failed,
+        }
+    }
+
+    /// As [`CopyQueue::count`], for a change.
     pub fn lane(&mut self, lane: Lane) -> &mut LaneCount {
         match lane {
             Lane::New => &mut self.new,
             Lane::Old => &mut self.old,
             Lane::Deferred => self.deferred.get_or_insert_default(),
+            Lane::Commits => &mut self.holds.get_or_insert_default().commits,
+            Lane::Trailing => &mut self.holds.get_or_insert_default().trailing,
             Lane::Failed | Lane::Done | Lane::GivenUp => &mut self.failed,
         }
     }
@@ -526,7 +603,8 @@ choice! {
         1 => Lease(NodeId),
         /// Refused as `JobConflict` unless the fence is that of the last lease.
         2 => Report(CopyReport),
-        /// Queues the versions that failed before this time again, under the current generation.
+        /// Queues the versions that failed before this time again, under the current generation. From feature level 19
+        /// on, a table's commit that was left over at a failover stays failed.
         3 => Retry(HybridTime),
         /// Removes the entries of the versions that failed before this time.
         4 => GiveUp(HybridTime),

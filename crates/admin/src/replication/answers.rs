@@ -37,6 +37,18 @@ pub struct Replication {
     pub destinations: Vec<Backlog>,
     pub deferred: Vec<UnsentVersion>,
     pub failed: Vec<UnsentVersion>,
+    /// The tables whose commits wait for one of these versions.
+    pub held_tables: Vec<HeldTable>,
+}
+
+/// A table of which a version is deferred or has failed.
+#[derive(Serialize, JsonSchema)]
+pub struct HeldTable {
+    pub destination: String,
+    /// The table's folder; empty at the top of the bucket.
+    pub table: String,
+    /// The key of one such version.
+    pub key: String,
 }
 
 /// A version that is deferred or has failed.
@@ -53,6 +65,10 @@ pub struct UnsentVersion {
 pub struct ReplicationRetry {
     pub versions: u64,
     pub give_up: bool,
+    /// Commits from before a failover, which are not sent again.
+    pub left_over_commits: u64,
+    /// The tables that lack a version at their destination because it was given up.
+    pub broken_tables: Vec<HeldTable>,
 }
 
 /// The answer of `plinth replication resync`.

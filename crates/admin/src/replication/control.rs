@@ -2,7 +2,7 @@
 
 use super::answers;
 use super::requests::FailBack;
-use super::senders;
+use super::{senders, tables};
 use crate::bucket::list::find;
 use crate::columns::table;
 use crate::operator::{Operator, deadline, refused};
@@ -14,7 +14,7 @@ use plinth_protocol::bucket::BucketChange;
 use plinth_protocol::meta::Outcome;
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::replication::{
-    CopiesQuery, CopyChange, CopyQueue, Lane, ReplicationChange, Resync, Senders, Standing,
+    CopiesQuery, CopyChange, CopyQueue, Lane, ReplicationChange, Resync, Senders, Standing, is_table_commit,
 };
 use plinth_protocol::{GroupId, HybridTime, VersionId};
 use std::time::Duration;
@@ -159,6 +159,8 @@ pub(crate) async fn show(operator: &Operator, bucket: &str) -> Result<Report<ans
             );
         }
     }
+    let held_tables = tables::held(operator, &queues_of(operator, row).await?, &[Lane::Deferred, Lane::Failed]).await?;
+    text += &tables::text(&held_tables, "COMMITS WAIT FOR");
     let [deferred, failed] = [deferred, failed].map(|lines| {
         let named = |[destination, key, version, reason]: [String; 4]| answers::UnsentVersion {
             destination,
@@ -176,6 +178,7 @@ pub(crate) async fn show(operator: &Operator, bucket: &str) -> Result<Report<ans
         destinations: backlogs,
         deferred,
         failed,
+        held_tables,
         senders: senders.map(<[_]>::to_vec),
     };
     Ok(Report::done(answer, text))
@@ -187,8 +190,14 @@ pub(crate) async fn retry(
     bucket: &str,
     give_up: bool,
 ) -> Result<Report<answers::ReplicationRetry>, Error> {
-    let (row, mut versions) = (&find(operator, bucket).await?, 0);
-    for (group, mut queue) in queues_of(operator, row).await? {
+    let queues = queues_of(operator, &find(operator, bucket).await?).await?;
+    let broken_tables = if give_up { tables::held(operator, &queues, &[Lane::Failed]).await? } else { Vec::new() };
+    let (mut versions, mut left_over_commits) = (0u64, 0u64);
+    for (group, mut queue) in queues {
+        if !give_up && queue.holds().has_commits {
+            let failed = tables::entries(operator, group, &queue, Lane::Failed).await?;
+            left_over_commits += failed.iter().filter(|it| it.is_fenced() && is_table_commit(&it.key)).count() as u64;
+        }
         // What fails again meanwhile is left.
         let before = operator.client.group_time(group).unwrap_or_else(|| operator.client.now()).after(1);
         versions += queue.failed.versions;
@@ -198,8 +207,16 @@ pub(crate) async fn retry(
             queue = changed.map_err(|refusal| refused(&refusal))?;
         }
     }
-    let text = format!("Versions {}: {versions}.\n", if give_up { "that were given up" } else { "to send again" });
-    Ok(Report::done(answers::ReplicationRetry { versions, give_up }, text))
+    let versions = versions.saturating_sub(left_over_commits);
+    let mut text = format!("Versions {}: {versions}.\n", if give_up { "that were given up" } else { "to send again" });
+    if left_over_commits > 0 {
+        text += &format!("Commits of tables from before a failover, which are never sent: {left_over_commits}.\n");
+    }
+    if !broken_tables.is_empty() {
+        text += "These tables are broken at their destinations once their commits arrive:\n";
+        text += &tables::text(&broken_tables, "LACKS");
+    }
+    Ok(Report::done(answers::ReplicationRetry { versions, give_up, left_over_commits, broken_tables }, text))
 }
 
 /// Hands the writes of a bucket to another location, once nothing is left to send.

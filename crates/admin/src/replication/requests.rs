@@ -35,7 +35,7 @@ pub struct AcceptSenders {
 pub struct RetryReplication {
     /// The bucket's name.
     pub bucket: String,
-    /// Accept instead that they are not replicated. Lifecycle rules may then delete them.
+    /// Accept instead that they are not replicated. Lifecycle rules may then delete them, and their tables break there.
     #[arg(long)]
     pub give_up: bool,
 }

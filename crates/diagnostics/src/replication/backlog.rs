@@ -2,7 +2,7 @@
 
 use crate::metrics::gauge;
 use plinth_client::Client;
-use plinth_protocol::replication::{CopyQueue, CopyQueueName, LaneCount};
+use plinth_protocol::replication::{CopyQueue, CopyQueueName, Lane, LaneCount};
 use plinth_protocol::{Failure, GroupId};
 use prometheus::proto::MetricFamily;
 use schemars::JsonSchema;
@@ -33,6 +33,8 @@ pub struct Backlog {
     pub existing: u64,
     /// Those of them that could not be sent so far, or wait for such a version of their key.
     pub deferred: u64,
+    /// Those of them that are commits of tables, which follow their files, or delete markers, which follow the commits.
+    pub held: u64,
     /// The age of the oldest write or change that waits. All before it are at the destination, or have failed.
     pub lag_seconds: u64,
     /// Versions that have failed.
@@ -59,14 +61,16 @@ pub async fn ask(client: &Client, deadline: Instant) -> Result<Vec<Backlog>, Fai
     for (group, queue) in queues(client, deadline).await? {
         let (bucket, destination) = (queue.bucket.clone(), queue.name.destination.to_string());
         let sum = sums.entry(queue.name.clone()).or_insert(Backlog { bucket, destination, ..Backlog::default() });
-        let times = client.group_time(group).zip(queue.new.since.into_iter().chain(queue.deferred().since).min());
+        let times = client.group_time(group).zip(queue.lags_since());
         let lag_ms = times.map_or(0, |(now, since)| now.millis().saturating_sub(since.millis()));
-        for LaneCount { versions, bytes, .. } in [queue.new, queue.old, queue.deferred()] {
+        for LaneCount { versions, bytes, .. } in Lane::PENDING.map(|lane| queue.count(lane)) {
             sum.pending = sum.pending.saturating_add(versions);
             sum.pending_bytes = sum.pending_bytes.saturating_add(bytes);
         }
         sum.existing = sum.existing.saturating_add(queue.old.versions);
         sum.deferred = sum.deferred.saturating_add(queue.deferred().versions);
+        let holds = queue.holds();
+        sum.held = sum.held.saturating_add(holds.commits.versions).saturating_add(holds.trailing.versions);
         sum.lag_seconds = sum.lag_seconds.max(lag_ms.div_ceil(1000));
         sum.failed = sum.failed.saturating_add(queue.failed.versions);
         sum.done = sum.done.saturating_add(queue.done);

@@ -1,6 +1,6 @@
 //! Chooses the entries of a replication queue that are sent next. It does no I/O: `turn` reads and sends.
 //!
-//! A queue keeps waiting entries in three lanes: new, existing and deferred versions. The first two are read in passes,
+//! Beside the lanes of `holds`, a queue has three: new, existing and deferred versions. The first two are read in passes,
 //! each from its beginning. The entries of one key in one page form a chain, which one task sends in order. A key that
 //! is in flight is skipped for the rest of the pass, so that no later version overtakes an earlier one, and no other
 //! key waits for it.
@@ -9,13 +9,14 @@
 //! and any number of keys may fail. The deferred lane is read in rounds, slowly while none of its entries succeeds.
 
 use bytes::Bytes;
-use plinth_protocol::replication::{CopyEntry, Lane};
+use plinth_protocol::HybridTime;
+use plinth_protocol::replication::{CopyEntry, Lane, commit_folder};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// Most keys that a pass skips. Then it ends.
-const SKIPPED_KEYS_MAX: usize = 1024;
+pub(super) const SKIPPED_KEYS_MAX: usize = 1024;
 /// Deferred keys that are under way, or wait for their target's permits.
 const DEFERRED_AT_A_TIME: usize = 128;
 /// Most deferred entries that are kept until their key is free. The next round finds the others.
@@ -27,16 +28,21 @@ const ROUND_PAUSE_MIN: Duration = Duration::from_secs(2);
 /// The longest one.
 const ROUND_PAUSE_MAX: Duration = Duration::from_secs(16);
 
-/// Entries of one key and lane, oldest first.
+/// Returns what the entries have in common that keep their order with one of this key: the key, or a folder of commits.
+pub(super) fn order_key(lane: Lane, key: &str) -> &str {
+    if lane == Lane::Commits { commit_folder(key).unwrap_or(key) } else { key }
+}
+
+/// Entries of one lane and one [`order_key`], oldest first.
 pub(super) struct Chain {
     pub lane: Lane,
     pub entries: Vec<CopyEntry>,
 }
 
 impl Chain {
-    /// Returns the key of its entries.
+    /// Returns the [`order_key`] of its entries.
     pub fn key(&self) -> &str {
-        &self.entries[0].key
+        order_key(self.lane, &self.entries[0].key)
     }
 }
 
@@ -49,12 +55,15 @@ pub(super) struct Selection {
     skipped: BTreeSet<String>,
     /// Where this pass is in the two lanes.
     pub after: [Option<Bytes>; 2],
+    /// The time of an entry that the queue had when this pass began.
+    began: Option<HybridTime>,
 }
 
 impl Selection {
-    /// Goes back to the beginning of the lanes.
-    pub fn begin_pass(&mut self) {
+    /// Goes back to the beginning of the lanes. `latest` is the time of the queue's latest entry, as far as it is known.
+    pub fn begin_pass(&mut self, latest: Option<HybridTime>) {
         (self.skipped, self.after) = Default::default();
+        self.began = latest;
     }
 
     /// Returns whether this pass can't go on.
@@ -69,6 +78,8 @@ impl Selection {
             let key = entry.key.clone();
             match places.get(&key) {
                 _ if self.skipped.contains(&key) => {}
+                // Its key's delete markers have joined the lane at a place that this pass may have left behind.
+                _ if entry.queued > self.began => drop(self.skipped.insert(key)),
                 Some(place) if chains[*place].entries.len() < length_max => chains[*place].entries.push(entry),
                 _ if self.busy.contains(&key) => drop(self.skipped.insert(key)),
                 _ => {
@@ -79,6 +90,11 @@ impl Selection {
             }
         }
         chains
+    }
+
+    /// Takes a key for a chain of a held lane, unless an entry of it is under way or was left out.
+    pub fn reserve(&mut self, key: &str) -> bool {
+        !self.skipped.contains(key) && self.busy.insert(key.to_owned())
     }
 
     /// Lets go of a key whose results are reported.
@@ -182,8 +198,10 @@ mod tests {
     /// Returns a page whose entries are a letter each.
     fn page(keys: &str) -> Vec<CopyEntry> {
         let (version, size_bytes, generation, tries) = (VersionId(1), 0, 0, 0);
-        let entry =
-            |key: char| CopyEntry { key: key.into(), version, size_bytes, generation, tries, reason: None, from: None };
+        let entry = |key: char| {
+            let (reason, from, queued) = Default::default();
+            CopyEntry { key: key.into(), version, size_bytes, generation, tries, reason, from, queued }
+        };
         keys.chars().map(entry).collect()
     }
 
@@ -202,8 +220,18 @@ mod tests {
         assert_eq!(take(&mut selection, "bd"), ["d"]);
         ["a", "b"].into_iter().for_each(|key| selection.end(key));
         assert_eq!(take(&mut selection, "abce"), ["e"], "each of them has left an entry behind");
-        selection.begin_pass();
+        selection.begin_pass(None);
         assert_eq!(take(&mut selection, "cabdabc"), ["aa", "bb"]);
+    }
+
+    #[test]
+    fn a_rewrite_waits_for_a_pass_that_meets_the_delete_markers_before_it() {
+        let (mut selection, mut entries) = (Selection::default(), page("aba"));
+        entries[0].queued = Some(HybridTime(7));
+        selection.begin_pass(Some(HybridTime(6)));
+        assert_eq!(letters(selection.take(Lane::New, entries.clone(), 2)), ["b"]);
+        selection.begin_pass(Some(HybridTime(7)));
+        assert_eq!(letters(selection.take(Lane::New, entries, 2)), ["aa"]);
     }
 
     #[test]

@@ -9,7 +9,8 @@ use plinth_protocol::meta::{ObjectQuery, ObjectView, Query, Reply};
 use plinth_protocol::object::lock::{LegalHold, RetentionMode};
 use plinth_protocol::object::versions::{VersionsPage, VersionsQuery};
 use plinth_protocol::replication::{
-    ChangeTimes, CopyChange, CopyEntry, CopyQueue, Lane, Origin, Peer, REPLICA_HEADER, REPLICA_SUBRESOURCE, Replica,
+    ChangeTimes, CopyChange, CopyEntry, CopyQueue, FENCED, Lane, Origin, Peer, REPLICA_HEADER, REPLICA_SUBRESOURCE,
+    Replica,
 };
 use plinth_protocol::{Failure, FailureKind, GroupId, HybridTime, VersionId};
 use plinth_remote::{Method, RemoteError, Request, date_text, encode};
@@ -34,8 +35,6 @@ const CODES_OF_TRY: [&str; 6] =
 
 /// Versions of a key that are read at a time.
 const VERSIONS_AT_A_TIME: u32 = 100;
-
-const FENCED: &str = "it was written before a failover or failback at the destination";
 
 /// Why a version is not at its destination.
 #[derive(Debug)]

@@ -1,18 +1,21 @@
 //! One gateway's turn at one replication queue, while it holds the lease: it reads entries, sends those that
-//! `selection` allows, and reports the results to the shard.
+//! `selection` and `holds` allow, and reports the results to the shard.
 
+use super::holds::{Gate, HELD_LANES, HeldPass, Terms};
 use super::selection::{Chain, Rounds, Selection};
+use super::stuck;
 use super::target::{META_TIMEOUT, Target};
 use super::transfer::{Miss, Route, short};
 use bytes::Bytes;
 use plinth_client::Client;
 use plinth_protocol::replication::{
-    COPIES_MAX, CopiesPage, CopiesQuery, CopyChange, CopyEnd, CopyQueue, CopyReport, CopyResult, Lane,
+    COPIES_MAX, CopiesPage, CopiesQuery, CopyChange, CopyEnd, CopyQueue, CopyReport, CopyResult, FENCED, Lane,
 };
 use plinth_protocol::{Failure, GroupId};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -42,7 +45,7 @@ struct Ended {
     results: Vec<CopyResult>,
     /// An entry has left the queue.
     has_sent: bool,
-    /// None is deferred.
+    /// None is deferred, and no commit has failed.
     is_whole: bool,
     /// Why it has broken off, unless that is an earlier version.
     error: Option<String>,
@@ -70,13 +73,29 @@ async fn send_chain(route: Arc<Route>, chain: Chain, mut is_clear: bool) -> Ende
         ended.has_sent |= end.is_final();
         ended.is_whole &= end.is_final();
         ended.error = ended.error.or(end.error().map(str::to_owned));
+        let is_missing = match &end {
+            CopyEnd::Stored(_) => false,
+            CopyEnd::Refused(reason) => reason != FENCED,
+            _ => true,
+        };
         ended.results.push(CopyResult { key: entry.key, version: entry.version, changed, end });
+        if lane == Lane::Commits && is_missing {
+            // The later commits stay in their lane, which keeps their order.
+            return Ended { is_whole: false, ..ended };
+        }
     }
     ended
 }
 
 /// Sends what a queue has, until it is empty, the target fails, or another gateway has it.
-pub(super) async fn take(client: Client, target: Arc<Target>, location: String, group: GroupId, queue: CopyQueue) {
+pub(super) async fn take(
+    client: Client,
+    target: Arc<Target>,
+    location: String,
+    group: GroupId,
+    queue: CopyQueue,
+    gate: watch::Receiver<Gate>,
+) {
     let mut route = Route { client, target, location, group, queue, peer: None };
     let Ok(Some(leased)) = route.change(CopyChange::Lease(route.client.config().node)).await else { return };
     let Some(fence) = leased.lease.as_ref().map(|lease| lease.fence) else { return };
@@ -89,7 +108,8 @@ pub(super) async fn take(client: Client, target: Arc<Target>, location: String, 
             route.peer = peer;
             let (route, selection, rounds) = (Arc::new(route), Selection::default(), Rounds::new(Instant::now()));
             let (tasks, chains) = Default::default();
-            Turn { route, fence, queue: leased, selection, rounds, tasks, chains, chained: 0 }.run().await
+            let held = HELD_LANES.map(HeldPass::new);
+            Turn { route, fence, queue: leased, selection, rounds, gate, held, tasks, chains, chained: 0 }.run().await
         }
         Err(error) => {
             tracing::warn!(event = "replication_waits", name = route.target.name, error, "a target takes nothing");
@@ -109,6 +129,8 @@ struct Turn {
     queue: CopyQueue,
     selection: Selection,
     rounds: Rounds,
+    gate: watch::Receiver<Gate>,
+    held: [HeldPass; 2],
     tasks: JoinSet<Ended>,
     /// Those of this pass that have no task yet.
     chains: VecDeque<Chain>,
@@ -119,6 +141,7 @@ struct Turn {
 impl Turn {
     async fn run(mut self) -> Result<(), Failure> {
         let [mut pass, mut reported, mut worked, mut probe_at] = [Instant::now(); 4];
+        self.begin_pass();
         loop {
             let mut ended = Vec::new();
             while let Some(task) = self.tasks.try_join_next() {
@@ -141,24 +164,33 @@ impl Turn {
                 reported = Instant::now();
             }
             self.start_deferred().await?;
+            // A clearance comes first, so that the files before its entries are in the pages that follow.
+            self.take_clearances().await;
             let is_at_end = self.start_next().await?;
+            let is_reading = self.start_held(is_at_end && !self.selection.is_full()).await?;
+            let is_done = is_at_end && !is_reading;
             if !self.tasks.is_empty() {
                 worked = Instant::now();
-            } else if is_at_end && self.rounds.is_in_vain() {
+            } else if is_done && self.rounds.is_in_vain() {
                 // Another gateway may be able to read them.
                 let error = self.queue.error.as_ref().map(|error| error.reason.clone());
                 return self.report(Vec::new(), error).await.map(drop);
-            } else if is_at_end && !self.has_deferred() && worked.elapsed() > IDLE_MAX {
+            } else if is_done && !self.has_deferred() && worked.elapsed() > IDLE_MAX {
                 return self.report(Vec::new(), None).await.map(drop);
             }
             if is_at_end || self.chains.is_empty() && pass.elapsed() > PASS_TIME_MAX {
                 pass = Instant::now();
-                self.selection.begin_pass();
+                self.begin_pass();
             }
             if is_at_end || !self.has_room() {
-                tokio::time::sleep(if worked.elapsed() > IDLE_MAX { IDLE_TICK } else { TICK }).await;
+                tokio::time::sleep(if !is_reading && worked.elapsed() > IDLE_MAX { IDLE_TICK } else { TICK }).await;
             }
         }
+    }
+
+    fn begin_pass(&mut self) {
+        let latest = self.gate.borrow().latest;
+        self.selection.begin_pass(latest.max(self.queue.holds().latest));
     }
 
     fn has_deferred(&self) -> bool {
@@ -177,7 +209,9 @@ impl Turn {
 
     fn start(&mut self, chain: Chain) {
         self.chained += chain.entries.len();
-        self.tasks.spawn(send_chain(self.route.clone(), chain, !self.has_deferred()));
+        // No commit is chosen while one of its folder is deferred.
+        let is_clear = chain.lane == Lane::Commits || !self.has_deferred();
+        self.tasks.spawn(send_chain(self.route.clone(), chain, is_clear));
     }
 
     async fn page(&mut self, lane: Lane, after: Option<Bytes>) -> Result<CopiesPage, Failure> {
@@ -198,6 +232,32 @@ impl Turn {
             self.start(chain);
         }
         Ok(())
+    }
+
+    /// Gives each held lane its latest clearance.
+    async fn take_clearances(&mut self) {
+        for (at, pass) in self.held.iter_mut().enumerate() {
+            let clearance = self.gate.borrow().clearances[at].clone();
+            let Some(clearance) = clearance.filter(|clearance| pass.wants(clearance)) else { continue };
+            // A shard that does not answer holds this lane, and no other.
+            let stuck = stuck::keys(&self.route, &self.queue, pass.lane, &clearance).await.ok().flatten();
+            pass.handle_clearance(clearance, stuck);
+        }
+    }
+
+    /// Starts the chains of the next page of each held lane. Returns whether one of them has more to read.
+    async fn start_held(&mut self, has_seen_files: bool) -> Result<bool, Failure> {
+        let generation = self.route.peer.as_ref().map_or(0, |peer| peer.generation);
+        for (at, lane) in HELD_LANES.into_iter().enumerate() {
+            if self.held[at].poll_page() {
+                let page = self.page(lane, self.held[at].after.clone()).await?;
+                let terms = Terms { generation, repeats_keys: self.length_max() > 1, has_seen_files };
+                for chain in self.held[at].handle_page(page, terms, &mut self.selection) {
+                    self.start(chain);
+                }
+            }
+        }
+        Ok(self.held.iter().any(|pass| pass.is_reading))
     }
 
     /// Starts the next chains, new versions before old ones. Returns whether the pass has ended.
@@ -237,6 +297,9 @@ impl Turn {
             self.selection.end(&one.key);
             if one.lane == Lane::Deferred {
                 self.rounds.handle_end(Instant::now(), &one.key, one.has_sent, one.is_whole);
+            }
+            if let Some(pass) = self.held.iter_mut().find(|pass| pass.lane == one.lane) {
+                pass.handle_end(&one.key, one.is_whole);
             }
         }
         Ok(true)

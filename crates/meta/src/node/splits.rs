@@ -17,6 +17,7 @@ use crate::raft::message::RaftCall;
 use plinth_protocol::cluster::map::{Feature, ShardRecord};
 use plinth_protocol::cluster::ranges::{PlanSplit, ShardCommand, ShardRange, Split, SplitRequest, range_of};
 use plinth_protocol::meta::{Outcome, RefusalKind};
+use plinth_protocol::replication::outside_commit_folder;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId};
 use plinth_transport::Peer;
@@ -155,7 +156,10 @@ pub(super) async fn decide(inner: &Inner, command: ShardCommand) -> Result<Outco
 pub(super) async fn plan(inner: &Arc<Inner>, request: SplitRequest) -> Result<Box<Split>, Failure> {
     let map = inner.cluster_map().await?;
     let at = match request {
-        SplitRequest::At(at) => at,
+        SplitRequest::At(mut at) => {
+            at.key = outside_commit_folder(&at.key).to_owned();
+            at
+        }
         SplitRequest::Middle(group) => {
             let absent = || Failure::new(FailureKind::NotFound, format!("{group} is no shard; see plinth shard list"));
             let range = range_of(&map.shards, group).ok_or_else(absent)?;

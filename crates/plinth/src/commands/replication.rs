@@ -20,7 +20,7 @@ commands! {
         ///
         /// Example: plinth replication accept orders --from arn:aws:iam::123456789012:user/hanoi
         Accept(AcceptSenders),
-        /// Sends the versions again that have failed, also those from before a failover.
+        /// Sends the versions again that have failed, also those from before a failover unless they are commits of tables.
         ///
         /// Example: plinth replication retry orders
         Retry(RetryReplication),

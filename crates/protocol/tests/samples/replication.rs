@@ -99,7 +99,8 @@ fn replicas(samples: &mut Samples) {
     samples.checked("x-plinth-location", peer.to_string().into(), move |bytes| {
         Peer::parse(&String::from_utf8_lossy(bytes)).as_ref() == Some(&peer)
     });
-    samples.numbered(Lane::ALL);
+    samples.numbered(&Lane::ALL[..6]);
+    samples.numbered(&Lane::ALL[6..]);
     samples.record([origin]);
     samples.record([CHANGED]);
     samples.record([replica.clone()]);
@@ -144,8 +145,8 @@ fn queues(samples: &mut Samples, of: &Replication) {
         is_abandoned: true,
         ..CopyQueue::new(name.clone(), of)
     };
-    let reason = Some("403".into());
-    let entry = CopyEntry { key: "k".into(), version, size_bytes: 9, generation: 9, tries: 1, reason, from: None };
+    let (key, reason) = ("k".into(), Some("403".into()));
+    let entry = CopyEntry { key, version, size_bytes: 9, generation: 9, tries: 1, reason, from: None, queued: None };
     let result = CopyResult { key: "k".into(), version, changed: CHANGED, end: CopyEnd::Stored(String::new()) };
     let report = CopyReport { fence: 77, results: vec![result.clone()], error: Some("503".into()) };
     let change = ChangeCopies { queue: name.clone(), change: CopyChange::Clear };
@@ -159,7 +160,8 @@ fn queues(samples: &mut Samples, of: &Replication) {
     samples.record([queue.clone()]);
     samples.grown("with deferred versions", CopyQueue { deferred: Some(count), ..queue.clone() });
     samples.record([entry.clone()]);
-    samples.grown("deferred", CopyEntry { from: Some(Lane::New), ..entry });
+    samples.grown("deferred", CopyEntry { from: Some(Lane::New), ..entry.clone() });
+    held_lanes(samples, &queue, entry);
     samples.record([result]);
     samples.record([report.clone()]);
     samples.record([change.clone()]);
@@ -176,4 +178,19 @@ fn queues(samples: &mut Samples, of: &Replication) {
     samples.choice([Outcome::CopyQueue(Box::new(queue))]);
     samples.choice([Query::CopyQueues(all), Query::Copies(lane)]);
     samples.choice([Reply::CopyQueues(queues), Reply::Copies(page)]);
+}
+
+fn held_lanes(samples: &mut Samples, queue: &CopyQueue, entry: CopyEntry) {
+    let holds = Holds {
+        commits: queue.new,
+        trailing: queue.new,
+        latest: Some(TIME),
+        requeued: Some(TIME),
+        commits_since: Some(TIME),
+        has_commits: true,
+        is_resyncing: true,
+    };
+    samples.record([holds]);
+    samples.grown("with held lanes", CopyQueue { holds: Some(holds), ..queue.clone() });
+    samples.grown("held", CopyEntry { queued: Some(TIME), ..entry });
 }

@@ -9,6 +9,7 @@ use plinth_protocol::BucketId;
 use plinth_protocol::bucket::BucketRules;
 use plinth_protocol::cluster::map::ShardStart;
 use plinth_protocol::cluster::ranges::ShardRange;
+use plinth_protocol::replication::outside_commit_folder;
 use std::collections::BTreeMap;
 
 /// Bytes of the rows of an object of one stripe.
@@ -37,10 +38,10 @@ pub(crate) fn weights<V: View>(view: &V, range: &ShardRange) -> Result<BTreeMap<
     Ok(weights)
 }
 
-/// Returns the place of a key as far as splits go: all keys of an atomic bucket have one.
+/// Returns the place of a key as far as splits go: all keys of an atomic bucket have one, and so have a table's commits.
 pub(crate) fn place<V: View>(view: &V, bucket: BucketId, key: &str) -> Result<ShardStart, StateError> {
     let rules: Option<BucketRules> = read(view, Family::State, &row_keys::bucket_rules(bucket))?;
-    let key = if rules.is_some_and(|rules| rules.atomic) { "" } else { key };
+    let key = if rules.is_some_and(|rules| rules.atomic) { "" } else { outside_commit_folder(key) };
     Ok(ShardStart { bucket: home(view, bucket)?, key: key.into() })
 }
 
@@ -66,7 +67,8 @@ pub(crate) fn middle<V: View>(view: &V, range: &ShardRange) -> Result<Option<Sha
     };
     let samples = sample_keys(view, home)?;
     // The first key would leave nothing of the bucket on its left.
-    let Some(key) = samples.get((share as usize * samples.len() / SAMPLES_MAX).max(1)) else { return Ok(between) };
+    let mut later = samples.iter().skip((share as usize * samples.len() / SAMPLES_MAX).max(1));
+    let Some(key) = later.find(|key| outside_commit_folder(key) > samples[0].as_str()) else { return Ok(between) };
     let inside = place(view, home, key)?;
     Ok(if inside.key.is_empty() { between } else { Some(inside) })
 }

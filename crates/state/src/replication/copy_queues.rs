@@ -8,6 +8,9 @@
 //! Numbers are big-endian. A version's row records the lane and time of each of its queue entries, so they are found
 //! without a search. An entry holds no object data: the sender reads the version when it sends it. A deferred entry
 //! keeps its original time, so that it counts towards the lag, and the deferred versions of a key keep their order.
+//!
+//! A table's commits, and the delete markers that must not overtake them, have a *held* lane each. The sender decides when
+//! those go. Commits stand in the order in which they were written, also after a retry or a resync.
 
 use crate::machine::apply::{Apply, Decided, count_down, count_up, decided, refusal, refuse};
 use crate::machine::paging::{Taken, each_row, read};
@@ -18,7 +21,7 @@ use crate::{StateError, events};
 use bytes::Bytes;
 use plinth_protocol::bucket::BucketRules;
 use plinth_protocol::events::{QUEUE_LEASE_MS, QueueError, QueueLease};
-use plinth_protocol::meta::{LIST_ENTRIES_MAX, ObjectChange, Outcome, RefusalKind};
+use plinth_protocol::meta::{LIST_ENTRIES_MAX, ObjectChange, Outcome, RULES_SPLIT_SAFE, RefusalKind};
 use plinth_protocol::object::ObjectRow;
 use plinth_protocol::replication::*;
 use plinth_protocol::wire::WireError;
@@ -28,6 +31,8 @@ use plinth_protocol::{BucketId, HybridTime};
 pub(crate) const QUEUE: u8 = 228;
 /// What the keys of entries begin with.
 pub(crate) const ENTRY: u8 = 229;
+/// Most delete markers in a row that the rewrite of their key takes out of their held lane.
+const RELEASED_MARKERS_MAX: usize = 16;
 
 fn name_key(tag: u8, name: &CopyQueueName) -> Vec<u8> {
     let Destination { target, bucket } = &name.destination;
@@ -85,6 +90,18 @@ fn is_replica(row: &ObjectRow) -> bool {
     row.replicated.as_ref().is_some_and(|all| all.origin.is_some())
 }
 
+/// Notes the times of an entry that its lane has just counted.
+fn note_entry(holds: &mut Holds, lane: Lane, entry: &CopyEntry, now: HybridTime) {
+    holds.latest = Some(now);
+    holds.has_commits |= is_table_commit(&entry.key);
+    if lane == Lane::Old || lane == Lane::Commits && entry.from == Some(Lane::Old) {
+        holds.requeued = Some(now);
+    }
+    if lane == Lane::Commits && holds.commits.versions == 1 {
+        holds.commits_since = Some(now);
+    }
+}
+
 impl<V: View> Apply<'_, V> {
     /// Queues a new version, and returns its row if that changes. A replica goes no further, so nothing runs in a circle.
     pub(crate) fn queue_new(
@@ -98,9 +115,56 @@ impl<V: View> Apply<'_, V> {
         let mut row = ObjectRow { replicated: None, ..row.clone() };
         for rule in replication.rules_for(key, &row) {
             let name = CopyQueueName { bucket, destination: rule.destination.clone() };
-            self.move_copy(&name, key, &mut row, Lane::New, None)?;
+            self.enqueue(&name, key, &mut row, Lane::New)?;
         }
         Ok(Some(row))
+    }
+
+    /// Queues a version as a new or an old one, or in the held lane that its key asks for. The caller writes the row.
+    fn enqueue(&mut self, name: &CopyQueueName, key: &str, row: &mut ObjectRow, from: Lane) -> Result<(), StateError> {
+        let lane = match from {
+            _ if !self.follows(RULES_SPLIT_SAFE) => from,
+            _ if is_table_commit(key) => Lane::Commits,
+            _ if key == CATALOG_KEY => Lane::Trailing,
+            // An old marker may lie between files, which would overtake it.
+            Lane::New if row.marker => Lane::Trailing,
+            _ => from,
+        };
+        let (mut copy, mut entry) = self.leave_lane(name, key, row, lane)?;
+        if lane != from {
+            (entry.from, entry.queued) = (Some(from), Some(self.now));
+        } else if lane == Lane::New && self.release_markers(name, key)? {
+            entry.queued = Some(self.now);
+        }
+        if lane == Lane::Commits {
+            copy.since = row.modified.min(self.now);
+        }
+        self.enter_lane(name, row, copy, &entry)
+    }
+
+    /// Moves the held delete markers of a key that is being rewritten among the new versions. Returns whether it had any.
+    ///
+    /// The new file must follow them, commits wait for the file, and held markers wait for commits: that would be a circle.
+    /// The markers keep their times, so that the lag stays true.
+    fn release_markers(&mut self, name: &CopyQueueName, key: &str) -> Result<bool, StateError> {
+        if !self.follows(RULES_SPLIT_SAFE) || self.copy_queue(name)?.is_none_or(|it| it.holds().trailing.versions == 0)
+        {
+            return Ok(false);
+        }
+        let mut has_released = false;
+        for (_, row) in self.scan(Family::Versions, &row_keys::history_of(name.bucket, key), RELEASED_MARKERS_MAX)? {
+            let mut row: ObjectRow = rows::decode(Family::Versions, &row)?;
+            let held = copy_of(&row, &name.destination).filter(|copy| copy.lane == Lane::Trailing);
+            let Some(copy) = held.cloned() else { continue };
+            let place = entry_key(name, &copy, key, &row);
+            let Some(entry) = self.read::<CopyEntry>(Family::Outbox, &place)? else { continue };
+            self.uncount_entry(name, Lane::Trailing, place, &entry)?;
+            let entry = CopyEntry { from: None, queued: Some(self.now), ..entry };
+            self.enter_lane(name, &mut row, RemoteCopy { lane: Lane::New, ..copy }, &entry)?;
+            self.rewrite_version(name.bucket, key, &Version { row, is_current: false });
+            has_released = true;
+        }
+        Ok(has_released)
     }
 
     /// Notes that a client has changed the tags or the lock of a version, and queues it again. The caller writes the row.
@@ -156,6 +220,18 @@ impl<V: View> Apply<'_, V> {
         lane: Lane,
         reason: Option<String>,
     ) -> Result<(), StateError> {
+        let (copy, entry) = self.leave_lane(name, key, row, lane)?;
+        self.enter_lane(name, row, copy, &CopyEntry { reason, ..entry })
+    }
+
+    /// Removes the entry of a version, and returns the place and the entry that it would have at the end of a lane.
+    fn leave_lane(
+        &mut self,
+        name: &CopyQueueName,
+        key: &str,
+        row: &ObjectRow,
+        lane: Lane,
+    ) -> Result<(RemoteCopy, CopyEntry), StateError> {
         let old = copy_of(row, &name.destination).cloned();
         if let Some(old) = &old {
             self.remove_entry(name, old.lane, entry_key(name, old, key, row))?;
@@ -165,8 +241,8 @@ impl<V: View> Apply<'_, V> {
         let rules = self.rules(name.bucket)?;
         let generation = rules.standing.as_ref().map_or(0, |standing| standing.generation);
         let (version, size_bytes) = (row.version_id(), row.size_bytes);
-        let entry = CopyEntry { key: key.to_owned(), version, size_bytes, generation, tries: 0, reason, from: None };
-        self.enter_lane(name, row, copy, &entry)
+        let (tries, reason, from, queued) = Default::default();
+        Ok((copy, CopyEntry { key: key.to_owned(), version, size_bytes, generation, tries, reason, from, queued }))
     }
 
     /// Gives a version that has no entry a place, and an entry if that lane has any. The caller writes the row.
@@ -184,6 +260,9 @@ impl<V: View> Apply<'_, V> {
             count_up(&mut count.versions, 1);
             count_up(&mut count.bytes, entry.size_bytes);
             count.since = Some(count.since.map_or(copy.since, |since| since.min(copy.since)));
+            if self.follows(RULES_SPLIT_SAFE) {
+                note_entry(queue.holds.get_or_insert_default(), copy.lane, entry, self.now);
+            }
             self.put(Family::Outbox, entry_key(name, &copy, &entry.key, row), entry);
             self.put(Family::Outbox, name_key(QUEUE, name), &queue);
         }
@@ -292,7 +371,7 @@ impl<V: View> Apply<'_, V> {
             for rule in replication.rules_for(key, &version.row) {
                 if is_asked_for(&due, rule, &version.row) {
                     let name = CopyQueueName { bucket, destination: rule.destination.clone() };
-                    self.move_copy(&name, key, &mut version.row, Lane::Old, None)?;
+                    self.enqueue(&name, key, &mut version.row, Lane::Old)?;
                     queued += 1;
                 }
             }
@@ -323,8 +402,12 @@ impl<V: View> Apply<'_, V> {
             CopyChange::Retry(before) => self.empty_lane(&mut queue, Lane::Failed, *before, Some(Lane::Old))?,
             CopyChange::GiveUp(before) => self.empty_lane(&mut queue, Lane::Failed, *before, Some(Lane::GivenUp))?,
             CopyChange::Clear => {
-                let lanes = [Lane::New, Lane::Old, Lane::Failed, Lane::Deferred];
-                match lanes.into_iter().find(|lane| queue.lane(*lane).since.is_some()) {
+                let lanes = [Lane::New, Lane::Old, Lane::Failed, Lane::Deferred, Lane::Commits, Lane::Trailing];
+                // Earlier releases leave the counters of deferred versions in the outcome.
+                if lanes[..3].iter().all(|lane| queue.count(*lane).since.is_none()) {
+                    queue.deferred.get_or_insert_default();
+                }
+                match lanes.into_iter().find(|lane| queue.count(*lane).since.is_some()) {
                     Some(lane) => self.empty_lane(&mut queue, lane, HybridTime(u64::MAX), None)?,
                     // The trim still counts entries out of it.
                     None if self.shard.record.trim.is_some() => {
@@ -375,8 +458,8 @@ impl<V: View> Apply<'_, V> {
         let Some(mut version) = version_lookup::find(self, name.bucket, key, Some(result.version))? else {
             return Ok(());
         };
-        let (row, waits) = (&mut version.row, [Lane::New, Lane::Old, Lane::Deferred]);
-        if !copy_of(row, &name.destination).is_some_and(|copy| waits.contains(&copy.lane)) {
+        let row = &mut version.row;
+        if !copy_of(row, &name.destination).is_some_and(|copy| Lane::PENDING.contains(&copy.lane)) {
             return Ok(());
         }
         match &result.end {
@@ -407,10 +490,17 @@ impl<V: View> Apply<'_, V> {
         let name = &queue.name;
         let range = KeyRange { end: Some(lane_from(name, lane, before).start), ..lane_from(name, lane, since) };
         for (place, entry) in self.scan(Family::Outbox, &range, COPIES_MAX)?.into_iter().rev() {
-            let CopyEntry { key, version, .. } = rows::decode(Family::Outbox, &entry)?;
+            let entry: CopyEntry = rows::decode(Family::Outbox, &entry)?;
+            // The table has gone on without it at the destination.
+            let is_left_over = self.follows(RULES_SPLIT_SAFE) && entry.is_fenced() && is_table_commit(&entry.key);
+            let CopyEntry { key, version, reason, .. } = entry;
             self.remove_entry(name, lane, place)?;
             let Some(mut version) = version_lookup::find(self, name.bucket, &key, Some(version))? else { continue };
             match (to, version.row.replicated.as_deref_mut()) {
+                (Some(Lane::Old), _) if is_left_over => {
+                    self.move_copy(name, &key, &mut version.row, Lane::Failed, reason)?
+                }
+                (Some(Lane::Old), _) => self.enqueue(name, &key, &mut version.row, Lane::Old)?,
                 (Some(lane), _) => self.move_copy(name, &key, &mut version.row, lane, None)?,
                 (None, Some(all)) => all.copies.retain(|copy| copy.destination != name.destination),
                 (None, None) => {}
@@ -447,7 +537,9 @@ pub(crate) fn queues<V: View>(view: &V, query: &CopyQueuesQuery) -> Result<CopyQ
     let more = each_row(view, Family::Outbox, &range, LIST_ENTRIES_MAX, |_, row| {
         let queue: CopyQueue = rows::decode(Family::Outbox, row)?;
         let rules: Option<BucketRules> = read(view, Family::State, &row_keys::bucket_rules(queue.name.bucket))?;
-        queues.push(CopyQueue { is_abandoned: is_abandoned(&rules.unwrap_or_default(), &queue.name), ..queue });
+        let rules = rules.unwrap_or_default();
+        let holds = queue.holds.map(|holds| Holds { is_resyncing: rules.resync.is_some(), ..holds });
+        queues.push(CopyQueue { is_abandoned: is_abandoned(&rules, &queue.name), holds, ..queue });
         Ok(Taken::Line)
     })?;
     Ok(CopyQueuesPage { queues, more })
@@ -457,7 +549,7 @@ pub(crate) fn queues<V: View>(view: &V, query: &CopyQueuesQuery) -> Result<CopyQ
 pub(crate) fn entries<V: View>(view: &V, query: &CopiesQuery) -> Result<CopiesPage, StateError> {
     let mut page = CopiesPage { entries: Vec::new(), last: None };
     let queue: Option<CopyQueue> = read(view, Family::Outbox, &name_key(QUEUE, &query.queue))?;
-    let Some(since) = queue.and_then(|mut queue| queue.lane(query.lane).since) else { return Ok(page) };
+    let Some(since) = queue.and_then(|queue| queue.count(query.lane).since) else { return Ok(page) };
     let mut range = lane_from(&query.queue, query.lane, since);
     if let Some(after) = query.after.as_ref().filter(|after| range.contains(after)) {
         range.start = [&after[..], &[0]].concat();

@@ -330,3 +330,81 @@ fn each_half_of_a_split_sends_the_versions_of_its_own_keys() {
         assert_eq!((page.queues[0].new.versions, page.queues[0].new.bytes), (2, 6));
     }
 }
+
+/// A shard at the feature level that holds commits back.
+fn holding() -> Shard {
+    let mut shard = replicating();
+    assert_eq!(shard.run(ClusterCommand::RaiseRules(RULES_SPLIT_SAFE).into()), Outcome::Done);
+    shard
+}
+
+fn queue(shard: &Shard) -> CopyQueue {
+    let Reply::CopyQueues(mut all) = shard.query(Query::CopyQueues(CopyQueuesQuery { after: None })) else { panic!() };
+    all.queues.remove(0)
+}
+
+#[test]
+fn commits_and_delete_markers_get_lanes_of_their_own_from_the_feature_level_on() {
+    let mut shard = replicating();
+    put(&mut shard, "_delta_log/0");
+    assert_eq!(queue(&shard).holds, None, "nodes of the level before can read the row");
+    shard.run(ClusterCommand::RaiseRules(RULES_SPLIT_SAFE).into());
+    ["a", "_delta_log/1", "~catalog"].into_iter().for_each(|key| drop(put(&mut shard, key)));
+    ["a", "_delta_log/0"].into_iter().for_each(|key| drop(remove(&mut shard, key, None)));
+    let lanes = [Lane::New, Lane::Commits, Lane::Trailing].map(|lane| keys(&shard, lane));
+    assert_eq!(lanes, ["_delta_log/0a", "_delta_log/1_delta_log/0", "~cataloga"]);
+    assert_eq!(status(&shard, "_delta_log/1"), Some("PENDING"));
+    end_first(&mut shard, Lane::Commits, CopyEnd::Stored(String::new()));
+    assert_eq!(status(&shard, "_delta_log/1"), Some("COMPLETED"));
+    learn(&mut shard, 2, BucketRules { replication: None, ..rules() });
+    (0..4).for_each(|_| drop(change(&mut shard, CopyChange::Clear)));
+    assert_eq!(shard.rows(Family::Outbox), 0);
+}
+
+#[test]
+fn the_rewrite_of_a_key_takes_its_held_markers_along_and_the_lag_stays() {
+    let mut shard = holding();
+    put(&mut shard, "s");
+    end_first(&mut shard, Lane::New, CopyEnd::Stored(String::new()));
+    ["s", "v", "s"].into_iter().for_each(|key| drop(remove(&mut shard, key, None)));
+    let (since, markers) = (queue(&shard).lags_since(), entries(&shard, Lane::Trailing));
+    assert_eq!(markers.len(), 3, "a second delete releases nothing");
+    put(&mut shard, "_delta_log/1");
+    let rewritten = object_row(put(&mut shard, "s")).version_id();
+    let new = entries(&shard, Lane::New);
+    assert_eq!(Vec::from_iter(new.iter().map(|it| it.version)), [markers[0].version, markers[2].version, rewritten]);
+    assert!(new.iter().all(|entry| entry.queued == queue(&shard).holds().latest));
+    assert_eq!((keys(&shard, Lane::Trailing), queue(&shard).lags_since()), ("v".into(), since));
+    (0..3).for_each(|_| end_first(&mut shard, Lane::New, CopyEnd::Stored(String::new())));
+    assert_eq!(keys(&shard, Lane::New), "");
+}
+
+#[test]
+fn a_retried_commit_goes_before_later_ones_unless_a_failover_has_left_it_over() {
+    let mut shard = holding();
+    ["a/_delta_log/1", "b/_delta_log/1", "b/_delta_log/2"].into_iter().for_each(|key| drop(put(&mut shard, key)));
+    end_first(&mut shard, Lane::Commits, CopyEnd::Refused(FENCED.into()));
+    end_first(&mut shard, Lane::Commits, CopyEnd::Refused("403".into()));
+    assert_eq!(queue(&shard).holds().requeued, None);
+    change(&mut shard, CopyChange::Retry(HybridTime(u64::MAX)));
+    let lanes = [Lane::Commits, Lane::Failed].map(|lane| keys(&shard, lane));
+    assert_eq!(lanes, ["b/_delta_log/1b/_delta_log/2", "a/_delta_log/1"]);
+    let requeued = queue(&shard).holds().requeued;
+    assert!(requeued.is_some() && entries(&shard, Lane::Commits)[0].queued == requeued);
+    assert!(entries(&shard, Lane::Failed)[0].is_fenced());
+}
+
+#[test]
+fn a_split_keeps_a_folder_of_commits_together_and_hands_its_entries_over() {
+    let mut left = holding();
+    let all = ["a", "t/_delta_log/1", "t/_delta_log/2", "t/_delta_log/3", "t/_delta_log/4", "u"];
+    all.into_iter().for_each(|key| drop(put(&mut left, key)));
+    remove(&mut left, "b", None);
+    let middle = left.machine.reader().middle(&super::splits::whole_range()).unwrap().unwrap();
+    assert_eq!(middle.key, "t/_delta_log/");
+    let mut right = super::splits::split(&mut left, &middle.key);
+    for (half, counts) in [(&mut left, [1, 0, 1]), (&mut right, [1, 4, 0])] {
+        super::splits::trim(half);
+        assert_eq!([Lane::New, Lane::Commits, Lane::Trailing].map(|lane| entries(half, lane).len()), counts);
+    }
+}

@@ -16,7 +16,7 @@ fn place(bucket: BucketId, key: &str) -> ShardStart {
     ShardStart { bucket, key: key.into() }
 }
 
-fn whole_range() -> ShardRange {
+pub(super) fn whole_range() -> ShardRange {
     ShardRange { start: place(BucketId(0), ""), end: None, parent: None, child: None }
 }
 
