@@ -1,5 +1,7 @@
 """docs/operations/moving-in.md, run from top to bottom between a real MinIO and a cluster."""
 
+import concurrent.futures
+import contextlib
 import datetime
 import json
 import os
@@ -7,15 +9,23 @@ import pathlib
 import re
 import subprocess
 import sys
+import threading
 import types
 import urllib.request
 
 import pytest
 from test_minio import MANUAL, SECRET, Minio, programs_of
 
+import wire
+from clients import FULL
 from cluster import Cluster
+from moving import Mover, assert_equal_buckets, fill_versions, listed, write_side
+from polling import let_pass, until
+from replicated_tables import Table, options_of
 from test_accounts import DENIED, catch_up, code, connect
 
+BUCKETS = ["empty", "history", "locked", "photos"]
+VERSIONS = 5000 if FULL else 200
 UNKNOWN = "InvalidAccessKeyId"
 SECRETS = {
     "ann": "8 chars!", "bob@example.com": ' "Hà Nội" $x ', "left": "of-a-disabled-user", "retired": "of-a-disabled-group",
@@ -38,6 +48,8 @@ def fill(minio):
         minio.s3.create_bucket(Bucket=bucket)
     for key, body in BODIES.items():
         minio.s3.put_object(Bucket="photos", Key=key, Body=body, ContentType="image/png", Metadata={"by": "ann"}, Tagging="k=v")
+    fill_versions(minio.s3, "history", VERSIONS * 4 // 5)
+    fill_versions(minio.s3, "locked", VERSIONS // 5, locked=True)
     minio.mc("anonymous", "set", "download", "own/photos/pub")
     minio.mc("ilm", "rule", "add", "own/photos", "--prefix", "tmp/", "--expire-days", "30")
     minio.mc("admin", "policy", "create", "own", "home", file("home", policy("Allow", "s3:*", "photos/${aws:username}/*")))
@@ -61,7 +73,7 @@ def fill(minio):
 
 def follow(minio, cluster):
     """Runs the page's blocks. Any command that fails ends the test. Returns all that was printed after the first key."""
-    account, *middle, switch = re.findall(r"```sh\n(.*?)```", (MANUAL / "moving-in.md").read_text(), re.S)
+    account, *middle, switch, settings, end = re.findall(r"```sh\n(.*?)```", (MANUAL / "moving-in.md").read_text(), re.S)
     programs = cluster.folder / "bin"
     programs.mkdir()
     (programs / "plinth").symlink_to(cluster.plinth)
@@ -71,7 +83,8 @@ def follow(minio, cluster):
     }
 
     def run(script):
-        done = subprocess.run(["bash", "-euo", "pipefail", "-c", script], env=environment, cwd=programs, capture_output=True, timeout=300)
+        words = ["bash", "-euo", "pipefail", "-c", script]
+        done = subprocess.run(words, env=environment, cwd=programs, capture_output=True, timeout=1800 if FULL else 300)
         assert (done.returncode, done.stderr) == (0, b""), (done.stdout + done.stderr).decode()
         return done.stdout.decode()
 
@@ -80,11 +93,14 @@ def follow(minio, cluster):
         "MC_HOST_new": cluster.endpoint.replace("//", f"//{key}:{secret}@"), "AWS_ENDPOINT_URL": cluster.endpoint,
         "AWS_ACCESS_KEY_ID": key, "AWS_SECRET_ACCESS_KEY": secret, "AWS_DEFAULT_REGION": "us-east-1",
     }
+    write_side(programs, "old", minio.url, "admin", SECRET)
+    write_side(programs, "new", cluster.endpoint, key, secret)
     printed = run("".join(middle))
     minio.s3.delete_object(Bucket="photos", Key="gone")
     minio.s3.put_object(Bucket="photos", Key="late", Body=b"late", Tagging="k=late")
     minio.s3.put_object(Bucket="photos", Key="pub/logo", Body=b"LOGO")
-    printed += run(switch)
+    printed += run(switch + settings + end)
+    assert secret not in printed and SECRET not in printed
     return printed, connect(cluster, {"access_key": key, "secret_key": secret})
 
 
@@ -115,10 +131,16 @@ class TestMovingIn:
                 yield key, hash(got["Body"].read()), got["ContentType"], got["Metadata"].get("by"), tags
 
         assert list(objects(moved.s3)) == list(objects(moved.old.s3))
-        assert [bucket["Name"] for bucket in moved.s3.list_buckets()["Buckets"]] == ["empty", "photos"]
+        assert [bucket["Name"] for bucket in moved.s3.list_buckets()["Buckets"]] == BUCKETS
+
+    @pytest.mark.parametrize("bucket", ["history", "locked"])
+    def test_versions_arrive_with_their_order_times_etags_tags_and_locks(self, moved, bucket):
+        assert_equal_buckets(moved.old.s3, moved.s3, bucket, moved.cluster.folder / "bin" / f"{bucket}.jsonl")
 
     def test_the_settings_of_a_bucket_arrive(self, moved):
-        [rule] = moved.s3.get_bucket_lifecycle_configuration(Bucket="photos")["Rules"]
+        rules = moved.s3.get_bucket_lifecycle_configuration(Bucket="photos")["Rules"]
+        rule, noncurrent = sorted(rules, key=lambda rule: "NoncurrentVersionExpiration" in rule)
+        assert noncurrent["NoncurrentVersionExpiration"]["NoncurrentDays"] == 1
         assert (rule["Filter"], rule["Expiration"]) == ({"Prefix": "tmp/"}, {"Days": 30})
         with urllib.request.urlopen(f"{moved.cluster.endpoint}/photos/pub/logo", timeout=30) as answer:
             assert answer.read() == b"LOGO"
@@ -140,4 +162,127 @@ class TestMovingIn:
     def test_no_secret_is_printed_logged_or_left_in_a_file(self, moved):
         texts = [moved.printed, *(node.log.read_text() for node in moved.cluster.nodes)]
         assert [secret for secret in SECRETS.values() for text in texts if secret in text] == []
-        assert sorted(os.listdir(moved.cluster.folder / "bin")) == ["photos.json", "plinth"]
+        left = {"new.toml", "old.toml", "photos.json", "plinth", *(f"{bucket}.jsonl" for bucket in BUCKETS)}
+        assert set(os.listdir(moved.cluster.folder / "bin")) == left
+
+
+@pytest.fixture(scope="module")
+def sides(request, plinth, tmp_path_factory):
+    """A MinIO that can be killed, a cluster, and the command between them."""
+    minio = Minio(programs_of(request), tmp_path_factory.mktemp("source"))
+    with contextlib.ExitStack() as running, Cluster(plinth, single=True) as cluster:
+        servers = [running.enter_context(minio.running())]
+
+        def kill_minio():
+            servers.pop().kill()
+            running.close()
+            servers.append(running.enter_context(minio.running()))
+
+        new = connect(cluster, {"access_key": cluster.access_key, "secret_key": cluster.secret_key})
+        mover = Mover(cluster, new, minio.url, "admin", SECRET)
+        yield types.SimpleNamespace(minio=minio, old=minio.s3, new=new, cluster=cluster, mover=mover, kill_minio=kill_minio)
+
+
+class TestMoveIn:
+    client = "move-in from MinIO"
+
+    def test_ten_kills_change_nothing_and_a_further_run_reads_no_object(self, sides):
+        old, new, cluster, mover = sides.old, sides.new, sides.cluster, sides.mover
+        fill_versions(old, "killed", VERSIONS, size=100_000)
+        mover.prepare("killed")
+
+        def kill_plinth():
+            cluster.kill_all()
+            cluster.start(cluster.nodes)
+
+        for kill in [None, None, sides.kill_minio, None, kill_plinth] * 2:
+            goal = len(listed(new, "killed")) + 3
+            with subprocess.Popen(mover.words("killed", "--rate", "2MiB"), stdout=subprocess.DEVNULL) as command:
+                try:
+                    until(lambda goal=goal, command=command: command.poll() is not None or len(listed(new, "killed")) >= goal, "it moves")
+                    if kill:
+                        kill()
+                finally:
+                    command.kill()
+        assert mover.run("killed")["present"] >= 20
+        assert_equal_buckets(old, new, "killed", mover.report)
+        again = mover.run("killed")
+        assert (again["moved"], again["read_bytes"]) == (0, 0) and "Uploads" not in new.list_multipart_uploads(Bucket="killed")
+
+    def test_a_delta_table_that_is_written_and_vacuumed_meanwhile_has_the_same_rows_and_history(self, sides):
+        cluster, mover, stop = sides.cluster, sides.mover, threading.Event()
+        sides.old.create_bucket(Bucket="delta")
+        mover.prepare("delta")
+        old = Table(sides.old, options_of(sides.minio.url, "admin", SECRET), "t", "delta")
+        new = Table(sides.new, options_of(cluster.endpoint, cluster.access_key, cluster.secret_key), "t", "delta")
+        old.write(0)
+
+        def move():
+            while not stop.is_set():
+                mover.run("delta")
+
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            moving = pool.submit(move)
+            try:
+                for number in range(1, 5):
+                    until(lambda: moving.done() or new.keys() >= old.keys(), "a run has caught up")
+                    old.write(number, mode="overwrite")
+                    old.vacuum()
+                let_pass(1.1, "Plinth lists whole seconds")
+                moment, version = datetime.datetime.now(datetime.UTC), old.open().version()
+                let_pass(1.1, "the next commit is of a later second")
+                old.write(5)
+            finally:
+                stop.set()
+            moving.result()
+        assert mover.run("delta", "--remove", "--confirm", "delta")["removed"] == 4
+        mover.run("delta", "--check")
+        assert new.numbers() == old.numbers() == [4, 5]
+        for table in old.open(), new.open():
+            table.load_as_version(moment)
+            assert table.version() == version
+
+    def test_a_check_finds_what_is_planted_and_a_removal_spares_the_writes_of_clients(self, sides):
+        old, new, mover, named = sides.old, sides.new, sides.mover, {"Bucket": "planted"}
+        old.create_bucket(**named, ObjectLockEnabledForBucket=True)
+        mover.prepare("planted", locked=True)
+        keys = ["byte", "tag", "lock", "missing", "gone/a", "gone/held", "gone/stays", "other"]
+        ids = {key: old.put_object(**named, Key=key, Body=b"abc")["VersionId"] for key in keys}
+        marker = old.delete_object(**named, Key="gone/stays")["VersionId"]
+        # A replica with the version's id and time, and one other byte.
+        time = old.list_object_versions(**named, Prefix="byte")["Versions"][0]["LastModified"]
+        replica = f"1,{ids['byte'].replace('-', '')},{int(time.timestamp()) * 1000 << 16},elsewhere,0,,,"
+        with contextlib.closing(wire.S3(sides.cluster.endpoint, sides.cluster.access_key, sides.cluster.secret_key)) as s3:
+            s3.put("planted", "byte", b"abd", {"x-plinth-replica": replica})
+        mover.run("planted")
+        old.put_object_tagging(**named, Key="tag", Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
+        old.put_object_retention(**named, Key="lock", Retention={"Mode": "GOVERNANCE", "RetainUntilDate": END})
+        new.delete_object(**named, Key="missing", VersionId=ids["missing"].replace("-", ""))
+        old.put_object(**named, Key="late", Body=b"late")
+
+        def problems(*options, wanted):
+            return {row["key"]: row["reason"] for row in mover.run("planted", *options, wanted=wanted)["problems"]}
+
+        before, differs, missing = listed(new, "planted"), "its copy differs in ", "it is missing in Plinth"
+        planted = {"byte": differs + "bytes", "tag": differs + "tags", "lock": differs + "retention", "missing": missing, "late": missing}
+        assert problems("--check", "--bytes", wanted=8) == planted and listed(new, "planted") == before
+        assert set(problems("--properties", wanted=9)) == {"missing"}, "a deleted id is refused"
+        assert set(problems("--check", wanted=8)) == {"byte", "missing"}
+
+        new.put_object_legal_hold(**named, Key="gone/held", LegalHold={"Status": "ON"})
+        for key, version in [*((key, ids[key]) for key in ("gone/a", "gone/held", "other")), ("gone/stays", marker)]:
+            old.delete_object(**named, Key=key, VersionId=version)
+        new.put_object(**named, Key="gone/own", Body=b"own")
+        new.delete_object(**named, Key="gone/own")
+        before, remove = listed(new, "planted"), ["--prefix", "gone/", "--remove"]
+        assert mover.run("planted", *remove, wanted=9)["to_remove"] == 3
+        mover.run("planted", *remove, "--confirm", "another", wanted=2)
+        assert "nothing is removed" in mover.run("planted", "--prefix", "other", "--remove", "--confirm", "planted", wanted=6)["message"]
+        assert listed(new, "planted") == before
+        done = mover.run("planted", *remove, "--confirm", "planted", wanted=9)
+        assert (done["removed"], done["only_in_plinth"], [row["key"] for row in done["problems"]]) == (2, 2, ["gone/held"])
+        left = [row["Key"] for row in listed(new, "planted") if row["Key"].startswith(("gone/", "other"))]
+        assert left == ["gone/held", "gone/own", "gone/stays", "other", "gone/own"]
+        sides.cluster.command("replication", "accept", "planted", "--nobody")
+        words = mover.words("planted", *remove)
+        until(lambda: subprocess.run(words, capture_output=True, timeout=60).returncode == 6, "the bucket accepts nobody", 20, 0.5)

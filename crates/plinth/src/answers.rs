@@ -20,6 +20,42 @@ pub struct ClientSettings {
     pub text: String,
 }
 
+/// The answer of `plinth move-in`. Its counts are of versions and delete markers.
+#[derive(Default, Serialize, JsonSchema)]
+pub struct MoveIn {
+    pub bucket: String,
+    /// Whether the run has only compared.
+    pub check: bool,
+    pub source_versions: u64,
+    pub moved: u64,
+    /// Those that were there already.
+    pub present: u64,
+    /// Those that have got new tags or locks.
+    pub updated: u64,
+    /// Those that the source has deleted or replaced during the run.
+    pub changed_meanwhile: u64,
+    /// Those that the source lacks, and that stay.
+    pub only_in_plinth: u64,
+    /// Those that a run with `--remove` and `--confirm` would delete.
+    pub to_remove: u64,
+    pub removed: u64,
+    pub problem_count: u64,
+    /// The first 1,000 of them.
+    pub problems: Vec<MoveInProblem>,
+    /// Bytes of objects that were read from the source.
+    pub read_bytes: u64,
+    pub seconds: f64,
+}
+
+/// A version that is not moved, or whose copy differs.
+#[derive(Serialize, JsonSchema)]
+pub struct MoveInProblem {
+    pub key: String,
+    /// Its id at the source; in Plinth if only Plinth has it.
+    pub version: String,
+    pub reason: String,
+}
+
 /// The answer of `plinth demo`, once its self-test has passed.
 #[derive(Serialize, JsonSchema)]
 pub struct Demo {
@@ -408,6 +444,7 @@ plinth_diagnostics::kinds!(
     ConsoleUser,
     ConsoleUserList,
     OfflineCensus,
+    MoveIn,
     Config
 );
 plinth_diagnostics::kinds!(OperatorProfile as Operator);
@@ -440,6 +477,7 @@ pub fn describe(schemas: &mut plinth_diagnostics::schema::Schemas) {
     ConsoleUser::describe(schemas);
     ConsoleUserList::describe(schemas);
     OfflineCensus::describe(schemas);
+    MoveIn::describe(schemas);
     Config::describe(schemas);
     OperatorProfile::describe(schemas);
     plinth_diagnostics::inspection::facts::Version::describe(schemas);

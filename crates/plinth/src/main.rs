@@ -17,6 +17,7 @@ mod grants;
 mod hardware;
 mod init;
 mod join;
+mod move_in;
 mod operate;
 mod output;
 mod prepare;
@@ -112,6 +113,12 @@ enum Action {
     Recover(scan::RecoverCommand),
     /// Backups: make, check, copy and restore them.
     Backup(backup::BackupArgs),
+    /// Copies a bucket from MinIO or another S3 store, with its versions, times, tags and locks. It can be repeated.
+    ///
+    /// Exit 8: --check has found a difference. Exit 9: some versions are named as not moved, or are still to be removed.
+    ///
+    /// Example: plinth move-in photos --from old.toml --to new.toml
+    MoveIn(move_in::MoveInArgs),
     /// The web console and the admin API: run them, and keep their accounts.
     #[command(subcommand)]
     Console(console::ConsoleCommand),
@@ -283,6 +290,7 @@ fn dispatch(cli: Cli, change: Option<String>) -> Result<Report, Error> {
             let global = backup::Global { choice, output };
             runtime(processors())?.block_on(backup::run(args, global, &environment()))
         }
+        Action::MoveIn(args) => move_in::start(&args, output),
         Action::Console(command) => runtime(processors())?.block_on(console::run(command, &choice)),
         Action::Profile(command) => Profiles::run(command),
         Action::Size(args) => hardware::size::run(&args),

@@ -9,7 +9,7 @@ pub const GLOBAL: &str = "Global options";
 
 const TASKS: &[(&str, &str)] = &[
     ("Try it", "demo, connect, console"),
-    ("Plan and set up", "size, bench, init, join, server, config, profile"),
+    ("Plan and set up", "size, bench, init, join, server, config, profile, move-in"),
     ("Watch", "status, doctor, top, events, slow, request, durability"),
     ("Buckets", "bucket, quota, usage, event"),
     ("S3 identities", "account, user, group, role, service-account, provider, policy"),

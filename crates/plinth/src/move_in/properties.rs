@@ -1,0 +1,132 @@
+//! What a version has beside its bytes: headers, tags, retention and legal hold.
+
+use super::listing::Version;
+use super::side::{Fault, Side};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use plinth_node::clock::wall_clock_ms;
+use plinth_remote::xml::Element;
+use plinth_remote::{HeaderMap, Method, Request, date_text, encode, parse_date};
+use std::collections::BTreeMap;
+
+const STORED_HEADERS: [&str; 7] = [
+    "content-type",
+    "cache-control",
+    "content-disposition",
+    "content-encoding",
+    "content-language",
+    "expires",
+    "x-amz-website-redirect-location",
+];
+const MODE_HEADER: &str = "x-amz-object-lock-mode";
+const UNTIL_HEADER: &str = "x-amz-object-lock-retain-until-date";
+const HOLD_HEADER: &str = "x-amz-object-lock-legal-hold";
+
+/// Begins a request for a version on its own side.
+pub(super) fn request_for(side: &Side, method: Method, version: &Version) -> Request {
+    side.request(method, &version.key).query("versionId", &version.listed_id)
+}
+
+/// The properties of one version on one side.
+pub(super) struct Properties {
+    headers: BTreeMap<String, String>,
+    pub tags: BTreeMap<String, String>,
+    /// Mode and end in milliseconds, unless it has ended.
+    retention: Option<(String, u64)>,
+    pub is_held: bool,
+}
+
+impl Properties {
+    /// Takes them from the headers of a GET or HEAD, and asks for the tags if it may have any.
+    pub async fn read(side: &Side, version: &Version, head: &HeaderMap, has_tags: bool) -> Result<Properties, Fault> {
+        let mut headers = BTreeMap::from([("content-type".to_owned(), "binary/octet-stream".to_owned())]);
+        for name in head.keys().map(|name| name.as_str()) {
+            if name.starts_with("x-amz-meta-") || STORED_HEADERS.contains(&name) && !head[name].is_empty() {
+                let values = Vec::from_iter(head.get_all(name).iter().map(|value| value.as_bytes())).join(&b',');
+                let value = String::from_utf8(values).map_err(|_| side.malformed(&format!("{name} is not UTF-8")))?;
+                headers.insert(name.to_owned(), value);
+            }
+        }
+        // It has described the upload, not the object.
+        headers.retain(|name, value| name != "content-encoding" || value != "aws-chunked");
+        let text = |name: &str| head.get(name).and_then(|value| value.to_str().ok()).filter(|text| !text.is_empty());
+        let mut retention = None;
+        if let Some(mode) = text(MODE_HEADER) {
+            let until = text(UNTIL_HEADER).and_then(parse_date);
+            let until_ms = until.ok_or_else(|| side.malformed("a retention has no date"))?;
+            retention = (until_ms > wall_clock_ms()).then(|| (mode.to_uppercase(), until_ms));
+        }
+        let mut tags = BTreeMap::new();
+        if has_tags {
+            let answer = side.call(request_for(side, Method::GET, version).query("tagging", "")).await?;
+            let document = answer.document("Tagging").map_err(|error| side.fault(error))?;
+            let field = |tag: &Element, name: &str| tag.text_of(name).unwrap_or_default().to_owned();
+            for tag in document.all("TagSet").flat_map(|set| set.all("Tag")) {
+                tags.insert(field(tag, "Key"), field(tag, "Value"));
+            }
+        }
+        Ok(Properties { headers, tags, retention, is_held: text(HOLD_HEADER) == Some("ON") })
+    }
+
+    /// Asks a side for them.
+    pub async fn ask(side: &Side, version: &Version) -> Result<Properties, Fault> {
+        let head = side.call(request_for(side, Method::HEAD, version)).await?;
+        // Not every endpoint counts the tags in its answer to a HEAD.
+        Properties::read(side, version, &head.headers, true).await
+    }
+
+    /// Adds the stored headers to a write.
+    pub fn with_headers(&self, request: Request) -> Request {
+        self.headers.iter().fold(request, |request, (name, value)| request.header(name, value))
+    }
+
+    /// Adds the tags and the lock to a write.
+    pub fn with_tags_and_lock(&self, mut request: Request) -> Request {
+        let tags = Vec::from_iter(self.tags.iter().map(|(key, value)| format!("{}={}", encode(key), encode(value))));
+        if !tags.is_empty() {
+            request = request.header("x-amz-tagging", tags.join("&"));
+        }
+        if let Some((mode, until_ms)) = &self.retention {
+            request = request.header(MODE_HEADER, mode).header(UNTIL_HEADER, date_text(*until_ms));
+        }
+        if self.is_held { request.header(HOLD_HEADER, "ON") } else { request }
+    }
+
+    /// Returns the retention in whole seconds, which every endpoint tells.
+    pub fn retention(&self) -> Option<(&str, u64)> {
+        self.retention.as_ref().map(|(mode, until_ms)| (mode.as_str(), until_ms / 1000))
+    }
+
+    /// Returns the stored headers, whichever way the endpoint spells values that are not ASCII.
+    pub fn plain_headers(&self) -> Vec<(&String, Vec<u8>)> {
+        let word = |word: &str| BASE64.decode(word.strip_prefix("=?UTF-8?B?")?.strip_suffix("?=")?).ok();
+        let plain = |value: &str| match value.split(' ').map(word).collect::<Option<Vec<Vec<u8>>>>() {
+            Some(words) => words.concat(),
+            None => value.as_bytes().to_vec(),
+        };
+        self.headers.iter().map(|(name, value)| (name, plain(value))).collect()
+    }
+}
+
+/// Checks that a key may read tags and locks. Without these rights an endpoint leaves them out of its answers silently.
+pub(super) async fn check_rights(side: &Side, version: &Version) -> Result<(), Fault> {
+    for name in ["tagging", "retention", "legal-hold"] {
+        match side.call(request_for(side, Method::GET, version).query(name, "")).await {
+            Err(fault) if fault.error.code() == Some("AccessDenied") || fault.is_fatal() => return Err(fault),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether a version has an ACL that grants more than its owner's full control.
+pub(super) async fn has_acl(side: &Side, version: &Version) -> Result<bool, Fault> {
+    let answer = match side.call(request_for(side, Method::GET, version).query("acl", "")).await {
+        Err(fault) if fault.error.status() == Some(501) => return Ok(false),
+        answer => answer?,
+    };
+    let policy = answer.document("AccessControlPolicy").map_err(|error| side.fault(error))?;
+    let owner = policy.child("Owner").and_then(|owner| owner.text_of("ID"));
+    let mut grants = policy.all("AccessControlList").flat_map(|list| list.all("Grant"));
+    Ok(grants.any(|grant| grant.child("Grantee").and_then(|grantee| grantee.text_of("ID")) != owner))
+}

@@ -1,0 +1,226 @@
+//! One run over a bucket: decides what each version needs, does many at a time, and removes what is gone at the end.
+
+use super::listing::{Listing, Pair, Version, pairs};
+use super::properties::{Properties, check_rights, has_acl, request_for};
+use super::request::MoveInArgs;
+use super::side::Fault;
+use super::tally::{End, Tally, VERSION_WEIGHT_BYTES};
+use super::transfer::Route;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_remote::{Method, RemoteError};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::sync::OnceCell;
+use tokio::time::{Instant, sleep};
+
+/// Versions that are under way.
+const VERSIONS_AT_A_TIME: u64 = 32;
+/// The share of `--rate` that each of them needs, so that no endpoint gives up on its body.
+const BYTES_PER_SECOND_EACH: u64 = 1 << 20;
+/// How often a version is tried, with a pause between the tries.
+const TRIES_MAX: u32 = 3;
+const TRY_PAUSE: Duration = Duration::from_secs(1);
+/// Most bytes of memory for the versions that one run removes. The next run finds the others.
+const REMOVALS_BYTES_MAX: usize = 64 << 20;
+const PROGRESS_EVERY: Duration = Duration::from_millis(250);
+/// A run that has read so many bytes, or moved so many versions, is long enough to count the source for its bar.
+const LONG_RUN: (u64, u64) = (16 << 20, 200);
+
+/// A version, and where it is.
+enum Task {
+    Missing(Version),
+    Both { source: Version, copy: Version, is_in_order: bool },
+    OnlyInPlinth(Version),
+}
+
+fn tasks(Pair { source, target, .. }: Pair) -> Vec<Task> {
+    let mut copies = BTreeMap::from_iter(target.into_iter().enumerate().map(|(place, copy)| (copy.id, (place, copy))));
+    let (mut tasks, mut last) = (Vec::new(), None);
+    for source in source {
+        tasks.push(match copies.remove(&source.id) {
+            Some((place, copy)) => Task::Both { source, copy, is_in_order: last.replace(place) < Some(place) },
+            None => Task::Missing(source),
+        });
+    }
+    // Oldest first, so that readers in Plinth seldom see a key go back.
+    tasks.reverse();
+    tasks.extend(copies.into_values().map(|(_, copy)| Task::OnlyInPlinth(copy)));
+    tasks
+}
+
+/// A run, whose tasks share one thread.
+pub(super) struct Run<'a, 'w> {
+    pub args: &'a MoveInArgs,
+    pub route: Route,
+    pub tally: RefCell<Tally<'w>>,
+    /// Whether the source may have ACLs. MinIO has none.
+    pub has_acls: bool,
+    pub rights: OnceCell<()>,
+    pub removals: RefCell<Vec<Version>>,
+    pub removals_bytes: Cell<usize>,
+}
+
+impl Run<'_, '_> {
+    /// Goes through both listings, and then removes what was confirmed.
+    pub async fn go(&self) -> Result<(), Error> {
+        let at_a_time = self.args.rate.map_or(VERSIONS_AT_A_TIME, |rate| rate / BYTES_PER_SECOND_EACH);
+        let at_a_time = at_a_time.clamp(1, VERSIONS_AT_A_TIME) as usize;
+        let keys = pairs([&self.route.source, &self.route.target], &self.args.prefix).map_err(Error::from);
+        let all = keys.map_ok(|pair| stream::iter(tasks(pair)).map(Ok::<Task, Error>)).try_flatten();
+        all.try_for_each_concurrent(at_a_time, |task| self.finish(task)).await?;
+        let removals = self.removals.take();
+        let is_empty = self.tally.borrow().answer.source_versions == 0;
+        if is_empty && (!removals.is_empty() || self.tally.borrow().answer.to_remove > 0) {
+            return Err(Error::new(ErrorCode::Conflict, "the source has no version there, so nothing is removed"));
+        }
+        let all = stream::iter(removals).map(Ok::<Version, Error>);
+        all.try_for_each_concurrent(at_a_time, |version| self.remove(version)).await
+    }
+
+    /// Deletes a version by its id. A lock refuses that.
+    async fn remove(&self, version: Version) -> Result<(), Error> {
+        let target = &self.route.target;
+        let end = match target.call(request_for(target, Method::DELETE, &version)).await {
+            Ok(_) => End::Removed,
+            Err(fault) if fault.is_fatal() => return Err(fault.into()),
+            Err(fault) => End::Problem(format!("not removed: {}", fault.text())),
+        };
+        self.note(&version, false, &end)
+    }
+
+    fn note(&self, version: &Version, is_of_source: bool, end: &End) -> Result<(), Error> {
+        let noted = self.tally.borrow_mut().note(version, is_of_source, end);
+        noted.map_err(|error| Error::new(ErrorCode::File, format!("the report can't be written: {error}")))
+    }
+
+    async fn finish(&self, task: Task) -> Result<(), Error> {
+        let (Task::Missing(version) | Task::Both { source: version, .. } | Task::OnlyInPlinth(version)) = &task;
+        let is_of_source = !matches!(task, Task::OnlyInPlinth(_));
+        let is_read = matches!(task, Task::Missing(_)) || self.args.check || self.args.properties;
+        if is_of_source && is_read && !version.is_marker {
+            let checked = self.rights.get_or_try_init(|| check_rights(&self.route.source, version)).await;
+            checked.map_err(|fault| {
+                let Error { code, text } = fault.into();
+                Error::new(code, format!("tags and locks can't be read: {text}"))
+            })?;
+        }
+        let mut tries = 1;
+        let end = loop {
+            let fault = match self.attempt(&task).await {
+                Ok(end) => break end,
+                Err(fault) => fault,
+            };
+            let is_transient = fault.error.is_transient() || matches!(fault.error, RemoteError::Source(_));
+            match fault {
+                _ if is_transient && tries < TRIES_MAX => sleep(TRY_PAUSE * tries).await,
+                fault if fault.is_fatal() => return Err(fault.into()),
+                fault if fault.is_gone() && !self.args.check => break End::Changed,
+                fault => break End::Problem(fault.text()),
+            }
+            tries += 1;
+        };
+        if matches!(end, End::Removable) && self.args.confirm.is_some() {
+            let bytes =
+                self.removals_bytes.get() + size_of::<Version>() + version.key.len() + 2 * version.listed_id.len();
+            if bytes <= REMOVALS_BYTES_MAX {
+                self.removals_bytes.set(bytes);
+                self.removals.borrow_mut().push(version.clone());
+                return Ok(());
+            }
+        }
+        self.note(version, is_of_source, &end)
+    }
+
+    async fn attempt(&self, task: &Task) -> Result<End, Fault> {
+        let (args, problem) = (self.args, |text: &str| End::Problem(text.into()));
+        Ok(match task {
+            Task::Missing(_) if args.check => problem("it is missing in Plinth"),
+            Task::Missing(version) => {
+                if !self.route.copy(version).await? && !self.route.has_same_bytes(version).await? {
+                    return Ok(problem("its copy has other bytes"));
+                }
+                self.unless_acl(version, End::Moved).await?
+            }
+            Task::OnlyInPlinth(_) if args.check => problem("it is only in Plinth"),
+            Task::OnlyInPlinth(copy) if args.remove && self.route.is_replica(copy).await? => End::Removable,
+            Task::OnlyInPlinth(_) => End::Kept,
+            Task::Both { source, copy, is_in_order } => {
+                if (source.is_marker, source.size_bytes) != (copy.is_marker, copy.size_bytes) {
+                    problem("its copy has another size")
+                } else if args.check && (!is_in_order || source.time.millis() / 1000 != copy.time.millis() / 1000) {
+                    problem("its copy has another time, or another place among the key's versions")
+                } else if source.is_marker || !args.check && !args.properties {
+                    End::Present
+                } else {
+                    self.compare(source, copy).await?
+                }
+            }
+        })
+    }
+
+    /// Compares a version with its copy. Unless the run only checks, the copy gets the source's tags and lock.
+    async fn compare(&self, source: &Version, copy: &Version) -> Result<End, Fault> {
+        let route = &self.route;
+        let (old, new) =
+            tokio::try_join!(Properties::ask(&route.source, source), Properties::ask(&route.target, copy))?;
+        let differs = [old.tags != new.tags, old.retention() != new.retention(), old.is_held != new.is_held];
+        let mut names = Vec::new();
+        if self.args.check {
+            let all = ["tags", "retention", "legal hold"].into_iter().zip(differs);
+            names.extend(all.filter_map(|(name, differs)| differs.then_some(name)));
+            let reads = self.args.bytes || source.etag != copy.etag;
+            names.extend((reads && !route.has_same_bytes(source).await?).then_some("bytes"));
+        } else if differs.contains(&true) {
+            route.update(source, &old, differs).await?;
+        }
+        names.extend((old.plain_headers() != new.plain_headers()).then_some("headers"));
+        if !names.is_empty() {
+            return Ok(End::Problem(format!("its copy differs in {}", names.join(", "))));
+        }
+        self.unless_acl(source, if differs.contains(&true) { End::Updated } else { End::Present }).await
+    }
+
+    async fn unless_acl(&self, version: &Version, end: End) -> Result<End, Fault> {
+        let is_lost = self.has_acls && !version.is_marker && has_acl(&self.route.source, version).await?;
+        Ok(if is_lost { End::Problem("it is moved without its ACL".into()) } else { end })
+    }
+
+    /// Returns the weight of the source. That takes another listing, so only a run that has much to move asks.
+    async fn weigh(&self) -> Result<u64, Fault> {
+        while self.route.meter.bytes.load(Ordering::Relaxed) < LONG_RUN.0 && self.moved() < LONG_RUN.1 {
+            sleep(PROGRESS_EVERY).await;
+        }
+        let (mut listing, mut weight) = (Listing::new(&self.route.source, &self.args.prefix, false), 0u64);
+        while let Some(key) = listing.peek().await? {
+            for version in listing.take(&key).await? {
+                weight = weight.saturating_add(version.size_bytes).saturating_add(VERSION_WEIGHT_BYTES);
+            }
+        }
+        Ok(weight)
+    }
+
+    fn moved(&self) -> u64 {
+        self.tally.borrow().answer.moved
+    }
+
+    /// Draws the progress on standard error until the future is dropped.
+    pub async fn show_progress(&self, began: Instant) {
+        let total = Cell::new(None);
+        let draw = async {
+            loop {
+                sleep(PROGRESS_EVERY).await;
+                let read_bytes = self.route.meter.bytes.load(Ordering::Relaxed);
+                let line = self.tally.borrow().progress(read_bytes, total.get(), began.elapsed().as_secs_f64());
+                if write!(std::io::stderr(), "\r\x1b[K{line}").is_err() {
+                    break;
+                }
+            }
+        };
+        tokio::join!(draw, async { total.set(self.weigh().await.ok()) });
+        std::future::pending::<()>().await;
+    }
+}

@@ -1,0 +1,103 @@
+"""`plinth move-in` between two endpoints, and what boto3 sees on each side."""
+
+import datetime
+import hashlib
+import json
+import random
+import subprocess
+
+from clients import MIB
+from cluster import answer_of
+
+ODD_KEYS = ["Hà Nội +%&?#", "a b/c+d/é", "folder/", "folder-b", "folder/x", "quote\"<&>'", "x" * 200]
+
+
+def write_side(folder, name, url, access_key, secret):
+    """Writes a file for --from or --to, and returns its path."""
+    (folder / f"{name}.secret").touch(mode=0o600)
+    (folder / f"{name}.secret").write_text(secret)
+    (folder / f"{name}.toml").write_text(f'url = "{url}"\naccess_key = "{access_key}"\nsecret_file = "{name}.secret"\n')
+    return folder / f"{name}.toml"
+
+
+class Mover:
+    """Moves buckets from an endpoint into the root account of a cluster."""
+
+    def __init__(self, cluster, s3, url, access_key, secret):
+        self.cluster, self.s3, self.secrets = cluster, s3, [secret, cluster.secret_key]
+        self.old = write_side(cluster.folder, "old", url, access_key, secret)
+        self.new = write_side(cluster.folder, "new", cluster.endpoint, cluster.access_key, cluster.secret_key)
+        self.report = cluster.folder / "report.jsonl"
+
+    def prepare(self, bucket, locked=False):
+        self.s3.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=locked)
+        self.s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+        self.cluster.command("replication", "accept", bucket, "--from", "root")
+
+    def words(self, bucket, *options):
+        return [self.cluster.plinth, "move-in", bucket, "--from", str(self.old), "--to", str(self.new), "--output", "json", *options]
+
+    def run(self, bucket, *options, wanted=0):
+        """Returns the answer or the error. No output has a secret."""
+        done = subprocess.run(self.words(bucket, "--report", str(self.report), *options), capture_output=True, text=True, timeout=900)
+        printed = done.stdout + done.stderr
+        assert done.returncode == wanted, printed
+        written = self.report.read_text() if self.report.exists() else ""
+        assert not any(secret in printed + written for secret in self.secrets)
+        return answer_of(self.cluster.plinth, done.stdout or done.stderr)
+
+
+def put_parts(s3, bucket, key, parts, **more):
+    named = {"Bucket": bucket, "Key": key}
+    named["UploadId"] = s3.create_multipart_upload(**named, **more)["UploadId"]
+    listed = [{"PartNumber": number, "ETag": s3.upload_part(**named, PartNumber=number, Body=body)["ETag"]} for number, body in parts]
+    s3.complete_multipart_upload(**named, MultipartUpload={"Parts": listed})
+
+
+def fill_versions(s3, bucket, count, locked=False, size=2000):
+    """Creates a bucket with a history. Only one without object lock can have `null` versions."""
+    rng, tomorrow = random.Random(count), datetime.datetime.now(datetime.UTC).replace(microsecond=0) + datetime.timedelta(days=1)
+    s3.create_bucket(Bucket=bucket, **({"ObjectLockEnabledForBucket": True} if locked else {}))
+    if not locked:
+        for key in "only-null", "k0/0":
+            s3.put_object(Bucket=bucket, Key=key, Body=b"null")
+        s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    for key in ODD_KEYS:
+        s3.put_object(Bucket=bucket, Key=key, Body=b"" if key.endswith("/") else key.encode(), ContentType="a/b", Metadata={"by": "ann"})
+    put_parts(s3, bucket, "parts", [(1, rng.randbytes(5 * MIB + 1)), (2, rng.randbytes(6 * MIB)), (3, b"end")], Tagging="k=a%20b")
+    put_parts(s3, bucket, "gap", [(1, rng.randbytes(5 * MIB)), (3, b"end")], CacheControl="no-cache")
+    locks = [{"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": tomorrow}, {"ObjectLockLegalHoldStatus": "ON"}]
+    for number in range(count):
+        key, more = f"k{rng.randrange(12)}/{rng.randrange(count // 50 + 1)}", rng.choice([{}, {"Tagging": f"n={number}"}, *locks * locked])
+        if rng.random() < 0.2:
+            s3.delete_object(Bucket=bucket, Key=key)
+        else:
+            s3.put_object(Bucket=bucket, Key=key, Body=rng.randbytes(rng.choice([0, size, size])), **more)
+
+
+def listed(s3, bucket):
+    """The versions, and then the delete markers, each by key and newest first."""
+    pages = list(s3.get_paginator("list_object_versions").paginate(Bucket=bucket))
+    return [row for kind in ("Versions", "DeleteMarkers") for page in pages for row in page.get(kind, [])]
+
+
+def seen(s3, bucket, ids=None):
+    """All that a client learns of each version. `ids` maps a key and an id to the id in Plinth."""
+    rows = []
+    for row in listed(s3, bucket):
+        key, version = row["Key"], row["VersionId"]
+        facts = [key, ids[key, version] if ids else version, row["IsLatest"], row["LastModified"].replace(microsecond=0)]
+        if "ETag" in row:
+            got = s3.get_object(Bucket=bucket, Key=key, VersionId=version)
+            names = ["ETag", "ContentType", "CacheControl", "ObjectLockMode", "ObjectLockRetainUntilDate", "ObjectLockLegalHoldStatus"]
+            facts += [hashlib.sha256(got["Body"].read()).hexdigest(), *map(got.get, names), got["Metadata"].get("by")]
+            facts.append(s3.get_object_tagging(Bucket=bucket, Key=key, VersionId=version)["TagSet"])
+        rows.append(facts)
+    return rows
+
+
+def assert_equal_buckets(old, new, bucket, report):
+    lines = [json.loads(line) for line in report.read_text().splitlines()]
+    ids = {(line["key"], line["source_version"]): line["version"] for line in lines}
+    assert all(moved == source.replace("-", "") for (_, source), moved in ids.items() if source not in ("null", None))
+    assert seen(new, bucket) == seen(old, bucket, ids)
