@@ -29,6 +29,7 @@ mod replication;
 mod rng;
 mod route;
 mod share;
+mod site;
 mod task;
 mod usage;
 mod write;
@@ -52,12 +53,15 @@ pub use config::{
     WRITE_BYTES_MAX, WRITER_AGE_MAX, WRITER_ROTATION,
 };
 pub use counters::{CALL_TIME_BOUNDS_US, CallTimes, CounterSnapshot};
+pub use plinth_iam::secret::WrappingKey;
 pub use read::ObjectReader;
 pub use read::decode::decode_stripe;
 pub use repair::damage::MendedPage;
 pub use repair::examine::Examined;
 pub use repair::fill_in::{Unfilled, Worker};
 pub use share::Tenant;
+pub use site::follow::Standby;
+pub use site::read::{CopyReader, ReadCopy};
 pub use usage::{Grain, Month};
 pub use write::deliver::Delivery;
 pub use write::{ObjectWriter, Storing};

@@ -55,6 +55,8 @@ pub(crate) struct Inner {
     pub forms: LargeForms,
     /// Held while an account searches the audit trail, which reads whole segments.
     pub audit_lookup: Arc<tokio::sync::Mutex<()>>,
+    /// Bounds the memory of the other site's calls.
+    pub site_calls: tokio::sync::Semaphore,
 }
 
 /// One request on its way through an operation.

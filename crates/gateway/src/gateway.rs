@@ -125,6 +125,7 @@ impl Gateway {
                 host_id,
                 forms,
                 audit_lookup: Default::default(),
+                site_calls: tokio::sync::Semaphore::new(crate::site::CALLS_AT_A_TIME),
             }),
         }
     }
@@ -245,6 +246,11 @@ impl Gateway {
             trace.set_operation("Website");
             trace.set_target(&head.target, self.inner.config.log_keys);
             return answer;
+        }
+        if crate::site::is_call(head) {
+            trace.set_operation("CallSite");
+            let sender = Box::pin(self.authenticate(head, trace, origin)).await?;
+            return Box::pin(crate::site::answer(&self.inner, &sender.verified, incoming)).await;
         }
         let row = support::route(head)?;
         trace.set_operation(row.name);

@@ -30,6 +30,7 @@ mod ops;
 mod post;
 mod request_trace;
 mod s3_control;
+mod site;
 pub mod support;
 pub mod usage;
 mod xml;

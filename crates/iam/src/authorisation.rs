@@ -5,6 +5,7 @@ mod acl;
 mod evaluation;
 mod request;
 mod sharing;
+mod site;
 
 pub use request::{Denial, Explanation, Layer, Matched, ObjectAcl, Resource};
 
@@ -15,6 +16,7 @@ use evaluation::Evaluation;
 use plinth_protocol::iam::{AccountState, BucketAccess, Ownership};
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::sharing::Share;
+use plinth_protocol::site::SITE_ACCOUNT;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -171,6 +173,12 @@ impl<'a> Request<'a> {
 
     fn decide(&self, context: &dyn Context, budget: &Budget, matched: Option<&mut Vec<Matched>>) -> Result<(), Denial> {
         let Request { directory, ref caller, action, resource, .. } = *self;
+        if caller.belongs_to(SITE_ACCOUNT) {
+            return site::decide_for_peer(directory.site(), action, resource);
+        }
+        if let Some(pair) = directory.site() {
+            site::check(pair, caller.principal.account().map(|name| &**name), self.owner, action)?;
+        }
         require(self.credentials_fit(), Denial::Credentials)?;
         let mut evaluation =
             Evaluation { directory, caller, action, resource, context, matched, budget, arn: None, denied: None };

@@ -11,6 +11,7 @@ use plinth_protocol::BucketId;
 use plinth_protocol::iam::*;
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::sharing::{BucketLabel, Publication, Share};
+use plinth_protocol::site::SiteRow;
 use rpds::RedBlackTreeMapSync as Map;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -253,7 +254,7 @@ impl Account {
             Entity::KeyActivity(row) => drop(self.activity.insert(name, Entry::plain(row))),
             Entity::Label(row) => self.labels.insert_mut(row.bucket, row.into()),
             Entity::Share(row) => drop(self.shares.insert(name, Entry::plain(row))),
-            Entity::SessionKey(_) | Entity::Publication(_) => {}
+            Entity::SessionKey(_) | Entity::Publication(_) | Entity::Site(_) => {}
         }
     }
 
@@ -278,7 +279,7 @@ impl Account {
             }
             EntityKind::Label => drop(name.parse().map(|id| self.labels.remove_mut(&BucketId(id)))),
             EntityKind::Share => drop(self.shares.remove(name)),
-            EntityKind::Account | EntityKind::SessionKey | EntityKind::Publication => {}
+            EntityKind::Account | EntityKind::SessionKey | EntityKind::Publication | EntityKind::Site => {}
         }
     }
 }
@@ -307,6 +308,7 @@ pub struct Directory {
     session_keys: Table<SessionKeyRow>,
     /// By the names of their snapshots.
     publications: Map<Arc<str>, Published>,
+    site: Option<Arc<SiteRow>>,
 }
 
 impl Directory {
@@ -344,6 +346,11 @@ impl Directory {
     /// Returns the keys that sign session tokens, by `kid`.
     pub fn session_keys(&self) -> &Table<SessionKeyRow> {
         &self.session_keys
+    }
+
+    /// Returns the cluster's side of its pair of sites, if it has one.
+    pub fn site(&self) -> Option<&SiteRow> {
+        self.site.as_deref()
     }
 
     /// As [`Account::bucket`].
@@ -387,6 +394,10 @@ impl Directory {
 
     fn set(&mut self, key: &EntityKey, entity: Option<Entity>) {
         let name = key.name.as_str();
+        if key.kind == EntityKind::Site {
+            self.site = if let Some(Entity::Site(row)) = entity { Some(Arc::new(row)) } else { None };
+            return;
+        }
         if key.account == ACCOUNT_NONE {
             self.session_keys.remove(name);
             if let Some(Entity::SessionKey(row)) = entity {

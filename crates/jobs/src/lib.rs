@@ -36,6 +36,7 @@ mod repair;
 pub mod replication;
 mod runner;
 mod schedule;
+pub mod site;
 mod snapshots;
 mod usage;
 

@@ -49,7 +49,7 @@ pub async fn replicate(client: Client, targets: Vec<Target>, location: String) {
     tokio::join!(send(&client, &targets, &location), failovers::run(&client, &targets, &location));
 }
 
-async fn send(client: &Client, targets: &[Arc<Target>], location: &str) {
+pub(crate) async fn send(client: &Client, targets: &[Arc<Target>], location: &str) {
     let pause = if targets.is_empty() { LOOK_WITHOUT_TARGETS_EVERY } else { LOOK_EVERY };
     let (mut tasks, mut busy) = (JoinSet::new(), BTreeMap::<(GroupId, CopyQueueName), AbortHandle>::new());
     let mut gates = BTreeMap::<(GroupId, CopyQueueName), watch::Sender<Gate>>::new();

@@ -15,6 +15,8 @@ pub struct ShredCertificate {
     pub cluster: Signer,
     pub statement: &'static str,
     pub shred: ShredView,
+    /// The other site of the account. Its replicas stay readable until its own operator has shredded them.
+    pub other_site: Option<String>,
 }
 
 /// The cluster whose CA has signed.

@@ -59,7 +59,10 @@ pub async fn certificate(client: &Client, ca_sha256: String, of: Certified) -> R
                 let text = format!("shred {job} has no certificate: it is {}", shred.state.name());
                 return Err(Failure::new(FailureKind::Conflict, text));
             }
-            ("ShredCertificate", json!(ShredCertificate { cluster, statement: STATEMENT, shred: (&shred).into() }))
+            let site = client.site(false).await?.site;
+            let other_site = site.filter(|site| site.has(&shred.account)).map(|site| site.peer);
+            let shred = (&shred).into();
+            ("ShredCertificate", json!(ShredCertificate { cluster, statement: STATEMENT, shred, other_site }))
         }
     };
     (document["apiVersion"], document["kind"]) = ("plinth/v1".into(), kind.into());

@@ -407,7 +407,7 @@ impl Node {
             self.measures.set_gateway_client(client.clone());
             self.maintenance = Some(Maintenance::start(&client));
             self.runner = Some(Runner::start(&client, plinth_jobs::workers(self.config.test.lifecycle_day_ms())));
-            let mut settings = self.gateway_settings(&client, wrapping_key)?;
+            let mut settings = self.gateway_settings(&client, wrapping_key.clone())?;
             settings.trail = Some(self.start_archiver(&client));
             let usage = crate::usage::Reporter::open(&self.config.node.data, self.identity.node, client.clone());
             settings.counters = Some(usage.counters.clone());
@@ -417,7 +417,7 @@ impl Node {
             if let Some(https) = tls {
                 self.tasks.push(tokio::spawn(https.watch(self.measures.clone(), self.stop.subscribe())));
             }
-            self.start_delivery(&client)?;
+            self.start_delivery(&client, wrapping_key)?;
             let gateway = Gateway::new(settings, client.clone(), metrics);
             let mut stop = self.stop.subscribe();
             let stopped = async move {
@@ -504,18 +504,26 @@ impl Node {
     }
 
     /// Starts the delivery of events and replicas, and the work of the first gateway. Another one repeats what a stop cuts off.
-    fn start_delivery(&mut self, client: &Client) -> Result<(), Error> {
+    fn start_delivery(&mut self, client: &Client, wrapping_key: Option<WrappingKey>) -> Result<(), Error> {
         let (section, mut stop) = (&self.config.gateway, self.stop.subscribe());
         let targets = crate::events::open(&section.event_targets)?;
         let delivery = plinth_jobs::events::deliver(client.clone(), targets, section.region.clone());
         let targets = crate::config::replication_targets::open(&section.replication_targets, &self.config.location)?;
         let location = self.config.location.name.clone();
+        let own = plinth_jobs::site::SiteSettings {
+            location: location.clone().unwrap_or_else(|| "other-site".into()),
+            allowed_places: self.config.location.allowed_places.clone(),
+            wrapping_key,
+            clock: Arc::new(crate::clock::wall_clock_ms),
+        };
+        let site = plinth_jobs::site::serve(client.clone(), own);
         let replication = plinth_jobs::replication::replicate(client.clone(), targets, location.unwrap_or_default());
         let first = plinth_jobs::first_gateway_work(client.clone());
         self.tasks.push(tokio::spawn(async move {
             tokio::select! {
                 () = delivery => {}
                 () = replication => {}
+                () = site => {}
                 () = first => {}
                 _ = stop.wait_for(|stop| *stop) => {}
             }

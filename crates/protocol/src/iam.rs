@@ -11,6 +11,7 @@ use crate::bucket::quotas::Quota;
 use crate::hidden::Hidden;
 use crate::ids::NodeId;
 use crate::sharing::{BucketLabel, Publication, Share};
+use crate::site::SiteRow;
 use crate::wire::{Wire, WireError};
 use crate::{choice, numbered, record};
 use bytes::Bytes;
@@ -26,6 +27,9 @@ pub const ENTITY_NAME_BYTES_MAX: usize = 512;
 pub const ENTITY_BYTES_MAX: usize = 192 << 10;
 /// Most edits in one change.
 pub const EDITS_MAX: usize = 1000;
+/// Most edits of one of several commits, and the bytes at which it is closed.
+const BATCH_EDITS_MAX: usize = 200;
+const BATCH_BYTES: usize = 256 << 10;
 /// Highest limit on the buckets of an account: they are counted for each new one.
 pub const BUCKETS_LIMIT_MAX: u64 = 10_000;
 /// Longest principal or source of an [`Actor`], in bytes.
@@ -68,6 +72,8 @@ numbered! {
         Share = 13,
         /// The snapshot's name.
         Publication = 14,
+        /// No name, under [`ACCOUNT_NONE`].
+        Site = 15,
     }
 }
 
@@ -105,6 +111,7 @@ choice! {
         12 => Label(BucketLabel),
         13 => Share(Share),
         14 => Publication(Publication),
+        15 => Site(SiteRow),
     }
 }
 
@@ -126,6 +133,7 @@ impl Entity {
             Entity::Label(row) => (EntityKind::Label, row.bucket.0.to_string()),
             Entity::Share(row) => (EntityKind::Share, row.name()),
             Entity::Publication(row) => (EntityKind::Publication, row.bucket_name.clone()),
+            Entity::Site(_) => (EntityKind::Site, String::new()),
         };
         EntityKey { account: account.to_owned(), kind, name }
     }
@@ -479,6 +487,23 @@ impl Edit {
     }
 }
 
+/// Cuts the edits that bring an account from elsewhere into commits. New access keys come last: each works at once, and must find
+/// the policies that restrict it.
+pub fn in_batches(mut edits: Vec<Edit>) -> Vec<Vec<Edit>> {
+    edits.sort_by_key(|edit| matches!(edit, Edit::Put(Entity::Key(_))));
+    let (mut batches, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for edit in edits {
+        bytes += edit.to_wire().len();
+        batch.push(edit);
+        if batch.len() == BATCH_EDITS_MAX || bytes >= BATCH_BYTES {
+            batches.push(std::mem::take(&mut batch));
+            bytes = 0;
+        }
+    }
+    batches.extend((!batch.is_empty()).then_some(batch));
+    batches
+}
+
 record! {
     /// Changes entities of one account, all or none. Refused as `StaleEpoch` if the account has changed since the epoch
     /// that the sender read.
@@ -522,6 +547,7 @@ impl DirectoryChange {
         for edit in &self.edits {
             let EntityKey { kind, name, .. } = edit.key(&self.account);
             check((kind == EntityKind::SessionKey) == (self.account == ACCOUNT_NONE), "kind")?;
+            check(kind != EntityKind::Site, "kind")?;
             check(name.len() <= ENTITY_NAME_BYTES_MAX && edited.insert((kind, name)), "name")?;
             check(!edit.is_too_large(), "entity")?;
             match edit.entity() {

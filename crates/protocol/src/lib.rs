@@ -28,6 +28,7 @@ pub mod object;
 pub mod repair;
 pub mod replication;
 pub mod sharing;
+pub mod site;
 pub mod text;
 pub mod timers;
 pub mod usage;

@@ -413,6 +413,8 @@ choice! {
         821 => Matches((BucketId, crate::keys::erasure::Selector)),
         /// As `Bucket`, by the id.
         822 => BucketById(BucketId),
+        /// The cluster's pair; if true, with the object keys that its state names.
+        860 => Site(bool),
     }
 }
 
@@ -576,6 +578,7 @@ choice! {
         803 => ClassBytes(Vec<crate::usage::ClassBytes>),
         810 => Erasures(Vec<crate::keys::erasure::ErasureRow>),
         821 => Matches(crate::keys::erasure::Matches),
+        860 => Site(Box<crate::site::state::SiteView>),
     }
 }
 

@@ -214,6 +214,20 @@ record! {
     }
 }
 
+record! {
+    /// A bucket as a part of a pair of sites.
+    pub struct SiteBucket {
+        /// The other site, and the bucket's name at both.
+        1 => destination: Destination,
+        2 => account: String,
+        /// The least generation of its [`Standing`].
+        3 => generation: u64,
+        4 => is_standby: bool,
+        /// It is being created, so there are no versions to queue.
+        5 => is_empty: bool,
+    }
+}
+
 choice! {
     /// A change of how a bucket replicates.
     pub enum ReplicationChange {
@@ -229,6 +243,10 @@ choice! {
         5 => Stand((Standing, Standing)),
         /// Replaces the senders of replicas.
         6 => Accept(Senders),
+        /// Gives the bucket the rule for the other site, and the site's standing. No other change touches either.
+        7 => Join(SiteBucket),
+        /// Removes that rule, and lets the bucket take writes.
+        8 => Leave,
     }
 }
 
@@ -237,6 +255,7 @@ impl ReplicationChange {
     pub fn check(&self) -> Result<(), WireError> {
         match self {
             ReplicationChange::Configure(replication) => replication.check(),
+            ReplicationChange::Join(join) => join.destination.check(),
             ReplicationChange::Stand((_, new)) => demand(new.heir.as_deref().is_none_or(is_name), "heir"),
             ReplicationChange::Accept(Senders { principals }) => {
                 let fits = |arn: &String| (1..=SENDER_BYTES_MAX).contains(&arn.len());
@@ -647,6 +666,10 @@ choice! {
         4 => Later(String),
         /// It is deferred because an earlier version of its key is.
         5 => Behind,
+        /// It was unsent at a site's failover, and is queued again under the present generation.
+        20 => Kept,
+        /// It was unsent then, and is given up.
+        21 => Discarded,
     }
 }
 
@@ -669,7 +692,7 @@ impl ChangeCopies {
         let fits = |result: &CopyResult| match &result.end {
             CopyEnd::Stored(id) => id.len() <= REMOTE_ID_BYTES_MAX,
             CopyEnd::Refused(text) | CopyEnd::Error(text) | CopyEnd::Later(text) => text.len() <= QUEUE_TEXT_BYTES_MAX,
-            CopyEnd::Behind => true,
+            CopyEnd::Behind | CopyEnd::Kept | CopyEnd::Discarded => true,
         };
         demand(report.results.len() <= COPIES_MAX && report.results.iter().all(fits), "results")?;
         demand(report.error.as_ref().is_none_or(|text| text.len() <= QUEUE_TEXT_BYTES_MAX), "error")?;

@@ -43,6 +43,7 @@ fn messages() -> Samples {
     samples::sets::samples(&mut samples);
     samples::sharing::samples(&mut samples);
     samples::controls::samples(&mut samples);
+    samples::sites::samples(&mut samples);
     samples
 }
 

@@ -250,7 +250,7 @@ impl<V: View> Apply<'_, V> {
     }
 
     /// Returns whether an account has at least `count` buckets.
-    fn has_buckets(&self, account: &str, count: u64) -> Result<bool, StateError> {
+    pub(crate) fn has_buckets(&self, account: &str, count: u64) -> Result<bool, StateError> {
         let mut found = 0;
         self.each(Family::Registry, &KeyRange::of_prefix(&row_keys::bucket_of_account(account, "")), |_, _| {
             found += 1;

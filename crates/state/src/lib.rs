@@ -37,6 +37,7 @@ mod events;
 mod iam;
 mod jobs;
 mod sharing;
+mod site;
 
 #[cfg(test)]
 mod tests;

@@ -13,13 +13,8 @@ use plinth_protocol::iam::secrets::split_version;
 use plinth_protocol::iam::*;
 use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::meta::{Query, Reply};
-use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, FailureKind, GROUP_SYSTEM};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Most edits of one commit, and the bytes at which it is closed.
-const EDITS_AT_A_TIME: usize = 200;
-const EDIT_BYTES: usize = 256 << 10;
 
 type Entities = BTreeMap<(String, EntityKind, String), Entity>;
 
@@ -157,26 +152,18 @@ impl Restore {
             AccountRow { limits, ..plan.row.clone() }
         };
         self.edit(&plan.name, vec![Edit::Put(Entity::Account(row))]).await?;
-        for removals in plan.newer.chunks(EDITS_AT_A_TIME) {
-            self.edit(&plan.name, removals.to_vec()).await?;
-        }
-        // Keys come last: each works at once, and must find the policies that restrict it.
-        let (keys, others): (Vec<_>, Vec<_>) =
-            plan.entities.iter().partition(|entity| matches!(entity, Entity::Key(_)));
-        let (mut edits, mut bytes) = (Vec::new(), 0);
-        for mut entity in others.into_iter().chain(keys).cloned() {
+        let mut edits = Vec::new();
+        for mut entity in plan.entities.clone() {
             for secret in entity.secrets_mut() {
                 let (old, new) = (self.secrets_kek(secret).await?, self.target.wrapping_key(None, None).await?);
                 secret.0 = new.rewrap(&old, secret).map_err(damaged)?;
             }
-            bytes += entity.to_wire().len();
             edits.push(Edit::Put(entity));
-            if edits.len() == EDITS_AT_A_TIME || bytes >= EDIT_BYTES {
-                self.edit(&plan.name, std::mem::take(&mut edits)).await?;
-                bytes = 0;
-            }
         }
-        self.edit(&plan.name, edits).await
+        for batch in [in_batches(plan.newer.clone()), in_batches(edits)].concat() {
+            self.edit(&plan.name, batch).await?;
+        }
+        Ok(())
     }
 
     pub(super) async fn finish_account(&self, plan: &AccountPlan) -> Result<()> {

@@ -465,6 +465,11 @@ impl<'a> Access<'a> {
         self.principal.account().map(|account| &**account)
     }
 
+    /// Returns whether the caller is the other site of the cluster's pair.
+    pub fn is_other_site(&self) -> bool {
+        self.account() == Some(plinth_protocol::site::SITE_ACCOUNT)
+    }
+
     /// Returns whether the caller is an account itself.
     fn is_root(&self) -> bool {
         self.principal.identity().is_some_and(|identity| identity.subject == Subject::Root)
@@ -685,6 +690,10 @@ fn on_a_version(action: Action) -> Action {
 }
 
 fn refused(denial: Denial) -> S3Error {
-    let code = if denial == Denial::OwnerOnly { Code::MethodNotAllowed } else { Code::AccessDenied };
-    S3Error::from(code).denied_by(format!("{denial:?}"))
+    let error = match denial {
+        Denial::OwnerOnly => Code::MethodNotAllowed.into(),
+        Denial::Standby => S3Error::from(plinth_protocol::meta::RefusalKind::Standby),
+        _ => Code::AccessDenied.into(),
+    };
+    error.denied_by(format!("{denial:?}"))
 }

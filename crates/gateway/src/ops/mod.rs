@@ -30,6 +30,9 @@ pub(crate) async fn perform(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     if call.access.bucket().is_some_and(|bucket| bucket.rules().is_snapshot()) && changes_objects(call) {
         return Err(RefusalKind::ReadOnlyBucket.into());
     }
+    if call.access.is_other_site() {
+        Box::pin(replicas::check_other_site(call)).await?;
+    }
     if call.head.query.has("versionId") {
         Box::pin(versions::check_named(call)).await?;
     }

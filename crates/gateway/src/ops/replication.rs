@@ -18,7 +18,10 @@ use crate::support::REPLICATION;
 
 /// GetBucketReplication.
 pub(super) async fn get(call: &mut Call<'_>) -> S3Result<Response<Body>> {
-    let replication = call.store.rules(call.grant()?).await?.replication;
+    let mut replication = call.store.rules(call.grant()?).await?.replication;
+    // The rule for the other site is the operators'.
+    replication.iter_mut().for_each(|all| all.rules.retain(|rule| !rule.destination.is_site()));
+    let replication = replication.filter(|all| !all.rules.is_empty());
     call.trace.end(Stage::Row);
     let missing =
         || S3Error::from(Code::ReplicationConfigurationNotFoundError).element("BucketName", call.head.bucket());

@@ -129,6 +129,12 @@ pub enum Denial {
     /// The caller is of another account than a labelled bucket.
     #[error("the bucket has a label, and no share allows the action")]
     Unshared,
+    /// The action changes an account that the other site of a pair leads. S3 answers `InvalidBucketState`.
+    #[error("this site is the standby of the account, and takes no changes")]
+    Standby,
+    /// Only one of the caller's and the resource's accounts belongs to the pair of sites.
+    #[error("this site admits no request between an account of its pair and another one")]
+    OutsidePair,
     /// The action could give derived credentials more than they have.
     #[error("these credentials cannot be used for the action")]
     Credentials,

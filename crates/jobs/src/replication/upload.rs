@@ -120,6 +120,9 @@ impl Transfer<'_> {
             .into_iter()
             .find(|rule| rule.destination == queue.name.destination)
             .and_then(|rule| rule.kms_key.clone());
+        // The other site of a pair keeps the key's name, which policies may ask for.
+        let own = self.view.body.as_ref().and_then(|body| body.envelope.as_ref()?.kms.as_ref());
+        let key = key.or(own.filter(|_| queue.name.destination.is_site()).map(|kms| kms.key_id.clone()));
         let key = key.ok_or_else(|| Miss::Refused("no rule names a KMS key for its replica".into()))?;
         let name = "x-amz-server-side-encryption";
         Ok(vec![(name.into(), "aws:kms".into()), (format!("{name}-aws-kms-key-id"), key)])

@@ -74,6 +74,9 @@ impl ReplicationTargetSection {
     fn open(&self) -> Result<Target, String> {
         let named = Destination { target: self.name.clone(), bucket: "any".into() };
         named.check().map_err(|_| "a name has 1 to 80 letters, digits, - and _")?;
+        if named.is_site() {
+            return Err("names that begin with _site- are those of plinth site pair".into());
+        }
         let unreadable = |file: &PathBuf, error| format!("{}: {error}", file.display());
         let mut settings = match (&self.access_key, &self.secret_file, &self.credentials_file) {
             (Some(id), Some(file), None) => {

@@ -15,6 +15,7 @@ use plinth_protocol::iam::DirectoryEpoch;
 use plinth_protocol::iam::key_activity::LockoutRules;
 use plinth_protocol::iam::secrets::split_version;
 use plinth_protocol::meta::{IamCommand, Outcome, Query, Reply, is_access_key_id};
+use plinth_protocol::site::{SITE_ACCESS_KEY, SITE_ACCOUNT};
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM};
 use plinth_transport::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
@@ -136,6 +137,11 @@ impl ClusterKeys {
 
     async fn read(&self, directory: &Directory, attempt: &Attempt<'_>) -> Found {
         let (credential, token) = match attempt.token {
+            None if attempt.access_key == SITE_ACCESS_KEY => {
+                let site = directory.site().ok_or(KeyError::UnknownKey)?;
+                let secret = self.client.site_secret(site, self.wrapping_key.as_ref()).await?;
+                (Credential::new(SITE_ACCESS_KEY, secret.as_str(), SITE_ACCOUNT), None)
+            }
             None => {
                 let (_, row) = directory.key(attempt.access_key).ok_or(KeyError::UnknownKey)?;
                 (Credential::of_key(directory, attempt, self.key_for(&row.wrapped_secret).await?.expose())?, None)

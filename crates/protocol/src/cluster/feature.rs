@@ -227,5 +227,7 @@ features! {
         OperatorBuckets,
         /// A copy of an object onto itself with new metadata keeps its stripes.
         CopiesInPlace,
+        /// A pair of sites, of which one follows the other's accounts.
+        Sites,
     }
 }

@@ -3,6 +3,8 @@
 use crate::hidden::Hidden;
 use crate::iam::{Edit, Entity};
 use crate::ids::HybridTime;
+use crate::site::state::{CopyStamp, SiteReport};
+use crate::site::{MoveSite, SiteRow};
 use crate::{choice, record};
 use bytes::Bytes;
 
@@ -16,6 +18,26 @@ choice! {
         221 => ClearLockout(crate::iam::key_activity::ClearLockout),
         /// Replaces secrets by compare-and-set.
         330 => RewrapSecrets(Vec<crate::iam::secrets::NewSecrets>),
+        /// Pairs the cluster, or changes its pair. The position and the time in the row are not read.
+        860 => PairSite(Box<SiteRow>),
+        861 => UnpairSite,
+        /// An operator's failover, or the beginning or the withdrawal of a claim.
+        862 => MoveSite(MoveSite),
+        /// A gateway's move because of the peer's position.
+        863 => FollowSite(MoveSite),
+        864 => FollowAccount(FollowAccount),
+        865 => ReportSite(Box<SiteReport>),
+        /// Lets the change of this id happen at the standby.
+        866 => AcceptChange(u64),
+        867 => StartDrill,
+    }
+}
+
+record! {
+    /// A standby's change of an account that it follows. Refused as `StaleGeneration` after a failover or a later copy.
+    pub struct FollowAccount {
+        1 => copy: CopyStamp,
+        2 => change: crate::iam::DirectoryChange,
     }
 }
 
@@ -45,7 +67,8 @@ impl IamCommand {
     pub fn secrets_mut(&mut self) -> Vec<&mut Hidden<Bytes>> {
         match self {
             Self::CreateAccessKey(key) => vec![&mut key.wrapped_secret],
-            Self::ChangeDirectory(change) => {
+            Self::PairSite(site) => vec![&mut site.wrapped_secret],
+            Self::ChangeDirectory(change) | Self::FollowAccount(FollowAccount { change, .. }) => {
                 let entities = change.edits.iter_mut().filter_map(|edit| match edit {
                     Edit::Put(entity) => Some(entity),
                     Edit::Remove(_) => None,

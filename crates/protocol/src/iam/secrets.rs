@@ -36,6 +36,7 @@ impl Entity {
         match self {
             Entity::Key(key) => vec![key.wrapped_secret.clone()],
             Entity::SessionKey(key) => vec![key.wrapped_private_key.clone(), key.wrapped_seed.clone()],
+            Entity::Site(site) => vec![site.wrapped_secret.clone()],
             _ => Vec::new(),
         }
     }
@@ -45,6 +46,7 @@ impl Entity {
         match self {
             Entity::Key(key) => vec![&mut key.wrapped_secret],
             Entity::SessionKey(key) => vec![&mut key.wrapped_private_key, &mut key.wrapped_seed],
+            Entity::Site(site) => vec![&mut site.wrapped_secret],
             _ => Vec::new(),
         }
     }

@@ -28,6 +28,7 @@ pub mod replication;
 pub mod scale;
 pub mod sets;
 pub mod sharing;
+pub mod sites;
 pub mod snapshots;
 pub mod splits;
 pub mod states;

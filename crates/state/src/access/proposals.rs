@@ -41,6 +41,16 @@ fn joined(mut all: Vec<String>) -> Option<String> {
     if all.len() > 1 { Some(format!("do {} acts at once: {}", all.len(), all.join("; "))) } else { all.pop() }
 }
 
+/// Words a pairing for the second person.
+fn pairing(site: &plinth_protocol::site::SiteRow) -> String {
+    let (accounts, peer, url) = (site.accounts.join(", "), &site.peer, &site.url);
+    let how = if site.is_home { "send the keys and data of" } else { "take the keys and data of" };
+    let pem = site.ca_pem.as_deref().unwrap_or_default();
+    let ca = hex(aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, pem.as_bytes()).as_ref());
+    let place = site.place.as_deref().unwrap_or("no stated place");
+    format!("pair with {peer} at {url} in {place}, under the CA file with the SHA-256 {ca}, and {how} {accounts}")
+}
+
 fn certificate_statement(grant: &str) -> String {
     format!("make a certificate for the grant {grant}")
 }
@@ -101,6 +111,10 @@ impl<V: View> Apply<'_, V> {
                 format!("make a root key of the account {} that never ends", key.account)
             }
             Command::Iam(IamCommand::ChangeDirectory(change)) => return self.change_statement(change),
+            Command::Iam(IamCommand::PairSite(site)) => pairing(site),
+            Command::Iam(IamCommand::UnpairSite) => {
+                "end the pair of sites, so that its accounts take writes here".into()
+            }
             Command::Erasure(ErasureCommand::StartErasure(start)) => self.erasure_statement(start)?,
             Command::Key(KeyCommand::StartShred(shred)) => {
                 let what = shred.bucket.as_ref().map_or("all buckets".into(), |name| format!("the bucket {name}"));

@@ -45,6 +45,8 @@ fn of_query(query: &Query) -> Permitted {
         // After the last record: only the figures of the stream.
         AuditRecords(u64::MAX) => ANYBODY,
         AuditRecords(_) | Checkpoints(_) | Erasures(_) | Matches(_) => &[Auditor, SecurityOfficer],
+        Site(true) => &[Auditor, SecurityOfficer],
+        Site(false) => ANYBODY,
         // It names object keys. Each person may run `replication show`; a console has no such page.
         Copies(_) => &[Auditor, Operator, AccountAdministrator, SecurityOfficer],
         // `doctor` checks inventories. No other command reads a bucket's tags, rules or other documents.
@@ -68,7 +70,7 @@ fn of_query(query: &Query) -> Permitted {
 pub(crate) fn of_command(command: &Command) -> Permitted {
     match command {
         Command::Bucket(BucketCommand::ConfigureBucket(configure)) => match configure.change {
-            BucketChange::Replication(ReplicationChange::Accept(_)) => ADMINISTRATORS,
+            BucketChange::Replication(ReplicationChange::Accept(_) | ReplicationChange::Leave) => ADMINISTRATORS,
             _ => OPERATORS,
         },
         // Steps of snapshots and of changes of replication.
@@ -91,6 +93,10 @@ pub(crate) fn of_command(command: &Command) -> Permitted {
             &[AccountAdministrator, SecurityOfficer]
         }
         Command::Iam(IamCommand::RevokeAccessKey(_)) => &[AccountAdministrator, SecurityOfficer],
+        Command::Iam(IamCommand::MoveSite(_)) => OPERATORS,
+        Command::Iam(IamCommand::StartDrill) => &[Operator, SecurityOfficer],
+        Command::Iam(IamCommand::AcceptChange(_)) => &[AccountAdministrator, SecurityOfficer],
+        Command::Iam(IamCommand::FollowSite(_) | IamCommand::FollowAccount(_) | IamCommand::ReportSite(_)) => NOBODY,
         Command::Iam(_) => ADMINISTRATORS,
         Command::Job(JobCommand::CreateJob(create)) => match create.kind {
             JobKind::Encrypt | JobKind::Rekey => OFFICERS,

@@ -250,7 +250,24 @@ impl Words<'_> {
             IamCommand::ClearLockout(it) => {
                 act("ClearLockout", named("key", &it.key), it.source.as_deref().unwrap_or(""))
             }
-            IamCommand::ReportKeys(_) | IamCommand::RewrapSecrets(_) => return None,
+            IamCommand::PairSite(it) => {
+                let side = if it.is_home { "source" } else { "standby" };
+                act(
+                    "PairSite",
+                    named("site", &it.peer),
+                    format!("at {}, as the {side} of {}", it.url, list(&it.accounts)),
+                )
+            }
+            IamCommand::UnpairSite => act("UnpairSite", cluster(), ""),
+            IamCommand::MoveSite(it) | IamCommand::FollowSite(it) => {
+                act("MoveSite", cluster(), format!("{} in generation {}", it.to.role.name(), it.to.generation))
+            }
+            IamCommand::FollowAccount(it) => {
+                Act { action: "FollowAccount".into(), ..self.directory_change(&it.change) }
+            }
+            IamCommand::AcceptChange(id) => act("AcceptChange", named("change", id), ""),
+            IamCommand::StartDrill => act("StartSiteDrill", cluster(), ""),
+            IamCommand::ReportKeys(_) | IamCommand::RewrapSecrets(_) | IamCommand::ReportSite(_) => return None,
         })
     }
 

@@ -126,7 +126,7 @@ pub(super) fn entity(entity: &Entity) -> String {
             format!("to {} until {until}: {what}, for {}, under {}", it.receiver, it.purpose, it.legal_basis)
         }
         Entity::Publication(it) => format!("under {}: {}, by {}", it.licence, it.title, it.publisher),
-        Entity::SessionKey(_) | Entity::KeyActivity(_) => "put".into(),
+        Entity::SessionKey(_) | Entity::KeyActivity(_) | Entity::Site(_) => "put".into(),
     }
 }
 
@@ -149,6 +149,10 @@ pub(super) fn replication(change: &ReplicationChange) -> String {
     };
     match change {
         ReplicationChange::Configure(it) => format!("replication: {}", clauses(it.rules.iter().map(rule))),
+        ReplicationChange::Join(it) => {
+            format!("{} with {}", if it.is_standby { "standby" } else { "active" }, it.destination)
+        }
+        ReplicationChange::Leave => "no other site".into(),
         ReplicationChange::Remove => "no replication".into(),
         ReplicationChange::Resync(_) => "a resync begins".into(),
         ReplicationChange::Resynced(_) => "a resync ends".into(),

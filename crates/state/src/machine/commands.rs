@@ -184,6 +184,14 @@ commands! { apply, request, whole:
         ReportKeys(report) => System, GATEWAYS, Iam, apply.report_keys(report);
         ClearLockout(clear) => System, OPERATORS, Iam, apply.clear_lockout(clear);
         RewrapSecrets(changes) => System, NOBODY, Encryption, apply.rewrap_secrets(changes);
+        PairSite(site) => System, OPERATORS, Sites, apply.pair_site(site);
+        UnpairSite => System, OPERATORS, Sites, apply.unpair_site();
+        MoveSite(it) => System, OPERATORS, Sites, apply.move_site(it, true);
+        FollowSite(it) => System, GATEWAYS, Sites, apply.move_site(it, false);
+        FollowAccount(follow) => System, GATEWAYS, Sites, apply.follow_account(follow);
+        ReportSite(report) => System, GATEWAYS, Sites, apply.report_site(report);
+        AcceptChange(id) => System, OPERATORS, Sites, apply.accept_change(*id);
+        StartDrill => System, OPERATORS, Sites, apply.start_drill();
     }
     Archive(ArchiveCommand) {
         Grant(grant) => All, OPERATORS, if grant.limits.is_hold_chosen { WatchedGrants } else { Backups }, apply.grant(grant);
@@ -359,7 +367,8 @@ fn queue_callers(change: &QueueChange) -> &'static [Role] {
 fn configurers(change: &BucketChange) -> &'static [Role] {
     match change {
         BucketChange::Replication(ReplicationChange::Resync(_) | ReplicationChange::Accept(_)) => OPERATORS,
-        BucketChange::Replication(ReplicationChange::Stand(_)) => GATEWAYS_AND_OPERATORS,
+        BucketChange::Replication(ReplicationChange::Leave) => OPERATORS,
+        BucketChange::Replication(ReplicationChange::Stand(_) | ReplicationChange::Join(_)) => GATEWAYS_AND_OPERATORS,
         _ => GATEWAYS,
     }
 }
@@ -384,6 +393,7 @@ fn carriers(rules: &BucketRules) -> &'static [Role] {
 
 fn rules_feature(rules: &BucketRules) -> Feature {
     match &rules.replication {
+        _ if rules.site_rule().is_some() => Feature::Sites,
         _ if rules.senders.is_some() => Feature::NamedSenders,
         Some(replication) if replication.is_checked => Feature::NamedSenders,
         _ if rules.origin.is_some() => Feature::Snapshots,
@@ -428,7 +438,8 @@ fn bucket_feature(create: &CreateBucket) -> Feature {
 }
 
 fn configure_feature(configure: &ConfigureBucket) -> Feature {
-    if configure.revision.is_some() { Feature::BucketRevisions } else { change_feature(&configure.change) }
+    let least = if configure.revision.is_some() { Feature::BucketRevisions } else { Feature::Base };
+    least.max(change_feature(&configure.change))
 }
 
 fn change_feature(change: &BucketChange) -> Feature {
@@ -439,6 +450,7 @@ fn change_feature(change: &BucketChange) -> Feature {
         {
             Feature::Encryption
         }
+        BucketChange::Replication(ReplicationChange::Join(_) | ReplicationChange::Leave) => Feature::Sites,
         BucketChange::Replication(ReplicationChange::Accept(_)) => Feature::NamedSenders,
         BucketChange::Replication(ReplicationChange::Configure(replication)) if replication.is_checked => {
             Feature::NamedSenders

@@ -92,6 +92,7 @@ impl<V: View> Apply<'_, V> {
             return Ok(Outcome::Refused(refusal));
         }
         decided!(self.check_gate(&mutation.command));
+        decided!(self.check_site(mutation));
         decided!(self.check_standing(&mutation.command));
         decided!(self.check_min_kek_version(&mutation.command));
         let outcome = self.execute(mutation.request, &mutation.command)?;

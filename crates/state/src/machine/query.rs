@@ -121,7 +121,7 @@ fn of_system(query: &Query) -> bool {
         | Location | KekRings(_) | Destructions | Shreds(_) | Restores | AccessKey(_) | AccessKeys | Directory(_)
         | State(_) | Voters | Plans(_) | JoinToken(_) | JoinTokens | Token(_) | Certificates | Jobs(_)
         | AuditStreams | Checkpoints(_) | Access | BucketById(_) | Usage(_) | StoredKeys(_) | ShareUses(_)
-        | Erasures(_) | Disk(_) => true,
+        | Erasures(_) | Disk(_) | Site(_) => true,
         Object(_) | Versions(_) | Body(_) | UnsharedObject(_) | Parts(_) | Upload(_) | List(_) | Uploads(_)
         | DueDeletes(_) | ParkedDeletes(_) | KeptParts(_) | Fit(_) | Quotas(_) | Garbage | Grants | Rows(_)
         | RowDigests(_) | Archive(_) | Queues(_) | Events(_) | CopyQueues(_) | Copies(_) | FillIns(_) | Exposed(_)
@@ -148,6 +148,7 @@ fn answer_from<V: View>(view: &V, group: GroupId, query: &Query) -> Answered {
         Query::ShareUses(names) => usage::share_uses(view, names).map(Reply::ShareUses),
         Query::Matches((bucket, selector)) => matches(view, *bucket, selector).map(Reply::Matches),
         Query::ClassBytes => usage::class_bytes(view).map(Reply::ClassBytes),
+        Query::Site(with_keys) => crate::site::view(view, *with_keys).map(|it| Reply::Site(Box::new(it))),
         Query::Erasures(query) => crate::keys::erasures::page(view, query).map(Reply::Erasures),
         // `answer` takes these before they get here.
         Query::AuditRecords(_) | Query::Home(_) => Ok(Reply::Absent(RefusalKind::Invalid)),

@@ -60,9 +60,10 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::Grants => &[Role::Meta, Role::Admin, Role::Backup],
         Query::Rows(_) | Query::RowDigests(_) | Query::Archive(_) => &[Role::Backup],
         Query::Location => &[Role::Backup, Role::Restore],
-        Query::KekRing(_) | Query::KekRings(_) | Query::Destructions | Query::Shreds(_) => {
-            &[Role::Meta, Role::Admin, Role::Backup]
-        }
+        Query::KekRing(_) | Query::KekRings(_) | Query::Destructions => &[Role::Meta, Role::Admin, Role::Backup],
+        // Gateways tell a standby of them.
+        Query::Shreds(_) => &[Role::Gateway, Role::Meta, Role::Admin, Role::Backup],
+        Query::Site(_) => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::Envelopes(_) => &[Role::Meta],
         Query::Matches(_) => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::Survey(_) => &[Role::Meta, Role::Admin],

@@ -117,6 +117,7 @@ pub fn row_operations(command: &Command) -> usize {
         Command::Usage(_) | Command::Erasure(ErasureCommand::AdvanceErasure(_)) => EACH * USAGE_LINES_MAX,
         Command::Job(JobCommand::LearnMoves(moves)) => EACH + 2 * moves.groups.len(),
         Command::Iam(IamCommand::ChangeDirectory(change)) => EACH + 2 * EACH * change.edits.len(),
+        Command::Iam(IamCommand::FollowAccount(follow)) => EACH + 2 * EACH * follow.change.edits.len(),
         Command::Iam(IamCommand::RewrapSecrets(changes)) => EACH + 2 * EACH * changes.len(),
         Command::Iam(IamCommand::ReportKeys(report)) => EACH + EACH * report.uses.len(),
         Command::Job(JobCommand::LearnQuotas(learn)) => EACH + 4 * (learn.counted.len() + learn.released.len()),
@@ -390,6 +391,11 @@ fn check_iam(command: &IamCommand) -> Checked {
         IamCommand::ReportKeys(report) => report.check(),
         IamCommand::RewrapSecrets(changes) => check_that(changes.len() <= NEW_SECRETS_MAX, "secrets"),
         IamCommand::ChangeDirectory(change) => change.check(),
+        IamCommand::PairSite(site) => site.check(),
+        IamCommand::FollowAccount(follow) => follow.change.check(),
+        IamCommand::ReportSite(report) => report.check(),
+        IamCommand::MoveSite(_) | IamCommand::FollowSite(_) => Ok(()),
+        IamCommand::UnpairSite | IamCommand::AcceptChange(_) | IamCommand::StartDrill => Ok(()),
     }
 }
 

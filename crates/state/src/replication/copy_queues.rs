@@ -458,8 +458,8 @@ impl<V: View> Apply<'_, V> {
         let Some(mut version) = version_lookup::find(self, name.bucket, key, Some(result.version))? else {
             return Ok(());
         };
-        let row = &mut version.row;
-        if !copy_of(row, &name.destination).is_some_and(|copy| Lane::PENDING.contains(&copy.lane)) {
+        let (row, settles) = (&mut version.row, matches!(result.end, CopyEnd::Kept | CopyEnd::Discarded));
+        if !copy_of(row, &name.destination).is_some_and(|copy| settles || Lane::PENDING.contains(&copy.lane)) {
             return Ok(());
         }
         match &result.end {
@@ -471,6 +471,8 @@ impl<V: View> Apply<'_, V> {
                     self.move_copy(name, key, row, Lane::Done, None)?;
                 }
             }
+            CopyEnd::Kept => self.enqueue(name, key, row, Lane::Old)?,
+            CopyEnd::Discarded => self.move_copy(name, key, row, Lane::GivenUp, None)?,
             CopyEnd::Refused(reason) => self.move_copy(name, key, row, Lane::Failed, Some(reason.clone()))?,
             CopyEnd::Error(_) | CopyEnd::Later(_) | CopyEnd::Behind => self.defer_copy(name, key, row, &result.end)?,
         }
@@ -522,6 +524,7 @@ fn is_asked_for(due: &Resync, rule: &ReplicationRule, row: &ObjectRow) -> bool {
     match lane {
         Some(Lane::Done) => due.all,
         Some(_) => false,
+        None if rule.destination.is_site() && due.existing => true,
         None if is_replica(row) => due.all || rule.replica_changes == Some(true) && is_since(last_change),
         None => due.all || due.existing && rule.existing == Some(true) || is_since(Some(row.modified)),
     }

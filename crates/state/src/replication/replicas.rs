@@ -16,7 +16,7 @@ use plinth_protocol::events::EventKind;
 use plinth_protocol::meta::{
     ChangeObject, Command, ObjectChange, ObjectCommand, Outcome, PutObject, Refusal, RefusalKind, RetentionChange,
 };
-use plinth_protocol::object::lock::ObjectLock;
+use plinth_protocol::object::lock::{LegalHold, ObjectLock};
 use plinth_protocol::object::versions::Removal;
 use plinth_protocol::object::{Etag, ObjectRow, Tags};
 use plinth_protocol::replication::*;
@@ -30,16 +30,37 @@ const PLACES_MAX: u64 = 1024;
 pub(crate) fn change_rules(rules: &mut BucketRules, change: &ReplicationChange) -> Result<(), Refusal> {
     let wrong = |text: &str| Err(refusal(RefusalKind::WrongBucketState, text));
     let (due, revision) = (rules.resync.unwrap_or_default(), rules.revision.saturating_add(1));
+    let site = rules.site_rule().cloned();
     match change {
-        ReplicationChange::Configure(_) | ReplicationChange::Stand(_)
+        ReplicationChange::Configure(_) | ReplicationChange::Stand(_) | ReplicationChange::Join(_)
             if rules.versioning != Some(Versioning::Enabled) =>
         {
             return wrong("Versioning must be enabled on a bucket that replicates.");
         }
         ReplicationChange::Configure(new) => {
-            let existing = new.rules.iter().any(|rule| rule.enabled && rule.existing == Some(true));
+            let mut new = new.clone();
+            // A restore brings the rule of a pair that this cluster is no part of.
+            new.rules.retain(|rule| !rule.destination.is_site());
+            let existing = new.rules.iter().any(|rule| rule.enabled && rule.existing == Some(true))
+                || (site.is_some() && due.existing);
             rules.resync = (existing || due.all || due.since.is_some()).then_some(Resync { revision, existing, ..due });
-            rules.replication = Some(Box::new(new.clone()));
+            new.rules.extend(site);
+            rules.replication = Some(Box::new(new));
+        }
+        ReplicationChange::Remove if site.is_some() => {
+            rules.replication.iter_mut().for_each(|all| all.rules.retain(|rule| rule.destination.is_site()));
+        }
+        ReplicationChange::Join(join) => join_site(rules, join, revision),
+        ReplicationChange::Leave if site.is_none() => {}
+        ReplicationChange::Leave => {
+            rules.replication.iter_mut().for_each(|all| all.rules.retain(|rule| !rule.destination.is_site()));
+            rules.standing.iter_mut().for_each(|standing| standing.is_standby = false);
+            if rules.replication.take_if(|all| all.rules.is_empty()).is_some() {
+                rules.resync = None;
+            }
+        }
+        ReplicationChange::Stand(_) if site.is_some() => {
+            return wrong("The bucket belongs to a pair of sites: see plinth site status.");
         }
         ReplicationChange::Remove => (rules.replication, rules.resync) = (None, None),
         ReplicationChange::Resync(_) if rules.replication.is_none() => return wrong("The bucket does not replicate."),
@@ -61,6 +82,20 @@ pub(crate) fn change_rules(rules: &mut BucketRules, change: &ReplicationChange) 
         }
     }
     Ok(())
+}
+
+/// Gives a bucket the rule for the other site, and the site's standing.
+fn join_site(rules: &mut BucketRules, join: &SiteBucket, revision: u64) {
+    if !join.is_empty && rules.site_rule().is_none_or(|rule| rule.destination != join.destination) {
+        rules.resync = Some(Resync { revision, existing: true, ..rules.resync.unwrap_or_default() });
+    }
+    let generation = rules.standing().generation.max(join.generation);
+    rules.standing = Some(Box::new(Standing { generation, is_standby: join.is_standby, heir: None, since: None }));
+    let (bucket, account) = (join.destination.bucket.clone(), join.account.clone());
+    let alone = Replication { bucket, account, role: String::new(), rules: Vec::new(), is_checked: true };
+    let all = &mut rules.replication.get_or_insert(Box::new(alone)).rules;
+    all.retain(|rule| !rule.destination.is_site());
+    all.push(join.rule());
 }
 
 /// Returns whether a change that another location has made wins. Of two at one time, both locations choose the same.
@@ -255,6 +290,10 @@ impl<V: View> Apply<'_, V> {
             (row.tags, changed.tags) = (tags.clone(), then.tags);
         }
         if wins((then.legal_hold, &theirs.legal_hold), (before.legal_hold, &lock.legal_hold)) {
+            let is_lifted = lock.legal_hold == Some(LegalHold::On) && theirs.legal_hold != lock.legal_hold;
+            if is_lifted && self.rules(bucket)?.is_site_standby() {
+                return Ok(refuse(RefusalKind::ObjectLocked, "a standby site lifts no legal hold"));
+            }
             (lock.legal_hold, changed.legal_hold) = (theirs.legal_hold, then.legal_hold);
         }
         if wins((then.retention, &theirs.retention), (before.retention, &lock.retention)) {

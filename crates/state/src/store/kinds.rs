@@ -29,6 +29,7 @@ use plinth_protocol::object::{BucketRow, ObjectBody, ObjectRow, PartRow, UploadR
 use plinth_protocol::repair::RepairToken;
 use plinth_protocol::replication::{CopyEntry, CopyQueue};
 use plinth_protocol::sharing::BucketLabel;
+use plinth_protocol::site::state::SiteState;
 use plinth_protocol::usage::{ClassBytes, ShareUse, UsageRow};
 use plinth_protocol::wire::{Wire, WireError};
 use std::borrow::Cow;
@@ -243,6 +244,7 @@ kinds! {
     Registry[registry::LABEL_PLACES] "places of labels": read::<BucketLabel>, System, Saved, Own, Own, Apart, Removed;
     Registry[registry::ERASURE] "erasures": read::<ErasureRow>, System, Saved, Own, Back, Stays, Stays;
     Registry[registry::ERASURES] "ids of erasures": read::<ErasureIds>, System, Saved, Own, Own, Apart, Apart;
+    Registry[registry::SITE] "the state of the pair of sites": read::<SiteState>, System, Unsaved, Own, Own, Later, Later;
 }
 
 /// The line of the table for each family and first byte. Two lines for one kind do not compile.

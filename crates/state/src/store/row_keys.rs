@@ -586,6 +586,8 @@ pub mod registry {
     pub const ERASURE: u8 = 248;
     /// The ids of erasures.
     pub const ERASURES: u8 = 249;
+    /// The state of the pair of sites.
+    pub const SITE: u8 = 252;
 }
 
 fn tagged(tag: u8, rest: &[u8]) -> Vec<u8> {

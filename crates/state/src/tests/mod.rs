@@ -37,6 +37,7 @@ mod repairs;
 mod replication;
 mod roles;
 mod safe_point;
+mod sites;
 mod snapshots;
 mod splits;
 mod states;

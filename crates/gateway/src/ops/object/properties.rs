@@ -39,7 +39,9 @@ impl Properties {
         }
         let class = call.head.header(class::HEADER)?.filter(|name| !name.is_empty());
         let class = class.map(|name| call.store.class(&name)).transpose()?.unwrap_or_default();
-        Ok(Properties { acl: object_acl::of_new_object(call)?, tags, lock: lock.map(Box::new), class })
+        // The other site is no account, and could not own an object.
+        let acl = if call.access.is_other_site() { None } else { object_acl::of_new_object(call)? };
+        Ok(Properties { acl, tags, lock: lock.map(Box::new), class })
     }
 
     /// Adds them to the parameters of a client token.

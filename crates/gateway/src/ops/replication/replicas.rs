@@ -62,6 +62,9 @@ async fn authorised(call: &Call<'_>, action: Action) -> S3Result<Replica> {
 /// Checks that an operator has named the caller as a sender. Senders keep their versions pending after this refusal.
 pub(crate) async fn check_sender(call: &Call<'_>) -> S3Result<()> {
     let takes = |rules: &BucketRules| match &rules.senders {
+        _ if call.access.is_other_site() => {
+            rules.is_site_standby() && call.access.directory().site().is_some_and(|site| !site.position.role.leads())
+        }
         Some(senders) => call.access.is_among(&senders.principals),
         None => !call.store.guards_replicas(),
     };
@@ -70,6 +73,19 @@ pub(crate) async fn check_sender(call: &Call<'_>) -> S3Result<()> {
         return Ok(());
     }
     Code::InvalidBucketState.fail("The bucket takes no replicas from this principal: see plinth replication accept.")
+}
+
+/// Checks that a request of the other site belongs to a replica, for a bucket that follows that site.
+pub(crate) async fn check_other_site(call: &Call<'_>) -> S3Result<()> {
+    use crate::support::Operation::*;
+    match call.operation {
+        GetBucketVersioning => Ok(()),
+        PutObject | DeleteObject | CreateMultipartUpload | UpdateReplica if call.head.has(REPLICA_HEADER) => {
+            check_sender(call).await
+        }
+        UploadPart | CompleteMultipartUpload | AbortMultipartUpload => check_sender(call).await,
+        _ => Err(Code::AccessDenied.into()),
+    }
 }
 
 /// Decides what a replica may change of a version that exists, as the S3 operations for tags and locks would be decided.

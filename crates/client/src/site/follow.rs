@@ -1,0 +1,364 @@
+//! Makes a standby's accounts equal to a copy from the source, as far as that destroys nothing.
+//!
+//! The copy is not trusted. The system group checks each change again, so a mistake here can't widen what the source may do.
+
+use super::entities::{FOLLOWED_DOCUMENTS, documents_of, entities_of};
+use crate::bucket::saga;
+use crate::client::Client;
+use futures_util::future::join_all;
+use plinth_iam::secret::WrappingKey;
+use plinth_protocol::bucket::lifecycle::Lifecycle;
+use plinth_protocol::bucket::{BucketChange, BucketDocument, DocumentKind, Versioning};
+use plinth_protocol::events::Notifications;
+use plinth_protocol::iam::{DirectoryChange, Edit, Entity, EntityKind, in_batches};
+use plinth_protocol::meta::{CreateBucket, FollowAccount, IamCommand, Outcome, RefusalKind};
+use plinth_protocol::object::{BucketRow, BucketState};
+use plinth_protocol::replication::{ReplicationChange, SiteBucket};
+use plinth_protocol::site::SiteRow;
+use plinth_protocol::site::calls::{AccountCopy, BucketCopy, CopyTaken, SiteCopy};
+use plinth_protocol::site::state::{CHANGES_BYTES_MAX, CopyStamp, Destruction, Gap, SiteReport, WaitingChange};
+use plinth_protocol::wire::Wire;
+use plinth_protocol::{BucketId, Failure, FailureKind};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long one call changes buckets. The next copy may bring a revocation.
+const BUCKETS_TIME_MAX: Duration = Duration::from_secs(5);
+/// Buckets that are changed at a time.
+const BUCKETS_AT_A_TIME: usize = 16;
+
+/// A standby that takes one copy.
+pub struct Standby<'a> {
+    /// The gateway's own client.
+    pub client: &'a Client,
+    /// The pair.
+    pub site: &'a SiteRow,
+    /// As for [`Client::wrapping_key`].
+    pub own_key: Option<&'a WrappingKey>,
+    /// The targets of events here, each with the accounts that may use it; `*` stands for all.
+    pub event_targets: &'a BTreeMap<String, Vec<String>>,
+    /// The copy.
+    pub copy: &'a SiteCopy,
+}
+
+/// What has to be done about one bucket.
+#[derive(Default)]
+struct Plan {
+    changes: Vec<BucketChange>,
+    waiting: Vec<WaitingChange>,
+    gaps: Vec<Gap>,
+}
+
+fn bucket_of(entity: &Entity) -> Option<BucketId> {
+    match entity {
+        Entity::Bucket(it) => Some(it.bucket),
+        Entity::Label(it) => Some(it.bucket),
+        Entity::Share(it) => Some(it.bucket),
+        _ => None,
+    }
+}
+
+/// Returns whether an edit revokes a key, or is the account's row, which can suspend it and has the limits for the other edits.
+fn goes_first(edit: &Edit) -> bool {
+    match edit {
+        Edit::Put(Entity::Key(key)) => key.inactive,
+        _ => matches!(edit, Edit::Remove((EntityKind::Key, _)) | Edit::Put(Entity::Account(_))),
+    }
+}
+
+fn row_of(outcome: Outcome) -> Result<BucketRow, Failure> {
+    let text = match outcome {
+        Outcome::Bucket(row) => return Ok(row),
+        Outcome::Refused(refusal) if refusal.kind == RefusalKind::BucketOwnedByYou => {
+            "an older bucket has the name: see plinth site status".into()
+        }
+        Outcome::Refused(refusal) => refusal.text,
+        _ => "the answer is no bucket".into(),
+    };
+    Err(Failure::new(FailureKind::Conflict, text))
+}
+
+/// Turns a refusal into a gap, so that one account or bucket does not hold up the others.
+fn or_gap<T>(result: Result<T, Failure>, subject: &str, gaps: &mut Vec<Gap>) -> Result<Option<T>, Failure> {
+    match result {
+        Err(failure) if matches!(failure.kind, FailureKind::Conflict | FailureKind::Invalid) => {
+            gaps.push(Gap::loss(subject, format!("the standby refuses it: {}", failure.text)));
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
+}
+
+impl Standby<'_> {
+    fn stamp(&self) -> CopyStamp {
+        CopyStamp { generation: self.copy.position.generation, read_ms: self.copy.read_ms }
+    }
+
+    /// Takes the copy: the identities of all accounts first, then their buckets.
+    ///
+    /// # Errors
+    /// `Conflict` if this site does not follow the copy's sender, or has taken a later copy.
+    pub async fn take(&self) -> Result<CopyTaken, Failure> {
+        if !self.site.position.follows(self.copy.position) {
+            return Err(Failure::new(FailureKind::Conflict, "this site does not follow the sender"));
+        }
+        if !self.copy.is_trial {
+            self.client.report_site(SiteReport::BeginCopy(self.stamp())).await?;
+        }
+        let rows = self.client.all_buckets(None).filter(|row| self.site.has(&row.owner)).await?;
+        let mut rows: BTreeMap<BucketId, BucketRow> = rows.into_iter().map(|row| (row.bucket, row)).collect();
+        let (mut taken, mut waiting, mut accounts) = (CopyTaken::default(), Vec::new(), Vec::new());
+        for account in &self.copy.accounts {
+            if !self.site.has(&account.name) {
+                taken.gaps.push(Gap::loss(&account.name, "the standby's operator has not named this account"));
+                continue;
+            }
+            let followed = self.follow_entities(account, &rows, &mut taken).await;
+            match or_gap(followed, &account.name, &mut taken.gaps)? {
+                Some(()) => accounts.push(account),
+                None => taken.is_partial = true,
+            }
+        }
+        let (known, end) = (self.client.site(false).await?.state.changes, Instant::now() + BUCKETS_TIME_MAX);
+        for account in accounts {
+            let count = rows.len();
+            for some in account.buckets.chunks(BUCKETS_AT_A_TIME) {
+                let has_time = Instant::now() < end;
+                let each =
+                    some.iter().map(|it| self.follow_bucket(account, it, rows.get(&it.bucket), &known, has_time));
+                let ended = join_all(each).await;
+                for (bucket, ended) in some.iter().zip(ended) {
+                    let Some((row, plan)) = or_gap(ended, &bucket.name, &mut taken.gaps)? else { continue };
+                    let differences = plan.changes.len() + usize::from(row.is_none());
+                    taken.is_partial |= differences > 0 && !has_time;
+                    taken.differences += differences as u64;
+                    taken.held.extend(row.iter().filter(|it| it.rules().is_site_standby()).map(|it| it.bucket));
+                    rows.extend(row.map(|row| (row.bucket, row)));
+                    taken.gaps.extend(plan.gaps);
+                    waiting.extend(plan.waiting);
+                }
+            }
+            // A new bucket has its policy and its label before the source hears that it takes replicas.
+            if rows.len() > count {
+                self.follow_entities(account, &rows, &mut taken).await?;
+            }
+        }
+        if !self.copy.is_trial {
+            self.report_waiting(waiting, &rows, &known, &mut taken.gaps).await?;
+        }
+        taken.gaps.sort();
+        taken.gaps.dedup();
+        Ok(taken)
+    }
+
+    /// Makes an account's entities those of the copy, as far as their buckets exist.
+    async fn follow_entities(
+        &self,
+        account: &AccountCopy,
+        rows: &BTreeMap<BucketId, BucketRow>,
+        taken: &mut CopyTaken,
+    ) -> Result<(), Failure> {
+        let (client, name) = (self.client, &account.name);
+        let is_here = |id: &BucketId| rows.get(id).is_some_and(|row| row.owner == *name);
+        let ids: BTreeSet<BucketId> = account.buckets.iter().map(|it| it.bucket).filter(is_here).collect();
+        let directory = client.directory_now().await?;
+        let own = match directory.account(name) {
+            Some(own) => entities_of(client, own, &ids, self.own_key).await?,
+            None => Vec::new(),
+        };
+        let place = |entity: &Entity| {
+            let key = entity.key(name);
+            (key.kind, key.name)
+        };
+        let mut own: BTreeMap<_, _> = own.into_iter().map(|entity| (place(&entity), entity)).collect();
+        let mut edits = Vec::new();
+        for entity in &account.entities {
+            match (entity, own.remove(&place(entity))) {
+                (new, Some(old)) if *new == old => {}
+                _ if bucket_of(entity).is_some_and(|id| !ids.contains(&id)) => {}
+                (_, Some(Entity::Share(old))) if old.ended_ms.is_some() => {}
+                (Entity::Key(key), _) if directory.key(&key.id).is_some_and(|(owner, _)| *owner.name != **name) => {
+                    taken.gaps.push(Gap::loss(name, format!("the id of its key {} is taken at the standby", key.id)));
+                }
+                _ => edits.push(Edit::Put(entity.clone())),
+            }
+        }
+        edits.extend(own.into_keys().filter(|(kind, _)| *kind != EntityKind::Account).map(Edit::Remove));
+        taken.differences += edits.len() as u64;
+        if self.copy.is_trial {
+            return Ok(());
+        }
+        // No refusal of another edit may hold up a revocation.
+        let (first, others): (Vec<_>, Vec<_>) = edits.into_iter().partition(goes_first);
+        for batch in [in_batches(first), in_batches(others)].concat() {
+            self.commit(name, batch).await?;
+        }
+        Ok(())
+    }
+
+    async fn commit(&self, account: &str, mut edits: Vec<Edit>) -> Result<(), Failure> {
+        for edit in &mut edits {
+            if let Edit::Put(Entity::Key(key)) = edit {
+                let kek = self.client.wrapping_key(None, self.own_key).await?;
+                key.wrapped_secret.0 = kek.rewrap(&WrappingKey::in_transit(), &key.wrapped_secret)?;
+            }
+        }
+        let seen = self.client.directory_now().await?.epoch();
+        let change = DirectoryChange { account: account.into(), seen, edits, has_priority: false };
+        self.client.change_site(IamCommand::FollowAccount(FollowAccount { copy: self.stamp(), change })).await
+    }
+
+    /// Creates and configures a bucket, if there is time. Returns its row, and what had to be done.
+    async fn follow_bucket(
+        &self,
+        account: &AccountCopy,
+        copy: &BucketCopy,
+        row: Option<&BucketRow>,
+        known: &[WaitingChange],
+        has_time: bool,
+    ) -> Result<(Option<BucketRow>, Plan), Failure> {
+        let acts = has_time && !self.copy.is_trial;
+        let mut row = match row.filter(|row| row.state != BucketState::Opening) {
+            Some(row) => row.clone(),
+            None if acts => self.create(&account.name, copy).await?,
+            None => return Ok((None, Plan::default())),
+        };
+        if (row.bucket, &row.name, &row.owner) != (copy.bucket, &copy.name, &account.name) {
+            return Err(Failure::new(FailureKind::Conflict, "its name or its id is taken"));
+        }
+        let plan = self.plan(&row, &documents_of(self.client, &row).await?, copy, known);
+        if acts {
+            for change in plan.changes.clone() {
+                row = row_of(self.client.configure_bucket(&row, change).await?)?;
+            }
+        }
+        Ok((Some(row), plan))
+    }
+
+    async fn create(&self, owner: &str, copy: &BucketCopy) -> Result<BucketRow, Failure> {
+        let join = SiteBucket { is_empty: true, ..self.site.bucket(&copy.name, owner) };
+        let mut changes = vec![BucketChange::Versioning(Versioning::Enabled)];
+        changes.extend(copy.lock.map(BucketChange::Lock));
+        changes.push(BucketChange::Replication(ReplicationChange::Join(join)));
+        let (bucket, name, location) = (copy.bucket, copy.name.clone(), copy.location.clone());
+        let create =
+            CreateBucket { bucket, name, owner: owner.into(), location, numbered: true, access: None, changes };
+        row_of(saga::create(&self.client.groups(), create).await?)
+    }
+
+    fn plan(&self, row: &BucketRow, documents: &[BucketDocument], copy: &BucketCopy, known: &[WaitingChange]) -> Plan {
+        let (mut plan, rules) = (Plan::default(), row.rules());
+        let is_accepted =
+            |what: &Destruction| known.iter().any(|it| it.is_accepted && it.bucket == row.bucket && it.what == *what);
+        // An accepted change stays in the list until it is carried out, since the system group looks for it there.
+        let mut may = |what: Destruction| {
+            let is_accepted = is_accepted(&what);
+            plan.waiting.push(WaitingChange::new(row.bucket, &row.name, what));
+            is_accepted
+        };
+        let mut changes = Vec::new();
+        if rules.site_rule().is_none() || !self.site.is_obeyed_by(rules) {
+            changes.push(BucketChange::Replication(ReplicationChange::Join(self.site.bucket(&row.name, &row.owner))));
+        }
+        if let Some(lock) = copy.lock.filter(|lock| Some(*lock) != rules.lock)
+            && (!lock.is_weaker_than(rules.lock) || may(Destruction::Lock(lock)))
+        {
+            changes.push(BucketChange::Lock(lock));
+        }
+        for kind in FOLLOWED_DOCUMENTS {
+            let [own, new] = [documents, &copy.documents[..]].map(|all| all.iter().find(|it| it.name.kind == kind));
+            match new {
+                _ if own == new => {}
+                Some(new) if !new.expires() || may(Destruction::Expiry(new.content.clone())) => {
+                    changes.push(BucketChange::PutDocument(new.clone()));
+                }
+                // Old rules could delete what the source now keeps.
+                _ => changes.extend(own.map(|own| BucketChange::DeleteDocument(own.name.clone()))),
+            }
+        }
+        plan.gaps.extend(self.lacking_classes(copy));
+        changes.extend(self.plan_events(row, copy, &mut plan.gaps));
+        Plan { changes, ..plan }
+    }
+
+    fn lacking_classes(&self, copy: &BucketCopy) -> Vec<Gap> {
+        let document = copy.documents.iter().find(|it| it.name.kind == DocumentKind::Lifecycle);
+        let (map, mut classes) = (self.client.map(), Vec::new());
+        for rule in document.and_then(|it| Lifecycle::decode(&it.content).ok()).iter().flat_map(Lifecycle::enabled) {
+            classes.extend(rule.transitions.iter().map(|it| it.class));
+            classes.extend(rule.noncurrent_transitions.iter().map(|it| it.class));
+        }
+        classes.retain(|class| map.pools().mapping(*class).is_none());
+        classes
+            .iter()
+            .map(|it| Gap::setting(&copy.name, format!("the standby lacks the class {}", it.name())))
+            .collect()
+    }
+
+    /// Leaves out the rules of events that nobody would deliver here: their full queue would refuse all writes.
+    fn plan_events(&self, row: &BucketRow, copy: &BucketCopy, gaps: &mut Vec<Gap>) -> Option<BucketChange> {
+        let mut rules = copy.notifications.as_ref().map(|it| it.rules.clone()).unwrap_or_default();
+        rules.retain(|rule| {
+            let accounts = self.event_targets.get(rule.target());
+            let is_served = accounts.is_some_and(|all| all.iter().any(|it| it == "*" || *it == row.owner));
+            let text = format!("the standby lacks the target of events {}", rule.target());
+            gaps.extend((!is_served).then(|| Gap::setting(&row.name, text)));
+            is_served
+        });
+        let own = row.rules().notifications.as_ref().map_or(&[][..], |it| &it.rules[..]);
+        // The other site may have left some of the home's rules out, and must not take them away.
+        let stays = rules == own || (self.site.is_home && rules.iter().all(|rule| own.contains(rule)));
+        let (bucket, account) = (row.name.clone(), row.owner.clone());
+        (!stays).then_some(BucketChange::Notifications(Notifications { bucket, account, rules }))
+    }
+
+    /// Adds deletions, erasures and shreds to the changes that wait, and goes on with the deletions that were accepted.
+    async fn report_waiting(
+        &self,
+        mut waiting: Vec<WaitingChange>,
+        rows: &BTreeMap<BucketId, BucketRow>,
+        known: &[WaitingChange],
+        gaps: &mut Vec<Gap>,
+    ) -> Result<(), Failure> {
+        for order in self.copy.orders.iter().filter(|order| order.what.is_order()) {
+            let row = rows.get(&order.bucket).filter(|row| row.rules().site_rule().is_some());
+            waiting.extend(row.map(|row| WaitingChange::new(row.bucket, &row.name, order.what.clone())));
+        }
+        let sent: BTreeSet<BucketId> =
+            self.copy.accounts.iter().flat_map(|it| &it.buckets).map(|it| it.bucket).collect();
+        for row in rows.values() {
+            if row.rules().site_rule().is_none() || sent.contains(&row.bucket) {
+                continue;
+            }
+            waiting.push(WaitingChange::new(row.bucket, &row.name, Destruction::Deletion));
+            if known.iter().any(|it| it.is_accepted && it.bucket == row.bucket && it.what == Destruction::Deletion) {
+                let deleted = self.delete(row).await;
+                or_gap(deleted, &row.name, gaps)?;
+            }
+        }
+        let (count, mut bytes) = (waiting.len(), 0);
+        waiting.retain(|change| {
+            bytes += change.to_wire().len();
+            bytes <= CHANGES_BYTES_MAX
+        });
+        if waiting.len() < count {
+            gaps.push(Gap::setting(
+                "changes",
+                format!("{} more wait than the standby can list", count - waiting.len()),
+            ));
+        }
+        self.client.report_site(SiteReport::Changes((self.stamp(), waiting))).await
+    }
+
+    /// Deletes a bucket, or has lifecycle rules empty it first.
+    async fn delete(&self, row: &BucketRow) -> Result<(), Failure> {
+        let emptying = BucketDocument::emptying();
+        if self.client.delete_bucket(&row.name, row.bucket).await? != Outcome::Done
+            && !documents_of(self.client, row).await?.contains(&emptying)
+        {
+            row_of(self.client.configure_bucket(row, BucketChange::PutDocument(emptying)).await?)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,179 @@
+//! Reads the copy of a pair's accounts that the active site sends, and finds what of them can't follow.
+
+use super::entities::{FOLLOWED_DOCUMENTS, documents_of, entities_of};
+use crate::client::{Client, unexpected};
+use plinth_iam::directory::Account;
+use plinth_iam::keys::{KeyState, key_state};
+use plinth_iam::secret::WrappingKey;
+use plinth_protocol::bucket::{BucketDocument, Versioning};
+use plinth_protocol::iam::{AccountState, Entity, Ownership};
+use plinth_protocol::keys::destruction::{ShredRow, ShredState};
+use plinth_protocol::keys::erasure::RemnantKind;
+use plinth_protocol::meta::{Query, Reply};
+use plinth_protocol::object::BucketRow;
+use plinth_protocol::object::lock::DAY_MS;
+use plinth_protocol::site::SiteRow;
+use plinth_protocol::site::calls::{AccountCopy, BucketCopy, SiteCopy};
+use plinth_protocol::site::state::{Destruction, Gap, ORDERED_BY_PEER, WaitingChange};
+use plinth_protocol::{BucketId, Failure, GROUP_SYSTEM, JobId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How often erasures and shreds are read. Their rows are kept for ever, so there may be many.
+const ORDERS_EVERY: Duration = Duration::from_secs(10);
+/// How long a page of shreds may take.
+const SHREDS_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Reads copies, and remembers what seldom changes.
+#[derive(Default)]
+pub struct CopyReader {
+    /// Each bucket's documents, with the revision that they belong to.
+    documents: BTreeMap<BucketId, (u64, Vec<BucketDocument>)>,
+    orders: Option<(Instant, Vec<WaitingChange>)>,
+}
+
+/// A copy, with what the source knows beside it.
+pub struct ReadCopy {
+    /// What is sent.
+    pub copy: SiteCopy,
+    /// The rows of its buckets.
+    pub rows: Vec<BucketRow>,
+    /// What is left out of it.
+    pub gaps: Vec<Gap>,
+}
+
+impl CopyReader {
+    /// Reads all that was acknowledged before the call. `own_key` is as for [`Client::wrapping_key`].
+    pub async fn read(
+        &mut self,
+        client: &Client,
+        site: &SiteRow,
+        own_key: Option<&WrappingKey>,
+    ) -> Result<ReadCopy, Failure> {
+        let read_ms = client.system_ms();
+        let mut all = client.all_buckets(None).filter(|row| row.exists() && site.has(&row.owner)).await?;
+        let directory = client.directory_now().await?;
+        let (mut accounts, mut rows, mut gaps) = (Vec::new(), Vec::new(), Vec::new());
+        let mut known = self.documents.clone();
+        for name in &site.accounts {
+            let Some(account) = directory.account(name) else { continue };
+            let mut own: Vec<BucketRow> = all.extract_if(.., |row| row.owner == *name).collect();
+            own.retain(|row| follows(site, account, row, &mut gaps));
+            let mut buckets = Vec::new();
+            for row in &own {
+                let (bucket, rules) = (row.bucket, row.rules());
+                let documents = match known.remove(&bucket) {
+                    Some((revision, documents)) if revision == rules.revision => documents,
+                    _ => documents_of(client, row).await?,
+                };
+                self.documents.insert(bucket, (rules.revision, documents.clone()));
+                let (name, location) = (row.name.clone(), row.location.clone());
+                let notifications = rules.notifications.as_deref().cloned();
+                buckets.push(BucketCopy { bucket, name, location, lock: rules.lock, documents, notifications });
+            }
+            let ids: BTreeSet<BucketId> = own.iter().map(|row| row.bucket).collect();
+            let mut entities = entities_of(client, account, &ids, own_key).await?;
+            entities.retain_mut(|entity| fit(site, account, entity, read_ms, &mut gaps));
+            accounts.push(AccountCopy { name: name.clone(), entities, buckets });
+            rows.extend(own);
+        }
+        self.documents.retain(|bucket, _| !known.contains_key(bucket));
+        if self.orders.as_ref().is_none_or(|(at, _)| at.elapsed() >= ORDERS_EVERY) {
+            self.orders = Some((Instant::now(), orders(client, site).await?));
+        }
+        let orders = self.orders.as_ref().map(|(_, orders)| orders.clone()).unwrap_or_default();
+        Ok(ReadCopy {
+            copy: SiteCopy { position: site.position, read_ms, accounts, orders, is_trial: false },
+            rows,
+            gaps,
+        })
+    }
+}
+
+/// Returns whether a bucket is part of the copy, and notes what of it does not follow.
+fn follows(site: &SiteRow, account: &Account, row: &BucketRow, gaps: &mut Vec<Gap>) -> bool {
+    let (rules, name) = (row.rules(), &row.name);
+    let has_joined = rules.site_rule().is_some();
+    let why_not = match account.label(row.bucket) {
+        _ if rules.is_snapshot() => Some("it is a snapshot".to_owned()),
+        _ if rules.versioning != Some(Versioning::Enabled) => Some("its versioning is not enabled".into()),
+        _ if !has_joined && rules.standing().is_standby => Some("it is the standby of another bucket".into()),
+        Some(label) if !label.allows_place(site.place.as_deref()) => {
+            Some(format!("its label keeps its data in {}", label.places.join(", ")))
+        }
+        _ => None,
+    };
+    if let Some(why_not) = why_not {
+        gaps.push(Gap::loss(name, why_not));
+        // The versions that the standby has already must stay under the bucket's present policy.
+        return has_joined;
+    }
+    let left_out = row.documents.iter().filter(|kind| !FOLLOWED_DOCUMENTS.contains(kind));
+    gaps.extend(left_out.map(|kind| Gap::setting(name, format!("its configuration {kind:?} does not follow"))));
+    let others = rules.replication.iter().flat_map(|all| all.destinations()).filter(|to| !to.is_site());
+    gaps.extend(others.map(|to| Gap::setting(name, format!("its replication to {to} does not follow"))));
+    if account.bucket(row.bucket).is_some_and(|it| it.row.ownership != Some(Ownership::BucketOwnerEnforced)) {
+        gaps.push(Gap::setting(name, "the ACLs and the owners of its objects do not follow"));
+    }
+    true
+}
+
+/// Makes an entity decide at the standby as it does here. Returns whether it is sent.
+fn fit(site: &SiteRow, account: &Account, entity: &mut Entity, now_ms: u64, gaps: &mut Vec<Gap>) -> bool {
+    match entity {
+        Entity::Account(row) if row.state == AccountState::Closed => row.state = AccountState::Suspended,
+        Entity::Key(key) if key.wrapped_secret.is_empty() => {
+            gaps.push(Gap::loss(&account.name, format!("the secret of its key {} does not open", key.id)));
+            return false;
+        }
+        Entity::Key(key) => {
+            // Use at the standby must not keep an idle key alive, nor use here change the copy more than once a day.
+            key.inactive |= key_state(account, key, now_ms) == KeyState::Idle;
+            let used_ms = account.activity.get(&key.id).and_then(|it| it.row.used_ms);
+            key.activated_ms = key.activated_ms.max(used_ms.map(|ms| ms - ms % DAY_MS));
+        }
+        Entity::Share(share) if share.is_active(now_ms) && !site.has(&share.receiver) => {
+            let text =
+                format!("its share with {} does not hold at the standby, which lacks that account", share.receiver);
+            gaps.push(Gap::setting(&share.bucket_name, text));
+        }
+        _ => {}
+    }
+    true
+}
+
+/// Returns the shreds of the pair's buckets, and the erasures whose certificates still name the peer.
+async fn orders(client: &Client, site: &SiteRow) -> Result<Vec<WaitingChange>, Failure> {
+    let mut all = Vec::new();
+    for row in client.erasures(false).await? {
+        for of in row.buckets.iter().filter(|_| !row.ordered.reason.starts_with(ORDERED_BY_PEER)) {
+            let name = site.bucket(&of.name, &row.account).destination.to_string();
+            let mut copies = row.findings.remnants.iter();
+            if copies.any(|it| it.kind == RemnantKind::Replica && it.name == name && it.confirmed.is_none()) {
+                all.push(WaitingChange::new(
+                    of.bucket,
+                    &of.name,
+                    Destruction::Erasure((row.id, row.selectors.clone())),
+                ));
+            }
+        }
+    }
+    let is_due = |row: &&ShredRow| {
+        site.has(&row.account)
+            && !matches!(row.state, ShredState::Cancelled | ShredState::Refused)
+            && !row.ordered.reason.starts_with(ORDERED_BY_PEER)
+    };
+    let mut from = Some(JobId(0));
+    while let Some(first) = from {
+        let reply = client.query(GROUP_SYSTEM, Query::Shreds(first), Instant::now() + SHREDS_TIME_MAX).await?;
+        let Reply::Shreds(page) = reply else { return Err(unexpected("Shreds")) };
+        for row in page.shreds.iter().filter(is_due) {
+            all.extend(
+                row.buckets.iter().map(|of| WaitingChange::new(of.bucket, &of.name, Destruction::Shred(row.job.0))),
+            );
+        }
+        from = page.shreds.last().filter(|_| page.more).map(|last| JobId(last.job.0.saturating_add(1)));
+    }
+    Ok(all)
+}

@@ -1,0 +1,200 @@
+//! The records of a pair of sites: two clusters of which one follows the other's accounts. `docs/internals/standby.md` has
+//! the design.
+
+pub mod buckets;
+pub mod calls;
+pub mod state;
+
+use crate::hidden::Hidden;
+use crate::sharing::{check_place, is_place_name};
+use crate::wire::{Wire, WireError};
+use crate::{numbered, record};
+use bytes::Bytes;
+
+/// The id of the access key with which each site calls the other.
+pub const SITE_ACCESS_KEY: &str = "PLINTHSITE";
+/// The account of that key. No real account can have this name.
+pub const SITE_ACCOUNT: &str = "(site)";
+/// Most accounts of a pair.
+pub const SITE_ACCOUNTS_MAX: usize = 256;
+/// Longest name of a peer, in bytes. It is part of a target's name.
+pub const PEER_BYTES_MAX: usize = 48;
+/// Largest encoded [`SiteRow`], in bytes.
+const SITE_BYTES_MAX: usize = 64 << 10;
+/// A generation is about the seconds since 1970. One that is further ahead could never be overtaken.
+const GENERATION_AHEAD_MAX: u64 = 24 * 60 * 60;
+
+numbered! {
+    /// What a site does for the accounts of its pair.
+    pub enum SiteRole {
+        /// It takes their writes.
+        Active = 1,
+        /// It has stopped the writes, and sends what the peer lacks.
+        Yielding = 2,
+        /// It follows the peer.
+        Standby = 3,
+        /// It follows the peer, and its operator has asked for the writes.
+        Claiming = 4,
+    }
+}
+
+impl SiteRole {
+    /// Returns whether the site sends to its peer.
+    pub fn leads(self) -> bool {
+        self <= SiteRole::Yielding
+    }
+
+    /// Returns the name by which operators know it.
+    pub fn name(self) -> &'static str {
+        ["active", "yielding", "standby", "claiming"][self as usize - 1]
+    }
+}
+
+record! {
+    /// Where a site stands in its pair.
+    #[derive(Copy)]
+    pub struct Position {
+        1 => role: SiteRole,
+        /// Rises whenever the writes move.
+        2 => generation: u64,
+        /// The generation of the last failover, in seconds since 1970. Buckets refuse replicas from before it.
+        3 => fence: u64,
+        /// While claiming: the operator accepts that what does not follow stays behind.
+        4 => leaves_gaps: bool,
+    }
+}
+
+impl Position {
+    /// Returns the position of a site that has just been paired.
+    pub fn first(role: SiteRole) -> Self {
+        Position { role, generation: 0, fence: 0, leaves_gaps: false }
+    }
+
+    /// Returns the same position in another role.
+    pub fn with(self, role: SiteRole) -> Self {
+        Position { role, leaves_gaps: false, ..self }
+    }
+
+    /// Returns the position after a failover. Its generation is also above those that this site has never heard of.
+    pub fn after_failover(self, now_s: u64) -> Self {
+        let generation = self.generation.saturating_add(1).max(now_s);
+        // The queues of a site that has led all along stay valid.
+        let fence = if self.role.leads() { self.fence } else { generation };
+        Position { role: SiteRole::Active, generation, fence, leaves_gaps: false }
+    }
+
+    /// Returns whether this site takes what a peer in that position sends.
+    pub fn follows(self, peer: Position) -> bool {
+        !self.role.leads() && peer.role.leads() && self.generation == peer.generation
+    }
+
+    /// Returns the position to take because of the peer's, if that is another one. `is_drained`: the peer has everything.
+    pub fn next(self, peer: Position, is_drained: bool, now_s: u64) -> Option<Position> {
+        use SiteRole::*;
+        let is_ahead = peer.generation > self.generation
+            && peer.generation <= now_s.saturating_add(GENERATION_AHEAD_MAX)
+            && (self.fence..=peer.generation).contains(&peer.fence);
+        let is_level = peer.generation == self.generation;
+        match (self.role, peer.role) {
+            (_, Active | Yielding) if is_ahead => Some(peer.with(Standby)),
+            (Claiming, Standby) if is_ahead => Some(peer.with(Active)),
+            (Active, Claiming) if is_level => Some(self.with(Yielding)),
+            (Yielding, Standby) if is_level => Some(self.with(Active)),
+            (Yielding, Claiming) if is_level && is_drained => {
+                Some(Position { generation: self.generation.saturating_add(1), ..self.with(Standby) })
+            }
+            _ => None,
+        }
+    }
+}
+
+record! {
+    /// A cluster's side of its pair. It is an entity of the IAM directory, and only the commands for sites change it.
+    pub struct SiteRow {
+        /// The name of the other site.
+        1 => peer: String,
+        /// Its S3 endpoint.
+        2 => url: String,
+        /// The CAs that may sign the endpoint's certificate.
+        3 => ca_pem: Option<String>,
+        /// Where it stands.
+        4 => place: Option<String>,
+        5 => accounts: Vec<String>,
+        /// The secret of [`SITE_ACCESS_KEY`], wrapped as that of any access key.
+        6 => wrapped_secret: Hidden<Bytes>,
+        /// This site was paired as the source.
+        7 => is_home: bool,
+        8 => position: Position,
+        /// When it was paired, in seconds since 1970. That tells it from an earlier pair with a peer of the same name.
+        9 => paired_s: u64,
+    }
+}
+
+impl SiteRow {
+    /// Returns whether the pair has an account.
+    pub fn has(&self, account: &str) -> bool {
+        self.accounts.iter().any(|own| own == account)
+    }
+
+    /// Returns whether an account can only be read here.
+    pub fn freezes(&self, account: &str) -> bool {
+        self.position.role != SiteRole::Active && self.has(account)
+    }
+
+    /// Checks the limits.
+    pub fn check(&self) -> Result<(), WireError> {
+        let is_account = |name: &String| !name.is_empty() && !name.starts_with('_') && name != SITE_ACCOUNT;
+        let is_sound = is_place_name(&self.peer)
+            && self.peer.len() <= PEER_BYTES_MAX
+            && self.place.as_deref().is_none_or(|place| check_place(place).is_ok())
+            && (1..=SITE_ACCOUNTS_MAX).contains(&self.accounts.len())
+            && self.accounts.iter().all(is_account)
+            && self.to_wire().len() <= SITE_BYTES_MAX;
+        is_sound.then_some(()).ok_or(WireError::OutOfRange("site"))
+    }
+}
+
+record! {
+    /// Replaces a site's position. Refused as `PreconditionFailed` if it has another one than `from`.
+    pub struct MoveSite {
+        1 => from: Position,
+        2 => to: Position,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::SiteRole::*;
+    use super::*;
+
+    fn at(role: SiteRole, generation: u64) -> Position {
+        Position { generation, ..Position::first(role) }
+    }
+
+    #[test]
+    fn nothing_that_the_peer_says_makes_a_standby_active() {
+        for role in SiteRole::ALL {
+            for generation in [4, 5, 6, u64::MAX] {
+                let next = at(Standby, 5).next(at(*role, generation), true, 100);
+                assert!(next.is_none_or(|next| next.role == Standby && next.generation == 6), "{role:?} {generation}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_claim_moves_the_writes_only_once_all_is_sent() {
+        let claiming = at(Claiming, 5);
+        let yielding = at(Active, 5).next(claiming, false, 100).unwrap();
+        assert_eq!((yielding.next(claiming, false, 100), claiming.next(yielding, true, 100)), (None, None));
+        assert_eq!(yielding.next(at(Standby, 5), true, 100), Some(at(Active, 5)), "the claim is withdrawn");
+        let yielded = yielding.next(claiming, true, 100).unwrap();
+        assert_eq!((yielded, claiming.next(yielded, false, 100)), (at(Standby, 6), Some(at(Active, 6))));
+    }
+
+    #[test]
+    fn a_failover_fences_the_old_source_and_makes_it_follow() {
+        let (old, new) = (at(Active, 0), at(Standby, 0).after_failover(100));
+        assert_eq!((new.fence, new.next(old, true, 100), new.follows(old)), (100, None, false));
+        assert!(old.next(new, false, 100).unwrap().follows(new));
+    }
+}

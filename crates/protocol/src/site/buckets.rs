@@ -1,0 +1,118 @@
+//! What a pair of sites means for a bucket: its rule of replication, and the changes of it that can destroy versions.
+
+use crate::bucket::lifecycle::{
+    Expiration, FilterForm, Lifecycle, LifecycleFilter, LifecycleRule, NoncurrentExpiration,
+};
+use crate::bucket::{BucketDocument, BucketRules, DocumentKind, DocumentName};
+use crate::object::lock::LockRule;
+use crate::replication::{Destination, ReplicationFilter, ReplicationRule, SiteBucket};
+use crate::site::{SiteRole, SiteRow};
+use crate::wire::Wire;
+
+/// How the name of the peer begins as a target of replication. No configured target may have such a name.
+pub const SITE_TARGET_PREFIX: &str = "_site-";
+
+impl SiteRow {
+    /// Returns the peer's name as a target of replication. What an earlier pair has sent does not count for it.
+    pub fn target(&self) -> String {
+        format!("{SITE_TARGET_PREFIX}{}-{}", self.peer, self.paired_s)
+    }
+
+    /// Returns what a bucket of the pair must be, at the site's present position.
+    pub fn bucket(&self, name: &str, account: &str) -> SiteBucket {
+        SiteBucket {
+            destination: Destination { target: self.target(), bucket: name.into() },
+            account: account.into(),
+            generation: self.position.fence,
+            is_standby: self.position.role != SiteRole::Active,
+            is_empty: false,
+        }
+    }
+
+    /// Returns whether a bucket's rules agree with the site's position.
+    pub fn is_obeyed_by(&self, rules: &BucketRules) -> bool {
+        let standing = rules.standing();
+        standing.generation >= self.position.fence && standing.is_standby == (self.position.role != SiteRole::Active)
+    }
+}
+
+impl Destination {
+    /// Returns whether it is at the other site of a pair.
+    pub fn is_site(&self) -> bool {
+        self.target.starts_with(SITE_TARGET_PREFIX)
+    }
+}
+
+impl SiteBucket {
+    /// Returns the rule that sends everything to the peer.
+    pub fn rule(&self) -> ReplicationRule {
+        ReplicationRule {
+            id: self.destination.target.clone(),
+            enabled: true,
+            priority: None,
+            filter: ReplicationFilter { form: FilterForm::RulePrefix, prefix: None, tags: Vec::new(), not: None },
+            destination: self.destination.clone(),
+            arn: String::new(),
+            markers: Some(true),
+            existing: Some(true),
+            replica_changes: Some(true),
+            kms_objects: Some(true),
+            kms_key: None,
+            names_class: false,
+        }
+    }
+}
+
+impl BucketRules {
+    /// Returns the rule for the other site, if the bucket belongs to a pair.
+    pub fn site_rule(&self) -> Option<&ReplicationRule> {
+        self.replication.as_ref()?.rules.iter().find(|rule| rule.destination.is_site())
+    }
+
+    /// Returns whether the bucket belongs to a pair, and takes no writes of clients here.
+    pub fn is_site_standby(&self) -> bool {
+        self.site_rule().is_some() && self.standing.as_ref().is_some_and(|standing| standing.is_standby)
+    }
+}
+
+impl LockRule {
+    /// Returns whether new versions would be locked for less time, or less firmly, than under an old rule.
+    pub fn is_weaker_than(self, old: Option<LockRule>) -> bool {
+        old.and_then(|old| old.default)
+            .is_some_and(|old| self.default.is_none_or(|new| new.mode < old.mode || new.period_ms() < old.period_ms()))
+    }
+}
+
+impl BucketDocument {
+    /// Returns whether it has lifecycle rules that delete versions. One that can't be read counts as such.
+    pub fn expires(&self) -> bool {
+        let deletes = |all: Lifecycle| all.enabled().any(|rule| rule.expiration.is_some() || rule.noncurrent.is_some());
+        self.name.kind == DocumentKind::Lifecycle && Lifecycle::decode(&self.content).ok().is_none_or(deletes)
+    }
+
+    /// Returns the lifecycle rules that empty a bucket whose deletion was accepted. Locks hold against them.
+    pub fn emptying() -> Self {
+        let rule = |id: &str, expiration| LifecycleRule {
+            id: id.into(),
+            enabled: true,
+            filter: LifecycleFilter {
+                form: FilterForm::RulePrefix,
+                prefix: Some(String::new()),
+                tags: Vec::new(),
+                larger_than: None,
+                smaller_than: None,
+            },
+            expiration: Some(expiration),
+            noncurrent: Some(NoncurrentExpiration { days: 1, newer: None }),
+            abort_days: Some(1),
+            transitions: Vec::new(),
+            noncurrent_transitions: Vec::new(),
+        };
+        let rules = vec![
+            rule("deleted at the source", Expiration::Days(1)),
+            rule("deleted at the source: markers", Expiration::Markers(true)),
+        ];
+        let name = DocumentName { kind: DocumentKind::Lifecycle, id: String::new() };
+        BucketDocument { name, content: Lifecycle { rules, minimum_varies: false }.to_bytes() }
+    }
+}

@@ -1,0 +1,190 @@
+//! What the system group knows of how its pair is doing: the progress, the changes that wait for an operator, and the last
+//! drill.
+
+use crate::ids::BucketId;
+use crate::keys::selector::Selector;
+use crate::object::lock::LockRule;
+use crate::site::SiteRow;
+use crate::wire::{Wire, WireError};
+use crate::{choice, record};
+use bytes::Bytes;
+
+/// Most bytes of the changes that wait. Further ones are listed when these have gone.
+pub const CHANGES_BYTES_MAX: usize = 384 << 10;
+/// Most bytes of any other report, and of the names of unsent versions.
+pub const SITE_REPORT_BYTES_MAX: usize = 128 << 10;
+/// How the reason of an erasure or a shred begins that the peer has ordered. Such a one is not sent back.
+pub const ORDERED_BY_PEER: &str = "ordered at the other site: ";
+
+record! {
+    /// Something that does not follow.
+    #[derive(PartialOrd, Ord)]
+    pub struct Gap {
+        /// A bucket or an account.
+        1 => subject: String,
+        2 => text: String,
+        /// The standby lacks data or identities because of it, and not only a setting.
+        3 => is_loss: bool,
+    }
+}
+
+impl Gap {
+    /// Makes one because of which the standby lacks data or identities.
+    pub fn loss(subject: &str, text: impl Into<String>) -> Self {
+        Gap { subject: subject.into(), text: text.into(), is_loss: true }
+    }
+
+    /// Makes one because of which the standby lacks a setting.
+    pub fn setting(subject: &str, text: impl Into<String>) -> Self {
+        Gap { is_loss: false, ..Gap::loss(subject, text) }
+    }
+}
+
+record! {
+    /// How far the standby is, as the active site has last seen it.
+    #[derive(Default)]
+    pub struct SiteProgress {
+        /// The standby has all that was acknowledged before this time, but for the gaps.
+        1 => complete_ms: Option<u64>,
+        2 => buckets: u64,
+        /// Buckets whose existing versions are still being copied.
+        3 => copying: u64,
+        /// Versions that wait.
+        4 => pending: u64,
+        5 => pending_bytes: u64,
+        6 => gaps: Vec<Gap>,
+        /// Why the last exchange has failed.
+        7 => error: Option<String>,
+    }
+}
+
+choice! {
+    /// What a change would destroy with.
+    pub enum Destruction {
+        /// These lifecycle rules, encoded.
+        1 => Expiry(Bytes),
+        /// This weaker default for locks.
+        2 => Lock(LockRule),
+        /// The bucket's deletion.
+        3 => Deletion,
+        /// The peer's erasure of this id.
+        4 => Erasure((u64, Vec<Selector>)),
+        /// The peer's shred of this id.
+        5 => Shred(u64),
+    }
+}
+
+impl Destruction {
+    /// Returns whether an operator carries it out, and not the gateways.
+    pub fn is_order(&self) -> bool {
+        matches!(self, Destruction::Erasure(_) | Destruction::Shred(_))
+    }
+}
+
+record! {
+    /// A change at the source that waits for the standby's operator.
+    pub struct WaitingChange {
+        /// The system group sets it, and `is_accepted`.
+        1 => id: u64,
+        2 => bucket: BucketId,
+        /// The bucket's name.
+        3 => name: String,
+        4 => what: Destruction,
+        5 => is_accepted: bool,
+    }
+}
+
+impl WaitingChange {
+    /// Makes one that is yet to be reported.
+    pub fn new(bucket: BucketId, name: &str, what: Destruction) -> Self {
+        WaitingChange { id: 0, bucket, name: name.into(), what, is_accepted: false }
+    }
+}
+
+record! {
+    /// A comparison of both sites.
+    #[derive(Default)]
+    pub struct Drill {
+        1 => started_ms: u64,
+        2 => ended_ms: Option<u64>,
+        3 => buckets: u64,
+        /// Versions and delete markers that were compared.
+        4 => versions: u64,
+        /// Those that were not, because they are on their way.
+        5 => waiting: u64,
+        /// Those that were not, because they were given up.
+        6 => given_up: u64,
+        7 => missing: u64,
+        8 => different: u64,
+        /// Identities, buckets and their settings that differ.
+        9 => settings: u64,
+        /// The first buckets with missing or different versions.
+        10 => faulty: Vec<String>,
+    }
+}
+
+record! {
+    /// Names a copy of the accounts. Later ones compare as greater.
+    #[derive(Default, Copy, PartialOrd, Ord)]
+    pub struct CopyStamp {
+        1 => generation: u64,
+        /// When the source has read it.
+        2 => read_ms: u64,
+    }
+}
+
+record! {
+    /// The row beside a [`SiteRow`] for all that changes often.
+    #[derive(Default)]
+    pub struct SiteState {
+        1 => progress: SiteProgress,
+        /// When the sites were last in touch, or else paired.
+        2 => heard_ms: u64,
+        /// The only copy whose changes are taken.
+        3 => copy: CopyStamp,
+        4 => changes: Vec<WaitingChange>,
+        5 => last_change: u64,
+        /// How many changes operators have accepted.
+        6 => accepted: u64,
+        /// The first commits and delete markers that were discarded since the last failover.
+        7 => unsent: Vec<String>,
+        /// How many there are in all.
+        8 => unsent_count: u64,
+        9 => drill: Option<Drill>,
+        /// The `paired_s` of the peer, once it has answered.
+        10 => peer_paired_s: Option<u64>,
+    }
+}
+
+record! {
+    /// A cluster's pair, without its secret.
+    #[derive(Default)]
+    pub struct SiteView {
+        1 => site: Option<SiteRow>,
+        2 => state: SiteState,
+    }
+}
+
+choice! {
+    /// A gateway's change of the [`SiteState`].
+    pub enum SiteReport {
+        1 => Progress(SiteProgress),
+        /// Refused unless the site follows in that generation, and has begun no later copy.
+        2 => BeginCopy(CopyStamp),
+        /// Replaces the changes that wait. Those that stay keep their ids and their acceptance.
+        3 => Changes((CopyStamp, Vec<WaitingChange>)),
+        4 => Unsent(Vec<String>),
+        /// Refused unless this drill is running.
+        5 => Drill(Drill),
+        /// Sets `peer_paired_s`, unless that is known.
+        6 => Met(u64),
+    }
+}
+
+impl SiteReport {
+    /// Checks the limits.
+    pub fn check(&self) -> Result<(), WireError> {
+        let more = if matches!(self, SiteReport::Changes(_)) { CHANGES_BYTES_MAX } else { 0 };
+        (self.to_wire().len() <= SITE_REPORT_BYTES_MAX + more).then_some(()).ok_or(WireError::OutOfRange("report"))
+    }
+}

@@ -1,0 +1,236 @@
+//! The system group's side of a pair of sites: pairing, the moves of the writes, and what a standby takes from its source.
+//!
+//! | family   | key | row           |
+//! |----------|-----|---------------|
+//! | registry | 252 | [`SiteState`] |
+//!
+//! The [`SiteRow`] is an entity of the directory.
+
+mod guards;
+
+use crate::StateError;
+use crate::machine::apply::{Apply, Decided, count_up, decided, refusal, refuse};
+use crate::machine::paging::read;
+use crate::store::row_keys::{self, registry};
+use crate::store::rows::DirectoryStamp;
+use crate::store::{Family, View};
+use bytes::Bytes;
+use plinth_protocol::iam::{ACCOUNT_NONE, AccountState, DirectoryRow, Edit, Entity, EntityKey, EntityKind};
+use plinth_protocol::meta::{FollowAccount, Outcome, RefusalKind};
+use plinth_protocol::site::state::{
+    CopyStamp, Destruction, Drill, SITE_REPORT_BYTES_MAX, SiteReport, SiteState, SiteView, WaitingChange,
+};
+use plinth_protocol::site::{MoveSite, Position, SiteRole, SiteRow};
+
+const STATE: &[u8] = &[registry::SITE];
+
+fn site_key() -> EntityKey {
+    EntityKey { account: ACCOUNT_NONE.into(), kind: EntityKind::Site, name: String::new() }
+}
+
+/// Answers with the pair. Only `with_keys` does the answer name object keys.
+pub(crate) fn view<V: View>(view: &V, with_keys: bool) -> Result<SiteView, StateError> {
+    let stamp: Option<DirectoryStamp> = read(view, Family::Registry, &row_keys::directory_stamp(&site_key()))?;
+    let Some(stamp) = stamp else { return Ok(SiteView::default()) };
+    let row: Option<DirectoryRow> = read(view, Family::Registry, &row_keys::directory_row(stamp.number))?;
+    let Some(Entity::Site(site)) = row.and_then(|row| row.entity) else { return Ok(SiteView::default()) };
+    let mut state: SiteState = read(view, Family::Registry, STATE)?.unwrap_or_default();
+    if !with_keys {
+        state.unsent.clear();
+        for change in &mut state.changes {
+            if let Destruction::Erasure((_, selectors)) = &mut change.what {
+                selectors.clear();
+            }
+        }
+    }
+    Ok(SiteView { site: Some(SiteRow { wrapped_secret: Bytes::new().into(), ..site }), state })
+}
+
+/// Replaces the changes that wait. An acceptance holds only for the very change that the operator has seen.
+fn replace_changes(state: &mut SiteState, changes: &[WaitingChange]) {
+    let old = std::mem::take(&mut state.changes);
+    for new in changes {
+        let change = match old.iter().find(|old| old.bucket == new.bucket && old.what == new.what) {
+            Some(known) => known.clone(),
+            None => {
+                count_up(&mut state.last_change, 1);
+                WaitingChange { id: state.last_change, is_accepted: false, ..new.clone() }
+            }
+        };
+        state.changes.push(change);
+    }
+}
+
+impl<V: View> Apply<'_, V> {
+    pub(crate) fn site(&self) -> Result<Option<SiteRow>, StateError> {
+        Ok(if let Some(Entity::Site(site)) = self.entity(&site_key())? { Some(site) } else { None })
+    }
+
+    fn paired(&self) -> Decided<SiteRow> {
+        Ok(self.site()?.ok_or_else(|| refusal(RefusalKind::NoSuchAccess, "the cluster is not paired")))
+    }
+
+    fn site_state(&self) -> Result<SiteState, StateError> {
+        Ok(self.read(Family::Registry, STATE)?.unwrap_or_default())
+    }
+
+    fn put_site_state(&mut self, state: &SiteState) -> Result<Outcome, StateError> {
+        self.put(Family::Registry, STATE.to_vec(), state);
+        Ok(Outcome::Done)
+    }
+
+    /// Pairs the cluster, or changes its pair's address, secret or accounts.
+    pub(crate) fn pair_site(&mut self, new: &SiteRow) -> Result<Outcome, StateError> {
+        let (old, conflict) = (self.site()?, |text: String| Ok(refuse(RefusalKind::AlreadyExists, text)));
+        if let Some(old) = &old {
+            if (&old.peer, old.is_home) != (&new.peer, new.is_home) {
+                let side = if old.is_home { "source" } else { "standby" };
+                return conflict(format!("the cluster is paired with {}, as the {side}", old.peer));
+            }
+            if let Some(left) = old.accounts.iter().find(|account| !new.has(account)) {
+                return conflict(format!("name {left} too: an account leaves a pair only by plinth site unpair"));
+            }
+        }
+        let first = Position::first(if new.is_home { SiteRole::Active } else { SiteRole::Standby });
+        let position = old.as_ref().map_or(first, |old| old.position);
+        let paired_s = old.as_ref().map_or(self.now.millis() / 1000, |old| old.paired_s);
+        for account in new.accounts.iter().filter(|account| old.as_ref().is_none_or(|old| !old.has(account))) {
+            let state = self.account(account)?.map(|row| row.state);
+            if state == Some(AccountState::Closed) || (state.is_none() && position.role.leads()) {
+                return Ok(refuse(RefusalKind::NoSuchAccount, format!("there is no account {account}")));
+            }
+            // The source would get the keys to them.
+            if !position.role.leads() && self.has_buckets(account, 1)? {
+                return conflict(format!("the name {account} is taken here, by an account that has buckets"));
+            }
+        }
+        decided!(self.check_new_secrets(std::slice::from_ref(&new.wrapped_secret)));
+        self.write_entity(site_key(), Some(Entity::Site(SiteRow { position, paired_s, ..new.clone() })))?;
+        let mut state = self.site_state()?;
+        if old.is_none() {
+            state.heard_ms = self.now.millis();
+        }
+        self.put_site_state(&state)
+    }
+
+    pub(crate) fn unpair_site(&mut self) -> Result<Outcome, StateError> {
+        decided!(self.paired());
+        self.write_entity(site_key(), None)?;
+        self.batch.delete(Family::Registry, STATE.to_vec());
+        Ok(Outcome::Done)
+    }
+
+    /// Changes the site's position. Only an operator takes a standby towards the writes.
+    pub(crate) fn move_site(&mut self, command: &MoveSite, by_operator: bool) -> Result<Outcome, StateError> {
+        use SiteRole::*;
+        let (site, &MoveSite { from, to }) = (decided!(self.paired()), command);
+        if site.position != from {
+            return Ok(refuse(RefusalKind::PreconditionFailed, format!("the site is {}", site.position.role.name())));
+        }
+        let is_later = to.generation > from.generation;
+        let is_allowed = match (from.role, to.role) {
+            (_, Active) if by_operator => is_later,
+            (Standby | Claiming, Standby | Claiming) if by_operator => !is_later,
+            _ if by_operator => false,
+            (_, Standby) | (Claiming, Active) => is_later,
+            (Active, Yielding) | (Yielding, Active) => true,
+            _ => false,
+        };
+        if !is_allowed || to.generation < from.generation || to.fence < from.fence {
+            return Ok(refuse(RefusalKind::Forbidden, "the site can't take that position"));
+        }
+        self.write_entity(site_key(), Some(Entity::Site(SiteRow { position: to, ..site })))?;
+        let mut state = self.site_state()?;
+        if to.role.leads() {
+            state.changes.retain(|change| change.what.is_order());
+        } else {
+            state.drill = state.drill.filter(|drill| drill.ended_ms.is_some());
+        }
+        if to.fence > from.fence && !to.role.leads() {
+            // What this site had sent says nothing about what it lacks now.
+            (state.progress, state.unsent, state.unsent_count) = Default::default();
+        }
+        self.put_site_state(&state)
+    }
+
+    /// Refuses a copy unless this site follows in its generation, and has begun no later one.
+    fn check_copy(&self, site: &SiteRow, stamp: CopyStamp) -> Decided<()> {
+        let follows = !site.position.role.leads() && site.position.generation == stamp.generation;
+        Ok(match follows && self.site_state()?.copy <= stamp {
+            true => Ok(()),
+            false => Err(refusal(RefusalKind::StaleGeneration, "a failover or a later copy has come between")),
+        })
+    }
+
+    pub(crate) fn follow_account(&mut self, follow: &FollowAccount) -> Result<Outcome, StateError> {
+        let site = decided!(self.paired());
+        decided!(self.check_copy(&site, follow.copy));
+        // A closed account is closed for good.
+        let is_allowed = |edit: &Edit| match edit {
+            Edit::Put(Entity::Account(row)) => row.state != AccountState::Closed,
+            _ => edit.key(ACCOUNT_NONE).kind != EntityKind::Publication,
+        };
+        if !site.has(&follow.change.account) || !follow.change.edits.iter().all(is_allowed) {
+            return Ok(refuse(RefusalKind::Forbidden, "the standby does not follow that"));
+        }
+        self.change_directory(&follow.change)
+    }
+
+    pub(crate) fn report_site(&mut self, report: &SiteReport) -> Result<Outcome, StateError> {
+        let (site, mut state) = (decided!(self.paired()), self.site_state()?);
+        match report {
+            SiteReport::Progress(progress) => {
+                state.progress = progress.clone();
+                if progress.error.is_none() {
+                    state.heard_ms = self.now.millis();
+                }
+            }
+            SiteReport::BeginCopy(stamp) => {
+                decided!(self.check_copy(&site, *stamp));
+                state.copy = *stamp;
+            }
+            SiteReport::Changes((stamp, changes)) => {
+                decided!(self.check_copy(&site, *stamp));
+                replace_changes(&mut state, changes);
+            }
+            SiteReport::Unsent(names) => {
+                let mut bytes: usize = state.unsent.iter().map(String::len).sum();
+                // A gateway that was interrupted names some again.
+                for name in names.iter().filter(|name| !state.unsent.contains(name)).collect::<Vec<_>>() {
+                    count_up(&mut state.unsent_count, 1);
+                    bytes += name.len();
+                    state.unsent.extend((bytes <= SITE_REPORT_BYTES_MAX).then(|| name.clone()));
+                }
+            }
+            SiteReport::Met(paired_s) => state.peer_paired_s = state.peer_paired_s.or(Some(*paired_s)),
+            SiteReport::Drill(drill) => match &state.drill {
+                Some(own) if own.started_ms == drill.started_ms && own.ended_ms.is_none() => {
+                    state.drill = Some(drill.clone());
+                }
+                _ => return Ok(refuse(RefusalKind::JobConflict, "the drill has ended")),
+            },
+        }
+        self.put_site_state(&state)
+    }
+
+    pub(crate) fn accept_change(&mut self, id: u64) -> Result<Outcome, StateError> {
+        let mut state = self.site_state()?;
+        let Some(change) = state.changes.iter_mut().find(|change| change.id == id) else {
+            return Ok(refuse(RefusalKind::NoSuchAccess, format!("no change {id} waits")));
+        };
+        change.is_accepted = true;
+        count_up(&mut state.accepted, 1);
+        self.put_site_state(&state)
+    }
+
+    /// Starts a drill, unless one is running.
+    pub(crate) fn start_drill(&mut self) -> Result<Outcome, StateError> {
+        let (site, mut state) = (decided!(self.paired()), self.site_state()?);
+        if site.position.role != SiteRole::Active {
+            return Ok(refuse(RefusalKind::JobConflict, format!("run the drill at {}, which leads", site.peer)));
+        }
+        let running = state.drill.take().filter(|drill| drill.ended_ms.is_none());
+        state.drill = running.or(Some(Drill { started_ms: self.now.millis(), ..Drill::default() }));
+        self.put_site_state(&state)
+    }
+}

@@ -1,0 +1,104 @@
+//! What a standby refuses: clients' and operators' changes of the accounts that it follows, and any change of their buckets
+//! that could destroy a version before an operator has accepted it.
+
+use crate::StateError;
+use crate::machine::apply::{Apply, Decided, refusal};
+use crate::store::View;
+use plinth_protocol::bucket::BucketChange;
+use plinth_protocol::meta::{BucketCommand, Command, CreateBucket, IamCommand, Mutation, RefusalKind};
+use plinth_protocol::object::BucketRow;
+use plinth_protocol::replication::{ReplicationChange, SiteBucket};
+use plinth_protocol::site::SiteRow;
+use plinth_protocol::site::state::Destruction;
+use plinth_protocol::{BucketId, GROUP_SYSTEM};
+
+fn is_join(change: &BucketChange) -> bool {
+    matches!(change, BucketChange::Replication(ReplicationChange::Join(_)))
+}
+
+/// Returns whether a bucket joins the pair as the site's position demands.
+fn is_due(site: &SiteRow, join: &SiteBucket, name: &str, owner: &str) -> bool {
+    site.has(owner) && *join == SiteBucket { is_empty: join.is_empty, ..site.bucket(name, owner) }
+}
+
+fn may_create(site: &SiteRow, create: &CreateBucket, is_person: bool) -> bool {
+    let is_harmless = |change: &BucketChange| match change {
+        BucketChange::Replication(ReplicationChange::Join(join)) => is_due(site, join, &create.name, &create.owner),
+        other => matches!(other, BucketChange::Versioning(_) | BucketChange::Lock(_)),
+    };
+    match &create.changes[..] {
+        // A snapshot is one more protection.
+        [BucketChange::Origin(_)] => true,
+        changes if changes.iter().any(is_join) => {
+            !is_person && site.freezes(&create.owner) && changes.iter().all(is_harmless)
+        }
+        _ => !site.freezes(&create.owner),
+    }
+}
+
+impl<V: View> Apply<'_, V> {
+    /// Refuses what the cluster's pair does not allow.
+    pub(crate) fn check_site(&self, mutation: &Mutation) -> Decided<()> {
+        if self.group != GROUP_SYSTEM || !matches!(mutation.command, Command::Iam(_) | Command::Bucket(_)) {
+            return Ok(Ok(()));
+        }
+        let Some(site) = self.site()? else {
+            let joins = match &mutation.command {
+                Command::Bucket(BucketCommand::ConfigureBucket(it)) => is_join(&it.change),
+                Command::Bucket(BucketCommand::CreateBucket(it)) => it.changes.iter().any(is_join),
+                _ => false,
+            };
+            return Ok(if joins { Err(refusal(RefusalKind::Forbidden, "the cluster is not paired")) } else { Ok(()) });
+        };
+        let is_person = mutation.actor.as_ref().is_some_and(|actor| {
+            actor.principal.is_some() || actor.details.as_ref().is_some_and(|details| details.is_operator)
+        });
+        let is_allowed = match &mutation.command {
+            Command::Iam(IamCommand::ChangeDirectory(change)) => !site.freezes(&change.account),
+            Command::Iam(IamCommand::CreateAccessKey(key)) => !site.freezes(&key.account),
+            Command::Iam(IamCommand::RevokeAccessKey(id)) => self.key_owner(id)?.is_none_or(|it| !site.freezes(&it)),
+            Command::Bucket(BucketCommand::CreateBucket(create)) => may_create(&site, create, is_person),
+            Command::Bucket(BucketCommand::ConfigureBucket(it)) => match self.bucket_with_id(it.bucket)? {
+                Some(row) => self.may_configure(&site, &row, &it.change, is_person)?,
+                None => true,
+            },
+            Command::Bucket(BucketCommand::BeginDeleteAttempt(id) | BucketCommand::BeginDeleteBucket(id)) => {
+                let is_kept = |row: BucketRow| site.freezes(&row.owner) && row.rules().site_rule().is_some();
+                !self.bucket_with_id(*id)?.is_some_and(is_kept) || self.is_accepted(*id, &Destruction::Deletion)?
+            }
+            _ => true,
+        };
+        let (role, peer) = (site.position.role.name(), &site.peer);
+        let text =
+            || format!("the account belongs to the pair with {peer}, and this site is {role}: see plinth site status");
+        Ok(if is_allowed { Ok(()) } else { Err(refusal(RefusalKind::Forbidden, text())) })
+    }
+
+    fn is_accepted(&self, bucket: BucketId, what: &Destruction) -> Result<bool, StateError> {
+        Ok(self.site_state()?.changes.iter().any(|it| it.is_accepted && it.bucket == bucket && it.what == *what))
+    }
+
+    fn may_configure(
+        &self,
+        site: &SiteRow,
+        row: &BucketRow,
+        change: &BucketChange,
+        is_person: bool,
+    ) -> Result<bool, StateError> {
+        Ok(match change {
+            BucketChange::Replication(ReplicationChange::Join(join)) => is_due(site, join, &row.name, &row.owner),
+            BucketChange::Replication(ReplicationChange::Leave) => !site.has(&row.owner),
+            BucketChange::Replication(ReplicationChange::Resync(_)) => true,
+            _ if !site.freezes(&row.owner) => true,
+            _ if is_person => false,
+            BucketChange::Lock(new) if new.is_weaker_than(row.rules().lock) => {
+                self.is_accepted(row.bucket, &Destruction::Lock(*new))?
+            }
+            BucketChange::PutDocument(document) if document.expires() => {
+                self.is_accepted(row.bucket, &Destruction::Expiry(document.content.clone()))?
+                    || self.is_accepted(row.bucket, &Destruction::Deletion)?
+            }
+            _ => true,
+        })
+    }
+}
