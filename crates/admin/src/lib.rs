@@ -30,5 +30,6 @@ pub mod replication;
 pub mod report;
 pub mod security;
 pub mod sharing;
+pub mod site;
 #[cfg(test)]
 mod tests;

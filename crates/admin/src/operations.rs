@@ -27,6 +27,7 @@ use crate::security::audit::{self, answers::*, requests::*};
 use crate::security::authorities::{answers::*, requests::*, rotation};
 use crate::security::compliance::{self, answers::*, requests::*};
 use crate::sharing::{answers::*, labels, open_data, requests::*, shares};
+use crate::site::{self, answers::*, requests::*};
 use futures_util::FutureExt;
 use plinth_diagnostics::answer::{Answer, Either};
 use plinth_diagnostics::error::Error;
@@ -250,6 +251,15 @@ operations! { operator, it:
         ResyncBucket => ReplicationResync, replication::resync(operator, &it.bucket);
         FailOver => ReplicationFailover, replication::failover(operator, &it.bucket);
         FailBack => ReplicationFailback, replication::failback(operator, it);
+
+        PairSite => SiteStatus, site::pairing::pair(operator, it);
+        UnpairSite => SiteUnpair, site::pairing::unpair(operator, &it.peer);
+        ShowSite => SiteStatus, site::status::show(operator, it.keys);
+        AcceptSiteChange => SiteAcceptance, site::changes::accept(operator, it);
+        FailOverSite => SiteFailover, site::moves::failover(operator, it.incomplete);
+        FailBackSite => SiteStatus, site::moves::failback(operator, it);
+        DrillSite => SiteDrill, site::drill::run(operator, it);
+        VerifySiteDrill => SiteDrill, site::drill::verify(operator, &it.file);
     }
     keks::check_level => {
         ShowKms => Kms, keks::show(operator, it.account.clone());

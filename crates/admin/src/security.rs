@@ -4,4 +4,4 @@ pub mod access;
 pub mod audit;
 pub mod authorities;
 pub mod compliance;
-mod signed;
+pub(crate) mod signed;

@@ -15,6 +15,7 @@ use plinth_admin::reason;
 use plinth_admin::security::access::requests::{CertifySignIn, ListProposals, RejectProposal};
 use plinth_admin::security::audit::requests::{SearchAudit, Wanted};
 use plinth_admin::sharing::requests as sharing;
+use plinth_admin::site::requests::ShowSite;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
@@ -294,6 +295,9 @@ pub const OPERATIONS: &[Operation] = operations! {
     replace_disk: "POST /disks/{name}/replace", "confirm!", Some(Operator), Guarded, DiskChange,
         "Gives up a disk that is down, so that what it held is rebuilt.",
         command!("disk replace", it => cluster::ReplaceDisk { name: it.text("name") });
+    site: "GET /site", "", Some(Technical), Unguarded, SiteStatus,
+        "Whether the standby site could take over, and what it lacks.",
+        command!("site status", _ => ShowSite { keys: false });
     jobs: "GET /jobs", "", Some(Technical), Unguarded, JobList,
         "Background work.",
         list!("job list", _ => ListJobs);

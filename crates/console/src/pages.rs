@@ -12,6 +12,7 @@ mod objects;
 mod overview;
 mod quotas;
 mod sharing;
+mod site;
 mod tenants;
 mod usage;
 
@@ -30,7 +31,7 @@ pub use context::View;
 type Maker = for<'a> fn(&'a View) -> BoxFuture<'a, Content>;
 
 /// The pages of a session, by their paths.
-pub const PAGES: [(&str, Maker); 29] = [
+pub const PAGES: [(&str, Maker); 30] = [
     ("/", |view| match view.role {
         Some(Role::Agency) => Box::pin(buckets::list(view)),
         _ => Box::pin(overview::page(view)),
@@ -40,6 +41,7 @@ pub const PAGES: [(&str, Maker); 29] = [
     ("/jobs", |view| Box::pin(cluster::jobs(view))),
     ("/shards", |view| Box::pin(cluster::shards(view))),
     ("/capacity", |view| Box::pin(cluster::capacity(view))),
+    ("/site", |view| Box::pin(site::page(view))),
     ("/buckets", |view| Box::pin(buckets::list(view))),
     ("/buckets/{bucket}", |view| Box::pin(objects::folder(view))),
     ("/buckets/{bucket}/versions", |view| Box::pin(objects::versions(view))),
@@ -88,6 +90,7 @@ fn frame(view: &View, session: &Value, (title, mut blocks): (String, Vec<Block>)
         ("/jobs", view.t("Repair and jobs", "Sửa chữa và tác vụ"), Role::Technical),
         ("/shards", view.t("Shards", "Phân mảnh"), Role::Technical),
         ("/capacity", view.t("Capacity", "Dung lượng"), Role::Technical),
+        ("/site", view.t("Standby site", "Trung tâm dự phòng"), Role::Technical),
         ("/buckets", view.t("Buckets", "Bucket"), Role::Technical),
         ("/accounts", view.t("Accounts and keys", "Tài khoản và khóa"), Role::Administrator),
         ("/shares", view.t("Sharing", "Chia sẻ"), Role::Administrator),

@@ -23,4 +23,5 @@ pub mod metrics;
 pub mod repair;
 pub mod replication;
 pub mod schema;
+pub mod site;
 pub mod wording;

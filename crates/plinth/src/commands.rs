@@ -21,6 +21,7 @@ mod repair;
 mod replication;
 mod security;
 mod sharing;
+mod site;
 
 use invocation::commands;
 use plinth_admin::health::requests::{EstimateDurability, ShowStatus};
@@ -116,6 +117,9 @@ commands! {
         /// Replication of buckets: lag and backlogs, failed versions, failover and failback.
         #[command(subcommand)]
         Replication(replication::ReplicationCommand),
+        /// A standby site that follows accounts: pairing, status, failover, failback and drills.
+        #[command(subcommand)]
+        Site(site::SiteCommand),
         /// Raft groups and their voters.
         #[command(subcommand)]
         Raft(cluster::RaftCommand),

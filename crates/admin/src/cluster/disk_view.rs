@@ -312,6 +312,7 @@ mod tests {
             demo: false,
             stripes: None,
             replication: &[],
+            site: None,
         };
         disk(&collected, &record, facts).unwrap()
     }

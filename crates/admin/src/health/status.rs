@@ -26,6 +26,7 @@ pub async fn judge(operator: &Operator) -> Result<(Look, StatusView), Error> {
     look.backups = backups;
     look.restores = operator.restores(&look).await;
     look.replication = operator.replication(&look).await;
+    look.site = operator.site(&look).await;
     look.stripes = stripes::count(operator, &look, &shards).await;
     let status = view::status(&look.collected(look.confirmed.then_some(&shards[..])));
     let waits = crate::jobs::waiting::of_jobs(operator, &look, &shards).await;

@@ -80,7 +80,7 @@ fn set(row: &mut AccountRow, settings: &AccountSettings) {
     limits.directory_bytes = settings.directory_mib.map(|mib| mib << 20).or(limits.directory_bytes);
 }
 
-pub(super) fn check_name(name: &str) -> Result<(), Error> {
+pub(crate) fn check_name(name: &str) -> Result<(), Error> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-@".contains(&byte);
     if !(1..=ACCOUNT_NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(is_allowed) {
         return Err(invalid(format!("an account's name has 1 to {ACCOUNT_NAME_BYTES_MAX} letters, digits and ._-@")));

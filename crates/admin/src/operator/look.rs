@@ -45,6 +45,8 @@ pub struct Look {
     pub restores: Vec<RestoreRow>,
     /// Versions that wait to be replicated, likewise.
     pub replication: Vec<plinth_diagnostics::replication::backlog::Backlog>,
+    /// The pair of sites, likewise.
+    pub site: Option<plinth_diagnostics::site::SitePair>,
     /// Stripes by what they lack, where they were counted.
     pub stripes: Option<plinth_diagnostics::repair::redundancy::Redundancy>,
     /// What was asked for, and gave no answer.
@@ -70,6 +72,7 @@ impl Look {
             backups,
             restores,
             replication,
+            site: None,
             stripes,
             unchecked: Mutex::default(),
             demo,
@@ -89,6 +92,7 @@ impl Look {
             backups,
             restores,
             replication,
+            site: self.site.as_ref(),
             stripes: stripes.as_ref(),
             demo: *demo,
         }
@@ -220,6 +224,15 @@ impl Operator {
         }
         let asked = plinth_diagnostics::replication::backlog::ask(&self.client, Instant::now() + SHARD_TIME_MAX);
         look.or_unchecked("replication", asked.await)
+    }
+
+    /// Asks for the pair of sites.
+    pub async fn site(&self, look: &Look) -> Option<plinth_diagnostics::site::SitePair> {
+        if !look.confirmed {
+            return None;
+        }
+        let asked = plinth_diagnostics::site::ask(&self.client, false).await;
+        look.or_unchecked("site", asked.map(Vec::from_iter)).pop()
     }
 
     async fn confirmed_map(&self) -> Option<ClusterMap> {

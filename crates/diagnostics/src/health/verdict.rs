@@ -66,6 +66,8 @@ pub struct Collected<'a> {
     pub restores: &'a [plinth_protocol::meta::RestoreRow],
     /// Versions that wait to be replicated, likewise.
     pub replication: &'a [crate::replication::backlog::Backlog],
+    /// The pair of sites, likewise.
+    pub site: Option<&'a crate::site::SitePair>,
     /// Whether the commands to run are a demo's.
     pub demo: bool,
 }
@@ -178,6 +180,7 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
     for (code, (text, next)) in jobs::warnings(collected.jobs)
         .chain(jobs::of_shards(collected.shards.unwrap_or_default()))
         .chain(crate::replication::backlog::warnings(collected.replication))
+        .chain(collected.site.into_iter().flat_map(crate::site::SitePair::warnings))
     {
         found.warn(code, text, collected.command(&next));
     }

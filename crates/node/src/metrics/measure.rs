@@ -524,6 +524,7 @@ impl PartMeasures {
             demo: false,
             stripes: None,
             replication: &[],
+            site: None,
         })
     }
 

@@ -104,6 +104,7 @@ pub struct Overview {
     backups: Vec<plinth_diagnostics::backup::agents::Agent>,
     restores: Vec<plinth_protocol::meta::RestoreRow>,
     replication: Vec<plinth_diagnostics::replication::backlog::Backlog>,
+    site: Option<plinth_diagnostics::site::SitePair>,
     jobs: Vec<JobRow>,
     stripes: Option<Redundancy>,
     /// The pace of repair, which each overview hands to the next.
@@ -132,6 +133,7 @@ impl Overview {
         overview.restores = plinth_diagnostics::backup::restores::open(client, deadline).await.unwrap_or_default();
         overview.replication =
             plinth_diagnostics::replication::backlog::ask(client, deadline).await.unwrap_or_default();
+        overview.site = plinth_diagnostics::site::ask(client, false).await.unwrap_or_default();
         overview.garbage = plinth_diagnostics::gc::garbage::Garbage::ask(client).await;
         overview
     }
@@ -167,6 +169,7 @@ impl Overview {
             backups: &self.backups,
             restores: &self.restores,
             replication: &self.replication,
+            site: self.site.as_ref(),
             demo: false,
         }
     }
@@ -242,6 +245,7 @@ impl Overview {
         .chain(plinth_diagnostics::events::backlog::families(&self.backlogs))
         .chain(plinth_diagnostics::backup::agents::families(&self.backups))
         .chain(plinth_diagnostics::replication::backlog::families(&self.replication))
+        .chain(plinth_diagnostics::site::families(self.site.as_ref()))
         .chain(self.garbage.families(&self.shards, &self.jobs))
         .collect()
     }

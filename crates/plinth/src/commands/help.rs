@@ -18,7 +18,7 @@ const TASKS: &[(&str, &str)] = &[
     ("Machines and disks", "node, disk, pool, layout, cluster, upgrade"),
     ("Metadata", "raft, shard, clock"),
     ("Background work", "job, repair, census, gc"),
-    ("Copies", "backup, replication"),
+    ("Copies", "backup, replication, site"),
     ("Operators", "access, login, audit, compliance"),
     ("Certificates", "cert, ca"),
     ("Encryption keys", "kms, rekey, shred"),

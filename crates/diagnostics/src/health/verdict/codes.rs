@@ -69,5 +69,8 @@ pub const CODES: &[(&str, &[&str])] = &[
     ("R307", &["WARN"]),
     ("R731", &["WARN"]),
     ("R732", &["WARN"]),
+    ("R733", &["WARN"]),
+    ("R734", &["WARN"]),
+    ("R735", &["WARN"]),
     ("S203", &["CRITICAL"]),
 ];

@@ -179,6 +179,7 @@ impl Scene {
             backups: &[],
             restores: &[],
             replication: &[],
+            site: None,
             demo: false,
             stripes: None,
         }

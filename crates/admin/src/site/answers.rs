@@ -1,0 +1,70 @@
+//! The result types of the operators' commands for a pair of sites.
+//!
+//! Comments become descriptions in the JSON Schema.
+
+#![allow(missing_docs, reason = "most fields say by their names what they hold")]
+
+use plinth_diagnostics::site::{SiteChange, SitePair};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+plinth_diagnostics::kinds!(SiteStatus, SiteUnpair, SiteAcceptance, SiteFailover, SiteDrill);
+
+/// The answer of `plinth site status`, `pair` and `failback`.
+#[derive(Serialize, JsonSchema)]
+pub struct SiteStatus {
+    /// Null if the cluster is not paired.
+    pub pair: Option<SitePair>,
+}
+
+/// The answer of `plinth site unpair`.
+#[derive(Serialize, JsonSchema)]
+pub struct SiteUnpair {
+    /// The buckets that have left the pair.
+    pub buckets: u64,
+}
+
+/// The answer of `plinth site accept`.
+#[derive(Serialize, JsonSchema)]
+pub struct SiteAcceptance {
+    pub change: SiteChange,
+}
+
+/// The answer of `plinth site failover`.
+#[derive(Serialize, JsonSchema)]
+pub struct SiteFailover {
+    pub generation: u64,
+    /// The buckets that take writes here.
+    pub buckets: u64,
+    /// The pair as the command has found it, with what is lost.
+    pub before: SitePair,
+}
+
+/// The answer of `plinth site drill` and `verify`, and the signed document.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct SiteDrill {
+    pub statement: String,
+    pub cluster: String,
+    pub cluster_id: String,
+    pub peer: String,
+    pub accounts: Vec<String>,
+    pub started: String,
+    pub ended: String,
+    /// Nothing that was compared differs, and the standby has a whole copy with no gap that loses data.
+    pub passed: bool,
+    pub buckets: u64,
+    /// Versions and delete markers that were compared.
+    pub versions: u64,
+    /// Those that were not, because they were on their way.
+    pub waiting: u64,
+    /// Those that were not, because they were given up.
+    pub given_up: u64,
+    pub missing: u64,
+    pub different: u64,
+    /// Identities, buckets and their settings that differ.
+    pub different_settings: u64,
+    /// The first buckets with missing or different versions.
+    pub faulty_buckets: Vec<String>,
+    /// What does not follow.
+    pub gaps: Vec<String>,
+}

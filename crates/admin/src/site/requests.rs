@@ -1,0 +1,108 @@
+//! The argument types of the operators' commands for a pair of sites.
+//!
+//! The comment of a field is the help of its option.
+
+use crate::reason;
+use clap::{Args, ValueEnum};
+use plinth_local::quantities::duration;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// What a cluster is when it is paired.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum PairSide {
+    /// It has the accounts.
+    Source,
+    /// It follows them.
+    Standby,
+}
+
+/// The request of `plinth site pair`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct PairSite {
+    /// A name for the other site.
+    pub peer: String,
+    /// What this cluster is. To change a pair, repeat what it was at first.
+    #[arg(long = "as", value_name = "SIDE")]
+    pub side: PairSide,
+    /// The other site's S3 endpoint: https://HOST[:PORT], or http:// on the loopback.
+    #[arg(long)]
+    pub url: String,
+    /// The certificates of the CAs that may sign that endpoint's certificate, PEM.
+    #[arg(long, value_name = "FILE")]
+    pub ca_certificate: Option<PathBuf>,
+    /// Where the other site stands, such as VN/saigon. Labels with places and location.allowed_places need it.
+    #[arg(long)]
+    pub place: Option<String>,
+    /// An account that the standby follows. May be repeated.
+    #[arg(long, value_name = "NAME", required = true)]
+    pub account: Vec<String>,
+    /// The file with the pair's secret. The standby creates it if it does not exist.
+    #[arg(long, value_name = "FILE")]
+    pub secret_file: PathBuf,
+}
+
+/// The request of `plinth site unpair`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct UnpairSite {
+    /// The name of the other site.
+    pub peer: String,
+}
+
+/// The request of `plinth site status`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ShowSite {
+    /// Also name object keys: those of erasures, and of discarded commits.
+    #[arg(long)]
+    pub keys: bool,
+}
+
+/// The request of `plinth site accept`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct AcceptSiteChange {
+    /// The change's id in plinth site status.
+    pub id: u64,
+    /// The name of its bucket.
+    #[arg(long, value_name = "BUCKET")]
+    pub confirm: String,
+    /// Why. An erasure and a shred need it, and their certificates show it.
+    #[arg(long, value_parser = reason::required)]
+    pub reason: Option<String>,
+}
+
+/// The request of `plinth site failover`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct FailOverSite {
+    /// Take over although this site has no whole copy.
+    #[arg(long)]
+    pub incomplete: bool,
+}
+
+/// The request of `plinth site failback`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct FailBackSite {
+    /// How long to wait, such as 30s or 10m. After that the other site takes writes again.
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "2m")]
+    pub wait: Duration,
+    /// Go on although some data does not follow, or changes wait for acceptance.
+    #[arg(long)]
+    pub leave_gaps: bool,
+}
+
+/// The request of `plinth site drill`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct DrillSite {
+    /// The file for the signed report.
+    #[arg(long, value_name = "FILE")]
+    pub to: PathBuf,
+    /// How long to wait. The drill goes on after that, and the same command waits for it again.
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "12h")]
+    pub wait: Duration,
+}
+
+/// The request of `plinth site verify`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct VerifySiteDrill {
+    /// The report of a drill.
+    pub file: PathBuf,
+}

@@ -1,0 +1,39 @@
+//! The console's page about the pair of sites.
+
+use super::cluster::yes_or_no;
+use super::context::{Content, View, items};
+use crate::page::{Block, Cell};
+use serde_json::Value;
+
+/// Whether the standby could take over, and what it lacks.
+pub async fn page(view: &View) -> Content {
+    let (found, title) = (view.ask("site", &[]).await?, view.t("Standby site", "Trung tâm dự phòng").into());
+    let pair = &found["pair"];
+    if pair.is_null() {
+        let text = view.t("The cluster is not paired with another site.", "Cụm chưa được ghép với trung tâm khác.");
+        return Ok((title, vec![Block::text(text)]));
+    }
+    let mut facts = vec![
+        (view.t("This site", "Trung tâm này"), Cell::english(&pair["role"])),
+        (view.t("Other site", "Trung tâm kia"), Cell::of(&pair["peer"])),
+        (view.t("The standby could take over", "Dự phòng có thể tiếp quản"), yes_or_no(view, &pair["can_take_over"])),
+        (view.t("It has everything before", "Có đủ dữ liệu trước"), Cell::of(&pair["complete_until"])),
+        (view.t("Lag in seconds", "Độ trễ (giây)"), Cell::of(&pair["lag_seconds"])),
+        (view.t("Versions that wait", "Phiên bản đang chờ"), Cell::of(&pair["pending_versions"])),
+        (view.t("Bytes that wait", "Dung lượng đang chờ"), Cell::bytes(&pair["pending_bytes"])),
+    ];
+    facts.extend((!pair["error"].is_null()).then(|| (view.t("Error", "Lỗi"), Cell::english(&pair["error"]))));
+    let gap = |it: &Value| vec![Cell::of(&it["subject"]), Cell::english(&it["text"])];
+    let change = |it: &Value| vec![Cell::of(&it["id"]), Cell::of(&it["bucket"]), Cell::english(&it["text"])];
+    let gaps = Block::Table(
+        view.t("What does not follow", "Những gì không được đồng bộ"),
+        vec![view.t("Bucket or account", "Bucket hoặc tài khoản"), view.t("Reason", "Lý do")],
+        items(&pair["gaps"]).iter().map(gap).collect(),
+    );
+    let changes = Block::Table(
+        view.t("Changes that wait for acceptance", "Thay đổi chờ chấp nhận"),
+        vec![view.t("Id", "Mã"), view.t("Bucket", "Bucket"), view.t("Change", "Thay đổi")],
+        items(&pair["changes"]).iter().map(change).collect(),
+    );
+    Ok((title, vec![Block::Facts(facts), gaps, changes]))
+}

@@ -1,0 +1,188 @@
+//! The state of a pair of sites, for operators' commands, the verdict and the metrics. Comments become descriptions in the JSON
+//! Schema.
+
+#![allow(missing_docs, reason = "most fields say by their names what they hold")]
+
+use crate::answer::Time;
+use crate::metrics::gauge;
+use crate::wording::{count_text, span_text};
+use plinth_client::Client;
+use plinth_protocol::Failure;
+use plinth_protocol::bucket::lifecycle::{Expiration, Lifecycle, LifecycleRule};
+use plinth_protocol::site::SiteRole;
+use plinth_protocol::site::state::{Destruction, SiteView};
+use plinth_protocol::wire::Wire;
+use prometheus::proto::MetricFamily;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+/// How long the sites may be out of touch before `plinth status` warns, in seconds. No revocation arrives meanwhile.
+const SILENCE_SECONDS_MAX: u64 = 60;
+/// The lag from which on it warns, in seconds.
+const LAG_SECONDS_MAX: u64 = 15 * 60;
+
+/// A cluster's pair.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+pub struct SitePair {
+    pub peer: String,
+    pub url: String,
+    /// Of this site.
+    #[schemars(extend("enum" = ["active", "yielding", "standby", "claiming"]))]
+    pub role: &'static str,
+    pub generation: u64,
+    pub accounts: Vec<String>,
+    /// The standby has a whole copy of all that follows, as of complete_until.
+    pub can_take_over: bool,
+    /// The standby has all that was acknowledged before this time, but for the gaps.
+    pub complete_until: Option<Time>,
+    /// How long ago that is.
+    pub lag_seconds: Option<u64>,
+    /// How long ago the sites were last in touch. The counts and the gaps are from then.
+    pub silent_seconds: u64,
+    pub error: Option<String>,
+    pub buckets: u64,
+    /// Buckets whose existing versions are still being copied.
+    pub copying: u64,
+    pub pending_versions: u64,
+    pub pending_bytes: u64,
+    pub gaps: Vec<SiteGap>,
+    /// The changes that wait for this site's operator.
+    pub changes: Vec<SiteChange>,
+    /// Commits and delete markers that this site had not sent at the last failover, and has discarded.
+    pub unsent_count: u64,
+    /// The first of them, with --keys.
+    pub unsent: Vec<String>,
+}
+
+/// Something that does not follow.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+pub struct SiteGap {
+    /// A bucket or an account.
+    pub subject: String,
+    pub text: String,
+    /// The standby lacks data or identities because of it, and not only a setting.
+    pub is_loss: bool,
+}
+
+/// A change at the other site that could destroy versions here.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+pub struct SiteChange {
+    pub id: u64,
+    pub bucket: String,
+    #[schemars(extend("enum" = ["expiry", "lock", "deletion", "erasure", "shred"]))]
+    pub kind: &'static str,
+    pub text: String,
+}
+
+fn rule_text(rule: &LifecycleRule) -> Option<String> {
+    let current = rule.expiration.as_ref().map(|due| match due {
+        Expiration::Days(days) => format!("objects after {days} days"),
+        Expiration::Date(at_ms) => format!("objects from {} on", Time(*at_ms)),
+        Expiration::Markers(_) => "lone delete markers".into(),
+    });
+    let noncurrent = rule.noncurrent.map(|due| format!("old versions after {} days", due.days));
+    let all: Vec<String> = current.into_iter().chain(noncurrent).collect();
+    (!all.is_empty()).then(|| format!("below {:?}, {}", rule.filter.prefix(), all.join(" and ")))
+}
+
+/// Returns the kind of a change, and what it does at most.
+pub fn describe(what: &Destruction) -> (&'static str, String) {
+    match what {
+        Destruction::Expiry(content) => {
+            let rules = Lifecycle::decode(content).map(|all| Vec::from_iter(all.enabled().filter_map(rule_text)));
+            (
+                "expiry",
+                rules.map_or_else(|_| "rules that can't be read".into(), |all| format!("expire {}", all.join("; "))),
+            )
+        }
+        Destruction::Lock(rule) => {
+            let weaker = rule.default.map(|it| {
+                let unit = if it.in_years { "years" } else { "days" };
+                format!("lock new versions for only {} {unit}, in the mode {:?}", it.count, it.mode)
+            });
+            ("lock", weaker.unwrap_or_else(|| "lock new versions no more by default".into()))
+        }
+        Destruction::Deletion => ("deletion", "delete the bucket with all its versions".into()),
+        Destruction::Erasure((id, selectors)) => {
+            let keys = selectors.iter().map(|it| format!(" {:?}{}", it.key, if it.is_prefix { "…" } else { "" }));
+            ("erasure", format!("erase the keys of the other site's erasure {id}{}", String::from_iter(keys)))
+        }
+        Destruction::Shred(id) => ("shred", format!("destroy the bucket's keys, as the other site's shred j{id} does")),
+    }
+}
+
+impl SitePair {
+    /// Returns the pair that a view has, at a time of the system group.
+    pub fn of(SiteView { site, state }: SiteView, now_ms: u64) -> Option<SitePair> {
+        let (site, progress) = (site?, state.progress);
+        let age = |then_ms: u64| now_ms.saturating_sub(then_ms).div_ceil(1000);
+        let changes = state.changes.into_iter().filter(|it| !it.is_accepted).map(|it| {
+            let (kind, text) = describe(&it.what);
+            SiteChange { id: it.id, bucket: it.name, kind, text }
+        });
+        let gaps =
+            progress.gaps.into_iter().map(|it| SiteGap { subject: it.subject, text: it.text, is_loss: it.is_loss });
+        Some(SitePair {
+            peer: site.peer,
+            url: site.url,
+            role: site.position.role.name(),
+            generation: site.position.generation,
+            accounts: site.accounts,
+            can_take_over: progress.complete_ms.is_some(),
+            complete_until: progress.complete_ms.map(Time),
+            lag_seconds: progress.complete_ms.map(age),
+            silent_seconds: age(state.heard_ms),
+            error: progress.error,
+            buckets: progress.buckets,
+            copying: progress.copying,
+            pending_versions: progress.pending,
+            pending_bytes: progress.pending_bytes,
+            gaps: gaps.collect(),
+            changes: changes.collect(),
+            unsent_count: state.unsent_count,
+            unsent: state.unsent,
+        })
+    }
+
+    /// Returns the code, the text and the next command of each warning.
+    pub fn warnings(&self) -> Vec<(&'static str, (String, String))> {
+        let peer = &self.peer;
+        let late = match self.lag_seconds {
+            _ if self.silent_seconds >= SILENCE_SECONDS_MAX => {
+                Some(format!("no exchange with the site {peer} for {}", span_text(self.silent_seconds)))
+            }
+            None => Some(format!("the standby of the pair with {peer} has no whole copy yet")),
+            Some(lag) if lag >= LAG_SECONDS_MAX => Some(format!("the standby is {} behind", span_text(lag))),
+            Some(_) => None,
+        };
+        let gaps = self.gaps.first().map(|gap| {
+            format!("the standby has {}; {}: {}", count_text(self.gaps.len() as u64, "gap"), gap.subject, gap.text)
+        });
+        let changes = (!self.changes.is_empty()).then(|| {
+            format!("an operator has yet to accept {} of {peer}", count_text(self.changes.len() as u64, "change"))
+        });
+        let all = [("R733", late), ("R734", gaps), ("R735", changes)];
+        all.into_iter().filter_map(|(code, text)| Some((code, (text?, "site status".into())))).collect()
+    }
+}
+
+/// Asks the system group for the cluster's pair. Only `with_keys` does it name object keys.
+pub async fn ask(client: &Client, with_keys: bool) -> Result<Option<SitePair>, Failure> {
+    Ok(SitePair::of(client.site(with_keys).await?, client.system_ms()))
+}
+
+/// Exports the pair. Without one, all values are 0.
+pub fn families(pair: Option<&SitePair>) -> [MetricFamily; 5] {
+    let one = |value: fn(&SitePair) -> u64| vec![(vec![], pair.map_or(0, value) as f64)];
+    let role = |role: &SiteRole| {
+        (vec![("role", role.name().to_owned())], f64::from(pair.is_some_and(|pair| pair.role == role.name())))
+    };
+    let roles = SiteRole::ALL.iter().map(role).collect();
+    [
+        gauge("plinth_site_role", "The role in a pair of sites: 1 for the one that holds.", roles),
+        gauge("plinth_site_ready", "Whether the standby has a whole copy.", one(|it| it.can_take_over.into())),
+        gauge("plinth_site_lag_seconds", "Age of that copy.", one(|it| it.lag_seconds.unwrap_or(0))),
+        gauge("plinth_site_gaps", "Things that do not follow to the standby.", one(|it| it.gaps.len() as u64)),
+        gauge("plinth_site_waiting_changes", "Changes that wait for acceptance.", one(|it| it.changes.len() as u64)),
+    ]
+}
