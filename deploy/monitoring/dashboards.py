@@ -159,6 +159,11 @@ S3 = {
         ),
         graph("Bytes that wait", "bytes", value("replication_backlog_bytes", "bucket, destination")),
     ],
+    "Standby site": [
+        graph("Role of this site", "none", value("site_role", "role"), ready=value("site_ready")),
+        graph("Age of the standby's copy", "s", lag=value("site_lag_seconds")),
+        graph("What the standby lacks", "short", gaps=value("site_gaps"), changes=value("site_waiting_changes")),
+    ],
 }
 
 STORAGE = {

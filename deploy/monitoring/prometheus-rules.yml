@@ -247,6 +247,15 @@ groups:
           summary: "A restore may not work: the last drill has failed, or is overdue"
           runbook_url: docs/operations/runbooks.md#plinthsafetynetstale
 
+      - alert: PlinthSafetyNetStale
+        expr: max by (cluster) (plinth_health_check{code="R733"}) == 1
+        for: 5m
+        keep_firing_for: 1m
+        labels: { severity: warning, cause: standby, code: R733 }
+        annotations:
+          summary: "A failover would lose recent writes and revocations: the standby site is out of touch, or behind"
+          runbook_url: docs/operations/runbooks.md#plinthsafetynetstale
+
       # Before the first census, the leader's start counts.
       - alert: PlinthSafetyNetStale
         expr: |
@@ -333,7 +342,7 @@ groups:
 
       - alert: PlinthHealthCheck
         expr: |
-          max by (cluster, code) (plinth_health_check{severity="warning", code!~"S2..|B80[1-4]|D201|K701|N201|R305"}) == 1
+          max by (cluster, code) (plinth_health_check{severity="warning", code!~"S2..|B80[1-4]|D201|K701|N201|R305|R733"}) == 1
           or max by (cluster, code, instance) (plinth_health_check{severity="warning", code=~"S2..", code!="S212"}) == 1
         for: 10m
         keep_firing_for: 1m

@@ -358,6 +358,16 @@ class TestProvoked(monitoring.WithPrograms):
         domain.run("drill")
         self.resolves("SafetyNetStale drill")
 
+    @provokes("SafetyNetStale standby")
+    def test_a_standby_never_hears_of_its_source(self, tmp_path):
+        cluster = self.found(storage=1)
+        self.start()
+        nobody, secret = f"http://{cluster.free_address()}", tmp_path / "secret"
+        cluster.command("site", "pair", "north", "--as", "standby", "--url", nobody, "--account", "sales", "--secret-file", secret)
+        self.fires(*self.wanted)
+        cluster.command("site", "unpair", "north")
+        self.resolves(*self.wanted)
+
     @provokes("SafetyNetStale node_certificate", "ScrapeAbsent leader", "ScrapeAbsent cluster")
     def test_nobody_renews_certificates_and_then_all_nodes_die(self):
         cluster = self.found(storage=1, certificate_lifetime="90s")
