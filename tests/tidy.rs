@@ -9,7 +9,7 @@ use plinth_tests::tree::{File, Tree, manifest_keys};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The layers of the crates: an import points to a lower layer, never up or sideways.
-const LAYERS: [(&str, u8); 28] = [
+const LAYERS: [(&str, u8); 29] = [
     ("env", 1),
     ("memory", 1),
     ("wire", 1),
@@ -17,6 +17,7 @@ const LAYERS: [(&str, u8); 28] = [
     ("erasure", 1),
     ("history", 1),
     ("models", 1),
+    ("tables", 1),
     ("protocol", 2),
     ("transport", 2),
     ("journal", 2),

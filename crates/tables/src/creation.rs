@@ -1,0 +1,65 @@
+//! Makes the first metadata of a table or a view, by the updates that its request stands for.
+
+use crate::error::{Error, Result};
+use crate::json::{self, field};
+use crate::location::{Location, uuid_of};
+use crate::metadata::{ID_NONE, Metadata, TABLE_FORMAT_DEFAULT};
+use crate::names::{Kind, Name};
+use crate::schema::{self, Numbering};
+use crate::updates::Draft;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// Returns the metadata that a request to create a table or a view in a bucket asks for.
+///
+/// # Errors
+/// `Invalid`.
+pub fn create(kind: Kind, bucket: &str, name: &Name, request: &Value, random: u128, now_ms: i64) -> Result<Metadata> {
+    let (uuid, url) = match field::<Option<&str>>(request, "location")?.filter(|url| !url.is_empty()) {
+        // Trino ends its locations in a UUID. A table that has the same can be purged.
+        Some(url) => (Location::from_url(bucket, url)?.uuid().unwrap_or_else(|| uuid_of(random)), url.to_owned()),
+        None => (uuid_of(random), Location::of_new(name, &uuid_of(random))?.url(bucket)),
+    };
+    let mut properties = field::<Option<BTreeMap<&str, &str>>>(request, "properties")?.unwrap_or_default();
+    let format = match properties.remove("format-version") {
+        Some(text) => text.parse().map_err(|_| Error::Invalid("The property format-version is no number.".into()))?,
+        None if kind == Kind::Table => TABLE_FORMAT_DEFAULT,
+        None => 1,
+    };
+    let mut draft = Draft::new(Metadata::blank(kind, format)?, now_ms);
+    let mut schema = json::object(request, "schema")?.clone();
+    schema["schema-id"] = 0.into();
+    let own = if kind == Kind::Table { of_table(request, schema, format)? } else { of_view(request, schema)? };
+    let shared = [
+        json!({ "action": "assign-uuid", "uuid": uuid }),
+        json!({ "action": "set-location", "location": url }),
+        json!({ "action": "set-properties", "updates": properties }),
+    ];
+    shared.iter().chain(&own).try_for_each(|update| draft.apply(update))?;
+    draft.finish()
+}
+
+fn of_table(request: &Value, mut schema: Value, format: i64) -> Result<Vec<Value>> {
+    schema::column_ids(&schema, format)?;
+    let numbering = Numbering::of(&mut schema)?;
+    let (spec, order) =
+        (numbering.fields_of(&request["partition-spec"])?, numbering.fields_of(&request["write-order"])?);
+    Ok(vec![
+        json!({ "action": "add-schema", "schema": schema }),
+        json!({ "action": "set-current-schema", "schema-id": ID_NONE }),
+        json!({ "action": "add-spec", "spec": { "fields": spec } }),
+        json!({ "action": "set-default-spec", "spec-id": ID_NONE }),
+        json!({ "action": "add-sort-order", "sort-order": { "fields": order } }),
+        json!({ "action": "set-default-sort-order", "sort-order-id": ID_NONE }),
+    ])
+}
+
+fn of_view(request: &Value, schema: Value) -> Result<Vec<Value>> {
+    let mut version = json::object(request, "view-version")?.clone();
+    version["schema-id"] = ID_NONE.into();
+    Ok(vec![
+        json!({ "action": "add-schema", "schema": schema }),
+        json!({ "action": "add-view-version", "view-version": version }),
+        json!({ "action": "set-current-view-version", "view-version-id": ID_NONE }),
+    ])
+}
