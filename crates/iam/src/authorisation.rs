@@ -11,7 +11,7 @@ pub use request::{Denial, Explanation, Layer, Matched, ObjectAcl, Resource};
 
 use crate::directory::{Account, Directory};
 use crate::policy::{Action, Budget, ConditionKey, Context, EVALUATION_STEPS_MAX, Reach, Values};
-use crate::principal::{Principal, Resolved, Session, has_provider, id_of};
+use crate::principal::{Folder, Principal, Resolved, Session, has_provider, id_of};
 use evaluation::Evaluation;
 use plinth_protocol::iam::{AccountState, BucketAccess, Ownership};
 use plinth_protocol::object::BucketRow;
@@ -21,7 +21,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Proof that an action on a resource is allowed. Only [`authorise`] makes one.
+/// Proof that an action on a resource is allowed. Only [`authorise`] makes one, but for [`Grant::of_index`].
 #[derive(Debug, Clone)]
 pub struct Grant {
     action: Action,
@@ -38,6 +38,12 @@ enum Target {
 }
 
 impl Grant {
+    /// Lets the catalog read or replace the index of a bucket, which no caller needs a right to. It fits no other key.
+    pub fn of_index(bucket: &Arc<BucketRow>, writes: bool) -> Self {
+        let action = if writes { Action::PutObject } else { Action::GetObject };
+        Grant { action, target: Target::Object(bucket.clone(), plinth_tables::INDEX_KEY.into()), share: None }
+    }
+
     /// Returns what is allowed.
     pub fn action(&self) -> Action {
         self.action
@@ -210,6 +216,9 @@ impl<'a> Request<'a> {
                 Action::AssumeRoleWithWebIdentity | Action::TagSession | Action::SetSourceIdentity
             ) && self.owner_account.is_some_and(|account| has_provider(account, provider_arn));
         }
+        if let Some(folder) = session.and_then(|session| session.folder.as_ref()) {
+            return self.is_within(folder);
+        }
         let is_restricted =
             session.is_some_and(Session::is_restricted) || service_account.is_some_and(|own| own.policy.is_some());
         let only_reads =
@@ -223,6 +232,22 @@ impl<'a> Request<'a> {
             (_, Action::GetSessionToken) => session.is_none(),
             (_, Action::AssumeRoleWithWebIdentity) => false,
             _ => !is_restricted,
+        }
+    }
+
+    /// Says whether the request uses nothing but a folder. No policy, ACL or share can widen that.
+    fn is_within(&self, folder: &Folder) -> bool {
+        let lists_it = || {
+            let prefixes = self.context.get(&ConditionKey::Prefix);
+            prefixes.is_some_and(|it| it.as_slice().first().is_some_and(|prefix| prefix.starts_with(&folder.prefix)))
+        };
+        match (self.resource, self.action) {
+            (Resource::Object { bucket, key, .. }, _) => {
+                bucket.name == folder.bucket && key.starts_with(&folder.prefix)
+            }
+            (Resource::Bucket(bucket), Action::ListBucket) => bucket.name == folder.bucket && lists_it(),
+            (Resource::Bucket(bucket), Action::GetBucketLocation) => bucket.name == folder.bucket,
+            _ => false,
         }
     }
 

@@ -274,6 +274,11 @@ impl Credential {
         hmac::sign(&hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, self.secret.as_bytes()), text.as_bytes())
     }
 
+    /// Compares the secret with one that a client has sent, in constant time.
+    pub fn has_secret(&self, sent: &str) -> bool {
+        aws_lc_rs::constant_time::verify_slices_are_equal(self.secret.as_bytes(), sent.as_bytes()).is_ok()
+    }
+
     /// Returns whether the directory records uses and failures of this credential.
     pub fn is_tracked(&self) -> bool {
         self.sources.is_some()

@@ -70,6 +70,18 @@ pub struct Session {
     pub provider_arn: Option<String>,
     /// The [`SESSION_CLAIMS`](crate::policy::SESSION_CLAIMS) of that token.
     pub claims: Claims,
+    /// The only folder that it can use, if the catalog has vended it.
+    pub folder: Option<Folder>,
+}
+
+/// The keys of one bucket that begin with a prefix.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Folder {
+    /// The bucket's name.
+    pub bucket: String,
+    /// The prefix, with a slash at its end.
+    pub prefix: String,
 }
 
 impl Session {

@@ -3,11 +3,13 @@
 //! A token is a JWT, signed with ES256 by the key that its `kid` names. It is no secret: presigned URLs show it. The
 //! session's secret key is an HMAC of its access key id under the signing key's seed, so nothing is stored per session.
 
+pub mod catalog;
+
 use crate::arn::Arn;
 use crate::directory::{Account, Directory};
 use crate::keys::{Attempt, Credential, KeyError, Revocations, SessionBasis, key_ends_ms};
 use crate::policy::{Policy, PolicyKind};
-use crate::principal::{Claims, Identity, Session};
+use crate::principal::{Claims, Folder, Identity, Session};
 use crate::secret::{self, SecretError, WrappingKey};
 use aws_lc_rs::hmac;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
@@ -119,6 +121,8 @@ pub struct SessionClaims {
     pub(crate) provider: Option<(String, String)>,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) claims: Claims,
+    #[serde(skip_serializing_if = "is_default")]
+    folder: Option<Folder>,
 }
 
 /// Whose permissions a session has.
@@ -145,6 +149,25 @@ impl SessionClaims {
             parent: Some(parent),
             ..SessionClaims::default()
         }
+    }
+
+    /// Returns the session's access key id.
+    pub fn id(&self) -> &str {
+        &self.jti
+    }
+
+    /// Returns when the session ends.
+    pub fn expires_ms(&self) -> u64 {
+        self.exp.saturating_mul(1000)
+    }
+
+    /// Ties a new session to the directory that allows it. `revoked_ms` is the revoke-before time of its user or role.
+    pub(crate) fn allowed_by(mut self, directory: &Directory, account: &Account, revoked_ms: Option<u64>) -> Self {
+        self.epoch = (directory.epoch().history, directory.epoch().number);
+        self.revocations = (account.row.revoke_before_ms, revoked_ms);
+        // A clock that is behind must not put the session under an earlier revocation.
+        self.issued_ms = self.issued_ms.max(revoked_ms.max(account.row.revoke_before_ms).unwrap_or(0));
+        self
     }
 
     /// Returns the session's token.
@@ -187,6 +210,10 @@ pub struct SessionToken {
 impl SessionToken {
     /// Checks a token's form and signature.
     pub fn verify(directory: &Directory, text: &str) -> Result<Self, KeyError> {
+        Self::verify_for(AUDIENCE, directory, text)
+    }
+
+    fn verify_for(audience: &str, directory: &Directory, text: &str) -> Result<Self, KeyError> {
         let header = (text.len() <= TOKEN_BYTES_MAX).then(|| jsonwebtoken::decode_header(text).ok()).flatten();
         let kid = header.and_then(|header| header.kid).ok_or(KeyError::InvalidToken)?;
         let public_key = directory.session_keys().get(&kid).ok_or(KeyError::RevokedToken)?.row.public_key.clone();
@@ -194,7 +221,7 @@ impl SessionToken {
         let validation = Validation { validate_exp: false, validate_aud: false, ..Validation::new(ALGORITHM) };
         let decoded = jsonwebtoken::decode::<SessionClaims>(text, &DecodingKey::from_ec_der(&public_key), &validation);
         let claims = decoded.map_err(|_| KeyError::InvalidToken)?.claims;
-        if claims.iss != ISSUER || claims.aud != AUDIENCE || claims.exp.saturating_sub(claims.nbf) > SESSION_S_MAX {
+        if claims.iss != ISSUER || claims.aud != audience || claims.exp.saturating_sub(claims.nbf) > SESSION_S_MAX {
             return Err(KeyError::InvalidToken);
         }
         let policy = claims.policy.as_ref().map(|document| Policy::parse(document, PolicyKind::Identity));
@@ -219,11 +246,23 @@ impl SessionToken {
         attempt: &Attempt<'_>,
         wrapping_key: &[u8],
     ) -> Result<Credential, KeyError> {
-        let (claims, expires_ms) = (&self.claims, self.claims.exp.saturating_mul(1000));
-        if claims.jti != attempt.access_key || claims.nbf > attempt.now_ms / 1000 + ISSUER_AHEAD_S_MAX {
+        if self.claims.jti != attempt.access_key {
             return Err(KeyError::InvalidToken);
         }
-        if expires_ms <= attempt.now_ms {
+        self.credential_at(directory, attempt.now_ms, |key| self.claims.secret(key, wrapping_key))
+    }
+
+    fn credential_at(
+        &self,
+        directory: &Directory,
+        now_ms: u64,
+        secret: impl FnOnce(&SessionKeyRow) -> Result<String, SecretError>,
+    ) -> Result<Credential, KeyError> {
+        let (claims, expires_ms) = (&self.claims, self.claims.expires_ms());
+        if claims.nbf > now_ms / 1000 + ISSUER_AHEAD_S_MAX {
+            return Err(KeyError::InvalidToken);
+        }
+        if expires_ms <= now_ms {
             return Err(KeyError::ExpiredToken);
         }
         // An older copy may have the role without its policies. The caller then tries the newest.
@@ -244,13 +283,14 @@ impl SessionToken {
             source_identity: claims.source.clone(),
             provider_arn: claims.provider.as_ref().map(|(arn, _)| arn.clone()),
             claims: claims.claims.clone(),
+            folder: claims.folder.clone(),
         };
         let identity = Identity { account: account.name.clone(), subject, session: Some(session) };
-        let secret = claims.secret(&key.row, wrapping_key)?;
+        let secret = secret(&key.row)?;
         let mut credential = Credential::of_identity(directory, identity, &claims.jti, secret, ends_ms.min(expires_ms));
         let parent_key = if let Some(Parent::Key(id)) = &claims.parent { Some(id.clone()) } else { None };
         credential.session = Some(SessionBasis { kid: self.kid.clone(), parent_key, revocations: claims.revocations });
-        credential.check(directory, attempt.now_ms).map(|()| credential)
+        credential.check(directory, now_ms).map(|()| credential)
     }
 }
 

@@ -164,12 +164,8 @@ impl SessionRequest<'_> {
     }
 
     fn begin(&self, account: &Account, parent: Parent, revoked_ms: Option<u64>, duration_s: u64) -> SessionClaims {
-        let mut claims = SessionClaims::new(&account.name, parent, self.now_ms, duration_s);
-        claims.epoch = (self.directory.epoch().history, self.directory.epoch().number);
-        claims.revocations = (account.row.revoke_before_ms, revoked_ms);
-        // A clock that is behind must not put the session under an earlier revocation.
-        claims.issued_ms = self.now_ms.max(revoked_ms.max(account.row.revoke_before_ms).unwrap_or(0));
-        claims
+        let claims = SessionClaims::new(&account.name, parent, self.now_ms, duration_s);
+        claims.allowed_by(self.directory, account, revoked_ms)
     }
 
     /// Returns the role if the caller may assume it. The refusal tells nothing about the role or its account.

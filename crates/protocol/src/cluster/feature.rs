@@ -225,6 +225,8 @@ features! {
         MoreChecksumsAndClasses,
         /// Operators create buckets.
         OperatorBuckets,
+        /// The Iceberg catalog, its bearer tokens, and sessions that are narrowed to a folder.
+        Tables,
         /// A copy of an object onto itself with new metadata keeps its stripes.
         CopiesInPlace,
         /// A pair of sites, of which one follows the other's accounts.
