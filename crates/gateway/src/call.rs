@@ -29,6 +29,7 @@ use crate::metrics::Metrics;
 use crate::post::File;
 use crate::request_trace::{RequestTrace, Stage};
 use crate::support::{Document, Operation, check_document};
+use crate::tables::index_cache::IndexCache;
 use crate::usage::{Bill, Payer};
 use crate::xml::{Element, XmlLimits, escaped_bytes, parse};
 
@@ -53,6 +54,8 @@ pub(crate) struct Inner {
     pub host_id: HeaderValue,
     /// The budget of IAM and STS requests.
     pub forms: LargeForms,
+    /// The parsed indexes of warehouses.
+    pub indexes: IndexCache,
     /// Held while an account searches the audit trail, which reads whole segments.
     pub audit_lookup: Arc<tokio::sync::Mutex<()>>,
     /// Bounds the memory of the other site's calls.

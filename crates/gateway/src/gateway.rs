@@ -44,6 +44,7 @@ use crate::ops;
 use crate::post::{File, Upload};
 use crate::request_trace::{RequestTrace, Stage};
 use crate::support::{self, Operation, OperationRow};
+use crate::tables;
 use crate::usage::Bill;
 use crate::xml::Writer;
 
@@ -124,6 +125,7 @@ impl Gateway {
                 throttle,
                 host_id,
                 forms,
+                indexes: Default::default(),
                 audit_lookup: Default::default(),
                 site_calls: tokio::sync::Semaphore::new(crate::site::CALLS_AT_A_TIME),
             }),
@@ -173,11 +175,8 @@ impl Gateway {
             .map(|head| Head { tls_version: origin.tls_version, ..head }),
         };
         let (mut response, closes) = match head {
-            Ok(head) if query_protocol::is_form(&head) => {
-                let unproved = |error| self.unproved(error, origin.source());
-                let response =
-                    Box::pin(query_protocol::answer(inner, &head, &mut incoming, &mut trace, origin.address, unproved))
-                        .await;
+            Ok(head) if query_protocol::is_form(&head) || tables::is_for_catalog(&head) => {
+                let response = Box::pin(self.answer_other_api(&head, &mut incoming, &mut trace, origin)).await;
                 let is_drained = drain(&head, incoming.take()).await && !origin.watch.is_in_body();
                 (response, !is_drained || (is_empty && head.expects_continue()))
             }
@@ -211,6 +210,21 @@ impl Gateway {
             Box::pin(self.await_record(&trail, &mut response, &mut trace)).await;
         }
         self.finish(response, &parts.method, trace, Arc::clone(&origin.watch))
+    }
+
+    /// Answers a request to IAM, STS or the Iceberg catalog, which share the S3 endpoint.
+    async fn answer_other_api(
+        &self,
+        head: &Head,
+        incoming: &mut Option<Incoming>,
+        trace: &mut RequestTrace,
+        origin: &Origin,
+    ) -> Response<Body> {
+        let (inner, unproved) = (&*self.inner, |error| self.unproved(error, origin.source()));
+        if tables::is_for_catalog(head) {
+            return Box::pin(tables::answer(inner, head, incoming, trace, origin.address, unproved)).await;
+        }
+        query_protocol::answer(inner, head, incoming, trace, origin.address, unproved).await
     }
 
     /// Holds personal data back until the record of its reading is durable.

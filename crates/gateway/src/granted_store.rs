@@ -411,6 +411,12 @@ impl Store {
             && compresses == body.compression.is_some())
     }
 
+    /// Reads the row of the granted key's current object, and with `body` where its bytes are.
+    pub async fn current(&self, grant: &Grant, body: bool) -> S3Result<Option<ObjectView>> {
+        let (bucket, key) = object_of(grant, &[Action::GetObject])?;
+        Ok(read_row(&self.client, bucket, key, None, body).await?.into_object())
+    }
+
     /// Starts to read the granted object.
     pub fn open(
         &self,

@@ -32,6 +32,7 @@ mod request_trace;
 mod s3_control;
 mod site;
 pub mod support;
+mod tables;
 pub mod usage;
 mod xml;
 

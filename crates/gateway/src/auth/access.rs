@@ -375,6 +375,35 @@ impl<'a> Access<'a> {
         Ok(Some((self.decide_key(question, Object::Read(Some(&view.row)))?, view)))
     }
 
+    /// Authorises the reading of a key in the request's bucket. Its row is read only if that decides.
+    pub async fn may_read(&self, key: &str) -> S3Result<Grant> {
+        let (bucket, item) =
+            (self.bucket.as_ref().ok_or(Code::NoSuchBucket)?, Item::Key { version: None, expectation: None });
+        Ok(self.decide_by_row(Question { action: Action::GetObject, bucket, key, item }).await??)
+    }
+
+    /// Authorises the listing of a prefix of the request's bucket.
+    pub fn may_list(&self, prefix: &str) -> S3Result<Grant> {
+        let bucket = self.bucket.as_ref().ok_or(Code::NoSuchBucket)?;
+        self.decide(Action::ListBucket, Resource::Bucket(bucket), Item::Listing(prefix)).map_err(refused)
+    }
+
+    /// Returns the catalog's grant for the index of the request's bucket. An account that no policy, ACL or share could
+    /// admit gets none, so that it learns no names.
+    pub fn index_grant(&self, writes: bool) -> S3Result<Grant> {
+        let bucket = self.bucket.as_ref().ok_or(Code::NoSuchBucket)?;
+        let has_share = || {
+            self.directory.account(&bucket.owner).zip(self.account()).is_some_and(|(owner, receiver)| {
+                owner.shares_with(bucket.bucket, receiver).any(|share| share.is_active(self.now_ms()))
+            })
+        };
+        let is_labelled = || self.account() != Some(&bucket.owner) && self.directory.label(bucket).is_some();
+        if (self.is_closed_to_caller(bucket) || is_labelled()) && !has_share() {
+            return Err(Code::AccessDenied.into());
+        }
+        Ok(Grant::of_index(bucket, writes))
+    }
+
     /// Says that a key in the request's bucket is missing, if the caller could learn it from a listing (X2).
     pub fn no_such_key(&self, key: &str) -> S3Error {
         match self.bucket.as_ref().map(|bucket| self.check_may_list(bucket, key)) {
@@ -574,14 +603,18 @@ impl<'a> Access<'a> {
         Box::pin(self.is_allowed(Question { action: Action::BypassGovernanceRetention, bucket, key, item })).await
     }
 
-    /// Decides a question, by the object's row if that is needed.
     async fn is_allowed(&self, question: Question<'_>) -> S3Result<bool> {
+        Ok(self.decide_by_row(question).await?.is_ok())
+    }
+
+    /// Decides a question, by the object's row if that is needed.
+    async fn decide_by_row(&self, question: Question<'_>) -> S3Result<Result<Grant, Open>> {
         let mut decided = self.decide_key(question, Object::Unread);
         if matches!(decided, Err(Open::NeedsRow)) {
             let row = self.find(question, false).await?.into_object().map(|view| view.row);
             decided = self.decide_key(question, Object::Read(row.as_ref()));
         }
-        Ok(decided.is_ok())
+        Ok(decided)
     }
 
     /// Checks that the caller may give the granted key the content and the tags of another one in its bucket.

@@ -51,13 +51,23 @@ pub(crate) async fn perform(
             None => request.get_session_token(caller, verified.access_key())?,
         }
     };
+    let (key, wrapping_key) = signer(inner, client, &directory).await?;
+    session.sign(&key, wrapping_key.expose())
+}
+
+/// Returns the key that signs new sessions, and the key that opens it.
+pub(crate) async fn signer(
+    inner: &Inner,
+    client: &Client,
+    directory: &Directory,
+) -> ApiResult<(SessionKeyRow, WrappingKey)> {
     let own = inner.config.wrapping_key.as_ref();
-    let key = match signing_key(&directory) {
+    let key = match signing_key(directory) {
         Some(key) => key.clone(),
-        None => first_key(client, &client.wrapping_key(None, own).await?, now.millis()).await?,
+        None => first_key(client, &client.wrapping_key(None, own).await?, client.now().millis()).await?,
     };
     let wrapping_key = client.wrapping_key(Some(split_version(&key.wrapped_seed).0), own).await?;
-    session.sign(&key, wrapping_key.expose())
+    Ok((key, wrapping_key))
 }
 
 /// Creates the cluster's signing key, unless another request has done so meanwhile.

@@ -17,7 +17,7 @@ const REASONS: &[(&str, &[&str])] = &[
     ("never: operators watch the lag of every bucket", &["destination/replicationtime", "destination/metrics"]),
     ("never: every storage class is read at once", &["restoreobject"]),
     ("later work: a default storage class for a bucket", &["storageclass"]),
-    ("later work: the Iceberg catalog and metadata tables", &["bucketmetadata"]),
+    ("later work: metadata tables", &["bucketmetadata"]),
     ("an extension of MinIO", &["snowball"]),
     ("later work: object annotations", &["annotation"]),
     ("later work: further checksums", &["checksum"]),

@@ -113,18 +113,23 @@ impl Verified {
         if matches!(payload, PayloadProof::Chunked { signed: true, .. }) {
             return Code::AccessDenied.fail("Signed chunks need a request that is signed with version 4.");
         }
-        Ok(Verified {
-            principal: Arc::new(Principal::Anonymous),
-            arn: "anonymous".into(),
-            service,
+        Ok(Verified { service, payload, ..Verified::unsigned(None) })
+    }
+
+    /// Makes the sender of an unsigned request: the holder of a credential that is proved otherwise, or nobody.
+    pub fn unsigned(credential: Option<Arc<Credential>>) -> Self {
+        Verified {
+            principal: credential.as_ref().map_or_else(|| Arc::new(Principal::Anonymous), |it| it.principal.clone()),
+            arn: credential.as_ref().map_or_else(|| "anonymous".into(), |it| it.arn.clone()),
+            service: Service::S3,
             signed_at: None,
-            credential: None,
-            payload,
+            credential,
+            payload: PayloadProof::Unsigned,
             presigned: false,
             is_v2: false,
             chunks: None,
             signed_headers: String::new(),
-        })
+        }
     }
 
     fn signed_by(self, credential: Arc<Credential>, at: Seconds) -> Self {
@@ -280,6 +285,25 @@ impl Verifier {
     /// As [`Verifier::verify`].
     pub async fn verify_form(&self, head: &Head, body: &[u8], source: IpAddr, now: Seconds) -> S3Result<Verified> {
         self.verify_request(head, Some(body), source, now).await
+    }
+
+    /// Proves an access key by its secret itself, as OAuth2 sends it. A wrong one counts as a wrong signature.
+    ///
+    /// # Errors
+    /// As [`Verifier::verify`].
+    pub async fn verify_secret(
+        &self,
+        access_key: &str,
+        secret: &str,
+        source: IpAddr,
+        now: Seconds,
+    ) -> S3Result<Arc<Credential>> {
+        let check = |key: &Arc<Credential>| {
+            let wrong =
+                || Code::SignatureDoesNotMatch.with("The secret is wrong.").element("AWSAccessKeyId", access_key);
+            if key.has_secret(secret) { Ok(()) } else { Err(wrong()) }
+        };
+        Ok(self.prove(&attempt(access_key, None, Service::Sts, source, now), check).await?.0)
     }
 
     /// Proves the signature of a form's policy. A form without one is anonymous.

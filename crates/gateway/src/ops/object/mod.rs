@@ -16,3 +16,4 @@ pub(crate) mod tagging;
 pub(crate) mod transaction;
 pub(crate) mod uploads;
 pub(crate) mod versions;
+pub(crate) mod whole;
