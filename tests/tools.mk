@@ -39,7 +39,8 @@ DUCKDB := $(CLIENT_TOOLS)/duckdb
 duckdb: $(VENV)/quick ## Put DuckDB's shell beside the program of `make demo`
 	@$(call python-unpack,duckdb)
 	@chmod +x $(DUCKDB)/duckdb_cli/duckdb
-	@printf '#!/bin/sh\nexec "%s" -cmd "LOAD %s" "$$@"\n' $(DUCKDB)/duckdb_cli/duckdb "'$$(find $(DUCKDB) -name httpfs.duckdb_extension)'" \
+	@printf '#!/bin/sh\nexec "%s" -cmd "%s" "$$@"\n' $(DUCKDB)/duckdb_cli/duckdb \
+		"$$(for name in httpfs avro iceberg; do find $(DUCKDB) -name $$name.duckdb_extension -printf "LOAD '%p';"; done)" \
 		| install -D /dev/stdin $(CARGO_TARGET_DIR)/debug/duckdb
 
 client-tools: $(VENV)/ready duckdb
@@ -73,6 +74,8 @@ warehouse-tools: client-tools
 	@install -D --target-directory $(CLIENT_TOOLS)/javascript tests/s3/javascript/package*.json
 	@npm ci --prefix $(CLIENT_TOOLS)/javascript --silent --prefer-offline --ignore-scripts --no-audit --no-update-notifier
 	@$(call python-unpack,engines)
+	@[ -f $(CLIENT_TOOLS)/pyiceberg/pyiceberg-0.12.0.tar.gz ] || $(VENV)/bin/pip download --quiet --disable-pip-version-check --no-deps \
+		--require-hashes --dest $(CLIENT_TOOLS)/pyiceberg --requirement tests/requirements-pyiceberg.txt
 	@# Trino's server is in conda-forge only. Without it, its test is skipped.
 	@if [ ! -d $(CLIENT_TOOLS)/trino/opt ] && command -v micromamba >/dev/null; then \
 		micromamba create --quiet --yes --no-deps --prefix $(CLIENT_TOOLS)/trino --channel conda-forge trino-server=434; fi

@@ -90,12 +90,15 @@ class TestDemo(OfOurOwn):
         )
         assert readme == page and lines[-1].split("Break it:")[1].strip() in readme
         # `make duckdb` has run, also if another build is tested.
-        script = "\n".join(["set -e", f"PATH={self.tools}/../debug:$PATH", *pasted, re.sub(r"(?m)^\$ ", "", readme), "aws s3 ls s3://demo"])
+        tables = re.search(r"(?s)\$ lake\(\).*?\n(?=```)", (PROJECT / "README.md").read_text())[0]
+        typed = re.sub(r"(?m)^\$ ", "", readme + tables)
+        script = "\n".join(["set -e", f"PATH={self.tools}/../debug:$PATH", *pasted, typed, "aws s3 ls s3://demo"])
         done = subprocess.run(
             ["bash", "-c", script], env=environment, cwd=PROJECT, capture_output=True, text=True, timeout=PROGRAM_SECONDS_MAX,
         )
         assert done.returncode == 0, f"{script}\n{done.stdout}\n{done.stderr}"
         assert done.stdout.count("499999500000") == 2 and "numbers.parquet" in done.stdout, done.stdout
+        assert "49995000" in done.stdout and re.search(r"sales\.orders +false +10000 ", done.stdout), done.stdout
         demo.send_signal(signal.SIGTERM)
         assert demo.wait(30) == 0, "SIGTERM ends a demo gracefully"
 

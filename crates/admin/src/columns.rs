@@ -56,7 +56,7 @@ pub fn csv_cell(value: &Value) -> String {
 }
 
 /// Reports one thing, with a line for each field.
-pub(crate) fn one<A: Answer>(answer: A) -> Report<A> {
+pub fn one<A: Answer>(answer: A) -> Report<A> {
     let text = field_lines(&serde_json::to_string(&answer).expect("an answer has a JSON form"));
     Report::done(answer, text)
 }
@@ -86,7 +86,7 @@ fn field_lines(json: &str) -> String {
 }
 
 /// Lays out a list, with a column for each of the named fields.
-pub(crate) fn many(columns: &[&str], items: &[impl Serialize]) -> String {
+pub fn many(columns: &[&str], items: &[impl Serialize]) -> String {
     let items = items.iter().map(|item| serde_json::to_value(item).expect("an answer has a JSON form"));
     let rows: Vec<_> = items.map(|item| columns.iter().map(|column| cell(&item[column])).collect()).collect();
     let header: Vec<_> = columns.iter().map(|column| column.replace('_', " ").to_uppercase()).collect();

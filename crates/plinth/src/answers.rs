@@ -56,6 +56,44 @@ pub struct MoveInProblem {
     pub reason: String,
 }
 
+/// The answer of `plinth table enable`.
+#[derive(Serialize, JsonSchema)]
+pub struct Warehouse {
+    pub bucket: String,
+    /// The URL of the Iceberg REST catalog.
+    pub catalog: String,
+    /// False if the bucket was a warehouse already.
+    pub created: bool,
+}
+
+/// An Iceberg table or view. The totals are those that its last writer has stated, and absent if it has stated none.
+#[derive(Serialize, JsonSchema)]
+pub struct Table {
+    /// With its namespace.
+    pub name: String,
+    pub view: bool,
+    pub uuid: String,
+    pub location: String,
+    /// The URL of the current metadata file.
+    pub metadata: Option<String>,
+    pub format: Option<i64>,
+    /// The rows in data files, with those that delete files hide.
+    pub rows: Option<u64>,
+    /// The bytes of the current snapshot's files.
+    pub bytes: Option<u64>,
+    /// Its data files.
+    pub files: Option<u64>,
+    pub snapshots: Option<usize>,
+    /// Why its metadata can't be read.
+    pub problem: Option<String>,
+}
+
+/// The answer of `plinth table list`.
+#[derive(Serialize, JsonSchema)]
+pub struct TableList {
+    pub items: Vec<Table>,
+}
+
 /// The answer of `plinth demo`, once its self-test has passed.
 #[derive(Serialize, JsonSchema)]
 pub struct Demo {
@@ -424,6 +462,9 @@ plinth_diagnostics::kinds!(
     SignerFile,
     OperatorAccess,
     ClientSettings,
+    Warehouse,
+    Table,
+    TableList,
     Demo,
     ClusterInit,
     Joined,
@@ -457,6 +498,9 @@ pub fn describe(schemas: &mut plinth_diagnostics::schema::Schemas) {
     SignerFile::describe(schemas);
     OperatorAccess::describe(schemas);
     ClientSettings::describe(schemas);
+    Warehouse::describe(schemas);
+    Table::describe(schemas);
+    TableList::describe(schemas);
     Demo::describe(schemas);
     ClusterInit::describe(schemas);
     Joined::describe(schemas);

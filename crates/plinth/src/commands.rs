@@ -22,6 +22,7 @@ mod replication;
 mod security;
 mod sharing;
 mod site;
+mod tables;
 
 use invocation::commands;
 use plinth_admin::health::requests::{EstimateDurability, ShowStatus};
@@ -58,6 +59,9 @@ commands! {
         /// Buckets: create, list and delete them, make snapshots and clones, recover one to a time.
         #[command(subcommand)]
         Bucket(bucket::BucketCommand),
+        /// Iceberg tables: make a bucket a warehouse, list and show its tables, recover one to a time.
+        #[command(subcommand)]
+        Table(tables::TableCommand),
         /// Accounts, and all that is in them.
         #[command(flatten)]
         Identity(iam::IdentityCommand),

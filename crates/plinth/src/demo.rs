@@ -190,6 +190,7 @@ fn present(
     print_line(
         "  Connect:   plinth --demo connect duckdb   (or spark, trino, clickhouse, pyiceberg, boto3, aws, rclone)",
     );
+    print_line(&format!("  Tables:    plinth --demo connect duckdb --warehouse {BUCKET}"));
     print_line("  Break it:  plinth --demo node stop s1 && plinth --demo status");
     Ok(())
 }

@@ -76,7 +76,8 @@ pub struct RecoverBucket {
     pub reason: String,
 }
 
-pub(crate) fn milliseconds(text: &str) -> Result<u64, String> {
+/// Reads a time that a person has typed, in milliseconds since 1970.
+pub fn milliseconds(text: &str) -> Result<u64, String> {
     #[allow(clippy::disallowed_methods, reason = "a time such as `5m ago` goes by the clock of the one who types it")]
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     moment(text, now.as_millis() as u64)

@@ -11,7 +11,7 @@ const TASKS: &[(&str, &str)] = &[
     ("Try it", "demo, connect, console"),
     ("Plan and set up", "size, bench, init, join, server, config, profile, move-in"),
     ("Watch", "status, doctor, top, events, slow, request, durability"),
-    ("Buckets", "bucket, quota, usage, event"),
+    ("Buckets", "bucket, table, quota, usage, event"),
     ("S3 identities", "account, user, group, role, service-account, provider, policy"),
     ("S3 credentials", "key, session-key, lockout"),
     ("Sharing and privacy", "label, share, open-data, erasure"),

@@ -1,12 +1,12 @@
 //! The commands for labels, shares, open data and erasures.
 
 use super::invocation::commands;
+use super::tables::SharePrefixOrTable;
 use plinth_admin::keys::requests::{
     CertifyErasure, ConfirmErasure, ListErasures, ShowErasure, StartErasure, VerifyErasure,
 };
 use plinth_admin::sharing::requests::{
-    ClearLabel, CreateShare, EndShare, ListLabels, ListPublications, ListShares, Publish, SetLabel, ShowLabel,
-    ShowShare, Withdraw,
+    ClearLabel, EndShare, ListLabels, ListPublications, ListShares, Publish, SetLabel, ShowLabel, ShowShare, Withdraw,
 };
 
 commands! {
@@ -33,10 +33,10 @@ commands! {
 
     /// Share commands.
     pub enum ShareCommand {
-        /// Lets another account list and read the current objects below a prefix, until a date.
+        /// Lets another account list and read the current objects below a prefix, or one table, until a date.
         ///
         /// Example: plinth share create residents --prefix 2026/ --to tax --purpose "Check tax codes" --legal-basis "Agreement 12" --until 90d
-        Create(CreateShare),
+        Create(SharePrefixOrTable),
         /// Lists the shares with their use, also those that are over.
         ///
         /// Example: plinth share list --account tax

@@ -110,6 +110,12 @@ impl<'a> SelfTest<'a> {
         {
             return Err(failed("creating the bucket", error));
         }
+        let index = Request::new(Method::PUT, BUCKET, plinth_tables::INDEX_KEY).header("if-none-match", "*").body("{}");
+        if let Err(error) = self.send(index).await
+            && error.status() != Some(StatusCode::PRECONDITION_FAILED.as_u16())
+        {
+            return Err(failed("making the bucket a warehouse", error));
+        }
         Ok(format!("{nodes} storage nodes, {} disks, code {}", map.disks.len(), map.code))
     }
 
