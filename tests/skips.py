@@ -22,7 +22,7 @@ ON_REQUEST = {
 # The same for what `make` can't give a machine.
 BY_MACHINE = {
     "neither terraform nor tofu is installed": ["s3/test_proxied.py::TestTerraformThroughNginx"],
-    "trino-server: not installed": ["s3/test_engines.py::TestTrino"],
+    "trino-server: not installed": ["s3/test_catalog_engines.py::TestTrino", "s3/test_engines.py::TestTrino"],
     "no process may dump core here": ["faults/test_kms.py::TestMemory::test_an_aborted_gateway"],
     "the kernel has not loaded XFS": ["s3/test_setting_up.py::TestPrepare::test_a_blank_drive"],
     "the temporary folder is on no block device": [

@@ -5,6 +5,7 @@ PLINTH_SEEDS=21-40 runs other seeds, PLINTH_ROUNDS=5 longer ones, and PLINTH_STE
 
 import copy
 import itertools
+import json
 import os
 import random
 from concurrent.futures import ThreadPoolExecutor
@@ -13,11 +14,12 @@ import pytest
 
 import combined
 from backups import Domain
+from catalogs import Catalog, append_of, table
 from combined import COLD, MIB, SMALL_DISKS, connect, contents, empty, keys_of, make_bucket, moment, outcome, run_job
 from polling import until, watch
 from test_rekey import SETTINGS
 
-STEPS = "split split move snapshot snapshot clone recover touch transition rotate erase back_up restore fill stop_set kill"
+STEPS = "split split move snapshot snapshot clone recover touch transition rotate erase back_up restore fill stop_set kill tables tables"
 STEPS = os.environ.get("PLINTH_STEPS", STEPS).replace(",", " ").split()
 FIRST, LAST = map(int, os.environ.get("PLINTH_SEEDS", "1-3").split("-"))
 VERSIONED, FOLDERS = ["lake", "people"], "abcdef"
@@ -129,6 +131,35 @@ class World:
             self.s3.copy_object(**where, CopySource=where, MetadataDirective="REPLACE", Metadata=metadata)
             assert self.s3.head_object(**where)["Metadata"] == metadata
 
+    def catalog(self):
+        return Catalog(self.cluster.endpoint, "lake", (self.cluster.access_key, self.cluster.secret_key))
+
+    def tables(self):
+        """Creates, changes, renames and purges tables. Their objects join the model, so that all copies must have them."""
+        catalog, name = self.catalog(), self.name("table")
+        if "~catalog" not in self.buckets["lake"]:
+            catalog.begin()
+        before = catalog.names()
+        catalog.create(name)
+        assert catalog.rename(name, f"{name}-renamed") == 204
+        for each in catalog.names():
+            catalog.ok("POST", table(each), append_of(catalog.load(each), self.name("list")))
+        for purged in before[1:]:
+            catalog.ok("DELETE", table(purged) + "?purgeRequested=true")
+        assert catalog.names() == sorted([*before[:1], f"{name}-renamed"])
+        own = ("sales/", "~catalog")
+        others = {key: body for key, body in self.buckets["lake"].items() if not key.startswith(own)}
+        self.buckets["lake"] = others | {key: body for key, body in contents(self.s3, "lake").items() if key.startswith(own)}
+
+    def check_tables(self):
+        """The catalog serves what the model's objects say, also after a recovery has replaced them."""
+        catalog, objects = self.catalog(), self.buckets["lake"]
+        entries = json.loads(objects["~catalog"])["namespaces"]["sales"]["entries"]
+        assert catalog.names() == sorted(entries)
+        for name, entry in entries.items():
+            file = objects[f"{entry['location']}/metadata/version-hint.text"].decode()
+            assert catalog.load(name) == json.loads(objects[f"{entry['location']}/metadata/{file}.metadata.json"])
+
     def transition(self):
         combined.set_rule(self.s3, self.draw.choice([*VERSIONED, "plain"]), Transitions=[COLD])
         run_job(self.cluster, "job", "start", "lifecycle")
@@ -232,6 +263,8 @@ class World:
         for name, objects in self.buckets.items():
             assert keys_of(self.s3, name) == sorted(objects), name
         self.assert_has(self.s3, self.draw.choice([*self.buckets]))
+        if "~catalog" in self.buckets["lake"]:
+            self.check_tables()
 
     def assert_has(self, s3, name):
         found, wanted = contents(s3, name), self.buckets[name]

@@ -97,10 +97,10 @@ class ClientTest:
         return wire.S3(endpoint, self.server.access_key, self.server.secret_key, self.server.region)
 
     @classmethod
-    def settings_of(cls, client):
+    def settings_of(cls, client, *options):
         """What `plinth connect` prints for the endpoint that speaks HTTPS."""
         endpoint = cls.server.endpoint if cls.proxy else cls.server.tls_endpoint
-        return cls.server.cluster.command("connect", client, "--endpoint", endpoint, "--ca", cls.server.tls_authority)["text"]
+        return cls.server.cluster.command("connect", client, "--endpoint", endpoint, "--ca", cls.server.tls_authority, *options)["text"]
 
     def bucket(self, word):
         """A new, empty bucket with a name of its own."""

@@ -168,10 +168,10 @@ class OnTheJvm(ClientTest):
     QUICK_START = "-XX:TieredStopAtLevel=1"
 
     @classmethod
-    def configure(cls, client):
+    def configure(cls, client, *options):
         """Runs what `plinth connect` prints. All that the engine knows of the store comes from there, and from the key."""
         require(shutil.which("java"), ["-version"], r'version "17\.')
-        cls().program("bash", "-ec", cls.settings_of(client))
+        cls().program("bash", "-ec", cls.settings_of(client, *options))
 
 
 class TestSpark(OnTheJvm):
@@ -220,16 +220,15 @@ class TestSpark(OnTheJvm):
         assert steps == ["PUT"] * 4 + ["POST"] * 4
 
 
-class TestTrino(OnTheJvm):
-    client, proxy = "Trino 434 with Iceberg and the Java SDK 2, HAProxy", "haproxy"
-
+class WithTrino(OnTheJvm):
     @classmethod
     def prepare(cls):
         cls.installed = pathlib.Path(cls.tools or "", "trino/opt/trino-server")
         if not cls.installed.exists():
             pytest.skip("trino-server: not installed; `make warehouse` takes it from conda-forge where micromamba is installed")
 
-    def start(self, bucket):
+    def start(self, lake, *options):
+        """`lake`: settings of the catalog of that name; `options`: those of `plinth connect`."""
         self.port = free_port()
         for folder in ("plugin", "etc/catalog"):
             (self.folder / folder).mkdir(parents=True)
@@ -241,15 +240,11 @@ class TestTrino(OnTheJvm):
                 "http-server.http.port": self.port, "discovery.uri": f"http://127.0.0.1:{self.port}",
             },
             "catalog/tpch": {"connector.name": "tpch"},
-            "catalog/lake": {
-                "connector.name": "iceberg", "iceberg.catalog.type": "TESTING_FILE_METASTORE",
-                "hive.metastore.catalog.dir": f"s3://{bucket}/lake",
-                "iceberg.expire_snapshots.min-retention": "0s",
-            },
+            "catalog/lake": lake,
         }
         for name, settings in files.items():
             (self.folder / f"etc/{name}.properties").write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
-        self.configure("trino")
+        self.configure("trino", *options)
         log = self.folder / "trino.log"
         java = [*(self.folder / "etc/jvm.config").read_text().splitlines(), "-Dfile.encoding=UTF-8", self.QUICK_START]
         command = ["java", *java, "-Xmx2G", "-XX:+UseG1GC", "-XX:ReservedCodeCacheSize=256M", "-Djdk.attach.allowAttachSelf=true"]
@@ -269,9 +264,17 @@ class TestTrino(OnTheJvm):
             rows, ask = rows + page.get("data", []), page.get("nextUri")
         return rows
 
+
+class TestTrino(WithTrino):
+    client, proxy = "Trino 434 with Iceberg and the Java SDK 2, HAProxy", "haproxy"
+
     def test_a_table_is_written_changed_compacted_and_dropped(self):
         bucket, summary = self.bucket("trino"), "SELECT count(*), sum(orderkey), max(comment) FROM {}".format
-        with self.start(bucket):
+        lake = {
+            "connector.name": "iceberg", "iceberg.catalog.type": "TESTING_FILE_METASTORE",
+            "hive.metastore.catalog.dir": f"s3://{bucket}/lake", "iceberg.expire_snapshots.min-retention": "0s",
+        }
+        with self.start(lake):
             self.sql("CREATE SCHEMA lake.d")
             self.sql("CREATE TABLE lake.d.t WITH (partitioning = ARRAY['orderpriority']) AS SELECT * FROM tpch.tiny.orders")
             self.sql("DELETE FROM lake.d.t WHERE orderkey % 3 = 0")
