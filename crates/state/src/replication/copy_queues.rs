@@ -115,13 +115,19 @@ impl<V: View> Apply<'_, V> {
         let mut row = ObjectRow { replicated: None, ..row.clone() };
         for rule in replication.rules_for(key, &row) {
             let name = CopyQueueName { bucket, destination: rule.destination.clone() };
-            self.enqueue(&name, key, &mut row, Lane::New)?;
+            self.queue_copy(&name, key, &mut row, Lane::New)?;
         }
         Ok(Some(row))
     }
 
     /// Queues a version as a new or an old one, or in the held lane that its key asks for. The caller writes the row.
-    fn enqueue(&mut self, name: &CopyQueueName, key: &str, row: &mut ObjectRow, from: Lane) -> Result<(), StateError> {
+    fn queue_copy(
+        &mut self,
+        name: &CopyQueueName,
+        key: &str,
+        row: &mut ObjectRow,
+        from: Lane,
+    ) -> Result<(), StateError> {
         let lane = match from {
             _ if !self.follows(RULES_SPLIT_SAFE) => from,
             _ if is_table_commit(key) => Lane::Commits,
@@ -371,7 +377,7 @@ impl<V: View> Apply<'_, V> {
             for rule in replication.rules_for(key, &version.row) {
                 if is_asked_for(&due, rule, &version.row) {
                     let name = CopyQueueName { bucket, destination: rule.destination.clone() };
-                    self.enqueue(&name, key, &mut version.row, Lane::Old)?;
+                    self.queue_copy(&name, key, &mut version.row, Lane::Old)?;
                     queued += 1;
                 }
             }
@@ -471,7 +477,7 @@ impl<V: View> Apply<'_, V> {
                     self.move_copy(name, key, row, Lane::Done, None)?;
                 }
             }
-            CopyEnd::Kept => self.enqueue(name, key, row, Lane::Old)?,
+            CopyEnd::Kept => self.queue_copy(name, key, row, Lane::Old)?,
             CopyEnd::Discarded => self.move_copy(name, key, row, Lane::GivenUp, None)?,
             CopyEnd::Refused(reason) => self.move_copy(name, key, row, Lane::Failed, Some(reason.clone()))?,
             CopyEnd::Error(_) | CopyEnd::Later(_) | CopyEnd::Behind => self.defer_copy(name, key, row, &result.end)?,
@@ -502,7 +508,7 @@ impl<V: View> Apply<'_, V> {
                 (Some(Lane::Old), _) if is_left_over => {
                     self.move_copy(name, &key, &mut version.row, Lane::Failed, reason)?
                 }
-                (Some(Lane::Old), _) => self.enqueue(name, &key, &mut version.row, Lane::Old)?,
+                (Some(Lane::Old), _) => self.queue_copy(name, &key, &mut version.row, Lane::Old)?,
                 (Some(lane), _) => self.move_copy(name, &key, &mut version.row, lane, None)?,
                 (None, Some(all)) => all.copies.retain(|copy| copy.destination != name.destination),
                 (None, None) => {}
