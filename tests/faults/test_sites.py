@@ -26,6 +26,7 @@ from cluster import Cluster
 from locations import Link
 from people import approved, enforce_roles
 from polling import let_pass, until, watch
+from power import own_drive
 from test_tables import append, column, package, store_options
 
 MANUAL = pathlib.Path(__file__).parents[2] / "docs" / "operations" / "standby.md"
@@ -364,10 +365,18 @@ class Warehouse:
         return [it["Key"] for it in listed if it["Key"].endswith(".json")]
 
 
+@pytest.fixture
+def hanoi_and_its_switch(new_cluster):
+    hanoi = new_cluster(single=True)
+    with own_drive(hanoi) as cut_power:
+        yield hanoi, cut_power
+
+
+@pytest.mark.system
 @pytest.mark.seconds(150)
-def test_a_site_dies_under_writers_and_gets_its_writes_back(new_cluster, tmp_path):
+def test_a_site_loses_power_under_writers_and_gets_its_writes_back(hanoi_and_its_switch, new_cluster, tmp_path):
     package("deltalake", "1.6.6")
-    hanoi, saigon = new_cluster(single=True), new_cluster(single=True)
+    (hanoi, cut_power), saigon = hanoi_and_its_switch, new_cluster(single=True)
     for cluster in hanoi, saigon:
         cluster.start(cluster.nodes)
     links = {"hanoi": SlowLink(hanoi.endpoint), "saigon": SlowLink(saigon.endpoint)}
@@ -409,7 +418,7 @@ def test_a_site_dies_under_writers_and_gets_its_writes_back(new_cluster, tmp_pat
             iam_of(hanoi, sales.key).create_user(UserName="unsent")
             north.s3.put_object(Bucket="b02", Key="iceberg/version-hint.text", Body=b"2")
             north.s3.delete_object(Bucket="b02", Key="vacuumed")
-            hanoi.kill_all()
+            cut_power()
         finally:
             stopped.set()
             if loader.is_alive():

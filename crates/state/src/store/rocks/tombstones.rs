@@ -320,7 +320,10 @@ mod tests {
         // A plain iterator, since a cursor would ask for the compaction itself.
         let tombstones = || {
             let before = tombstones_of_thread();
-            assert_eq!(store.db.iterator_cf(store.family(Family::Objects), rocksdb::IteratorMode::Start).count(), 10_000);
+            assert_eq!(
+                store.db.iterator_cf(store.family(Family::Objects), rocksdb::IteratorMode::Start).count(),
+                10_000
+            );
             tombstones_of_thread() - before
         };
         let deadline = Instant::now() + Duration::from_secs(60);
