@@ -126,7 +126,8 @@ pub fn samples(samples: &mut Samples) {
     let entity = account(samples);
     let entities = [vec![entity.clone(), bucket(samples)], named(samples), keys(samples)];
     samples.choice(entities.concat());
-    samples.numbered(EntityKind::ALL);
+    samples.numbered(&EntityKind::ALL[..14]);
+    samples.numbered(&EntityKind::ALL[14..]);
     let edits = vec![Edit::Put(entity.clone()), Edit::Remove((EntityKind::User, "name".into()))];
     samples.choice(edits.clone());
     let key = shown(samples, edits[1].key("a"));
