@@ -5,6 +5,7 @@ import contextlib
 import datetime
 import json
 import multiprocessing
+import os
 import pathlib
 import random
 import re
@@ -19,8 +20,10 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
+import combined
 import wire
 from agencies import Agency, client_of, label, share, status_of
+from backups import Domain
 from clients import MIB
 from cluster import Cluster
 from locations import Link
@@ -45,7 +48,7 @@ def pairing_commands(folder, **urls):
     return [shlex.split(line) for line in re.findall(r"(?m)^\$ plinth (.*)", section)]
 
 
-def pair(hanoi, saigon, folder, **urls):
+def pair(hanoi, saigon, folder, /, **urls):
     first, *others = commands = pairing_commands(folder, **({"hanoi": hanoi.endpoint, "saigon": saigon.endpoint} | urls))
     # One more carries the file.
     assert len(commands) + 1 <= PAIRING_COMMANDS_MAX
@@ -117,7 +120,9 @@ class TestStandby:
     @pytest.fixture(scope="class", autouse=True)
     @classmethod
     def sites(cls, plinth, tmp_path_factory):
-        with Cluster(plinth, single=True) as cls.hanoi, Cluster(plinth, single=True) as cls.saigon:
+        cls.hanoi = Cluster(plinth, single=True)
+        cls.hanoi.nodes[0].settings["PLINTH__LOCATION__PLACE"] = "VN/hanoi"
+        with cls.hanoi, Cluster(plinth, single=True) as cls.saigon:
             cls.folder = tmp_path_factory.mktemp("pair")
             cls.sales, cls.tax = Agency(cls.hanoi, "sales"), Agency(cls.hanoi, "tax")
             cls.local = Agency(cls.saigon, "local")
@@ -325,6 +330,55 @@ def test_with_roles_a_pair_takes_a_second_person_and_a_failover_does_not(new_clu
     hanoi.command("site", "unpair", "saigon")
     until(lambda: status_of(sales.s3.put_object, Bucket="orders", Key="b") == 200, "it takes writes again")
     assert site(hanoi) is None
+
+
+@pytest.mark.seconds(90)
+def test_a_pair_outlasts_splits_a_stopped_gateway_new_keks_full_disks_and_restores(new_cluster, tmp_path):
+    hanoi, saigon = new_cluster(meta=1, storage=3, gateway=2), new_cluster(meta=1, storage=3, options=combined.SMALL_DISKS)
+    saigon.set_retention(1)
+    for cluster in hanoi, saigon:
+        cluster.start(cluster.nodes)
+    sales, _ = Agency(hanoi, "sales"), Agency(hanoi, "tax")
+    sales.bucket("orders", {"a": b"a", "z": b"z"})
+    first, second = hanoi.of_role("gateway")
+    pair(hanoi, saigon, tmp_path, hanoi=second.endpoint)
+    caught_up(saigon)
+    domain, there = Domain(hanoi, tmp_path / "backups"), client_of(saigon, sales.key)
+    domain.create()
+    backed_up = combined.moment()
+    for cluster, key in (hanoi, "m"), (saigon, "c"):
+        combined.split(cluster, "orders", key)
+        cluster.command("kms", "rekey-secrets")
+    first.stop()
+    hanoi.endpoint = second.endpoint
+    s3, filler = client_of(hanoi, sales.key), combined.connect(saigon)
+
+    filler.create_bucket(Bucket="filler")
+    combined.fill_disks(filler, "filler")
+    s3.put_object(Bucket="orders", Key="large", Body=os.urandom(8 * MIB))
+    written = time.time()
+    behind = sees(saigon, lambda it: it["pending_versions"] and it["lag_seconds"] > 5, "the standby says that it is behind")
+    assert seconds_of(behind["complete_until"]) < written and status_of(there.head_object, Bucket="orders", Key="large") == 404
+    combined.empty(filler, "filler")
+    caught_up(saigon, 120)
+    assert read(there, "orders", "large") == read(s3, "orders", "large")
+
+    s3.put_object(Bucket="orders", Key="z", Body=b"a mistake")
+    domain.create()
+    domain.restore(hanoi, "bucket", "orders", "--as", "again", "--at", backed_up)
+    combined.run_job(hanoi, "bucket", "recover", "orders", "--prefix", "z", "--at", backed_up)
+    caught_up(saigon)
+    assert [read(there, *it) for it in (("orders", "z"), ("again", "a"), ("again", "z"))] == [b"z", b"a", b"z"]
+    assert hanoi.command("site", "drill", "--to", tmp_path / "drill.json")["passed"]
+
+    # A restored cluster is no part of the pair.
+    third = new_cluster(single=True)
+    third.start(third.nodes)
+    domain.restore(third, "cluster", "--beside")
+    restored = client_of(third, sales.key)
+    assert site(third) is None and third.command("replication", "list")["items"] == []
+    restored.put_bucket_versioning(Bucket="orders", VersioningConfiguration={"Status": "Suspended"})
+    assert status_of(restored.put_object, Bucket="orders", Key="new") == 200
 
 
 class SlowLink(Link):
