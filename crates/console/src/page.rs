@@ -1,5 +1,6 @@
-//! The building blocks of the console's web pages, and their HTML. The templates escape all text, and there are no
-//! scripts.
+//! The building blocks of the console's web pages, and their HTML. The templates escape all text.
+
+pub mod assets;
 
 use askama::Template;
 use serde_json::Value;
@@ -70,6 +71,23 @@ pub enum Block {
     Zones(Vec<Zone>),
     /// Graphs, side by side.
     Graphs(Vec<Graph>),
+    /// What a feature's own template has rendered.
+    Part(Rendered),
+}
+
+/// HTML that only a template can make, so all text in it is escaped.
+pub struct Rendered(String);
+
+impl Rendered {
+    /// Renders a template.
+    pub fn of(template: &impl Template) -> Self {
+        Rendered(template.render().expect("writing to a text does not fail"))
+    }
+
+    /// Returns the HTML.
+    pub fn html(&self) -> &str {
+        &self.0
+    }
 }
 
 /// Figures over time, from 0 upwards.

@@ -2,7 +2,7 @@
 
 use crate::console::{Caller, Console};
 use crate::operations::{OPERATIONS, Operation, Parameters, ROOT};
-use crate::page::Language;
+use crate::page::{Language, assets};
 use crate::pages::{self, PAGES, Reply, View};
 use crate::refusal::Refusal;
 use crate::{oidc, openapi, traffic};
@@ -54,9 +54,12 @@ pub fn router(console: Arc<Console>) -> Router {
     }
     let file =
         |kind: &'static str, text: &'static str| get(move || async move { ([(header::CONTENT_TYPE, kind)], text) });
+    for (name, text) in assets::SCRIPTS {
+        router = router.route(&format!("/scripts/{name}"), file("text/javascript; charset=utf-8", text));
+    }
     router
         .route(&format!("{ROOT}/openapi.json"), get(async || json(StatusCode::OK, &openapi::description())))
-        .route("/style.css", file("text/css", include_str!("../templates/style.css")))
+        .route("/style.css", file("text/css", assets::STYLE))
         .route("/icon.svg", file("image/svg+xml", include_str!("../templates/icon.svg")))
         .route(
             "/language/en",
@@ -126,7 +129,8 @@ async fn guard(State(console): Shared, request: Request, next: Next) -> Response
     };
     let gateway = console.objects.as_ref().map_or("", |objects| &objects.origin);
     let policy = format!(
-        "default-src 'none'; style-src 'self'; img-src 'self'; base-uri 'none'; frame-ancestors 'none'; form-action 'self' {gateway}"
+        "default-src 'none'; script-src 'self'; connect-src 'self'; style-src 'self'; img-src 'self'; base-uri 'none'; \
+         frame-ancestors 'none'; form-action 'self' {gateway}"
     );
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_SECURITY_POLICY, policy.trim_end().parse().expect("an origin is plain"));
