@@ -5,6 +5,7 @@ pub mod doctor;
 pub(crate) mod exports;
 pub mod findings;
 pub mod lines;
+pub(crate) mod metrics;
 pub mod questions;
 pub mod requests;
 pub(crate) mod top;

@@ -15,7 +15,7 @@ use crate::health::{answers::*, estimate, requests::*, status};
 use crate::iam::identities::{self, PolicyHolder, groups, policies, providers, roles, service_accounts, users};
 use crate::iam::usage::{self, ShowUsage, Usage};
 use crate::iam::{accounts, answers::*, entities, keys, lockouts, requests::*, session_keys, simulation};
-use crate::inspection::{answers::*, doctor, lines, requests::*, top};
+use crate::inspection::{answers::*, doctor, lines, metrics, requests::*, top};
 use crate::jobs::{answers::*, control as jobs, requests::*};
 use crate::keys::{answers::*, erasures, keks, requests::*, secrets, shreds};
 use crate::operator::Operator;
@@ -202,6 +202,8 @@ operations! { operator, it:
 
         CheckMachines => Doctor, async { Ok(doctor::of_cluster(operator, &operator.look().await?).await) };
         ShowTop => Top, top::run(operator, it);
+        ReadTotals => NodeTotalsList, metrics::totals(operator);
+        ListDrives => DriveList, metrics::drives(operator, &it.name);
         ListSlowRequests => SlowList, lines::slow(operator, it.limit);
         ShowRequest => Request, lines::request(operator, &it.id);
         ShowEvents => LogLines, lines::events(operator, it);

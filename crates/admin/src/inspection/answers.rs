@@ -10,6 +10,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 plinth_diagnostics::kinds!(Doctor, Top, SlowList, Request, LogLines, LogLine);
+plinth_diagnostics::kinds!(NodeTotalsList, DriveList);
 
 /// The answer of `plinth doctor`.
 #[derive(Serialize, JsonSchema)]
@@ -36,6 +37,61 @@ pub struct TopRow {
     pub received_bytes: u64,
     pub sent_bytes: u64,
     pub mean_seconds: f64,
+}
+
+/// For the console's graphs: what the nodes that answered have served since they started.
+#[derive(Serialize, JsonSchema)]
+pub struct NodeTotalsList {
+    pub items: Vec<NodeTotals>,
+}
+
+/// What a node has served.
+#[derive(Serialize, JsonSchema)]
+pub struct NodeTotals {
+    pub name: String,
+    pub s3: Option<Served>,
+    pub disks: Option<Served>,
+}
+
+/// The totals of a gateway, or of all disks of a node.
+#[derive(Default, Serialize, JsonSchema)]
+pub struct Served {
+    pub requests: f64,
+    pub errors: f64,
+    pub received_bytes: f64,
+    pub sent_bytes: f64,
+    pub seconds: f64,
+    pub histogram: Vec<ServedWithin>,
+}
+
+/// The requests that took at most so long.
+#[derive(Serialize, JsonSchema)]
+pub struct ServedWithin {
+    pub seconds: f64,
+    pub requests: f64,
+}
+
+/// The admin API: the drives of a node. A node that does not answer tells nothing of them.
+#[derive(Serialize, JsonSchema)]
+pub struct DriveList {
+    pub answered: bool,
+    pub items: Vec<DriveItem>,
+}
+
+/// A drive under a disk, with its last answer to `smartctl`. What it does not tell is absent.
+#[derive(Default, Serialize, JsonSchema)]
+pub struct DriveItem {
+    pub disk: String,
+    pub path: Option<String>,
+    pub device: Option<String>,
+    pub model: Option<String>,
+    pub serial: Option<String>,
+    pub passed: Option<bool>,
+    pub unreadable_sectors: Option<u64>,
+    pub defects: Option<u64>,
+    pub wear_percent: Option<u64>,
+    pub celsius: Option<u64>,
+    pub asked: Option<plinth_diagnostics::answer::Time>,
 }
 
 /// The answer of `plinth slow list`.

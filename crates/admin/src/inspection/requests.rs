@@ -83,3 +83,14 @@ pub struct ShowEvents {
 /// The request of `plinth doctor` for all nodes of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckMachines;
+
+/// The console's request for what the nodes have served since they started.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReadTotals;
+
+/// The console's request for the drives of a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListDrives {
+    /// The node's name.
+    pub name: String,
+}
