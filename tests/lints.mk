@@ -17,10 +17,13 @@ lint: build-packages ## clippy over all targets, every warning an error
 	@# The one crate with code of its own for builds without debug assertions (tests/tidy.rs).
 	$(CARGO) check --quiet --release -p plinth-env -j $(JOBS)
 
-lint-scripts: $(VENV)/ready ## shellcheck over all shell scripts, ruff over all Python files, mypy over those that mypy.ini names
+lint-scripts: $(VENV)/ready script-linters ## shellcheck over all shell scripts, ruff over all Python files, mypy over those that mypy.ini names, Biome and tsc over the console's scripts
 	shellcheck $$(git grep --untracked -lE '^#!.*[ /](ba)?sh$$')
 	$(VENV)/bin/ruff check --no-cache
 	$(VENV)/bin/mypy --cache-dir $(CARGO_TARGET_DIR)/mypy
+	@# Biome takes a variable that only `||=` reads for unused. tsc checks that rule instead.
+	cd crates/console && $(WITH_NODE) biome lint --error-on-warnings --skip=correctness/noUnusedVariables scripts
+	$(WITH_NODE) tsc --project crates/console/jsconfig.json
 
 doc: build-packages ## The API documentation of our crates, every warning an error
 	RUSTDOCFLAGS='-D warnings' $(CARGO) doc --workspace --no-deps -j $(JOBS)
