@@ -26,6 +26,7 @@ BY_MACHINE = {
     "no process may dump core here": ["faults/test_kms.py::TestMemory::test_an_aborted_gateway"],
     "the kernel has not loaded XFS": ["s3/test_setting_up.py::TestPrepare::test_a_blank_drive"],
     "the temporary folder is on no block device": [
+        "console/test_look.py::test_a_worn_drive",
         "faults/test_pools.py::TestSmallObjectsOnFlash::test_a_drive",
         "faults/test_pools.py::TestAcceptingAServer::test_a_drive",
     ],

@@ -6,6 +6,7 @@ from browser import axe
 
 # Generous: the machine may be busy.
 WAIT_MS = 90_000
+LAPTOP, PHONE = {"width": 1366, "height": 768}, {"width": 390, "height": 844}
 expect.set_options(timeout=WAIT_MS)
 
 
@@ -15,6 +16,7 @@ class Tab:
     def __init__(self, console, page, screenshot):
         self.console, self.page, self.screenshot, self.elsewhere = console, page, screenshot, []
         page.set_default_timeout(WAIT_MS)
+        page.set_viewport_size(LAPTOP)
         # A refresh would take the page away under a test that looks at it.
         self.set_cookie("refresh", "off")
 
@@ -69,12 +71,17 @@ class Tab:
 
     @property
     def sections(self):
-        return self.page.locator("nav a").all_inner_texts()
+        return self.page.locator("#menu a").all_inner_texts()
 
     def look_once(self, name, language="en"):
-        """Keeps a picture of the page, in which axe must find nothing serious."""
-        self.screenshot(f"{name}.{language}", self.page)
+        """Keeps pictures of the page on a laptop and on a phone. It must fit both, and axe must find nothing serious."""
         assert self.page.locator("html").get_attribute("lang") == language
+        before = self.page.viewport_size
+        for size in (LAPTOP, PHONE):
+            self.page.set_viewport_size(size)
+            path = self.screenshot(f"{name}.{language}.{size['width']}", self.page)
+            assert self.page.evaluate("document.documentElement.scrollWidth") <= size["width"], f"the page is too wide: {path}"
+        self.page.set_viewport_size(before)
         assert axe(self.page) == [], f"{name} in {language}"
 
     def look(self, name):

@@ -247,7 +247,7 @@ class TestApi:
             api(name)
         assert [node["name"] for node in api("nodes", contains="s", offset=1, limit=2)["items"]] == ["s2", "s3"]
         api("explain", code="E1003")
-        for name in ("node", "stop_check", "cordon", "uncordon"):
+        for name in ("node", "drives", "stop_check", "cordon", "uncordon"):
             api(name, name="s1")
         api("disk", name="s1/d0")
         api("pause_job", job="repair", reason="a test")

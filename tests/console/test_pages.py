@@ -30,6 +30,13 @@ def status_of(s3):
         return refused.status
 
 
+def in_vietnamese(tab, path):
+    tab.set_cookie("language", "vi")
+    tab.go(path)
+    tab.set_cookie("language", "en")
+    return tab.text
+
+
 class TestPages:
     client = "pages"
 
@@ -77,10 +84,11 @@ class TestPages:
         node.stop()
         try:
             until(lambda: tab.go("/nodes") and tab.page.get_by_role("img", name="s3/d0 NODE DOWN").count(), "the map shows it")
-            assert tab.page.locator("summary").first.inner_text() == "s3 0/1 nodes, 0/1 disks"
+            assert tab.page.locator("summary").first.inner_text().startswith("s3 0/1 nodes, 0/1 disks")
             tab.look("map")
             tab.follow("s3")
             assert tab.fact("State") == "DOWN"
+            assert "Next steps for s3" in tab.text and "serial numbers and health are not known" in tab.text
             tab.look("node-down")
             tab.press("Replace")
             assert tab.title == "Confirm: s3/d0"
@@ -90,6 +98,7 @@ class TestPages:
             assert "before-the-fault" in tab.page.get_by_role("region", name="What changed before").inner_text()
             tab.look("overview-warning")
             code = tab.page.get_by_role("region", name="Warnings").get_by_role("link").first.inner_text()
+            assert "Một nút đã ngừng hoạt động" in in_vietnamese(tab, "/")
             tab.go(f"/codes/{code}")
             assert cluster.offline("explain", code)[1]["title"] in tab.text
             tab.look("code")
@@ -253,7 +262,7 @@ class TestPages:
         english = tab.sections
         tab.follow("Tiếng Việt")
         assert tab.title == "Khóa truy cập: ke-toan"
-        assert len(tab.sections) == 13 and not set(tab.sections) & set(english)
+        assert len(tab.sections) == 16 and not set(tab.sections) & set(english)
         tab.press("Tạo khóa")
         tab.press("Xác nhận", {"Hãy gõ ke-toan": "ke-toan"})
         assert len(tab.fact("Khóa bí mật")) == 40
@@ -404,4 +413,6 @@ class TestLargeCluster:
         # Zones in which all is up are folded, and come last.
         assert [zone.get_attribute("open") is not None for zone in tab.page.locator("details").all()] == [True] * 10 + [False]
         tab.look("many-nodes")
+        tab.press("Search", {"Node or rack": f"s{self.NODES - 1}"})
+        assert tab.page.locator("details[open] li a").all_inner_texts() == [f"s{self.NODES - 1}"]
         self.load(tab, f"/nodes/s{self.NODES - 1}")

@@ -129,7 +129,8 @@ class TestTenants:
         assert tab.submit("Use the key", {"Access key": key, "Secret key": "wrong"}) == 403
         tab.press("Use the key", {"Access key": f" {key} ", "Secret key": secret})
         tab.press("Create a bucket", {"Name of the bucket": "ho-so"})
-        assert (tab.title, tab.sections) == ("Buckets: y-te", ["Buckets", "Sharing", "Usage", "Your access key"])
+        sections = ["Buckets", "Sharing", "Usage", "Users and keys", "Requests", "Audit trail", "Your access key"]
+        assert (tab.title, tab.sections) == ("Buckets: y-te", sections)
         assert tab.page.locator("td a").all_inner_texts() == ["ho-so"]
         tab.look("agency")
 

@@ -54,12 +54,14 @@ pub struct CapacitySample {
     pub used_bytes: u64,
 }
 
-/// The admin API: the S3 traffic of the last hour. A time at which the cluster did not answer has no sample.
+/// The admin API: the S3 traffic of a period. A time at which the cluster did not answer has no sample.
 #[derive(Serialize, JsonSchema)]
 pub struct TrafficHistory {
     pub until: Time,
     pub every_seconds: u64,
     pub samples: Vec<TrafficSample>,
+    /// What the disks of the named node have served.
+    pub disk_samples: Vec<TrafficSample>,
 }
 
 /// The traffic of the gateways that answered. Its figures are those of one second.
@@ -71,6 +73,8 @@ pub struct TrafficSample {
     pub received_bytes: u64,
     pub sent_bytes: u64,
     pub mean_seconds: Option<f64>,
+    /// Estimated from a histogram. A sample of more than 15 seconds has the highest of its time.
+    pub p99_seconds: Option<f64>,
 }
 
 /// The admin API: one page of a folder.

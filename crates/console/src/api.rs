@@ -8,6 +8,7 @@ use crate::operations::{DOCUMENT, Given, Operation, Parameters, S3Work, Work};
 use crate::refusal::Refusal;
 use crate::sessions::{LIFE_MS, PROOF_MS_MAX, Session, Stage};
 use crate::settings::Role;
+use crate::traffic::Period;
 use bytes::Bytes;
 use plinth_diagnostics::answer::{Document, Time};
 use serde_json::{Value, json};
@@ -139,7 +140,10 @@ impl Console {
                 .await
                 .map(describe),
             Work::Capacity => self.sample_capacity().await,
-            Work::Traffic => Ok(document(lock(&self.traffic).answer(self.now_ms()))),
+            Work::Traffic => {
+                let period = Given(given).read_optional("period", Period::named)?.unwrap_or(Period::HOUR);
+                Ok(document(lock(&self.traffic).answer(self.now_ms(), period, text(given, "node"))))
+            }
             Work::Alerts => self.alerts().await.map(document),
             Work::UseKey => {
                 let key = ["access_key", "secret_key"].map(|name| text(given, name));

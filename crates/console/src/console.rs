@@ -13,6 +13,7 @@ use crate::sessions::Sessions;
 use crate::settings::Settings;
 use crate::traffic;
 use plinth_admin::health::requests::ShowStatus;
+use plinth_admin::inspection::requests::ReadTotals;
 use plinth_diagnostics::answer::Document;
 use plinth_protocol::audit::ConsoleEvent;
 use plinth_remote::connection;
@@ -142,8 +143,14 @@ impl Console {
         }
     }
 
-    /// Asks the gateways for their traffic, and keeps the sum.
+    /// Asks the nodes for their traffic, and keeps it.
     pub(crate) async fn sample_traffic(&self) -> Result<(), Refusal> {
+        let wants_totals = lock(&self.traffic).wants_totals(self.now_ms());
+        if wants_totals {
+            // Without totals, the graphs lack only p99 and the disks.
+            let totals = self.world.commands.run("console", &ReadTotals, None, None).await.unwrap_or_default();
+            lock(&self.traffic).note_totals(self.now_ms(), &totals);
+        }
         let top =
             self.world.commands.run("console", &traffic::QUESTION, None, None).await.map_err(Refusal::of_command)?;
         lock(&self.traffic).note(self.now_ms(), &top);

@@ -4,6 +4,7 @@ use plinth_admin::operations::AnyOperation;
 use plinth_diagnostics::error::Error;
 use plinth_env::WallClock;
 use plinth_iam::oidc::Issuers;
+use plinth_protocol::access::OperatorRole;
 use plinth_protocol::audit::ConsoleEvent;
 use plinth_transport::BoxFuture;
 use serde_json::Value;
@@ -11,6 +12,17 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use zeroize::Zeroizing;
+
+/// What the cluster makes of a person. It decides only what pages offer: the cluster checks each request itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Standing {
+    /// The cluster enforces no roles, or is not known to.
+    Unchecked,
+    /// The person is an operator in office.
+    Holds(OperatorRole),
+    /// Roles are enforced, and the person has none.
+    Outsider,
+}
 
 /// Runs operators' commands.
 pub trait Commands: Send + Sync + 'static {
@@ -29,6 +41,9 @@ pub trait Commands: Send + Sync + 'static {
 
     /// Returns whether the cluster is known to check each user's role itself.
     fn has_roles(&self) -> bool;
+
+    /// Returns a user's standing by the last known map. It works without a majority.
+    fn standing<'a>(&'a self, user: &'a str) -> BoxFuture<'a, Standing>;
 
     /// Keeps an event for the audit trail, durably. Blocks.
     fn record(&self, event: ConsoleEvent) -> std::io::Result<()>;

@@ -42,6 +42,6 @@ mod traffic;
 
 pub use answers::describe as describe_answers;
 pub use console::Console;
-pub use env::{Commands, Files, World};
+pub use env::{Commands, Files, Standing, World};
 pub use openapi::description;
 pub use server::Server;

@@ -8,7 +8,7 @@ use plinth_admin::cluster::requests::{self as cluster, restriction_time};
 use plinth_admin::health::requests::ShowStatus;
 use plinth_admin::iam::requests::{self as iam, AccountName, AccountSettings, KeyId};
 use plinth_admin::iam::usage::ShowUsage;
-use plinth_admin::inspection::requests::ShowEvents;
+use plinth_admin::inspection::requests::{ListDrives, ShowEvents};
 use plinth_admin::jobs::requests::{ListJobs, PauseJob, ResumeJob};
 use plinth_admin::operations::AnyOperation;
 use plinth_admin::reason;
@@ -265,8 +265,8 @@ pub const OPERATIONS: &[Operation] = operations! {
     capacity: "GET /capacity", "", Some(Technical), Unguarded, Capacity,
         "Used capacity, its history, and a forecast.",
         Work::Capacity;
-    traffic: "GET /traffic", "", Some(Technical), Unguarded, TrafficHistory,
-        "Requests, throughput and latency of the last hour.",
+    traffic: "GET /traffic", "period node", Some(Technical), Unguarded, TrafficHistory,
+        "Requests, throughput and latency of the cluster or of a node. The period is 5m, 1h (the default), 24h or 7d.",
         Work::Traffic;
     nodes: "GET /nodes", "", Some(Technical), Unguarded, NodeList,
         "All nodes.",
@@ -274,6 +274,9 @@ pub const OPERATIONS: &[Operation] = operations! {
     node: "GET /nodes/{name}", "", Some(Technical), Unguarded, Node,
         "One node.",
         command!("node show", it => cluster::ShowNode { name: it.text("name") });
+    drives: "GET /nodes/{name}/drives", "", Some(Technical), Unguarded, DriveList,
+        "The drives of a node, with their serial numbers and health.",
+        command!("", it => ListDrives { name: it.text("name") });
     stop_check: "GET /nodes/{name}/stop-check", "", Some(Technical), Unguarded, StopCheck,
         "Whether a node may stop now.",
         command!("node stop-check", it => cluster::CheckStop { names: vec![it.text("name")] });

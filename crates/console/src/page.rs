@@ -31,12 +31,32 @@ pub struct Page {
     pub title: String,
     /// Who has signed in; empty for nobody.
     pub user: String,
-    /// The sections of the console, each with whether this page is in it.
-    pub sections: Vec<(Link, bool)>,
+    /// The sections of the console that the person may use.
+    pub menu: Vec<MenuGroup>,
     /// Whether the browser is told to load it again.
     pub refreshes: bool,
+    /// The period of its graphs, which a refresh keeps; empty if none is chosen.
+    pub period: &'static str,
     /// Its content.
     pub blocks: Vec<Block>,
+}
+
+/// Sections that belong together.
+pub struct MenuGroup {
+    /// Its name.
+    pub name: &'static str,
+    /// Its sections.
+    pub items: Vec<MenuItem>,
+}
+
+/// A section of the console.
+pub struct MenuItem {
+    /// Its name and its path.
+    pub link: Link,
+    /// The SVG path of its icon, in a box of 24 by 24.
+    pub icon: &'static str,
+    /// Whether the page is in it.
+    pub is_current: bool,
 }
 
 /// Where a text leads.
@@ -67,8 +87,6 @@ pub enum Block {
     Table(&'static str, Vec<&'static str>, Vec<Vec<Cell>>),
     /// A form.
     Form(Form),
-    /// Failure domains with their nodes and disks.
-    Zones(Vec<Zone>),
     /// Graphs, side by side.
     Graphs(Vec<Graph>),
     /// What a feature's own template has rendered.
@@ -114,6 +132,18 @@ pub struct Series {
     pub lines: Vec<String>,
 }
 
+impl Series {
+    /// Returns the points of the area below each line.
+    fn areas(&self) -> Vec<String> {
+        let area = |points: &String| {
+            let first = points.split(',').next()?;
+            let last = points.split_whitespace().next_back()?.split(',').next()?;
+            Some(format!("{points} {last},199 {first},199"))
+        };
+        self.lines.iter().filter_map(area).collect()
+    }
+}
+
 /// A value.
 #[derive(Template)]
 #[template(path = "cell.html")]
@@ -130,6 +160,8 @@ pub enum Cell {
     Code(String),
     /// A link.
     Link(Link),
+    /// A time by RFC 3339, and as a page without scripts shows it.
+    Time(String, String),
     /// A state.
     State(State),
     /// A percentage, and what it is of.
@@ -138,29 +170,13 @@ pub enum Cell {
     Forms(Vec<Form>),
 }
 
-/// A state as a colour, a letter and its word.
+/// A state as a colour and its word.
 pub struct State {
     /// The class of its colour.
     pub tone: &'static str,
-    /// Its letter.
-    pub letter: char,
     /// Its word.
     pub word: String,
 }
-
-/// A failure domain.
-pub struct Zone {
-    /// Its name.
-    pub name: String,
-    /// How many of its nodes and disks are up.
-    pub summary: String,
-    /// Whether it is unfolded.
-    pub is_open: bool,
-    /// Each node, its state, and the name and state of each disk.
-    pub nodes: Vec<(Link, State, Disks)>,
-}
-
-type Disks = Vec<(String, State)>;
 
 /// A form.
 #[derive(Template, Default)]
@@ -253,10 +269,7 @@ impl State {
             "RETIRED" | "CANCELLED" | "EXPIRED" | "STALE" | "USED" | "REJECTED" | "ENDED" => "idle",
             _ => "warn",
         };
-        // The initials of two states of disks are taken by others.
-        let letter =
-            [("DRAINING", 'E'), ("SUSPECT", '?')].into_iter().find(|(state, _)| *state == word).map(|(_, it)| it);
-        State { tone, letter: letter.or(word.chars().next()).unwrap_or('?'), word }
+        State { tone, word }
     }
 }
 
@@ -286,6 +299,18 @@ impl Cell {
     /// Shows the cluster's words.
     pub fn english(value: &Value) -> Cell {
         Cell::English(plain(value))
+    }
+
+    /// Shows a time of an answer, which is by RFC 3339. `times.js` puts it into the viewer's zone.
+    pub fn time(value: &Value) -> Cell {
+        value.as_str().and_then(plinth_remote::parse_date).map_or_else(|| Cell::of(value), Cell::time_ms)
+    }
+
+    /// The same for milliseconds since 1970.
+    pub fn time_ms(milliseconds: u64) -> Cell {
+        let time = crate::env::time_text(milliseconds);
+        let shown = time.replace('T', " ").replace('Z', " UTC");
+        Cell::Time(time, shown)
     }
 
     /// Shows a state.

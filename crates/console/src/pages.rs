@@ -7,19 +7,24 @@ mod cluster;
 mod context;
 mod door;
 mod graphs;
+mod hardware;
 mod identities;
+mod menu;
 mod objects;
+mod offers;
 mod overview;
 mod quotas;
 mod sharing;
 mod site;
 mod tenants;
 mod usage;
+mod warnings;
 
 use crate::operations::{DOCUMENT, Operation};
-use crate::page::{Block, Cell, Link, Page};
+use crate::page::{Block, Cell, Page};
 use crate::refusal::Refusal;
 use crate::settings::Role;
+use crate::traffic::Period;
 use context::{Content, word};
 use http::StatusCode;
 use plinth_remote::encode;
@@ -31,13 +36,13 @@ pub use context::View;
 type Maker = for<'a> fn(&'a View) -> BoxFuture<'a, Content>;
 
 /// The pages of a session, by their paths.
-pub const PAGES: [(&str, Maker); 30] = [
+pub const PAGES: &[(&str, Maker)] = &[
     ("/", |view| match view.role {
         Some(Role::Agency) => Box::pin(buckets::list(view)),
         _ => Box::pin(overview::page(view)),
     }),
-    ("/nodes", |view| Box::pin(cluster::map(view))),
-    ("/nodes/{name}", |view| Box::pin(cluster::node(view))),
+    ("/nodes", |view| Box::pin(hardware::map(view))),
+    ("/nodes/{name}", |view| Box::pin(hardware::node(view))),
     ("/jobs", |view| Box::pin(cluster::jobs(view))),
     ("/shards", |view| Box::pin(cluster::shards(view))),
     ("/capacity", |view| Box::pin(cluster::capacity(view))),
@@ -79,45 +84,21 @@ pub enum Reply {
 async fn session(view: &mut View) -> Result<Value, Refusal> {
     let session = view.ask("show_session", &[]).await?;
     view.role = Role::ALL.into_iter().find(|role| session["role"] == role.name() && session["needs"].is_null());
+    view.learn_standing().await;
     Ok(session)
 }
 
 /// Puts the frame around a page's content, and above it what went wrong.
 fn frame(view: &View, session: &Value, (title, mut blocks): (String, Vec<Block>), refusal: Option<&Refusal>) -> Reply {
-    let sections = [
-        ("/", view.t("Overview", "Tổng quan"), Role::Technical),
-        ("/nodes", view.t("Map", "Sơ đồ"), Role::Technical),
-        ("/jobs", view.t("Repair and jobs", "Sửa chữa và tác vụ"), Role::Technical),
-        ("/shards", view.t("Shards", "Phân mảnh"), Role::Technical),
-        ("/capacity", view.t("Capacity", "Dung lượng"), Role::Technical),
-        ("/site", view.t("Standby site", "Trung tâm dự phòng"), Role::Technical),
-        ("/buckets", view.t("Buckets", "Bucket"), Role::Technical),
-        ("/accounts", view.t("Accounts and keys", "Tài khoản và khóa"), Role::Administrator),
-        ("/shares", view.t("Sharing", "Chia sẻ"), Role::Administrator),
-        ("/usage", view.t("Usage", "Mức sử dụng"), Role::Administrator),
-        ("/plans", view.t("Plans", "Kế hoạch"), Role::Technical),
-        ("/alerts", view.t("Alerts", "Cảnh báo"), Role::Technical),
-        ("/approvals", view.t("Approvals", "Phê duyệt"), view.least_role("proposals")),
-        ("/audit", view.t("Audit trail", "Nhật ký kiểm toán"), view.least_role("audit")),
-    ];
-    let of_agencies = [
-        ("/buckets", view.t("Buckets", "Bucket"), Role::Agency),
-        ("/shares", view.t("Sharing", "Chia sẻ"), Role::Agency),
-        ("/usage", view.t("Usage", "Mức sử dụng"), Role::Agency),
-        ("/key", view.t("Your access key", "Khóa truy cập của bạn"), Role::Agency),
-    ];
-    let sections = if view.role == Some(Role::Agency) { &of_agencies[..] } else { &sections };
-    let sections = sections.iter().copied().filter(|(.., role)| Some(*role) <= view.role).map(|(to, text, _)| {
-        (Link { text: text.into(), to: to.into() }, view.path.split('/').nth(1) == Some(&to[1..]))
-    });
     blocks.splice(..0, refusal.map(|refusal| view.problem(refusal)));
     let page = Page {
         language: view.language,
         title,
         user: word(&session["name"]).into(),
-        sections: sections.collect(),
+        menu: menu::groups(view),
         // Also where the cluster does not answer, so that a screen on the wall comes back with it.
         refreshes: view.refreshes && view.path == "/" && view.role > Some(Role::Agency),
+        period: Period::named(view.get("period")).map_or("", |period| period.name),
         blocks,
     };
     Reply::Page(refusal.map_or(StatusCode::OK, |refusal| refusal.status), page)

@@ -46,7 +46,7 @@ pub fn router(console: Arc<Console>) -> Router {
             router = router.route(&format!("/do/{}", operation.id), post(form));
         }
     }
-    for (path, maker) in PAGES {
+    for &(path, maker) in PAGES {
         router = router.route(
             path,
             get(move |console: Shared, request| page(console, request, move |view| pages::show(view, maker))),
@@ -228,7 +228,8 @@ fn honest(html: &str) -> String {
 fn render(reply: Reply) -> Response {
     match reply {
         Reply::Page(status, page) => {
-            let again = format!("{}; url=/?{UNATTENDED}", traffic::SAMPLE_EVERY.as_secs());
+            let period = if page.period.is_empty() { String::new() } else { format!("&period={}", page.period) };
+            let again = format!("{}; url=/?{UNATTENDED}{period}", traffic::SAMPLE_EVERY.as_secs());
             let html = Html(honest(&page.render().expect("writing to a text does not fail")));
             (status, page.refreshes.then_some([(header::REFRESH, again)]), html).into_response()
         }

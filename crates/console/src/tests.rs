@@ -4,7 +4,7 @@ use crate::accounts::Source;
 use crate::console::{Caller, Console, lock};
 use crate::operations::{OPERATIONS, Operation, Work};
 use crate::settings::{Role, Settings};
-use crate::{Commands, Files, World, routes, totp};
+use crate::{Commands, Files, Standing, World, routes, totp};
 use axum::body::Body;
 use data_encoding::BASE32_NOPAD;
 use hyper::service::Service;
@@ -30,6 +30,7 @@ struct Fake {
     ran: Mutex<Vec<String>>,
     now_ms: AtomicU64,
     has_roles: AtomicBool,
+    standing: Mutex<Option<Standing>>,
 }
 
 impl Commands for Fake {
@@ -39,6 +40,11 @@ impl Commands for Fake {
 
     fn has_roles(&self) -> bool {
         self.has_roles.load(Relaxed)
+    }
+
+    fn standing<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Standing> {
+        let standing = lock(&self.standing).unwrap_or(Standing::Unchecked);
+        Box::pin(async move { standing })
     }
 
     fn record(&self, _: plinth_protocol::audit::ConsoleEvent) -> std::io::Result<()> {
@@ -322,6 +328,7 @@ async fn an_overview_that_refreshes_itself_keeps_no_session_alive() {
         Some(headers.get("refresh")?.to_str().unwrap().strip_prefix("15; url=").unwrap().to_owned())
     };
     assert_eq!((next("/nodes", &cookie).await, next("/", "").await), (None, None));
+    assert_eq!(next("/?period=24h", &cookie).await.as_deref(), Some("/?refreshed&period=24h"));
     assert_eq!(next("/", &format!("{cookie}; __Host-refresh=off")).await, None);
     let mut path = next("/", &cookie).await;
     for minute in 1..=15 {
@@ -407,6 +414,26 @@ async fn ten_thousand_buckets_and_three_hundred_nodes_make_pages_that_one_can_us
 }
 
 #[tokio::test]
+async fn the_menu_and_the_buttons_follow_the_role_in_the_cluster() {
+    use plinth_protocol::access::OperatorRole::{AccountAdministrator, Auditor, Operator};
+    let rig = Rig::new();
+    rig.person("mai", Role::Administrator).await;
+    let token = rig.browser("mai").await;
+    for (standing, offered) in [
+        (Standing::Unchecked, [true, true, true, true]),
+        (Standing::Holds(Operator), [true, false, false, true]),
+        (Standing::Holds(AccountAdministrator), [true, true, false, false]),
+        (Standing::Holds(Auditor), [true, true, true, false]),
+        (Standing::Outsider, [false; 4]),
+    ] {
+        *lock(&rig.fake.standing) = Some(standing);
+        let page = rig.page(&token, "/plans").await;
+        let found = ["/nodes", "/accounts", "/audit", "/do/make_plan"].map(|to| page.contains(&format!("=\"{to}\"")));
+        assert_eq!(found, offered, "{standing:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_value_of_the_wrong_form_is_refused_before_the_cluster_is_asked() {
     let rig = Rig::new();
     let token = rig.person("mai", Role::Administrator).await;
@@ -427,6 +454,7 @@ async fn a_value_of_the_wrong_form_is_refused_before_the_cluster_is_asked() {
         ("POST /nodes/s1/cordon", json!({"reason": "two\nlines"})),
         ("POST /nodes/s1/cordon", json!({"for": "31d"})),
         ("POST /plans", json!({"code": "4"})),
+        ("GET /traffic?period=1y", json!({})),
     ] {
         let (status, answer) = rig.api(&token, route, body).await;
         assert_eq!((status, answer["code"].as_str()), (400, Some("E1006")), "{route}: {answer}");

@@ -8,6 +8,4 @@ pub const STYLE: &str = concat!(
 );
 
 /// The scripts below `/scripts/`, which are ES modules.
-pub const SCRIPTS: &[(&str, &str)] = &[
-    ("times.js", include_str!("../../scripts/times.js")),
-];
+pub const SCRIPTS: &[(&str, &str)] = &[("times.js", include_str!("../../scripts/times.js"))];

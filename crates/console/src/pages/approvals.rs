@@ -15,7 +15,8 @@ pub async fn page(view: &View) -> Content {
         let given = [("proposal", &*it["id"].to_string()), ("back", "/approvals")];
         let is_live = it["state"] == "OPEN" || it["state"] == "APPROVED";
         // The cluster's roles decide who may, so everybody who sees the page gets the button.
-        let reject = is_live.then(|| Form::of("reject_proposal", view.t("Reject", "Từ chối"), &given));
+        let reject = (is_live && view.cluster_allows("reject_proposal"))
+            .then(|| Form::of("reject_proposal", view.t("Reject", "Từ chối"), &given));
         let actions = Cell::Forms(Vec::from_iter(reject));
         let [id, by, reason] = ["id", "by", "reason"].map(|field| Cell::of(&it[field]));
         let ends = Cell::Word(word(&it["ends"]).into());

@@ -1,14 +1,10 @@
-//! The console's pages about the cluster itself: map, jobs, capacity, plans and alerts.
+//! The console's pages about the cluster itself: shards, jobs, capacity, plans and alerts.
 
 use super::context::{Content, View, items, word};
-use super::graphs;
-use crate::page::{Block, Cell, Field, Link, State, Zone, plain};
+use super::{graphs, warnings};
+use crate::page::{Block, Cell, Field, Link, plain};
 use plinth_remote::encode;
 use serde_json::Value;
-use std::collections::BTreeMap;
-
-/// Up to so many nodes, all zones of the map are unfolded; beyond, those in which something is not up.
-const NODES_UNFOLDED_MAX: usize = 40;
 
 fn code_link(code: &Value) -> Cell {
     if word(code).is_empty() {
@@ -23,78 +19,18 @@ pub fn yes_or_no(view: &View, holds: &Value) -> Cell {
     Cell::Text(if *holds == true { view.t("yes", "có") } else { view.t("NO", "KHÔNG") }.into())
 }
 
-/// Shows why a cluster is not OK.
-pub fn reasons(view: &View, status: &Value) -> Vec<Block> {
-    let reason = |it: &Value| {
-        vec![
-            Cell::state(&it["severity"]),
-            code_link(&it["code"]),
-            Cell::english(&it["text"]),
-            Cell::Code(plain(&it["next"])),
-        ]
-    };
-    let heads = vec![
-        view.t("Severity", "Mức độ"),
-        view.t("Code", "Mã"),
-        view.t("What is wrong", "Sự cố"),
-        view.t("Next", "Việc cần làm"),
-    ];
-    let name = view.t("Warnings", "Cảnh báo của cụm");
-    vec![Block::Heading(name), Block::Table(name, heads, items(&status["reasons"]).iter().map(reason).collect())]
+/// Shows a table, or instead of one without rows a sentence that says what to do.
+pub fn table_or(empty: &str, name: &'static str, heads: Vec<&'static str>, rows: Vec<Vec<Cell>>) -> Block {
+    if rows.is_empty() { Block::text(empty) } else { Block::Table(name, heads, rows) }
 }
 
 /// Shows what changed before the newest reason began.
 pub fn changes_before(view: &View, status: &Value) -> Vec<Block> {
     let name = view.t("What changed before", "Các thay đổi trước đó");
     let rows =
-        items(&status["before"]["changes"]).iter().map(|it| vec![Cell::of(&it["at"]), Cell::english(&it["text"])]);
+        items(&status["before"]["changes"]).iter().map(|it| vec![Cell::time(&it["at"]), Cell::english(&it["text"])]);
     let table = Block::Table(name, vec![view.t("Time", "Thời điểm"), view.t("Change", "Thay đổi")], rows.collect());
     if status["before"].is_null() { Vec::new() } else { vec![Block::Heading(name), table] }
-}
-
-/// The map: zone, node, disk.
-pub async fn map(view: &View) -> Content {
-    let (nodes, disks) = tokio::try_join!(view.ask("nodes", &[]), view.ask("disks", &[]))?;
-    let (mut of_node, mut zones) = (BTreeMap::<&str, Vec<_>>::new(), BTreeMap::<&str, Vec<_>>::new());
-    for disk in items(&disks["items"]) {
-        of_node.entry(word(&disk["node"])).or_default().push((plain(&disk["name"]), State::of(&disk["state"])));
-    }
-    for node in items(&nodes["items"]) {
-        let name = word(&node["name"]);
-        let link = Link { text: name.into(), to: format!("/nodes/{}", encode(name)) };
-        zones.entry(word(&node["domain"])).or_default().push((
-            link,
-            State::of(&node["state"]),
-            of_node.remove(name).unwrap_or_default(),
-        ));
-    }
-    let is_small = items(&nodes["items"]).len() <= NODES_UNFOLDED_MAX;
-    let zones = zones.into_iter().map(|(name, nodes)| {
-        let states = [
-            nodes.iter().map(|node| &node.1).collect(),
-            nodes.iter().flat_map(|node| &node.2).map(|disk| &disk.1).collect(),
-        ];
-        let [of_nodes, of_disks] = states.map(|states: Vec<&State>| {
-            let count = |wanted: fn(&str) -> bool| states.iter().filter(|state| wanted(state.tone)).count();
-            (count(|tone| tone == "good"), count(|tone| tone != "idle"))
-        });
-        let (words, is_sound) =
-            ([view.t("nodes", "nút"), view.t("disks", "ổ đĩa")], of_nodes.0 == of_nodes.1 && of_disks.0 == of_disks.1);
-        let counts = [of_nodes, of_disks].into_iter().zip(words).filter(|((_, all), _)| *all > 0);
-        let summary = counts.map(|((up, all), word)| format!("{up}/{all} {word}")).collect::<Vec<_>>().join(", ");
-        (is_sound, Zone { name: name.into(), summary, is_open: is_small || !is_sound, nodes })
-    });
-    let mut zones: Vec<(bool, Zone)> = zones.collect();
-    zones.sort_by_key(|(is_sound, _)| *is_sound);
-    let legend = view.t(
-        "Disks: U up, S slow, ? suspect, C cordoned, E being emptied, D down, N node down, F failed, R retired.",
-        "Ổ đĩa: U hoạt động, S chậm, ? nghi ngờ, C ngừng nhận ghi, E đang chuyển dữ liệu, D ngừng, N nút ngừng, F hỏng, R đã loại bỏ.",
-    );
-    let blocks = vec![
-        Block::Line(vec![Cell::Text(legend.into())]),
-        Block::Zones(zones.into_iter().map(|(_, zone)| zone).collect()),
-    ];
-    Ok((view.t("Map", "Sơ đồ").into(), blocks))
 }
 
 /// The shards in the order of their ranges, each with a bar for its share of all objects.
@@ -141,58 +77,6 @@ pub async fn shards(view: &View) -> Content {
     ];
     let name = view.t("Shards", "Phân mảnh");
     Ok((name.into(), vec![Block::Table(name, heads, all.iter().map(shard).collect())]))
-}
-
-/// One node with its disks.
-pub async fn node(view: &View) -> Content {
-    let (name, own) = (view.get("name"), [("name", view.get("name"))]);
-    let wanted = [("contains", name)];
-    let (node, disks) = tokio::try_join!(view.ask("node", &own), view.ask("disks", &wanted))?;
-    let disk = |disk: &Value| {
-        let replace = view.form("replace_disk", view.t("Replace", "Thay thế"), &[("name", word(&disk["name"]))]);
-        vec![
-            Cell::of(&disk["name"]),
-            Cell::state(&disk["state"]),
-            Cell::bytes(&disk["size_bytes"]),
-            Cell::share(&disk["used_bytes"], &disk["size_bytes"], view.t("Used", "Đã dùng")),
-            Cell::english(&disk["reason"]),
-            Cell::Forms(
-                replace.filter(|_| ["DOWN", "NODE DOWN"].contains(&word(&disk["state"]))).into_iter().collect(),
-            ),
-        ]
-    };
-    let rows: Vec<_> = items(&disks["items"]).iter().filter(|disk| disk["node"] == name).map(disk).collect();
-    let cordon = view
-        .form("cordon", view.t("Cordon", "Ngừng nhận ghi"), &own)
-        .map(|it| it.with(Field::optional("reason", view.t("Reason", "Lý do"))));
-    let uncordon = view.form("uncordon", view.t("Uncordon", "Nhận ghi trở lại"), &own);
-    let (cordoned, node) = (&node["cordon"], &node["node"]);
-    let mut facts = vec![
-        (view.t("State", "Trạng thái"), Cell::state(&node["state"])),
-        (view.t("Roles", "Vai trò"), Cell::english(&node["roles"])),
-        (view.t("Zone", "Vùng"), Cell::of(&node["domain"])),
-        (view.t("Address", "Địa chỉ"), Cell::of(&node["address"])),
-        (view.t("Safe to stop", "Có thể dừng an toàn"), yes_or_no(view, &node["safe_to_stop"])),
-    ];
-    let reasons = [
-        (view.t("Cordoned for", "Lý do ngừng nhận ghi"), &cordoned["reason"]),
-        (view.t("Reason", "Lý do"), &node["reason"]),
-    ];
-    facts.extend(
-        reasons.into_iter().filter(|it| !word(it.1).is_empty()).map(|(label, why)| (label, Cell::english(why))),
-    );
-    let mut blocks = vec![Block::Facts(facts)];
-    blocks.extend(if cordoned.is_null() { cordon } else { uncordon }.filter(|_| !rows.is_empty()).map(Block::Form));
-    let heads = vec![
-        view.t("Disk", "Ổ đĩa"),
-        view.t("State", "Trạng thái"),
-        view.t("Size", "Dung lượng"),
-        view.t("Used", "Đã dùng"),
-        view.t("Reason", "Lý do"),
-        view.t("Action", "Thao tác"),
-    ];
-    blocks.push(Block::Table(view.t("Disks", "Ổ đĩa"), heads, rows));
-    Ok((format!("{} {name}", view.t("Node", "Nút")), blocks))
 }
 
 /// Returns seconds in the largest unit of which they make two.
@@ -273,10 +157,13 @@ pub async fn capacity(view: &View) -> Content {
         (view.t("Growth a day", "Mức tăng mỗi ngày"), Cell::bytes(&found["daily_growth_bytes"])),
         (view.t("Full in", "Sẽ đầy sau"), Cell::Text(full)),
     ]);
-    Ok((
-        view.t("Capacity", "Dung lượng").into(),
-        vec![facts, Block::Graphs(vec![graphs::capacity(view, &found, None)])],
-    ))
+    let periods =
+        [(7, view.t("7 days", "7 ngày")), (30, view.t("30 days", "30 ngày")), (90, view.t("90 days", "90 ngày"))];
+    let days: u32 = periods.iter().map(|it| it.0).find(|days: &u32| days.to_string() == view.get("days")).unwrap_or(30);
+    let tabs =
+        periods.map(|(own, text)| (Link { text: text.into(), to: format!("/capacity?days={own}") }, own == days));
+    let graph = graphs::capacity(view, &found, None, days);
+    Ok((view.t("Capacity", "Dung lượng").into(), vec![facts, Block::Tabs(tabs.into()), Block::Graphs(vec![graph])]))
 }
 
 /// The plans that were made, and the form for a new one.
@@ -288,7 +175,7 @@ pub async fn plans(view: &View) -> Content {
             link,
             Cell::state(&it["state"]),
             Cell::english(&it["order"]),
-            Cell::of(&it["created"]["at"]),
+            Cell::time(&it["created"]["at"]),
             Cell::of(&it["created"]["by"]),
         ]
     };
@@ -300,7 +187,11 @@ pub async fn plans(view: &View) -> Content {
         view.t("By", "Người lập"),
     ];
     let title = view.t("Plans", "Kế hoạch");
-    let mut blocks = vec![Block::Table(title, heads, items(&plans["items"]).iter().rev().map(plan).collect())];
+    let none = view.t(
+        "There is no plan yet. An operator makes one to use new disks, to empty a node or to change the erasure code. Nothing moves until it is applied.",
+        "Chưa có kế hoạch nào. Người vận hành lập kế hoạch để dùng ổ đĩa mới, chuyển dữ liệu khỏi một nút hoặc đổi mã xóa. Dữ liệu chỉ di chuyển khi kế hoạch được áp dụng.",
+    );
+    let mut blocks = vec![table_or(none, title, heads, items(&plans["items"]).iter().rev().map(plan).collect())];
     if let Some(form) = view.form("make_plan", view.t("Make a plan", "Lập kế hoạch"), &[]) {
         let form = form
             .with(Field::optional("drain", view.t("Node or disk to empty", "Nút hoặc ổ đĩa cần chuyển dữ liệu")))
@@ -335,7 +226,7 @@ pub async fn plan(view: &View) -> Content {
     let facts = Block::Facts(vec![
         (view.t("State", "Trạng thái"), Cell::state(&plan["state"])),
         (view.t("Order", "Nội dung"), Cell::english(&plan["order"])),
-        (view.t("Valid until", "Có hiệu lực đến"), Cell::of(&plan["expires"])),
+        (view.t("Valid until", "Có hiệu lực đến"), Cell::time(&plan["expires"])),
         (view.t("Data to move", "Dữ liệu cần chuyển"), Cell::bytes(&forecast["moved_bytes"])),
         (view.t("Seconds that it takes", "Số giây thực hiện"), Cell::of(&forecast["seconds"])),
         (
@@ -359,12 +250,16 @@ pub async fn plan(view: &View) -> Content {
 pub async fn alerts(view: &View) -> Content {
     let (status, alerts) = tokio::join!(view.ask("status", &[]), view.ask("alerts", &[]));
     let mut blocks = match status {
-        Ok(status) => reasons(view, &status).into_iter().chain(changes_before(view, &status)).collect(),
+        Ok(status) => warnings::reasons(view, &status).into_iter().chain(changes_before(view, &status)).collect(),
         Err(refusal) => vec![view.problem(&refusal)],
     };
     let alert = |it: &Value| {
-        let [name, summary, state] = ["name", "summary", "state"].map(|field| Cell::english(&it[field]));
-        vec![Cell::state(&it["severity"]), code_link(&it["code"]), name, summary, state, Cell::of(&it["since"])]
+        let [name, state] = ["name", "state"].map(|field| Cell::english(&it[field]));
+        let summary = match warnings::translation(view, &it["code"]) {
+            Some(title) => Cell::Text(format!("{title} ({})", word(&it["summary"]))),
+            None => Cell::english(&it["summary"]),
+        };
+        vec![Cell::state(&it["severity"]), code_link(&it["code"]), name, summary, state, Cell::time(&it["since"])]
     };
     let heads = vec![
         view.t("Severity", "Mức độ"),
@@ -374,12 +269,15 @@ pub async fn alerts(view: &View) -> Content {
         view.t("State", "Trạng thái"),
         view.t("Since", "Từ lúc"),
     ];
-    let none =
-        view.t("The console's settings name no Alertmanager.", "Cấu hình của bảng điều khiển chưa có Alertmanager.");
+    let none = view.t(
+        "The console's settings name no Alertmanager. To see its alerts here, set alertmanager.url in console.toml.",
+        "Cấu hình của bảng điều khiển chưa có Alertmanager. Để xem cảnh báo của nó tại đây, hãy đặt alertmanager.url trong console.toml.",
+    );
+    let quiet = view.t("No alert is firing.", "Không có cảnh báo nào đang phát.");
     blocks.push(Block::Heading("Alertmanager"));
     blocks.push(match alerts {
         Ok(alerts) if alerts["configured"] == false => Block::Line(vec![Cell::Text(none.into())]),
-        Ok(alerts) => Block::Table("Alertmanager", heads, items(&alerts["items"]).iter().map(alert).collect()),
+        Ok(alerts) => table_or(quiet, "Alertmanager", heads, items(&alerts["items"]).iter().map(alert).collect()),
         Err(refusal) => view.problem(&refusal),
     });
     Ok((view.t("Alerts", "Cảnh báo").into(), blocks))
@@ -389,7 +287,12 @@ pub async fn alerts(view: &View) -> Content {
 pub async fn code(view: &View) -> Content {
     let found = view.ask("explain", &[("code", view.get("code"))]).await?;
     let line = |field: &str| Block::Line(vec![Cell::english(&found[field])]);
-    let blocks =
-        vec![line("title"), line("meaning"), Block::Heading(view.t("What to do", "Việc cần làm")), line("action")];
+    let mut blocks = Vec::from_iter(warnings::translation(view, &found["code"]).map(Block::Heading));
+    blocks.extend([
+        line("title"),
+        line("meaning"),
+        Block::Heading(view.t("What to do", "Việc cần làm")),
+        line("action"),
+    ]);
     Ok((plain(&found["code"]), blocks))
 }

@@ -1,8 +1,10 @@
 //! `View`: the context in which a page is built. Its only source of data is the admin API, called with the rights of
 //! the signed-in user.
 
+use super::offers;
 use crate::api::{Answer, text};
 use crate::console::{Caller, Console};
+use crate::env::Standing;
 use crate::operations::{DOCUMENT, Operation, Parameters};
 use crate::page::{Block, Cell, Field, Form, Language, Link};
 use crate::refusal::Refusal;
@@ -25,6 +27,10 @@ pub struct View {
     pub language: Language,
     /// The person's role; none before signing in.
     pub role: Option<Role>,
+    /// What the cluster makes of the person.
+    pub standing: Standing,
+    /// Whether the person has given an own access key.
+    has_own_key: bool,
     /// Whether the person lets the overview refresh itself.
     pub refreshes: bool,
     /// The page's path.
@@ -60,7 +66,22 @@ pub fn because_field(view: &View) -> Field {
 impl View {
     /// Begins a page.
     pub fn new(console: Arc<Console>, caller: Caller, language: Language, path: String, given: Parameters) -> View {
-        View { console, caller, language, role: None, refreshes: false, path, given }
+        let (standing, has_own_key) = (Standing::Unchecked, false);
+        View { console, caller, language, role: None, standing, has_own_key, refreshes: false, path, given }
+    }
+
+    /// Notes what the cluster makes of a person of the staff. An agency needs no role there.
+    pub async fn learn_standing(&mut self) {
+        let session = self.console.identify(&self.caller).ok();
+        if let Some(session) = session.filter(|session| session.role != Role::Agency) {
+            self.has_own_key = session.key.is_some();
+            self.standing = self.console.world.commands.standing(&session.name).await;
+        }
+    }
+
+    /// Returns whether the person's role in the cluster allows an operation.
+    pub fn cluster_allows(&self, id: &str) -> bool {
+        Operation::named(id).is_some_and(|operation| offers::is_offered(operation, self.standing, self.has_own_key))
     }
 
     /// Chooses a text.
@@ -148,7 +169,7 @@ impl View {
     /// The same for one that leads to another path.
     pub fn form_to(&self, back: &str, id: &str, button: &'static str, given: &[(&str, &str)]) -> Option<Form> {
         let may = Operation::named(id).zip(self.role).is_some_and(|(operation, role)| operation.admits(role));
-        may.then(|| Form::of(id, button, &[given, &[("back", back)]].concat()))
+        (may && self.cluster_allows(id)).then(|| Form::of(id, button, &[given, &[("back", back)]].concat()))
     }
 
     /// Shows why something is missing.

@@ -1,13 +1,22 @@
 //! Draws the console's graphs of traffic and capacity, as lines in a box of 600 by 200.
 
 use super::context::{View, items, word};
-use crate::page::{Graph, Series, bytes_text};
+use crate::page::{Block, Graph, Link, Series, bytes_text};
+use crate::refusal::Refusal;
+use crate::traffic::Period;
 use serde_json::{Value, json};
 
-/// The minutes that a graph of traffic may cover. The least that has all samples is taken.
-const SPANS: [u64; 4] = [5, 15, 30, 60];
 /// A line breaks where more than so many intervals lie between two samples.
 const GAP_INTERVALS_MAX: f64 = 2.5;
+
+/// Whose traffic graphs show.
+#[derive(Clone, Copy)]
+pub enum Source {
+    /// That of S3.
+    Gateways,
+    /// That of a node's disks.
+    Disks,
+}
 
 /// The ends of a graph's axes. Times are seconds since 1970.
 #[derive(Clone, Copy)]
@@ -73,16 +82,51 @@ fn lines(samples: &[Value], field: &str, frame: Frame) -> Vec<String> {
     samples.chunk_by(joins).filter_map(line).collect()
 }
 
+/// Asks for the traffic of a node, or of the cluster if `node` is empty, in the page's period. If none is chosen, that is
+/// an hour, or five minutes while the console knows no more.
+pub async fn history(view: &View, node: &str) -> Result<(Value, Period), Refusal> {
+    let history = view.ask("traffic", &[("period", view.get("period")), ("node", node)]).await?;
+    let begins = seconds(&history["until"]) - Period::MINUTES.seconds as f64;
+    let has_older = |field: &str| items(&history[field]).first().is_some_and(|it| seconds(&it["at"]) < begins);
+    let usual = if has_older("samples") || has_older("disk_samples") { Period::HOUR } else { Period::MINUTES };
+    Ok((history, Period::named(view.get("period")).unwrap_or(usual)))
+}
+
+fn period_texts(view: &View) -> [(Period, &'static str); 4] {
+    [
+        (Period::MINUTES, view.t("5 minutes", "5 phút")),
+        (Period::HOUR, view.t("1 hour", "1 giờ")),
+        (Period::DAY, view.t("24 hours", "24 giờ")),
+        (Period::WEEK, view.t("7 days", "7 ngày")),
+    ]
+}
+
+/// Returns the choice of the period.
+pub fn periods(view: &View, chosen: Period) -> Block {
+    let tabs = period_texts(view).map(|(period, text)| {
+        (Link { text: text.into(), to: format!("{}?period={}", view.path, period.name) }, period == chosen)
+    });
+    Block::Tabs(tabs.into())
+}
+
 /// Returns the graphs of requests, throughput and latency, from the API's history of traffic.
-pub fn traffic(view: &View, history: &Value) -> Vec<Graph> {
-    let (samples, to) = (items(&history["samples"]), seconds(&history["until"]));
+pub fn traffic(view: &View, history: &Value, period: Period, source: Source) -> Vec<Graph> {
+    let (field, errors, sent, received) = match source {
+        Source::Gateways => (
+            "samples",
+            view.t("server errors", "lỗi máy chủ"),
+            view.t("sent", "gửi đi"),
+            view.t("received", "nhận vào"),
+        ),
+        Source::Disks => ("disk_samples", view.t("errors", "lỗi"), view.t("read", "đọc"), view.t("written", "ghi")),
+    };
+    let (samples, to) = (items(&history[field]), seconds(&history["until"]));
     let gap_max = history["every_seconds"].as_f64().unwrap_or(0.0) * GAP_INTERVALS_MAX;
-    let covered = samples.first().map_or(0.0, |first| to - seconds(&first["at"]));
-    let minutes = SPANS.into_iter().find(|minutes| (minutes * 60) as f64 >= covered).unwrap_or(SPANS[3]);
+    let span = period_texts(view).into_iter().find(|it| it.0 == period).map_or("", |it| it.1);
     let present = samples.last().filter(|last| to - seconds(&last["at"]) <= gap_max);
     let graph = |title: &'static str, unit: Unit, fields: &[(&'static str, &str)]| {
         let figures = fields.iter().flat_map(|(_, field)| samples.iter().filter_map(move |it| it[*field].as_f64()));
-        let frame = Frame { from: to - (minutes * 60) as f64, to, top: unit.top(figures.fold(0.0, f64::max)), gap_max };
+        let frame = Frame { from: to - period.seconds as f64, to, top: unit.top(figures.fold(0.0, f64::max)), gap_max };
         let series = fields.iter().map(|&(name, field)| Series {
             name,
             latest: present.and_then(|it| it[field].as_f64()).map_or("–".into(), |value| unit.text(value)),
@@ -91,38 +135,41 @@ pub fn traffic(view: &View, history: &Value) -> Vec<Graph> {
         Graph {
             title,
             top: unit.text(frame.top),
-            from: format!("{minutes} {}", view.t("minutes ago", "phút trước")),
+            from: format!("{span} {}", view.t("ago", "trước")),
             to: view.t("now", "hiện tại").into(),
             series: series.collect(),
         }
     };
-    let requests = [(view.t("all", "tất cả"), "requests"), (view.t("server errors", "lỗi máy chủ"), "errors")];
-    let bytes = [(view.t("sent", "gửi đi"), "sent_bytes"), (view.t("received", "nhận vào"), "received_bytes")];
+    let requests = [(view.t("all", "tất cả"), "requests"), (errors, "errors")];
+    let bytes = [(sent, "sent_bytes"), (received, "received_bytes")];
+    let latency = [(view.t("mean", "trung bình"), "mean_seconds"), ("p99", "p99_seconds")];
     vec![
         graph(view.t("Requests", "Yêu cầu"), Unit::Requests, &requests),
         graph(view.t("Throughput", "Thông lượng"), Unit::Bytes, &bytes),
-        graph(view.t("Latency", "Độ trễ"), Unit::Seconds, &[(view.t("mean", "trung bình"), "mean_seconds")]),
+        graph(view.t("Latency", "Độ trễ"), Unit::Seconds, &latency),
     ]
 }
 
-/// Returns the graph of the used capacity, from empty to full. With `now`, its line goes on to the present figure.
-pub fn capacity(view: &View, found: &Value, now: Option<&Value>) -> Graph {
+/// Returns the graph of the used capacity, from empty to full, over the last `days` of its samples. With `now`, its line
+/// goes on to the present figure.
+pub fn capacity(view: &View, found: &Value, now: Option<&Value>, days: u32) -> Graph {
     let present = now.map(|now| json!({"at": now, "used_bytes": found["used_bytes"]}));
-    let samples: &[Value] = &items(&found["samples"]).iter().cloned().chain(present).collect::<Vec<_>>();
-    let [first, last] = [samples.first(), samples.last()].map(|it| it.map_or(&Value::Null, |it| &it["at"]));
+    let mut samples: Vec<Value> = items(&found["samples"]).iter().cloned().chain(present).collect();
+    let to = samples.last().map_or(0.0, |last| seconds(&last["at"]));
+    let from = to - f64::from(days) * 86_400.0;
+    samples.retain(|it| seconds(&it["at"]) >= from);
     let [used, usable] = ["used_bytes", "usable_bytes"].map(|field| found[field].as_f64().unwrap_or(0.0));
-    let frame = Frame { from: seconds(first), to: seconds(last), top: usable.max(1.0), gap_max: f64::INFINITY };
-    let minute = |time: &Value| word(time).get(..16).map(|it| it.replace('T', " ") + " UTC").unwrap_or_default();
+    let frame = Frame { from, to, top: usable.max(1.0), gap_max: f64::INFINITY };
     let used = Series {
         name: view.t("used", "đã dùng"),
         latest: bytes_text(used),
-        lines: lines(samples, "used_bytes", frame),
+        lines: lines(&samples, "used_bytes", frame),
     };
     Graph {
         title: view.t("Capacity", "Dung lượng"),
         top: bytes_text(usable),
-        from: minute(first),
-        to: if samples.len() > 1 { minute(last) } else { String::new() },
+        from: format!("{days} {}", view.t("days ago", "ngày trước")),
+        to: view.t("now", "hiện tại").into(),
         series: vec![used],
     }
 }

@@ -1,13 +1,13 @@
 //! The console's overview: first what is wrong, then traffic, capacity, repair and backups.
 
-use super::cluster::{changes_before, duration, reasons, repair, yes_or_no};
+use super::cluster::{changes_before, duration, repair, yes_or_no};
 use super::context::{Content, View, items, word};
-use super::graphs;
+use super::{graphs, warnings};
 use crate::page::{Block, Cell, State, plain};
 use serde_json::Value;
 
 /// Shows how many are up, and marks it unless all are.
-fn of(part: &Value, whole: &Value) -> Cell {
+pub fn of(part: &Value, whole: &Value) -> Cell {
     Cell::marked(format!("{} / {}", plain(part), plain(whole)), "warn", part != whole)
 }
 
@@ -54,7 +54,7 @@ fn pools(view: &View, status: &Value) -> Vec<Block> {
 
 fn backups(view: &View, status: &Value) -> [Block; 2] {
     let time = |time: &Value| match time.as_str() {
-        Some(time) => Cell::Text(time.into()),
+        Some(_) => Cell::time(time),
         None => Cell::Marked(view.t("never", "chưa có").into(), "warn"),
     };
     let domain = |it: &Value| {
@@ -76,7 +76,10 @@ fn backups(view: &View, status: &Value) -> [Block; 2] {
     ];
     let rows: Vec<_> = items(&status["backups"]).iter().filter(|it| it["role"] == "backup").map(domain).collect();
     let none = match status["authoritative"] == true {
-        true => view.t("The cluster reports no backup agent.", "Cụm không báo cáo miền sao lưu nào."),
+        true => view.t(
+            "The cluster reports no backup agent. To set one up, begin with: plinth backup --help",
+            "Cụm không báo cáo miền sao lưu nào. Để thiết lập, hãy bắt đầu với: plinth backup --help",
+        ),
         false => view.t("Not known without a majority.", "Không xác định được khi thiếu đa số."),
     };
     let (name, none) = (view.t("Backups", "Sao lưu"), Block::Line(vec![Cell::Marked(none.into(), "warn")]));
@@ -89,27 +92,32 @@ fn age(view: &View, status: &Value, traffic: &Value) -> Block {
         true => Cell::link(view.t("Stop refreshing", "Ngừng tự làm mới"), "/refresh/off"),
         false => Cell::link(view.t("Refresh by itself", "Tự làm mới"), "/refresh/on"),
     };
-    let (name, time) = (plain(&status["cluster"]), word(&traffic["until"]));
-    Block::Line(vec![Cell::Text(format!("{name}, {} {time}.", view.t("as of", "tại thời điểm"))), switch])
+    let name = format!("{}, {}", plain(&status["cluster"]), view.t("as of", "tại thời điểm"));
+    Block::Line(vec![Cell::Text(name), Cell::time(&traffic["until"]), switch])
 }
 
 /// The overview.
 pub async fn page(view: &View) -> Content {
     let (status, capacity) = tokio::join!(view.ask("status", &[]), view.ask("capacity", &[]));
-    let (status, traffic) = (status?, view.ask("traffic", &[]).await?);
+    let (status, (traffic, period)) = (status?, graphs::history(view, "").await?);
     let mut blocks = vec![age(view, &status, &traffic), verdict(view, &status)];
     if status["health"] != "OK" {
-        blocks.extend(reasons(view, &status));
+        blocks.extend(warnings::reasons(view, &status));
     }
+    blocks.push(warnings::layout(view, &status));
     blocks.push(Block::Facts(vec![
         (view.t("Metadata nodes", "Nút siêu dữ liệu"), of(&status["voters_up"], &status["voters"])),
         (view.t("Storage nodes", "Nút lưu trữ"), of(&status["storage_up"], &status["storage"])),
         (view.t("Disks", "Ổ đĩa"), of(&status["disks_up"], &status["disks"])),
         (view.t("Gateways", "Cổng S3"), of(&status["gateways_up"], &status["gateways"])),
     ]));
-    let mut drawn = graphs::traffic(view, &traffic);
-    drawn.extend(capacity.as_ref().ok().map(|found| graphs::capacity(view, found, Some(&traffic["until"]))));
-    blocks.extend([Block::Heading(view.t("Traffic and capacity", "Lưu lượng và dung lượng")), Block::Graphs(drawn)]);
+    let mut drawn = graphs::traffic(view, &traffic, period, graphs::Source::Gateways);
+    drawn.extend(capacity.as_ref().ok().map(|found| graphs::capacity(view, found, Some(&traffic["until"]), 30)));
+    blocks.extend([
+        Block::Heading(view.t("Traffic and capacity", "Lưu lượng và dung lượng")),
+        graphs::periods(view, period),
+        Block::Graphs(drawn),
+    ]);
     blocks.extend(capacity.err().map(|refusal| view.problem(&refusal)));
     let grafana = view.t("Dashboards in Grafana", "Bảng điều khiển Grafana");
     blocks.extend(view.links().1.map(|url| Block::Line(vec![Cell::link(grafana, url)])));

@@ -10,14 +10,17 @@ pub async fn page(view: &View) -> Content {
     let (found, title) = (view.ask("site", &[]).await?, view.t("Standby site", "Trung tâm dự phòng").into());
     let pair = &found["pair"];
     if pair.is_null() {
-        let text = view.t("The cluster is not paired with another site.", "Cụm chưa được ghép với trung tâm khác.");
+        let text = view.t(
+            "The cluster is not paired with another site. A standby site takes over when this one is lost. To set one up, begin with: plinth site --help",
+            "Cụm chưa được ghép với trung tâm khác. Trung tâm dự phòng sẽ tiếp quản khi mất trung tâm này. Để thiết lập, hãy bắt đầu với: plinth site --help",
+        );
         return Ok((title, vec![Block::text(text)]));
     }
     let mut facts = vec![
         (view.t("This site", "Trung tâm này"), Cell::english(&pair["role"])),
         (view.t("Other site", "Trung tâm kia"), Cell::of(&pair["peer"])),
         (view.t("The standby could take over", "Dự phòng có thể tiếp quản"), yes_or_no(view, &pair["can_take_over"])),
-        (view.t("It has everything before", "Có đủ dữ liệu trước"), Cell::of(&pair["complete_until"])),
+        (view.t("It has everything before", "Có đủ dữ liệu trước"), Cell::time(&pair["complete_until"])),
         (view.t("Lag in seconds", "Độ trễ (giây)"), Cell::of(&pair["lag_seconds"])),
         (view.t("Versions that wait", "Phiên bản đang chờ"), Cell::of(&pair["pending_versions"])),
         (view.t("Bytes that wait", "Dung lượng đang chờ"), Cell::bytes(&pair["pending_bytes"])),

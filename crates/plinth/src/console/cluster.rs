@@ -7,9 +7,9 @@ use crate::output::OutputFormat;
 use plinth_admin::inspection::lines;
 use plinth_admin::operations::AnyOperation;
 use plinth_admin::operator::Operator;
-use plinth_console::Commands;
 use plinth_console::accounts::Accounts;
 use plinth_console::settings::Role;
+use plinth_console::{Commands, Standing};
 use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_node::clock::wall_clock_ms;
 use plinth_protocol::access::{AccessCommand, CONSOLE_ACCOUNTS_MAX, ConsoleRow};
@@ -28,6 +28,8 @@ use tokio::time::Instant;
 const PROFILE_AGE_MAX: Duration = Duration::from_secs(600);
 /// How often an idle console looks whether the CA is being replaced.
 const FOLLOW_EVERY: Duration = Duration::from_secs(10);
+/// How long a page waits for a map that has the roles.
+const MAP_TIME_MAX: Duration = Duration::from_secs(1);
 /// The user of the console's own work.
 const ITSELF: &str = "console";
 /// How often unchanged accounts are reported, which shows that the console still runs.
@@ -190,6 +192,25 @@ impl Commands for Cluster {
 
     fn has_roles(&self) -> bool {
         self.has_roles.load(Ordering::Relaxed)
+    }
+
+    fn standing<'a>(&'a self, user: &'a str) -> BoxFuture<'a, Standing> {
+        Box::pin(async move {
+            let Ok(operator) = self.operator(ITSELF).await else { return Standing::Unchecked };
+            let knows_roles = operator.client.map().security().has_roles;
+            // A profile that was just read anew may know no map yet.
+            if self.has_roles() && !knows_roles {
+                let _ = tokio::time::timeout(MAP_TIME_MAX, operator.client.refresh_map()).await;
+            }
+            self.learn_from(&operator);
+            let map = operator.client.map();
+            let security = map.security();
+            match security.operator(user).filter(|row| row.is_active(operator.cluster_ms())) {
+                _ if !security.has_roles => Standing::Unchecked,
+                Some(row) => Standing::Holds(row.role),
+                None => Standing::Outsider,
+            }
+        })
     }
 
     fn record(&self, event: ConsoleEvent) -> std::io::Result<()> {
