@@ -112,6 +112,9 @@ tooling: build test-programs $(VENV)/ready ## The tests of the build, the tiers 
 console: $(UNDER_TEST) console-tools ## The web console in a real browser, and its API, with real LDAP and OpenID Connect servers (PLINTH_FULL=1: 10,000 buckets, 300 nodes)
 	PYTHONPATH=$(CLIENT_TOOLS)/browser $(PYTEST_OF_PROGRAM) tests/console
 
+console-picture: $(UNDER_TEST) console-tools ## Renew the README's picture of the console, after five minutes of traffic (PLINTH_PICTURE_SECONDS)
+	PYTHONPATH=$(CLIENT_TOOLS)/browser $(PYTEST_OF_PROGRAM) tests/console/picture.py
+
 ##@ Tests with other people's servers
 
 warehouse: programs warehouse-tools ## ClickHouse, Iceberg, Spark and Trino through a proxy, and further SDKs (downloads 1.5 GB)
