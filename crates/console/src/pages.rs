@@ -78,6 +78,8 @@ pub enum Reply {
     Page(StatusCode, Page),
     /// Another path of the console, and the token that its session has from now on, if that is new.
     Go(String, Option<String>),
+    /// A CSV file to save: its name, which needs no escapes, and its text.
+    Csv(String, String),
 }
 
 /// Returns who the browser's session is of, and notes the role.
@@ -129,6 +131,15 @@ pub async fn show(mut view: View, maker: Maker) -> Reply {
     match maker(&view).await {
         Ok(content) => frame(&view, &session, content, None),
         Err(refusal) => refused(&view, &session, &refusal, "/"),
+    }
+}
+
+/// Returns a month's usage as a file.
+pub async fn download_usage(mut view: View) -> Reply {
+    let Ok(session) = session(&mut view).await else { return Reply::Go("/usage".into(), None) };
+    match usage::file(&view).await {
+        Ok((name, text)) => Reply::Csv(name, text),
+        Err(refusal) => refused(&view, &session, &refusal, "/usage"),
     }
 }
 

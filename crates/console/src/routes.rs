@@ -72,6 +72,7 @@ pub fn router(console: Arc<Console>) -> Router {
         .route("/refresh/off", get(async || with_cookie(Redirect::to("/"), REFRESH, "off")))
         .route("/refresh/on", get(async || with_cookie(Redirect::to("/"), REFRESH, "")))
         .route("/uploaded", get(|console: Shared, request| page(console, request, async |view| pages::uploaded(&view))))
+        .route("/usage.csv", get(|console: Shared, request| page(console, request, pages::download_usage)))
         .route("/demo", get(enter_demo))
         .route("/oidc/begin", get(leave))
         .route(oidc::CALLBACK, get(come_back))
@@ -232,6 +233,10 @@ fn render(reply: Reply) -> Response {
             let again = format!("{}; url=/?{UNATTENDED}{period}", traffic::SAMPLE_EVERY.as_secs());
             let html = Html(honest(&page.render().expect("writing to a text does not fail")));
             (status, page.refreshes.then_some([(header::REFRESH, again)]), html).into_response()
+        }
+        Reply::Csv(name, text) => {
+            let saved = (header::CONTENT_DISPOSITION, format!("attachment; filename={name}"));
+            ([(header::CONTENT_TYPE, "text/csv; charset=utf-8".to_owned()), saved], text).into_response()
         }
         Reply::Go(path, None) => Redirect::to(&path).into_response(),
         Reply::Go(path, Some(token)) => with_cookie(Redirect::to(&path), SESSION, &token),

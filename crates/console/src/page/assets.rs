@@ -5,6 +5,7 @@ pub const STYLE: &str = concat!(
     include_str!("../../templates/style.css"),
     include_str!("../../templates/files.css"),
     include_str!("../../templates/hardware.css"),
+    include_str!("../../templates/people.css"),
 );
 
 /// The scripts below `/scripts/`, which are ES modules.
