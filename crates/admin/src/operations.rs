@@ -229,6 +229,7 @@ operations! { operator, it:
 
         EnforceProfile => OperatorList, compliance::profile::enforce(operator, &it.name);
         MakeReport => ComplianceReport, compliance::report::make(operator, it);
+        CheckControls => ComplianceReport, compliance::report::check(operator);
         AttestControl => Attestation, compliance::report::attest(operator, it);
     }
     snapshots::check_level => {

@@ -78,7 +78,7 @@ impl Console {
 
     /// Returns whether the cluster's roles decide on an operation instead of the console's, which have no auditor.
     pub(crate) fn leaves_to_cluster(&self, id: &str) -> bool {
-        ["audit", "proposals", "reject_proposal"].contains(&id) && self.world.commands.has_roles()
+        ["audit", "compliance", "proposals", "reject_proposal"].contains(&id) && self.world.commands.has_roles()
     }
 
     fn authorise(&self, session: &Session, operation: &Operation, given: &Parameters) -> Result<(), Refusal> {

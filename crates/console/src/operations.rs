@@ -14,6 +14,7 @@ use plinth_admin::operations::AnyOperation;
 use plinth_admin::reason;
 use plinth_admin::security::access::requests::{CertifySignIn, ListProposals, RejectProposal};
 use plinth_admin::security::audit::requests::{SearchAudit, Wanted};
+use plinth_admin::security::compliance::requests::CheckControls;
 use plinth_admin::sharing::requests as sharing;
 use plinth_admin::site::requests::ShowSite;
 use std::collections::BTreeMap;
@@ -244,6 +245,9 @@ pub const OPERATIONS: &[Operation] = operations! {
             account: it.optional("account"), action: it.optional("action"), since: it.optional("since"),
             until: it.optional("until"), share: it.optional("share"), ..Default::default()
         } });
+    compliance: "GET /compliance", "", Some(Administrator), Unguarded, ComplianceReport,
+        "The controls as they are now: unsigned, without probes or attestations. Once roles are enforced, the caller's role as an operator decides instead.",
+        command!("compliance report", _ => CheckControls);
     proposals: "GET /proposals", "", Some(Administrator), Unguarded, ProposalList,
         "The acts that need a second person. Once roles are enforced, the caller's role as an operator decides instead.",
         command!("access proposals", _ => ListProposals);

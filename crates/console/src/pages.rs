@@ -4,6 +4,7 @@ mod approvals;
 mod audit;
 mod buckets;
 mod cluster;
+mod compliance;
 mod context;
 mod door;
 mod graphs;
@@ -67,6 +68,7 @@ pub const PAGES: &[(&str, Maker)] = &[
     ("/plans/{plan}", |view| Box::pin(cluster::plan(view))),
     ("/alerts", |view| Box::pin(cluster::alerts(view))),
     ("/audit", |view| Box::pin(audit::records(view))),
+    ("/compliance", |view| Box::pin(compliance::page(view))),
     ("/codes/{code}", |view| Box::pin(cluster::code(view))),
     ("/password", |view| Box::pin(std::future::ready(Ok(door::form(view, "password"))))),
     ("/key", |view| Box::pin(std::future::ready(Ok(door::form(view, "key"))))),

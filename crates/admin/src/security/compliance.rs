@@ -11,3 +11,5 @@ mod probes;
 pub mod profile;
 pub mod report;
 pub mod requests;
+
+pub use page::{CAVEAT, words};

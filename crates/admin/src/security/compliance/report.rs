@@ -135,6 +135,29 @@ fn show(report: ComplianceReport, last: &str) -> Report<ComplianceReport> {
     Report { exit, ..Report::done(report, format!("{table}{}\n{last}", page::CAVEAT[0])) }
 }
 
+/// Adds the checks of the cluster's state to what was seen, and judges each control.
+async fn assess(
+    operator: &Operator,
+    (cluster, cluster_id): (String, String),
+    mut seen: Observations,
+    attested: &BTreeMap<String, (String, bool)>,
+) -> Result<ComplianceReport, Error> {
+    seen.extend(checks::observe(operator).await?);
+    let items =
+        catalogue().into_iter().map(|(id, control)| judge(id.clone(), control, &seen, attested.get(&id))).collect();
+    let (time, version) =
+        (time_text(operator.cluster_ms()), plinth_diagnostics::inspection::facts::Version::own().to_string());
+    Ok(ComplianceReport { cluster, cluster_id, time, version, by: operator.name(), items })
+}
+
+/// Judges the controls by the cluster's state alone, and writes nothing.
+pub(crate) async fn check(operator: &Operator) -> Result<Report<ComplianceReport>, Error> {
+    let map = map_with_trail(operator).await?;
+    let cluster_id = map.cluster.to_string();
+    let report = assess(operator, (map.name, cluster_id), Observations::new(), &BTreeMap::new()).await?;
+    Ok(show(report, ""))
+}
+
 /// Carries out `plinth compliance report`.
 pub(crate) async fn make(operator: &Operator, args: &MakeReport) -> Result<Report<ComplianceReport>, Error> {
     let map = map_with_trail(operator).await?;
@@ -148,12 +171,7 @@ pub(crate) async fn make(operator: &Operator, args: &MakeReport) -> Result<Repor
     files::make_folder(&args.out).map_err(|error| file_error(&args.out, error))?;
     let mut seen = Observations::new();
     probes::run(operator, &args.target, &mut seen).await?;
-    seen.extend(checks::observe(operator).await?);
-    let items =
-        catalogue().into_iter().map(|(id, control)| judge(id.clone(), control, &seen, attested.get(&id))).collect();
-    let (time, version) =
-        (time_text(operator.cluster_ms()), plinth_diagnostics::inspection::facts::Version::own().to_string());
-    let report = ComplianceReport { cluster: map.name, cluster_id, time, version, by: operator.name(), items };
+    let report = assess(operator, (map.name, cluster_id), seen, &attested).await?;
     let (json, html) = (args.out.join("report.json"), args.out.join("report.html"));
     signed::write(&json, &report, operator.signer()?)?;
     files::write_public(&html, page::render(&report).as_bytes()).map_err(|error| file_error(&html, error))?;

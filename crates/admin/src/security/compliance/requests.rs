@@ -47,6 +47,10 @@ pub struct MakeReport {
     pub target: ProbeTarget,
 }
 
+/// The request of the console for the present results, without probes, attestations, signature or files.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CheckControls;
+
 /// The request of `plinth compliance attest`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct AttestControl {
