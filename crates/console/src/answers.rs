@@ -3,7 +3,7 @@
 use crate::settings::Role;
 use plinth_diagnostics::answer::Time;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// A session of the admin API. Its token is shown when it is new.
@@ -17,6 +17,85 @@ pub struct Session {
     pub token: Option<String>,
     pub idle_seconds: u64,
     pub ends: Time,
+}
+
+/// The admin API: the users of the account of the caller's own access key.
+#[derive(Serialize, JsonSchema)]
+pub struct OwnUserList {
+    pub items: Vec<OwnUserItem>,
+}
+
+/// A user of that account. Its status is Active or Inactive.
+#[derive(Serialize, JsonSchema)]
+pub struct OwnUserItem {
+    pub name: String,
+    pub status: String,
+    pub created: Option<Time>,
+}
+
+/// The admin API: a user's keys and managed policies, and the policies that it does not have.
+#[derive(Serialize, JsonSchema)]
+pub struct OwnUser {
+    pub name: String,
+    pub keys: Vec<OwnKey>,
+    pub policies: Vec<OwnPolicy>,
+    pub attachable: Vec<OwnPolicy>,
+}
+
+/// An access key of that user. Its status is Active, Inactive or Expired.
+#[derive(Serialize, JsonSchema)]
+pub struct OwnKey {
+    pub access_key: String,
+    pub status: String,
+    pub expires: Option<Time>,
+}
+
+/// A managed policy.
+#[derive(Serialize, JsonSchema)]
+pub struct OwnPolicy {
+    pub name: String,
+    pub arn: String,
+}
+
+/// The admin API: a user that the gateway has changed, and its new access key if one was made.
+#[derive(Serialize, JsonSchema)]
+pub struct OwnUserChange {
+    pub name: String,
+    pub access_key: Option<String>,
+    pub secret_key: Option<String>,
+}
+
+/// The admin API: requests of agencies, the open ones first.
+#[derive(Serialize, JsonSchema)]
+pub struct AgencyRequestList {
+    pub items: Vec<AgencyRequest>,
+}
+
+/// The admin API: an agency's request that an officer calls an operation.
+// The file `requests.json` has these fields too.
+#[derive(Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct AgencyRequest {
+    pub id: u64,
+    pub account: String,
+    pub bucket: String,
+    pub bucket_created: String,
+    pub operation: String,
+    pub parameters: BTreeMap<String, String>,
+    pub by: String,
+    pub asked: String,
+    pub state: RequestState,
+    pub decided_by: Option<String>,
+    /// The reason for declining it, or the id of the share or the erasure.
+    pub note: String,
+}
+
+/// The state of a request. A granted erasure has begun, and may not be complete.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum RequestState {
+    Open,
+    Granted,
+    Declined,
 }
 
 /// The admin API: Alertmanager's alerts.
@@ -160,6 +239,7 @@ pub struct VersionItem {
     pub modified: Option<String>,
 }
 
+plinth_diagnostics::kinds!(OwnUserList, OwnUser, OwnUserChange, AgencyRequestList, AgencyRequest);
 plinth_diagnostics::kinds!(Session, AlertList, Capacity, TrafficHistory, ObjectList, Presigned);
 plinth_diagnostics::kinds!(OwnBucketList, BucketChange, BucketSettings, VersionList);
 
@@ -167,6 +247,11 @@ plinth_diagnostics::kinds!(OwnBucketList, BucketChange, BucketSettings, VersionL
 pub fn describe(schemas: &mut plinth_diagnostics::schema::Schemas) {
     use plinth_diagnostics::answer::Answer;
     Session::describe(schemas);
+    OwnUserList::describe(schemas);
+    OwnUser::describe(schemas);
+    OwnUserChange::describe(schemas);
+    AgencyRequestList::describe(schemas);
+    AgencyRequest::describe(schemas);
     AlertList::describe(schemas);
     Capacity::describe(schemas);
     TrafficHistory::describe(schemas);

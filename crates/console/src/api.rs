@@ -1,6 +1,9 @@
 //! Authorises, executes and logs a request of the admin API. This is the only path to the cluster, for programs and for
 //! the console's pages.
 
+mod agencies;
+mod requests;
+
 use crate::answers::{self, Alert, AlertList};
 use crate::console::{Caller, Console, lock};
 use crate::objects::Expiry;
@@ -145,6 +148,9 @@ impl Console {
                 Ok(document(lock(&self.traffic).answer(self.now_ms(), period, text(given, "node"))))
             }
             Work::Alerts => self.alerts().await.map(document),
+            Work::ListRequests => self.list_requests(&session.name).await.map(document),
+            Work::GrantRequest => self.grant_request(caller, &session.name, given).await.map(document),
+            Work::DeclineRequest => self.decline_request(&session.name, given).await.map(document),
             Work::UseKey => {
                 let key = ["access_key", "secret_key"].map(|name| text(given, name));
                 self.use_key(caller, session, key).await.map(describe)
@@ -172,6 +178,7 @@ impl Console {
         let [bucket, prefix, key, version, rule] = ["bucket", "prefix", "key", "version", "rule"].map(get);
         match work {
             S3Work::ListBuckets => objects.buckets().await.map(document),
+            S3Work::Agency(work) => self.serve_agency(session, work, given).await,
             S3Work::ListShares => iam.shares().await.map(document),
             S3Work::ShowUsage => iam.usage(get("month"), get("utc_offset")).await.map(document),
             S3Work::CreateBucket => objects.create_bucket(bucket).await.map(document),

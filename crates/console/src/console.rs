@@ -40,6 +40,8 @@ pub struct Console {
     pub(crate) failures: Mutex<Failures>,
     pub(crate) traffic: Mutex<traffic::History>,
     pub(crate) hashes: Semaphore,
+    /// Held while an agency's request is decided, so that two officers don't both carry it out.
+    pub(crate) deciding: tokio::sync::Mutex<()>,
     pub(crate) blocklist: String,
     pub(crate) directory: Option<Directory>,
     pub(crate) provider: Option<Provider>,
@@ -113,6 +115,7 @@ impl Console {
             failures: Mutex::default(),
             traffic: Mutex::default(),
             hashes: Semaphore::new(HASHES_AT_ONCE_MAX),
+            deciding: tokio::sync::Mutex::default(),
             blocklist: settings.password_blocklist.as_deref().map(read).transpose()?.unwrap_or_default(),
             directory: directory.transpose()?,
             provider: provider.transpose()?,

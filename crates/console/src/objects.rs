@@ -1,6 +1,7 @@
 //! The console's object browser: lists objects and presigns links to them, under one S3 access key: the console's, or a
 //! person's own. Object data never passes through the console.
 
+mod account;
 mod buckets;
 mod sharing;
 mod versions;

@@ -10,6 +10,7 @@ use plinth_admin::iam::requests::{self as iam, AccountName, AccountSettings, Key
 use plinth_admin::iam::usage::ShowUsage;
 use plinth_admin::inspection::requests::{ListDrives, ShowEvents};
 use plinth_admin::jobs::requests::{ListJobs, PauseJob, ResumeJob};
+use plinth_admin::keys::requests::StartErasure;
 use plinth_admin::operations::AnyOperation;
 use plinth_admin::reason;
 use plinth_admin::security::access::requests::{CertifySignIn, ListProposals, RejectProposal};
@@ -34,6 +35,8 @@ const DOCUMENT_BYTES_MAX: usize = 20 << 10;
 const CHANGES_MAX: u32 = 50;
 /// Audit records that are shown.
 const RECORDS_MAX: u32 = 200;
+/// Audit records that a caller may ask for instead.
+pub const SCANNED_RECORDS_MAX: u32 = 2_000;
 
 /// The parameters of a request, from its path, its query and its body.
 pub type Parameters = BTreeMap<String, String>;
@@ -125,13 +128,30 @@ pub enum Work {
     Traffic,
     Alerts,
     UseKey,
+    ListRequests,
+    GrantRequest,
+    DeclineRequest,
     /// S3 requests under the person's own access key, or else the console's.
     S3(S3Work),
+}
+
+/// What is done only under the person's own access key.
+#[derive(Debug, Clone, Copy)]
+pub enum AgencyWork {
+    ListUsers,
+    ShowUser,
+    /// This action of the IAM API.
+    ChangeUser(&'static str),
+    SearchTrail,
+    ListRequests,
+    /// A request for the operation with this id.
+    Ask(&'static str),
 }
 
 /// What is asked of a gateway.
 #[derive(Debug, Clone, Copy)]
 pub enum S3Work {
+    Agency(AgencyWork),
     ListShares,
     ShowUsage,
     ListBuckets,
@@ -215,6 +235,20 @@ macro_rules! list {
     };
 }
 
+const fn of_agency(work: AgencyWork) -> Work {
+    Work::S3(S3Work::Agency(work))
+}
+
+fn outcome(text: &str) -> Result<String, &'static str> {
+    let is_known = ["done", "begun", "denied", "failed", "unknown"].contains(&text);
+    if is_known { Ok(text.into()) } else { Err("wanted done, begun, denied, failed or unknown") }
+}
+
+fn record_count(text: &str) -> Result<u32, String> {
+    let count = text.parse::<u32>().ok().filter(|count| (1..=SCANNED_RECORDS_MAX).contains(count));
+    count.ok_or_else(|| format!("wanted 1 to {SCANNED_RECORDS_MAX}"))
+}
+
 /// All of them. One with the parameter `confirm` destroys something.
 pub const OPERATIONS: &[Operation] = operations! {
     sign_in: "POST /session", "name! password! code!", None, Unguarded, Session,
@@ -238,13 +272,17 @@ pub const OPERATIONS: &[Operation] = operations! {
     certify: "POST /session/certificate", "request!", Some(Technical), Guarded, SignInCertificate,
         "Certifies the caller's own key as an operator's for 8 hours. It needs a one-time code of the last 5 minutes.",
         command!("", it => CertifySignIn { request: it.text("request") });
-    audit: "GET /audit", "resource prefix actor account action share since until", Some(Administrator), Unguarded, AuditRecords,
+    audit: "GET /audit", "resource prefix actor account action share outcome since until limit", Some(Administrator), Unguarded, AuditRecords,
         "The latest audit records that match. Once roles are enforced, the caller's role as an operator decides instead.",
-        command!("audit search", it => SearchAudit { limit: RECORDS_MAX, wanted: Wanted {
+        command!("audit search", it => SearchAudit { limit: it.read_optional("limit", record_count)?.unwrap_or(RECORDS_MAX), wanted: Wanted {
             resource: it.optional("resource"), prefix: it.optional("prefix"), actor: it.optional("actor"),
             account: it.optional("account"), action: it.optional("action"), since: it.optional("since"),
-            until: it.optional("until"), share: it.optional("share"), ..Default::default()
+            until: it.optional("until"), share: it.optional("share"), outcome: it.read_optional("outcome", outcome)?,
+            ..Default::default()
         } });
+    own_audit: "GET /session/audit", "prefix actor action since until", Some(Administrator), Unguarded, AuditRecords,
+        "The latest audit records of the account of the caller's own access key, which must be allowed iam:LookupAuditRecords.",
+        of_agency(AgencyWork::SearchTrail);
     compliance: "GET /compliance", "", Some(Administrator), Unguarded, ComplianceReport,
         "The controls as they are now: unsigned, without probes or attestations. Once roles are enforced, the caller's role as an operator decides instead.",
         command!("compliance report", _ => CheckControls);
@@ -418,6 +456,36 @@ pub const OPERATIONS: &[Operation] = operations! {
     delete_user: "POST /users/{name}/delete", "account! confirm!", Some(Administrator), Guarded, Deletion,
         "Deletes a user who has no keys, policies or groups.",
         command!("user delete", it => iam::DeleteUser { name: it.name() });
+    own_users: "GET /session/users", "", Some(Administrator), Unguarded, OwnUserList,
+        "The users of the account of the caller's own access key. IAM authorises this and the following operations for that key.",
+        of_agency(AgencyWork::ListUsers);
+    own_user: "GET /session/users/{name}", "", Some(Administrator), Unguarded, OwnUser,
+        "The keys and managed policies of a user of the caller's account.",
+        of_agency(AgencyWork::ShowUser);
+    create_own_user: "POST /session/users/{name}", "", Some(Administrator), Unguarded, OwnUserChange,
+        "Makes a user of the caller's account, without rights.",
+        of_agency(AgencyWork::ChangeUser("CreateUser"));
+    set_own_user_status: "POST /session/users/{name}/status", "status!", Some(Administrator), Guarded, OwnUserChange,
+        "Sets a user of the caller's account to Active or Inactive.",
+        of_agency(AgencyWork::ChangeUser("UpdateUserStatus"));
+    delete_own_user: "POST /session/users/{name}/delete", "confirm!", Some(Administrator), Guarded, OwnUserChange,
+        "Deletes a user of the caller's account who has no keys, policies or groups.",
+        of_agency(AgencyWork::ChangeUser("DeleteUser"));
+    attach_own_policy: "POST /session/users/{name}/attach", "policy!", Some(Administrator), Guarded, OwnUserChange,
+        "Gives a user of the caller's account the policy with this ARN.",
+        of_agency(AgencyWork::ChangeUser("AttachUserPolicy"));
+    detach_own_policy: "POST /session/users/{name}/detach", "policy!", Some(Administrator), Guarded, OwnUserChange,
+        "Takes it from the user.",
+        of_agency(AgencyWork::ChangeUser("DetachUserPolicy"));
+    create_own_key: "POST /session/users/{name}/keys", "confirm!", Some(Administrator), Guarded, OwnUserChange,
+        "Makes an access key for a user of the caller's account. Its secret is shown once.",
+        of_agency(AgencyWork::ChangeUser("CreateAccessKey"));
+    set_own_key_status: "POST /session/users/{name}/keys/{id}/status", "status!", Some(Administrator), Guarded, OwnUserChange,
+        "Sets such a key to Active or Inactive.",
+        of_agency(AgencyWork::ChangeUser("UpdateAccessKey"));
+    delete_own_key: "POST /session/users/{name}/keys/{id}/delete", "confirm!", Some(Administrator), Guarded, OwnUserChange,
+        "Removes such a key for good.",
+        of_agency(AgencyWork::ChangeUser("DeleteAccessKey"));
     groups: "GET /groups", "account!", Some(Administrator), Unguarded, GroupList,
         "The groups of an account.",
         list!("group list", it => iam::ListGroups { account: it.text("account") });
@@ -505,6 +573,38 @@ pub const OPERATIONS: &[Operation] = operations! {
     end_share: "POST /shares/{id}/end", "confirm!", Some(Administrator), Guarded, Share,
         "Ends a share for good.",
         command!("share end", it => sharing::EndShare { id: it.text("id") });
+    // Without a command line: the cluster's history, which all operators read, must not name what is erased.
+    start_erasure: "POST /buckets/{bucket}/erasures", "key! is_prefix? reason! because confirm!", Some(Administrator), Guarded, Erasure,
+        "Erases an object, or all objects with a prefix, with all versions and for good.",
+        command!("", it => {
+            let (named, is_prefix) = (vec![it.text("key")], it.text("is_prefix") == "true");
+            let (key, prefix) = if is_prefix { (Vec::new(), named) } else { (named, Vec::new()) };
+            StartErasure {
+                bucket: it.text("bucket"), key, prefix, file: None, prefix_file: None,
+                confirm: Some(it.text("confirm")), reason: Some(it.read("reason", reason::required)?)
+            }
+        });
+    own_requests: "GET /session/requests", "", Some(Administrator), Unguarded, AgencyRequestList,
+        "The requests about the buckets that the caller's own access key lists.",
+        of_agency(AgencyWork::ListRequests);
+    ask_share: "POST /session/requests/share", "bucket! prefix! to! purpose! legal_basis! until!", Some(Administrator), Unguarded, AgencyRequest,
+        "Asks the officers to share a prefix of such a bucket, until a day in UTC.",
+        of_agency(AgencyWork::Ask("create_share"));
+    ask_label: "POST /session/requests/label", "bucket! class! agency! personal! places", Some(Administrator), Unguarded, AgencyRequest,
+        "Asks the officers to label such a bucket.",
+        of_agency(AgencyWork::Ask("set_label"));
+    ask_erasure: "POST /session/requests/erasure", "bucket! key! is_prefix? reason!", Some(Administrator), Unguarded, AgencyRequest,
+        "Asks the officers to erase an object or a prefix in such a bucket.",
+        of_agency(AgencyWork::Ask("start_erasure"));
+    requests: "GET /requests", "", Some(Administrator), Unguarded, AgencyRequestList,
+        "The requests of all agencies.",
+        Work::ListRequests;
+    grant_request: "POST /buckets/{bucket}/requests/{id}/grant", "confirm!", Some(Administrator), Guarded, AgencyRequest,
+        "Carries out an agency's request under the caller's own role. An erasure can't be undone.",
+        Work::GrantRequest;
+    decline_request: "POST /requests/{id}/decline", "reason!", Some(Administrator), Unguarded, AgencyRequest,
+        "Declines an agency's request. The agency sees the reason.",
+        Work::DeclineRequest;
     publications: "GET /publications", "", Some(Administrator), Unguarded, PublicationList,
         "The snapshots that are open data.",
         list!("open-data list", _ => sharing::ListPublications);
@@ -545,6 +645,8 @@ impl Operation {
     /// Returns whether its answer is cut by [`PAGING`].
     pub fn is_list(&self) -> bool {
         matches!(self.work, Work::List(..) | Work::S3(S3Work::ListBuckets | S3Work::ListShares | S3Work::ShowUsage))
+            || matches!(self.work, Work::S3(S3Work::Agency(AgencyWork::ListUsers | AgencyWork::ListRequests)))
+            || matches!(self.work, Work::ListRequests)
     }
 
     /// Returns whether it is a POST.

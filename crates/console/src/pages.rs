@@ -14,7 +14,9 @@ mod menu;
 mod objects;
 mod offers;
 mod overview;
+mod own_users;
 mod quotas;
+mod requests;
 mod sharing;
 mod site;
 mod tenants;
@@ -63,6 +65,11 @@ pub const PAGES: &[(&str, Maker)] = &[
     ("/shares/labels", |view| Box::pin(sharing::labels(view))),
     ("/shares/open-data", |view| Box::pin(sharing::open_data(view))),
     ("/usage", |view| Box::pin(usage::page(view))),
+    ("/requests", |view| Box::pin(requests::all(view))),
+    ("/my/requests", |view| Box::pin(requests::own(view))),
+    ("/my/users", |view| Box::pin(own_users::list(view))),
+    ("/my/users/{name}", |view| Box::pin(own_users::user(view))),
+    ("/my/trail", |view| Box::pin(audit::own(view))),
     ("/approvals", |view| Box::pin(approvals::page(view))),
     ("/plans", |view| Box::pin(cluster::plans(view))),
     ("/plans/{plan}", |view| Box::pin(cluster::plan(view))),
@@ -127,7 +134,9 @@ pub async fn show(mut view: View, maker: Maker) -> Reply {
     }
     // The API refuses an agency their data, but the staff's pages also show settings of the console.
     let section = view.path.split('/').nth(1).unwrap_or_default();
-    if view.role == Some(Role::Agency) && !["", "buckets", "shares", "usage", "key", "password"].contains(&section) {
+    if view.role == Some(Role::Agency)
+        && !["", "buckets", "shares", "usage", "my", "key", "password"].contains(&section)
+    {
         return refused(&view, &session, &Refusal::denied("this page is not for agencies"), "/");
     }
     match maker(&view).await {
@@ -197,7 +206,7 @@ pub async fn submit(mut view: View, operation: &Operation) -> Reply {
             return frame(&view, &session, door::form(&view, "password"), Some(&refusal));
         }
         (Err(refusal), id) => {
-            return match sharing::form(&view, id) {
+            return match sharing::form(&view, id).or_else(|| requests::form(&view, id).map(Block::Form)) {
                 Some(form) => frame(&view, &session, (view.t("Error", "Lỗi").into(), vec![form]), Some(&refusal)),
                 None => refused(&view, &session, &refusal, &back),
             };
@@ -207,7 +216,9 @@ pub async fn submit(mut view: View, operation: &Operation) -> Reply {
         ("Session", _) => return Reply::Go(back, Some(word(&answer["token"]).into())),
         ("LayoutPlan", Some(plan)) => return Reply::Go(format!("/plans/{}", encode(plan)), None),
         ("LayoutPlan", None) => (view.t("The layout needs no change", "Bố trí không cần thay đổi"), Vec::new()),
-        ("AccessKey", _) => (view.t("New access key", "Khóa truy cập mới"), tenants::new_key(&view, &answer)),
+        _ if answer["secret_key"].is_string() => {
+            (view.t("New access key", "Khóa truy cập mới"), tenants::new_key(&view, &answer))
+        }
         ("Presigned", _) => {
             (view.t("Signed for 15 minutes", "Đã ký, dùng được trong 15 phút"), objects::presigned(&view, &answer))
         }

@@ -11,11 +11,11 @@ use plinth_remote::{Request, parse_date};
 /// Shares in one answer of the gateway.
 const PAGE_SHARES_MAX: &str = "1000";
 
-fn text(of: &Element, name: &str) -> String {
+pub(super) fn text(of: &Element, name: &str) -> String {
     of.text_of(name).unwrap_or_default().into()
 }
 
-fn time(of: &Element, name: &str) -> Option<Time> {
+pub(super) fn time(of: &Element, name: &str) -> Option<Time> {
     parse_date(of.text_of(name)?).map(Time)
 }
 
@@ -23,7 +23,7 @@ fn number<T: std::str::FromStr>(of: &Element, name: &str) -> Option<T> {
     of.text_of(name)?.parse().ok()
 }
 
-fn unreadable() -> Refusal {
+pub(super) fn unreadable() -> Refusal {
     Refusal::unavailable("the gateway's answer can't be read")
 }
 

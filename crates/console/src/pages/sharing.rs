@@ -41,10 +41,10 @@ fn share_row(view: &View, it: &Value) -> Vec<Cell> {
     row
 }
 
-/// Returns the form that gives a share, or that labels a bucket. It keeps what the person has sent.
-pub fn form(view: &View, id: &str) -> Option<Block> {
+/// Returns the page, the button and the inputs of the operation that gives a share, or that labels a bucket.
+pub fn fields(view: &View, id: &str) -> Option<(&'static str, &'static str, Vec<Field>)> {
     let bucket = Field::required("bucket", "Bucket");
-    let (back, button, fields) = match id {
+    Some(match id {
         "create_share" => (
             "/shares",
             view.t("Share", "Chia sẻ"),
@@ -82,7 +82,12 @@ pub fn form(view: &View, id: &str) -> Option<Block> {
             )
         }
         _ => return None,
-    };
+    })
+}
+
+/// Returns the form of such an operation. It keeps what the person has sent.
+pub fn form(view: &View, id: &str) -> Option<Block> {
+    let (back, button, fields) = fields(view, id)?;
     let fields = fields.into_iter().map(|field| Field { value: view.get(field.name).into(), ..field }).collect();
     view.form_to(back, id, button, &[]).map(|form| Block::Form(Form { fields, ..form }))
 }
@@ -107,10 +112,16 @@ pub async fn shares(view: &View) -> Content {
     blocks.extend([search, parts, Block::Table(title, heads, rows)]);
     match form(view, "create_share") {
         Some(form) => blocks.extend([Block::Heading(view.t("New share", "Chia sẻ mới")), form]),
-        None => blocks.push(Block::text(view.t(
-            "The data centre's account administrators give and end shares.",
-            "Quản trị viên tài khoản của trung tâm dữ liệu tạo và chấm dứt việc chia sẻ.",
-        ))),
+        None => blocks.push(Block::Line(vec![
+            Cell::Text(
+                view.t(
+                    "The data centre's account administrators give and end shares.",
+                    "Quản trị viên tài khoản của trung tâm dữ liệu tạo và chấm dứt việc chia sẻ.",
+                )
+                .into(),
+            ),
+            Cell::link(view.t("Ask for a share", "Yêu cầu chia sẻ"), "/my/requests"),
+        ])),
     }
     Ok((title.into(), blocks))
 }
