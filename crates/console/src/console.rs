@@ -58,6 +58,8 @@ pub(crate) struct Caller {
     pub certificate: Option<String>,
     /// The token of its session; empty for none.
     pub token: String,
+    /// The encrypted access key that its browser remembers; empty for none.
+    pub sealed_key: String,
     /// Whether it asks for pages.
     pub is_browser: bool,
     /// Whether a page that refreshes itself has sent it. That is no sign of a person, and keeps no session alive.
@@ -67,7 +69,14 @@ pub(crate) struct Caller {
 impl Caller {
     /// Returns what is known before a request is read.
     pub(crate) fn of_connection(source: IpAddr, certificate: Option<String>) -> Caller {
-        Caller { source, certificate, token: String::new(), is_browser: false, is_unattended: false }
+        Caller {
+            source,
+            certificate,
+            token: String::new(),
+            sealed_key: String::new(),
+            is_browser: false,
+            is_unattended: false,
+        }
     }
 }
 

@@ -87,6 +87,8 @@ pub enum Reply {
     Page(StatusCode, Page),
     /// Another path of the console, and the token that its session has from now on, if that is new.
     Go(String, Option<String>),
+    /// Another path, and the encrypted access key that the browser remembers from now on; empty for none.
+    Remember(String, String),
     /// A CSV file to save: its name, which needs no escapes, and its text.
     Csv(String, String),
 }
@@ -180,6 +182,7 @@ pub async fn submit(mut view: View, operation: &Operation) -> Reply {
     }
     let mut given = view.given.clone();
     given.remove("back");
+    let remembers = given.remove("remember").is_some();
     let target = operation.confirmed().map(|name| view.get(name));
     if target.is_some() && !given.contains_key("confirm") {
         return frame(&view, &session, door::confirmation(&view, operation, target), None);
@@ -213,6 +216,13 @@ pub async fn submit(mut view: View, operation: &Operation) -> Reply {
         }
     };
     let (title, mut blocks) = match (operation.kind, answer["plan"].as_str()) {
+        ("Session", _) if operation.id == "use_key" => {
+            let sealed_key = if remembers { view.seal_key(word(&answer["name"])) } else { Ok(String::new()) };
+            return match sealed_key {
+                Ok(sealed_key) => Reply::Remember(back, sealed_key),
+                Err(refusal) => refused(&view, &session, &refusal, &back),
+            };
+        }
         ("Session", _) => return Reply::Go(back, Some(word(&answer["token"]).into())),
         ("LayoutPlan", Some(plan)) => return Reply::Go(format!("/plans/{}", encode(plan)), None),
         ("LayoutPlan", None) => (view.t("The layout needs no change", "Bố trí không cần thay đổi"), Vec::new()),

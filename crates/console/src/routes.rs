@@ -25,6 +25,7 @@ const BODY_BYTES_MAX: usize = 64 << 10;
 const BODY_TIME_MAX: Duration = Duration::from_secs(10);
 /// The cookies. Their prefix has browsers take them only from this host, over HTTPS.
 const SESSION: &str = "__Host-session";
+const KEY: &str = "__Host-key";
 const LANGUAGE: &str = "__Host-language";
 const SIGN_IN: &str = "__Host-sign-in";
 const REFRESH: &str = "__Host-refresh";
@@ -73,6 +74,7 @@ pub fn router(console: Arc<Console>) -> Router {
         .route("/refresh/on", get(async || with_cookie(Redirect::to("/"), REFRESH, "")))
         .route("/uploaded", get(|console: Shared, request| page(console, request, async |view| pages::uploaded(&view))))
         .route("/usage.csv", get(|console: Shared, request| page(console, request, pages::download_usage)))
+        .route("/key/forget", post(async || render(Reply::Remember("/key".into(), String::new()))))
         .route("/demo", get(enter_demo))
         .route("/oidc/begin", get(leave))
         .route(oidc::CALLBACK, get(come_back))
@@ -97,6 +99,7 @@ fn with_cookie(response: impl IntoResponse, name: &str, value: &str) -> Response
     let rules = match name {
         _ if value.is_empty() => "SameSite=Lax; Max-Age=0",
         SESSION => "SameSite=Strict",
+        KEY => "SameSite=Strict; Max-Age=2592000",
         // These two must come along when another server sends the browser here.
         SIGN_IN => "SameSite=Lax; Max-Age=600",
         _ => "SameSite=Lax; Max-Age=31536000",
@@ -188,7 +191,8 @@ fn caller(head: &Parts, is_browser: bool) -> Caller {
     let token =
         if is_browser { cookie(&head.headers, SESSION) } else { bearer.strip_prefix("Bearer ").unwrap_or(bearer) };
     let connection = head.extensions.get::<Caller>().expect("the server names each connection");
-    Caller { token: token.into(), is_browser, ..connection.clone() }
+    let sealed_key = if is_browser { cookie(&head.headers, KEY) } else { "" };
+    Caller { token: token.into(), sealed_key: sealed_key.into(), is_browser, ..connection.clone() }
 }
 
 async fn call(State(console): Shared, request: Request, operation: &'static Operation) -> Response {
@@ -234,6 +238,7 @@ fn render(reply: Reply) -> Response {
             let html = Html(honest(&page.render().expect("writing to a text does not fail")));
             (status, page.refreshes.then_some([(header::REFRESH, again)]), html).into_response()
         }
+        Reply::Remember(path, sealed_key) => with_cookie(Redirect::to(&path), KEY, &sealed_key),
         Reply::Csv(name, text) => {
             let saved = (header::CONTENT_DISPOSITION, format!("attachment; filename={name}"));
             ([(header::CONTENT_TYPE, "text/csv; charset=utf-8".to_owned()), saved], text).into_response()

@@ -3,6 +3,8 @@
 //! A session becomes complete in one place only, after a one-time code. Every failed sign-in gets the same response;
 //! the log has the reason.
 
+mod remembered_key;
+
 use crate::accounts::{self, Account, Source};
 use crate::console::{Caller, Console, lock};
 use crate::failures::{FAILURES_MAX, LOCK_MS};
@@ -58,13 +60,14 @@ impl Console {
             }
             session.clone()
         };
-        let session = lock(&self.sessions).find(&caller.token, now_ms).map(take).ok_or_else(none)?;
+        let mut session = lock(&self.sessions).find(&caller.token, now_ms).map(take).ok_or_else(none)?;
         // A browser's cookie that has leaked is no token of the API.
         if caller.is_browser != (session.idle_ms == IDLE_MS_IN_BROWSER) {
             return Err(none());
         }
         let account = self.accounts.get(&session.name).map_err(broken)?;
-        account.filter(|it| it.generation == session.generation && it.locked_until_ms <= now_ms).ok_or_else(none)?;
+        let account = account.filter(|it| it.generation == session.generation && it.locked_until_ms <= now_ms);
+        self.recall_key(caller, &account.ok_or_else(none)?, &mut session);
         Ok(session)
     }
 

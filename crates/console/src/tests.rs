@@ -261,6 +261,25 @@ async fn an_agency_gets_neither_the_certificate_nor_the_access_key_of_the_consol
 }
 
 #[tokio::test]
+async fn a_remembered_key_opens_only_for_its_person_and_only_until_a_new_password() {
+    let rig = Rig::new();
+    let of_api = json!({"token": rig.person("lan", Role::Agency).await});
+    rig.person("hoa", Role::Agency).await;
+    let sealed = rig.console.seal_key("lan", ["OWN", "own-secret"]).unwrap();
+    let has_key = async |token: String, sealed: &str| {
+        let page = rig.page(&format!("{token}; __Host-key={sealed}"), "/password").await;
+        assert!(page.contains("Sign out"), "{page}");
+        lock(&rig.console.sessions).find(&token, rig.console.now_ms()).unwrap().key.is_some()
+    };
+    assert!(has_key(rig.browser("lan").await, &sealed).await);
+    assert!(!has_key(rig.browser("hoa").await, &sealed).await);
+    assert!(!has_key(rig.browser("lan").await, "AAAA").await);
+    assert!(!lock(&rig.fake.files).values().any(|text| text.contains("own-secret") || text.contains(&sealed)));
+    assert_eq!(rig.change(&of_api, PASSWORD, "Xe-d4p-mau-tim").await.0, 200);
+    assert_ne!(rig.console.seal_key("lan", ["OWN", "own-secret"]).unwrap(), sealed);
+}
+
+#[tokio::test]
 async fn a_password_alone_or_a_used_code_opens_nothing_and_all_refusals_are_alike() {
     let rig = Rig::new();
     rig.person("mai", Role::Administrator).await;

@@ -104,6 +104,16 @@ impl View {
         self.console.objects.is_some()
     }
 
+    /// Encrypts the access key in the page's parameters for a person's browser.
+    pub fn seal_key(&self, person: &str) -> Result<String, Refusal> {
+        self.console.seal_key(person, ["access_key", "secret_key"].map(|name| self.get(name)))
+    }
+
+    /// Returns whether the browser has sent such a key.
+    pub fn has_sealed_key(&self) -> bool {
+        !self.caller.sealed_key.is_empty()
+    }
+
     /// Returns links between pages that belong together, with this one marked.
     pub fn tabs(&self, pages: impl IntoIterator<Item = (&'static str, String)>) -> Block {
         let tab = |(text, to): (&str, String)| {

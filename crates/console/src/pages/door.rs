@@ -3,6 +3,7 @@
 use super::context::{View, document_field};
 use crate::operations::{DOCUMENT, Operation};
 use crate::page::{Block, Cell, Field, Form};
+use crate::settings::Role;
 
 fn code(view: &View) -> Field {
     Field { autocomplete: "one-time-code", ..Field::required("code", view.t("One-time code", "Mã dùng một lần")) }
@@ -10,6 +11,27 @@ fn code(view: &View) -> Field {
 
 fn password(name: &'static str, label: &'static str, autocomplete: &'static str) -> Field {
     Field { kind: "password", autocomplete, ..Field::required(name, label) }
+}
+
+fn key(view: &View) -> Vec<Block> {
+    let use_of = view.t(
+        "Your data is reached with the rights of this key. The console keeps it in memory, for this session alone.",
+        "Dữ liệu của bạn được truy cập theo quyền của khóa này. Máy chủ chỉ giữ khóa trong bộ nhớ, cho riêng phiên này.",
+    );
+    let mut form = Form::of("use_key", view.t("Use the key", "Dùng khóa"), &[("back", "/buckets")])
+        .with(Field::required("access_key", view.t("Access key", "Khóa truy cập")))
+        .with(password("secret_key", view.t("Secret key", "Khóa bí mật"), "off"));
+    // An agency has no role until it has given a key.
+    if view.role <= Some(Role::Agency) {
+        let label = view.t("Remember it in this browser for 30 days", "Ghi nhớ trên trình duyệt này trong 30 ngày");
+        form = form.with(Field { kind: "checkbox", value: "true".into(), ..Field::optional("remember", label) });
+    }
+    let mut blocks = vec![Block::text(use_of), Block::Form(form)];
+    if view.has_sealed_key() {
+        let button = view.t("Have this browser forget its key", "Xóa khóa đã ghi nhớ trên trình duyệt này");
+        blocks.push(Block::Form(Form { action: "/key/forget".into(), button, ..Form::default() }));
+    }
+    blocks
 }
 
 /// The form for what a session `needs` next: a code, a password, an access key, or else a sign-in.
@@ -29,16 +51,7 @@ pub fn form(view: &View, needs: &str) -> (String, Vec<Block>) {
                 .with(password("new_password", view.t("New password", "Mật khẩu mới"), "new-password"));
             (view.t("Choose a new password", "Chọn mật khẩu mới"), vec![Block::text(rules), Block::Form(form)])
         }
-        "key" => {
-            let use_of = view.t(
-                "Buckets and objects are reached with the rights of this key. The console keeps it in memory, for this session alone.",
-                "Bucket và đối tượng được truy cập theo quyền của khóa này. Khóa chỉ được giữ trong bộ nhớ, cho riêng phiên này.",
-            );
-            let form = Form::of("use_key", view.t("Use the key", "Dùng khóa"), &[("back", "/buckets")])
-                .with(Field::required("access_key", view.t("Access key", "Khóa truy cập")))
-                .with(password("secret_key", view.t("Secret key", "Khóa bí mật"), "off"));
-            (view.t("Your access key", "Khóa truy cập của bạn"), vec![Block::text(use_of), Block::Form(form)])
-        }
+        "key" => (view.t("Your access key", "Khóa truy cập của bạn"), key(view)),
         _ => {
             let title = view.t("Sign in", "Đăng nhập");
             let form = Form::of("sign_in", title, &[])
