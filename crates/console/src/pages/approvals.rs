@@ -1,6 +1,6 @@
 //! The console's page about acts that wait for a second person.
 
-use super::context::{Content, View, items, word};
+use super::context::{Content, View, items};
 use crate::page::{Block, Cell, Form};
 use serde_json::Value;
 
@@ -19,7 +19,7 @@ pub async fn page(view: &View) -> Content {
             .then(|| Form::of("reject_proposal", view.t("Reject", "Từ chối"), &given));
         let actions = Cell::Forms(Vec::from_iter(reject));
         let [id, by, reason] = ["id", "by", "reason"].map(|field| Cell::of(&it[field]));
-        let ends = Cell::Word(word(&it["ends"]).into());
+        let ends = Cell::time(&it["ends"]);
         vec![id, Cell::state(&it["state"]), by, Cell::english(&it["statement"]), reason, ends, decision, actions]
     };
     let heads = vec![
@@ -40,5 +40,12 @@ pub async fn page(view: &View) -> Content {
     );
     let rows = items(&proposals["items"]).iter().rev().map(proposal).collect();
     let table = Block::Table(view.t("Proposals", "Các đề xuất"), heads, rows);
-    Ok((view.t("Approvals", "Phê duyệt").into(), vec![Block::text(rule), table]))
+    let mut blocks = vec![Block::text(rule), table];
+    if items(&proposals["items"]).is_empty() {
+        blocks.push(Block::text(view.t(
+            "Nothing waits for a second person. An act that needs one appears here once it is sent with a reason.",
+            "Không có việc nào chờ người thứ hai. Thao tác cần phê duyệt sẽ xuất hiện tại đây khi được gửi kèm lý do.",
+        )));
+    }
+    Ok((view.t("Approvals", "Phê duyệt").into(), blocks))
 }

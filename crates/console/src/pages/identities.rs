@@ -93,6 +93,12 @@ pub async fn users(view: &View) -> Content {
     ];
     let mut blocks =
         vec![tabs(view), search, parts, Block::Table(name, heads, items(&users).iter().map(user).collect())];
+    if items(&users).is_empty() {
+        blocks.push(Block::text(view.t(
+            "No user was found. Create one for each person or program, then attach a policy.",
+            "Không có người dùng nào. Hãy tạo một người dùng cho mỗi người hoặc chương trình, rồi gắn chính sách.",
+        )));
+    }
     let field = Field::required("name", view.t("Name of the user", "Tên người dùng"));
     blocks.extend(form(view, "create_user", view.t("Create a user", "Tạo người dùng"), vec![field]));
     blocks.extend(attachments(view, ("user", head), &users).await?);
@@ -107,7 +113,7 @@ pub async fn groups(view: &View) -> Content {
     for group in items(&groups) {
         let name = ("name", word(&group["name"]));
         let deletion = view.form("delete_group", view.t("Delete", "Xóa"), &[name, account]);
-        rows.push(vec![Cell::of(&group["name"]), Cell::of(&group["created"]), Cell::Forms(Vec::from_iter(deletion))]);
+        rows.push(vec![Cell::of(&group["name"]), Cell::time(&group["created"]), Cell::Forms(Vec::from_iter(deletion))]);
         members.extend(items(&group["users"]).iter().map(|user| {
             let removal = view.form("remove_member", view.t("Remove", "Gỡ bỏ"), &[("user", word(user)), name, account]);
             vec![Cell::of(&group["name"]), Cell::of(user), Cell::Forms(Vec::from_iter(removal))]
@@ -117,6 +123,12 @@ pub async fn groups(view: &View) -> Content {
     let (action, heading) = (view.t("Action", "Thao tác"), view.t("Members", "Thành viên"));
     let mut blocks =
         vec![tabs(view), search, parts, Block::Table(name, vec![head, view.t("Created", "Ngày tạo"), action], rows)];
+    if items(&groups).is_empty() {
+        blocks.push(Block::text(view.t(
+            "No group was found. Create one to give several users the same policies.",
+            "Không có nhóm nào. Hãy tạo nhóm để gắn cùng chính sách cho nhiều người dùng.",
+        )));
+    }
     let field = Field::required("name", view.t("Name of the group", "Tên nhóm"));
     blocks.extend(form(view, "create_group", view.t("Create a group", "Tạo nhóm"), vec![field]));
     blocks.extend([Block::Heading(heading), Block::Table(heading, vec![head, user, action], members)]);

@@ -34,7 +34,7 @@ fn share_row(view: &View, it: &Value) -> Vec<Cell> {
     ];
     row.extend(["owner", "receiver"].map(|name| Cell::Word(word(&it[name]).into())));
     row.extend(["purpose", "legal_basis"].map(|name| Cell::of(&it[name])));
-    row.push(Cell::Text(format!("{:.16}", word(end).replace('T', " "))));
+    row.push(Cell::time(end));
     row.push(if is_agency { Cell::Text(used) } else { Cell::link(used, format!("/audit?share={}", encode(id))) });
     let button = view.form("end_share", view.t("End", "Chấm dứt"), &[("id", id)]).filter(|_| is_active);
     row.extend((!is_agency).then(|| Cell::Forms(Vec::from_iter(button))));
@@ -103,7 +103,7 @@ pub async fn shares(view: &View) -> Content {
         view.t("To", "Bên nhận"),
         view.t("Purpose", "Mục đích"),
         view.t("Legal basis", "Căn cứ pháp lý"),
-        view.t("End (UTC)", "Kết thúc (UTC)"),
+        view.t("Ends", "Kết thúc"),
         view.t("Requests · read", "Số yêu cầu · đã đọc"),
     ];
     heads.extend((!is_agency).then(|| view.t("Actions", "Thao tác")));
@@ -174,8 +174,8 @@ pub async fn open_data(view: &View) -> Content {
     let (sets, [search, parts]) = view.part_of("publications", &[]).await?;
     let row = |it: &Value| {
         let state = if it["state"] == "OPEN" { view.t("open", "đang mở") } else { view.t("closed", "đã đóng") };
-        let [name, publisher, licence, issued] =
-            ["name", "publisher", "licence", "issued"].map(|field| Cell::of(&it[field]));
+        let [name, publisher, licence] = ["name", "publisher", "licence"].map(|field| Cell::of(&it[field]));
+        let issued = Cell::time(&it["issued"]);
         let title = Cell::link(word(&it["title"]), format!("{}#{}", word(&it["page"]), word(&it["name"])));
         vec![title, Cell::marked(state.into(), "warn", it["state"] != "OPEN"), name, publisher, licence, issued]
     };

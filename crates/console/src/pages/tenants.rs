@@ -71,11 +71,11 @@ pub async fn keys(view: &View) -> Content {
             _ => view.form("enable_key", view.t("Enable", "Kích hoạt"), &own),
         };
         let buttons = switch.into_iter().chain(view.form("revoke_key", view.t("Revoke", "Thu hồi"), &own));
-        let [holder, expires, used] = ["holder", "expires", "last_used"].map(|field| Cell::of(&it[field]));
+        let [expires, used] = ["expires", "last_used"].map(|field| Cell::time(&it[field]));
         vec![
             Cell::Code(own[0].1.into()),
             Cell::state(&it["state"]),
-            holder,
+            Cell::of(&it["holder"]),
             expires,
             used,
             Cell::Forms(buttons.collect()),
@@ -91,6 +91,12 @@ pub async fn keys(view: &View) -> Content {
     ];
     let name = view.t("Access keys", "Khóa truy cập");
     let mut blocks = vec![tabs(view), search, parts, Block::Table(name, heads, items(&keys).iter().map(key).collect())];
+    if items(&keys).is_empty() {
+        blocks.push(Block::text(view.t(
+            "No key was found. Create one below, or for a user under Users.",
+            "Không có khóa nào. Hãy tạo khóa bên dưới, hoặc tạo cho một người dùng trong mục Người dùng.",
+        )));
+    }
     blocks.extend(view.form("create_key", view.t("Create a key", "Tạo khóa"), &own).map(|form| {
         let form = form.with(Field::optional(
             "user",
