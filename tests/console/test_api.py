@@ -235,6 +235,34 @@ class TestApi:
         api("delete_object", key=marker["key"], version=marker["version"], confirm="managed", **own)
         api("delete_bucket", confirm="managed", **own)
 
+    def serve_an_agency(self, api):
+        own = {"name": "own"}
+        api("create_own_user", **own)
+        api("set_own_user_status", status="Inactive", **own)
+        assert [it["status"] for it in api("own_users", contains="own")["items"]] == ["Inactive"]
+        policy = api("own_user", **own)["attachable"][0]["arn"]
+        api("attach_own_policy", policy=policy, **own)
+        key = api("create_own_key", confirm="own", **own)["access_key"]
+        api("set_own_key_status", id=key, status="Inactive", **own)
+        user = api("own_user", **own)
+        assert ([it["status"] for it in user["keys"]], [it["arn"] for it in user["policies"]]) == (["Inactive"], [policy])
+        api("delete_own_key", id=key, confirm="own", **own)
+        api("detach_own_policy", policy=policy, **own)
+        api("delete_own_user", confirm="own", **own)
+        assert api("own_audit", action="CreateUser")["items"]
+
+        bucket = {"bucket": "described"}
+        share = api("ask_share", prefix="", to="any", purpose="a", legal_basis="b", until="2999-01-01", **bucket)
+        label = api("ask_label", agency="Office", personal="yes", **{"class": "important"}, **bucket)
+        api("ask_erasure", key="object", reason="asked", **bucket)
+        api("decline_request", id=str(share["id"]), reason="no")
+        api("grant_request", id=str(label["id"]), confirm="described", **bucket)
+        assert api("labels", contains="described")["items"][0]["class"] == "important"
+        for name in ("requests", "own_requests"):
+            assert [it["state"] for it in api(name)["items"]] == ["OPEN", "GRANTED", "DECLINED"]
+        assert api("start_erasure", key="object", reason="asked", confirm="described", **bucket)["keys"] == ["object"]
+        assert len(api("compliance")["items"]) == 60
+
     def test_every_operation_answers_as_described(self, cluster, console):
         api, user = Described(console.start(s3=console.s3_settings())), console.add("mai", "--role", "administrator")
         api("sign_in", name="mai", password=user.password, code=user.code())
@@ -269,6 +297,7 @@ class TestApi:
         api("revoke_key", id=key, confirm=key)
         self.manage_an_account(api, "described")
         self.manage_a_bucket(api, cluster)
+        self.serve_an_agency(api)
 
         plan = api("make_plan", drain="s5", rebalance=False)["plan"]
         api("plan", plan=plan)
