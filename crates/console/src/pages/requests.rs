@@ -44,7 +44,7 @@ fn fields(view: &View, operation: &str) -> Vec<Field> {
 pub fn form(view: &View, id: &str) -> Option<Form> {
     let (_, operation, _) = kinds(view).into_iter().find(|(asking, ..)| *asking == id)?;
     let fields = fields(view, operation).into_iter().map(|field| Field { value: view.get(field.name).into(), ..field });
-    let form = view.form_to("/my/requests", id, view.t("Send the request", "Gửi yêu cầu"), &[])?;
+    let form = view.form_to("/my/requests", id, view.t("Send the request", "Gửi đề nghị"), &[])?;
     Some(Form { fields: fields.collect(), ..form })
 }
 
@@ -97,17 +97,17 @@ pub async fn all(view: &View) -> Content {
     let (requests, paging) = view.part_of("requests", &[]).await?;
     let mut blocks = vec![Block::text(view.t(
         "Granting a request carries it out under your own role. If it needs a second person, it becomes a proposal: grant it again once that is approved.",
-        "Khi chấp thuận, yêu cầu được thực hiện theo vai trò của chính bạn. Nếu cần người thứ hai, một đề xuất sẽ được tạo: hãy chấp thuận lại sau khi đề xuất được phê duyệt.",
+        "Khi chấp thuận, đề nghị được thực hiện theo vai trò của chính bạn. Nếu cần người thứ hai, một đề xuất sẽ được tạo: hãy chấp thuận lại sau khi đề xuất được phê duyệt.",
     ))];
     blocks.extend(paging);
     blocks.extend(items(&requests).iter().map(|it| card(view, it)));
     if items(&requests).is_empty() {
         blocks.push(Block::text(view.t(
             "No request was found. Agencies ask for a share, a label or an erasure on their page Requests.",
-            "Không có yêu cầu nào. Các cơ quan gửi yêu cầu chia sẻ, gắn nhãn hoặc xóa vĩnh viễn tại trang Yêu cầu của mình.",
+            "Không có đề nghị nào. Các cơ quan gửi đề nghị chia sẻ, gắn nhãn hoặc xóa vĩnh viễn tại trang Đề nghị của mình.",
         )));
     }
-    Ok((view.t("Requests of agencies", "Yêu cầu của các cơ quan").into(), blocks))
+    Ok((view.t("Requests of agencies", "Đề nghị của các cơ quan").into(), blocks))
 }
 
 /// An agency's own requests, below the form for a new one.
@@ -134,5 +134,5 @@ pub async fn own(view: &View) -> Content {
     }
     blocks.extend(items(&requests).iter().map(|it| card(view, it)));
     blocks.extend((!items(&requests).is_empty()).then_some(parts));
-    Ok((view.t("Your requests", "Yêu cầu của bạn").into(), blocks))
+    Ok((view.t("Your requests", "Đề nghị của bạn").into(), blocks))
 }

@@ -120,7 +120,7 @@ pub async fn shares(view: &View) -> Content {
                 )
                 .into(),
             ),
-            Cell::link(view.t("Ask for a share", "Yêu cầu chia sẻ"), "/my/requests"),
+            Cell::link(view.t("Ask for a share", "Đề nghị chia sẻ"), "/my/requests"),
         ])),
     }
     Ok((title.into(), blocks))

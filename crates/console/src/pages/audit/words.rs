@@ -23,9 +23,9 @@ const PHRASES: &[(&str, &str, &str)] = &[
     ("publish", "Publish open data", "Công bố dữ liệu mở"),
     ("withdraw", "Withdraw open data", "Gỡ dữ liệu mở"),
     ("lend kek", "Lease an encryption key", "Cấp tạm khóa mã hóa"),
-    ("ask share", "Ask for a share", "Yêu cầu chia sẻ"),
-    ("ask label", "Ask for a label", "Yêu cầu gắn nhãn"),
-    ("ask erasure", "Ask for an erasure", "Yêu cầu xóa vĩnh viễn"),
+    ("ask share", "Ask for a share", "Đề nghị chia sẻ"),
+    ("ask label", "Ask for a label", "Đề nghị gắn nhãn"),
+    ("ask erasure", "Ask for an erasure", "Đề nghị xóa vĩnh viễn"),
     ("attach to user", "Give a user a policy", "Gắn chính sách cho người dùng"),
     ("detach from user", "Take a policy from a user", "Gỡ chính sách của người dùng"),
     ("attach to group", "Give a group a policy", "Gắn chính sách cho nhóm"),
@@ -45,7 +45,7 @@ const TERMS: &str = "add=Thêm,apply=Áp dụng,attach=Gắn,cancel=Hủy,change
     group=nhóm,job=tác vụ,key=khóa truy cập,key status=trạng thái khóa,label=nhãn,lock=khóa đối tượng,\
     lockout=lệnh chặn,member=thành viên,node=nút,object=đối tượng,objects=đối tượng,objects v2=đối tượng,\
     operator=người vận hành,password=mật khẩu,plan=kế hoạch,policies=chính sách,policy=chính sách,\
-    profile=hồ sơ an ninh,proposal=đề xuất,quota=hạn mức,request=yêu cầu,review=đợt rà soát,roles=phân quyền,\
+    profile=hồ sơ an ninh,proposal=đề xuất,quota=hạn mức,request=đề nghị,review=đợt rà soát,roles=phân quyền,\
     root key=khóa gốc,rule=quy tắc vòng đời,share=chia sẻ,shares=chia sẻ,shred=hủy khóa mã hóa,\
     trail=nhật ký kiểm toán,user=người dùng,users=người dùng,user policy=chính sách của người dùng,\
     user status=trạng thái người dùng,version=phiên bản,versioning=chế độ phiên bản";
