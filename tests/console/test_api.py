@@ -14,6 +14,7 @@ import jsonschema
 import pytest
 
 from answers import told
+from catalogs import Catalog
 from cluster import Cluster
 from consoles import PASSWORD, SMALL, disk_state, done, s3_of
 from polling import until
@@ -281,6 +282,15 @@ class TestApi:
         api("pause_job", job="repair", reason="a test")
         api("resume_job", job="repair")
         assert api("objects", bucket="described")["folders"] == ["folder/"]
+        assert api("object", bucket="described", key="object")["bytes"] == 5
+        assert api("preview", bucket="described", key="object")["text"] == "bytes"
+        assert not api("tables", bucket="described")["warehouse"]
+        s3.make_bucket("lake")
+        catalog = Catalog(cluster.endpoint, "lake", (cluster.access_key, cluster.secret_key))
+        catalog.begin()
+        catalog.create("orders")
+        assert [it["name"] for it in api("table", bucket="lake", name="sales.orders")["columns"]] == ["id"]
+        api("snapshots")
         api("sign_link", bucket="described", key="object", method="GET")
         api("sign_form", bucket="described", prefix="folder/")
 

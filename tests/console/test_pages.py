@@ -16,6 +16,7 @@ from consoles import SMALL, disk_state, s3_of
 from monitoring import Programs
 from polling import until
 from proxies import certificates
+from tab import Tab
 from wire import S3, Refused
 
 DAY_MS = 86_400_000
@@ -165,7 +166,7 @@ class TestPages:
         assert len(tab.page.locator("polyline").get_attribute("points").split()) == 11
         tab.look("capacity")
 
-    def test_objects_are_downloaded_and_uploaded_whatever_their_names(self, cluster, console, tab):
+    def test_objects_are_downloaded_and_uploaded_whatever_their_names(self, cluster, console, tab, new_page):
         s3, folder = s3_of(cluster), "<b>&%41 ư/"
         s3.make_bucket("reports")
         bodies = {name: os.urandom(200_000) for name in HOSTILE}
@@ -181,21 +182,21 @@ class TestPages:
         tab.look("bucket")
         listing = tab.page.url
         for name, body in bodies.items():
-            tab.page.goto(listing)
-            tab.press("Download link", within=tab.row(name))
             with tab.page.expect_download() as download:
-                tab.page.get_by_role("link", name="Download").click()
+                tab.row(name).get_by_role("link", name="Download").click()
             assert download.value.path().read_bytes() == body, name
-        tab.look("download")
 
-        tab.page.goto(listing)
-        tab.press("Upload a file")
-        tab.look("upload")
+        plain = Tab(console, new_page(java_script_enabled=False), tab.screenshot)
+        plain.page.context.add_cookies(tab.page.context.cookies())
+        plain.page.goto(listing)
+        plain.press("Upload a file")
+        assert f"reports/{folder}" in plain.text
         name, body = "<ảnh> & 100%.bin", os.urandom(300_000)
-        tab.page.get_by_label("File").set_input_files({"name": name, "mimeType": "application/octet-stream", "buffer": body})
-        tab.press("Upload")
-        assert tab.title == "The file is stored"
+        plain.page.get_by_label("File", exact=True).set_input_files({"name": name, "mimeType": "application/octet-stream", "buffer": body})
+        plain.press("Upload")
+        assert plain.title == "The file is stored"
         assert s3.get("reports", folder + name) == body
+        tab.page.goto(plain.page.url)
         tab.look("uploaded")
         tab.follow("Back to the bucket")
         assert tab.title == "reports/"

@@ -6,7 +6,6 @@ import pathlib
 
 import duckdb
 import duckdb_extension_httpfs
-import httpx
 import pytest
 
 from agencies import Agency, share
@@ -122,6 +121,7 @@ class TestTenants:
         key, secret = self.agency(cluster, "y-te", {**EVERYTHING, "Statement": [*EVERYTHING["Statement"], hidden]}, tmp_path)
         s3 = S3(cluster.endpoint, key, secret)
         console.start(s3=console.s3_settings())
+        tab.elsewhere.append(cluster.endpoint)
         tab.enter("agency", "lan")
         tab.go("/buckets/of-another")
         assert tab.title == "Your access key"
@@ -141,8 +141,9 @@ class TestTenants:
             s3.put("ho-so", name, body)
         tab.look("settings")
         tab.follow("Objects")
-        tab.press("Download link", within=tab.row("hidden"))
-        assert httpx.get(tab.page.locator("code").inner_text(), trust_env=False).status_code == 403
+        with tab.page.expect_navigation() as refused:
+            tab.row("hidden").get_by_role("link", name="Download").click()
+        assert refused.value.status == 403 and "not for her" not in tab.text
         tab.follow("Back")
         tab.press("Search", {"Name begins with": "</"})
         assert "hidden" not in tab.text
@@ -151,9 +152,9 @@ class TestTenants:
         tab.confirm("ho-so")
         tab.follow("Versions")
         tab.look("versions")
-        tab.press("Download link", within=tab.row("old").last)
-        assert httpx.get(tab.page.locator("code").inner_text(), trust_env=False).content == b"first"
-        tab.follow("Back")
+        with tab.page.expect_download() as download:
+            tab.row("old").last.get_by_role("link", name="Download").click()
+        assert download.value.path().read_bytes() == b"first"
         tab.press("Delete", within=tab.row("delete marker"))
         tab.confirm("ho-so")
         assert s3.get("ho-so", ODD) == b"second"

@@ -172,6 +172,82 @@ pub struct ObjectItem {
     pub modified: Option<String>,
 }
 
+/// The admin API: one object. The lock is null also if the access key may not read it, and so are the tags.
+#[derive(Serialize, JsonSchema)]
+pub struct ObjectDetails {
+    pub key: String,
+    pub version: Option<String>,
+    pub bytes: Option<u64>,
+    pub modified: Option<Time>,
+    pub content_type: Option<String>,
+    pub etag: Option<String>,
+    pub storage_class: String,
+    pub encryption: Option<String>,
+    pub lock_mode: Option<String>,
+    pub locked_until: Option<Time>,
+    pub legal_hold: Option<String>,
+    pub metadata: BTreeMap<String, String>,
+    pub tags: Option<BTreeMap<String, String>>,
+}
+
+/// The admin API: the beginning of an object that is UTF-8, or the media type of one that is a raster image.
+#[derive(Serialize, JsonSchema)]
+pub struct ObjectPreview {
+    pub text: Option<String>,
+    pub truncated: bool,
+    pub image: Option<&'static str>,
+}
+
+/// The admin API: the Iceberg tables and views of a bucket, if it is a warehouse.
+#[derive(Serialize, JsonSchema)]
+pub struct WarehouseList {
+    pub warehouse: bool,
+    pub items: Vec<WarehouseEntry>,
+}
+
+/// A table or a view, and what the keys of its files begin with.
+#[derive(Serialize, JsonSchema)]
+pub struct WarehouseEntry {
+    pub name: String,
+    pub view: bool,
+    pub prefix: String,
+}
+
+/// The admin API: a table or a view, with its first columns and its newest snapshots. Writers may leave the totals out.
+#[derive(Serialize, JsonSchema)]
+pub struct WarehouseTable {
+    pub name: String,
+    pub view: bool,
+    pub prefix: String,
+    pub format: i64,
+    pub rows: Option<u64>,
+    pub bytes: Option<u64>,
+    pub files: Option<u64>,
+    pub column_count: usize,
+    pub columns: Vec<WarehouseColumn>,
+    pub snapshot_count: usize,
+    pub snapshots: Vec<WarehouseSnapshot>,
+}
+
+/// A column of the current schema.
+#[derive(Serialize, JsonSchema)]
+pub struct WarehouseColumn {
+    pub name: String,
+    pub data_type: String,
+    pub required: bool,
+    pub comment: Option<String>,
+}
+
+/// A snapshot of a table.
+#[derive(Serialize, JsonSchema)]
+pub struct WarehouseSnapshot {
+    pub id: String,
+    pub current: bool,
+    pub committed: Option<Time>,
+    pub operation: Option<String>,
+    pub rows: Option<u64>,
+}
+
 /// The admin API: a signed link, or a form with its fields.
 #[derive(Serialize, JsonSchema)]
 pub struct Presigned {
@@ -241,6 +317,7 @@ pub struct VersionItem {
 
 plinth_diagnostics::kinds!(OwnUserList, OwnUser, OwnUserChange, AgencyRequestList, AgencyRequest);
 plinth_diagnostics::kinds!(Session, AlertList, Capacity, TrafficHistory, ObjectList, Presigned);
+plinth_diagnostics::kinds!(ObjectDetails, ObjectPreview, WarehouseList, WarehouseTable);
 plinth_diagnostics::kinds!(OwnBucketList, BucketChange, BucketSettings, VersionList);
 
 /// Adds the schemas of these answers.
@@ -256,6 +333,10 @@ pub fn describe(schemas: &mut plinth_diagnostics::schema::Schemas) {
     Capacity::describe(schemas);
     TrafficHistory::describe(schemas);
     ObjectList::describe(schemas);
+    ObjectDetails::describe(schemas);
+    ObjectPreview::describe(schemas);
+    WarehouseList::describe(schemas);
+    WarehouseTable::describe(schemas);
     Presigned::describe(schemas);
     OwnBucketList::describe(schemas);
     BucketChange::describe(schemas);

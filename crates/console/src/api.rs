@@ -6,7 +6,7 @@ mod requests;
 
 use crate::answers::{self, Alert, AlertList};
 use crate::console::{Caller, Console, lock};
-use crate::objects::Expiry;
+use crate::objects::{Expiry, Objects};
 use crate::operations::{DOCUMENT, Given, Operation, Parameters, S3Work, Work};
 use crate::refusal::Refusal;
 use crate::sessions::{LIFE_MS, PROOF_MS_MAX, Session, Stage};
@@ -19,6 +19,9 @@ use std::time::Duration;
 
 /// How long Alertmanager may take.
 const ALERTS_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// The refusal of a session whose last one-time code is too old.
+pub const PROOF_NEEDED: &str = "this needs a one-time code of the last 5 minutes";
 
 /// What a request is answered with.
 #[derive(Debug)]
@@ -42,11 +45,7 @@ impl Console {
         operation: &Operation,
         given: &Parameters,
     ) -> Result<Answer, Refusal> {
-        let session = operation.role.map(|_| self.identify(caller)).transpose()?;
-        let user = session.as_ref().map(|session| session.name.clone());
-        let work = async {
-            let allowed = session.as_ref().map_or(Ok(()), |session| self.authorise(session, operation, given));
-            allowed.and_then(|()| operation.check(given))?;
+        let work = move |session: Option<Session>| async move {
             let mut value = match session {
                 Some(session) => self.carry_out(caller, session, operation, given).await?,
                 None => {
@@ -56,9 +55,26 @@ impl Console {
             };
 
             let total = operation.is_list().then(|| cut(&mut value, given)).transpose()?;
-            Ok(Answer { value, total })
+            Ok::<_, Refusal>(Answer { value, total })
         };
-        let answer: Result<Answer, Refusal> = work.await;
+        self.checked(caller, operation, given, work).await
+    }
+
+    /// Does the work of an operation if the caller may ask for it, and logs the result.
+    pub(crate) async fn checked<T, F: Future<Output = Result<T, Refusal>>>(
+        &self,
+        caller: &Caller,
+        operation: &Operation,
+        given: &Parameters,
+        work: impl FnOnce(Option<Session>) -> F,
+    ) -> Result<T, Refusal> {
+        let session = operation.role.map(|_| self.identify(caller)).transpose()?;
+        let user = session.as_ref().map(|session| session.name.clone());
+        let allowed = session.as_ref().map_or(Ok(()), |session| self.authorise(session, operation, given));
+        let answer = match allowed.and_then(|()| operation.check(given)) {
+            Ok(()) => work(session).await,
+            Err(refusal) => Err(refusal),
+        };
         if let Some(user) = user {
             // The parameters of a session's own requests are secrets.
             let shown = operation.parameters().filter(|_| operation.kind != "Session");
@@ -98,7 +114,7 @@ impl Console {
         }
         match operation.confirmed().map(|name| text(given, name)) {
             _ if operation.needs_proof(given) && self.now_ms().abs_diff(session.proved_ms) > PROOF_MS_MAX => {
-                Err(Refusal::denied("this needs a one-time code of the last 5 minutes"))
+                Err(Refusal::denied(PROOF_NEEDED))
             }
             Some(target) if target != text(given, "confirm") => {
                 Err(Refusal::invalid(format!("confirm must repeat {target}")))
@@ -159,21 +175,25 @@ impl Console {
         }
     }
 
-    async fn ask_gateway(&self, session: &Session, work: S3Work, given: &Parameters) -> Result<Value, Refusal> {
-        let objects = match (&session.key, session.role) {
-            (Some(own), _) => own,
+    /// Returns the gateway under the access key that a session uses.
+    pub(crate) async fn key_of<'a>(&'a self, session: &'a Session) -> Result<&'a Objects, Refusal> {
+        match (&session.key, session.role) {
+            (Some(own), _) => Ok(&**own),
             // The console's key has rights that are not the agency's.
-            (None, Role::Agency) => return Err(Refusal::denied("give your access key first")),
+            (None, Role::Agency) => Err(Refusal::denied("give your access key first")),
             (None, _) => {
                 // The gateway checks the person too, but only once it is upgraded.
                 let gateway = self.gateway()?;
                 self.world.commands.check_user(&session.name).await.map_err(Refusal::of_command)?;
-                gateway
+                Ok(gateway)
             }
-        };
-        // IAM refuses a parameter that it does not know.
-        let kind = if session.key.is_some() { "console" } else { "operator" };
-        let (iam, objects) = (objects, objects.on_behalf_of(format!("{kind}/{}", session.name)));
+        }
+    }
+
+    async fn ask_gateway(&self, session: &Session, work: S3Work, given: &Parameters) -> Result<Value, Refusal> {
+        // IAM refuses a parameter that it does not know, so its requests name no person.
+        let iam = self.key_of(session).await?;
+        let objects = iam.for_person(&session.name, session.key.is_some());
         let get = |name| text(given, name);
         let [bucket, prefix, key, version, rule] = ["bucket", "prefix", "key", "version", "rule"].map(get);
         match work {
@@ -196,6 +216,11 @@ impl Console {
             S3Work::ListVersions => {
                 objects.versions(bucket, prefix, ["after_key", "after_version"].map(get)).await.map(document)
             }
+            S3Work::ShowObject => objects.details(bucket, [key, version]).await.map(document),
+            S3Work::Preview => objects.preview(bucket, [key, version]).await.map(document),
+            S3Work::ListTables => objects.tables(bucket).await.map(document),
+            S3Work::ShowTable => objects.table(bucket, get("name")).await.map(document),
+            S3Work::Transfer => Err(Refusal::invalid("only a browser transfers files: programs sign a link")),
             S3Work::DeleteObject => objects.delete(bucket, key, version).await.map(document),
             S3Work::SignLink => objects.link(bucket, [key, version], get("method"), self.now_ms()).map(document),
             S3Work::SignForm => {

@@ -6,7 +6,7 @@ use crate::demo::Entrance;
 use crate::env::World;
 use crate::failures::Failures;
 use crate::ldap::Directory;
-use crate::objects::Objects;
+use crate::objects::{Objects, Transfers};
 use crate::oidc::Provider;
 use crate::refusal::Refusal;
 use crate::sessions::Sessions;
@@ -46,6 +46,7 @@ pub struct Console {
     pub(crate) directory: Option<Directory>,
     pub(crate) provider: Option<Provider>,
     pub(crate) objects: Option<Objects>,
+    pub(crate) transfers: Mutex<Transfers>,
     pub(crate) alertmanager: Option<TlsConnector>,
 }
 
@@ -129,6 +130,7 @@ impl Console {
             directory: directory.transpose()?,
             provider: provider.transpose()?,
             objects: objects.transpose()?,
+            transfers: Mutex::default(),
             alertmanager: alertmanager.transpose()?.flatten(),
             settings,
             world,

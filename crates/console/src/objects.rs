@@ -1,12 +1,17 @@
-//! The console's object browser: lists objects and presigns links to them, under one S3 access key: the console's, or a
-//! person's own. Object data never passes through the console.
+//! The console's object browser: lists, reads and writes objects and presigns links to them, under one S3 access key: the
+//! console's, or a person's own. Uploads and previews pass through the console, and downloads do not.
 
 mod account;
 mod buckets;
+mod details;
 mod sharing;
+mod tables;
+mod uploads;
 mod versions;
 
 pub use buckets::Expiry;
+pub use details::IMAGE_BYTES_MAX;
+pub use uploads::{Destination, PART_BYTES_MAX, PARTS_MAX, Transfers};
 
 use crate::answers::{ObjectItem, ObjectList, Presigned};
 use crate::env::{World, time_text};
@@ -42,6 +47,12 @@ fn check_bucket(bucket: &str) -> Result<(), Refusal> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-".contains(&byte);
     let is_name = (3..=63).contains(&bucket.len()) && bucket.bytes().all(is_plain);
     if is_name { Ok(()) } else { Err(Refusal::invalid("that is no name of a bucket")) }
+}
+
+/// Makes a request for an object. Without a key it would be one for the bucket.
+fn on_object(method: Method, bucket: &str, key: &str) -> Result<Request, Refusal> {
+    check_bucket(bucket)?;
+    if key.is_empty() { Err(Refusal::invalid("the key is empty")) } else { Ok(Request::new(method, bucket, key)) }
 }
 
 fn refusal_of(error: RemoteError) -> Refusal {
@@ -81,9 +92,10 @@ impl Objects {
         Ok(Objects { settings, remote, ..self.clone() })
     }
 
-    /// Returns the same gateway and key for a person.
-    pub fn on_behalf_of(&self, person: String) -> Objects {
-        Objects { person, ..self.clone() }
+    /// Returns the same gateway and key for a person, whose own key it is or not.
+    pub fn for_person(&self, name: &str, is_own_key: bool) -> Objects {
+        let kind = if is_own_key { "console" } else { "operator" };
+        Objects { person: format!("{kind}/{name}"), ..self.clone() }
     }
 
     async fn call(&self, request: Request) -> Result<plinth_remote::Answer, RemoteError> {

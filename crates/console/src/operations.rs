@@ -164,6 +164,12 @@ pub enum S3Work {
     RemoveRule,
     ListObjects,
     ListVersions,
+    ShowObject,
+    Preview,
+    ListTables,
+    ShowTable,
+    /// A row of [`TRANSFERS`].
+    Transfer,
     DeleteObject,
     SignLink,
     SignForm,
@@ -176,6 +182,8 @@ enum Guard {
     Guarded,
     /// It does, unless its parameter `method` is `GET`.
     GuardedUnlessGet,
+    /// It does if its parameter `replace` is true.
+    GuardedIfReplacing,
     /// The session is enough.
     Unguarded,
 }
@@ -383,6 +391,9 @@ pub const OPERATIONS: &[Operation] = operations! {
     buckets: "GET /buckets", "", Some(Technical), Unguarded, BucketList,
         "All buckets.",
         list!("bucket list", _ => ListBuckets);
+    snapshots: "GET /snapshots", "", Some(Administrator), Unguarded, SnapshotList,
+        "The snapshots of all buckets.",
+        list!("bucket snapshot list", _ => bucket::ListSnapshots { bucket: None });
     own_buckets: "GET /session/buckets", "", Some(Administrator), Unguarded, OwnBucketList,
         "The buckets of the account of the access key in use.",
         Work::S3(S3Work::ListBuckets);
@@ -416,6 +427,18 @@ pub const OPERATIONS: &[Operation] = operations! {
     objects: "GET /buckets/{bucket}/objects", "prefix after", Some(Administrator), Unguarded, ObjectList,
         "One page of a folder, as the access key in use sees it.",
         Work::S3(S3Work::ListObjects);
+    object: "GET /buckets/{bucket}/object", "key! version", Some(Administrator), Unguarded, ObjectDetails,
+        "An object's properties, tags and lock.",
+        Work::S3(S3Work::ShowObject);
+    preview: "GET /buckets/{bucket}/preview", "key! version", Some(Administrator), Unguarded, ObjectPreview,
+        "The first 64 KiB of an object that is a text, or the type of one that is an image.",
+        Work::S3(S3Work::Preview);
+    tables: "GET /buckets/{bucket}/tables", "", Some(Administrator), Unguarded, WarehouseList,
+        "The Iceberg tables and views of a bucket.",
+        Work::S3(S3Work::ListTables);
+    table: "GET /buckets/{bucket}/table", "name!", Some(Administrator), Unguarded, WarehouseTable,
+        "A table's schema and its latest snapshots. Its name begins with its namespace and a dot.",
+        Work::S3(S3Work::ShowTable);
     sign_link: "POST /buckets/{bucket}/links", "key! method! version", Some(Administrator), GuardedUnlessGet, Presigned,
         "Signs a link that reads (GET) or writes (PUT) an object for 15 minutes.",
         Work::S3(S3Work::SignLink);
@@ -627,6 +650,28 @@ pub const OPERATIONS: &[Operation] = operations! {
         command!("key revoke", it => iam::RevokeKey { key: KeyId { id: it.text("id") } });
 };
 
+/// The requests by which a browser's files pass through the console. They are no part of the API, and have no JSON body.
+pub const TRANSFERS: &[Operation] = operations! {
+    put_object: "POST /files/put_object", "bucket! key! type invocation! replace?", Some(Administrator), GuardedIfReplacing, Transfer,
+        "Writes the body as an object.",
+        Work::S3(S3Work::Transfer);
+    begin_upload: "POST /files/begin_upload", "bucket! key! type replace?", Some(Administrator), Unguarded, Transfer,
+        "Begins a multipart upload.",
+        Work::S3(S3Work::Transfer);
+    put_part: "POST /files/put_part", "bucket! key! upload! part!", Some(Administrator), Unguarded, Transfer,
+        "Writes the body as a part.",
+        Work::S3(S3Work::Transfer);
+    complete_upload: "POST /files/complete_upload", "bucket! key! upload! invocation! replace?", Some(Administrator), GuardedIfReplacing, Transfer,
+        "Completes an upload. The body has the ETag of each part on a line.",
+        Work::S3(S3Work::Transfer);
+    abort_upload: "POST /files/abort_upload", "bucket! key! upload!", Some(Administrator), Unguarded, Transfer,
+        "Aborts an upload.",
+        Work::S3(S3Work::Transfer);
+    image: "GET /files/image", "bucket! key! version", Some(Administrator), Unguarded, Transfer,
+        "An object that is a raster image.",
+        Work::S3(S3Work::Transfer);
+};
+
 impl Operation {
     /// Returns the one with an id.
     pub fn named(id: &str) -> Option<&'static Operation> {
@@ -644,7 +689,7 @@ impl Operation {
 
     /// Returns whether its answer is cut by [`PAGING`].
     pub fn is_list(&self) -> bool {
-        matches!(self.work, Work::List(..) | Work::S3(S3Work::ListBuckets | S3Work::ListShares | S3Work::ShowUsage))
+        matches!(self.work, Work::List(..) | Work::S3(S3Work::ListBuckets | S3Work::ListTables | S3Work::ListShares | S3Work::ShowUsage))
             || matches!(self.work, Work::S3(S3Work::Agency(AgencyWork::ListUsers | AgencyWork::ListRequests)))
             || matches!(self.work, Work::ListRequests)
     }
@@ -682,6 +727,7 @@ impl Operation {
         match self.guard {
             Guard::Guarded => true,
             Guard::GuardedUnlessGet => given.get("method").is_none_or(|method| method != "GET"),
+            Guard::GuardedIfReplacing => given.get("replace").is_some_and(|replace| replace == "true"),
             // A wrong row must not leave a destructive operation open.
             Guard::Unguarded => self.confirmed().is_some(),
         }

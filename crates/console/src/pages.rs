@@ -19,6 +19,7 @@ mod quotas;
 mod requests;
 mod sharing;
 mod site;
+mod tables;
 mod tenants;
 mod usage;
 mod warnings;
@@ -53,6 +54,7 @@ pub const PAGES: &[(&str, Maker)] = &[
     ("/buckets", |view| Box::pin(buckets::list(view))),
     ("/buckets/{bucket}", |view| Box::pin(objects::folder(view))),
     ("/buckets/{bucket}/versions", |view| Box::pin(objects::versions(view))),
+    ("/buckets/{bucket}/tables", |view| Box::pin(tables::page(view))),
     ("/buckets/{bucket}/settings", |view| Box::pin(buckets::settings(view))),
     ("/accounts", |view| Box::pin(tenants::accounts(view))),
     ("/accounts/{account}", |view| Box::pin(tenants::keys(view))),
@@ -161,6 +163,18 @@ pub fn ask_for_code(view: &View) -> Reply {
     frame(view, &Value::Null, door::form(view, "code"), None)
 }
 
+/// Sends a browser to the gateway for an object, or says why it would be refused there.
+pub async fn download(mut view: View) -> Reply {
+    let (session, back) = (session(&mut view).await.unwrap_or_default(), buckets::path_of(view.get("bucket")));
+    if view.role.is_none() {
+        return Reply::Go(back, None);
+    }
+    match objects::download_url(&view).await {
+        Ok(url) => Reply::Go(url, None),
+        Err(refusal) => refused(&view, &session, &refusal, &back),
+    }
+}
+
 /// Says that an upload is done.
 pub fn uploaded(view: &View) -> Reply {
     frame(view, &Value::Null, objects::uploaded(view).unwrap_or_default(), None)
@@ -229,9 +243,7 @@ pub async fn submit(mut view: View, operation: &Operation) -> Reply {
         _ if answer["secret_key"].is_string() => {
             (view.t("New access key", "Khóa truy cập mới"), tenants::new_key(&view, &answer))
         }
-        ("Presigned", _) => {
-            (view.t("Signed for 15 minutes", "Đã ký, dùng được trong 15 phút"), objects::presigned(&view, &answer))
-        }
+        ("Presigned", _) => objects::presigned(&view, &answer),
         _ => return Reply::Go(back, None),
     };
     blocks.push(Block::Line(vec![Cell::link(view.t("Back", "Quay lại"), back)]));

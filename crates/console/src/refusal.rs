@@ -67,6 +67,11 @@ impl Refusal {
         Refusal::new(status, error.code.text(), exit, error.text)
     }
 
+    /// Returns the same with a status that tells a script more.
+    pub fn with_status(self, status: StatusCode) -> Self {
+        Refusal { status, ..self }
+    }
+
     /// Returns the body of the answer.
     pub fn to_json(&self) -> Value {
         json!({"apiVersion": "plinth/v1", "kind": "Error", "code": self.code, "exit": self.exit, "message": self.message})

@@ -1,5 +1,7 @@
 //! The console's HTTP layer: its routes, the parsing of parameters and sessions, and the headers of every response.
 
+mod transfers;
+
 use crate::console::{Caller, Console};
 use crate::operations::{OPERATIONS, Operation, Parameters, ROOT};
 use crate::page::{Language, assets};
@@ -47,6 +49,11 @@ pub fn router(console: Arc<Console>) -> Router {
             router = router.route(&format!("/do/{}", operation.id), post(form));
         }
     }
+    for operation in transfers::operations() {
+        let method = if operation.id == transfers::IMAGE { MethodFilter::GET } else { MethodFilter::POST };
+        let handler = move |console: Shared, request| transfer(console, request, operation);
+        router = router.route(&format!("/files/{}", operation.id), on(method, handler));
+    }
     for &(path, maker) in PAGES {
         router = router.route(
             path,
@@ -75,6 +82,7 @@ pub fn router(console: Arc<Console>) -> Router {
         .route("/uploaded", get(|console: Shared, request| page(console, request, async |view| pages::uploaded(&view))))
         .route("/usage.csv", get(|console: Shared, request| page(console, request, pages::download_usage)))
         .route("/key/forget", post(async || render(Reply::Remember("/key".into(), String::new()))))
+        .route("/files/download", get(|console: Shared, request| page(console, request, pages::download)))
         .route("/demo", get(enter_demo))
         .route("/oidc/begin", get(leave))
         .route(oidc::CALLBACK, get(come_back))
@@ -134,10 +142,11 @@ async fn guard(State(console): Shared, request: Request, next: Next) -> Response
     let gateway = console.objects.as_ref().map_or("", |objects| &objects.origin);
     let policy = format!(
         "default-src 'none'; script-src 'self'; connect-src 'self'; style-src 'self'; img-src 'self'; base-uri 'none'; \
-         frame-ancestors 'none'; form-action 'self' {gateway}"
+         frame-ancestors 'none'; frame-src {gateway}; form-action 'self' {gateway}"
     );
     let headers = response.headers_mut();
-    headers.insert(header::CONTENT_SECURITY_POLICY, policy.trim_end().parse().expect("an origin is plain"));
+    // A response may have a stricter policy of its own. Browsers enforce both.
+    headers.append(header::CONTENT_SECURITY_POLICY, policy.trim_end().parse().expect("an origin is plain"));
     for (name, value) in [
         (header::CACHE_CONTROL, "no-store"),
         (header::REFERRER_POLICY, "same-origin"),
@@ -207,6 +216,12 @@ async fn call(State(console): Shared, request: Request, operation: &'static Oper
         }
         Err(refused) => refusal(&refused),
     }
+}
+
+async fn transfer(State(console): Shared, request: Request, operation: &'static Operation) -> Response {
+    let (head, body) = request.into_parts();
+    let (caller, query) = (caller(&head, true), head.uri.query().unwrap_or_default());
+    transfers::answer(&console, &caller, operation, query, body).await.unwrap_or_else(|refused| refusal(&refused))
 }
 
 fn view(console: &Arc<Console>, head: &Parts, given: Parameters) -> View {

@@ -280,6 +280,30 @@ async fn a_remembered_key_opens_only_for_its_person_and_only_until_a_new_passwor
 }
 
 #[tokio::test]
+async fn a_transfer_needs_the_own_origin_a_role_a_key_and_to_replace_a_recent_code() {
+    let rig = Rig::new();
+    let mut cookies = vec![String::new()];
+    for (name, role) in [("oanh", Role::Operator), ("lan", Role::Agency), ("mai", Role::Administrator)] {
+        rig.person(name, role).await;
+        cookies.push(format!("__Host-session={}", rig.browser(name).await));
+    }
+    rig.pass(6 * MINUTE);
+    // The empty key is refused after all checks, and before the gateway is asked.
+    for (person, origin, replace, status) in [
+        (0, ORIGIN, false, 401),
+        (1, ORIGIN, false, 403),
+        (2, ORIGIN, false, 403),
+        (3, "https://other.example", false, 403),
+        (3, ORIGIN, true, 428),
+        (3, ORIGIN, false, 400),
+    ] {
+        let request = http::Request::post(format!("/files/put_object?bucket=abc&key=&invocation=1&replace={replace}"));
+        let request = request.header("origin", origin).header("cookie", &cookies[person]);
+        assert_eq!(rig.send(request, "bytes".into()).await.0, status, "{person} {origin} {replace}");
+    }
+}
+
+#[tokio::test]
 async fn a_password_alone_or_a_used_code_opens_nothing_and_all_refusals_are_alike() {
     let rig = Rig::new();
     rig.person("mai", Role::Administrator).await;

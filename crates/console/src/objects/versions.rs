@@ -1,6 +1,6 @@
 //! Lists the versions of objects, and deletes objects and versions, under one access key.
 
-use super::{Objects, PAGE_KEYS_MAX, check_bucket, with_given};
+use super::{Objects, PAGE_KEYS_MAX, check_bucket, on_object, with_given};
 use crate::answers::{BucketChange, VersionItem, VersionList};
 use crate::refusal::Refusal;
 use plinth_remote::{Method, Request, decode};
@@ -32,10 +32,6 @@ impl Objects {
 
     /// Deletes an object, or one version of it if that is not empty.
     pub async fn delete(&self, bucket: &str, key: &str, version: &str) -> Result<BucketChange, Refusal> {
-        // Without a key it would delete the bucket.
-        if key.is_empty() {
-            return Err(Refusal::invalid("the key is empty"));
-        }
-        self.change(bucket, with_given(Request::new(Method::DELETE, bucket, key), &[("versionId", version)])).await
+        self.change(bucket, with_given(on_object(Method::DELETE, bucket, key)?, &[("versionId", version)])).await
     }
 }

@@ -9,4 +9,9 @@ pub const STYLE: &str = concat!(
 );
 
 /// The scripts below `/scripts/`, which are ES modules.
-pub const SCRIPTS: &[(&str, &str)] = &[("times.js", include_str!("../../scripts/times.js"))];
+pub const SCRIPTS: &[(&str, &str)] = &[
+    ("files.js", include_str!("../../scripts/files.js")),
+    ("selection.js", include_str!("../../scripts/selection.js")),
+    ("uploads.js", include_str!("../../scripts/uploads.js")),
+    ("times.js", include_str!("../../scripts/times.js")),
+];

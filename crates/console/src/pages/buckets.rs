@@ -3,6 +3,7 @@
 use super::context::{Content, View, document_field, items, word};
 use crate::page::{Block, Cell, Field, Form};
 use crate::settings::Role;
+use plinth_protocol::sharing::OPEN_DATA_BUCKET;
 use plinth_remote::encode;
 use serde_json::Value;
 
@@ -17,6 +18,7 @@ pub fn tabs(view: &View, prefix: &str) -> Block {
     view.tabs([
         (view.t("Objects", "Đối tượng"), format!("{path}{query}")),
         (view.t("Versions", "Phiên bản"), format!("{path}/versions{query}")),
+        (view.t("Tables", "Bảng"), format!("{path}/tables")),
         (view.t("Settings", "Cài đặt"), format!("{path}/settings")),
     ])
 }
@@ -27,32 +29,144 @@ fn creation(view: &View) -> Option<Block> {
     Some(Block::Form(form.with(Field::required("bucket", view.t("Name of the bucket", "Tên bucket")))))
 }
 
+/// Returns the word for a class of data.
+pub fn class_text(view: &View, class: &str) -> &'static str {
+    match class {
+        "public" => view.t("public", "công khai"),
+        "internal" => view.t("internal", "nội bộ"),
+        "important" => view.t("important", "quan trọng"),
+        "core" => view.t("core", "cốt lõi"),
+        _ => view.t("no label", "chưa có nhãn"),
+    }
+}
+
+/// Says what to do about an empty list.
+fn advice(view: &View, buckets: &Value) -> Option<Block> {
+    let text = match view.get("contains") {
+        "" => view.t(
+            "Files are kept in buckets. Create the first one.",
+            "Tệp được lưu trong bucket. Hãy tạo bucket đầu tiên.",
+        ),
+        _ => view.t("Search for a shorter part of the name.", "Hãy tìm bằng một phần ngắn hơn của tên."),
+    };
+    items(buckets).is_empty().then(|| Block::text(text))
+}
+
+/// What an administrator's list tells beyond a bucket's size. An answer that was refused is null.
+struct Notes {
+    labels: Value,
+    snapshots: Value,
+    publications: Value,
+    /// The account of the access key in use.
+    account: Value,
+}
+
+impl Notes {
+    async fn read(view: &View) -> Notes {
+        Notes {
+            labels: view.ask("labels", &[]).await.unwrap_or_default(),
+            snapshots: view.ask("snapshots", &[]).await.unwrap_or_default(),
+            publications: view.ask("publications", &[]).await.unwrap_or_default(),
+            account: match view.has_gateway() {
+                true => view.ask("own_buckets", &[("limit", "0")]).await.unwrap_or_default()["account"].clone(),
+                false => Value::Null,
+            },
+        }
+    }
+
+    /// Links a bucket's name to its files, unless the gateway would refuse the access key in use.
+    fn name(&self, view: &View, bucket: &Value) -> Cell {
+        let name = word(&bucket["name"]);
+        match name {
+            OPEN_DATA_BUCKET => Cell::link(name, "/shares/open-data"),
+            _ if !view.has_gateway() || self.account.is_string() && self.account != bucket["owner"] => {
+                Cell::Word(name.into())
+            }
+            _ => Cell::link(name, path_of(name)),
+        }
+    }
+
+    fn label(&self, view: &View, name: &str) -> Cell {
+        match items(&self.labels["items"]).iter().find(|it| it["name"] == name) {
+            Some(label) => Cell::Text(class_text(view, word(&label["class"])).into()),
+            None => Cell::of(&Value::Null),
+        }
+    }
+
+    fn kind(&self, view: &View, name: &str) -> Cell {
+        let snapshots = items(&self.snapshots["items"]);
+        let publication = items(&self.publications["items"]).iter().find(|it| it["name"] == name);
+        let is_open = publication.is_some_and(|it| it["state"] == "OPEN");
+        let mut notes = Vec::new();
+        if name == OPEN_DATA_BUCKET {
+            notes.push(view.t("catalogue of open data", "danh mục dữ liệu mở").to_owned());
+        }
+        if let Some(publication) = publication {
+            let state = match is_open {
+                true => view.t("open data", "dữ liệu mở"),
+                false => view.t("closed publication", "công bố đã đóng"),
+            };
+            notes.push(format!("{state}: {}", word(&publication["title"])));
+        }
+        if let Some(snapshot) = snapshots.iter().find(|it| it["name"] == name) {
+            notes.push(format!("{} {}", view.t("snapshot of", "bản chụp của"), word(&snapshot["bucket"])));
+        }
+        match snapshots.iter().filter(|it| it["bucket"] == name).count() {
+            0 => {}
+            count => notes.push(format!("{}: {count}", view.t("snapshots", "số bản chụp"))),
+        }
+        Cell::marked(notes.join(" · "), "warn", is_open)
+    }
+
+    fn remarks(&self, view: &View) -> Vec<Block> {
+        let unread = view.t(
+            "Labels, snapshots or publications could not be read, so this list may lack them.",
+            "Không đọc được nhãn, bản chụp hoặc dữ liệu công bố, nên danh sách có thể thiếu các mục này.",
+        );
+        let keys = view.t(
+            "To open another account's bucket, use a key of that account. The key in use belongs to",
+            "Để mở bucket của tài khoản khác, hãy dùng khóa của tài khoản đó. Khóa đang dùng thuộc về",
+        );
+        let is_unread = self.labels.is_null() || self.snapshots.is_null() || self.publications.is_null();
+        let whose = self.account.as_str().map(|account| Block::text(&format!("{keys} {account}.")));
+        is_unread.then(|| Block::text(unread)).into_iter().chain(whose).collect()
+    }
+}
+
 /// All buckets; for an agency, its own.
 pub async fn list(view: &View) -> Content {
     if view.role == Some(Role::Agency) {
         return own(view).await;
     }
     let (buckets, [search, parts]) = view.part_of("buckets", &[]).await?;
-    let may_browse = view.role == Some(Role::Administrator);
+    let notes = if view.role == Some(Role::Administrator) { Some(Notes::read(view).await) } else { None };
     let bucket = |it: &Value| {
-        let name = word(&it["name"]);
-        vec![
-            if may_browse { Cell::link(name, path_of(name)) } else { Cell::of(&it["name"]) },
+        let mut row = vec![
+            notes.as_ref().map_or_else(|| Cell::of(&it["name"]), |notes| notes.name(view, it)),
             Cell::of(&it["owner"]),
             Cell::of(&it["objects"]),
             Cell::bytes(&it["bytes"]),
-            Cell::of(&it["created"]),
-        ]
+            Cell::time(&it["created"]),
+        ];
+        if let Some(notes) = &notes {
+            row.extend([notes.label(view, word(&it["name"])), notes.kind(view, word(&it["name"]))]);
+        }
+        row
     };
-    let heads = vec![
+    let mut heads = vec![
         "Bucket",
         view.t("Owner", "Chủ sở hữu"),
         view.t("Objects", "Đối tượng"),
         view.t("Size", "Dung lượng"),
         view.t("Created", "Ngày tạo"),
     ];
+    if notes.is_some() {
+        heads.extend([view.t("Label", "Nhãn"), view.t("Snapshots and open data", "Bản chụp và dữ liệu mở")]);
+    }
     let title = view.t("Buckets", "Bucket");
     let mut blocks = vec![search, parts, Block::Table(title, heads, items(&buckets).iter().map(bucket).collect())];
+    blocks.extend(advice(view, &buckets));
+    blocks.extend(notes.iter().flat_map(|notes| notes.remarks(view)));
     if let Some(form) = creation(view) {
         let whose = view.t(
             "A new bucket belongs to the account of the access key in use.",
@@ -66,10 +180,12 @@ pub async fn list(view: &View) -> Content {
 
 async fn own(view: &View) -> Content {
     let (list, [search, parts]) = view.part_of_answer("own_buckets", &[]).await?;
-    let bucket = |it: &Value| vec![Cell::link(word(&it["name"]), path_of(word(&it["name"]))), Cell::of(&it["created"])];
+    let bucket =
+        |it: &Value| vec![Cell::link(word(&it["name"]), path_of(word(&it["name"]))), Cell::time(&it["created"])];
     let (title, heads) = (view.t("Buckets", "Bucket"), vec!["Bucket", view.t("Created", "Ngày tạo")]);
     let mut blocks =
         vec![search, parts, Block::Table(title, heads, items(&list["items"]).iter().map(bucket).collect())];
+    blocks.extend(advice(view, &list["items"]));
     blocks.extend(creation(view));
     Ok((format!("{title}: {}", word(&list["account"])), blocks))
 }

@@ -1,5 +1,6 @@
 //! The console's pages about shares, labels and open data.
 
+use super::buckets::class_text;
 use super::context::{Content, View, because_field, items, word};
 use crate::page::{Block, Cell, Field, Form, bytes_text};
 use crate::settings::Role;
@@ -124,16 +125,6 @@ pub async fn shares(view: &View) -> Content {
         ])),
     }
     Ok((title.into(), blocks))
-}
-
-fn class_text(view: &View, class: &str) -> &'static str {
-    match class {
-        "public" => view.t("public", "công khai"),
-        "internal" => view.t("internal", "nội bộ"),
-        "important" => view.t("important", "quan trọng"),
-        "core" => view.t("core", "cốt lõi"),
-        _ => view.t("no label", "chưa có nhãn"),
-    }
 }
 
 fn yes_or_no(view: &View, holds: bool) -> &'static str {
