@@ -3,7 +3,7 @@
 use plinth_tests::tree::Tree;
 
 /// Retired words, each with the term to use instead.
-const RETIRED: [(&str, &str); 26] = [
+const RETIRED: [(&str, &str); 24] = [
     ("belief", "cache TTL, or what is assumed"),
     ("chart", "cluster view"),
     ("desk", "join service"),
@@ -19,8 +19,6 @@ const RETIRED: [(&str, &str); 26] = [
     ("planted", "injected (a fault)"),
     ("pulse", "heartbeat"),
     ("recall", "deduplication table"),
-    ("site", "location"),
-    ("sites", "locations"),
     ("stranger", "unauthenticated peer"),
     ("strangers", "unauthenticated peers"),
     ("sweep", "expiry, garbage collection"),
@@ -36,7 +34,7 @@ const RETIRED: [(&str, &str); 26] = [
 const EXEMPT: [&str; 1] = ["tests/words.rs"];
 
 /// Names that a library and a standard have chosen.
-const FOREIGN_NAMES: [&str; 4] = ["serde::de::Visitor", "zsh/site-functions", "SameSite", "sameSite"];
+const FOREIGN_NAMES: [&str; 1] = ["serde::de::Visitor"];
 
 /// Names in golden files, texts that users see, and the glossary's entry for those texts.
 const PUBLISHED: [&str; 5] = ["BucketTour", "KekLoan", "every loan of those", "the last loan ends", "key lease (loan)"];

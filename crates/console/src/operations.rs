@@ -689,8 +689,11 @@ impl Operation {
 
     /// Returns whether its answer is cut by [`PAGING`].
     pub fn is_list(&self) -> bool {
-        matches!(self.work, Work::List(..) | Work::S3(S3Work::ListBuckets | S3Work::ListTables | S3Work::ListShares | S3Work::ShowUsage))
-            || matches!(self.work, Work::S3(S3Work::Agency(AgencyWork::ListUsers | AgencyWork::ListRequests)))
+        matches!(
+            self.work,
+            Work::List(..)
+                | Work::S3(S3Work::ListBuckets | S3Work::ListTables | S3Work::ListShares | S3Work::ShowUsage)
+        ) || matches!(self.work, Work::S3(S3Work::Agency(AgencyWork::ListUsers | AgencyWork::ListRequests)))
             || matches!(self.work, Work::ListRequests)
     }
 

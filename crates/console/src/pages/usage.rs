@@ -13,13 +13,13 @@ use std::collections::BTreeMap;
 
 /// Rows of the table. The sums and the download cover all.
 const ROWS_MAX: usize = 1000;
-/// Named bars of the chart. One more has the sum of the others.
+/// Named bars of the graph. One more has the sum of the others.
 const BARS_MAX: usize = 12;
 const FIGURES: [&str; 5] = ["gib_months", "reads", "writes", "bytes_in", "bytes_out"];
 
 #[derive(Template)]
 #[template(path = "usage.html")]
-struct Chart {
+struct Graph {
     title: &'static str,
     /// The name, the length in percent and the figure of each bar.
     bars: Vec<(String, String, String)>,
@@ -56,7 +56,7 @@ async fn ask(view: &View, by: &str) -> Result<Value, Refusal> {
 }
 
 /// Draws the stored data of each account or bucket, the largest first.
-fn chart(view: &View, lines: &[Value], by: &str) -> Block {
+fn graph(view: &View, lines: &[Value], by: &str) -> Block {
     let mut sums = BTreeMap::<&str, f64>::new();
     for line in lines {
         *sums.entry(word(&line[by])).or_default() += line["gib_months"].as_f64().unwrap_or_default();
@@ -78,7 +78,7 @@ fn chart(view: &View, lines: &[Value], by: &str) -> Block {
         (name.to_owned(), format!("{:.1}", (sum * 100.0 / largest).max(0.5)), figure("gib_months", sum))
     });
     let title = view.t("Stored data, in GiB-months", "Dữ liệu lưu trữ, tính bằng GiB-tháng");
-    Block::Part(Rendered::of(&Chart { title, bars: bars.collect() }))
+    Block::Part(Rendered::of(&Graph { title, bars: bars.collect() }))
 }
 
 fn csv(usage: &Value) -> String {
@@ -148,7 +148,7 @@ pub async fn page(view: &View) -> Content {
         ),
     ]);
     let facts = Block::Facts(names.into_iter().zip(sums).collect());
-    let mut blocks = vec![Block::Form(form), facts, chart(view, lines, by), download, table];
+    let mut blocks = vec![Block::Form(form), facts, graph(view, lines, by), download, table];
     blocks.extend((lines.len() > ROWS_MAX).then(|| Block::text(&format!("1–{ROWS_MAX} / {}", lines.len()))));
     Ok((format!("{title}: {month}"), blocks))
 }

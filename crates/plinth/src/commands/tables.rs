@@ -148,9 +148,7 @@ impl Run for RecoverTable {
 
 /// The options of `plinth share create`.
 #[derive(Debug, clap::Args)]
-#[command(mut_arg("prefix", |prefix| {
-    prefix.required(false).required_unless_present("table").default_value("").hide_default_value(true)
-}))]
+#[command(mut_arg("prefix", unless_table))]
 pub struct SharePrefixOrTable {
     #[command(flatten)]
     share: CreateShare,
@@ -159,6 +157,10 @@ pub struct SharePrefixOrTable {
     table: Option<String>,
     #[command(flatten)]
     s3: S3Options,
+}
+
+fn unless_table(prefix: clap::Arg) -> clap::Arg {
+    prefix.required(false).required_unless_present("table").default_value("").hide_default_value(true)
 }
 
 impl Run for SharePrefixOrTable {

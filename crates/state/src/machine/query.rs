@@ -150,8 +150,7 @@ fn answer_from<V: View>(view: &V, group: GroupId, query: &Query) -> Answered {
         Query::ClassBytes => usage::class_bytes(view).map(Reply::ClassBytes),
         Query::Site(with_keys) => crate::site::view(view, *with_keys).map(|it| Reply::Site(Box::new(it))),
         Query::Erasures(query) => crate::keys::erasures::page(view, query).map(Reply::Erasures),
-        // `answer` takes these before they get here.
-        Query::AuditRecords(_) | Query::Home(_) => Ok(Reply::Absent(RefusalKind::Invalid)),
+        Query::AuditRecords(_) | Query::Home(_) => Ok(Reply::Absent(RefusalKind::Invalid)), // `answer` takes these.
         Query::AuditStreams => registered(view, registry::STREAM).map(Reply::AuditStreams),
         Query::Checkpoints(after) => crate::audit::checkpoints(view, after).map(Reply::Checkpoints),
         Query::BucketById(id) => bucket_by_id(view, *id),
