@@ -9,13 +9,13 @@ use crate::restore_error::{Result, failed};
 use plinth_client::for_root_alone;
 use plinth_iam::directory::{Account, Directory};
 use plinth_protocol::audit::AUDIT_BUCKET;
-use plinth_protocol::bucket::{BucketChange, DocumentKind, DocumentName, DocumentsQuery, Versioning};
+use plinth_protocol::bucket::{BucketChange, BucketRules, DocumentKind, DocumentName, DocumentsQuery, Versioning};
 use plinth_protocol::events::Notifications;
 use plinth_protocol::iam::{BucketAccess, Edit, Entity};
 use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::meta::{CreateBucket, LIST_ENTRIES_MAX, Outcome, RefusalKind, RestoreRow};
 use plinth_protocol::object::BucketRow;
-use plinth_protocol::replication::ReplicationChange;
+use plinth_protocol::replication::{Replication, ReplicationChange};
 use plinth_protocol::sharing::{BucketLabel, Share};
 use plinth_protocol::{BucketId, FailureKind};
 
@@ -151,11 +151,18 @@ impl Restore {
             let notifications = old.notifications.as_deref().cloned().unwrap_or_else(none);
             self.configure(&bucket, BucketChange::Notifications(notifications)).await?;
         }
-        if old.replication != now.replication && now.versioning == Some(Versioning::Enabled) {
-            let change =
-                old.replication.as_deref().cloned().map_or(ReplicationChange::Remove, ReplicationChange::Configure);
+        let replication = owners_replication(old);
+        if replication != owners_replication(now) && now.versioning == Some(Versioning::Enabled) {
+            let change = replication.map_or(ReplicationChange::Remove, ReplicationChange::Configure);
             self.configure(&bucket, BucketChange::Replication(change)).await?;
         }
         Ok(())
     }
+}
+
+/// Returns a bucket's replication without the rule for the other site: a restore neither joins a pair nor leaves one.
+fn owners_replication(rules: &BucketRules) -> Option<Replication> {
+    let mut replication = rules.replication.as_deref()?.clone();
+    replication.rules.retain(|rule| !rule.destination.is_site());
+    Some(replication).filter(|it| !it.rules.is_empty())
 }
