@@ -7,6 +7,7 @@ import math
 import os
 import pathlib
 import time
+from typing import Any
 
 from cluster import Cluster
 from consoles import SMALL, Console, s3_of
@@ -18,7 +19,7 @@ PICTURE = pathlib.Path(__file__).parents[2] / "docs/operations/console.png"
 SECONDS = int(os.environ.get("PLINTH_PICTURE_SECONDS", "280"))
 
 
-def test_the_picture_is_taken(plinth, tmp_path, page, screenshot):
+def test_the_picture_is_taken(plinth: str, tmp_path: pathlib.Path, page: Any, screenshot: Any) -> None:
     with Cluster(plinth, **SMALL) as cluster, Console(cluster, tmp_path) as console:
         s3, body = s3_of(cluster), os.urandom(200_000)
         s3.make_bucket("lake")

@@ -35,14 +35,6 @@ def api_of(console, agency, person):
     return client
 
 
-def look(tab, name):
-    tab.look(name)
-    size = tab.page.viewport_size
-    tab.page.set_viewport_size({"width": 390, "height": 844})
-    tab.look_once(f"{name}-narrow")
-    tab.page.set_viewport_size(size)
-
-
 def test_an_agency_sees_nothing_of_anothers(cluster, console):
     health, tax = agency_with(cluster, "y-te", "ho-so"), agency_with(cluster, "thue", "to-khai")
     console.start(s3=console.s3_settings())
@@ -114,7 +106,7 @@ def test_an_agency_serves_itself_and_an_officer_decides(cluster, console, tab):
 
     tab.go("/my/users")
     tab.press("Create a user", {"Name of the user": "etl"})
-    look(tab, "own-users")
+    tab.look("own-users")
     tab.follow("etl")
     tab.page.get_by_label("Policy", exact=True).select_option(label="AmazonS3ReadOnlyAccess")
     tab.press("Attach")
@@ -123,14 +115,14 @@ def test_an_agency_serves_itself_and_an_officer_decides(cluster, console, tab):
     etl = client_of(cluster, (tab.fact("Access key"), tab.fact("Secret key")))
     until(lambda: status_of(etl.list_buckets) == 200, "the new key works")
     tab.follow("Back")
-    look(tab, "own-user")
+    tab.look("own-user")
     tab.press("Disable")
     until(lambda: status_of(etl.list_buckets) == 403, "the disabled key is refused")
     until(lambda: tab.go("/my/trail?action=PutObject") and "ho-so/y-te/person" in tab.text, "the trail has the upload")
-    look(tab, "own-trail")
+    tab.look("own-trail")
 
     until(lambda: tab.go("/usage") and "ho-so" in tab.text, "usage is counted", every=1)
-    look(tab, "own-usage")
+    tab.look("own-usage")
     with tab.page.expect_download() as download:
         tab.page.get_by_role("link", name="Download as CSV").click()
     lines = list(csv.DictReader(pathlib.Path(download.value.path()).read_text("utf-8-sig").splitlines()))
@@ -142,22 +134,22 @@ def test_an_agency_serves_itself_and_an_officer_decides(cluster, console, tab):
     assert tab.submit("Send the request", form) == 400
     tab.press("Send the request", {"Last day (UTC)": LAST_DAY})
     assert MARKUP in tab.text and "waiting" in tab.text
-    look(tab, "own-requests")
+    tab.look("own-requests")
     tab.go("/key")
     tab.press("Have this browser forget its key")
     assert "__Host-key" not in str(tab.page.context.cookies())
 
     tab.enter()
     tab.go("/requests")
-    look(tab, "requests")
+    tab.look("requests")
     tab.press("Grant")
     tab.confirm("ho-so")
     assert "granted" in tab.text and [it["purpose"] for it in cluster.command("share", "list")["items"]] == [MARKUP]
     until(lambda: tab.go("/audit") and "Grant request" in tab.text, "the trail has the officer's act")
     assert not any(noise in tab.text for noise in ("KekQuery", "Lease", '"bucket":', "Own users")), tab.text
-    look(tab, "audit-acts")
+    tab.look("audit-acts")
     tab.page.get_by_label("Outcome", exact=True).select_option("denied")
     tab.press("Search")
     assert "Ask for a share" in tab.text and "Grant request" not in tab.text, tab.text
     assert tab.go("/compliance").status == 200 and "roles are not enforced" in tab.text
-    look(tab, "compliance")
+    tab.look("compliance")

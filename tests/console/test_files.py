@@ -229,7 +229,7 @@ class TestFiles:
         s3.create_bucket(Bucket="rain-of-root")
         tab.go("/buckets?contains=rain")
         assert "internal" in tab.row("rain").inner_text() and "snapshots: 1" in tab.row("rain").inner_text()
-        assert "snapshot of rain" in tab.row("rain-2026").inner_text()
+        assert "snapshot of rain" in tab.row("rain-2026").inner_text() and "0 B" not in tab.row("rain-2026").inner_text()
         assert tab.page.locator("td a").all_inner_texts() == ["rain-of-root"]
         tab.look("files-buckets")
 

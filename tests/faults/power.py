@@ -6,6 +6,9 @@ import os
 import shutil
 import struct
 import subprocess
+from collections.abc import Callable, Iterator
+
+from cluster import Cluster
 
 # The ioctl that stops ext4 as it is, and its flag for writing neither data nor journal first.
 EXT4_IOC_SHUTDOWN, NO_FLUSH = 0x8004587D, 2
@@ -13,14 +16,14 @@ IMAGE_BYTES = 32 << 30
 
 
 @contextlib.contextmanager
-def own_drive(cluster):
+def own_drive(cluster: Cluster) -> Iterator[Callable[[], None]]:
     """Moves the nodes of a cluster that has not started onto an image. Yields the function that cuts its power."""
     nodes, image = cluster.folder / "nodes", cluster.folder / "drive.img"
 
-    def mount():
+    def mount() -> None:
         subprocess.run(["mount", "-o", "loop,commit=600", image, nodes], check=True)
 
-    def cut():
+    def cut() -> None:
         (nodes / "unsynced").write_text("lost")
         cluster.kill_all()
         folder = os.open(nodes, os.O_RDONLY)

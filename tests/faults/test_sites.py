@@ -222,7 +222,7 @@ class TestStandby:
         assert self.local.reads(self.local.bucket("own", {"k": b"k"}), "k") == 200, "other accounts go on"
 
     def test_the_sources_credentials_destroy_no_version_and_reach_no_other_account(self):
-        bucket = self.sales.bucket("ledger", {}, ObjectLockEnabledForBucket=True)
+        bucket = self.sales.bucket("invoices", {}, ObjectLockEnabledForBucket=True)
         end = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=2)
         locks = {"ObjectLockMode": "GOVERNANCE", "ObjectLockRetainUntilDate": end, "ObjectLockLegalHoldStatus": "ON"}
         self.sales.s3.put_object(Bucket=bucket, Key="locked", Body=b"l", **locks)

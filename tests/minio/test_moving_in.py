@@ -242,10 +242,10 @@ class TestMoveIn:
             table.load_as_version(moment)
             assert table.version() == version
 
-    def test_a_check_finds_what_is_planted_and_a_removal_spares_the_writes_of_clients(self, sides):
-        old, new, mover, named = sides.old, sides.new, sides.mover, {"Bucket": "planted"}
+    def test_a_check_finds_injected_differences_and_a_removal_spares_the_writes_of_clients(self, sides):
+        old, new, mover, named = sides.old, sides.new, sides.mover, {"Bucket": "injected"}
         old.create_bucket(**named, ObjectLockEnabledForBucket=True)
-        mover.prepare("planted", locked=True)
+        mover.prepare("injected", locked=True)
         keys = ["byte", "tag", "lock", "missing", "gone/a", "gone/held", "gone/stays", "other"]
         ids = {key: old.put_object(**named, Key=key, Body=b"abc")["VersionId"] for key in keys}
         marker = old.delete_object(**named, Key="gone/stays")["VersionId"]
@@ -253,19 +253,19 @@ class TestMoveIn:
         time = old.list_object_versions(**named, Prefix="byte")["Versions"][0]["LastModified"]
         replica = f"1,{ids['byte'].replace('-', '')},{int(time.timestamp()) * 1000 << 16},elsewhere,0,,,"
         with contextlib.closing(wire.S3(sides.cluster.endpoint, sides.cluster.access_key, sides.cluster.secret_key)) as s3:
-            s3.put("planted", "byte", b"abd", {"x-plinth-replica": replica})
-        mover.run("planted")
+            s3.put("injected", "byte", b"abd", {"x-plinth-replica": replica})
+        mover.run("injected")
         old.put_object_tagging(**named, Key="tag", Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
         old.put_object_retention(**named, Key="lock", Retention={"Mode": "GOVERNANCE", "RetainUntilDate": END})
         new.delete_object(**named, Key="missing", VersionId=ids["missing"].replace("-", ""))
         old.put_object(**named, Key="late", Body=b"late")
 
         def problems(*options, wanted):
-            return {row["key"]: row["reason"] for row in mover.run("planted", *options, wanted=wanted)["problems"]}
+            return {row["key"]: row["reason"] for row in mover.run("injected", *options, wanted=wanted)["problems"]}
 
-        before, differs, missing = listed(new, "planted"), "its copy differs in ", "it is missing in Plinth"
-        planted = {"byte": differs + "bytes", "tag": differs + "tags", "lock": differs + "retention", "missing": missing, "late": missing}
-        assert problems("--check", "--bytes", wanted=8) == planted and listed(new, "planted") == before
+        before, differs, missing = listed(new, "injected"), "its copy differs in ", "it is missing in Plinth"
+        injected = {"byte": differs + "bytes", "tag": differs + "tags", "lock": differs + "retention", "missing": missing, "late": missing}
+        assert problems("--check", "--bytes", wanted=8) == injected and listed(new, "injected") == before
         assert set(problems("--properties", wanted=9)) == {"missing"}, "a deleted id is refused"
         assert set(problems("--check", wanted=8)) == {"byte", "missing"}
 
@@ -274,15 +274,15 @@ class TestMoveIn:
             old.delete_object(**named, Key=key, VersionId=version)
         new.put_object(**named, Key="gone/own", Body=b"own")
         new.delete_object(**named, Key="gone/own")
-        before, remove = listed(new, "planted"), ["--prefix", "gone/", "--remove"]
-        assert mover.run("planted", *remove, wanted=9)["to_remove"] == 3
-        mover.run("planted", *remove, "--confirm", "another", wanted=2)
-        assert "nothing is removed" in mover.run("planted", "--prefix", "other", "--remove", "--confirm", "planted", wanted=6)["message"]
-        assert listed(new, "planted") == before
-        done = mover.run("planted", *remove, "--confirm", "planted", wanted=9)
+        before, remove = listed(new, "injected"), ["--prefix", "gone/", "--remove"]
+        assert mover.run("injected", *remove, wanted=9)["to_remove"] == 3
+        mover.run("injected", *remove, "--confirm", "another", wanted=2)
+        assert "nothing is removed" in mover.run("injected", "--prefix", "other", "--remove", "--confirm", "injected", wanted=6)["message"]
+        assert listed(new, "injected") == before
+        done = mover.run("injected", *remove, "--confirm", "injected", wanted=9)
         assert (done["removed"], done["only_in_plinth"], [row["key"] for row in done["problems"]]) == (2, 2, ["gone/held"])
-        left = [row["Key"] for row in listed(new, "planted") if row["Key"].startswith(("gone/", "other"))]
+        left = [row["Key"] for row in listed(new, "injected") if row["Key"].startswith(("gone/", "other"))]
         assert left == ["gone/held", "gone/own", "gone/stays", "other", "gone/own"]
-        sides.cluster.command("replication", "accept", "planted", "--nobody")
-        words = mover.words("planted", *remove)
+        sides.cluster.command("replication", "accept", "injected", "--nobody")
+        words = mover.words("injected", *remove)
         until(lambda: subprocess.run(words, capture_output=True, timeout=60).returncode == 6, "the bucket accepts nobody", 20, 0.5)

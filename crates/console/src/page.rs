@@ -5,6 +5,9 @@ pub mod assets;
 use askama::Template;
 use serde_json::Value;
 
+/// The longest text in a tile of facts. A longer one gets a row to itself.
+const TILE_CHARACTERS_MAX: usize = 40;
+
 /// The language of a page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Language {
@@ -291,6 +294,15 @@ pub fn bytes_text(bytes: f64) -> String {
 }
 
 impl Cell {
+    fn is_long(&self) -> bool {
+        match self {
+            Cell::Text(text) | Cell::English(text) | Cell::Link(Link { text, .. }) => {
+                text.chars().count() > TILE_CHARACTERS_MAX
+            }
+            _ => false,
+        }
+    }
+
     /// Shows a value of an answer.
     pub fn of(value: &Value) -> Cell {
         Cell::Text(plain(value))

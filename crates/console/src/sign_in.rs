@@ -67,7 +67,7 @@ impl Console {
         }
         let account = self.accounts.get(&session.name).map_err(broken)?;
         let account = account.filter(|it| it.generation == session.generation && it.locked_until_ms <= now_ms);
-        self.recall_key(caller, &account.ok_or_else(none)?, &mut session);
+        self.use_remembered_key(caller, &account.ok_or_else(none)?, &mut session);
         Ok(session)
     }
 

@@ -86,6 +86,10 @@ impl Notes {
         }
     }
 
+    fn is_snapshot(&self, name: &Value) -> bool {
+        items(&self.snapshots["items"]).iter().any(|it| it["name"] == *name)
+    }
+
     fn label(&self, view: &View, name: &str) -> Cell {
         match items(&self.labels["items"]).iter().find(|it| it["name"] == name) {
             Some(label) => Cell::Text(class_text(view, word(&label["class"])).into()),
@@ -141,11 +145,13 @@ pub async fn list(view: &View) -> Content {
     let (buckets, [search, parts]) = view.part_of("buckets", &[]).await?;
     let notes = if view.role == Some(Role::Administrator) { Some(Notes::read(view).await) } else { None };
     let bucket = |it: &Value| {
+        // A snapshot has no objects of its own, and a zero would make it look empty.
+        let counts = if notes.as_ref().is_some_and(|notes| notes.is_snapshot(&it["name"])) { &Value::Null } else { it };
         let mut row = vec![
             notes.as_ref().map_or_else(|| Cell::of(&it["name"]), |notes| notes.name(view, it)),
             Cell::of(&it["owner"]),
-            Cell::of(&it["objects"]),
-            Cell::bytes(&it["bytes"]),
+            Cell::of(&counts["objects"]),
+            Cell::bytes(&counts["bytes"]),
             Cell::time(&it["created"]),
         ];
         if let Some(notes) = &notes {

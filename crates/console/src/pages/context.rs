@@ -158,7 +158,8 @@ impl View {
         let link = |text, offset: usize| {
             Cell::link(text, format!("{}?contains={}&offset={offset}", self.path, encode(wanted)))
         };
-        let mut line = vec![Cell::Text(format!("{}–{last} / {total}", last.min(offset + 1)))];
+        let mut line =
+            Vec::from_iter((total > 0).then(|| Cell::Text(format!("{}–{last} / {total}", last.min(offset + 1)))));
         line.extend((offset > 0).then(|| link(self.t("Previous", "Trang trước"), offset.saturating_sub(ROWS_MAX))));
         line.extend((last < total).then(|| link(self.t("Next", "Trang sau"), last)));
         let field = Field {

@@ -8,7 +8,7 @@ use plinth_protocol::access::OperatorRole;
 
 const TILES: &str = "M4 4h7v9H4zM15 4h5v5h-5zM15 13h5v7h-5zM4 17h7v3H4z";
 const BELL: &str = "M4 17h16l-2-3v-4a6 6 0 0 0-12 0v4zM10 21h4";
-const PULSE: &str = "M3 12h4l3-7 4 14 3-7h4";
+const HEARTBEAT: &str = "M3 12h4l3-7 4 14 3-7h4";
 const RACK: &str = "M4 4h16v6H4zM4 14h16v6H4zM8 7h.1M8 17h.1";
 const PIE: &str = "M12 3a9 9 0 1 0 9 9h-9zM16 3.5a9 9 0 0 1 4.5 4.5H16z";
 const COLUMNS: &str = "M4 5h16v14H4zM9 5v14M15 5v14";
@@ -55,7 +55,7 @@ fn of_staff(view: &View) -> Vec<MenuGroup> {
     let health = vec![
         (cluster, "/", view.t("Overview", "Tổng quan"), TILES),
         (cluster, "/alerts", view.t("Alerts", "Cảnh báo"), BELL),
-        (cluster, "/jobs", view.t("Repair and jobs", "Sửa chữa và tác vụ"), PULSE),
+        (cluster, "/jobs", view.t("Repair and jobs", "Sửa chữa và tác vụ"), HEARTBEAT),
     ];
     let hardware = vec![
         (cluster, "/nodes", view.t("Map", "Sơ đồ"), RACK),

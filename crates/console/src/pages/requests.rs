@@ -48,8 +48,8 @@ pub fn form(view: &View, id: &str) -> Option<Form> {
     Some(Form { fields: fields.collect(), ..form })
 }
 
-/// Lists all parameters of a request under the labels of its form. The quotes show where an agency's text ends.
-fn particulars(view: &View, request: &Value) -> Cell {
+/// Lists all parameters of a request under the labels of its form, a line each. Quotes show where an agency's text ends.
+fn particulars(view: &View, request: &Value) -> Vec<Vec<Cell>> {
     let shown = fields(view, word(&request["operation"])).into_iter().filter(|it| it.name != "bucket").map(|field| {
         let value =
             request["parameters"][field.name].as_str().unwrap_or(if field.name == "is_prefix" { "false" } else { "" });
@@ -58,7 +58,7 @@ fn particulars(view: &View, request: &Value) -> Cell {
             None => format!("{}: {}", field.label, Value::from(value)),
         }
     });
-    Cell::Text(shown.collect::<Vec<_>>().join(" · "))
+    shown.map(|line| vec![Cell::Text(line)]).collect()
 }
 
 /// Shows one request, with its buttons if the person may decide it.
@@ -70,14 +70,12 @@ fn card(view: &View, request: &Value) -> Block {
         "GRANTED" => (view.t("granted", "đã\u{a0}chấp\u{a0}thuận"), "good"),
         _ => (view.t("declined", "đã\u{a0}từ\u{a0}chối"), "idle"),
     };
-    let mut lines = vec![
-        vec![
-            Cell::Marked(state.into(), tone),
-            Cell::Text(format!("{} ({})", word(&request["by"]), word(&request["account"]))),
-            Cell::time(&request["asked"]),
-        ],
-        vec![particulars(view, request)],
-    ];
+    let mut lines = vec![vec![
+        Cell::Marked(state.into(), tone),
+        Cell::Text(format!("{} ({})", word(&request["by"]), word(&request["account"]))),
+        Cell::time(&request["asked"]),
+    ]];
+    lines.extend(particulars(view, request));
     let mut forms = Vec::new();
     if let Some(officer) = request["decided_by"].as_str() {
         let by = format!("{} {officer}.", view.t("Decided by", "Người quyết định:"));

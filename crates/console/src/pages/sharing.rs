@@ -111,6 +111,12 @@ pub async fn shares(view: &View) -> Content {
     let (title, rows) = (view.t("Shares", "Chia sẻ"), items(&shares).iter().map(|it| share_row(view, it)).collect());
     let mut blocks = Vec::from_iter((!is_agency).then(|| tabs(view)));
     blocks.extend([search, parts, Block::Table(title, heads, rows)]);
+    if items(&shares).is_empty() {
+        blocks.push(Block::text(view.t(
+            "A share lets another account read a bucket or a folder until a date.",
+            "Chia sẻ cho phép tài khoản khác đọc một bucket hoặc thư mục đến một ngày nhất định.",
+        )));
+    }
     match form(view, "create_share") {
         Some(form) => blocks.extend([Block::Heading(view.t("New share", "Chia sẻ mới")), form]),
         None => blocks.push(Block::Line(vec![

@@ -31,7 +31,7 @@ impl Console {
     }
 
     /// Gives an agency's complete session the key that was sealed for the same person, if it has none yet.
-    pub(super) fn recall_key(&self, caller: &Caller, account: &Account, session: &mut Session) -> Option<()> {
+    pub(super) fn use_remembered_key(&self, caller: &Caller, account: &Account, session: &mut Session) -> Option<()> {
         if session.key.is_some() || session.role != Role::Agency || session.stage != Stage::Complete {
             return None;
         }
