@@ -18,6 +18,7 @@ import trails
 from agencies import anonymously
 from archives import ADMINISTRATOR, AUDITOR, OFFICER, OPERATOR, SECOND_OFFICER, SHARD_LIST, ArchivedCluster, Callers, narrowed, stripped
 from backups import Domain
+from catalogs import ask_token
 from cluster import level_of
 from contents import body
 from metering import METERED_BYTES, usage_of
@@ -205,6 +206,9 @@ class TestReleased:
             assert cluster.command("upgrade", "status")["feature_level"] == recorded["level"]
             if recorded["level"] >= 18:
                 callers.send("GET", "/metered/file", who="metered")
+            if recorded["level"] < 19:
+                status, refusal = ask_token(cluster.endpoint, client_id="any", client_secret="any")
+                assert status == 503 and "upgrade is finalized" in str(refusal), "older nodes could not read the catalog's sessions"
             if recorded["level"] < level_of(plinth):
                 until(lambda: cluster.command("upgrade", "status")["can_finalize"], "all nodes answer")
                 finalized = cluster.command("upgrade", "finalize", "--confirm", cluster.command("status")["cluster"])

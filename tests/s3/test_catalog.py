@@ -19,6 +19,7 @@ from pyiceberg.table import StaticTable
 from agencies import Agency, label, status_of
 from catalogs import EXCHANGE, SCHEMA, VENDED, Catalog, append_of, ask_token, send, table
 from clients import MIB, OfOurOwn
+from cluster import Cluster
 from people import records
 from polling import let_pass, until
 
@@ -341,6 +342,20 @@ class TestAccess(WithWarehouse):
             assert user.status("GET", table("own")) == 400
         self.put("~catalog", index)
         assert user.names() == ["own"] and all(node.is_running() for node in self.cluster.nodes)
+
+
+def test_a_secret_from_another_machine_needs_tls(plinth, monkeypatch):
+    monkeypatch.setenv("PLINTH__GATEWAY__TRUSTED_PROXIES", '["127.0.0.1"]')
+    with Cluster(plinth, single=True) as cluster:
+        basic = base64.b64encode(f"{cluster.access_key}:{cluster.secret_key}".encode()).decode()
+
+        def sign_in(scheme):
+            headers = {"Authorization": f"Basic {basic}", "X-Forwarded-For": "192.0.2.7", "X-Forwarded-Proto": scheme}
+            return send(cluster.endpoint, "POST", "oauth/tokens", b"grant_type=client_credentials", headers)
+
+        status, refusal = sign_in("http")
+        assert status == 400 and "needs TLS" in str(refusal)
+        assert sign_in("https")[0] == 200
 
 
 @pytest.mark.alone
