@@ -69,7 +69,7 @@ pub(crate) fn answer<V: View>(view: &OwnRows<V>, group: GroupId, query: &Query) 
     {
         return Ok(Reply::Absent(RefusalKind::VersionInUse));
     }
-    Ok(answer_from(view, group, query)?)
+    Ok(if of_system(query) { answer_of_system(view, query) } else { answer_of_shard(view, group, query) }?)
 }
 
 /// Answers a query in wire form.
@@ -130,13 +130,9 @@ fn of_system(query: &Query) -> bool {
     }
 }
 
-fn answer_from<V: View>(view: &V, group: GroupId, query: &Query) -> Answered {
+/// Answers the queries for which `of_system` holds.
+fn answer_of_system<V: View>(view: &V, query: &Query) -> Answered {
     match query {
-        Query::Object(query) | Query::UnsharedObject(query) => object(view, query),
-        Query::Snapshot(query) => point_in_time::list(view, query),
-        Query::Derivation(bucket) => point_in_time::describe(view, *bucket),
-        Query::Versions(query) => version_listing::list(view, query).map(Reply::Versions),
-        Query::Body(owner) => body(view, owner),
         Query::Documents(query) => configuration::documents(view, query),
         Query::KekRing(scope) => kek_ring(view, *scope),
         // A node that has a KMS answers it before it gets here.
@@ -146,11 +142,8 @@ fn answer_from<V: View>(view: &V, group: GroupId, query: &Query) -> Answered {
         Query::Usage(query) => usage::page(view, query).map(Reply::Usage),
         Query::StoredKeys(after) => usage::stored_keys(view, after.as_ref()).map(Reply::StoredKeys),
         Query::ShareUses(names) => usage::share_uses(view, names).map(Reply::ShareUses),
-        Query::Matches((bucket, selector)) => matches(view, *bucket, selector).map(Reply::Matches),
-        Query::ClassBytes => usage::class_bytes(view).map(Reply::ClassBytes),
         Query::Site(with_keys) => crate::site::view(view, *with_keys).map(|it| Reply::Site(Box::new(it))),
         Query::Erasures(query) => crate::keys::erasures::page(view, query).map(Reply::Erasures),
-        Query::AuditRecords(_) | Query::Home(_) => Ok(Reply::Absent(RefusalKind::Invalid)), // `answer` takes these.
         Query::AuditStreams => registered(view, registry::STREAM).map(Reply::AuditStreams),
         Query::Checkpoints(after) => crate::audit::checkpoints(view, after).map(Reply::Checkpoints),
         Query::BucketById(id) => bucket_by_id(view, *id),
@@ -159,6 +152,36 @@ fn answer_from<V: View>(view: &V, group: GroupId, query: &Query) -> Answered {
         Query::Destructions => crate::keys::destruction::destructions(view).map(Reply::Destructions),
         Query::Restores => crate::backup::restores::with_open_controls(view).map(Reply::Restores),
         Query::Shreds(from) => crate::keys::shreds::page(view, *from).map(Reply::Shreds),
+        Query::Token(worker) => one(view, &row_keys::token(*worker), RefusalKind::NoSuchJob, Reply::Token),
+        Query::Map(known) => map(view, *known).map(|reply| reply.unwrap_or(Reply::MapUnchanged)),
+        Query::MapChanges(cursor) => map_changes(view, cursor),
+        Query::Bucket(name) => one(view, &row_keys::bucket_name(name), RefusalKind::NoSuchBucket, Reply::Bucket),
+        Query::Buckets(query) => buckets(view, query),
+        Query::AccessKey(id) => iam::access_key(view, id),
+        Query::Directory(after) => iam::changes(view, *after).map(Reply::Directory),
+        Query::AccessKeys => Ok(Reply::AccessKeys(AccessKeyList { keys: registered(view, registry::ACCESS_KEY)? })),
+        Query::Plans(id) => Ok(Reply::Plans(crate::cluster::plans::listed(registered(view, registry::PLAN)?, *id))),
+        Query::State(member) => one_or_default(view, &row_keys::state_note(*member), Reply::State),
+        Query::Voters => Ok(Reply::Voters(VoterList { voters: registered(view, registry::VOTER)? })),
+        Query::JoinToken(hash) => one(view, &row_keys::join_token(hash), RefusalKind::InvalidToken, Reply::JoinToken),
+        Query::JoinTokens => Ok(Reply::JoinTokens(JoinTokenList { tokens: registered(view, registry::JOIN_TOKEN)? })),
+        Query::Certificates => certificates(view),
+        Query::Jobs(query) => job_list(view, query).map(Reply::Jobs),
+        Query::Disk(disk) => disk_history(view, *disk),
+        _ => Ok(Reply::Absent(RefusalKind::Invalid)),
+    }
+}
+
+/// Answers the queries of shards, and those that any group takes.
+fn answer_of_shard<V: View>(view: &V, group: GroupId, query: &Query) -> Answered {
+    match query {
+        Query::Object(query) | Query::UnsharedObject(query) => object(view, query),
+        Query::Snapshot(query) => point_in_time::list(view, query),
+        Query::Derivation(bucket) => point_in_time::describe(view, *bucket),
+        Query::Versions(query) => version_listing::list(view, query).map(Reply::Versions),
+        Query::Body(owner) => body(view, owner),
+        Query::Matches((bucket, selector)) => matches(view, *bucket, selector).map(Reply::Matches),
+        Query::ClassBytes => usage::class_bytes(view).map(Reply::ClassBytes),
         Query::Envelopes(query) => crate::keys::envelopes::below(view, query).map(Reply::Envelopes),
         Query::Survey(query) => crate::keys::envelopes::survey(view, query).map(Reply::Survey),
         Query::Parts(query) => parts(view, query),
@@ -181,26 +204,11 @@ fn answer_from<V: View>(view: &V, group: GroupId, query: &Query) -> Answered {
         Query::Archive(query) => crate::backup::archive::page(view, query).map(Reply::Archive),
         Query::FillIns(query) => fill_ins(view, query, |_| true),
         Query::Repairs(query) => tokens::page(view, query).map(Reply::Repairs),
-        Query::Token(worker) => one(view, &row_keys::token(*worker), RefusalKind::NoSuchJob, Reply::Token),
         Query::Exposed(query) => exposed(view, query),
         Query::Stripes(query) => census::stripes(view, query).map(Reply::Stripes),
         Query::DamagedStripes(after) => crate::repair::damage::page(view, after.as_ref()).map(Reply::Stripes),
         Query::ShardStat => shard_stat(view, group),
-        Query::Map(known) => map(view, *known).map(|reply| reply.unwrap_or(Reply::MapUnchanged)),
-        Query::MapChanges(cursor) => map_changes(view, cursor),
-        Query::Bucket(name) => one(view, &row_keys::bucket_name(name), RefusalKind::NoSuchBucket, Reply::Bucket),
-        Query::Buckets(query) => buckets(view, query),
-        Query::AccessKey(id) => iam::access_key(view, id),
-        Query::Directory(after) => iam::changes(view, *after).map(Reply::Directory),
-        Query::AccessKeys => Ok(Reply::AccessKeys(AccessKeyList { keys: registered(view, registry::ACCESS_KEY)? })),
-        Query::Plans(id) => Ok(Reply::Plans(crate::cluster::plans::listed(registered(view, registry::PLAN)?, *id))),
-        Query::State(member) => one_or_default(view, &row_keys::state_note(*member), Reply::State),
-        Query::Voters => Ok(Reply::Voters(VoterList { voters: registered(view, registry::VOTER)? })),
-        Query::JoinToken(hash) => one(view, &row_keys::join_token(hash), RefusalKind::InvalidToken, Reply::JoinToken),
-        Query::JoinTokens => Ok(Reply::JoinTokens(JoinTokenList { tokens: registered(view, registry::JOIN_TOKEN)? })),
-        Query::Certificates => certificates(view),
-        Query::Jobs(query) => job_list(view, query).map(Reply::Jobs),
-        Query::Disk(disk) => disk_history(view, *disk),
+        _ => Ok(Reply::Absent(RefusalKind::Invalid)),
     }
 }
 
@@ -476,7 +484,7 @@ fn map<V: View>(view: &V, known: Option<Epoch>) -> Result<Option<Reply>, StateEr
 fn map_changes<V: View>(view: &V, cursor: &MapCursor) -> Answered {
     let header = read(view, Family::Registry, &row_keys::header())?;
     let known: Option<rows::MapRevision> = read(view, Family::Registry, &row_keys::map_revision())?;
-    let Some((header, known)) = header.zip(known) else { return answer_from(view, GROUP_SYSTEM, &Query::Map(None)) };
+    let Some((header, known)) = header.zip(known) else { return answer_of_system(view, &Query::Map(None)) };
     if cursor.revision == known.revision && cursor.after.is_none() {
         return Ok(Reply::MapUnchanged);
     }
