@@ -274,6 +274,7 @@ class TestApi:
             s3.put("described", key, b"bytes")
         for name in ("show_session", "status", "alerts", "capacity", "traffic", "disks", "pools", "shards", "jobs", "buckets", "accounts"):
             api(name)
+        api("site")
         assert [node["name"] for node in api("nodes", contains="s", offset=1, limit=2)["items"]] == ["s2", "s3"]
         api("explain", code="E1003")
         for name in ("node", "drives", "stop_check", "cordon", "uncordon"):
