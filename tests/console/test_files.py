@@ -146,6 +146,22 @@ class TestFiles:
         expect_stored(tab, 1)
         assert statuses == [200] and s3.get_object(Bucket="lost", Key="thả.txt")["Body"].read() == b"dropped"
 
+    def test_a_dropped_folder_is_uploaded_with_all_its_levels(self, cluster, tab, s3, tmp_path):
+        # Chromium lists a folder in batches of 100.
+        keys = ["Hồ sơ/mục lục.txt", *(f"Hồ sơ/Quý 1/{number:03}" for number in range(101)), "rời.txt"]
+        (tmp_path / "Hồ sơ" / "Quý 1").mkdir(parents=True)
+        for key in keys:
+            (tmp_path / key).write_text(key)
+        s3.create_bucket(Bucket="dropped")
+        tab.go("/buckets/dropped")
+        area, devtools = tab.page.locator(".drop").bounding_box(), tab.page.context.new_cdp_session(tab.page)
+        data = {"items": [], "files": [str(tmp_path / "Hồ sơ"), str(tmp_path / "rời.txt")], "dragOperationsMask": 1}
+        for kind in "dragEnter", "dragOver", "drop":
+            devtools.send("Input.dispatchDragEvent", {"type": kind, "x": area["x"] + 10, "y": area["y"] + 10, "data": data})
+        expect_stored(tab, len(keys))
+        assert sorted(s3_of(cluster).keys("dropped")) == sorted(keys)
+        assert s3.get_object(Bucket="dropped", Key=keys[-2])["Body"].read().decode() == keys[-2]
+
     def test_a_quota_is_told_in_a_sentence_and_a_retry_succeeds_once_it_is_raised(self, cluster, tab, s3):
         s3.create_bucket(Bucket="quota")
         cluster.command("quota", "set", "--bucket", "quota", "--bytes", "1MiB")

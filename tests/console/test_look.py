@@ -7,6 +7,7 @@ import re
 import pytest
 from playwright.sync_api import expect
 
+from agencies import Agency
 from cluster import Cluster
 from consoles import done, s3_of
 from people import enforce_roles
@@ -29,6 +30,35 @@ def test_every_section_fits_a_laptop_and_a_phone(console, tab):
         assert tab.go(path).status == 200, tab.text
         assert tab.page.locator("#menu [aria-current]").get_attribute("href") == path
         tab.look(f"section-{path[1:] or 'overview'}")
+
+
+def test_an_empty_list_says_what_to_do(cluster, console, tab):
+    cluster.command("account", "create", "new")
+    console.start(s3=console.s3_settings())
+    tab.enter()
+    accounts = [f"/accounts/new{page}" for page in ("", "/users", "/groups", "/quotas")]
+    for path in ["/buckets", "/shares", "/shares/labels", "/shares/open-data", "/approvals", *accounts]:
+        assert tab.go(path).status == 200, path
+        notes = tab.page.locator(".none").all_inner_texts()
+        assert notes and all(note.endswith(".") for note in notes), (path, notes)
+
+
+@pytest.mark.seconds(30)
+def test_the_page_of_a_standby_has_its_gaps_and_the_changes_that_wait(plinth, cluster, console, tab, tmp_path):
+    with Cluster(plinth, single=True) as source:
+        sales = Agency(source, "sales")
+        sales.bucket("orders", {})
+        sales.s3.create_bucket(Bucket="unversioned")
+        both = ["--account", "sales", "--secret-file", tmp_path / "pair.secret"]
+        cluster.command("site", "pair", "hanoi", "--as", "standby", "--url", source.endpoint, *both)
+        source.command("site", "pair", "saigon", "--as", "source", "--url", cluster.endpoint, *both)
+        console.start()
+        tab.enter()
+        until(lambda: tab.go("/site") and tab.fact("The standby could take over") == "yes", lambda: tab.text, 60)
+        sales.s3.delete_bucket(Bucket="orders")
+        until(lambda: tab.go("/site") and "plinth site accept" in tab.text, lambda: tab.text, 60)
+        assert "versioning" in tab.row("unversioned").inner_text() and "delet" in tab.row("orders").inner_text()
+        tab.look("site-paired")
 
 
 def test_the_menu_of_a_phone_opens_without_scripts_and_times_follow_the_viewer(console, new_page, screenshot):

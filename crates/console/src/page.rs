@@ -44,6 +44,13 @@ pub struct Page {
     pub blocks: Vec<Block>,
 }
 
+impl Page {
+    /// Returns the head of a table's column, which a phone shows beside each of its cells.
+    fn head(heads: &[&'static str], column: &usize) -> &'static str {
+        heads.get(*column).copied().unwrap_or_default()
+    }
+}
+
 /// Sections that belong together.
 pub struct MenuGroup {
     /// Its name.
@@ -80,6 +87,8 @@ pub enum Block {
     Tabs(Vec<(Link, bool)>),
     /// A text whose lines and spaces count.
     Document(String),
+    /// A paragraph of the manual, which is English and has its commands between backticks.
+    Manual(String),
     /// What went wrong, in the page's language and in the cluster's words.
     Problem(&'static str, String),
     /// Values with their names.
@@ -88,6 +97,8 @@ pub enum Block {
     Verdict(&'static str, Vec<(&'static str, Cell)>),
     /// A name, the heads of the columns, and rows.
     Table(&'static str, Vec<&'static str>, Vec<Vec<Cell>>),
+    /// What stands in place of a table without rows.
+    Empty(String),
     /// A form.
     Form(Form),
     /// Graphs, side by side.

@@ -1,5 +1,6 @@
 //! The console's page about acts that wait for a second person.
 
+use super::cluster::table_or;
 use super::context::{Content, View, items};
 use crate::page::{Block, Cell, Form};
 use serde_json::Value;
@@ -39,13 +40,10 @@ pub async fn page(view: &View) -> Content {
          để không ai có thể đóng cả hai vai qua giao diện này.",
     );
     let rows = items(&proposals["items"]).iter().rev().map(proposal).collect();
-    let table = Block::Table(view.t("Proposals", "Các đề xuất"), heads, rows);
-    let mut blocks = vec![Block::text(rule), table];
-    if items(&proposals["items"]).is_empty() {
-        blocks.push(Block::text(view.t(
-            "Nothing waits for a second person. An act that needs one appears here once it is sent with a reason.",
-            "Không có việc nào chờ người thứ hai. Thao tác cần phê duyệt sẽ xuất hiện tại đây khi được gửi kèm lý do.",
-        )));
-    }
-    Ok((view.t("Approvals", "Phê duyệt").into(), blocks))
+    let empty = view.t(
+        "Nothing waits for a second person. An act that needs one appears here once it is sent with a reason.",
+        "Không có việc nào chờ người thứ hai. Thao tác cần phê duyệt sẽ xuất hiện tại đây khi được gửi kèm lý do.",
+    );
+    let table = table_or(empty, view.t("Proposals", "Các đề xuất"), heads, rows);
+    Ok((view.t("Approvals", "Phê duyệt").into(), vec![Block::text(rule), table]))
 }

@@ -1,5 +1,6 @@
 //! The console's pages about buckets: their list, and the settings of each.
 
+use super::cluster::table_or;
 use super::context::{Content, View, document_field, items, word};
 use crate::page::{Block, Cell, Field, Form};
 use crate::settings::Role;
@@ -41,15 +42,17 @@ pub fn class_text(view: &View, class: &str) -> &'static str {
 }
 
 /// Says what to do about an empty list.
-fn advice(view: &View, buckets: &Value) -> Option<Block> {
-    let text = match view.get("contains") {
+fn advice(view: &View) -> &'static str {
+    match view.get("contains") {
         "" => view.t(
             "Files are kept in buckets. Create the first one.",
             "Tệp được lưu trong bucket. Hãy tạo bucket đầu tiên.",
         ),
-        _ => view.t("Search for a shorter part of the name.", "Hãy tìm bằng một phần ngắn hơn của tên."),
-    };
-    items(buckets).is_empty().then(|| Block::text(text))
+        _ => view.t(
+            "No bucket was found. Search for a shorter part of the name.",
+            "Không tìm thấy bucket nào. Hãy tìm bằng một phần ngắn hơn của tên.",
+        ),
+    }
 }
 
 /// What an administrator's list tells beyond a bucket's size. An answer that was refused is null.
@@ -170,8 +173,8 @@ pub async fn list(view: &View) -> Content {
         heads.extend([view.t("Label", "Nhãn"), view.t("Snapshots and open data", "Bản chụp và dữ liệu mở")]);
     }
     let title = view.t("Buckets", "Bucket");
-    let mut blocks = vec![search, parts, Block::Table(title, heads, items(&buckets).iter().map(bucket).collect())];
-    blocks.extend(advice(view, &buckets));
+    let mut blocks =
+        vec![search, parts, table_or(advice(view), title, heads, items(&buckets).iter().map(bucket).collect())];
     blocks.extend(notes.iter().flat_map(|notes| notes.remarks(view)));
     if let Some(form) = creation(view) {
         let whose = view.t(
@@ -190,8 +193,7 @@ async fn own(view: &View) -> Content {
         |it: &Value| vec![Cell::link(word(&it["name"]), path_of(word(&it["name"]))), Cell::time(&it["created"])];
     let (title, heads) = (view.t("Buckets", "Bucket"), vec!["Bucket", view.t("Created", "Ngày tạo")]);
     let mut blocks =
-        vec![search, parts, Block::Table(title, heads, items(&list["items"]).iter().map(bucket).collect())];
-    blocks.extend(advice(view, &list["items"]));
+        vec![search, parts, table_or(advice(view), title, heads, items(&list["items"]).iter().map(bucket).collect())];
     blocks.extend(creation(view));
     Ok((format!("{title}: {}", word(&list["account"])), blocks))
 }
@@ -266,7 +268,11 @@ fn lifecycle(view: &View, settings: &Value) -> Vec<Block> {
         .form("add_rule", view.t("Add a rule", "Thêm quy tắc"), &[own])
         .map(|it| Block::Form(Form { fields, ..it }));
     let rules = items(&settings["lifecycle"]).iter().map(rule).collect();
-    std::iter::once(Block::Table(view.t("Rules", "Các quy tắc"), heads, rules)).chain(form).collect()
+    let empty = view.t(
+        "There is no rule, so nothing expires. Add one to delete objects or old versions by their age.",
+        "Chưa có quy tắc nào, nên không có gì hết hạn. Hãy thêm quy tắc để xóa đối tượng hoặc phiên bản cũ theo thời gian.",
+    );
+    std::iter::once(table_or(empty, view.t("Rules", "Các quy tắc"), heads, rules)).chain(form).collect()
 }
 
 fn policy(view: &View, settings: &Value) -> Vec<Block> {

@@ -21,7 +21,7 @@ pub fn yes_or_no(view: &View, holds: &Value) -> Cell {
 
 /// Shows a table, or instead of one without rows a sentence that says what to do.
 pub fn table_or(empty: &str, name: &'static str, heads: Vec<&'static str>, rows: Vec<Vec<Cell>>) -> Block {
-    if rows.is_empty() { Block::text(empty) } else { Block::Table(name, heads, rows) }
+    if rows.is_empty() { Block::Empty(empty.into()) } else { Block::Table(name, heads, rows) }
 }
 
 /// Shows what changed before the newest reason began.
@@ -286,7 +286,7 @@ pub async fn alerts(view: &View) -> Content {
 /// What a code means.
 pub async fn code(view: &View) -> Content {
     let found = view.ask("explain", &[("code", view.get("code"))]).await?;
-    let line = |field: &str| Block::Line(vec![Cell::english(&found[field])]);
+    let line = |field: &str| Block::Manual(plain(&found[field]));
     let mut blocks = Vec::from_iter(warnings::translation(view, &found["code"]).map(Block::Heading));
     blocks.extend([
         line("title"),

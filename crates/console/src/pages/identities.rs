@@ -1,5 +1,6 @@
 //! The console's pages about an account's users, groups and policies.
 
+use super::cluster::table_or;
 use super::context::{Content, View, document_field, items, word};
 use super::tenants::{path_of, tabs};
 use crate::page::{Block, Cell, Field, Form, plain};
@@ -57,8 +58,12 @@ async fn attachments(view: &View, kind: (&'static str, &'static str), holders: &
     let policies = items(&policies["items"]).iter().map(|it| (plain(&it["arn"]), plain(&it["name"])));
     let (name, policy) = (view.t("Attached policies", "Chính sách đã gắn"), view.t("Policy", "Chính sách"));
     let fields = vec![Field::choice(kind, head, names_of(holders)), Field::choice("name", policy, policies.collect())];
+    let empty = view.t(
+        "No policy is attached here. Attach one to give rights.",
+        "Chưa gắn chính sách nào tại đây. Hãy gắn một chính sách để cấp quyền.",
+    );
     let mut blocks =
-        vec![Block::Heading(name), Block::Table(name, vec![head, policy, view.t("Action", "Thao tác")], rows)];
+        vec![Block::Heading(name), table_or(empty, name, vec![head, policy, view.t("Action", "Thao tác")], rows)];
     blocks.extend(form(view, &format!("attach_to_{kind}"), view.t("Attach", "Gắn"), fields));
     Ok(blocks)
 }
@@ -91,14 +96,12 @@ pub async fn users(view: &View) -> Content {
         view.t("Keys", "Số khóa"),
         view.t("Action", "Thao tác"),
     ];
+    let empty = view.t(
+        "No user was found. Create one for each person or program, then attach a policy.",
+        "Không có người dùng nào. Hãy tạo một người dùng cho mỗi người hoặc chương trình, rồi gắn chính sách.",
+    );
     let mut blocks =
-        vec![tabs(view), search, parts, Block::Table(name, heads, items(&users).iter().map(user).collect())];
-    if items(&users).is_empty() {
-        blocks.push(Block::text(view.t(
-            "No user was found. Create one for each person or program, then attach a policy.",
-            "Không có người dùng nào. Hãy tạo một người dùng cho mỗi người hoặc chương trình, rồi gắn chính sách.",
-        )));
-    }
+        vec![tabs(view), search, parts, table_or(empty, name, heads, items(&users).iter().map(user).collect())];
     let field = Field::required("name", view.t("Name of the user", "Tên người dùng"));
     blocks.extend(form(view, "create_user", view.t("Create a user", "Tạo người dùng"), vec![field]));
     blocks.extend(attachments(view, ("user", head), &users).await?);
@@ -121,17 +124,19 @@ pub async fn groups(view: &View) -> Content {
     }
     let (name, head, user) = (view.t("Groups", "Nhóm"), view.t("Group", "Nhóm"), view.t("User", "Người dùng"));
     let (action, heading) = (view.t("Action", "Thao tác"), view.t("Members", "Thành viên"));
+    let empty = view.t(
+        "No group was found. Create one to give several users the same policies.",
+        "Không có nhóm nào. Hãy tạo nhóm để gắn cùng chính sách cho nhiều người dùng.",
+    );
     let mut blocks =
-        vec![tabs(view), search, parts, Block::Table(name, vec![head, view.t("Created", "Ngày tạo"), action], rows)];
-    if items(&groups).is_empty() {
-        blocks.push(Block::text(view.t(
-            "No group was found. Create one to give several users the same policies.",
-            "Không có nhóm nào. Hãy tạo nhóm để gắn cùng chính sách cho nhiều người dùng.",
-        )));
-    }
+        vec![tabs(view), search, parts, table_or(empty, name, vec![head, view.t("Created", "Ngày tạo"), action], rows)];
     let field = Field::required("name", view.t("Name of the group", "Tên nhóm"));
     blocks.extend(form(view, "create_group", view.t("Create a group", "Tạo nhóm"), vec![field]));
-    blocks.extend([Block::Heading(heading), Block::Table(heading, vec![head, user, action], members)]);
+    let empty = view.t(
+        "No group has a member. Create a group and a user, then add the user here.",
+        "Chưa nhóm nào có thành viên. Hãy tạo nhóm và người dùng, rồi thêm người dùng tại đây.",
+    );
+    blocks.extend([Block::Heading(heading), table_or(empty, heading, vec![head, user, action], members)]);
     let users = names_of(&view.ask("users", &[account]).await?["items"]);
     let fields = vec![Field::choice("name", head, names_of(&groups)), Field::choice("user", user, users)];
     blocks.extend(form(view, "add_member", view.t("Add the member", "Thêm thành viên"), fields));

@@ -3,6 +3,7 @@
 mod panel;
 
 use super::buckets::{path_of, tabs};
+use super::cluster::table_or;
 use super::context::{Content, View, items, word};
 use crate::objects::{PART_BYTES_MAX, PARTS_MAX};
 use crate::page::{Block, Cell, Field, Form, Language, Link, Rendered, plain};
@@ -216,7 +217,11 @@ pub async fn versions(view: &View) -> Content {
         Cell::link(view.t("Next", "Trang sau"), next)
     }));
     let (name, folder) = (view.t("Versions", "Phiên bản"), prefix.rfind('/').map_or("", |at| &prefix[..=at]));
-    let table = Block::Table(name, heads, items(&page["items"]).iter().map(version).collect());
+    let empty = view.t(
+        "No version was found. Try a shorter beginning of the name.",
+        "Không tìm thấy phiên bản nào. Hãy thử phần đầu tên ngắn hơn.",
+    );
+    let table = table_or(empty, name, heads, items(&page["items"]).iter().map(version).collect());
     let blocks = vec![
         breadcrumbs(view, folder),
         tabs(view, folder),

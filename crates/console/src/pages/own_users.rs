@@ -1,5 +1,6 @@
 //! The console's pages on which an agency keeps the users and access keys of its own account.
 
+use super::cluster::table_or;
 use super::context::{Content, View, items, word};
 use crate::page::{Block, Cell, Field, plain};
 use plinth_remote::encode;
@@ -50,7 +51,8 @@ pub async fn list(view: &View) -> Content {
         "Create a user for each person or program. Then open it, attach a policy and create a key.",
         "Hãy tạo một người dùng cho mỗi người hoặc chương trình. Sau đó mở người dùng, gắn chính sách và tạo khóa.",
     );
-    let table = Block::Table(title, heads, items(&users).iter().map(row).collect());
+    let empty = view.t("No user was found. Create one below.", "Không có người dùng nào. Hãy tạo bên dưới.");
+    let table = table_or(empty, title, heads, items(&users).iter().map(row).collect());
     let mut blocks = vec![Block::text(steps), search, parts, table];
     let name = Field::required("name", view.t("Name of the user", "Tên người dùng"));
     let create = view.form("create_own_user", view.t("Create a user", "Tạo người dùng"), &[]);
@@ -79,14 +81,22 @@ pub async fn user(view: &View) -> Content {
         view.t("Expires", "Hết hạn"),
         actions,
     ];
+    let no_key = view.t(
+        "This user has no key, so no program can act as it yet.",
+        "Người dùng này chưa có khóa, nên chưa chương trình nào dùng được.",
+    );
+    let no_policy = view.t(
+        "No managed policy is attached. Attach one to give the user rights.",
+        "Chưa gắn chính sách nào. Hãy gắn một chính sách để cấp quyền cho người dùng.",
+    );
     let mut blocks = vec![
         Block::Line(vec![Cell::link(view.t("All users", "Mọi người dùng"), PATH)]),
         Block::Heading(keys),
-        Block::Table(keys, heads, items(&user["keys"]).iter().map(key).collect()),
+        table_or(no_key, keys, heads, items(&user["keys"]).iter().map(key).collect()),
     ];
     blocks.extend(view.form("create_own_key", view.t("Create a key", "Tạo khóa"), &[name]).map(Block::Form));
     let rows = items(&user["policies"]).iter().map(attached).collect();
-    blocks.extend([Block::Heading(policies), Block::Table(policies, vec![policy, actions], rows)]);
+    blocks.extend([Block::Heading(policies), table_or(no_policy, policies, vec![policy, actions], rows)]);
     let options = items(&user["attachable"]).iter().map(|it| (plain(&it["arn"]), plain(&it["name"])));
     let choice = Field::choice("policy", policy, options.collect());
     let attach = view.form("attach_own_policy", view.t("Attach", "Gắn"), &[name]);

@@ -1,5 +1,6 @@
 //! The console's page about what an account uses, and its limits.
 
+use super::cluster::table_or;
 use super::context::{Content, View, items};
 use super::tenants::tabs;
 use crate::page::{Block, Cell, Field, Form, bytes_text, plain};
@@ -53,7 +54,8 @@ pub async fn page(view: &View) -> Content {
     let of_buckets = items(&all["items"]).iter().filter(|it| it["account"] == own[0].1 && !it["bucket"].is_null());
     let rows = of_buckets.map(|it| vec![Cell::of(&it["bucket"]), used(it, "bytes"), used(it, "objects")]);
     let heading = view.t("Quotas of buckets", "Hạn mức của bucket");
-    blocks.extend([Block::Heading(heading), Block::Table(heading, vec!["Bucket", size, objects], rows.collect())]);
+    let empty = view.t("No bucket has a quota of its own.", "Chưa bucket nào có hạn mức riêng.");
+    blocks.extend([Block::Heading(heading), table_or(empty, heading, vec!["Bucket", size, objects], rows.collect())]);
     let fields = std::iter::once(Field::required("bucket", "Bucket")).chain(fields(2));
     blocks.extend(form(view.t("Set the bucket's limits", "Đặt giới hạn của bucket"), fields.collect()));
     Ok((format!("{}: {}", view.t("Usage and quotas", "Mức sử dụng và hạn mức"), own[0].1), blocks))

@@ -1,6 +1,7 @@
 //! The console's pages about shares, labels and open data.
 
 use super::buckets::class_text;
+use super::cluster::table_or;
 use super::context::{Content, View, because_field, items, word};
 use crate::page::{Block, Cell, Field, Form, bytes_text};
 use crate::settings::Role;
@@ -110,13 +111,11 @@ pub async fn shares(view: &View) -> Content {
     heads.extend((!is_agency).then(|| view.t("Actions", "Thao tác")));
     let (title, rows) = (view.t("Shares", "Chia sẻ"), items(&shares).iter().map(|it| share_row(view, it)).collect());
     let mut blocks = Vec::from_iter((!is_agency).then(|| tabs(view)));
-    blocks.extend([search, parts, Block::Table(title, heads, rows)]);
-    if items(&shares).is_empty() {
-        blocks.push(Block::text(view.t(
-            "A share lets another account read a bucket or a folder until a date.",
-            "Chia sẻ cho phép tài khoản khác đọc một bucket hoặc thư mục đến một ngày nhất định.",
-        )));
-    }
+    let empty = view.t(
+        "No share was found. A share lets another account read a bucket or a folder until a date.",
+        "Không có chia sẻ nào. Chia sẻ cho phép tài khoản khác đọc một bucket hoặc thư mục đến một ngày nhất định.",
+    );
+    blocks.extend([search, parts, table_or(empty, title, heads, rows)]);
     match form(view, "create_share") {
         Some(form) => blocks.extend([Block::Heading(view.t("New share", "Chia sẻ mới")), form]),
         None => blocks.push(Block::Line(vec![
@@ -161,7 +160,11 @@ pub async fn labels(view: &View) -> Content {
         "Với bucket đã gắn nhãn, tài khoản khác chỉ truy cập được qua chia sẻ.",
     );
     let title = view.t("Labels", "Nhãn");
-    let table = Block::Table(title, heads, items(&labels).iter().map(row).collect());
+    let empty = view.t(
+        "No bucket was found. Create one under Buckets, then label it here.",
+        "Không có bucket nào. Hãy tạo trong mục Bucket, rồi gắn nhãn tại đây.",
+    );
+    let table = table_or(empty, title, heads, items(&labels).iter().map(row).collect());
     let blocks = [tabs(view), search, parts, table, Block::text(rule)];
     Ok((title.into(), blocks.into_iter().chain(form(view, "set_label")).collect()))
 }
@@ -187,8 +190,7 @@ pub async fn open_data(view: &View) -> Content {
     let how = view.t("Two persons publish a snapshot, with", "Hai người cùng công bố một bản chụp, bằng lệnh");
     let how = Block::Line(vec![Cell::Text(how.into()), Cell::Code("plinth open-data publish".into())]);
     let title = view.t("Open data", "Dữ liệu mở");
-    Ok((
-        title.into(),
-        vec![tabs(view), search, parts, Block::Table(title, heads, items(&sets).iter().map(row).collect()), how],
-    ))
+    let empty = view.t("No published data set was found.", "Không có bộ dữ liệu nào được công bố.");
+    let table = table_or(empty, title, heads, items(&sets).iter().map(row).collect());
+    Ok((title.into(), vec![tabs(view), search, parts, table, how]))
 }

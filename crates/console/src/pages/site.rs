@@ -1,6 +1,6 @@
 //! The console's page about the pair of sites.
 
-use super::cluster::yes_or_no;
+use super::cluster::{table_or, yes_or_no};
 use super::context::{Content, View, items};
 use crate::page::{Block, Cell};
 use serde_json::Value;
@@ -28,15 +28,29 @@ pub async fn page(view: &View) -> Content {
     facts.extend((!pair["error"].is_null()).then(|| (view.t("Error", "Lỗi"), Cell::english(&pair["error"]))));
     let gap = |it: &Value| vec![Cell::of(&it["subject"]), Cell::english(&it["text"])];
     let change = |it: &Value| vec![Cell::of(&it["id"]), Cell::of(&it["bucket"]), Cell::english(&it["text"])];
-    let gaps = Block::Table(
+    let (lacking, waiting) = (
         view.t("What does not follow", "Những gì không được đồng bộ"),
+        view.t("Changes that wait for acceptance", "Thay đổi chờ chấp nhận"),
+    );
+    let gaps = table_or(
+        view.t("No gap has been reported.", "Chưa có thiếu sót nào được báo cáo."),
+        lacking,
         vec![view.t("Bucket or account", "Bucket hoặc tài khoản"), view.t("Reason", "Lý do")],
         items(&pair["gaps"]).iter().map(gap).collect(),
     );
-    let changes = Block::Table(
-        view.t("Changes that wait for acceptance", "Thay đổi chờ chấp nhận"),
+    let changes = table_or(
+        view.t("No change waits at this site.", "Không có thay đổi nào đang chờ tại trung tâm này."),
+        waiting,
         vec![view.t("Id", "Mã"), view.t("Bucket", "Bucket"), view.t("Change", "Thay đổi")],
         items(&pair["changes"]).iter().map(change).collect(),
     );
-    Ok((title, vec![Block::Facts(facts), gaps, changes]))
+    let mut blocks = vec![Block::Facts(facts), Block::Heading(lacking), gaps, Block::Heading(waiting), changes];
+    if !items(&pair["changes"]).is_empty() {
+        let how = view.t("An operator accepts one with", "Người vận hành chấp nhận bằng lệnh");
+        blocks.push(Block::Line(vec![
+            Cell::Text(how.into()),
+            Cell::Code("plinth site accept ID --confirm BUCKET".into()),
+        ]));
+    }
+    Ok((title, blocks))
 }

@@ -1,5 +1,6 @@
 //! The console's pages about accounts and their access keys.
 
+use super::cluster::table_or;
 use super::context::{Content, View, because_field, items, word};
 use crate::page::{Block, Cell, Field, plain};
 use plinth_remote::encode;
@@ -90,13 +91,12 @@ pub async fn keys(view: &View) -> Content {
         view.t("Action", "Thao tác"),
     ];
     let name = view.t("Access keys", "Khóa truy cập");
-    let mut blocks = vec![tabs(view), search, parts, Block::Table(name, heads, items(&keys).iter().map(key).collect())];
-    if items(&keys).is_empty() {
-        blocks.push(Block::text(view.t(
-            "No key was found. Create one below, or for a user under Users.",
-            "Không có khóa nào. Hãy tạo khóa bên dưới, hoặc tạo cho một người dùng trong mục Người dùng.",
-        )));
-    }
+    let empty = view.t(
+        "No key was found. Create one below, or for a user under Users.",
+        "Không có khóa nào. Hãy tạo khóa bên dưới, hoặc tạo cho một người dùng trong mục Người dùng.",
+    );
+    let mut blocks =
+        vec![tabs(view), search, parts, table_or(empty, name, heads, items(&keys).iter().map(key).collect())];
     blocks.extend(view.form("create_key", view.t("Create a key", "Tạo khóa"), &own).map(|form| {
         let form = form.with(Field::optional(
             "user",

@@ -1,5 +1,6 @@
 //! The console's page about a month's usage, and its download.
 
+use super::cluster::table_or;
 use super::context::{Content, View, items, word};
 use crate::page::{Block, Cell, Field, Form, Rendered, bytes_text};
 use crate::refusal::Refusal;
@@ -136,7 +137,8 @@ pub async fn page(view: &View) -> Content {
     let heads =
         [if of_all { view.t("Account", "Tài khoản") } else { "Bucket" }, view.t("Storage class", "Lớp lưu trữ")];
     let title = view.t("Usage", "Mức sử dụng");
-    let table = Block::Table(title, [&heads[..], &names].concat(), lines.iter().take(ROWS_MAX).map(row).collect());
+    let empty = view.t("No request was counted in this month.", "Chưa ghi nhận yêu cầu nào trong tháng này.");
+    let table = table_or(empty, title, [&heads[..], &names].concat(), lines.iter().take(ROWS_MAX).map(row).collect());
     let download = Block::Line(vec![
         Cell::link(view.t("Download as CSV", "Tải về dạng CSV"), format!("/usage.csv?{}", query(account))),
         Cell::Text(
