@@ -286,7 +286,7 @@ class TestAccess(WithWarehouse):
         self.iam().delete_user_policy(UserName=name, PolicyName="p")
         until(lambda: status_of(s3.get_object, **pointer) == reader.status("GET", table("new")) == 403, "no rights", END_SECONDS_MAX)
         self.iam().delete_access_key(UserName=name, AccessKeyId=reader.key[0])
-        until(lambda: (status_of(s3.get_object, **pointer), reader.status("GET", table())) == (400, 401), "no key", END_SECONDS_MAX)
+        until(lambda: (status_of(s3.get_object, **pointer), reader.status("GET", table())) == (403, 401), "no key", END_SECONDS_MAX)
 
     def test_a_share_gives_one_table_until_its_end_and_is_on_record(self):
         command, tax = self.cluster.command, Agency(self.cluster, f"{self.name}-tax")

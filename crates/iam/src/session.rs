@@ -249,7 +249,11 @@ impl SessionToken {
         if self.claims.jti != attempt.access_key {
             return Err(KeyError::InvalidToken);
         }
-        self.credential_at(directory, attempt.now_ms, |key| self.claims.secret(key, wrapping_key))
+        match self.credential_at(directory, attempt.now_ms, |key| self.claims.secret(key, wrapping_key)) {
+            // Credentials for a table get 403 however their rights have ended. Those of STS keep their 400.
+            Err(KeyError::RevokedToken) if self.claims.folder.is_some() => Err(KeyError::UnknownKey),
+            found => found,
+        }
     }
 
     fn credential_at(

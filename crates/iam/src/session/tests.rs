@@ -3,7 +3,7 @@
 use super::*;
 use crate::keys::Service;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use plinth_protocol::iam::{ACCOUNT_NONE, AccountRow, AccountState, Label, RoleRow};
+use plinth_protocol::iam::{ACCOUNT_NONE, AccountRow, AccountState, KeyRow, Label, RoleRow};
 use serde_json::{Value, json};
 
 const WRAPPING_KEY: &[u8] = &[7; 32];
@@ -118,6 +118,33 @@ fn c12_a_verified_token_is_refused_after_each_kind_of_revocation() {
         changed.edit(owner, vec![edit.clone()]);
         assert_eq!(credential(&changed, &token).is_ok(), survives, "{edit:?}");
     }
+}
+
+#[test]
+fn exchanges_keep_a_bearer_token_alive_for_no_longer_than_the_longest_session() {
+    use catalog::{Bearer, CATALOG_SESSION_S_MAX};
+    let (mut directory, key, _) = session();
+    let access_key = KeyRow {
+        id: "K".into(),
+        wrapped_secret: Bytes::new().into(),
+        subject: Subject::Root,
+        created_ms: NOW_MS,
+        description: None,
+        inactive: false,
+        expires_ms: None,
+        activated_ms: None,
+    };
+    directory.edit("a", vec![Edit::Put(Entity::Key(access_key))]);
+    let identity = Identity { account: "a".into(), subject: Subject::Root, session: None };
+    let holder = Credential::of_identity(&directory, identity, "K", String::new(), u64::MAX);
+    let (mut now_ms, mut end_ms) = (NOW_MS, 0);
+    let mut next = Bearer::sign_in(&directory, &holder, now_ms, CATALOG_SESSION_S_MAX);
+    while let Some(claims) = next.filter(|_| now_ms < NOW_MS + 2 * SESSION_S_MAX * 1000) {
+        (now_ms, end_ms) = (now_ms + CATALOG_SESSION_S_MAX * 500, claims.expires_ms());
+        let bearer = Bearer::verify(&directory, &claims.sign(&key, WRAPPING_KEY).unwrap(), now_ms).unwrap();
+        next = bearer.renew(now_ms, CATALOG_SESSION_S_MAX);
+    }
+    assert_eq!(end_ms, NOW_MS + SESSION_S_MAX * 1000);
 }
 
 #[test]
