@@ -6,13 +6,15 @@ import pathlib
 import re
 import subprocess
 import threading
+import time
 import types
 import urllib.parse
 
 import pytest
 
+import wire
 from cluster import Cluster
-from moving import Mover, assert_equal_buckets, fill_versions, write_side
+from moving import Mover, assert_equal_buckets, fill_versions, listed, write_side
 from polling import polls
 from test_accounts import connect
 
@@ -69,6 +71,21 @@ class TestMoveIn:
         mover.prepare("held")
         partly = mover.run("held", wanted=9)
         assert (partly["moved"], [problem["key"] for problem in partly["problems"]]) == (1, ["held"])
+
+    def test_remove_spares_the_replicas_of_another_sender(self, sides):
+        old, mover = sides.old, sides.mover
+        old.create_bucket(Bucket="shared")
+        for key in "stays", "goes":
+            old.put_object(Bucket="shared", Key=key, Body=b"1")
+        mover.prepare("shared")
+        mover.run("shared")
+        old.delete_object(Bucket="shared", Key="goes")
+        replica = {"x-plinth-replica": f"1,{'a' * 32},{int(time.time() * 1000) << 16},saigon,0,,,"}
+        with contextlib.closing(wire.S3(mover.cluster.endpoint, mover.cluster.access_key, mover.cluster.secret_key)) as s3:
+            assert s3.once("PUT", "/shared/of-saigon", "", b"2", replica)[0] == 200
+        done = mover.run("shared", "--remove", "--confirm", "shared")
+        assert (done["removed"], done["only_in_plinth"]) == (1, 1)
+        assert [it["Key"] for it in listed(sides.new, "shared")] == ["of-saigon", "stays"]
 
     def test_memory_does_not_grow_with_the_keys(self, sides, tmp_path):
         sides.mover.prepare("endless")

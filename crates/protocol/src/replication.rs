@@ -50,6 +50,8 @@ pub const REPLICA_HEADER: &str = "x-plinth-replica";
 pub const REPLICA_SUBRESOURCE: &str = "plinth-replica";
 /// The header in which such a bucket answers with a [`Peer`].
 pub const PEER_HEADER: &str = "x-plinth-location";
+/// The header in which a HEAD of a replica names the location of its [`Origin`].
+pub const ORIGIN_HEADER: &str = "x-plinth-origin";
 
 record! {
     /// A bucket's replication configuration.

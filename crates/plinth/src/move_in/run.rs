@@ -146,7 +146,7 @@ impl Run<'_, '_> {
                 self.unless_acl(version, End::Moved).await?
             }
             Task::OnlyInPlinth(_) if args.check => problem("it is only in Plinth"),
-            Task::OnlyInPlinth(copy) if args.remove && self.route.is_replica(copy).await? => End::Removable,
+            Task::OnlyInPlinth(copy) if args.remove && self.route.was_moved(copy).await? => End::Removable,
             Task::OnlyInPlinth(_) => End::Kept,
             Task::Both { source, copy, is_in_order } => {
                 if (source.is_marker, source.size_bytes) != (copy.is_marker, copy.size_bytes) {

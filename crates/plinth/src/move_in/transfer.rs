@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::stream;
 use plinth_node::clock::wall_clock_ms;
 use plinth_protocol::object::PART_NUMBER_MAX;
-use plinth_protocol::replication::{ChangeTimes, Origin, REPLICA_HEADER, REPLICA_SUBRESOURCE, Replica};
+use plinth_protocol::replication::{ChangeTimes, ORIGIN_HEADER, Origin, REPLICA_HEADER, REPLICA_SUBRESOURCE, Replica};
 use plinth_protocol::{HybridTime, VersionId};
 use plinth_remote::{Answer, Method, RemoteError, Request, Response, xml};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -229,14 +229,14 @@ impl Route {
         self.target.call(properties.with_tags_and_lock(update.query(REPLICA_SUBRESOURCE, ""))).await.map(drop)
     }
 
-    /// Returns whether a version in Plinth is a replica, and not a client's write.
-    pub async fn is_replica(&self, version: &Version) -> Result<bool, Fault> {
+    /// Returns whether a version in Plinth was moved in, and is neither a client's write nor another cluster's replica.
+    pub async fn was_moved(&self, version: &Version) -> Result<bool, Fault> {
         if version.is_marker {
             // A marker has no status. One that Plinth has made has a request's id, whose top 48 bits are a time.
             let skew_ms = ((version.id.0 >> 80) as u64).abs_diff(version.time.millis());
             return Ok(version.listed_id != "null" && skew_ms > MARKER_SKEW_MS_MAX);
         }
         let head = self.target.call(request_for(&self.target, Method::HEAD, version)).await?;
-        Ok(head.header("x-amz-replication-status") == Some("REPLICA"))
+        Ok(head.header(ORIGIN_HEADER) == Some(LOCATION))
     }
 }

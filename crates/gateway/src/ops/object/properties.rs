@@ -7,12 +7,14 @@ use plinth_protocol::iam::Acl;
 use plinth_protocol::object::class::StorageClass;
 use plinth_protocol::object::lock::ObjectLock;
 use plinth_protocol::object::{ObjectRow, Tags};
+use plinth_protocol::replication::ORIGIN_HEADER;
 
 use super::object_acl;
 use crate::call::Call;
 use crate::error::{Code, S3Result};
 use crate::object::token::{FieldHash, add_record};
 use crate::object::{class, lock, tags};
+use crate::support::Operation;
 
 /// The properties that a request names for the object that it creates.
 pub(crate) struct Properties {
@@ -71,6 +73,12 @@ pub(crate) fn write_headers(call: &Call<'_>, row: &ObjectRow, out: &mut HeaderMa
     }
     if let Some(status) = row.replicated.as_ref().and_then(|replicated| replicated.status()) {
         out.insert("x-amz-replication-status", HeaderValue::from_static(status));
+    }
+    let origin = row.replicated.as_ref().and_then(|replicated| replicated.origin.as_ref());
+    if let Some(origin) = origin.filter(|_| call.operation == Operation::HeadObject && may(Action::ReplicateObject))
+        && let Ok(location) = HeaderValue::try_from(&origin.location)
+    {
+        out.insert(ORIGIN_HEADER, location);
     }
     if let Some(own) = &row.lock {
         let retention = own.retention.filter(|_| may(Action::GetObjectRetention));
