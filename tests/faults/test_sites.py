@@ -17,6 +17,7 @@ import types
 
 import boto3
 import pytest
+from botocore import UNSIGNED
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
@@ -30,6 +31,8 @@ from locations import Link
 from people import approved, enforce_roles
 from polling import let_pass, until, watch
 from power import own_drive
+from siem import Siem
+from test_kms import SoftHsm, configured, small_cluster
 from test_tables import append, column, package, store_options
 
 MANUAL = pathlib.Path(__file__).parents[2] / "docs" / "operations" / "standby.md"
@@ -37,6 +40,7 @@ MANUAL = pathlib.Path(__file__).parents[2] / "docs" / "operations" / "standby.md
 PAIRING_COMMANDS_MAX = 6
 REVOCATION_SECONDS_MAX = 30
 FAILOVER_SECONDS_MAX = 60
+TLS_FILES = {"CERTIFICATE": "s3.crt", "PRIVATE_KEY": "s3.key"}
 
 
 def pairing_commands(folder, **urls):
@@ -332,6 +336,96 @@ def test_with_roles_a_pair_takes_a_second_person_and_a_failover_does_not(new_clu
     assert site(hanoi) is None
 
 
+@pytest.mark.seconds(30)
+def test_the_gap_of_an_account_does_not_hide_the_backlog_of_a_bucket_with_its_name(new_cluster, tmp_path):
+    hanoi, saigon = new_cluster(single=True), new_cluster(single=True)
+    for cluster in hanoi, saigon:
+        cluster.start(cluster.nodes)
+    sales, _ = Agency(hanoi, "sales"), Agency(hanoi, "tax")
+    sales.bucket("sales", {})
+    (tmp_path / "key").touch(mode=0o600)
+    (tmp_path / "key").write_text(json.dumps({"accessKey": "AT-BOTH-SITES", "secretKey": "s" * 40}))
+    for cluster, account in (hanoi, "sales"), (saigon, "root"):
+        cluster.command("key", "import", "--account", account, "--root", "--file", tmp_path / "key")
+    # The calls of the pair pass this link at once, and a large replica does not.
+    link = SlowLink(saigon.endpoint)
+    pair(hanoi, saigon, tmp_path, saigon=link.url)
+    assert ["is taken" in gap["text"] for gap in caught_up(saigon)["gaps"]] == [True]
+    body = os.urandom(32 * MIB)
+    sales.s3.put_object(Bucket="sales", Key="large", Body=body)
+    caught_up(saigon)
+    assert read(client_of(saigon, sales.key), "sales", "large") == body
+
+
+@pytest.mark.seconds(20)
+def test_a_url_that_leads_back_to_the_own_site_is_named_and_can_be_corrected(new_cluster, tmp_path):
+    hanoi, saigon = new_cluster(single=True), new_cluster(single=True)
+    for cluster in hanoi, saigon:
+        cluster.start(cluster.nodes)
+    Agency(hanoi, "sales").bucket("orders", {"a": b"a"})
+    Agency(hanoi, "tax")
+    as_standby, as_source, *_ = pairing_commands(tmp_path, hanoi=saigon.endpoint, saigon=hanoi.endpoint)
+    assert "the standby first" in hanoi.command(*as_source, wanted=2)["message"]
+    saigon.command(*as_standby)
+    let_pass(1.1, "a site is known by the second of its pairing")
+    hanoi.command(*as_source)
+    error = sees(hanoi, lambda it: it["error"], "the mistake shows")["error"]
+    pair(hanoi, saigon, tmp_path)
+    assert caught_up(saigon, 30)["buckets"] == 1 and "check --url" in error
+
+
+def serve_with_tls(cluster, gateway, folder):
+    """Stops a cluster, and gives its gateway a certificate. Returns its URL and its CA."""
+    made = cluster.command("cert", "s3", "--name", cluster.host, "--to", folder)
+    cluster.stop_all()
+    gateway.settings |= {f"PLINTH__GATEWAY__TLS_{name}": str(folder / file) for name, file in TLS_FILES.items()}
+    return cluster.endpoint.replace("http:", "https:"), made["s3_ca"]
+
+
+@pytest.mark.seconds(60)
+def test_a_standby_follows_nothing_that_its_enforced_profile_forbids(new_cluster, request, tmp_path, monkeypatch):
+    with configured(SoftHsm(tmp_path, monkeypatch), tmp_path) as kms:
+        saigon = small_cluster(new_cluster, meta=1, kms=["--kms", kms.file, "--security-profile", "vn-l3"])
+    hanoi, siem = new_cluster(single=True), Siem(request.config.getoption("tools"), saigon)
+    for cluster in hanoi, saigon:
+        cluster.start(cluster.nodes)
+    hanoi.command("account", "create", "sales")
+    hanoi.command("account", "set", "sales", "--key-lifetime-days", 0)
+    endless = hanoi.command("key", "create", "--account", "sales")
+    endless = endless["access_key"], endless["secret_key"]
+    s3, user = client_of(hanoi, endless), new_user(iam_of(hanoi, endless), "loader")
+    combined.make_bucket(s3, "open", {"k": b"k", "denied": b"d"})
+    s3.delete_public_access_block(Bucket="open")
+    reading = {"Principal": "*", "Action": "s3:GetObject"}
+    statements = [reading | {"Effect": it, "Resource": f"arn:aws:s3:::open/{key}"} for it, key in [("Allow", "*"), ("Deny", "denied")]]
+    s3.put_bucket_policy(Bucket="open", Policy=document(*statements))
+
+    saigon.command("key", "revoke", saigon.access_key)
+    north, north_ca = serve_with_tls(hanoi, hanoi.nodes[0], tmp_path / "north")
+    south, south_ca = serve_with_tls(saigon, saigon.node("g1"), tmp_path / "south")
+    for node in saigon.nodes:
+        node.settings |= siem.settings | {"PLINTH__SECURITY__SELF_ENCRYPTING_DRIVES": "true"}
+    for cluster in hanoi, saigon:
+        cluster.start(cluster.nodes)
+    people = enforce_roles(saigon, dung="account-administrator", minh="operator")
+    people["an"].command("compliance", "enforce", "vn-l3")
+    both = ["--account", "sales", "--secret-file", tmp_path / "pair.secret"]
+    as_standby = ["site", "pair", "hanoi", "--as", "standby", *both]
+    approved(people["dung"], people["an"], *as_standby, "--url", north, "--ca-certificate", north_ca)
+    hanoi.command("site", "pair", "saigon", "--as", "source", *both, "--url", south, "--ca-certificate", south_ca)
+    gaps = caught_up(people["minh"])["gaps"]
+
+    def status(key, name):
+        config = Config(retries={"total_max_attempts": 1}, signature_version="s3v4" if key else UNSIGNED)
+        keys = dict(zip(["aws_access_key_id", "aws_secret_access_key"], key, strict=False))
+        client = boto3.client("s3", "us-east-1", endpoint_url=south, verify=south_ca, config=config, **keys)
+        return status_of(client.get_object, Bucket="open", Key=name)
+
+    assert [status(user, "k"), status(user, "denied"), status((), "k"), status(endless, "k")] == [200, 403, 403, 403]
+    assert {it["subject"]: it["is_loss"] for it in gaps if "vn-l3" in it["text"]} == {"account sales": True, "open": False}, gaps
+    assert "TLS" in people["dung"].command(*as_standby, "--url", hanoi.endpoint, "--because", "x", wanted=4)["message"]
+
+
 @pytest.mark.seconds(90)
 def test_a_pair_outlasts_splits_a_stopped_gateway_new_keks_full_disks_and_restores(new_cluster, tmp_path):
     hanoi, saigon = new_cluster(meta=1, storage=3, gateway=2), new_cluster(meta=1, storage=3, options=combined.SMALL_DISKS)
@@ -339,14 +433,14 @@ def test_a_pair_outlasts_splits_a_stopped_gateway_new_keks_full_disks_and_restor
     for cluster in hanoi, saigon:
         cluster.start(cluster.nodes)
     sales, _ = Agency(hanoi, "sales"), Agency(hanoi, "tax")
-    sales.bucket("orders", {"a": b"a", "z": b"z"})
+    sales.bucket("orders", {"a": b"a", "person/a": b"p", "person/z": b"p", "z": b"z"})
     first, second = hanoi.of_role("gateway")
     pair(hanoi, saigon, tmp_path, hanoi=second.endpoint)
     caught_up(saigon)
     domain, there = Domain(hanoi, tmp_path / "backups"), client_of(saigon, sales.key)
     domain.create()
     backed_up = combined.moment()
-    for cluster, key in (hanoi, "m"), (saigon, "c"):
+    for cluster, key in (hanoi, "person/m"), (saigon, "person/c"):
         combined.split(cluster, "orders", key)
         cluster.command("kms", "rekey-secrets")
     first.stop()
@@ -359,6 +453,12 @@ def test_a_pair_outlasts_splits_a_stopped_gateway_new_keks_full_disks_and_restor
     written = time.time()
     behind = sees(saigon, lambda it: it["pending_versions"] and it["lag_seconds"] > 5, "the standby says that it is behind")
     assert seconds_of(behind["complete_until"]) < written and status_of(there.head_object, Bucket="orders", Key="large") == 404
+    # The erasure's keys lie in two shards at each site.
+    combined.erase(hanoi, "orders", "person/")
+    [change] = sees(saigon, lambda it: it["changes"], "the erasure waits")["changes"]
+    assert [key for key in combined.keys_of(there, "orders") if key.startswith("person/")] == ["person/a", "person/z"]
+    saigon.command("site", "accept", change["id"], "--confirm", "orders", "--reason", "Hanoi has confirmed it")
+    until(lambda: not [it for it in versions(there, "orders") if it[0].startswith("person/")], "the full standby erases", 90)
     combined.empty(filler, "filler")
     caught_up(saigon, 120)
     assert read(there, "orders", "large") == read(s3, "orders", "large")
@@ -369,6 +469,7 @@ def test_a_pair_outlasts_splits_a_stopped_gateway_new_keks_full_disks_and_restor
     combined.run_job(hanoi, "bucket", "recover", "orders", "--prefix", "z", "--at", backed_up)
     caught_up(saigon)
     assert [read(there, *it) for it in (("orders", "z"), ("again", "a"), ("again", "z"))] == [b"z", b"a", b"z"]
+    assert not [key for bucket in ("orders", "again") for key in combined.keys_of(there, bucket) if key.startswith("person/")]
     assert hanoi.command("site", "drill", "--to", tmp_path / "drill.json")["passed"]
 
     # A restored cluster is no part of the pair.

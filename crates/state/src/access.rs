@@ -15,32 +15,14 @@ use plinth_protocol::Role;
 use plinth_protocol::access::*;
 use plinth_protocol::bucket::{BucketChange, Versioning};
 use plinth_protocol::cluster::map::Feature;
-use plinth_protocol::iam::{BucketAccess, DirectoryRow, Edit, Entity, Subject};
+use plinth_protocol::iam::{DirectoryRow, Edit, Entity};
 use plinth_protocol::meta::{
     BucketCommand, CertificateRow, Command, IamCommand, Outcome, Refusal, RefusalKind, RevokedCertificate,
 };
 use plinth_protocol::object::BucketRow;
 
-/// By how much the end of a key may exceed its limit: its sender's clock is a little off.
-const END_SLACK_MS: u64 = 60_000;
-
 fn forbidden(text: impl Into<String>) -> Refusal {
     refusal(RefusalKind::Forbidden, text)
-}
-
-/// Says why a profile forbids an entity.
-pub fn breach_of_profile(entity: &Entity, now_ms: u64) -> Option<String> {
-    let last_ms = now_ms.saturating_add(ROOT_KEY_MS_MAX + END_SLACK_MS);
-    match entity {
-        Entity::Key(key) if key.subject == Subject::Root && !key.inactive => {
-            let is_endless = key.expires_ms.is_none_or(|ends_ms| ends_ms > last_ms);
-            is_endless.then(|| format!("the root key {} must end within 90 days", key.id))
-        }
-        Entity::Bucket(access) if access.public_access != BucketAccess::private(access.bucket).public_access => {
-            Some("every bucket must block all public access".into())
-        }
-        _ => None,
-    }
 }
 
 impl<V: View> Apply<'_, V> {
@@ -58,6 +40,7 @@ impl<V: View> Apply<'_, V> {
             Command::Iam(IamCommand::ChangeDirectory(change)) => {
                 change.edits.iter().filter_map(Edit::entity).find_map(breach)
             }
+            Command::Iam(IamCommand::PairSite(site)) => breach(&Entity::Site((**site).clone())),
             Command::Bucket(BucketCommand::ConfigureBucket(it)) if security.is_strict => (it.change
                 == BucketChange::Versioning(Versioning::Suspended))
             .then(|| "versioning stays enabled".into()),

@@ -15,6 +15,7 @@ use crate::store::row_keys::{self, registry};
 use crate::store::rows::DirectoryStamp;
 use crate::store::{Family, View};
 use bytes::Bytes;
+use plinth_protocol::access::breach_of_profile;
 use plinth_protocol::iam::{ACCOUNT_NONE, AccountState, DirectoryRow, Edit, Entity, EntityKey, EntityKind};
 use plinth_protocol::meta::{FollowAccount, Outcome, RefusalKind};
 use plinth_protocol::site::state::{
@@ -165,8 +166,10 @@ impl<V: View> Apply<'_, V> {
     pub(crate) fn follow_account(&mut self, follow: &FollowAccount) -> Result<Outcome, StateError> {
         let site = decided!(self.paired());
         decided!(self.check_copy(&site, follow.copy));
+        let has_profile = self.security()?.profile.is_some();
         // A closed account is closed for good.
         let is_allowed = |edit: &Edit| match edit {
+            Edit::Put(entity) if has_profile && breach_of_profile(entity, self.now.millis()).is_some() => false,
             Edit::Put(Entity::Account(row)) => row.state != AccountState::Closed,
             _ => edit.key(ACCOUNT_NONE).kind != EntityKind::Publication,
         };

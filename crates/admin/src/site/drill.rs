@@ -55,7 +55,7 @@ fn report(found: SiteDrill, last_line: String) -> Report<SiteDrill> {
     let (verdict, exit) = if found.passed { ("PASSED", Exit::Done) } else { ("FAILED", Exit::Problem) };
     let (versions, buckets) = (count_text(found.versions, "version"), count_text(found.buckets, "bucket"));
     let mut text = format!(
-        "{verdict} at {}. Of {versions} in {buckets}, {} lacks {}, and has {} otherwise. Identities and settings that differ: {}.\n",
+        "{verdict} at {}. Of {versions} in {buckets}, {} lacks {}, and {} differ. Identities and settings that differ: {}.\n",
         found.ended, found.peer, found.missing, found.different, found.different_settings
     );
     text += &format!("Not compared: {} on their way, and {} given up.\n", found.waiting, found.given_up);

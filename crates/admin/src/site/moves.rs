@@ -64,7 +64,8 @@ pub(crate) async fn failover(operator: &Operator, incomplete: bool) -> Result<Re
 /// Has the other site stop its writes, send all that is left, and hand the writes to this one.
 pub(crate) async fn failback(operator: &Operator, request: &FailBackSite) -> Result<Report<SiteStatus>, Error> {
     let ((mut site, pair), end) = (paired(operator).await?, Instant::now() + request.wait);
-    if !site.position.role.leads() {
+    let was_leading = site.position.role.leads();
+    if !was_leading {
         let lost = pair.gaps.iter().filter(|gap| gap.is_loss).map(|gap| format!("{}: {}", gap.subject, gap.text));
         let dropped = pair.changes.iter().filter(|it| !matches!(it.kind, "erasure" | "shred"));
         let first = lost.chain(dropped.map(|it| format!("change {} is not accepted", it.id))).next();
@@ -90,6 +91,9 @@ pub(crate) async fn failback(operator: &Operator, request: &FailBackSite) -> Res
         return Err(conflict(format!("{text}, and repeat this command: until then, both may be standbys")));
     }
     let buckets = count_text(open_buckets(operator, &site).await?, "bucket");
-    let text = format!("This site takes the writes of {buckets}, and {} follows it.\n", site.peer);
+    let text = match was_leading {
+        true => format!("This site has the writes of {buckets} already. To move them, run this at {}.\n", site.peer),
+        false => format!("This site takes the writes of {buckets}, and {} follows it.\n", site.peer),
+    };
     Ok(Report { text, ..status::show(operator, false).await? })
 }

@@ -48,7 +48,10 @@ fn check(request: &PairSite) -> Result<Option<String>, Error> {
 /// Reads the pair's secret, which a standby draws if the file does not exist.
 fn secret(request: &PairSite) -> Result<Zeroizing<String>, Error> {
     let file = &request.secret_file;
-    if request.side == PairSide::Standby && !files::exists(file) {
+    if !files::exists(file) {
+        if request.side == PairSide::Source {
+            return Err(invalid(format!("there is no {}: pair the standby first, which makes it", file.display())));
+        }
         let drawn = Zeroizing::new(draw_access_key().secret);
         files::write_secret_once(file, drawn.as_bytes()).map_err(|error| file_error(file, error))?;
     }
@@ -81,7 +84,7 @@ pub(crate) async fn pair(operator: &Operator, request: &PairSite) -> Result<Repo
     let (peer, file) = (&request.peer, request.secret_file.display());
     let text = match is_home {
         true => {
-            format!("Paired with {peer}. Delete {file} at both sites. To follow the first copy: plinth site status\n")
+            format!("Paired with {peer}. Once plinth site status shows no error, delete {file} at both sites.\n")
         }
         false => format!("Paired with {peer}. Take {file} there, and run plinth site pair with --as source.\n"),
     };

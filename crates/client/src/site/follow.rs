@@ -7,10 +7,11 @@ use crate::bucket::saga;
 use crate::client::Client;
 use futures_util::future::join_all;
 use plinth_iam::secret::WrappingKey;
+use plinth_protocol::access::breach_of_profile;
 use plinth_protocol::bucket::lifecycle::Lifecycle;
 use plinth_protocol::bucket::{BucketChange, BucketDocument, DocumentKind, Versioning};
 use plinth_protocol::events::Notifications;
-use plinth_protocol::iam::{DirectoryChange, Edit, Entity, EntityKind, in_batches};
+use plinth_protocol::iam::{BucketAccess, DirectoryChange, Edit, Entity, EntityKind, in_batches};
 use plinth_protocol::meta::{CreateBucket, FollowAccount, IamCommand, Outcome, RefusalKind};
 use plinth_protocol::object::{BucketRow, BucketState};
 use plinth_protocol::replication::{ReplicationChange, SiteBucket};
@@ -19,6 +20,7 @@ use plinth_protocol::site::calls::{AccountCopy, BucketCopy, CopyTaken, SiteCopy}
 use plinth_protocol::site::state::{CHANGES_BYTES_MAX, CopyStamp, Destruction, Gap, SiteReport, WaitingChange};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, Failure, FailureKind};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -111,11 +113,13 @@ impl Standby<'_> {
         let (mut taken, mut waiting, mut accounts) = (CopyTaken::default(), Vec::new(), Vec::new());
         for account in &self.copy.accounts {
             if !self.site.has(&account.name) {
-                taken.gaps.push(Gap::loss(&account.name, "the standby's operator has not named this account"));
+                taken
+                    .gaps
+                    .push(Gap::loss(&Gap::account(&account.name), "the standby's operator has not named this account"));
                 continue;
             }
             let followed = self.follow_entities(account, &rows, &mut taken).await;
-            match or_gap(followed, &account.name, &mut taken.gaps)? {
+            match or_gap(followed, &Gap::account(&account.name), &mut taken.gaps)? {
                 Some(()) => accounts.push(account),
                 None => taken.is_partial = true,
             }
@@ -173,13 +177,20 @@ impl Standby<'_> {
         };
         let mut own: BTreeMap<_, _> = own.into_iter().map(|entity| (place(&entity), entity)).collect();
         let mut edits = Vec::new();
-        for entity in &account.entities {
-            match (entity, own.remove(&place(entity))) {
+        for sent in &account.entities {
+            let old = own.remove(&place(sent));
+            let Some(entity) = self.within_profile(account, sent, &mut taken.gaps) else {
+                edits.extend(old.map(|old| Edit::Remove(place(&old))));
+                continue;
+            };
+            let entity = &*entity;
+            match (entity, old) {
                 (new, Some(old)) if *new == old => {}
                 _ if bucket_of(entity).is_some_and(|id| !ids.contains(&id)) => {}
                 (_, Some(Entity::Share(old))) if old.ended_ms.is_some() => {}
                 (Entity::Key(key), _) if directory.key(&key.id).is_some_and(|(owner, _)| *owner.name != **name) => {
-                    taken.gaps.push(Gap::loss(name, format!("the id of its key {} is taken at the standby", key.id)));
+                    let text = format!("the id of its key {} is taken at the standby", key.id);
+                    taken.gaps.push(Gap::loss(&Gap::account(name), text));
                 }
                 _ => edits.push(Edit::Put(entity.clone())),
             }
@@ -195,6 +206,29 @@ impl Standby<'_> {
             self.commit(name, batch).await?;
         }
         Ok(())
+    }
+
+    /// Returns an entity as far as this cluster's enforced profile allows it, and notes the gap.
+    fn within_profile<'e>(
+        &self,
+        account: &AccountCopy,
+        entity: &'e Entity,
+        gaps: &mut Vec<Gap>,
+    ) -> Option<Cow<'e, Entity>> {
+        let breach = |level| Some((level, breach_of_profile(entity, self.client.now().millis())?));
+        let Some((level, why)) = self.client.map().security().profile.and_then(breach) else {
+            return Some(Cow::Borrowed(entity));
+        };
+        let text = format!("the standby enforces the profile vn-l{level}: {why}");
+        let Entity::Bucket(access) = entity else {
+            gaps.push(Gap::loss(&Gap::account(&account.name), text));
+            return None;
+        };
+        // The bucket's policy still follows, since it may take rights away.
+        let bucket = account.buckets.iter().find(|it| it.bucket == access.bucket);
+        gaps.extend(bucket.map(|it| Gap::setting(&it.name, text)));
+        let public_access = BucketAccess::private(access.bucket).public_access;
+        Some(Cow::Owned(Entity::Bucket(BucketAccess { public_access, ..access.clone() })))
     }
 
     async fn commit(&self, account: &str, mut edits: Vec<Edit>) -> Result<(), Failure> {

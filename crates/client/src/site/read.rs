@@ -124,7 +124,8 @@ fn fit(site: &SiteRow, account: &Account, entity: &mut Entity, now_ms: u64, gaps
     match entity {
         Entity::Account(row) if row.state == AccountState::Closed => row.state = AccountState::Suspended,
         Entity::Key(key) if key.wrapped_secret.is_empty() => {
-            gaps.push(Gap::loss(&account.name, format!("the secret of its key {} does not open", key.id)));
+            let text = format!("the secret of its key {} does not open", key.id);
+            gaps.push(Gap::loss(&Gap::account(&account.name), text));
             return false;
         }
         Entity::Key(key) => {

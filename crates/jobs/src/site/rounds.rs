@@ -83,10 +83,15 @@ impl Rounds<'_> {
                 "one site was paired anew, and the other was not: run plinth site unpair at both, and pair again";
             return Err(Failure::new(FailureKind::Conflict, text));
         }
+        let theirs = greeting.position;
         if peer_paired_s.is_none() {
+            // A mistyped URL may lead back to this site, which must not be remembered as the peer.
+            if theirs == own {
+                let text = format!("{} answers as {} too: check --url and --as", site.url, own.role.name());
+                return Err(Failure::new(FailureKind::Conflict, format!("{text}, and repeat plinth site pair")));
+            }
             client.report_site(SiteReport::Met(greeting.paired_s)).await?;
         }
-        let theirs = greeting.position;
         // A claim begins these rounds anew, so the queues are looked at once more before the writes come back.
         if !own.role.leads() && !self.is_settled && own.fence == theirs.fence {
             unsent::settle(self.peer).await?;

@@ -20,7 +20,7 @@ record! {
     /// Something that does not follow.
     #[derive(PartialOrd, Ord)]
     pub struct Gap {
-        /// A bucket or an account.
+        /// A bucket's name, or a text with a space, which no bucket has for its name.
         1 => subject: String,
         2 => text: String,
         /// The standby lacks data or identities because of it, and not only a setting.
@@ -32,6 +32,11 @@ impl Gap {
     /// Makes one because of which the standby lacks data or identities.
     pub fn loss(subject: &str, text: impl Into<String>) -> Self {
         Gap { subject: subject.into(), text: text.into(), is_loss: true }
+    }
+
+    /// Returns the subject for an account. A bucket may have the account's name, and one with a loss is not waited for.
+    pub fn account(name: &str) -> String {
+        format!("account {name}")
     }
 
     /// Makes one because of which the standby lacks a setting.

@@ -127,7 +127,7 @@ impl<V: View> Apply<'_, V> {
 
     /// Words a lifetime. It is rounded, since each try of a command counts it from its own time.
     pub(crate) fn days_until(&self, end_ms: u64) -> String {
-        format!("up to {} days", end_ms.saturating_sub(self.now.millis() + super::END_SLACK_MS).div_ceil(DAY_MS))
+        format!("up to {} days", end_ms.saturating_sub(self.now.millis() + END_SLACK_MS).div_ceil(DAY_MS))
     }
 
     /// Returns the pools, and the code of the default one.
