@@ -25,7 +25,7 @@ pub struct PairSite {
     /// What this cluster is. To change a pair, repeat what it was at first.
     #[arg(long = "as", value_name = "SIDE")]
     pub side: PairSide,
-    /// The other site's S3 endpoint: https://HOST[:PORT], or http:// on the loopback.
+    /// The URL of the other site's S3 endpoint. Only one on the loopback may lack TLS.
     #[arg(long)]
     pub url: String,
     /// The certificates of the CAs that may sign that endpoint's certificate, PEM.

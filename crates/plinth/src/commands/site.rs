@@ -1,5 +1,7 @@
 //! The commands for a pair of sites.
 
+#![allow(rustdoc::bare_urls, reason = "the comments are the help of the command line")]
+
 use super::invocation::commands;
 use plinth_admin::site::requests::{
     AcceptSiteChange, DrillSite, FailBackSite, FailOverSite, PairSite, ShowSite, UnpairSite, VerifySiteDrill,
