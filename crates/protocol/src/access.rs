@@ -3,7 +3,6 @@
 //! The settings stand in the cluster map, so every node can judge an operator without asking the metadata.
 
 use crate::cluster::authorities::{Authorities, BeginRotation};
-use crate::iam::{BucketAccess, Entity, Subject};
 use crate::ids::{HybridTime, NodeId};
 use crate::object::lock::DAY_MS;
 use crate::{choice, numbered, record};
@@ -38,24 +37,6 @@ pub const ENDED_LINKS_MAX: usize = 200;
 const ENDED_LINKS_MS: u64 = 30 * 60_000;
 /// The name under which the certificate of `plinth init` acts, which carries none.
 pub const FIRST_OPERATOR: &str = "admin";
-
-/// Says why an enforced profile forbids an entity.
-pub fn breach_of_profile(entity: &Entity, now_ms: u64) -> Option<String> {
-    let last_ms = now_ms.saturating_add(ROOT_KEY_MS_MAX + END_SLACK_MS);
-    match entity {
-        Entity::Key(key) if key.subject == Subject::Root && !key.inactive => {
-            let is_endless = key.expires_ms.is_none_or(|ends_ms| ends_ms > last_ms);
-            is_endless.then(|| format!("the root key {} must end within 90 days", key.id))
-        }
-        Entity::Bucket(access) if access.public_access != BucketAccess::private(access.bucket).public_access => {
-            Some("every bucket must block all public access".into())
-        }
-        Entity::Site(site) if !site.url.starts_with("https://") => {
-            Some(format!("the site {} must be reached with TLS", site.peer))
-        }
-        _ => None,
-    }
-}
 
 numbered! {
     /// What an operator may do.

@@ -7,6 +7,7 @@
 pub mod key_activity;
 pub mod secrets;
 
+use crate::access::{END_SLACK_MS, ROOT_KEY_MS_MAX};
 use crate::bucket::quotas::Quota;
 use crate::hidden::Hidden;
 use crate::ids::NodeId;
@@ -399,6 +400,24 @@ impl BucketAccess {
         let all = PublicAccessBlock { block_acls: true, ignore_acls: true, block_policy: true, restrict_buckets: true };
         let ownership = Some(Ownership::BucketOwnerEnforced);
         BucketAccess { bucket, policy: None, public_access: Some(all), ownership, acl: None }
+    }
+}
+
+/// Says why an enforced profile forbids an entity.
+pub fn breach_of_profile(entity: &Entity, now_ms: u64) -> Option<String> {
+    let last_ms = now_ms.saturating_add(ROOT_KEY_MS_MAX + END_SLACK_MS);
+    match entity {
+        Entity::Key(key) if key.subject == Subject::Root && !key.inactive => {
+            let is_endless = key.expires_ms.is_none_or(|ends_ms| ends_ms > last_ms);
+            is_endless.then(|| format!("the root key {} must end within 90 days", key.id))
+        }
+        Entity::Bucket(access) if access.public_access != BucketAccess::private(access.bucket).public_access => {
+            Some("every bucket must block all public access".into())
+        }
+        Entity::Site(site) if !site.url.starts_with("https://") => {
+            Some(format!("the site {} must be reached with TLS", site.peer))
+        }
+        _ => None,
     }
 }
 

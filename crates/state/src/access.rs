@@ -15,7 +15,7 @@ use plinth_protocol::Role;
 use plinth_protocol::access::*;
 use plinth_protocol::bucket::{BucketChange, Versioning};
 use plinth_protocol::cluster::map::Feature;
-use plinth_protocol::iam::{DirectoryRow, Edit, Entity};
+use plinth_protocol::iam::{DirectoryRow, Edit, Entity, breach_of_profile};
 use plinth_protocol::meta::{
     BucketCommand, CertificateRow, Command, IamCommand, Outcome, Refusal, RefusalKind, RevokedCertificate,
 };

@@ -15,8 +15,9 @@ use crate::store::row_keys::{self, registry};
 use crate::store::rows::DirectoryStamp;
 use crate::store::{Family, View};
 use bytes::Bytes;
-use plinth_protocol::access::breach_of_profile;
-use plinth_protocol::iam::{ACCOUNT_NONE, AccountState, DirectoryRow, Edit, Entity, EntityKey, EntityKind};
+use plinth_protocol::iam::{
+    ACCOUNT_NONE, AccountState, DirectoryRow, Edit, Entity, EntityKey, EntityKind, breach_of_profile,
+};
 use plinth_protocol::meta::{FollowAccount, Outcome, RefusalKind};
 use plinth_protocol::site::state::{
     CopyStamp, Destruction, Drill, SITE_REPORT_BYTES_MAX, SiteReport, SiteState, SiteView, WaitingChange,

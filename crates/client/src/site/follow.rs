@@ -7,11 +7,10 @@ use crate::bucket::saga;
 use crate::client::Client;
 use futures_util::future::join_all;
 use plinth_iam::secret::WrappingKey;
-use plinth_protocol::access::breach_of_profile;
 use plinth_protocol::bucket::lifecycle::Lifecycle;
 use plinth_protocol::bucket::{BucketChange, BucketDocument, DocumentKind, Versioning};
 use plinth_protocol::events::Notifications;
-use plinth_protocol::iam::{BucketAccess, DirectoryChange, Edit, Entity, EntityKind, in_batches};
+use plinth_protocol::iam::{BucketAccess, DirectoryChange, Edit, Entity, EntityKind, breach_of_profile, in_batches};
 use plinth_protocol::meta::{CreateBucket, FollowAccount, IamCommand, Outcome, RefusalKind};
 use plinth_protocol::object::{BucketRow, BucketState};
 use plinth_protocol::replication::{ReplicationChange, SiteBucket};
@@ -113,9 +112,8 @@ impl Standby<'_> {
         let (mut taken, mut waiting, mut accounts) = (CopyTaken::default(), Vec::new(), Vec::new());
         for account in &self.copy.accounts {
             if !self.site.has(&account.name) {
-                taken
-                    .gaps
-                    .push(Gap::loss(&Gap::account(&account.name), "the standby's operator has not named this account"));
+                let text = "the standby's operator has not named this account";
+                taken.gaps.push(Gap::loss(&Gap::account(&account.name), text));
                 continue;
             }
             let followed = self.follow_entities(account, &rows, &mut taken).await;

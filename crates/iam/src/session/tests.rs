@@ -126,7 +126,7 @@ fn exchanges_keep_a_bearer_token_alive_for_no_longer_than_the_longest_session() 
     let (mut directory, key, _) = session();
     let access_key = KeyRow {
         id: "K".into(),
-        wrapped_secret: Bytes::new().into(),
+        wrapped_secret: WrappingKey::new(3, WRAPPING_KEY).wrap("secret").unwrap().into(),
         subject: Subject::Root,
         created_ms: NOW_MS,
         description: None,
@@ -135,8 +135,8 @@ fn exchanges_keep_a_bearer_token_alive_for_no_longer_than_the_longest_session() 
         activated_ms: None,
     };
     directory.edit("a", vec![Edit::Put(Entity::Key(access_key))]);
-    let identity = Identity { account: "a".into(), subject: Subject::Root, session: None };
-    let holder = Credential::of_identity(&directory, identity, "K", String::new(), u64::MAX);
+    let attempt = Attempt { access_key: "K", token: None, source: [0; 4].into(), service: Service::S3, now_ms: NOW_MS };
+    let holder = Credential::of_key(&directory, &attempt, WRAPPING_KEY).unwrap();
     let (mut now_ms, mut end_ms) = (NOW_MS, 0);
     let mut next = Bearer::sign_in(&directory, &holder, now_ms, CATALOG_SESSION_S_MAX);
     while let Some(claims) = next.filter(|_| now_ms < NOW_MS + 2 * SESSION_S_MAX * 1000) {
