@@ -100,6 +100,8 @@ class TestPages:
             tab.look("overview-warning")
             code = tab.page.get_by_role("region", name="Warnings").get_by_role("link").first.inner_text()
             assert "Một nút đã ngừng hoạt động" in in_vietnamese(tab, "/")
+            assert tab.fact("Tình trạng") == "Cảnh báo" and "DOWN" not in in_vietnamese(tab, "/nodes")
+            assert tab.page.get_by_title("DOWN", exact=True).inner_text() == "Đã ngừng"
             tab.go(f"/codes/{code}")
             assert cluster.offline("explain", code)[1]["title"] in tab.text
             tab.look("code")

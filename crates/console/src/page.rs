@@ -1,6 +1,9 @@
 //! The building blocks of the console's web pages, and their HTML. The templates escape all text.
 
 pub mod assets;
+mod state;
+
+pub use state::State;
 
 use askama::Template;
 use serde_json::Value;
@@ -184,14 +187,6 @@ pub enum Cell {
     Forms(Vec<Form>),
 }
 
-/// A state as a colour and its word.
-pub struct State {
-    /// The class of its colour.
-    pub tone: &'static str,
-    /// Its word.
-    pub word: String,
-}
-
 /// A form.
 #[derive(Template, Default)]
 #[template(path = "form.html")]
@@ -273,20 +268,6 @@ impl Field {
     }
 }
 
-impl State {
-    /// Reads the word for a state.
-    pub fn of(word: &Value) -> State {
-        let word = word.as_str().unwrap_or("?").to_uppercase();
-        let tone = match &*word {
-            "UP" | "OK" | "ACTIVE" | "RUNNING" | "DONE" | "APPLIED" | "APPROVED" => "good",
-            "DOWN" | "NODE DOWN" | "FAILED" | "CRITICAL" | "DENIED" | "REFUSED" => "bad",
-            "RETIRED" | "CANCELLED" | "EXPIRED" | "STALE" | "USED" | "REJECTED" | "ENDED" => "idle",
-            _ => "warn",
-        };
-        State { tone, word }
-    }
-}
-
 /// Returns a value of an answer as a text.
 pub fn plain(value: &Value) -> String {
     match value {
@@ -337,8 +318,8 @@ impl Cell {
     }
 
     /// Shows a state.
-    pub fn state(value: &Value) -> Cell {
-        Cell::State(State::of(value))
+    pub fn state(language: Language, value: &Value) -> Cell {
+        Cell::State(State::of(language, value))
     }
 
     /// Shows a number of bytes.

@@ -21,7 +21,16 @@ pub async fn page(view: &View) -> Content {
         let actions = Cell::Forms(Vec::from_iter(reject));
         let [id, by, reason] = ["id", "by", "reason"].map(|field| Cell::of(&it[field]));
         let ends = Cell::time(&it["ends"]);
-        vec![id, Cell::state(&it["state"]), by, Cell::english(&it["statement"]), reason, ends, decision, actions]
+        vec![
+            id,
+            Cell::state(view.language, &it["state"]),
+            by,
+            Cell::english(&it["statement"]),
+            reason,
+            ends,
+            decision,
+            actions,
+        ]
     };
     let heads = vec![
         view.t("Proposal", "Đề xuất"),

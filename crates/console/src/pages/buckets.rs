@@ -246,7 +246,7 @@ fn lifecycle(view: &View, settings: &Value) -> Vec<Block> {
         let state = Value::from(if it["enabled"] == true { "ACTIVE" } else { "DISABLED" });
         vec![
             Cell::of(&it["rule"]),
-            Cell::state(&state),
+            Cell::state(view.language, &state),
             Cell::english(&it["summary"]),
             Cell::Forms(Vec::from_iter(removal)),
         ]

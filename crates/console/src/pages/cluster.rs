@@ -121,7 +121,7 @@ pub async fn jobs(view: &View) -> Content {
         vec![
             id,
             Cell::english(&job["job"]),
-            Cell::state(&job["state"]),
+            Cell::state(view.language, &job["state"]),
             progress,
             by,
             Cell::Forms(button.into_iter().collect()),
@@ -173,7 +173,7 @@ pub async fn plans(view: &View) -> Content {
         let link = Cell::link(word(&it["plan"]), format!("/plans/{}", encode(word(&it["plan"]))));
         vec![
             link,
-            Cell::state(&it["state"]),
+            Cell::state(view.language, &it["state"]),
             Cell::english(&it["order"]),
             Cell::time(&it["created"]["at"]),
             Cell::of(&it["created"]["by"]),
@@ -224,7 +224,7 @@ pub async fn plan(view: &View) -> Content {
         view.t("Out", "Chuyển đi"),
     ];
     let facts = Block::Facts(vec![
-        (view.t("State", "Trạng thái"), Cell::state(&plan["state"])),
+        (view.t("State", "Trạng thái"), Cell::state(view.language, &plan["state"])),
         (view.t("Order", "Nội dung"), Cell::english(&plan["order"])),
         (view.t("Valid until", "Có hiệu lực đến"), Cell::time(&plan["expires"])),
         (view.t("Data to move", "Dữ liệu cần chuyển"), Cell::bytes(&forecast["moved_bytes"])),
@@ -259,7 +259,14 @@ pub async fn alerts(view: &View) -> Content {
             Some(title) => Cell::Text(format!("{title} ({})", word(&it["summary"]))),
             None => Cell::english(&it["summary"]),
         };
-        vec![Cell::state(&it["severity"]), code_link(&it["code"]), name, summary, state, Cell::time(&it["since"])]
+        vec![
+            Cell::state(view.language, &it["severity"]),
+            code_link(&it["code"]),
+            name,
+            summary,
+            state,
+            Cell::time(&it["since"]),
+        ]
     };
     let heads = vec![
         view.t("Severity", "Mức độ"),

@@ -94,16 +94,16 @@ fn roles(view: &View, node: &Value) -> String {
     items(&node["roles"]).iter().map(name).collect::<Vec<_>>().join(", ")
 }
 
-fn bay(disk: &Value) -> Bay {
-    let (state, percent) = (State::of(&disk["state"]), percent(&[disk]));
+fn bay(view: &View, disk: &Value) -> Bay {
+    let (state, percent) = (State::of(view.language, &disk["state"]), percent(&[disk]));
     let fill = percent.map(|percent| format!(", {percent} %")).unwrap_or_default();
-    let label = format!("{} {}{fill}", word(&disk["name"]), state.word);
+    let label = format!("{} {}{fill}", word(&disk["name"]), state.word());
     Bay { tone: state.tone, tenths: percent.unwrap_or(0).div_ceil(10), label }
 }
 
 fn machine(view: &View, node: &Value, disks: &[&Value]) -> Machine {
-    let (name, state) = (word(&node["name"]), State::of(&node["state"]));
-    let bays: Vec<Bay> = disks.iter().copied().map(bay).collect();
+    let (name, state) = (word(&node["name"]), State::of(view.language, &node["state"]));
+    let bays: Vec<Bay> = disks.iter().map(|disk| bay(view, disk)).collect();
     let has = |tone: &str| state.tone == tone || bays.iter().any(|bay| bay.tone == tone);
     let light = ["bad", "warn"].into_iter().find(|tone| has(tone)).unwrap_or(state.tone);
     let (to, roles) = (format!("/nodes/{}", encode(name)), roles(view, node));
@@ -253,7 +253,7 @@ fn remedy(view: &View, disk: &Value, drives: &[&Value]) -> Option<Block> {
         _ => return None,
     };
     let title = format!("{} {name}", view.t("Next steps for", "Việc cần làm với"));
-    let tone = if State::of(&disk["state"]).tone == "bad" { "bad" } else { "warn" };
+    let tone = if State::of(view.language, &disk["state"]).tone == "bad" { "bad" } else { "warn" };
     Some(Block::Part(Rendered::of(&Remedy { title, tone, steps })))
 }
 
@@ -285,7 +285,7 @@ fn disks(view: &View, disks: &[Value], drives: &Value) -> Vec<Block> {
         let replace = replace.filter(|_| ["DOWN", "NODE DOWN"].contains(&word(&disk["state"])));
         rows.push(vec![
             Cell::Word(plain(&disk["name"])),
-            Cell::state(&disk["state"]),
+            Cell::state(view.language, &disk["state"]),
             Cell::Word(bytes_text(disk["size_bytes"].as_f64().unwrap_or(0.0))),
             Cell::share(&disk["used_bytes"], &disk["size_bytes"], view.t("Used", "Đã dùng")),
             Cell::Text(drive),
@@ -326,7 +326,7 @@ fn disks(view: &View, disks: &[Value], drives: &Value) -> Vec<Block> {
 fn facts(view: &View, found: &Value) -> Block {
     let node = &found["node"];
     let mut facts = vec![
-        (view.t("State", "Trạng thái"), Cell::state(&node["state"])),
+        (view.t("State", "Trạng thái"), Cell::state(view.language, &node["state"])),
         (view.t("Roles", "Vai trò"), Cell::Text(roles(view, node))),
         (view.t("Failure domain", "Miền lỗi"), Cell::of(&node["domain"])),
         (view.t("Address", "Địa chỉ"), Cell::of(&node["address"])),

@@ -82,7 +82,7 @@ pub async fn users(view: &View) -> Content {
         let buttons = [key, switch, view.form("delete_user", view.t("Delete", "Xóa"), &own)];
         vec![
             Cell::of(&it["name"]),
-            Cell::state(&it["state"]),
+            Cell::state(view.language, &it["state"]),
             Cell::of(&it["groups"]),
             Cell::Text(items(&it["keys"]).len().to_string()),
             Cell::Forms(buttons.into_iter().flatten().collect()),

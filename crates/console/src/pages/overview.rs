@@ -12,13 +12,14 @@ pub fn of(part: &Value, whole: &Value) -> Cell {
 }
 
 fn verdict(view: &View, status: &Value) -> Block {
+    let health = State::of(view.language, &status["health"]);
     let facts = vec![
-        (view.t("Health", "Tình trạng"), Cell::english(&status["health"])),
+        (view.t("Health", "Tình trạng"), Cell::Text(health.word().into())),
         (view.t("Reads work", "Đọc được"), yes_or_no(view, &status["reads"])),
         (view.t("Writes work", "Ghi được"), yes_or_no(view, &status["writes"])),
         (view.t("Confirmed by a majority", "Được đa số xác nhận"), yes_or_no(view, &status["authoritative"])),
     ];
-    Block::Verdict(State::of(&status["health"]).tone, facts)
+    Block::Verdict(health.tone, facts)
 }
 
 /// Shows the pools of a cluster that has several.

@@ -37,7 +37,7 @@ pub async fn accounts(view: &View) -> Content {
         };
         vec![
             Cell::link(own[0].1, path_of(own[0].1)),
-            Cell::state(&it["state"]),
+            Cell::state(view.language, &it["state"]),
             Cell::of(&it["users"]),
             Cell::of(&it["keys"]),
             Cell::of(&it["description"]),
@@ -75,7 +75,7 @@ pub async fn keys(view: &View) -> Content {
         let [expires, used] = ["expires", "last_used"].map(|field| Cell::time(&it[field]));
         vec![
             Cell::Code(own[0].1.into()),
-            Cell::state(&it["state"]),
+            Cell::state(view.language, &it["state"]),
             Cell::of(&it["holder"]),
             expires,
             used,

@@ -49,7 +49,7 @@ pub fn reasons(view: &View, status: &Value) -> Vec<Block> {
     let notices: Vec<_> = items(&status["reasons"])
         .iter()
         .map(|it| Notice {
-            tone: State::of(&it["severity"]).tone,
+            tone: State::of(view.language, &it["severity"]).tone,
             badge: match it["severity"] == "CRITICAL" {
                 true => view.t("Critical", "Nghiêm trọng"),
                 false => view.t("Warning", "Cảnh báo"),
