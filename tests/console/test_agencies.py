@@ -91,6 +91,29 @@ def test_a_granted_erasure_needs_an_officer_and_a_second_person(cluster, console
     until(lambda: tax.reads("to-khai", "thue/person") == 404, "the object is erased")
 
 
+def test_only_its_sender_withdraws_a_request_and_no_officer_can_grant_it_then(cluster, console, tab):
+    health, tax = agency_with(cluster, "y-te", "ho-so"), agency_with(cluster, "thue", "to-khai")
+    console.start(s3=console.s3_settings())
+    colleague, stranger, officer = api_of(console, tax, "minh"), api_of(console, health, "lan"), console.session()[1]
+    done(colleague.post("/session/requests/erasure", json={"bucket": "to-khai", "key": "other", "reason": "asked"}))
+    tab.enter("agency", "hoa")
+    tab.go("/")
+    tab.press("Use the key", {"Access key": tax.key[0], "Secret key": tax.key[1]})
+    tab.go("/my/requests?new=ask_erasure")
+    tab.page.get_by_label("Bucket", exact=True).select_option("to-khai")
+    tab.page.get_by_label("Erase all versions of", exact=True).select_option("true")
+    tab.press("Send the request", {"Object or prefix": "thue/", "Reason": "a mistake"})
+    assert [it.post("/session/requests/2/withdraw", json={}).status_code for it in (colleague, stranger)] == [404, 404]
+    assert tab.page.get_by_role("button", name="Withdraw").count() == 1
+    tab.press("Withdraw")
+    assert "withdrawn" in tab.text
+    refused = officer.post("/buckets/to-khai/requests/2/grant", json={"confirm": "to-khai"})
+    assert refused.status_code == 409 and "withdrawn" in refused.text and tax.reads("to-khai", "thue/person") == 200
+    done(officer.post("/buckets/to-khai/requests/1/grant", json={"confirm": "to-khai"}))
+    assert colleague.post("/session/requests/1/withdraw", json={}).status_code == 409
+    assert [it["state"] for it in done(officer.get("/requests"))["items"]] == ["WITHDRAWN", "GRANTED"]
+
+
 def test_an_agency_serves_itself_and_an_officer_decides(cluster, console, tab):
     health = agency_with(cluster, "y-te", "ho-so")
     Agency(cluster, "thong-ke")

@@ -255,12 +255,13 @@ class TestApi:
         bucket = {"bucket": "described"}
         share = api("ask_share", prefix="", to="any", purpose="a", legal_basis="b", until="2999-01-01", **bucket)
         label = api("ask_label", agency="Office", personal="yes", **{"class": "important"}, **bucket)
-        api("ask_erasure", key="object", reason="asked", **bucket)
+        erasure = api("ask_erasure", key="object", reason="asked", **bucket)
         api("decline_request", id=str(share["id"]), reason="no")
         api("grant_request", id=str(label["id"]), confirm="described", **bucket)
         assert api("labels", contains="described")["items"][0]["class"] == "important"
         for name in ("requests", "own_requests"):
             assert [it["state"] for it in api(name)["items"]] == ["OPEN", "GRANTED", "DECLINED"]
+        assert api("withdraw_request", id=str(erasure["id"]))["state"] == "WITHDRAWN"
         assert api("start_erasure", key="object", reason="asked", confirm="described", **bucket)["keys"] == ["object"]
         assert len(api("compliance")["items"]) == 60
 

@@ -96,6 +96,7 @@ pub enum RequestState {
     Open,
     Granted,
     Declined,
+    Withdrawn,
 }
 
 /// The admin API: Alertmanager's alerts.

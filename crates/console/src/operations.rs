@@ -146,6 +146,7 @@ pub enum AgencyWork {
     ListRequests,
     /// A request for the operation with this id.
     Ask(&'static str),
+    WithdrawRequest,
 }
 
 /// What is asked of a gateway.
@@ -619,6 +620,9 @@ pub const OPERATIONS: &[Operation] = operations! {
     ask_erasure: "POST /session/requests/erasure", "bucket! key! is_prefix? reason!", Some(Administrator), Unguarded, AgencyRequest,
         "Asks the officers to erase an object or a prefix in such a bucket.",
         of_agency(AgencyWork::Ask("start_erasure"));
+    withdraw_request: "POST /session/requests/{id}/withdraw", "", Some(Administrator), Unguarded, AgencyRequest,
+        "Withdraws an open request that the caller has sent.",
+        of_agency(AgencyWork::WithdrawRequest);
     requests: "GET /requests", "", Some(Administrator), Unguarded, AgencyRequestList,
         "The requests of all agencies.",
         Work::ListRequests;

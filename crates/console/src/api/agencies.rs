@@ -42,6 +42,7 @@ impl Console {
             }
             AgencyWork::ListRequests => self.own_requests(own).await.map(document),
             AgencyWork::Ask(operation) => self.add_request(&session.name, own, operation, given).await.map(document),
+            AgencyWork::WithdrawRequest => self.withdraw_request(&session.name, own, get("id")).await.map(document),
         }
     }
 }

@@ -54,6 +54,9 @@ impl Requests {
     fn open(&mut self, id: &str) -> Result<&mut AgencyRequest, Refusal> {
         match self.items.iter_mut().find(|it| it.id.to_string() == id) {
             Some(request) if request.state == RequestState::Open => Ok(request),
+            Some(request) if request.state == RequestState::Withdrawn => {
+                Err(Refusal::conflict(format!("request {id} was withdrawn")))
+            }
             Some(_) => Err(Refusal::conflict(format!("request {id} is decided already"))),
             None => Err(Refusal::not_found(format!("there is no request {id}"))),
         }
@@ -149,6 +152,20 @@ impl Console {
         self.update_requests(|all| all.add(request))
     }
 
+    /// Closes a request for its sender. A colleague's key may list the bucket without any other right in it.
+    pub(super) async fn withdraw_request(
+        &self,
+        person: &str,
+        key: &Objects,
+        id: &str,
+    ) -> Result<AgencyRequest, Refusal> {
+        if !self.own_requests(key).await?.items.iter().any(|it| it.id.to_string() == id && it.by == person) {
+            return Err(Refusal::not_found(format!("you have sent no request {id}")));
+        }
+        let _turn = self.deciding.lock().await;
+        self.decide(id, person, RequestState::Withdrawn, String::new())
+    }
+
     /// Lists all buckets as an officer. That fails once the cluster has withdrawn the person's access.
     async fn buckets_for(&self, officer: &str) -> Result<Value, Refusal> {
         self.world.commands.run(officer, &ListBuckets, None, None).await.map_err(Refusal::of_command)
@@ -159,10 +176,10 @@ impl Console {
         Ok(AgencyRequestList { items: self.all_requests()? })
     }
 
-    fn decide(&self, id: &str, officer: &str, state: RequestState, note: String) -> Result<AgencyRequest, Refusal> {
+    fn decide(&self, id: &str, person: &str, state: RequestState, note: String) -> Result<AgencyRequest, Refusal> {
         self.update_requests(|all| {
             let request = all.open(id)?;
-            (request.state, request.decided_by, request.note) = (state, Some(officer.into()), note);
+            (request.state, request.decided_by, request.note) = (state, Some(person.into()), note);
             Ok(request.clone())
         })
     }

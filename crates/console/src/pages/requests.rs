@@ -61,13 +61,14 @@ fn particulars(view: &View, request: &Value) -> Vec<Vec<Cell>> {
     shown.map(|line| vec![Cell::Text(line)]).collect()
 }
 
-/// Shows one request, with its buttons if the person may decide it.
-fn card(view: &View, request: &Value) -> Block {
+/// Shows one request, with its buttons if the person may decide or withdraw it.
+fn card(view: &View, request: &Value, is_sender: bool) -> Block {
     let (id, bucket) = (request["id"].to_string(), word(&request["bucket"]));
     let kind = kinds(view).into_iter().find(|(_, operation, _)| request["operation"] == *operation);
     let (state, tone) = match word(&request["state"]) {
         "OPEN" => (view.t("waiting", "đang\u{a0}chờ"), "warn"),
         "GRANTED" => (view.t("granted", "đã\u{a0}chấp\u{a0}thuận"), "good"),
+        "WITHDRAWN" => (view.t("withdrawn", "đã\u{a0}rút\u{a0}lại"), "idle"),
         _ => (view.t("declined", "đã\u{a0}từ\u{a0}chối"), "idle"),
     };
     let mut lines = vec![vec![
@@ -85,6 +86,7 @@ fn card(view: &View, request: &Value) -> Block {
         let own = [("id", id.as_str()), ("bucket", bucket)];
         forms.extend(view.form("grant_request", view.t("Grant", "Chấp thuận"), &own));
         forms.extend(view.form("decline_request", view.t("Decline", "Từ chối"), &own[..1]).map(|it| it.with(reason)));
+        forms.extend(view.form("withdraw_request", view.t("Withdraw", "Rút lại"), &own[..1]).filter(|_| is_sender));
     }
     let title = format!("{id}. {}: {bucket}", kind.map_or("?", |(.., name)| name));
     Block::Part(Rendered::of(&Card { title, lines, forms }))
@@ -98,7 +100,7 @@ pub async fn all(view: &View) -> Content {
         "Khi chấp thuận, đề nghị được thực hiện theo vai trò của chính bạn. Nếu cần người thứ hai, một đề xuất sẽ được tạo: hãy chấp thuận lại sau khi đề xuất được phê duyệt.",
     ))];
     blocks.extend(paging);
-    blocks.extend(items(&requests).iter().map(|it| card(view, it)));
+    blocks.extend(items(&requests).iter().map(|it| card(view, it, false)));
     if items(&requests).is_empty() {
         blocks.push(Block::text(view.t(
             "No request was found. Agencies ask for a share, a label or an erasure on their page Requests.",
@@ -130,7 +132,8 @@ pub async fn own(view: &View) -> Content {
         None => blocks
             .push(Block::Line(vec![Cell::link(view.t("Create a bucket first", "Hãy tạo bucket trước"), "/buckets")])),
     }
-    blocks.extend(items(&requests).iter().map(|it| card(view, it)));
+    let session = view.ask("show_session", &[]).await?;
+    blocks.extend(items(&requests).iter().map(|it| card(view, it, it["by"] == session["name"])));
     blocks.extend((!items(&requests).is_empty()).then_some(parts));
     Ok((view.t("Your requests", "Đề nghị của bạn").into(), blocks))
 }

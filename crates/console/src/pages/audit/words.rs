@@ -26,6 +26,7 @@ const PHRASES: &[(&str, &str, &str)] = &[
     ("ask share", "Ask for a share", "Đề nghị chia sẻ"),
     ("ask label", "Ask for a label", "Đề nghị gắn nhãn"),
     ("ask erasure", "Ask for an erasure", "Đề nghị xóa vĩnh viễn"),
+    ("withdraw request", "Withdraw a request", "Rút lại đề nghị"),
     ("attach to user", "Give a user a policy", "Gắn chính sách cho người dùng"),
     ("detach from user", "Take a policy from a user", "Gỡ chính sách của người dùng"),
     ("attach to group", "Give a group a policy", "Gắn chính sách cho nhóm"),
