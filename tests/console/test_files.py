@@ -4,6 +4,7 @@ import base64
 import concurrent.futures
 import datetime
 import hashlib
+import json
 import os
 import statistics
 import time
@@ -223,6 +224,42 @@ class TestFiles:
         expect(tab.page.locator("#selection-status")).to_have_text("Deleted: 2 / 2")
         assert s3_of(cluster).keys("selection") == ["kept"]
 
+    def test_a_folder_is_deleted_with_all_its_levels_and_pages_but_only_as_it_was_listed(self, cluster, tab, s3):
+        keys = ["Hồ sơ/", "Hồ sơ//x", "Hồ sơ/../y", f"Hồ sơ/a+b %41/{MARKUP}", *(f"Hồ sơ/Quý 1/{number}" for number in range(201))]
+        s3.create_bucket(Bucket="folders")
+        for key in [*keys, "Hồ sơ", "Hồ sơ 2/kept", "y"]:
+            s3.put_object(Bucket="folders", Key=key, Body=b"")
+        tab.go("/buckets/folders")
+        tab.page.get_by_role("checkbox", name="Select Hồ sơ/").press("Space")
+        tab.page.get_by_role("button", name="Download the selection").press("Enter")
+        expect(tab.page.locator("#selection-problem")).to_contain_text("A folder can't be downloaded.")
+        tab.page.get_by_role("button", name="Delete the selection").press("Enter")
+        expect(tab.page.locator("#deletion-count")).to_have_text(f"Files found: {len(keys)}")
+        assert sorted(tab.page.locator("#deletion li").all_text_contents()) == sorted(keys)
+        s3.put_object(Bucket="folders", Key="Hồ sơ/later", Body=b"")
+        tab.page.keyboard.type("folders\n")
+        expect(tab.page.locator("#selection-status")).to_have_text(f"Deleted: {len(keys)} / {len(keys)}")
+        assert s3_of(cluster).keys("folders") == ["Hồ sơ", "Hồ sơ 2/kept", "Hồ sơ/later", "y"]
+
+    def test_the_deletion_of_a_folder_stops_at_a_refusal_and_does_not_begin_above_its_limit(self, cluster, tab, s3):
+        s3.create_bucket(Bucket="refusal")
+        denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject", "Resource": "arn:aws:s3:::refusal/a/2"}
+        s3.put_bucket_policy(Bucket="refusal", Policy=json.dumps({"Version": "2012-10-17", "Statement": [denial]}))
+        for key in ("a/1", "a/2", "a/3"):
+            s3.put_object(Bucket="refusal", Key=key, Body=b"")
+        tab.go("/buckets/refusal")
+        tab.page.get_by_role("checkbox", name="Select a/").check()
+        too_many = {"folders": [], "objects": [{"key": f"a/{number}"} for number in range(10_001)], "next": None}
+        tab.page.route("**/files/objects?*", lambda route: route.fulfill(json=too_many), times=1)
+        tab.page.get_by_role("button", name="Delete the selection").click()
+        expect(tab.page.locator("#selection-problem")).to_contain_text("so nothing was deleted")
+        tab.page.get_by_role("button", name="Delete the selection").click()
+        expect(tab.page.locator("#deletion-count")).to_have_text("Files found: 3")
+        tab.page.keyboard.type("refusal\n")
+        expect(tab.page.locator("#selection-problem")).to_have_text("a/2: The access key may not do this here.")
+        assert tab.page.locator("#selection-status").inner_text() == "Deleted: 1 / 3" and tab.row("a/").is_visible()
+        assert s3_of(cluster).keys("refusal") == ["a/2", "a/3"]
+
     def test_a_warehouse_shows_its_tables_with_schema_and_snapshots(self, cluster, tab, s3):
         s3.create_bucket(Bucket="lake")
         tab.go("/buckets/lake/tables")
@@ -266,6 +303,7 @@ class TestFiles:
         ]:
             answer = tab.page.request.post(f"{console.url}/files/{write}&bucket=of-other&key=b", data="x", headers={"origin": console.url})
             assert answer.status == 403, f"{write}: {answer.text()}"
+        assert tab.page.request.post(f"{console.url}/files/objects?bucket=of-other", headers={"origin": console.url}).status == 403
         assert {line["user"] for line in console.lines("admin_request") if line["operation"] == "put_part"} == {"lan"}
 
     def test_the_first_page_of_a_large_folder_costs_at_most_twice_that_of_a_small_one(self, cluster, console, tab, s3):

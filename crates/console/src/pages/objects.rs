@@ -41,7 +41,8 @@ struct Folder {
     language: Language,
     bucket: String,
     search: Form,
-    folders: Vec<Link>,
+    /// Each with its percent-encoded prefix.
+    folders: Vec<(Link, String)>,
     files: Vec<File>,
     /// What is said if there are neither.
     advice: &'static str,
@@ -107,7 +108,7 @@ fn page_path(view: &View, after: &str) -> String {
 fn listing(view: &View, page: &Value, panel: Option<Panel>) -> Folder {
     let (prefix, here) = (view.get("prefix"), page_path(view, view.get("after")));
     let short = |key: &str| key.strip_prefix(prefix).filter(|rest| !rest.is_empty()).unwrap_or(key).to_owned();
-    let folder = |it: &Value| Link { text: short(word(it)), to: folder_path(view, word(it)) };
+    let folder = |it: &Value| (Link { text: short(word(it)), to: folder_path(view, word(it)) }, encode(word(it)));
     let file = |it: &Value| {
         let key = word(&it["key"]);
         File {

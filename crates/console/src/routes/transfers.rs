@@ -22,7 +22,7 @@ const PART_TIME_MAX: Duration = Duration::from_secs(240);
 /// How long the rest of a refused body is read. A browser that is cut off while it sends sees no response.
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(10);
 /// The operations of the API that scripts call for a selection.
-const OF_SELECTION: [&str; 3] = ["object", "sign_link", "delete_object"];
+const OF_SELECTION: [&str; 4] = ["object", "objects", "sign_link", "delete_object"];
 
 /// The one operation that is a GET: a page loads it, and no script.
 pub const IMAGE: &str = "image";
