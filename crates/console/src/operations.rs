@@ -508,7 +508,7 @@ pub const OPERATIONS: &[Operation] = operations! {
         "Sets such a key to Active or Inactive.",
         of_agency(AgencyWork::ChangeUser("UpdateAccessKey"));
     delete_own_key: "POST /session/users/{name}/keys/{id}/delete", "confirm!", Some(Administrator), Guarded, OwnUserChange,
-        "Removes such a key for good.",
+        "Removes an access key of a user of the caller's account for good.",
         of_agency(AgencyWork::ChangeUser("DeleteAccessKey"));
     groups: "GET /groups", "account!", Some(Administrator), Unguarded, GroupList,
         "The groups of an account.",
