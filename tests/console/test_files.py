@@ -2,8 +2,10 @@
 
 import base64
 import concurrent.futures
+import csv
 import datetime
 import hashlib
+import io
 import json
 import os
 import statistics
@@ -16,40 +18,12 @@ from agencies import Agency, client_of, label
 from catalogs import Catalog, append_of, table
 from cluster import Cluster
 from consoles import SMALL, s3_of
-from polling import until
+from uploading import choose, expect_stored, hold, wait_for
 
 FULL = bool(os.environ.get("PLINTH_FULL"))
 MIB = 1 << 20
 PNG = base64.b64decode("iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mP8z8DwHwAFBQIAX8jx0gAAAABJRU5ErkJggg==")
 MARKUP = "<img src=x onerror=alert(1)>\"'"
-
-
-def choose(tab, files):
-    """Chooses files for the upload, by their names and contents."""
-    given = [{"name": name, "mimeType": "text/plain", "buffer": body} for name, body in files.items()]
-    tab.page.locator("#chosen-files").set_input_files(given)
-
-
-def expect_stored(tab, count, seconds=90):
-    """The folder is loaded again once all is stored, and has no list of uploads then."""
-    try:
-        expect(tab.page.locator("#uploads:not(:has(li)) #upload-status")).to_have_text(
-            f"Files stored: {count} / {count}.", timeout=seconds * 1000
-        )
-    except AssertionError:
-        pytest.fail("\n".join(tab.page.locator("#upload-list li:not([data-state=stored])").all_inner_texts()[:10]) or tab.text)
-
-
-def hold(tab, pattern):
-    """Keeps the page's first matching request from being sent. Returns the list that will have it."""
-    held = []
-    tab.page.route(pattern, lambda route: route.continue_() if held else held.append(route))
-    return held
-
-
-def wait_for(tab, holds, what):
-    """Playwright runs handlers only during its own calls."""
-    until(lambda: tab.page.evaluate("true") and holds(), what)
 
 
 def digest_of(stream):
@@ -162,6 +136,41 @@ class TestFiles:
         expect_stored(tab, len(keys))
         assert sorted(s3_of(cluster).keys("dropped")) == sorted(keys)
         assert s3.get_object(Bucket="dropped", Key=keys[-2])["Body"].read().decode() == keys[-2]
+
+    def test_a_file_that_is_saved_again_during_its_upload_is_not_taken_for_an_outage(self, cluster, tab, s3, tmp_path):
+        file = tmp_path / "sổ.xlsx"
+        file.write_bytes(bytes(9 * MIB))
+        os.utime(file, (1e9, 1e9))
+        s3.create_bucket(Bucket="changed")
+        tab.go("/buckets/changed")
+        held = hold(tab, "**/files/begin_upload?*")
+        tab.page.locator("#chosen-files").set_input_files(file)
+        wait_for(tab, lambda: held, "the upload begins")
+        file.write_bytes(os.urandom(9 * MIB))
+        held[0].continue_()
+        note = tab.page.locator("#upload-list .note")
+        expect(note).not_to_have_text("Uploading")
+        assert note.inner_text() == "The file has changed or can't be read. Choose it again."
+        assert s3_of(cluster).keys("changed") == []
+
+    @pytest.mark.parametrize(
+        ("bucket", "above", "separator", "line_end", "encoding"),
+        [
+            ("unicode-text", "", "\t", "\r\n", "utf-16"),
+            ("semicolons", "", ";", "\r\n", "utf-8-sig"),
+            ("title", "Dân số 2026\n\n", ";", "\n", "utf-8"),
+            ("macintosh", "", ",", "\r", "utf-8"),
+        ],
+        ids=["unicode text", "semicolons", "title", "macintosh"],
+    )
+    def test_a_table_is_previewed_as_spreadsheets_save_it(self, tab, s3, bucket, above, separator, line_end, encoding):
+        rows = [["Tỉnh, thành", "Triệu người"], ["Huế", "1,4"]]
+        text = io.StringIO()
+        csv.writer(text, delimiter=separator, lineterminator=line_end).writerows(rows)
+        s3.create_bucket(Bucket=bucket)
+        s3.put_object(Bucket=bucket, Key="a.csv", Body=(above + text.getvalue()).encode(encoding))
+        tab.go(f"/buckets/{bucket}?key=a.csv")
+        assert [row.locator("th, td").all_text_contents() for row in tab.page.locator("#panel tr").all()[-2:]] == rows
 
     def test_a_quota_is_told_in_a_sentence_and_a_retry_succeeds_once_it_is_raised(self, cluster, tab, s3):
         s3.create_bucket(Bucket="quota")

@@ -137,9 +137,11 @@ class Upload {
     const note = (/** @type {string | undefined} */ text) => this.state === "sending" && this.set("sending", text);
     const answer = await persist(() => {
       this.stopper.signal.throwIfAborted();
-      return call(operation, { key: this.key, ...parameters }, sending).catch((error) => {
+      return call(operation, { key: this.key, ...parameters }, sending).catch(async (error) => {
         if (error.status === UNAVAILABLE) {
           this.isUncertain ||= "invocation" in parameters && this.sentBytes === this.file.size;
+          // A browser reports a file that was changed or removed like a failure of the network.
+          if (sending?.body instanceof Blob) await sending.body.arrayBuffer().catch(() => Promise.reject(new Error(words.changed)));
           note(words.reconnecting);
         }
         throw error;

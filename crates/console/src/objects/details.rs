@@ -32,12 +32,19 @@ fn raster_type(bytes: &[u8]) -> Option<&'static str> {
 
 /// Returns bytes as a text, unless they are binary. The last character of a truncated text may be incomplete.
 fn text_of(bytes: &[u8], is_truncated: bool) -> Option<String> {
-    let whole = match std::str::from_utf8(bytes) {
-        Ok(_) => bytes,
-        Err(error) if is_truncated && error.error_len().is_none() => &bytes[..error.valid_up_to()],
-        Err(_) => return None,
+    let utf16 = |unit: fn([u8; 2]) -> u16| {
+        String::from_utf16_lossy(&bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
     };
-    (!whole.contains(&0)).then(|| String::from_utf8_lossy(whole).trim_start_matches('\u{feff}').to_owned())
+    let text = match (bytes, std::str::from_utf8(bytes)) {
+        ([0xff, 0xfe, ..], _) => utf16(u16::from_le_bytes),
+        ([0xfe, 0xff, ..], _) => utf16(u16::from_be_bytes),
+        (_, Ok(text)) => text.to_owned(),
+        (_, Err(error)) if is_truncated && error.error_len().is_none() => {
+            String::from_utf8_lossy(&bytes[..error.valid_up_to()]).into_owned()
+        }
+        _ => return None,
+    };
+    (!text.contains('\0')).then(|| text.trim_start_matches('\u{feff}').to_owned())
 }
 
 fn time_of_header(text: &str) -> Option<Time> {

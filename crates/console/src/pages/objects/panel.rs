@@ -49,10 +49,17 @@ pub fn query_of(view: &View, key: &str, version: &str) -> String {
     format!("bucket={}&key={}&version={}", encode(view.get("bucket")), encode(key), encode(version))
 }
 
-/// Splits the first rows of a CSV text (RFC 4180). The separator is the most frequent one of the first line.
+/// Splits the first rows of a CSV text at the separator that gives the most rows of one width.
 fn grid_of(text: &str) -> Vec<Vec<String>> {
-    let first = text.lines().next().unwrap_or_default();
-    let separator = ['\t', ';', ','].into_iter().max_by_key(|it| first.matches(*it).count()).unwrap_or(',');
+    let evenness = |rows: &Vec<Vec<String>>| {
+        (2..=GRID_COLUMNS_MAX).map(|width| rows.iter().filter(|row| row.len() == width).count()).max()
+    };
+    // The last one wins a tie: names and Vietnamese decimals have commas.
+    [',', ';', '\t'].into_iter().map(|separator| split(text, separator)).max_by_key(evenness).unwrap_or_default()
+}
+
+/// Splits rows and cells by RFC 4180, with any of the three line ends.
+fn split(text: &str, separator: char) -> Vec<Vec<String>> {
     let (mut rows, mut row, mut cell) = (Vec::new(), Vec::new(), String::new());
     let (mut letters, mut is_quoted) = (text.chars().peekable(), false);
     while let Some(letter) = letters.next().filter(|_| rows.len() < GRID_ROWS_MAX) {
@@ -60,8 +67,8 @@ fn grid_of(text: &str) -> Vec<Vec<String>> {
             '"' if is_quoted && letters.next_if_eq(&'"').is_some() => cell.push('"'),
             '"' if is_quoted || cell.is_empty() => is_quoted = !is_quoted,
             _ if is_quoted => cell.push(letter),
-            '\r' => {}
-            '\n' => {
+            '\r' if letters.peek() == Some(&'\n') => {}
+            '\r' | '\n' => {
                 row.push(std::mem::take(&mut cell));
                 rows.push(std::mem::take(&mut row));
             }
@@ -210,6 +217,7 @@ mod tests {
     fn a_csv_text_is_split_at_its_own_separator_outside_quotes() {
         assert_eq!(grid_of("a,b\r\n\"1,\"\"x\"\"\n2\",\n"), [["a", "b"], ["1,\"x\"\n2", ""]]);
         assert_eq!(grid_of("tỉnh;số\nHuế;1,5"), [["tỉnh", "số"], ["Huế", "1,5"]]);
+        assert_eq!(grid_of("id,tags\n1,a;b\n2,c;d"), [["id", "tags"], ["1", "a;b"], ["2", "c;d"]]);
         assert_eq!(grid_of(&"x\n".repeat(500)).len(), GRID_ROWS_MAX);
     }
 }
