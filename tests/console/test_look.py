@@ -1,5 +1,6 @@
 """The console's frame and its pages about hardware: the menu, times, periods, drives, and every section at both widths."""
 
+import datetime
 import json
 import os
 import re
@@ -41,6 +42,8 @@ def test_an_empty_list_says_what_to_do(cluster, console, tab):
         assert tab.go(path).status == 200, path
         notes = tab.page.locator(".none").all_inner_texts()
         assert notes and all(note.endswith(".") for note in notes), (path, notes)
+    tab.go("/shares/open-data")
+    tab.look("open-data")
 
 
 @pytest.mark.seconds(30)
@@ -82,6 +85,29 @@ def test_the_menu_of_a_phone_opens_without_scripts_and_times_follow_the_viewer(c
     plain.page.get_by_role("button", name="Menu").press("Enter")
     plain.follow("Capacity")
     assert plain.title == "Capacity"
+
+
+@pytest.mark.parametrize(("role", "path"), [("administrator", "/audit"), ("agency", "/my/trail")])
+def test_the_trail_is_searched_by_the_times_that_it_shows(cluster, console, new_page, screenshot, role, path):
+    sales = Agency(cluster, "sales")
+    sales.bucket("orders", {"first": b"1"})
+    console.start(s3=console.s3_settings())
+    # A zone whose date is not that of UTC.
+    zone = "Etc/GMT+12" if datetime.datetime.now(datetime.UTC).hour < 11 else "Etc/GMT-14"
+    tab = Tab(console, new_page(timezone_id=zone), screenshot)
+    tab.enter(role)
+    tab.go("/key")
+    tab.press("Use the key", {"Access key": sales.key[0], "Secret key": sales.key[1]})
+    until(lambda: tab.go(f"{path}?action=PutObject") and "orders/first" in tab.text, lambda: tab.text)
+    shown, since = tab.row("orders/first").locator("time").first.inner_text(), "Since, such as 2031-05-04"
+    for bound in (shown[:10], shown[:16], shown):
+        tab.press("Search", {since: bound, "Until": bound})
+        assert "orders/first" in tab.text and tab.page.get_by_label("Until").input_value().startswith(bound), bound
+    day_before = str(datetime.date.fromisoformat(shown[:10]) - datetime.timedelta(1))
+    tab.press("Search", {since: day_before, "Until": day_before})
+    assert "None of the records" in tab.text
+    tab.press("Search", {since: "2026-02-30"})
+    assert tab.page.get_by_role("alert").is_visible()
 
 
 def test_the_menu_and_the_buttons_follow_the_role_in_the_cluster(cluster, console, tab):
