@@ -81,8 +81,8 @@ class Tab:
             self.page.set_viewport_size(size)
             path = self.screenshot(f"{name}.{language}.{size['width']}", self.page)
             assert self.page.evaluate("document.documentElement.scrollWidth") <= size["width"], f"the page is too wide: {path}"
-        hidden = "lists => lists.filter(list => list.scrollWidth > list.clientWidth).map(list => list.ariaLabel)"
-        assert self.page.locator(".stacks").evaluate_all(hidden) == [], f"a list is too wide for a phone: {path}"
+        wide = "all => all.filter(it => it.scrollWidth > it.clientWidth).map(it => it.ariaLabel ?? it.textContent)"
+        assert self.page.locator(".rows, dt, dd").evaluate_all(wide) == [], f"a list or a fact is too wide for a phone: {path}"
         self.page.set_viewport_size(before)
         assert axe(self.page) == [], f"{name} in {language}"
 

@@ -169,7 +169,7 @@ pub enum Cell {
     Text(String),
     /// The same where it needs attention, and the class of its colour.
     Marked(String, &'static str),
-    /// A name that stays on one line, although it has hyphens.
+    /// A name or a size that stays on one line.
     Word(String),
     /// The cluster's own words, which are English.
     English(String),
@@ -324,7 +324,7 @@ impl Cell {
 
     /// Shows a number of bytes.
     pub fn bytes(value: &Value) -> Cell {
-        value.as_f64().map_or_else(|| Cell::of(value), |bytes| Cell::Text(bytes_text(bytes)))
+        value.as_f64().map_or_else(|| Cell::of(value), |bytes| Cell::Word(bytes_text(bytes)))
     }
 
     /// Shows a text, in the colour of `tone` if it needs attention.

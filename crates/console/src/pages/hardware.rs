@@ -334,7 +334,10 @@ fn facts(view: &View, found: &Value) -> Block {
     ];
     let reasons = [
         (view.t("Cordoned for", "Lý do ngừng nhận ghi"), &found["cordon"]["reason"]),
-        (view.t("Reason", "Lý do"), if node["safe_to_stop"] == true { &Value::Null } else { &node["reason"] }),
+        (
+            view.t("Why it may not stop", "Vì sao chưa thể dừng"),
+            if node["safe_to_stop"] == true { &Value::Null } else { &node["reason"] },
+        ),
     ];
     facts.extend(
         reasons.into_iter().filter(|it| !word(it.1).is_empty()).map(|(label, why)| (label, Cell::english(why))),
