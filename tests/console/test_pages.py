@@ -265,6 +265,9 @@ class TestPages:
         english = tab.sections
         tab.follow("Tiếng Việt")
         assert tab.title == "Khóa truy cập: ke-toan"
+        tab.press("Tạo khóa")
+        assert "Khóa bí mật chỉ hiển thị một lần." in tab.text
+        tab.follow("Quay lại")
         assert len(tab.sections) == 16 and not set(tab.sections) & set(english)
         tab.press("Tạo khóa")
         tab.press("Xác nhận", {"Hãy gõ ke-toan": "ke-toan"})

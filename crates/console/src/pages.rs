@@ -5,6 +5,7 @@ mod audit;
 mod buckets;
 mod cluster;
 mod compliance;
+mod confirmation;
 mod context;
 mod door;
 mod graphs;
@@ -199,7 +200,7 @@ pub async fn submit(mut view: View, operation: &Operation) -> Reply {
     let remembers = given.remove("remember").is_some();
     let target = operation.confirmed().map(|name| view.get(name));
     if target.is_some() && !given.contains_key("confirm") {
-        return frame(&view, &session, door::confirmation(&view, operation, target), None);
+        return frame(&view, &session, confirmation::page(&view, operation, target), None);
     }
     let (needs_proof, has_document) = (operation.needs_proof(&given), given.contains_key(DOCUMENT));
     let done = async {
@@ -214,7 +215,7 @@ pub async fn submit(mut view: View, operation: &Operation) -> Reply {
         (Err(refusal), _)
             if target.is_some() || has_document || needs_proof && refusal.status == StatusCode::FORBIDDEN =>
         {
-            return frame(&view, &session, door::confirmation(&view, operation, target), Some(&refusal));
+            return frame(&view, &session, confirmation::page(&view, operation, target), Some(&refusal));
         }
         (Err(refusal), "sign_in") => return frame(&view, &Value::Null, door::form(&view, ""), Some(&refusal)),
         (Err(refusal), "prove") => return frame(&view, &session, door::form(&view, "code"), Some(&refusal)),

@@ -28,6 +28,9 @@ fn broken(why: impl std::fmt::Display) -> Refusal {
     Refusal::unavailable("signing in does not work now; the console's log says why")
 }
 
+/// The one text of every refused sign-in.
+pub const SIGN_IN_REFUSED: &str = "the name, the password or the code is wrong, or there were too many tries";
+
 impl Console {
     fn refused(&self, caller: &Caller, name: &str, why: &str) -> Refusal {
         // What is no account's name may be a password in the wrong field.
@@ -36,7 +39,7 @@ impl Console {
         if why != LOCKED_OUT {
             self.record(caller, name, ("SignIn", ""), why);
         }
-        Refusal::denied("the name, the password or the code is wrong, or there were too many tries")
+        Refusal::denied(SIGN_IN_REFUSED)
     }
 
     /// Returns the session of a caller. A service has one for each request.

@@ -2,13 +2,14 @@
 //! the signed-in user.
 
 use super::offers;
-use crate::api::{Answer, text};
+use crate::api::{Answer, PROOF_NEEDED, text};
 use crate::console::{Caller, Console};
 use crate::env::Standing;
 use crate::operations::{DOCUMENT, Operation, Parameters};
 use crate::page::{Block, Cell, Field, Form, Language, Link};
 use crate::refusal::Refusal;
 use crate::settings::Role;
+use crate::sign_in::SIGN_IN_REFUSED;
 use plinth_remote::encode;
 use serde_json::Value;
 use std::sync::Arc;
@@ -187,6 +188,10 @@ impl View {
     pub fn problem(&self, refusal: &Refusal) -> Block {
         let text = match refusal.status.as_u16() {
             400 => self.t("That can't be done as asked.", "Yêu cầu không hợp lệ."),
+            _ if refusal.message == SIGN_IN_REFUSED => {
+                self.t("Refused.", "Tên, mật khẩu hoặc mã không đúng, hoặc bạn đã thử quá nhiều lần.")
+            }
+            _ if refusal.message == PROOF_NEEDED => self.t("Refused.", "Thao tác này cần mã dùng một lần mới."),
             401 | 403 => self.t("Refused.", "Bị từ chối."),
             404 => self.t("Not found.", "Không tìm thấy."),
             503 => self.t("No answer.", "Không có phản hồi."),

@@ -1,11 +1,11 @@
-//! The console's forms for signing in, and for confirming a destructive operation.
+//! The console's forms for signing in.
 
-use super::context::{View, document_field};
-use crate::operations::{DOCUMENT, Operation};
+use super::context::View;
 use crate::page::{Block, Cell, Field, Form};
 use crate::settings::Role;
 
-fn code(view: &View) -> Field {
+/// Returns the input for a one-time code.
+pub fn code(view: &View) -> Field {
     Field { autocomplete: "one-time-code", ..Field::required("code", view.t("One-time code", "Mã dùng một lần")) }
 }
 
@@ -69,24 +69,4 @@ pub fn form(view: &View, needs: &str) -> (String, Vec<Block>) {
         }
     };
     (title.into(), blocks)
-}
-
-/// Asks for the name of what an operation destroys, and for a one-time code. A document can still be corrected.
-pub fn confirmation(view: &View, operation: &Operation, target: Option<&str>) -> (String, Vec<Block>) {
-    let given = view.given.iter().filter(|(name, _)| !["confirm", "code", DOCUMENT].contains(&name.as_str()));
-    let given: Vec<(&str, &str)> = given.map(|(name, value)| (&**name, &**value)).collect();
-    let title = view.t("Confirm", "Xác nhận");
-    let label =
-        view.t("One-time code, if your last is 5 minutes old", "Mã dùng một lần, nếu lần nhập trước đã quá 5 phút");
-    let name = target.map(|target| Field::required("confirm", format!("{} {target}", view.t("Type", "Hãy gõ"))));
-    let document = view.given.get(DOCUMENT).map(|text| document_field(view, text));
-    let code = Field { is_required: false, label: label.into(), ..code(view) };
-    let fields = [document, name, Some(code)].into_iter().flatten().collect();
-    // The typed name may be that of the bucket or the account, so the person must see what else the act is about.
-    let named = given.iter().filter(|(name, value)| *name != "back" && !value.is_empty() && Some(*value) != target);
-    let about = named.map(|(name, value)| Cell::Code(format!("{name}: {value}")));
-    let summary = Block::Line(std::iter::once(Cell::English(operation.summary.into())).chain(about).collect());
-    let form = Form { fields, ..Form::of(operation.id, title, &given) };
-    let title = target.map_or(title.into(), |target| format!("{title}: {target}"));
-    (title, vec![summary, Block::Form(form)])
 }
