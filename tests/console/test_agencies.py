@@ -94,7 +94,7 @@ def test_a_granted_erasure_needs_an_officer_and_a_second_person(cluster, console
 def test_only_its_sender_withdraws_a_request_and_no_officer_can_grant_it_then(cluster, console, tab):
     health, tax = agency_with(cluster, "y-te", "ho-so"), agency_with(cluster, "thue", "to-khai")
     console.start(s3=console.s3_settings())
-    colleague, stranger, officer = api_of(console, tax, "minh"), api_of(console, health, "lan"), console.session()[1]
+    colleague, other, officer = api_of(console, tax, "minh"), api_of(console, health, "lan"), console.session()[1]
     done(colleague.post("/session/requests/erasure", json={"bucket": "to-khai", "key": "other", "reason": "asked"}))
     tab.enter("agency", "hoa")
     tab.go("/")
@@ -103,7 +103,7 @@ def test_only_its_sender_withdraws_a_request_and_no_officer_can_grant_it_then(cl
     tab.page.get_by_label("Bucket", exact=True).select_option("to-khai")
     tab.page.get_by_label("Erase all versions of", exact=True).select_option("true")
     tab.press("Send the request", {"Object or prefix": "thue/", "Reason": "a mistake"})
-    assert [it.post("/session/requests/2/withdraw", json={}).status_code for it in (colleague, stranger)] == [404, 404]
+    assert [it.post("/session/requests/2/withdraw", json={}).status_code for it in (colleague, other)] == [404, 404]
     assert tab.page.get_by_role("button", name="Withdraw").count() == 1
     tab.press("Withdraw")
     assert "withdrawn" in tab.text

@@ -1,8 +1,10 @@
 //! The building blocks of the console's web pages, and their HTML. The templates escape all text.
 
 pub mod assets;
+mod language;
 mod state;
 
+pub use language::Language;
 pub use state::State;
 
 use askama::Template;
@@ -10,22 +12,6 @@ use serde_json::Value;
 
 /// The longest text in a tile of facts. A longer one gets a row to itself.
 const TILE_CHARACTERS_MAX: usize = 40;
-
-/// The language of a page.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Language {
-    /// English.
-    English,
-    /// Vietnamese.
-    Vietnamese,
-}
-
-impl Language {
-    /// Chooses a text. Each one is written in both languages where it is used, so none can lack its translation.
-    pub fn of(self, english: &'static str, vietnamese: &'static str) -> &'static str {
-        if self == Language::English { english } else { vietnamese }
-    }
-}
 
 /// A whole page.
 #[derive(Template)]

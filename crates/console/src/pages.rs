@@ -36,7 +36,7 @@ use plinth_remote::encode;
 use plinth_transport::BoxFuture;
 use serde_json::Value;
 
-pub use context::View;
+pub use context::{View, own_path};
 
 type Maker = for<'a> fn(&'a View) -> BoxFuture<'a, Content>;
 
@@ -179,14 +179,6 @@ pub async fn download(mut view: View) -> Reply {
 /// Says that an upload is done.
 pub fn uploaded(view: &View) -> Reply {
     frame(view, &Value::Null, objects::uploaded(view).unwrap_or_default(), None)
-}
-
-/// Returns a path of the console for a text that a browser has sent: never another origin.
-pub fn own_path(path: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/%-_.~?=&".contains(&byte);
-    let is_own =
-        path.starts_with('/') && !path.contains("//") && !path.starts_with("/do/") && path.bytes().all(is_plain);
-    if is_own { path.into() } else { "/".into() }
 }
 
 /// Carries out a form.

@@ -1,6 +1,6 @@
 //! The states of nodes, disks, jobs, plans, keys and proposals, each with its colour and its Vietnamese word.
 
-use super::Language;
+use super::language::Language;
 use askama::Template;
 use serde_json::Value;
 

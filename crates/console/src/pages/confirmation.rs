@@ -1,6 +1,6 @@
 //! The page on which a person confirms an act that destroys something or widens access.
 
-use super::context::{View, document_field};
+use super::context::{View, document_field, own_path};
 use super::door::code;
 use crate::operations::{DOCUMENT, Operation};
 use crate::page::{Block, Cell, Field, Form, Language};
@@ -33,7 +33,7 @@ pub fn page(view: &View, operation: &Operation, target: Option<&str>) -> (String
     let summary = Block::Line(std::iter::once(effect).chain(about).collect());
     let form = Form { fields, ..Form::of(operation.id, title, &given) };
     let title = target.map_or(title.into(), |target| format!("{title}: {target}"));
-    let back = Cell::link(view.t("Back", "Quay lại"), super::own_path(view.get("back")));
+    let back = Cell::link(view.t("Back", "Quay lại"), own_path(view.get("back")));
     (title, vec![summary, Block::Form(form), Block::Line(vec![back])])
 }
 

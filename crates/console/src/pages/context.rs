@@ -50,6 +50,14 @@ pub fn word(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
+/// Returns a path of the console for a text that a browser has sent: never another origin.
+pub fn own_path(path: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/%-_.~?=&".contains(&byte);
+    let is_own =
+        path.starts_with('/') && !path.contains("//") && !path.starts_with("/do/") && path.bytes().all(is_plain);
+    if is_own { path.into() } else { "/".into() }
+}
+
 /// Returns the input for a policy's document. Characters that a page would hide are written as JSON escapes them.
 pub fn document_field(view: &View, text: &str) -> Field {
     let value = plinth_protocol::text::escape_json(text).into_owned();
