@@ -25,5 +25,6 @@ pub mod program;
 pub mod release;
 pub mod server;
 pub mod service;
+mod stopping;
 pub mod swap;
 mod usage;

@@ -12,6 +12,7 @@ use crate::certificates::signers::Signers;
 use crate::clock::wall_clock;
 use crate::config::Config;
 use crate::metrics::measure::Measures;
+use crate::stopping::unless_stopped;
 use bytes::Bytes;
 use plinth_local::files;
 use plinth_protocol::cluster::authorities::{Authorities, NodeTrust};
@@ -117,13 +118,13 @@ impl Renewal {
 
     /// Keeps the certificate alive until the node stops.
     pub async fn run(mut self, mut stop: watch::Receiver<bool>) {
-        loop {
-            self.look().await;
-            tokio::select! {
-                () = tokio::time::sleep(LOOK_EVERY) => {}
-                _ = stop.wait_for(|stop| *stop) => return,
+        let looking = async {
+            loop {
+                self.look().await;
+                tokio::time::sleep(LOOK_EVERY).await;
             }
-        }
+        };
+        unless_stopped(&mut stop, looking).await;
     }
 
     async fn look(&mut self) {

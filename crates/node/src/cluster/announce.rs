@@ -7,6 +7,7 @@
 //! accepts no connections, or the cluster has marked the node as down.
 
 use crate::service::Parts;
+use crate::stopping::unless_stopped;
 use plinth_client::Client;
 use plinth_protocol::cluster::map::{Feature, State};
 use plinth_protocol::meta::{ClusterCommand, Command, NodeAddress, Outcome};
@@ -95,13 +96,13 @@ impl Announcer {
     /// Sees to the node's entry until the node stops.
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         let mut progress = Progress::default();
-        loop {
-            self.look(&mut progress).await;
-            tokio::select! {
-                () = tokio::time::sleep(LOOK_EVERY) => {}
-                _ = stop.wait_for(|stop| *stop) => return,
+        let looking = async {
+            loop {
+                self.look(&mut progress).await;
+                tokio::time::sleep(LOOK_EVERY).await;
             }
-        }
+        };
+        unless_stopped(&mut stop, looking).await;
     }
 
     async fn look(&self, progress: &mut Progress) {

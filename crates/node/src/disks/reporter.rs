@@ -4,6 +4,7 @@
 use super::{
     Memory, Obstacle, REPORT_TIME_MAX, ReportRequest, Starts, add_command, blocking, folder, replace_command, wipe,
 };
+use crate::stopping::unless_stopped;
 use plinth_client::Client;
 use plinth_iam::secret::draw;
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, Feature, State};
@@ -40,8 +41,8 @@ impl Reporter {
     pub async fn run(self, mut requests: mpsc::Receiver<ReportRequest>, mut stop: watch::Receiver<bool>) {
         let mut request: Option<oneshot::Sender<BTreeSet<DiskId>>> = None;
         let (mut reported, mut starts) = (BTreeSet::new(), Starts::new(u64::from_le_bytes(draw())));
-        loop {
-            match self.report(&mut reported, &mut starts).await {
+        while let Some(result) = unless_stopped(&mut stop, self.report(&mut reported, &mut starts)).await {
+            match result {
                 // An operator that no longer waits is not told.
                 Ok(()) => drop(request.take().map(|request| request.send(reported.clone()))),
                 Err(failure) => tracing::warn!(%failure, "disk report failed"),

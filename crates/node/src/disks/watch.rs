@@ -5,6 +5,7 @@
 //! `Failing`: it takes no more writes, and is emptied. The marks are in the cluster map, so they outlive restarts.
 
 use super::folder::{self, Files};
+use crate::stopping::unless_stopped;
 use plinth_client::Client;
 use plinth_protocol::cluster::map::{DiskMark, DiskRecord, Feature, State};
 use plinth_protocol::meta::{ClusterCommand, Outcome};
@@ -93,10 +94,7 @@ impl Watch {
                 tokio::time::sleep(LOOK_EVERY).await;
             }
         };
-        tokio::select! {
-            () = looking => {}
-            _ = stop.wait_for(|stop| *stop) => {}
-        }
+        unless_stopped(&mut stop, looking).await;
     }
 
     async fn look(&self, open: &DiskMetrics, watched: &mut Watched) -> Result<(), Failure> {

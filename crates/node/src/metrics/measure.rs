@@ -11,6 +11,7 @@ use crate::metrics::observe::{Observed, Readiness, ReadyReason};
 use crate::metrics::overview::{self, Lags, Overview};
 use crate::metrics::process;
 use crate::service::{NodeService, SelfReport};
+use crate::stopping::unless_stopped;
 use plinth_client::Client;
 use plinth_diagnostics::health::verdict::{self, Answers, Collected, Stops, Verdict};
 use plinth_diagnostics::wording;
@@ -188,27 +189,27 @@ impl Measures {
     /// until the node stops.
     pub async fn probe(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
         let mut told: Option<Vec<String>> = None;
-        for count in 0.. {
-            self.look_at_groups(count % OVERVIEW_EVERY_PROBES == 0).await;
-            if let Some(client) = self.parts.client() {
-                let (outage, silent_shards) = self.ask_metadata(&client, count as usize).await;
-                *lock(&self.parts.outage) = outage;
-                self.parts.silent_shards.store(silent_shards, Ordering::Relaxed);
-                self.parts.look_at_clock(&client);
-            }
-            self.tell(&mut told);
-            if count % OVERVIEW_EVERY_PROBES == 0 {
-                lock(&self.parts.busy).look();
-                // A gateway without requests follows the directory too, to warn of keys that end.
-                if let Some(client) = self.parts.client().filter(|_| self.parts.is_gateway) {
-                    tokio::spawn(async move { client.directory().await.map(drop) });
+        let probing = async {
+            for count in 0.. {
+                self.look_at_groups(count % OVERVIEW_EVERY_PROBES == 0).await;
+                if let Some(client) = self.parts.client() {
+                    let (outage, silent_shards) = self.ask_metadata(&client, count as usize).await;
+                    *lock(&self.parts.outage) = outage;
+                    self.parts.silent_shards.store(silent_shards, Ordering::Relaxed);
+                    self.parts.look_at_clock(&client);
                 }
+                self.tell(&mut told);
+                if count % OVERVIEW_EVERY_PROBES == 0 {
+                    lock(&self.parts.busy).look();
+                    // A gateway without requests follows the directory too, to warn of keys that end.
+                    if let Some(client) = self.parts.client().filter(|_| self.parts.is_gateway) {
+                        tokio::spawn(async move { client.directory().await.map(drop) });
+                    }
+                }
+                tokio::time::sleep(PROBE_EVERY).await;
             }
-            tokio::select! {
-                () = tokio::time::sleep(PROBE_EVERY) => {}
-                _ = stop.wait_for(|stop| *stop) => return,
-            }
-        }
+        };
+        unless_stopped(&mut stop, probing).await;
     }
 
     /// Asks the system group, and on a gateway the object shards. Returns why nothing can be served, where that is so;
