@@ -58,7 +58,7 @@ def state(cluster, noun, job):
 def is_signed(cluster, certificate):
     """Does what docs/operations/keys.md tells an auditor to do."""
     key, begin = cluster.folder / "ca.pub", "-----BEGIN CERTIFICATE-----"
-    authority = begin + next(cluster.folder.rglob("admin.crt")).read_text().split(begin)[-1]
+    authority = begin + next((cluster.folder / "nodes").rglob("admin.crt")).read_text().split(begin)[-1]
     subprocess.run(["openssl", "x509", "-pubkey", "-noout", "-out", key], input=authority, text=True, check=True)
     words = ["openssl", "dgst", "-sha256", "-verify", key, "-signature", f"{certificate}.sig", certificate]
     return subprocess.run(words, capture_output=True).returncode == 0

@@ -1,5 +1,6 @@
 """What the programs of earlier releases have stored opens, is upgraded and is restored (tests/released/README.md)."""
 
+import datetime
 import hashlib
 import json
 import pathlib
@@ -14,11 +15,14 @@ import pytest
 import archives
 import controls
 import loopback
+import moved
+import pairs
 import trails
+import warehouses
 from agencies import anonymously
 from archives import ADMINISTRATOR, AUDITOR, OFFICER, OPERATOR, SECOND_OFFICER, SHARD_LIST, ArchivedCluster, Callers, narrowed, stripped
 from backups import Domain
-from catalogs import ask_token
+from catalogs import append_of, ask_token, table
 from cluster import level_of
 from contents import body
 from metering import METERED_BYTES, usage_of
@@ -56,6 +60,10 @@ def recorded_of(name):
         for subresource in read["request"]["query"] or {}:
             for element in SHOWN_BY_LEVEL_ONE.get(subresource, []):
                 del read["answer"]["document"][element]
+    # How far a version is on its way to the standby changes with an upgrade, and is not restored.
+    for headers in [read["answer"].get("headers", {}) for read in recorded["reads"]]:
+        if headers.get("x-amz-replication-status") in ("PENDING", "COMPLETED", "FAILED"):
+            del headers["x-amz-replication-status"]
     # The cluster writes into its own buckets when it likes.
     for bucket in answer_to(recorded, "bucket", "list")["items"]:
         if bucket["name"].startswith("_"):
@@ -76,6 +84,30 @@ def assert_all_is_there(cluster, callers, recorded):
     assert_answers(callers, recorded["reads"])
     for command in recorded["commands"]:
         assert narrowed(cluster.by(AUDITOR).command(*command["words"]), command["answer"]) == command["answer"], command["words"]
+    assert_tables_load(callers, recorded)
+    assert_moved_versions_are_as_at_their_source(callers, recorded)
+
+
+def assert_tables_load(callers, recorded):
+    if "warehouse" in recorded:
+        found = warehouses.loaded(warehouses.catalog_of(callers, warehouses.WAREHOUSE, warehouses.OWNER))
+        assert found.keys() == recorded["warehouse"].keys() and narrowed(found, recorded["warehouse"]) == recorded["warehouse"]
+
+
+def assert_moved_versions_are_as_at_their_source(callers, recorded):
+    if "moved" in recorded:
+        listing = callers.answer({"method": "GET", "path": f"/{moved.MOVED}", "query": {"versions": ""}})["document"]
+        assert recorded["moved"] == [
+            {"key": key, "id": version, "time": datetime.datetime.fromisoformat(modified).timestamp(), "is_marker": kind != "Version"}
+            for kind in ["Version", "DeleteMarker"]
+            for key, version, modified in zip(*(listing[f"{kind}/{name}"] for name in ["Key", "VersionId", "LastModified"]), strict=True)
+        ]
+
+
+def finalize(cluster):
+    until(lambda: cluster.command("upgrade", "status")["can_finalize"], "all nodes answer")
+    finalized = cluster.command("upgrade", "finalize", "--confirm", cluster.command("status")["cluster"])
+    assert finalized["feature_level"] == level_of(cluster.plinth)
 
 
 def split(cluster, recorded):
@@ -91,12 +123,12 @@ def split(cluster, recorded):
 def move(cluster):
     """Moves the largest shard to a new set of metadata nodes. If the release has moved shards, one of those goes back instead."""
     shards = cluster.command("shard", "list")["items"]
-    moved = [shard for shard in shards if shard["set"] == 2]
-    if not moved:
+    on_second_set = [shard for shard in shards if shard["set"] == 2]
+    if not on_second_set:
         cluster.give_ports_from(free_ports("127.0.0.1"))
         add_second_set(cluster)
-    largest = max(moved or shards, key=lambda shard: shard["objects"])
-    assert cluster.command("shard", "move", largest["group"], "--to", 1 if moved else 2, "--wait")["moved"]
+    largest = max(on_second_set or shards, key=lambda shard: shard["objects"])
+    assert cluster.command("shard", "move", largest["group"], "--to", 1 if on_second_set else 2, "--wait")["moved"]
 
 
 def assert_roles_hold(cluster):
@@ -181,6 +213,48 @@ def assert_usage_goes_on(cluster, recorded):
     watch(lambda: usage_of(cluster, "metered"), has_grown, f"the usage has grown from {old} by {added}", 60, every=0.5)
 
 
+def assert_tables_take_commits(callers):
+    catalog = warehouses.catalog_of(callers, warehouses.WAREHOUSE, warehouses.OWNER)
+    before, commit = catalog.load("orders"), append_of(catalog.load("orders"), "s3://nowhere/list")
+    commit["updates"][0]["snapshot"]["timestamp-ms"] += callers.offset_seconds * 1000
+    catalog.ok("POST", table("orders"), commit)
+    assert catalog.load("orders")["snapshots"][:-1] == before["snapshots"]
+
+
+def served(callers, bucket):
+    """The SHA-256 of each current object in a bucket of the pair."""
+
+    def get(path, query=None):
+        return callers.answer({"method": "GET", "path": path, "query": query, "who": pairs.ACCOUNT})
+
+    keys = get(f"/{bucket}", {"list-type": "2"})["document"].get("Contents/Key", [])
+    return {key: get(f"/{bucket}/{key}").get("sha256") for key in keys}
+
+
+def assert_standby_catches_up(cluster, callers, recorded):
+    """The standby has been down since the release has killed it. It gets the backlog, and then what the release has never sent."""
+    with pairs.Standby(cluster.plinth, cluster.folder, recorded["standby"]) as standby:
+        there = Callers(standby.endpoint, callers.credentials, callers.offset_seconds)
+        backlog = {f"/{pairs.FILES}/backlog/{key}": 200 for key in ["inline", "striped", "tail"]} | {f"/{pairs.FILES}/deleted": 404}
+        watch(lambda: {path: there.status(path, pairs.ACCOUNT) for path in backlog}, backlog.__eq__, "the backlog arrives", 90, every=0.3)
+        if recorded["level"] < level_of(cluster.plinth):
+            finalize(standby)
+        pairs.await_copy(standby, callers.offset_seconds)
+        tables = [warehouses.loaded(warehouses.catalog_of(site, pairs.TABLES, pairs.ACCOUNT)) for site in (callers, there)]
+        assert tables[0] == tables[1] and len(tables[1][table("ships")]["snapshots"]) == 2
+        assert served(there, pairs.TABLES) == served(callers, pairs.TABLES)
+        # The sites compare everything once they both know of the other's level.
+        for bucket in pairs.FILES, pairs.MOVED:
+            watch(lambda bucket=bucket: served(there, bucket), served(callers, bucket).__eq__, f"{bucket} is repaired", 90, every=0.3)
+        assert "undeleted" in served(there, pairs.FILES) and served(there, pairs.SEALED) == {}
+
+        def losses():
+            gaps = pairs.await_copy(standby, callers.offset_seconds)["gaps"]
+            return [(gap["subject"], gap["kind"], gap["count"]) for gap in gaps if gap["is_loss"]]
+
+        watch(losses, [(pairs.SEALED, "abandoned", len(pairs.GIVEN_UP))].__eq__, "only what was given up is a loss", 60)
+
+
 class TestReleased:
     client = "data of a release"
 
@@ -210,9 +284,7 @@ class TestReleased:
                 status, refusal = ask_token(cluster.endpoint, client_id="any", client_secret="any")
                 assert status == 503 and "upgrade is finalized" in str(refusal), "older nodes could not read the catalog's sessions"
             if recorded["level"] < level_of(plinth):
-                until(lambda: cluster.command("upgrade", "status")["can_finalize"], "all nodes answer")
-                finalized = cluster.command("upgrade", "finalize", "--confirm", cluster.command("status")["cluster"])
-                assert finalized["feature_level"] == level_of(plinth)
+                finalize(cluster)
             cluster.kill_all()
             cluster.start(cluster.nodes)
             assert_all_is_there(cluster, callers, recorded)
@@ -238,6 +310,9 @@ class TestReleased:
                 assert_open_acts_go_on(cluster, callers, recorded)
                 assert_trail_goes_on(cluster, recorded)
                 assert_usage_goes_on(cluster, recorded)
+            if recorded["level"] >= 19:
+                assert_tables_take_commits(callers)
+                assert_standby_catches_up(cluster, callers, recorded)
             cluster.kill_all()
 
             if (root / "backup").exists():
@@ -245,10 +320,13 @@ class TestReleased:
                 new.start(new.nodes)
                 domain.run("verify")
                 domain.restore(new, "cluster")
-                assert_answers(Callers(new.endpoint, credentials, offset), [read for read in recorded["reads"] if read["restored"]])
+                restored = Callers(new.endpoint, credentials, offset)
+                assert_answers(restored, [read for read in recorded["reads"] if read["restored"]])
+                assert_tables_load(restored, recorded)
+                assert_moved_versions_are_as_at_their_source(restored, recorded)
 
     def test_no_key_is_in_an_archive_and_none_is_packaged(self):
-        assert {"02a86df", "8861f64b", "cffff54d"} <= set(archives.names())
+        assert {"02a86df", "8861f64b", "cffff54d", "81e98c62"} <= set(archives.names())
         for name in archives.names():
             with tarfile.open(archives.FOLDER / f"{name}.tar.xz") as archive:
                 assert not [file for file in archive.getnames() if file.endswith((".key", ".token", archives.CREDENTIALS))]

@@ -12,13 +12,16 @@ import sys
 import tempfile
 import time
 
-sys.path[1:1] = [str(pathlib.Path(__file__).parents[1] / folder) for folder in ["s3", "faults"]]
+sys.path[1:1] = [str(pathlib.Path(__file__).parents[1] / folder) for folder in [".", "s3", "faults"]]
 
 import archives  # noqa: E402
 import controls  # noqa: E402
 import metering  # noqa: E402
+import moved  # noqa: E402
+import pairs  # noqa: E402
 import spread  # noqa: E402
 import trails  # noqa: E402
+import warehouses  # noqa: E402
 from archives import AUDITOR, ArchivedCluster, Callers, Json, stripped  # noqa: E402
 from backups import Domain  # noqa: E402
 from contents import Contents  # noqa: E402
@@ -45,7 +48,7 @@ def found(program: str, root: pathlib.Path, level: int, port: int) -> Json:
     return json.loads(subprocess.run([program, *map(str, words)], stdout=subprocess.PIPE, check=True).stdout)
 
 
-def fill(contents: Contents, level: int) -> Domain | None:
+def fill(contents: Contents, level: int, standby: pairs.Standby | None) -> Domain | None:
     """Writes all that a feature level can store. Returns the backup domain, if the level has backups."""
     cluster = contents.cluster
     domain = Domain(cluster, cluster.folder / "backup") if level >= 10 else None
@@ -64,6 +67,11 @@ def fill(contents: Contents, level: int) -> Domain | None:
         metering.add_usage(contents)
         controls.add_labels_and_shares(contents)
         spread.add_shards(contents)
+    if standby:
+        warehouses.add_warehouse(contents)
+        contents.moved = moved.move_in(contents, moved.MOVED, "root")
+        pairs.add_pair(contents, standby)
+    if level >= 18:
         controls.add_roles(contents)
         controls.add_open_data(contents)
         trails.add_segments_and_export(cluster)
@@ -72,6 +80,8 @@ def fill(contents: Contents, level: int) -> Domain | None:
     if level >= 18:
         spread.add_last_split(contents)
         controls.add_open_acts(contents)
+    if standby:
+        pairs.add_tail(contents)
     contents.add_tail()
     return domain
 
@@ -85,18 +95,25 @@ def make(program: str, root: pathlib.Path, port: int) -> Json:
     callers = Callers(cluster.endpoint, {"root": {name: facts[name] for name in ["access_key", "secret_key"]}})
     cluster.node("g1").settings = archives.BEHIND_PROXY if level >= 10 else {}
     contents, more = Contents(cluster, callers), {}
+    if level >= 19:
+        more["standby"] = pairs.found_standby(program, root, port)
+    standby = pairs.Standby(program, root, more["standby"]) if more else None
     try:
         cluster.start(cluster.nodes)
-        domain = fill(contents, level)
+        domain = fill(contents, level, standby)
         reads = [{**read, "answer": callers.answer(read["request"])} for read in contents.reads]
         ask = cluster.by(AUDITOR).command
         commands = [{"words": words, "answer": stripped(ask(*words), without)} for words, without in contents.commands]
+        if level >= 19:
+            catalog = warehouses.catalog_of(callers, warehouses.WAREHOUSE, warehouses.OWNER)
+            more |= {"warehouse": warehouses.loaded(catalog), "moved": contents.moved}
         if domain:
             domain.create()
         if level >= 18:
-            more = {"trail": trails.describe(cluster), "usage": metering.add_unreported_read(contents)}
+            more |= {"trail": trails.describe(cluster), "usage": metering.add_unreported_read(contents)}
     finally:
-        cluster.kill_all()
+        for running in filter(None, [cluster, standby]):
+            running.kill_all()
     (root / archives.CREDENTIALS).write_text(json.dumps(callers.credentials, indent=1) + "\n")
     nodes = [{"name": node.name, "health": node.health, "s3": node.endpoint} for node in cluster.nodes]
     facts = {"level": level, "made": int(time.time()), "port": port, "nodes": nodes}

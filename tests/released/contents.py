@@ -29,6 +29,7 @@ class Contents:
         self.reads: list[Json] = []
         self.commands: list[tuple[list[str], Collection[str]]] = []
         self.uploads: list[Json] = []
+        self.moved: list[Json] = []
 
     def read(self, path: str, query: Json | None = None, restored: bool = True, **more: object) -> None:
         """`restored`: whether a cluster that is restored from the backup answers the same."""
