@@ -1,8 +1,13 @@
-//! The cluster's side of a pair of sites: its state, the comparison of versions, and the copies of accounts that `read` makes
-//! and `follow` takes.
+//! The cluster's side of a pair of sites: its state and its buckets.
+//!
+//! `read` makes the copy of the accounts that the active site sends, and `follow` takes it at the standby. `keys` reads and
+//! settles single keys, and `backlog` lists the gaps that a standby knows by itself.
 
+mod backlog;
 pub(crate) mod entities;
 pub(crate) mod follow;
+mod ids;
+mod keys;
 pub(crate) mod read;
 
 use crate::client::{Client, unexpected};
@@ -11,13 +16,12 @@ use plinth_iam::secret::{self, WrappingKey};
 use plinth_protocol::bucket::BucketChange;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::secrets::split_version;
-use plinth_protocol::meta::{IamCommand, ObjectQuery, Outcome, Query, RefusalKind, Reply};
-use plinth_protocol::object::{BucketRow, BucketState, ObjectRow};
-use plinth_protocol::replication::ReplicationChange;
+use plinth_protocol::meta::{IamCommand, Outcome, Query, RefusalKind, Reply};
+use plinth_protocol::object::{BucketRow, BucketState};
+use plinth_protocol::replication::{CopyQueue, ReplicationChange};
 use plinth_protocol::site::SiteRow;
-use plinth_protocol::site::calls::{Likeness, VersionFacts};
 use plinth_protocol::site::state::{SiteReport, SiteView};
-use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM, VersionId};
+use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId};
 use std::time::Duration;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
@@ -39,6 +43,22 @@ impl Client {
         }
     }
 
+    /// Returns whether the cluster has the feature level at which the sites of a pair compare their keys.
+    pub fn checks_site_keys(&self) -> bool {
+        self.has_feature(Feature::SiteChecks)
+    }
+
+    /// Returns the queues for the other site. Fails unless every shard answers.
+    pub async fn site_queues(&self) -> Result<Vec<(GroupId, CopyQueue)>, Failure> {
+        let mut all = Vec::new();
+        for group in self.each_shard() {
+            for queue in self.copy_queues(group, Instant::now() + ANSWER_TIME_MAX).await? {
+                all.extend((queue.name.destination.is_site() && !queue.is_abandoned).then_some((group, queue)));
+            }
+        }
+        Ok(all)
+    }
+
     /// Returns the system group's time in milliseconds since 1970, or the clock's until that is known.
     pub fn system_ms(&self) -> u64 {
         self.group_time(GROUP_SYSTEM).unwrap_or_else(|| self.now()).millis()
@@ -53,7 +73,10 @@ impl Client {
     }
 
     /// Commits a report about the pair.
-    pub async fn report_site(&self, report: SiteReport) -> Result<(), Failure> {
+    pub async fn report_site(&self, mut report: SiteReport) -> Result<(), Failure> {
+        if !self.checks_site_keys() {
+            report.remove_newer_fields();
+        }
         self.change_site(IamCommand::ReportSite(Box::new(report))).await
     }
 
@@ -81,7 +104,8 @@ impl Client {
     }
 
     async fn join_bucket(&self, site: &SiteRow, row: &BucketRow) -> Result<(), Failure> {
-        if row.rules().site_rule().is_some() && site.is_obeyed_by(row.rules()) {
+        let has_joined = row.rules().site_rule().is_some_and(|rule| rule.destination.target == site.target());
+        if has_joined && site.is_obeyed_by(row.rules()) {
             return self.resume_bucket(row.clone()).await;
         }
         let change = BucketChange::Replication(ReplicationChange::Join(site.bucket(&row.name, &row.owner)));
@@ -91,38 +115,5 @@ impl Client {
             }
             _ => Ok(()),
         }
-    }
-
-    /// Returns the row of a version or a delete marker, if the key has it.
-    pub async fn version_row(&self, bucket: BucketId, key: &str, id: VersionId) -> Result<Option<ObjectRow>, Failure> {
-        let query = Query::Object(ObjectQuery { bucket, key: key.into(), body: false, version: Some(id) });
-        match self.query(self.group_of(bucket, key), query, Instant::now() + ANSWER_TIME_MAX).await? {
-            Reply::Object(view) => Ok(Some(view.row)),
-            Reply::Marker(row) => Ok(Some(row)),
-            Reply::Absent(RefusalKind::NoSuchVersion | RefusalKind::NoSuchKey) => Ok(None),
-            Reply::Absent(kind) => Err(Failure::new(FailureKind::Unavailable, format!("{kind:?}"))),
-            _ => Err(unexpected("Object")),
-        }
-    }
-
-    /// Says for each of the other site's versions how a bucket here has it.
-    pub async fn compare_versions(&self, bucket: BucketId, all: &[VersionFacts]) -> Result<Vec<Likeness>, Failure> {
-        let mut found = Vec::new();
-        for some in all.chunks(REQUESTS_AT_A_TIME) {
-            found.extend(try_join_all(some.iter().map(|theirs| self.compare_version(bucket, theirs))).await?);
-        }
-        Ok(found)
-    }
-
-    async fn compare_version(&self, bucket: BucketId, theirs: &VersionFacts) -> Result<Likeness, Failure> {
-        // The replica of a `null` version has an id.
-        for id in [theirs.version, VersionId::NULL] {
-            let own = self.version_row(bucket, &theirs.key, id).await?.map(|row| VersionFacts::of(&theirs.key, &row));
-            if let Some(own) = own.filter(|own| own.version == theirs.version) {
-                let is_same = theirs.are_met_by(&own, self.system_ms());
-                return Ok(if is_same { Likeness::Same } else { Likeness::Different });
-            }
-        }
-        Ok(Likeness::Missing)
     }
 }

@@ -10,7 +10,8 @@ use plinth_client::Client;
 use plinth_protocol::Failure;
 use plinth_protocol::bucket::lifecycle::{Expiration, Lifecycle, LifecycleRule};
 use plinth_protocol::site::SiteRole;
-use plinth_protocol::site::state::{Destruction, SiteView};
+use plinth_protocol::site::gaps::{Gap, GapKind};
+use plinth_protocol::site::state::{Destruction, NOBODY_WRITES, SiteView, WaitingChange};
 use plinth_protocol::wire::Wire;
 use prometheus::proto::MetricFamily;
 use schemars::JsonSchema;
@@ -33,7 +34,7 @@ pub struct SitePair {
     pub accounts: Vec<String>,
     /// The standby has a whole copy of all that follows, as of complete_until.
     pub can_take_over: bool,
-    /// The standby has all that was acknowledged before this time, but for the gaps.
+    /// Each key at the standby answers as the active site did at this time or later, but for the gaps.
     pub complete_until: Option<Time>,
     /// How long ago that is.
     pub lag_seconds: Option<u64>,
@@ -48,9 +49,9 @@ pub struct SitePair {
     pub gaps: Vec<SiteGap>,
     /// The changes that wait for this site's operator.
     pub changes: Vec<SiteChange>,
-    /// Commits and delete markers that this site had not sent at the last failover, and has discarded.
+    /// Commits that this site has hidden after failovers, and delete markers that it has removed, because it had not sent them.
     pub unsent_count: u64,
-    /// The first of them, with --keys.
+    /// Their names, with --keys.
     pub unsent: Vec<String>,
 }
 
@@ -60,8 +61,12 @@ pub struct SiteGap {
     /// A bucket or an account.
     pub subject: String,
     pub text: String,
-    /// The standby lacks data or identities because of it, and not only a setting.
+    /// The standby lacks data or identities because of it, or serves other data.
     pub is_loss: bool,
+    /// Its reason, as the manual's table of gaps names it.
+    pub kind: String,
+    /// How many keys or versions it concerns at most.
+    pub count: Option<u64>,
 }
 
 /// A change at the other site that could destroy versions here.
@@ -69,7 +74,7 @@ pub struct SiteGap {
 pub struct SiteChange {
     pub id: u64,
     pub bucket: String,
-    #[schemars(extend("enum" = ["expiry", "lock", "deletion", "erasure", "shred"]))]
+    #[schemars(extend("enum" = ["expiry", "lock", "deletion", "erasure", "shred", "removal"]))]
     pub kind: &'static str,
     pub text: String,
 }
@@ -108,24 +113,63 @@ pub fn describe(what: &Destruction) -> (&'static str, String) {
             ("erasure", format!("erase the keys of the other site's erasure {id}{}", String::from_iter(keys)))
         }
         Destruction::Shred(id) => ("shred", format!("destroy the bucket's keys, as the other site's shred j{id} does")),
+        Destruction::Removal((keys, _)) => (
+            "removal",
+            format!("delete the current versions of {} that the other site has deleted", count_text(*keys, "key")),
+        ),
     }
+}
+
+/// Returns the changes that wait. Of a bucket's removals that is only the newest, which includes the others.
+fn waiting(changes: &[WaitingChange]) -> Vec<SiteChange> {
+    let is_included = |one: &WaitingChange| {
+        one.what.is_removal()
+            && changes.iter().any(|it| it.what.is_removal() && it.bucket == one.bucket && it.id > one.id)
+    };
+    let describe = |change: &WaitingChange| {
+        let (kind, text) = describe(&change.what);
+        SiteChange { id: change.id, bucket: change.name.clone(), kind, text }
+    };
+    changes.iter().filter(|change| !change.is_accepted && !is_included(change)).map(describe).collect()
+}
+
+/// Joins the gaps that the active site has told with those that a standby has found by itself. Either may be the newer.
+fn all_gaps(mut told: Vec<Gap>, own: Vec<Gap>) -> Vec<SiteGap> {
+    for gap in own {
+        match told.iter_mut().find(|it| it.subject == gap.subject && it.kind == gap.kind) {
+            // Only the standby knows whether its operator has accepted a deletion.
+            Some(known) if gap.count >= known.count || gap.is(GapKind::Deleted) => *known = gap,
+            Some(_) => {}
+            None => told.push(gap),
+        }
+    }
+    told.sort_by_key(|gap| !gap.is_loss);
+    let show = |gap: Gap| SiteGap {
+        kind: gap.kind_name().into(),
+        subject: gap.subject,
+        text: gap.text,
+        is_loss: gap.is_loss,
+        count: gap.count,
+    };
+    told.into_iter().map(show).collect()
 }
 
 impl SitePair {
     /// Returns the pair that a view has, at a time of the system group.
     pub fn of(SiteView { site, state }: SiteView, now_ms: u64) -> Option<SitePair> {
-        let (site, progress) = (site?, state.progress);
+        let site = site?;
+        let mut progress = state.progress;
+        // The progress knows nothing of an account that has just been added.
+        if !progress.accounts.is_empty() {
+            let is_gap = |name: &String| progress.gaps.iter().any(|gap| gap.subject == Gap::account_subject(name));
+            let is_known = |name: &String| progress.accounts.contains(name) || is_gap(name);
+            progress.complete_ms = progress.complete_ms.filter(|_| site.accounts.iter().all(is_known));
+        }
         let age = |then_ms: u64| now_ms.saturating_sub(then_ms).div_ceil(1000);
-        let changes = state.changes.into_iter().filter(|it| !it.is_accepted).map(|it| {
-            let (kind, text) = describe(&it.what);
-            SiteChange { id: it.id, bucket: it.name, kind, text }
-        });
-        let gaps =
-            progress.gaps.into_iter().map(|it| SiteGap { subject: it.subject, text: it.text, is_loss: it.is_loss });
         Some(SitePair {
             peer: site.peer,
             url: site.url,
-            role: site.position.role.name(),
+            role: site.position.shown().role.name(),
             generation: site.position.generation,
             accounts: site.accounts,
             can_take_over: progress.complete_ms.is_some(),
@@ -137,11 +181,24 @@ impl SitePair {
             copying: progress.copying,
             pending_versions: progress.pending,
             pending_bytes: progress.pending_bytes,
-            gaps: gaps.collect(),
-            changes: changes.collect(),
+            gaps: all_gaps(progress.gaps, state.own_gaps),
+            changes: waiting(&state.changes),
             unsent_count: state.unsent_count,
             unsent: state.unsent,
         })
+    }
+
+    /// Returns the accounts whose writes this site refuses.
+    pub fn read_only_accounts(&self) -> &[String] {
+        if self.role == SiteRole::Active.name() { &[] } else { &self.accounts }
+    }
+
+    /// Says why no site takes the writes of the pair, if none does.
+    fn why_stopped(&self) -> Option<String> {
+        let is_moving = [SiteRole::Yielding, SiteRole::Claiming].iter().any(|role| role.name() == self.role);
+        let moving =
+            || format!("the writes of the pair with {} are stopped, because a failback is under way", self.peer);
+        self.error.clone().filter(|error| error.starts_with(NOBODY_WRITES)).or_else(|| is_moving.then(moving))
     }
 
     /// Returns the code, the text and the next command of each warning.
@@ -161,7 +218,7 @@ impl SitePair {
         let changes = (!self.changes.is_empty()).then(|| {
             format!("an operator has yet to accept {} of {peer}", count_text(self.changes.len() as u64, "change"))
         });
-        let all = [("R733", late), ("R734", gaps), ("R735", changes)];
+        let all = [("R736", self.why_stopped()), ("R733", late), ("R734", gaps), ("R735", changes)];
         all.into_iter().filter_map(|(code, text)| Some((code, (text?, "site status".into())))).collect()
     }
 }

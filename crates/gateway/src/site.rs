@@ -4,11 +4,16 @@ use aws_lc_rs::digest;
 use http::{Method, Response};
 use http_body::Body as _;
 use hyper::body::Incoming;
-use plinth_client::Standby;
+use plinth_client::{Client, Standby};
+use plinth_protocol::object::BucketRow;
 use plinth_protocol::replication::COPIES_MAX;
-use plinth_protocol::site::calls::{Greeting, Likeness, SITE_CALL_BYTES_MAX, SITE_PATH, SiteCall, SiteCopy};
-use plinth_protocol::site::state::{SiteReport, SiteState};
-use plinth_protocol::site::{SITE_ACCOUNT, SiteRow};
+use plinth_protocol::site::calls::{
+    Backlog, Greeting, Likeness, PIECES_MAX, SITE_CALL_BYTES_MAX, SITE_PATH, SiteCall, SiteCopy, VersionFacts,
+};
+use plinth_protocol::site::gaps::GapKind;
+use plinth_protocol::site::keys::KEY_STEPS_MAX;
+use plinth_protocol::site::state::{SiteProgress, SiteReport, SiteState};
+use plinth_protocol::site::{Position, SITE_ACCOUNT, SiteRow};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind};
 use std::pin::Pin;
@@ -71,26 +76,80 @@ fn has_sound_names(copy: &SiteCopy) -> bool {
 }
 
 async fn perform(inner: &Inner, site: &SiteRow, call: SiteCall) -> Result<Vec<u8>, Failure> {
-    let (client, config) = (&inner.client, &inner.config);
-    match call {
-        SiteCall::Hello((position, progress)) => {
-            if site.position.follows(position) {
-                client.report_site(SiteReport::Progress(progress)).await?;
-            }
-            let SiteState { accepted, peer_paired_s, .. } = client.site(false).await?.state;
-            Ok(Greeting { position: site.position, accepted, paired_s: site.paired_s, peer_paired_s }.to_wire())
-        }
+    let client = &inner.client;
+    let config = &inner.config;
+    Ok(match call {
+        SiteCall::Hello((position, progress)) => greet(client, site, position, progress).await?.to_wire(),
         SiteCall::Copy(copy) if has_sound_names(&copy) => {
-            let (own_key, event_targets) = (config.wrapping_key.as_ref(), &config.event_targets);
-            Ok(Standby { client, site, own_key, event_targets, copy: &copy }.take().await?.to_wire())
+            let own_key = config.wrapping_key.as_ref();
+            Standby { client, site, own_key, event_targets: &config.event_targets, copy: &copy }.take().await?.to_wire()
         }
         SiteCall::Compare((bucket, versions)) if versions.len() <= COPIES_MAX => {
-            let row = client.bucket_now(&bucket).await?;
-            Ok(match row.filter(|row| site.has(&row.owner) && row.rules().site_rule().is_some()) {
+            match paired_bucket(client, site, &bucket).await? {
                 Some(row) => client.compare_versions(row.bucket, &versions).await?.to_wire(),
                 None => vec![Likeness::Missing; versions.len()].to_wire(),
-            })
+            }
         }
-        _ => Err(Failure::new(FailureKind::Conflict, "the call names too many versions, or a bucket that can't exist")),
+        SiteCall::Latest((bucket, keys)) if keys.len() <= KEY_STEPS_MAX => {
+            let rows = client.latest_rows(followed_bucket(client, site, &bucket).await?.bucket, &keys).await?;
+            let facts = keys.iter().zip(rows).filter_map(|(key, row)| Some(VersionFacts::of(key, &row?)));
+            Vec::from_iter(facts).to_wire()
+        }
+        SiteCall::Follow((bucket, keys)) if keys.len() <= KEY_STEPS_MAX => {
+            client.follow_keys(&followed_bucket(client, site, &bucket).await?, keys).await?.to_wire()
+        }
+        SiteCall::Current((bucket, after)) => {
+            client.current_page(followed_bucket(client, site, &bucket).await?.bucket, &after).await?.to_wire()
+        }
+        SiteCall::Digests((bucket, pieces)) if pieces.len() <= PIECES_MAX => {
+            client.piece_digests(followed_bucket(client, site, &bucket).await?.bucket, &pieces).await.to_wire()
+        }
+        SiteCall::Backlog => backlog(client, site).await?.to_wire(),
+        SiteCall::LostStripes => client.lost_stripes().await?.to_wire(),
+        _ => return Err(conflict("the call names too many versions, or a bucket that can't exist")),
+    })
+}
+
+fn conflict(text: impl Into<String>) -> Failure {
+    Failure::new(FailureKind::Conflict, text)
+}
+
+/// Stores the progress that the active site tells, and answers with this site's position.
+async fn greet(client: &Client, site: &SiteRow, theirs: Position, progress: SiteProgress) -> Result<Greeting, Failure> {
+    if site.position.follows(theirs) {
+        client.report_site(SiteReport::Progress(progress)).await?;
     }
+    let SiteState { accepted, peer_paired_s, .. } = client.site(false).await?.state;
+    let position = site.position.shown();
+    Ok(Greeting {
+        position,
+        accepted,
+        paired_s: site.paired_s,
+        peer_paired_s,
+        checks_keys: client.checks_site_keys(),
+        claim_ms: position.until_ms.map(|until_ms| until_ms.saturating_sub(client.system_ms())),
+    })
+}
+
+async fn paired_bucket(client: &Client, site: &SiteRow, name: &str) -> Result<Option<BucketRow>, Failure> {
+    let row = client.bucket_now(name).await?.filter(|row| site.has(&row.owner) && row.rules().site_rule().is_some());
+    Ok(row.map(|row| BucketRow::clone(&row)))
+}
+
+/// Returns a bucket about which only the active site may ask, and only its standby.
+async fn followed_bucket(client: &Client, site: &SiteRow, name: &str) -> Result<BucketRow, Failure> {
+    let row = paired_bucket(client, site, name).await?.filter(|_| !site.position.role.leads());
+    row.ok_or_else(|| conflict(format!("no bucket {name} follows the caller here")))
+}
+
+/// Returns a standby's gaps. Those that take long to find are as its first gateway has last reported them.
+async fn backlog(client: &Client, site: &SiteRow) -> Result<Backlog, Failure> {
+    if site.position.role.leads() {
+        return Err(conflict("this site does not follow the caller"));
+    }
+    let SiteState { changes, own_gaps, .. } = client.site(false).await?.state;
+    let queues = client.site_queues().await?;
+    let mut backlog = client.own_backlog(site, &queues, &changes).await?;
+    backlog.gaps.extend(own_gaps.into_iter().filter(|gap| gap.is(GapKind::Conflict) || gap.is(GapKind::Damage)));
+    Ok(Backlog { doubted: client.doubted_keys(&queues, &changes).await?, ..backlog })
 }

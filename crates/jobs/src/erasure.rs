@@ -148,8 +148,9 @@ impl Turn<'_> {
         for of_markers in [false, true] {
             let mut last = None;
             while let page @ [.., end] = &self.versions(&only, last.map(|_| key), last).await?[..] {
-                self.report_copies(page.iter().flat_map(|entry| self.copies_of(&entry.row)).collect()).await?;
-                for entry in page {
+                let covered = || page.iter().filter(|entry| self.covers(&entry.row));
+                self.report_copies(covered().flat_map(|entry| self.copies_of(&entry.row)).collect()).await?;
+                for entry in covered() {
                     if entry.row.marker == of_markers {
                         self.erase_version(entry, &mut findings).await?;
                     }
@@ -162,6 +163,11 @@ impl Turn<'_> {
             }
         }
         Ok(findings)
+    }
+
+    /// Returns whether the erasure is meant for a version. A standby keeps what its source has written since its own erasure.
+    fn covers(&self, row: &ObjectRow) -> bool {
+        self.erasure.until.is_none_or(|until| row.origin_time() <= until)
     }
 
     fn deletion(&self, key: &str, version: Option<VersionId>) -> (GroupId, DeleteObject) {
@@ -195,7 +201,12 @@ impl Turn<'_> {
     /// Puts a delete marker over a version that must stay, so that shares and plain reads no longer get it. A standby takes
     /// markers only from its source.
     async fn hide(&self, only: &Selector) -> Result<(), Failure> {
-        if self.versions(only, None, None).await?.first().is_none_or(|latest| latest.row.marker) {
+        if self
+            .versions(only, None, None)
+            .await?
+            .first()
+            .is_none_or(|latest| latest.row.marker || !self.covers(&latest.row))
+        {
             return Ok(());
         }
         let (group, delete) = self.deletion(&only.key, None);

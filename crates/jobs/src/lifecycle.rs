@@ -238,6 +238,9 @@ impl Pass<'_> {
         page.entries.truncate(in_shard);
         let mut judge = Judge::new(self.lifecycle, bucket_scan::time_ms(self.client, shard)?, self.day_ms, last);
         judge.has_versions = self.bucket.rules().versioning.is_some();
+        judge.keeps_current = self.bucket.rules().is_site_standby()
+            && self.client.checks_site_keys()
+            && *self.lifecycle != Lifecycle::emptying();
         let (objects, is_cut) = judge_page(&mut judge, page.entries).await;
         let (bucket, revision) = (self.bucket.bucket, self.bucket.rules().revision);
         let moves = judge.moves.drain(..);

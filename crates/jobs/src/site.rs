@@ -1,13 +1,26 @@
 //! A gateway's work for a pair of sites.
 //!
-//! While the site leads, every gateway sends replicas to the peer. The first gateway also exchanges positions and copies of
-//! the accounts with it (`rounds`), settles what a failover has left unsent (`unsent`), and runs drills (`drill`). All of that
-//! begins anew whenever the pair's row changes, so none of it sees the position move.
+//! While the site leads, every gateway sends replicas to the peer. The first gateway also exchanges positions with the peer in
+//! `rounds`, and does the work of its site's role there:
+//!
+//! | role | module | work |
+//! | --- | --- | --- |
+//! | active | `leading` | sends the accounts, has keys compared (`checks`, `current`), and works out the `progress` |
+//! | active | `drill` | compares both sites for an operator |
+//! | standby | `following` | reports its own gaps, and carries out the deletions that its operator has accepted |
+//! | standby | `unsent`, `tables` | settles what the site had not sent when its peer took over |
+//!
+//! All of that begins anew whenever the pair's row changes, so none of it sees the position move.
 
+mod checks;
+mod current;
 mod drill;
+mod following;
+mod leading;
 mod peer;
 mod progress;
 mod rounds;
+mod tables;
 mod unsent;
 
 pub use peer::SiteSettings;
@@ -29,10 +42,16 @@ const RETRY_EVERY: Duration = Duration::from_secs(5);
 pub fn serve(client: Client, settings: SiteSettings) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let mut site: Option<SiteRow> = None;
+        let mut reviewed = unsent::Reviewed::default();
         loop {
             let working = async {
                 match &site {
-                    Some(site) => work(&client, site, &settings).await,
+                    Some(site) => {
+                        tokio::select! {
+                            () = work(&client, site, &settings, &mut reviewed) => {}
+                            () = rounds::keep_deadline(&client, site) => {}
+                        }
+                    }
                     None => std::future::pending().await,
                 }
             };
@@ -58,7 +77,7 @@ async fn changed(client: &Client, old: Option<&SiteRow>) -> Option<SiteRow> {
     }
 }
 
-async fn work(client: &Client, site: &SiteRow, settings: &SiteSettings) {
+async fn work(client: &Client, site: &SiteRow, settings: &SiteSettings, reviewed: &mut unsent::Reviewed) {
     let peer = match Peer::open(client, site, settings).await {
         Ok(peer) => peer,
         Err(error) => {
@@ -72,9 +91,10 @@ async fn work(client: &Client, site: &SiteRow, settings: &SiteSettings) {
     };
     let leading = async {
         if site.position.role.leads() {
+            unsent::renew(&peer).await;
             let targets = [peer.target.clone()];
             tokio::join!(crate::replication::send(client, &targets, &settings.location), drill::run(&peer));
         }
     };
-    tokio::join!(rounds::run(&peer), leading);
+    tokio::join!(rounds::run(&peer, reviewed), leading);
 }

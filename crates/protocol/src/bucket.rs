@@ -55,6 +55,8 @@ record! {
         132 => resync: Option<Resync>,
         /// The principals that may send replicas. Absent until an operator names them.
         133 => senders: Option<Box<Senders>>,
+        /// Present from feature level 20 on, if the bucket is or was a part of a pair of sites.
+        134 => twin: Option<crate::site::buckets::Twin>,
         /// Present in a snapshot or a clone, from its creation.
         140 => origin: Option<snapshots::Origin>,
     }

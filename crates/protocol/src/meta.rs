@@ -38,6 +38,9 @@ pub const RULES_METERED: u32 = 2;
 /// The rules by which a shard also closes the snapshots that a split has given away, counts deleted bytes in only one half of
 /// a split, leaves shared versions in their pool, and holds the commits of tables back in replication.
 pub const RULES_SPLIT_SAFE: u32 = 3;
+/// The rules by which a shard also notes each key that may differ at the other site of a pair, and holds back the commits of
+/// Hudi, Paimon and Lance.
+pub const RULES_SITE_CHECKS: u32 = 4;
 /// How far a group's time may be from the median of its voters' wall clocks, and an issue time ahead of the group's
 /// time, in milliseconds.
 pub const CLOCK_BOUND_MS: u64 = 500;
@@ -144,6 +147,8 @@ choice! {
         /// Nothing was decided or remembered: the shard's part of the bucket's quota is spent.
         721 => NeedsRoom(crate::bucket::quotas::RoomWanted),
         722 => Room(Box<crate::bucket::quotas::RoomReport>),
+        /// One result for each step of `SettleKeys`.
+        870 => Settled(Vec<crate::site::keys::KeyResult>),
     }
 }
 

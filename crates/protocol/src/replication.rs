@@ -2,17 +2,23 @@
 //! copy.
 //!
 //! A queue is part of a shard's outbox. It has at most one entry for each version, which is deleted with the version.
-//! So a queue can't overflow, and never refuses a write.
+//! So a queue can't overflow, and never refuses a write. The queue for the other site of a pair also has entries for keys
+//! (`site/keys.rs`).
 
 pub(crate) mod selection;
 mod tables;
 
-pub use tables::{CATALOG_KEY, commit_folder, is_table_commit, outside_commit_folder, table_folder};
+pub use tables::{
+    CATALOG_KEY, commit_folder, has_unique_name, is_delta_or_iceberg_commit, is_pointer, is_table_commit,
+    outside_commit_folder, table_folder,
+};
 
 use crate::bucket::filter_form::FilterForm;
 use crate::events::{QUEUE_TEXT_BYTES_MAX, QueueError, QueueLease, QueueName};
 use crate::ids::{BucketId, HybridTime, NodeId, VersionId};
 use crate::object::lock::ObjectLock;
+use crate::site::buckets::Twin;
+use crate::site::keys::SiteLanes;
 use crate::wire::{Wire, WireError};
 use crate::{choice, numbered, record};
 use bytes::Bytes;
@@ -188,6 +194,10 @@ record! {
         3 => since: Option<HybridTime>,
         /// All, also those that were sent, and replicas.
         4 => all: bool,
+        /// As `all`, but only for the other site of a pair.
+        5 => all_for_site: bool,
+        /// A standby site has begun it, to find the versions that only it has. It leaves replicas out for the other site.
+        6 => own_only: bool,
     }
 }
 
@@ -249,6 +259,10 @@ choice! {
         7 => Join(SiteBucket),
         /// Removes that rule, and lets the bucket take writes.
         8 => Leave,
+        /// Records what the bucket is at the other site.
+        9 => Twin(Twin),
+        /// The same for a twin that is new to this site, so a resync queues the versions that it may lack.
+        10 => NewTwin(Twin),
     }
 }
 
@@ -332,6 +346,9 @@ record! {
         6 => bypass: bool,
         /// A change of an existing version's tags or retention is an event. Set from feature level 11 on; not in the header.
         7 => announces: bool,
+        /// The bucket belongs to a pair of sites, and the sender is not the other site. Set from feature level 20 on; not in
+        /// the header.
+        8 => is_from_outside: bool,
     }
 }
 
@@ -349,6 +366,7 @@ impl Replica {
             here: String::new(),
             bypass: false,
             announces: false,
+            is_from_outside: false,
         };
         replica.check().is_ok().then_some(replica)
     }
@@ -397,7 +415,9 @@ impl Replicated {
         let is_in = |lanes: &[Lane]| self.copies.iter().any(|copy| lanes.contains(&copy.lane));
         match &self.origin {
             Some(_) => Some("REPLICA"),
-            None if is_in(&[Lane::Failed, Lane::GivenUp]) => Some("FAILED"),
+            None if is_in(&[Lane::Failed, Lane::GivenUp, Lane::Abandoned, Lane::Stricter, Lane::Hidden]) => {
+                Some("FAILED")
+            }
             None if is_in(&Lane::PENDING) => Some("PENDING"),
             None => is_in(&[Lane::Done]).then_some("COMPLETED"),
         }
@@ -439,12 +459,30 @@ numbered! {
         Commits = 7,
         /// Another delete marker or the catalog, which is sent after the bucket's earlier commits. From the same level on.
         Trailing = 8,
+        /// A key whose latest version has changed at the active site, in a way that no queued version tells. This lane and
+        /// the following ones exist from feature level 20 on, in the queue for the other site of a pair.
+        Unchecked = 9,
+        /// A key that may differ between the sites, since an unknown time.
+        Doubted = 10,
+        /// A key for which the standby serves a version that the active site has deleted.
+        Surplus = 11,
+        /// A key whose current version the standby's own erasure keeps out.
+        Erased = 12,
+        /// A version that an operator has given up, and that the other site lacks.
+        Abandoned = 13,
+        /// A version that the other site has, but whose weaker lock it has refused.
+        Stricter = 14,
+        /// A version that is hidden so that the other site's version wins. It is not sent.
+        Hidden = 15,
     }
 }
 
 impl Lane {
     /// The lanes whose versions wait to be sent.
     pub const PENDING: [Lane; 5] = [Lane::New, Lane::Old, Lane::Deferred, Lane::Commits, Lane::Trailing];
+
+    /// The lanes whose versions wait to be sent, or have failed.
+    pub const UNSENT: [Lane; 6] = [Lane::New, Lane::Old, Lane::Deferred, Lane::Failed, Lane::Commits, Lane::Trailing];
 
     /// Returns whether its versions have entries.
     pub fn is_queued(self) -> bool {
@@ -544,6 +582,8 @@ record! {
         11 => deferred: Option<LaneCount>,
         /// Absent until the queue gets an entry at feature level 19.
         12 => holds: Option<Holds>,
+        /// Absent until one of these lanes gets an entry.
+        13 => site: Option<SiteLanes>,
     }
 }
 
@@ -551,8 +591,8 @@ impl CopyQueue {
     /// Returns a queue without entries.
     pub fn new(name: CopyQueueName, of: &Replication) -> Self {
         let (bucket, account, [new, old, failed]) = (of.bucket.clone(), of.account.clone(), Default::default());
-        let (done, lease, error, is_abandoned, deferred, holds) = Default::default();
-        CopyQueue { name, bucket, account, new, old, failed, done, lease, error, is_abandoned, deferred, holds }
+        let (done, lease, error, is_abandoned, deferred, holds, site) = Default::default();
+        CopyQueue { name, bucket, account, new, old, failed, done, lease, error, is_abandoned, deferred, holds, site }
     }
 
     /// Returns the counters of the deferred versions.
@@ -580,12 +620,20 @@ impl CopyQueue {
 
     /// Returns the counters of a lane that has entries.
     pub fn count(&self, lane: Lane) -> LaneCount {
+        let site = self.site.unwrap_or_default();
         match lane {
             Lane::New => self.new,
             Lane::Old => self.old,
             Lane::Deferred => self.deferred(),
             Lane::Commits => self.holds().commits,
             Lane::Trailing => self.holds().trailing,
+            Lane::Unchecked => site.unchecked,
+            Lane::Doubted => site.doubted,
+            Lane::Surplus => site.surplus,
+            Lane::Erased => site.erased,
+            Lane::Abandoned => site.abandoned,
+            Lane::Stricter => site.stricter,
+            Lane::Hidden => site.hidden,
             Lane::Failed | Lane::Done | Lane::GivenUp => self.failed,
         }
     }
@@ -598,6 +646,13 @@ impl CopyQueue {
             Lane::Deferred => self.deferred.get_or_insert_default(),
             Lane::Commits => &mut self.holds.get_or_insert_default().commits,
             Lane::Trailing => &mut self.holds.get_or_insert_default().trailing,
+            Lane::Unchecked => &mut self.site.get_or_insert_default().unchecked,
+            Lane::Doubted => &mut self.site.get_or_insert_default().doubted,
+            Lane::Surplus => &mut self.site.get_or_insert_default().surplus,
+            Lane::Erased => &mut self.site.get_or_insert_default().erased,
+            Lane::Abandoned => &mut self.site.get_or_insert_default().abandoned,
+            Lane::Stricter => &mut self.site.get_or_insert_default().stricter,
+            Lane::Hidden => &mut self.site.get_or_insert_default().hidden,
             Lane::Failed | Lane::Done | Lane::GivenUp => &mut self.failed,
         }
     }

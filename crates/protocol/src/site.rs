@@ -3,6 +3,8 @@
 
 pub mod buckets;
 pub mod calls;
+pub mod gaps;
+pub mod keys;
 pub mod state;
 
 use crate::hidden::Hidden;
@@ -61,18 +63,44 @@ record! {
         3 => fence: u64,
         /// While claiming: the operator accepts that what does not follow stays behind.
         4 => leaves_gaps: bool,
+        /// While claiming or yielding: when the site stops waiting for the other one, in milliseconds by its own clock. It is
+        /// 0 once a claim has lapsed. From feature level 20 on.
+        5 -> until_ms: Option<u64>,
     }
 }
 
 impl Position {
     /// Returns the position of a site that has just been paired.
     pub fn first(role: SiteRole) -> Self {
-        Position { role, generation: 0, fence: 0, leaves_gaps: false }
+        Position { role, generation: 0, fence: 0, leaves_gaps: false, until_ms: None }
     }
 
     /// Returns the same position in another role.
     pub fn with(self, role: SiteRole) -> Self {
-        Position { role, leaves_gaps: false, ..self }
+        Position { role, leaves_gaps: false, until_ms: None, ..self }
+    }
+
+    /// Returns whether it is a claim whose deadline has passed.
+    ///
+    /// The other site may have handed the writes over in the last moment, and then neither site would take them. So a lapsed
+    /// claim still accepts a handover, and ends only when the other site is seen to be active again.
+    pub fn has_lapsed(self) -> bool {
+        self.role == SiteRole::Claiming && self.until_ms == Some(0)
+    }
+
+    /// Returns the position as the other site and operators see it: a lapsed claim asks for nothing.
+    pub fn shown(self) -> Self {
+        if self.has_lapsed() { self.with(SiteRole::Standby) } else { self }
+    }
+
+    /// Returns the position to take because its deadline has passed. One that an older release has left has no time left.
+    pub fn after_deadline(self, now_ms: u64) -> Option<Position> {
+        match self.role {
+            _ if self.has_lapsed() || self.until_ms > Some(now_ms) => None,
+            SiteRole::Claiming => Some(Position { until_ms: Some(0), ..self }),
+            SiteRole::Yielding => Some(self.with(SiteRole::Active)),
+            SiteRole::Active | SiteRole::Standby => None,
+        }
     }
 
     /// Returns the position after a failover. Its generation is also above those that this site has never heard of.
@@ -80,7 +108,7 @@ impl Position {
         let generation = self.generation.saturating_add(1).max(now_s);
         // The queues of a site that has led all along stay valid.
         let fence = if self.role.leads() { self.fence } else { generation };
-        Position { role: SiteRole::Active, generation, fence, leaves_gaps: false }
+        Position { generation, fence, ..Position::first(SiteRole::Active) }
     }
 
     /// Returns whether this site takes what a peer in that position sends.
@@ -98,6 +126,7 @@ impl Position {
         match (self.role, peer.role) {
             (_, Active | Yielding) if is_ahead => Some(peer.with(Standby)),
             (Claiming, Standby) if is_ahead => Some(peer.with(Active)),
+            (Claiming, Active) if is_level && self.has_lapsed() => Some(self.with(Standby)),
             (Active, Claiming) if is_level => Some(self.with(Yielding)),
             (Yielding, Standby) if is_level => Some(self.with(Active)),
             (Yielding, Claiming) if is_level && is_drained => {
@@ -189,6 +218,19 @@ mod tests {
         assert_eq!(yielding.next(at(Standby, 5), true, 100), Some(at(Active, 5)), "the claim is withdrawn");
         let yielded = yielding.next(claiming, true, 100).unwrap();
         assert_eq!((yielded, claiming.next(yielded, false, 100)), (at(Standby, 6), Some(at(Active, 6))));
+    }
+
+    #[test]
+    fn a_lapsed_claim_takes_a_late_handover_and_otherwise_ends() {
+        let claiming = Position { until_ms: Some(500), ..at(Claiming, 5) };
+        assert_eq!(claiming.after_deadline(499), None);
+        let lapsed = claiming.after_deadline(500).unwrap();
+        assert_eq!((lapsed.shown(), lapsed.after_deadline(900)), (at(Standby, 5), None));
+        assert_eq!(lapsed.next(at(Yielding, 5), false, 100), None, "the other site may be handing over");
+        assert_eq!(lapsed.next(at(Standby, 6), false, 100), Some(at(Active, 6)));
+        assert_eq!(lapsed.next(at(Active, 5), false, 100), Some(at(Standby, 5)));
+        let yielding = Position { until_ms: Some(500), ..at(Yielding, 5) };
+        assert_eq!(yielding.after_deadline(500), Some(at(Active, 5)), "it needs no answer of the other site");
     }
 
     #[test]

@@ -44,6 +44,7 @@ fn messages() -> Samples {
     samples::sharing::samples(&mut samples);
     samples::controls::samples(&mut samples);
     samples::sites::samples(&mut samples);
+    samples::site_checks::samples(&mut samples);
     samples
 }
 

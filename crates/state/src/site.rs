@@ -12,13 +12,15 @@ use crate::StateError;
 use crate::machine::apply::{Apply, Decided, count_up, decided, refusal, refuse};
 use crate::machine::paging::read;
 use crate::store::row_keys::{self, registry};
-use crate::store::rows::DirectoryStamp;
-use crate::store::{Family, View};
+use crate::store::rows::{self, BucketName, DirectoryStamp};
+use crate::store::{Family, KeyRange, View};
 use bytes::Bytes;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::{
     ACCOUNT_NONE, AccountState, DirectoryRow, Edit, Entity, EntityKey, EntityKind, breach_of_profile,
 };
 use plinth_protocol::meta::{FollowAccount, Outcome, RefusalKind};
+use plinth_protocol::object::BucketRow;
 use plinth_protocol::site::state::{
     CopyStamp, Destruction, Drill, SITE_REPORT_BYTES_MAX, SiteReport, SiteState, SiteView, WaitingChange,
 };
@@ -48,12 +50,13 @@ pub(crate) fn view<V: View>(view: &V, with_keys: bool) -> Result<SiteView, State
     Ok(SiteView { site: Some(SiteRow { wrapped_secret: Bytes::new().into(), ..site }), state })
 }
 
-/// Replaces the changes that wait. An acceptance holds only for the very change that the operator has seen.
-fn replace_changes(state: &mut SiteState, changes: &[WaitingChange]) {
-    let old = std::mem::take(&mut state.changes);
-    for new in changes {
+/// Replaces the removals that wait, or all other changes. An acceptance holds only for the very change that the operator has
+/// seen.
+fn replace_changes(state: &mut SiteState, changes: &[WaitingChange], are_removals: bool) {
+    let old: Vec<WaitingChange> = state.changes.extract_if(.., |it| it.what.is_removal() == are_removals).collect();
+    for new in changes.iter().filter(|it| it.what.is_removal() == are_removals) {
         let change = match old.iter().find(|old| old.bucket == new.bucket && old.what == new.what) {
-            Some(known) => known.clone(),
+            Some(known) => WaitingChange { until: new.until, ..known.clone() },
             None => {
                 count_up(&mut state.last_change, 1);
                 WaitingChange { id: state.last_change, is_accepted: false, ..new.clone() }
@@ -102,7 +105,7 @@ impl<V: View> Apply<'_, V> {
                 return Ok(refuse(RefusalKind::NoSuchAccount, format!("there is no account {account}")));
             }
             // The source would get the keys to them.
-            if !position.role.leads() && self.has_buckets(account, 1)? {
+            if !position.role.leads() && self.has_buckets(account, 1)? && !self.was_paired(account)? {
                 return conflict(format!("the name {account} is taken here, by an account that has buckets"));
             }
         }
@@ -113,6 +116,21 @@ impl<V: View> Apply<'_, V> {
             state.heard_ms = self.now.millis();
         }
         self.put_site_state(&state)
+    }
+
+    /// Returns whether a bucket of an account has been a part of a pair. The standby's gateway then checks that the new source
+    /// has one of these buckets, before it lets the source's keys in.
+    fn was_paired(&self, account: &str) -> Result<bool, StateError> {
+        let mut was_paired = false;
+        if self.has_feature(Feature::SiteChecks)? {
+            self.each(Family::Registry, &KeyRange::of_prefix(&row_keys::bucket_of_account(account, "")), |_, name| {
+                let BucketName { name } = rows::decode(Family::Registry, name)?;
+                let row: Option<BucketRow> = self.read(Family::Registry, &row_keys::bucket_name(&name))?;
+                was_paired = row.is_some_and(|row| row.rules().may_have_been_paired());
+                Ok(!was_paired)
+            })?;
+        }
+        Ok(was_paired)
     }
 
     pub(crate) fn unpair_site(&mut self) -> Result<Outcome, StateError> {
@@ -134,6 +152,8 @@ impl<V: View> Apply<'_, V> {
             (_, Active) if by_operator => is_later,
             (Standby | Claiming, Standby | Claiming) if by_operator => !is_later,
             _ if by_operator => false,
+            (Claiming, Claiming) => to.has_lapsed() && !is_later,
+            (Claiming, Standby) if from.has_lapsed() => true,
             (_, Standby) | (Claiming, Active) => is_later,
             (Active, Yielding) | (Yielding, Active) => true,
             _ => false,
@@ -145,12 +165,18 @@ impl<V: View> Apply<'_, V> {
         let mut state = self.site_state()?;
         if to.role.leads() {
             state.changes.retain(|change| change.what.is_order());
+            state.own_gaps.clear();
         } else {
             state.drill = state.drill.filter(|drill| drill.ended_ms.is_some());
         }
-        if to.fence > from.fence && !to.role.leads() {
-            // What this site had sent says nothing about what it lacks now.
-            (state.progress, state.unsent, state.unsent_count) = Default::default();
+        // What was sent in one direction says nothing about what is lacking in the other.
+        match (to.fence > from.fence, self.has_feature(Feature::SiteChecks)?) {
+            (true, true) if to.role.leads() => state.progress.complete_ms = None,
+            (true, true) => state.progress = Default::default(),
+            (true, false) if !to.role.leads() => {
+                (state.progress, state.unsent, state.unsent_count) = Default::default()
+            }
+            _ => {}
         }
         self.put_site_state(&state)
     }
@@ -195,7 +221,14 @@ impl<V: View> Apply<'_, V> {
             }
             SiteReport::Changes((stamp, changes)) => {
                 decided!(self.check_copy(&site, *stamp));
-                replace_changes(&mut state, changes);
+                replace_changes(&mut state, changes, false);
+            }
+            SiteReport::Own(_) if site.position.role.leads() => {
+                return Ok(refuse(RefusalKind::StaleGeneration, "the site does not follow any more"));
+            }
+            SiteReport::Own((gaps, removals)) => {
+                state.own_gaps = gaps.clone();
+                replace_changes(&mut state, removals, true);
             }
             SiteReport::Unsent(names) => {
                 let mut bytes: usize = state.unsent.iter().map(String::len).sum();
@@ -227,14 +260,14 @@ impl<V: View> Apply<'_, V> {
         self.put_site_state(&state)
     }
 
-    /// Starts a drill, unless one is running.
-    pub(crate) fn start_drill(&mut self) -> Result<Outcome, StateError> {
+    /// Starts a drill, unless one is running that reads as many bytes.
+    pub(crate) fn start_drill(&mut self, reads_all: bool) -> Result<Outcome, StateError> {
         let (site, mut state) = (decided!(self.paired()), self.site_state()?);
         if site.position.role != SiteRole::Active {
             return Ok(refuse(RefusalKind::JobConflict, format!("run the drill at {}, which leads", site.peer)));
         }
-        let running = state.drill.take().filter(|drill| drill.ended_ms.is_none());
-        state.drill = running.or(Some(Drill { started_ms: self.now.millis(), ..Drill::default() }));
+        let running = state.drill.take().filter(|drill| drill.ended_ms.is_none() && drill.reads_all >= reads_all);
+        state.drill = running.or(Some(Drill { started_ms: self.now.millis(), reads_all, ..Drill::default() }));
         self.put_site_state(&state)
     }
 }

@@ -127,6 +127,15 @@ pub(crate) async fn start(
     operator: &Operator,
     args: &requests::StartErasure,
 ) -> Result<Report<Either<ErasureCheck, Erasure>>, Error> {
+    start_until(operator, args, None).await
+}
+
+/// As [`start`], but versions that were written after a time stay.
+pub(crate) async fn start_until(
+    operator: &Operator,
+    args: &requests::StartErasure,
+    until: Option<plinth_protocol::HybridTime>,
+) -> Result<Report<Either<ErasureCheck, Erasure>>, Error> {
     let args = &mut args.clone();
     for (file, list) in [(&args.file, &mut args.key), (&args.prefix_file, &mut args.prefix)] {
         list.extend(file.as_deref().map(key_lists::read).transpose()?.unwrap_or_default());
@@ -162,6 +171,7 @@ pub(crate) async fn start(
         selectors,
         reason: bounded(reason)?,
         found: Vec::new(),
+        until,
     };
     match operator.change(ErasureCommand::StartErasure(start).into()).await? {
         Outcome::Changed(id) => show(operator, id).await.map(|it| Report { text: it.text + &warnings, ..it }.second()),

@@ -50,7 +50,7 @@ pub struct SiteDrill {
     pub accounts: Vec<String>,
     pub started: String,
     pub ended: String,
-    /// Nothing that was compared differs, and the standby has a whole copy with no gap that loses data.
+    /// There is no reason against it.
     pub passed: bool,
     pub buckets: u64,
     /// Versions and delete markers that were compared.
@@ -67,4 +67,25 @@ pub struct SiteDrill {
     pub faulty_buckets: Vec<String>,
     /// What does not follow.
     pub gaps: Vec<String>,
+    /// Keys for which the sites serve different versions. This and the next five are null if a site is below feature level 20.
+    #[serde(default)]
+    pub different_current: Option<u64>,
+    /// Versions of which both sites were asked to read some or all bytes.
+    #[serde(default)]
+    pub read_versions: Option<u64>,
+    /// The bytes that both sites have read alike.
+    #[serde(default)]
+    pub read_bytes: Option<u64>,
+    /// Versions that one of the sites could not read.
+    #[serde(default)]
+    pub unreadable: Option<u64>,
+    /// Versions whose bytes differ.
+    #[serde(default)]
+    pub different_bytes: Option<u64>,
+    /// Stripes that the standby knows to be lost.
+    #[serde(default)]
+    pub lost_stripes: Option<u64>,
+    /// Why the drill has failed.
+    #[serde(default)]
+    pub reasons: Vec<String>,
 }

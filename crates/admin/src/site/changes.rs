@@ -9,6 +9,7 @@ use crate::operator::Operator;
 use crate::report::Report;
 use plinth_diagnostics::error::Error;
 use plinth_diagnostics::site::{SiteChange, describe};
+use plinth_local::quantities::time_text;
 use plinth_protocol::meta::IamCommand;
 use plinth_protocol::site::state::{Destruction, ORDERED_BY_PEER, WaitingChange};
 
@@ -36,16 +37,21 @@ pub(crate) async fn accept(operator: &Operator, request: &AcceptSiteChange) -> R
             let [key, prefix] = [false, true].map(|is_prefix| {
                 selectors.iter().filter(|it| it.is_prefix == is_prefix).map(|it| it.key.clone()).collect::<Vec<_>>()
             });
+            // The certificate shows the reason, and must not claim more than was erased.
+            let limit = change.until.map(|until| format!(" (versions written up to {})", time_text(until.millis())));
+            let reason = reason.map(|reason| reason + &limit.unwrap_or_default());
             let erasure = StartErasure { bucket, key, prefix, file: None, prefix_file: None, confirm, reason };
-            erasures::start(operator, &erasure).await?.text
+            erasures::start_until(operator, &erasure, change.until).await?.text
         }
         Destruction::Shred(_) => {
             let shred = ShredArgs { name: bucket, confirm, erasure_request: false, reason };
             shreds::request(operator, &shred, false).await?.text
         }
         Destruction::Deletion => {
-            "Lifecycle rules empty the bucket as far as its locks allow. Then it is deleted.\n".into()
+            "The bucket is emptied as far as its locks allow, and then deleted. To follow that: plinth site status\n"
+                .into()
         }
+        Destruction::Removal(_) => "The versions are deleted within seconds. Locked ones are hidden instead.\n".into(),
         Destruction::Expiry(_) | Destruction::Lock(_) => "It holds with the source's next copy.\n".into(),
     };
     operator.change(IamCommand::AcceptChange(change.id).into()).await?;

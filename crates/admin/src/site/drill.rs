@@ -3,14 +3,18 @@
 use super::answers::SiteDrill;
 use super::requests::DrillSite;
 use super::status::paired;
+use crate::cluster::feature::require;
 use crate::operator::Operator;
 use crate::report::Report;
 use crate::security::authorities::rotation::all_roots;
 use crate::security::signed;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit};
-use plinth_diagnostics::wording::count_text;
+use plinth_diagnostics::site::SitePair;
+use plinth_diagnostics::wording::{bytes_text, count_text};
 use plinth_local::quantities::time_text;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::IamCommand;
+use plinth_protocol::site::gaps::GapKind;
 use plinth_protocol::site::state::Drill;
 use std::path::Path;
 use std::time::Duration;
@@ -21,12 +25,77 @@ const POLL_EVERY: Duration = Duration::from_millis(500);
 /// How often it tells the progress.
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
-/// What a report says of itself.
+/// How long the standby may take after the drill to have all that was written before it.
+const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(20);
+
+/// What every report says of itself.
 const STATEMENT: &str = "The active site has sent its identities, policies and bucket settings, and the standby has answered how \
     many of its own differ. For each version and delete marker of the buckets that follow, the standby has answered whether it \
-    has one with the same id and size, with the same ETag where replicas keep that, and with a lock that lasts at least as long. \
-    Not compared: the stored bytes, tags and user metadata; versions that were on their way or given up; versions that only the \
-    standby has; changes that wait for the standby's operator; all that is listed as a gap.";
+    has one with the same id and size, with the same ETag where replicas keep that, and with a lock that lasts at least as long.";
+/// What it says if both sites have feature level 20, before the bytes that were read.
+const STATEMENT_OF_CONTENTS: &str = "The tags of these versions were compared too, and so was the current version of every key at \
+    either site. Both sites have read from their disks, and compared by SHA-256,";
+/// What no drill compares.
+const NOT_COMPARED: &str = "user metadata; versions that were on their way or given up; noncurrent versions that only the standby \
+    has; changes that wait for the standby's operator; all that is listed as a gap.";
+
+fn statement(drill: &Drill) -> String {
+    match (drill.contents, drill.reads_all) {
+        (None, _) => format!(
+            "{STATEMENT} Not compared: which version of a key is current; the stored bytes and tags; {NOT_COMPARED}"
+        ),
+        (Some(_), true) => {
+            format!("{STATEMENT} {STATEMENT_OF_CONTENTS} all bytes of these versions. Not compared: {NOT_COMPARED}")
+        }
+        (Some(_), false) => format!(
+            "{STATEMENT} {STATEMENT_OF_CONTENTS} a random sample of each bucket's bytes. Not compared: the other bytes; {NOT_COMPARED}"
+        ),
+    }
+}
+
+/// Returns why a drill has failed.
+fn reasons(drill: &Drill, pair: &SitePair) -> Vec<String> {
+    let contents = drill.contents.unwrap_or_default();
+    let losses = pair.gaps.iter().filter(|gap| gap.is_loss).count() as u64;
+    let counts = [
+        (drill.missing, "versions that the standby lacks"),
+        (drill.different, "versions that differ"),
+        (drill.given_up, "versions that were given up"),
+        (drill.settings, "identities and settings that differ"),
+        (contents.different_current, "keys with another current version"),
+        (contents.unreadable, "versions that a site can't read"),
+        (contents.different_bytes, "versions with other bytes"),
+        (contents.lost_stripes, "stripes that the standby has lost"),
+        (losses, "gaps that concern data"),
+    ];
+    let mut all: Vec<String> =
+        counts.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{what}: {count}")).collect();
+    match pair.complete_until {
+        None => all.push("the standby has no whole copy".into()),
+        Some(until) if until.0 < drill.started_ms => {
+            all.push(format!("the standby lacks writes from before the drill: it is complete only up to {until}"));
+        }
+        Some(_) => {}
+    }
+    if drill.reads_all && drill.contents.is_none() {
+        all.push("no bytes were read, because the other site is below feature level 20".into());
+    }
+    all
+}
+
+/// Returns the pair once the standby has all that was written before the drill, or has had its time for that.
+async fn await_catching_up(operator: &Operator, drill: &Drill) -> Result<SitePair, Error> {
+    let end = Instant::now() + CATCH_UP_TIME_MAX;
+    loop {
+        let pair = paired(operator).await?.1;
+        let is_current = pair.complete_until.is_some_and(|until| until.0 >= drill.started_ms);
+        let is_comparing = pair.gaps.iter().any(|gap| gap.kind == GapKind::Comparing.name());
+        if is_current && !is_comparing || Instant::now() >= end {
+            return Ok(pair);
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+    }
+}
 
 /// Returns the drill once it has ended.
 async fn await_end(operator: &Operator, wait: Duration) -> Result<(Drill, u64), Error> {
@@ -44,7 +113,11 @@ async fn await_end(operator: &Operator, wait: Duration) -> Result<(Drill, u64), 
             ));
         }
         if Instant::now() >= tell_at {
-            operator.observer.step(&format!("{} versions and {} buckets are compared", drill.versions, drill.buckets));
+            let read = bytes_text(drill.contents.unwrap_or_default().read_bytes);
+            operator.observer.step(&format!(
+                "{} versions and {} buckets are compared, and {read} read",
+                drill.versions, drill.buckets
+            ));
             tell_at = Instant::now() + TELL_EVERY;
         }
         tokio::time::sleep(POLL_EVERY).await;
@@ -58,7 +131,14 @@ fn report(found: SiteDrill, last_line: String) -> Report<SiteDrill> {
         "{verdict} at {}. Of {versions} in {buckets}, {} lacks {}, and {} differ. Identities and settings that differ: {}.\n",
         found.ended, found.peer, found.missing, found.different, found.different_settings
     );
+    text += &match found.read_versions.zip(found.read_bytes) {
+        Some((versions, bytes)) => {
+            format!("Both sites have read {} of {}.\n", bytes_text(bytes), count_text(versions, "version"))
+        }
+        None => "No bytes were read, and current versions were not compared.\n".into(),
+    };
     text += &format!("Not compared: {} on their way, and {} given up.\n", found.waiting, found.given_up);
+    text.extend(found.reasons.iter().map(|reason| format!("BECAUSE  {reason}\n")));
     text.extend(found.faulty_buckets.iter().map(|name| format!("DIFFERS  {name}\n")));
     text.extend(found.gaps.iter().map(|gap| format!("GAP      {gap}\n")));
     Report { exit, ..Report::done(found, text + &last_line) }
@@ -67,19 +147,24 @@ fn report(found: SiteDrill, last_line: String) -> Report<SiteDrill> {
 /// Runs a drill, or waits for the one that is running, and writes its signed report.
 pub(crate) async fn run(operator: &Operator, request: &DrillSite) -> Result<Report<SiteDrill>, Error> {
     let signer = operator.signer()?;
-    operator.change(IamCommand::StartDrill.into()).await?;
+    if request.all_bytes {
+        require(&operator.client.map(), Feature::SiteChecks)?;
+    }
+    let start = if request.all_bytes { IamCommand::StartFullDrill } else { IamCommand::StartDrill };
+    operator.change(start.into()).await?;
     let (drill, ended_ms) = await_end(operator, request.wait).await?;
-    let (pair, map) = (paired(operator).await?.1, operator.client.map());
-    let is_whole = pair.can_take_over && !pair.gaps.iter().any(|gap| gap.is_loss);
+    let pair = await_catching_up(operator, &drill).await?;
+    let reasons = reasons(&drill, &pair);
+    let map = operator.client.map();
     let found = SiteDrill {
-        statement: STATEMENT.into(),
+        statement: statement(&drill),
         cluster: map.name.clone(),
         cluster_id: map.cluster.to_string(),
         peer: pair.peer,
         accounts: pair.accounts,
         started: time_text(drill.started_ms),
         ended: time_text(ended_ms),
-        passed: is_whole && [drill.missing, drill.different, drill.settings] == [0; 3],
+        passed: reasons.is_empty(),
         buckets: drill.buckets,
         versions: drill.versions,
         waiting: drill.waiting,
@@ -89,6 +174,13 @@ pub(crate) async fn run(operator: &Operator, request: &DrillSite) -> Result<Repo
         different_settings: drill.settings,
         faulty_buckets: drill.faulty,
         gaps: pair.gaps.iter().map(|gap| format!("{}: {}", gap.subject, gap.text)).collect(),
+        different_current: drill.contents.map(|it| it.different_current),
+        read_versions: drill.contents.map(|it| it.read_versions),
+        read_bytes: drill.contents.map(|it| it.read_bytes),
+        unreadable: drill.contents.map(|it| it.unreadable),
+        different_bytes: drill.contents.map(|it| it.different_bytes),
+        lost_stripes: drill.contents.map(|it| it.lost_stripes),
+        reasons,
     };
     signed::write(&request.to, &found, signer)?;
     Ok(report(found, format!("Wrote {}.\n", request.to.display())))

@@ -6,14 +6,18 @@ use super::status::{self, paired};
 use crate::operator::{Operator, deadline};
 use crate::report::Report;
 use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_diagnostics::site::SitePair;
 use plinth_diagnostics::wording::count_text;
 use plinth_protocol::meta::IamCommand;
+use plinth_protocol::site::gaps::GapKind;
 use plinth_protocol::site::{MoveSite, Position, SiteRole, SiteRow};
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// How often a command looks at the pair while it waits.
 const POLL_EVERY: Duration = Duration::from_millis(200);
+/// How long a failback waits after its deadline to learn whether the other site has handed the writes over in the last moment.
+const LAPSE_TIME_MAX: Duration = Duration::from_secs(8);
 
 fn conflict(text: String) -> Error {
     Error::new(ErrorCode::Conflict, text)
@@ -61,39 +65,72 @@ pub(crate) async fn failover(operator: &Operator, incomplete: bool) -> Result<Re
     Ok(Report::done(SiteFailover { generation, buckets, before }, text))
 }
 
+/// Refuses a failback that would move clients onto other data, or drop a change.
+fn check_nothing_stays_behind(pair: &SitePair) -> Result<(), Error> {
+    // The other site hands the writes over only after it has compared such keys.
+    let lasting = pair.gaps.iter().filter(|gap| gap.is_loss && gap.kind != GapKind::Comparing.name());
+    let gaps = lasting.map(|gap| format!("{}: {}", gap.subject, gap.text));
+    let dropped = pair.changes.iter().filter(|it| !matches!(it.kind, "erasure" | "shred"));
+    match gaps.chain(dropped.map(|it| format!("change {} is not accepted", it.id))).next() {
+        Some(first) => Err(conflict(format!(
+            "not everything would come along ({first}). See plinth site status, or add --leave-gaps"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Waits until a claim has ended, or has lapsed without an answer of the other site.
+async fn await_claim(operator: &Operator, site: &mut SiteRow, wait: Duration) -> Result<(), Error> {
+    let end = Instant::now() + wait;
+    while site.position.role == SiteRole::Claiming {
+        let has_ended = match site.position.until_ms {
+            Some(_) => Instant::now() >= end + LAPSE_TIME_MAX,
+            // Below feature level 20 only this command knows the deadline. The withdrawal is refused if the writes have just arrived.
+            None => Instant::now() >= end && take(operator, site, site.position.with(SiteRole::Standby)).await.is_ok(),
+        };
+        if has_ended {
+            break;
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+        *site = paired(operator).await?.0;
+    }
+    Ok(())
+}
+
 /// Has the other site stop its writes, send all that is left, and hand the writes to this one.
 pub(crate) async fn failback(operator: &Operator, request: &FailBackSite) -> Result<Report<SiteStatus>, Error> {
-    let ((mut site, pair), end) = (paired(operator).await?, Instant::now() + request.wait);
+    let (mut site, pair) = paired(operator).await?;
     let was_leading = site.position.role.leads();
     if !was_leading {
-        let lost = pair.gaps.iter().filter(|gap| gap.is_loss).map(|gap| format!("{}: {}", gap.subject, gap.text));
-        let dropped = pair.changes.iter().filter(|it| !matches!(it.kind, "erasure" | "shred"));
-        let first = lost.chain(dropped.map(|it| format!("change {} is not accepted", it.id))).next();
-        if let Some(first) = first.filter(|_| !request.leave_gaps) {
-            return Err(conflict(format!(
-                "not everything would come along ({first}). See plinth site status, or add --leave-gaps"
-            )));
+        if !request.leave_gaps {
+            check_nothing_stays_behind(&pair)?;
         }
-        let claim = Position { role: SiteRole::Claiming, leaves_gaps: request.leave_gaps, ..site.position };
+        let wait_ms = u64::try_from(request.wait.as_millis()).unwrap_or(u64::MAX);
+        let until_ms = operator.client.checks_site_keys().then(|| operator.cluster_ms().saturating_add(wait_ms));
+        let claim = Position { role: SiteRole::Claiming, leaves_gaps: request.leave_gaps, until_ms, ..site.position };
         take(operator, &mut site, claim).await?;
         operator.observer.step(&format!("{} stops its writes, and sends the rest", site.peer));
     }
-    while site.position.role == SiteRole::Claiming {
-        let withdrawn = site.position.with(SiteRole::Standby);
-        // It is refused if the writes have just arrived.
-        if Instant::now() < end || take(operator, &mut site, withdrawn).await.is_err() {
-            tokio::time::sleep(POLL_EVERY).await;
-            site = paired(operator).await?.0;
+    await_claim(operator, &mut site, request.wait).await?;
+    let peer = &site.peer;
+    match site.position.role {
+        SiteRole::Active => {}
+        SiteRole::Yielding => {
+            return Err(conflict(format!("{peer} has asked for the writes, and this site is handing them over")));
         }
-    }
-    if site.position.role != SiteRole::Active {
-        let text = format!("{} has not handed the writes over. Read plinth site status at both sites", site.peer);
-        return Err(conflict(format!("{text}, and repeat this command: until then, both may be standbys")));
+        SiteRole::Standby | SiteRole::Claiming => {
+            let why =
+                paired(operator).await?.1.error.map(|error| format!(" The last error: {error}.")).unwrap_or_default();
+            return Err(conflict(format!(
+                "{peer} has not handed the writes over in time.{why} plinth site status shows what was left to send, and which \
+                 site takes the writes. To try again, repeat this command"
+            )));
+        }
     }
     let buckets = count_text(open_buckets(operator, &site).await?, "bucket");
     let text = match was_leading {
-        true => format!("This site has the writes of {buckets} already. To move them, run this at {}.\n", site.peer),
-        false => format!("This site takes the writes of {buckets}, and {} follows it.\n", site.peer),
+        true => format!("This site has the writes of {buckets} already. To move them, run this at {peer}.\n"),
+        false => format!("This site takes the writes of {buckets}, and {peer} follows it.\n"),
     };
     Ok(Report { text, ..status::show(operator, false).await? })
 }

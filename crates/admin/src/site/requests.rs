@@ -52,7 +52,7 @@ pub struct UnpairSite {
 /// The request of `plinth site status`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ShowSite {
-    /// Also name object keys: those of erasures, and of discarded commits.
+    /// Also name object keys: those of erasures, and of the commits that were hidden after a failover.
     #[arg(long)]
     pub keys: bool,
 }
@@ -81,7 +81,7 @@ pub struct FailOverSite {
 /// The request of `plinth site failback`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct FailBackSite {
-    /// How long to wait, such as 30s or 10m. After that the other site takes writes again.
+    /// How long to wait, such as 30s or 10m. After that the other site takes writes again, also if this command was ended.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "2m")]
     pub wait: Duration,
     /// Go on although some data does not follow, or changes wait for acceptance.
@@ -98,6 +98,9 @@ pub struct DrillSite {
     /// How long to wait. The drill goes on after that, and the same command waits for it again.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "12h")]
     pub wait: Duration,
+    /// Read every byte of every version at both sites, and not only a sample.
+    #[arg(long)]
+    pub all_bytes: bool,
 }
 
 /// The request of `plinth site verify`.

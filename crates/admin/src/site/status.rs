@@ -2,13 +2,19 @@
 
 use super::answers::SiteStatus;
 use crate::columns::table;
-use crate::operator::Operator;
+use crate::operator::{Operator, deadline};
 use crate::report::Report;
 use plinth_diagnostics::error::{Error, ErrorCode};
-use plinth_diagnostics::site::{self, SitePair};
+use plinth_diagnostics::site::{self, SiteGap, SitePair};
 use plinth_diagnostics::wording::{bytes_text, count_text, span_text};
+use plinth_protocol::replication::Lane;
 use plinth_protocol::site::SiteRow;
-use plinth_protocol::site::state::SiteView;
+use plinth_protocol::site::gaps::GapKind;
+use plinth_protocol::site::state::{SiteView, unsent_name};
+use std::collections::BTreeSet;
+
+/// Most hidden versions of one shard and bucket that `--keys` reads.
+const HIDDEN_MAX: usize = 1_000_000;
 
 /// Returns the cluster's pair, as it is stored and as operators see it. Fails if there is none.
 pub(super) async fn paired(operator: &Operator) -> Result<(SiteRow, SitePair), Error> {
@@ -20,18 +26,27 @@ pub(super) async fn paired(operator: &Operator) -> Result<(SiteRow, SitePair), E
 /// Says what the standby lacks.
 pub(super) fn losses(pair: &SitePair) -> String {
     let mut text = match pair.complete_until.zip(pair.lag_seconds) {
-        Some((until, lag)) => format!("It has all that was acknowledged before {until}, {} ago.\n", span_text(lag)),
+        Some((until, lag)) => {
+            let but = if pair.gaps.iter().any(|gap| gap.is_loss) { "But for the gaps below, it" } else { "It" };
+            format!("{but} has all that was acknowledged before {until}, {} ago.\n", span_text(lag))
+        }
         None => "It has no whole copy yet.\n".into(),
     };
     let (versions, bytes) = (count_text(pair.pending_versions, "version"), bytes_text(pair.pending_bytes));
     text += &format!("At the last exchange, {} ago, it lacked {versions} with {bytes}", span_text(pair.silent_seconds));
     text += &format!(", and {} of {} were being copied.\n", pair.copying, count_text(pair.buckets, "bucket"));
-    let gaps = pair
-        .gaps
-        .iter()
-        .map(|gap| vec![gap.subject.clone(), if gap.is_loss { "data" } else { "setting" }.into(), gap.text.clone()]);
+    let row = |gap: &SiteGap| {
+        let lacks = match gap.is_loss {
+            true => "data",
+            false if gap.kind == GapKind::Setting.name() => "setting",
+            false => "-",
+        };
+        let count = gap.count.map_or_else(|| "-".into(), |count| count.to_string());
+        vec![gap.subject.clone(), lacks.into(), gap.kind.clone(), count, gap.text.clone()]
+    };
     if !pair.gaps.is_empty() {
-        text += &format!("\n{}", table(&["DOES NOT FOLLOW", "LACKS", "WHY"], &Vec::from_iter(gaps)));
+        let rows = Vec::from_iter(pair.gaps.iter().map(row));
+        text += &format!("\n{}", table(&["DOES NOT FOLLOW", "LACKS", "KIND", "COUNT", "WHY"], &rows));
     }
     text
 }
@@ -47,23 +62,56 @@ fn text(pair: &SitePair) -> String {
     let (role, peer, url, accounts) = (pair.role, &pair.peer, &pair.url, pair.accounts.join(", "));
     let mut text = format!("This site is {role} for {accounts}. The other one is {peer}, at {url}.\n");
     text.extend(pair.error.iter().map(|error| format!("ERROR: {error}\n")));
-    text += if pair.can_take_over { "The standby could take over now. " } else { "The standby is NOT READY. " };
+    text += match (pair.can_take_over, pair.gaps.iter().any(|gap| gap.is_loss)) {
+        (true, false) => "The standby could take over now. ",
+        (true, true) => "The standby could take over now, WITH GAPS. ",
+        (false, _) => "The standby is NOT READY. ",
+    };
     text += &losses(pair);
     text += &changes(pair);
-    if !pair.changes.is_empty() {
-        text += "To let one happen here: plinth site accept ID --confirm BUCKET\n";
+    if let Some(first) = pair.changes.first() {
+        let reason = if matches!(first.kind, "erasure" | "shred") {
+            format!(" --reason \"as at {peer}\"")
+        } else {
+            String::new()
+        };
+        text += &format!(
+            "To let the first one happen here: plinth site accept {} --confirm {}{reason}\n",
+            first.id, first.bucket
+        );
     }
     if pair.unsent_count > 0 {
         let hint = if pair.unsent.is_empty() { " To name them, add --keys." } else { "" };
-        text += &format!("\nUnsent commits and delete markers that were discarded: {}.{hint}\n", pair.unsent_count);
+        text += &format!(
+            "\nUnsent commits that were hidden, and delete markers that were removed: {}.{hint}\n",
+            pair.unsent_count
+        );
         text.extend(pair.unsent.iter().map(|name| format!("{name:?}\n")));
     }
     text
 }
 
+/// Adds the hidden versions for which the pair's own list had no room. The shards know them all.
+async fn add_hidden(operator: &Operator, pair: &mut SitePair) -> Result<(), Error> {
+    let listed: BTreeSet<String> = pair.unsent.iter().cloned().collect();
+    for (group, queue) in operator.client.site_queues().await? {
+        if queue.count(Lane::Hidden).versions > 0 {
+            let (entries, _) =
+                operator.client.first_copies(group, &queue.name, Lane::Hidden, HIDDEN_MAX, deadline()).await?;
+            let names = entries.iter().map(|entry| unsent_name(&queue.bucket, &entry.key, entry.version, false));
+            pair.unsent.extend(names.filter(|name| !listed.contains(name)));
+        }
+    }
+    pair.unsent_count = pair.unsent_count.max(pair.unsent.len() as u64);
+    Ok(())
+}
+
 /// Shows the cluster's pair.
 pub(crate) async fn show(operator: &Operator, with_keys: bool) -> Result<Report<SiteStatus>, Error> {
-    let pair = site::ask(&operator.client, with_keys).await?;
+    let mut pair = site::ask(&operator.client, with_keys).await?;
+    if let Some(pair) = pair.as_mut().filter(|pair| with_keys && pair.unsent_count > 0) {
+        add_hidden(operator, pair).await?;
+    }
     let text = pair.as_ref().map_or_else(|| "The cluster is not paired with another site.\n".into(), text);
     Ok(Report::done(SiteStatus { pair }, text))
 }

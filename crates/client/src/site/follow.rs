@@ -3,6 +3,8 @@
 //! The copy is not trusted. The system group checks each change again, so a mistake here can't widen what the source may do.
 
 use super::entities::{FOLLOWED_DOCUMENTS, documents_of, entities_of};
+use super::ids::{self, bucket_of};
+use super::read::own_shreds;
 use crate::bucket::saga;
 use crate::client::Client;
 use futures_util::future::join_all;
@@ -15,8 +17,10 @@ use plinth_protocol::meta::{CreateBucket, FollowAccount, IamCommand, Outcome, Re
 use plinth_protocol::object::{BucketRow, BucketState};
 use plinth_protocol::replication::{ReplicationChange, SiteBucket};
 use plinth_protocol::site::SiteRow;
+use plinth_protocol::site::buckets::Twin;
 use plinth_protocol::site::calls::{AccountCopy, BucketCopy, CopyTaken, SiteCopy};
-use plinth_protocol::site::state::{CHANGES_BYTES_MAX, CopyStamp, Destruction, Gap, SiteReport, WaitingChange};
+use plinth_protocol::site::gaps::{Gap, GapKind};
+use plinth_protocol::site::state::{CHANGES_BYTES_MAX, CopyStamp, Destruction, SiteReport, WaitingChange};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, Failure, FailureKind};
 use std::borrow::Cow;
@@ -43,21 +47,28 @@ pub struct Standby<'a> {
     pub copy: &'a SiteCopy,
 }
 
+/// What a standby knows beside the copy.
+struct Known {
+    /// The id by which the sites name each bucket, after its id here.
+    pair_ids: BTreeMap<BucketId, BucketId>,
+    /// The changes that waited before this copy.
+    changes: Vec<WaitingChange>,
+    /// The buckets whose shred this site's own operators have ordered, also deleted ones.
+    shredded: BTreeSet<BucketId>,
+}
+
+impl Known {
+    fn is_accepted(&self, bucket: BucketId, what: &Destruction) -> bool {
+        self.changes.iter().any(|it| it.is_accepted && it.bucket == bucket && it.what == *what)
+    }
+}
+
 /// What has to be done about one bucket.
 #[derive(Default)]
 struct Plan {
     changes: Vec<BucketChange>,
     waiting: Vec<WaitingChange>,
     gaps: Vec<Gap>,
-}
-
-fn bucket_of(entity: &Entity) -> Option<BucketId> {
-    match entity {
-        Entity::Bucket(it) => Some(it.bucket),
-        Entity::Label(it) => Some(it.bucket),
-        Entity::Share(it) => Some(it.bucket),
-        _ => None,
-    }
 }
 
 /// Returns whether an edit revokes a key, or is the account's row, which can suspend it and has the limits for the other edits.
@@ -72,7 +83,7 @@ fn row_of(outcome: Outcome) -> Result<BucketRow, Failure> {
     let text = match outcome {
         Outcome::Bucket(row) => return Ok(row),
         Outcome::Refused(refusal) if refusal.kind == RefusalKind::BucketOwnedByYou => {
-            "an older bucket has the name: see plinth site status".into()
+            "another bucket has the name there".into()
         }
         Outcome::Refused(refusal) => refusal.text,
         _ => "the answer is no bucket".into(),
@@ -81,13 +92,33 @@ fn row_of(outcome: Outcome) -> Result<BucketRow, Failure> {
 }
 
 /// Turns a refusal into a gap, so that one account or bucket does not hold up the others.
-fn or_gap<T>(result: Result<T, Failure>, subject: &str, gaps: &mut Vec<Gap>) -> Result<Option<T>, Failure> {
+fn or_gap<T>(
+    result: Result<T, Failure>,
+    as_gap: impl FnOnce(String) -> Gap,
+    gaps: &mut Vec<Gap>,
+) -> Result<Option<T>, Failure> {
     match result {
         Err(failure) if matches!(failure.kind, FailureKind::Conflict | FailureKind::Invalid) => {
-            gaps.push(Gap::loss(subject, format!("the standby refuses it: {}", failure.text)));
+            gaps.push(as_gap(format!("the standby refuses it: {}", failure.text)));
             Ok(None)
         }
         result => result.map(Some),
+    }
+}
+
+/// Returns the gap of a bucket that only one of the sites shreds.
+fn shred_gap(row: &BucketRow, waiting: &[WaitingChange], known: &Known) -> Option<Gap> {
+    let order = waiting.iter().find(|it| it.bucket == row.bucket && matches!(it.what, Destruction::Shred(_)));
+    match (order, known.shredded.contains(&row.bucket)) {
+        (None, true) => {
+            Some(Gap::new(GapKind::Shred, &row.name, "the standby shreds it, and the active site does not"))
+        }
+        // The standby lacks nothing, and the shred goes on waiting after a move of the writes.
+        (Some(order), false) if !known.is_accepted(row.bucket, &order.what) => {
+            let text = "the active site shreds it, and the standby's operator has not accepted that";
+            Some(Gap { is_loss: false, ..Gap::new(GapKind::Shred, &row.name, text) })
+        }
+        _ => None,
     }
 }
 
@@ -108,34 +139,53 @@ impl Standby<'_> {
             self.client.report_site(SiteReport::BeginCopy(self.stamp())).await?;
         }
         let rows = self.client.all_buckets(None).filter(|row| self.site.has(&row.owner)).await?;
-        let mut rows: BTreeMap<BucketId, BucketRow> = rows.into_iter().map(|row| (row.bucket, row)).collect();
-        let (mut taken, mut waiting, mut accounts) = (CopyTaken::default(), Vec::new(), Vec::new());
-        for account in &self.copy.accounts {
-            if !self.site.has(&account.name) {
-                let text = "the standby's operator has not named this account";
-                taken.gaps.push(Gap::loss(&Gap::account(&account.name), text));
-                continue;
-            }
-            let followed = self.follow_entities(account, &rows, &mut taken).await;
-            match or_gap(followed, &Gap::account(&account.name), &mut taken.gaps)? {
-                Some(()) => accounts.push(account),
-                None => taken.is_partial = true,
-            }
+        let mut own_ids: BTreeMap<BucketId, BucketId> = rows.iter().map(|row| (row.pair_id(), row.bucket)).collect();
+        for bucket in self.copy.accounts.iter().flat_map(|account| &account.buckets) {
+            let new_id =
+                if self.client.checks_site_keys() { ids::own_id(self.site, bucket.bucket) } else { bucket.bucket };
+            own_ids.entry(bucket.bucket).or_insert(new_id);
         }
-        let (known, end) = (self.client.site(false).await?.state.changes, Instant::now() + BUCKETS_TIME_MAX);
+        let mut copy = self.copy.clone();
+        ids::translate(&mut copy, &own_ids);
+        let shreds = own_shreds(self.client, self.site).await?;
+        let known = Known {
+            pair_ids: own_ids.into_iter().map(|(pair_id, own_id)| (own_id, pair_id)).collect(),
+            changes: self.client.site(false).await?.state.changes,
+            shredded: shreds.iter().flat_map(|row| &row.buckets).map(|of| of.bucket).collect(),
+        };
+        let rows = rows.into_iter().map(|row| (row.bucket, row)).collect();
+        let mut taken = Standby { copy: &copy, ..*self }.take_translated(rows, &known).await?;
+        taken.gaps.sort();
+        taken.gaps.dedup();
+        Ok(taken)
+    }
+
+    /// Takes a copy that has this site's own ids of buckets.
+    async fn take_translated(
+        &self,
+        mut rows: BTreeMap<BucketId, BucketRow>,
+        known: &Known,
+    ) -> Result<CopyTaken, Failure> {
+        let mut taken = CopyTaken::default();
+        let accounts = self.follow_accounts(&rows, &mut taken).await?;
+        let end = Instant::now() + BUCKETS_TIME_MAX;
+        let mut waiting = Vec::new();
         for account in accounts {
             let count = rows.len();
             for some in account.buckets.chunks(BUCKETS_AT_A_TIME) {
                 let has_time = Instant::now() < end;
-                let each =
-                    some.iter().map(|it| self.follow_bucket(account, it, rows.get(&it.bucket), &known, has_time));
+                let each = some.iter().map(|it| self.follow_bucket(account, it, rows.get(&it.bucket), known, has_time));
                 let ended = join_all(each).await;
                 for (bucket, ended) in some.iter().zip(ended) {
-                    let Some((row, plan)) = or_gap(ended, &bucket.name, &mut taken.gaps)? else { continue };
+                    let as_gap = |text| Gap::new(GapKind::Bucket, &bucket.name, text);
+                    let Some((row, plan)) = or_gap(ended, as_gap, &mut taken.gaps)? else { continue };
                     let differences = plan.changes.len() + usize::from(row.is_none());
                     taken.is_partial |= differences > 0 && !has_time;
                     taken.differences += differences as u64;
-                    taken.held.extend(row.iter().filter(|it| it.rules().is_site_standby()).map(|it| it.bucket));
+                    if let Some(row) = row.as_ref().filter(|row| row.rules().is_site_standby()) {
+                        taken.held.push(row.pair_id());
+                        taken.own_ids.extend(self.client.checks_site_keys().then_some((row.pair_id(), row.bucket)));
+                    }
                     rows.extend(row.map(|row| (row.bucket, row)));
                     taken.gaps.extend(plan.gaps);
                     waiting.extend(plan.waiting);
@@ -147,11 +197,48 @@ impl Standby<'_> {
             }
         }
         if !self.copy.is_trial {
-            self.report_waiting(waiting, &rows, &known, &mut taken.gaps).await?;
+            self.report_waiting(waiting, &rows, known, &mut taken.gaps).await?;
         }
-        taken.gaps.sort();
-        taken.gaps.dedup();
         Ok(taken)
+    }
+
+    /// Takes the identities of the accounts that both operators have named. Returns the accounts whose buckets may follow.
+    async fn follow_accounts(
+        &self,
+        rows: &BTreeMap<BucketId, BucketRow>,
+        taken: &mut CopyTaken,
+    ) -> Result<Vec<&AccountCopy>, Failure> {
+        for name in self.site.accounts.iter().filter(|name| self.copy.accounts.iter().all(|it| it.name != **name)) {
+            taken.gaps.push(Gap::of_account(name, "the active site's operator has not named this account"));
+        }
+        let mut accounts = Vec::new();
+        for account in &self.copy.accounts {
+            let as_gap = |text: String| Gap::of_account(&account.name, text);
+            if !self.site.has(&account.name) {
+                taken.gaps.push(as_gap("the standby's operator has not named this account".into()));
+            } else if self.is_namesake(account, rows) {
+                let text =
+                    "the standby has buckets of this account from an earlier pair, and the source has none of them";
+                taken.gaps.push(as_gap(text.into()));
+            } else {
+                let followed = self.follow_entities(account, rows, taken).await;
+                match or_gap(followed, as_gap, &mut taken.gaps)? {
+                    Some(()) => accounts.push(account),
+                    None => taken.is_partial = true,
+                }
+            }
+        }
+        Ok(accounts)
+    }
+
+    /// Returns whether a new source's account only has the name of one here. Its keys must not reach that one's buckets.
+    fn is_namesake(&self, account: &AccountCopy, rows: &BTreeMap<BucketId, BucketRow>) -> bool {
+        let mut own = rows.values().filter(|row| row.owner == account.name);
+        let is_shared = |row: &BucketRow| {
+            row.rules().site_rule().is_some() || account.buckets.iter().any(|it| it.bucket == row.bucket)
+        };
+        let is_as_paired = !self.site.is_home && self.site.position.generation == 0;
+        is_as_paired && own.clone().any(|row| row.rules().may_have_been_paired()) && !own.any(is_shared)
     }
 
     /// Makes an account's entities those of the copy, as far as their buckets exist.
@@ -188,7 +275,7 @@ impl Standby<'_> {
                 (_, Some(Entity::Share(old))) if old.ended_ms.is_some() => {}
                 (Entity::Key(key), _) if directory.key(&key.id).is_some_and(|(owner, _)| *owner.name != **name) => {
                     let text = format!("the id of its key {} is taken at the standby", key.id);
-                    taken.gaps.push(Gap::loss(&Gap::account(name), text));
+                    taken.gaps.push(Gap::of_account(name, text));
                 }
                 _ => edits.push(Edit::Put(entity.clone())),
             }
@@ -219,7 +306,7 @@ impl Standby<'_> {
         };
         let text = format!("the standby enforces the profile vn-l{level}: {why}");
         let Entity::Bucket(access) = entity else {
-            gaps.push(Gap::loss(&Gap::account(&account.name), text));
+            gaps.push(Gap::of_account(&account.name, text));
             return None;
         };
         // The bucket's policy still follows, since it may take rights away.
@@ -247,13 +334,17 @@ impl Standby<'_> {
         account: &AccountCopy,
         copy: &BucketCopy,
         row: Option<&BucketRow>,
-        known: &[WaitingChange],
+        known: &Known,
         has_time: bool,
     ) -> Result<(Option<BucketRow>, Plan), Failure> {
         let acts = has_time && !self.copy.is_trial;
+        let pair_id = known.pair_ids.get(&copy.bucket).copied().unwrap_or(copy.bucket);
         let mut row = match row.filter(|row| row.state != BucketState::Opening) {
             Some(row) => row.clone(),
-            None if acts => self.create(&account.name, copy).await?,
+            None if known.shredded.contains(&pair_id) => {
+                return Err(Failure::new(FailureKind::Conflict, "it has shredded and deleted this bucket"));
+            }
+            None if acts => self.create(&account.name, copy, pair_id).await?,
             None => return Ok((None, Plan::default())),
         };
         if (row.bucket, &row.name, &row.owner) != (copy.bucket, &copy.name, &account.name) {
@@ -268,31 +359,30 @@ impl Standby<'_> {
         Ok((Some(row), plan))
     }
 
-    async fn create(&self, owner: &str, copy: &BucketCopy) -> Result<BucketRow, Failure> {
+    async fn create(&self, owner: &str, copy: &BucketCopy, pair_id: BucketId) -> Result<BucketRow, Failure> {
         let join = SiteBucket { is_empty: true, ..self.site.bucket(&copy.name, owner) };
         let mut changes = vec![BucketChange::Versioning(Versioning::Enabled)];
         changes.extend(copy.lock.map(BucketChange::Lock));
         changes.push(BucketChange::Replication(ReplicationChange::Join(join)));
+        if self.client.checks_site_keys() {
+            let twin = Twin { pair_id, peer_id: copy.sender_id, is_compared: false };
+            changes.push(BucketChange::Replication(ReplicationChange::Twin(twin)));
+        }
         let (bucket, name, location) = (copy.bucket, copy.name.clone(), copy.location.clone());
         let create =
             CreateBucket { bucket, name, owner: owner.into(), location, numbered: true, access: None, changes };
         row_of(saga::create(&self.client.groups(), create).await?)
     }
 
-    fn plan(&self, row: &BucketRow, documents: &[BucketDocument], copy: &BucketCopy, known: &[WaitingChange]) -> Plan {
+    fn plan(&self, row: &BucketRow, documents: &[BucketDocument], copy: &BucketCopy, known: &Known) -> Plan {
         let (mut plan, rules) = (Plan::default(), row.rules());
-        let is_accepted =
-            |what: &Destruction| known.iter().any(|it| it.is_accepted && it.bucket == row.bucket && it.what == *what);
         // An accepted change stays in the list until it is carried out, since the system group looks for it there.
         let mut may = |what: Destruction| {
-            let is_accepted = is_accepted(&what);
+            let is_accepted = known.is_accepted(row.bucket, &what);
             plan.waiting.push(WaitingChange::new(row.bucket, &row.name, what));
             is_accepted
         };
-        let mut changes = Vec::new();
-        if rules.site_rule().is_none() || !self.site.is_obeyed_by(rules) {
-            changes.push(BucketChange::Replication(ReplicationChange::Join(self.site.bucket(&row.name, &row.owner))));
-        }
+        let mut changes = Vec::from_iter(self.plan_pairing(row, copy).into_iter().map(BucketChange::Replication));
         if let Some(lock) = copy.lock.filter(|lock| Some(*lock) != rules.lock)
             && (!lock.is_weaker_than(rules.lock) || may(Destruction::Lock(lock)))
         {
@@ -312,6 +402,32 @@ impl Standby<'_> {
         plan.gaps.extend(self.lacking_classes(copy));
         changes.extend(self.plan_events(row, copy, &mut plan.gaps));
         Plan { changes, ..plan }
+    }
+
+    /// Makes a bucket a part of the pair, and records what the active site has compared. After a failover this site then
+    /// need not compare the bucket again.
+    fn plan_pairing(&self, row: &BucketRow, copy: &BucketCopy) -> Vec<ReplicationChange> {
+        let rules = row.rules();
+        let join = self.site.bucket(&row.name, &row.owner);
+        let is_adopted = rules.site_rule().is_none_or(|rule| rule.destination != join.destination);
+        let alone = Twin { pair_id: row.pair_id(), peer_id: None, is_compared: false };
+        let mut changes = Vec::new();
+        if is_adopted && self.client.checks_site_keys() {
+            changes.push(ReplicationChange::Twin(alone));
+        }
+        if is_adopted || !self.site.is_obeyed_by(rules) {
+            changes.push(ReplicationChange::Join(join));
+        }
+        if copy.sender_id.is_some() && self.client.checks_site_keys() {
+            let old = rules.twin.filter(|old| !is_adopted && old.peer_id.is_some());
+            let new = Twin { peer_id: copy.sender_id, is_compared: copy.compared_with == Some(row.bucket), ..alone };
+            match old {
+                None => changes.push(ReplicationChange::NewTwin(new)),
+                Some(old) if old != new => changes.push(ReplicationChange::Twin(new)),
+                Some(_) => {}
+            }
+        }
+        changes
     }
 
     fn lacking_classes(&self, copy: &BucketCopy) -> Vec<Gap> {
@@ -350,23 +466,30 @@ impl Standby<'_> {
         &self,
         mut waiting: Vec<WaitingChange>,
         rows: &BTreeMap<BucketId, BucketRow>,
-        known: &[WaitingChange],
+        known: &Known,
         gaps: &mut Vec<Gap>,
     ) -> Result<(), Failure> {
-        for order in self.copy.orders.iter().filter(|order| order.what.is_order()) {
-            let row = rows.get(&order.bucket).filter(|row| row.rules().site_rule().is_some());
-            waiting.extend(row.map(|row| WaitingChange::new(row.bucket, &row.name, order.what.clone())));
-        }
         let sent: BTreeSet<BucketId> =
             self.copy.accounts.iter().flat_map(|it| &it.buckets).map(|it| it.bucket).collect();
+        for order in self.copy.orders.iter().filter(|order| order.what.is_order()) {
+            // The source can't translate the id of a bucket that it has deleted since.
+            let deleted = || rows.values().find(|row| row.name == order.name && !sent.contains(&row.bucket));
+            let row = rows.get(&order.bucket).or_else(deleted).filter(|row| row.rules().site_rule().is_some());
+            let Some(row) = row else { continue };
+            waiting.push(WaitingChange {
+                until: order.until,
+                ..WaitingChange::new(row.bucket, &row.name, order.what.clone())
+            });
+        }
+        gaps.extend(rows.values().filter_map(|row| shred_gap(row, &waiting, known)));
         for row in rows.values() {
             if row.rules().site_rule().is_none() || sent.contains(&row.bucket) {
                 continue;
             }
             waiting.push(WaitingChange::new(row.bucket, &row.name, Destruction::Deletion));
-            if known.iter().any(|it| it.is_accepted && it.bucket == row.bucket && it.what == Destruction::Deletion) {
+            if known.is_accepted(row.bucket, &Destruction::Deletion) {
                 let deleted = self.delete(row).await;
-                or_gap(deleted, &row.name, gaps)?;
+                or_gap(deleted, |text| Gap::new(GapKind::Deleted, &row.name, text), gaps)?;
             }
         }
         let (count, mut bytes) = (waiting.len(), 0);
@@ -376,7 +499,7 @@ impl Standby<'_> {
         });
         if waiting.len() < count {
             gaps.push(Gap::setting(
-                "changes",
+                "other changes",
                 format!("{} more wait than the standby can list", count - waiting.len()),
             ));
         }

@@ -1,6 +1,7 @@
 //! Reads the copy of a pair's accounts that the active site sends, and finds what of them can't follow.
 
 use super::entities::{FOLLOWED_DOCUMENTS, documents_of, entities_of};
+use super::ids;
 use crate::client::{Client, unexpected};
 use plinth_iam::directory::Account;
 use plinth_iam::keys::{KeyState, key_state};
@@ -14,7 +15,8 @@ use plinth_protocol::object::BucketRow;
 use plinth_protocol::object::lock::DAY_MS;
 use plinth_protocol::site::SiteRow;
 use plinth_protocol::site::calls::{AccountCopy, BucketCopy, SiteCopy};
-use plinth_protocol::site::state::{Destruction, Gap, ORDERED_BY_PEER, WaitingChange};
+use plinth_protocol::site::gaps::{Gap, GapKind};
+use plinth_protocol::site::state::{Destruction, ORDERED_BY_PEER, WaitingChange};
 use plinth_protocol::{BucketId, Failure, GROUP_SYSTEM, JobId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -44,6 +46,11 @@ pub struct ReadCopy {
 }
 
 impl CopyReader {
+    /// Makes the next copy have the erasures and shreds of that moment.
+    pub fn forget_orders(&mut self) {
+        self.orders = None;
+    }
+
     /// Reads all that was acknowledged before the call. `own_key` is as for [`Client::wrapping_key`].
     pub async fn read(
         &mut self,
@@ -59,7 +66,8 @@ impl CopyReader {
         for name in &site.accounts {
             let Some(account) = directory.account(name) else { continue };
             let mut own: Vec<BucketRow> = all.extract_if(.., |row| row.owner == *name).collect();
-            own.retain(|row| follows(site, account, row, &mut gaps));
+            let unfilled = unfilled_clones(client, &own).await?;
+            own.retain(|row| follows(site, account, row, unfilled.contains(&row.bucket), &mut gaps));
             let mut buckets = Vec::new();
             for row in &own {
                 let (bucket, rules) = (row.bucket, row.rules());
@@ -68,9 +76,16 @@ impl CopyReader {
                     _ => documents_of(client, row).await?,
                 };
                 self.documents.insert(bucket, (rules.revision, documents.clone()));
-                let (name, location) = (row.name.clone(), row.location.clone());
-                let notifications = rules.notifications.as_deref().cloned();
-                buckets.push(BucketCopy { bucket, name, location, lock: rules.lock, documents, notifications });
+                buckets.push(BucketCopy {
+                    bucket,
+                    name: row.name.clone(),
+                    location: row.location.clone(),
+                    lock: rules.lock,
+                    documents,
+                    notifications: rules.notifications.as_deref().cloned(),
+                    sender_id: client.checks_site_keys().then_some(bucket),
+                    compared_with: rules.twin.filter(|twin| twin.is_compared).and_then(|twin| twin.peer_id),
+                });
             }
             let ids: BTreeSet<BucketId> = own.iter().map(|row| row.bucket).collect();
             let mut entities = entities_of(client, account, &ids, own_key).await?;
@@ -83,21 +98,33 @@ impl CopyReader {
             self.orders = Some((Instant::now(), orders(client, site).await?));
         }
         let orders = self.orders.as_ref().map(|(_, orders)| orders.clone()).unwrap_or_default();
-        Ok(ReadCopy {
-            copy: SiteCopy { position: site.position, read_ms, accounts, orders, is_trial: false },
-            rows,
-            gaps,
-        })
+        let mut copy = SiteCopy { position: site.position, read_ms, accounts, orders, is_trial: false };
+        ids::translate(&mut copy, &rows.iter().map(|row| (row.bucket, row.pair_id())).collect());
+        Ok(ReadCopy { copy, rows, gaps })
     }
 }
 
+/// Returns the clones that are still being filled. No queue would get the objects that they have yet to get.
+async fn unfilled_clones(client: &Client, rows: &[BucketRow]) -> Result<BTreeSet<BucketId>, Failure> {
+    let mut unfilled = BTreeSet::new();
+    for row in rows {
+        let rules = row.rules();
+        let may_join = rules.versioning == Some(Versioning::Enabled) && rules.site_rule().is_none();
+        if may_join && rules.origin.is_some() && !client.derivation(row.bucket).await?.is_some_and(|it| it.is_ready) {
+            unfilled.insert(row.bucket);
+        }
+    }
+    Ok(unfilled)
+}
+
 /// Returns whether a bucket is part of the copy, and notes what of it does not follow.
-fn follows(site: &SiteRow, account: &Account, row: &BucketRow, gaps: &mut Vec<Gap>) -> bool {
+fn follows(site: &SiteRow, account: &Account, row: &BucketRow, is_unfilled: bool, gaps: &mut Vec<Gap>) -> bool {
     let (rules, name) = (row.rules(), &row.name);
     let has_joined = rules.site_rule().is_some();
     let why_not = match account.label(row.bucket) {
         _ if rules.is_snapshot() => Some("it is a snapshot".to_owned()),
         _ if rules.versioning != Some(Versioning::Enabled) => Some("its versioning is not enabled".into()),
+        _ if is_unfilled => Some("it is a clone that is not complete yet".into()),
         _ if !has_joined && rules.standing().is_standby => Some("it is the standby of another bucket".into()),
         Some(label) if !label.allows_place(site.place.as_deref()) => {
             Some(format!("its label keeps its data in {}", label.places.join(", ")))
@@ -105,7 +132,7 @@ fn follows(site: &SiteRow, account: &Account, row: &BucketRow, gaps: &mut Vec<Ga
         _ => None,
     };
     if let Some(why_not) = why_not {
-        gaps.push(Gap::loss(name, why_not));
+        gaps.push(Gap::new(GapKind::Bucket, name, why_not));
         // The versions that the standby has already must stay under the bucket's present policy.
         return has_joined;
     }
@@ -125,7 +152,7 @@ fn fit(site: &SiteRow, account: &Account, entity: &mut Entity, now_ms: u64, gaps
         Entity::Account(row) if row.state == AccountState::Closed => row.state = AccountState::Suspended,
         Entity::Key(key) if key.wrapped_secret.is_empty() => {
             let text = format!("the secret of its key {} does not open", key.id);
-            gaps.push(Gap::loss(&Gap::account(&account.name), text));
+            gaps.push(Gap::of_account(&account.name, text));
             return false;
         }
         Entity::Key(key) => {
@@ -152,29 +179,32 @@ async fn orders(client: &Client, site: &SiteRow) -> Result<Vec<WaitingChange>, F
             let name = site.bucket(&of.name, &row.account).destination.to_string();
             let mut copies = row.findings.remnants.iter();
             if copies.any(|it| it.kind == RemnantKind::Replica && it.name == name && it.confirmed.is_none()) {
-                all.push(WaitingChange::new(
-                    of.bucket,
-                    &of.name,
-                    Destruction::Erasure((row.id, row.selectors.clone())),
-                ));
+                let what = Destruction::Erasure((row.id, row.selectors.clone()));
+                let until = Some(row.deleted.unwrap_or(row.ordered.at));
+                all.push(WaitingChange { until, ..WaitingChange::new(of.bucket, &of.name, what) });
             }
         }
     }
-    let is_due = |row: &&ShredRow| {
+    for row in own_shreds(client, site).await? {
+        all.extend(row.buckets.iter().map(|of| WaitingChange::new(of.bucket, &of.name, Destruction::Shred(row.job.0))));
+    }
+    Ok(all)
+}
+
+/// Returns the shreds of the pair's accounts that this site's own operators have ordered, and that are not called off.
+pub(super) async fn own_shreds(client: &Client, site: &SiteRow) -> Result<Vec<ShredRow>, Failure> {
+    let is_due = |row: &ShredRow| {
         site.has(&row.account)
             && !matches!(row.state, ShredState::Cancelled | ShredState::Refused)
             && !row.ordered.reason.starts_with(ORDERED_BY_PEER)
     };
+    let mut all = Vec::new();
     let mut from = Some(JobId(0));
     while let Some(first) = from {
         let reply = client.query(GROUP_SYSTEM, Query::Shreds(first), Instant::now() + SHREDS_TIME_MAX).await?;
         let Reply::Shreds(page) = reply else { return Err(unexpected("Shreds")) };
-        for row in page.shreds.iter().filter(is_due) {
-            all.extend(
-                row.buckets.iter().map(|of| WaitingChange::new(of.bucket, &of.name, Destruction::Shred(row.job.0))),
-            );
-        }
         from = page.shreds.last().filter(|_| page.more).map(|last| JobId(last.job.0.saturating_add(1)));
+        all.extend(page.shreds.into_iter().filter(is_due));
     }
     Ok(all)
 }

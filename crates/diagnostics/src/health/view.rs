@@ -37,6 +37,8 @@ pub struct StatusView {
     pub reads: bool,
     /// Whether objects of any size can be written.
     pub writes: bool,
+    /// The accounts whose writes the cluster refuses all the same, because it is not the active site of their pair.
+    pub read_only_accounts: Vec<String>,
     /// Why writes would not survive the loss of one failure domain; null if the layout bears that.
     pub needed_domain: Option<String>,
     /// What gave no answer in time, so that warnings about it may be missing.
@@ -134,6 +136,7 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
         epoch: map.epoch.0,
         reads: verdict.reads(),
         writes: verdict.writes(),
+        read_only_accounts: collected.site.map(|pair| pair.read_only_accounts().to_vec()).unwrap_or_default(),
         needed_domain: verdict::needed_domain(map),
         unchecked: Vec::new(),
         gateways_up: verdict.gateways.0,
@@ -215,10 +218,15 @@ impl StatusView {
         text.extend((!self.unchecked.is_empty()).then(|| format!("NOT CHECKED: {}\n", self.unchecked.join(", "))));
         let yes = if self.silent_shards > 0 { "IN PART" } else { "yes" };
         let goes = |goes| if goes { yes } else { "NO" };
+        let writes = match &self.read_only_accounts[..] {
+            [_, ..] if self.writes => {
+                format!("NOT for {} (see plinth site status)", self.read_only_accounts.join(", "))
+            }
+            _ => goes(self.writes).into(),
+        };
         text.push_str(&format!(
-            "SERVICE    reads {}, writes {}, {}/{} gateways\n",
+            "SERVICE    reads {}, writes {writes}, {}/{} gateways\n",
             goes(self.reads),
-            goes(self.writes),
             self.gateways_up,
             self.gateways
         ));

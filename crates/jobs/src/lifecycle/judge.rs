@@ -25,6 +25,8 @@ pub(super) struct Judge<'a> {
     pub moves: Vec<(Expiry, StorageClass, u64)>,
     /// Whether an expiry leaves a current version as a noncurrent one. Its transition comes first then, as at AWS.
     pub has_versions: bool,
+    /// Whether current objects stay, whatever the rules say. A standby site gets its source's delete markers instead.
+    pub keeps_current: bool,
     /// The expiries that are committed after those transitions.
     pub late_expiries: Vec<Expiry>,
 }
@@ -42,6 +44,7 @@ impl<'a> Judge<'a> {
             marker: None,
             moves: Vec::new(),
             has_versions: false,
+            keeps_current: false,
             late_expiries: Vec::new(),
         }
     }
@@ -67,7 +70,7 @@ impl<'a> Judge<'a> {
             }
             None => {
                 self.marker = None;
-                let due = self.lifecycle.expiry(&key, &row, self.day_ms);
+                let due = self.lifecycle.expiry(&key, &row, self.day_ms).filter(|_| row.marker || !self.keeps_current);
                 if latest && due.is_some_and(|(at_ms, _)| at_ms <= self.now_ms) {
                     self.marker = row.marker.then_some(self.expiries.len());
                     let moves = self.moves.len();

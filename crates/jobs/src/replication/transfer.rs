@@ -12,7 +12,7 @@ use plinth_protocol::replication::{
     ChangeTimes, CopyChange, CopyEntry, CopyQueue, FENCED, Lane, Origin, Peer, REPLICA_HEADER, REPLICA_SUBRESOURCE,
     Replica,
 };
-use plinth_protocol::{Failure, FailureKind, GroupId, HybridTime, VersionId};
+use plinth_protocol::{Failure, FailureKind, GroupId, HybridTime};
 use plinth_remote::{Method, RemoteError, Request, date_text, encode};
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -167,14 +167,14 @@ impl Route {
         }
         let is_replica = known.origin.is_some();
         let replica = Replica {
-            // A key has one `null` version after the other, so that name can't be kept.
-            version: view.row.version.unwrap_or(VersionId(view.row.request.0)),
+            version: view.row.replica_id(),
             origin: known.origin.unwrap_or(Origin { time: view.row.modified, location: self.location.clone() }),
             generation: entry.generation,
             changed: known.changed,
             here: String::new(),
             bypass: false,
             announces: false,
+            is_from_outside: false,
         };
         let lane = entry.from.unwrap_or(lane);
         let transfer = Transfer { route: self, key: &entry.key, view, replica, lane, is_replica };
@@ -239,6 +239,11 @@ impl Transfer<'_> {
         Some(if self.view.row.lock.as_ref()?.legal_hold? == LegalHold::On { "ON" } else { "OFF" })
     }
 
+    /// Returns whether it is a change of a replica, which does not take the replica along. A standby site gets every version.
+    fn is_only_a_change(&self) -> bool {
+        self.is_replica && self.lane == Lane::New && !self.route.queue.name.destination.is_site()
+    }
+
     /// Sends it to a cluster that keeps its id and its time.
     async fn as_replica(&self, is_stored: bool) -> Result<String, Miss> {
         let (remote, named) = (&self.route.target.remote, self.replica.to_string());
@@ -257,8 +262,7 @@ impl Transfer<'_> {
             let update =
                 self.properties().into_iter().fold(update, |update, (name, value)| update.header(&name, value));
             match remote.call_once(update).await {
-                // A change of a replica does not take the replica along.
-                Err(error) if error.code() == Some("NoSuchVersion") && self.is_replica && self.lane == Lane::New => {
+                Err(error) if error.code() == Some("NoSuchVersion") && self.is_only_a_change() => {
                     return Ok(String::new());
                 }
                 Err(error) if error.code() == Some("NoSuchVersion") => {}

@@ -1,22 +1,29 @@
 //! Compares both sites of a pair while they work, when an operator has asked for it.
+//!
+//! A drill compares the accounts, then every version of each bucket, then the bucket's current objects, and reads some or all
+//! bytes (`reading`). Clients go on writing meanwhile, so a difference counts only if it is still there at a later look.
 
+mod reading;
+
+use super::current;
 use super::peer::Peer;
-use super::unsent::DISCARDED;
 use plinth_client::{CopyReader, ReadCopy};
-use plinth_protocol::Failure;
 use plinth_protocol::object::versions::VersionsQuery;
 use plinth_protocol::object::{BucketRow, ObjectRow};
-use plinth_protocol::replication::{COPIES_MAX, Lane};
+use plinth_protocol::replication::{CATALOG_KEY, COPIES_MAX, Destination, Lane, is_table_commit};
 use plinth_protocol::site::calls::{CopyTaken, Likeness, SiteCall, SiteCopy, VersionFacts};
-use plinth_protocol::site::state::{Drill, SiteReport};
+use plinth_protocol::site::keys::{KEY_STEPS_MAX, KeyAction, KeyStep};
+use plinth_protocol::site::state::{Drill, DrillContents, SiteReport};
+use plinth_protocol::{Failure, HybridTime};
+use reading::Sample;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// How often the first gateway looks for a drill, reports one, and tries a step again.
 const STEP_EVERY: Duration = Duration::from_secs(2);
-/// How often the accounts are compared before a difference counts: a change may be on its way.
-const TRIALS_MAX: u32 = 4;
-/// How often a page is sent over a link that fails, before the drill begins anew.
+/// How often accounts and current objects are compared before a difference counts: a change may be on its way.
+const LOOKS_MAX: u32 = 4;
+/// How often a step is tried over a link that fails, before the drill begins anew.
 const TRIES_MAX: u32 = 30;
 /// Most buckets that a drill names.
 const FAULTY_MAX: usize = 100;
@@ -24,88 +31,236 @@ const FAULTY_MAX: usize = 100;
 pub(super) async fn run(peer: &Peer<'_>) {
     loop {
         tokio::time::sleep(STEP_EVERY).await;
+        let checks_keys = *peer.checks_keys.borrow();
         if peer.is_first_gateway()
+            && let Some(checks_keys) = checks_keys
             && let Ok(view) = peer.client.site(false).await
-            && let Some(Drill { started_ms, ended_ms: None, .. }) = view.state.drill
-            && let Err(failure) = compare(peer, Drill { started_ms, ..Drill::default() }).await
+            && let Some(Drill { started_ms, ended_ms: None, reads_all, .. }) = view.state.drill
         {
-            tracing::info!(%failure, "the drill begins anew");
+            let contents = checks_keys.then(DrillContents::default);
+            let drill = Drill { started_ms, reads_all, contents, ..Drill::default() };
+            if let Err(failure) = (Run { peer, drill, reported: Instant::now() }).compare().await {
+                tracing::info!(%failure, "the drill begins anew");
+            }
         }
     }
 }
 
-async fn compare(peer: &Peer<'_>, mut drill: Drill) -> Result<(), Failure> {
-    let (mut reader, mut buckets) = (CopyReader::default(), Vec::new());
-    for _ in 0..TRIALS_MAX {
-        let ReadCopy { copy, rows, .. } = reader.read(peer.client, peer.site, peer.own_key).await?;
-        let taken: CopyTaken = peer.call(SiteCall::Copy(SiteCopy { is_trial: true, ..copy })).await?;
-        (drill.settings, buckets) = (taken.differences, rows);
-        if drill.settings == 0 {
-            break;
+/// Repeats a step that fails.
+async fn patiently<T, F: Future<Output = Result<T, Failure>>>(step: impl Fn() -> F) -> Result<T, Failure> {
+    for _ in 1..TRIES_MAX {
+        if let Ok(done) = step().await {
+            return Ok(done);
         }
         tokio::time::sleep(STEP_EVERY).await;
     }
-    let mut reported = Instant::now();
-    for row in &buckets {
-        let (faults, mut after) = (drill.missing + drill.different, None);
+    step().await
+}
+
+/// What a drill does with a version.
+enum Duty {
+    Compare(Box<VersionFacts>),
+    /// It is on its way.
+    Waiting,
+    GivenUp,
+    /// The standby is not meant to have it.
+    Local,
+}
+
+fn duty(key: &str, row: &ObjectRow, site: &Destination) -> Duty {
+    // Two sites can make one change at different times, and that is no difference.
+    let facts = VersionFacts { changed: None, ..VersionFacts::of(key, row) };
+    match row.copy_for(site).map(|copy| copy.lane) {
+        // Below feature level 20 the markers of lifecycle rules are not sent, and hidden commits count as given up.
+        None if row.marker && (!row.is_replica() || row.is_hiding_marker()) => Duty::Local,
+        Some(Lane::GivenUp) if is_table_commit(key) || key == CATALOG_KEY => Duty::Local,
+        Some(Lane::Hidden) => Duty::Local,
+        Some(Lane::GivenUp | Lane::Abandoned) if row.is_unsent(site) => Duty::GivenUp,
+        // The standby has refused a change as a whole, and a gap says so.
+        Some(Lane::GivenUp | Lane::Stricter) => Duty::Compare(Box::new(VersionFacts { tags: None, ..facts })),
+        None | Some(Lane::Done | Lane::Failed) => Duty::Compare(Box::new(facts)),
+        Some(_) => Duty::Waiting,
+    }
+}
+
+/// One drill.
+struct Run<'a> {
+    peer: &'a Peer<'a>,
+    drill: Drill,
+    reported: Instant,
+}
+
+impl Run<'_> {
+    async fn compare(mut self) -> Result<(), Failure> {
+        let peer = self.peer;
+        for row in &self.compare_accounts().await? {
+            let faults_before = self.faults();
+            self.compare_versions(row).await?;
+            if self.drill.contents.is_some() {
+                self.compare_current(row).await?;
+            }
+            self.drill.buckets += 1;
+            if self.faults() > faults_before && self.drill.faulty.len() < FAULTY_MAX {
+                self.drill.faulty.push(row.name.clone());
+            }
+        }
+        if let Some(contents) = &mut self.drill.contents {
+            contents.lost_stripes = patiently(|| peer.call(SiteCall::LostStripes)).await?;
+        }
+        peer.client
+            .report_site(SiteReport::Drill(Drill { ended_ms: Some(peer.client.system_ms()), ..self.drill }))
+            .await
+    }
+
+    fn faults(&self) -> u64 {
+        let contents = self.drill.contents.unwrap_or_default();
+        self.drill.missing
+            + self.drill.different
+            + contents.different_current
+            + contents.unreadable
+            + contents.different_bytes
+    }
+
+    async fn tell_progress(&mut self) -> Result<(), Failure> {
+        if self.reported.elapsed() >= STEP_EVERY {
+            self.peer.client.report_site(SiteReport::Drill(self.drill.clone())).await?;
+            self.reported = Instant::now();
+        }
+        Ok(())
+    }
+
+    /// Counts the identities and settings that differ. Returns the buckets that the standby holds; the others are gaps.
+    async fn compare_accounts(&mut self) -> Result<Vec<BucketRow>, Failure> {
+        let Peer { client, site, own_key, .. } = *self.peer;
+        let mut reader = CopyReader::default();
+        let mut looks = 1;
         loop {
-            after = page(peer, row, after, &mut drill).await?;
-            if reported.elapsed() >= STEP_EVERY {
-                peer.client.report_site(SiteReport::Drill(drill.clone())).await?;
-                reported = Instant::now();
+            let ReadCopy { copy, mut rows, .. } = reader.read(client, site, own_key).await?;
+            let taken: CopyTaken = self.peer.call(SiteCall::Copy(SiteCopy { is_trial: true, ..copy })).await?;
+            if taken.differences == 0 || looks == LOOKS_MAX {
+                self.drill.settings = taken.differences;
+                rows.retain(|row| taken.held.contains(&row.pair_id()));
+                return Ok(rows);
             }
-            if after.is_none() {
-                break;
+            looks += 1;
+            tokio::time::sleep(STEP_EVERY).await;
+        }
+    }
+
+    /// Compares all versions of a bucket, and reads those that both sites have, or a sample of them.
+    async fn compare_versions(&mut self, row: &BucketRow) -> Result<(), Failure> {
+        let peer = self.peer;
+        let site = peer.site.bucket(&row.name, &row.owner).destination;
+        let mut sample = Sample::new(self.drill.reads_all);
+        let mut place: Option<(String, HybridTime)> = None;
+        loop {
+            let (after, after_modified) = place.unzip();
+            let limit = COPIES_MAX as u32;
+            let bucket = row.bucket;
+            let query = VersionsQuery {
+                bucket,
+                prefix: String::new(),
+                delimiter: None,
+                after,
+                after_version: None,
+                after_modified,
+                limit,
+            };
+            let page = peer.client.versions(query).await?;
+            let facts = Vec::from_iter(page.entries.iter().filter_map(|it| self.count(duty(&it.key, &it.row, &site))));
+            let found = patiently(|| peer.compare(&row.name, facts.clone())).await?;
+            for (facts, likeness) in facts.into_iter().zip(found) {
+                if likeness == Likeness::Same {
+                    self.drill.versions += 1;
+                    sample.offer(facts, peer.client.draw());
+                } else {
+                    self.look_again(row, &facts, &site).await?;
+                }
+            }
+            place = page.entries.last().filter(|_| page.more).map(|last| (last.key.clone(), last.row.modified));
+            while let Some(mut contents) = self.drill.contents
+                && (self.drill.reads_all || place.is_none())
+                && sample.read_some(peer, row, &mut contents).await?
+            {
+                self.drill.contents = Some(contents);
+                self.tell_progress().await?;
+            }
+            self.tell_progress().await?;
+            if place.is_none() {
+                return Ok(());
             }
         }
-        drill.buckets += 1;
-        if drill.missing + drill.different > faults && drill.faulty.len() < FAULTY_MAX {
-            drill.faulty.push(row.name.clone());
-        }
     }
-    peer.client.report_site(SiteReport::Drill(Drill { ended_ms: Some(peer.client.system_ms()), ..drill })).await
-}
 
-/// The key and the time of the last version that is done.
-type Place = Option<(String, plinth_protocol::HybridTime)>;
-
-/// Compares the next versions of a bucket. Returns where the page after them begins.
-async fn page(peer: &Peer<'_>, row: &BucketRow, after: Place, drill: &mut Drill) -> Result<Place, Failure> {
-    let (bucket, (after, after_modified)) = (row.bucket, after.unzip());
-    let (prefix, limit) = (String::new(), COPIES_MAX as u32);
-    let query = VersionsQuery { bucket, prefix, delimiter: None, after, after_version: None, after_modified, limit };
-    let (page, mut facts) = (peer.client.versions(query).await?, Vec::new());
-    let target = peer.site.target();
-    for entry in &page.entries {
-        match lane_of(&entry.row, &target) {
-            None if is_local_marker(&entry.row) => {}
-            Some(Lane::GivenUp) => drill.given_up += 1,
-            None | Some(Lane::Done | Lane::Failed) => facts.push(VersionFacts::of(&entry.key, &entry.row)),
-            Some(_) => drill.waiting += 1,
+    /// Counts a version that is not compared, and returns the facts of any other.
+    fn count(&mut self, duty: Duty) -> Option<VersionFacts> {
+        match duty {
+            Duty::Compare(facts) => return Some(*facts),
+            Duty::Waiting => self.drill.waiting += 1,
+            Duty::GivenUp => self.drill.given_up += 1,
+            Duty::Local => {}
         }
+        None
     }
-    let mut tries = 1;
-    let found = loop {
-        match peer.compare(&row.name, facts.clone()).await {
-            Err(_) if tries < TRIES_MAX => tries += 1,
-            found => break found?,
+
+    /// Counts a version that has seemed to differ, unless a client has changed or deleted it since it was listed.
+    async fn look_again(&mut self, row: &BucketRow, listed: &VersionFacts, site: &Destination) -> Result<(), Failure> {
+        let peer = self.peer;
+        let Some(now) = peer.client.replicated_row(row.bucket, &listed.key, listed.version).await? else {
+            return Ok(());
+        };
+        let Some(facts) = self.count(duty(&listed.key, &now, site)) else { return Ok(()) };
+        let found = patiently(|| peer.compare(&row.name, vec![facts.clone()])).await?;
+        self.drill.versions += 1;
+        self.drill.missing += u64::from(found == [Likeness::Missing]);
+        self.drill.different += u64::from(found == [Likeness::Different]);
+        Ok(())
+    }
+
+    /// Counts the keys for which the sites serve different versions.
+    async fn compare_current(&mut self, row: &BucketRow) -> Result<(), Failure> {
+        let peer = self.peer;
+        let mut next = Some(String::new());
+        while let Some(after) = next {
+            let step = patiently(|| current::step(peer, row, &after)).await?;
+            let mut keys: Vec<String> = step.suspects.into_iter().map(|(key, _)| key).collect();
+            for look in 0..LOOKS_MAX {
+                // Once the drill has failed, waiting for each page would only make it slow.
+                if look > 0 && !keys.is_empty() && self.faults() == 0 {
+                    tokio::time::sleep(STEP_EVERY).await;
+                }
+                keys = self.still_different(row, &keys).await?;
+            }
+            self.drill.contents.iter_mut().for_each(|contents| contents.different_current += keys.len() as u64);
+            // Whatever the cause was, the rounds repair these keys or list them as gaps.
+            let doubts = keys.into_iter().map(|key| KeyStep { key, action: KeyAction::Doubt }).collect();
+            peer.client.settle_keys(row.bucket, doubts).await?;
+            self.tell_progress().await?;
+            next = step.next;
         }
-        tokio::time::sleep(STEP_EVERY).await;
-    };
-    for likeness in found {
-        drill.versions += 1;
-        drill.missing += u64::from(likeness == Likeness::Missing);
-        drill.different += u64::from(likeness == Likeness::Different);
+        Ok(())
     }
-    Ok(page.entries.last().filter(|_| page.more).map(|last| (last.key.clone(), last.row.modified)))
-}
 
-fn lane_of(row: &ObjectRow, target: &str) -> Option<Lane> {
-    row.replicated.as_ref()?.copies.iter().find(|copy| copy.destination.target == target).map(|copy| copy.lane)
-}
-
-/// Returns whether a lifecycle rule or a discarded commit has made a delete marker. Neither kind is sent.
-fn is_local_marker(row: &ObjectRow) -> bool {
-    let origin = row.replicated.as_ref().and_then(|all| all.origin.as_ref());
-    row.marker && origin.is_none_or(|origin| origin.location == DISCARDED)
+    async fn still_different(&self, row: &BucketRow, keys: &[String]) -> Result<Vec<String>, Failure> {
+        let peer = self.peer;
+        let site = peer.site.bucket(&row.name, &row.owner).destination;
+        let mut different = Vec::new();
+        for some in keys.chunks(KEY_STEPS_MAX) {
+            let their_latest = patiently(|| peer.latest(&row.name, some)).await?;
+            for (key, own) in some.iter().zip(peer.client.latest_rows(row.bucket, some).await?) {
+                let theirs = their_latest.get(key);
+                let facts = own.as_ref().map(|own| VersionFacts::of(key, own));
+                let is_under_way = own.as_ref().is_some_and(|own| own.is_pending(&site));
+                // The tags and locks of each version have been compared before.
+                let is_met = facts.as_ref().zip(theirs).is_some_and(|(own, theirs)| own.version == theirs.version);
+                if !is_under_way
+                    && !is_met
+                    && !VersionFacts::answer_alike(facts.as_ref(), theirs, peer.client.system_ms())
+                {
+                    different.push(key.clone());
+                }
+            }
+        }
+        Ok(different)
+    }
 }

@@ -10,8 +10,10 @@ use plinth_protocol::site::{SITE_ACCESS_KEY, SiteRow};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind};
 use plinth_remote::{Method, Remote, Request, Settings};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// How long a call may make no progress. A revocation may wait behind it.
 const CALL_STALL_MAX: Duration = Duration::from_secs(15);
@@ -35,6 +37,8 @@ pub(super) struct Peer<'a> {
     pub own_key: Option<&'a WrappingKey>,
     pub target: Arc<Target>,
     remote: Remote,
+    /// Whether both sites have feature level 20, and so compare keys. Absent until the peer has answered.
+    pub checks_keys: watch::Sender<Option<bool>>,
 }
 
 impl<'a> Peer<'a> {
@@ -52,12 +56,17 @@ impl<'a> Peer<'a> {
         let buckets = BucketGrants(site.accounts.iter().map(|name| (name.clone(), vec!["*".to_owned()])).collect());
         let target = Target::new(&site.target(), open(&settings)?, buckets, Limits::default())?.at(site.place.clone());
         let remote = open(&Settings { stall: CALL_STALL_MAX, ..settings })?;
-        Ok(Peer { client, site, own_key, target: Arc::new(target), remote })
+        Ok(Peer { client, site, own_key, target: Arc::new(target), remote, checks_keys: watch::Sender::new(None) })
     }
 
     /// Returns whether this gateway is the one that calls.
     pub fn is_first_gateway(&self) -> bool {
         self.client.map().first_gateway() == Some(self.client.config().node)
+    }
+
+    /// Returns whether the sites are known to compare keys.
+    pub fn is_checking_keys(&self) -> bool {
+        *self.checks_keys.borrow() == Some(true)
     }
 
     /// Calls once.
@@ -67,17 +76,26 @@ impl<'a> Peer<'a> {
         Ok(T::decode(&self.remote.call_once(request).await.map_err(failed)?.body)?)
     }
 
-    /// Asks how the peer has each of some versions.
-    pub async fn compare(&self, bucket: &str, versions: Vec<VersionFacts>) -> Result<Vec<Likeness>, Failure> {
-        let count = versions.len();
+    /// Calls once with a question about each of `count` items, and returns one answer for each.
+    pub async fn call_for_each<T: Wire>(&self, count: usize, call: SiteCall) -> Result<Vec<T>, Failure> {
         if count == 0 {
             return Ok(Vec::new());
         }
-        let found: Vec<Likeness> = self.call(SiteCall::Compare((bucket.into(), versions))).await?;
-        if found.len() == count {
-            Ok(found)
-        } else {
-            Err(Failure::new(FailureKind::Invalid, "the peer has left versions out"))
+        let answers: Vec<T> = self.call(call).await?;
+        if answers.len() != count {
+            return Err(Failure::new(FailureKind::Invalid, "the peer has left answers out"));
         }
+        Ok(answers)
+    }
+
+    /// Asks how the peer has each of some versions.
+    pub async fn compare(&self, bucket: &str, versions: Vec<VersionFacts>) -> Result<Vec<Likeness>, Failure> {
+        self.call_for_each(versions.len(), SiteCall::Compare((bucket.into(), versions))).await
+    }
+
+    /// Returns the standby's latest version of each of some keys that has one.
+    pub async fn latest(&self, bucket: &str, keys: &[String]) -> Result<BTreeMap<String, VersionFacts>, Failure> {
+        let found: Vec<VersionFacts> = self.call(SiteCall::Latest((bucket.into(), keys.to_vec()))).await?;
+        Ok(found.into_iter().map(|facts| (facts.key.clone(), facts)).collect())
     }
 }

@@ -1,89 +1,163 @@
-//! Works out how far the standby is, from the queues of replication.
+//! Works out up to which time the standby is complete, and which gaps the active site's queues show.
+//!
+//! A queued write counts as lag: the standby has everything before it. But a version that a resync, a retry or a failback has
+//! queued may be of any age, and so may a difference in a bucket that was never compared. While a bucket has either, the
+//! standby is complete up to no time at which that bucket existed.
 
+use super::peer::Peer;
 use crate::bucket_scan::META_TIMEOUT;
 use plinth_client::Client;
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::replication::{CopyQueue, Lane};
-use plinth_protocol::site::state::{Gap, SITE_REPORT_BYTES_MAX, SiteProgress};
-use plinth_protocol::wire::Wire;
-use plinth_protocol::{Failure, GroupId};
-use std::collections::{BTreeMap, BTreeSet};
+use plinth_protocol::site::gaps::{self, Gap, GapKind};
+use plinth_protocol::site::state::SiteProgress;
+use plinth_protocol::{BucketId, Failure, GroupId};
+use std::collections::BTreeMap;
 use tokio::time::Instant;
 
-/// Returns the queues for the other site. Fails unless every shard answers.
-pub(super) async fn queues(client: &Client) -> Result<Vec<(GroupId, CopyQueue)>, Failure> {
-    let (mut all, mut asked) = (Vec::new(), BTreeSet::new());
-    loop {
-        // An answer brings the shards that have been split off.
-        let next = client.map().shards.iter().map(|shard| shard.group).find(|group| !asked.contains(group));
-        let Some(group) = next else { return Ok(all) };
-        asked.insert(group);
-        for queue in client.copy_queues(group, Instant::now() + META_TIMEOUT).await? {
-            all.extend((queue.name.destination.is_site() && !queue.is_abandoned).then_some((group, queue)));
-        }
-    }
+/// How long versions may wait behind an error before a gap names it, in milliseconds.
+const STUCK_MS_MIN: u64 = 10_000;
+
+/// What a round has seen.
+pub(super) struct Seen {
+    /// The standby has the copy of the accounts from this time. Everything else was read later.
+    pub read_ms: u64,
+    /// What the last round has reported.
+    pub last_complete_ms: Option<u64>,
+    pub checks_keys: bool,
+    /// The standby has not taken all of the copy.
+    pub is_partial: bool,
+    /// How many buckets the standby holds.
+    pub buckets: u64,
+    /// The buckets that replicate.
+    pub held: Vec<BucketRow>,
+    /// Those that are about to.
+    pub awaited: Vec<BucketRow>,
+    /// The names of the buckets in which the standby is looking for versions that only it has.
+    pub resyncing: Vec<String>,
+    pub queues: Vec<(GroupId, CopyQueue)>,
+    pub gaps: Vec<Gap>,
 }
 
-/// Returns the progress of the buckets that the standby holds. Their rows were read after `read_ms`, and the standby has the
-/// copy of that time. `complete_ms` is absent while some bucket's existing versions are being copied.
-pub(super) async fn measure(
-    client: &Client,
-    rows: &[&BucketRow],
-    read_ms: u64,
-    mut gaps: Vec<Gap>,
-) -> Result<SiteProgress, Failure> {
-    let is_copying =
-        |row: &BucketRow| row.rules().site_rule().is_none() || row.rules().resync.is_some() || row.unsettled;
-    let mut copying: BTreeSet<&str> = rows.iter().filter(|row| is_copying(row)).map(|row| row.name.as_str()).collect();
-    let (mut progress, mut lag_ms, mut failed) = (SiteProgress::default(), 0, BTreeMap::<&str, u64>::new());
-    let names: BTreeMap<_, _> = rows.iter().map(|row| (row.bucket, row.name.as_str())).collect();
-    // The versions of a bucket that has a gap of its own may wait for ever.
-    let lost: BTreeSet<String> = gaps.iter().filter(|gap| gap.is_loss).map(|gap| gap.subject.clone()).collect();
-    copying.retain(|name| !lost.contains(*name));
-    for (group, queue) in queues(client).await? {
-        let Some(&name) = names.get(&queue.name.bucket).filter(|name| !lost.contains(**name)) else { continue };
-        let now_ms = client.group_time(group).unwrap_or_else(|| client.now()).millis();
-        for &lane in Lane::ALL.iter().filter(|lane| lane.is_queued()) {
-            let count = queue.count(lane);
-            match lane {
-                _ if count.versions == 0 => continue,
-                Lane::Failed => {
-                    *failed.entry(name).or_default() += count.versions;
-                    continue;
-                }
-                Lane::Old => {
-                    copying.insert(name);
-                }
-                _ => lag_ms = lag_ms.max(count.since.map_or(0, |since| now_ms.saturating_sub(since.millis()))),
+/// Returns whether a queue has a version that was queued long after it was written.
+pub(super) fn has_old_versions(queue: &CopyQueue) -> bool {
+    let holds = queue.holds();
+    let commits_since = holds.commits.since.and(holds.commits_since.max(holds.commits.since));
+    let firsts = [queue.deferred().since, holds.trailing.since, commits_since];
+    queue.old.versions > 0 || firsts.into_iter().flatten().any(|since| Some(since) <= holds.requeued)
+}
+
+/// Returns the progress, and whether the standby has every write so far.
+pub(super) async fn measure(peer: &Peer<'_>, mut seen: Seen) -> Result<(SiteProgress, bool), Failure> {
+    let client = peer.client;
+    let mut queues_of = BTreeMap::<BucketId, Vec<&(GroupId, CopyQueue)>>::new();
+    for one in &seen.queues {
+        queues_of.entry(one.1.name.bucket).or_default().push(one);
+    }
+    let mut progress =
+        SiteProgress { buckets: seen.buckets, accounts: peer.site.accounts.clone(), ..Default::default() };
+    let mut copying: Vec<&BucketRow> = seen.awaited.iter().collect();
+    let mut lag_ms = 0;
+    let mut unchecked = 0;
+    for row in &seen.held {
+        let queues = queues_of.remove(&row.bucket).unwrap_or_default();
+        let is_compared = match seen.checks_keys {
+            true => row.rules().twin.is_some_and(|twin| twin.is_compared) && !seen.resyncing.contains(&row.name),
+            false => row.rules().resync.is_none(),
+        };
+        if !is_compared || queues.iter().any(|(_, queue)| has_old_versions(queue)) {
+            copying.push(row);
+        }
+        for (group, queue) in &queues {
+            // Keys that the standby can't compare are a gap instead.
+            let notes = if seen.checks_keys { queue.count(Lane::Unchecked) } else { Default::default() };
+            let since = queue.lags_since().into_iter().chain(notes.since).min();
+            lag_ms = lag_ms.max(since.map_or(0, |since| now_ms(client, *group).saturating_sub(since.millis())));
+            unchecked += notes.versions;
+            for count in Lane::PENDING.map(|lane| queue.count(lane)) {
+                progress.pending = progress.pending.saturating_add(count.versions);
+                progress.pending_bytes = progress.pending_bytes.saturating_add(count.bytes);
             }
-            progress.pending = progress.pending.saturating_add(count.versions);
-            progress.pending_bytes = progress.pending_bytes.saturating_add(count.bytes);
         }
+        seen.gaps.extend(queue_gaps(&row.name, &queues, seen.checks_keys));
+        seen.gaps.extend(stuck_gap(client, &row.name, &queues));
     }
-    for (name, count) in failed {
-        gaps.push(Gap::loss(name, format!("{count} of its versions have failed: plinth replication show {name}")));
-    }
-    Ok(SiteProgress {
-        complete_ms: copying.is_empty().then_some(read_ms.saturating_sub(lag_ms)),
-        buckets: rows.len() as u64,
-        copying: copying.len() as u64,
-        gaps: bounded(gaps),
-        ..progress
-    })
+    // Until its shards know a bucket's new rules, a queue may lack what those rules select.
+    let is_unsettled = seen.is_partial || seen.held.iter().any(|row| row.unsettled);
+    let is_current = copying.is_empty() && !is_unsettled;
+    progress.complete_ms = match is_current {
+        true => Some(seen.read_ms.saturating_sub(lag_ms)),
+        false => seen.last_complete_ms.filter(|then_ms| copying.iter().all(|row| row.created.millis() > *then_ms)),
+    };
+    progress.copying = (copying.len() as u64).max(seen.is_partial.into());
+    seen.gaps.extend((!seen.checks_keys).then(release_gap));
+    count_whole_buckets(client, &mut seen.gaps).await?;
+    progress.gaps = gaps::bounded(seen.gaps);
+    let is_level = is_current && progress.pending == 0 && unchecked == 0;
+    Ok((progress, is_level))
 }
 
-/// Keeps the gaps that fit into a report, losses first, and counts the others.
-fn bounded(mut gaps: Vec<Gap>) -> Vec<Gap> {
-    gaps.sort_by_key(|gap| !gap.is_loss);
-    let mut bytes = 0;
-    let fitting = gaps.iter().take_while(|gap| {
-        bytes += gap.to_wire().len();
-        bytes <= SITE_REPORT_BYTES_MAX / 2
-    });
-    let count = fitting.count();
-    let rest = gaps.split_off(count);
-    gaps.extend(
-        rest.first().map(|first| Gap { is_loss: first.is_loss, ..Gap::loss("others", format!("{} more", rest.len())) }),
+fn now_ms(client: &Client, group: GroupId) -> u64 {
+    client.group_time(group).unwrap_or_else(|| client.now()).millis()
+}
+
+/// Returns the gap of a pair whose sites can't compare keys.
+pub(super) fn release_gap() -> Gap {
+    let text = "a site is below feature level 20, so undeletes and deletions by id do not follow, and a drill reads no bytes. \
+        Upgrade both sites, and run at each: plinth upgrade finalize";
+    Gap::new(GapKind::Release, "the pair", text)
+}
+
+/// Returns the gaps that the queues of one bucket show.
+fn queue_gaps(name: &str, queues: &[&(GroupId, CopyQueue)], checks_keys: bool) -> Vec<Gap> {
+    let mut gaps = Vec::new();
+    let mut add = |kind, lanes: &[Lane], text: &str| {
+        let count = queues.iter().flat_map(|(_, queue)| lanes.iter().map(|lane| queue.count(*lane).versions)).sum();
+        gaps.extend((count > 0).then(|| Gap::counted(kind, name, count, format!("{count} {text}"))));
+    };
+    add(GapKind::Failed, &[Lane::Failed], &format!("of its versions have failed: plinth replication show {name}"));
+    let retry = format!("delete them by their ids, or remove the cause and run: plinth replication resync {name}");
+    add(
+        GapKind::Abandoned,
+        &[Lane::Abandoned],
+        &format!("of its versions were given up, and the standby lacks them: {retry}"),
     );
+    add(GapKind::Lock, &[Lane::Stricter], "of its versions keep a stricter lock at the standby, which weakens no lock");
+    // What this site has recorded as a standby is open again now that its own state counts.
+    let doubted = [Lane::Doubted, Lane::Surplus, Lane::Erased, Lane::Unchecked];
+    match checks_keys {
+        true => add(GapKind::Comparing, &doubted[..3], "of its keys may differ, and are being compared"),
+        false => add(
+            GapKind::Removed,
+            &doubted,
+            "of its keys have changed in a way that the other site's release can't follow",
+        ),
+    }
     gaps
+}
+
+/// Returns a gap that names the error behind which a bucket's versions have been waiting for a while.
+fn stuck_gap(client: &Client, name: &str, queues: &[&(GroupId, CopyQueue)]) -> Option<Gap> {
+    let (_, queue) = queues.iter().find(|(group, queue)| {
+        let since = queue.lags_since().into_iter().chain(queue.old.since).min();
+        queue.error.is_some() && since.is_some_and(|since| now_ms(client, *group) > since.after(STUCK_MS_MIN).millis())
+    })?;
+    let count = queues.iter().flat_map(|(_, queue)| Lane::PENDING.map(|lane| queue.count(lane).versions)).sum();
+    let text = format!("{count} of its versions wait: {}", queue.error.as_ref()?.reason);
+    Some(Gap::counted(GapKind::Stuck, name, count, text))
+}
+
+/// Gives the gaps that concern whole buckets the number of their versions.
+async fn count_whole_buckets(client: &Client, gaps: &mut [Gap]) -> Result<(), Failure> {
+    let is_whole = |gap: &Gap| gap.count.is_none() && (gap.is(GapKind::Bucket) || gap.is(GapKind::Shred));
+    if !gaps.iter().any(is_whole) {
+        return Ok(());
+    }
+    let usage = client.bucket_usage(Instant::now() + META_TIMEOUT).await?;
+    let rows = client.all_buckets(None).filter(|row| !row.rules().is_snapshot()).await?;
+    let ids: BTreeMap<&str, BucketId> = rows.iter().map(|row| (row.name.as_str(), row.bucket)).collect();
+    for gap in gaps.iter_mut().filter(|gap| is_whole(gap)) {
+        gap.count = ids.get(gap.subject.as_str()).map(|id| usage.get(id).map_or(0, |usage| usage.objects));
+    }
+    Ok(())
 }

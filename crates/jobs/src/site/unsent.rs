@@ -1,157 +1,226 @@
-//! Settles the versions that a site had not sent when its peer took over.
+//! Keeps the versions that a site had not sent when its peer took over, so that they are sent when the site is active again.
 //!
-//! The peer has gone on without them. So a table's commit that it lacks must not stay current, nor a delete marker over a file
-//! that its tables may still name. All other versions are sent after the failback.
+//! Their queue entries are of an earlier generation, which the peer refuses. A standby asks the peer which of them have arrived
+//! after all, since the power may have failed between a replica's arrival and its report. It queues the others under the present
+//! generation. `tables` then deals with those that stand in the way of the peer's own writes.
 
 use super::peer::Peer;
-use super::progress;
+use super::tables;
 use crate::bucket_scan::META_TIMEOUT;
-use plinth_protocol::meta::{DeleteObject, ErasureCommand, ObjectCommand, Outcome};
-use plinth_protocol::object::ObjectRow;
+use bytes::Bytes;
+use futures_util::future::try_join_all;
 use plinth_protocol::replication::{
-    CATALOG_KEY, CopiesQuery, CopyChange, CopyEnd, CopyEntry, CopyQueue, CopyReport, CopyResult, Lane, Origin, Replica,
-    is_table_commit,
+    ChangeTimes, CopiesPage, CopiesQuery, CopyChange, CopyEnd, CopyEntry, CopyQueue, CopyQueueName, CopyReport,
+    CopyResult, Lane,
 };
 use plinth_protocol::site::calls::{Likeness, VersionFacts};
-use plinth_protocol::site::state::SiteReport;
-use plinth_protocol::{Failure, FailureKind, GroupId, VersionId};
+use plinth_protocol::site::keys::{KeyAction, KeyStep};
+use plinth_protocol::{Failure, FailureKind, GroupId, HybridTime};
+use std::collections::BTreeMap;
+use std::time::Duration;
 use tokio::time::Instant;
 
-/// The location that the delete marker over a discarded commit names as its origin.
-pub(super) const DISCARDED: &str = "_discarded";
-/// Entries that are settled with one commit. Their names must fit into a report.
+/// Entries that are settled with one commit.
 const ENTRIES_AT_A_TIME: usize = 64;
+/// Pause before an active site looks again for entries of an earlier generation.
+const RENEW_EVERY: Duration = Duration::from_millis(500);
 
-/// Settles all queues. Their buckets have the fence already.
-pub(super) async fn settle(peer: &Peer<'_>) -> Result<(), Failure> {
-    loop {
-        let mut settled = 0;
-        for (group, queue) in progress::queues(peer.client).await? {
-            for &lane in Lane::ALL {
-                if lane.is_queued() && queue.count(lane).versions > 0 {
-                    settled += settle_lane(peer, group, &queue, lane).await?;
+/// A queue of one shard.
+#[derive(Clone, Copy)]
+pub(super) struct Queue<'a> {
+    pub peer: &'a Peer<'a>,
+    pub group: GroupId,
+    pub row: &'a CopyQueue,
+}
+
+/// The queues that a standby has gone through, each with what changes when it gets entries that the peer was not asked about:
+/// the fence, the time of the last requeueing, and the number of failed versions. It outlasts the moves of a failback, which
+/// would otherwise have to wait for another pass.
+#[derive(Default)]
+pub(super) struct Reviewed(BTreeMap<(GroupId, CopyQueueName), (u64, Option<HybridTime>, u64)>);
+
+/// Goes through a standby's queues, unless it has done so before. Returns whether it has found any to go through.
+pub(super) async fn review(peer: &Peer<'_>, reviewed: &mut Reviewed) -> Result<bool, Failure> {
+    let mut earlier = std::mem::take(&mut reviewed.0);
+    let mut ended = Ok(false);
+    let queues = peer.client.site_queues().await.inspect_err(|_| reviewed.0 = std::mem::take(&mut earlier))?;
+    for (group, row) in queues {
+        let id = (group, row.name.clone());
+        let state = (peer.site.position.fence, row.holds().requeued, row.failed.versions);
+        let is_new = earlier.get(&id) != Some(&state) || row.count(Lane::Unchecked).versions > 0;
+        // One queue that is leased or damaged must not hold the others up.
+        if is_new && let Err(failure) = (Queue { peer, group, row: &row }).review().await {
+            ended = Err(failure);
+            continue;
+        }
+        ended = ended.map(|has_found| has_found || is_new);
+        reviewed.0.extend((!row.holds().is_resyncing).then_some((id, state)));
+    }
+    ended
+}
+
+/// Returns once an active site's queues have no entry of an earlier generation. They have some if the site has failed over
+/// while it was a standby with unsent versions. No gateway sends before that, or commits could overtake their files.
+pub(super) async fn renew(peer: &Peer<'_>) {
+    while peer.site.position.fence > 0 {
+        match renew_all(peer).await {
+            Ok(false) => return,
+            Ok(true) => {}
+            Err(failure) => tracing::info!(%failure, "the unsent versions are queued again later"),
+        }
+        tokio::time::sleep(RENEW_EVERY).await;
+    }
+}
+
+/// Returns whether any queue had such entries. Only the first gateway changes them.
+async fn renew_all(peer: &Peer<'_>) -> Result<bool, Failure> {
+    let mut has_found = false;
+    for (group, row) in peer.client.site_queues().await? {
+        let queue = Queue { peer, group, row: &row };
+        if !queue.has_stale_entries().await? {
+            continue;
+        }
+        if peer.is_first_gateway() {
+            // New entries get the generation that their shard knows.
+            if !has_found {
+                peer.client.align_buckets(peer.site).await?;
+            }
+            tables::settle_alone(queue).await?;
+            queue.renew().await?;
+        }
+        has_found = true;
+    }
+    Ok(has_found)
+}
+
+impl Queue<'_> {
+    /// Returns a page of a lane. An empty lane costs no request.
+    pub async fn page(&self, lane: Lane, after: Option<Bytes>) -> Result<CopiesPage, Failure> {
+        if self.row.count(lane).versions == 0 {
+            return Ok(CopiesPage { entries: Vec::new(), last: None });
+        }
+        let query = CopiesQuery { queue: self.row.name.clone(), lane, after };
+        self.peer.client.copies(self.group, query, Instant::now() + META_TIMEOUT).await
+    }
+
+    /// Returns whether the peer refuses an entry, or has refused it, because it is from before the last failover.
+    pub fn is_stale(&self, entry: &CopyEntry) -> bool {
+        entry.generation < self.peer.site.position.fence || entry.is_fenced()
+    }
+
+    async fn has_stale_entries(&self) -> Result<bool, Failure> {
+        for lane in Lane::UNSENT {
+            let mut after = None;
+            while let CopiesPage { entries, last: Some(last) } = self.page(lane, after).await? {
+                if entries.iter().any(|entry| self.is_stale(entry)) {
+                    return Ok(true);
                 }
+                // The other lanes are in the order of queueing, so their stale entries come first.
+                if !matches!(lane, Lane::Commits | Lane::Failed) {
+                    break;
+                }
+                after = Some(last);
             }
         }
-        // A gateway that has not heard of the new role yet may have moved entries to a lane that was done.
-        if settled == 0 {
+        Ok(false)
+    }
+
+    /// Queues the stale entries again, without asking the peer.
+    async fn renew(&self) -> Result<(), Failure> {
+        for lane in Lane::UNSENT {
+            let mut after = None;
+            while let CopiesPage { entries, last: Some(last) } = self.page(lane, after).await? {
+                self.keep_stale(&entries).await?;
+                after = Some(last);
+            }
+        }
+        Ok(())
+    }
+
+    async fn review(&self) -> Result<(), Failure> {
+        for lane in Lane::UNSENT {
+            let mut after = None;
+            while let CopiesPage { mut entries, last: Some(last) } = self.page(lane, after).await? {
+                // A resync is still adding entries, and the pass after its end asks about them.
+                entries.retain(|entry| self.is_stale(entry) || !self.row.holds().is_resyncing);
+                for some in entries.chunks(ENTRIES_AT_A_TIME) {
+                    self.review_entries(some).await?;
+                }
+                after = Some(last);
+            }
+        }
+        self.doubt_unchecked().await
+    }
+
+    async fn review_entries(&self, entries: &[CopyEntry]) -> Result<(), Failure> {
+        let bucket = self.row.name.bucket;
+        let rows =
+            try_join_all(entries.iter().map(|entry| self.peer.client.version_row(bucket, &entry.key, entry.version)))
+                .await?;
+        let found: Vec<_> = entries.iter().zip(rows).filter_map(|(entry, row)| Some((entry, row?))).collect();
+        let facts = found.iter().map(|(entry, row)| VersionFacts::of(&entry.key, row)).collect();
+        let likenesses = self.peer.compare(&self.row.bucket, facts).await?;
+        let mut arrived = Vec::new();
+        for ((entry, row), likeness) in found.into_iter().zip(likenesses) {
+            // An entry stays queued if the result names other changes than its row has. An older peer compares no changes.
+            let changed = match likeness {
+                Likeness::Missing => continue,
+                Likeness::Same if self.peer.is_checking_keys() => {
+                    row.replicated.map(|all| all.changed).unwrap_or_default()
+                }
+                Likeness::Same | Likeness::Different => ChangeTimes::default(),
+            };
+            arrived.push(CopyResult { changed, ..result(entry, CopyEnd::Stored(String::new())) });
+        }
+        // A crash must not leave a commit that has arrived looking like one that the peer lacks. But a failed entry takes no
+        // result before it is queued again, so the arrivals are reported on both sides of that.
+        self.report(arrived.clone()).await?;
+        if !entries.iter().any(|entry| self.is_stale(entry)) {
             return Ok(());
         }
+        self.keep_stale(entries).await?;
+        self.report(arrived).await
     }
-}
 
-/// Returns how many entries it has settled.
-async fn settle_lane(peer: &Peer<'_>, group: GroupId, queue: &CopyQueue, lane: Lane) -> Result<usize, Failure> {
-    let (mut after, mut settled) = (None, 0);
-    loop {
-        let query = CopiesQuery { queue: queue.name.clone(), lane, after };
-        let mut page = peer.client.copies(group, query, Instant::now() + META_TIMEOUT).await?;
-        page.entries.retain(|entry| entry.generation < peer.site.position.fence);
-        for entries in page.entries.chunks(ENTRIES_AT_A_TIME) {
-            settled += settle_entries(peer, group, queue, entries).await?;
+    async fn keep_stale(&self, entries: &[CopyEntry]) -> Result<(), Failure> {
+        self.report(
+            entries.iter().filter(|entry| self.is_stale(entry)).map(|entry| result(entry, CopyEnd::Kept)).collect(),
+        )
+        .await
+    }
+
+    /// Turns the keys that this site has noted while it was active into doubted ones, which the active site asks for.
+    async fn doubt_unchecked(&self) -> Result<(), Failure> {
+        let mut after = None;
+        while let CopiesPage { entries, last: Some(last) } = self.page(Lane::Unchecked, after).await? {
+            let mut steps = Vec::new();
+            for entry in entries {
+                steps.push(KeyStep { key: entry.key.clone(), action: KeyAction::Doubt });
+                steps.push(KeyStep { key: entry.key.clone(), action: KeyAction::Forget((Lane::Unchecked, entry)) });
+            }
+            self.peer.client.settle_keys(self.row.name.bucket, steps).await?;
+            after = Some(last);
         }
-        after = page.last;
-        if after.is_none() {
-            return Ok(settled);
+        Ok(())
+    }
+
+    /// Commits results for entries of the queue.
+    pub async fn report(&self, results: Vec<CopyResult>) -> Result<(), Failure> {
+        if results.is_empty() {
+            return Ok(());
         }
+        let leased = self.change(CopyChange::Lease(self.peer.client.config().node)).await?;
+        let fence = leased.lease.map_or(0, |lease| lease.fence);
+        self.change(CopyChange::Report(CopyReport { fence, results, error: None })).await.map(drop)
+    }
+
+    async fn change(&self, change: CopyChange) -> Result<CopyQueue, Failure> {
+        let changed =
+            self.peer.client.change_copies(self.group, &self.row.name, change, Instant::now() + META_TIMEOUT).await?;
+        changed.map_err(|refusal| Failure::new(FailureKind::Busy, format!("{}: {}", self.row.bucket, refusal.text)))
     }
 }
 
-async fn settle_entries(
-    peer: &Peer<'_>,
-    group: GroupId,
-    queue: &CopyQueue,
-    entries: &[CopyEntry],
-) -> Result<usize, Failure> {
-    let (client, mut doubtful, mut results) = (peer.client, Vec::new(), Vec::new());
-    let result = |entry: &CopyEntry, end| CopyResult {
-        key: entry.key.clone(),
-        version: entry.version,
-        changed: Default::default(),
-        end,
-    };
-    for entry in entries {
-        let Some(row) = client.version_row(queue.name.bucket, &entry.key, entry.version).await? else { continue };
-        let known = row.replicated.as_deref().cloned().unwrap_or_default();
-        // Only its tags or its lock were unsent.
-        let is_there =
-            known.origin.is_some() || known.copy(&queue.name.destination).is_some_and(|it| it.stored.is_some());
-        if !is_there && (row.marker || is_table_commit(&entry.key) || is_pointer(&entry.key)) {
-            doubtful.push((entry, row));
-        } else {
-            results.push(result(entry, CopyEnd::Kept));
-        }
-    }
-    // The power may have failed between a replica's arrival and its report.
-    let facts: Vec<VersionFacts> = doubtful.iter().map(|(entry, row)| VersionFacts::of(&entry.key, row)).collect();
-    let (found, mut lacking) = (peer.compare(&queue.bucket, facts).await?, Vec::new());
-    for ((entry, row), likeness) in doubtful.into_iter().zip(found) {
-        let is_missing = likeness == Likeness::Missing;
-        results.push(result(entry, if is_missing { CopyEnd::Discarded } else { CopyEnd::Kept }));
-        lacking.extend(is_missing.then_some((entry, row)));
-    }
-    if !lacking.is_empty() {
-        let names: Vec<String> = lacking.iter().map(|(entry, row)| describe(peer, queue, entry, row)).collect();
-        client.report_site(SiteReport::Unsent(names)).await?;
-    }
-    for (entry, row) in &lacking {
-        undo(peer, queue, entry, row).await?;
-    }
-    let leased = change(peer, group, queue, CopyChange::Lease(client.config().node)).await?;
-    let (fence, count) = (leased.lease.map_or(0, |lease| lease.fence), results.len());
-    change(peer, group, queue, CopyChange::Report(CopyReport { fence, results, error: None })).await.map(|_| count)
-}
-
-async fn change(peer: &Peer<'_>, group: GroupId, queue: &CopyQueue, change: CopyChange) -> Result<CopyQueue, Failure> {
-    let changed = peer.client.change_copies(group, &queue.name, change, Instant::now() + META_TIMEOUT).await?;
-    changed.map_err(|refusal| Failure::new(FailureKind::Busy, format!("{}: {}", queue.bucket, refusal.text)))
-}
-
-fn describe(peer: &Peer<'_>, queue: &CopyQueue, entry: &CopyEntry, row: &ObjectRow) -> String {
-    let kind = match row.marker {
-        true => "delete marker",
-        false if is_pointer(&entry.key) => "pointer",
-        // Its marker may hide the peer's commit of that name too.
-        false if row.modified.millis() / 1000 > peer.site.position.fence => "commit from after the failover",
-        false => "commit",
-    };
-    format!("{kind}: {}/{}?versionId={}", queue.bucket, entry.key, entry.version)
-}
-
-/// Returns whether a key is rewritten to name a table's latest commit. A marker would hide the version that the peer has too.
-fn is_pointer(key: &str) -> bool {
-    key == CATALOG_KEY || key.ends_with("version-hint.text") || key.ends_with("_delta_log/_last_checkpoint")
-}
-
-/// Ends a version's being current. Repeating it changes nothing.
-async fn undo(peer: &Peer<'_>, queue: &CopyQueue, entry: &CopyEntry, row: &ObjectRow) -> Result<(), Failure> {
-    let (client, bucket, key) = (peer.client, queue.name.bucket, entry.key.clone());
-    let (group, deadline) = (client.group_of(bucket, &key), Instant::now() + META_TIMEOUT);
-    let delete = DeleteObject { bucket, key, expectation: None, version: None, bypass: false, replica: None };
-    if row.marker || is_pointer(&entry.key) {
-        let erase = ErasureCommand::EraseVersion(DeleteObject { version: Some(entry.version), ..delete.clone() });
-        match client.mutate(group, erase.into(), None, deadline).await? {
-            // A lock or a snapshot keeps it.
-            Outcome::Refused(_) if !row.marker => {}
-            outcome => return accepted(queue, outcome),
-        }
-    }
-    // As a replica the marker takes its place by its time, behind all that the peer has written since, and is not sent.
-    let replica = Replica {
-        version: VersionId(!row.request.0),
-        origin: Origin { time: row.modified.next(), location: DISCARDED.into() },
-        // The bucket's own generation may be above the pair's fence.
-        generation: u64::MAX,
-        changed: Default::default(),
-        here: String::new(),
-        bypass: false,
-        announces: true,
-    };
-    let hide = ObjectCommand::DeleteObject(DeleteObject { replica: Some(Box::new(replica)), ..delete });
-    accepted(queue, client.mutate(group, hide.into(), None, deadline).await?)
-}
-
-fn accepted(queue: &CopyQueue, outcome: Outcome) -> Result<(), Failure> {
-    let Outcome::Refused(refusal) = outcome else { return Ok(()) };
-    Err(Failure::new(FailureKind::Conflict, format!("{}: {}", queue.bucket, refusal.text)))
+fn result(entry: &CopyEntry, end: CopyEnd) -> CopyResult {
+    CopyResult { key: entry.key.clone(), version: entry.version, changed: ChangeTimes::default(), end }
 }

@@ -18,7 +18,7 @@ commands! {
         ///
         /// Example: plinth site status
         Status(ShowSite),
-        /// Lets an expiry rule, a weaker lock, a deletion, an erasure or a shred of the source happen here.
+        /// Lets an expiry rule, a weaker lock, a deletion of versions or of a bucket, an erasure or a shred of the source happen here.
         ///
         /// Example: plinth site accept 3 --confirm orders
         Accept(AcceptSiteChange),

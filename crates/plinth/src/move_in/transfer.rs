@@ -78,7 +78,7 @@ impl Route {
     ) -> Request {
         let (origin, generation) = (Origin { time, location: LOCATION.into() }, self.generation);
         let (here, bypass, announces) = Default::default();
-        let replica = Replica { version, origin, generation, changed, here, bypass, announces };
+        let replica = Replica { version, origin, generation, changed, here, bypass, announces, is_from_outside: false };
         self.target.request(method, key).header(REPLICA_HEADER, replica.to_string())
     }
 

@@ -5,7 +5,7 @@
 //! of November 2026 (02a86df). All levels stay in the table, because old clusters must open.
 
 /// The highest feature level that this version supports.
-pub const FEATURE_LEVEL: u32 = 19;
+pub const FEATURE_LEVEL: u32 = 20;
 
 macro_rules! features {
     ($($level:literal => { $($(#[$doc:meta])* $name:ident,)* })*) => {
@@ -231,5 +231,10 @@ features! {
         CopiesInPlace,
         /// A pair of sites, of which one follows the other's accounts.
         Sites,
+    }
+    20 => {
+        /// Shards follow [`RULES_SITE_CHECKS`](crate::meta::RULES_SITE_CHECKS). The sites of a pair compare their keys, claims
+        /// have deadlines, and a standby adopts the buckets of an earlier pair.
+        SiteChecks,
     }
 }

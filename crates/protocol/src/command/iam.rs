@@ -30,6 +30,8 @@ choice! {
         /// Lets the change of this id happen at the standby.
         866 => AcceptChange(u64),
         867 => StartDrill,
+        /// Starts a drill that reads all bytes at both sites. It replaces a running drill that reads only a sample.
+        868 => StartFullDrill,
     }
 }
 

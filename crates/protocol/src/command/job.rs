@@ -91,6 +91,8 @@ choice! {
         821 => DistrustIndex,
         /// Has the shard compare its index of stripes with all rows, and correct it.
         822 => RebuildIndex,
+        /// Compares keys with the other site of a pair, or acts on the differences.
+        870 => SettleKeys(crate::site::keys::SettleKeys),
     }
 }
 

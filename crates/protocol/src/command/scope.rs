@@ -44,6 +44,7 @@ impl Command {
             Command::Job(Condemn(it)) => it.orphans.iter().for_each(|one| visit(one.owner.bucket, &one.owner.key)),
             Command::Job(Expire(it)) => it.expiries.iter().for_each(|one| visit(it.bucket, &one.key)),
             Command::Job(QueueCopies(it)) => it.versions.iter().for_each(|(key, _)| visit(it.bucket, key)),
+            Command::Job(SettleKeys(it)) => it.steps.iter().for_each(|step| visit(it.bucket, &step.key)),
             _ => {}
         }
     }
@@ -57,6 +58,7 @@ impl Command {
             Command::Job(JobCommand::Condemn(it)) => keep_some(&mut it.orphans, keep),
             Command::Job(JobCommand::Expire(it)) => keep_some(&mut it.expiries, keep),
             Command::Job(JobCommand::QueueCopies(it)) => keep_some(&mut it.versions, keep),
+            Command::Job(JobCommand::SettleKeys(it)) => keep_some(&mut it.steps, keep),
             _ => {}
         }
         part

@@ -66,6 +66,8 @@ record! {
         3 => reason: String,
         /// For each selector. The metadata node sets it.
         4 -> found: Vec<Matches>,
+        /// Versions that were written after this time stay. A standby sets it when it repeats an erasure of its source.
+        5 => until: Option<HybridTime>,
     }
 }
 
@@ -228,6 +230,8 @@ record! {
         /// For each selector. Empty if it was ordered before `Feature::CountedErasures`.
         12 -> counts: Vec<EntryCounts>,
         13 -> approved_by: Option<String>,
+        /// As in [`StartErasure`].
+        14 => until: Option<HybridTime>,
     }
 }
 
@@ -240,6 +244,7 @@ impl ErasureRow {
             selectors: self.selectors.clone(),
             reason: self.ordered.reason.clone(),
             found: Vec::new(),
+            until: self.until,
         }
         .check()
     }

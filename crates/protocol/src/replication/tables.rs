@@ -1,4 +1,5 @@
-//! Recognises the commits of Delta and Iceberg tables by their keys. No object is read, and nothing is configured.
+//! Recognises the commits of Delta, Iceberg, Hudi, Paimon and Lance tables by their keys. No object is read, and nothing is
+//! configured.
 
 /// The key of a bucket's index of tables.
 pub const CATALOG_KEY: &str = "~catalog";
@@ -6,25 +7,76 @@ pub const CATALOG_KEY: &str = "~catalog";
 const DELTA_LOG: &str = "_delta_log/";
 const ICEBERG_METADATA: &str = "metadata/";
 const ICEBERG_COMMIT_ENDINGS: [&str; 2] = [".metadata.json", "version-hint.text"];
+const ICEBERG_COMPRESSED_ENDING: &str = ".metadata.json.gz";
+const HUDI_FOLDER: &str = ".hoodie/";
+const PAIMON_FOLDER: &str = "snapshot/";
+const LANCE_FOLDER: &str = "_versions/";
+/// The files that writers overwrite to name a table's latest or earliest commit.
+const POINTER_NAMES: [&str; 5] =
+    ["version-hint.text", "_last_checkpoint", "LATEST", "EARLIEST", "latest_version_hint.json"];
 
 /// Returns whether a key is a table's commit: a small object that names files which were written before it.
 pub fn is_table_commit(key: &str) -> bool {
     commit_folder(key).is_some()
 }
 
+/// Returns whether a key is one of the commits that shards recognise below feature level 20.
+pub fn is_delta_or_iceberg_commit(key: &str) -> bool {
+    key.contains(DELTA_LOG) || ICEBERG_COMMIT_ENDINGS.iter().any(|ending| key.ends_with(ending))
+}
+
+/// Returns whether a commit, or the catalog, is overwritten whenever a table changes.
+pub fn is_pointer(key: &str) -> bool {
+    key == CATALOG_KEY || POINTER_NAMES.contains(&name_of(key))
+}
+
+/// Returns whether a commit is an Iceberg metadata file with a random name. Such a file never collides with another writer's
+/// file, and becomes a part of its table only when a catalog names it.
+pub fn has_unique_name(key: &str) -> bool {
+    let name = name_of(key);
+    let is_metadata = name.ends_with(ICEBERG_COMMIT_ENDINGS[0]) || name.ends_with(ICEBERG_COMPRESSED_ENDING);
+    is_metadata && name.contains('-')
+}
+
 /// Returns the folder of a commit, with its last slash. The commits of one folder keep their order.
 pub fn commit_folder(key: &str) -> Option<&str> {
-    match key.find(DELTA_LOG) {
-        Some(at) => Some(&key[..at + DELTA_LOG.len()]),
-        None => ICEBERG_COMMIT_ENDINGS.iter().any(|ending| key.ends_with(ending)).then(|| folder_of(key)),
+    if let Some(at) = key.find(DELTA_LOG) {
+        return Some(&key[..at + DELTA_LOG.len()]);
     }
+    let folder = folder_of(key);
+    if is_delta_or_iceberg_commit(key) || key.ends_with(ICEBERG_COMPRESSED_ENDING) {
+        return Some(folder);
+    }
+    let name = name_of(key);
+    let is_numbered = |number: &str| !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit());
+    let is_paimon = parent_of(folder, PAIMON_FOLDER).is_some()
+        && (name.strip_prefix("snapshot-").is_some_and(is_numbered) || matches!(name, "LATEST" | "EARLIEST"));
+    let is_lance = parent_of(folder, LANCE_FOLDER).is_some()
+        && (name.ends_with(".manifest") || name == "latest_version_hint.json");
+    if is_paimon || is_lance { Some(folder) } else { hudi_folder(key) }
+}
+
+/// Returns the folder of Hudi's timeline and its metadata table, if the key is in it. Markers, heartbeats and locks are in
+/// folders whose names begin with a dot, and are ordinary files.
+fn hudi_folder(key: &str) -> Option<&str> {
+    let (folder, rest) = key.split_at(key.find(HUDI_FOLDER)? + HUDI_FOLDER.len());
+    (parent_of(folder, HUDI_FOLDER).is_some() && !rest.starts_with('.')).then_some(folder)
 }
 
 /// Returns the folder of the table that a commit belongs to. It is empty for a table at the top of its bucket.
 pub fn table_folder(key: &str) -> Option<&str> {
     let folder = commit_folder(key)?;
-    let table = folder.strip_suffix(DELTA_LOG).or_else(|| folder.strip_suffix(ICEBERG_METADATA));
-    Some(table.filter(|table| table.is_empty() || table.ends_with('/')).unwrap_or(folder))
+    let names = [DELTA_LOG, ICEBERG_METADATA, HUDI_FOLDER, PAIMON_FOLDER, LANCE_FOLDER];
+    Some(names.into_iter().find_map(|name| parent_of(folder, name)).unwrap_or(folder))
+}
+
+/// Returns the parent of a folder, if the folder has this name.
+fn parent_of<'a>(folder: &'a str, name: &str) -> Option<&'a str> {
+    folder.strip_suffix(name).filter(|parent| parent.is_empty() || parent.ends_with('/'))
+}
+
+fn name_of(key: &str) -> &str {
+    &key[folder_of(key).len()..]
 }
 
 /// Returns the place at or before a key where a shard may be split without parting a folder of commits.
@@ -53,10 +105,20 @@ mod tests {
             ("t/metadata/version-hint.text", "t/metadata/", "t/"),
             ("t/own-metadata/v1.metadata.json", "t/own-metadata/", "t/own-metadata/"),
             ("v1.metadata.json", "", ""),
+            ("t/metadata/v2.metadata.json.gz", "t/metadata/", "t/"),
+            ("t/.hoodie/20270102.commit", "t/.hoodie/", "t/"),
+            ("t/.hoodie/timeline/20270102_20270103.deltacommit", "t/.hoodie/", "t/"),
+            ("t/.hoodie/metadata/.hoodie/20270102.deltacommit", "t/.hoodie/", "t/"),
+            ("db/t/snapshot/snapshot-12", "db/t/snapshot/", "db/t/"),
+            ("db/t/snapshot/LATEST", "db/t/snapshot/", "db/t/"),
+            ("t.lance/_versions/18446744073709551614.manifest", "t.lance/_versions/", "t.lance/"),
         ] {
             assert_eq!((commit_folder(key), table_folder(key)), (Some(folder), Some(table)), "{key}");
         }
         assert!(!["t/a.parquet", "t/metadata/a.avro", "t/_SUCCESS", CATALOG_KEY].into_iter().any(is_table_commit));
+        let files =
+            ["t/.hoodie/.temp/1/MARKERS0", "my.hoodie/a", "vm/snapshot/snapshot-1.img", "old_versions/1.manifest"];
+        assert!(!files.into_iter().any(is_table_commit));
     }
 
     #[test]

@@ -4,13 +4,36 @@ use crate::bucket::lifecycle::{
     Expiration, FilterForm, Lifecycle, LifecycleFilter, LifecycleRule, NoncurrentExpiration,
 };
 use crate::bucket::{BucketDocument, BucketRules, DocumentKind, DocumentName};
+use crate::ids::BucketId;
+use crate::object::BucketRow;
 use crate::object::lock::LockRule;
+use crate::record;
 use crate::replication::{Destination, ReplicationFilter, ReplicationRule, SiteBucket};
 use crate::site::{SiteRole, SiteRow};
 use crate::wire::Wire;
 
 /// How the name of the peer begins as a target of replication. No configured target may have such a name.
 pub const SITE_TARGET_PREFIX: &str = "_site-";
+
+record! {
+    /// What a bucket is at the other site of its pair.
+    #[derive(Copy)]
+    pub struct Twin {
+        /// The id by which the sites name the bucket to each other: its id at the site that has created it.
+        1 => pair_id: BucketId,
+        /// Its id at the other site. Another id there means that the other site has created the bucket again.
+        2 => peer_id: Option<BucketId>,
+        /// All current versions have been compared with that bucket. From then on the queues name each key that may differ.
+        3 => is_compared: bool,
+    }
+}
+
+impl BucketRow {
+    /// Returns the id by which the sites of a pair name the bucket to each other.
+    pub fn pair_id(&self) -> BucketId {
+        self.rules().twin.map_or(self.bucket, |twin| twin.pair_id)
+    }
+}
 
 impl SiteRow {
     /// Returns the peer's name as a target of replication. What an earlier pair has sent does not count for it.
@@ -69,6 +92,12 @@ impl BucketRules {
         self.replication.as_ref()?.rules.iter().find(|rule| rule.destination.is_site())
     }
 
+    /// Returns whether the bucket is or was a part of a pair. Below feature level 20 a pair leaves only a standing behind,
+    /// without the time that the failover of a single bucket has.
+    pub fn may_have_been_paired(&self) -> bool {
+        self.twin.is_some() || self.standing.as_ref().is_some_and(|it| it.since.is_none() && it.heir.is_none())
+    }
+
     /// Returns whether the bucket belongs to a pair, and takes no writes of clients here.
     pub fn is_site_standby(&self) -> bool {
         self.site_rule().is_some() && self.standing.as_ref().is_some_and(|standing| standing.is_standby)
@@ -90,6 +119,14 @@ impl BucketDocument {
         self.name.kind == DocumentKind::Lifecycle && Lifecycle::decode(&self.content).ok().is_none_or(deletes)
     }
 
+    /// Returns the document with the rules of [`Lifecycle::emptying`].
+    pub fn emptying() -> Self {
+        let name = DocumentName { kind: DocumentKind::Lifecycle, id: String::new() };
+        BucketDocument { name, content: Lifecycle::emptying().to_bytes() }
+    }
+}
+
+impl Lifecycle {
     /// Returns the lifecycle rules that empty a bucket whose deletion was accepted. Locks hold against them.
     pub fn emptying() -> Self {
         let rule = |id: &str, expiration| LifecycleRule {
@@ -112,7 +149,6 @@ impl BucketDocument {
             rule("deleted at the source", Expiration::Days(1)),
             rule("deleted at the source: markers", Expiration::Markers(true)),
         ];
-        let name = DocumentName { kind: DocumentKind::Lifecycle, id: String::new() };
-        BucketDocument { name, content: Lifecycle { rules, minimum_varies: false }.to_bytes() }
+        Lifecycle { rules, minimum_varies: false }
     }
 }

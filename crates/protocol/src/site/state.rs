@@ -1,10 +1,12 @@
 //! What the system group knows of how its pair is doing: the progress, the changes that wait for an operator, and the last
 //! drill.
 
-use crate::ids::BucketId;
+use crate::ids::{BucketId, HybridTime, VersionId};
 use crate::keys::selector::Selector;
 use crate::object::lock::LockRule;
+use crate::replication::is_pointer;
 use crate::site::SiteRow;
+use crate::site::gaps::Gap;
 use crate::wire::{Wire, WireError};
 use crate::{choice, record};
 use bytes::Bytes;
@@ -13,36 +15,20 @@ use bytes::Bytes;
 pub const CHANGES_BYTES_MAX: usize = 384 << 10;
 /// Most bytes of any other report, and of the names of unsent versions.
 pub const SITE_REPORT_BYTES_MAX: usize = 128 << 10;
+/// How the error of the progress begins if both sites are standbys.
+pub const NOBODY_WRITES: &str = "neither site takes writes";
 /// How the reason of an erasure or a shred begins that the peer has ordered. Such a one is not sent back.
 pub const ORDERED_BY_PEER: &str = "ordered at the other site: ";
 
-record! {
-    /// Something that does not follow.
-    #[derive(PartialOrd, Ord)]
-    pub struct Gap {
-        /// A bucket's name, or a text with a space, which no bucket has for its name.
-        1 => subject: String,
-        2 => text: String,
-        /// The standby lacks data or identities because of it, and not only a setting.
-        3 => is_loss: bool,
-    }
-}
-
-impl Gap {
-    /// Makes one because of which the standby lacks data or identities.
-    pub fn loss(subject: &str, text: impl Into<String>) -> Self {
-        Gap { subject: subject.into(), text: text.into(), is_loss: true }
-    }
-
-    /// Returns the subject for an account. A bucket may have the account's name, and one with a loss is not waited for.
-    pub fn account(name: &str) -> String {
-        format!("account {name}")
-    }
-
-    /// Makes one because of which the standby lacks a setting.
-    pub fn setting(subject: &str, text: impl Into<String>) -> Self {
-        Gap { is_loss: false, ..Gap::loss(subject, text) }
-    }
+/// Returns how a version is listed that was hidden after a failover, or a delete marker that was removed.
+pub fn unsent_name(bucket: &str, key: &str, id: VersionId, is_marker: bool) -> String {
+    let kind = match is_marker {
+        true => "delete marker",
+        false if is_pointer(key) => "pointer",
+        false => "commit",
+    };
+    let id = if id == VersionId::NULL { "null".into() } else { id.to_string() };
+    format!("{kind}: {bucket}/{key}?versionId={id}")
 }
 
 record! {
@@ -60,6 +46,8 @@ record! {
         6 => gaps: Vec<Gap>,
         /// Why the last exchange has failed.
         7 => error: Option<String>,
+        /// The accounts that it speaks of. From feature level 20 on.
+        8 -> accounts: Vec<String>,
     }
 }
 
@@ -76,6 +64,8 @@ choice! {
         4 => Erasure((u64, Vec<Selector>)),
         /// The peer's shred of this id.
         5 => Shred(u64),
+        /// The peer's deletions of current versions by their ids: the number of keys, and when the last one was recorded here.
+        6 => Removal((u64, HybridTime)),
     }
 }
 
@@ -83,6 +73,11 @@ impl Destruction {
     /// Returns whether an operator carries it out, and not the gateways.
     pub fn is_order(&self) -> bool {
         matches!(self, Destruction::Erasure(_) | Destruction::Shred(_))
+    }
+
+    /// Returns whether it is a deletion of versions by their ids.
+    pub fn is_removal(&self) -> bool {
+        matches!(self, Destruction::Removal(_))
     }
 }
 
@@ -96,13 +91,15 @@ record! {
         3 => name: String,
         4 => what: Destruction,
         5 => is_accepted: bool,
+        /// For an erasure: the peer still has the versions that were written after this time. From feature level 20 on.
+        6 -> until: Option<HybridTime>,
     }
 }
 
 impl WaitingChange {
     /// Makes one that is yet to be reported.
     pub fn new(bucket: BucketId, name: &str, what: Destruction) -> Self {
-        WaitingChange { id: 0, bucket, name: name.into(), what, is_accepted: false }
+        WaitingChange { id: 0, bucket, name: name.into(), what, is_accepted: false, until: None }
     }
 }
 
@@ -125,6 +122,28 @@ record! {
         9 => settings: u64,
         /// The first buckets with missing or different versions.
         10 => faulty: Vec<String>,
+        /// The operator has asked for all bytes to be read. From feature level 20 on.
+        11 -> reads_all: bool,
+        /// Absent unless both sites have feature level 20.
+        12 -> contents: Option<DrillContents>,
+    }
+}
+
+record! {
+    /// What a drill has found by comparing current versions, and by reading bytes.
+    #[derive(Default, Copy)]
+    pub struct DrillContents {
+        /// Keys for which the sites serve different versions.
+        1 => different_current: u64,
+        /// Versions of which both sites were asked to read some or all bytes.
+        2 => read_versions: u64,
+        3 => read_bytes: u64,
+        /// Those that one of the sites could not read.
+        4 => unreadable: u64,
+        /// Those whose bytes differ.
+        5 => different_bytes: u64,
+        /// The stripes that the standby knows to be lost.
+        6 => lost_stripes: u64,
     }
 }
 
@@ -151,13 +170,15 @@ record! {
         5 => last_change: u64,
         /// How many changes operators have accepted.
         6 => accepted: u64,
-        /// The first commits and delete markers that were discarded since the last failover.
+        /// The first commits that were hidden after failovers, and the first delete markers that were removed.
         7 => unsent: Vec<String>,
         /// How many there are in all.
         8 => unsent_count: u64,
         9 => drill: Option<Drill>,
         /// The `paired_s` of the peer, once it has answered.
         10 => peer_paired_s: Option<u64>,
+        /// The gaps that a standby has found by itself. It knows them also while the other site is down.
+        11 -> own_gaps: Vec<Gap>,
     }
 }
 
@@ -183,13 +204,30 @@ choice! {
         5 => Drill(Drill),
         /// Sets `peer_paired_s`, unless that is known.
         6 => Met(u64),
+        /// Replaces a standby's own gaps, and the removals that wait. Refused unless the site follows.
+        7 => Own((Vec<Gap>, Vec<WaitingChange>)),
     }
 }
 
 impl SiteReport {
     /// Checks the limits.
     pub fn check(&self) -> Result<(), WireError> {
-        let more = if matches!(self, SiteReport::Changes(_)) { CHANGES_BYTES_MAX } else { 0 };
+        let more = if matches!(self, SiteReport::Changes(_) | SiteReport::Own(_)) { CHANGES_BYTES_MAX } else { 0 };
         (self.to_wire().len() <= SITE_REPORT_BYTES_MAX + more).then_some(()).ok_or(WireError::OutOfRange("report"))
+    }
+
+    /// Removes the fields of feature level 20. Older voters would drop them, and their rows would differ from the others'.
+    pub fn remove_newer_fields(&mut self) {
+        match self {
+            SiteReport::Progress(progress) => {
+                progress.accounts.clear();
+                for gap in &mut progress.gaps {
+                    gap.kind = None;
+                    gap.count = None;
+                }
+            }
+            SiteReport::Changes((_, changes)) => changes.iter_mut().for_each(|change| change.until = None),
+            _ => {}
+        }
     }
 }

@@ -28,6 +28,7 @@ pub mod replication;
 pub mod scale;
 pub mod sets;
 pub mod sharing;
+pub mod site_checks;
 pub mod sites;
 pub mod snapshots;
 pub mod splits;

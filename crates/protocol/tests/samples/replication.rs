@@ -86,6 +86,7 @@ fn replicas(samples: &mut Samples) {
         here,
         bypass: true,
         announces: false,
+        is_from_outside: false,
     };
     let state =
         ReplicaState { replica: replica.clone(), tags: vec![("k".into(), "v".into())], lock: ObjectLock::default() };
@@ -100,7 +101,7 @@ fn replicas(samples: &mut Samples) {
         Peer::parse(&String::from_utf8_lossy(bytes)).as_ref() == Some(&peer)
     });
     samples.numbered(&Lane::ALL[..6]);
-    samples.numbered(&Lane::ALL[6..]);
+    samples.numbered(&Lane::ALL[6..8]);
     samples.record([origin]);
     samples.record([CHANGED]);
     samples.record([replica.clone()]);

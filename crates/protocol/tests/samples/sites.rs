@@ -12,12 +12,14 @@ use plinth_protocol::object::Etag;
 use plinth_protocol::object::lock::{DefaultRetention, LegalHold, LockRule, ObjectLock, RetentionMode};
 use plinth_protocol::replication::{CopyEnd, ReplicationChange, SiteBucket};
 use plinth_protocol::site::calls::*;
+use plinth_protocol::site::gaps::Gap;
 use plinth_protocol::site::state::*;
 use plinth_protocol::site::*;
 use plinth_protocol::{BucketId, VersionId};
 
 const BUCKET: BucketId = BucketId(0xb0);
-const POSITION: Position = Position { role: SiteRole::Claiming, generation: 8, fence: 7, leaves_gaps: true };
+pub(super) const POSITION: Position =
+    Position { role: SiteRole::Claiming, generation: 8, fence: 7, leaves_gaps: true, until_ms: None };
 const STAMP: CopyStamp = CopyStamp { generation: 8, read_ms: 300 };
 const LOCK: LockRule =
     LockRule { default: Some(DefaultRetention { mode: RetentionMode::Governance, count: 1, in_years: true }) };
@@ -36,9 +38,21 @@ fn site() -> SiteRow {
     }
 }
 
+fn gap() -> Gap {
+    Gap { subject: "b".into(), text: "why".into(), is_loss: true, kind: None, count: None }
+}
+
 fn progress() -> SiteProgress {
-    let (gaps, error) = (vec![Gap::loss("b", "why")], Some("down".into()));
-    SiteProgress { complete_ms: Some(300), buckets: 2, copying: 1, pending: 3, pending_bytes: 4, gaps, error }
+    SiteProgress {
+        complete_ms: Some(300),
+        buckets: 2,
+        copying: 1,
+        pending: 3,
+        pending_bytes: 4,
+        gaps: vec![gap()],
+        error: Some("down".into()),
+        accounts: Vec::new(),
+    }
 }
 
 fn change() -> WaitingChange {
@@ -77,7 +91,7 @@ fn commands(samples: &mut Samples) {
 }
 
 fn state(samples: &mut Samples) {
-    samples.record([Gap::loss("b", "why")]);
+    samples.record([gap()]);
     samples.choice([
         Destruction::Expiry(Bytes::from_static(b"rules")),
         Destruction::Lock(LOCK),
@@ -96,6 +110,7 @@ fn state(samples: &mut Samples) {
         different: 6,
         settings: 7,
         faulty: vec!["b".into()],
+        ..Drill::default()
     };
     let state = SiteState {
         progress: shown(samples, progress()),
@@ -108,6 +123,7 @@ fn state(samples: &mut Samples) {
         unsent_count: 1,
         drill: Some(shown(samples, drill.clone())),
         peer_paired_s: Some(5),
+        own_gaps: Vec::new(),
     };
     let view = SiteView { site: Some(site()), state: shown(samples, state) };
     samples.record([view.clone()]);
@@ -132,6 +148,8 @@ fn calls(samples: &mut Samples) {
         lock: Some(LOCK),
         documents: vec![BucketDocument { name, content: Bytes::from_static(b"tags") }],
         notifications: Some(Notifications { bucket: "b".into(), account: "a".into(), rules: Vec::new() }),
+        sender_id: None,
+        compared_with: None,
     };
     let (entities, buckets) = (vec![Entity::Account(AccountRow::new(300))], vec![shown(samples, bucket)]);
     let accounts = vec![shown(samples, AccountCopy { name: "a".into(), entities, buckets })];
@@ -144,10 +162,27 @@ fn calls(samples: &mut Samples) {
         marker: true,
         etag: Some(Etag { md5: [1; 16], parts: None }),
         lock: ObjectLock { legal_hold: Some(LegalHold::On), ..ObjectLock::default() },
+        tags: None,
+        time: None,
+        changed: None,
+        is_queued: false,
     };
     let compare = SiteCall::Compare(("b".into(), vec![shown(samples, facts)]));
     samples.choice([SiteCall::Hello((POSITION, progress())), SiteCall::Copy(copy), compare]);
-    samples.record([Greeting { position: POSITION, accepted: 1, paired_s: 5, peer_paired_s: Some(6) }]);
-    samples.record([CopyTaken { held: vec![BUCKET], gaps: progress().gaps, is_partial: true, differences: 1 }]);
+    samples.record([Greeting {
+        position: POSITION,
+        accepted: 1,
+        paired_s: 5,
+        peer_paired_s: Some(6),
+        checks_keys: false,
+        claim_ms: None,
+    }]);
+    samples.record([CopyTaken {
+        held: vec![BUCKET],
+        gaps: progress().gaps,
+        is_partial: true,
+        differences: 1,
+        own_ids: Vec::new(),
+    }]);
     samples.numbered(Likeness::ALL);
 }

@@ -94,7 +94,7 @@ pub(crate) fn of_command(command: &Command) -> Permitted {
         }
         Command::Iam(IamCommand::RevokeAccessKey(_)) => &[AccountAdministrator, SecurityOfficer],
         Command::Iam(IamCommand::MoveSite(_)) => OPERATORS,
-        Command::Iam(IamCommand::StartDrill) => &[Operator, SecurityOfficer],
+        Command::Iam(IamCommand::StartDrill | IamCommand::StartFullDrill) => &[Operator, SecurityOfficer],
         Command::Iam(IamCommand::AcceptChange(_)) => &[AccountAdministrator, SecurityOfficer],
         Command::Iam(IamCommand::FollowSite(_) | IamCommand::FollowAccount(_) | IamCommand::ReportSite(_)) => NOBODY,
         Command::Iam(_) => ADMINISTRATORS,

@@ -267,6 +267,7 @@ impl Words<'_> {
             }
             IamCommand::AcceptChange(id) => act("AcceptChange", named("change", id), ""),
             IamCommand::StartDrill => act("StartSiteDrill", cluster(), ""),
+            IamCommand::StartFullDrill => act("StartSiteDrill", cluster(), "all bytes"),
             IamCommand::ReportKeys(_) | IamCommand::RewrapSecrets(_) | IamCommand::ReportSite(_) => return None,
         })
     }
@@ -337,7 +338,7 @@ impl Words<'_> {
             | Condemn(_) | SettleMoves(_) | LeaseJob(_) | ReportJob(_) | IssueToken(_) | MarkMissing(_)
             | RecordDamage(_) | AdvanceSafePoint(_) | HoldRead(_) | ReleaseRead(_) | ParkDeletes(_)
             | LearnQuotas(_) | Reseal(_) | QueueCopies(_) | FillClone(_) | ReportUpgrade(_) | IndexStripes
-            | DivideJob(_) | DistrustIndex => return None,
+            | DivideJob(_) | DistrustIndex | SettleKeys(_) => return None,
             RebuildIndex => act("RebuildIndex", cluster(), ""),
         })
     }

@@ -153,6 +153,8 @@ pub(super) fn replication(change: &ReplicationChange) -> String {
             format!("{} with {}", if it.is_standby { "standby" } else { "active" }, it.destination)
         }
         ReplicationChange::Leave => "no other site".into(),
+        ReplicationChange::Twin(it) if it.is_compared => "compared with the other site".into(),
+        ReplicationChange::Twin(_) | ReplicationChange::NewTwin(_) => "to be compared with the other site".into(),
         ReplicationChange::Remove => "no replication".into(),
         ReplicationChange::Resync(_) => "a resync begins".into(),
         ReplicationChange::Resynced(_) => "a resync ends".into(),

@@ -107,6 +107,7 @@ impl<V: View> Apply<'_, V> {
         }
         let is_current = matches!(place, Place::Latest(_)) && !row.marker;
         let Some(body) = &version.body else {
+            self.queue_import(bucket, key, &mut row, &place)?;
             self.import_marker(bucket, key, &row, place, &rules)?;
             self.keep_arrival(bucket, key, Version { row, is_current });
             return Ok(Imported::Written);
@@ -129,6 +130,7 @@ impl<V: View> Apply<'_, V> {
         }
         row.made = None;
         row.lock = self.imported_lock(bucket, version)?;
+        self.queue_import(bucket, key, &mut row, &place)?;
         let holder = Holder::of_object(bucket, key, &row);
         match place {
             Place::Latest(succession) => self.publish(bucket, key, *succession, &row, body)?,
@@ -142,6 +144,18 @@ impl<V: View> Apply<'_, V> {
         self.track_stripes(holder, &body.body);
         self.keep_arrival(bucket, key, Version { row, is_current });
         Ok(Imported::Written)
+    }
+
+    /// Queues a version for the other site of a pair. That site may have it already, below versions that are gone here.
+    fn queue_import(
+        &mut self,
+        bucket: BucketId,
+        key: &str,
+        row: &mut ObjectRow,
+        place: &Place,
+    ) -> Result<(), StateError> {
+        self.queue_for_site(bucket, key, row)?;
+        if matches!(place, Place::Latest(_)) { self.note_key(bucket, key) } else { Ok(()) }
     }
 
     /// Gives a replica that has just been stored the time of its first arrival back. Recoveries and lifecycle rules go by that.

@@ -108,6 +108,8 @@ impl<V: View> Apply<'_, V> {
     pub(crate) fn charge(&mut self, bucket: BucketId, change: Change) -> Decided<()> {
         let counted = self.bucket(bucket)?.ok().and_then(|row| Some((row.record.quota.clone()?, usage(&row.record))));
         let Some((own, used)) = counted else { return Ok(Ok(())) };
+        // A standby site keeps versions that its source has deleted, so it may need more than the same quota.
+        let change = if self.is_following(bucket)? { change.unchecked() } else { change };
         let mut account = self.account_quota(&own.account)?;
         let [before, after] = change.usage();
         let is_shared = own.quota != Quota::default() && self.is_cut(bucket)?;

@@ -173,6 +173,11 @@ impl<V: View> Apply<'_, V> {
         )
     }
 
+    pub(super) fn forget_min_kek_version(&mut self, bucket: BucketId) -> Result<(), StateError> {
+        let known = self.bucket_keys(bucket)?;
+        self.set_bucket_keys(bucket, &BucketKeysRow { min_version: None, ..known }).map(drop)
+    }
+
     pub(crate) fn set_gate(&mut self, set: &SetGate) -> Result<Outcome, StateError> {
         let known = self.bucket_keys(set.bucket)?;
         if known.gate == Some(Gate::Shredded) || set.step < known.step {

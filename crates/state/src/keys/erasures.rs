@@ -177,6 +177,7 @@ impl<V: View> Apply<'_, V> {
             restored_from: None,
             counts: (0..start.selectors.len()).filter(|_| is_counted).map(entry).collect(),
             approved_by: self.approver.clone().filter(|_| is_counted),
+            until: start.until,
         })
     }
 

@@ -8,7 +8,7 @@ use crate::store::row_keys;
 use crate::store::rows::BucketName;
 use crate::store::{Family, View};
 use plinth_env::{InjectedFault, injected};
-use plinth_protocol::keys::encryption::{AddKek, KEK_VERSIONS_MAX, KekRing, KekScope, KekVersion};
+use plinth_protocol::keys::encryption::{ALL_VERSIONS, AddKek, KEK_VERSIONS_MAX, KekRing, KekScope, KekVersion};
 use plinth_protocol::meta::{Command, Outcome, RefusalKind};
 use plinth_protocol::object::BucketRow;
 
@@ -66,6 +66,10 @@ impl<V: View> Apply<'_, V> {
         let Some((bucket, kek)) = lowest else { return Ok(Ok(())) };
         // The command itself refuses a bucket that is not open.
         let min_version = self.bucket(bucket)?.ok().and_then(|row| row.record.min_kek_version).unwrap_or(0);
+        // Release 0.4.0 has created a standby's bucket again under the id of a deleted one, whose floor refuses every version.
+        if min_version == ALL_VERSIONS && self.site_queue(bucket)?.is_some() {
+            return self.forget_min_kek_version(bucket).map(Ok);
+        }
         Ok(match kek < min_version && !injected(InjectedFault::IgnoreMinKekVersion) {
             true => Err(refusal(
                 RefusalKind::KekTooOld,

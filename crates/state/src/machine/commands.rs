@@ -20,6 +20,8 @@ use plinth_protocol::object::PartRow;
 use plinth_protocol::object::class::StorageClass;
 use plinth_protocol::repair::damage::MarkDisk;
 use plinth_protocol::replication::{ChangeCopies, CopyChange, Replica, ReplicationChange};
+use plinth_protocol::site::MoveSite;
+use plinth_protocol::site::state::SiteReport;
 use plinth_protocol::usage::UsageCommand;
 use plinth_protocol::{GROUP_SYSTEM, GroupId, NodeId, RequestId, Role};
 
@@ -138,7 +140,7 @@ commands! { apply, request, whole:
     }
     Cluster(ClusterCommand) {
         RaiseFence(writer) => Shards, NOBODY, Base, Ok(apply.raise_fence(*writer));
-        RaiseRules(rules) => Shards, NOBODY, match *rules { ..=RULES_STRICT => StrictRules, RULES_METERED => Metering, _ => SplitSafeRules }, Ok(apply.raise_rules(*rules));
+        RaiseRules(rules) => Shards, NOBODY, match *rules { ..=RULES_STRICT => StrictRules, RULES_METERED => Metering, RULES_SPLIT_SAFE => SplitSafeRules, _ => SiteChecks }, Ok(apply.raise_rules(*rules));
         ConfirmTime => All, OPERATORS, StrictRules, Ok(apply.confirm_time());
         Recover(recovery) => All, NOBODY, SurvivorRecovery, apply.recover(recovery);
         RegisterWriter(node) => System, GATEWAYS, Base, apply.register_writer(*node);
@@ -186,12 +188,13 @@ commands! { apply, request, whole:
         RewrapSecrets(changes) => System, NOBODY, Encryption, apply.rewrap_secrets(changes);
         PairSite(site) => System, OPERATORS, Sites, apply.pair_site(site);
         UnpairSite => System, OPERATORS, Sites, apply.unpair_site();
-        MoveSite(it) => System, OPERATORS, Sites, apply.move_site(it, true);
-        FollowSite(it) => System, GATEWAYS, Sites, apply.move_site(it, false);
+        MoveSite(it) => System, OPERATORS, move_feature(it), apply.move_site(it, true);
+        FollowSite(it) => System, GATEWAYS, move_feature(it), apply.move_site(it, false);
         FollowAccount(follow) => System, GATEWAYS, Sites, apply.follow_account(follow);
-        ReportSite(report) => System, GATEWAYS, Sites, apply.report_site(report);
+        ReportSite(report) => System, GATEWAYS, if matches!(**report, SiteReport::Own(_)) { SiteChecks } else { Sites }, apply.report_site(report);
         AcceptChange(id) => System, OPERATORS, Sites, apply.accept_change(*id);
-        StartDrill => System, OPERATORS, Sites, apply.start_drill();
+        StartDrill => System, OPERATORS, Sites, apply.start_drill(false);
+        StartFullDrill => System, OPERATORS, SiteChecks, apply.start_drill(true);
     }
     Archive(ArchiveCommand) {
         Grant(grant) => All, OPERATORS, if grant.limits.is_hold_chosen { WatchedGrants } else { Backups }, apply.grant(grant);
@@ -247,6 +250,7 @@ commands! { apply, request, whole:
             if matches!(command.change, QueueChange::ReplayAfter(_)) { OrderedReplays } else { Events }, apply.change_queue(request, command);
         ChangeCopies(command) => Shards, if matches!(command.change, CopyChange::Retry(_) | CopyChange::GiveUp(_)) { OPERATORS } else { GATEWAYS }, Replication, apply.change_copies(command);
         QueueCopies(command) => Shards, GATEWAYS, Replication, apply.queue_copies(command);
+        SettleKeys(command) => Shards, GATEWAYS, SiteChecks, apply.settle_keys(command);
         CreateJob(create) => System, creators(create), job_feature(create.kind), apply.create_job(create);
         LeaseJob(take) => System, GATEWAYS, if take.part.is_some() { JobParts } else { Jobs }, apply.lease_job(take);
         DivideJob(divide) => System, GATEWAYS, JobParts, apply.divide_job(divide);
@@ -292,7 +296,7 @@ commands! { apply, request, whole:
         SampleStorage(sizes) => System, GATEWAYS, Metering, apply.sample_storage(sizes);
     }
     Erasure(ErasureCommand) {
-        StartErasure(start) => System, OPERATORS, if start.found.is_empty() { Erasures } else { CountedErasures }, apply.start_erasure(start);
+        StartErasure(start) => System, OPERATORS, if start.until.is_some() { SiteChecks } else if start.found.is_empty() { Erasures } else { CountedErasures }, apply.start_erasure(start);
         EraseVersion(delete) => Shards, GATEWAYS, Erasures, apply.delete_object(request, delete);
         ReportErasure(report) => System, GATEWAYS, Erasures, apply.report_erasure(report);
         AdvanceErasure(id) => System, GATEWAYS, Erasures, apply.advance_erasure(*id);
@@ -327,6 +331,7 @@ commands! { apply, request, whole:
 /// Returns the rules that shards follow at a feature level.
 pub fn rules_at(level: u32) -> u32 {
     match level {
+        _ if level >= Feature::SiteChecks.level() => RULES_SITE_CHECKS,
         _ if level >= Feature::SplitSafeRules.level() => RULES_SPLIT_SAFE,
         _ if level >= Feature::Metering.level() => RULES_METERED,
         _ => RULES_STRICT,
@@ -393,6 +398,7 @@ fn carriers(rules: &BucketRules) -> &'static [Role] {
 
 fn rules_feature(rules: &BucketRules) -> Feature {
     match &rules.replication {
+        _ if rules.twin.is_some() => Feature::SiteChecks,
         _ if rules.site_rule().is_some() => Feature::Sites,
         _ if rules.senders.is_some() => Feature::NamedSenders,
         Some(replication) if replication.is_checked => Feature::NamedSenders,
@@ -403,7 +409,15 @@ fn rules_feature(rules: &BucketRules) -> Feature {
 }
 
 fn replica_feature(replica: &Replica) -> Feature {
-    if replica.announces { Feature::NamedSenders } else { Feature::Replication }
+    match replica {
+        Replica { is_from_outside: true, .. } => Feature::SiteChecks,
+        Replica { announces: true, .. } => Feature::NamedSenders,
+        _ => Feature::Replication,
+    }
+}
+
+fn move_feature(command: &MoveSite) -> Feature {
+    if command.from.until_ms.or(command.to.until_ms).is_some() { Feature::SiteChecks } else { Feature::Sites }
 }
 
 fn pool_feature(change: &PoolChange) -> Feature {
@@ -451,6 +465,7 @@ fn change_feature(change: &BucketChange) -> Feature {
             Feature::Encryption
         }
         BucketChange::Replication(ReplicationChange::Join(_) | ReplicationChange::Leave) => Feature::Sites,
+        BucketChange::Replication(ReplicationChange::Twin(_) | ReplicationChange::NewTwin(_)) => Feature::SiteChecks,
         BucketChange::Replication(ReplicationChange::Accept(_)) => Feature::NamedSenders,
         BucketChange::Replication(ReplicationChange::Configure(replication)) if replication.is_checked => {
             Feature::NamedSenders

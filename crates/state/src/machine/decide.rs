@@ -96,6 +96,7 @@ impl<V: View> Apply<'_, V> {
         decided!(self.check_standing(&mutation.command));
         decided!(self.check_min_kek_version(&mutation.command));
         let outcome = self.execute(mutation.request, &mutation.command)?;
+        self.note_refusal(&mutation.command, &outcome)?;
         self.write_raised(mutation.request, mutation.actor.as_ref(), &outcome)?;
         Ok(outcome)
     }

@@ -103,6 +103,9 @@ pub fn row_operations(command: &Command) -> usize {
             _ => EACH + EACH * COPIES_MAX,
         },
         Command::Job(JobCommand::QueueCopies(asked)) => EACH + 4 * EACH * asked.versions.len(),
+        Command::Job(JobCommand::SettleKeys(asked)) => {
+            EACH + 4 * EACH * asked.steps.len() + 2 * EACH * crate::replication::key_steps::MOVES_MAX
+        }
         Command::Job(JobCommand::Condemn(condemn)) => EACH + 5 * condemn.orphans.len(),
         Command::Job(JobCommand::IssueToken(scope)) => EACH + WIDTH_MAX * scope.stripes.len(),
         Command::Job(JobCommand::Restore(restore)) => EACH + 3 * restore.stripes.len(),
@@ -395,7 +398,9 @@ fn check_iam(command: &IamCommand) -> Checked {
         IamCommand::FollowAccount(follow) => follow.change.check(),
         IamCommand::ReportSite(report) => report.check(),
         IamCommand::MoveSite(_) | IamCommand::FollowSite(_) => Ok(()),
-        IamCommand::UnpairSite | IamCommand::AcceptChange(_) | IamCommand::StartDrill => Ok(()),
+        IamCommand::UnpairSite | IamCommand::AcceptChange(_) | IamCommand::StartDrill | IamCommand::StartFullDrill => {
+            Ok(())
+        }
     }
 }
 
@@ -518,6 +523,7 @@ fn check_job(command: &JobCommand) -> Checked {
         JobCommand::FillIn(filled) => check_filled(filled),
         JobCommand::ChangeQueue(asked) => asked.check(),
         JobCommand::ChangeCopies(asked) => asked.check(),
+        JobCommand::SettleKeys(asked) => asked.check(),
         JobCommand::QueueCopies(asked) => {
             check_that(asked.versions.len() <= COPIES_MAX, "versions")?;
             asked.versions.iter().try_for_each(|(key, _)| check_key(key))

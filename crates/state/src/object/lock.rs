@@ -67,6 +67,19 @@ impl<V: View> Apply<'_, V> {
         Ok(self.check_lock_enabled(bucket)?.and_then(|()| self.check_future(lock.retention)))
     }
 
+    /// Returns the lock of a version that a request writes. At a standby site that is a replica, which keeps the lock of its
+    /// original: the bucket's default may be younger than the version.
+    pub(crate) fn written_lock(
+        &mut self,
+        bucket: BucketId,
+        named: Option<&ObjectLock>,
+    ) -> Result<Option<Box<ObjectLock>>, StateError> {
+        if !self.is_following(bucket)? {
+            return self.new_lock(bucket, named);
+        }
+        Ok(named.map(|lock| Box::new(ObjectLock { jumped_ms: self.confirmed_jumps(), ..*lock })))
+    }
+
     /// Returns the lock of a new version: the one that was named, with the bucket's default if that has no retention.
     pub(crate) fn new_lock(
         &mut self,

@@ -106,7 +106,7 @@ impl<V: View> Apply<'_, V> {
             tags: put.tags.clone(),
             class: put.class,
             encryption: body.envelope.as_deref().map(Envelope::encryption),
-            lock: self.new_lock(bucket, put.lock.as_deref())?,
+            lock: self.written_lock(bucket, put.lock.as_deref())?,
             ..ObjectRow::new(put.size_bytes, put.etag.clone(), succession.modified, request)
         };
         crate::replication::replicas::adopt(&mut row, put.replica.as_deref());

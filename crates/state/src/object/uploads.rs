@@ -237,7 +237,7 @@ impl<V: View> Apply<'_, V> {
             tags: upload.tags.clone(),
             class: upload.class,
             encryption: upload.envelope.as_deref().map(Envelope::encryption),
-            lock: self.new_lock(complete.bucket, upload.lock.as_deref())?,
+            lock: self.written_lock(complete.bucket, upload.lock.as_deref())?,
             ..ObjectRow::new(size_bytes, etag, succession.modified, request)
         };
         crate::replication::replicas::adopt(&mut row, replica);

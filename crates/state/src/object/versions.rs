@@ -26,7 +26,8 @@ pub(crate) struct Succession {
     pub modified: HybridTime,
     /// The new one is a replica that is older than the latest: it goes into the history, and displaces nothing.
     is_late: bool,
-    /// The new one is queued for the destinations that its bucket's rules name. What a restore writes is not.
+    /// The new one is queued for the destinations that its bucket's rules name. What a restore writes is not, except
+    /// for a standby site.
     pub replicates: bool,
 }
 
@@ -133,6 +134,9 @@ impl<V: View> Apply<'_, V> {
         let is_late = succession.is_late;
         let queued = if succession.replicates { self.queue_new(bucket, key, row)? } else { None };
         let row = queued.as_ref().unwrap_or(row);
+        if row.is_replica() {
+            self.note_arrival(bucket, key, is_late)?;
+        }
         self.make_way(bucket, key, succession)?;
         self.count_object(bucket, 1, row.size_bytes, count_up)?;
         self.count_class(bucket, row.class, row.size_bytes)?;
@@ -162,7 +166,7 @@ impl<V: View> Apply<'_, V> {
         self.mark_as(bucket, key, current, request, true)
     }
 
-    /// The same. As in S3, the markers that lifecycle rules make are not replicated.
+    /// The same. As in S3, the markers that lifecycle rules make are not replicated, except to a standby site.
     pub(crate) fn mark_as(
         &mut self,
         bucket: BucketId,
@@ -187,7 +191,7 @@ impl<V: View> Apply<'_, V> {
         bucket: BucketId,
         key: &str,
         succession: Succession,
-        row: ObjectRow,
+        mut row: ObjectRow,
         replicates: bool,
     ) -> Decided<Removal> {
         // Whoever is over a quota can still delete an object, but not mark keys that have none.
@@ -195,18 +199,76 @@ impl<V: View> Apply<'_, V> {
         if let Err(refusal) = self.charge(bucket, change)? {
             return Ok(Err(refusal));
         }
+        if row.is_replica() {
+            self.note_arrival(bucket, key, succession.is_late)?;
+        }
         if !succession.is_late {
             self.make_way(bucket, key, succession)?;
             self.batch.delete(Family::Objects, row_keys::object(bucket, key));
         }
-        let row = if replicates { self.queue_new(bucket, key, &row)?.unwrap_or(row) } else { row };
+        if replicates || row.is_replica() {
+            row = self.queue_new(bucket, key, &row)?.unwrap_or(row);
+        } else if self.is_following(bucket)? {
+            self.note_key(bucket, key)?;
+        } else {
+            self.queue_for_site(bucket, key, &mut row)?;
+        }
         self.put_history(bucket, key, &row)?;
         self.count_marker(bucket, count_up)?;
         Ok(Ok(Removal { version: row.version_id(), marker: true }))
     }
 
+    /// Puts a delete marker over a key's current object. No quota refuses the marker, and no queue gets it.
+    pub(crate) fn cover(
+        &mut self,
+        bucket: BucketId,
+        key: &str,
+        current: ObjectRow,
+        marker: &ObjectRow,
+    ) -> Result<(), StateError> {
+        let _ = self.charge(bucket, Change::of_object(None, Some(0)).unchecked())?;
+        self.move_to_history(bucket, key, &current);
+        self.batch.delete(Family::Objects, row_keys::object(bucket, key));
+        self.put_history(bucket, key, marker)?;
+        self.count_marker(bucket, count_up)
+    }
+
+    /// Replaces the row of a version by one with an earlier time, which no other version of the key has.
+    pub(crate) fn retime(
+        &mut self,
+        bucket: BucketId,
+        key: &str,
+        old: &Version,
+        new: &ObjectRow,
+    ) -> Result<(), StateError> {
+        let (family, place) = old.place(bucket, key);
+        self.batch.delete(family, place);
+        self.move_to_history(bucket, key, new);
+        if old.is_current { self.promote(bucket, key) } else { Ok(()) }
+    }
+
     /// Destroys one version for good, unless it is locked or in use. The one before it may become current.
-    pub(crate) fn remove(&mut self, bucket: BucketId, key: &str, mut version: Version, bypass: bool) -> Decided<()> {
+    pub(crate) fn remove(&mut self, bucket: BucketId, key: &str, version: Version, bypass: bool) -> Decided<()> {
+        let Some(site) = self.site_queue(bucket)? else { return self.remove_unnoted(bucket, key, version, bypass) };
+        let row = version.row.clone();
+        let place = row_keys::object(bucket, key);
+        let served_before = self.get(Family::Objects, &place)?;
+        let removed = self.remove_unnoted(bucket, key, version, bypass)?;
+        if removed.is_ok() {
+            let has_changed = self.get(Family::Objects, &place)? != served_before;
+            self.note_removal(&site, key, &row, has_changed)?;
+        }
+        Ok(removed)
+    }
+
+    /// As [`Apply::remove`], but without a note for the other site of a pair.
+    pub(crate) fn remove_unnoted(
+        &mut self,
+        bucket: BucketId,
+        key: &str,
+        mut version: Version,
+        bypass: bool,
+    ) -> Decided<()> {
         if let Err(refusal) = self.unlock(&mut version.row, bypass) {
             return Ok(Err(refusal));
         }

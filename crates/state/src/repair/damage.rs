@@ -15,11 +15,11 @@ use crate::store::rows::{self, DamageRow, ShardRow};
 use crate::store::{Family, KeyRange, View};
 use bytes::Bytes;
 use plinth_env::{InjectedFault, injected};
-use plinth_protocol::StripeId;
 use plinth_protocol::meta::{Outcome, StripeHolder, StripesPage, StripesPlace, StripesRow};
-use plinth_protocol::object::{ObjectBody, PartRow};
+use plinth_protocol::object::{ObjectBody, ObjectRow, PartRow};
 use plinth_protocol::repair::damage::{BadFragment, RecordDamage, StripeDamage, bits_of};
 use plinth_protocol::stripe::{Owner, StripeRef};
+use plinth_protocol::{BucketId, StripeId};
 
 /// Records in one page; few in unit tests, so that it takes several. Each costs the read of its stripe's row.
 const PAGE_RECORDS_MAX: u32 = if cfg!(test) { 2 } else { 128 };
@@ -65,6 +65,35 @@ impl<V: View> Apply<'_, V> {
             self.replace_damage(stripe.stripe, known, None);
         }
         Ok(())
+    }
+
+    /// Returns whether the shard knows that a stripe of a version has too few fragments left.
+    pub(crate) fn has_lost_stripes(&self, bucket: BucketId, key: &str, row: &ObjectRow) -> Result<bool, StateError> {
+        let shard = &self.shard.record;
+        if shard.lost.unwrap_or(0) == 0 && shard.damaged_lost.is_none() {
+            return Ok(false);
+        }
+        let holder = Holder::of_object(bucket, key, row);
+        let is_lost = |stripes: &[StripeRef]| {
+            for stripe in stripes {
+                let missing = catch_up(stripe, &self.moved_slots(stripe.pg)?).missing.unwrap_or(0);
+                let bad = self.damage_of(stripe.stripe)?.map_or(0, |record| bits_of(&record.bad));
+                if (missing | bad).count_ones() > u32::from(stripe.code.m) {
+                    return Ok(true);
+                }
+            }
+            Ok::<_, StateError>(false)
+        };
+        let Some(upload) = row.upload else {
+            let body: Option<ObjectBody> = self.read(Family::Bodies, &holder.row())?;
+            return body.map_or(Ok(false), |body| is_lost(body.body.stripes()));
+        };
+        let mut has_lost = false;
+        self.each(Family::Parts, &KeyRange::of_prefix(&row_keys::upload(bucket, holder.key, upload)), |_, part| {
+            has_lost = is_lost(rows::decode::<PartRow>(Family::Parts, part)?.body.stripes())?;
+            Ok(!has_lost)
+        })?;
+        Ok(has_lost)
     }
 
     /// Reads a record. A shard without any spares its deletes and overwrites the look-up.

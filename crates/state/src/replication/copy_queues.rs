@@ -11,7 +11,10 @@
 //!
 //! A table's commits, and the delete markers that must not overtake them, have a *held* lane each. The sender decides when
 //! those go. Commits stand in the order in which they were written, also after a retry or a resync.
+//!
+//! The queue for the other site of a pair also has lanes of keys, which `key_notes.rs` describes.
 
+use super::key_notes::UNTIMED;
 use crate::machine::apply::{Apply, Decided, count_down, count_up, decided, refusal, refuse};
 use crate::machine::paging::{Taken, each_row, read};
 use crate::object::version_lookup::{self, Version};
@@ -21,7 +24,9 @@ use crate::{StateError, events};
 use bytes::Bytes;
 use plinth_protocol::bucket::BucketRules;
 use plinth_protocol::events::{QUEUE_LEASE_MS, QueueError, QueueLease};
-use plinth_protocol::meta::{LIST_ENTRIES_MAX, ObjectChange, Outcome, RULES_SPLIT_SAFE, RefusalKind};
+use plinth_protocol::meta::{
+    LIST_ENTRIES_MAX, ObjectChange, Outcome, RULES_SITE_CHECKS, RULES_SPLIT_SAFE, RefusalKind,
+};
 use plinth_protocol::object::ObjectRow;
 use plinth_protocol::replication::*;
 use plinth_protocol::wire::WireError;
@@ -34,7 +39,7 @@ pub(crate) const ENTRY: u8 = 229;
 /// Most delete markers in a row that the rewrite of their key takes out of their held lane.
 const RELEASED_MARKERS_MAX: usize = 16;
 
-fn name_key(tag: u8, name: &CopyQueueName) -> Vec<u8> {
+pub(super) fn name_key(tag: u8, name: &CopyQueueName) -> Vec<u8> {
     let Destination { target, bucket } = &name.destination;
     [&[tag][..], &name.bucket.0.to_be_bytes(), target.as_bytes(), &[0], bucket.as_bytes(), &[0]].concat()
 }
@@ -44,12 +49,12 @@ fn lane_key(name: &CopyQueueName, lane: Lane) -> Vec<u8> {
 }
 
 /// Returns the part of a lane from a time on. Deleted rows before it would slow a read down.
-fn lane_from(name: &CopyQueueName, lane: Lane, since: HybridTime) -> KeyRange {
+pub(super) fn lane_from(name: &CopyQueueName, lane: Lane, since: HybridTime) -> KeyRange {
     let prefix = lane_key(name, lane);
     KeyRange { start: [&prefix[..], &since.0.to_be_bytes()].concat(), ..KeyRange::of_prefix(&prefix) }
 }
 
-fn entry_key(name: &CopyQueueName, copy: &RemoteCopy, key: &str, row: &ObjectRow) -> Vec<u8> {
+pub(super) fn entry_key(name: &CopyQueueName, copy: &RemoteCopy, key: &str, row: &ObjectRow) -> Vec<u8> {
     let start = lane_from(name, copy.lane, copy.since).start;
     [&start[..], &row_keys::object(name.bucket, key), &row.modified.0.to_be_bytes()].concat()
 }
@@ -77,33 +82,34 @@ fn is_abandoned(rules: &BucketRules, name: &CopyQueueName) -> bool {
     rules.replication.as_ref().is_none_or(|all| all.rules.iter().all(|rule| rule.destination != name.destination))
 }
 
-fn copy_of<'a>(row: &'a ObjectRow, destination: &Destination) -> Option<&'a RemoteCopy> {
-    row.replicated.as_ref()?.copy(destination)
-}
-
-/// Returns whether a version waits for a destination, or has failed there.
+/// Returns whether lifecycle rules must leave a version alone: it waits for a destination, has failed there, or is hidden
+/// after a failover.
 pub(crate) fn is_queued(row: &ObjectRow) -> bool {
-    row.replicated.as_ref().is_some_and(|all| all.copies.iter().any(|copy| copy.lane.is_queued()))
-}
-
-fn is_replica(row: &ObjectRow) -> bool {
-    row.replicated.as_ref().is_some_and(|all| all.origin.is_some())
-}
-
-/// Notes the times of an entry that its lane has just counted.
-fn note_entry(holds: &mut Holds, lane: Lane, entry: &CopyEntry, now: HybridTime) {
-    holds.latest = Some(now);
-    holds.has_commits |= is_table_commit(&entry.key);
-    if lane == Lane::Old || lane == Lane::Commits && entry.from == Some(Lane::Old) {
-        holds.requeued = Some(now);
-    }
-    if lane == Lane::Commits && holds.commits.versions == 1 {
-        holds.commits_since = Some(now);
-    }
+    let is_kept = |copy: &RemoteCopy| Lane::UNSENT.contains(&copy.lane) || copy.lane == Lane::Hidden;
+    row.replicated.as_ref().is_some_and(|all| all.copies.iter().any(is_kept))
 }
 
 impl<V: View> Apply<'_, V> {
-    /// Queues a new version, and returns its row if that changes. A replica goes no further, so nothing runs in a circle.
+    /// Returns whether a key is a table's commit by the shard's rules.
+    fn is_commit(&self, key: &str) -> bool {
+        if self.follows(RULES_SITE_CHECKS) { is_table_commit(key) } else { is_delta_or_iceberg_commit(key) }
+    }
+
+    /// Notes the times of an entry that its lane has just counted.
+    fn note_entry(&self, holds: &mut Holds, lane: Lane, entry: &CopyEntry) {
+        holds.latest = Some(self.now);
+        holds.has_commits |= self.is_commit(&entry.key);
+        let is_held = lane == Lane::Commits || lane == Lane::Trailing && self.follows(RULES_SITE_CHECKS);
+        if lane == Lane::Old || is_held && entry.from == Some(Lane::Old) {
+            holds.requeued = Some(self.now);
+        }
+        if lane == Lane::Commits && holds.commits.versions == 1 {
+            holds.commits_since = Some(self.now);
+        }
+    }
+
+    /// Queues a new version, and returns its row if that changes. A replica goes no further than to a standby site, so nothing
+    /// runs in a circle.
     pub(crate) fn queue_new(
         &mut self,
         bucket: BucketId,
@@ -111,7 +117,15 @@ impl<V: View> Apply<'_, V> {
         row: &ObjectRow,
     ) -> Result<Option<ObjectRow>, StateError> {
         let rules = self.rules(bucket)?;
-        let Some(replication) = rules.replication.as_deref().filter(|_| !is_replica(row)) else { return Ok(None) };
+        let Some(replication) = rules.replication.as_deref() else { return Ok(None) };
+        if row.is_replica() {
+            if rules.is_site_standby() {
+                return Ok(None);
+            }
+            let mut row = row.clone();
+            self.queue_for_site(bucket, key, &mut row)?;
+            return Ok(Some(row));
+        }
         let mut row = ObjectRow { replicated: None, ..row.clone() };
         for rule in replication.rules_for(key, &row) {
             let name = CopyQueueName { bucket, destination: rule.destination.clone() };
@@ -120,8 +134,19 @@ impl<V: View> Apply<'_, V> {
         Ok(Some(row))
     }
 
+    /// Queues a version that other destinations don't get for the other site of a pair. The caller writes the row.
+    pub(crate) fn queue_for_site(
+        &mut self,
+        bucket: BucketId,
+        key: &str,
+        row: &mut ObjectRow,
+    ) -> Result<(), StateError> {
+        let Some(site) = self.site_queue(bucket)? else { return Ok(()) };
+        self.queue_copy(&site.name, key, row, Lane::New)
+    }
+
     /// Queues a version as a new or an old one, or in the held lane that its key asks for. The caller writes the row.
-    fn queue_copy(
+    pub(super) fn queue_copy(
         &mut self,
         name: &CopyQueueName,
         key: &str,
@@ -130,7 +155,7 @@ impl<V: View> Apply<'_, V> {
     ) -> Result<(), StateError> {
         let lane = match from {
             _ if !self.follows(RULES_SPLIT_SAFE) => from,
-            _ if is_table_commit(key) => Lane::Commits,
+            _ if self.is_commit(key) => Lane::Commits,
             _ if key == CATALOG_KEY => Lane::Trailing,
             // An old marker may lie between files, which would overtake it.
             Lane::New if row.marker => Lane::Trailing,
@@ -160,7 +185,7 @@ impl<V: View> Apply<'_, V> {
         let mut has_released = false;
         for (_, row) in self.scan(Family::Versions, &row_keys::history_of(name.bucket, key), RELEASED_MARKERS_MAX)? {
             let mut row: ObjectRow = rows::decode(Family::Versions, &row)?;
-            let held = copy_of(&row, &name.destination).filter(|copy| copy.lane == Lane::Trailing);
+            let held = row.copy_for(&name.destination).filter(|copy| copy.lane == Lane::Trailing);
             let Some(copy) = held.cloned() else { continue };
             let place = entry_key(name, &copy, key, &row);
             let Some(entry) = self.read::<CopyEntry>(Family::Outbox, &place)? else { continue };
@@ -195,8 +220,9 @@ impl<V: View> Apply<'_, V> {
         for destination in replication.destinations() {
             let wants =
                 |rule: &&ReplicationRule| rule.destination == *destination && rule.replica_changes == Some(true);
-            let lane = copy_of(row, destination).map(|copy| copy.lane);
-            let is_due = match is_replica(row) {
+            let lane = row.copy_for(destination).map(|copy| copy.lane);
+            let is_due = match row.is_replica() {
+                _ if lane == Some(Lane::Stricter) => true,
                 true => lane.is_none_or(|lane| lane == Lane::Done) && selecting.iter().any(wants),
                 // Also if its new tags no longer match: the replica would keep the old ones.
                 false => lane == Some(Lane::Done),
@@ -218,7 +244,7 @@ impl<V: View> Apply<'_, V> {
     }
 
     /// Moves a version to the end of a lane. The caller writes the row.
-    fn move_copy(
+    pub(super) fn move_copy(
         &mut self,
         name: &CopyQueueName,
         key: &str,
@@ -238,7 +264,7 @@ impl<V: View> Apply<'_, V> {
         row: &ObjectRow,
         lane: Lane,
     ) -> Result<(RemoteCopy, CopyEntry), StateError> {
-        let old = copy_of(row, &name.destination).cloned();
+        let old = row.copy_for(&name.destination).cloned();
         if let Some(old) = &old {
             self.remove_entry(name, old.lane, entry_key(name, old, key, row))?;
         }
@@ -267,7 +293,7 @@ impl<V: View> Apply<'_, V> {
             count_up(&mut count.bytes, entry.size_bytes);
             count.since = Some(count.since.map_or(copy.since, |since| since.min(copy.since)));
             if self.follows(RULES_SPLIT_SAFE) {
-                note_entry(queue.holds.get_or_insert_default(), copy.lane, entry, self.now);
+                self.note_entry(queue.holds.get_or_insert_default(), copy.lane, entry);
             }
             self.put(Family::Outbox, entry_key(name, &copy, &entry.key, row), entry);
             self.put(Family::Outbox, name_key(QUEUE, name), &queue);
@@ -286,7 +312,7 @@ impl<V: View> Apply<'_, V> {
         row: &mut ObjectRow,
         end: &CopyEnd,
     ) -> Result<(), StateError> {
-        let Some(copy) = copy_of(row, &name.destination).cloned() else { return Ok(()) };
+        let Some(copy) = row.copy_for(&name.destination).cloned() else { return Ok(()) };
         let (place, reason) = (entry_key(name, &copy, key, row), end.error().map(str::to_owned));
         let entry = self.read::<CopyEntry>(Family::Outbox, &place)?.map(|entry| {
             let tries = entry.tries + u32::from(matches!(end, CopyEnd::Error(_)));
@@ -303,12 +329,12 @@ impl<V: View> Apply<'_, V> {
         Ok(())
     }
 
-    fn copy_queue(&self, name: &CopyQueueName) -> Result<Option<CopyQueue>, StateError> {
+    pub(super) fn copy_queue(&self, name: &CopyQueueName) -> Result<Option<CopyQueue>, StateError> {
         self.read(Family::Outbox, &name_key(QUEUE, name))
     }
 
     /// Removes an entry if it exists. A row that was restored from a backup may name one that does not.
-    fn remove_entry(&mut self, name: &CopyQueueName, lane: Lane, place: Vec<u8>) -> Result<(), StateError> {
+    pub(super) fn remove_entry(&mut self, name: &CopyQueueName, lane: Lane, place: Vec<u8>) -> Result<(), StateError> {
         let entry: Option<CopyEntry> = if lane.is_queued() { self.read(Family::Outbox, &place)? } else { None };
         entry.map_or(Ok(()), |entry| self.uncount_entry(name, lane, place, &entry))
     }
@@ -347,7 +373,7 @@ impl<V: View> Apply<'_, V> {
         count_down(&mut count.bytes, entry.size_bytes);
         if count.versions == 0 {
             count.since = None;
-        } else if let Some(since) = since.filter(|_| since == count.since) {
+        } else if let Some(since) = since.filter(|time| since == count.since && *time != UNTIMED) {
             let first = self.scan(Family::Outbox, &lane_from(name, lane, since), 1)?;
             count.since = first.first().and_then(|(place, _)| time_of(name, place));
         }
@@ -355,7 +381,7 @@ impl<V: View> Apply<'_, V> {
         Ok(())
     }
 
-    fn rewrite_version(&mut self, bucket: BucketId, key: &str, version: &Version) {
+    pub(super) fn rewrite_version(&mut self, bucket: BucketId, key: &str, version: &Version) {
         let (family, place) = version.place(bucket, key);
         self.put(family, place, &version.row);
     }
@@ -375,8 +401,10 @@ impl<V: View> Apply<'_, V> {
             let Some(mut version) = version_lookup::find(self, bucket, key, Some(*id))? else { continue };
             let before = queued;
             for rule in replication.rules_for(key, &version.row) {
-                if is_asked_for(&due, rule, &version.row) {
-                    let name = CopyQueueName { bucket, destination: rule.destination.clone() };
+                let name = CopyQueueName { bucket, destination: rule.destination.clone() };
+                if rule.destination.is_site() && self.follows(RULES_SITE_CHECKS) {
+                    queued += u64::from(self.resync_for_site(&name, &due, key, &mut version.row)?);
+                } else if is_asked_for(&due, rule, &version.row) {
                     self.queue_copy(&name, key, &mut version.row, Lane::Old)?;
                     queued += 1;
                 }
@@ -386,6 +414,38 @@ impl<V: View> Apply<'_, V> {
             }
         }
         Ok(Outcome::Changed(queued))
+    }
+
+    /// Does a resync's work on one version for the other site. Returns whether the row has changed.
+    fn resync_for_site(
+        &mut self,
+        name: &CopyQueueName,
+        due: &Resync,
+        key: &str,
+        row: &mut ObjectRow,
+    ) -> Result<bool, StateError> {
+        let wants_all = due.all || due.all_for_site;
+        let rules = self.rules(name.bucket)?;
+        // A standby's replicas come from the other site, and after the comparison so do all that were never queued.
+        let skips_replicas = due.own_only || rules.twin.is_some_and(|twin| twin.is_compared);
+        let is_due = match row.copy_for(&name.destination).map(|copy| copy.lane) {
+            // Below feature level 20 nothing has counted the versions that were given up or hidden.
+            Some(Lane::GivenUp) => {
+                let is_hidden = !row.marker && (self.is_commit(key) || key == CATALOG_KEY);
+                let lane = if is_hidden { Lane::Hidden } else { given_up_lane(row, &name.destination) };
+                return self.move_copy(name, key, row, lane, None).map(|()| true);
+            }
+            None => !skips_replicas || !row.is_replica() || due.own_only && row.is_hiding_marker(),
+            _ if due.own_only => false,
+            // The standby drops a damaged replica when it is offered again, so the original must be whole.
+            Some(Lane::Done | Lane::Stricter) => wants_all && !self.has_lost_stripes(name.bucket, key, row)?,
+            Some(Lane::Abandoned) => due.all,
+            Some(_) => false,
+        };
+        if is_due {
+            self.queue_copy(name, key, row, Lane::Old)?;
+        }
+        Ok(is_due)
     }
 
     pub(crate) fn change_copies(&mut self, command: &ChangeCopies) -> Result<Outcome, StateError> {
@@ -408,7 +468,7 @@ impl<V: View> Apply<'_, V> {
             CopyChange::Retry(before) => self.empty_lane(&mut queue, Lane::Failed, *before, Some(Lane::Old))?,
             CopyChange::GiveUp(before) => self.empty_lane(&mut queue, Lane::Failed, *before, Some(Lane::GivenUp))?,
             CopyChange::Clear => {
-                let lanes = [Lane::New, Lane::Old, Lane::Failed, Lane::Deferred, Lane::Commits, Lane::Trailing];
+                let lanes = Vec::from_iter(Lane::ALL.iter().copied().filter(|lane| lane.is_queued()));
                 // Earlier releases leave the counters of deferred versions in the outcome.
                 if lanes[..3].iter().all(|lane| queue.count(*lane).since.is_none()) {
                     queue.deferred.get_or_insert_default();
@@ -465,7 +525,9 @@ impl<V: View> Apply<'_, V> {
             return Ok(());
         };
         let (row, settles) = (&mut version.row, matches!(result.end, CopyEnd::Kept | CopyEnd::Discarded));
-        if !copy_of(row, &name.destination).is_some_and(|copy| settles || Lane::PENDING.contains(&copy.lane)) {
+        let Some(lane) = row.copy_for(&name.destination).map(|copy| copy.lane) else { return Ok(()) };
+        let is_open = Lane::UNSENT.contains(&lane) || !self.follows(RULES_SITE_CHECKS);
+        if !(settles && is_open || Lane::PENDING.contains(&lane)) {
             return Ok(());
         }
         match &result.end {
@@ -476,6 +538,10 @@ impl<V: View> Apply<'_, V> {
                 if replicated.changed == result.changed {
                     self.move_copy(name, key, row, Lane::Done, None)?;
                 }
+            }
+            // Held markers stay in their lane, where the standby looks for those that hide the active site's objects.
+            CopyEnd::Kept if row.marker && lane != Lane::Old && self.follows(RULES_SITE_CHECKS) => {
+                self.queue_copy(name, key, row, Lane::New)?
             }
             CopyEnd::Kept => self.queue_copy(name, key, row, Lane::Old)?,
             CopyEnd::Discarded => self.move_copy(name, key, row, Lane::GivenUp, None)?,
@@ -500,7 +566,7 @@ impl<V: View> Apply<'_, V> {
         for (place, entry) in self.scan(Family::Outbox, &range, COPIES_MAX)?.into_iter().rev() {
             let entry: CopyEntry = rows::decode(Family::Outbox, &entry)?;
             // The table has gone on without it at the destination.
-            let is_left_over = self.follows(RULES_SPLIT_SAFE) && entry.is_fenced() && is_table_commit(&entry.key);
+            let is_left_over = self.follows(RULES_SPLIT_SAFE) && entry.is_fenced() && self.is_commit(&entry.key);
             let CopyEntry { key, version, reason, .. } = entry;
             self.remove_entry(name, lane, place)?;
             let Some(mut version) = version_lookup::find(self, name.bucket, &key, Some(version))? else { continue };
@@ -509,6 +575,10 @@ impl<V: View> Apply<'_, V> {
                     self.move_copy(name, &key, &mut version.row, Lane::Failed, reason)?
                 }
                 (Some(Lane::Old), _) => self.queue_copy(name, &key, &mut version.row, Lane::Old)?,
+                (Some(Lane::GivenUp), _) if name.destination.is_site() && self.follows(RULES_SITE_CHECKS) => {
+                    let lane = given_up_lane(&version.row, &name.destination);
+                    self.move_copy(name, &key, &mut version.row, lane, reason)?
+                }
                 (Some(lane), _) => self.move_copy(name, &key, &mut version.row, lane, None)?,
                 (None, Some(all)) => all.copies.retain(|copy| copy.destination != name.destination),
                 (None, None) => {}
@@ -517,6 +587,11 @@ impl<V: View> Apply<'_, V> {
         }
         Ok(())
     }
+}
+
+/// Returns the lane that keeps counting a version which is given up for the other site.
+fn given_up_lane(row: &ObjectRow, site: &Destination) -> Lane {
+    if row.is_unsent(site) { Lane::Abandoned } else { Lane::Stricter }
 }
 
 /// Returns whether a resync wants a version that a rule selects. What has failed is left to an operator's retry.
@@ -531,7 +606,7 @@ fn is_asked_for(due: &Resync, rule: &ReplicationRule, row: &ObjectRow) -> bool {
         Some(Lane::Done) => due.all,
         Some(_) => false,
         None if rule.destination.is_site() && due.existing => true,
-        None if is_replica(row) => due.all || rule.replica_changes == Some(true) && is_since(last_change),
+        None if row.is_replica() => due.all || rule.replica_changes == Some(true) && is_since(last_change),
         None => due.all || due.existing && rule.existing == Some(true) || is_since(Some(row.modified)),
     }
 }

@@ -14,12 +14,14 @@ use crate::store::{Family, View};
 use plinth_protocol::bucket::{BucketRules, Versioning};
 use plinth_protocol::events::EventKind;
 use plinth_protocol::meta::{
-    ChangeObject, Command, ObjectChange, ObjectCommand, Outcome, PutObject, Refusal, RefusalKind, RetentionChange,
+    ChangeObject, Command, ObjectChange, ObjectCommand, Outcome, PutObject, RULES_SITE_CHECKS, Refusal, RefusalKind,
+    RetentionChange,
 };
 use plinth_protocol::object::lock::{LegalHold, ObjectLock};
 use plinth_protocol::object::versions::Removal;
 use plinth_protocol::object::{Etag, ObjectRow, Tags};
 use plinth_protocol::replication::*;
+use plinth_protocol::site::buckets::Twin;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, HybridTime, RequestId};
 
@@ -31,6 +33,8 @@ pub(crate) fn change_rules(rules: &mut BucketRules, change: &ReplicationChange) 
     let wrong = |text: &str| Err(refusal(RefusalKind::WrongBucketState, text));
     let (due, revision) = (rules.resync.unwrap_or_default(), rules.revision.saturating_add(1));
     let site = rules.site_rule().cloned();
+    // A resync that the site has begun while it was active must still find its moved-in versions.
+    let own_only = rules.is_site_standby() && rules.resync.is_none_or(|due| due.own_only);
     match change {
         ReplicationChange::Configure(_) | ReplicationChange::Stand(_) | ReplicationChange::Join(_)
             if rules.versioning != Some(Versioning::Enabled) =>
@@ -51,6 +55,14 @@ pub(crate) fn change_rules(rules: &mut BucketRules, change: &ReplicationChange) 
             rules.replication.iter_mut().for_each(|all| all.rules.retain(|rule| rule.destination.is_site()));
         }
         ReplicationChange::Join(join) => join_site(rules, join, revision),
+        ReplicationChange::NewTwin(_) if site.is_none() => return wrong("The bucket belongs to no pair of sites."),
+        ReplicationChange::Twin(twin) => rules.twin = Some(*twin),
+        ReplicationChange::NewTwin(twin) => {
+            // What was sent to an earlier bucket at the other site has gone with it.
+            let all_for_site = due.all_for_site || rules.twin.is_some_and(|old| old.peer_id.is_some());
+            rules.resync = Some(Resync { revision, existing: true, all_for_site, own_only, ..due });
+            rules.twin = Some(*twin);
+        }
         ReplicationChange::Leave if site.is_none() => {}
         ReplicationChange::Leave => {
             rules.replication.iter_mut().for_each(|all| all.rules.retain(|rule| !rule.destination.is_site()));
@@ -66,8 +78,16 @@ pub(crate) fn change_rules(rules: &mut BucketRules, change: &ReplicationChange) 
         ReplicationChange::Resync(_) if rules.replication.is_none() => return wrong("The bucket does not replicate."),
         ReplicationChange::Resync(more) => {
             let since = due.since.into_iter().chain(more.since).min();
-            rules.resync =
-                Some(Resync { revision, existing: due.existing || more.existing, since, all: due.all || more.all });
+            let existing = due.existing || more.existing;
+            rules.resync = Some(Resync {
+                revision,
+                existing,
+                since,
+                all: due.all || more.all,
+                own_only: own_only && rules.twin.is_some(),
+                ..due
+            });
+            rules.twin.iter_mut().for_each(|twin| twin.is_compared = false);
         }
         ReplicationChange::Accept(senders) => rules.senders = Some(Box::new(senders.clone())),
         ReplicationChange::Resynced(done) => rules.resync = rules.resync.filter(|due| due.revision != *done),
@@ -87,7 +107,12 @@ pub(crate) fn change_rules(rules: &mut BucketRules, change: &ReplicationChange) 
 /// Gives a bucket the rule for the other site, and the site's standing.
 fn join_site(rules: &mut BucketRules, join: &SiteBucket, revision: u64) {
     if !join.is_empty && rules.site_rule().is_none_or(|rule| rule.destination != join.destination) {
-        rules.resync = Some(Resync { revision, existing: true, ..rules.resync.unwrap_or_default() });
+        let own_only = join.is_standby && rules.twin.is_some();
+        rules.resync = Some(Resync { revision, existing: true, own_only, ..rules.resync.unwrap_or_default() });
+    }
+    if rules.site_rule().is_none_or(|rule| rule.destination != join.destination) {
+        // What an earlier pair has compared does not count.
+        rules.twin = rules.twin.map(|twin| Twin { peer_id: None, is_compared: false, ..twin });
     }
     let generation = rules.standing().generation.max(join.generation);
     rules.standing = Some(Box::new(Standing { generation, is_standby: join.is_standby, heir: None, since: None }));
@@ -140,6 +165,10 @@ impl<V: View> Apply<'_, V> {
             Ok(_) if rules.versioning != Some(Versioning::Enabled) => {
                 refusal(RefusalKind::WrongBucketState, "Versioning must be enabled on a bucket that takes replicas.")
             }
+            // The site has stopped its writes while this one was on its way, and the other site would never get it.
+            Ok(_) if replica.is_from_outside && rules.is_site_standby() => {
+                refusal(RefusalKind::Standby, "it takes only the replicas of the other site")
+            }
             Ok(_) if replica.generation < generation => {
                 refusal(RefusalKind::StaleGeneration, format!("the bucket is in generation {generation}"))
             }
@@ -155,6 +184,8 @@ impl<V: View> Apply<'_, V> {
         Ok(match version_lookup::indexed(self, bucket, key, replica.version)? {
             Some(entry) if entry.gone => Err(refusal(RefusalKind::VersionDeleted, "the version was deleted here")),
             Some(_) => Ok(version_lookup::find(self, bucket, key, Some(replica.version))?),
+            // A `null` version that comes back has the id that its replica was given.
+            None if self.follows(RULES_SITE_CHECKS) => Ok(self.find_replicated(bucket, key, replica.version)?),
             None => Ok(None),
         })
     }
@@ -268,9 +299,22 @@ impl<V: View> Apply<'_, V> {
         state: &ReplicaState,
     ) -> Result<Outcome, StateError> {
         match decided!(self.known_replica(change.bucket, &change.key, &state.replica)) {
+            Some(known) if self.drop_lost_replica(change.bucket, &change.key, &known)? => {
+                Ok(refuse(RefusalKind::NoSuchVersion, "the version was damaged here"))
+            }
             Some(known) => self.merge(change.bucket, &change.key, known, &state.replica, (&state.tags, state.lock)),
             None => Ok(refuse(RefusalKind::NoSuchVersion, "the key has no such version")),
         }
+    }
+
+    /// Deletes a standby's version that has lost stripes, so that the active site sends it again. Returns whether it has.
+    /// A locked version stays.
+    fn drop_lost_replica(&mut self, bucket: BucketId, key: &str, version: &Version) -> Result<bool, StateError> {
+        let is_lost = self.is_following(bucket)? && self.has_lost_stripes(bucket, key, &version.row)?;
+        if !is_lost || self.remove(bucket, key, version.clone(), false)?.is_err() {
+            return Ok(false);
+        }
+        self.admit_again(bucket, key, version.row.replica_id()).map(|()| true)
     }
 
     /// Keeps the later of two changes, of each kind. A retention is no easier to shorten than for a client.

@@ -24,6 +24,7 @@ fn is_due(site: &SiteRow, join: &SiteBucket, name: &str, owner: &str) -> bool {
 fn may_create(site: &SiteRow, create: &CreateBucket, is_person: bool) -> bool {
     let is_harmless = |change: &BucketChange| match change {
         BucketChange::Replication(ReplicationChange::Join(join)) => is_due(site, join, &create.name, &create.owner),
+        BucketChange::Replication(ReplicationChange::Twin(_)) => true,
         other => matches!(other, BucketChange::Versioning(_) | BucketChange::Lock(_)),
     };
     match &create.changes[..] {

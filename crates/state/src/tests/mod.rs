@@ -37,6 +37,7 @@ mod repairs;
 mod replication;
 mod roles;
 mod safe_point;
+mod site_keys;
 mod sites;
 mod snapshots;
 mod splits;

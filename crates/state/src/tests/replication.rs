@@ -117,6 +117,7 @@ fn replica(id: u128, time: HybridTime, location: &str) -> Replica {
         here: "here".into(),
         bypass: false,
         announces: false,
+        is_from_outside: false,
     }
 }
 

@@ -202,6 +202,20 @@ fn no_gateway_makes_a_standby_active_without_its_operators_claim() {
 }
 
 #[test]
+fn a_gateway_ends_a_claim_only_after_it_has_lapsed() {
+    let mut system = standby();
+    let standby = view(&system).site.unwrap().position;
+    let claim = Position { until_ms: Some(500), ..standby.with(SiteRole::Claiming) };
+    run(&mut system, IamCommand::MoveSite(MoveSite { from: standby, to: claim })).unwrap();
+    for to in [standby, Position { until_ms: Some(900), ..claim }] {
+        assert_eq!(run(&mut system, IamCommand::FollowSite(MoveSite { from: claim, to })), FORBIDDEN);
+    }
+    let lapsed = claim.after_deadline(500).unwrap();
+    run(&mut system, IamCommand::FollowSite(MoveSite { from: claim, to: lapsed })).unwrap();
+    assert_eq!(run(&mut system, IamCommand::FollowSite(MoveSite { from: lapsed, to: standby })), Ok(()));
+}
+
+#[test]
 fn the_rule_for_the_other_site_ends_only_with_the_pair() {
     let mut system = standby();
     let site = fail_over(&mut system);

@@ -72,5 +72,6 @@ pub const CODES: &[(&str, &[&str])] = &[
     ("R733", &["WARN"]),
     ("R734", &["WARN"]),
     ("R735", &["WARN"]),
+    ("R736", &["WARN"]),
     ("S203", &["CRITICAL"]),
 ];

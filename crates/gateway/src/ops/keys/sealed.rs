@@ -16,7 +16,11 @@ use crate::object::token::{FieldHash, TokenScope, add_record};
 
 /// Draws the DEK of a new object or upload: as the request names it, else as its bucket's default.
 pub(crate) async fn new_key(call: &Call<'_>, grant: &Grant, named: &RequestedEncryption) -> S3Result<Option<DataKey>> {
-    let protection = named.protection(call.store.encryption(grant).await?.as_deref());
+    let mut protection = named.protection(call.store.encryption(grant).await?.as_deref());
+    // A default of SSE-KMS may be younger than the original of a standby's replica, and would change its ETag.
+    if call.access.is_other_site() && named.kind.is_none() {
+        protection = protection.map(|_| Protection::Bucket);
+    }
     if protection.is_some() {
         Box::pin(check_protection(call, grant, protection.as_ref())).await?;
     }

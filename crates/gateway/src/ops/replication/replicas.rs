@@ -56,7 +56,20 @@ async fn authorised(call: &Call<'_>, action: Action) -> S3Result<Replica> {
     let version = replica.version.to_string();
     let bypass = replica.changed.retention.is_some() && call.access.may_bypass(call.grant()?, Some(&version)).await?;
     let announces = call.store.has_feature(Feature::NamedSenders);
-    Ok(Replica { here: call.inner.config.location.clone(), bypass, announces, ..replica })
+    let rules = call.bucket()?.rules();
+    let is_from_outside =
+        !call.access.is_other_site() && rules.site_rule().is_some() && call.store.has_feature(Feature::SiteChecks);
+    let generation = match site_fence(call) {
+        Some(fence) if replica.generation >= fence => replica.generation.max(rules.standing().generation),
+        _ => replica.generation,
+    };
+    Ok(Replica { here: call.inner.config.location.clone(), generation, bypass, announces, is_from_outside, ..replica })
+}
+
+/// Returns the generation that a replica needs if it comes from the other site. The bucket's own generation may be higher, from
+/// an earlier pair or a failover of the single bucket, and the other site can't know that one.
+fn site_fence(call: &Call<'_>) -> Option<u64> {
+    call.access.directory().site().filter(|_| call.access.is_other_site()).map(|site| site.position.fence)
 }
 
 /// Checks that an operator has named the caller as a sender. Senders keep their versions pending after this refusal.
@@ -127,7 +140,7 @@ pub(crate) async fn update(call: &mut Call<'_>) -> S3Result<Response<Body>> {
 /// Tells a sender that the bucket takes replicas, and where it stands.
 pub(crate) fn put_peer(call: &Call<'_>, rules: &BucketRules, out: &mut HeaderMap) {
     let (standing, location) = (rules.standing(), call.inner.config.location.clone());
-    let peer = Peer { location, generation: standing.generation, heir: standing.heir };
+    let peer = Peer { location, generation: site_fence(call).unwrap_or(standing.generation), heir: standing.heir };
     let is_told = call.access.account().is_some() && call.store.check_can_replicate().is_ok();
     if let Some(value) = HeaderValue::try_from(peer.to_string()).ok().filter(|_| is_told) {
         out.insert(PEER_HEADER, value);

@@ -1,0 +1,213 @@
+//! Reads what the sites of a pair compare of single keys and versions, and commits the steps that settle a key.
+
+use super::{ANSWER_TIME_MAX, REQUESTS_AT_A_TIME};
+use crate::client::{Client, unexpected};
+use aws_lc_rs::digest;
+use bytes::Bytes;
+use futures_util::future::{join_all, try_join_all};
+use plinth_protocol::keys::erasure::ErasureRow;
+use plinth_protocol::meta::{
+    JobCommand, LIST_ENTRIES_MAX, ListQuery, ObjectQuery, ObjectView, Outcome, Query, RefusalKind, Reply,
+};
+use plinth_protocol::object::versions::VersionsQuery;
+use plinth_protocol::object::{BucketRow, ObjectRow};
+use plinth_protocol::site::calls::{CurrentPage, Likeness, PIECE_BYTES, Piece, VersionFacts};
+use plinth_protocol::site::keys::{FollowKey, KEY_STEPS_MAX, KeyAction, KeyResult, KeyStep, LatestVersion, SettleKeys};
+use plinth_protocol::site::state::ORDERED_BY_PEER;
+use plinth_protocol::{BucketId, Failure, FailureKind, GroupId, VersionId};
+use std::collections::BTreeMap;
+use tokio::time::Instant;
+
+/// Returns whether an erasure that this site's own operators have ordered covers a version. Buckets are matched by name,
+/// because a bucket that was created again has another id.
+fn is_erased_by(erasure: &ErasureRow, bucket: &BucketRow, key: &str, version: LatestVersion) -> bool {
+    !erasure.ordered.reason.starts_with(ORDERED_BY_PEER)
+        && erasure.account == bucket.owner
+        && erasure.buckets.iter().any(|of| of.name == bucket.name)
+        && erasure.selectors.iter().any(|selector| selector.selects(key))
+        && erasure.deleted.is_none_or(|deleted| version.time <= deleted)
+}
+
+impl Client {
+    async fn version_view(&self, query: ObjectQuery) -> Result<Option<ObjectView>, Failure> {
+        let group = self.group_of(query.bucket, &query.key);
+        match self.query(group, Query::Object(query), Instant::now() + ANSWER_TIME_MAX).await? {
+            Reply::Object(view) => Ok(Some(view)),
+            Reply::Marker(row) => Ok(Some(ObjectView { row, body: None })),
+            Reply::Absent(RefusalKind::NoSuchVersion | RefusalKind::NoSuchKey) => Ok(None),
+            Reply::Absent(kind) => Err(Failure::new(FailureKind::Unavailable, format!("{kind:?}"))),
+            _ => Err(unexpected("Object")),
+        }
+    }
+
+    /// Returns a version by the id that its replica has. The replica of a `null` version has an id of its own.
+    async fn replicated_view(
+        &self,
+        bucket: BucketId,
+        key: &str,
+        id: VersionId,
+        body: bool,
+    ) -> Result<Option<ObjectView>, Failure> {
+        for version in [id, VersionId::NULL] {
+            let found =
+                self.version_view(ObjectQuery { bucket, key: key.into(), body, version: Some(version) }).await?;
+            if let Some(view) = found.filter(|view| view.row.replica_id() == id) {
+                return Ok(Some(view));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the row of a version or a delete marker, if the key has it.
+    pub async fn version_row(&self, bucket: BucketId, key: &str, id: VersionId) -> Result<Option<ObjectRow>, Failure> {
+        let query = ObjectQuery { bucket, key: key.into(), body: false, version: Some(id) };
+        Ok(self.version_view(query).await?.map(|view| view.row))
+    }
+
+    /// The same by the id that the version's replica has.
+    pub async fn replicated_row(
+        &self,
+        bucket: BucketId,
+        key: &str,
+        id: VersionId,
+    ) -> Result<Option<ObjectRow>, Failure> {
+        Ok(self.replicated_view(bucket, key, id, false).await?.map(|view| view.row))
+    }
+
+    async fn latest_row(&self, bucket: BucketId, key: &str) -> Result<Option<ObjectRow>, Failure> {
+        let query = VersionsQuery {
+            bucket,
+            prefix: key.into(),
+            delimiter: None,
+            after: None,
+            after_version: None,
+            after_modified: None,
+            limit: 1,
+        };
+        Ok(self.versions(query).await?.entries.pop().filter(|first| first.key == key).map(|first| first.row))
+    }
+
+    /// Returns the latest version or delete marker of each key.
+    pub async fn latest_rows(&self, bucket: BucketId, keys: &[String]) -> Result<Vec<Option<ObjectRow>>, Failure> {
+        let mut rows = Vec::new();
+        for some in keys.chunks(REQUESTS_AT_A_TIME) {
+            rows.extend(try_join_all(some.iter().map(|key| self.latest_row(bucket, key))).await?);
+        }
+        Ok(rows)
+    }
+
+    /// Returns the current objects after a key.
+    pub async fn current_page(&self, bucket: BucketId, after: &str) -> Result<CurrentPage, Failure> {
+        let after = (!after.is_empty()).then(|| after.to_owned());
+        let limit = LIST_ENTRIES_MAX;
+        let query = ListQuery { bucket, prefix: String::new(), delimiter: None, after, after_prefix: false, limit };
+        let page = self.list(query).await?;
+        let objects = page.entries.iter().map(|(key, row)| VersionFacts::of(key, row)).collect();
+        Ok(CurrentPage { objects, more: page.more })
+    }
+
+    /// Says for each of the other site's versions how a bucket here has it.
+    pub async fn compare_versions(&self, bucket: BucketId, all: &[VersionFacts]) -> Result<Vec<Likeness>, Failure> {
+        let mut found = Vec::new();
+        for some in all.chunks(REQUESTS_AT_A_TIME) {
+            found.extend(try_join_all(some.iter().map(|theirs| self.compare_version(bucket, theirs))).await?);
+        }
+        Ok(found)
+    }
+
+    async fn compare_version(&self, bucket: BucketId, theirs: &VersionFacts) -> Result<Likeness, Failure> {
+        let Some(own) = self.replicated_row(bucket, &theirs.key, theirs.version).await? else {
+            return Ok(Likeness::Missing);
+        };
+        let is_same = theirs.are_met_by(&VersionFacts::of(&theirs.key, &own), self.system_ms());
+        Ok(if is_same { Likeness::Same } else { Likeness::Different })
+    }
+
+    /// Reads pieces from the disks, and returns the SHA-256 of each, or no bytes for one that can't be read in time.
+    pub async fn piece_digests(&self, bucket: BucketId, pieces: &[Piece]) -> Vec<Bytes> {
+        let read = |piece| async move {
+            let digest = tokio::time::timeout(ANSWER_TIME_MAX, self.piece_digest(bucket, piece)).await;
+            digest.ok().and_then(Result::ok).unwrap_or_default()
+        };
+        join_all(pieces.iter().map(read)).await
+    }
+
+    async fn piece_digest(&self, bucket: BucketId, piece: &Piece) -> Result<Bytes, Failure> {
+        let view = self.replicated_view(bucket, &piece.key, piece.version, true).await?;
+        let view =
+            view.filter(|view| !view.row.marker).ok_or_else(|| Failure::new(FailureKind::NotFound, "no version"))?;
+        let start = piece.index.saturating_mul(PIECE_BYTES).min(view.row.size_bytes);
+        let end = start.saturating_add(PIECE_BYTES).min(view.row.size_bytes);
+        let mut sum = digest::Context::new(&digest::SHA256);
+        if start < end {
+            let key = self.key_of(bucket, &view, None).await?;
+            let mut reader = self.open(bucket, &piece.key, &view, start..end, key);
+            while let Some(bytes) = reader.next().await {
+                sum.update(&bytes?);
+            }
+        }
+        Ok(Bytes::copy_from_slice(sum.finish().as_ref()))
+    }
+
+    /// Commits steps for keys of a bucket, shard by shard. Returns their results in the order of the steps.
+    pub async fn settle_keys(&self, bucket: BucketId, steps: Vec<KeyStep>) -> Result<Vec<KeyResult>, Failure> {
+        let mut by_shard = BTreeMap::<GroupId, Vec<usize>>::new();
+        for (position, step) in steps.iter().enumerate() {
+            by_shard.entry(self.group_of(bucket, &step.key)).or_default().push(position);
+        }
+        let mut results = vec![KeyResult::Again; steps.len()];
+        for (group, positions) in by_shard {
+            for some in positions.chunks(KEY_STEPS_MAX) {
+                let settled = self.settle_in(group, bucket, some.iter().map(|at| steps[*at].clone()).collect()).await?;
+                for (position, result) in some.iter().zip(settled) {
+                    results[*position] = result;
+                }
+            }
+        }
+        Ok(results)
+    }
+
+    /// Fails unless every shard of a bucket takes notes of the keys that change.
+    pub async fn check_takes_notes(&self, bucket: BucketId) -> Result<(), Failure> {
+        for group in self.shards_of(bucket).await? {
+            self.settle_in(group, bucket, Vec::new()).await?;
+        }
+        Ok(())
+    }
+
+    async fn settle_in(
+        &self,
+        group: GroupId,
+        bucket: BucketId,
+        steps: Vec<KeyStep>,
+    ) -> Result<Vec<KeyResult>, Failure> {
+        let command = JobCommand::SettleKeys(SettleKeys { bucket, steps });
+        match self.mutate(group, command.into(), None, Instant::now() + ANSWER_TIME_MAX).await? {
+            Outcome::Settled(results) => Ok(results),
+            Outcome::Refused(refusal) => Err(Failure::new(FailureKind::Unavailable, refusal.text)),
+            _ => Err(unexpected("Settled")),
+        }
+    }
+
+    /// Follows what the active site says about keys of a standby's bucket.
+    pub async fn follow_keys(
+        &self,
+        row: &BucketRow,
+        keys: Vec<(String, FollowKey)>,
+    ) -> Result<Vec<KeyResult>, Failure> {
+        let differs = |follow: &FollowKey| {
+            follow.state.is_some_and(|it| it.latest.is_some_and(|own| Some(own.version) != it.seen))
+        };
+        let may_resend = keys.iter().any(|(_, follow)| differs(follow));
+        let erasures = if may_resend { self.erasures(false).await? } else { Vec::new() };
+        let mut steps = Vec::new();
+        for (key, mut follow) in keys {
+            if let Some(state) = &mut follow.state {
+                let is_covered = |latest| erasures.iter().any(|erasure| is_erased_by(erasure, row, &key, latest));
+                state.is_erased = state.latest.is_some_and(is_covered);
+            }
+            steps.push(KeyStep { key, action: KeyAction::Follow(follow) });
+        }
+        self.settle_keys(row.bucket, steps).await
+    }
+}

@@ -1,0 +1,275 @@
+//! The standby's part of a round: it reports its own gaps, offers and carries out deletions, and settles its unsent versions.
+
+use super::leading::request_resync;
+use super::peer::Peer;
+use super::progress::release_gap;
+use super::tables;
+use super::unsent::{self, Queue, Reviewed};
+use crate::bucket_scan::META_TIMEOUT;
+use futures_util::future::try_join_all;
+use plinth_client::Client;
+use plinth_protocol::keys::erasure::ErasureRow;
+use plinth_protocol::meta::{DeleteObject, ErasureCommand, Outcome};
+use plinth_protocol::object::versions::{VersionEntry, VersionsQuery};
+use plinth_protocol::replication::{CopiesPage, CopyQueue, Lane};
+use plinth_protocol::site::gaps::{self, Gap, GapKind};
+use plinth_protocol::site::keys::{KeyAction, KeyResult, KeyStep};
+use plinth_protocol::site::state::{
+    CHANGES_BYTES_MAX, Destruction, NOBODY_WRITES, SiteReport, SiteState, WaitingChange,
+};
+use plinth_protocol::wire::Wire;
+use plinth_protocol::{BucketId, Failure, FailureKind, GroupId, HybridTime};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long one round deletes.
+const WORK_TIME_MAX: Duration = Duration::from_secs(2);
+/// How often the shards are asked for lost stripes. Their answers name every bucket.
+const DAMAGE_EVERY: Duration = Duration::from_secs(10);
+/// How many times as long as a pass through the unsent commits the pause after it is.
+const PAUSE_PER_PASS: u32 = 10;
+/// Most removals of one bucket that can be accepted. Each newer one includes the older ones, which stay so that an operator
+/// can accept what `plinth site status` has shown a minute ago.
+const REMOVALS_MAX: usize = 32;
+/// Versions of a deleted bucket that are deleted at a time.
+const DELETIONS_AT_A_TIME: u32 = 64;
+
+/// How far the emptying of a deleted bucket is.
+#[derive(Default)]
+struct Emptying {
+    /// The objects have had their turn. Delete markers come last, so that no object shows again.
+    is_at_markers: bool,
+    /// A lock or a snapshot keeps an object. The bucket's lifecycle rules delete it later.
+    has_kept: bool,
+    after: Option<(String, HybridTime)>,
+    has_ended: bool,
+}
+
+/// What a standby remembers from one round to the next.
+#[derive(Default)]
+pub(super) struct Follower {
+    lost_stripes: Option<(Instant, u64)>,
+    /// The gaps of the last pass through the unsent commits, and when the next one is due.
+    conflicts: Option<(Vec<Gap>, Instant)>,
+    emptying: BTreeMap<BucketId, Emptying>,
+}
+
+/// Returns the time up to which a change has the standby delete surplus versions.
+fn removal_time(change: &WaitingChange) -> Option<HybridTime> {
+    if let Destruction::Removal((_, time)) = change.what { Some(time) } else { None }
+}
+
+/// Returns the removals that the standby's operator can accept, each bucket's newest one first.
+fn removals(queues: &[(GroupId, CopyQueue)], changes: &[WaitingChange], erasures: &[ErasureRow]) -> Vec<WaitingChange> {
+    let mut surplus = BTreeMap::<BucketId, (&str, u64, HybridTime)>::new();
+    for (_, queue) in queues {
+        let Some(lanes) = queue.site.filter(|lanes| lanes.surplus.versions > 0) else { continue };
+        let (_, keys, time) = surplus.entry(queue.name.bucket).or_insert((&queue.bucket, 0, HybridTime(0)));
+        *keys += lanes.surplus.versions;
+        *time = lanes.surplus_at.unwrap_or(*time).max(*time);
+    }
+    let mut newest = Vec::new();
+    let mut older = Vec::new();
+    for (bucket, (name, keys, time)) in surplus {
+        let own = || changes.iter().filter(move |change| change.bucket == bucket);
+        // An erasure or the bucket's deletion will take the keys along, and an erasure has its own roles and certificate.
+        let is_covered =
+            own().any(|it| {
+                it.what == Destruction::Deletion || matches!(it.what, Destruction::Erasure(_)) && !it.is_accepted
+            }) || erasures.iter().any(|row| row.deleted.is_none() && row.buckets.iter().any(|of| of.bucket == bucket));
+        if is_covered {
+            continue;
+        }
+        let mut offers: Vec<WaitingChange> = own().filter(|change| change.what.is_removal()).cloned().collect();
+        if offers.iter().all(|offer| removal_time(offer) < Some(time)) {
+            offers.push(WaitingChange::new(bucket, name, Destruction::Removal((keys, time))));
+        }
+        offers.sort_by_key(|offer| std::cmp::Reverse(removal_time(offer)));
+        for (age, offer) in offers.into_iter().enumerate() {
+            match age {
+                _ if age == 0 || offer.is_accepted && age < 2 * REMOVALS_MAX => newest.push(offer),
+                ..REMOVALS_MAX => older.push(offer),
+                _ => {}
+            }
+        }
+    }
+    newest.extend(older);
+    let mut bytes = 0;
+    newest.retain(|offer| {
+        bytes += offer.to_wire().len();
+        bytes <= CHANGES_BYTES_MAX / 2
+    });
+    newest
+}
+
+impl Follower {
+    /// Does what needs no peer. Returns whether work is left over.
+    pub async fn work_alone(&mut self, peer: &Peer<'_>, state: &SiteState) -> Result<bool, Failure> {
+        let client = peer.client;
+        if !client.checks_site_keys() {
+            return Ok(false);
+        }
+        // An erasure that is seen to have ended has taken its keys out of the queues that are read after it.
+        let may_erase = state.changes.iter().any(|change| matches!(change.what, Destruction::Erasure(_)));
+        let erasures = if may_erase { client.erasures(true).await? } else { Vec::new() };
+        let queues = client.site_queues().await?;
+        let backlog = client.own_backlog(peer.site, &queues, &state.changes).await?;
+        if !backlog.resyncing.is_empty() {
+            request_resync(client).await?;
+        }
+        let mut own_gaps = backlog.gaps;
+        own_gaps.extend(self.slow_gaps(peer, state).await?);
+        let own_gaps = gaps::bounded(own_gaps);
+        let offers = removals(&queues, &state.changes, &erasures);
+        if own_gaps != state.own_gaps || !offers.iter().eq(state.changes.iter().filter(|it| it.what.is_removal())) {
+            client.report_site(SiteReport::Own((own_gaps, offers))).await?;
+        }
+
+        let end = Instant::now() + WORK_TIME_MAX;
+        let mut has_more = false;
+        let accepted = || state.changes.iter().filter(|change| change.is_accepted);
+        for (group, row) in &queues {
+            let until = accepted().filter(|change| change.bucket == row.name.bucket).filter_map(removal_time).max();
+            if let Some(until) = until {
+                has_more |= remove_surplus(Queue { peer, group: *group, row }, until, end).await?;
+            }
+        }
+        let deleted: Vec<BucketId> =
+            accepted().filter(|it| it.what == Destruction::Deletion).map(|it| it.bucket).collect();
+        self.emptying.retain(|bucket, _| deleted.contains(bucket));
+        for bucket in deleted {
+            let emptying = self.emptying.entry(bucket).or_default();
+            while !emptying.has_ended && Instant::now() < end {
+                emptying.step(client, bucket).await?;
+            }
+            has_more |= !emptying.has_ended;
+        }
+        Ok(has_more)
+    }
+
+    /// Returns the gaps that are not worked out anew in each round.
+    async fn slow_gaps(&mut self, peer: &Peer<'_>, state: &SiteState) -> Result<Vec<Gap>, Failure> {
+        let reported = |kind| Vec::from_iter(state.own_gaps.iter().filter(|gap| gap.is(kind)).cloned());
+        let mut gaps = self.conflicts.as_ref().map_or_else(|| reported(GapKind::Conflict), |(gaps, _)| gaps.clone());
+        match *peer.checks_keys.borrow() {
+            None => gaps.extend(reported(GapKind::Release)),
+            Some(checks_keys) => gaps.extend((!checks_keys).then(release_gap)),
+        }
+        let lost = match self.lost_stripes.filter(|(at, _)| at.elapsed() < DAMAGE_EVERY) {
+            Some((_, lost)) => lost,
+            None => self.lost_stripes.insert((Instant::now(), peer.client.lost_stripes().await?)).1,
+        };
+        let text = format!(
+            "it has lost {lost} stripes, so some objects can't be read there. To replace a bucket's damaged replicas, run plinth \
+             replication resync with the bucket's name at the active site"
+        );
+        gaps.extend((lost > 0).then(|| Gap::counted(GapKind::Damage, "the standby", lost, text)));
+        Ok(gaps)
+    }
+
+    /// Settles what this site has not sent. Before it `takes_over`, no unsent version may be in the way of the other site's.
+    pub async fn settle(&mut self, peer: &Peer<'_>, reviewed: &mut Reviewed, takes_over: bool) -> Result<(), Failure> {
+        // A gateway that had not heard of the new role may have moved entries to a lane that was done.
+        if unsent::review(peer, reviewed).await? {
+            unsent::review(peer, reviewed).await?;
+        }
+        if !takes_over && self.conflicts.as_ref().is_some_and(|(_, due)| Instant::now() < *due) {
+            return Ok(());
+        }
+        let began = Instant::now();
+        let conflicts = loop {
+            let mut changed = 0;
+            let mut blocked = BTreeMap::<String, u64>::new();
+            for (group, row) in peer.client.site_queues().await? {
+                let settled = tables::settle(Queue { peer, group, row: &row }, takes_over).await?;
+                changed += settled.changed;
+                *blocked.entry(row.bucket).or_default() += settled.blocked;
+            }
+            if changed == 0 {
+                break Vec::from_iter(
+                    blocked
+                        .iter()
+                        .filter(|(_, count)| **count > 0)
+                        .map(|(name, count)| conflict_gap(peer, name, *count)),
+                );
+            }
+        };
+        let first = conflicts.first().map(|gap| format!("{}: {}", gap.subject, gap.text));
+        self.conflicts = Some((conflicts, Instant::now() + began.elapsed() * PAUSE_PER_PASS));
+        match first.filter(|_| takes_over && !peer.site.position.leaves_gaps) {
+            None => Ok(()),
+            Some(first) => {
+                let text = format!(
+                    "{NOBODY_WRITES}. To give them back, run at {}: plinth site failover. {first}",
+                    peer.site.peer
+                );
+                Err(Failure::new(FailureKind::Conflict, text))
+            }
+        }
+    }
+}
+
+fn conflict_gap(peer: &Peer<'_>, bucket: &str, count: u64) -> Gap {
+    let remedy = match peer.client.checks_site_keys() {
+        true => "Delete the standby's snapshots of the bucket that show them",
+        false => "To settle them, run at the standby: plinth upgrade finalize",
+    };
+    let text = format!(
+        "{count} commits or delete markers that only the standby has hide the active site's versions. {remedy}"
+    );
+    Gap::counted(GapKind::Conflict, bucket, count, text)
+}
+
+/// Deletes the surplus versions that were recorded up to a time. Returns whether it has deleted some.
+async fn remove_surplus(queue: Queue<'_>, until: HybridTime, end: Instant) -> Result<bool, Failure> {
+    let mut has_deleted = false;
+    let mut after = None;
+    while let CopiesPage { entries, last: Some(last) } = queue.page(Lane::Surplus, after).await? {
+        let due = entries.into_iter().filter(|entry| entry.queued <= Some(until));
+        let steps = due.map(|entry| KeyStep { key: entry.key, action: KeyAction::Accept(until) }).collect();
+        has_deleted |= queue.peer.client.settle_keys(queue.row.name.bucket, steps).await?.contains(&KeyResult::Done);
+        if has_deleted && Instant::now() >= end {
+            break;
+        }
+        after = Some(last);
+    }
+    Ok(has_deleted)
+}
+
+impl Emptying {
+    /// Deletes the next versions of a bucket.
+    async fn step(&mut self, client: &Client, bucket: BucketId) -> Result<(), Failure> {
+        let (after, after_modified) = self.after.clone().unzip();
+        let limit = DELETIONS_AT_A_TIME;
+        let query = VersionsQuery {
+            bucket,
+            prefix: String::new(),
+            delimiter: None,
+            after,
+            after_version: None,
+            after_modified,
+            limit,
+        };
+        let page = match client.versions(query).await {
+            Err(failure) if failure.kind == FailureKind::NotFound => Default::default(),
+            page => page?,
+        };
+        let delete = |VersionEntry { key, row, .. }: &VersionEntry| {
+            let version = Some(row.version_id());
+            let delete =
+                DeleteObject { bucket, key: key.clone(), expectation: None, version, bypass: false, replica: None };
+            let command = ErasureCommand::EraseVersion(delete).into();
+            client.mutate(client.group_of(bucket, key), command, None, Instant::now() + META_TIMEOUT)
+        };
+        let due: Vec<_> =
+            page.entries.iter().filter(|entry| entry.row.marker == self.is_at_markers).map(delete).collect();
+        self.has_kept |= try_join_all(due).await?.iter().any(|outcome| matches!(outcome, Outcome::Refused(_)));
+        self.after = page.entries.last().filter(|_| page.more).map(|last| (last.key.clone(), last.row.modified));
+        if self.after.is_none() {
+            self.has_ended = self.is_at_markers || self.has_kept;
+            self.is_at_markers = true;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,196 @@
+//! The active site's part of a round: it sends the accounts, lets new buckets replicate, has keys compared, and reports how far
+//! the standby is.
+
+use super::checks::Checks;
+use super::current::Comparisons;
+use super::peer::Peer;
+use super::progress::{self, Seen};
+use crate::bucket_scan::META_TIMEOUT;
+use aws_lc_rs::digest;
+use futures_util::future::try_join_all;
+use plinth_client::{Client, CopyReader, ReadCopy};
+use plinth_protocol::bucket::{BucketChange, BucketDocument};
+use plinth_protocol::meta::{CreateJob, DAILY_IDLE_MS_MIN, JobCommand, JobKind};
+use plinth_protocol::object::{BucketRow, BucketState};
+use plinth_protocol::replication::{Lane, ReplicationChange};
+use plinth_protocol::site::buckets::Twin;
+use plinth_protocol::site::calls::{Backlog, CopyTaken, Greeting, SiteCall, SiteCopy};
+use plinth_protocol::site::gaps::{Gap, GapKind};
+use plinth_protocol::site::state::{SiteProgress, SiteReport};
+use plinth_protocol::wire::Wire;
+use plinth_protocol::{BucketId, Failure, GROUP_SYSTEM};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How often a copy is sent although it has not changed: a gap may have closed at the standby.
+const COPY_EVERY: Duration = Duration::from_secs(30);
+/// Most buckets that begin to replicate in one round. The next round may bring a revocation.
+const JOINS_MAX: usize = 128;
+/// Buckets that are changed at a time.
+const CHANGES_AT_A_TIME: usize = 32;
+/// How long one round checks noted keys, and again how long it compares whole buckets.
+const WORK_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// The last copy that the standby has answered.
+struct Sent {
+    at: Instant,
+    /// Of the copy, and of what the standby has said about itself.
+    digest: Vec<u8>,
+    taken: CopyTaken,
+}
+
+/// What the active site remembers from one round to the next.
+#[derive(Default)]
+pub(super) struct Leader {
+    reader: CopyReader,
+    sent: Option<Sent>,
+    checks: Checks,
+    comparisons: Comparisons,
+    /// The keys that the standby has doubted in the last round.
+    doubted: Vec<(String, Vec<String>)>,
+    /// The standby has all writes so far, and no gap forbids a handover.
+    is_drained: bool,
+}
+
+/// Has the resync job queue existing versions. It is refused while there is one.
+pub(super) async fn request_resync(client: &Client) -> Result<(), Failure> {
+    let create = CreateJob {
+        kind: JobKind::Resync,
+        by: "a gateway".into(),
+        reason: "a bucket asks for it".into(),
+        idle_ms: Some(DAILY_IDLE_MS_MIN),
+        cursor: None,
+    };
+    client
+        .mutate(GROUP_SYSTEM, JobCommand::CreateJob(create).into(), None, Instant::now() + META_TIMEOUT)
+        .await
+        .map(drop)
+}
+
+impl Leader {
+    /// Returns whether the last round has found the standby complete. That holds for one round only.
+    pub fn take_drained(&mut self) -> bool {
+        std::mem::take(&mut self.is_drained)
+    }
+
+    /// Does one round. `last` is what the last one has reported. Returns whether the next one should follow soon.
+    pub async fn lead(&mut self, peer: &Peer<'_>, greeting: &Greeting, last: &SiteProgress) -> Result<bool, Failure> {
+        let Peer { client, site, own_key, .. } = *peer;
+        let checks_keys = peer.is_checking_keys();
+        let earlier_queues = if checks_keys { client.site_queues().await? } else { Vec::new() };
+        // The standby must hear of an erasure before it hears of the erased keys, or it would offer to delete them.
+        if earlier_queues.iter().any(|(_, queue)| queue.count(Lane::Unchecked).versions > 0) {
+            self.reader.forget_orders();
+        }
+        let ReadCopy { copy, rows, mut gaps } = self.reader.read(client, site, own_key).await?;
+        let read_ms = copy.read_ms;
+        keep_undeleted(client, &copy, &rows).await?;
+        let taken = self.send(peer, copy, greeting).await?;
+        gaps.extend(taken.gaps.iter().cloned());
+
+        // The versions of a bucket that does not follow as a whole may wait for ever.
+        let stops_bucket = |gap: &&Gap| gap.is_loss && (gap.is(GapKind::Bucket) || gap.is(GapKind::Shred));
+        let stopped: BTreeSet<String> = gaps.iter().filter(stops_bucket).map(|gap| gap.subject.clone()).collect();
+        let held_ids: BTreeSet<BucketId> = taken.held.iter().copied().collect();
+        let buckets = rows.iter().filter(|row| held_ids.contains(&row.pair_id())).count() as u64;
+        let (mut held, mut awaited): (Vec<BucketRow>, Vec<BucketRow>) = rows
+            .into_iter()
+            .filter(|row| !stopped.contains(&row.name))
+            .partition(|row| held_ids.contains(&row.pair_id()));
+        awaited.retain(|_| taken.is_partial);
+        let linked = link(peer, &held, &taken).await?;
+
+        let mut has_more = false;
+        if checks_keys {
+            let doubted = std::mem::take(&mut self.doubted);
+            let end = Instant::now() + WORK_TIME_MAX;
+            has_more |= self.checks.run(peer, &linked, &earlier_queues, doubted, end).await?;
+            let end = Instant::now() + WORK_TIME_MAX;
+            has_more |= self.comparisons.run(peer, &linked, &earlier_queues, end).await?;
+            gaps.extend(self.comparisons.progress());
+        }
+        // A twin that this round has replaced was compared with another bucket.
+        let linked_ids: BTreeSet<BucketId> = linked.iter().map(|row| row.bucket).collect();
+        awaited.extend(held.extract_if(.., |row| !linked_ids.contains(&row.bucket)));
+
+        // A key leaves this site's queues only after the standby has recorded its gap. So those are read first.
+        let queues = client.site_queues().await?;
+        let backlog = if checks_keys { peer.call(SiteCall::Backlog).await? } else { Backlog::default() };
+        let Backlog { gaps: their_gaps, doubted, resyncing, wants_copy } = backlog;
+        gaps.extend(their_gaps);
+        self.doubted = doubted;
+        self.sent.take_if(|_| wants_copy);
+        let seen = Seen {
+            read_ms,
+            last_complete_ms: last.complete_ms,
+            checks_keys,
+            is_partial: taken.is_partial,
+            buckets,
+            held,
+            awaited,
+            resyncing,
+            queues,
+            gaps,
+        };
+        let (progress, is_level) = progress::measure(peer, seen).await?;
+        let has_losses = progress.gaps.iter().any(|gap| gap.is_loss);
+        self.is_drained = is_level && (greeting.position.leaves_gaps || !has_losses);
+        // The standby hears the progress with the next greeting, and must not go on saying that it is ready.
+        has_more |=
+            progress.complete_ms.is_some() != last.complete_ms.is_some() || progress.gaps.len() != last.gaps.len();
+        client.report_site(SiteReport::Progress(progress)).await.map(|()| has_more)
+    }
+
+    async fn send(&mut self, peer: &Peer<'_>, copy: SiteCopy, greeting: &Greeting) -> Result<CopyTaken, Failure> {
+        let of_standby = [greeting.accepted.to_wire(), greeting.checks_keys.to_wire()].concat();
+        let content = [copy.accounts.to_wire(), copy.orders.to_wire(), of_standby].concat();
+        let digest = digest::digest(&digest::SHA256, &content).as_ref().to_vec();
+        // After a call without an answer nobody knows what the standby has.
+        let sent = match self.sent.take() {
+            Some(sent) if sent.digest == digest && !sent.taken.is_partial && sent.at.elapsed() < COPY_EVERY => sent,
+            _ => Sent { taken: peer.call(SiteCall::Copy(copy)).await?, at: Instant::now(), digest },
+        };
+        Ok(self.sent.insert(sent).taken.clone())
+    }
+}
+
+/// Lets the buckets replicate that the standby holds, and records their twins. Returns those that needed neither.
+async fn link(peer: &Peer<'_>, held: &[BucketRow], taken: &CopyTaken) -> Result<Vec<BucketRow>, Failure> {
+    let Peer { client, site, .. } = *peer;
+    let their_ids: BTreeMap<BucketId, BucketId> = taken.own_ids.iter().copied().collect();
+    let target = site.target();
+    let is_new = |row: &BucketRow| row.rules().site_rule().is_none_or(|rule| rule.destination.target != target);
+    let new_twin = |row: &BucketRow| {
+        let peer_id = their_ids.get(&row.pair_id()).copied().filter(|_| peer.is_checking_keys())?;
+        let is_known = !is_new(row) && row.rules().twin.is_some_and(|twin| twin.peer_id == Some(peer_id));
+        (!is_known).then(|| Twin { pair_id: row.pair_id(), peer_id: Some(peer_id), is_compared: false })
+    };
+    let (mut due, linked): (Vec<BucketRow>, Vec<BucketRow>) =
+        held.iter().cloned().partition(|row| is_new(row) || new_twin(row).is_some());
+    due.retain(|row| row.state == BucketState::Active);
+    due.truncate(JOINS_MAX);
+    client.join_buckets(site, &Vec::from_iter(due.iter().filter(|row| is_new(row)).cloned())).await?;
+    for some in due.chunks(CHANGES_AT_A_TIME) {
+        let changes = some.iter().filter_map(|row| {
+            Some(client.configure_bucket(row, BucketChange::Replication(ReplicationChange::NewTwin(new_twin(row)?))))
+        });
+        try_join_all(Vec::from_iter(changes)).await?;
+    }
+    if !due.is_empty() || linked.iter().any(|row| row.rules().resync.is_some()) {
+        request_resync(client).await?;
+    }
+    Ok(linked)
+}
+
+/// Stops the emptying of buckets whose deletion a failover has overtaken: clients can write to them again.
+async fn keep_undeleted(client: &Client, copy: &SiteCopy, rows: &[BucketRow]) -> Result<(), Failure> {
+    let emptying = BucketDocument::emptying();
+    let buckets: Vec<_> = copy.accounts.iter().flat_map(|account| &account.buckets).collect();
+    for (bucket, row) in buckets.into_iter().zip(rows) {
+        if bucket.documents.contains(&emptying) {
+            client.configure_bucket(row, BucketChange::DeleteDocument(emptying.name.clone())).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,178 @@
+//! Notes the keys of a paired bucket that may differ at the other site, although no version of them waits to be sent.
+//!
+//! The notes are entries in four lanes of the queue for that site. Their keys have the layout of all entries:
+//!
+//! | lane                           | time of entry             | last 8 bytes                          |
+//! |--------------------------------|---------------------------|---------------------------------------|
+//! | `Unchecked`                    | when the key has changed  | the low half of the entry's version id |
+//! | `Doubted`, `Surplus`, `Erased` | 0                         | 0                                     |
+//!
+//! Unchecked keys are in the order of time, because they count as lag. The other lanes have one entry for each key, because
+//! they are gaps with a count, and must be found when the key is written again. `queued` has the time of every note.
+
+use super::copy_queues::{QUEUE, lane_from, name_key};
+use crate::StateError;
+use crate::machine::apply::{Apply, count_up};
+use crate::store::{Family, View, row_keys};
+use plinth_protocol::meta::{Command, Outcome, RULES_SITE_CHECKS, RefusalKind};
+use plinth_protocol::object::ObjectRow;
+use plinth_protocol::replication::{CopyEntry, CopyQueue, CopyQueueName, Lane};
+use plinth_protocol::{BucketId, HybridTime, VersionId};
+
+/// The time of entry in the lanes that have one entry for each key.
+pub(super) const UNTIMED: HybridTime = HybridTime(0);
+
+/// A bucket's queue for the other site.
+pub(crate) struct SiteQueue {
+    pub name: CopyQueueName,
+    /// The bucket takes no writes of clients here.
+    pub is_standby: bool,
+}
+
+fn note_key(name: &CopyQueueName, lane: Lane, entry: &CopyEntry) -> Vec<u8> {
+    let is_timed = lane == Lane::Unchecked;
+    let since = entry.queued.filter(|_| is_timed).unwrap_or(UNTIMED);
+    let suffix = if is_timed { entry.version.0 as u64 } else { 0 };
+    [&lane_from(name, lane, since).start[..], &row_keys::object(name.bucket, &entry.key), &suffix.to_be_bytes()]
+        .concat()
+}
+
+fn note(key: &str, version: VersionId, time: HybridTime) -> CopyEntry {
+    let queued = Some(time);
+    CopyEntry { key: key.into(), version, size_bytes: 0, generation: 0, tries: 0, reason: None, from: None, queued }
+}
+
+impl<V: View> Apply<'_, V> {
+    /// Returns a bucket's queue for the other site, if it belongs to a pair and the shard takes notes.
+    pub(crate) fn site_queue(&mut self, bucket: BucketId) -> Result<Option<SiteQueue>, StateError> {
+        let rules = self.rules(bucket)?;
+        let Some(rule) = rules.site_rule().filter(|_| self.follows(RULES_SITE_CHECKS)) else { return Ok(None) };
+        let name = CopyQueueName { bucket, destination: rule.destination.clone() };
+        Ok(Some(SiteQueue { name, is_standby: rules.is_site_standby() }))
+    }
+
+    /// Returns whether a bucket follows the other site. Its replicas are then copies of versions that the other site has
+    /// admitted already, so no default and no quota applies to them.
+    pub(crate) fn is_following(&mut self, bucket: BucketId) -> Result<bool, StateError> {
+        Ok(self.follows(RULES_SITE_CHECKS) && self.rules(bucket)?.is_site_standby())
+    }
+
+    /// Notes that the latest version of a key has changed, and that no queued version says so.
+    pub(crate) fn note_key(&mut self, bucket: BucketId, key: &str) -> Result<(), StateError> {
+        let Some(site) = self.site_queue(bucket)? else { return Ok(()) };
+        let lane = if site.is_standby { Lane::Doubted } else { Lane::Unchecked };
+        self.put_note(&site.name, lane, key, VersionId::NULL)
+    }
+
+    /// Notes the removal of a version, if the other site may now answer otherwise. `has_changed`: a GET here does.
+    pub(crate) fn note_removal(
+        &mut self,
+        site: &SiteQueue,
+        key: &str,
+        removed: &ObjectRow,
+        has_changed: bool,
+    ) -> Result<(), StateError> {
+        let name = &site.name;
+        // The other site still has the state from before an unsent version, and may get that version after all.
+        let unsent = removed.copy_for(&name.destination).filter(|_| removed.is_unsent(&name.destination));
+        if !has_changed && unsent.is_none() {
+            return Ok(());
+        }
+        if site.is_standby {
+            self.drop_note(name, Lane::Surplus, key)?;
+            return self.put_note(name, Lane::Doubted, key, VersionId::NULL);
+        }
+        // The note takes over the lag of the version.
+        let since = unsent.filter(|_| removed.is_pending(&name.destination)).map_or(self.now, |copy| copy.since);
+        let version = unsent.map_or(VersionId::NULL, |_| removed.replica_id());
+        self.put_entry(name, Lane::Unchecked, &note(key, version, since))
+    }
+
+    /// Updates a standby's notes of a key for which a replica has arrived. A late one has not become the latest version.
+    pub(crate) fn note_arrival(&mut self, bucket: BucketId, key: &str, is_late: bool) -> Result<(), StateError> {
+        let Some(SiteQueue { name, is_standby: true }) = self.site_queue(bucket)? else { return Ok(()) };
+        if is_late {
+            return self.put_note(&name, Lane::Doubted, key, VersionId::NULL);
+        }
+        let lanes = self.copy_queue(&name)?.and_then(|queue| queue.site).unwrap_or_default();
+        // The surplus versions are noncurrent now, and that is no gap.
+        if lanes.surplus.versions > 0 {
+            self.drop_note(&name, Lane::Surplus, key)?;
+        }
+        if lanes.erased.versions > 0 && self.drop_note(&name, Lane::Erased, key)? {
+            self.put_note(&name, Lane::Doubted, key, VersionId::NULL)?;
+        }
+        Ok(())
+    }
+
+    /// Notes the key of a replica that a standby has refused because it was deleted here. The sender counts it as sent.
+    pub(crate) fn note_refusal(&mut self, command: &Command, outcome: &Outcome) -> Result<(), StateError> {
+        if !matches!(outcome, Outcome::Refused(refusal) if refusal.kind == RefusalKind::VersionDeleted) {
+            return Ok(());
+        }
+        let mut keys = Vec::new();
+        command.each_key(|bucket, key| keys.push((bucket, key)));
+        for (bucket, key) in keys {
+            if self.is_following(bucket)? {
+                self.note_key(bucket, key)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a note of the present time to a lane of keys.
+    pub(super) fn put_note(
+        &mut self,
+        name: &CopyQueueName,
+        lane: Lane,
+        key: &str,
+        version: VersionId,
+    ) -> Result<(), StateError> {
+        self.put_entry(name, lane, &note(key, version, self.now))
+    }
+
+    fn put_entry(&mut self, name: &CopyQueueName, lane: Lane, entry: &CopyEntry) -> Result<(), StateError> {
+        let rules = self.rules(name.bucket)?;
+        let Some(replication) = rules.replication.as_deref() else { return Ok(()) };
+        let mut queue = self.copy_queue(name)?.unwrap_or_else(|| CopyQueue::new(name.clone(), replication));
+        let place = note_key(name, lane, entry);
+        if self.get(Family::Outbox, &place)?.is_none() {
+            let since = entry.queued.filter(|_| lane == Lane::Unchecked).unwrap_or(UNTIMED);
+            let count = queue.lane(lane);
+            count_up(&mut count.versions, 1);
+            count.since = Some(count.since.map_or(since, |first| first.min(since)));
+        }
+        if lane == Lane::Surplus {
+            queue.site.get_or_insert_default().surplus_at = Some(self.now);
+        }
+        self.put(Family::Outbox, place, entry);
+        self.put(Family::Outbox, name_key(QUEUE, name), &queue);
+        Ok(())
+    }
+
+    /// Returns a key's note in a lane that has one for each key.
+    pub(super) fn note_of(&self, name: &CopyQueueName, lane: Lane, key: &str) -> Result<Option<CopyEntry>, StateError> {
+        self.read(Family::Outbox, &note_key(name, lane, &note(key, VersionId::NULL, UNTIMED)))
+    }
+
+    /// Removes a key's note from such a lane. Returns whether it had one.
+    pub(super) fn drop_note(&mut self, name: &CopyQueueName, lane: Lane, key: &str) -> Result<bool, StateError> {
+        let Some(entry) = self.note_of(name, lane, key)? else { return Ok(false) };
+        self.remove_entry(name, lane, note_key(name, lane, &entry)).map(|()| true)
+    }
+
+    /// Removes a note from any lane of keys, unless a later one has replaced it.
+    pub(super) fn forget_note(
+        &mut self,
+        name: &CopyQueueName,
+        lane: Lane,
+        entry: &CopyEntry,
+    ) -> Result<(), StateError> {
+        let place = note_key(name, lane, entry);
+        let is_of_keys = matches!(lane, Lane::Unchecked | Lane::Doubted | Lane::Surplus | Lane::Erased);
+        if is_of_keys && self.read::<CopyEntry>(Family::Outbox, &place)?.as_ref() == Some(entry) {
+            self.remove_entry(name, lane, place)?;
+        }
+        Ok(())
+    }
+}
