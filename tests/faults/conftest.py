@@ -1,5 +1,7 @@
 """Clusters for one test, whose folders are kept when it fails."""
 
+import functools
+
 import pytest
 
 pytest.register_assert_rewrite("faults")
@@ -19,3 +21,12 @@ def new_cluster(request, plinth):
     yield make
     for cluster in clusters:
         cluster.close(failed=request.session.testsfailed > failed_before)
+
+
+@pytest.fixture
+def new_pair(new_cluster, tmp_path):
+    """Makes two sites that end with the test. The arguments are those of `Pair`."""
+    # The quick tier lacks the libraries of tables.
+    from paired_sites import Pair
+
+    return functools.partial(Pair, new_cluster, tmp_path)

@@ -259,11 +259,19 @@ class TestStandby:
         sooner = {"Mode": "GOVERNANCE", "RetainUntilDate": end - datetime.timedelta(days=1)}
         self.sales.s3.put_object_retention(Bucket=bucket, Key="locked", Retention=sooner, BypassGovernanceRetention=True)
         self.sales.s3.delete_object(Bucket=bucket, Key="plain", VersionId=version)
-        sees(self.saigon, lambda it: (bucket, "2") in [(gap["subject"], gap["text"].split()[0]) for gap in it["gaps"]], "both are listed")
+        wanted = {(bucket, "failed", 2), (bucket, "removed", 1)}
+        sees(self.saigon, lambda it: wanted <= {(gap["subject"], gap["kind"], gap["count"]) for gap in it["gaps"]}, "all are listed")
         assert versions(self.there, bucket) == before
         assert self.there.get_object_legal_hold(Bucket=bucket, Key="held")["LegalHold"] == {"Status": "ON"}
         assert self.there.get_object_retention(Bucket=bucket, Key="locked")["Retention"]["RetainUntilDate"] > sooner["RetainUntilDate"]
         self.hanoi.command("replication", "retry", bucket, "--give-up")
+        # A new version ends the removal, which would wait among the changes of a later test.
+        self.sales.s3.put_object(Bucket=bucket, Key="plain", Body=b"again")
+
+        def gaps_of_bucket(pair):
+            return [(gap["kind"], gap["is_loss"]) for gap in pair["gaps"] if gap["subject"] == bucket]
+
+        sees(self.saigon, lambda it: gaps_of_bucket(it) == [("lock", False)] and not it["changes"], "only the stricter locks are left")
 
     def test_what_does_not_follow_is_listed_and_a_warning(self):
         s3 = self.sales.s3
@@ -560,7 +568,8 @@ def test_a_site_loses_power_under_writers_and_gets_its_writes_back(hanoi_and_its
         tasks = [pool.submit(write), pool.submit(break_connections)]
         try:
             append(north.table, north.options, [-1], 1)
-            north.s3.put_object(Bucket="b02", Key="iceberg/version-hint.text", Body=b"1")
+            for table in "iceberg", "left-alone":
+                north.s3.put_object(Bucket="b02", Key=f"{table}/version-hint.text", Body=b"1")
             north.s3.put_object(Bucket="b02", Key="vacuumed", Body=b"needed")
             caught_up(saigon)
             loader.start()
@@ -571,7 +580,9 @@ def test_a_site_loses_power_under_writers_and_gets_its_writes_back(hanoi_and_its
             count = len(north.commits())
             until(lambda: len(north.commits()) >= count + 3, "Hanoi has unsent commits")
             iam_of(hanoi, sales.key).create_user(UserName="unsent")
-            north.s3.put_object(Bucket="b02", Key="iceberg/version-hint.text", Body=b"2")
+            # Saigon will go on with the first of these tables only.
+            beaten = north.s3.put_object(Bucket="b02", Key="iceberg/version-hint.text", Body=b"2")["VersionId"]
+            north.s3.put_object(Bucket="b02", Key="left-alone/version-hint.text", Body=b"2")
             north.s3.delete_object(Bucket="b02", Key="vacuumed")
             cut_power()
         finally:
@@ -596,6 +607,7 @@ def test_a_site_loses_power_under_writers_and_gets_its_writes_back(hanoi_and_its
     assert (again["generation"], again["buckets"]) == (failover["generation"], len(buckets))
 
     append(south.table, south.options, [1000], 1)
+    south.s3.put_object(Bucket="b02", Key="iceberg/version-hint.text", Body=b"3")
     iam = iam_of(saigon, sales.key)
     iam.delete_access_key(UserName="leaver", AccessKeyId=leaver[0])
     newcomer, root = new_user(iam, "newcomer"), client_of(saigon, sales.key)
@@ -618,13 +630,17 @@ def test_a_site_loses_power_under_writers_and_gets_its_writes_back(hanoi_and_its
     assert status_of(client_of(hanoi, leaver).list_buckets) == 403
     assert "unsent" not in [it["UserName"] for it in iam_of(hanoi, sales.key).list_users()["Users"]]
     assert (north.rows(), north.commits()) == (rows, commits)
-    assert [read(north.s3, "b02", name) for name in ("iceberg/version-hint.text", "vacuumed")] == [b"1", b"needed"]
+    kept = {"iceberg/version-hint.text": b"3", "left-alone/version-hint.text": b"2", "vacuumed": b"needed"}
+    assert {name: read(north.s3, "b02", name) for name in kept} == kept
+    assert north.s3.get_object(Bucket="b02", Key="iceberg/version-hint.text", VersionId=beaten)["Body"].read() == b"2"
     unsent = "\n".join(site(hanoi, "--keys")["unsent"])
     assert set(re.findall(r"commit.*: b00/(.*\.json)\?", unsent)) - set(commits), unsent
     assert "pointer: b02/iceberg/version-hint.text?" in unsent and "delete marker: b02/vacuumed?" in unsent, unsent
+    assert "left-alone" not in unsent, unsent
 
     append(north.table, north.options, [2000], 1)
     caught_up(saigon, 180)
     assert south.rows() == north.rows() == [*rows, 2000]
+    assert {name: read(south.s3, "b02", name) for name in kept} == kept
     assert [it for it in acknowledged if status_of(south.s3.head_object, Bucket=it[1], Key=it[2]) != 200] == []
     assert hanoi.command("site", "drill", "--to", tmp_path / "drill.json")["passed"]
