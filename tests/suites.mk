@@ -71,10 +71,10 @@ clients-ipv6: programs client-tools system-tools rust-clients ## As root: the S3
 rust-clients: build-packages ## Build the driver of the aws-sdk-s3 and object_store crates
 	AWS_LC_SYS_NO_JITTER_ENTROPY=0 $(CARGO) build --locked --manifest-path tests/s3/rust/Cargo.toml --target-dir $(RUST_CLIENTS_TARGET) -j $(JOBS)
 
-faults: $(if $(ARGS),programs client-tools system-tools,faults-shared faults-alone faults-system system-alone) ## Kill processes of a real cluster under load, count what was acknowledged, trace the disk path
+faults: $(if $(ARGS),programs client-tools lance-tools system-tools,faults-shared faults-alone faults-system system-alone) ## Kill processes of a real cluster under load, count what was acknowledged, trace the disk path
 	$(if $(ARGS),$(call faults-with,alone or not alone))
 
-faults-shared: programs client-tools
+faults-shared: programs client-tools lance-tools
 	$(call faults-with,not system and not alone) -n $(WORKERS)
 
 faults-alone: programs $(VENV)/ready
@@ -88,7 +88,7 @@ alone: clients-alone faults-alone
 system-alone: programs client-tools system-tools
 	$(call faults-with,system and alone) tests/s3
 
-faults-long: programs client-tools system-tools ## The fault tests for longer: PLINTH_FAULT_SECONDS for each fault, 120 unless told
+faults-long: programs client-tools lance-tools system-tools ## The fault tests for longer: PLINTH_FAULT_SECONDS for each fault, 120 unless told
 	PLINTH_FAULT_SECONDS=$${PLINTH_FAULT_SECONDS:-120} $(PYTEST) tests/faults
 
 # A cluster for each file: shards don't merge, and one cluster for all would reach its last split within minutes.

@@ -48,6 +48,9 @@ client-tools: $(VENV)/ready duckdb
 	@tests/debian-unpack $(CLIENT_TOOLS)/rsyslog rsyslog rsyslog-openssl
 	@$(call python-unpack,model)
 
+lance-tools: $(VENV)/ready
+	@$(call python-unpack,lance)
+
 system-tools: monitoring-tools
 	@tests/debian-packages $(SYSTEM_PACKAGES)
 	@tests/debian-unpack $(CLIENT_TOOLS)/registry docker-registry
