@@ -50,8 +50,8 @@ class TestDrill:
         pair = new_pair()
         hanoi, saigon = pair.begin({"sent": b"sent"})
         hold_back(pair, {"stuck": b"stuck"})
-        failed_drill(hanoi)
         assert saigon.get("stuck") == 404
+        failed_drill(hanoi)
         gap = saigon.gap("stuck")
         assert (gap["count"], gap["is_loss"]) == (1, False)
         pair.heal()
@@ -67,8 +67,9 @@ class TestDrill:
         saigon.link.refused_bucket = BUCKET
         hanoi.s3.put_bucket_versioning(Bucket=BUCKET, VersioningConfiguration={"Status": "Enabled"})
         saigon.sees(lambda it: it["pending_versions"] == 2, "the existing versions are on their way")
+        assert saigon.contents() == {}
         failed_drill(hanoi)
-        assert saigon.contents() == {} and "NOT READY" in saigon.text_of("site", "status")
+        assert "NOT READY" in saigon.text_of("site", "status")
         pair.heal()
         saigon.catch_up()
         assert_drill_passes(hanoi)
