@@ -79,7 +79,7 @@ class TestMixedPair:
 
 
 class TestUpgradedPair:
-    client = "a pair that the earlier release has left in trouble"
+    client = "a pair that the earlier release has left stuck"
 
     @pytest.fixture
     def pair(self, new_pair):
