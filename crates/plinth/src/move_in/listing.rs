@@ -1,18 +1,25 @@
 //! Merges the two buckets' listings of versions, key by key, and gives each version of the source its id and time in Plinth.
 
+use super::page::{Entry, Markers, Page, Scope};
 use super::side::{Fault, Side};
 use futures_util::stream::{self, LocalBoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use plinth_protocol::{HybridTime, VersionId};
+use plinth_remote::parse_date;
 use plinth_remote::xml::Element;
-use plinth_remote::{Method, decode, parse_date};
 use plinth_sigv4::sha256_hex;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 /// Folders right below the prefix that are listed at a time.
 const FOLDERS_AT_A_TIME: usize = 8;
 /// Most versions of one key, which are in memory together.
 const KEY_VERSIONS_MAX: usize = 1_000_000;
+/// Most pages in a row that bring no new name. The versions of one key need a tenth of that.
+const PAGES_WITHOUT_NAME_MAX: usize = 100_000;
+/// Entries of a page when one key is listed. The rest of the page has longer keys, which are not needed.
+const KEY_PAGE_ENTRIES_MAX: u32 = 100;
+/// The id of a version that was written without versioning.
+pub(super) const NULL_ID: &str = "null";
 
 /// A version or a delete marker, as a listing shows it.
 #[derive(Clone)]
@@ -30,19 +37,25 @@ pub(super) struct Version {
 }
 
 impl Version {
-    fn read(key: String, element: &Element) -> Option<Version> {
+    /// Reads an entry of a listing.
+    pub fn read(key: String, element: &Element) -> Option<Version> {
         let is_marker = element.name == "DeleteMarker";
-        let listed_id = element.text_of("VersionId").filter(|id| !id.is_empty()).unwrap_or("null").to_owned();
+        let listed_id = element.text_of("VersionId").filter(|id| !id.is_empty()).unwrap_or(NULL_ID).to_owned();
         let milliseconds = parse_date(element.text_of("LastModified")?)?;
         let etag = element.text_of("ETag").unwrap_or_default().trim_matches('"').to_owned();
         let size_bytes = if is_marker { 0 } else { element.text_of("Size")?.parse().ok()? };
         // A `null` version is replaced in place, so a changed one must get another id.
-        let name = if listed_id == "null" { format!("{key}\0{milliseconds}\0{etag}") } else { listed_id.clone() };
-        let id = id_of(&name.replace('-', "")).or_else(|| id_of(&sha256_hex(name.as_bytes())[..32]))?;
+        let name = if listed_id == NULL_ID { format!("{key}\0{milliseconds}\0{etag}") } else { listed_id.clone() };
+        let id = id_in_plinth(&name)?;
         // A replica's time is not 0.
         let time = HybridTime::from_millis(milliseconds.max(1));
         Some(Version { key, listed_id, id, time, etag, size_bytes, is_marker })
     }
+}
+
+/// Returns the id in Plinth for an id of the source. A UUID keeps its digits, and any other id is hashed.
+pub(super) fn id_in_plinth(name: &str) -> Option<VersionId> {
+    id_of(&name.replace('-', "")).or_else(|| id_of(&sha256_hex(name.as_bytes())[..32]))
 }
 
 fn id_of(digits: &str) -> Option<VersionId> {
@@ -60,65 +73,44 @@ pub(super) struct Pair {
 /// One side's listing of a prefix.
 pub(super) struct Listing<'a> {
     side: &'a Side,
-    prefix: String,
-    /// Whether folders stand for their keys.
-    has_folders: bool,
-    /// The rest of a page: names of keys with a version each, and of folders.
-    page: VecDeque<(String, Option<Version>)>,
-    /// The markers of key and version for the next page.
-    next: Option<[String; 2]>,
+    scope: Scope,
+    /// The rest of a page.
+    page: VecDeque<Entry>,
+    next: Option<Markers>,
+    /// The markers that were sent since the last new name. A listing that comes back to one of them would never end.
+    sent: BTreeSet<Markers>,
     last: String,
 }
 
 impl<'a> Listing<'a> {
-    /// Makes one that has read nothing yet.
+    /// Makes one that has read nothing yet. With `has_folders`, folders stand for their keys.
     pub fn new(side: &'a Side, prefix: &str, has_folders: bool) -> Self {
-        let (page, next, last) = (VecDeque::new(), Some(Default::default()), String::new());
-        Listing { side, prefix: prefix.into(), has_folders, page, next, last }
+        let scope = Scope { prefix: prefix.into(), has_folders, page_entries_max: None };
+        let next = Some(Markers::default());
+        Listing { side, scope, page: VecDeque::new(), next, sent: BTreeSet::new(), last: String::new() }
     }
 
-    async fn read_page(&mut self, markers: [String; 2]) -> Result<(), Fault> {
-        let (side, [key_marker, id_marker]) = (self.side, &markers);
-        let mut request = side.request(Method::GET, "").query("versions", "").query("encoding-type", "url");
-        let delimiter = if self.has_folders { "/" } else { "" };
-        let names = ["prefix", "delimiter", "key-marker", "version-id-marker"];
-        let values = [self.prefix.as_str(), delimiter, key_marker.as_str(), id_marker.as_str()];
-        for (name, value) in names.into_iter().zip(values).filter(|(_, value)| !value.is_empty()) {
-            request = request.query(name, value);
-        }
-        let root = side.call(request).await?.document("ListVersionsResult").map_err(|error| side.fault(error))?;
-        let is_encoded = root.text_of("EncodingType") == Some("url");
-        let plain = |text: &str| if is_encoded { decode(text) } else { text.to_owned() };
-        let unreadable = || side.malformed("a listing has an entry that can't be read");
-        for element in &root.children {
-            let is_folder = element.name == "CommonPrefixes";
-            if is_folder || element.name == "Version" || element.name == "DeleteMarker" {
-                let name = element.text_of(if is_folder { "Prefix" } else { "Key" }).map(plain);
-                let name = name.filter(|name| name.starts_with(&self.prefix)).ok_or_else(unreadable)?;
-                let version = (!is_folder).then(|| Version::read(name.clone(), element).ok_or_else(unreadable));
-                self.page.push_back((name, version.transpose()?));
-            }
-        }
-        self.page.make_contiguous().sort_by(|one, other| one.0.cmp(&other.0));
-        let marker = |name: &str| root.text_of(name).unwrap_or_default().to_owned();
-        let next = [plain(&marker("NextKeyMarker")), marker("NextVersionIdMarker")];
-        self.next = match root.text_of("IsTruncated") {
-            Some("false") => None,
-            Some("true") if !next[0].is_empty() && next != markers => Some(next),
-            _ => return Err(side.malformed("a listing does not say where it goes on")),
-        };
-        Ok(())
+    /// Makes one whose first name is this key, if the side lists the key.
+    pub fn of_key(side: &'a Side, key: &str) -> Self {
+        let mut listing = Listing::new(side, key, false);
+        listing.scope.page_entries_max = Some(KEY_PAGE_ENTRIES_MAX);
+        listing
     }
 
     /// Returns the next name.
     pub async fn peek(&mut self) -> Result<Option<String>, Fault> {
         while let Some(markers) = self.next.take_if(|_| self.page.is_empty()) {
-            self.read_page(markers).await?;
+            if !self.sent.insert(markers.clone()) || self.sent.len() > PAGES_WITHOUT_NAME_MAX {
+                return Err(self.side.malformed("a listing does not advance"));
+            }
+            let page = Page::read(self.side, &self.scope, &markers).await?;
+            self.page = page.entries.into();
+            self.next = page.next;
         }
         match self.page.front() {
             // The merge would take its versions for gone.
-            Some((name, _)) if *name < self.last => Err(self.side.malformed("a listing is not in the order of keys")),
-            first => Ok(first.map(|(name, _)| name.clone())),
+            Some(first) if first.name < self.last => Err(self.side.malformed("a listing is not in the order of keys")),
+            first => Ok(first.map(|first| first.name.clone())),
         }
     }
 
@@ -126,8 +118,11 @@ impl<'a> Listing<'a> {
     pub async fn take(&mut self, name: &str) -> Result<Vec<Version>, Fault> {
         let mut versions = Vec::new();
         while self.peek().await?.as_deref() == Some(name) {
-            versions.extend(self.page.pop_front().and_then(|(_, version)| version));
-            name.clone_into(&mut self.last);
+            versions.extend(self.page.pop_front().and_then(|entry| entry.version));
+            if self.last != name {
+                name.clone_into(&mut self.last);
+                self.sent.clear();
+            }
             if versions.len() > KEY_VERSIONS_MAX {
                 return Err(self.side.malformed(&format!("a key has more than {KEY_VERSIONS_MAX} versions")));
             }

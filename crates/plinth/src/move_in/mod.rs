@@ -5,6 +5,7 @@
 //! two listings, `run` decides what each version needs, `transfer` does that, and `tally` tells.
 
 mod listing;
+mod page;
 mod properties;
 mod request;
 mod run;
