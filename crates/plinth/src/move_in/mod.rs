@@ -2,8 +2,10 @@
 //!
 //! It is an S3 client of both sides, and only reads the source. It writes replicas, which keep their id and time, may
 //! arrive in any order, and are stored once. So it keeps no state: after a crash it is run again. `listing` merges the
-//! two listings, `run` decides what each version needs, `transfer` does that, and `tally` tells.
+//! two listings, `run` decides what each version needs, `transfer` does that, and `tally` tells. Before a copy is removed,
+//! `absence` asks the source whether its version is really gone.
 
+mod absence;
 mod listing;
 mod page;
 mod properties;

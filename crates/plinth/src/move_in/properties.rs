@@ -70,9 +70,9 @@ impl Properties {
 
     /// Asks a side for them.
     pub async fn ask(side: &Side, version: &Version) -> Result<Properties, Fault> {
-        let head = side.call(request_for(side, Method::HEAD, version)).await?;
+        let head = side.head(&version.key, Some(&version.listed_id)).await?;
         // Not every endpoint counts the tags in its answer to a HEAD.
-        Properties::read(side, version, &head.headers, true).await
+        Properties::read(side, version, &head, true).await
     }
 
     /// Adds the stored headers to a write.
@@ -113,6 +113,10 @@ pub(super) async fn check_rights(side: &Side, version: &Version) -> Result<(), F
     for name in ["tagging", "retention", "legal-hold"] {
         match side.call(request_for(side, Method::GET, version).query(name, "")).await {
             Err(fault) if fault.error.code() == Some("AccessDenied") || fault.is_fatal() => return Err(fault),
+            // An outage, or a proxy that refuses the request, leaves the question open.
+            Err(fault) if fault.error.is_transient() || matches!(fault.error.status(), Some(401 | 403)) => {
+                return Err(fault);
+            }
             _ => {}
         }
     }

@@ -1,5 +1,6 @@
 //! One run over a bucket: decides what each version needs, does many at a time, and removes what is gone at the end.
 
+use super::absence::{KeyAtSource, Verdict};
 use super::listing::{Listing, Pair, Version, pairs};
 use super::properties::{Properties, check_rights, has_acl, request_for};
 use super::request::MoveInArgs;
@@ -12,6 +13,7 @@ use plinth_remote::{Method, RemoteError};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io::Write;
+use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::OnceCell;
@@ -33,8 +35,16 @@ const LONG_RUN: (u64, u64) = (16 << 20, 200);
 /// A version, and where it is.
 enum Task {
     Missing(Version),
-    Both { source: Version, copy: Version, is_in_order: bool },
-    OnlyInPlinth(Version),
+    Both {
+        source: Version,
+        copy: Version,
+        is_in_order: bool,
+    },
+    /// The tasks of one key share what the source says about that key.
+    OnlyInPlinth {
+        copy: Version,
+        key: Rc<OnceCell<KeyAtSource>>,
+    },
 }
 
 fn tasks(Pair { source, target, .. }: Pair) -> Vec<Task> {
@@ -48,7 +58,8 @@ fn tasks(Pair { source, target, .. }: Pair) -> Vec<Task> {
     }
     // Oldest first, so that readers in Plinth seldom see a key go back.
     tasks.reverse();
-    tasks.extend(copies.into_values().map(|(_, copy)| Task::OnlyInPlinth(copy)));
+    let key = Rc::new(OnceCell::new());
+    tasks.extend(copies.into_values().map(|(_, copy)| Task::OnlyInPlinth { copy, key: key.clone() }));
     tasks
 }
 
@@ -98,8 +109,9 @@ impl Run<'_, '_> {
     }
 
     async fn finish(&self, task: Task) -> Result<(), Error> {
-        let (Task::Missing(version) | Task::Both { source: version, .. } | Task::OnlyInPlinth(version)) = &task;
-        let is_of_source = !matches!(task, Task::OnlyInPlinth(_));
+        let (Task::Missing(version) | Task::Both { source: version, .. } | Task::OnlyInPlinth { copy: version, .. }) =
+            &task;
+        let is_of_source = !matches!(task, Task::OnlyInPlinth { .. });
         let is_read = matches!(task, Task::Missing(_)) || self.args.check || self.args.properties;
         if is_of_source && is_read && !version.is_marker {
             let checked = self.rights.get_or_try_init(|| check_rights(&self.route.source, version)).await;
@@ -118,7 +130,7 @@ impl Run<'_, '_> {
             match fault {
                 _ if is_transient && tries < TRIES_MAX => sleep(TRY_PAUSE * tries).await,
                 fault if fault.is_fatal() => return Err(fault.into()),
-                fault if fault.is_gone() && !self.args.check => break End::Changed,
+                fault if fault.is_gone() && is_of_source && !self.args.check => break End::Changed,
                 fault => break End::Problem(fault.text()),
             }
             tries += 1;
@@ -145,9 +157,8 @@ impl Run<'_, '_> {
                 }
                 self.unless_acl(version, End::Moved).await?
             }
-            Task::OnlyInPlinth(_) if args.check => problem("it is only in Plinth"),
-            Task::OnlyInPlinth(copy) if args.remove && self.route.was_moved(copy).await? => End::Removable,
-            Task::OnlyInPlinth(_) => End::Kept,
+            Task::OnlyInPlinth { copy, key } if args.check || args.remove => self.examine_unlisted(copy, key).await?,
+            Task::OnlyInPlinth { .. } => End::Kept,
             Task::Both { source, copy, is_in_order } => {
                 if (source.is_marker, source.size_bytes) != (copy.is_marker, copy.size_bytes) {
                     problem("its copy has another size")
@@ -159,6 +170,22 @@ impl Run<'_, '_> {
                     self.compare(source, copy).await?
                 }
             }
+        })
+    }
+
+    /// Decides about a version that only Plinth lists. It is removable only if it was moved in and the source denies having it.
+    async fn examine_unlisted(&self, copy: &Version, key: &OnceCell<KeyAtSource>) -> Result<End, Fault> {
+        let source = &self.route.source;
+        let problem = |text: &str| End::Problem(text.into());
+        let unless_checking = |end: End| if self.args.check { problem("it is only in Plinth") } else { end };
+        if !self.route.was_moved(copy).await? {
+            return Ok(unless_checking(End::Kept));
+        }
+        let key = key.get_or_try_init(|| KeyAtSource::ask(source, &copy.key)).await?;
+        Ok(match key.verdict(source, copy).await? {
+            Verdict::Gone => unless_checking(End::Removable),
+            Verdict::Served => problem("the source has it but does not list it"),
+            Verdict::KeyIsHidden => problem("the source has a version of its key that it does not list"),
         })
     }
 

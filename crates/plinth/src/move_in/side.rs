@@ -2,7 +2,7 @@
 
 use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_local::files;
-use plinth_remote::{Answer, Method, Remote, RemoteError, Request, Settings};
+use plinth_remote::{Answer, HeaderMap, Method, Remote, RemoteError, Request, Settings};
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -46,9 +46,14 @@ impl Fault {
         is_down || is_full || CODES_OF_KEY.contains(&code) || CODES_OF_BUCKET.contains(&code)
     }
 
+    /// Returns whether the store itself says that the key or the version does not exist. A proxy's 404 has no such code.
+    pub fn is_absence(&self) -> bool {
+        self.error.status() == Some(404) && matches!(self.error.code(), Some("NoSuchKey" | "NoSuchVersion"))
+    }
+
     /// Returns whether the source has deleted or replaced the version since its listing.
     pub fn is_gone(&self) -> bool {
-        self.side == SOURCE && matches!(self.error.status(), Some(404 | 412)) && !self.is_fatal()
+        self.side == SOURCE && (self.is_absence() || self.error.code() == Some("PreconditionFailed"))
     }
 
     /// Returns it in words.
@@ -107,6 +112,22 @@ impl Side {
     /// Sends a request, again after a transient error, and reads its answer.
     pub async fn call(&self, request: Request) -> Result<Answer, Fault> {
         self.remote.call(request).await.map_err(|error| self.fault(error))
+    }
+
+    /// Returns the headers of a version, or of a key's current version. A refusal has S3's code if the store gives any.
+    pub async fn head(&self, key: &str, version_id: Option<&str>) -> Result<HeaderMap, Fault> {
+        let request = |method| match version_id {
+            Some(id) => self.request(method, key).query("versionId", id),
+            None => self.request(method, key),
+        };
+        match self.call(request(Method::HEAD)).await {
+            Err(fault) if fault.error.code() == Some("") && !fault.error.is_transient() => {
+                // The code is in the body, which only a GET has. If the GET succeeds, its body is not read.
+                let response = self.remote.send(request(Method::GET)).await;
+                response.map(|response| response.headers).map_err(|error| self.fault(error))
+            }
+            answer => answer.map(|answer| answer.headers),
+        }
     }
 
     /// Attributes an error to this side.

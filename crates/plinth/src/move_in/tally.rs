@@ -21,7 +21,7 @@ pub(super) enum End {
     Changed,
     /// Only Plinth has it, and it stays.
     Kept,
-    /// Only Plinth has it, and it is a replica.
+    /// It was moved in, and the source says that it is gone.
     Removable,
     Removed,
     Problem(String),
