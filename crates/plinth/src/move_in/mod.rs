@@ -83,8 +83,7 @@ async fn move_in(
     report: Option<&mut dyn Write>,
 ) -> Result<Report, Error> {
     let began = Instant::now();
-    let first = source.request(Method::GET, "").query("versions", "").query("max-keys", "1");
-    let has_acls = source.call(first.query("prefix", &args.prefix)).await?.header("server") != Some("MinIO");
+    let has_acls = properties::may_have_acls(&source, &args.prefix).await?;
     let generation = generation_of(&target, &args.bucket).await?;
     let route = Route { source, target, generation, meter: Meter::new(args.rate) };
     if !args.check {

@@ -21,6 +21,8 @@ const STORED_HEADERS: [&str; 7] = [
 const MODE_HEADER: &str = "x-amz-object-lock-mode";
 const UNTIL_HEADER: &str = "x-amz-object-lock-retain-until-date";
 const HOLD_HEADER: &str = "x-amz-object-lock-legal-hold";
+/// The owner that MinIO lists for every version.
+const MINIO_OWNER_ID: &str = "02d6176db174dc93cb1b899f7c6078f08654445fe8cf1b6ce98d8855f66bdbf4";
 
 /// Begins a request for a version on its own side.
 pub(super) fn request_for(side: &Side, method: Method, version: &Version) -> Request {
@@ -123,14 +125,34 @@ pub(super) async fn check_rights(side: &Side, version: &Version) -> Result<(), F
     Ok(())
 }
 
+/// Lists one version of a prefix, and returns whether the store may have ACLs.
+///
+/// MinIO has none, and it refuses the question unless the key may read the bucket's policy. The owner in its listing
+/// identifies it, because proxies replace headers such as `Server`.
+pub(super) async fn may_have_acls(side: &Side, prefix: &str) -> Result<bool, Fault> {
+    let request = side.request(Method::GET, "").query("versions", "").query("encoding-type", "url");
+    let answer = side.call(request.query("max-keys", "1").query("prefix", prefix)).await?;
+    let listing = answer.document("ListVersionsResult").map_err(|error| side.fault(error))?;
+    let owner = listing.children.iter().find_map(|entry| entry.child("Owner")?.text_of("ID"));
+    Ok(owner != Some(MINIO_OWNER_ID))
+}
+
 /// Returns whether a version has an ACL that grants more than its owner's full control.
 pub(super) async fn has_acl(side: &Side, version: &Version) -> Result<bool, Fault> {
     let answer = match side.call(request_for(side, Method::GET, version).query("acl", "")).await {
         Err(fault) if fault.error.status() == Some(501) => return Ok(false),
+        // The version has just been read. A store without ACLs may ignore its id, and find the key's delete marker.
+        Err(fault) if fault.is_absence() => return Ok(false),
         answer => answer?,
     };
     let policy = answer.document("AccessControlPolicy").map_err(|error| side.fault(error))?;
     let owner = policy.child("Owner").and_then(|owner| owner.text_of("ID"));
-    let mut grants = policy.all("AccessControlList").flat_map(|list| list.all("Grant"));
-    Ok(grants.any(|grant| grant.child("Grantee").and_then(|grantee| grantee.text_of("ID")) != owner))
+    let grants = policy.all("AccessControlList").flat_map(|list| list.all("Grant"));
+    let mut grantees = grants.filter_map(|grant| grant.child("Grantee").and_then(name_of_grantee));
+    Ok(grantees.any(|grantee| Some(grantee) != owner))
+}
+
+/// Returns the user or the group of a grant. A store without ACLs makes up a grant that names nobody.
+fn name_of_grantee(grantee: &Element) -> Option<&str> {
+    ["ID", "URI", "EmailAddress"].into_iter().filter_map(|field| grantee.text_of(field)).find(|name| !name.is_empty())
 }
