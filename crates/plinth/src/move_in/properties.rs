@@ -73,8 +73,10 @@ impl Properties {
     /// Asks a side for them.
     pub async fn ask(side: &Side, version: &Version) -> Result<Properties, Fault> {
         let head = side.head(&version.key, Some(&version.listed_id)).await?;
-        // Not every endpoint counts the tags in its answer to a HEAD.
-        Properties::read(side, version, &head, true).await
+        // Not every endpoint counts the tags in its answer to a HEAD. Ceph RGW counts 0 if it can't decode the tags of a
+        // multipart upload, and then answers the request for them without a document.
+        let may_have_tags = head.get("x-amz-tagging-count").is_none_or(|count| count != "0");
+        Properties::read(side, version, &head, may_have_tags).await
     }
 
     /// Adds the stored headers to a write.
