@@ -120,9 +120,10 @@ console-picture: $(UNDER_TEST) console-tools ## Renew the README's picture of th
 warehouse: programs warehouse-tools ## ClickHouse, Iceberg, Spark and Trino through a proxy, and further SDKs (downloads 1.5 GB)
 	PYTHONPATH=$(CLIENT_TOOLS)/engines PLINTH_SHARDS=$${PLINTH_SHARDS:-$(SHARDS_OF_CLIENTS)} $(PYTEST) -m warehouse tests/s3
 
-minio: programs $(VENV)/ready ## Replication and backups against a real MinIO, which micromamba installs
+minio: programs $(VENV)/ready ## Replication, backups and moving in against a real MinIO, which micromamba installs
 	@[ -x $(CLIENT_TOOLS)/minio/bin/minio ] || micromamba create --quiet --yes --prefix $(CLIENT_TOOLS)/minio --channel conda-forge \
 		minio-server=2025.01.20.14.49.07 minio-client=2025.08.13.08.35.41
+	@tests/debian-unpack $(CLIENT_TOOLS)/proxies nginx haproxy
 	$(PYTEST) tests/minio
 
 VAULT_VERSION := 2.0.1

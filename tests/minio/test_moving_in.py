@@ -16,11 +16,15 @@ import urllib.request
 import pytest
 from test_minio import MANUAL, SECRET, Minio, programs_of
 
+import daemons
+import loopback
+import proxies
 import wire
 from clients import FULL
 from cluster import Cluster
-from moving import Mover, assert_equal_buckets, fill_versions, listed, write_side
+from moving import Mover, assert_equal_buckets, fill_versions, listed, reasons, write_side
 from polling import let_pass, until
+from ports import free_port
 from replicated_tables import Table, options_of
 from test_accounts import DENIED, catch_up, code, connect
 
@@ -33,6 +37,17 @@ SECRETS = {
 }
 BODIES = {"pub/logo": b"logo", "ann/Hà Nội +%&?#": b"", "ann/large": os.urandom(20 << 20), "secret/plan": b"plan", "gone": b"x"}
 END = datetime.datetime.now(datetime.UTC).replace(microsecond=0) + datetime.timedelta(days=200)
+# nginx replaces the header `Server`, as it does with MinIO's own sample.
+NGINX_SITE = """
+    server {{
+        listen {listen};
+        location / {{
+            proxy_set_header Host $http_host;
+            proxy_http_version 1.1;
+            proxy_pass {minio};
+        }}
+    }}
+"""
 
 
 def policy(effect, action, resource):
@@ -286,3 +301,70 @@ class TestMoveIn:
         sides.cluster.command("replication", "accept", "injected", "--nobody")
         words = mover.words("injected", *remove)
         until(lambda: subprocess.run(words, capture_output=True, timeout=60).returncode == 6, "the bucket accepts nobody", 20, 0.5)
+
+
+@pytest.fixture(scope="module", params=["direct", "nginx"])
+def way(request, sides, tmp_path_factory):
+    """The name and the URL of a way to MinIO."""
+    if request.param == "direct":
+        yield types.SimpleNamespace(name="direct", url=sides.minio.url)
+        return
+    root = daemons.debian_files(request.config.getoption("tools"), "proxies", "usr/sbin/nginx")
+    folder = tmp_path_factory.mktemp("nginx")
+    port = free_port()
+    address = loopback.address(port, loopback.HOST)
+    site = NGINX_SITE.format(listen=address, minio=sides.minio.url)
+    (folder / "config").write_text(proxies.NGINX.format(folder=folder, source=loopback.HOST, sample=site))
+    command = [root / "usr/sbin/nginx", "-e", "stderr", "-c", folder / "config"]
+    with daemons.running(command, folder / "log", lambda: daemons.listens(port), env=os.environ | daemons.libraries_of(root)):
+        yield types.SimpleNamespace(name="nginx", url=f"http://{address}")
+
+
+class TestWithAndWithoutProxy:
+    client = "move-in from MinIO"
+
+    @pytest.mark.parametrize("user", ["admin", "reader"])
+    def test_a_history_arrives_and_passes_the_check(self, sides, way, user):
+        bucket = f"history-{way.name}-{user}"
+        if user == "reader":
+            actions = ["s3:ListBucket", "s3:ListBucketVersions", "s3:GetObject*"]
+            statement = {"Effect": "Allow", "Action": actions, "Resource": ["arn:aws:s3:::*"]}
+            user = f"reader-{way.name}"
+            sides.minio.add_user(user, {"Version": "2012-10-17", "Statement": [statement]})
+        mover = Mover(sides.cluster, sides.new, way.url, user, SECRET, name=way.name)
+        fill_versions(sides.old, bucket, 30)
+        mover.prepare(bucket)
+        done = mover.run(bucket)
+        assert done["moved"] == done["source_versions"]
+        assert_equal_buckets(sides.old, sides.new, bucket, mover.report)
+        assert mover.run(bucket, "--check")["present"] == done["moved"]
+
+    @pytest.mark.parametrize("history", ["unversioned", "versioned"])
+    def test_copies_stay_while_an_object_hides_their_folder(self, sides, way, history):
+        old = sides.old
+        bucket = f"hidden-{way.name}-{history}"
+        mover = Mover(sides.cluster, sides.new, way.url, "admin", SECRET, name=way.name)
+        old.create_bucket(Bucket=bucket)
+        for key in "t/part-0", "t/part-1", "t/gone":
+            old.put_object(Bucket=bucket, Key=key, Body=b"null")
+        if history == "versioned":
+            old.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+            for key in "t/part-1", "t/part-1", "t/deleted":
+                old.put_object(Bucket=bucket, Key=key, Body=b"later")
+            old.delete_object(Bucket=bucket, Key="t/deleted")
+        mover.prepare(bucket)
+        hidden_count = mover.run(bucket)["moved"] - 1
+        old.delete_object(Bucket=bucket, Key="t/gone", VersionId="null")
+        cover = old.put_object(Bucket=bucket, Key="t", Body=b"cover").get("VersionId", "null")
+        assert [row["Key"] for row in listed(old, bucket)] == ["t"]
+
+        removal = mover.run(bucket, "--remove", "--confirm", bucket, wanted=9)
+        assert (removal["removed"], len(listed(sides.new, bucket))) == (1, hidden_count + 1)
+        for answer in removal, mover.run(bucket, "--check", wanted=8):
+            assert answer["problem_count"] == hidden_count
+            assert set(reasons(answer).values()) == {"the source has it but does not list it"}
+
+        # The manual's remedy.
+        old.delete_object(Bucket=bucket, Key="t", VersionId=cover)
+        assert mover.run(bucket, "--remove", "--confirm", bucket)["removed"] == 1
+        assert mover.run(bucket, "--check")["present"] == hidden_count

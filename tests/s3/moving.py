@@ -25,9 +25,9 @@ def write_side(folder: Path, name: str, url: str, access_key: str, secret: str) 
 class Mover:
     """Moves buckets from an endpoint into the root account of a cluster."""
 
-    def __init__(self, cluster: Cluster, s3: Any, url: str, access_key: str, secret: str) -> None:
+    def __init__(self, cluster: Cluster, s3: Any, url: str, access_key: str, secret: str, name: str = "old") -> None:
         self.cluster, self.s3, self.secrets = cluster, s3, [secret, cluster.secret_key]
-        self.old = write_side(cluster.folder, "old", url, access_key, secret)
+        self.old = write_side(cluster.folder, name, url, access_key, secret)
         self.new = write_side(cluster.folder, "new", cluster.endpoint, cluster.access_key, cluster.secret_key)
         self.report = cluster.folder / "report.jsonl"
 
@@ -39,14 +39,19 @@ class Mover:
     def words(self, bucket: str, *options: str) -> list[str]:
         return [self.cluster.plinth, "move-in", bucket, "--from", str(self.old), "--to", str(self.new), "--output", "json", *options]
 
-    def run(self, bucket: str, *options: str, wanted: int = 0) -> Any:
+    def run(self, bucket: str, *options: str, wanted: int = 0, seconds: int = 900) -> Any:
         """Returns the answer or the error. No output has a secret."""
-        done = subprocess.run(self.words(bucket, "--report", str(self.report), *options), capture_output=True, text=True, timeout=900)
+        done = subprocess.run(self.words(bucket, "--report", str(self.report), *options), capture_output=True, text=True, timeout=seconds)
         printed = done.stdout + done.stderr
         assert done.returncode == wanted, printed
         written = self.report.read_text() if self.report.exists() else ""
         assert not any(secret in printed + written for secret in self.secrets)
         return answer_of(self.cluster.plinth, done.stdout or done.stderr)
+
+
+def reasons(answer: Any) -> dict[str, str]:
+    """Returns the problems of a run by their keys."""
+    return {problem["key"]: problem["reason"] for problem in answer["problems"]}
 
 
 def put_parts(s3: Any, bucket: str, key: str, parts: list[tuple[int, bytes]], **more: str) -> None:

@@ -1,4 +1,4 @@
-"""`plinth move-in` with another cluster as its source. tests/minio/test_moving_in.py has MinIO."""
+"""`plinth move-in` with another cluster or a mock of Ceph RGW as its source. tests/minio/test_moving_in.py has MinIO."""
 
 import contextlib
 import http.server
@@ -9,14 +9,20 @@ import threading
 import time
 import types
 import urllib.parse
+import uuid
 
 import pytest
 
+import mock_rgw
 import wire
 from cluster import Cluster
-from moving import Mover, assert_equal_buckets, fill_versions, listed, write_side
+from mock_rgw import PAGE_ENTRIES, error, proxy_page
+from moving import Mover, assert_equal_buckets, fill_versions, listed, reasons, write_side
 from polling import polls
 from test_accounts import connect
+
+UNLISTED = "the source has it but does not list it"
+KEY_UNLISTED = "the source has a version of its key that it does not list"
 
 
 def client_of(cluster):
@@ -128,3 +134,146 @@ class TestMoveIn:
         sides.mover.run("iceberg")
         moved = StaticTable.from_metadata(catalog.load_table("d.t").metadata_location, store(sides.mover.cluster))
         assert moved.scan().to_arrow()["id"].to_pylist() == list(range(7))
+
+
+@pytest.fixture
+def rgw(sides):
+    """An empty bucket in the mock, its counterpart in Plinth, and the command between them."""
+    name = f"rgw-{uuid.uuid4().hex}"
+    with mock_rgw.serving() as bucket:
+        mover = Mover(sides.mover.cluster, sides.new, bucket.url, "id", "not-checked", name="rgw")
+        mover.prepare(name)
+
+        def run(*options, wanted=0):
+            return mover.run(name, *options, wanted=wanted, seconds=90)
+
+        def remove(wanted=0):
+            return run("--remove", "--confirm", name, wanted=wanted)
+
+        yield types.SimpleNamespace(old=bucket, run=run, remove=remove, keys=lambda: sorted(row["Key"] for row in listed(sides.new, name)))
+
+
+class TestListingsOfRgw:
+    client = "move-in from RGW"
+
+    @pytest.mark.parametrize("form", ["events/ts=2024-01-01 11%3A39%3A00/part-{}.parquet", "a+b {}", "Hà Nội%2F{}/x", "100%-%25-{}"])
+    def test_all_keys_arrive_and_stay_when_the_pages_shift(self, rgw, form):
+        for number in range(100, 125):
+            rgw.old.put(form.format(number))
+        assert rgw.run()["moved"] == 25
+        for number in range(3):
+            rgw.old.put(form.format(f"0{number}"))
+        assert rgw.remove()["removed"] == 0
+        assert rgw.keys() == sorted(rgw.old.keys)
+        assert rgw.run("--check")["present"] == 28
+
+    @pytest.mark.parametrize("is_raw", [True, False], ids=["raw", "encoded"])
+    def test_folders_that_differ_only_in_their_encoding_all_arrive(self, rgw, is_raw):
+        rgw.old.has_raw_folders = is_raw
+        for folder in "11%3A39", "11%253A39", "11:39", "a+b", "c d", "c+d", "Hà Nội":
+            rgw.old.put(f"{folder}/x")
+        assert rgw.run()["moved"] == 7
+        assert rgw.keys() == sorted(rgw.old.keys)
+
+    def test_the_versions_below_a_null_marker_at_the_end_of_a_page_arrive(self, rgw):
+        for number in range(PAGE_ENTRIES - 1):
+            rgw.old.put(f"a{number}")
+        rgw.old.put("b")
+        rgw.old.put("b", None, null=True)
+        rgw.old.put("c")
+        assert rgw.run()["moved"] == PAGE_ENTRIES + 2
+
+    def test_a_listing_that_goes_in_a_circle_ends_the_run(self, rgw):
+        def circle(_key, query):
+            marker = "b" if query.get("key-marker") == "a" else "a"
+            return 200, f"<ListVersionsResult><IsTruncated>true</IsTruncated><NextKeyMarker>{marker}</NextKeyMarker></ListVersionsResult>"
+
+        rgw.old.intercept = circle
+        assert "does not advance" in rgw.run("--check", wanted=1)["message"]
+
+
+class TestProofOfAbsence:
+    client = "move-in from RGW"
+
+    @pytest.mark.parametrize("is_null", [False, True], ids=["versioned", "unversioned"])
+    def test_what_is_served_but_not_listed_is_kept_and_named(self, rgw, is_null):
+        for key in "gone", "hidden", "replaced":
+            rgw.old.put(key, null=is_null)
+        rgw.run()
+        del rgw.old.keys["gone"], rgw.old.keys["replaced"]
+        rgw.old.put("replaced", "2", null=is_null)
+        rgw.old.hides = lambda key, _prefix: key == "hidden"
+        done = rgw.remove(wanted=9)
+        assert (done["removed"], reasons(done)) == (2, {"hidden": UNLISTED})
+        assert rgw.keys() == ["hidden", "replaced"]
+        assert reasons(rgw.run("--check", wanted=8)) == {"hidden": UNLISTED}
+
+    def test_an_old_version_is_kept_if_its_key_is_served_but_not_listed(self, rgw):
+        for key in "hidden", "hidden", "other":
+            rgw.old.put(key)
+        rgw.run()
+        rgw.old.hides = lambda key, _prefix: key == "hidden"
+        assert sorted(problem["reason"] for problem in rgw.remove(wanted=9)["problems"]) == [KEY_UNLISTED, UNLISTED]
+        assert rgw.keys() == ["hidden", "hidden", "other"]
+
+    def test_a_deleted_key_is_kept_if_its_own_listing_has_it(self, rgw):
+        rgw.old.put("other")
+        for key in "gone", "skipped":
+            rgw.old.put(key)
+            rgw.old.put(key, None)
+        rgw.run()
+        del rgw.old.keys["gone"]
+        rgw.old.hides = lambda key, prefix: key == "skipped" and prefix != key
+        assert rgw.remove(wanted=9)["removed"] == 2
+        assert rgw.keys() == ["other", "skipped", "skipped"]
+
+    @pytest.mark.parametrize(("reply", "wanted"), [
+        (error(403, "AccessDenied"), 9), (error(500, "InternalError"), 9), (error(400, "InvalidArgument"), 9),
+        (error(405, "MethodNotAllowed"), 9), (proxy_page(404), 9), (error(404, "NoSuchBucket"), 5),
+    ], ids=["denied", "failing", "invalid", "not allowed", "a proxy's 404", "no bucket"])
+    def test_only_a_definite_answer_lets_a_copy_be_removed(self, rgw, reply, wanted):
+        for key in "gone", "stays":
+            rgw.old.put(key)
+        rgw.run()
+        del rgw.old.keys["gone"]
+        rgw.old.intercept = lambda key, _query: reply if key == "gone" else None
+        rgw.remove(wanted=wanted)
+        assert rgw.keys() == ["gone", "stays"]
+        rgw.old.intercept = lambda _key, _query: None
+        assert rgw.remove()["removed"] == 1
+
+    def test_a_proxys_404_is_not_taken_for_a_change_at_the_source(self, rgw):
+        replies = {"deleted": error(404, "NoSuchKey"), "misrouted": proxy_page(404)}
+        for key in replies:
+            rgw.old.put(key)
+        rgw.old.intercept = lambda key, _query: replies.get(key)
+        done = rgw.run(wanted=9)
+        assert (done["changed_meanwhile"], list(reasons(done))) == (1, ["misrouted"])
+
+    def test_a_proxy_that_refuses_the_question_about_locks_ends_the_run(self, rgw):
+        rgw.old.put("key")
+        rgw.old.intercept = lambda _key, query: proxy_page(403) if "retention" in query else None
+        assert "tags and locks can't be read" in rgw.run(wanted=4)["message"]
+
+
+class TestPropertiesInOtherStores:
+    client = "move-in from RGW"
+
+    def test_an_object_whose_tags_the_source_has_lost_passes_the_check(self, rgw):
+        rgw.old.put("key")
+        rgw.old.headers = {"x-amz-tagging-count": "0"}
+        rgw.old.intercept = lambda _key, query: (200, "") if "tagging" in query else None
+        rgw.run()
+        assert rgw.run("--check")["present"] == 1
+
+    @pytest.mark.parametrize(("owner", "grantee", "is_named"), [
+        ("", "<Type>CanonicalUser</Type>", False),
+        ("ann", "<ID>ann</ID>", False),
+        ("ann", "<ID>bob</ID>", True),
+        ("", "<URI>http://acs.amazonaws.com/groups/global/AllUsers</URI>", True),
+    ], ids=["nobody", "the owner", "a user", "a group"])
+    def test_only_a_grant_to_somebody_else_is_named(self, rgw, owner, grantee, is_named):
+        rgw.old.put("key")
+        rgw.old.acl = f"<Owner><ID>{owner}</ID></Owner><AccessControlList><Grant><Grantee>{grantee}</Grantee></Grant></AccessControlList>"
+        assert reasons(rgw.run(wanted=9 if is_named else 0)) == ({"key": "it is moved without its ACL"} if is_named else {})
+        assert rgw.keys() == ["key"]
