@@ -84,7 +84,7 @@ impl Bucket {
         }
         let text = |name| page.text_of(name).filter(|text| !text.is_empty());
         let next = [
-            ("key-marker", text("NextKeyMarker").map(key)),
+            ("key-marker", text("NextKeyMarker").map(|sent| key_marker(sent, key(sent), &self.prefix))),
             ("version-id-marker", text("NextVersionIdMarker").map(Into::into)),
             ("continuation-token", text("NextContinuationToken").map(Into::into)),
         ];
@@ -104,6 +104,11 @@ impl Bucket {
             Err(error) => Err(about_file(file, error)),
         }
     }
+}
+
+/// Returns the key that a page's marker names. Ceph RGW sends the marker raw, also on a page whose keys are encoded.
+fn key_marker(sent: &str, decoded: String, prefix: &str) -> String {
+    if decoded.starts_with(prefix) { decoded } else { sent.to_owned() }
 }
 
 fn about_file(file: &Stored, error: RemoteError) -> RepositoryError {
@@ -190,5 +195,20 @@ impl Target for Bucket {
             // Another process may have extended it further.
             if suffices(self.retention(file).await?) { Ok(()) } else { Err(about_file(file, error)) }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_marker_names_the_same_file_whether_it_is_raw_or_encoded() {
+        for prefix in ["", "plain/", "a+b/", "11%3A39/", "Hà Nội/"] {
+            let key = format!("{prefix}packs/00ff");
+            for sent in [key.clone(), plinth_remote::encode(&key)] {
+                assert_eq!(key_marker(&sent, decode(&sent), prefix), key);
+            }
+        }
     }
 }
