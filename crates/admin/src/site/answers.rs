@@ -67,7 +67,7 @@ pub struct SiteDrill {
     pub faulty_buckets: Vec<String>,
     /// What does not follow.
     pub gaps: Vec<String>,
-    /// Keys for which the sites serve different versions. This and the next five are null if a site is below feature level 20.
+    /// Keys for which the sites serve different versions. This and the next six are null if a site is below feature level 20.
     #[serde(default)]
     pub different_current: Option<u64>,
     /// Versions of which both sites were asked to read some or all bytes.
@@ -85,6 +85,10 @@ pub struct SiteDrill {
     /// Stripes that the standby knows to be lost.
     #[serde(default)]
     pub lost_stripes: Option<u64>,
+    /// Noncurrent versions and delete markers that only the active site still has, after the writes have moved or under
+    /// lifecycle rules. They don't fail the drill.
+    #[serde(default)]
+    pub surplus_here: Option<u64>,
     /// Why the drill has failed.
     #[serde(default)]
     pub reasons: Vec<String>,

@@ -138,6 +138,9 @@ fn report(found: SiteDrill, last_line: String) -> Report<SiteDrill> {
         None => "No bytes were read, and current versions were not compared.\n".into(),
     };
     text += &format!("Not compared: {} on their way, and {} given up.\n", found.waiting, found.given_up);
+    if let Some(count) = found.surplus_here.filter(|count| *count > 0) {
+        text += &format!("Noncurrent versions that {} once had, and only this site still has: {count}.\n", found.peer);
+    }
     text.extend(found.reasons.iter().map(|reason| format!("BECAUSE  {reason}\n")));
     text.extend(found.faulty_buckets.iter().map(|name| format!("DIFFERS  {name}\n")));
     text.extend(found.gaps.iter().map(|gap| format!("GAP      {gap}\n")));
@@ -180,6 +183,7 @@ pub(crate) async fn run(operator: &Operator, request: &DrillSite) -> Result<Repo
         unreadable: drill.contents.map(|it| it.unreadable),
         different_bytes: drill.contents.map(|it| it.different_bytes),
         lost_stripes: drill.contents.map(|it| it.lost_stripes),
+        surplus_here: drill.contents.map(|it| it.surplus_here),
         reasons,
     };
     signed::write(&request.to, &found, signer)?;

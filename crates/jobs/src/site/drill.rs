@@ -8,6 +8,7 @@ mod reading;
 use super::current;
 use super::peer::Peer;
 use plinth_client::{CopyReader, ReadCopy};
+use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::object::versions::VersionsQuery;
 use plinth_protocol::object::{BucketRow, ObjectRow};
 use plinth_protocol::replication::{CATALOG_KEY, COPIES_MAX, Destination, Lane, is_table_commit};
@@ -212,9 +213,33 @@ impl Run<'_> {
         let Some(facts) = self.count(duty(&listed.key, &now, site)) else { return Ok(()) };
         let found = patiently(|| peer.compare(&row.name, vec![facts.clone()])).await?;
         self.drill.versions += 1;
+        if found == [Likeness::Missing] && self.may_be_deleted_there(row, &listed.key, &now, site).await? {
+            self.drill.contents.iter_mut().for_each(|contents| contents.surplus_here += 1);
+            return Ok(());
+        }
         self.drill.missing += u64::from(found == [Likeness::Missing]);
         self.drill.different += u64::from(found == [Likeness::Different]);
         Ok(())
+    }
+
+    /// Returns whether a version that the standby lacks is a noncurrent one that it had, and had a reason to delete: it has
+    /// been the active site, or its lifecycle rules have run earlier than this site's. Such deletions are not sent.
+    async fn may_be_deleted_there(
+        &self,
+        bucket: &BucketRow,
+        key: &str,
+        version: &ObjectRow,
+        site: &Destination,
+    ) -> Result<bool, Failure> {
+        let is_from_there = version.copy_for(site).is_none() && version.is_replica();
+        let has_rules = bucket.documents.contains(&DocumentKind::Lifecycle);
+        let had_reason = is_from_there || has_rules || self.peer.site.position.generation > 0;
+        if self.drill.contents.is_none() || version.is_unsent(site) || !had_reason {
+            return Ok(false);
+        }
+        // A delete marker is never missed as such. The comparison of current objects finds a key that only the standby serves.
+        let latest = self.peer.client.latest_rows(bucket.bucket, &[key.to_owned()]).await?.pop().flatten();
+        Ok(version.marker || latest.is_none_or(|latest| latest.version_id() != version.version_id()))
     }
 
     /// Counts the keys for which the sites serve different versions.

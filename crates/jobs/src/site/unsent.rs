@@ -62,7 +62,10 @@ pub(super) async fn review(peer: &Peer<'_>, reviewed: &mut Reviewed) -> Result<b
 /// Returns once an active site's queues have no entry of an earlier generation. They have some if the site has failed over
 /// while it was a standby with unsent versions. No gateway sends before that, or commits could overtake their files.
 pub(super) async fn renew(peer: &Peer<'_>) {
-    while peer.site.position.fence > 0 {
+    if peer.site.position.fence == 0 {
+        return;
+    }
+    loop {
         match renew_all(peer).await {
             Ok(false) => return,
             Ok(true) => {}

@@ -144,6 +144,8 @@ record! {
         5 => different_bytes: u64,
         /// The stripes that the standby knows to be lost.
         6 => lost_stripes: u64,
+        /// Noncurrent versions that the standby once had, and that its clients or its lifecycle rules may have deleted.
+        7 => surplus_here: u64,
     }
 }
 

@@ -28,6 +28,7 @@ fn of_guards(samples: &mut Samples, erasure: &ErasureRow) {
             selectors: vec![selector.clone()],
             reason: "request".into(),
             found: vec![found],
+            until: None,
         },
     );
     samples.choice([Query::Matches((BUCKET, selector.clone()))]);
@@ -122,6 +123,7 @@ pub fn samples(samples: &mut Samples) {
         restored_from: Some("cluster-50".into()),
         counts: Vec::new(),
         approved_by: None,
+        until: None,
     };
     of_guards(samples, &erasure);
     of_trail(samples);

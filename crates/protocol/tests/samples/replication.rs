@@ -44,7 +44,8 @@ pub fn samples(samples: &mut Samples) {
         rules: vec![rule.clone()],
         is_checked: false,
     };
-    let resync = Resync { revision: 3, existing: true, since: Some(TIME), all: true };
+    let resync =
+        Resync { revision: 3, existing: true, since: Some(TIME), all: true, all_for_site: false, own_only: false };
     let standing = Standing { generation: 9, is_standby: true, heir: Some("north".into()), since: Some(TIME) };
     samples.record([not]);
     samples.record([filter]);

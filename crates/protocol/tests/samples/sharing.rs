@@ -104,6 +104,7 @@ fn erasures(samples: &mut Samples) {
             selectors: selectors.clone(),
             reason: "request".into(),
             found: Vec::new(),
+            until: None,
         },
     );
     let remnant = Remnant::new(RemnantKind::Backup, "vault", "old backups");
@@ -135,6 +136,7 @@ fn erasures(samples: &mut Samples) {
             restored_from: None,
             approved_by: None,
             counts: Vec::new(),
+            until: None,
         },
     );
     let query = shown(samples, ErasuresQuery { from: 300, is_open: true });

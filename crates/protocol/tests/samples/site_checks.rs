@@ -4,9 +4,8 @@ use super::Samples;
 use super::iam::shown;
 use super::sites::POSITION;
 use plinth_protocol::bucket::BucketRules;
-use plinth_protocol::jobs::JobChange;
 use plinth_protocol::keys::erasure::{ErasureRow, StartErasure};
-use plinth_protocol::meta::{Command, IamCommand, JobCommand, Outcome};
+use plinth_protocol::meta::{Command, IamCommand, JobChange, JobCommand, Outcome};
 use plinth_protocol::object::{Etag, ObjectRow};
 use plinth_protocol::replication::*;
 use plinth_protocol::site::Position;
@@ -138,6 +137,7 @@ fn state(samples: &mut Samples) {
         unreadable: 4,
         different_bytes: 5,
         lost_stripes: 6,
+        surplus_here: 7,
     };
     let contents = Some(shown(samples, contents));
     samples.grown(WHEN, Drill { reads_all: true, contents, ..Drill::default() });

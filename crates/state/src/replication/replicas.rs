@@ -363,9 +363,22 @@ impl<V: View> Apply<'_, V> {
         }
         if changed != ChangeTimes::default() {
             row.replicated.get_or_insert_default().changed = changed;
+            if lock == theirs {
+                self.review_refused_change(bucket, key, row)?;
+            }
             let (family, place) = version.place(bucket, key);
             self.put(family, place, &version.row);
         }
         Ok(Outcome::Object(version.row))
+    }
+
+    /// Ends a standby's gap for a weakened lock that equals the active site's again. Tags may have been refused with that
+    /// lock, so the version is queued, and the next review compares it. The caller writes the row.
+    fn review_refused_change(&mut self, bucket: BucketId, key: &str, row: &mut ObjectRow) -> Result<(), StateError> {
+        let Some(site) = self.site_queue(bucket)?.filter(|site| site.is_standby) else { return Ok(()) };
+        if row.copy_for(&site.name.destination).is_some_and(|copy| copy.lane == Lane::Stricter) {
+            self.move_copy(&site.name, key, row, Lane::Old, None)?;
+        }
+        Ok(())
     }
 }

@@ -140,6 +140,7 @@ fn a_replica_that_changes_tags_leaves_one_event_from_level_eleven_on() {
             here: String::new(),
             bypass: false,
             announces,
+            is_from_outside: false,
         };
         let state = ReplicaState { replica, tags: vec![("k".into(), value.into())], lock: Default::default() };
         let change = ObjectChange::Replica(Box::new(state));

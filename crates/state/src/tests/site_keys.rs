@@ -15,8 +15,10 @@ fn name() -> CopyQueueName {
 }
 
 fn take_role(shard: &mut Shard, revision: u64, is_standby: bool, lock: LockRule) {
-    let join = SiteBucket { destination: name().destination, account: "a".into(), generation: 0, is_standby, is_empty: true };
-    let mut rules = BucketRules { versioning: Some(Versioning::Enabled), lock: Some(lock), revision, ..BucketRules::default() };
+    let join =
+        SiteBucket { destination: name().destination, account: "a".into(), generation: 0, is_standby, is_empty: true };
+    let mut rules =
+        BucketRules { versioning: Some(Versioning::Enabled), lock: Some(lock), revision, ..BucketRules::default() };
     crate::replication::replicas::change_rules(&mut rules, &ReplicationChange::Join(join)).unwrap();
     assert_eq!(shard.run(BucketCommand::LearnRules(LearnRules { bucket: BUCKET, rules }).into()), Outcome::Done);
 }
@@ -55,14 +57,16 @@ fn remove(shard: &mut Shard, id: u128) {
 
 fn step(shard: &mut Shard, action: KeyAction) -> KeyResult {
     let steps = vec![KeyStep { key: "k".into(), action }];
-    let Outcome::Settled(results) = shard.run(JobCommand::SettleKeys(SettleKeys { bucket: BUCKET, steps }).into()) else {
+    let Outcome::Settled(results) = shard.run(JobCommand::SettleKeys(SettleKeys { bucket: BUCKET, steps }).into())
+    else {
         panic!("refused")
     };
     results[0]
 }
 
 fn state(seen: u128, latest: Option<u128>) -> KeyState {
-    let version = |id| LatestVersion { version: VersionId(id), time: HybridTime::from_millis(id as u64), marker: false };
+    let version =
+        |id| LatestVersion { version: VersionId(id), time: HybridTime::from_millis(id as u64), marker: false };
     KeyState { seen: Some(VersionId(seen)), latest: latest.map(version), is_erased: false }
 }
 
@@ -83,7 +87,9 @@ fn ids(shard: &Shard) -> Vec<u128> {
 }
 
 fn entries(shard: &Shard, lane: Lane) -> Vec<CopyEntry> {
-    let Reply::Copies(page) = shard.query(Query::Copies(CopiesQuery { queue: name(), lane, after: None })) else { panic!() };
+    let Reply::Copies(page) = shard.query(Query::Copies(CopiesQuery { queue: name(), lane, after: None })) else {
+        panic!()
+    };
     page.entries
 }
 

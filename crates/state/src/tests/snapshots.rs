@@ -475,8 +475,16 @@ fn snapshots_and_recoveries_go_by_when_a_version_came_although_its_time_is_in_th
         let origin =
             replication::Origin { time: HybridTime::from_millis(shard.now_ms + 200_000), location: "x".into() };
         let (version, changed, here) = (VersionId(number.into()), ChangeTimes::default(), String::new());
-        let replica =
-            replication::Replica { version, origin, generation: 0, changed, here, bypass: false, announces: false };
+        let replica = replication::Replica {
+            version,
+            origin,
+            generation: 0,
+            changed,
+            here,
+            bypass: false,
+            announces: false,
+            is_from_outside: false,
+        };
         let put = PutObject { replica: Some(Box::new(replica)), ..put_version(key, number) };
         object_row(shard.run(ObjectCommand::PutObject(put).into()));
     }
