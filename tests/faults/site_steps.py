@@ -525,7 +525,8 @@ class Steps(Pair):
             self.close_gaps()
         # These are still on their way when the command begins.
         self.clients.put(self.active, self.any_key())
-        self.clients.commit(self.active, self.any_key("lake"))
+        if self.chance(0.5):
+            self.clients.commit(self.active, self.any_key("lake"))
         self.hand_back(leaves_gaps)
 
     def interrupt_failback(self) -> None:
