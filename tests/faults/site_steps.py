@@ -260,7 +260,17 @@ class Pair:
         self.model.check_alike()
         self.log("drill")
         options = ["--all-bytes"] * (self.model.level >= EXACT_LEVEL)
-        self.active.command("site", "drill", "--to", self.folder / "drill.json", *options)
+        code, drill = self.active.attempt("site", "drill", "--to", self.folder / "drill.json", *options)
+        require(code == 0, f"the drill fails: {drill.get('reasons')}", [*self.lacking(), drill | {"statement": "…"}])
+
+    def lacking(self) -> list[str]:
+        """Names the versions and delete markers that only the active site lists, which a drill only counts."""
+        lines = []
+        for bucket in [it for it in self.usable if self.standby.has(it)]:
+            there = {(it["Key"], it["VersionId"]) for it in self.standby.listed(bucket)}
+            only = [it for it in self.active.listed(bucket) if (it["Key"], it["VersionId"]) not in there and it["VersionId"] != "null"]
+            lines += [f"{self.standby} lacks {bucket.name}/{it['Key']}?versionId={it['VersionId']}" for it in only]
+        return lines
 
     def report(self) -> str:
         """Returns the journal, and what the sites say now."""
