@@ -331,7 +331,9 @@ class Model:
                 self.listed[site] |= {line.partition(": ")[2] for line in status["unsent"]}
             # The list is complete only when the site has settled, and it shows only its first lines.
             if promised_time(status) and status["unsent_count"] <= len(status["unsent"]):
-                unlisted = [it for it in hidden if it not in self.listed[site]]
+                # A version is counted as unsent until the site has asked the other one about it.
+                counted = {gap["subject"] for gap in status["gaps"] if gap.get("kind") == "unsent"}
+                unlisted = [it for it in hidden if it not in self.listed[site] and it.partition("/")[0] not in counted]
                 require(not unlisted, f"{site} hides versions that it does not list as unsent", [*unlisted, json.dumps(status)])
 
     def check_alike(self) -> None:

@@ -83,7 +83,8 @@ fn row_of(outcome: Outcome) -> Result<BucketRow, Failure> {
     let text = match outcome {
         Outcome::Bucket(row) => return Ok(row),
         Outcome::Refused(refusal) if refusal.kind == RefusalKind::BucketOwnedByYou => {
-            "another bucket has the name there".into()
+            "another bucket has the name there. If that belongs to an account of the pair, end the pair to delete it"
+                .into()
         }
         Outcome::Refused(refusal) => refusal.text,
         _ => "the answer is no bucket".into(),
@@ -140,6 +141,12 @@ impl Standby<'_> {
         }
         let rows = self.client.all_buckets(None).filter(|row| self.site.has(&row.owner)).await?;
         let mut own_ids: BTreeMap<BucketId, BucketId> = rows.iter().map(|row| (row.pair_id(), row.bucket)).collect();
+        for row in &rows {
+            if let Some(pair_id) = self.created_twice(row) {
+                own_ids.remove(&row.pair_id());
+                own_ids.entry(pair_id).or_insert(row.bucket);
+            }
+        }
         for bucket in self.copy.accounts.iter().flat_map(|account| &account.buckets) {
             let new_id =
                 if self.client.checks_site_keys() { ids::own_id(self.site, bucket.bucket) } else { bucket.bucket };
@@ -158,6 +165,18 @@ impl Standby<'_> {
         taken.gaps.sort();
         taken.gaps.dedup();
         Ok(taken)
+    }
+
+    /// Returns the id of the active site's bucket of the same name and owner, if each site has created one around a failover.
+    /// The two become one bucket of the pair, in which this site's versions are unsent.
+    fn created_twice(&self, row: &BucketRow) -> Option<BucketId> {
+        let rules = row.rules();
+        let is_local = !rules.may_have_been_paired() && !rules.is_snapshot() && row.state == BucketState::Active;
+        if !is_local || self.site.position.generation == 0 || !self.client.checks_site_keys() {
+            return None;
+        }
+        let account = self.copy.accounts.iter().find(|account| account.name == row.owner)?;
+        account.buckets.iter().find(|it| it.name == row.name).map(|it| it.bucket)
     }
 
     /// Takes a copy that has this site's own ids of buckets.
@@ -382,7 +401,12 @@ impl Standby<'_> {
             plan.waiting.push(WaitingChange::new(row.bucket, &row.name, what));
             is_accepted
         };
-        let mut changes = Vec::from_iter(self.plan_pairing(row, copy).into_iter().map(BucketChange::Replication));
+        let mut changes = Vec::new();
+        if rules.versioning != Some(Versioning::Enabled) {
+            changes.push(BucketChange::Versioning(Versioning::Enabled));
+        }
+        let pair_id = known.pair_ids.get(&row.bucket).copied().unwrap_or(row.pair_id());
+        changes.extend(self.plan_pairing(row, copy, pair_id).into_iter().map(BucketChange::Replication));
         if let Some(lock) = copy.lock.filter(|lock| Some(*lock) != rules.lock)
             && (!lock.is_weaker_than(rules.lock) || may(Destruction::Lock(lock)))
         {
@@ -406,11 +430,11 @@ impl Standby<'_> {
 
     /// Makes a bucket a part of the pair, and records what the active site has compared. After a failover this site then
     /// need not compare the bucket again.
-    fn plan_pairing(&self, row: &BucketRow, copy: &BucketCopy) -> Vec<ReplicationChange> {
+    fn plan_pairing(&self, row: &BucketRow, copy: &BucketCopy, pair_id: BucketId) -> Vec<ReplicationChange> {
         let rules = row.rules();
         let join = self.site.bucket(&row.name, &row.owner);
         let is_adopted = rules.site_rule().is_none_or(|rule| rule.destination != join.destination);
-        let alone = Twin { pair_id: row.pair_id(), peer_id: None, is_compared: false };
+        let alone = Twin { pair_id, peer_id: None, is_compared: false };
         let mut changes = Vec::new();
         if is_adopted && self.client.checks_site_keys() {
             changes.push(ReplicationChange::Twin(alone));

@@ -149,6 +149,29 @@ impl Client {
         Ok(Bytes::copy_from_slice(sum.finish().as_ref()))
     }
 
+    /// Returns the bytes of a version, unless it has gone or has more than `bytes_max`.
+    pub async fn version_bytes(
+        &self,
+        bucket: BucketId,
+        key: &str,
+        id: VersionId,
+        bytes_max: usize,
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        let view = self.version_view(ObjectQuery { bucket, key: key.into(), body: true, version: Some(id) }).await?;
+        let Some(view) = view.filter(|view| !view.row.marker && view.row.size_bytes <= bytes_max as u64) else {
+            return Ok(None);
+        };
+        let mut all = Vec::new();
+        if view.row.size_bytes > 0 {
+            let secret = self.key_of(bucket, &view, None).await?;
+            let mut reader = self.open(bucket, key, &view, 0..view.row.size_bytes, secret);
+            while let Some(bytes) = reader.next().await {
+                all.extend_from_slice(&bytes?);
+            }
+        }
+        Ok(Some(all))
+    }
+
     /// Commits steps for keys of a bucket, shard by shard. Returns their results in the order of the steps.
     pub async fn settle_keys(&self, bucket: BucketId, steps: Vec<KeyStep>) -> Result<Vec<KeyResult>, Failure> {
         let mut by_shard = BTreeMap::<GroupId, Vec<usize>>::new();

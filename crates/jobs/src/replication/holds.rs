@@ -1,11 +1,13 @@
-//! Decides when the entries of the two held lanes may be sent, so that a table is whole at its destination. It does no I/O.
+//! A table's commit must not reach the replica before the data files that it names. The files may be queued in other shards,
+//! so a commit waits until every shard has sent what was written before it. This file decides when that is, and does no I/O.
 //!
 //! | lane | waits, in every shard of the bucket, for |
 //! | --- | --- |
-//! | commits | earlier files, a resync, and deferred or failed files of the same table |
+//! | commits | earlier files and notes of keys, a resync, and deferred or failed files of the same table |
 //! | trailing | earlier commits, also deferred or failed ones |
 //!
-//! Files wait for neither lane, so no wait forms a circle. Times of different shards are never compared. One look at the
+//! Files wait for neither lane, and a note that would is set aside (`site/checks.rs`), so no wait forms a circle.
+//! Times of different shards are never compared. One look at the
 //! queues fixes the entries that a barrier covers. The next look notes each shard's own latest time, which is at least
 //! that of everything written before those entries. The barrier is passed once no shard has an awaited entry up to its
 //! noted time. [`Gate`] does this with the looks that every gateway takes anyway, and [`HeldPass`] chooses the entries.
@@ -59,7 +61,10 @@ impl Barrier {
             // A queue from before the feature level tells no time, so all its entries are awaited.
             let noted = queue.holds().latest.map(|latest| *self.noted.entry(group).or_insert(latest));
             let awaited = if lane == Lane::Commits { queue.new } else { queue.holds().commits };
-            is_passed &= awaited.since.is_none_or(|since| noted.is_some_and(|noted| since > noted));
+            let is_later = |since| noted.is_some_and(|noted| since > noted);
+            is_passed &= awaited.since.is_none_or(is_later);
+            // A commit may name a file that was undeleted, of which a standby site hears by a note.
+            is_passed &= lane != Lane::Commits || queue.count(Lane::Unchecked).since.is_none_or(is_later);
             // A resync or a retry gives an old file a new time.
             is_passed &= lane != Lane::Commits || queue.old.versions == 0;
         }

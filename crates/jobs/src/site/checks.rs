@@ -29,6 +29,8 @@ struct Noted {
 enum Verdict {
     /// Its latest version is on its way, and the key is checked after that.
     Wait,
+    /// The same, but that version may itself wait for the table commits which wait for the note. The key becomes a gap.
+    StepAside,
     /// The standby has a version that was written after the note, so the note is out of date.
     Overtaken,
     /// Its latest version can't be sent, and is a gap already.
@@ -56,19 +58,26 @@ fn judge(
             let is_later = theirs.time > note.queued && theirs.version != note.version;
             *lane == Lane::Unchecked && is_later && theirs.time <= Some(own.origin_time())
         });
-        return if is_overtaken { Verdict::Overtaken } else { Verdict::Wait };
+        let holds_commits = noted.note.as_ref().is_some_and(|(lane, _)| *lane == Lane::Unchecked);
+        return match lane {
+            _ if is_overtaken => Verdict::Overtaken,
+            Some(Lane::Commits | Lane::Trailing | Lane::Deferred) if holds_commits => Verdict::StepAside,
+            _ => Verdict::Wait,
+        };
     }
     if matches!(lane, Some(Lane::Failed | Lane::Abandoned)) && own.is_unsent(site) {
         return Verdict::Listed;
     }
     // The lanes of both sites count the changes that they have not sent, or that were refused.
     let facts = VersionFacts::of(&noted.key, own);
-    let same = theirs.filter(|it| it.version == facts.version && !it.marker && !it.is_queued && !facts.is_queued);
+    let same = theirs.filter(|it| it.version == facts.version && !it.marker && !it.is_queued);
     match same {
-        Some(theirs) if theirs.is_stricter_than(&facts, now_ms) => Verdict::Stricter(facts.version),
-        Some(theirs) if facts.has_other_tags_than(theirs) || facts.is_stricter_than(theirs, now_ms) => {
+        Some(theirs) if facts.has_other_tags_than(theirs) && (!facts.is_queued || lane == Some(Lane::Stricter)) => {
             Verdict::Restate(facts.version)
         }
+        _ if facts.is_queued => Verdict::Tell,
+        Some(theirs) if theirs.is_stricter_than(&facts, now_ms) => Verdict::Stricter(facts.version),
+        Some(theirs) if facts.is_stricter_than(theirs, now_ms) => Verdict::Restate(facts.version),
         _ => Verdict::Tell,
     }
 }
@@ -152,6 +161,11 @@ async fn check_some(peer: &Peer<'_>, row: &BucketRow, all: &[Noted]) -> Result<u
         let verdict = judge(noted, own.as_ref(), theirs, &site, client.system_ms());
         match verdict {
             Verdict::Wait => continue,
+            Verdict::StepAside => {
+                own_steps.push(step(KeyAction::Doubt));
+                own_steps.extend(noted.note.clone().map(KeyAction::Forget).map(step));
+                continue;
+            }
             Verdict::Restate(id) => {
                 own_steps.push(step(KeyAction::Restate(id)));
                 continue;

@@ -77,9 +77,7 @@ fn duty(key: &str, row: &ObjectRow, site: &Destination) -> Duty {
         Some(Lane::GivenUp) if is_table_commit(key) || key == CATALOG_KEY => Duty::Local,
         Some(Lane::Hidden) => Duty::Local,
         Some(Lane::GivenUp | Lane::Abandoned) if row.is_unsent(site) => Duty::GivenUp,
-        // The standby has refused a change as a whole, and a gap says so.
-        Some(Lane::GivenUp | Lane::Stricter) => Duty::Compare(Box::new(VersionFacts { tags: None, ..facts })),
-        None | Some(Lane::Done | Lane::Failed) => Duty::Compare(Box::new(facts)),
+        None | Some(Lane::Done | Lane::Failed | Lane::GivenUp | Lane::Stricter) => Duty::Compare(Box::new(facts)),
         Some(_) => Duty::Waiting,
     }
 }

@@ -5,6 +5,7 @@ use super::checks::Checks;
 use super::current::Comparisons;
 use super::peer::Peer;
 use super::progress::{self, Seen};
+use super::unsent::Queue;
 use crate::bucket_scan::META_TIMEOUT;
 use aws_lc_rs::digest;
 use futures_util::future::try_join_all;
@@ -78,7 +79,8 @@ impl Leader {
     pub async fn lead(&mut self, peer: &Peer<'_>, greeting: &Greeting, last: &SiteProgress) -> Result<bool, Failure> {
         let Peer { client, site, own_key, .. } = *peer;
         let checks_keys = peer.is_checking_keys();
-        let earlier_queues = if checks_keys { client.site_queues().await? } else { Vec::new() };
+        let is_noting = client.checks_site_keys();
+        let earlier_queues = if is_noting { client.site_queues().await? } else { Vec::new() };
         // The standby must hear of an erasure before it hears of the erased keys, or it would offer to delete them.
         if earlier_queues.iter().any(|(_, queue)| queue.count(Lane::Unchecked).versions > 0) {
             self.reader.forget_orders();
@@ -109,6 +111,11 @@ impl Leader {
             let end = Instant::now() + WORK_TIME_MAX;
             has_more |= self.comparisons.run(peer, &linked, &earlier_queues, end).await?;
             gaps.extend(self.comparisons.progress());
+        } else {
+            // Table commits would wait for these notes until the standby is upgraded.
+            for (group, row) in &earlier_queues {
+                Queue { peer, group: *group, row }.doubt_unchecked().await?;
+            }
         }
         // A twin that this round has replaced was compared with another bucket.
         let linked_ids: BTreeSet<BucketId> = linked.iter().map(|row| row.bucket).collect();

@@ -3,11 +3,13 @@
 //! Two writers that don't know of each other give their commits the same names, and a table with commits of both is broken. So
 //! if the active site has written in a table's folder of commits, the returning site hides its own unsent commits there. They
 //! stay stored. If the active site has not gone on with the table, they stay current, and are sent after the failback. The
-//! catalog is treated like one such folder. An unsent delete marker is removed if it hides an object that the active site
+//! catalog is treated like one such folder. `clashes` finds the further cases in which unsent commits lose. An unsent delete marker is removed if it hides an object that the active site
 //! serves, since a table there may still name that file.
 //!
 //! The active site may go on with a table at any time, so this is repeated until the writes come back. No clocks of different
 //! sites are compared: a replica is the active site's later work if it has arrived here after the unsent commit was written.
+
+mod clashes;
 
 use super::unsent::Queue;
 use crate::bucket_scan::META_TIMEOUT;
@@ -74,6 +76,11 @@ impl Version {
         }
     }
 
+    /// Returns whether it is an unsent commit that readers of its table would take for a part of it.
+    fn is_contender(&self) -> bool {
+        self.whose == Whose::Unsent && !self.marker && !has_unique_name(&self.key)
+    }
+
     fn is_shared(&self) -> bool {
         matches!(self.whose, Whose::Sent | Whose::Theirs)
     }
@@ -90,24 +97,22 @@ struct Loser<'a> {
 }
 
 /// Returns the unsent commits that the active site has overtaken, among all versions of one folder in the order of a listing.
-fn losers(versions: &[Version]) -> Vec<Loser<'_>> {
+/// After a clash, those are all of them.
+fn losers(versions: &[Version], has_clash: bool) -> Vec<Loser<'_>> {
     let theirs = || versions.iter().filter(|it| it.whose == Whose::Theirs);
     let last_arrival = theirs().map(|it| it.arrived).max();
-    let is_overtaken = |it: &&Version| {
-        it.whose == Whose::Unsent && !it.marker && !has_unique_name(&it.key) && Some(it.arrived) < last_arrival
-    };
+    let is_overtaken = |it: &&Version| it.is_contender() && (has_clash || Some(it.arrived) < last_arrival);
     let Some(first) = versions.iter().filter(is_overtaken).map(|it| it.arrived).min() else { return Vec::new() };
     // Commits arrive in their order, so all that the active site has yet to send or to write is later than these.
-    let Some(gone_on_at) = theirs().filter(|it| it.arrived > first).map(|it| it.modified).min() else {
-        return Vec::new();
-    };
+    let gone_on_at = theirs().filter(|it| it.arrived > first).map(|it| it.modified).min();
     let mut all = Vec::new();
     for of_key in versions.chunk_by(|one, other| one.key == other.key) {
         let winner = of_key.iter().find(|it| it.is_shared());
-        let limit = winner.map_or(gone_on_at, |winner| winner.modified);
-        // Each gets a place of its own, so that they keep their order.
+        let limit = winner.map(|winner| winner.modified).or(gone_on_at);
         for (count, version) in (0..).zip(of_key.iter().filter(is_overtaken)) {
-            all.push(Loser { version, winner, below: HybridTime(limit.0.saturating_sub(count)) });
+            // Each gets a place of its own, so that they keep their order. Without a limit it stays, below its marker's place.
+            let below = limit.map_or(version.modified.next().next(), |limit| HybridTime(limit.0.saturating_sub(count)));
+            all.push(Loser { version, winner, below });
         }
     }
     all
@@ -141,18 +146,21 @@ pub(super) async fn settle(queue: Queue<'_>, is_last: bool) -> Result<Settled, F
     if queue.row.holds().is_resyncing || !(can_move || is_last) {
         return Ok(settled);
     }
-    // The first copy of a bucket may fill the other lanes. Its delete markers there hide nothing that a table needs.
-    let lanes =
-        if can_move { &[Lane::Commits, Lane::Trailing, Lane::Deferred, Lane::Failed][..] } else { &Lane::UNSENT };
     let mut done = BTreeSet::new();
-    for &lane in lanes {
+    for lane in Lane::UNSENT {
         let mut after = None;
         while let CopiesPage { entries, last: Some(last) } = queue.page(lane, after).await? {
             for entry in &entries {
                 let versions = match table_scope(entry) {
                     Some(scope) if done.insert(scope.to_owned()) => {
                         let versions = list(queue, scope, scope != CATALOG_KEY).await?;
-                        hide(queue, &losers(&versions), &mut settled).await?;
+                        let has_clash = clashes::exists(queue, scope, &versions).await?;
+                        let blocked_before = settled.blocked;
+                        hide(queue, &losers(&versions, has_clash), &mut settled).await?;
+                        // The markers may be the only sign of the clash, so they stay as long as its commits do.
+                        if has_clash && settled.blocked > blocked_before {
+                            continue;
+                        }
                         versions
                     }
                     None if entry.size_bytes == 0 => list(queue, &entry.key, false).await?,
@@ -183,7 +191,7 @@ pub(super) async fn settle_alone(queue: Queue<'_>) -> Result<(), Failure> {
     }
     for scope in scopes {
         let versions = list(queue, &scope, scope != CATALOG_KEY).await?;
-        let mut losers = losers(&versions);
+        let mut losers = losers(&versions, clashes::exists(queue, &scope, &versions).await?);
         losers.retain(|loser| asked.contains(&(loser.version.key.clone(), loser.version.id)));
         hide(queue, &losers, &mut Settled::default()).await?;
     }
@@ -197,32 +205,57 @@ fn table_scope(entry: &CopyEntry) -> Option<&str> {
 
 /// Returns all versions of a key, or of the commits in a folder.
 async fn list(queue: Queue<'_>, scope: &str, is_folder: bool) -> Result<Vec<Version>, Failure> {
-    let mut query = VersionsQuery {
-        bucket: queue.row.name.bucket,
-        prefix: scope.into(),
-        // The commits of a table at the top of its bucket have the whole bucket below them.
-        delimiter: scope.is_empty().then(|| "/".into()),
-        after: None,
-        after_version: None,
-        after_modified: None,
-        limit: if is_folder { LIST_ENTRIES_MAX } else { VERSIONS_AT_A_TIME as u32 },
-    };
+    let mut pages = Pages::new(queue, scope);
+    // The commits of a table at the top of its bucket have the whole bucket below them.
+    pages.query.delimiter = scope.is_empty().then(|| "/".into());
+    if !is_folder {
+        pages.query.limit = VERSIONS_AT_A_TIME as u32;
+    }
+    let is_in_scope = |it: &Version| if is_folder { commit_folder(&it.key) == Some(scope) } else { it.key == scope };
     let mut all = Vec::new();
-    loop {
-        let page = queue.peer.client.versions(query.clone()).await?;
+    while let Some(page) = pages.next().await? {
+        all.extend(page.into_iter().filter(is_in_scope));
+        if !is_folder && pages.query.after.as_deref() != Some(scope) {
+            break;
+        }
+    }
+    Ok(all)
+}
+
+/// A listing of the versions below a prefix.
+struct Pages<'a> {
+    queue: Queue<'a>,
+    query: VersionsQuery,
+    has_ended: bool,
+}
+
+impl<'a> Pages<'a> {
+    fn new(queue: Queue<'a>, prefix: &str) -> Self {
+        let query = VersionsQuery {
+            bucket: queue.row.name.bucket,
+            prefix: prefix.into(),
+            delimiter: None,
+            after: None,
+            after_version: None,
+            after_modified: None,
+            limit: LIST_ENTRIES_MAX,
+        };
+        Pages { queue, query, has_ended: false }
+    }
+
+    async fn next(&mut self) -> Result<Option<Vec<Version>>, Failure> {
+        if self.has_ended {
+            return Ok(None);
+        }
+        let page = self.queue.peer.client.versions(self.query.clone()).await?;
         let last_entry = page.entries.last().map(|last| (last.key.clone(), Some(last.row.modified)));
         let last = last_entry.max(page.prefixes.last().map(|prefix| (prefix.clone(), None)));
-        for entry in page.entries {
-            let is_in_scope = if is_folder { commit_folder(&entry.key) == Some(scope) } else { entry.key == scope };
-            if is_in_scope {
-                all.push(Version::of(entry.key, &entry.row, &queue.row.name.destination));
-            }
+        match last.filter(|_| page.more) {
+            Some((key, modified)) => (self.query.after, self.query.after_modified) = (Some(key), modified),
+            None => self.has_ended = true,
         }
-        let Some((key, modified)) = last.filter(|(key, _)| page.more && (is_folder || key == scope)) else {
-            return Ok(all);
-        };
-        query.after = Some(key);
-        query.after_modified = modified;
+        let site = &self.queue.row.name.destination;
+        Ok(Some(page.entries.into_iter().map(|entry| Version::of(entry.key, &entry.row, site)).collect()))
     }
 }
 
@@ -330,7 +363,7 @@ mod tests {
     use super::*;
 
     /// Makes versions from their keys, owners, places and times of arrival. Their ids count from 0.
-    fn versions(all: &[(&str, Whose, u64, u64)]) -> Vec<Version> {
+    pub(super) fn versions(all: &[(&str, Whose, u64, u64)]) -> Vec<Version> {
         let version = |(id, &(key, whose, modified, arrived)): (u128, &(&str, Whose, u64, u64))| Version {
             key: key.trim_end_matches('!').into(),
             id: VersionId(id),
@@ -343,7 +376,7 @@ mod tests {
     }
 
     fn hidden(all: &[(&str, Whose, u64, u64)]) -> Vec<(u128, u64)> {
-        losers(&versions(all)).iter().map(|loser| (loser.version.id.0, loser.below.0)).collect()
+        losers(&versions(all), false).iter().map(|loser| (loser.version.id.0, loser.below.0)).collect()
     }
 
     #[test]

@@ -192,8 +192,8 @@ impl Queue<'_> {
         .await
     }
 
-    /// Turns the keys that this site has noted while it was active into doubted ones, which the active site asks for.
-    async fn doubt_unchecked(&self) -> Result<(), Failure> {
+    /// Turns the keys that this site has noted while it was active, and can't check, into doubted ones. Those are a gap.
+    pub async fn doubt_unchecked(&self) -> Result<(), Failure> {
         let mut after = None;
         while let CopiesPage { entries, last: Some(last) } = self.page(Lane::Unchecked, after).await? {
             let mut steps = Vec::new();

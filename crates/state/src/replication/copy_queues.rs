@@ -217,12 +217,16 @@ impl<V: View> Apply<'_, V> {
         let rules = self.rules(bucket)?;
         let Some(replication) = rules.replication.as_deref() else { return Ok(()) };
         let selecting = replication.rules_for(key, row);
+        let checks_keys = self.follows(RULES_SITE_CHECKS);
+        let is_checked = |destination: &Destination| checks_keys && destination.is_site();
         for destination in replication.destinations() {
             let wants =
                 |rule: &&ReplicationRule| rule.destination == *destination && rule.replica_changes == Some(true);
             let lane = row.copy_for(destination).map(|copy| copy.lane);
             let is_due = match row.is_replica() {
                 _ if lane == Some(Lane::Stricter) => true,
+                // The other site has refused a weaker lock, and takes other changes all the same.
+                _ if lane == Some(Lane::Failed) && is_checked(destination) && !row.is_unsent(destination) => true,
                 true => lane.is_none_or(|lane| lane == Lane::Done) && selecting.iter().any(wants),
                 // Also if its new tags no longer match: the replica would keep the old ones.
                 false => lane == Some(Lane::Done),
@@ -577,7 +581,11 @@ impl<V: View> Apply<'_, V> {
                 (Some(Lane::Old), _) => self.queue_copy(name, &key, &mut version.row, Lane::Old)?,
                 (Some(Lane::GivenUp), _) if name.destination.is_site() && self.follows(RULES_SITE_CHECKS) => {
                     let lane = given_up_lane(&version.row, &name.destination);
-                    self.move_copy(name, &key, &mut version.row, lane, reason)?
+                    self.move_copy(name, &key, &mut version.row, lane, reason)?;
+                    // Its tags may have changed while the refused change was on its way.
+                    if lane == Lane::Stricter {
+                        self.note_key(name.bucket, &key)?;
+                    }
                 }
                 (Some(lane), _) => self.move_copy(name, &key, &mut version.row, lane, None)?,
                 (None, Some(all)) => all.copies.retain(|copy| copy.destination != name.destination),

@@ -142,6 +142,10 @@ impl<V: View> Apply<'_, V> {
             count_up(&mut count.versions, 1);
             count.since = Some(count.since.map_or(since, |first| first.min(since)));
         }
+        if lane == Lane::Unchecked {
+            // A table's later commits wait for the note, as they do for a file.
+            queue.holds.get_or_insert_default().latest = Some(self.now);
+        }
         if lane == Lane::Surplus {
             queue.site.get_or_insert_default().surplus_at = Some(self.now);
         }

@@ -333,18 +333,28 @@ impl<V: View> Apply<'_, V> {
         if wins((then.tags, tags), (before.tags, &row.tags)) {
             (row.tags, changed.tags) = (tags.clone(), then.tags);
         }
+        let mut refused = None;
         if wins((then.legal_hold, &theirs.legal_hold), (before.legal_hold, &lock.legal_hold)) {
             let is_lifted = lock.legal_hold == Some(LegalHold::On) && theirs.legal_hold != lock.legal_hold;
             if is_lifted && self.rules(bucket)?.is_site_standby() {
-                return Ok(refuse(RefusalKind::ObjectLocked, "a standby site lifts no legal hold"));
+                refused = Some(refusal(RefusalKind::ObjectLocked, "a standby site lifts no legal hold"));
+            } else {
+                (lock.legal_hold, changed.legal_hold) = (theirs.legal_hold, then.legal_hold);
             }
-            (lock.legal_hold, changed.legal_hold) = (theirs.legal_hold, then.legal_hold);
         }
         if wins((then.retention, &theirs.retention), (before.retention, &lock.retention)) {
             let retention = self.running_lock(Some(&theirs)).and_then(|lock| lock.retention);
             let change = RetentionChange { retention, bypass: replica.bypass };
-            (lock, changed.retention) =
-                (decided!(Ok::<_, StateError>(self.change_retention(lock, &change))), then.retention);
+            match self.change_retention(lock, &change) {
+                Ok(new) => (lock, changed.retention) = (new, then.retention),
+                Err(refusal) => refused = refused.or(Some(refusal)),
+            }
+        }
+        // A standby takes the tags and the stricter part of a lock, although it refuses the weaker part.
+        if !self.is_following(bucket)?
+            && let Some(refusal) = refused
+        {
+            return Ok(Outcome::Refused(refusal));
         }
         row.lock = (lock.retention.is_some() || lock.legal_hold.is_some()).then(|| Box::new(lock));
         if row.lock.is_some() {
@@ -369,11 +379,11 @@ impl<V: View> Apply<'_, V> {
             let (family, place) = version.place(bucket, key);
             self.put(family, place, &version.row);
         }
-        Ok(Outcome::Object(version.row))
+        Ok(refused.map_or(Outcome::Object(version.row), Outcome::Refused))
     }
 
-    /// Ends a standby's gap for a weakened lock that equals the active site's again. Tags may have been refused with that
-    /// lock, so the version is queued, and the next review compares it. The caller writes the row.
+    /// Ends a standby's gap for a weakened lock that equals the active site's again. The version is queued, so that the
+    /// next review compares all of it. The caller writes the row.
     fn review_refused_change(&mut self, bucket: BucketId, key: &str, row: &mut ObjectRow) -> Result<(), StateError> {
         let Some(site) = self.site_queue(bucket)?.filter(|site| site.is_standby) else { return Ok(()) };
         if row.copy_for(&site.name.destination).is_some_and(|copy| copy.lane == Lane::Stricter) {

@@ -1,0 +1,195 @@
+"""What two sites have written apart from each other must add up to whole tables once they meet again."""
+
+import pytest
+
+from paired_sites import BUCKET, assert_equal_once_caught_up, gaps_of
+from polling import until
+from test_site_return import assert_still_stored, listed_as_unsent, stored_versions
+
+pytestmark = pytest.mark.seconds(30)
+
+
+def part(pair):
+    """Saigon takes over, and Hanoi does not hear of it."""
+    pair.saigon.catch_up()
+    pair.cut()
+    pair.saigon.fail_over()
+    pair.saigon.comes_to_take_writes()
+
+
+def reunite(pair):
+    """Hanoi returns and takes the writes back. It loses no version, and the sites end up alike."""
+    hanoi, saigon = pair.sites
+    acknowledged = stored_versions(hanoi)
+    pair.heal()
+    hanoi.follow()
+    hanoi.comes_to_list_no_loss()
+    hanoi.fail_back()
+    assert_equal_once_caught_up(hanoi, saigon)
+    assert_still_stored(hanoi, acknowledged)
+
+
+def overwrite_and_vacuum(site):
+    """Returns the key and the id of the marker over the table's first file."""
+    site.delta().write(1, mode="overwrite")
+    site.delta().vacuum()
+    [marker] = site.s3.list_object_versions(Bucket=BUCKET, Prefix="delta/")["DeleteMarkers"]
+    return marker["Key"], marker["VersionId"]
+
+
+class TestTables:
+    client = "tables that both sites have changed"
+
+    def test_a_table_that_was_made_again_is_not_mixed_with_the_old_one(self, new_pair):
+        pair = new_pair()
+        hanoi, saigon = pair.begin({})
+        for number in range(3):
+            hanoi.delta().write(number)
+        part(pair)
+        for key in hanoi.delta().keys():
+            hanoi.delete(key)
+        hanoi.delta().write(100)
+        reunite(pair)
+        assert hanoi.delta().numbers() == saigon.delta().numbers() == [0, 1, 2]
+        assert [key for key, _ in listed_as_unsent(hanoi, "commit")] == [f"delta/_delta_log/{0:020}.json"]
+
+    @pytest.mark.parametrize(("committed_to", "wanted"), [("iceberg", [0, 10]), ("other", [100])])
+    def test_an_unsent_drop_loses_only_if_the_active_site_uses_the_table(self, new_pair, committed_to, wanted):
+        pair = new_pair()
+        hanoi, saigon = pair.begin({})
+        hanoi.catalog().begin()
+        for name in "iceberg", "other":
+            hanoi.append_to_iceberg(0, name)
+        part(pair)
+        hanoi.catalog().pyiceberg().drop_table("sales.iceberg")
+        hanoi.append_to_iceberg(100)
+        saigon.append_to_iceberg(10, committed_to)
+        reunite(pair)
+        assert hanoi.iceberg_numbers() == saigon.iceberg_numbers() == wanted
+        assert 10 in hanoi.iceberg_numbers(committed_to)
+
+    def test_an_unsent_commit_loses_if_the_active_site_lacks_its_file(self, new_pair):
+        pair = new_pair()
+        hanoi, saigon = pair.begin({})
+        hanoi.delta().write(0)
+        key, marker = overwrite_and_vacuum(hanoi)
+        part(pair)
+        hanoi.delete(key, VersionId=marker)
+        hanoi.delta().open().restore(0)
+        assert hanoi.delta().numbers() == [0]
+        reunite(pair)
+        assert hanoi.delta().numbers() == saigon.delta().numbers() == [1]
+
+    def test_an_unsent_commit_loses_if_the_active_site_has_taken_its_file_for_an_orphan(self, new_pair):
+        pair = new_pair()
+        hanoi, saigon = pair.begin({"t/data/new.parquet": b"rows", "t/metadata/version-hint.text": b"1"})
+        part(pair)
+        hanoi.put("t/metadata/version-hint.text", b"2")
+        saigon.delete("t/data/new.parquet")
+        reunite(pair)
+        assert hanoi.get("t/metadata/version-hint.text") == b"1"
+
+    def test_a_commit_does_not_overtake_the_undelete_of_its_file(self, new_pair):
+        hanoi, saigon = new_pair().begin({})
+        hanoi.delta().write(0)
+        key, marker = overwrite_and_vacuum(hanoi)
+        saigon.catch_up()
+        hanoi.delete(key, VersionId=marker)
+        hanoi.delta().open().restore(0)
+        commit = max(hanoi.delta().keys("_delta_log/0"))
+        until(lambda: saigon.get(commit) != 404, "the commit has arrived", every=0.01)
+        assert saigon.get(key) == hanoi.get(key)
+
+    def test_a_commit_that_replaces_a_deleted_one_does_not_wait_for_itself(self, new_pair):
+        pair = new_pair()
+        hanoi, saigon = pair.begin({})
+        commit = f"delta/_delta_log/{0:020}.json"
+        first = hanoi.put(commit, b"first")
+        saigon.catch_up()
+        pair.cut()
+        hanoi.delete(commit, VersionId=first)
+        hanoi.put(commit, b"second")
+        pair.heal()
+        saigon.comes_to_serve({commit: b"second"})
+        saigon.sees(lambda it: it["can_take_over"] and not it["gaps"], "no gap is left")
+
+    def test_pairing_again_removes_the_standbys_markers_over_the_sources_files(self, new_pair):
+        pair = new_pair()
+        hanoi, saigon = pair.begin({"plain": b"plain"})
+        hanoi.delta().write(0)
+        saigon.catch_up()
+        hanoi.command("site", "unpair", "saigon")
+        saigon.command("site", "unpair", "hanoi")
+        (pair.folder / "pair.secret").unlink()
+        saigon.comes_to_take_writes()
+        saigon.delete("plain")
+        overwrite_and_vacuum(saigon)
+        hanoi.delta().write(2)
+        pair.join()
+        saigon.catch_up()
+        saigon.comes_to_list_no_loss()
+        saigon.fail_back()
+        assert_equal_once_caught_up(saigon, hanoi)
+        assert (hanoi.get("plain"), hanoi.delta().numbers()) == (b"plain", [0, 2])
+
+
+class TestBuckets:
+    client = "a bucket that both sites have created"
+
+    @pytest.mark.parametrize("has_versions", [True, False], ids=["with versions", "without"])
+    def test_it_becomes_one_with_the_objects_of_both(self, new_pair, has_versions):
+        pair = new_pair()
+        hanoi, saigon = pair.sites
+        pair.sales.bucket("earlier", {})
+        pair.join()
+        saigon.catch_up()
+        pair.cut()
+        saigon.fail_over()
+        until(lambda: saigon.status()["role"] == "active", "Saigon is active")
+        for site in hanoi, saigon:
+            site.s3.create_bucket(Bucket=BUCKET)
+            if has_versions or site is saigon:
+                site.s3.put_bucket_versioning(Bucket=BUCKET, VersioningConfiguration={"Status": "Enabled"})
+            for key in site.name, "both":
+                site.s3.put_object(Bucket=BUCKET, Key=key, Body=site.name.encode())
+        reunite(pair)
+        assert hanoi.contents() == {"hanoi": b"hanoi", "saigon": b"saigon", "both": b"saigon"}
+        assert hanoi.drill()[0] == 0
+
+
+class TestLocksAndHistories:
+    client = "what differs between the sites for good"
+
+    def test_tags_follow_although_a_hold_is_not_lifted(self, new_pair):
+        hanoi, saigon = new_pair().begin({}, ObjectLockEnabledForBucket=True)
+        where = {"Bucket": BUCKET, "Key": "held"}
+        hanoi.put("held", b"held", ObjectLockLegalHoldStatus="ON", Tagging="class=public")
+        saigon.catch_up()
+        hanoi.s3.put_object_legal_hold(**where, LegalHold={"Status": "OFF"})
+        saigon.gap("failed")
+        tags = [{"Key": "class", "Value": "secret"}]
+        hanoi.s3.put_object_tagging(**where, Tagging={"TagSet": tags})
+        saigon.catch_up()
+        assert saigon.s3.get_object_tagging(**where)["TagSet"] == tags
+        assert saigon.s3.get_object_legal_hold(**where)["LegalHold"] == {"Status": "ON"}
+        hanoi.command("replication", "retry", BUCKET, "--give-up")
+        assert saigon.gap("lock")["count"] == 1
+        assert hanoi.drill()[0] == 0
+
+        saigon.comes_to_list_no_loss()
+        saigon.fail_back()
+        hanoi.follow()
+        assert gaps_of(hanoi.status(), "lock")
+        saigon.s3.put_object_legal_hold(**where, LegalHold={"Status": "ON"})
+        hanoi.sees(lambda it: it["can_take_over"] and not it["gaps"], "the locks are equal again")
+
+    def test_a_drill_passes_over_noncurrent_versions_that_the_standby_deleted_while_it_was_active(self, new_pair):
+        hanoi, saigon = new_pair().begin({})
+        older = hanoi.put("report", b"older")
+        hanoi.put("report", b"newer")
+        saigon.catch_up()
+        hanoi.delete("report", VersionId=older)
+        saigon.fail_back()
+        hanoi.catch_up()
+        code, report = saigon.drill()
+        assert (code, report["missing"], report["surplus_here"]) == (0, 0, 1)
