@@ -29,6 +29,14 @@ def reunite(pair):
     assert_still_stored(hanoi, acknowledged)
 
 
+def unpair(pair):
+    pair.saigon.catch_up()
+    pair.hanoi.command("site", "unpair", "saigon")
+    pair.saigon.command("site", "unpair", "hanoi")
+    (pair.folder / "pair.secret").unlink()
+    pair.saigon.comes_to_take_writes()
+
+
 def overwrite_and_vacuum(site):
     """Returns the key and the id of the marker over the table's first file."""
     site.delta().write(1, mode="overwrite")
@@ -117,11 +125,7 @@ class TestTables:
         pair = new_pair()
         hanoi, saigon = pair.begin({"plain": b"plain"})
         hanoi.delta().write(0)
-        saigon.catch_up()
-        hanoi.command("site", "unpair", "saigon")
-        saigon.command("site", "unpair", "hanoi")
-        (pair.folder / "pair.secret").unlink()
-        saigon.comes_to_take_writes()
+        unpair(pair)
         saigon.delete("plain")
         overwrite_and_vacuum(saigon)
         hanoi.delta().write(2)
@@ -156,6 +160,16 @@ class TestBuckets:
         assert hanoi.contents() == {"hanoi": b"hanoi", "saigon": b"saigon", "both": b"saigon"}
         assert hanoi.drill()[0] == 0
 
+    def test_it_follows_again_although_the_standby_had_suspended_its_versioning(self, new_pair):
+        pair = new_pair()
+        hanoi, saigon = pair.begin({"before": b"before"})
+        unpair(pair)
+        saigon.s3.put_bucket_versioning(Bucket=BUCKET, VersioningConfiguration={"Status": "Suspended"})
+        hanoi.put("meanwhile", b"meanwhile")
+        pair.join()
+        saigon.comes_to_list_no_loss()
+        assert saigon.get("meanwhile") == b"meanwhile"
+
 
 class TestLocksAndHistories:
     client = "what differs between the sites for good"
@@ -182,6 +196,29 @@ class TestLocksAndHistories:
         assert gaps_of(hanoi.status(), "lock")
         saigon.s3.put_object_legal_hold(**where, LegalHold={"Status": "ON"})
         hanoi.sees(lambda it: it["can_take_over"] and not it["gaps"], "the locks are equal again")
+
+    def test_holds_and_tags_that_either_site_has_set_while_unpaired_follow(self, new_pair):
+        pair = new_pair()
+        hanoi, saigon = pair.begin({}, ObjectLockEnabledForBucket=True)
+        versions = [
+            (site, {"Bucket": BUCKET, "Key": site.name, "VersionId": hanoi.put(site.name, body)})
+            for site in pair.sites for body in (b"noncurrent", b"current")
+        ]
+        unpair(pair)
+        tags = [{"Key": "case", "Value": "12"}]
+        for site, where in versions:
+            site.s3.put_object_legal_hold(**where, LegalHold={"Status": "ON"})
+            site.s3.put_object_tagging(**where, Tagging={"TagSet": tags})
+        pair.join()
+        saigon.catch_up()
+        saigon.comes_to_list_no_loss()
+        saigon.fail_back()
+        hanoi.catch_up()
+        for site in pair.sites:
+            for _, where in versions:
+                assert site.s3.get_object_tagging(**where)["TagSet"] == tags
+                assert site.s3.head_object(**where).get("ObjectLockLegalHoldStatus") == "ON"
+        assert saigon.drill()[0] == 0
 
     def test_a_drill_passes_over_noncurrent_versions_that_the_standby_deleted_while_it_was_active(self, new_pair):
         hanoi, saigon = new_pair().begin({})

@@ -50,6 +50,8 @@ pub(super) struct Leader {
     comparisons: Comparisons,
     /// The keys that the standby has doubted in the last round.
     doubted: Vec<(String, Vec<String>)>,
+    /// The buckets in which the standby was still looking for its own changes in the last round.
+    resyncing: Vec<String>,
     /// The standby has all writes so far, and no gap forbids a handover.
     is_drained: bool,
 }
@@ -106,10 +108,12 @@ impl Leader {
         let mut has_more = false;
         if checks_keys {
             let doubted = std::mem::take(&mut self.doubted);
+            // A change that the standby has yet to find would be taken for a fault, and overwritten.
+            let ready = Vec::from_iter(linked.iter().filter(|row| !self.resyncing.contains(&row.name)).cloned());
             let end = Instant::now() + WORK_TIME_MAX;
-            has_more |= self.checks.run(peer, &linked, &earlier_queues, doubted, end).await?;
+            has_more |= self.checks.run(peer, &ready, &earlier_queues, doubted, end).await?;
             let end = Instant::now() + WORK_TIME_MAX;
-            has_more |= self.comparisons.run(peer, &linked, &earlier_queues, end).await?;
+            has_more |= self.comparisons.run(peer, &ready, &earlier_queues, end).await?;
             gaps.extend(self.comparisons.progress());
         } else {
             // Table commits would wait for these notes until the standby is upgraded.
@@ -127,6 +131,7 @@ impl Leader {
         let Backlog { gaps: their_gaps, doubted, resyncing, wants_copy } = backlog;
         gaps.extend(their_gaps);
         self.doubted = doubted;
+        self.resyncing.clone_from(&resyncing);
         self.sent.take_if(|_| wants_copy);
         let seen = Seen {
             read_ms,

@@ -432,6 +432,9 @@ impl<V: View> Apply<'_, V> {
         let rules = self.rules(name.bucket)?;
         // A standby's replicas come from the other site, and after the comparison so do all that were never queued.
         let skips_replicas = due.own_only || rules.twin.is_some_and(|twin| twin.is_compared);
+        // Nothing has queued the changes of tags and locks that were made while the sites were not paired.
+        let is_changed = row.replicated.as_ref().is_some_and(|all| all.changed != ChangeTimes::default());
+        let may_differ = is_changed && due.existing && rules.twin.is_none_or(|twin| !twin.is_compared);
         let is_due = match row.copy_for(&name.destination).map(|copy| copy.lane) {
             // Below feature level 20 nothing has counted the versions that were given up or hidden.
             Some(Lane::GivenUp) => {
@@ -439,6 +442,7 @@ impl<V: View> Apply<'_, V> {
                 let lane = if is_hidden { Lane::Hidden } else { given_up_lane(row, &name.destination) };
                 return self.move_copy(name, key, row, lane, None).map(|()| true);
             }
+            None | Some(Lane::Done) if may_differ && !self.has_lost_stripes(name.bucket, key, row)? => true,
             None => !skips_replicas || !row.is_replica() || due.own_only && row.is_hiding_marker(),
             _ if due.own_only => false,
             // The standby drops a damaged replica when it is offered again, so the original must be whole.
