@@ -197,6 +197,17 @@ class TestLocksAndHistories:
         saigon.s3.put_object_legal_hold(**where, LegalHold={"Status": "ON"})
         hanoi.sees(lambda it: it["can_take_over"] and not it["gaps"], "the locks are equal again")
 
+    def test_a_hold_that_is_lifted_on_a_replica_leaves_no_version_abandoned(self, new_pair):
+        hanoi, saigon = new_pair().begin({}, ObjectLockEnabledForBucket=True)
+        hanoi.put("held", b"held", ObjectLockLegalHoldStatus="ON")
+        saigon.fail_back()
+        saigon.comes_to_take_writes()
+        saigon.s3.put_object_legal_hold(Bucket=BUCKET, Key="held", LegalHold={"Status": "OFF"})
+        hanoi.gap("failed")
+        saigon.command("replication", "retry", BUCKET, "--give-up")
+        hanoi.comes_to_list_no_loss()
+        assert hanoi.gap("lock")["count"] == 1
+
     def test_holds_and_tags_that_either_site_has_set_while_unpaired_follow(self, new_pair):
         pair = new_pair()
         hanoi, saigon = pair.begin({}, ObjectLockEnabledForBucket=True)

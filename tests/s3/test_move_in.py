@@ -15,6 +15,7 @@ import pytest
 
 import mock_rgw
 import wire
+from backups import Domain
 from cluster import Cluster
 from mock_rgw import PAGE_ENTRIES, error, proxy_page
 from moving import Mover, assert_equal_buckets, fill_versions, listed, reasons, write_side
@@ -150,7 +151,10 @@ def rgw(sides):
         def remove(wanted=0):
             return run("--remove", "--confirm", name, wanted=wanted)
 
-        yield types.SimpleNamespace(old=bucket, run=run, remove=remove, keys=lambda: sorted(row["Key"] for row in listed(sides.new, name)))
+        def keys():
+            return sorted(row["Key"] for row in listed(sides.new, name))
+
+        yield types.SimpleNamespace(name=name, old=bucket, new=sides.new, run=run, remove=remove, keys=keys)
 
 
 class TestListingsOfRgw:
@@ -242,6 +246,40 @@ class TestProofOfAbsence:
         rgw.old.intercept = lambda _key, _query: None
         assert rgw.remove()["removed"] == 1
 
+    def test_a_marker_stays_over_a_copy_that_stays(self, rgw):
+        rgw.old.put("other")
+        rgw.old.put("secret")
+        rgw.old.put("secret", None)
+        rgw.run()
+        [version] = rgw.new.list_object_versions(Bucket=rgw.name, Prefix="secret")["Versions"]
+        rgw.new.put_object_lock_configuration(Bucket=rgw.name, ObjectLockConfiguration={"ObjectLockEnabled": "Enabled"})
+        where = {"Bucket": rgw.name, "Key": "secret", "VersionId": version["VersionId"]}
+        rgw.new.put_object_legal_hold(**where, LegalHold={"Status": "ON"})
+        del rgw.old.keys["secret"]
+        assert rgw.remove(wanted=9)["removed"] == 0
+        assert [it["Key"] for it in rgw.new.list_objects_v2(Bucket=rgw.name)["Contents"]] == ["other"]
+        rgw.new.put_object_legal_hold(**where, LegalHold={"Status": "OFF"})
+        assert rgw.remove()["removed"] == 2
+
+    def test_a_copy_stays_while_its_replacement_can_not_be_moved(self, rgw):
+        rgw.old.put("a")
+        rgw.old.put("key", null=True)
+        rgw.run()
+        rgw.old.put("key", "2", null=True)
+        rgw.old.headers = {"x-amz-meta-large": "x" * 30_000}
+        assert rgw.remove(wanted=9)["removed"] == 0
+        assert rgw.keys() == ["a", "key"]
+
+    def test_the_markers_of_a_restore_are_spared(self, sides, rgw, tmp_path):
+        rgw.old.put("moved")
+        rgw.run()
+        backups = Domain(sides.mover.cluster, tmp_path / "backups")
+        backups.create()
+        rgw.new.put_object(Bucket=rgw.name, Key="junk", Body=b"junk")
+        backups.restore(sides.mover.cluster, "bucket", rgw.name, "--at", "now", "--confirm", rgw.name)
+        assert rgw.remove()["removed"] == 0
+        assert [it["Key"] for it in rgw.new.list_objects_v2(Bucket=rgw.name)["Contents"]] == ["moved"]
+
     def test_a_proxys_404_is_not_taken_for_a_change_at_the_source(self, rgw):
         replies = {"deleted": error(404, "NoSuchKey"), "misrouted": proxy_page(404)}
         for key in replies:
@@ -258,6 +296,35 @@ class TestProofOfAbsence:
 
 class TestPropertiesInOtherStores:
     client = "move-in from RGW"
+
+    def test_a_lock_that_the_key_may_not_read_is_named(self, rgw):
+        def guard(key, query):
+            if "retention" in query or "legal-hold" in query:
+                return error(403, "AccessDenied") if key.startswith("legal/") else error(404, "NoSuchObjectLockConfiguration")
+            return None
+
+        for key in "a", "legal/case":
+            rgw.old.put(key)
+        rgw.run()
+        rgw.old.put("legal/new")
+        rgw.old.intercept = guard
+        assert sorted(reasons(rgw.run("--properties", wanted=9))) == ["legal/case", "legal/new"]
+        assert rgw.keys() == ["a", "legal/case"]
+
+    @pytest.mark.parametrize("encoding", ["gzip,aws-chunked", "aws-chunked, gzip"])
+    def test_the_encoding_of_an_upload_is_no_difference(self, rgw, encoding):
+        rgw.old.put("key")
+        rgw.old.headers = {"content-encoding": encoding}
+        rgw.run()
+        assert rgw.run("--check")["present"] == 1
+
+    def test_a_later_time_at_the_source_is_no_difference(self, rgw):
+        rgw.old.put("key")
+        rgw.run()
+        rgw.old.keys["key"][0].second = next(rgw.old.seconds)
+        rgw.old.put("key")
+        rgw.run()
+        assert rgw.run("--check")["present"] == 2
 
     def test_an_object_whose_tags_the_source_has_lost_passes_the_check(self, rgw):
         rgw.old.put("key")

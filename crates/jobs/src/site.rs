@@ -19,6 +19,7 @@ mod following;
 mod leading;
 mod peer;
 mod progress;
+mod queue;
 mod rounds;
 mod tables;
 mod unsent;

@@ -13,7 +13,7 @@ pub mod snapshots;
 
 use crate::ids::BucketId;
 use crate::object::lock::LockRule;
-use crate::replication::{Replication, ReplicationChange, Resync, Senders, Standing};
+use crate::replication::{Replication, ReplicationChange, Resync, Senders, Standing, Twin};
 use crate::{choice, numbered, record};
 use bytes::Bytes;
 
@@ -56,7 +56,7 @@ record! {
         /// The principals that may send replicas. Absent until an operator names them.
         133 => senders: Option<Box<Senders>>,
         /// Present from feature level 20 on, if the bucket is or was a part of a pair of sites.
-        134 => twin: Option<crate::site::buckets::Twin>,
+        134 => twin: Option<Twin>,
         /// Present in a snapshot or a clone, from its creation.
         140 => origin: Option<snapshots::Origin>,
     }

@@ -17,8 +17,6 @@ use crate::bucket::filter_form::FilterForm;
 use crate::events::{QUEUE_TEXT_BYTES_MAX, QueueError, QueueLease, QueueName};
 use crate::ids::{BucketId, HybridTime, NodeId, VersionId};
 use crate::object::lock::ObjectLock;
-use crate::site::buckets::Twin;
-use crate::site::keys::SiteLanes;
 use crate::wire::{Wire, WireError};
 use crate::{choice, numbered, record};
 use bytes::Bytes;
@@ -559,6 +557,35 @@ record! {
         6 => has_commits: bool,
         /// Only in answers: a resync has more versions to queue.
         7 => is_resyncing: bool,
+    }
+}
+
+record! {
+    /// What a bucket is at the other site of its pair.
+    #[derive(Copy)]
+    pub struct Twin {
+        /// The id by which the sites name the bucket to each other: its id at the site that has created it.
+        1 => pair_id: BucketId,
+        /// Its id at the other site. Another id there means that the other site has created the bucket again.
+        2 => peer_id: Option<BucketId>,
+        /// All current versions have been compared with that bucket. From then on the queues name each key that may differ.
+        3 => is_compared: bool,
+    }
+}
+
+record! {
+    /// The lanes that only the queue for the other site has. See [`Lane`].
+    #[derive(Default, Copy)]
+    pub struct SiteLanes {
+        1 => unchecked: LaneCount,
+        2 => doubted: LaneCount,
+        3 => surplus: LaneCount,
+        4 => erased: LaneCount,
+        5 => abandoned: LaneCount,
+        6 => stricter: LaneCount,
+        7 => hidden: LaneCount,
+        /// When the lane of surplus keys got its latest entry.
+        8 => surplus_at: Option<HybridTime>,
     }
 }
 

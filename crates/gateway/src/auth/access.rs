@@ -6,8 +6,8 @@
 
 mod counterparts;
 
-use http::HeaderValue;
 use http::header::{ALLOW, IF_MATCH, LAST_MODIFIED};
+use http::{HeaderName, HeaderValue};
 use plinth_client::{Client, Delivery};
 use plinth_iam::authorisation::Layer;
 use plinth_iam::directory::{Directory, account_id};
@@ -18,6 +18,7 @@ use plinth_protocol::iam::{Acl, BucketAccess, DirectoryEpoch, Subject};
 use plinth_protocol::keys::encryption::Envelope;
 use plinth_protocol::meta::{Expectation, ObjectView};
 use plinth_protocol::object::{BucketRow, ObjectRow, Tags};
+use plinth_protocol::replication::ORIGIN_HEADER;
 use std::sync::{Arc, LazyLock};
 
 use crate::auth::condition_keys::{DeliveryRequest, RequestContext};
@@ -668,6 +669,9 @@ async fn find_bucket(client: &Client, name: &str, fresh: bool) -> S3Result<Optio
     Ok(if fresh { client.bucket_now(name).await? } else { client.bucket(name).await? })
 }
 
+/// The origin that `plinth move-in` gives its versions.
+const MOVE_IN_LOCATION: &str = "move-in";
+
 /// Returns the error for a version that does not exist or is a delete marker.
 fn missing(question: Question<'_>, version: Option<&str>, marker: Option<ObjectRow>) -> S3Error {
     use Action::{DeleteObjectTagging, GetObjectTagging, PutObjectLegalHold, PutObjectRetention, PutObjectTagging};
@@ -695,6 +699,12 @@ fn missing(question: Question<'_>, version: Option<&str>, marker: Option<ObjectR
         }
     };
     let Some(row) = marker.filter(|_| matches!(question.item, Item::Target)) else { return error };
+    // `plinth move-in` removes only its own markers. The names of other locations are not told to every reader.
+    let origin = row.replicated.as_ref().and_then(|all| all.origin.as_ref());
+    let error = match origin.filter(|origin| version.is_some() && origin.location == MOVE_IN_LOCATION) {
+        Some(_) => error.header(HeaderName::from_static(ORIGIN_HEADER), HeaderValue::from_static(MOVE_IN_LOCATION)),
+        None => error,
+    };
     error
         .header(version_id::MARKER_HEADER, HeaderValue::from_static("true"))
         .header(version_id::HEADER, version_id::value(row.version_id()))

@@ -7,9 +7,10 @@
 use super::peer::Peer;
 use crate::bucket_scan::META_TIMEOUT;
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use plinth_protocol::object::{BucketRow, ObjectRow};
-use plinth_protocol::replication::{CopiesQuery, CopyEntry, CopyQueue, Destination, Lane};
-use plinth_protocol::site::calls::{SiteCall, VersionFacts};
+use plinth_protocol::replication::{CopiesQuery, CopyEntry, CopyQueue, Destination, Lane, LaneCount};
+use plinth_protocol::site::calls::{Likeness, SiteCall, VersionFacts};
 use plinth_protocol::site::keys::{FollowKey, KEY_STEPS_MAX, KeyAction, KeyResult, KeyState, KeyStep, LatestVersion};
 use plinth_protocol::{BucketId, Failure, GroupId, VersionId};
 use std::collections::BTreeMap;
@@ -86,6 +87,10 @@ fn judge(
 #[derive(Default)]
 pub(super) struct Checks {
     places: BTreeMap<(GroupId, BucketId, Lane), Bytes>,
+    /// What each queue's lane of abandoned versions has counted when its last whole pass began.
+    reviewed: BTreeMap<(GroupId, BucketId), LaneCount>,
+    /// The same for the passes that are under way.
+    reviewing: BTreeMap<(GroupId, BucketId), LaneCount>,
 }
 
 impl Checks {
@@ -115,6 +120,14 @@ impl Checks {
                     .filter(|lane| queue.count(*lane).versions > 0)
                     .map(|lane| (*group, queue, *row, lane)),
             );
+            let abandoned = queue.count(Lane::Abandoned);
+            let id = (*group, row.bucket);
+            if abandoned.versions == 0 {
+                self.reviewed.remove(&id);
+            } else if self.reviewed.get(&id) != Some(&abandoned) {
+                self.reviewing.entry(id).or_insert(abandoned);
+                lanes.push((*group, queue, *row, Lane::Abandoned));
+            }
         }
         // The lanes take turns page by page, so that a long one holds no other up.
         while !lanes.is_empty() {
@@ -123,10 +136,17 @@ impl Checks {
                 let id = (group, row.bucket, lane);
                 let query = CopiesQuery { queue: queue.name.clone(), lane, after: self.places.remove(&id) };
                 let page = peer.client.copies(group, query, Instant::now() + META_TIMEOUT).await?;
-                let Some(last) = page.last else { continue };
-                let noted =
-                    page.entries.into_iter().map(|entry| Noted { key: entry.key.clone(), note: Some((lane, entry)) });
-                settled += check(peer, row, noted.collect()).await?;
+                let Some(last) = page.last else {
+                    if lane == Lane::Abandoned {
+                        self.reviewed.extend(self.reviewing.remove_entry(&(group, row.bucket)));
+                    }
+                    continue;
+                };
+                let noted = |entry: CopyEntry| Noted { key: entry.key.clone(), note: Some((lane, entry)) };
+                settled += match lane {
+                    Lane::Abandoned => review_abandoned(peer, row, &page.entries).await?,
+                    _ => check(peer, row, page.entries.into_iter().map(noted).collect()).await?,
+                };
                 self.places.insert(id, last);
                 unfinished.push((group, queue, row, lane));
             }
@@ -134,6 +154,26 @@ impl Checks {
         }
         Ok(settled > 0)
     }
+}
+
+/// Finds the abandoned versions that the standby has after all, and returns their number. It has refused only a weaker lock, of
+/// a version that has come from there, or whose arrival was never reported.
+async fn review_abandoned(peer: &Peer<'_>, row: &BucketRow, entries: &[CopyEntry]) -> Result<usize, Failure> {
+    let mut count = 0;
+    for some in entries.chunks(KEY_STEPS_MAX) {
+        let rows = try_join_all(some.iter().map(|it| peer.client.version_row(row.bucket, &it.key, it.version))).await?;
+        let facts = some.iter().zip(rows).filter_map(|(entry, own)| Some(VersionFacts::of(&entry.key, &own?)));
+        let facts = Vec::from_iter(facts);
+        let likenesses = peer.compare(&row.name, facts.clone()).await?;
+        let mut steps = Vec::new();
+        for (facts, _) in facts.into_iter().zip(likenesses).filter(|(_, likeness)| *likeness != Likeness::Missing) {
+            steps.push(KeyStep { key: facts.key.clone(), action: KeyAction::NoteStricter(facts.version) });
+            steps.push(KeyStep { key: facts.key, action: KeyAction::Doubt });
+            count += 1;
+        }
+        peer.client.settle_keys(row.bucket, steps).await?;
+    }
+    Ok(count)
 }
 
 /// Checks keys of a bucket. Returns how many are settled.

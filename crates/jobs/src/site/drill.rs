@@ -6,7 +6,7 @@
 mod reading;
 
 use super::current;
-use super::peer::Peer;
+use super::peer::{Peer, patiently};
 use plinth_client::{CopyReader, ReadCopy};
 use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::object::versions::VersionsQuery;
@@ -20,12 +20,10 @@ use reading::Sample;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often the first gateway looks for a drill, reports one, and tries a step again.
+/// How often the first gateway looks for a drill, and reports one.
 const STEP_EVERY: Duration = Duration::from_secs(2);
 /// How often accounts and current objects are compared before a difference counts: a change may be on its way.
 const LOOKS_MAX: u32 = 4;
-/// How often a step is tried over a link that fails, before the drill begins anew.
-const TRIES_MAX: u32 = 30;
 /// Most buckets that a drill names.
 const FAULTY_MAX: usize = 100;
 
@@ -47,19 +45,8 @@ pub(super) async fn run(peer: &Peer<'_>) {
     }
 }
 
-/// Repeats a step that fails.
-async fn patiently<T, F: Future<Output = Result<T, Failure>>>(step: impl Fn() -> F) -> Result<T, Failure> {
-    for _ in 1..TRIES_MAX {
-        if let Ok(done) = step().await {
-            return Ok(done);
-        }
-        tokio::time::sleep(STEP_EVERY).await;
-    }
-    step().await
-}
-
 /// What a drill does with a version.
-enum Duty {
+enum Task {
     Compare(Box<VersionFacts>),
     /// It is on its way.
     Waiting,
@@ -68,17 +55,17 @@ enum Duty {
     Local,
 }
 
-fn duty(key: &str, row: &ObjectRow, site: &Destination) -> Duty {
+fn task(key: &str, row: &ObjectRow, site: &Destination) -> Task {
     // Two sites can make one change at different times, and that is no difference.
     let facts = VersionFacts { changed: None, ..VersionFacts::of(key, row) };
     match row.copy_for(site).map(|copy| copy.lane) {
         // Below feature level 20 the markers of lifecycle rules are not sent, and hidden commits count as given up.
-        None if row.marker && (!row.is_replica() || row.is_hiding_marker()) => Duty::Local,
-        Some(Lane::GivenUp) if is_table_commit(key) || key == CATALOG_KEY => Duty::Local,
-        Some(Lane::Hidden) => Duty::Local,
-        Some(Lane::GivenUp | Lane::Abandoned) if row.is_unsent(site) => Duty::GivenUp,
-        None | Some(Lane::Done | Lane::Failed | Lane::GivenUp | Lane::Stricter) => Duty::Compare(Box::new(facts)),
-        Some(_) => Duty::Waiting,
+        None if row.marker && (!row.is_replica() || row.is_hiding_marker()) => Task::Local,
+        Some(Lane::GivenUp) if is_table_commit(key) || key == CATALOG_KEY => Task::Local,
+        Some(Lane::Hidden) => Task::Local,
+        Some(Lane::GivenUp | Lane::Abandoned) if row.is_unsent(site) => Task::GivenUp,
+        None | Some(Lane::Done | Lane::Failed | Lane::GivenUp | Lane::Stricter) => Task::Compare(Box::new(facts)),
+        Some(_) => Task::Waiting,
     }
 }
 
@@ -166,7 +153,7 @@ impl Run<'_> {
                 limit,
             };
             let page = peer.client.versions(query).await?;
-            let facts = Vec::from_iter(page.entries.iter().filter_map(|it| self.count(duty(&it.key, &it.row, &site))));
+            let facts = Vec::from_iter(page.entries.iter().filter_map(|it| self.count(task(&it.key, &it.row, &site))));
             let found = patiently(|| peer.compare(&row.name, facts.clone())).await?;
             for (facts, likeness) in facts.into_iter().zip(found) {
                 if likeness == Likeness::Same {
@@ -192,12 +179,12 @@ impl Run<'_> {
     }
 
     /// Counts a version that is not compared, and returns the facts of any other.
-    fn count(&mut self, duty: Duty) -> Option<VersionFacts> {
-        match duty {
-            Duty::Compare(facts) => return Some(*facts),
-            Duty::Waiting => self.drill.waiting += 1,
-            Duty::GivenUp => self.drill.given_up += 1,
-            Duty::Local => {}
+    fn count(&mut self, task: Task) -> Option<VersionFacts> {
+        match task {
+            Task::Compare(facts) => return Some(*facts),
+            Task::Waiting => self.drill.waiting += 1,
+            Task::GivenUp => self.drill.given_up += 1,
+            Task::Local => {}
         }
         None
     }
@@ -208,7 +195,7 @@ impl Run<'_> {
         let Some(now) = peer.client.replicated_row(row.bucket, &listed.key, listed.version).await? else {
             return Ok(());
         };
-        let Some(facts) = self.count(duty(&listed.key, &now, site)) else { return Ok(()) };
+        let Some(facts) = self.count(task(&listed.key, &now, site)) else { return Ok(()) };
         let found = patiently(|| peer.compare(&row.name, vec![facts.clone()])).await?;
         self.drill.versions += 1;
         if found == [Likeness::Missing] && self.may_be_deleted_there(row, &listed.key, &now, site).await? {

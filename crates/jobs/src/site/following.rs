@@ -3,8 +3,9 @@
 use super::leading::request_resync;
 use super::peer::Peer;
 use super::progress::release_gap;
+use super::queue::Queue;
 use super::tables;
-use super::unsent::{self, Queue, Reviewed};
+use super::unsent::{self, Reviewed};
 use crate::bucket_scan::META_TIMEOUT;
 use futures_util::future::try_join_all;
 use plinth_client::Client;

@@ -17,6 +17,20 @@ use tokio::sync::watch;
 
 /// How long a call may make no progress. A revocation may wait behind it.
 const CALL_STALL_MAX: Duration = Duration::from_secs(15);
+/// How often a step of long work is tried over a link that fails, and the pause between the tries.
+const TRIES_MAX: u32 = 30;
+const TRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// Repeats a step that fails.
+pub(super) async fn patiently<T, F: Future<Output = Result<T, Failure>>>(step: impl Fn() -> F) -> Result<T, Failure> {
+    for _ in 1..TRIES_MAX {
+        if let Ok(done) = step().await {
+            return Ok(done);
+        }
+        tokio::time::sleep(TRY_PAUSE).await;
+    }
+    step().await
+}
 
 /// What a gateway's own settings add to the pair's row.
 pub struct SiteSettings {

@@ -10,81 +10,23 @@
 //! sites are compared: a replica is the active site's later work if it has arrived here after the unsent commit was written.
 
 mod clashes;
+mod versions;
 
-use super::unsent::Queue;
+use super::queue::Queue;
 use crate::bucket_scan::META_TIMEOUT;
-use plinth_protocol::meta::{
-    Command, DeleteObject, ErasureCommand, LIST_ENTRIES_MAX, ObjectCommand, Outcome, RefusalKind,
-};
-use plinth_protocol::object::ObjectRow;
-use plinth_protocol::object::versions::VersionsQuery;
+use plinth_protocol::meta::{Command, DeleteObject, ErasureCommand, ObjectCommand, Outcome, RefusalKind};
 use plinth_protocol::replication::{
-    CATALOG_KEY, CopiesPage, CopyEnd, CopyEntry, CopyResult, Destination, Lane, Origin, Replica, commit_folder,
-    has_unique_name,
+    CATALOG_KEY, CopiesPage, CopyEnd, CopyEntry, CopyResult, Lane, Origin, Replica, commit_folder,
 };
 use plinth_protocol::site::keys::{HIDING_LOCATION, KeyAction, KeyResult, KeyStep};
 use plinth_protocol::site::state::{SiteReport, unsent_name};
 use plinth_protocol::{Failure, FailureKind, HybridTime, VersionId};
 use std::collections::BTreeSet;
 use tokio::time::Instant;
+use versions::{Version, Whose, hiding_markers, list};
 
 /// Versions that are hidden or removed at a time. Their names must fit into a report.
 const VERSIONS_AT_A_TIME: usize = 64;
-
-/// Whose a version is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Whose {
-    /// Only this site has it.
-    Unsent,
-    /// It is hidden already, or is the marker over such a version.
-    Hidden,
-    /// This site has written it, and the other one has it.
-    Sent,
-    /// It has come from the other site.
-    Theirs,
-}
-
-/// What matters of a version. A folder of commits can have a million.
-#[derive(Debug, Clone)]
-struct Version {
-    key: String,
-    id: VersionId,
-    /// Its place among the versions of its key.
-    modified: HybridTime,
-    /// When it was written here, or has arrived.
-    arrived: HybridTime,
-    marker: bool,
-    whose: Whose,
-}
-
-impl Version {
-    fn of(key: String, row: &ObjectRow, site: &Destination) -> Self {
-        let whose = match row.copy_for(site).map(|copy| copy.lane) {
-            _ if row.is_hiding_marker() => Whose::Hidden,
-            Some(Lane::Hidden | Lane::GivenUp) => Whose::Hidden,
-            _ if row.is_unsent(site) => Whose::Unsent,
-            None if row.is_replica() => Whose::Theirs,
-            _ => Whose::Sent,
-        };
-        Version {
-            key,
-            id: row.version_id(),
-            modified: row.modified,
-            arrived: row.shown_from(),
-            marker: row.marker,
-            whose,
-        }
-    }
-
-    /// Returns whether it is an unsent commit that readers of its table would take for a part of it.
-    fn is_contender(&self) -> bool {
-        self.whose == Whose::Unsent && !self.marker && !has_unique_name(&self.key)
-    }
-
-    fn is_shared(&self) -> bool {
-        matches!(self.whose, Whose::Sent | Whose::Theirs)
-    }
-}
 
 /// An unsent commit that must not stay current.
 #[derive(Debug)]
@@ -113,17 +55,6 @@ fn losers(versions: &[Version], has_clash: bool) -> Vec<Loser<'_>> {
             // Each gets a place of its own, so that they keep their order. Without a limit it stays, below its marker's place.
             let below = limit.map_or(version.modified.next().next(), |limit| HybridTime(limit.0.saturating_sub(count)));
             all.push(Loser { version, winner, below });
-        }
-    }
-    all
-}
-
-/// Returns the unsent delete markers that hide an object which the active site serves.
-fn hiding_markers(versions: &[Version]) -> Vec<&Version> {
-    let mut all = Vec::new();
-    for of_key in versions.chunk_by(|one, other| one.key == other.key) {
-        if of_key.iter().find(|it| it.is_shared()).is_some_and(|theirs| !theirs.marker) {
-            all.extend(of_key.iter().take_while(|it| it.marker && it.whose == Whose::Unsent));
         }
     }
     all
@@ -201,62 +132,6 @@ pub(super) async fn settle_alone(queue: Queue<'_>) -> Result<(), Failure> {
 /// Returns the folder of a commit, or the key of the catalog.
 fn table_scope(entry: &CopyEntry) -> Option<&str> {
     commit_folder(&entry.key).or((entry.key == CATALOG_KEY).then_some(CATALOG_KEY))
-}
-
-/// Returns all versions of a key, or of the commits in a folder.
-async fn list(queue: Queue<'_>, scope: &str, is_folder: bool) -> Result<Vec<Version>, Failure> {
-    let mut pages = Pages::new(queue, scope);
-    // The commits of a table at the top of its bucket have the whole bucket below them.
-    pages.query.delimiter = scope.is_empty().then(|| "/".into());
-    if !is_folder {
-        pages.query.limit = VERSIONS_AT_A_TIME as u32;
-    }
-    let is_in_scope = |it: &Version| if is_folder { commit_folder(&it.key) == Some(scope) } else { it.key == scope };
-    let mut all = Vec::new();
-    while let Some(page) = pages.next().await? {
-        all.extend(page.into_iter().filter(is_in_scope));
-        if !is_folder && pages.query.after.as_deref() != Some(scope) {
-            break;
-        }
-    }
-    Ok(all)
-}
-
-/// A listing of the versions below a prefix.
-struct Pages<'a> {
-    queue: Queue<'a>,
-    query: VersionsQuery,
-    has_ended: bool,
-}
-
-impl<'a> Pages<'a> {
-    fn new(queue: Queue<'a>, prefix: &str) -> Self {
-        let query = VersionsQuery {
-            bucket: queue.row.name.bucket,
-            prefix: prefix.into(),
-            delimiter: None,
-            after: None,
-            after_version: None,
-            after_modified: None,
-            limit: LIST_ENTRIES_MAX,
-        };
-        Pages { queue, query, has_ended: false }
-    }
-
-    async fn next(&mut self) -> Result<Option<Vec<Version>>, Failure> {
-        if self.has_ended {
-            return Ok(None);
-        }
-        let page = self.queue.peer.client.versions(self.query.clone()).await?;
-        let last_entry = page.entries.last().map(|last| (last.key.clone(), Some(last.row.modified)));
-        let last = last_entry.max(page.prefixes.last().map(|prefix| (prefix.clone(), None)));
-        match last.filter(|_| page.more) {
-            Some((key, modified)) => (self.query.after, self.query.after_modified) = (Some(key), modified),
-            None => self.has_ended = true,
-        }
-        let site = &self.queue.row.name.destination;
-        Ok(Some(page.entries.into_iter().map(|entry| Version::of(entry.key, &entry.row, site)).collect()))
-    }
 }
 
 /// Lists versions for `plinth site status`.
@@ -360,20 +235,8 @@ async fn commit(queue: Queue<'_>, of: &Version, command: Command) -> Result<bool
 #[cfg(test)]
 mod tests {
     use super::Whose::*;
+    use super::versions::tests::versions;
     use super::*;
-
-    /// Makes versions from their keys, owners, places and times of arrival. Their ids count from 0.
-    pub(super) fn versions(all: &[(&str, Whose, u64, u64)]) -> Vec<Version> {
-        let version = |(id, &(key, whose, modified, arrived)): (u128, &(&str, Whose, u64, u64))| Version {
-            key: key.trim_end_matches('!').into(),
-            id: VersionId(id),
-            modified: HybridTime(modified),
-            arrived: HybridTime(arrived),
-            marker: key.ends_with('!'),
-            whose,
-        };
-        (0..).zip(all).map(version).collect()
-    }
 
     fn hidden(all: &[(&str, Whose, u64, u64)]) -> Vec<(u128, u64)> {
         losers(&versions(all), false).iter().map(|loser| (loser.version.id.0, loser.below.0)).collect()

@@ -5,33 +5,19 @@
 //! generation. `tables` then deals with those that stand in the way of the peer's own writes.
 
 use super::peer::Peer;
+use super::queue::Queue;
 use super::tables;
-use crate::bucket_scan::META_TIMEOUT;
-use bytes::Bytes;
 use futures_util::future::try_join_all;
-use plinth_protocol::replication::{
-    ChangeTimes, CopiesPage, CopiesQuery, CopyChange, CopyEnd, CopyEntry, CopyQueue, CopyQueueName, CopyReport,
-    CopyResult, Lane,
-};
+use plinth_protocol::replication::{ChangeTimes, CopiesPage, CopyEnd, CopyEntry, CopyQueueName, CopyResult, Lane};
 use plinth_protocol::site::calls::{Likeness, VersionFacts};
-use plinth_protocol::site::keys::{KeyAction, KeyStep};
-use plinth_protocol::{Failure, FailureKind, GroupId, HybridTime};
+use plinth_protocol::{Failure, GroupId, HybridTime};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// Entries that are settled with one commit.
 const ENTRIES_AT_A_TIME: usize = 64;
 /// Pause before an active site looks again for entries of an earlier generation.
 const RENEW_EVERY: Duration = Duration::from_millis(500);
-
-/// A queue of one shard.
-#[derive(Clone, Copy)]
-pub(super) struct Queue<'a> {
-    pub peer: &'a Peer<'a>,
-    pub group: GroupId,
-    pub row: &'a CopyQueue,
-}
 
 /// The queues that a standby has gone through, each with what changes when it gets entries that the peer was not asked about:
 /// the fence, the time of the last requeueing, and the number of failed versions. It outlasts the moves of a failback, which
@@ -97,20 +83,6 @@ async fn renew_all(peer: &Peer<'_>) -> Result<bool, Failure> {
 }
 
 impl Queue<'_> {
-    /// Returns a page of a lane. An empty lane costs no request.
-    pub async fn page(&self, lane: Lane, after: Option<Bytes>) -> Result<CopiesPage, Failure> {
-        if self.row.count(lane).versions == 0 {
-            return Ok(CopiesPage { entries: Vec::new(), last: None });
-        }
-        let query = CopiesQuery { queue: self.row.name.clone(), lane, after };
-        self.peer.client.copies(self.group, query, Instant::now() + META_TIMEOUT).await
-    }
-
-    /// Returns whether the peer refuses an entry, or has refused it, because it is from before the last failover.
-    pub fn is_stale(&self, entry: &CopyEntry) -> bool {
-        entry.generation < self.peer.site.position.fence || entry.is_fenced()
-    }
-
     async fn has_stale_entries(&self) -> Result<bool, Failure> {
         for lane in Lane::UNSENT {
             let mut after = None;
@@ -190,37 +162,6 @@ impl Queue<'_> {
             entries.iter().filter(|entry| self.is_stale(entry)).map(|entry| result(entry, CopyEnd::Kept)).collect(),
         )
         .await
-    }
-
-    /// Turns the keys that this site has noted while it was active, and can't check, into doubted ones. Those are a gap.
-    pub async fn doubt_unchecked(&self) -> Result<(), Failure> {
-        let mut after = None;
-        while let CopiesPage { entries, last: Some(last) } = self.page(Lane::Unchecked, after).await? {
-            let mut steps = Vec::new();
-            for entry in entries {
-                steps.push(KeyStep { key: entry.key.clone(), action: KeyAction::Doubt });
-                steps.push(KeyStep { key: entry.key.clone(), action: KeyAction::Forget((Lane::Unchecked, entry)) });
-            }
-            self.peer.client.settle_keys(self.row.name.bucket, steps).await?;
-            after = Some(last);
-        }
-        Ok(())
-    }
-
-    /// Commits results for entries of the queue.
-    pub async fn report(&self, results: Vec<CopyResult>) -> Result<(), Failure> {
-        if results.is_empty() {
-            return Ok(());
-        }
-        let leased = self.change(CopyChange::Lease(self.peer.client.config().node)).await?;
-        let fence = leased.lease.map_or(0, |lease| lease.fence);
-        self.change(CopyChange::Report(CopyReport { fence, results, error: None })).await.map(drop)
-    }
-
-    async fn change(&self, change: CopyChange) -> Result<CopyQueue, Failure> {
-        let changed =
-            self.peer.client.change_copies(self.group, &self.row.name, change, Instant::now() + META_TIMEOUT).await?;
-        changed.map_err(|refusal| Failure::new(FailureKind::Busy, format!("{}: {}", self.row.bucket, refusal.text)))
     }
 }
 

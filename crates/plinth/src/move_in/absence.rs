@@ -5,8 +5,9 @@
 //! as if it did not exist. So the source is also asked for the key's current version, its `null` version, and a listing of
 //! that key alone. A version is gone only if each answer is definite, and all that the source serves is in that listing.
 
-use super::listing::{Listing, NULL_ID, Version, id_in_plinth};
+use super::listing::Listing;
 use super::side::{Fault, Side};
+use super::version::{NULL_ID, Version, id_in_plinth};
 use plinth_protocol::VersionId;
 use plinth_remote::{HeaderMap, RemoteError};
 use std::collections::BTreeSet;

@@ -9,11 +9,13 @@ mod absence;
 mod listing;
 mod page;
 mod properties;
+mod removals;
 mod request;
 mod run;
 mod side;
 mod tally;
 mod transfer;
+mod version;
 
 pub use request::MoveInArgs;
 
@@ -93,8 +95,7 @@ async fn move_in(
     let is_for_people = output.is_for_people();
     let has_bar = is_for_people && std::io::stderr().is_terminal();
     let tally = RefCell::new(Tally { answer, weight_bytes: 0, report, is_for_people, has_bar });
-    let (rights, removals, removals_bytes) = Default::default();
-    let run = Run { args, route, tally, has_acls, rights, removals, removals_bytes };
+    let run = Run { args, route, tally, has_acls, has_locks: Default::default(), removals: Default::default() };
     let ended = tokio::select! {
         ended = run.go() => ended,
         () = run.show_progress(began), if has_bar => Ok(()),

@@ -4,8 +4,8 @@
 //! and its older releases send folders raw too. Decoding a raw `%3A` or `+` names another place in the bucket, and the
 //! listing then skips keys without any error. So the page's own contents decide how each of these is read.
 
-use super::listing::{NULL_ID, Version};
 use super::side::{Fault, Side};
+use super::version::{NULL_ID, Version};
 use plinth_remote::xml::Element;
 use plinth_remote::{Method, Request, decode};
 

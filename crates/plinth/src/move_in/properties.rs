@@ -1,7 +1,7 @@
 //! What a version has beside its bytes: headers, tags, retention and legal hold.
 
-use super::listing::Version;
 use super::side::{Fault, Side};
+use super::version::Version;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use plinth_node::clock::wall_clock_ms;
@@ -49,8 +49,12 @@ impl Properties {
                 headers.insert(name.to_owned(), value);
             }
         }
-        // It has described the upload, not the object.
-        headers.retain(|name, value| name != "content-encoding" || value != "aws-chunked");
+        // `aws-chunked` has described the upload, not the object. Plinth leaves it out, and other stores keep it.
+        if let Some(all) = headers.remove("content-encoding") {
+            let rest = Vec::from_iter(all.split(',').filter(|it| !it.trim().eq_ignore_ascii_case("aws-chunked")));
+            let rest = rest.join(",").trim().to_owned();
+            headers.extend((!rest.is_empty()).then(|| ("content-encoding".to_owned(), rest)));
+        }
         let text = |name: &str| head.get(name).and_then(|value| value.to_str().ok()).filter(|text| !text.is_empty());
         let mut retention = None;
         if let Some(mode) = text(MODE_HEADER) {
@@ -112,19 +116,28 @@ impl Properties {
     }
 }
 
-/// Checks that a key may read tags and locks. Without these rights an endpoint leaves them out of its answers silently.
-pub(super) async fn check_rights(side: &Side, version: &Version) -> Result<(), Fault> {
-    for name in ["tagging", "retention", "legal-hold"] {
-        match side.call(request_for(side, Method::GET, version).query(name, "")).await {
-            Err(fault) if fault.error.code() == Some("AccessDenied") || fault.is_fatal() => return Err(fault),
-            // An outage, or a proxy that refuses the request, leaves the question open.
-            Err(fault) if fault.error.is_transient() || matches!(fault.error.status(), Some(401 | 403)) => {
-                return Err(fault);
-            }
-            _ => {}
-        }
+/// Checks that a key may read a version's tags and locks. Without these rights an endpoint leaves them out of its answers
+/// silently. Returns whether the bucket may have locks.
+pub(super) async fn check_rights(side: &Side, version: &Version) -> Result<bool, Fault> {
+    check_right(side, version, "tagging").await?;
+    check_lock_rights(side, version).await
+}
+
+/// The same for its locks alone.
+pub(super) async fn check_lock_rights(side: &Side, version: &Version) -> Result<bool, Fault> {
+    let (retention, hold) =
+        tokio::try_join!(check_right(side, version, "retention"), check_right(side, version, "legal-hold"))?;
+    Ok(retention || hold)
+}
+
+/// Asks for a subresource of a version. Returns false if the bucket lacks the feature.
+async fn check_right(side: &Side, version: &Version, name: &'static str) -> Result<bool, Fault> {
+    let Err(fault) = side.call(request_for(side, Method::GET, version).query(name, "")).await else { return Ok(true) };
+    // An outage, or a proxy that refuses the request, leaves the question open.
+    if fault.is_fatal() || fault.error.is_transient() || matches!(fault.error.status(), Some(401 | 403)) {
+        return Err(fault);
     }
-    Ok(())
+    Ok(!matches!(fault.error.code(), Some("InvalidRequest" | "NotImplemented")))
 }
 
 /// Lists one version of a prefix, and returns whether the store may have ACLs.

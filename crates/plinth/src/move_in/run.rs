@@ -1,12 +1,14 @@
 //! One run over a bucket: decides what each version needs, does many at a time, and removes what is gone at the end.
 
 use super::absence::{KeyAtSource, Verdict};
-use super::listing::{Listing, Pair, Version, pairs};
-use super::properties::{Properties, check_rights, has_acl, request_for};
+use super::listing::{Listing, Pair, pairs};
+use super::properties::{Properties, check_lock_rights, check_rights, has_acl, request_for};
+use super::removals::{Hindrance, Removals};
 use super::request::MoveInArgs;
 use super::side::Fault;
 use super::tally::{End, Tally, VERSION_WEIGHT_BYTES};
 use super::transfer::Route;
+use super::version::Version;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_remote::{Method, RemoteError};
@@ -26,8 +28,6 @@ const BYTES_PER_SECOND_EACH: u64 = 1 << 20;
 /// How often a version is tried, with a pause between the tries.
 const TRIES_MAX: u32 = 3;
 const TRY_PAUSE: Duration = Duration::from_secs(1);
-/// Most bytes of memory for the versions that one run removes. The next run finds the others.
-const REMOVALS_BYTES_MAX: usize = 64 << 20;
 const PROGRESS_EVERY: Duration = Duration::from_millis(250);
 /// A run that has read so many bytes, or moved so many versions, is long enough to count the source for its bar.
 const LONG_RUN: (u64, u64) = (16 << 20, 200);
@@ -70,9 +70,9 @@ pub(super) struct Run<'a, 'w> {
     pub tally: RefCell<Tally<'w>>,
     /// Whether the source may have ACLs. MinIO has none.
     pub has_acls: bool,
-    pub rights: OnceCell<()>,
-    pub removals: RefCell<Vec<Version>>,
-    pub removals_bytes: Cell<usize>,
+    /// Whether the source may have locks. It is known once the rights have been checked on a first version.
+    pub has_locks: OnceCell<bool>,
+    pub removals: RefCell<Removals>,
 }
 
 impl Run<'_, '_> {
@@ -83,22 +83,32 @@ impl Run<'_, '_> {
         let keys = pairs([&self.route.source, &self.route.target], &self.args.prefix).map_err(Error::from);
         let all = keys.map_ok(|pair| stream::iter(tasks(pair)).map(Ok::<Task, Error>)).try_flatten();
         all.try_for_each_concurrent(at_a_time, |task| self.finish(task)).await?;
-        let removals = self.removals.take();
         let is_empty = self.tally.borrow().answer.source_versions == 0;
-        if is_empty && (!removals.is_empty() || self.tally.borrow().answer.to_remove > 0) {
+        if is_empty && (!self.removals.borrow().is_empty() || self.tally.borrow().answer.to_remove > 0) {
             return Err(Error::new(ErrorCode::Conflict, "the source has no version there, so nothing is removed"));
         }
-        let all = stream::iter(removals).map(Ok::<Version, Error>);
-        all.try_for_each_concurrent(at_a_time, |version| self.remove(version)).await
+        let batches = self.removals.borrow_mut().take();
+        for batch in batches {
+            let all = stream::iter(batch).map(Ok::<Version, Error>);
+            all.try_for_each_concurrent(at_a_time, |version| self.remove(version)).await?;
+        }
+        Ok(())
     }
 
     /// Deletes a version by its id. A lock refuses that.
     async fn remove(&self, version: Version) -> Result<(), Error> {
         let target = &self.route.target;
+        let reason_to_keep = self.removals.borrow().reason_to_keep(&version);
+        if let Some(reason) = reason_to_keep {
+            return self.note(&version, false, &End::Problem(format!("not removed: {reason}")));
+        }
         let end = match target.call(request_for(target, Method::DELETE, &version)).await {
             Ok(_) => End::Removed,
             Err(fault) if fault.is_fatal() => return Err(fault.into()),
-            Err(fault) => End::Problem(format!("not removed: {}", fault.text())),
+            Err(fault) => {
+                self.removals.borrow_mut().hinder(&version.key, Hindrance::ObjectStays);
+                End::Problem(format!("not removed: {}", fault.text()))
+            }
         };
         self.note(&version, false, &end)
     }
@@ -114,13 +124,14 @@ impl Run<'_, '_> {
         let is_of_source = !matches!(task, Task::OnlyInPlinth { .. });
         let is_read = matches!(task, Task::Missing(_)) || self.args.check || self.args.properties;
         if is_of_source && is_read && !version.is_marker {
-            let checked = self.rights.get_or_try_init(|| check_rights(&self.route.source, version)).await;
+            let checked = self.has_locks.get_or_try_init(|| check_rights(&self.route.source, version)).await;
             checked.map_err(|fault| {
                 let Error { code, text } = fault.into();
                 Error::new(code, format!("tags and locks can't be read: {text}"))
             })?;
         }
         let mut tries = 1;
+        let mut has_failed = false;
         let end = loop {
             let fault = match self.attempt(&task).await {
                 Ok(end) => break end,
@@ -131,17 +142,22 @@ impl Run<'_, '_> {
                 _ if is_transient && tries < TRIES_MAX => sleep(TRY_PAUSE * tries).await,
                 fault if fault.is_fatal() => return Err(fault.into()),
                 fault if fault.is_gone() && is_of_source && !self.args.check => break End::Changed,
-                fault => break End::Problem(fault.text()),
+                fault => {
+                    has_failed = true;
+                    break End::Problem(fault.text());
+                }
             }
             tries += 1;
         };
-        if matches!(end, End::Removable) && self.args.confirm.is_some() {
-            let bytes =
-                self.removals_bytes.get() + size_of::<Version>() + version.key.len() + 2 * version.listed_id.len();
-            if bytes <= REMOVALS_BYTES_MAX {
-                self.removals_bytes.set(bytes);
-                self.removals.borrow_mut().push(version.clone());
-                return Ok(());
+        if self.args.confirm.is_some() {
+            let mut removals = self.removals.borrow_mut();
+            match (&task, &end) {
+                (_, End::Removable) if removals.add(version) => return Ok(()),
+                (Task::Missing(_), _) if has_failed => removals.hinder(&version.key, Hindrance::NotMoved),
+                (Task::OnlyInPlinth { .. }, End::Removable | End::Problem(_)) if !version.is_marker => {
+                    removals.hinder(&version.key, Hindrance::ObjectStays);
+                }
+                _ => {}
             }
         }
         self.note(version, is_of_source, &end)
@@ -152,6 +168,7 @@ impl Run<'_, '_> {
         Ok(match task {
             Task::Missing(_) if args.check => problem("it is missing in Plinth"),
             Task::Missing(version) => {
+                self.check_lock_rights(version).await?;
                 if !self.route.copy(version).await? && !self.route.has_same_bytes(version).await? {
                     return Ok(problem("its copy has other bytes"));
                 }
@@ -160,9 +177,11 @@ impl Run<'_, '_> {
             Task::OnlyInPlinth { copy, key } if args.check || args.remove => self.examine_unlisted(copy, key).await?,
             Task::OnlyInPlinth { .. } => End::Kept,
             Task::Both { source, copy, is_in_order } => {
+                // A source may give a version a later time when its tags or headers change.
+                let is_in_time = source.time.millis() / 1000 >= copy.time.millis() / 1000;
                 if (source.is_marker, source.size_bytes) != (copy.is_marker, copy.size_bytes) {
                     problem("its copy has another size")
-                } else if args.check && (!is_in_order || source.time.millis() / 1000 != copy.time.millis() / 1000) {
+                } else if args.check && !(*is_in_order && is_in_time) {
                     problem("its copy has another time, or another place among the key's versions")
                 } else if source.is_marker || !args.check && !args.properties {
                     End::Present
@@ -171,6 +190,14 @@ impl Run<'_, '_> {
                 }
             }
         })
+    }
+
+    /// Fails if the source would hide a version's lock. A policy can do that for some keys only.
+    async fn check_lock_rights(&self, version: &Version) -> Result<(), Fault> {
+        if self.has_locks.get() == Some(&true) && !version.is_marker {
+            check_lock_rights(&self.route.source, version).await?;
+        }
+        Ok(())
     }
 
     /// Decides about a version that only Plinth lists. It is removable only if it was moved in and the source denies having it.
@@ -192,6 +219,7 @@ impl Run<'_, '_> {
     /// Compares a version with its copy. Unless the run only checks, the copy gets the source's tags and lock.
     async fn compare(&self, source: &Version, copy: &Version) -> Result<End, Fault> {
         let route = &self.route;
+        self.check_lock_rights(source).await?;
         let (old, new) =
             tokio::try_join!(Properties::ask(&route.source, source), Properties::ask(&route.target, copy))?;
         let differs = [old.tags != new.tags, old.retention() != new.retention(), old.is_held != new.is_held];

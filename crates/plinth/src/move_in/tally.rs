@@ -1,6 +1,6 @@
 //! Counts what a run has done with each version, writes the file of `--report`, and words the progress and the result.
 
-use super::listing::Version;
+use super::version::Version;
 use crate::answers::{MoveIn, MoveInProblem};
 use crate::output::harmless;
 use plinth_diagnostics::wording::bytes_text;

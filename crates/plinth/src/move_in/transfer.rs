@@ -1,8 +1,8 @@
 //! Copies one version to Plinth as a replica, changes or removes such a copy, and compares it with its source.
 
-use super::listing::Version;
 use super::properties::{Properties, request_for};
 use super::side::{Fault, Side};
+use super::version::Version;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use plinth_node::clock::wall_clock_ms;
 use plinth_protocol::object::PART_NUMBER_MAX;
 use plinth_protocol::replication::{ChangeTimes, ORIGIN_HEADER, Origin, REPLICA_HEADER, REPLICA_SUBRESOURCE, Replica};
 use plinth_protocol::{HybridTime, VersionId};
-use plinth_remote::{Answer, Method, RemoteError, Request, Response, xml};
+use plinth_remote::{Answer, HeaderMap, Method, RemoteError, Request, Response, xml};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -23,8 +23,6 @@ const LOCATION: &str = "move-in";
 const CUT_BYTES_MIN: u64 = 64 << 20;
 /// Most unused part numbers that are tried before an object is cut anew.
 const PART_GAPS_MAX: u32 = 100;
-/// How far the clock of the gateway that has made a delete marker may be from the marker's time, in milliseconds.
-const MARKER_SKEW_MS_MAX: u64 = 24 * 60 * 60 * 1000;
 
 /// Counts the bytes that are read from the source, and keeps them within a rate.
 pub(super) struct Meter {
@@ -231,12 +229,14 @@ impl Route {
 
     /// Returns whether a version in Plinth was moved in, and is neither a client's write nor another cluster's replica.
     pub async fn was_moved(&self, version: &Version) -> Result<bool, Fault> {
-        if version.is_marker {
-            // A marker has no status. One that Plinth has made has a request's id, whose top 48 bits are a time.
-            let skew_ms = ((version.id.0 >> 80) as u64).abs_diff(version.time.millis());
-            return Ok(version.listed_id != "null" && skew_ms > MARKER_SKEW_MS_MAX);
-        }
-        let head = self.target.call(request_for(&self.target, Method::HEAD, version)).await?;
-        Ok(head.header(ORIGIN_HEADER) == Some(LOCATION))
+        let headers = match self.target.call(request_for(&self.target, Method::HEAD, version)).await {
+            Ok(answer) => answer.headers,
+            // A delete marker comes as a refusal.
+            Err(fault) => match &fault.error {
+                RemoteError::Refused { headers, .. } if fault.error.status() == Some(405) => HeaderMap::clone(headers),
+                _ => return Err(fault),
+            },
+        };
+        Ok(headers.get(ORIGIN_HEADER).is_some_and(|origin| origin == LOCATION))
     }
 }

@@ -7,26 +7,12 @@ use crate::bucket::{BucketDocument, BucketRules, DocumentKind, DocumentName};
 use crate::ids::BucketId;
 use crate::object::BucketRow;
 use crate::object::lock::LockRule;
-use crate::record;
 use crate::replication::{Destination, ReplicationFilter, ReplicationRule, SiteBucket};
 use crate::site::{SiteRole, SiteRow};
 use crate::wire::Wire;
 
 /// How the name of the peer begins as a target of replication. No configured target may have such a name.
 pub const SITE_TARGET_PREFIX: &str = "_site-";
-
-record! {
-    /// What a bucket is at the other site of its pair.
-    #[derive(Copy)]
-    pub struct Twin {
-        /// The id by which the sites name the bucket to each other: its id at the site that has created it.
-        1 => pair_id: BucketId,
-        /// Its id at the other site. Another id there means that the other site has created the bucket again.
-        2 => peer_id: Option<BucketId>,
-        /// All current versions have been compared with that bucket. From then on the queues name each key that may differ.
-        3 => is_compared: bool,
-    }
-}
 
 impl BucketRow {
     /// Returns the id by which the sites of a pair name the bucket to each other.

@@ -1,8 +1,10 @@
 //! Gaps: the exceptions to the promise that the standby answers as the active site did.
 
 use crate::record;
-use crate::site::state::SITE_REPORT_BYTES_MAX;
 use crate::wire::Wire;
+
+/// Most bytes of the gaps in one report. Further gaps are only counted.
+pub const GAPS_BYTES_MAX: usize = 64 << 10;
 
 /// The reasons for gaps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -135,7 +137,7 @@ pub fn bounded(mut gaps: Vec<Gap>) -> Vec<Gap> {
     let mut bytes = 0;
     let fitting = gaps.iter().take_while(|gap| {
         bytes += gap.to_wire().len();
-        bytes <= SITE_REPORT_BYTES_MAX / 2
+        bytes <= GAPS_BYTES_MAX
     });
     let count = fitting.count();
     let rest = gaps.split_off(count);

@@ -9,7 +9,7 @@
 
 use crate::ids::{BucketId, HybridTime, VersionId};
 use crate::object::{ObjectRow, check_key};
-use crate::replication::{CopyEntry, Destination, Lane, LaneCount, RemoteCopy};
+use crate::replication::{CopyEntry, Destination, Lane, RemoteCopy};
 use crate::wire::WireError;
 use crate::{choice, numbered, record};
 
@@ -17,22 +17,6 @@ use crate::{choice, numbered, record};
 pub const KEY_STEPS_MAX: usize = 128;
 /// The location that a site names as the origin of a delete marker with which it hides a version. Such a marker is not sent.
 pub const HIDING_LOCATION: &str = "_discarded";
-
-record! {
-    /// The lanes that only the queue for the other site has. See [`Lane`].
-    #[derive(Default, Copy)]
-    pub struct SiteLanes {
-        1 => unchecked: LaneCount,
-        2 => doubted: LaneCount,
-        3 => surplus: LaneCount,
-        4 => erased: LaneCount,
-        5 => abandoned: LaneCount,
-        6 => stricter: LaneCount,
-        7 => hidden: LaneCount,
-        /// When the lane of surplus keys got its latest entry.
-        8 => surplus_at: Option<HybridTime>,
-    }
-}
 
 record! {
     /// Steps for keys of a bucket of a pair. The outcome is `Settled`. Each step can be repeated.

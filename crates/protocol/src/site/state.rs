@@ -6,7 +6,7 @@ use crate::keys::selector::Selector;
 use crate::object::lock::LockRule;
 use crate::replication::is_pointer;
 use crate::site::SiteRow;
-use crate::site::gaps::Gap;
+use crate::site::gaps::{GAPS_BYTES_MAX, Gap};
 use crate::wire::{Wire, WireError};
 use crate::{choice, record};
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use bytes::Bytes;
 /// Most bytes of the changes that wait. Further ones are listed when these have gone.
 pub const CHANGES_BYTES_MAX: usize = 384 << 10;
 /// Most bytes of any other report, and of the names of unsent versions.
-pub const SITE_REPORT_BYTES_MAX: usize = 128 << 10;
+pub const SITE_REPORT_BYTES_MAX: usize = 2 * GAPS_BYTES_MAX;
 /// How the error of the progress begins if both sites are standbys.
 pub const NOBODY_WRITES: &str = "neither site takes writes";
 /// How the reason of an erasure or a shred begins that the peer has ordered. Such a one is not sent back.

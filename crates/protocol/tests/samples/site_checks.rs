@@ -9,7 +9,6 @@ use plinth_protocol::meta::{Command, IamCommand, JobChange, JobCommand, Outcome}
 use plinth_protocol::object::{Etag, ObjectRow};
 use plinth_protocol::replication::*;
 use plinth_protocol::site::Position;
-use plinth_protocol::site::buckets::Twin;
 use plinth_protocol::site::calls::*;
 use plinth_protocol::site::gaps::{Gap, GapKind};
 use plinth_protocol::site::keys::*;

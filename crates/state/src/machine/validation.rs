@@ -97,11 +97,7 @@ pub fn row_operations(command: &Command) -> usize {
         Command::Audit(_) => EACH + crate::audit::TRIM_ROWS_MAX,
         Command::Archive(_) => EACH + crate::backup::grants::TRIM_ENTRIES_MAX,
         Command::Job(JobCommand::ChangeQueue(_)) => EACH + 2 * crate::events::TRIM_ROWS_MAX,
-        Command::Job(JobCommand::ChangeCopies(ChangeCopies { change, .. })) => match change {
-            CopyChange::Lease(_) => EACH,
-            CopyChange::Report(report) => EACH + EACH * report.results.len(),
-            _ => EACH + EACH * COPIES_MAX,
-        },
+        Command::Job(JobCommand::ChangeCopies(ChangeCopies { change, .. })) => copy_operations(change),
         Command::Job(JobCommand::QueueCopies(asked)) => EACH + 4 * EACH * asked.versions.len(),
         Command::Job(JobCommand::SettleKeys(asked)) => {
             EACH + 4 * EACH * asked.steps.len() + 2 * EACH * crate::replication::key_steps::MOVES_MAX
@@ -129,6 +125,14 @@ pub fn row_operations(command: &Command) -> usize {
             EACH + 6 * SHRED_BUCKETS_MAX
         }
         _ => EACH,
+    }
+}
+
+fn copy_operations(change: &CopyChange) -> usize {
+    match change {
+        CopyChange::Lease(_) => EACH,
+        CopyChange::Report(report) => EACH + EACH * report.results.len(),
+        _ => EACH + EACH * COPIES_MAX,
     }
 }
 

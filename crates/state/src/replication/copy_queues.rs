@@ -14,7 +14,6 @@
 //!
 //! The queue for the other site of a pair also has lanes of keys, which `key_notes.rs` describes.
 
-use super::key_notes::UNTIMED;
 use crate::machine::apply::{Apply, Decided, count_down, count_up, decided, refusal, refuse};
 use crate::machine::paging::{Taken, each_row, read};
 use crate::object::version_lookup::{self, Version};
@@ -36,6 +35,8 @@ use plinth_protocol::{BucketId, HybridTime};
 pub(crate) const QUEUE: u8 = 228;
 /// What the keys of entries begin with.
 pub(crate) const ENTRY: u8 = 229;
+/// The time of entry in the lanes that have one entry for each key.
+pub(super) const UNTIMED: HybridTime = HybridTime(0);
 /// Most delete markers in a row that the rewrite of their key takes out of their held lane.
 const RELEASED_MARKERS_MAX: usize = 16;
 

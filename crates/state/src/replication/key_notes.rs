@@ -10,7 +10,7 @@
 //! Unchecked keys are in the order of time, because they count as lag. The other lanes have one entry for each key, because
 //! they are gaps with a count, and must be found when the key is written again. `queued` has the time of every note.
 
-use super::copy_queues::{QUEUE, lane_from, name_key};
+use super::copy_queues::{QUEUE, UNTIMED, lane_from, name_key};
 use crate::StateError;
 use crate::machine::apply::{Apply, count_up};
 use crate::store::{Family, View, row_keys};
@@ -18,9 +18,6 @@ use plinth_protocol::meta::{Command, Outcome, RULES_SITE_CHECKS, RefusalKind};
 use plinth_protocol::object::ObjectRow;
 use plinth_protocol::replication::{CopyEntry, CopyQueue, CopyQueueName, Lane};
 use plinth_protocol::{BucketId, HybridTime, VersionId};
-
-/// The time of entry in the lanes that have one entry for each key.
-pub(super) const UNTIMED: HybridTime = HybridTime(0);
 
 /// A bucket's queue for the other site.
 pub(crate) struct SiteQueue {

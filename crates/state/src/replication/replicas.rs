@@ -21,7 +21,6 @@ use plinth_protocol::object::lock::{LegalHold, ObjectLock};
 use plinth_protocol::object::versions::Removal;
 use plinth_protocol::object::{Etag, ObjectRow, Tags};
 use plinth_protocol::replication::*;
-use plinth_protocol::site::buckets::Twin;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, HybridTime, RequestId};
 
@@ -64,13 +63,7 @@ pub(crate) fn change_rules(rules: &mut BucketRules, change: &ReplicationChange) 
             rules.twin = Some(*twin);
         }
         ReplicationChange::Leave if site.is_none() => {}
-        ReplicationChange::Leave => {
-            rules.replication.iter_mut().for_each(|all| all.rules.retain(|rule| !rule.destination.is_site()));
-            rules.standing.iter_mut().for_each(|standing| standing.is_standby = false);
-            if rules.replication.take_if(|all| all.rules.is_empty()).is_some() {
-                rules.resync = None;
-            }
-        }
+        ReplicationChange::Leave => leave_site(rules),
         ReplicationChange::Stand(_) if site.is_some() => {
             return wrong("The bucket belongs to a pair of sites: see plinth site status.");
         }
@@ -121,6 +114,14 @@ fn join_site(rules: &mut BucketRules, join: &SiteBucket, revision: u64) {
     let all = &mut rules.replication.get_or_insert(Box::new(alone)).rules;
     all.retain(|rule| !rule.destination.is_site());
     all.push(join.rule());
+}
+
+fn leave_site(rules: &mut BucketRules) {
+    rules.replication.iter_mut().for_each(|all| all.rules.retain(|rule| !rule.destination.is_site()));
+    rules.standing.iter_mut().for_each(|standing| standing.is_standby = false);
+    if rules.replication.take_if(|all| all.rules.is_empty()).is_some() {
+        rules.resync = None;
+    }
 }
 
 /// Returns whether a change that another location has made wins. Of two at one time, both locations choose the same.

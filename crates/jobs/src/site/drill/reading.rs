@@ -1,7 +1,6 @@
 //! Reads versions from the disks of both sites, and compares the digests of their pieces.
 
-use super::patiently;
-use crate::site::peer::Peer;
+use crate::site::peer::{Peer, patiently};
 use bytes::Bytes;
 use plinth_protocol::Failure;
 use plinth_protocol::object::BucketRow;
@@ -26,6 +25,7 @@ pub(super) struct Sample {
 }
 
 impl Sample {
+    /// Makes an empty one, which keeps either all versions or a random choice.
     pub fn new(takes_all: bool) -> Self {
         Sample { takes_all, offered: 0, chosen: Vec::new() }
     }

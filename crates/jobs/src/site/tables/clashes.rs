@@ -6,8 +6,8 @@
 //! | a table's commits | the active site has deleted a file in the table's folder that they may name |
 //! | the catalog | it lacks a table to which the active site has committed |
 
-use super::{Pages, Version, Whose, hiding_markers, list};
-use crate::site::unsent::Queue;
+use super::versions::{Pages, Version, Whose, hiding_markers, list};
+use crate::site::queue::Queue;
 use plinth_protocol::replication::{CATALOG_KEY, is_pointer, table_folder};
 use plinth_protocol::{Failure, FailureKind, HybridTime};
 use plinth_tables::{INDEX_BYTES_MAX, Index};
@@ -103,8 +103,8 @@ async fn read_index(queue: Queue<'_>, version: &Version) -> Result<Option<Index>
 
 #[cfg(test)]
 mod tests {
-    use super::super::Whose::*;
-    use super::super::tests::versions;
+    use super::super::versions::tests::versions;
+    use super::Whose::*;
     use super::*;
 
     #[test]
