@@ -231,6 +231,20 @@ class TestLocksAndHistories:
                 assert site.s3.head_object(**where).get("ObjectLockLegalHoldStatus") == "ON"
         assert saigon.drill()[0] == 0
 
+    @pytest.mark.parametrize("canceller", ["hanoi", "saigon"])
+    def test_a_shred_that_one_site_cancels_is_a_gap(self, new_pair, canceller):
+        pair = new_pair()
+        hanoi, saigon = pair.begin({"report": b"report"})
+        hanoi.command("shred", "bucket", BUCKET, "--confirm", BUCKET, "--reason", "a request")
+        saigon.command("site", "accept", saigon.change("shred")["id"], "--confirm", BUCKET, "--reason", "it is confirmed")
+        saigon.sees(lambda it: not it["gaps"], "both sites shred the bucket")
+        site = getattr(pair, canceller)
+        [shred] = site.command("shred", "list")["items"]
+        site.command("shred", "cancel", shred["id"], "--reason", "a mistake")
+        assert saigon.gap("shred")["is_loss"] == (site is hanoi)
+        if site is saigon:
+            assert saigon.change("shred")["bucket"] == BUCKET
+
     def test_a_drill_passes_over_noncurrent_versions_that_the_standby_deleted_while_it_was_active(self, new_pair):
         hanoi, saigon = new_pair().begin({})
         older = hanoi.put("report", b"older")

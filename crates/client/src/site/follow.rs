@@ -53,7 +53,7 @@ struct Known {
     pair_ids: BTreeMap<BucketId, BucketId>,
     /// The changes that waited before this copy.
     changes: Vec<WaitingChange>,
-    /// The buckets whose shred this site's own operators have ordered, also deleted ones.
+    /// The buckets that this site shreds or has shredded, also deleted ones.
     shredded: BTreeSet<BucketId>,
 }
 
@@ -115,8 +115,9 @@ fn shred_gap(row: &BucketRow, waiting: &[WaitingChange], known: &Known) -> Optio
             Some(Gap::new(GapKind::Shred, &row.name, "the standby shreds it, and the active site does not"))
         }
         // The standby lacks nothing, and the shred goes on waiting after a move of the writes.
-        (Some(order), false) if !known.is_accepted(row.bucket, &order.what) => {
-            let text = "the active site shreds it, and the standby's operator has not accepted that";
+        (Some(_), false) => {
+            let text =
+                "the active site shreds it, and the standby's operator has not accepted that, or has cancelled it";
             Some(Gap { is_loss: false, ..Gap::new(GapKind::Shred, &row.name, text) })
         }
         _ => None,
@@ -506,6 +507,13 @@ impl Standby<'_> {
             });
         }
         gaps.extend(rows.values().filter_map(|row| shred_gap(row, &waiting, known)));
+        // A shred that has begun here leaves the list once its acceptance is recorded. So it is offered anew if it is cancelled.
+        waiting.retain(|change| {
+            let is_open =
+                |old: &WaitingChange| !old.is_accepted && old.bucket == change.bucket && old.what == change.what;
+            let has_begun = matches!(change.what, Destruction::Shred(_)) && known.shredded.contains(&change.bucket);
+            !has_begun || known.changes.iter().any(is_open)
+        });
         for row in rows.values() {
             if row.rules().site_rule().is_none() || sent.contains(&row.bucket) {
                 continue;

@@ -191,13 +191,11 @@ async fn orders(client: &Client, site: &SiteRow) -> Result<Vec<WaitingChange>, F
     Ok(all)
 }
 
-/// Returns the shreds of the pair's accounts that this site's own operators have ordered, and that are not called off.
+/// Returns this site's shreds of the pair's accounts that are not called off, also those that it has accepted from the other
+/// site: either site can cancel its own.
 pub(super) async fn own_shreds(client: &Client, site: &SiteRow) -> Result<Vec<ShredRow>, Failure> {
-    let is_due = |row: &ShredRow| {
-        site.has(&row.account)
-            && !matches!(row.state, ShredState::Cancelled | ShredState::Refused)
-            && !row.ordered.reason.starts_with(ORDERED_BY_PEER)
-    };
+    let is_due =
+        |row: &ShredRow| site.has(&row.account) && !matches!(row.state, ShredState::Cancelled | ShredState::Refused);
     let mut all = Vec::new();
     let mut from = Some(JobId(0));
     while let Some(first) = from {
