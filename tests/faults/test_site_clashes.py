@@ -2,6 +2,7 @@
 
 import pytest
 
+from agencies import status_of
 from paired_sites import BUCKET, assert_equal_once_caught_up, gaps_of
 from polling import until
 from test_site_return import assert_still_stored, listed_as_unsent, stored_versions
@@ -35,6 +36,19 @@ def unpair(pair):
     pair.saigon.command("site", "unpair", "hanoi")
     (pair.folder / "pair.secret").unlink()
     pair.saigon.comes_to_take_writes()
+
+
+def begin_with_fast_hanoi(pair):
+    pair.hanoi.cluster.stop_all()
+    pair.hanoi.cluster.nodes[0].settings["PLINTH__TEST__CLOCK_OFFSET_MS"] = "240000"
+    pair.hanoi.start()
+    return pair.begin({})
+
+
+def shred_at_both(hanoi, saigon):
+    hanoi.command("shred", "bucket", BUCKET, "--confirm", BUCKET, "--reason", "a request")
+    saigon.command("site", "accept", saigon.change("shred")["id"], "--confirm", BUCKET, "--reason", "it is confirmed")
+    saigon.sees(lambda it: not it["gaps"], "both sites shred the bucket")
 
 
 def overwrite_and_vacuum(site):
@@ -171,6 +185,60 @@ class TestBuckets:
         assert saigon.get("meanwhile") == b"meanwhile"
 
 
+class TestAcceptedChanges:
+    client = "what a standby has accepted"
+
+    @pytest.mark.parametrize("words", [["failover"], ["unpair", "hanoi"]], ids=["failover", "unpair"])
+    def test_the_emptying_of_a_bucket_ends_when_clients_can_write_to_it(self, new_pair, words):
+        hanoi, saigon = new_pair().begin({}, ObjectLockEnabledForBucket=True)
+        version = hanoi.put("held", b"held", ObjectLockLegalHoldStatus="ON")
+        saigon.catch_up()
+        hanoi.s3.put_object_legal_hold(Bucket=BUCKET, Key="held", LegalHold={"Status": "OFF"})
+        hanoi.delete("held", VersionId=version)
+        hanoi.s3.delete_bucket(Bucket=BUCKET)
+        saigon.accept("deletion")
+
+        def rules():
+            return status_of(saigon.s3.get_bucket_lifecycle_configuration, Bucket=BUCKET)
+
+        until(lambda: rules() == 200, "rules empty the bucket", 30)
+        saigon.gap("deleted")
+        hanoi.cluster.kill_all()
+        saigon.command("site", *words)
+        until(lambda: rules() == 404, "the rules are gone", 15)
+        assert not gaps_of(saigon.status() or {"gaps": []}, "deleted")
+
+    def test_an_erasure_covers_what_the_standby_wrote_with_a_fast_clock(self, new_pair):
+        hanoi, saigon = begin_with_fast_hanoi(new_pair())
+        version = hanoi.put("person", b"person")
+        saigon.comes_to_serve({"person": b"person"})
+        saigon.fail_back()
+        saigon.command("erasure", "start", BUCKET, "--key", "person", "--confirm", BUCKET, "--reason", "a request")
+        hanoi.accept("erasure")
+        until(lambda: hanoi.get("person", VersionId=version) == 404, "the version is erased", 20)
+
+    def test_an_erasure_with_a_fast_clock_spares_what_was_written_after_a_failover(self, new_pair):
+        hanoi, saigon = begin_with_fast_hanoi(new_pair())
+        erased = hanoi.put("person", b"erased")
+        saigon.comes_to_serve({"person": b"erased"})
+        hanoi.command("erasure", "start", BUCKET, "--key", "person", "--confirm", BUCKET, "--reason", "a request")
+        saigon.change("erasure")
+        hanoi.cluster.kill_all()
+        saigon.fail_over()
+        saigon.comes_to_take_writes()
+        saigon.put("person", b"new")
+        saigon.accept("erasure")
+        until(lambda: all(it["deleted"] for it in saigon.command("erasure", "list")["items"]), "the erasure has deleted", 30)
+        assert (saigon.get("person", VersionId=erased), saigon.get("person")) == (404, b"new")
+
+    def test_a_shred_that_both_sites_have_is_no_gap_after_a_failover(self, new_pair):
+        hanoi, saigon = new_pair().begin({"report": b"report"})
+        shred_at_both(hanoi, saigon)
+        saigon.fail_over()
+        hanoi.follow()
+        assert (hanoi.status()["gaps"], hanoi.status()["changes"]) == ([], [])
+
+
 class TestLocksAndHistories:
     client = "what differs between the sites for good"
 
@@ -235,9 +303,7 @@ class TestLocksAndHistories:
     def test_a_shred_that_one_site_cancels_is_a_gap(self, new_pair, canceller):
         pair = new_pair()
         hanoi, saigon = pair.begin({"report": b"report"})
-        hanoi.command("shred", "bucket", BUCKET, "--confirm", BUCKET, "--reason", "a request")
-        saigon.command("site", "accept", saigon.change("shred")["id"], "--confirm", BUCKET, "--reason", "it is confirmed")
-        saigon.sees(lambda it: not it["gaps"], "both sites shred the bucket")
+        shred_at_both(hanoi, saigon)
         site = getattr(pair, canceller)
         [shred] = site.command("shred", "list")["items"]
         site.command("shred", "cancel", shred["id"], "--reason", "a mistake")

@@ -13,7 +13,8 @@ pub(crate) mod read;
 use crate::client::{Client, unexpected};
 use futures_util::future::try_join_all;
 use plinth_iam::secret::{self, WrappingKey};
-use plinth_protocol::bucket::BucketChange;
+use plinth_protocol::bucket::lifecycle::Lifecycle;
+use plinth_protocol::bucket::{BucketChange, BucketDocument, DocumentKind};
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::secrets::split_version;
 use plinth_protocol::meta::{IamCommand, Outcome, Query, RefusalKind, Reply};
@@ -103,10 +104,22 @@ impl Client {
         Ok(())
     }
 
+    /// Removes the rules that empty a bucket whose deletion a standby has accepted. Clients are about to write to it again.
+    pub async fn stop_emptying(&self, row: &BucketRow) -> Result<(), Failure> {
+        let rules = self.cached_document::<Lifecycle>(row, DocumentKind::Lifecycle).await?;
+        if rules.is_some_and(|rules| *rules == Lifecycle::emptying()) {
+            self.configure_bucket(row, BucketChange::DeleteDocument(BucketDocument::emptying().name)).await?;
+        }
+        Ok(())
+    }
+
     async fn join_bucket(&self, site: &SiteRow, row: &BucketRow) -> Result<(), Failure> {
         let has_joined = row.rules().site_rule().is_some_and(|rule| rule.destination.target == site.target());
         if has_joined && site.is_obeyed_by(row.rules()) {
             return self.resume_bucket(row.clone()).await;
+        }
+        if site.position.role.leads() {
+            self.stop_emptying(row).await?;
         }
         let change = BucketChange::Replication(ReplicationChange::Join(site.bucket(&row.name, &row.owner)));
         match self.configure_bucket(row, change).await? {

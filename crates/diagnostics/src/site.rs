@@ -165,6 +165,10 @@ impl SitePair {
             let is_known = |name: &String| progress.accounts.contains(name) || is_gap(name);
             progress.complete_ms = progress.complete_ms.filter(|_| site.accounts.iter().all(is_known));
         }
+        // A failover has dropped the changes that these gaps from before it ask to accept.
+        if site.position.role.leads() && state.heard_ms / 1000 <= site.position.fence {
+            progress.gaps.retain(|gap| !gap.is(GapKind::Deleted) && !gap.is(GapKind::Removed));
+        }
         let age = |then_ms: u64| now_ms.saturating_sub(then_ms).div_ceil(1000);
         Some(SitePair {
             peer: site.peer,

@@ -12,6 +12,7 @@ use plinth_protocol::keys::erasure::*;
 use plinth_protocol::meta::*;
 use plinth_protocol::object::versions::{VersionEntry, VersionsQuery};
 use plinth_protocol::object::{BucketRow, ObjectRow};
+use plinth_protocol::replication::SOURCE_AHEAD_MS_MAX;
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, VersionId};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -167,7 +168,22 @@ impl Turn<'_> {
 
     /// Returns whether the erasure is meant for a version. A standby keeps what its source has written since its own erasure.
     fn covers(&self, row: &ObjectRow) -> bool {
-        self.erasure.until.is_none_or(|until| row.origin_time() <= until)
+        let Some(until) = self.erasure.until else { return true };
+        let rules = self.bucket.rules();
+        let written = row.origin_time();
+        // The bound is a time of the other site's clock. A version of this site has a time of its own, which may be ahead or behind.
+        match rules.site_rule().filter(|_| !row.is_replica()) {
+            None => written <= until,
+            Some(site) if rules.is_site_standby() => {
+                // What it has sent is from before the other site took the writes.
+                written <= until.after(if row.is_unsent(&site.destination) { 0 } else { SOURCE_AHEAD_MS_MAX })
+            }
+            Some(_) => {
+                // This site has taken the writes since. A generation is the second of a failover.
+                let is_before_failover = written.millis() / 1000 < rules.standing().generation;
+                written.after(if is_before_failover { 0 } else { SOURCE_AHEAD_MS_MAX }) <= until
+            }
+        }
     }
 
     fn deletion(&self, key: &str, version: Option<VersionId>) -> (GroupId, DeleteObject) {

@@ -132,7 +132,10 @@ impl LifecycleWorker {
         cursor: &mut LifecycleCursor,
         progress: &Progress,
     ) -> Result<Page, Failure> {
-        let Some(lifecycle) = client.cached_document::<Lifecycle>(bucket, DocumentKind::Lifecycle).await? else {
+        let lifecycle = client.cached_document::<Lifecycle>(bucket, DocumentKind::Lifecycle).await?;
+        // The rules that empty a standby's deleted bucket must not outlast the standby, even if nobody has removed them yet.
+        let is_in_force = |rules: &Lifecycle| bucket.rules().is_site_standby() || *rules != Lifecycle::emptying();
+        let Some(lifecycle) = lifecycle.filter(|rules| is_in_force(rules)) else {
             return Ok(Page::Last);
         };
         let here = |bound: &Option<PartBound>| bound.clone().filter(|bound| bound.bucket == bucket.name);

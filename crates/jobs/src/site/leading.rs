@@ -195,7 +195,7 @@ async fn link(peer: &Peer<'_>, held: &[BucketRow], taken: &CopyTaken) -> Result<
     Ok(linked)
 }
 
-/// Stops the emptying of buckets whose deletion a failover has overtaken: clients can write to them again.
+/// Stops the emptying of buckets whose deletion a failover of an earlier release has overtaken.
 async fn keep_undeleted(client: &Client, copy: &SiteCopy, rows: &[BucketRow]) -> Result<(), Failure> {
     let emptying = BucketDocument::emptying();
     let buckets: Vec<_> = copy.accounts.iter().flat_map(|account| &account.buckets).collect();
