@@ -231,6 +231,19 @@ class TestAcceptedChanges:
         until(lambda: all(it["deleted"] for it in saigon.command("erasure", "list")["items"]), "the erasure has deleted", 30)
         assert (saigon.get("person", VersionId=erased), saigon.get("person")) == (404, b"new")
 
+    def test_an_erasure_still_waits_after_pairing_again(self, new_pair):
+        pair = new_pair()
+        hanoi, saigon = pair.begin({})
+        version = hanoi.put("person", b"person")
+        hanoi.delete("person")
+        saigon.catch_up()
+        hanoi.command("erasure", "start", BUCKET, "--key", "person", "--confirm", BUCKET, "--reason", "a request")
+        saigon.change("erasure")
+        unpair(pair)
+        pair.join()
+        saigon.accept("erasure")
+        until(lambda: saigon.get("person", VersionId=version) == 404, "the version is erased", 30)
+
     def test_a_shred_that_both_sites_have_is_no_gap_after_a_failover(self, new_pair):
         hanoi, saigon = new_pair().begin({"report": b"report"})
         shred_at_both(hanoi, saigon)

@@ -22,7 +22,7 @@ const GAP_LANES: [(&[Lane], GapKind, &str); 5] = [
         &[Lane::Surplus],
         GapKind::Removed,
         "of its keys have current versions at the standby that the active site has deleted. To delete them there too, accept \
-         the bucket's change that plinth site status lists at the standby",
+         the bucket's change that plinth site status lists at the standby. If none is listed, a snapshot there keeps them",
     ),
     (
         &[Lane::Erased],

@@ -171,14 +171,22 @@ fn fit(site: &SiteRow, account: &Account, entity: &mut Entity, now_ms: u64, gaps
     true
 }
 
+/// Returns whether a destination is a bucket at the other site. The time of pairing in its name may be that of an earlier pair.
+fn is_at_peer(site: &SiteRow, destination: &str, bucket: &str) -> bool {
+    let without_time = |target: &str| target.trim_end_matches(|it: char| it.is_ascii_digit()).to_owned();
+    let target = destination.strip_suffix(bucket).and_then(|rest| rest.strip_suffix('/'));
+    target.is_some_and(|target| without_time(target) == without_time(&site.target()))
+}
+
 /// Returns the shreds of the pair's buckets, and the erasures whose certificates still name the peer.
 async fn orders(client: &Client, site: &SiteRow) -> Result<Vec<WaitingChange>, Failure> {
     let mut all = Vec::new();
     for row in client.erasures(false).await? {
         for of in row.buckets.iter().filter(|_| !row.ordered.reason.starts_with(ORDERED_BY_PEER)) {
-            let name = site.bucket(&of.name, &row.account).destination.to_string();
             let mut copies = row.findings.remnants.iter();
-            if copies.any(|it| it.kind == RemnantKind::Replica && it.name == name && it.confirmed.is_none()) {
+            if copies.any(|it| {
+                it.kind == RemnantKind::Replica && is_at_peer(site, &it.name, &of.name) && it.confirmed.is_none()
+            }) {
                 let what = Destruction::Erasure((row.id, row.selectors.clone()));
                 let until = Some(row.deleted.unwrap_or(row.ordered.at));
                 all.push(WaitingChange { until, ..WaitingChange::new(of.bucket, &of.name, what) });
