@@ -190,7 +190,9 @@ class TestAcceptedChanges:
 
     @pytest.mark.parametrize("words", [["failover"], ["unpair", "hanoi"]], ids=["failover", "unpair"])
     def test_the_emptying_of_a_bucket_ends_when_clients_can_write_to_it(self, new_pair, words):
-        hanoi, saigon = new_pair().begin({}, ObjectLockEnabledForBucket=True)
+        # Without a pair, only the daily pass of the rules removes them.
+        settings = {"PLINTH__TEST__LIFECYCLE_DAY_SECONDS": "2"} if "unpair" in words else {}
+        hanoi, saigon = new_pair(settings).begin({}, ObjectLockEnabledForBucket=True)
         version = hanoi.put("held", b"held", ObjectLockLegalHoldStatus="ON")
         saigon.catch_up()
         hanoi.s3.put_object_legal_hold(Bucket=BUCKET, Key="held", LegalHold={"Status": "OFF"})

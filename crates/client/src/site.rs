@@ -104,7 +104,7 @@ impl Client {
         Ok(())
     }
 
-    /// Removes the rules that empty a bucket whose deletion a standby has accepted. Clients are about to write to it again.
+    /// Removes the rules that empty a bucket whose deletion a standby has accepted. Only a gateway may read them.
     pub async fn stop_emptying(&self, row: &BucketRow) -> Result<(), Failure> {
         let rules = self.cached_document::<Lifecycle>(row, DocumentKind::Lifecycle).await?;
         if rules.is_some_and(|rules| *rules == Lifecycle::emptying()) {
@@ -117,9 +117,6 @@ impl Client {
         let has_joined = row.rules().site_rule().is_some_and(|rule| rule.destination.target == site.target());
         if has_joined && site.is_obeyed_by(row.rules()) {
             return self.resume_bucket(row.clone()).await;
-        }
-        if site.position.role.leads() {
-            self.stop_emptying(row).await?;
         }
         let change = BucketChange::Replication(ReplicationChange::Join(site.bucket(&row.name, &row.owner)));
         match self.configure_bucket(row, change).await? {

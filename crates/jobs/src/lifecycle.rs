@@ -132,12 +132,13 @@ impl LifecycleWorker {
         cursor: &mut LifecycleCursor,
         progress: &Progress,
     ) -> Result<Page, Failure> {
-        let lifecycle = client.cached_document::<Lifecycle>(bucket, DocumentKind::Lifecycle).await?;
-        // The rules that empty a standby's deleted bucket must not outlast the standby, even if nobody has removed them yet.
-        let is_in_force = |rules: &Lifecycle| bucket.rules().is_site_standby() || *rules != Lifecycle::emptying();
-        let Some(lifecycle) = lifecycle.filter(|rules| is_in_force(rules)) else {
+        let Some(lifecycle) = client.cached_document::<Lifecycle>(bucket, DocumentKind::Lifecycle).await? else {
             return Ok(Page::Last);
         };
+        // The rules that empty a standby's deleted bucket must not act once clients can write to it.
+        if *lifecycle == Lifecycle::emptying() && !bucket.rules().is_site_standby() {
+            return client.stop_emptying(bucket).await.map(|()| Page::Last);
+        }
         let here = |bound: &Option<PartBound>| bound.clone().filter(|bound| bound.bucket == bucket.name);
         let (after, upto) = (here(&cursor.after).map(|bound| bound.key), here(&cursor.upto));
         let left = &mut cursor.bucket_scan.left;

@@ -102,7 +102,6 @@ pub(crate) async fn unpair(operator: &Operator, peer: &str) -> Result<Report<Sit
     }
     let rows = operator.client.all_buckets(None).filter(|row| row.rules().site_rule().is_some()).await?;
     for row in &rows {
-        operator.client.stop_emptying(row).await?;
         let leave = BucketChange::Replication(ReplicationChange::Leave);
         if let Outcome::Refused(refusal) = operator.client.configure_bucket(row, leave).await? {
             return Err(refused(&refusal));

@@ -10,7 +10,7 @@ use crate::bucket_scan::META_TIMEOUT;
 use aws_lc_rs::digest;
 use futures_util::future::try_join_all;
 use plinth_client::{Client, CopyReader, ReadCopy};
-use plinth_protocol::bucket::{BucketChange, BucketDocument};
+use plinth_protocol::bucket::BucketChange;
 use plinth_protocol::meta::{CreateJob, DAILY_IDLE_MS_MIN, JobCommand, JobKind};
 use plinth_protocol::object::{BucketRow, BucketState};
 use plinth_protocol::replication::Twin;
@@ -89,7 +89,6 @@ impl Leader {
         }
         let ReadCopy { copy, rows, mut gaps } = self.reader.read(client, site, own_key).await?;
         let read_ms = copy.read_ms;
-        keep_undeleted(client, &copy, &rows).await?;
         let taken = self.send(peer, copy, greeting).await?;
         gaps.extend(taken.gaps.iter().cloned());
 
@@ -193,16 +192,4 @@ async fn link(peer: &Peer<'_>, held: &[BucketRow], taken: &CopyTaken) -> Result<
         request_resync(client).await?;
     }
     Ok(linked)
-}
-
-/// Stops the emptying of buckets whose deletion a failover of an earlier release has overtaken.
-async fn keep_undeleted(client: &Client, copy: &SiteCopy, rows: &[BucketRow]) -> Result<(), Failure> {
-    let emptying = BucketDocument::emptying();
-    let buckets: Vec<_> = copy.accounts.iter().flat_map(|account| &account.buckets).collect();
-    for (bucket, row) in buckets.into_iter().zip(rows) {
-        if bucket.documents.contains(&emptying) {
-            client.configure_bucket(row, BucketChange::DeleteDocument(emptying.name.clone())).await?;
-        }
-    }
-    Ok(())
 }

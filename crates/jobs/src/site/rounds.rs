@@ -28,6 +28,8 @@ struct Rounds<'a> {
     peer: &'a Peer<'a>,
     leader: Leader,
     follower: Follower,
+    /// No bucket has the rules that were emptying it while this site was a standby.
+    has_stopped_emptying: bool,
 }
 
 /// Ends a claim, or the yielding to one, when its deadline has passed. That needs no answer of the peer, and no operator.
@@ -44,7 +46,8 @@ pub(super) async fn keep_deadline(client: &Client, site: &SiteRow) {
 }
 
 pub(super) async fn run<'a>(peer: &'a Peer<'a>, reviewed: &mut Reviewed) {
-    let mut rounds = Rounds { peer, leader: Leader::default(), follower: Follower::default() };
+    let mut rounds =
+        Rounds { peer, leader: Leader::default(), follower: Follower::default(), has_stopped_emptying: false };
     let role = peer.site.position.role;
     loop {
         let mut has_more = false;
@@ -99,6 +102,12 @@ impl Rounds<'_> {
         let was_drained = self.leader.take_drained();
         // These steps need no peer. The first one also finishes a failover whose command was cut off.
         client.align_buckets(site).await?;
+        if own.role.leads() && !self.has_stopped_emptying {
+            for row in client.all_buckets(None).filter(|row| site.has(&row.owner)).await? {
+                client.stop_emptying(&row).await?;
+            }
+            self.has_stopped_emptying = true;
+        }
         let state = client.site(false).await?.state;
         let has_more = !own.role.leads() && self.follower.work_alone(self.peer, &state).await?;
 
