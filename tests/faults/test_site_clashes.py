@@ -2,7 +2,7 @@
 
 import pytest
 
-from agencies import status_of
+from agencies import label, status_of
 from paired_sites import BUCKET, assert_equal_once_caught_up, gaps_of
 from polling import until
 from test_site_return import assert_still_stored, listed_as_unsent, stored_versions
@@ -111,6 +111,19 @@ class TestTables:
         reunite(pair)
         assert hanoi.get("t/metadata/version-hint.text") == b"1"
 
+    def test_an_unsent_commit_loses_if_the_active_site_has_deleted_its_file_by_its_id(self, new_pair):
+        pair = new_pair()
+        hanoi, saigon = pair.begin({"t/metadata/version-hint.text": b"1"})
+        version = hanoi.put("t/data/new.parquet", b"rows")
+        part(pair)
+        hanoi.put("t/metadata/version-hint.text", b"2")
+        saigon.delete("t/data/new.parquet", VersionId=version)
+        pair.heal()
+        hanoi.accept("removal")
+        hanoi.comes_to_list_no_loss()
+        hanoi.fail_back()
+        assert hanoi.get("t/metadata/version-hint.text") == b"1"
+
     def test_a_commit_does_not_overtake_the_undelete_of_its_file(self, new_pair):
         hanoi, saigon = new_pair().begin({})
         hanoi.delta().write(0)
@@ -174,6 +187,23 @@ class TestBuckets:
         assert hanoi.contents() == {"hanoi": b"hanoi", "saigon": b"saigon", "both": b"saigon"}
         assert hanoi.drill()[0] == 0
 
+    def test_one_with_a_label_stays_apart(self, new_pair):
+        pair = new_pair()
+        hanoi, saigon = pair.sites
+        pair.sales.bucket("earlier", {})
+        pair.join()
+        saigon.catch_up()
+        pair.cut()
+        saigon.fail_over()
+        pair.sales.bucket(BUCKET, {"secret": b"secret"})
+        hanoi.command(*label(BUCKET, "important"))
+        until(lambda: status_of(saigon.s3.create_bucket, Bucket=BUCKET) == 200, "Saigon takes writes")
+        saigon.s3.put_bucket_versioning(Bucket=BUCKET, VersioningConfiguration={"Status": "Enabled"})
+        pair.heal()
+        hanoi.follow()
+        assert "another bucket has the name" in hanoi.gap("bucket")["text"]
+        assert saigon.get("secret") == 404
+
     def test_it_follows_again_although_the_standby_had_suspended_its_versioning(self, new_pair):
         pair = new_pair()
         hanoi, saigon = pair.begin({"before": b"before"})
@@ -209,6 +239,16 @@ class TestAcceptedChanges:
         saigon.command("site", *words)
         until(lambda: rules() == 404, "the rules are gone", 15)
         assert not gaps_of(saigon.status() or {"gaps": []}, "deleted")
+
+    def test_a_default_retention_that_only_the_returning_site_has_waits_to_be_removed(self, new_pair):
+        pair = new_pair()
+        hanoi, _ = pair.begin({})
+        part(pair)
+        rule = {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "COMPLIANCE", "Years": 5}}}
+        hanoi.s3.put_object_lock_configuration(Bucket=BUCKET, ObjectLockConfiguration=rule)
+        pair.heal()
+        hanoi.accept("lock")
+        until(lambda: "Rule" not in hanoi.s3.get_object_lock_configuration(Bucket=BUCKET)["ObjectLockConfiguration"], "it is gone", 30)
 
     def test_an_erasure_covers_what_the_standby_wrote_with_a_fast_clock(self, new_pair):
         hanoi, saigon = begin_with_fast_hanoi(new_pair())

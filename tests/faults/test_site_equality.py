@@ -59,6 +59,11 @@ class TestChanges:
         assert_equal_once_caught_up(hanoi, saigon)
         here, there = ([(it["Key"], it["VersionId"], it["LastModified"]) for it in listed(site.s3, BUCKET)] for site in pair.sites)
         assert there == here and len(here) == 11
+        tags = [{"Key": "class", "Value": "secret"}]
+        old.put_object_tagging(Bucket=BUCKET, Key="object-1", Tagging={"TagSet": tags})
+        assert mover.run(BUCKET, "--properties")["updated"] == 1
+        saigon.catch_up()
+        assert saigon.s3.get_object_tagging(Bucket=BUCKET, Key="object-1")["TagSet"] == tags
 
     def test_an_accepted_erasure_spares_what_was_written_after_it(self, new_pair):
         pair = new_pair()

@@ -270,6 +270,15 @@ class TestProofOfAbsence:
         assert rgw.remove(wanted=9)["removed"] == 0
         assert rgw.keys() == ["a", "key"]
 
+    def test_a_copy_stays_while_its_replacement_keeps_changing(self, rgw):
+        rgw.old.put("key", null=True)
+        rgw.run()
+        rgw.old.put("key", "2", null=True)
+        gets = iter([error(412, "PreconditionFailed")])
+        rgw.old.intercept = lambda key, query: next(gets, None) if key and query == {"versionId": "null"} else None
+        assert rgw.remove(wanted=9)["removed"] == 0
+        assert rgw.keys() == ["key"]
+
     def test_the_markers_of_a_restore_are_spared(self, sides, rgw, tmp_path):
         rgw.old.put("moved")
         rgw.run()

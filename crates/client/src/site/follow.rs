@@ -14,9 +14,9 @@ use plinth_protocol::bucket::{BucketChange, BucketDocument, DocumentKind, Versio
 use plinth_protocol::events::Notifications;
 use plinth_protocol::iam::{BucketAccess, DirectoryChange, Edit, Entity, EntityKind, breach_of_profile, in_batches};
 use plinth_protocol::meta::{CreateBucket, FollowAccount, IamCommand, Outcome, RefusalKind};
+use plinth_protocol::object::lock::LockRule;
 use plinth_protocol::object::{BucketRow, BucketState};
-use plinth_protocol::replication::Twin;
-use plinth_protocol::replication::{ReplicationChange, SiteBucket};
+use plinth_protocol::replication::{ReplicationChange, SiteBucket, Twin};
 use plinth_protocol::site::SiteRow;
 use plinth_protocol::site::calls::{AccountCopy, BucketCopy, CopyTaken, SiteCopy};
 use plinth_protocol::site::gaps::{Gap, GapKind};
@@ -28,6 +28,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// How long before a failover a bucket may have been created that becomes one with its namesake. An older one has stayed behind
+/// for a reason, and keeps its own policy.
+const TWICE_CREATED_AGE_MAX: Duration = Duration::from_secs(15 * 60);
 /// How long one call changes buckets. The next copy may bring a revocation.
 const BUCKETS_TIME_MAX: Duration = Duration::from_secs(5);
 /// Buckets that are changed at a time.
@@ -142,7 +145,11 @@ impl Standby<'_> {
         }
         let rows = self.client.all_buckets(None).filter(|row| self.site.has(&row.owner)).await?;
         let mut own_ids: BTreeMap<BucketId, BucketId> = rows.iter().map(|row| (row.pair_id(), row.bucket)).collect();
-        for row in &rows {
+        let directory = self.client.directory_now().await?;
+        // A label may be what has kept a bucket at this site.
+        let has_label =
+            |row: &BucketRow| directory.account(&row.owner).is_some_and(|it| it.label(row.bucket).is_some());
+        for row in rows.iter().filter(|row| !has_label(row)) {
             if let Some(pair_id) = self.created_twice(row) {
                 own_ids.remove(&row.pair_id());
                 own_ids.entry(pair_id).or_insert(row.bucket);
@@ -173,7 +180,10 @@ impl Standby<'_> {
     fn created_twice(&self, row: &BucketRow) -> Option<BucketId> {
         let rules = row.rules();
         let is_local = !rules.may_have_been_paired() && !rules.is_snapshot() && row.state == BucketState::Active;
-        if !is_local || self.site.position.generation == 0 || !self.client.checks_site_keys() {
+        // The fence is the second of the last failover.
+        let fence = self.site.position.fence;
+        let is_new = fence > 0 && row.created.millis() / 1000 + TWICE_CREATED_AGE_MAX.as_secs() >= fence;
+        if !is_local || !is_new || !self.client.checks_site_keys() {
             return None;
         }
         let account = self.copy.accounts.iter().find(|account| account.name == row.owner)?;
@@ -408,7 +418,9 @@ impl Standby<'_> {
         }
         let pair_id = known.pair_ids.get(&row.bucket).copied().unwrap_or(row.pair_id());
         changes.extend(self.plan_pairing(row, copy, pair_id).into_iter().map(BucketChange::Replication));
-        if let Some(lock) = copy.lock.filter(|lock| Some(*lock) != rules.lock)
+        // Object lock can't be switched off, but its default retention can.
+        let wanted_lock = copy.lock.or(rules.lock.map(|_| LockRule::default()));
+        if let Some(lock) = wanted_lock.filter(|lock| Some(*lock) != rules.lock)
             && (!lock.is_weaker_than(rules.lock) || may(Destruction::Lock(lock)))
         {
             changes.push(BucketChange::Lock(lock));

@@ -153,7 +153,9 @@ impl Run<'_, '_> {
             let mut removals = self.removals.borrow_mut();
             match (&task, &end) {
                 (_, End::Removable) if removals.add(version) => return Ok(()),
-                (Task::Missing(_), _) if has_failed => removals.hinder(&version.key, Hindrance::NotMoved),
+                (Task::Missing(_), _) if has_failed || matches!(end, End::Changed) => {
+                    removals.hinder(&version.key, Hindrance::NotMoved)
+                }
                 (Task::OnlyInPlinth { .. }, End::Removable | End::Problem(_)) if !version.is_marker => {
                     removals.hinder(&version.key, Hindrance::ObjectStays);
                 }

@@ -374,8 +374,8 @@ impl<V: View> Apply<'_, V> {
         }
         if changed != ChangeTimes::default() {
             row.replicated.get_or_insert_default().changed = changed;
-            if lock == theirs {
-                self.review_refused_change(bucket, key, row)?;
+            if changed != before {
+                self.queue_merged_change(bucket, key, row, lock == theirs)?;
             }
             let (family, place) = version.place(bucket, key);
             self.put(family, place, &version.row);
@@ -383,13 +383,23 @@ impl<V: View> Apply<'_, V> {
         Ok(refused.map_or(Outcome::Object(version.row), Outcome::Refused))
     }
 
-    /// Ends a standby's gap for a weakened lock that equals the active site's again. The version is queued, so that the
-    /// next review compares all of it. The caller writes the row.
-    fn review_refused_change(&mut self, bucket: BucketId, key: &str, row: &mut ObjectRow) -> Result<(), StateError> {
-        let Some(site) = self.site_queue(bucket)?.filter(|site| site.is_standby) else { return Ok(()) };
-        if row.copy_for(&site.name.destination).is_some_and(|copy| copy.lane == Lane::Stricter) {
-            self.move_copy(&site.name, key, row, Lane::Old, None)?;
-        }
-        Ok(())
+    /// Queues a version for the other site of a pair after another location has changed it. The caller writes the row.
+    fn queue_merged_change(
+        &mut self,
+        bucket: BucketId,
+        key: &str,
+        row: &mut ObjectRow,
+        has_same_lock: bool,
+    ) -> Result<(), StateError> {
+        let Some(site) = self.site_queue(bucket)? else { return Ok(()) };
+        let to = match row.copy_for(&site.name.destination).map(|copy| copy.lane) {
+            // A weakened lock equals the active site's again. The next review compares the version, and ends its gap.
+            Some(Lane::Stricter) if site.is_standby && has_same_lock => Lane::Old,
+            _ if site.is_standby => return Ok(()),
+            // The change is one of `move-in`, or of a cluster that replicates into the bucket.
+            None | Some(Lane::Done | Lane::Stricter | Lane::Failed) => Lane::New,
+            Some(_) => return Ok(()),
+        };
+        self.move_copy(&site.name, key, row, to, None)
     }
 }

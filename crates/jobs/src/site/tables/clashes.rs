@@ -3,12 +3,12 @@
 //! | unsent at the returning site | clashes if |
 //! | --- | --- |
 //! | a new table in the place of a deleted one | commits of the old table come back, because their delete markers are removed |
-//! | a table's commits | the active site has deleted a file in the table's folder that they may name |
+//! | a table's commits | the active site has deleted or erased a file in the table's folder that they may name |
 //! | the catalog | it lacks a table to which the active site has committed |
 
 use super::versions::{Pages, Version, Whose, hiding_markers, list};
 use crate::site::queue::Queue;
-use plinth_protocol::replication::{CATALOG_KEY, is_pointer, table_folder};
+use plinth_protocol::replication::{CATALOG_KEY, CopiesPage, Lane, is_pointer, table_folder};
 use plinth_protocol::{Failure, FailureKind, HybridTime};
 use plinth_tables::{INDEX_BYTES_MAX, Index};
 use std::collections::BTreeSet;
@@ -26,7 +26,25 @@ pub(super) async fn exists(queue: Queue<'_>, scope: &str, versions: &[Version]) 
         return drops_table_in_use(queue, last, theirs, first.arrived).await;
     }
     let folder = table_folder(&first.key).unwrap_or(scope);
-    Ok(mixes_two_tables(versions) || has_lost_file(queue, folder, last.arrived).await?)
+    Ok(mixes_two_tables(versions)
+        || has_surplus_file(queue, folder).await?
+        || has_lost_file(queue, folder, last.arrived).await?)
+}
+
+/// Returns whether the active site has erased a key in a folder, or has deleted its current version by its id.
+async fn has_surplus_file(queue: Queue<'_>, folder: &str) -> Result<bool, Failure> {
+    let queues = queue.peer.client.site_queues().await?;
+    for (group, row) in queues.iter().filter(|(_, row)| row.name == queue.row.name) {
+        let of_shard = Queue { group: *group, row, ..queue };
+        let mut after = None;
+        while let CopiesPage { entries, last: Some(last) } = of_shard.page(Lane::Surplus, after).await? {
+            if entries.iter().any(|entry| entry.key.starts_with(folder)) {
+                return Ok(true);
+            }
+            after = Some(last);
+        }
+    }
+    Ok(false)
 }
 
 /// Returns whether a folder would hold commits of two tables once its unsent delete markers are removed.
