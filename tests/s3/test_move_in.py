@@ -274,8 +274,8 @@ class TestProofOfAbsence:
         rgw.old.put("key", null=True)
         rgw.run()
         rgw.old.put("key", "2", null=True)
-        gets = iter([error(412, "PreconditionFailed")])
-        rgw.old.intercept = lambda key, query: next(gets, None) if key and query == {"versionId": "null"} else None
+        # The listed version is gone by the time it is read.
+        rgw.old.intercept = lambda _key, query: error(404, "NoSuchKey") if query == {"versionId": "null"} else None
         assert rgw.remove(wanted=9)["removed"] == 0
         assert rgw.keys() == ["key"]
 
