@@ -70,6 +70,8 @@ class Bucket:
     key: tuple[str, str] = dataclasses.field(repr=False)
     # One of `files`, `locked`, `lake` and `limited`. It decides which steps use the bucket.
     kind: str
+    # The name of its account.
+    account: str = dataclasses.field(repr=False)
 
 
 @dataclasses.dataclass(frozen=True)

@@ -75,6 +75,9 @@ def excused_keys(status: Any, bucket: Bucket) -> float:
             return math.inf if gap["is_loss"] else 0
         return float(gap["count"] or 0)
 
+    # The standby has no bucket of an account that is a gap.
+    if any(gap["subject"] == f"account {bucket.account}" and gap["is_loss"] for gap in status["gaps"]):
+        return math.inf
     return sum(count(gap) for gap in status["gaps"] if gap["subject"] == bucket.name)
 
 

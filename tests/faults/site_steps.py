@@ -85,7 +85,8 @@ class Pair:
         return agency.key
 
     def create_bucket(self, kind: str, key: tuple[str, str] | None = None, has_versions: bool = True) -> Bucket:
-        bucket = Bucket(f"{kind}-{next(self.numbers)}", key or next(iter(self.accounts.values())), kind)
+        account = next(name for name, own in self.accounts.items() if key in (None, own))
+        bucket = Bucket(f"{kind}-{next(self.numbers)}", self.accounts[account], kind, account)
         self.log(f"create {bucket.name} at {self.active}")
         self.active.s3(bucket).create_bucket(Bucket=bucket.name, ObjectLockEnabledForBucket=kind == "locked")
         self.buckets.append(bucket)
@@ -283,7 +284,7 @@ def await_write(site: Site, bucket: Bucket) -> None:
     """Probes with an upload, which changes no answer."""
     s3, where = site.s3(bucket), {"Bucket": bucket.name, "Key": "probe"}
     until(lambda: status_of(s3.create_multipart_upload, **where) == 200, f"{site} takes writes to {bucket.name}", ROLE_SECONDS_MAX)
-    for upload in s3.list_multipart_uploads(Bucket=bucket.name).get("Uploads", []):
+    for upload in s3.list_multipart_uploads(Bucket=bucket.name, Prefix=where["Key"]).get("Uploads", []):
         s3.abort_multipart_upload(**where, UploadId=upload["UploadId"])
 
 

@@ -320,6 +320,20 @@ class TestLocksAndHistories:
         saigon.s3.put_object_legal_hold(**where, LegalHold={"Status": "ON"})
         hanoi.sees(lambda it: it["can_take_over"] and not it["gaps"], "the locks are equal again")
 
+    def test_new_tags_beside_an_old_hold_are_a_gap_at_once(self, new_pair):
+        pair = new_pair()
+        hanoi, saigon = pair.begin({}, ObjectLockEnabledForBucket=True)
+        where = {"Bucket": BUCKET, "Key": "held"}
+        hanoi.put("held", b"held", ObjectLockLegalHoldStatus="ON")
+        saigon.catch_up()
+        pair.cut()
+        hanoi.s3.put_object_legal_hold(**where, LegalHold={"Status": "OFF"})
+        hanoi.s3.put_object_tagging(**where, Tagging={"TagSet": [{"Key": "class", "Value": "secret"}]})
+        pair.heal()
+        until(lambda: saigon.s3.get_object_tagging(**where)["TagSet"], "the tags arrive", 60, every=0.01)
+        pair.cut()
+        assert [gap["subject"] for gap in saigon.status()["gaps"]][:1] == [BUCKET]
+
     def test_a_hold_that_is_lifted_on_a_replica_leaves_no_version_abandoned(self, new_pair):
         hanoi, saigon = new_pair().begin({}, ObjectLockEnabledForBucket=True)
         hanoi.put("held", b"held", ObjectLockLegalHoldStatus="ON")

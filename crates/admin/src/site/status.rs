@@ -5,20 +5,44 @@ use crate::columns::table;
 use crate::operator::{Operator, deadline};
 use crate::report::Report;
 use plinth_diagnostics::error::{Error, ErrorCode};
-use plinth_diagnostics::site::{self, SiteGap, SitePair};
+use plinth_diagnostics::site::{SiteGap, SitePair};
 use plinth_diagnostics::wording::{bytes_text, count_text, span_text};
 use plinth_protocol::replication::Lane;
 use plinth_protocol::site::SiteRow;
-use plinth_protocol::site::gaps::GapKind;
+use plinth_protocol::site::gaps::{Gap, GapKind};
 use plinth_protocol::site::state::{SiteView, unsent_name};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// Most hidden versions of one shard and bucket that `--keys` reads.
 const HIDDEN_MAX: usize = 1_000_000;
+/// How long a standby's shards may take to tell their doubts. A failover must not wait for one that is down.
+const DOUBTS_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// Reads the pair. A standby reports its own gaps only every few seconds, and a key can differ from the moment of its note: it
+/// may have taken new tags and refused a weaker lock. So the shards are asked for their notes.
+async fn view(operator: &Operator, with_keys: bool) -> Result<SiteView, Error> {
+    let mut view = operator.client.site(with_keys).await?;
+    if view.site.as_ref().is_none_or(|site| site.position.role.leads()) {
+        return Ok(view);
+    }
+    let Ok(Ok(queues)) = tokio::time::timeout(DOUBTS_TIME_MAX, operator.client.site_queues()).await else {
+        return Ok(view);
+    };
+    let mut doubts = BTreeMap::<&str, u64>::new();
+    for (_, queue) in &queues {
+        *doubts.entry(&queue.bucket).or_default() += queue.count(Lane::Doubted).versions;
+    }
+    for (bucket, count) in doubts.into_iter().filter(|(_, count)| *count > 0) {
+        let text = format!("{count} of its keys may differ, and are yet to be compared");
+        view.state.own_gaps.push(Gap::counted(GapKind::Comparing, bucket, count, text));
+    }
+    Ok(view)
+}
 
 /// Returns the cluster's pair, as it is stored and as operators see it. Fails if there is none.
 pub(super) async fn paired(operator: &Operator) -> Result<(SiteRow, SitePair), Error> {
-    let view: SiteView = operator.client.site(false).await?;
+    let view = view(operator, false).await?;
     let found = view.site.clone().zip(SitePair::of(view, operator.cluster_ms()));
     found.ok_or_else(|| Error::new(ErrorCode::NotFound, "the cluster is not paired: see plinth site pair --help"))
 }
@@ -108,7 +132,7 @@ async fn add_hidden(operator: &Operator, pair: &mut SitePair) -> Result<(), Erro
 
 /// Shows the cluster's pair.
 pub(crate) async fn show(operator: &Operator, with_keys: bool) -> Result<Report<SiteStatus>, Error> {
-    let mut pair = site::ask(&operator.client, with_keys).await?;
+    let mut pair = SitePair::of(view(operator, with_keys).await?, operator.client.system_ms());
     if let Some(pair) = pair.as_mut().filter(|pair| with_keys && pair.unsent_count > 0) {
         add_hidden(operator, pair).await?;
     }

@@ -119,6 +119,7 @@ fn join_site(rules: &mut BucketRules, join: &SiteBucket, revision: u64) {
 fn leave_site(rules: &mut BucketRules) {
     rules.replication.iter_mut().for_each(|all| all.rules.retain(|rule| !rule.destination.is_site()));
     rules.standing.iter_mut().for_each(|standing| standing.is_standby = false);
+    rules.twin.iter_mut().for_each(|twin| twin.is_compared = false);
     if rules.replication.take_if(|all| all.rules.is_empty()).is_some() {
         rules.resync = None;
     }
@@ -376,6 +377,10 @@ impl<V: View> Apply<'_, V> {
             row.replicated.get_or_insert_default().changed = changed;
             if changed != before {
                 self.queue_merged_change(bucket, key, row, lock == theirs)?;
+            }
+            // The source never had these tags with this lock, and may fail before it has listed that as a gap.
+            if changed != before && refused.is_some() {
+                self.note_key(bucket, key)?;
             }
             let (family, place) = version.place(bucket, key);
             self.put(family, place, &version.row);

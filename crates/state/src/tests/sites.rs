@@ -5,7 +5,7 @@ use super::*;
 use plinth_protocol::bucket::{BucketChange, BucketDocument, BucketRules, Versioning};
 use plinth_protocol::iam::{AccountRow, AccountState, Actor, DirectoryChange, Edit, Entity, UserRow};
 use plinth_protocol::object::lock::{DefaultRetention, LockRule, RetentionMode};
-use plinth_protocol::replication::{ReplicationChange, SiteBucket, Standing};
+use plinth_protocol::replication::{ReplicationChange, SiteBucket, Standing, Twin};
 use plinth_protocol::site::state::{CopyStamp, Destruction, SiteReport, SiteView, WaitingChange};
 use plinth_protocol::site::{MoveSite, Position, SiteRole, SiteRow};
 
@@ -227,4 +227,14 @@ fn the_rule_for_the_other_site_ends_only_with_the_pair() {
     run(&mut system, configuring(BucketChange::Replication(ReplicationChange::Leave))).unwrap();
     assert_eq!(rules(&system).replication, None);
     assert_eq!(run(&mut system, configuring(joining(site.bucket("orders", "sales")))), FORBIDDEN);
+}
+
+/// The first copy of a new pair is read before its buckets join. A standby that took one for compared would not look for the tags
+/// and holds that it has set meanwhile.
+#[test]
+fn a_comparison_ends_with_its_pair() {
+    let mut rules = rules(&standby());
+    rules.twin = Some(Twin { pair_id: ORDERS, peer_id: Some(ORDERS), is_compared: true });
+    crate::replication::replicas::change_rules(&mut rules, &ReplicationChange::Leave).unwrap();
+    assert_eq!(rules.twin.map(|twin| twin.is_compared), Some(false));
 }
