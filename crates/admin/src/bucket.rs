@@ -6,3 +6,5 @@ pub(crate) mod quotas;
 pub mod requests;
 pub(crate) mod single;
 pub(crate) mod snapshots;
+
+pub use snapshots::moment_of;

@@ -56,6 +56,8 @@ pub struct Entry<'a> {
     pub account: &'a str,
     /// The access key that has signed, or is said to have.
     pub access_key: &'a str,
+    /// If that is a session's: the access key that has obtained the session.
+    pub parent_key: &'a str,
     /// The address of the actor.
     pub address: &'a str,
     /// The console through which an operator has acted.
@@ -133,6 +135,7 @@ impl Entry<'_> {
             ("actor", self.actor, TEXT_BYTES_MAX),
             ("account", self.account, NAME_BYTES_MAX),
             ("access_key", self.access_key, NAME_BYTES_MAX),
+            ("parent_key", self.parent_key, NAME_BYTES_MAX),
             ("address", self.address, NAME_BYTES_MAX),
             ("via", self.via, NAME_BYTES_MAX),
             ("on_behalf_of", self.on_behalf_of, NAME_BYTES_MAX),
@@ -236,6 +239,7 @@ mod tests {
             actor: long,
             account: long,
             access_key: long,
+            parent_key: "",
             address: long,
             via: long,
             on_behalf_of: long,

@@ -107,7 +107,8 @@ impl Search {
         let key = of("resource").find('/').map_or("", |at| &of("resource")[at..]);
         (is_wanted(of("resource")) || of("source").split_whitespace().any(|bucket| is_wanted(&[bucket, key].concat())))
             && (["actor", "on_behalf_of", "approved_by"].iter().any(|name| of(name).contains(actor))
-                || is(actor, "access_key"))
+                || is(actor, "access_key")
+                || is(actor, "parent_key"))
             && (is(account, "account") || is(account, "owner"))
             && is(outcome, "outcome")
             && is(request_id, "request_id")

@@ -11,6 +11,7 @@
 //! | `accounts`, `buckets`, `objects` | the writing, in this order; bucket rules that act on objects come last |
 //! | `erased` | versions that stay out, because they were erased since |
 //! | `controls` | a cluster's erasures and vetoes, and the controls that are only named |
+//! | `tables` | Iceberg tables that may be left unreadable |
 //! | `lost` | existing versions whose data cannot be read |
 //! | `tombstones` | deleted versions that replication must not bring back |
 
@@ -28,6 +29,7 @@ mod prepared;
 mod request;
 mod source;
 mod steps;
+mod tables;
 mod target_cluster;
 mod tombstones;
 

@@ -220,6 +220,8 @@ pub struct WarehouseTable {
     pub name: String,
     pub view: bool,
     pub prefix: String,
+    /// Whether it lies outside the folder of its namespace, so that policies for that folder do not cover it.
+    pub outside_namespace: bool,
     pub format: i64,
     pub rows: Option<u64>,
     pub bytes: Option<u64>,

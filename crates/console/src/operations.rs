@@ -598,14 +598,15 @@ pub const OPERATIONS: &[Operation] = operations! {
         "Ends a share for good.",
         command!("share end", it => sharing::EndShare { id: it.text("id") });
     // Without a command line: the cluster's history, which all operators read, must not name what is erased.
-    start_erasure: "POST /buckets/{bucket}/erasures", "key! is_prefix? reason! because confirm!", Some(Administrator), Guarded, Erasure,
+    start_erasure: "POST /buckets/{bucket}/erasures", "key! is_prefix? allow_in_use? reason! because confirm!", Some(Administrator), Guarded, Erasure,
         "Erases an object, or all objects with a prefix, with all versions and for good.",
         command!("", it => {
             let (named, is_prefix) = (vec![it.text("key")], it.text("is_prefix") == "true");
             let (key, prefix) = if is_prefix { (Vec::new(), named) } else { (named, Vec::new()) };
             StartErasure {
                 bucket: it.text("bucket"), key, prefix, file: None, prefix_file: None,
-                confirm: Some(it.text("confirm")), reason: Some(it.read("reason", reason::required)?)
+                confirm: Some(it.text("confirm")), reason: Some(it.read("reason", reason::required)?),
+                allow_in_use: it.text("allow_in_use") == "true",
             }
         });
     own_requests: "GET /session/requests", "", Some(Administrator), Unguarded, AgencyRequestList,

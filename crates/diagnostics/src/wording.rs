@@ -28,6 +28,12 @@ pub fn count_text(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
+/// Returns a text as one word of a shell's command line.
+pub fn shell_word(text: &str) -> String {
+    let is_plain = !text.is_empty() && text.chars().all(|it| it.is_alphanumeric() || "._-/:".contains(it));
+    if is_plain { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
 /// Returns a state as people read it.
 pub fn state_text(state: State) -> &'static str {
     match state {

@@ -60,6 +60,8 @@ pub(crate) struct Pending {
     trail: Arc<Trail>,
     /// The proved sender, and its account.
     actor: Option<(Arc<str>, Arc<str>)>,
+    /// The access key that has obtained the sender's session.
+    parent_key: String,
     /// The bucket's id and owner.
     bucket: Option<(plinth_protocol::BucketId, String)>,
     resource: String,
@@ -125,6 +127,7 @@ impl Pending {
             share: String::new(),
             is_personal: false,
             others: Vec::new(),
+            parent_key: String::new(),
             on_behalf_of: String::new(),
             ancestors: None,
         })
@@ -165,6 +168,7 @@ impl Pending {
     /// Takes note of the proved sender.
     pub fn handle_sender(&mut self, verified: &Verified) {
         self.actor = verified.principal.account().map(|account| (verified.arn.clone(), account.clone()));
+        self.parent_key = verified.credential.as_ref().and_then(|it| it.parent_key()).unwrap_or_default().into();
     }
 
     /// Takes note of the person that the sender names.
@@ -223,6 +227,36 @@ impl Pending {
         });
     }
 
+    /// Queues the record of an act on a further object of the request's bucket at once.
+    pub fn record_other(&self, known: Known<'_>, action: &str, (bucket, key): (&str, &str), error: Option<&S3Error>) {
+        let address = known.address.map(|address| address.to_string()).unwrap_or_default();
+        self.trail.spool.add(&Entry {
+            action,
+            resource: &[bucket, key].join("/"),
+            outcome: error.map_or(Outcome::Done, |error| outcome_of(error.status().as_u16())),
+            error: error.map_or("", |error| error.code().name()),
+            detail: known.operation,
+            ..self.shared_fields(&known, &address, self.trail.client.now().millis())
+        });
+    }
+
+    /// Returns what all records of the request have in common.
+    fn shared_fields<'a>(&'a self, known: &Known<'a>, address: &'a str, time_ms: u64) -> Entry<'a> {
+        let (actor, account) = self.actor.as_ref().map_or(("anonymous", ""), |(arn, account)| (arn, account));
+        Entry {
+            on_behalf_of: &self.on_behalf_of,
+            time_ms,
+            actor,
+            account,
+            access_key: known.access_key,
+            parent_key: if self.parent_key == known.access_key { "" } else { &self.parent_key },
+            address,
+            owner: self.bucket.as_ref().map_or("", |(_, owner)| owner),
+            request_id: known.request_id,
+            ..Entry::default()
+        }
+    }
+
     /// Queues the records. Without an answer, the client has gone.
     pub fn finish(self, known: Known<'_>, answer: Option<(StatusCode, &HeaderMap)>) {
         let Trail { spool, client, refusals } = &*self.trail;
@@ -247,27 +281,19 @@ impl Pending {
             return;
         }
         let version = answer.and_then(|(_, headers)| headers.get("x-amz-version-id")?.to_str().ok());
-        let (actor, account) = self.actor.as_ref().map_or(("anonymous", ""), |(arn, account)| (arn, account));
         let ancestors = self.ancestors.as_deref().unwrap_or_default();
+        let address = known.address.map(|address| address.to_string()).unwrap_or_default();
         let entry = Entry {
-            on_behalf_of: &self.on_behalf_of,
             source: if self.is_read { ancestors } else { "" },
-            time_ms,
-            actor,
-            account,
-            access_key: known.access_key,
-            address: &known.address.map(|address| address.to_string()).unwrap_or_default(),
             action: known.operation,
             resource: &self.resource,
             version: version.unwrap_or(&self.version),
-            owner: self.bucket.as_ref().map_or("", |(_, owner)| owner),
             share: &self.share,
             outcome,
             error: &self.error,
             status,
-            request_id: known.request_id,
             detail: &self.detail,
-            ..Entry::default()
+            ..self.shared_fields(&known, &address, time_ms)
         };
         spool.add(&entry);
         let own_bucket = self.resource.split('/').next();

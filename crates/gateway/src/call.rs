@@ -30,6 +30,7 @@ use crate::post::File;
 use crate::request_trace::{RequestTrace, Stage};
 use crate::support::{Document, Operation, check_document};
 use crate::tables::index_cache::IndexCache;
+use crate::tables::turns::Turns;
 use crate::usage::{Bill, Payer};
 use crate::xml::{Element, XmlLimits, escaped_bytes, parse};
 
@@ -56,6 +57,8 @@ pub(crate) struct Inner {
     pub forms: LargeForms,
     /// The parsed indexes of warehouses.
     pub indexes: IndexCache,
+    /// The queues of the catalog's changes.
+    pub turns: Turns,
     /// Held while an account searches the audit trail, which reads whole segments.
     pub audit_lookup: Arc<tokio::sync::Mutex<()>>,
     /// Bounds the memory of the other site's calls.

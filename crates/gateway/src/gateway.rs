@@ -126,6 +126,7 @@ impl Gateway {
                 host_id,
                 forms,
                 indexes: Default::default(),
+                turns: Default::default(),
                 audit_lookup: Default::default(),
                 site_calls: tokio::sync::Semaphore::new(crate::site::CALLS_AT_A_TIME),
             }),

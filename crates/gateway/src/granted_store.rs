@@ -14,6 +14,7 @@ use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::events::{QueueChange, QueueName};
 use plinth_protocol::iam::{BucketAccess, Edit, Entity, EntityKind};
 use plinth_protocol::keys::encryption::{Envelope, KekScope, KmsChoice};
+use plinth_protocol::keys::erasure::Selector;
 use plinth_protocol::meta::{
     BucketsPage, BucketsQuery, ChangeObject, ClientToken, Command, ListPage, ListQuery, ObjectChange, ObjectCommand,
     ObjectQuery, ObjectView, Outcome, PartsPage, PartsQuery, Query, RefusalKind, Reply, Step, Transaction, UploadQuery,
@@ -24,7 +25,7 @@ use plinth_protocol::object::versions::{VersionsPage, VersionsQuery};
 use plinth_protocol::object::{BucketRow, INLINE_BYTES_MAX, ObjectBody, ObjectRow, Tags, UploadRow};
 use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{BucketId, Failure, FailureKind, UploadId, VersionId};
+use plinth_protocol::{BucketId, Failure, FailureKind, HybridTime, UploadId, VersionId};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -469,6 +470,33 @@ impl Store {
             false => self.client.versions(query).await,
         }
         .map_err(listing_failure)
+    }
+
+    /// Returns [`Client::erased_but_kept`] for the granted bucket.
+    pub async fn erased_but_kept(&self, grant: &Grant, prefix: &str) -> S3Result<Vec<(Selector, HybridTime)>> {
+        let bucket = bucket_of(grant, &[Action::ListBucketVersions])?.bucket;
+        if !self.has_feature(Feature::CountedErasures) {
+            return Ok(Vec::new());
+        }
+        Ok(Box::pin(self.client.erased_but_kept(bucket, prefix)).await?)
+    }
+
+    /// Lists the first versions and folders that are directly in the folder of a key that may be written. The caller must not pass
+    /// the names on.
+    pub async fn peek_into_folder(&self, grant: &Grant, folder: &str) -> S3Result<VersionsPage> {
+        const ENTRIES_MAX: u32 = 8;
+        let (bucket, key) = object_of(grant, &[Action::PutObject])?;
+        assert!(key.starts_with(folder), "the grant is for another folder");
+        let query = VersionsQuery {
+            bucket,
+            prefix: folder.into(),
+            delimiter: Some("/".into()),
+            after: None,
+            after_version: None,
+            after_modified: None,
+            limit: ENTRIES_MAX,
+        };
+        self.client.versions(query).await.map_err(listing_failure)
     }
 
     /// Lists open uploads of the granted bucket.

@@ -184,6 +184,19 @@ impl RequestTrace {
         }
     }
 
+    /// Queues the audit record of a further act of this request, which has ended.
+    pub(crate) fn record_other(
+        &self,
+        action: &'static str,
+        object: (&str, &str),
+        error: Option<&crate::error::S3Error>,
+    ) {
+        if let Some(pending) = &self.audit {
+            let RequestTrace { request_id, operation, access_key, source, .. } = self;
+            pending.record_other(Known { request_id, operation, access_key, address: *source }, action, object, error);
+        }
+    }
+
     /// Names the operation.
     pub fn set_operation(&mut self, name: &'static str) {
         self.operation = name;

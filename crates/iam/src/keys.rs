@@ -191,6 +191,11 @@ pub struct Credential {
 }
 
 impl Credential {
+    /// Returns the id of the access key that has obtained this session, if it has that key's rights.
+    pub fn parent_key(&self) -> Option<&str> {
+        self.session.as_ref()?.parent_key.as_deref()
+    }
+
     /// Makes a root key that is not in the directory.
     pub fn new(access_key: impl AsRef<str>, secret: impl Into<String>, account: impl Into<Arc<str>>) -> Self {
         let identity = Identity { account: account.into(), subject: Subject::Root, session: None };

@@ -45,6 +45,11 @@ impl Policy {
         self.0.public
     }
 
+    /// Says whether any statement allows something.
+    pub fn allows_anything(&self) -> bool {
+        self.0.statements.iter().any(|statement| statement.effect == Effect::Allow)
+    }
+
     /// Checks that every resource can be this bucket or an object in it, and that no denial is without effect because it
     /// has actions on objects and only the bucket as its resource, or the reverse.
     pub fn check_bucket(&self, name: &str) -> Result<(), PolicyError> {

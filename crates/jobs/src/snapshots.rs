@@ -1,6 +1,8 @@
 //! The jobs that fill a clone and recover a bucket to a point in time. The shard decides each step; the job only
 //! requests the next one.
 
+mod tables;
+
 use crate::runner::{Next, Progress, Step, Worker};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -8,8 +10,8 @@ use plinth_client::Client;
 use plinth_protocol::HybridTime;
 use plinth_protocol::bucket::snapshots::{RecoverKeys, RecoveryCounts, RecoveryState};
 use plinth_protocol::cluster::map::Feature;
-use plinth_protocol::keys::erasure::{RemnantKind, Selector};
-use plinth_protocol::meta::{JobKind, Refusal, RefusalKind};
+use plinth_protocol::keys::erasure::Selector;
+use plinth_protocol::meta::{JOB_TEXT_BYTES_MAX, JobKind, Refusal, RefusalKind};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, Failure, FailureKind};
 
@@ -69,13 +71,18 @@ impl Worker for RecoverWorker {
             if client.map().has(Feature::CountedErasures) {
                 request.erased = erased(client, &request).await?;
             }
-            let mut state = client.recover_keys(request).await?.map_err(failure)?;
+            let mut state = client.recover_keys(request.clone()).await?.map_err(failure)?;
             state.counts = state.counts.plus(before.counts);
+            state.are_tables_checked = before.are_tables_checked;
             let keys = state.counts.keys();
             progress.tell(keys, state.next.is_none().then_some(keys), "keys");
             let next = match state.next {
                 Some(_) => Next::GoOn(state.to_bytes()),
-                None => Next::Done(result(state.counts, is_dry_run)),
+                None => {
+                    let text = result(state.counts, is_dry_run);
+                    let room_bytes = JOB_TEXT_BYTES_MAX.saturating_sub(text.len());
+                    Next::Done(text + &tables::warning(client, &request, &state, room_bytes).await?)
+                }
             };
             Ok(Step { bytes: 0, next })
         })
@@ -87,17 +94,7 @@ const ERASED_BYTES_MAX: usize = 256 << 10;
 
 /// Returns the selectors under which a recovery may meet versions that an erasure had to leave, each with that one's end.
 async fn erased(client: &Client, request: &RecoverKeys) -> Result<Vec<(Selector, HybridTime)>, Failure> {
-    let mut all = Vec::new();
-    for row in client.erasures(false).await? {
-        let has_kept = row.deleted.is_none() || row.findings.remnants.iter().any(|it| it.kind == RemnantKind::Version);
-        if has_kept && row.buckets.iter().any(|of| of.bucket == request.moment.bucket) {
-            let meeting = row
-                .selectors
-                .into_iter()
-                .filter(|it| it.key.starts_with(&request.prefix) || it.selects(&request.prefix));
-            all.extend(meeting.map(|it| (it, row.deleted.unwrap_or(HybridTime(u64::MAX)))));
-        }
-    }
+    let all = client.erased_but_kept(request.moment.bucket, &request.prefix).await?;
     let fits = all.to_wire().len() <= ERASED_BYTES_MAX;
     fits.then_some(all)
         .ok_or_else(|| Failure::new(FailureKind::Invalid, "too many erased keys: recover one --prefix at a time"))

@@ -19,7 +19,8 @@ const STATEMENT: &str = "Every version and open upload of these keys that the cl
     are listed as copies. Each listed copy remains, unless a person has confirmed its end; the cluster has not checked that \
     confirmation. Not covered: objects that were written later or copied to other keys; what readers have downloaded; the \
     names, sizes, tags, user metadata and checksums of the objects, which can remain in the audit trail, in logs, in inventories \
-    and in old files of the metadata; unencrypted or replicated versions that were deleted before this erasure; copies \
+    and in old files of the metadata; the least and greatest values that a table's manifests or log keep of a file, unless \
+    that table is listed as a copy; unencrypted or replicated versions that were deleted before this erasure; copies \
     that restores have made in other clusters, or before the last 256 restores into this one. Nothing is certified for an entry \
     whose result is NOTHING FOUND.";
 
@@ -95,7 +96,7 @@ fn entries(row: &ErasureRow) -> Vec<ErasedEntry> {
 /// Something that holds erased data, or has until a person confirmed its end.
 #[derive(Serialize, JsonSchema)]
 pub struct RemainingCopy {
-    /// Its kind, a colon and its name. The kinds are version, snapshot, source, replica, backup, disks, restored, spelling and kek.
+    /// Its kind, a colon and its name. The kinds are version, snapshot, source, replica, backup, disks, restored, spelling, table and kek.
     pub name: String,
     pub why: String,
     pub confirmed: Option<ShredStep>,

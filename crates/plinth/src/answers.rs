@@ -64,6 +64,8 @@ pub struct Warehouse {
     pub catalog: String,
     /// False if the bucket was a warehouse already.
     pub created: bool,
+    /// Whether the bucket's policy keeps all but the account's root from writing the index.
+    pub protected: bool,
 }
 
 /// An Iceberg table or view. The totals are those that its last writer has stated, and absent if it has stated none.
@@ -86,12 +88,93 @@ pub struct Table {
     pub snapshots: Option<usize>,
     /// Why its metadata can't be read.
     pub problem: Option<String>,
+    /// Present if it lies outside the folder of its namespace.
+    pub warning: Option<String>,
 }
 
 /// The answer of `plinth table list`.
 #[derive(Serialize, JsonSchema)]
 pub struct TableList {
     pub items: Vec<Table>,
+}
+
+/// The answer of `plinth table check`.
+#[derive(Serialize, JsonSchema)]
+pub struct TableCheckList {
+    pub items: Vec<TableCheck>,
+}
+
+/// What the check of a table or a view has found. The counts are absent if a manifest or the metadata can't be read.
+#[derive(Serialize, JsonSchema, Default)]
+pub struct TableCheck {
+    pub name: String,
+    pub state: TableState,
+    /// Why it is not WHOLE, and what to do.
+    pub problem: Option<String>,
+    pub snapshots: Option<u64>,
+    /// The files in its location that its snapshots need.
+    pub files: Option<u64>,
+    pub missing_files: Option<u64>,
+    /// The keys of the first 100 of those.
+    pub missing: Vec<String>,
+    /// The current objects in its location that nothing uses, of any age.
+    pub unused_files: Option<u64>,
+    pub unused_bytes: Option<u64>,
+}
+
+/// WHOLE: every retained snapshot has its files. PARTLY_CHECKED: it also has files outside its location. BROKEN: a file is
+/// missing, or its time is in the future. UNKNOWN: a manifest or the metadata can't be read.
+#[derive(Serialize, JsonSchema, Default, Clone, Copy, PartialEq, Eq)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum TableState {
+    Whole,
+    PartlyChecked,
+    Broken,
+    #[default]
+    Unknown,
+}
+
+/// The answer of `plinth table clean`.
+#[derive(Serialize, JsonSchema)]
+pub struct TableCleanList {
+    /// False for a plan.
+    pub confirmed: bool,
+    pub items: Vec<TableCleaning>,
+}
+
+/// What was removed from a table or a view, or what would be.
+#[derive(Serialize, JsonSchema, Default)]
+pub struct TableCleaning {
+    pub name: String,
+    pub state: CleaningState,
+    /// As planned just before the commit. The catalog decides again, with the commits that came in between.
+    pub expired_snapshots: u64,
+    /// The names of branches and tags.
+    pub expired_references: Vec<String>,
+    /// The unused files that were deleted or listed.
+    pub files: u64,
+    pub bytes: u64,
+    pub notes: Vec<String>,
+}
+
+/// LISTED: its unused files are in the list for an erasure. SKIPPED: the table allows no clean-up. FAILED: the notes say why.
+#[derive(Serialize, JsonSchema, Default, Clone, Copy, PartialEq, Eq)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum CleaningState {
+    #[default]
+    Planned,
+    Cleaned,
+    Listed,
+    Skipped,
+    Failed,
+}
+
+/// The answer of `plinth table repair`.
+#[derive(Serialize, JsonSchema)]
+pub struct TableRepair {
+    pub name: String,
+    /// False if it had no time in the future.
+    pub repaired: bool,
 }
 
 /// The answer of `plinth demo`, once its self-test has passed.
@@ -465,6 +548,9 @@ plinth_diagnostics::kinds!(
     Warehouse,
     Table,
     TableList,
+    TableCheckList,
+    TableCleanList,
+    TableRepair,
     Demo,
     ClusterInit,
     Joined,
@@ -501,6 +587,9 @@ pub fn describe(schemas: &mut plinth_diagnostics::schema::Schemas) {
     Warehouse::describe(schemas);
     Table::describe(schemas);
     TableList::describe(schemas);
+    TableCheckList::describe(schemas);
+    TableCleanList::describe(schemas);
+    TableRepair::describe(schemas);
     Demo::describe(schemas);
     ClusterInit::describe(schemas);
     Joined::describe(schemas);

@@ -237,7 +237,7 @@ fn words_of_a_change(mut matches: &ArgMatches, mut words: impl Iterator<Item = S
     let changes = match verb {
         "enforce" if !is_given("name") => is_given("confirm"),
         "plan" => is_given("apply"),
-        "wipe" | "retire" | "finalize" | "review" => is_given("confirm"),
+        "wipe" | "retire" | "finalize" | "review" | "clean" => is_given("confirm"),
         _ => !is_given("dry_run") && LOOKING.split_whitespace().all(|known| known != verb),
     };
     let mut own = Vec::new();

@@ -37,7 +37,9 @@ pub async fn run<A>(
     let session = Session::open(file, demo, output)?;
     let operator = &session.operator;
     let done = work(&session).await;
-    if let Some(words) = words.filter(|_| done.as_ref().is_ok_and(|report| report.exit == Exit::Done)) {
+    if let Some(words) =
+        words.filter(|_| done.as_ref().is_ok_and(|report| matches!(report.exit, Exit::Done | Exit::Partial)))
+    {
         lines::note(operator, format!("{}: plinth {words}", operator.name())).await;
     }
     session.close().await;

@@ -45,6 +45,7 @@ fn messages() -> Samples {
     samples::controls::samples(&mut samples);
     samples::sites::samples(&mut samples);
     samples::site_checks::samples(&mut samples);
+    samples::table_checks::samples(&mut samples);
     samples
 }
 

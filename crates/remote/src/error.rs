@@ -47,9 +47,12 @@ impl RemoteError {
         let document = xml::parse(body).unwrap_or_default();
         // The IAM API wraps its errors.
         let document = document.child("Error").unwrap_or(&document);
-        let text = |name, header: &str| {
+        // The Iceberg catalog answers in JSON.
+        let json: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+        let text = |name, header: &str, pointers: [&str; 2]| {
             // The answer to a HEAD has no body. MinIO then says the same in headers.
             let found = document.text_of(name).or_else(|| headers.get(header)?.to_str().ok());
+            let found = found.or_else(|| pointers.iter().find_map(|pointer| json.pointer(pointer)?.as_str()));
             found
                 .unwrap_or_default()
                 .chars()
@@ -57,7 +60,8 @@ impl RemoteError {
                 .take(TEXT_CHARACTERS_MAX)
                 .collect::<String>()
         };
-        let (code, mut message) = (text("Code", "x-minio-error-code"), text("Message", "x-minio-error-desc"));
+        let code = text("Code", "x-minio-error-code", ["/error/type", "/error"]);
+        let mut message = text("Message", "x-minio-error-desc", ["/error/message", "/error_description"]);
         if code.is_empty() && message.is_empty() {
             message = "it gives no reason".into();
         }

@@ -63,6 +63,8 @@ pub struct Request {
     headers: BTreeMap<String, String>,
     payload: Payload,
     is_for_iam: bool,
+    /// Whether it goes to the Iceberg catalog, which takes a bearer token instead of a signature.
+    is_for_catalog: bool,
     pub(crate) answer_bytes_max: usize,
 }
 
@@ -73,7 +75,17 @@ impl Request {
         let (bucket, key) = (encode(bucket), format!("{slash}{}", utf8_percent_encode(key, ENCODED_IN_PATH)));
         let payload = Payload::Memory { bytes: Bytes::new(), hash: sha256_hex(b"") };
         let (query, headers) = Default::default();
-        Request { method, bucket, key, query, headers, payload, is_for_iam: false, answer_bytes_max: ANSWER_BYTES_MAX }
+        Request {
+            method,
+            bucket,
+            key,
+            query,
+            headers,
+            payload,
+            is_for_iam: false,
+            is_for_catalog: false,
+            answer_bytes_max: ANSWER_BYTES_MAX,
+        }
     }
 
     /// Makes a request for an action of the IAM API that only reads.
@@ -81,6 +93,12 @@ impl Request {
         Request { is_for_iam: true, ..Request::new(Method::GET, "", "") }
             .query("Action", action)
             .query("Version", "2010-05-08")
+    }
+
+    /// Makes a POST to Plinth's Iceberg catalog, at the path that has these parts after `/_iceberg/v1`. It is not signed.
+    pub fn to_catalog(parts: &[&str]) -> Self {
+        let key = parts.iter().fold("/v1".to_owned(), |path, part| format!("{path}/{}", encode(part)));
+        Request { key, is_for_catalog: true, ..Request::new(Method::POST, "_iceberg", "") }
     }
 
     /// Adds a parameter, which is not encoded yet. A subresource has an empty value.
@@ -152,6 +170,7 @@ impl Request {
             headers: self.headers.clone(),
             payload: Payload::Memory { bytes: bytes.clone(), hash: hash.clone() },
             is_for_iam: self.is_for_iam,
+            is_for_catalog: self.is_for_catalog,
             answer_bytes_max: self.answer_bytes_max,
         })
     }
@@ -185,7 +204,7 @@ impl Request {
         progress: Arc<Progress>,
     ) -> Result<http::Request<Outgoing>, RemoteError> {
         let signer = if self.is_for_iam { &mut signer.for_service("iam") } else { signer };
-        let Request { method, bucket, key, query, mut headers, payload, .. } = self;
+        let Request { method, bucket, key, query, mut headers, payload, is_for_catalog, .. } = self;
         let path = match (subdomain, &*key) {
             ("", _) => format!("/{bucket}{key}"),
             (_, "") => "/".into(),
@@ -230,7 +249,9 @@ impl Request {
         });
         let target = if query.is_empty() { path } else { format!("{path}?{query}") };
         let mut request = http::Request::builder().method(method).uri(target).header("user-agent", "Plinth");
-        for (name, value) in headers.into_iter().chain([("authorization".into(), authorization)]) {
+        for (name, value) in
+            headers.into_iter().chain((!is_for_catalog).then(|| ("authorization".into(), authorization)))
+        {
             let value = HeaderValue::from_bytes(value.as_bytes());
             let value = value.map_err(|_| RemoteError::Invalid(format!("{name} has a control character")))?;
             request = request.header(name, value);

@@ -2,25 +2,25 @@
 
 use crate::error::{Error, Result};
 use crate::json::{self, field};
-use crate::location::{Location, uuid_of};
 use crate::metadata::{ID_NONE, Metadata, TABLE_FORMAT_DEFAULT};
-use crate::names::{Kind, Name};
+use crate::names::Kind;
 use crate::schema::{self, Numbering};
 use crate::updates::Draft;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// Returns the metadata that a request to create a table or a view in a bucket asks for.
+/// The property that Java's catalogs give every new table. Without it, Java's writers use gzip.
+const PARQUET_CODEC: (&str, &str) = ("write.parquet.compression-codec", "zstd");
+
+/// Returns the metadata that a request to create a table or a view asks for, with this UUID and this URL of its location.
 ///
 /// # Errors
 /// `Invalid`.
-pub fn create(kind: Kind, bucket: &str, name: &Name, request: &Value, random: u128, now_ms: i64) -> Result<Metadata> {
-    let (uuid, url) = match field::<Option<&str>>(request, "location")?.filter(|url| !url.is_empty()) {
-        // Trino ends its locations in a UUID. A table that has the same can be purged.
-        Some(url) => (Location::from_url(bucket, url)?.uuid().unwrap_or_else(|| uuid_of(random)), url.to_owned()),
-        None => (uuid_of(random), Location::of_new(name, &uuid_of(random))?.url(bucket)),
-    };
+pub fn create(kind: Kind, request: &Value, uuid: &str, url: &str, now_ms: i64) -> Result<Metadata> {
     let mut properties = field::<Option<BTreeMap<&str, &str>>>(request, "properties")?.unwrap_or_default();
+    if kind == Kind::Table {
+        properties.entry(PARQUET_CODEC.0).or_insert(PARQUET_CODEC.1);
+    }
     let format = match properties.remove("format-version") {
         Some(text) => text.parse().map_err(|_| Error::Invalid("The property format-version is no number.".into()))?,
         None if kind == Kind::Table => TABLE_FORMAT_DEFAULT,

@@ -1,17 +1,31 @@
 //! The location of a table or a view within its bucket, and the pointer to its current metadata file.
 
 use crate::error::{Error, Result, ensure};
-use crate::names::{Name, folder_of};
+use crate::names::ascii_folder_of;
 use serde::{Deserialize, Serialize};
 
 /// Longest pointer, in bytes.
 pub const POINTER_BYTES_MAX: usize = 200;
+/// The key of a pointer within its location.
+pub const POINTER_PATH: &str = "metadata/version-hint.text";
 /// Longest location, in bytes. It leaves room in a key for the names of files.
 const LOCATION_BYTES_MAX: usize = 700;
 /// Hadoop's S3A is known by the last two.
 const SCHEMES: [&str; 3] = ["s3://", "s3a://", "s3n://"];
 const METADATA_SUFFIX: &str = ".metadata.json";
 const UUID_DIGITS: usize = 32;
+/// Most bytes of a table's name in its default location. The UUID after it keeps locations apart.
+const NAME_IN_LOCATION_BYTES_MAX: usize = 300;
+
+/// Returns the bucket and the key of an S3 URL.
+pub(crate) fn split_url(url: &str) -> Option<(&str, &str)> {
+    SCHEMES.iter().find_map(|scheme| url.strip_prefix(scheme))?.split_once('/')
+}
+
+/// Returns the folders that a key or a prefix lies in, each with its last slash. The first is the bucket's top, which is empty.
+pub fn folders_above(key: &str) -> impl Iterator<Item = &str> {
+    std::iter::once("").chain(key.match_indices('/').map(|(at, _)| &key[..=at]))
+}
 
 fn hyphenated(digits: &str) -> String {
     [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &digits[part]).join("-")
@@ -48,12 +62,14 @@ impl TryFrom<String> for Location {
 }
 
 impl Location {
-    /// Returns the location of a new table or view whose creator names none.
+    /// Returns the location of a new table or view whose creator names none, in the folder of its namespace.
     ///
     /// # Errors
     /// `Invalid` if it would be too long.
-    pub fn of_new(name: &Name, uuid: &str) -> Result<Self> {
-        format!("{}{}-{uuid}", name.namespace.folder(), folder_of(&name.name)).try_into()
+    pub fn of_new(folder: &str, name: &str, uuid: &str) -> Result<Self> {
+        let mut name = ascii_folder_of(name);
+        name.truncate(NAME_IN_LOCATION_BYTES_MAX);
+        format!("{folder}{name}-{uuid}").try_into()
     }
 
     /// Reads the URL of a location.
@@ -61,7 +77,7 @@ impl Location {
     /// # Errors
     /// `Invalid` unless it is a folder of this bucket.
     pub fn from_url(bucket: &str, url: &str) -> Result<Self> {
-        let path = SCHEMES.iter().find_map(|scheme| url.strip_prefix(scheme)?.strip_prefix(bucket)?.strip_prefix('/'));
+        let path = split_url(url).filter(|(named, _)| *named == bucket).map(|(_, path)| path);
         let path = path.ok_or_else(|| Error::Invalid(format!("The location must be below s3://{bucket}/.")))?;
         path.trim_end_matches('/').to_owned().try_into()
     }
@@ -89,7 +105,7 @@ impl Location {
 
     /// Returns the key of its pointer.
     pub fn pointer_key(&self) -> String {
-        format!("{}/metadata/version-hint.text", self.0)
+        format!("{}/{POINTER_PATH}", self.0)
     }
 
     /// Returns the key of the metadata file that a pointer names.
@@ -133,6 +149,11 @@ impl Pointer {
     pub fn after(previous: Option<&Pointer>, random: u128) -> Self {
         let number = previous.and_then(|it| it.0.trim_start_matches('v').split('-').next()?.parse::<u32>().ok());
         Pointer(format!("{:05}-{}", number.map_or(0, |number| u64::from(number) + 1), uuid_of(random)))
+    }
+
+    /// Returns whether it names a file as catalogs do, by a number and a UUID. A table without a catalog has a bare number.
+    pub fn is_of_a_catalog(&self) -> bool {
+        self.0.contains('-')
     }
 
     /// Returns its content.

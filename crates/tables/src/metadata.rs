@@ -6,6 +6,8 @@ use crate::location::{Location, parse_uuid};
 use crate::names::Kind;
 use crate::schema::{self, PARTITION_ID_NONE};
 use serde_json::{Map, Value, json};
+use std::borrow::Cow;
+use std::io::Read;
 
 /// Largest metadata file, in bytes.
 pub const METADATA_BYTES_MAX: usize = 16 << 20;
@@ -29,6 +31,24 @@ pub(crate) const SPECS: Family = Family { list: "partition-specs", id: "spec-id"
 pub(crate) const ORDERS: Family = Family { list: "sort-orders", id: "order-id", current: "default-sort-order-id" };
 pub(crate) const SNAPSHOTS: Family = Family { list: "snapshots", id: "snapshot-id", current: "current-snapshot-id" };
 pub(crate) const VERSIONS: Family = Family { list: "versions", id: "version-id", current: "current-version-id" };
+
+/// Returns the JSON of a metadata file, which the specification allows to be in gzip.
+///
+/// # Errors
+/// `Invalid` if the gzip is damaged, or the JSON has more than [`METADATA_BYTES_MAX`] bytes.
+pub fn unpacked(document: &[u8]) -> Result<Cow<'_, [u8]>> {
+    const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
+    let mut json = Cow::Borrowed(document);
+    if document.starts_with(GZIP_MAGIC) {
+        let mut content = Vec::new();
+        let read =
+            flate2::read::MultiGzDecoder::new(document).take(METADATA_BYTES_MAX as u64 + 1).read_to_end(&mut content);
+        ensure!(read.is_ok(), "The metadata's gzip is damaged.");
+        json = content.into();
+    }
+    ensure!(json.len() <= METADATA_BYTES_MAX, "The metadata has more than {METADATA_BYTES_MAX} bytes.");
+    Ok(json)
+}
 
 /// The content of a metadata file.
 #[derive(Debug, Clone, PartialEq)]
@@ -60,8 +80,7 @@ impl Metadata {
     /// # Errors
     /// `Invalid` if it is too large, malformed, or of the other kind.
     pub fn parse(kind: Kind, document: &[u8]) -> Result<Self> {
-        ensure!(document.len() <= METADATA_BYTES_MAX, "The metadata has more than {METADATA_BYTES_MAX} bytes.");
-        let root: Value = json::parse(document)?;
+        let root: Value = json::parse(&unpacked(document)?)?;
         ensure!(root.is_object(), "The metadata is not a JSON object.");
         let mut metadata = Metadata { kind, root };
         metadata.check_format(field(&metadata.root, "format-version")?)?;
@@ -95,6 +114,13 @@ impl Metadata {
             self.root[ORDERS.list] = json!([{ "order-id": 0, "fields": [] }]);
             self.root[ORDERS.current] = 0.into();
         }
+        // A list that can't be read must not count as an empty one: a clean-up would delete its files.
+        for list in [SNAPSHOTS.list, "snapshot-log", "metadata-log", "statistics", "partition-statistics"] {
+            if !self.root[list].is_null() {
+                json::objects(&self.root, list)?;
+            }
+        }
+        ensure!(self.root["refs"].is_null() || self.root["refs"].is_object(), "The field refs is not valid.");
         if let Some(current) = self.root[SNAPSHOTS.current].as_i64().filter(|id| *id != ID_NONE) {
             self.map_mut("refs").entry(MAIN).or_insert_with(|| json!({ "type": "branch", "snapshot-id": current }));
         }
@@ -187,6 +213,22 @@ impl Metadata {
         self.root[self.uuid_field()].as_str().unwrap_or_default()
     }
 
+    /// Gives a table that has no name yet another UUID.
+    pub fn set_uuid(&mut self, uuid: &str) {
+        let name = self.uuid_field();
+        self.root[name] = uuid.into();
+    }
+
+    /// Sets a property.
+    pub fn set_property(&mut self, name: &str, value: &str) {
+        self.map_mut("properties").insert(name.into(), value.into());
+    }
+
+    /// Removes a property, and returns its value.
+    pub fn take_property(&mut self, name: &str) -> Option<String> {
+        self.map_mut("properties").remove(name)?.as_str().map(String::from)
+    }
+
     pub(crate) fn uuid_field(&self) -> &'static str {
         if self.kind == Kind::Table { "table-uuid" } else { "view-uuid" }
     }
@@ -204,6 +246,11 @@ impl Metadata {
         self.list(SNAPSHOTS.list).len()
     }
 
+    /// Returns the number of a table's branches and tags.
+    pub fn branches_and_tags(&self) -> usize {
+        self.root["refs"].as_object().map_or(0, Map::len)
+    }
+
     /// Returns a total from the summary of the current snapshot, such as `total-records`. Writers may leave it out.
     pub fn total(&self, name: &str) -> Option<u64> {
         match self.current(SNAPSHOTS) {
@@ -215,6 +262,11 @@ impl Metadata {
     /// Returns an integer field, or 0.
     pub(crate) fn number(&self, name: &str) -> i64 {
         self.root[name].as_i64().unwrap_or(0)
+    }
+
+    /// Returns a property that is true or false. As in Java, any other text is false.
+    pub(crate) fn flag(&self, name: &str, default: bool) -> bool {
+        self.root["properties"][name].as_str().map_or(default, |text| text.eq_ignore_ascii_case("true"))
     }
 
     /// Returns a property that is a count, which is at least 1.

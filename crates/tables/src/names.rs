@@ -38,9 +38,24 @@ pub(crate) fn check_name(name: &str) -> Result<()> {
 /// Spells a name as a folder. Different names get different folders, since rights go by folder. The escape is not
 /// `%` or `=`, because engines give those a meaning in paths.
 pub(crate) fn folder_of(name: &str) -> String {
+    spell(name, char::is_alphanumeric)
+}
+
+/// As [`folder_of`], in ASCII alone. DuckDB can't delete or update rows in a folder with other letters.
+pub(crate) fn ascii_folder_of(name: &str) -> String {
+    spell(name, |letter| letter.is_ascii_alphanumeric())
+}
+
+/// Returns whether two different names can have the same path: older Java clients write a space as `+`, and others a plus sign.
+pub(crate) fn share_a_path(one: &str, other: &str) -> bool {
+    let as_space = |byte: u8| if byte == b'+' { b' ' } else { byte };
+    one != other && one.bytes().map(as_space).eq(other.bytes().map(as_space))
+}
+
+fn spell(name: &str, is_plain: fn(char) -> bool) -> String {
     let mut folder = String::new();
     for (at, letter) in name.char_indices() {
-        if letter.is_alphanumeric() || matches!(letter, '_' | '-') || (letter == '.' && at > 0) {
+        if is_plain(letter) || matches!(letter, '_' | '-') || (letter == '.' && at > 0) {
             folder.push(letter);
         } else {
             for byte in letter.encode_utf8(&mut [0; 4]).bytes() {
@@ -92,7 +107,22 @@ impl Namespace {
         self.0.strip_prefix(&other.0).is_some_and(|rest| rest.is_empty() || rest.starts_with(SEPARATOR))
     }
 
-    /// Returns the prefix of its new tables, with a slash at the end.
+    /// Returns the namespace at the top that it is in, which may be itself.
+    pub fn top(&self) -> Namespace {
+        Namespace(self.levels()[0].into())
+    }
+
+    /// Returns its last level.
+    pub(crate) fn last_level(&self) -> &str {
+        self.0.rsplit_once(SEPARATOR).map_or(&self.0, |(_, last)| last)
+    }
+
+    pub(crate) fn shares_a_path_with(&self, other: &Namespace) -> bool {
+        share_a_path(&self.0, &other.0)
+    }
+
+    /// Returns the key that stands for it in policies, with a slash at the end. Its new tables are below that, unless it has a
+    /// location.
     pub fn folder(&self) -> String {
         self.0.split(SEPARATOR).map(|level| folder_of(level) + "/").collect()
     }

@@ -24,6 +24,8 @@ const PRIMITIVES: [&str; 12] = [
 const PRIMITIVES_OF_FORMAT_3: [&str; 6] =
     ["unknown", "variant", "timestamp_ns", "timestamptz_ns", "geometry", "geography"];
 const DECIMAL_DIGITS_MAX: u32 = 38;
+/// Bounds the memory for the names of nested columns, each of which repeats those of its parents.
+const DOTTED_NAME_BYTES_MAX: usize = 4096;
 
 /// Returns the N of `name[N]`.
 fn width(text: &str, name: &str) -> Option<i32> {
@@ -83,6 +85,73 @@ pub(crate) fn column_ids(schema: &Value, format: i64) -> Result<BTreeSet<i64>> {
     let identifiers: Option<Vec<i64>> = field(schema, "identifier-field-ids")?;
     ensure!(identifiers.iter().flatten().all(|id| ids.contains(id)), "An identifier field is not in the schema.");
     Ok(ids)
+}
+
+/// Returns a column that is not within a list or a map, and whether it and all structs around it are required.
+fn column_of(parent: &Value, id: i64) -> Option<(&Value, bool)> {
+    members(&parent["fields"]).iter().find_map(|column| {
+        let (found, is_required) = if column["id"] == id { (column, true) } else { column_of(&column["type"], id)? };
+        Some((found, is_required && column["required"] == true))
+    })
+}
+
+/// Checks the rules for the columns of a new schema that stored metadata is not held to. `names` gets their dotted names.
+pub(crate) fn check_new_columns(kind: &Value, path: &str, format: i64, names: &mut BTreeSet<String>) -> Result<()> {
+    let precision =
+        kind.as_str().and_then(|name| name.strip_prefix("decimal(")?.split(',').next()?.trim().parse().ok());
+    ensure!(precision != Some(0u32), "A decimal has at least one digit.");
+    for part in ["element", "key", "value"].into_iter().filter(|part| !kind[part].is_null()) {
+        check_new_columns(&kind[part], &format!("{path}{part}."), format, names)?;
+    }
+    for column in members(&kind["fields"]) {
+        let name = format!("{path}{}", column["name"].as_str().unwrap_or_default());
+        ensure!(
+            name.len() <= DOTTED_NAME_BYTES_MAX,
+            "A column's whole name has at most {DOTTED_NAME_BYTES_MAX} bytes."
+        );
+        ensure!(format >= 3 || column["initial-default"].is_null(), "Format {format} has no initial-default.");
+        ensure!(
+            column["type"] != "unknown" || column["required"] != true,
+            "A column of type unknown can't be required."
+        );
+        check_new_columns(&column["type"], &format!("{name}."), format, names)?;
+        ensure!(names.insert(name), "Two columns have the same name once their levels are joined with dots.");
+    }
+    Ok(())
+}
+
+/// Checks that the columns which identify a row can do so. Java can't load a table in which they can't.
+pub(crate) fn check_identifiers(schema: &Value) -> Result<()> {
+    for id in members(&schema["identifier-field-ids"]).iter().filter_map(Value::as_i64) {
+        let required = column_of(schema, id).filter(|(_, is_required)| *is_required);
+        let kind = required.and_then(|(column, _)| column["type"].as_str());
+        ensure!(
+            kind.is_some_and(|kind| !matches!(kind, "float" | "double")),
+            "An identifier field must be a required primitive column that is no float or double."
+        );
+    }
+    Ok(())
+}
+
+/// Checks that each transform of a spec or an order takes the type of its column. Java can't load a table otherwise.
+pub(crate) fn check_source_types(derived: &Value, schema: &Value) -> Result<()> {
+    for part in members(&derived["fields"]) {
+        let Some((column, _)) = part["source-id"].as_i64().and_then(|id| column_of(schema, id)) else { continue };
+        let transform = part["transform"].as_str().unwrap_or_default();
+        let kind = column["type"].as_str().and_then(|kind| kind.split(['(', '[']).next());
+        let fits = |kind: &str| match transform.split('[').next().unwrap_or_default() {
+            "bucket" => !matches!(kind, "boolean" | "float" | "double" | "variant" | "geometry" | "geography"),
+            "truncate" => matches!(kind, "int" | "long" | "decimal" | "string" | "binary"),
+            "year" | "month" | "day" => kind == "date" || kind.starts_with("timestamp"),
+            "hour" => kind.starts_with("timestamp"),
+            _ => true,
+        };
+        ensure!(
+            transform == "void" || kind.is_some_and(fits),
+            "The transform {transform} does not take its column's type."
+        );
+    }
+    Ok(())
 }
 
 /// Returns the columns that a field of a spec or an order is made from. Format 3 allows several.

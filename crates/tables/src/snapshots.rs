@@ -3,16 +3,19 @@
 use crate::error::{Error, Result, ensure};
 use crate::json::{self, field};
 use crate::metadata::{MAIN, Metadata, SNAPSHOTS};
+use crate::times;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// By how much one snapshot may raise the table's sequence number or its next row id. Neither can be lowered, so a number near
+/// the end of the range would lock all later writers out.
+const COUNTER_STEP_MAX: i64 = 1 << 44;
 const RETENTION_FIELDS: [&str; 3] = ["max-ref-age-ms", "max-snapshot-age-ms", "min-snapshots-to-keep"];
 
 /// Adds a snapshot, and returns its id.
-pub(crate) fn add(table: &mut Metadata, snapshot: &Value) -> Result<i64> {
+pub(crate) fn add(table: &mut Metadata, snapshot: &Value, now_ms: i64) -> Result<i64> {
     let id: i64 = field(snapshot, "snapshot-id")?;
     let parent: Option<i64> = field(snapshot, "parent-snapshot-id")?;
-    field::<i64>(snapshot, "timestamp-ms")?;
     field::<&str>(snapshot, "manifest-list")?;
     field::<Option<i32>>(snapshot, "schema-id")?;
     if table.format() > 1 || !snapshot["summary"].is_null() {
@@ -21,6 +24,7 @@ pub(crate) fn add(table: &mut Metadata, snapshot: &Value) -> Result<i64> {
     }
     ensure!(table.member(SNAPSHOTS, id).is_none(), "The snapshot {id} already exists.");
     let mut snapshot = json::without_nulls(snapshot);
+    times::admit(&mut snapshot, now_ms)?;
     if table.format() == 1 {
         snapshot.as_object_mut().and_then(|fields| fields.remove("sequence-number"));
     } else {
@@ -29,6 +33,10 @@ pub(crate) fn add(table: &mut Metadata, snapshot: &Value) -> Result<i64> {
         if sequence <= last && parent.is_some() {
             return Err(Error::Conflict(format!("The sequence number {sequence} is not after the table's {last}.")));
         }
+        ensure!(
+            sequence.saturating_sub(last) <= COUNTER_STEP_MAX,
+            "The sequence number is far beyond the table's {last}."
+        );
         table.root["last-sequence-number"] = sequence.max(last).into();
     }
     if table.format() >= 3 {
@@ -36,11 +44,32 @@ pub(crate) fn add(table: &mut Metadata, snapshot: &Value) -> Result<i64> {
         if first < table.number("next-row-id") {
             return Err(Error::Conflict(format!("The row id {first} has been given to another snapshot.")));
         }
-        let next = first.checked_add(rows).filter(|_| rows >= 0);
-        table.root["next-row-id"] = next.ok_or_else(|| Error::Invalid("added-rows is out of range.".into()))?.into();
+        let is_near = |next: &i64| rows >= 0 && next.saturating_sub(table.number("next-row-id")) <= COUNTER_STEP_MAX;
+        let next = first.checked_add(rows).filter(is_near);
+        let out_of_range = || Error::Invalid("first-row-id or added-rows is out of range.".into());
+        table.root["next-row-id"] = next.ok_or_else(out_of_range)?.into();
     }
     table.list_mut(SNAPSHOTS.list).push(snapshot);
     Ok(id)
+}
+
+/// Checks that the snapshots which a new one takes files from have not expired: a clean-up may have deleted those files.
+pub(crate) fn check_origins(table: &Metadata, snapshot: &Value) -> Result<()> {
+    // A cherry-pick names its source in the summary.
+    let source = snapshot["summary"]["source-snapshot-id"].as_str().and_then(|id| id.parse().ok());
+    let mut origins = [snapshot["parent-snapshot-id"].as_i64(), source].into_iter().flatten();
+    match origins.find(|id| *id > 0 && table.member(SNAPSHOTS, *id).is_none()) {
+        Some(id) => Err(Error::Conflict(format!("The snapshot {id}, which the new one builds on, has expired."))),
+        None => Ok(()),
+    }
+}
+
+/// Takes the snapshots out of the log that `main` has only passed within one commit: a query by time must not read half of a
+/// transaction.
+pub(crate) fn unlog_intermediate(table: &mut Metadata, added: &BTreeSet<i64>) {
+    let current = table.root["refs"][MAIN]["snapshot-id"].as_i64();
+    let is_intermediate = |id: i64| added.contains(&id) && Some(id) != current;
+    table.list_mut("snapshot-log").retain(|entry| !entry["snapshot-id"].as_i64().is_some_and(is_intermediate));
 }
 
 /// Sets a branch or a tag. `added` has the snapshots of this commit, which enter the log with their own times.

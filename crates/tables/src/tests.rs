@@ -1,5 +1,9 @@
 //! Tests of the documents through the crate's public items.
 
+mod history;
+mod names;
+mod references;
+
 use crate::*;
 use serde_json::{Value, json};
 
@@ -26,13 +30,21 @@ fn request(format: &str) -> Value {
     })
 }
 
+fn location() -> Location {
+    Location::of_new("d/", "t", &uuid_of(1)).unwrap()
+}
+
+fn created(kind: Kind, request: &Value) -> Result<Metadata> {
+    create(kind, request, &uuid_of(1), &location().url("lake"), 10)
+}
+
 fn table(format: &str) -> Metadata {
-    create(Kind::Table, "lake", &name("d.t"), &request(format), 1, 10).unwrap()
+    created(Kind::Table, &request(format)).unwrap()
 }
 
 fn commit(metadata: &Metadata, requirements: Value, updates: Value) -> Result<Metadata> {
     let commit = Commit::read(json!({ "requirements": requirements, "updates": updates }))?;
-    let next = commit.apply(metadata.clone(), "s3://lake/old", 20)?;
+    let next = commit.apply(metadata.clone(), "s3://lake/old", 200)?.metadata;
     assert_eq!(Metadata::parse(next.kind, &next.to_bytes()?).as_ref(), Ok(&next), "what is written can be read");
     Ok(next)
 }
@@ -63,7 +75,10 @@ fn a_new_table_has_fresh_ids_and_a_location_that_ends_in_its_uuid() {
     assert_eq!(schema["identifier-field-ids"], json!([2]));
     let part = &root["partition-specs"][0]["fields"][0];
     assert_eq!(json!([part["source-id"], part["field-id"], root["last-column-id"]]), json!([2, 1000, 3]));
-    assert_eq!(json!([root["default-sort-order-id"], root["properties"]]), json!([1, {}]));
+    assert_eq!(
+        json!([root["default-sort-order-id"], root["properties"]]),
+        json!([1, { "write.parquet.compression-codec": "zstd" }])
+    );
 }
 
 #[test]
@@ -133,7 +148,7 @@ fn unknown_fields_stay_and_unknown_updates_are_refused() {
 
 #[test]
 fn a_view_keeps_its_newest_versions() {
-    let mut view = create(Kind::View, "lake", &name("d.v"), &request("1"), 1, 10).unwrap();
+    let mut view = created(Kind::View, &request("1")).unwrap();
     for number in 2..=12 {
         let mut version = request("1")["view-version"].take();
         (version["schema-id"], version["representations"][0]["sql"]) = (json!(0), json!(format!("SELECT {number}")));
@@ -180,7 +195,7 @@ fn no_damaged_document_causes_a_panic_or_unreadable_metadata() {
             damaged(&updates).into_iter().filter(|it| commit(&table, json!([]), it.clone()).is_err()).count() > 100
         );
         for (odd, kind) in damaged(&request).iter().flat_map(|odd| [(odd, Kind::Table), (odd, Kind::View)]) {
-            if let Ok(new) = create(kind, "lake", &name("d.t"), odd, 1, 10) {
+            if let Ok(new) = created(kind, odd) {
                 assert_eq!(Metadata::parse(kind, &new.to_bytes().unwrap()), Ok(new));
             }
         }

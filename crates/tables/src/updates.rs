@@ -1,12 +1,14 @@
 //! Applies the updates of one commit to the metadata of a table or a view.
 
 use crate::error::{Error, Result, ensure};
+use crate::expiry::{EXPIRE_ACTION, Expiry};
 use crate::json::{self, field};
 use crate::location::parse_uuid;
 use crate::metadata::{Family, ID_NONE, Metadata, ORDERS, SCHEMAS, SPECS, VERSIONS};
 use crate::names::Kind;
 use crate::schema::{self, PARTITION_ID_NONE};
 use crate::snapshots;
+use crate::times::{self, REPAIR_TIMES_ACTION};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,11 +16,15 @@ use std::collections::{BTreeMap, BTreeSet};
 const VIEW_VERSIONS_KEPT: (&str, usize) = ("version.history.num-entries", 10);
 /// A view has no format of tables, so its columns may have the types of the newest.
 const FORMAT_OF_VIEW_COLUMNS: i64 = 3;
+/// The specification reserves the ids above this one.
+const COLUMN_ID_MAX: i64 = i32::MAX as i64 - 200;
 
 /// Metadata in the middle of a commit.
 pub(crate) struct Draft {
     pub metadata: Metadata,
     now_ms: i64,
+    /// Whether the commit creates the table, which may then bring a history of its own.
+    is_first: bool,
     last_added: BTreeMap<Family, i64>,
     added_snapshots: BTreeSet<i64>,
 }
@@ -26,7 +32,8 @@ pub(crate) struct Draft {
 impl Draft {
     /// Begins a commit.
     pub fn new(metadata: Metadata, now_ms: i64) -> Self {
-        Draft { metadata, now_ms, last_added: BTreeMap::new(), added_snapshots: BTreeSet::new() }
+        let is_first = metadata.uuid().is_empty();
+        Draft { metadata, now_ms, is_first, last_added: BTreeMap::new(), added_snapshots: BTreeSet::new() }
     }
 
     /// Applies one update.
@@ -38,6 +45,8 @@ impl Draft {
                     parse_uuid(field(update, "uuid")?).ok_or_else(|| Error::Invalid("uuid is no UUID.".into()))?;
                 self.set_once(self.metadata.uuid_field(), &uuid)?;
             }
+            // Trino sends a new location whenever it replaces a view. A view has no files that would have to be there.
+            (Kind::View, "set-location") if !self.is_first => drop(field::<&str>(update, "location")?),
             (_, "set-location") => {
                 self.set_once("location", field::<&str>(update, "location")?.trim_end_matches('/'))?
             }
@@ -92,8 +101,14 @@ impl Draft {
                 self.add(ORDERS, order, is_sorted.into())?;
             }
             "add-snapshot" => {
-                self.added_snapshots.insert(snapshots::add(table, json::object(update, "snapshot")?)?);
+                let snapshot = json::object(update, "snapshot")?;
+                if !self.is_first {
+                    snapshots::check_origins(table, snapshot)?;
+                }
+                self.added_snapshots.insert(snapshots::add(table, snapshot, self.now_ms)?);
             }
+            EXPIRE_ACTION => Expiry::of(table, field(update, "keep")?, self.now_ms)?.apply(table),
+            REPAIR_TIMES_ACTION => times::repair(table, self.now_ms),
             "set-snapshot-ref" => snapshots::set_reference(table, update, &self.added_snapshots, self.now_ms)?,
             "remove-snapshots" => snapshots::remove(table, &field(update, "snapshot-ids")?),
             "remove-snapshot-ref" => drop(table.map_mut("refs").remove(field::<&str>(update, "ref-name")?)),
@@ -137,6 +152,9 @@ impl Draft {
         if metadata.kind == Kind::Table {
             let highest = schema::column_ids(new, metadata.format())?.last().copied().unwrap_or(0);
             let stated = field::<Option<i32>>(update, "last-column-id")?.map_or(0, i64::from);
+            ensure!(highest.max(stated) <= COLUMN_ID_MAX, "The ids of columns end at {COLUMN_ID_MAX}.");
+            schema::check_identifiers(new)?;
+            schema::check_new_columns(new, "", metadata.format(), &mut BTreeSet::new())?;
             metadata.root["last-column-id"] = metadata.number("last-column-id").max(highest).max(stated).into();
         } else {
             schema::column_ids(new, FORMAT_OF_VIEW_COLUMNS)?;
@@ -183,7 +201,6 @@ impl Draft {
     }
 
     fn add_version(&mut self, version: &Value) -> Result<()> {
-        field::<i64>(version, "timestamp-ms")?;
         field::<BTreeMap<&str, &str>>(version, "summary")?;
         field::<Vec<&str>>(version, "default-namespace")?;
         field::<Option<&str>>(version, "default-catalog")?;
@@ -196,6 +213,7 @@ impl Draft {
             }
         }
         let mut version = json::without_nulls(version);
+        times::admit(&mut version, self.now_ms)?;
         version["schema-id"] = self.resolve(SCHEMAS, field(&version, "schema-id")?)?.into();
         self.add(VERSIONS, version, 1)
     }
@@ -222,8 +240,17 @@ impl Draft {
 
     /// Ends the commit.
     pub fn finish(self) -> Result<Metadata> {
-        let Draft { mut metadata, now_ms, .. } = self;
+        let Draft { mut metadata, now_ms, last_added, added_snapshots, .. } = self;
         if metadata.kind == Kind::Table {
+            for family in [SPECS, ORDERS]
+                .into_iter()
+                .filter(|it| last_added.contains_key(it) || last_added.contains_key(&SCHEMAS))
+            {
+                if let Some((derived, columns)) = metadata.current(family).zip(metadata.current(SCHEMAS)) {
+                    schema::check_source_types(derived, columns)?;
+                }
+            }
+            snapshots::unlog_intermediate(&mut metadata, &added_snapshots);
             let latest_ms = metadata.number("last-updated-ms").max(snapshots::last_logged_ms(&metadata));
             metadata.root["last-updated-ms"] = now_ms.max(latest_ms).into();
         }

@@ -74,6 +74,9 @@ pub struct RecoverBucket {
     /// Why: `job list` shows it.
     #[arg(long, default_value = "", value_parser = reason::any)]
     pub reason: String,
+    /// The caller has checked that the Iceberg tables will be whole.
+    #[arg(skip)]
+    pub are_tables_checked: bool,
 }
 
 /// Reads a time that a person has typed, in milliseconds since 1970.

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use plinth_diagnostics::answer::Time;
 use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_diagnostics::wording::time_text;
-use plinth_protocol::bucket::snapshots::{Derivation, Moment, OriginKind, RecoverKeys};
+use plinth_protocol::bucket::snapshots::{Derivation, Moment, OriginKind, RecoverKeys, RecoveryState};
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{CreateJob, JobKind, JobsQuery, Query, Reply};
 use plinth_protocol::object::{BucketRow, KEY_BYTES_MAX};
@@ -43,13 +43,13 @@ pub(crate) async fn clone(operator: &Operator, args: &CloneSnapshot) -> Result<R
     request(operator, JobKind::Clone, clone.to_bytes(), &args.reason, args.wait, &note).await
 }
 
-/// Requests the recovery of a bucket to a time.
-pub(crate) async fn recover(operator: &Operator, args: &RecoverBucket) -> Result<Report<JobChange>, Error> {
+/// Returns the moment that a recovery goes back to.
+pub async fn moment_of(operator: &Operator, args: &RecoverBucket) -> Result<Moment, Error> {
     if args.prefix.len() > KEY_BYTES_MAX {
         return Err(Error::new(ErrorCode::Invalid, "--prefix is longer than any key"));
     }
     let bucket = find(operator, &args.bucket).await?.bucket;
-    let moment = match &args.snapshot {
+    Ok(match &args.snapshot {
         None => Moment { bucket, at: HybridTime::from_millis(args.at.unwrap_or_default()), reach: None },
         Some(name) => {
             let snapshot = find(operator, name).await?;
@@ -57,9 +57,13 @@ pub(crate) async fn recover(operator: &Operator, args: &RecoverBucket) -> Result
             let wrong = || Error::new(ErrorCode::Invalid, format!("{name} is no snapshot of {}", args.bucket));
             shown.filter(|moment| moment.bucket == bucket && snapshot.rules().is_snapshot()).ok_or_else(wrong)?
         }
-    };
+    })
+}
+
+/// Requests the recovery of a bucket to a time.
+pub(crate) async fn recover(operator: &Operator, args: &RecoverBucket) -> Result<Report<JobChange>, Error> {
     let first = RecoverKeys {
-        moment,
+        moment: moment_of(operator, args).await?,
         prefix: args.prefix.clone(),
         after: None,
         began: None,
@@ -68,6 +72,7 @@ pub(crate) async fn recover(operator: &Operator, args: &RecoverBucket) -> Result
         erased: Default::default(),
     };
     let state = operator.client.recover_keys(first).await?.map_err(|refusal| refused(&refusal))?;
+    let state = RecoveryState { are_tables_checked: args.are_tables_checked, ..state };
     request(operator, JobKind::Recover, state.to_bytes(), &args.reason, args.wait || args.dry_run, "").await
 }
 

@@ -33,6 +33,8 @@ pub struct ErasureCheck {
     pub prefixes: Vec<String>,
     /// Empty below feature level 19.
     pub entries: Vec<MatchedEntry>,
+    /// The Iceberg and Delta tables that have some of the keys among their files, each as BUCKET/FOLDER/.
+    pub tables: Vec<String>,
 }
 
 /// What one key or prefix matches now.

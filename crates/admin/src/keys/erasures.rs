@@ -10,12 +10,12 @@ use crate::iam::calls::invalid;
 use crate::operator::{Operator, unexpected};
 use crate::report::Report;
 use plinth_diagnostics::answer::Either;
-use plinth_diagnostics::error::{Error, Exit};
+use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use plinth_diagnostics::wording::{bytes_text, count_text};
 use plinth_keys::erasure::{RemainingCopy, describe};
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::keys::erasure::{
-    ConfirmErasure, ERASURE_BUCKETS_MAX, Matches, SELECTORS_MAX, Selector, StartErasure,
+    ConfirmErasure, ERASURE_BUCKETS_MAX, ERASURE_TABLES_MAX, Matches, SELECTORS_MAX, Selector, StartErasure,
 };
 use plinth_protocol::meta::{AdminRequest, ErasureCommand, JOB_TEXT_BYTES_MAX, Outcome, Reply};
 use plinth_protocol::object::{BucketRow, KEY_BYTES_MAX, check_key};
@@ -25,7 +25,9 @@ fn selectors(args: &requests::StartErasure) -> Result<Vec<Selector>, Error> {
     let given = args.key.iter().map(|key| (key, false)).chain(args.prefix.iter().map(|prefix| (prefix, true)));
     let all = BTreeSet::from_iter(given.map(|(key, is_prefix)| Selector { key: key.clone(), is_prefix }));
     Err(invalid(match () {
-        () if all.len() > SELECTORS_MAX => format!("one erasure has at most {SELECTORS_MAX} keys and prefixes"),
+        () if all.len() > SELECTORS_MAX => format!(
+            "one erasure has at most {SELECTORS_MAX} keys and prefixes: divide a longer list with split -l {SELECTORS_MAX}"
+        ),
         () if all.iter().any(|it| check_key(&it.key).is_err()) => {
             format!("a key or a prefix has 1 to {KEY_BYTES_MAX} bytes. For a whole bucket: plinth shred bucket")
         }
@@ -80,6 +82,37 @@ async fn count(
     Ok((entries, text))
 }
 
+/// Returns the tables that have selected keys among their files.
+async fn tables(operator: &Operator, rows: &[BucketRow], all: &[Selector]) -> Result<Vec<String>, Error> {
+    let mut tables = Vec::new();
+    for row in rows.iter().filter(|_| operator.client.map().has(Feature::CountedErasures)) {
+        let folders = operator.client.tables_around(row.bucket, all).await?;
+        tables.extend(folders.iter().map(|folder| format!("{}/{folder}", row.name)));
+    }
+    Ok(tables)
+}
+
+fn table_warning(table: &str) -> String {
+    format!("The keys are files of the table {table:?}. Erasing a file that it uses destroys other people's rows too.")
+}
+
+/// Refuses an erasure in tables, unless its request accepts the risk.
+fn check_tables(args: &requests::StartErasure, tables: &[String]) -> Result<(), Error> {
+    let Some(first) = tables.first() else { return Ok(()) };
+    if tables.len() > ERASURE_TABLES_MAX {
+        return Err(invalid(format!("one erasure touches at most {ERASURE_TABLES_MAX} tables: start several")));
+    }
+    if args.allow_in_use {
+        return Ok(());
+    }
+    let text = format!(
+        "{} Nothing was changed. Run plinth erasure start with a key of the bucket's account in AWS_ACCESS_KEY_ID and \
+         AWS_SECRET_ACCESS_KEY, so that it can check an Iceberg table. To erase without that check, add --allow-in-use",
+        table_warning(first)
+    );
+    Err(Error::new(ErrorCode::Conflict, text))
+}
+
 fn show_check(check: ErasureCheck) -> Report<ErasureCheck> {
     let entries = match check.entries.is_empty() {
         true => format!("KEYS     {:?}\nPREFIXES {:?}\n", check.keys, check.prefixes),
@@ -104,6 +137,7 @@ pub(crate) async fn verify(operator: &Operator, id: u64) -> Result<Report<Erasur
     rows.sort_by(|one, other| one.name.cmp(&other.name));
     rows.dedup_by_key(|it| it.bucket);
     let (entries, _) = count(operator, &rows, &row.selectors).await?;
+    let tables = tables(operator, &rows, &row.selectors).await?;
     let (exit, verdict) = match () {
         () if entries.iter().any(|it| it.versions + it.uploads > 0 || !it.other_spellings.is_empty()) => {
             (Exit::Problem, "Objects remain")
@@ -118,6 +152,7 @@ pub(crate) async fn verify(operator: &Operator, id: u64) -> Result<Report<Erasur
         keys,
         prefixes,
         entries,
+        tables,
     });
     Ok(Report { exit, text: format!("{}{verdict}. For other copies: plinth erasure show {id}", report.text), ..report })
 }
@@ -151,10 +186,13 @@ pub(crate) async fn start_until(
         )));
     }
     let (entries, warnings) = count(operator, &rows, &selectors).await?;
+    let tables = tables(operator, &rows, &selectors).await?;
     let Some(reason) = args.reason.as_deref().filter(|_| args.confirm.is_some()) else {
+        let warnings =
+            warnings + &String::from_iter(tables.iter().map(|it| format!("WARNING: {}\n", table_warning(it))));
         let (buckets, keys, prefixes) =
             (rows.into_iter().map(|it| it.name).collect(), args.key.clone(), args.prefix.clone());
-        let mut report = show_check(ErasureCheck { account: row.owner, buckets, keys, prefixes, entries });
+        let mut report = show_check(ErasureCheck { account: row.owner, buckets, keys, prefixes, entries, tables });
         report.text += &warnings;
         let open = args.prefix.iter().filter(|prefix| !prefix.ends_with('/'));
         report.text.extend(open.map(|it| {
@@ -166,12 +204,14 @@ pub(crate) async fn start_until(
         );
         return Ok(report.first());
     };
+    check_tables(args, &tables)?;
     let start = StartErasure {
         buckets: rows.iter().map(|it| it.bucket).collect(),
         selectors,
         reason: bounded(reason)?,
         found: Vec::new(),
         until,
+        tables: Vec::new(),
     };
     match operator.change(ErasureCommand::StartErasure(start).into()).await? {
         Outcome::Changed(id) => show(operator, id).await.map(|it| Report { text: it.text + &warnings, ..it }.second()),

@@ -161,6 +161,9 @@ pub struct StartErasure {
     /// The request or the decision behind it. The certificate shows it.
     #[arg(long, value_parser = reason::required)]
     pub reason: Option<String>,
+    /// Also erases files that an Iceberg or Delta table may still use. That destroys all rows in them, and breaks the table.
+    #[arg(long)]
+    pub allow_in_use: bool,
 }
 
 /// The request of `plinth erasure list`.

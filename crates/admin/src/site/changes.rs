@@ -40,7 +40,17 @@ pub(crate) async fn accept(operator: &Operator, request: &AcceptSiteChange) -> R
             // The certificate shows the reason, and must not claim more than was erased.
             let limit = change.until.map(|until| format!(" (versions written up to {})", time_text(until.millis())));
             let reason = reason.map(|reason| reason + &limit.unwrap_or_default());
-            let erasure = StartErasure { bucket, key, prefix, file: None, prefix_file: None, confirm, reason };
+            // The other site has decided about its tables.
+            let erasure = StartErasure {
+                bucket,
+                key,
+                prefix,
+                file: None,
+                prefix_file: None,
+                confirm,
+                reason,
+                allow_in_use: true,
+            };
             erasures::start_until(operator, &erasure, change.until).await?.text
         }
         Destruction::Shred(_) => {

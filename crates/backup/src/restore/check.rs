@@ -8,6 +8,7 @@
 use super::prepared::Restore;
 use super::request::Count;
 use super::source::{Sample, Selection, Source, as_loss};
+use super::tables::Sightings;
 use crate::contents::BlobId;
 use crate::replay::Version;
 use crate::restore_error::{RestoreError, Result};
@@ -32,6 +33,7 @@ struct Tally {
     /// Versions of a storage class that the target has no pool for.
     unmapped: Count,
     bytes: Count,
+    tables: Mutex<Sightings>,
     /// The lost ones, and the reasons of the first few.
     lost: Mutex<(LostVersions, Vec<String>)>,
 }
@@ -84,6 +86,11 @@ impl Restore {
             if plan.selection.keys.is_exact && tally.versions.get() + tally.erased.get() == 0 {
                 return Err(self.absent(format!("object {}/{}", plan.source.name, plan.selection.keys.prefix)));
             }
+            let seen = std::mem::take(&mut *tally.tables.lock().unwrap_or_else(PoisonError::into_inner));
+            for (table, is_in_doubt) in self.judge_tables(plan, &seen).await? {
+                self.forecast.tables_in_doubt.extend(is_in_doubt.then(|| table.clone()));
+                self.forecast.tables.push(table);
+            }
             self.forecast.versions += tally.versions.get();
             self.forecast.erased += tally.erased.get();
             for (count, what) in [
@@ -119,7 +126,13 @@ impl Restore {
         let (tally, reads) = (Arc::<Tally>::default(), self.request.reads_first && !self.request.only_lost);
         let map = self.target.map();
         let check = |mut batch: Vec<Version>| {
-            tally.erased.add(batch.extract_if(.., |it| selection.erased.contains(&it.key, &it.row)).count() as u64);
+            let mut tables = tally.tables.lock().unwrap_or_else(PoisonError::into_inner);
+            batch.retain(|version| {
+                let is_erased = selection.erased.contains(&version.key, &version.row);
+                tables.handle_version(version, is_erased);
+                tally.erased.add(is_erased.into());
+                !is_erased
+            });
             tally.unmapped.add(batch.iter().filter(|it| map.pools().mapping(it.row.class).is_none()).count() as u64);
             let (source, tally, progress) = (self.source.clone(), tally.clone(), self.progress.clone());
             async move {

@@ -7,6 +7,7 @@ use super::plan::derived_id;
 use super::prepared::{BucketPlan, Restore};
 use super::request::{Count, Progress};
 use super::source::Source;
+use super::tables::{folder_of_pointer, has_object};
 use super::target_cluster::{TRIES_MAX, ask, commit, decided, unexpected, with_tries};
 use crate::replay::Version;
 use crate::restore_error::{Result, failed};
@@ -22,8 +23,9 @@ use plinth_protocol::replication::Replicated;
 use plinth_protocol::stripe::Owner;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{FailureKind, GroupId, HybridTime, RequestId, UploadId, VersionId};
+use plinth_tables::{INDEX_KEY, NAMES_MAX};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
 /// Versions of one batch that are written at a time, and parts of one version.
 const VERSIONS_AT_A_TIME: usize = 16;
@@ -313,11 +315,18 @@ impl Copier {
         let (bucket, keys) = (self.bucket.bucket, &plan.selection.keys);
         let (prefix, limit) = (keys.prefix.clone(), LIST_ENTRIES_MAX);
         let mut query = ListQuery { bucket, prefix, delimiter: None, after: None, after_prefix: false, limit };
+        let keeps_index = !keys.contains(INDEX_KEY) && has_object(&self.target, bucket, INDEX_KEY).await?;
         loop {
             let (page, mut markers) = (self.target.list(query.clone()).await?, Vec::new());
             query.after = page.entries.last().map(|(key, _)| key.clone()).or(query.after);
             for (key, _) in page.entries.into_iter().filter(|(key, row)| keys.contains(key) && row.modified < before) {
                 if !self.source.rows.has_object(plan.source.bucket, &key)? {
+                    if let Some(folder) = folder_of_pointer(&key).filter(|_| keeps_index) {
+                        let mut tables = self.progress.removed_tables.lock().unwrap_or_else(PoisonError::into_inner);
+                        if tables.len() < NAMES_MAX {
+                            tables.push(format!("{}/{folder}", plan.name));
+                        }
+                    }
                     let id = self.target.draw().max(1);
                     let row = ObjectRow::new(0, Etag { md5: [0; 16], parts: None }, before, RequestId(id));
                     let row = ObjectRow { marker: true, version: self.has_versions().then_some(VersionId(id)), ..row };

@@ -126,6 +126,8 @@ pub struct Progress {
     pub bytes: Count,
     /// Living objects that the backup lacks, and that were deleted or got a delete marker.
     pub removed: Count,
+    /// The Iceberg tables among them that a catalog may still name, each as `BUCKET/FOLDER/`.
+    pub removed_tables: Mutex<Vec<String>>,
 }
 
 /// What a restore is going to do.
@@ -150,6 +152,10 @@ pub struct Forecast {
     pub erased: u64,
     /// The kinds of state that no such restore brings back.
     pub not_restored: Vec<&'static str>,
+    /// The Iceberg tables that it touches, each as `BUCKET/FOLDER/`.
+    pub tables: Vec<String>,
+    /// Those of them that it may leave unreadable.
+    pub tables_in_doubt: Vec<String>,
     /// What is left out on purpose.
     pub notes: Vec<String>,
     /// The name that must be confirmed, because something living is written over.

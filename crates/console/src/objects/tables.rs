@@ -7,7 +7,7 @@ use bytes::Bytes;
 use plinth_diagnostics::answer::Time;
 use plinth_remote::Method;
 use plinth_tables::{Entry, INDEX_BYTES_MAX, INDEX_KEY, Index, Kind, METADATA_BYTES_MAX, Metadata};
-use plinth_tables::{POINTER_BYTES_MAX, Pointer};
+use plinth_tables::{Name, POINTER_BYTES_MAX, Pointer};
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
@@ -72,40 +72,35 @@ impl Objects {
         Ok(self.call(request).await.map_err(refusal_of)?.body)
     }
 
-    /// Returns all tables and views by their whole names; nothing if the bucket is no warehouse.
-    async fn entries(&self, bucket: &str) -> Result<Option<Vec<(String, Entry)>>, Refusal> {
+    /// Reads the index; nothing if the bucket is no warehouse.
+    async fn index(&self, bucket: &str) -> Result<Option<Index>, Refusal> {
         let request = on_object(Method::GET, bucket, INDEX_KEY)?.answer_bytes_max(INDEX_BYTES_MAX);
         let document = match self.call(request).await {
             Err(error) if error.code() == Some("NoSuchKey") => return Ok(None),
             answer => answer.map_err(refusal_of)?.body,
         };
-        let (index, mut all) = (Index::parse(bucket, &document).map_err(Refusal::conflict)?, Vec::new());
-        for namespace in index.namespaces() {
-            let entries = index.entries(namespace).map_err(Refusal::conflict)?;
-            all.extend(entries.iter().map(|(name, entry)| (format!("{namespace}.{name}"), entry.clone())));
-        }
-        Ok(Some(all))
+        Index::parse(bucket, &document).map(Some).map_err(Refusal::conflict)
     }
 
     /// Lists the tables and views of a bucket.
     pub async fn tables(&self, bucket: &str) -> Result<WarehouseList, Refusal> {
         let _place = DOCUMENTS.acquire().await.map_err(Refusal::unavailable)?;
-        let entries = self.entries(bucket).await?;
-        let item = |(name, entry): (String, Entry)| WarehouseEntry {
-            name,
+        let index = self.index(bucket).await?;
+        let item = |(name, entry): (Name, &Entry)| WarehouseEntry {
+            name: name.to_string(),
             view: entry.kind == Kind::View,
             prefix: entry.location.prefix(),
         };
-        Ok(WarehouseList { warehouse: entries.is_some(), items: entries.into_iter().flatten().map(item).collect() })
+        Ok(WarehouseList { warehouse: index.is_some(), items: index.iter().flat_map(Index::named).map(item).collect() })
     }
 
     /// Describes a table or a view by its whole name.
     pub async fn table(&self, bucket: &str, name: &str) -> Result<WarehouseTable, Refusal> {
         let _place = DOCUMENTS.acquire().await.map_err(Refusal::unavailable)?;
-        let mut found = self.entries(bucket).await?.unwrap_or_default();
-        found.retain(|(known, _)| known == name);
-        let entry = match &found[..] {
-            [(_, entry)] => entry,
+        let index = self.index(bucket).await?.unwrap_or_default();
+        let found = Vec::from_iter(index.named().filter(|(known, _)| known.to_string() == name));
+        let (entry, outside_namespace) = match &found[..] {
+            [(name, entry)] => (*entry, index.is_outside_its_namespace(name, entry)),
             [] => return Err(Refusal::not_found(format!("{bucket} has no table {name}"))),
             _ => return Err(Refusal::conflict(format!("several names are spelled {name}"))),
         };
@@ -121,6 +116,7 @@ impl Objects {
             name: name.into(),
             view: entry.kind == Kind::View,
             prefix: entry.location.prefix(),
+            outside_namespace,
             format,
             rows,
             bytes,

@@ -3,6 +3,7 @@
 use super::buckets::{path_of, tabs};
 use super::context::{Content, View, items, word};
 use crate::page::{Block, Cell};
+use plinth_diagnostics::wording::shell_word;
 use plinth_remote::encode;
 use serde_json::Value;
 
@@ -75,12 +76,47 @@ async fn table(view: &View) -> Content {
     ];
     let schema = view.t("Schema", "Lược đồ");
     let columns = Block::Table(schema, heads, items(&table["columns"]).iter().map(column).collect());
-    let mut blocks = vec![tabs(view, ""), Block::Facts(facts), Block::Heading(schema), columns];
+    let mut blocks = vec![tabs(view, ""), Block::Facts(facts)];
+    blocks.extend((table["outside_namespace"] == true).then(|| {
+        Block::text(view.t(
+            "Its folder is outside that of its namespace. Policies for the namespace's folder do not cover it.",
+            "Thư mục của bảng nằm ngoài thư mục của không gian tên. Chính sách cho thư mục của không gian tên không áp dụng cho bảng này.",
+        ))
+    }));
+    blocks.extend([Block::Heading(schema), columns]);
     blocks.extend(shown(view, &table["columns"], &table["column_count"]));
     if table["view"] != true {
         blocks.extend(snapshots(view, &table));
+        blocks.extend(commands(view));
     }
     Ok((format!("{}: {}", view.get("bucket"), view.get("name")), blocks))
+}
+
+/// The commands that look after a table. They need a key of the bucket's account, and an operator's profile.
+fn commands(view: &View) -> Vec<Block> {
+    let table = format!("{} {}", shell_word(view.get("bucket")), shell_word(view.get("name")));
+    let line = |purpose: &str, command: String| Block::Line(vec![Cell::Text(purpose.into()), Cell::Code(command)]);
+    vec![
+        Block::Heading(view.t("Maintenance", "Bảo trì")),
+        line(
+            view.t("To check that every snapshot has its files:", "Để kiểm tra mọi bản chụp còn đủ tệp:"),
+            format!("plinth table check {table}"),
+        ),
+        line(
+            view.t(
+                "To see which old snapshots and unused files can go:",
+                "Để xem các bản chụp cũ và tệp không dùng có thể xóa:",
+            ),
+            format!("plinth table clean {table}"),
+        ),
+        line(
+            view.t(
+                "To see whether it can go back to a time:",
+                "Để xem có thể khôi phục bảng về một thời điểm hay không:",
+            ),
+            format!("plinth table recover {table} --at '1h ago' --dry-run"),
+        ),
+    ]
 }
 
 fn snapshots(view: &View, table: &Value) -> Vec<Block> {

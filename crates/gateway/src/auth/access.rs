@@ -399,7 +399,13 @@ impl<'a> Access<'a> {
             })
         };
         let is_labelled = || self.account() != Some(&bucket.owner) && self.directory.label(bucket).is_some();
-        if (self.is_closed_to_caller(bucket) || is_labelled()) && !has_share() {
+        // The policy that protects the index only denies.
+        let admits_no_other_account = || {
+            let policy = self.directory.bucket(&bucket.owner, bucket.bucket).and_then(|entry| entry.policy.as_ref());
+            self.settings(bucket).acl.is_none() && !policy.is_some_and(plinth_iam::policy::Policy::allows_anything)
+        };
+        let is_closed = self.account() != Some(&bucket.owner) && admits_no_other_account();
+        if (is_closed || is_labelled()) && !has_share() {
             return Err(Code::AccessDenied.into());
         }
         Ok(Grant::of_index(bucket, writes))

@@ -677,6 +677,7 @@ pub const HEADERS: &[HeaderRow] = &[
     header("x-amz-rename-source-if-modified-since", &[RenameObject]),
     header("x-amz-rename-source-if-unmodified-since", &[RenameObject]),
     one_of("x-plinth-commit-version", &[Commit], &["1"], NotImplemented),
+    header("x-plinth-exact-times", &[ListObjectVersions]),
     // Replicas.
     header("x-plinth-replica", &[PutObject, CreateMultipartUpload, DeleteObject, UpdateReplica]),
     // Multipart and attributes.

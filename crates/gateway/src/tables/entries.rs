@@ -2,22 +2,21 @@
 
 use plinth_iam::principal::Folder;
 use plinth_iam::{Action, Grant};
-use plinth_protocol::meta::ListQuery;
 use plinth_tables::json::field;
 use plinth_tables::{Entry, Index, Kind, Location, Metadata, Name, Namespace};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use super::error::{CatalogError, CatalogResult};
+use super::walk::Walk;
 use super::warehouse::Warehouse;
-use super::{namespaces, tokens};
+use super::{namespaces, ownership, routes, tokens};
 use crate::error::{Code, S3Error};
-use crate::granted_store::GRANTED_BUCKET;
 use crate::ops::object::whole;
 
 const DELEGATION_HEADER: &str = "x-iceberg-access-delegation";
 /// Keys that a purge lists and deletes at a time.
-const PURGED_AT_ONCE: usize = 64;
+const PURGED_AT_ONCE: u32 = 64;
 
 /// Lists the tables or the views of a namespace that the caller may load, on one page.
 pub(super) async fn list(warehouse: &mut Warehouse<'_>, kind: Kind, namespace: &Namespace) -> CatalogResult<Value> {
@@ -42,9 +41,8 @@ pub(super) async fn readable(warehouse: &mut Warehouse<'_>, kind: Kind, name: &N
 /// Loads a table or a view.
 pub(super) async fn load(warehouse: &mut Warehouse<'_>, kind: Kind, name: &Name) -> CatalogResult<Value> {
     let entry = warehouse.find(kind, name).await?;
-    let (pointer, _) = warehouse.pointer(name, &entry).await?;
-    let loaded = warehouse.metadata_of(&entry, &pointer).await?;
-    let mut answer = settings(warehouse, &entry).await?;
+    let (_, loaded) = warehouse.current(name, &entry).await?;
+    let mut answer = settings(warehouse, name, &entry).await?;
     add_metadata(&mut answer, loaded.metadata, Some(loaded.url));
     Ok(answer)
 }
@@ -57,10 +55,14 @@ pub(super) fn add_metadata(answer: &mut Value, metadata: Metadata, url: Option<S
     }
 }
 
+fn origin(warehouse: &Warehouse<'_>) -> String {
+    format!("{}://{}", warehouse.head.scheme(), warehouse.head.host())
+}
+
 /// Adds the settings with which clients reach this endpoint. Without a region PyIceberg would ask AWS, and ClickHouse
 /// needs the last slash.
 fn with_endpoint(warehouse: &Warehouse<'_>, mut config: Value) -> Value {
-    config["s3.endpoint"] = format!("{}://{}/", warehouse.head.scheme(), warehouse.head.host()).into();
+    config["s3.endpoint"] = format!("{}/", origin(warehouse)).into();
     config["s3.path-style-access"] = "true".into();
     for name in ["s3.region", "client.region"] {
         config[name] = warehouse.inner.config.region.as_str().into();
@@ -76,7 +78,7 @@ pub(super) async fn credentials(warehouse: &Warehouse<'_>, location: &Location) 
 }
 
 /// Returns what the answer for a table or a view has beside its metadata: credentials too, if the client asks for them.
-pub(super) async fn settings(warehouse: &Warehouse<'_>, entry: &Entry) -> CatalogResult<Value> {
+pub(super) async fn settings(warehouse: &Warehouse<'_>, name: &Name, entry: &Entry) -> CatalogResult<Value> {
     let is_asked = warehouse.head.header(DELEGATION_HEADER)?.is_some_and(|it| it.contains("vended-credentials"));
     if entry.kind == Kind::View || !is_asked {
         return Ok(json!({ "config": with_endpoint(warehouse, json!({})) }));
@@ -84,6 +86,9 @@ pub(super) async fn settings(warehouse: &Warehouse<'_>, entry: &Entry) -> Catalo
     let mut answer = credentials(warehouse, &entry.location).await?;
     // Older clients look only here.
     answer["config"] = answer["storage-credentials"][0]["config"].clone();
+    // Without this, Java keeps its first credentials until they have expired.
+    let renewal = origin(warehouse) + &routes::credentials_path(warehouse.bucket, name);
+    answer["config"]["client.refresh-credentials-endpoint"] = renewal.into();
     Ok(answer)
 }
 
@@ -110,8 +115,9 @@ pub(super) async fn rename(warehouse: &mut Warehouse<'_>, kind: Kind, request: &
     let (bucket, new) = (warehouse.bucket, destination.namespace.folder() + &destination.name);
     warehouse.trace.audit(|record| record.handle_other("IcebergNewName", (bucket, new.as_str()), None, None));
     namespaces::authorise_change(warehouse, &destination.namespace).await?;
-    let change = |index: &mut Index| take(index, &source, &entry).and_then(|()| index.add(&destination, entry.clone()));
-    warehouse.change_index(change).await
+    let change =
+        |index: &mut Index| take(index, &source, &entry).and_then(|()| index.add_renamed(&destination, entry.clone()));
+    warehouse.change_index(&destination.namespace, change).await
 }
 
 /// Drops a table or a view. A purge then deletes its files.
@@ -120,14 +126,9 @@ pub(super) async fn remove(warehouse: &mut Warehouse<'_>, kind: Kind, name: &Nam
     let entry = droppable(warehouse, kind, name).await?;
     let prefix = entry.location.prefix();
     if purges {
-        if !entry.has_own_folder() {
-            let message =
-                "The location does not end in the table's UUID, so it may hold other data. Drop without a purge.";
-            return Err(CatalogError::invalid(message));
-        }
-        warehouse.access.may_list(&prefix)?;
+        Box::pin(ownership::check_purge(warehouse, name, &entry)).await?;
     }
-    warehouse.change_index(|index| take(index, name, &entry)).await?;
+    warehouse.change_index(&name.namespace, |index| take(index, name, &entry)).await?;
     if !purges {
         return Ok(());
     }
@@ -141,21 +142,10 @@ pub(super) async fn remove(warehouse: &mut Warehouse<'_>, kind: Kind, name: &Nam
 
 /// Deletes the current objects below a prefix, each with the caller's grant.
 async fn purge(warehouse: &mut Warehouse<'_>, prefix: &str) -> CatalogResult<()> {
-    let mut after: Option<String> = None;
-    loop {
-        warehouse.access.refresh().await?;
-        let (grant, limit) = (warehouse.access.may_list(prefix)?, PURGED_AT_ONCE as u32);
-        let query = ListQuery {
-            bucket: GRANTED_BUCKET,
-            prefix: prefix.into(),
-            delimiter: None,
-            after: after.clone(),
-            after_prefix: false,
-            limit,
-        };
-        let mut page = warehouse.store.list(&grant, query).await?;
+    let mut walk = Walk::new(prefix, PURGED_AT_ONCE);
+    while let Some(objects) = walk.next(warehouse).await? {
         let mut grants: Vec<Grant> = Vec::new();
-        for (key, _) in &page.entries {
+        for (key, _) in &objects {
             grants.push(warehouse.authorise(Action::DeleteObject, key, None).await?);
         }
         if let Some(meter) = &mut warehouse.trace.meter {
@@ -164,14 +154,15 @@ async fn purge(warehouse: &mut Warehouse<'_>, prefix: &str) -> CatalogResult<()>
         let mut deletes = JoinSet::new();
         for grant in grants {
             let store = warehouse.store.clone();
-            deletes.spawn(async move { whole::delete(&store, &grant).await });
+            deletes.spawn(async move { (whole::delete(&store, &grant, None).await, grant) });
         }
-        while let Some(deleted) = deletes.join_next().await {
-            deleted.map_err(|error| S3Error::from(Code::InternalError).because(error))??;
+        let mut outcome = Ok(());
+        while let Some(ended) = deletes.join_next().await {
+            let (deleted, grant) = ended.map_err(|error| S3Error::from(Code::InternalError).because(error))?;
+            warehouse.record_deletion(grant.key().unwrap_or_default(), deleted.as_ref().err());
+            outcome = outcome.and(deleted);
         }
-        after = page.entries.pop().map(|(key, _)| key).or(after);
-        if !page.more {
-            return Ok(());
-        }
+        outcome?;
     }
+    Ok(())
 }

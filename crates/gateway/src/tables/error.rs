@@ -16,6 +16,8 @@ pub(super) struct CatalogError {
     pub message: String,
     /// The error of the gateway's other parts, for the log and the audit trail.
     pub cause: Option<S3Error>,
+    /// Whether it is the error of a write that may have taken effect.
+    pub may_have_written: bool,
 }
 
 /// What an endpoint answers.
@@ -24,7 +26,7 @@ pub(super) type CatalogResult<T> = Result<T, CatalogError>;
 impl CatalogError {
     /// Makes an error. The message is cut, since it may quote the request.
     pub fn new(status: StatusCode, kind: &'static str, message: &str) -> Self {
-        CatalogError { status, kind, message: echo(message).to_owned(), cause: None }
+        CatalogError { status, kind, message: echo(message).to_owned(), cause: None, may_have_written: false }
     }
 
     /// The request or a stored document is at fault.
@@ -40,6 +42,16 @@ impl CatalogError {
     /// The request can't be served now, or its outcome is not known.
     pub fn unavailable(message: &str) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailableException", message)
+    }
+
+    /// Makes it an error after which the client keeps its files.
+    pub fn of_unknown_outcome(self) -> Self {
+        Self::unavailable(&self.message)
+    }
+
+    /// Makes the error of a write. Only a refusal proves that nothing was written.
+    pub fn of_write(error: S3Error) -> Self {
+        CatalogError { may_have_written: error.status().is_server_error(), ..error.into() }
     }
 
     /// The bucket does not exist, or has no index.

@@ -1,8 +1,9 @@
 //! Keeps the parsed indexes of warehouses, so that a request costs the same however many tables there are.
 //!
-//! Each request still reads the index's row, and compares its ETag.
+//! Each request still reads the index's row, and compares its ETag. It also opens the index's key, which a shred destroys.
 
 use plinth_protocol::BucketId;
+use plinth_protocol::meta::ObjectView;
 use plinth_protocol::object::Etag;
 use plinth_tables::Index;
 use std::collections::HashMap;
@@ -14,7 +15,8 @@ const CACHE_BYTES_MAX: u64 = 128 << 20;
 /// An index as it was read.
 pub(crate) struct StoredIndex {
     pub index: Index,
-    pub etag: Etag,
+    /// Its row, with the envelope of its key.
+    pub view: ObjectView,
     /// The memory that it takes at most.
     pub bytes: u64,
 }
@@ -27,7 +29,13 @@ impl IndexCache {
     /// Returns a bucket's index, if the one with this ETag is kept.
     pub fn get(&self, bucket: BucketId, etag: &Etag) -> Option<Arc<StoredIndex>> {
         let cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        cache.0.get(&bucket).filter(|stored| stored.etag == *etag).cloned()
+        cache.0.get(&bucket).filter(|stored| stored.view.row.etag == *etag).cloned()
+    }
+
+    /// Forgets a bucket's index.
+    pub fn forget(&self, bucket: BucketId) {
+        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        cache.1 -= cache.0.remove(&bucket).map_or(0, |old| old.bytes);
     }
 
     /// Keeps a bucket's index.

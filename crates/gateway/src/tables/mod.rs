@@ -3,14 +3,18 @@
 //! `request` takes a request from its route to its answer. The endpoints reach objects only through a `Warehouse`,
 //! which asks for the same grants as an S3 request.
 
-mod changes;
+mod commits;
+mod creations;
 mod entries;
 mod error;
 pub(crate) mod index_cache;
 mod namespaces;
+mod ownership;
 mod request;
 mod routes;
 mod tokens;
+pub(crate) mod turns;
+mod walk;
 mod warehouse;
 
 pub(crate) use request::answer;

@@ -6,8 +6,8 @@ use plinth_client::Tenant;
 use plinth_iam::Credential;
 use plinth_iam::session::catalog::Bearer;
 use plinth_protocol::cluster::map::Feature;
-use plinth_tables::Kind;
 use plinth_tables::json::{parse, parsed_bytes};
+use plinth_tables::{Commit, Kind};
 use plinth_transport::source_of;
 use serde_json::{Value, json};
 use std::net::IpAddr;
@@ -17,7 +17,7 @@ use super::error::{CatalogError, CatalogResult};
 use super::routes::{self, Endpoint, Route};
 use super::tokens::{self, TokenRequest};
 use super::warehouse::Warehouse;
-use super::{changes, entries, namespaces};
+use super::{commits, creations, entries, namespaces};
 use crate::auth::access::Access;
 use crate::auth::condition_keys::RequestContext;
 use crate::auth::signature::Verified;
@@ -54,6 +54,12 @@ pub(crate) async fn answer<F: Future<Output = S3Error>>(
     let mut response = performed.unwrap_or_else(|error| request.refusal(error));
     // An answer can hold credentials.
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response.headers_mut().insert(header::PRAGMA, HeaderValue::from_static("no-cache"));
+    if response.status() == StatusCode::UNAUTHORIZED {
+        // RFC 6749, section 5.2, and RFC 6750, section 3.
+        let challenge = if request.is_for_token { "Basic realm=\"plinth\"" } else { "Bearer realm=\"plinth\"" };
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
+    }
     response
 }
 
@@ -82,7 +88,7 @@ impl Request<'_> {
         unproved: impl FnOnce(S3Error) -> F,
     ) -> CatalogResult<Response<Body>> {
         let (inner, head, address) = (self.inner, self.head, self.address);
-        let route = Route::find(head)?;
+        let mut route = Route::find(head)?;
         self.trace.set_operation(route.operation);
         self.is_for_token = route.endpoint == Endpoint::Token;
         if !head.encrypted && !address.to_canonical().is_loopback() {
@@ -106,7 +112,7 @@ impl Request<'_> {
         let proved = tokens::verify(inner, token, address).await;
         let bearer = self.proved(proved, unproved).await?;
         self.admit(&bearer.credential, bearer.access_key()).await?;
-        let answer = Box::pin(self.in_warehouse(&route, &bearer)).await?;
+        let answer = Box::pin(self.in_warehouse(&mut route, &bearer)).await?;
         let Some(answer) = answer.filter(|_| head.method != Method::HEAD) else {
             return Ok(reply::empty(StatusCode::NO_CONTENT));
         };
@@ -166,9 +172,9 @@ impl Request<'_> {
     }
 
     /// Performs an endpoint of a warehouse. Rights are decided once the body has come, so that none can be saved up.
-    async fn in_warehouse(&mut self, route: &Route, bearer: &Bearer) -> CatalogResult<Option<Value>> {
+    async fn in_warehouse(&mut self, route: &mut Route, bearer: &Bearer) -> CatalogResult<Option<Value>> {
         let (inner, head, address) = (self.inner, self.head, self.address);
-        let bucket = route.bucket(head);
+        let bucket = &route.bucket(head).to_owned();
         if bucket.is_empty() {
             return Err(CatalogError::invalid("Name the bucket as the catalog's `warehouse`."));
         }
@@ -192,6 +198,9 @@ impl Request<'_> {
         let (tenant, trace) = (self.tenant.clone(), &mut *self.trace);
         let mut warehouse = Warehouse { inner, head, bucket, bearer, access, store, tenant, trace, is_granted: false };
         warehouse.begin_bill(None);
+        if route.is_ambiguous() {
+            route.resolve(&warehouse.index().await?.index)?;
+        }
         if let Ok(namespace) = route.namespace() {
             warehouse.name_subject(namespace.folder());
         }
@@ -200,7 +209,7 @@ impl Request<'_> {
 
     /// Spells an error. It has no `Retry-After`: Java would repeat a commit whose outcome is not known.
     fn refusal(&mut self, error: CatalogError) -> Response<Body> {
-        let CatalogError { status, kind, message, cause } = error;
+        let CatalogError { status, kind, message, cause, .. } = error;
         if let Some(cause) = &cause {
             cause.tell(self.trace.request_id());
             self.inner.metrics.failed(cause.code().name());
@@ -218,7 +227,9 @@ impl Request<'_> {
             _ if kind.ends_with("Exception") => (status, "invalid_request"),
             _ => (status, kind),
         };
-        json_response(status, &json!({ "error": code, "error_description": message }))
+        // RFC 6749 allows only these characters in a description.
+        let description = message.replace(|it: char| !matches!(it, ' '..='~') || matches!(it, '"' | '\\'), "?");
+        json_response(status, &json!({ "error": code, "error_description": description }))
     }
 }
 
@@ -235,9 +246,18 @@ async fn dispatch(warehouse: &mut Warehouse<'_>, route: &Route, request: Value) 
         Endpoint::SetProperties => namespaces::set_properties(warehouse, &route.namespace()?, &request).await?,
         Endpoint::List(kind) => entries::list(warehouse, kind, &route.namespace()?).await?,
         Endpoint::Load(kind) => entries::load(warehouse, kind, &route.name()?).await?,
-        Endpoint::Create(kind) => Box::pin(changes::create(warehouse, kind, route.namespace()?, &request)).await?,
-        Endpoint::Register(kind) => Box::pin(changes::register(warehouse, kind, route.namespace()?, &request)).await?,
-        Endpoint::Commit(kind) => Box::pin(changes::commit(warehouse, kind, &route.name()?, request)).await?,
+        Endpoint::Create(kind) => Box::pin(creations::create(warehouse, kind, route.namespace()?, &request)).await?,
+        Endpoint::Register(kind) => {
+            Box::pin(creations::register(warehouse, kind, route.namespace()?, &request)).await?
+        }
+        Endpoint::Commit(kind) => {
+            let new_name = route.new_name(request["identifier"]["name"].as_str())?;
+            let commit = Commit::read(request)?;
+            match kind == Kind::Table && commit.creates() {
+                true => Box::pin(creations::commit_first(warehouse, &new_name, &commit)).await?,
+                false => Box::pin(commits::commit(warehouse, kind, &route.name()?, &commit)).await?,
+            }
+        }
         Endpoint::Credentials => {
             let entry = entries::readable(warehouse, Kind::Table, &route.name()?).await?;
             entries::credentials(warehouse, &entry.location).await?

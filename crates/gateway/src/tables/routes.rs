@@ -1,8 +1,9 @@
 //! The endpoints of the catalog, and what a request's path names.
 
 use http::StatusCode;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use plinth_tables::Kind::{self, Table, View};
-use plinth_tables::{Name, Namespace};
+use plinth_tables::{Index, Name, Namespace};
 
 use super::error::{CatalogError, CatalogResult};
 use crate::http::head::{Entry, Head, decode};
@@ -75,12 +76,21 @@ pub(super) fn listed() -> Vec<&'static str> {
     ROWS.iter().map(|(_, _, pattern)| *pattern).filter(|pattern| pattern.contains("{prefix}")).collect()
 }
 
+/// Returns the path of the endpoint that renews a table's credentials.
+pub(super) fn credentials_path(bucket: &str, name: &Name) -> String {
+    let encoded = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
+    let namespace = encoded(&name.namespace.levels().join("\u{1f}"));
+    format!("{ROOT}v1/{bucket}/namespaces/{namespace}/tables/{}/credentials", encoded(&name.name))
+}
+
 /// A request's endpoint, and the parameters in its path.
 pub(super) struct Route {
     pub endpoint: Endpoint,
     pub operation: &'static str,
     /// The warehouse, the namespace and the name, as far as the path has them.
     parameters: Vec<String>,
+    /// The same, with each bare plus sign as itself. Older Java clients mean a space by one, and those of Rust and Go do not.
+    literal: Vec<String>,
 }
 
 impl Route {
@@ -94,13 +104,49 @@ impl Route {
                 && path.split('/').count() == sent.len()
                 && pairs().all(|(wanted, part)| wanted == part || wanted.starts_with('{'))
             {
-                // Java writes a space as a plus sign, and every client escapes a real one.
-                let parameters = pairs().filter(|(wanted, _)| wanted.starts_with('{')).map(|(_, it)| decode(it, true));
-                return Ok(Route { endpoint, operation, parameters: parameters.collect::<Result<_, _>>()? });
+                let decoded = |plus_is_space| {
+                    let parameters = pairs().filter(|(wanted, _)| wanted.starts_with('{'));
+                    parameters.map(|(_, it)| decode(it, plus_is_space)).collect::<Result<_, _>>()
+                };
+                return Ok(Route { endpoint, operation, parameters: decoded(true)?, literal: decoded(false)? });
             }
         }
         let message = "The catalog has no such endpoint. GET /_iceberg/v1/config lists them.";
         Err(CatalogError::new(StatusCode::NOT_ACCEPTABLE, "UnsupportedOperationException", message))
+    }
+
+    /// Returns whether its path has a plus sign that may stand for a space.
+    pub fn is_ambiguous(&self) -> bool {
+        self.parameters != self.literal
+    }
+
+    /// Takes the reading of each plus sign under which the index has the namespace or the name.
+    pub fn resolve(&mut self, index: &Index) -> CatalogResult<()> {
+        let has = |parameters: &[String]| {
+            let namespace = Namespace::try_from(parameters[1].clone()).ok();
+            let entries = namespace.and_then(|namespace| index.entries(&namespace).ok());
+            entries.is_some_and(|entries| parameters.get(2).is_none_or(|name| entries.contains_key(name)))
+        };
+        for at in 1..self.parameters.len() {
+            let mut other = self.parameters.clone();
+            other[at] = self.literal[at].clone();
+            if other != self.parameters && has(&other[..=at]) {
+                // Releases before 0.5.0 could create both.
+                if has(&self.parameters[..=at]) {
+                    return Err(CatalogError::invalid(
+                        "Two names have this path. Send a space as %20, and a plus sign as %2B.",
+                    ));
+                }
+                self.parameters = other;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the name of a table that does not exist yet. The identifier in the request's body says what a plus sign means.
+    pub fn new_name(&self, stated: Option<&str>) -> CatalogResult<Name> {
+        let literal = stated.filter(|name| self.literal.get(2).is_some_and(|literal| literal == name));
+        Ok(Name::new(self.namespace()?, literal.unwrap_or(self.parameter(2)))?)
     }
 
     fn parameter(&self, at: usize) -> &str {

@@ -19,7 +19,7 @@ use crate::auth::signature::refusal;
 use crate::call::Inner;
 use crate::error::{Code, S3Error, S3Result};
 use crate::http::dates::Seconds;
-use crate::http::head::{Head, Query};
+use crate::http::head::{Head, Query, decode};
 use crate::iam::sts::signer;
 
 const TOKEN_EXCHANGE: &str = "urn:ietf:params:oauth:grant-type:token-exchange";
@@ -43,7 +43,7 @@ pub(super) async fn verify(inner: &Inner, token: &str, address: IpAddr) -> S3Res
 }
 
 /// Returns the token and the secret key of a session.
-async fn sign(inner: &Inner, claims: &SessionClaims) -> CatalogResult<(String, String)> {
+pub(super) async fn sign(inner: &Inner, claims: &SessionClaims) -> CatalogResult<(String, String)> {
     let directory = inner.client.directory().await?;
     let signer = signer(inner, &inner.client, &directory).await;
     let (key, wrapping_key) = signer.map_err(|error| S3Error::from(Code::ServiceUnavailable).because(error))?;
@@ -90,18 +90,30 @@ impl TokenRequest {
     pub fn read(head: &Head, body: &[u8]) -> CatalogResult<Self> {
         let form = str::from_utf8(body).ok().and_then(|text| Query::parse(text).ok());
         let form = form.ok_or_else(|| refused("invalid_request", "The body is not a URL-encoded form."))?;
+        // RFC 6749, section 3.2: no parameter is repeated, and one without a value counts as absent.
+        let names = body.split(|byte| *byte == b'&').filter_map(|pair| pair.split(|byte| *byte == b'=').next());
+        if ["grant_type", "client_id", "client_secret", "scope"]
+            .iter()
+            .any(|once| names.clone().filter(|it| *it == once.as_bytes()).count() > 1)
+        {
+            return Err(refused("invalid_request", "A parameter is repeated."));
+        }
+        let get = |name: &str| form.get(name).filter(|value| !value.is_empty());
         let basic = authorization(head, "Basic").and_then(|text| String::from_utf8(STANDARD.decode(text).ok()?).ok());
+        // By section 2.3.1 the pair is URL-encoded. Most clients send it as it is, so a plus sign stays one.
+        let basic = basic.map(|pair| decode(&pair, false).unwrap_or(pair));
         let key = basic.as_deref().and_then(|pair| pair.split_once(':'));
-        let key = key.or(form.get("client_id").zip(form.get("client_secret")));
-        let proof = match (form.get("grant_type"), key, form.get("subject_token")) {
+        let key = key.or(get("client_id").zip(get("client_secret")));
+        let proof = match (get("grant_type"), key, form.get("subject_token")) {
             // Java exchanges an expired token too, and then sends its key along.
             (Some("client_credentials" | TOKEN_EXCHANGE), Some((id, secret)), _) => {
                 Proof::Key { id: id.into(), secret: secret.into() }
             }
             (Some(TOKEN_EXCHANGE), None, Some(token)) => Proof::Token(token.into()),
             (Some("client_credentials" | TOKEN_EXCHANGE), ..) => {
-                return Err(refused("invalid_request", "Send an access key as client_id and client_secret."));
+                return Err(refused("invalid_client", "Send an access key as client_id and client_secret."));
             }
+            (None, ..) => return Err(refused("invalid_request", "The parameter grant_type is missing.")),
             _ => return Err(refused("unsupported_grant_type", "Use client_credentials, or a token exchange.")),
         };
         let asked = form.get("scope").unwrap_or_default().split(' ').find_map(|word| word.strip_prefix("seconds:"));
@@ -138,6 +150,8 @@ impl TokenRequest {
             "token_type": "bearer",
             "expires_in": self.duration_s,
             "issued_token_type": ACCESS_TOKEN,
+            // No scope narrows a token, and section 3.3 wants a client to be told so.
+            "scope": "catalog",
         }))
     }
 }

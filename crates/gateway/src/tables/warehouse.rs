@@ -1,30 +1,32 @@
 //! `Warehouse`: a bucket as one request to the catalog reaches it. Every object but the index needs the caller's grant.
 
-use bytes::Bytes;
 use plinth_client::Tenant;
 use plinth_iam::session::catalog::Bearer;
 use plinth_iam::{Action, Grant};
 use plinth_protocol::meta::{Expectation, ExpectationKind, ObjectView};
 use plinth_protocol::object::Etag;
-use plinth_tables::{Entry, INDEX_BYTES_MAX, Index, Kind, Location, METADATA_BYTES_MAX, Metadata, Name};
-use plinth_tables::{POINTER_BYTES_MAX, Pointer, json};
+use plinth_tables::{Entry, INDEX_BYTES_MAX, INDEX_KEY, Index, Kind, Location, METADATA_BYTES_MAX, Metadata, Name};
+use plinth_tables::{Namespace, POINTER_BYTES_MAX, Pointer, json};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::error::{CatalogError, CatalogResult};
 use super::index_cache::StoredIndex;
+use super::turns::Turn;
 use crate::auth::access::Access;
 use crate::call::Inner;
-use crate::error::{Code, S3Result};
+use crate::error::{Code, S3Error, S3Result};
 use crate::fairness::body_budget::Reservation;
 use crate::granted_store::Store;
 use crate::http::head::Head;
-use crate::ops::object::whole;
+use crate::ops::object::whole::{self, Purpose};
 use crate::request_trace::RequestTrace;
 use crate::usage::Bill;
 
-/// How often a change is tried while others win the race.
-pub(super) const TRIES_MAX: u32 = 8;
+/// How often a change of the index is tried while other gateways win the race. Each gateway has one request in that race.
+const INDEX_TRIES_MAX: u32 = 200;
+/// How often a table is read while commits replace its metadata.
+const LOADS_MAX: u32 = 8;
 /// The longest pause after the first lost race. It doubles with each further one.
 const FIRST_PAUSE_MS: u64 = 20;
 
@@ -49,6 +51,20 @@ pub(super) struct Loaded {
     pub url: String,
     /// Covers the parsed metadata in the budget for bodies.
     pub _reservation: Reservation,
+}
+
+/// An index with a change that is not written yet.
+pub(super) struct ChangedIndex<T> {
+    outcome: T,
+    content: Vec<u8>,
+    purpose: Purpose,
+    before: Arc<StoredIndex>,
+    _reservation: Reservation,
+}
+
+/// Clients would read a 409 as a name that is taken.
+fn too_many_changes() -> CatalogError {
+    CatalogError::unavailable("Too many others are making changes. Nothing was changed; try again.")
 }
 
 /// Returns the condition that a key still has the object that was read, or still has none.
@@ -141,35 +157,81 @@ impl Warehouse<'_> {
         let bucket = grant.bucket().ok_or_else(CatalogError::no_warehouse)?.bucket;
         let view = self.store.current(&grant, false).await?.ok_or_else(CatalogError::no_warehouse)?;
         if let Some(stored) = self.inner.indexes.get(bucket, &view.row.etag) {
-            return Ok(stored);
+            if self.store.key_of(&grant, &stored.view, None).await.is_ok() {
+                return Ok(stored);
+            }
+            // After a rotation the row has another envelope. After a shred it can't be read.
+            self.inner.indexes.forget(bucket);
         }
         let view = self.store.current(&grant, true).await?.ok_or_else(CatalogError::no_warehouse)?;
         let (content, mut reservation) = self.content(&grant, &view, INDEX_BYTES_MAX).await?;
         let bytes = json::parsed_bytes(&content)?;
         reservation.grow_to(0, bytes)?;
-        let stored = Arc::new(StoredIndex { index: Index::parse(self.bucket, &content)?, etag: view.row.etag, bytes });
+        let stored = Arc::new(StoredIndex { index: Index::parse(self.bucket, &content)?, view, bytes });
         self.inner.indexes.keep(bucket, &stored);
         Ok(stored)
     }
 
-    /// Replaces the index. The caller has authorised the change, which is made anew after each lost race.
+    /// Waits until this gateway's earlier changes of a key are done.
+    pub async fn turn(&mut self, key: &str) -> CatalogResult<Turn> {
+        let bucket = self.access.bucket().ok_or_else(CatalogError::no_warehouse)?.bucket;
+        let turn = self.inner.turns.wait(bucket, key).await.ok_or_else(too_many_changes)?;
+        self.access.refresh().await?;
+        Ok(turn)
+    }
+
+    /// Makes a change in a namespace on a copy of the index, and writes nothing.
+    pub async fn try_change<T: Send>(
+        &mut self,
+        namespace: &Namespace,
+        change: impl Fn(&mut Index) -> plinth_tables::Result<T> + Send,
+    ) -> CatalogResult<ChangedIndex<T>> {
+        let before = self.index().await?;
+        let reservation = self.reserve(before.bytes)?;
+        let mut index = before.index.clone();
+        let outcome = change(&mut index)?;
+        let content = index.to_bytes()?;
+        let shrinks = (content.len() as u64) < before.view.row.size_bytes;
+        // Whoever may make further namespaces at the top could get any number of shares.
+        if !shrinks
+            && let Err(over) = index.check_share(namespace, content.len())
+            && !self.allows(Action::PutObject, &format!("{INDEX_KEY}/")).await?
+        {
+            return Err(over.into());
+        }
+        let purpose = if shrinks { Purpose::Cleanup } else { Purpose::Other };
+        Ok(ChangedIndex { outcome, content, purpose, before, _reservation: reservation })
+    }
+
+    /// Replaces the index. The caller has authorised the change in this namespace, which is made anew after each lost race.
     pub async fn change_index<T: Send>(
         &mut self,
-        change: impl Fn(&mut Index) -> plinth_tables::Result<T> + Send,
+        namespace: &Namespace,
+        change: impl Fn(&mut Index) -> plinth_tables::Result<T> + Send + Sync,
     ) -> CatalogResult<T> {
-        for lost in 0..TRIES_MAX {
-            self.pause(lost).await?;
-            let stored = self.index().await?;
-            let _reservation = self.reserve(stored.bytes)?;
-            let mut index = stored.index.clone();
-            let outcome = change(&mut index)?;
-            let (grant, content) = (self.access.index_grant(true)?, Bytes::from(index.to_bytes()?));
-            if Box::pin(whole::write(&self.store, &grant, content, unchanged(Some(&stored.etag)))).await? {
+        let turn = self.turn(INDEX_KEY).await?;
+        self.change_index_in(&turn, namespace, change).await
+    }
+
+    /// As [`Warehouse::change_index`], for a caller that has the turn.
+    pub async fn change_index_in<T: Send>(
+        &mut self,
+        _turn: &Turn,
+        namespace: &Namespace,
+        change: impl Fn(&mut Index) -> plinth_tables::Result<T> + Send + Sync,
+    ) -> CatalogResult<T> {
+        for lost in 0..INDEX_TRIES_MAX {
+            self.pause(lost.min(1)).await?;
+            let ChangedIndex { outcome, content, purpose, before, _reservation } =
+                self.try_change(namespace, &change).await?;
+            let grant = self.access.index_grant(true)?;
+            let expectation = unchanged(Some(&before.view.row.etag));
+            let write = whole::write(&self.store, &grant, content.into(), expectation, purpose);
+            if Box::pin(write).await.map_err(CatalogError::of_write)? {
                 return Ok(outcome);
             }
         }
-        // Clients would read a 409 as a name that is taken.
-        Err(CatalogError::unavailable("Too many others are changing names. Nothing was changed; try again."))
+        Err(too_many_changes())
     }
 
     /// Waits after so many lost races, for a random time so that the losers do not meet again.
@@ -198,17 +260,39 @@ impl Warehouse<'_> {
         Ok(found)
     }
 
+    /// Reads the pointer of a location, if it has one.
+    pub async fn pointer_at(&mut self, location: &Location) -> CatalogResult<Option<(Pointer, Etag)>> {
+        let Some((grant, view)) = self.row(&location.pointer_key()).await? else { return Ok(None) };
+        let (content, _) = self.content(&grant, &view, POINTER_BYTES_MAX).await?;
+        Ok(Some((Pointer::parse(&content)?, view.row.etag)))
+    }
+
     /// Reads the pointer of a name that was found.
     pub async fn pointer(&mut self, name: &Name, entry: &Entry) -> CatalogResult<(Pointer, Etag)> {
-        let key = entry.location.pointer_key();
-        let Some((grant, view)) = self.row(&key).await? else {
-            if self.index().await?.index.get(name) != Some(entry) {
-                return Err(entry.kind.missing(name).into());
+        if let Some(found) = self.pointer_at(&entry.location).await? {
+            return Ok(found);
+        }
+        if self.index().await?.index.get(name) != Some(entry) {
+            return Err(entry.kind.missing(name).into());
+        }
+        Err(CatalogError::invalid(&format!("{} is missing. Recover {name}, or drop it.", entry.location.pointer_key())))
+    }
+
+    /// Reads the pointer and the metadata of a name that was found.
+    pub async fn current(&mut self, name: &Name, entry: &Entry) -> CatalogResult<((Pointer, Etag), Loaded)> {
+        let mut current = self.pointer(name, entry).await?;
+        for _ in 0..LOADS_MAX {
+            let error = match self.metadata_of(entry, &current.0).await {
+                Ok(loaded) => return Ok((current, loaded)),
+                Err(error) => error,
+            };
+            // Later commits may have deleted the file.
+            let read = std::mem::replace(&mut current, self.pointer(name, entry).await?);
+            if read.0 == current.0 {
+                return Err(error);
             }
-            return Err(CatalogError::invalid(&format!("{key} is missing. Recover {name}, or drop it.")));
-        };
-        let (content, _) = self.content(&grant, &view, POINTER_BYTES_MAX).await?;
-        Ok((Pointer::parse(&content)?, view.row.etag))
+        }
+        Err(too_many_changes())
     }
 
     /// Reads a metadata file, which must be at home in its location.
@@ -217,6 +301,7 @@ impl Warehouse<'_> {
         let (grant, view) =
             self.row(&key).await?.ok_or_else(|| CatalogError::invalid(&format!("{key} is missing.")))?;
         let (content, mut reservation) = self.content(&grant, &view, METADATA_BYTES_MAX).await?;
+        let content = plinth_tables::unpacked(&content)?;
         reservation.grow_to(0, json::parsed_bytes(&content)?)?;
         let metadata = Metadata::parse(kind, &content)?;
         if metadata.location(self.bucket)? != *location {
@@ -235,16 +320,34 @@ impl Warehouse<'_> {
     }
 
     /// Writes a key if it still has this ETag, or still no object. Returns false if nothing was written, for certain.
-    pub async fn put(&mut self, key: &str, content: Vec<u8>, etag: Option<&Etag>) -> CatalogResult<bool> {
+    pub async fn put(
+        &mut self,
+        key: &str,
+        content: Vec<u8>,
+        etag: Option<&Etag>,
+        purpose: Purpose,
+    ) -> CatalogResult<bool> {
         let expectation = unchanged(etag);
         let grant = self.authorise(Action::PutObject, key, Some(&expectation)).await?;
-        Ok(Box::pin(whole::write(&self.store, &grant, content.into(), expectation)).await?)
+        let write = whole::write(&self.store, &grant, content.into(), expectation, purpose);
+        Box::pin(write).await.map_err(CatalogError::of_write)
     }
 
-    /// Deletes a key that a failed change has written, if the caller may. Otherwise it stays as an orphan.
+    /// Deletes a file that nothing names any more, if the caller may. Otherwise it stays until a clean-up.
     pub async fn discard(&mut self, key: &str) {
-        if let Ok(grant) = self.authorise(Action::DeleteObject, key, None).await {
-            let _ = Box::pin(whole::delete(&self.store, &grant)).await;
-        }
+        self.discard_if(key, None).await;
+    }
+
+    /// As [`Warehouse::discard`], if the key still has this ETag. Returns whether it was deleted.
+    pub async fn discard_if(&mut self, key: &str, etag: Option<&Etag>) -> bool {
+        let Ok(grant) = self.authorise(Action::DeleteObject, key, None).await else { return false };
+        let deleted = Box::pin(whole::delete(&self.store, &grant, etag.map(|it| unchanged(Some(it))))).await;
+        self.record_deletion(key, deleted.as_ref().err());
+        deleted.is_ok()
+    }
+
+    /// Writes the audit record of a deletion at once: a purge has too many to keep until its answer.
+    pub fn record_deletion(&self, key: &str, error: Option<&S3Error>) {
+        self.trace.record_other("DeleteObject", (self.bucket, key), error);
     }
 }

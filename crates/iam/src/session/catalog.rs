@@ -12,6 +12,10 @@ use std::sync::Arc;
 /// How long a bearer token and vended credentials last at most, in seconds.
 pub const CATALOG_SESSION_S_MAX: u64 = 3600;
 const AUDIENCE: &str = "plinth-catalog";
+/// The audience of a receipt for a staged table, which admits no request.
+const STAGING_AUDIENCE: &str = "plinth-staging";
+/// How long such a receipt counts, in seconds.
+const STAGING_S_MAX: u64 = 7 * 24 * 3600;
 
 /// A bearer token that works.
 pub struct Bearer {
@@ -59,6 +63,20 @@ impl Bearer {
     pub fn renew(&self, now_ms: u64, duration_s: u64) -> Option<SessionClaims> {
         let next = SessionClaims { aud: AUDIENCE.into(), ..self.successor(now_ms, duration_s) };
         (next.exp <= next.issued_ms / 1000 + SESSION_S_MAX).then_some(next)
+    }
+
+    /// Describes the receipt that says that a folder was empty when the holder staged a table in it.
+    pub fn stage(&self, folder: Folder, now_ms: u64) -> SessionClaims {
+        SessionClaims { aud: STAGING_AUDIENCE.into(), ..self.vend(folder, now_ms) }
+    }
+
+    /// Returns whether a text is a receipt of [`Bearer::stage`] for this folder and this account that still counts.
+    pub fn has_staged(&self, directory: &Directory, receipt: &str, folder: &Folder, now_ms: u64) -> bool {
+        SessionToken::verify_for(STAGING_AUDIENCE, directory, receipt).is_ok_and(|SessionToken { claims, .. }| {
+            claims.folder.as_ref() == Some(folder)
+                && claims.account == self.token.claims.account
+                && now_ms / 1000 <= claims.nbf.saturating_add(STAGING_S_MAX)
+        })
     }
 
     /// Describes credentials for S3 with the holder's rights in one folder.

@@ -186,6 +186,7 @@ impl Parts {
 
     async fn count_matches(&self, start: &mut StartErasure) -> Result<(), Failure> {
         start.found.clear();
+        start.tables.clear();
         start.check()?;
         let client = self.peers.get().and_then(|it| it.client());
         if let Some(client) = client.filter(|it| it.map().has(Feature::CountedErasures)) {
@@ -193,7 +194,13 @@ impl Parts {
                 futures_util::future::try_join_all(start.selectors.iter().map(|it| client.matches(&start.buckets, it)))
                     .await?;
         }
-        Ok(())
+        if let Some(client) = client.filter(|it| it.map().has(Feature::TableChecks)) {
+            for bucket in client.all_buckets(None).filter(|row| start.buckets.contains(&row.bucket)).await? {
+                let folders = client.tables_around(bucket.bucket, &start.selectors).await?;
+                start.tables.extend(folders.iter().map(|folder| format!("{}/{folder}", bucket.name)));
+            }
+        }
+        Ok(start.check()?)
     }
 
     /// Under roles, fails unless the system group has a command's rules for its bucket. An operator only carries them to the shards:

@@ -238,6 +238,10 @@ pub struct Restore {
     /// The kinds of state that no such restore brings back.
     pub not_restored: Vec<&'static str>,
     pub notes: Vec<String>,
+    /// The Iceberg tables that it touches, each as BUCKET/FOLDER/.
+    pub tables: Vec<String>,
+    /// The tables that it may leave unreadable. The exit code is then not 0.
+    pub tables_in_doubt: Vec<String>,
     /// What it writes over.
     pub over: Option<String>,
     pub resumed: bool,

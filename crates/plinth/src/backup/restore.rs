@@ -17,6 +17,7 @@ use plinth_node::clock::wall_clock_ms;
 use plinth_node::config::residency::LocationSection;
 use plinth_node::config::residency::check_egress;
 use plinth_protocol::{ClusterId, HybridTime, Role};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +25,8 @@ use tokio::time::Instant;
 
 /// Time between two lines of progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
+/// Tables that the text names. The JSON has all.
+const TABLES_NAMED_MAX: usize = 10;
 
 /// What `plinth backup restore` is told.
 #[derive(Debug, Args)]
@@ -321,13 +324,42 @@ fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Pr
     text.extend((!not_restored.is_empty()).then(|| format!("Not restored: {}.\n", not_restored.join("; "))));
     text.extend((*lost > 0).then(|| format!("LOST: {lost}, among them:\n  {}\n", lost_names.join("\n  "))));
     let unrepaired = progress.map_or(0, |progress| report_repairs(progress, &mut answer, &mut text));
-    let exit = match (*lost + unrepaired, progress) {
+    let in_doubt = report_tables(&restore.forecast, progress, &mut answer, &mut text);
+    let exit = match (*lost + unrepaired + in_doubt, progress) {
         (0, Some(_)) if left_out > 0 => Exit::Partial,
         (0, _) => Exit::Done,
         (_, Some(_)) => Exit::Partial,
         (_, None) => Exit::Problem,
     };
     Report { exit, ..Report::done(answer, text) }
+}
+
+/// Adds the Iceberg tables that the restore touches; returns how many it may leave unreadable.
+fn report_tables(
+    forecast: &Forecast,
+    progress: Option<&Progress>,
+    answer: &mut answers::Restore,
+    text: &mut String,
+) -> u64 {
+    answer.tables = forecast.tables.clone();
+    answer.tables_in_doubt = forecast.tables_in_doubt.clone();
+    if let Some(progress) = progress {
+        let removed = progress.removed_tables.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        answer.tables.extend_from_slice(&removed);
+        answer.tables_in_doubt.extend_from_slice(&removed);
+    }
+    let mut list = |heading: &str, tables: &[String]| {
+        text.extend(tables.first().map(|_| format!("{heading} ({}):\n", tables.len())));
+        text.extend(tables.iter().take(TABLES_NAMED_MAX).map(|table| format!("  {table:?}\n")));
+    };
+    list("Iceberg tables", &answer.tables);
+    list(
+        "WARNING: tables that may be unreadable, because files were erased or only a part goes back",
+        &answer.tables_in_doubt,
+    );
+    let buckets = BTreeSet::from_iter(answer.tables.iter().filter_map(|table| table.split('/').next()));
+    text.extend(buckets.iter().map(|bucket| format!("To check them: plinth table check {bucket}\n")));
+    answer.tables_in_doubt.len() as u64
 }
 
 /// Adds what has become of living versions whose data was lost; returns how many of them still lack it.

@@ -1,9 +1,10 @@
 //! The commands for buckets, their snapshots and their quotas.
 
 use super::invocation::commands;
+use super::tables::RecoverBucketWithTables;
 use plinth_admin::bucket::requests::{
     ClearQuota, CloneSnapshot, CreateBucket, CreateSnapshot, DeleteBucket, DeleteSnapshot, ListBuckets, ListQuotas,
-    ListSnapshots, RecoverBucket, SetQuota, ShowBucket, ShowQuota,
+    ListSnapshots, SetQuota, ShowBucket, ShowQuota,
 };
 
 commands! {
@@ -35,7 +36,7 @@ commands! {
         /// Gives the keys of a bucket the state that they had at a time, by new versions. Nothing is destroyed.
         ///
         /// Example: plinth bucket recover sales --at 2026-03-01T12:00:00Z --dry-run
-        Recover(RecoverBucket),
+        Recover(RecoverBucketWithTables),
     }
 
     /// Snapshot commands.

@@ -1,10 +1,8 @@
 //! The commands for labels, shares, open data and erasures.
 
 use super::invocation::commands;
-use super::tables::SharePrefixOrTable;
-use plinth_admin::keys::requests::{
-    CertifyErasure, ConfirmErasure, ListErasures, ShowErasure, StartErasure, VerifyErasure,
-};
+use super::tables::{ConfirmOrCheckCopy, SharePrefixOrTable, StartErasureInTables};
+use plinth_admin::keys::requests::{CertifyErasure, ListErasures, ShowErasure, VerifyErasure};
 use plinth_admin::sharing::requests::{
     ClearLabel, EndShare, ListLabels, ListPublications, ListShares, Publish, SetLabel, ShowLabel, ShowShare, Withdraw,
 };
@@ -74,7 +72,7 @@ commands! {
         /// Deletes all versions of keys for good, and destroys the old KEK versions. Without --confirm it only tells what it would do.
         ///
         /// Example: plinth erasure start residents --prefix people/7f3a/ --confirm residents --reason "request 2027/114"
-        Start(StartErasure),
+        Start(StartErasureInTables),
         /// Lists all erasures.
         ///
         /// Example: plinth erasure list
@@ -90,7 +88,7 @@ commands! {
         /// Records your statement that a replica, a backup or old disks no longer hold the data.
         ///
         /// Example: plinth erasure confirm 1 backup:vault --reason "pruned on 3 May"
-        Confirm(ConfirmErasure),
+        Confirm(ConfirmOrCheckCopy),
         /// Writes a signed certificate that names whatever still holds a copy, and its signature beside it.
         ///
         /// Example: plinth erasure certificate 1 --out erasure-1.json

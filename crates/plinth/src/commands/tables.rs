@@ -1,21 +1,35 @@
 //! The commands for Iceberg tables. They read and write a warehouse as its owner does, over S3.
 
+mod check;
+mod clean;
+mod enable;
+mod erasure;
+mod inspection;
+mod listing;
+mod recovery;
 mod warehouse;
 
 use super::invocation::{Invocation, Run, commands};
 use crate::answers;
-use plinth_admin::bucket::requests::{RecoverBucket, milliseconds};
+use check::{CheckTables, RepairTable};
+use clean::CleanTables;
+use enable::EnableTables;
 use plinth_admin::columns;
 use plinth_admin::operations::AnyOperation;
 use plinth_admin::report::Report;
 use plinth_admin::sharing::requests::CreateShare;
 use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_tables::{Entry, Index, Kind, Metadata, Name};
+use recovery::RecoverTable;
 use warehouse::{S3Options, Warehouse};
+
+pub use erasure::{ConfirmOrCheckCopy, StartErasureInTables};
+pub use recovery::RecoverBucketWithTables;
 
 commands! {
     /// Table commands.
     pub enum TableCommand {
-        /// Makes a bucket a warehouse, which the Iceberg catalog serves.
+        /// Makes a bucket a warehouse, which the Iceberg catalog serves, and protects its index by the bucket's policy.
         ///
         /// All table commands take a key of the bucket's account from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
         ///
@@ -29,32 +43,24 @@ commands! {
         ///
         /// Example: plinth table show lake sales.orders
         Show(ShowTable),
+        /// Checks that every retained snapshot has its files, and counts the files that nothing uses. Exit 8: a table is broken.
+        ///
+        /// Example: plinth table check lake sales.orders
+        Check(CheckTables),
+        /// Expires snapshots by the tables' history.expire properties, and deletes the files that nothing uses any more.
+        ///
+        /// Example: plinth table clean lake --confirm lake
+        Clean(CleanTables),
+        /// Moves a table's times back that a writer with a wrong clock has put into the future. No row changes.
+        ///
+        /// Example: plinth table repair lake sales.orders
+        Repair(RepairTable),
         /// Gives one table the state that it had at a time, by new versions. Stop its writers first.
+        ///
+        /// It first checks that all files of that time still exist. Otherwise it changes nothing, and names a time that works.
         ///
         /// Example: plinth table recover lake sales.orders --at 2026-03-01T12:00:00Z --wait
         Recover(RecoverTable),
-    }
-}
-
-/// The options of `plinth table enable`.
-#[derive(Debug, clap::Args)]
-pub struct EnableTables {
-    /// The bucket.
-    bucket: String,
-    #[command(flatten)]
-    s3: S3Options,
-}
-
-impl Run for EnableTables {
-    fn run(&self, invocation: &Invocation) -> Result<Report, Error> {
-        invocation.on_cluster(async |session| {
-            let warehouse = Warehouse::open(&self.bucket, &self.s3, invocation, session).await?;
-            let (bucket, created) = (self.bucket.clone(), warehouse.enable().await?);
-            let catalog = format!("{}/_iceberg", warehouse.endpoint);
-            let text =
-                format!("{bucket} is a warehouse at {catalog}.\nNext: plinth connect duckdb --warehouse {bucket}\n");
-            Ok(Report::of(answers::Warehouse { bucket, catalog, created }, text))
-        })
     }
 }
 
@@ -71,11 +77,16 @@ impl Run for ListTables {
     fn run(&self, invocation: &Invocation) -> Result<Report, Error> {
         invocation.on_cluster(async |session| {
             let warehouse = Warehouse::open(&self.bucket, &self.s3, invocation, session).await?;
+            let index = warehouse.index().await?;
             let mut items = Vec::new();
-            for (name, entry) in warehouse.entries().await? {
-                items.push(warehouse.describe(name, entry).await?);
+            for (name, entry) in index.named() {
+                warehouse.progress(|| format!("{} tables read", items.len()));
+                items.push(describe(&warehouse, &index, &name, entry).await?);
             }
-            let text = columns::many(&["name", "view", "rows", "bytes", "files", "snapshots", "problem"], &items);
+            let mut text = columns::many(&["name", "view", "rows", "bytes", "files", "snapshots", "problem"], &items);
+            text.extend(
+                items.iter().filter_map(|it| Some(format!("WARNING: {}: {}.\n", it.name, it.warning.as_ref()?))),
+            );
             Ok(Report::of(answers::TableList { items }, text))
         })
     }
@@ -96,54 +107,35 @@ impl Run for ShowTable {
     fn run(&self, invocation: &Invocation) -> Result<Report, Error> {
         invocation.on_cluster(async |session| {
             let warehouse = Warehouse::open(&self.bucket, &self.s3, invocation, session).await?;
-            let entry = warehouse.find(&self.table).await?;
-            Ok(columns::one(warehouse.describe(self.table.clone(), entry).await?).untyped())
+            let index = warehouse.index().await?;
+            let (name, entry) = warehouse.find(&index, &self.table)?;
+            Ok(columns::one(describe(&warehouse, &index, &name, &entry).await?).untyped())
         })
     }
 }
 
-/// The options of `plinth table recover`.
-#[derive(Debug, clap::Args)]
-pub struct RecoverTable {
-    /// The warehouse's bucket. It must have versioning enabled.
-    bucket: String,
-    /// The table with its namespace, such as sales.orders.
-    table: String,
-    /// The time to go back to, such as 2026-03-01T12:00:00Z or "5m ago".
-    #[arg(long, value_name = "TIME", value_parser = milliseconds, required_unless_present = "snapshot")]
-    at: Option<u64>,
-    /// Go back to the time of this snapshot of the bucket.
-    #[arg(long, value_name = "NAME", conflicts_with = "at")]
-    snapshot: Option<String>,
-    /// Count what would change, and change nothing.
-    #[arg(long)]
-    dry_run: bool,
-    /// Follow the job until it ends.
-    #[arg(long)]
-    wait: bool,
-    /// Why: `job list` shows it.
-    #[arg(long, default_value = "", value_parser = plinth_admin::reason::any)]
-    reason: String,
-    #[command(flatten)]
-    s3: S3Options,
-}
-
-impl Run for RecoverTable {
-    fn run(&self, invocation: &Invocation) -> Result<Report, Error> {
-        invocation.on_cluster(async |session| {
-            let warehouse = Warehouse::open(&self.bucket, &self.s3, invocation, session).await?;
-            let recovery = RecoverBucket {
-                bucket: self.bucket.clone(),
-                at: self.at,
-                snapshot: self.snapshot.clone(),
-                prefix: warehouse.find(&self.table).await?.location.prefix(),
-                dry_run: self.dry_run,
-                wait: self.wait,
-                reason: self.reason.clone(),
-            };
-            recovery.run_untyped(&session.operator).await
-        })
-    }
+/// Describes a table or a view, also one whose metadata is damaged. Fails only if the endpoint does not answer.
+async fn describe(warehouse: &Warehouse, index: &Index, name: &Name, entry: &Entry) -> Result<answers::Table, Error> {
+    let head = inspection::of_one_table(warehouse.head(entry.kind, &entry.location, None).await)?;
+    let metadata = head.as_ref().ok().map(|head| &head.metadata);
+    let total = |name: &str| metadata?.total(name);
+    Ok(answers::Table {
+        name: name.to_string(),
+        view: entry.kind == Kind::View,
+        uuid: entry.uuid.clone(),
+        location: entry.location.url(&warehouse.bucket),
+        metadata: head
+            .as_ref()
+            .ok()
+            .map(|it| format!("s3://{}/{}", warehouse.bucket, entry.location.file_key(&it.pointer))),
+        format: metadata.map(Metadata::format),
+        rows: total("total-records"),
+        bytes: total("total-files-size"),
+        files: total("total-data-files"),
+        snapshots: metadata.filter(|_| entry.kind == Kind::Table).map(Metadata::snapshots),
+        problem: head.and_then(|head| inspection::require_same_table(entry, &head)).err().map(|error| error.text),
+        warning: warehouse.namespace_warning(index, name, entry),
+    })
 }
 
 /// The options of `plinth share create`.
@@ -168,7 +160,7 @@ impl Run for SharePrefixOrTable {
         let Some(table) = &self.table else { return Run::run(&self.share, invocation) };
         invocation.on_cluster(async |session| {
             let warehouse = Warehouse::open(&self.share.bucket, &self.s3, invocation, session).await?;
-            let entry = warehouse.find(table).await?;
+            let (_, entry) = warehouse.find(&warehouse.index().await?, table)?;
             // Tenants choose locations, so this one may be a folder that holds other data.
             if !entry.has_own_folder() {
                 let url = entry.location.url(&warehouse.bucket);
@@ -176,7 +168,13 @@ impl Run for SharePrefixOrTable {
                     format!("{url} does not end in the table's UUID: see what it holds, and share it with --prefix");
                 return Err(Error::new(ErrorCode::Invalid, text));
             }
-            let share = CreateShare { prefix: entry.location.prefix(), ..self.share.clone() };
+            let prefix = entry.location.prefix();
+            if let Some(key) = listing::foreign_object(&warehouse.files(&prefix).await?, &prefix) {
+                let text =
+                    format!("{key:?} is older than the table: see what its folder holds, and share that with --prefix");
+                return Err(Error::new(ErrorCode::Invalid, text));
+            }
+            let share = CreateShare { prefix, ..self.share.clone() };
             share.run_untyped(&session.operator).await
         })
     }

@@ -151,5 +151,10 @@ record! {
         /// The next commit; absent after the last one.
         1 => next: Option<RecoverKeys>,
         2 => counts: RecoveryCounts,
+        /// In the cursor of a job: its operator has checked that the tables will be whole.
+        3 -> are_tables_checked: bool,
     }
 }
+
+/// Begins the part of a recovery's result that names the tables which it may have left unreadable.
+pub const TABLES_UNCHECKED: &str = "WARNING: these Iceberg tables may be unreadable now";

@@ -236,5 +236,7 @@ features! {
         /// Shards follow [`RULES_SITE_CHECKS`](crate::meta::RULES_SITE_CHECKS). The sites of a pair compare their keys, claims
         /// have deadlines, and a standby adopts the buckets of an earlier pair.
         SiteChecks,
+        /// An erasure names the tables that it touches as remaining copies, and no quota refuses the clean-up of a warehouse.
+        TableChecks,
     }
 }

@@ -99,10 +99,12 @@ record! {
 }
 
 numbered! {
-    /// Operations that publish an object as PutObject does. Only events tell them apart.
+    /// Operations that publish an object as PutObject does.
     pub enum WriteKind {
         Copy = 1,
         Post = 2,
+        /// The catalog writes a document that only removes snapshots or names. No quota refuses it, since it leads to free space.
+        CatalogCleanup = 3,
     }
 }
 

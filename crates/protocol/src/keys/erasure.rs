@@ -16,6 +16,8 @@ pub const ERASURE_BUCKETS_MAX: usize = 100;
 pub const ERASURES_OPEN_MAX: usize = 1000;
 /// Most remnants of one kind that a row names. The others are counted.
 pub const REMNANTS_MAX: usize = 50;
+/// Most tables that one erasure touches. Each must be named, so that a person can confirm it.
+pub const ERASURE_TABLES_MAX: usize = REMNANTS_MAX;
 /// Longest name of a remnant, in bytes: a bucket, a key and a version.
 const REMNANT_BYTES_MAX: usize = 1200;
 
@@ -68,6 +70,8 @@ record! {
         4 -> found: Vec<Matches>,
         /// Versions that were written after this time stay. A standby sets it when it repeats an erasure of its source.
         5 => until: Option<HybridTime>,
+        /// The tables that have selected keys among their files, each as `BUCKET/FOLDER/`. The metadata node sets it.
+        6 => tables: Vec<String>,
     }
 }
 
@@ -89,13 +93,16 @@ numbered! {
         Restored = 7,
         /// Keys that look like selected ones, but have other bytes.
         Spelling = 8,
+        /// A table whose manifests or log may keep the least and greatest values of an erased file.
+        Table = 9,
     }
 }
 
 impl RemnantKind {
     /// Returns the name by which operators know it.
     pub fn name(self) -> &'static str {
-        ["version", "snapshot", "source", "replica", "backup", "disks", "restored", "spelling"][self as usize - 1]
+        ["version", "snapshot", "source", "replica", "backup", "disks", "restored", "spelling", "table"]
+            [self as usize - 1]
     }
 
     /// Returns whether only a person can know that such a copy is gone. For the others, a new erasure finds out.
@@ -245,6 +252,7 @@ impl ErasureRow {
             reason: self.ordered.reason.clone(),
             found: Vec::new(),
             until: self.until,
+            tables: Vec::new(),
         }
         .check()
     }
@@ -272,6 +280,8 @@ impl StartErasure {
         let is_sound = (1..=SELECTORS_MAX).contains(&self.selectors.len())
             && (1..=ERASURE_BUCKETS_MAX).contains(&self.buckets.len())
             && [0, self.selectors.len()].contains(&self.found.len())
+            && self.tables.len() <= ERASURE_TABLES_MAX
+            && self.tables.iter().all(|name| name.len() <= REMNANT_BYTES_MAX)
             && self.reason.len() <= JOB_TEXT_BYTES_MAX;
         is_sound.then_some(()).ok_or(WireError::OutOfRange("erasure"))
     }

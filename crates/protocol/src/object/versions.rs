@@ -24,6 +24,11 @@ record! {
     }
 }
 
+/// The header that asks ListObjectVersions for the time by which a recovery judges each version. S3's own times are whole seconds.
+pub const EXACT_TIMES_HEADER: &str = "x-plinth-exact-times";
+/// The element that then has that time, as the number of a [`HybridTime`].
+pub const EXACT_TIME_ELEMENT: &str = "PlinthTime";
+
 record! {
     /// A version or a delete marker in a listing.
     pub struct VersionEntry {

@@ -29,6 +29,7 @@ fn of_guards(samples: &mut Samples, erasure: &ErasureRow) {
             reason: "request".into(),
             found: vec![found],
             until: None,
+            tables: Vec::new(),
         },
     );
     samples.choice([Query::Matches((BUCKET, selector.clone()))]);
@@ -128,7 +129,7 @@ pub fn samples(samples: &mut Samples) {
     of_guards(samples, &erasure);
     of_trail(samples);
     samples.choice(controls);
-    samples.numbered(RemnantKind::ALL);
+    samples.numbered(&RemnantKind::ALL[..8]);
     samples.numbered(plinth_protocol::object::ChecksumAlgorithm::ALL);
     samples.numbered(&StorageClass::ALL);
     samples.grown(LEVEL, restore.clone());

@@ -34,6 +34,7 @@ pub mod snapshots;
 pub mod splits;
 pub mod states;
 pub mod storage;
+pub mod table_checks;
 pub mod versions;
 
 use plinth_protocol::wire::{Choice, Fields, Record, Wire, WireError, decode_varint};

@@ -105,6 +105,7 @@ fn erasures(samples: &mut Samples) {
             reason: "request".into(),
             found: Vec::new(),
             until: None,
+            tables: Vec::new(),
         },
     );
     let remnant = Remnant::new(RemnantKind::Backup, "vault", "old backups");

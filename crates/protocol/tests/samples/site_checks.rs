@@ -67,7 +67,14 @@ fn erasures(samples: &mut Samples) {
     let until = Some(TIME);
     samples.grown(
         WHEN,
-        StartErasure { buckets: vec![BUCKET], selectors: Vec::new(), reason: "r".into(), found: Vec::new(), until },
+        StartErasure {
+            buckets: vec![BUCKET],
+            selectors: Vec::new(),
+            reason: "r".into(),
+            found: Vec::new(),
+            until,
+            tables: Vec::new(),
+        },
     );
     let row = ErasureRow {
         id: 1,

@@ -34,7 +34,7 @@ pub fn samples(samples: &mut Samples) {
         erased: Default::default(),
     };
     let counts = RecoveryCounts { restored: 1, marked: 2, unchanged: 3, newer: 4, erased: Default::default() };
-    let state = RecoveryState { next: Some(step.clone()), counts };
+    let state = RecoveryState { next: Some(step.clone()), counts, are_tables_checked: false };
     samples.numbered(OriginKind::ALL);
     // Replication has a record of this name, too.
     samples.grown("of a bucket", origin);

@@ -130,7 +130,7 @@ fn rows(samples: &mut Samples) {
 
 fn commands(samples: &mut Samples) {
     let (bucket, version) = (BUCKET, Some(VERSION));
-    samples.numbered(WriteKind::ALL);
+    samples.numbered(&WriteKind::ALL[..2]);
     samples.grown(
         LEVEL,
         PutObject {

@@ -37,7 +37,11 @@ impl<V: View> Apply<'_, V> {
             let furthest = command.moment.at.after(SOURCE_AHEAD_MS_MAX + 1);
             let reach = self.moment(bucket, command.moment.at)?.reach.map(|reach| reach.min(furthest));
             next.moment.reach = command.moment.reach.or(reach);
-            return Ok(Outcome::Recovered(Box::new(RecoveryState { next: Some(next), counts })));
+            return Ok(Outcome::Recovered(Box::new(RecoveryState {
+                next: Some(next),
+                counts,
+                are_tables_checked: false,
+            })));
         };
         // The walk sees the rows before this entry. It only names the keys: those that are new in it stay anyway.
         let from = command.after.as_ref().map(|key| row_keys::after(bucket, key));
@@ -78,7 +82,7 @@ impl<V: View> Apply<'_, V> {
             next.after = Some(key);
         }
         let next = if is_held_up || !walk.has_ended() { Some(next) } else { self.in_next_shard(next)? };
-        Ok(Outcome::Recovered(Box::new(RecoveryState { next, counts })))
+        Ok(Outcome::Recovered(Box::new(RecoveryState { next, counts, are_tables_checked: false })))
     }
 
     /// Returns the step with which a recovery goes on beyond this shard's range, if keys with its prefix can lie there.

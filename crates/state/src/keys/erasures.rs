@@ -48,7 +48,14 @@ pub(crate) fn findings_text(start: &StartErasure) -> Option<String> {
     all.sort_by_key(|(it, _)| (!it.is_prefix, it.key.len()));
     let counts = all.iter().map(|(_, it)| format!("{}{}", it.versions, if it.is_partial { "+" } else { "" }));
     let (counts, empty) = (Vec::from_iter(counts).join(" "), all.iter().filter(|(_, it)| it.is_empty()).count());
-    (!all.is_empty()).then(|| format!("entries that match nothing: {empty}; versions of each: {counts}"))
+    let tables = match &start.tables[..] {
+        [] => String::new(),
+        [first, others @ ..] => {
+            let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+            format!("; it erases files of the table {first:?}{more}: a file that is in use has other people's rows too")
+        }
+    };
+    (!all.is_empty()).then(|| format!("entries that match nothing: {empty}; versions of each: {counts}{tables}"))
 }
 
 /// Says why a snapshot may show data that an erasure was to delete.
@@ -157,6 +164,10 @@ impl<V: View> Apply<'_, V> {
                 findings.note(Remnant::new(RemnantKind::Replica, to.to_string(), "the bucket replicates there"));
             }
             buckets.push(ErasedBucket { bucket, name: row.name, keks_below: 0, rotation_due_ms: 0 });
+        }
+        for table in &start.tables {
+            let why = "its manifests or its log may keep the least and greatest values of the erased files";
+            findings.note(Remnant::new(RemnantKind::Table, table, why));
         }
         count_up(&mut ids.last, 1);
         let is_counted = self.has_feature(Feature::CountedErasures)?;

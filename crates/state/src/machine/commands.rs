@@ -15,6 +15,8 @@ use plinth_protocol::cluster::map::{DiskMark, Feature, State};
 use plinth_protocol::cluster::pools::{ClassRecord, PoolChange};
 use plinth_protocol::cluster::ranges::ShardCommand;
 use plinth_protocol::events::{ChangeQueue, QueueChange};
+use plinth_protocol::keys::erasure::StartErasure;
+use plinth_protocol::meta::WriteKind;
 use plinth_protocol::meta::*;
 use plinth_protocol::object::PartRow;
 use plinth_protocol::object::class::StorageClass;
@@ -296,7 +298,7 @@ commands! { apply, request, whole:
         SampleStorage(sizes) => System, GATEWAYS, Metering, apply.sample_storage(sizes);
     }
     Erasure(ErasureCommand) {
-        StartErasure(start) => System, OPERATORS, if start.until.is_some() { SiteChecks } else if start.found.is_empty() { Erasures } else { CountedErasures }, apply.start_erasure(start);
+        StartErasure(start) => System, OPERATORS, erasure_feature(start), apply.start_erasure(start);
         EraseVersion(delete) => Shards, GATEWAYS, Erasures, apply.delete_object(request, delete);
         ReportErasure(report) => System, GATEWAYS, Erasures, apply.report_erasure(report);
         AdvanceErasure(id) => System, GATEWAYS, Erasures, apply.advance_erasure(*id);
@@ -518,7 +520,19 @@ fn disk_feature(disk: &plinth_protocol::cluster::map::DiskRecord) -> Feature {
     }
 }
 
+fn erasure_feature(start: &StartErasure) -> Feature {
+    match () {
+        () if !start.tables.is_empty() => Feature::TableChecks,
+        () if start.until.is_some() => Feature::SiteChecks,
+        () if !start.found.is_empty() => Feature::CountedErasures,
+        () => Feature::Erasures,
+    }
+}
+
 fn put_feature(put: &PutObject) -> Feature {
+    if put.via == Some(WriteKind::CatalogCleanup) {
+        return Feature::TableChecks;
+    }
     if put.class != StorageClass::Standard {
         return Feature::Pools;
     }

@@ -113,14 +113,16 @@ impl<V: View> Apply<'_, V> {
         decided!(self.identify(bucket, key, &mut row, put.version));
         let holder = Holder::of_object(bucket, key, &row);
         let kind = match put.via {
-            None => EventKind::Put,
+            None | Some(WriteKind::CatalogCleanup) => EventKind::Put,
             Some(WriteKind::Copy) => EventKind::Copy,
             Some(WriteKind::Post) => EventKind::Post,
         };
         if let Err(refusal) = self.announce(bucket, key, kind, Subject::Object(&row))? {
             return self.refuse_body(holder, &put.body.body, refusal);
         }
-        if let Err(refusal) = self.charge(bucket, succession.change(put.size_bytes))? {
+        let change = succession.change(put.size_bytes);
+        let change = if put.via == Some(WriteKind::CatalogCleanup) { change.unchecked() } else { change };
+        if let Err(refusal) = self.charge(bucket, change)? {
             return self.refuse_body(holder, &put.body.body, refusal);
         }
         self.publish(bucket, key, succession, &row, body)?;

@@ -318,7 +318,14 @@ fn gateway_has_no_part_in_rotations_and_destructions() {
 /// A bucket with two versions of its KEK, in which erasure 1 has ended its deletion.
 pub(super) fn erased(system: System) -> System {
     let (mut system, selectors) = (rotated_in(system, true), vec![Selector { key: "a".into(), is_prefix: false }]);
-    let start = StartErasure { buckets: vec![BUCKET], selectors, reason: "why".into(), found: Vec::new(), until: None };
+    let start = StartErasure {
+        buckets: vec![BUCKET],
+        selectors,
+        reason: "why".into(),
+        found: Vec::new(),
+        until: None,
+        tables: Vec::new(),
+    };
     run(&mut system, ErasureCommand::StartErasure(start)).unwrap();
     let to = ErasurePlace { turn: 1, after: None };
     let report = ErasureCommand::ReportErasure(ReportErasure {

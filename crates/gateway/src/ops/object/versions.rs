@@ -1,9 +1,13 @@
 //! The S3 operations on a bucket's versioning: GetBucketVersioning, PutBucketVersioning and ListObjectVersions.
 
 use http::{Response, StatusCode};
+use plinth_protocol::HybridTime;
 use plinth_protocol::VersionId;
 use plinth_protocol::bucket::{BucketChange, Versioning};
-use plinth_protocol::object::versions::{VersionEntry, VersionsPage, VersionsQuery};
+use plinth_protocol::keys::erasure::Selector;
+use plinth_protocol::object::versions::{
+    EXACT_TIME_ELEMENT, EXACT_TIMES_HEADER, VersionEntry, VersionsPage, VersionsQuery,
+};
 
 use super::list::{self, Terms, term};
 use crate::auth::acl::Owners;
@@ -94,6 +98,10 @@ pub(crate) async fn list(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         limit: terms.max_keys,
     };
     let page = call.store.versions(call.grant()?, ask).await?;
+    let erased = match call.head.headers.contains_key(EXACT_TIMES_HEADER) {
+        true => Some(call.store.erased_but_kept(call.grant()?, &terms.prefix).await?),
+        false => None,
+    };
     call.trace.end(Stage::Row);
 
     let mut xml = Writer::document(700 + page.entries.len() * 500 + page.prefixes.len() * 80);
@@ -107,7 +115,7 @@ pub(crate) async fn list(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     }
     terms.write(&mut xml, page.more);
     let owners = call.owners()?;
-    page.entries.iter().for_each(|entry| write_entry(&mut xml, entry, terms.encoding, owners));
+    page.entries.iter().for_each(|entry| write_entry(&mut xml, entry, terms.encoding, owners, erased.as_deref()));
     list::write_prefixes(&mut xml, &page.prefixes, terms.encoding);
     xml.close("ListVersionsResult");
     Ok(reply::xml(xml))
@@ -123,7 +131,14 @@ fn write_next(xml: &mut Writer, page: &VersionsPage, terms: &Terms) {
     }
 }
 
-fn write_entry(xml: &mut Writer, entry: &VersionEntry, encoding: UrlEncoded, owners: Owners<'_>) {
+/// `erased` is present if the request asks for what a recovery goes by.
+fn write_entry(
+    xml: &mut Writer,
+    entry: &VersionEntry,
+    encoding: UrlEncoded,
+    owners: Owners<'_>,
+    erased: Option<&[(Selector, HybridTime)]>,
+) {
     let (row, owner) = (&entry.row, owners.of(entry.row.acl.as_deref()));
     let name = if row.marker { "DeleteMarker" } else { "Version" };
     xml.open(name);
@@ -135,6 +150,10 @@ fn write_entry(xml: &mut Writer, entry: &VersionEntry, encoding: UrlEncoded, own
         xml.owner(owner);
     } else {
         list::write_object(xml, row, Some(owner));
+    }
+    if let Some(erased) = erased {
+        xml.number(EXACT_TIME_ELEMENT, row.shown_from().0);
+        xml.flag("PlinthErased", erased.iter().any(|(it, until)| it.selects(&entry.key) && row.shown_from() <= *until));
     }
     xml.close(name);
 }

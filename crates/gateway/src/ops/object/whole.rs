@@ -3,7 +3,8 @@
 
 use bytes::Bytes;
 use plinth_iam::Grant;
-use plinth_protocol::meta::{DeleteObject, Expectation, ObjectCommand, ObjectView, Outcome, PutObject};
+use plinth_protocol::cluster::map::Feature;
+use plinth_protocol::meta::{DeleteObject, Expectation, ObjectCommand, ObjectView, Outcome, PutObject, WriteKind};
 use plinth_protocol::object::class::StorageClass;
 use plinth_protocol::object::{ChecksumAlgorithm, Etag, ObjectBody, StoredHeaders};
 
@@ -16,6 +17,15 @@ use crate::object::checksum::BodySums;
 use crate::object::encryption::{RequestedEncryption, check_reader};
 use crate::ops::answer::{decided, unexpected};
 use crate::ops::keys::sealed;
+
+/// What a write is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// It only removes snapshots or names, so that files can be deleted. No quota refuses it.
+    Cleanup,
+    /// Anything else.
+    Other,
+}
 
 /// Reads the granted object. The caller has bounded its size.
 pub(crate) async fn read(store: &Store, grant: &Grant, view: &ObjectView) -> S3Result<Vec<u8>> {
@@ -34,10 +44,19 @@ pub(crate) async fn read(store: &Store, grant: &Grant, view: &ObjectView) -> S3R
 }
 
 /// Writes the granted key. Returns false if the expectation has failed: then nothing is written, for certain.
-pub(crate) async fn write(store: &Store, grant: &Grant, content: Bytes, expectation: Expectation) -> S3Result<bool> {
+pub(crate) async fn write(
+    store: &Store,
+    grant: &Grant,
+    content: Bytes,
+    expectation: Expectation,
+    purpose: Purpose,
+) -> S3Result<bool> {
     let (version, class, size_bytes) = (store.draw_version(), StorageClass::Standard, content.len() as u64);
     let piece = Piece::Object(version, class);
-    store.check_quotas(grant, piece, size_bytes).await?;
+    let is_cleanup = purpose == Purpose::Cleanup && store.has_feature(Feature::TableChecks);
+    if !is_cleanup {
+        store.check_quotas(grant, piece, size_bytes).await?;
+    }
     let protection = RequestedEncryption::default().protection(store.encryption(grant).await?.as_deref());
     let key = store.new_key(grant, protection.as_ref()).await?;
     let mut sums = BodySums::new(hashing::Running::alone(), Some(ChecksumAlgorithm::Crc64Nvme), None);
@@ -58,7 +77,7 @@ pub(crate) async fn write(store: &Store, grant: &Grant, content: Bytes, expectat
         version,
         tags: Default::default(),
         lock: None,
-        via: None,
+        via: is_cleanup.then_some(WriteKind::CatalogCleanup),
         replica: None,
         class,
     };
@@ -71,11 +90,11 @@ pub(crate) async fn write(store: &Store, grant: &Grant, content: Bytes, expectat
 }
 
 /// Deletes the granted key. A bucket with versioning keeps its versions.
-pub(crate) async fn delete(store: &Store, grant: &Grant) -> S3Result<()> {
+pub(crate) async fn delete(store: &Store, grant: &Grant, expectation: Option<Expectation>) -> S3Result<()> {
     let command = DeleteObject {
         bucket: GRANTED_BUCKET,
         key: GRANTED_KEY,
-        expectation: None,
+        expectation,
         version: None,
         bypass: false,
         replica: None,

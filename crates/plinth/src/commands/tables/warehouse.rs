@@ -1,18 +1,24 @@
-//! Reads a warehouse over S3 with a tenant's key. An operator's certificate reads no objects.
+//! Reaches a warehouse over S3 with a tenant's key. An operator's certificate reads no objects.
 
-use crate::answers::Table;
 use crate::commands::connect::{first_gateway, own_ca};
 use crate::commands::invocation::Invocation;
 use crate::operate::Session;
 use bytes::Bytes;
 use plinth_console::settings::origin_of;
 use plinth_diagnostics::error::{Error, ErrorCode, file_error};
-use plinth_remote::{Method, Remote, RemoteError, Request, Settings};
-use plinth_tables::{Entry, INDEX_BYTES_MAX, INDEX_KEY, Index, Kind, METADATA_BYTES_MAX, Metadata};
-use plinth_tables::{POINTER_BYTES_MAX, Pointer};
+use plinth_remote::{Answer, Method, Remote, RemoteError, Request, Settings, encode};
+use plinth_tables::{Entry, INDEX_BYTES_MAX, INDEX_KEY, Index, METADATA_BYTES_MAX, Name};
+use serde_json::{Value, json};
+use std::cell::Cell;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc2822;
+use tokio::time::Instant;
 
+/// Time between two lines of progress.
+const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 /// How often a request is tried: a person waits for it.
 const TRIES: u32 = 4;
 
@@ -27,15 +33,30 @@ pub struct S3Options {
     ca: Option<PathBuf>,
 }
 
+/// An object, or one version of it.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Stored {
+    pub bytes: u64,
+    /// S3 rounds it down to a whole second.
+    pub modified_ms: u64,
+    /// Absent for the current object.
+    pub version: Option<String>,
+}
+
 /// A bucket, and a client with a key for it.
 pub(super) struct Warehouse {
     pub bucket: String,
     pub endpoint: String,
-    remote: Remote,
+    pub remote: Remote,
+    last_progress: Cell<Instant>,
 }
 
-fn invalid(error: plinth_tables::Error) -> Error {
-    Error::new(ErrorCode::Invalid, error.to_string())
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+fn key() -> Option<(String, String)> {
+    variable("AWS_ACCESS_KEY_ID").zip(variable("AWS_SECRET_ACCESS_KEY"))
 }
 
 impl Warehouse {
@@ -46,8 +67,7 @@ impl Warehouse {
         invocation: &Invocation,
         session: &Session,
     ) -> Result<Self, Error> {
-        let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let Some((id, secret)) = variable("AWS_ACCESS_KEY_ID").zip(variable("AWS_SECRET_ACCESS_KEY")) else {
+        let Some((id, secret)) = key() else {
             let text = format!(
                 "tables are objects, so this needs a key of the account that owns {bucket}: set AWS_ACCESS_KEY_ID and \
                  AWS_SECRET_ACCESS_KEY"
@@ -65,97 +85,138 @@ impl Warehouse {
             let text = format!("{endpoint} can't be used: give an https --endpoint with its --ca, or http on loopback");
             Error::new(ErrorCode::CommandLine, text)
         })?;
-        Ok(Warehouse { bucket: bucket.into(), endpoint, remote })
+        Ok(Warehouse { bucket: bucket.into(), endpoint, remote, last_progress: Cell::new(Instant::now()) })
     }
 
-    fn failure(&self, key: &str, error: &RemoteError) -> Error {
+    /// Returns whether the variables that S3 clients use have a key.
+    pub fn has_key() -> bool {
+        key().is_some()
+    }
+
+    /// Prints a line on stderr, unless the last one is recent.
+    pub fn progress(&self, line: impl FnOnce() -> String) {
+        if self.last_progress.get().elapsed() >= PROGRESS_EVERY {
+            eprintln!("{}", line());
+            self.last_progress.set(Instant::now());
+        }
+    }
+
+    /// Returns the error of a request for a key.
+    pub fn failure(&self, key: &str, error: &RemoteError) -> Error {
         let code = match error.status() {
-            Some(403) => ErrorCode::Denied,
+            Some(401 | 403) => ErrorCode::Denied,
             Some(404) => ErrorCode::NotFound,
             Some(400..500) => ErrorCode::Refused,
             _ if matches!(error, RemoteError::Malformed(_)) => ErrorCode::Invalid,
             _ => ErrorCode::Unreachable,
         };
-        Error::new(code, format!("s3://{}/{key}: {error}", self.bucket))
+        let text = format!("s3://{}/{}: {error}", self.bucket, key.replace(char::is_control, "\u{fffd}"));
+        Error::new(code, text.trim_end_matches('.'))
     }
 
-    async fn get(&self, key: &str, bytes_max: usize) -> Result<Bytes, RemoteError> {
-        let request = Request::new(Method::GET, &self.bucket, key).answer_bytes_max(bytes_max);
-        Ok(self.remote.call(request).await?.body)
+    /// Sends a request about a key.
+    pub async fn call(&self, key: &str, request: Request) -> Result<Answer, Error> {
+        self.remote.call(request).await.map_err(|error| self.failure(key, &error))
     }
 
-    /// Puts an empty index, unless there is one. Returns whether it has.
-    pub async fn enable(&self) -> Result<bool, Error> {
-        let request = Request::new(Method::PUT, &self.bucket, INDEX_KEY).header("if-none-match", "*");
-        // A bucket with a default retention demands the checksum.
-        match self.remote.call(request.body_with_checksum("{}")).await {
-            Ok(_) => Ok(true),
-            Err(error) if error.status() == Some(412) => self.entries().await.map(|_| false),
-            Err(error) => Err(self.failure(INDEX_KEY, &error)),
+    /// Reads the current object of a key, or the one that a listing has shown.
+    pub async fn read(&self, key: &str, stored: Option<&Stored>, bytes_max: usize) -> Result<Bytes, Error> {
+        if stored.is_some_and(|stored| stored.bytes > bytes_max as u64) {
+            return Err(Error::new(ErrorCode::Invalid, format!("{key:?} has more than {bytes_max} bytes")));
         }
+        let mut request = Request::new(Method::GET, &self.bucket, key).answer_bytes_max(bytes_max);
+        if let Some(version) = stored.and_then(|stored| stored.version.as_ref()) {
+            request = request.query("versionId", version);
+        }
+        Ok(self.call(key, request).await?.body)
     }
 
-    /// Returns all tables and views, by their whole names.
-    pub async fn entries(&self) -> Result<Vec<(String, Entry)>, Error> {
+    /// Deletes an object. A bucket with versioning keeps its versions.
+    pub async fn delete(&self, key: &str) -> Result<(), Error> {
+        self.call(key, Request::new(Method::DELETE, &self.bucket, key)).await.map(drop)
+    }
+
+    /// Returns the present second by the endpoint's clock. This machine's clock may be wrong, and the age of files must not be.
+    pub async fn second(&self) -> Result<Second, Error> {
+        let answer = self.call(INDEX_KEY, Request::new(Method::HEAD, &self.bucket, INDEX_KEY)).await?;
+        let date = answer.header("date").and_then(|text| OffsetDateTime::parse(text, &Rfc2822).ok());
+        let seconds = date.and_then(|date| date.unix_timestamp().try_into().ok());
+        seconds.map(Second).ok_or_else(|| Error::new(ErrorCode::UnexpectedAnswer, "the endpoint's answer has no date"))
+    }
+
+    /// Makes a commit of one update through the catalog. It must be one that can be repeated.
+    pub async fn commit(&self, name: &Name, entry: &Entry, update: Value) -> Result<(), Error> {
+        let (id, secret) = key().expect("the warehouse was opened with it");
+        let form = format!("grant_type=client_credentials&client_id={}&client_secret={}", encode(&id), encode(&secret));
+        let sign_in =
+            Request::to_catalog(&["oauth", "tokens"]).header("content-type", "application/x-www-form-urlencoded");
+        let key = entry.location.pointer_key();
+        let answer: Value =
+            serde_json::from_slice(&self.call(&key, sign_in.body(form)).await?.body).unwrap_or_default();
+        let namespace = name.namespace.levels().join("\u{1f}");
+        let commit =
+            json!({ "requirements": [{ "type": "assert-table-uuid", "uuid": entry.uuid }], "updates": [update] });
+        let request = Request::to_catalog(&[&self.bucket, "namespaces", &namespace, "tables", &name.name])
+            .header("authorization", format!("Bearer {}", answer["access_token"].as_str().unwrap_or_default()))
+            .header("content-type", "application/json")
+            .answer_bytes_max(2 * METADATA_BYTES_MAX);
+        self.call(&key, request.body(commit.to_string())).await.map(drop)
+    }
+
+    /// Reads the index.
+    pub async fn index(&self) -> Result<Index, Error> {
+        self.index_in(None).await
+    }
+
+    /// Reads the current index, or a version of it.
+    pub async fn index_in(&self, stored: Option<&Stored>) -> Result<Index, Error> {
         let bucket = &self.bucket;
-        let document = self.get(INDEX_KEY, INDEX_BYTES_MAX).await.map_err(|error| match error.code() {
-            Some("NoSuchKey") => {
+        let document = self.read(INDEX_KEY, stored, INDEX_BYTES_MAX).await.map_err(|error| match error.code {
+            ErrorCode::NotFound if error.text.contains("NoSuchKey") => {
                 Error::new(ErrorCode::NotFound, format!("{bucket} is no warehouse: `plinth table enable` makes it one"))
             }
-            _ => self.failure(INDEX_KEY, &error),
+            _ => error,
         })?;
-        let index = Index::parse(bucket, &document).map_err(invalid)?;
-        let mut all = Vec::new();
-        for namespace in index.namespaces() {
-            let entries = index.entries(namespace).map_err(invalid)?;
-            all.extend(entries.iter().map(|(name, entry)| (format!("{namespace}.{name}"), entry.clone())));
-        }
-        Ok(all)
+        Index::parse(bucket, &document).map_err(|error| Error::new(ErrorCode::Invalid, error.to_string()))
     }
 
     /// Finds a table or a view by its whole name.
-    pub async fn find(&self, name: &str) -> Result<Entry, Error> {
-        let mut found = self.entries().await?.into_iter().filter(|(known, _)| known == name);
+    pub fn find(&self, index: &Index, name: &str) -> Result<(Name, Entry), Error> {
+        let mut found = index.named().filter(|(known, _)| known.to_string() == name);
         match (found.next(), found.next()) {
-            (Some((_, entry)), None) => Ok(entry),
+            (Some((name, entry)), None) => Ok((name, entry.clone())),
             (Some(_), Some(_)) => Err(Error::new(ErrorCode::Conflict, format!("several names are spelled {name}"))),
             (None, _) => Err(Error::new(ErrorCode::NotFound, format!("{} has no table {name}", self.bucket))),
         }
     }
 
-    /// Reads the current metadata, with the URL of its file.
-    async fn metadata(&self, entry: &Entry) -> Result<(String, Metadata), Error> {
-        let key = entry.location.pointer_key();
-        let pointer = self.get(&key, POINTER_BYTES_MAX).await.map_err(|error| self.failure(&key, &error))?;
-        let key = entry.location.file_key(&Pointer::parse(&pointer).map_err(invalid)?);
-        let document = self.get(&key, METADATA_BYTES_MAX).await.map_err(|error| self.failure(&key, &error))?;
-        Ok((format!("s3://{}/{key}", self.bucket), Metadata::parse(entry.kind, &document).map_err(invalid)?))
+    /// Returns the table or the view with a name, or without one all of them.
+    pub fn choose(&self, index: &Index, name: Option<&str>) -> Result<Vec<(Name, Entry)>, Error> {
+        match name {
+            Some(name) => Ok(vec![self.find(index, name)?]),
+            None => Ok(index.named().map(|(name, entry)| (name, entry.clone())).collect()),
+        }
     }
 
-    /// Describes a table or a view, also one whose metadata is damaged.
-    ///
-    /// # Errors
-    /// Only if the endpoint does not answer.
-    pub async fn describe(&self, name: String, entry: Entry) -> Result<Table, Error> {
-        let (read, problem) = match self.metadata(&entry).await {
-            Ok(read) => (Some(read), None),
-            Err(error) if error.code == ErrorCode::Unreachable => return Err(error),
-            Err(error) => (None, Some(error.text)),
-        };
-        let (url, metadata) = read.unzip();
-        let total = |name: &str| metadata.as_ref()?.total(name);
-        Ok(Table {
-            name,
-            view: entry.kind == Kind::View,
-            location: entry.location.url(&self.bucket),
-            format: metadata.as_ref().map(Metadata::format),
-            rows: total("total-records"),
-            bytes: total("total-files-size"),
-            files: total("total-data-files"),
-            snapshots: metadata.as_ref().filter(|_| entry.kind == Kind::Table).map(Metadata::snapshots),
-            uuid: entry.uuid,
-            metadata: url,
-            problem,
-        })
+    /// Warns of a table that was renamed or placed outside the folder of its namespace.
+    pub fn namespace_warning(&self, index: &Index, name: &Name, entry: &Entry) -> Option<String> {
+        let folder = index.folder(&name.namespace).ok().filter(|_| index.is_outside_its_namespace(name, entry))?;
+        Some(format!("it lies in {}, so policies for {folder}* do not cover it", entry.location.url(&self.bucket)))
+    }
+}
+
+/// A second since 1970.
+#[derive(Clone, Copy)]
+pub(super) struct Second(u64);
+
+impl Second {
+    /// Returns its last millisecond.
+    pub fn last_ms(self) -> i64 {
+        (self.0 * 1000 + 999) as i64
+    }
+
+    /// Returns whether all of it is more than `span` after all of the second in which a file was written.
+    pub fn is_after(self, modified_ms: u64, span: Duration) -> bool {
+        (modified_ms / 1000).saturating_add(span.as_secs()) < self.0
     }
 }
