@@ -282,6 +282,7 @@ class TestFiles:
         tab.page.reload()
         tab.follow("sales.orders")
         assert "list<string>" in tab.row(MARKUP).inner_text() and "append" in tab.row(str(snapshot)).inner_text()
+        assert all(f"plinth table {verb} lake sales.orders" in tab.text for verb in ("check", "clean", "recover"))
         tab.look("files-table")
 
     def test_the_list_of_buckets_has_labels_and_snapshots_and_no_link_that_is_refused(self, cluster, tab, s3):

@@ -94,10 +94,12 @@ class Catalog:
     def key_of(self, url: str) -> str:
         return url.removeprefix(f"s3://{self.bucket}/")
 
-    def pyiceberg(self) -> Any:
+    def pyiceberg(self, own_key: bool = False) -> Any:
+        """Vended credentials reach only a table's location. With `own_key`, its files are written with the caller's key."""
         from pyiceberg.catalog.rest import RestCatalog
 
-        return RestCatalog("lake", uri=f"{self.endpoint}/_iceberg", warehouse=self.bucket, token=self.token)
+        keys = {"header.X-Iceberg-Access-Delegation": "none", "s3.access-key-id": self.key[0], "s3.secret-access-key": self.key[1]}
+        return RestCatalog("lake", uri=f"{self.endpoint}/_iceberg", warehouse=self.bucket, token=self.token, **(keys if own_key else {}))
 
 
 def table(name: str = "") -> str:

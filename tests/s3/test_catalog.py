@@ -66,6 +66,28 @@ class WithWarehouse(OfOurOwn):
     def folder_of(self, metadata):
         return self.catalog.key_of(metadata["location"]) + "/"
 
+    def with_session(self, config, service="s3"):
+        return boto3.client(
+            service, "us-east-1", endpoint_url=self.endpoint, config=Config(retries={"total_max_attempts": 1}),
+            aws_access_key_id=config["s3.access-key-id"], aws_secret_access_key=config["s3.secret-access-key"],
+            aws_session_token=config["s3.session-token"],
+        )
+
+    def iam(self, service="iam"):
+        key = dict(zip(("aws_access_key_id", "aws_secret_access_key"), self.owner.key, strict=True))
+        return boto3.client(service, "us-east-1", endpoint_url=self.endpoint, **key)
+
+    def user(self, actions, prefix, denied=None):
+        """The catalog as a new user sees it who may do some actions below a prefix, but none below the denied one."""
+        iam, name = self.iam(), f"user-{uuid.uuid4().hex[:8]}"
+        arn = f"arn:aws:s3:::{self.name}"
+        statements = [{"Effect": "Allow", "Action": actions, "Resource": [f"{arn}/{prefix}*"] + [arn] * (not prefix)}]
+        statements += [{"Effect": "Deny", "Action": "s3:*", "Resource": f"{arn}/{denied}*"}] * bool(denied)
+        iam.create_user(UserName=name)
+        iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=json.dumps({"Version": "2012-10-17", "Statement": statements}))
+        key = iam.create_access_key(UserName=name)["AccessKey"]
+        return name, Catalog(self.endpoint, self.name, (key["AccessKeyId"], key["SecretAccessKey"]))
+
 
 class TestCatalog(WithWarehouse):
     client = "PyIceberg 0.12.0 with the catalog"
@@ -197,26 +219,6 @@ print(len(table.scan().to_arrow()), table.io.properties["s3.access-key-id"][:3])
 
 class TestAccess(WithWarehouse):
     client = "access to the catalog"
-
-    def with_session(self, config, service="s3"):
-        return boto3.client(
-            service, "us-east-1", endpoint_url=self.endpoint, config=Config(retries={"total_max_attempts": 1}),
-            aws_access_key_id=config["s3.access-key-id"], aws_secret_access_key=config["s3.secret-access-key"],
-            aws_session_token=config["s3.session-token"],
-        )
-
-    def iam(self, service="iam"):
-        key = dict(zip(("aws_access_key_id", "aws_secret_access_key"), self.owner.key, strict=True))
-        return boto3.client(service, "us-east-1", endpoint_url=self.endpoint, **key)
-
-    def user(self, actions, prefix):
-        """The catalog as a new user sees it who may do some actions below a prefix."""
-        iam, name = self.iam(), f"user-{uuid.uuid4().hex[:8]}"
-        statement = {"Effect": "Allow", "Action": actions, "Resource": f"arn:aws:s3:::{self.name}/{prefix}*"}
-        iam.create_user(UserName=name)
-        iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
-        key = iam.create_access_key(UserName=name)["AccessKey"]
-        return name, Catalog(self.endpoint, self.name, (key["AccessKeyId"], key["SecretAccessKey"]))
 
     def test_vended_credentials_reach_one_table_and_obtain_no_others(self):
         own, other = (self.folder_of(self.catalog.create(name)) for name in ("own", "other"))

@@ -3,14 +3,18 @@
 import json
 import pathlib
 import re
+import shlex
 import shutil
 import sys
 import tarfile
 
 import pytest
 
+from agencies import client_of
 from catalogs import Catalog
 from clients import OfOurOwn, require
+from polling import until
+from table_commands import holders
 from test_engines import OnTheJvm, WithTrino, distribution
 
 pytestmark = pytest.mark.warehouse
@@ -134,6 +138,80 @@ class TestEngines(WithEngines):
         metadata = self.catalog.load("t")
         assert (rows, metadata["format-version"], len(metadata["snapshots"])) == ([[4, 28]], 3, 1)
         assert sum(request.target.endswith("/oauth/tokens") for request in self.proxied()) > 1
+
+
+class TestMaintenance(WithEngines):
+    client = "Spark with the commands for tables"
+
+    @pytest.fixture(autouse=True)
+    def key(self, monkeypatch):
+        monkeypatch.setenv("AWS_ACCESS_KEY_ID", self.server.access_key)
+        monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", self.server.secret_key)
+        self.command = self.server.cluster.command
+
+    def test_after_a_clean_up_spark_finds_no_orphan_and_reads_every_snapshot_branch_and_tag(self):
+        bucket, retention = self.catalog.bucket, "'history.expire.max-snapshot-age-ms'='1', 'history.expire.min-snapshots-to-keep'='2'"
+        self.spark(
+            "CREATE TABLE lake.sales.t (id bigint, `tỉnh` string) PARTITIONED BY (`tỉnh`) TBLPROPERTIES ('format-version'='3',"
+            f" 'write.delete.mode'='merge-on-read', 'write.metadata.previous-versions-max'='2', {retention})",
+            "INSERT INTO lake.sales.t SELECT id, 'Thừa Thiên Huế' FROM range(10)",
+            "ALTER TABLE lake.sales.t CREATE TAG ten",
+            "INSERT OVERWRITE lake.sales.t SELECT id, 'Hà Nội' FROM range(30)",
+            "INSERT OVERWRITE lake.sales.t SELECT id, 'Hà Nội' FROM range(20)",
+            "DELETE FROM lake.sales.t WHERE id = 7",
+            "ALTER TABLE lake.sales.t CREATE BRANCH side",
+            "INSERT INTO lake.sales.t.branch_side VALUES (100, 'Huế')",
+            "CALL lake.system.compute_table_stats('sales.t')",
+        )
+        self.s3().put(bucket, self.catalog.key_of(self.catalog.load("t")["location"]) + "/data/orphan.parquet", b"o")
+        assert self.command("table", "clean", bucket, "--older-than", "0s", "--confirm", bucket)["items"][0]["expired_snapshots"] == 1
+        points = ["'ten'", "'side'", "'main'", *(it["snapshot-id"] for it in self.catalog.load("t")["snapshots"])]
+        counts = ", ".join(f"(SELECT count(DISTINCT id) FROM lake.sales.t VERSION AS OF {point})" for point in points)
+        orphans = "CALL lake.system.remove_orphan_files(table => 'sales.t', dry_run => true, older_than => TIMESTAMP '2100-01-01 00:00:00')"
+        # Only its own tests may have Spark look for orphans that are younger than a day.
+        assert self.spark("SET spark.testing=true", orphans) == []
+        assert self.spark(f"SELECT {counts}") == [[10, 20, 19, 10, 20, 19, 20]]
+
+    @pytest.mark.parametrize("mode", ["copy-on-write", "merge-on-read"])
+    def test_the_manuals_recipe_leaves_nothing_of_a_person(self, mode):
+        bucket, person = self.catalog.bucket, ("An Thị Ánh", "001099012345")
+        s3 = client_of(self.server.cluster, self.catalog.key)
+        s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+        page = (pathlib.Path(__file__).parents[2] / "docs/operations/erasure.md").read_text().split("## Rows of an Iceberg table")[1]
+        sql, commands = (re.search(f"(?s)```{kind}\n(.*?)```", page)[1] for kind in ("sql", "console"))
+        others = "SELECT concat('Nguyễn ', id), concat('0000', id) FROM range({}, {})".format
+        self.spark(
+            f"CREATE TABLE lake.sales.residents (name string, number string) TBLPROPERTIES ('write.delete.mode' = '{mode}')",
+            f"INSERT INTO lake.sales.residents SELECT /*+ COALESCE(1) */ * FROM ({others(0, 10)} UNION ALL VALUES {person})",
+            f"INSERT INTO lake.sales.residents {others(10, 20)}",
+            *sql.split(";\n")[:-1],
+        )
+        assert any(key.endswith(".avro") for key in holders(s3, bucket, *person))
+        names = {"lake": bucket, "unused.txt": str(self.folder / f"{mode}.txt")}
+        listing, start, confirm = ([names.get(word, word) for word in shlex.split(line)[2:]] for line in commands.splitlines())
+        assert self.command(*listing)["items"][0]["notes"] == []
+        erasure = self.command(*start)
+        until(lambda: self.command("erasure", "show", erasure["id"])["deleted"], "the files are erased", 60, every=0.5)
+        confirm[2:4] = erasure["id"], *(it["name"] for it in erasure["copies"] if it["name"].startswith("table:"))
+        self.command(*confirm)
+        assert not holders(s3, bucket, *person)
+        rows = self.catalog.pyiceberg().load_table("sales.residents").scan().to_arrow().to_pylist()
+        assert sorted((it["name"], it["number"]) for it in rows) == sorted((f"Nguyễn {it}", f"0000{it}") for it in range(20))
+
+
+class TestJavaCatalog(WithEngines):
+    client = "Iceberg 1.10.2 for Java"
+
+    @pytest.mark.parametrize("first_seed", range(1, 201, 50))
+    def test_50_seeded_sequences_agree_with_its_own_catalog(self, first_seed):
+        iceberg = distribution("snowpark-connect-deps-iceberg", "1.0.2") / "snowpark_connect_deps_iceberg/jars"
+        spark = distribution("pyspark", "3.5.7") / "pyspark/jars"
+        jars = [*iceberg.glob("iceberg-spark-runtime-*_2.12-*.jar"), *spark.glob("jackson-*.jar"), *spark.glob("slf4j-api-*.jar")]
+        source = pathlib.Path(__file__).with_name("java") / "CatalogComparison.java"
+        words = [f"{self.catalog.endpoint}/_iceberg", self.catalog.bucket, self.catalog.token, first_seed, 50]
+        printed = self.program("java", self.QUICK_START, "-Dfile.encoding=UTF-8", "-cp", ":".join(map(str, jars)), source, *words)
+        succeeded = json.loads(printed.splitlines()[-1])
+        assert min(succeeded.values()) >= 1, succeeded
 
 
 class TestTrino(WithEngines, WithTrino):

@@ -122,6 +122,9 @@ def compare(catalog, sequences):
             seen.update(it["action"] for it in updates)
             (ours, our_log), (theirs, their_log) = comparable(parsed(answer["metadata"])), comparable(wanted)
             assert ours == theirs, (seed, updates)
+            # PyIceberg also logs the snapshots that `main` has only passed within the commit. Java and the catalog don't.
+            added = {it["snapshot"]["snapshot-id"] for it in updates if it["action"] == "add-snapshot"}
+            their_log = [it for it in their_log if it not in added or it == wanted.current_snapshot_id]
             # The specification has the log begin after the last expired snapshot.
             expires = any(it["action"] == "remove-snapshots" for it in updates)
             assert our_log == (their_log[len(their_log) - len(our_log):] if expires else their_log), (seed, updates)
