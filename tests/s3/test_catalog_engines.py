@@ -77,7 +77,7 @@ class WithEngines(OnTheJvm):
         printed = self.program(f"{self.tools}/../debug/duckdb", "-csv", "-noheader", "-c", self.printed("duckdb") + sql)
         return printed.splitlines()[-1]
 
-    def spark(self, *steps, **of_catalog):
+    def spark(self, *steps, of_spark=None, **of_catalog):
         """Returns the rows of the last statement. A number is a pause. Each call has a JVM of its own."""
         home = self.folder / self.catalog.bucket
         if not home.exists():
@@ -89,7 +89,7 @@ class WithEngines(OnTheJvm):
         settings = {f"spark.sql.catalog.lake.{name}": value for name, value in of_catalog.items()} | {
             "spark.driver.extraClassPath": ":".join(map(str, jars)), "spark.driver.extraJavaOptions": self.QUICK_START,
             "spark.driver.host": "127.0.0.1", "spark.ui.enabled": "false", "spark.log.level": "ERROR", "spark.sql.shuffle.partitions": "2",
-        }
+        } | (of_spark or {})
         more = {"SPARK_LOCAL_IP": "127.0.0.1", "SPARK_CONF_DIR": f"{home}/conf"}
         return self.python(SPARK, json.dumps(settings), json.dumps(steps), more=more, folder=home)
 
@@ -169,7 +169,7 @@ class TestMaintenance(WithEngines):
         counts = ", ".join(f"(SELECT count(DISTINCT id) FROM lake.sales.t VERSION AS OF {point})" for point in points)
         orphans = "CALL lake.system.remove_orphan_files(table => 'sales.t', dry_run => true, older_than => TIMESTAMP '2100-01-01 00:00:00')"
         # Only its own tests may have Spark look for orphans that are younger than a day.
-        assert self.spark("SET spark.testing=true", orphans) == []
+        assert self.spark(orphans, of_spark={"spark.testing": "true"}) == []
         assert self.spark(f"SELECT {counts}") == [[10, 20, 19, 10, 20, 19, 20]]
 
     @pytest.mark.parametrize("mode", ["copy-on-write", "merge-on-read"])
