@@ -48,6 +48,7 @@ pub async fn moment_of(operator: &Operator, args: &RecoverBucket) -> Result<Mome
     if args.prefix.len() > KEY_BYTES_MAX {
         return Err(Error::new(ErrorCode::Invalid, "--prefix is longer than any key"));
     }
+    check_level(operator).await?;
     let bucket = find(operator, &args.bucket).await?.bucket;
     Ok(match &args.snapshot {
         None => Moment { bucket, at: HybridTime::from_millis(args.at.unwrap_or_default()), reach: None },

@@ -61,6 +61,7 @@ impl Client {
 
     /// Returns what each bucket holds.
     pub async fn bucket_usage(&self, deadline: Instant) -> Result<BTreeMap<BucketId, BucketUsage>, Failure> {
+        self.require_map().await?;
         loop {
             // A shard that splits meanwhile may have some buckets counted twice.
             let ask = |group| async move {
@@ -92,12 +93,24 @@ impl Client {
     pub async fn shards_of_row(&self, row: &BucketRow) -> Result<Vec<GroupId>, Failure> {
         match row.rules().origin {
             Some(_) => self.shards_of(row.bucket).await,
-            None => Ok(holding(&self.map().shards, row.bucket).iter().map(|shard| shard.group).collect()),
+            None => {
+                self.require_map().await?;
+                Ok(holding(&self.map().shards, row.bucket).iter().map(|shard| shard.group).collect())
+            }
         }
+    }
+
+    /// Learns the map if the client has none yet. Without it, every bucket would seem to be in no shard.
+    async fn require_map(&self) -> Result<(), Failure> {
+        if self.view().map.shards.is_empty() {
+            Box::pin(self.refresh_map()).await?;
+        }
+        Ok(())
     }
 
     /// Returns the bucket by whose id the keys of a bucket are placed. Until a shard splits, its own id leads to the same shard.
     pub async fn home(&self, bucket: BucketId) -> Result<BucketId, Failure> {
+        self.require_map().await?;
         let map = self.map();
         match map.has_cuts() && map.has(plinth_protocol::cluster::map::Feature::Splits) {
             true => self.ask_home(GROUP_SYSTEM, bucket, Instant::now() + HOME_TIMEOUT).await,

@@ -4,6 +4,7 @@ use crate::s3::callers::{ANONYMOUS, ownership, with_md5};
 use crate::s3::client::{OTHER_KEY, Request, Server, request};
 use crate::s3::lifecycle::run_job;
 use crate::s3::versions::{id, upload, versioning};
+use plinth_client::Client;
 use plinth_jobs::{CloneWorker, EncryptWorker, RecoverWorker};
 use plinth_protocol::BucketId;
 use plinth_protocol::bucket::lifecycle::BucketScanCursor;
@@ -225,4 +226,15 @@ async fn a_recovery_makes_old_versions_current_and_destroys_none() {
     let recovered = id(&ok(&server, request("HEAD", "/bucket/dir/striped")).await);
     ok(&server, destroy(&recovered)).await;
     ok(&server, destroy("null")).await;
+}
+
+#[tokio::test]
+async fn a_client_without_a_map_finds_a_snapshot() {
+    let server = Server::with_bucket().await;
+    ok(&server, versioning("Enabled")).await;
+    let (snapshot, moment) = derive(&server, "bucket", OriginKind::Snapshot, "snap").await;
+    let link = server.wire.operator_link().await;
+    let new_client = || Client::unconnected(server.operator.config().clone(), link.clone());
+    assert_eq!(new_client().derivation(snapshot).await.unwrap().and_then(|it| it.moment), Some(moment));
+    assert!(!new_client().shards_of_row(&row(&server, "bucket").await).await.unwrap().is_empty());
 }
