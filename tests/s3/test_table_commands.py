@@ -144,6 +144,14 @@ class TestRecover(WithTables):
             code, text = run(self.cluster, "table", "recover", self.name, "sales.t", "--at", time_, "--wait")
             assert code == 0 and ids(self.load("t")) == wanted, text
 
+    def test_a_table_goes_back_to_a_snapshot_of_its_bucket(self):
+        made, snapshot = self.table_of("t", 1), f"{self.name}-then"
+        self.cluster.command("bucket", "snapshot", "create", self.name, snapshot)
+        made.append(rows(1, 1))
+        code, text = run(self.cluster, "table", "recover", self.name, "sales.t", "--snapshot", snapshot, "--wait")
+        assert code == 0 and ids(self.load("t")) == [0], text
+        self.cluster.command("bucket", "snapshot", "delete", snapshot)
+
     def test_a_recovery_of_the_bucket_names_its_tables_and_fails_unless_they_are_checked(self, monkeypatch):
         made, _ = self.table_of("t", 1), self.table_of("idle", 1)
         early = moment()
@@ -199,16 +207,25 @@ class TestRecover(WithTables):
 class TestAtVolume(WithTables):
     client = "large and busy tables"
 
-    def test_300_commits_leave_under_3_mb_of_metadata_files_and_only_the_manifests_in_use(self):
-        made = self.table_of("t", 300, **RETAINED)
+    def metadata_after_300_commits(self, **properties):
+        made = self.table_of("t", 300, **RETAINED | properties)
         self.clean("--older-than", "0s")
-        listed = self.owner.s3.list_objects_v2(Bucket=self.name, Prefix=self.prefix(made) + "metadata/")["Contents"]
-        sizes = {kind: sum(it["Size"] for it in listed if it["Key"].endswith(kind)) for kind in ("json", "avro")}
-        print(f"bytes of metadata: {sizes}")
         loaded = self.load("t")
-        # PyIceberg writes one manifest for each commit, and the current snapshot needs them all.
-        assert sizes["json"] < 3_000_000 and sum(it["Key"].endswith(".avro") for it in listed) == 300 + 10
         assert ids(loaded) == list(range(300)) and len(loaded.snapshots()) == 10
+        listed = self.owner.s3.list_objects_v2(Bucket=self.name, Prefix=self.prefix(made) + "metadata/")["Contents"]
+        sizes = {it["Key"]: it["Size"] for it in listed}
+        print(f"bytes of metadata: {sum(sizes.values())}")
+        return sizes
+
+    def test_300_commits_leave_under_3_mb_of_metadata(self):
+        # Iceberg's default, which Spark and Trino follow. PyIceberg merges manifests only if the table says so.
+        assert sum(self.metadata_after_300_commits(**{"commit.manifest-merge.enabled": "true"}).values()) < 3_000_000
+
+    def test_300_commits_without_merges_leave_only_the_manifests_in_use(self):
+        sizes = self.metadata_after_300_commits()
+        # The current snapshot needs the manifest of each commit, and each of the ten snapshots has a list.
+        assert sum(key.endswith(".avro") for key in sizes) == 300 + 10
+        assert sum(size for key, size in sizes.items() if not key.endswith(".avro")) < 3_000_000
 
     def test_killed_and_repeated_beside_eight_writers_it_deletes_no_file_in_use(self):
         self.table_of("t", 1, **RETAINED | {"commit.retry.num-retries": "0"})
