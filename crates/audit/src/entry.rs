@@ -239,7 +239,7 @@ mod tests {
             actor: long,
             account: long,
             access_key: long,
-            parent_key: "",
+            parent_key: long,
             address: long,
             via: long,
             on_behalf_of: long,
