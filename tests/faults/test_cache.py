@@ -107,6 +107,8 @@ def test_a_warm_cache_changes_no_answer(new_cluster):
     assert cached.metric("plinth_cache_bytes")[0] > 4 * SIZES["large"] and plain.metric("plinth_cache_bytes") == [0]
 
 
+# A slow read is hedged by a rebuild, which fetches more bytes. So other tests must not take the processors.
+@pytest.mark.alone
 @pytest.mark.seconds(15)
 def test_a_read_without_a_node_fetches_each_range_once(new_cluster):
     cluster = new_cluster(meta=1)
