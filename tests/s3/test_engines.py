@@ -1,6 +1,7 @@
 """Query engines keep their tables in the store, over TLS and through a proxy. `make warehouse` fetches and runs them."""
 
 import concurrent.futures
+import contextlib
 import importlib.metadata
 import json
 import os
@@ -227,6 +228,7 @@ class WithTrino(OnTheJvm):
         if not cls.installed.exists():
             pytest.skip("trino-server: not installed; `make warehouse` takes it from conda-forge where micromamba is installed")
 
+    @contextlib.contextmanager
     def start(self, lake, *options):
         """`lake`: settings of the catalog of that name; `options`: those of `plinth connect`."""
         self.port = free_port()
@@ -249,9 +251,17 @@ class WithTrino(OnTheJvm):
         java = [*(self.folder / "etc/jvm.config").read_text().splitlines(), "-Dfile.encoding=UTF-8", self.QUICK_START]
         command = ["java", *java, "-Xmx2G", "-XX:+UseG1GC", "-XX:ReservedCodeCacheSize=256M", "-Djdk.attach.allowAttachSelf=true"]
         command += ["-Dconfig=etc/config.properties", "-cp", f"{self.installed}/lib/*", "io.trino.server.TrinoServer"]
-        return running(
+        with running(
             command, log, lambda: b"SERVER STARTED" in log.read_bytes(), TRINO_SECONDS_MAX, cwd=self.folder, env=self.environment
-        )
+        ):
+            until(self.has_a_worker, "Trino has discovered its own worker", TRINO_SECONDS_MAX, every=1)
+            yield
+
+    def has_a_worker(self):
+        """A server that has just started fails queries until its discovery lists it as a worker. This query does not use Plinth."""
+        with contextlib.suppress(AssertionError):
+            return self.sql("SELECT count(*) FROM tpch.tiny.orders") == [[15000]]
+        return False
 
     def sql(self, text):
         ask = urllib.request.Request(f"http://127.0.0.1:{self.port}/v1/statement", text.encode(), {"X-Trino-User": "test"})
