@@ -1,5 +1,7 @@
 """What two sites have written apart from each other must add up to whole tables once they meet again."""
 
+import datetime
+
 import pytest
 
 from agencies import label, status_of
@@ -332,7 +334,35 @@ class TestLocksAndHistories:
         pair.heal()
         until(lambda: saigon.s3.get_object_tagging(**where)["TagSet"], "the tags arrive", 60, every=0.01)
         pair.cut()
-        assert [gap["subject"] for gap in saigon.status()["gaps"]][:1] == [BUCKET]
+        for site in pair.sites:
+            assert [gap["subject"] for gap in site.status()["gaps"]][:1] == [BUCKET]
+
+    @pytest.mark.parametrize("weakening", ["hold", "retention"])
+    def test_a_weaker_lock_is_a_gap_at_every_moment_while_the_tags_go_on_changing(self, new_pair, weakening):
+        pair = new_pair()
+        hanoi, saigon = pair.begin({}, ObjectLockEnabledForBucket=True)
+        where = {"Bucket": BUCKET, "Key": "held"}
+        tomorrow = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=1)
+        hanoi.put("held", b"held", ObjectLockLegalHoldStatus="ON", ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=tomorrow)
+        saigon.catch_up()
+        if weakening == "hold":
+            hanoi.s3.put_object_legal_hold(**where, LegalHold={"Status": "OFF"})
+        else:
+            hanoi.s3.put_object_retention(**where, Retention={}, BypassGovernanceRetention=True)
+
+        def assert_listed(site):
+            assert BUCKET in [gap["subject"] for gap in site.status()["gaps"]], site.name
+
+        assert_listed(hanoi)
+        for number in range(6):
+            tags = [{"Key": "round", "Value": str(number)}]
+            hanoi.s3.put_object_tagging(**where, Tagging={"TagSet": tags})
+            assert_listed(hanoi)
+            until(lambda: saigon.s3.get_object_tagging(**where)["TagSet"] == tags, "the tags arrive", 60, every=0.01)  # noqa: B023
+            for site in pair.sites * 3:
+                assert_listed(site)
+        for site in pair.sites:
+            site.sees(lambda it: [gap["kind"] for gap in it["gaps"]] == ["failed"], "the comparison has ended")
 
     def test_a_hold_that_is_lifted_on_a_replica_leaves_no_version_abandoned(self, new_pair):
         hanoi, saigon = new_pair().begin({}, ObjectLockEnabledForBucket=True)

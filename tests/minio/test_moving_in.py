@@ -368,3 +368,26 @@ class TestWithAndWithoutProxy:
         old.delete_object(Bucket=bucket, Key="t", VersionId=cover)
         assert mover.run(bucket, "--remove", "--confirm", bucket)["removed"] == 1
         assert mover.run(bucket, "--check")["present"] == hidden_count
+
+    def test_headers_that_minio_has_changed_in_place_arrive_by_the_manuals_remedy(self, sides, way):
+        old = sides.old
+        bucket = f"in-place-{way.name}"
+        where = {"Bucket": bucket, "Key": "report"}
+        mover = Mover(sides.cluster, sides.new, way.url, "admin", SECRET, name=way.name)
+        old.create_bucket(Bucket=bucket)
+        old.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+        old.put_object(**where, Body=b"rows", ContentType="text/plain")
+        old.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Suspended"})
+        old.put_object(**where, Body=b"more rows", ContentType="text/plain")
+        mover.prepare(bucket)
+        mover.run(bucket)
+        old.copy_object(**where, CopySource=where, MetadataDirective="REPLACE", ContentType="text/csv")
+        changed = old.head_object(**where).get("VersionId", "null")
+        assert list(reasons(mover.run(bucket, "--check", wanted=8))) == ["report"]
+
+        old.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+        old.put_object(**where, Body=b"more rows", ContentType="text/csv")
+        old.delete_object(**where, VersionId=changed)
+        mover.run(bucket, "--remove", "--confirm", bucket)
+        assert mover.run(bucket, "--check")["problem_count"] == 0
+        assert sides.new.head_object(**where)["ContentType"] == "text/csv"

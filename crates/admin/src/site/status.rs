@@ -7,7 +7,8 @@ use crate::report::Report;
 use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_diagnostics::site::{SiteGap, SitePair};
 use plinth_diagnostics::wording::{bytes_text, count_text, span_text};
-use plinth_protocol::replication::Lane;
+use plinth_protocol::GroupId;
+use plinth_protocol::replication::{CopyQueue, Lane};
 use plinth_protocol::site::SiteRow;
 use plinth_protocol::site::gaps::{Gap, GapKind};
 use plinth_protocol::site::state::{SiteView, unsent_name};
@@ -16,28 +17,54 @@ use std::time::Duration;
 
 /// Most hidden versions of one shard and bucket that `--keys` reads.
 const HIDDEN_MAX: usize = 1_000_000;
-/// How long a standby's shards may take to tell their doubts. A failover must not wait for one that is down.
-const DOUBTS_TIME_MAX: Duration = Duration::from_secs(2);
+/// How long the shards may take to tell their queues. A failover must not wait for one that is down.
+const QUEUES_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Reads the pair. A standby reports its own gaps only every few seconds, and a key can differ from the moment of its note: it
-/// may have taken new tags and refused a weaker lock. So the shards are asked for their notes.
+/// Reads the pair. Gaps are reported only every few seconds, but a standby can take new tags and refuse a weaker lock at any
+/// moment. The shards of both sites know such keys by then, so they are asked too.
 async fn view(operator: &Operator, with_keys: bool) -> Result<SiteView, Error> {
-    let mut view = operator.client.site(with_keys).await?;
-    if view.site.as_ref().is_none_or(|site| site.position.role.leads()) {
-        return Ok(view);
+    let client = &operator.client;
+    client.refresh_map().await?;
+    if !client.checks_site_keys() {
+        return Ok(client.site(with_keys).await?);
     }
-    let Ok(Ok(queues)) = tokio::time::timeout(DOUBTS_TIME_MAX, operator.client.site_queues()).await else {
-        return Ok(view);
+    // A key leaves the queues only after a report has its gap, so the queues are read first.
+    let queues = tokio::time::timeout(QUEUES_TIME_MAX, client.site_queues()).await;
+    let mut view = client.site(with_keys).await?;
+    let Some(site) = &view.site else { return Ok(view) };
+    let recent = match queues {
+        Ok(Ok(queues)) => recent_gaps(&queues, site.position.role.leads(), &view.state.progress.gaps),
+        _ => {
+            let text = "a shard has not answered, so the gaps of the last seconds may be missing: see plinth status";
+            vec![Gap { is_loss: false, ..Gap::new(GapKind::Comparing, "this site", text) }]
+        }
     };
-    let mut doubts = BTreeMap::<&str, u64>::new();
-    for (_, queue) in &queues {
-        *doubts.entry(&queue.bucket).or_default() += queue.count(Lane::Doubted).versions;
-    }
-    for (bucket, count) in doubts.into_iter().filter(|(_, count)| *count > 0) {
-        let text = format!("{count} of its keys may differ, and are yet to be compared");
-        view.state.own_gaps.push(Gap::counted(GapKind::Comparing, bucket, count, text));
-    }
+    view.state.own_gaps.extend(recent);
     Ok(view)
+}
+
+/// Returns gaps for the doubted keys and the refused changes in a site's queues, which the `reported` gaps may lack.
+fn recent_gaps(queues: &[(GroupId, CopyQueue)], leads: bool, reported: &[Gap]) -> Vec<Gap> {
+    // An older standby can't compare keys, and the report has them under another kind.
+    if leads && reported.iter().any(|gap| gap.is(GapKind::Release)) {
+        return Vec::new();
+    }
+    let mut counts = BTreeMap::<&str, (u64, u64)>::new();
+    for (_, queue) in queues {
+        let (doubted, refused) = counts.entry(&queue.bucket).or_default();
+        *doubted += queue.count(Lane::Doubted).versions;
+        if leads {
+            *refused += queue.count(Lane::Failed).versions + queue.count(Lane::Stricter).versions;
+        }
+    }
+    let gap_of = |(bucket, (doubted, refused)): (&str, (u64, u64))| {
+        let is_refusal = |gap: &&Gap| gap.subject == bucket && (gap.is(GapKind::Failed) || gap.is(GapKind::Lock));
+        let listed: u64 = reported.iter().filter(is_refusal).filter_map(|gap| gap.count).sum();
+        let count = doubted + refused.saturating_sub(listed);
+        let text = format!("{count} of its keys may differ, and are yet to be compared");
+        (count > 0).then(|| Gap::counted(GapKind::Comparing, bucket, count, text))
+    };
+    counts.into_iter().filter_map(gap_of).collect()
 }
 
 /// Returns the cluster's pair, as it is stored and as operators see it. Fails if there is none.

@@ -13,7 +13,7 @@ use plinth_protocol::replication::{CopiesQuery, CopyEntry, CopyQueue, Destinatio
 use plinth_protocol::site::calls::{Likeness, SiteCall, VersionFacts};
 use plinth_protocol::site::keys::{FollowKey, KEY_STEPS_MAX, KeyAction, KeyResult, KeyState, KeyStep, LatestVersion};
 use plinth_protocol::{BucketId, Failure, GroupId, VersionId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
 /// The lanes of keys. The active site has entries in the last two from its time as a standby.
@@ -28,7 +28,7 @@ struct Noted {
 /// What the active site does about a key.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
-    /// Its latest version is on its way, and the key is checked after that.
+    /// Its latest version is on its way, or the standby has yet to hear of its refused lock. The key is checked after that.
     Wait,
     /// The same, but that version may itself wait for the table commits which wait for the note. The key becomes a gap.
     StepAside,
@@ -50,6 +50,7 @@ fn judge(
     theirs: Option<&VersionFacts>,
     site: &Destination,
     now_ms: u64,
+    has_told_refusals: bool,
 ) -> Verdict {
     let Some(own) = own else { return Verdict::Tell };
     let lane = own.copy_for(site).map(|copy| copy.lane);
@@ -68,6 +69,10 @@ fn judge(
     }
     if matches!(lane, Some(Lane::Failed | Lane::Abandoned)) && own.is_unsent(site) {
         return Verdict::Listed;
+    }
+    // The check ends the standby's note, which is all that its status knows of the refusal so far.
+    if matches!(lane, Some(Lane::Failed | Lane::Stricter)) && !has_told_refusals {
+        return Verdict::Wait;
     }
     // The lanes of both sites count the changes that they have not sent, or that were refused.
     let facts = VersionFacts::of(&noted.key, own);
@@ -91,6 +96,14 @@ pub(super) struct Checks {
     reviewed: BTreeMap<(GroupId, BucketId), LaneCount>,
     /// The same for the passes that are under way.
     reviewing: BTreeMap<(GroupId, BucketId), LaneCount>,
+    /// The buckets for which the last reported progress counts refused changes. The standby hears it before the next checks.
+    pub told_refusals: BTreeSet<BucketId>,
+}
+
+/// Returns the buckets whose queues count refused changes.
+pub(super) fn buckets_with_refusals(queues: &[(GroupId, CopyQueue)]) -> BTreeSet<BucketId> {
+    let has_some = |queue: &CopyQueue| [Lane::Failed, Lane::Stricter].iter().any(|it| queue.count(*it).versions > 0);
+    queues.iter().filter(|(_, queue)| has_some(queue)).map(|(_, queue)| queue.name.bucket).collect()
 }
 
 impl Checks {
@@ -107,7 +120,8 @@ impl Checks {
         let mut settled = 0;
         for (name, keys) in doubted {
             if let Some(row) = rows.iter().find(|row| row.name == name) {
-                settled += check(peer, row, keys.into_iter().map(|key| Noted { key, note: None }).collect()).await?;
+                settled +=
+                    self.check(peer, row, keys.into_iter().map(|key| Noted { key, note: None }).collect()).await?;
             }
         }
         let rows: BTreeMap<BucketId, &BucketRow> = rows.iter().map(|row| (row.bucket, row)).collect();
@@ -145,7 +159,7 @@ impl Checks {
                 let noted = |entry: CopyEntry| Noted { key: entry.key.clone(), note: Some((lane, entry)) };
                 settled += match lane {
                     Lane::Abandoned => review_abandoned(peer, row, &page.entries).await?,
-                    _ => check(peer, row, page.entries.into_iter().map(noted).collect()).await?,
+                    _ => self.check(peer, row, page.entries.into_iter().map(noted).collect()).await?,
                 };
                 self.places.insert(id, last);
                 unfinished.push((group, queue, row, lane));
@@ -153,6 +167,15 @@ impl Checks {
             lanes = if Instant::now() < end { unfinished } else { Vec::new() };
         }
         Ok(settled > 0)
+    }
+
+    /// Checks keys of a bucket. Returns how many are settled.
+    async fn check(&self, peer: &Peer<'_>, row: &BucketRow, all: Vec<Noted>) -> Result<usize, Failure> {
+        let mut settled = 0;
+        for some in all.chunks(KEY_STEPS_MAX) {
+            settled += check_some(peer, row, some, self.told_refusals.contains(&row.bucket)).await?;
+        }
+        Ok(settled)
     }
 }
 
@@ -176,16 +199,12 @@ async fn review_abandoned(peer: &Peer<'_>, row: &BucketRow, entries: &[CopyEntry
     Ok(count)
 }
 
-/// Checks keys of a bucket. Returns how many are settled.
-async fn check(peer: &Peer<'_>, row: &BucketRow, all: Vec<Noted>) -> Result<usize, Failure> {
-    let mut settled = 0;
-    for some in all.chunks(KEY_STEPS_MAX) {
-        settled += check_some(peer, row, some).await?;
-    }
-    Ok(settled)
-}
-
-async fn check_some(peer: &Peer<'_>, row: &BucketRow, all: &[Noted]) -> Result<usize, Failure> {
+async fn check_some(
+    peer: &Peer<'_>,
+    row: &BucketRow,
+    all: &[Noted],
+    has_told_refusals: bool,
+) -> Result<usize, Failure> {
     let client = peer.client;
     let site = peer.site.bucket(&row.name, &row.owner).destination;
     let keys: Vec<String> = all.iter().map(|noted| noted.key.clone()).collect();
@@ -198,7 +217,7 @@ async fn check_some(peer: &Peer<'_>, row: &BucketRow, all: &[Noted]) -> Result<u
     for (noted, own) in all.iter().zip(&own_latest) {
         let theirs = their_latest.get(&noted.key);
         let step = |action| KeyStep { key: noted.key.clone(), action };
-        let verdict = judge(noted, own.as_ref(), theirs, &site, client.system_ms());
+        let verdict = judge(noted, own.as_ref(), theirs, &site, client.system_ms(), has_told_refusals);
         match verdict {
             Verdict::Wait => continue,
             Verdict::StepAside => {

@@ -1,7 +1,7 @@
 //! The active site's part of a round: it sends the accounts, lets new buckets replicate, has keys compared, and reports how far
 //! the standby is.
 
-use super::checks::Checks;
+use super::checks::{Checks, buckets_with_refusals};
 use super::current::Comparisons;
 use super::peer::Peer;
 use super::progress::{self, Seen};
@@ -132,6 +132,7 @@ impl Leader {
         self.doubted = doubted;
         self.resyncing.clone_from(&resyncing);
         self.sent.take_if(|_| wants_copy);
+        let refusals = buckets_with_refusals(&queues);
         let seen = Seen {
             read_ms,
             last_complete_ms: last.complete_ms,
@@ -150,7 +151,9 @@ impl Leader {
         // The standby hears the progress with the next greeting, and must not go on saying that it is ready.
         has_more |=
             progress.complete_ms.is_some() != last.complete_ms.is_some() || progress.gaps.len() != last.gaps.len();
-        client.report_site(SiteReport::Progress(progress)).await.map(|()| has_more)
+        client.report_site(SiteReport::Progress(progress)).await?;
+        self.checks.told_refusals = refusals;
+        Ok(has_more)
     }
 
     async fn send(&mut self, peer: &Peer<'_>, copy: SiteCopy, greeting: &Greeting) -> Result<CopyTaken, Failure> {

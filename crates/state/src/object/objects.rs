@@ -248,6 +248,9 @@ impl<V: View> Apply<'_, V> {
             ObjectChange::Retention(new) => lock = decided!(Ok::<_, StateError>(self.change_retention(lock, new))),
             ObjectChange::Replica(_) => {}
         }
+        if !matches!(change.change, ObjectChange::Envelope(_)) {
+            self.note_partial_change(change.bucket, &change.key, &row, lock)?;
+        }
         self.queue_change(change.bucket, &change.key, &mut row, &change.change)?;
         row.lock = (lock.retention.is_some() || lock.legal_hold.is_some()).then(|| Box::new(lock));
         self.put(family, place, &row);

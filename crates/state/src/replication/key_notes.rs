@@ -14,8 +14,9 @@ use super::copy_queues::{QUEUE, UNTIMED, lane_from, name_key};
 use crate::StateError;
 use crate::machine::apply::{Apply, count_up};
 use crate::store::{Family, View, row_keys};
-use plinth_protocol::meta::{Command, Outcome, RULES_SITE_CHECKS, RefusalKind};
+use plinth_protocol::meta::{Command, Outcome, RULES_SITE_CHECKS, RefusalKind, RetentionChange};
 use plinth_protocol::object::ObjectRow;
+use plinth_protocol::object::lock::{LegalHold, ObjectLock};
 use plinth_protocol::replication::{CopyEntry, CopyQueue, CopyQueueName, Lane};
 use plinth_protocol::{BucketId, HybridTime, VersionId};
 
@@ -59,6 +60,31 @@ impl<V: View> Apply<'_, V> {
         let Some(site) = self.site_queue(bucket)? else { return Ok(()) };
         let lane = if site.is_standby { Lane::Doubted } else { Lane::Unchecked };
         self.put_note(&site.name, lane, key, VersionId::NULL)
+    }
+
+    /// Notes a key at the active site before its tags or its lock change, if the standby refuses a part of the new state. The
+    /// standby takes the other part, and then has a combination that this site never had. The note is a gap from now on, and
+    /// stays until a lane counts the refusal. `row` still has the old lock, and `lock` is the new one.
+    pub(crate) fn note_partial_change(
+        &mut self,
+        bucket: BucketId,
+        key: &str,
+        row: &ObjectRow,
+        lock: ObjectLock,
+    ) -> Result<(), StateError> {
+        let Some(SiteQueue { name, is_standby: false }) = self.site_queue(bucket)? else { return Ok(()) };
+        let before = row.lock.as_deref().copied().unwrap_or_default();
+        let is_lifted = before.legal_hold == Some(LegalHold::On) && lock.legal_hold != before.legal_hold;
+        let is_shortened = lock.retention != before.retention
+            && self.change_retention(before, &RetentionChange { retention: lock.retention, bypass: false }).is_err();
+        // The change takes the version out of the lane that has counted an earlier refusal.
+        let was_refused = row.copy_for(&name.destination).is_some_and(|copy| {
+            matches!(copy.lane, Lane::Failed | Lane::Stricter) && !row.is_unsent(&name.destination)
+        });
+        if is_lifted || is_shortened || was_refused {
+            self.put_note(&name, Lane::Doubted, key, VersionId::NULL)?;
+        }
+        Ok(())
     }
 
     /// Notes the removal of a version, if the other site may now answer otherwise. `has_changed`: a GET here does.

@@ -358,13 +358,17 @@ impl<V: View> Apply<'_, V> {
         {
             return Ok(Outcome::Refused(refusal));
         }
-        row.lock = (lock.retention.is_some() || lock.legal_hold.is_some()).then(|| Box::new(lock));
-        if row.lock.is_some() {
+        let new_lock = (lock.retention.is_some() || lock.legal_hold.is_some()).then(|| Box::new(lock));
+        if new_lock.is_some() {
             decided!(self.check_lock_enabled(bucket));
         }
         if row.marker {
             return Ok(refuse(RefusalKind::DeleteMarker, "it is a delete marker"));
         }
+        if changed != before {
+            self.note_partial_change(bucket, key, row, lock)?;
+        }
+        row.lock = new_lock;
         let tagged = if row.tags.is_empty() { EventKind::TagsDeleted } else { EventKind::TagsPut };
         let events = [
             (has_other_tags && row.tags == *tags, tagged),
