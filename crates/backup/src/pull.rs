@@ -28,7 +28,7 @@ use plinth_client::Client;
 use plinth_env::Backoff;
 use plinth_iam::recipient::RecipientKey;
 use plinth_protocol::backup::archive::{ArchiveCommand, ArchiveMark, ArchiveQuery, BindGrant, ConfirmCopy};
-use plinth_protocol::cluster::map::{ClusterMap, Feature};
+use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL, Feature};
 use plinth_protocol::meta::{Outcome, Query, Reply};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, NodeId};
@@ -144,6 +144,7 @@ impl Pull<'_> {
         let standings = self.standings().await?;
         self.repository.admit(self.client.map().cluster).await?;
         self.bind(&standings).await?;
+        self.report_level(&standings).await?;
         let (manifest, why_full) = match last {
             None => (self.full(None).await?, Some("it is the first backup".into())),
             Some(last) => match start::decide(&last.contents, &standings, &self.client.map().shards) {
@@ -174,6 +175,16 @@ impl Pull<'_> {
                 self.client.change_archive(GROUP_SYSTEM, bind).await.map(drop)
             }
         }
+    }
+
+    /// Tells the cluster which formats this program reads, unless it knows.
+    async fn report_level(&self, standings: &[Standing]) -> Result<(), Failure> {
+        let is_known = standings.iter().any(|(group, row)| *group == GROUP_SYSTEM && row.level == Some(FEATURE_LEVEL));
+        if is_known || !self.client.map().has(Feature::NarrowStripes) {
+            return Ok(());
+        }
+        let report = ArchiveCommand::ReportLevel((self.domain(), FEATURE_LEVEL));
+        self.client.change_archive(GROUP_SYSTEM, report).await.map(drop)
     }
 
     /// Makes the backup after one that the archive continues, and says why if it is a full one.

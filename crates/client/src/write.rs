@@ -4,6 +4,7 @@ pub(crate) mod compression;
 pub(crate) mod deliver;
 pub(crate) mod filling;
 pub(crate) mod send;
+pub(crate) mod skipping;
 pub(crate) mod writer_id;
 pub(crate) mod writer_lease;
 
@@ -24,7 +25,7 @@ use plinth_protocol::object::{Body, COMPRESSED_CHUNK_BYTES, Content, INLINE_BYTE
 use plinth_protocol::storage::IoClass;
 use plinth_protocol::stripe::{Owner, Sealing, StripeRef};
 use plinth_protocol::{Failure, FailureKind};
-use send::{Destination, Label};
+use send::{Destination, Label, Sent};
 use std::collections::VecDeque;
 
 /// What happens to an object's bytes before they are erasure-coded.
@@ -54,6 +55,7 @@ impl Client {
             class: StorageClass::Standard,
             pool: None,
             io_class: IoClass::Write,
+            may_narrow: true,
             client: self.clone(),
             owner: Owner { ordinal: 0, offset: 0, ..owner },
             size_hint,
@@ -86,6 +88,8 @@ pub struct ObjectWriter {
     pub(crate) pool: Option<PoolId>,
     /// `Repair` may use the space beyond the write stop.
     io_class: IoClass,
+    /// False for a rewrite of stored bytes, which can wait until a rack is back.
+    pub(crate) may_narrow: bool,
     /// Bytes that have come since the last stripe, while they are too few to open one for: all of them may yet go into
     /// the row, or their sender may be slow.
     staged: Vec<u8>,
@@ -97,7 +101,7 @@ pub struct ObjectWriter {
     short_stripes: usize,
     done: Vec<StripeRef>,
     /// Stripes on their way; dropped, they are cancelled.
-    in_flight: VecDeque<Task<StripeRef>>,
+    in_flight: VecDeque<Task<Sent>>,
 }
 
 impl ObjectWriter {
@@ -254,7 +258,7 @@ impl ObjectWriter {
     async fn dispatch(&mut self) -> Result<(), Failure> {
         while self.in_flight.len() >= STRIPES_IN_FLIGHT_MAX {
             let oldest = self.in_flight.pop_front().expect("not empty");
-            self.done.push(oldest.done().await?);
+            self.done.extend(oldest.done().await?);
         }
         let (filling, held) = self.open.take().expect("a stripe is open");
         let label = self.next_label(filling.payload());
@@ -273,7 +277,8 @@ impl ObjectWriter {
         let (owner, label) = (self.owner.clone(), self.label.get_or_insert_with(new).clone());
         self.owner.ordinal += 1;
         self.owner.offset += payload as u64;
-        Destination { io_class: self.io_class, pool: self.pool.expect("a stripe was opened"), owner, label }
+        let pool = self.pool.expect("a stripe was opened");
+        Destination { io_class: self.io_class, pool, owner, label, may_narrow: self.may_narrow }
     }
 
     /// Makes the rest durable; returns where the bytes are. Nothing refers to them until the caller
@@ -306,9 +311,9 @@ impl ObjectWriter {
             None => None,
         };
         while let Some(oldest) = self.in_flight.pop_front() {
-            self.done.push(oldest.done().await?);
+            self.done.extend(oldest.done().await?);
         }
-        self.done.extend(last);
+        self.done.extend(last.into_iter().flatten());
         Ok(Body::Stripes(std::mem::take(&mut self.done)))
     }
 }

@@ -268,6 +268,8 @@ fn the_blocks_of_the_golden_file_open() {
         plain_bytes: None,
         sealing: Some(Sealing { algorithm: 1, key: 77, id: 1000 }),
         pack_offset: None,
+        skipped: None,
+        is_narrow: false,
         away: None,
     };
     let mut frame = [&golden("frame")[..7], &[0; 4045], &golden("frame")[7..], &[0; 16]].concat();

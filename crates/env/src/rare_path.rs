@@ -51,6 +51,10 @@ paths! {
     ShardCopied,
     /// A node drops its replica of a shard that has moved away.
     ReplicaDropped,
+    /// A stripe is split into narrow ones, because several disks of its group are unreachable.
+    StripeNarrowed,
+    /// An object or part with narrow stripes is rewritten.
+    RowWidened,
 }
 
 #[cfg(debug_assertions)]

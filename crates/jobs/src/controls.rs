@@ -78,6 +78,11 @@ impl Controls {
         }
     }
 
+    /// Returns the rate of repair in bytes a second, if an operator has set one.
+    pub(crate) fn repair_rate(&self) -> Option<u64> {
+        self.repair_rate
+    }
+
     /// Takes note of bytes that have been repaired.
     pub(crate) fn count_repaired(&self, now: Instant, bytes: u64) {
         if let Some(rate) = self.repair_rate {

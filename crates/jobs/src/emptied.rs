@@ -111,6 +111,7 @@ mod tests {
             offsets: Vec::new(),
             trimmed: None,
             incomplete_snapshots: Vec::new(),
+            narrow: None,
             wrong_index: None,
         };
         let is_over = |stat: &ShardStat| [false, true].map(|has_copies| super::is_over(stat, 3, has_copies));

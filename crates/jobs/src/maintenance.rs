@@ -1,8 +1,9 @@
-//! Maintenance: the continuous background work that every gateway does in rounds. There are four kinds:
+//! Maintenance: the continuous background work that every gateway does in rounds. There are five kinds:
 //!
 //! - writing missing fragments, which a write left out or a lost disk held, and moving fragments off disks that are
 //!   being emptied;
 //! - rebuilding fragments that a read or their disk has found damaged;
+//! - widening the stripes that were written while a rack was down;
 //! - garbage collection of deleted stripes whose retention period is over;
 //! - finishing bucket changes that a crash interrupted.
 //!
@@ -13,6 +14,7 @@
 use crate::controls::Controls;
 use crate::repair::Repair;
 use crate::repair::damage::Damage;
+use crate::repair::widening::Widening;
 use plinth_client::Client;
 use plinth_protocol::meta::JobKind;
 use plinth_protocol::object::BucketState;
@@ -36,6 +38,7 @@ impl Maintenance {
         let mut rounds = Rounds::new(client);
         let repair = Repair::new(client).run();
         let damage = Damage::new(client).run();
+        let widening = Widening::new(client).run();
         let garbage = crate::gc::run(client.clone());
         let others = async move {
             loop {
@@ -45,7 +48,7 @@ impl Maintenance {
         };
         // Side by side: nothing else that is slow or stuck delays repair.
         let task = tokio::spawn(async move {
-            tokio::join!(repair, damage, garbage, others);
+            tokio::join!(repair, damage, widening, garbage, others);
         });
         Maintenance { task }
     }

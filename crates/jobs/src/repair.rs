@@ -14,6 +14,7 @@ pub(crate) mod damage;
 mod pace;
 mod parked;
 pub(crate) mod repack;
+pub(crate) mod widening;
 
 use crate::controls::Controls;
 use crate::lanes;

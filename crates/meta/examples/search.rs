@@ -65,6 +65,8 @@ fn put(number: u64) -> Command {
         plain_bytes: None,
         sealing: None,
         pack_offset: None,
+        skipped: None,
+        is_narrow: false,
         away: None,
     };
     Command::Object(ObjectCommand::PutObject(PutObject {

@@ -179,6 +179,8 @@ fn stripe() -> StripeRef {
         plain_bytes: None,
         sealing: None,
         pack_offset: None,
+        skipped: None,
+        is_narrow: false,
         away: None,
     }
 }

@@ -10,7 +10,7 @@ use crate::cluster::map::{ClusterMap, NodeRecord};
 use crate::cluster::map_changes::{MapCursor, MapPage};
 pub use crate::cluster::membership::*;
 pub use crate::cluster::node_report::*;
-pub use crate::cluster::shard_usage::{BucketUsage, IndexState, ShardStat};
+pub use crate::cluster::shard_usage::{BucketUsage, IndexState, NarrowCount, ShardStat};
 pub use crate::command::*;
 pub use crate::gc::*;
 use crate::iam::{Actor, DirectoryPage};
@@ -420,6 +420,9 @@ choice! {
         822 => BucketById(BucketId),
         /// The cluster's pair; if true, with the object keys that its state names.
         860 => Site(bool),
+        /// Of an object shard: the rows that have narrow stripes, after a row key. It is answered as `Stripes`, but without the
+        /// stripes themselves.
+        880 => NarrowRows(Option<StripesPlace>),
     }
 }
 

@@ -46,6 +46,7 @@ fn messages() -> Samples {
     samples::sites::samples(&mut samples);
     samples::site_checks::samples(&mut samples);
     samples::table_checks::samples(&mut samples);
+    samples::racks::samples(&mut samples);
     samples
 }
 

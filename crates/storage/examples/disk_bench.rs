@@ -35,6 +35,8 @@ fn header(stripe: u64, payload: usize) -> FragmentHeader {
             plain_bytes: None,
             sealing: None,
             pack_offset: None,
+            skipped: None,
+            is_narrow: false,
             away: None,
         },
         owner: None,

@@ -44,6 +44,8 @@ fn header() -> FragmentHeader {
             plain_bytes: Some(2_000_000),
             sealing: Some(Sealing { algorithm: 1, key: 9, id: 7 }),
             pack_offset: None,
+            skipped: None,
+            is_narrow: false,
             away: None,
         },
         owner: Some(Owner {

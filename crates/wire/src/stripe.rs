@@ -23,6 +23,8 @@
 //! |                  | 9   | `Sealing`, where encrypted                                        |
 //! |                  | 10  | offset of the object in its pack, where packed                    |
 //! |                  | 11  | bit i: fragment i is on its slot's earlier disk; absent when none is |
+//! |                  | 12  | bit i: slot i of the placement group is skipped; absent when none is |
+//! |                  | 13  | whether the stripe is narrow                                      |
 //! | `Sealing`        | 1   | algorithm                                                         |
 //! |                  | 2   | name of the DEK                                                   |
 //! |                  | 3   | id of the write, 16 bytes                                         |
@@ -46,6 +48,7 @@ use crate::ids::{BucketId, FragmentId, PgId, StripeId, UploadId};
 use crate::record;
 use crate::wire::{Wire, WireError};
 use std::fmt;
+use std::num::IntErrorKind;
 
 /// Most fragments of a stripe: k + m of any code.
 pub const WIDTH_MAX: usize = 32;
@@ -79,6 +82,12 @@ impl Code {
         self.k as usize + self.m as usize
     }
 
+    /// Returns whether new stripes skip the slots of a placement group that has so many unreachable disks. A write can do
+    /// without one disk anyway, and a stripe needs one slot for data beside those for parity.
+    pub const fn skips(self, unreachable: usize) -> bool {
+        unreachable >= 2 && unreachable < self.k as usize
+    }
+
     /// Returns the default code for this many live failure domains.
     pub const fn for_domains(domains: usize) -> Self {
         match domains {
@@ -98,13 +107,18 @@ impl std::str::FromStr for Code {
 
     /// Reads `K+M` as operators write it: a code over matrix 1.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
+        const LIMITS: &str = "K is at least 1 and K+M at most 32";
         let (k, m) = text.split_once('+').ok_or("a code is K+M, such as 3+2")?;
-        let (k, m): (u8, u8) =
-            (k.parse().map_err(|_| "K is not a number")?, m.parse().map_err(|_| "M is not a number")?);
-        if k == 0 || usize::from(k) + usize::from(m) > WIDTH_MAX {
-            return Err("K is at least 1 and K+M at most 32");
+        let count = |digits: &str| match digits.parse::<u8>().map_err(|error| *error.kind()) {
+            Ok(count) => Ok(count),
+            Err(IntErrorKind::PosOverflow) => Err(LIMITS),
+            Err(_) => Err("a code is K+M with two whole numbers and no blanks, such as 3+2"),
+        };
+        let code = Code::new(count(k)?, count(m)?);
+        if code.k == 0 || code.width() > WIDTH_MAX {
+            return Err(LIMITS);
         }
-        Ok(Code::new(k, m))
+        Ok(code)
     }
 }
 
@@ -167,6 +181,11 @@ record! {
         10 => pack_offset: Option<u64>,
         /// Bit i: fragment i is still on the disk that its slot had before, and is to be copied to the present one.
         11 -> away: Option<u32>,
+        /// Bit i: slot i of the placement group holds no fragment, because its disk was unreachable at the write. It never
+        /// changes. Since feature level 20.
+        12 => skipped: Option<u32>,
+        /// The stripe is a piece of one that did not fit into the reachable slots. Its row is rewritten later, to save space.
+        13 => is_narrow: bool,
     }
 }
 
@@ -196,6 +215,13 @@ impl StripeRef {
         }
         if self.away.is_some_and(|away| away & !stored != 0 || away & missing != 0) {
             return refuse("away");
+        }
+        let fits = |skipped: u32| {
+            u64::from(skipped) >> self.code.width() == 0
+                && (skipped.count_ones() + stored.count_ones()) as usize <= self.code.width()
+        };
+        if self.skipped.is_some_and(|skipped| skipped == 0 || !fits(skipped)) {
+            return refuse("skipped");
         }
         if self.plain_bytes.is_some_and(|plain| plain == 0 || plain > k * FRAGMENT_PAYLOAD_BYTES_MAX) {
             return refuse("plain_bytes");
@@ -228,11 +254,16 @@ impl StripeRef {
     }
 
     /// Returns the slot of the placement group that holds a fragment. The first slot rotates with
-    /// the stripe's sequence number, so that slot 0 is no hot spot.
+    /// the stripe's sequence number, so that slot 0 is no hot spot. If slots are skipped, the others get the parity
+    /// fragments and then the data fragments, from the same first slot on.
     pub fn slot(&self, index: u8) -> usize {
         let width = self.code.width().max(1);
         let rotation = ((self.stripe.0 >> 24) as u64 % width as u64) as usize;
-        (usize::from(index) + rotation) % width
+        let Some(skipped) = self.skipped else { return (usize::from(index) + rotation) % width };
+        let position =
+            index.checked_sub(self.code.k).map_or(usize::from(self.code.m) + usize::from(index), usize::from);
+        let is_used = |slot: &usize| skipped.checked_shr(*slot as u32).is_none_or(|bits| bits & 1 == 0);
+        (0..width).map(|step| (rotation + step) % width).filter(is_used).nth(position).unwrap_or(rotation)
     }
 
     /// Returns whether a fragment is missing: absent since the row was committed.
@@ -269,7 +300,8 @@ record! {
         /// The multipart upload and part number, where it is one.
         3 => upload: Option<UploadId>,
         4 => part: Option<u16>,
-        /// Position of the stripe in its object or part, from 0.
+        /// Position of the stripe in its object or part, from 0. The headers of narrow stripes have that of the stripe which
+        /// they are pieces of.
         5 => ordinal: u32,
         /// Offset of the stripe's first byte in its object or part.
         6 => offset: u64,
@@ -312,6 +344,8 @@ mod tests {
             plain_bytes: None,
             sealing: None,
             pack_offset: None,
+            skipped: None,
+            is_narrow: false,
             away: None,
         }
     }
@@ -346,6 +380,10 @@ mod tests {
             ("missing", StripeRef { missing: Some(0b111), ..sound() }),
             ("away", StripeRef { away: Some(1 << 5), ..sound() }),
             ("away", StripeRef { away: Some(0b110), missing: Some(0b10), ..sound() }),
+            ("skipped", StripeRef { skipped: Some(0), ..stripe(100, 1000) }),
+            ("skipped", StripeRef { skipped: Some(1 << 5), ..stripe(100, 1000) }),
+            ("skipped", StripeRef { skipped: Some(0b111), ..stripe(100, 1000) }),
+            ("skipped", StripeRef { skipped: Some(0b11), ..stripe(1500, 1000) }),
             ("plain_bytes", StripeRef { plain_bytes: Some(u64::MAX), ..sound() }),
             ("pack_offset", StripeRef { pack_offset: Some(2500), ..sound() }),
         ];
@@ -353,6 +391,30 @@ mod tests {
             assert_eq!(stripe.check(), Err(WireError::OutOfRange(field)), "{stripe:?}");
             for index in stripe.indexes().chain([0, 31, 32, 255]) {
                 let _ = (stripe.fragment_payload(index), stripe.slot(index), stripe.is_missing(index));
+            }
+        }
+    }
+
+    #[test]
+    fn a_refused_code_names_its_rule() {
+        assert!("3 + 2".parse::<Code>().unwrap_err().contains("no blanks"));
+        assert!("999+999".parse::<Code>().unwrap_err().contains("at most 32"));
+        assert_eq!("5+4".parse(), Ok(Code::new(5, 4)));
+    }
+
+    #[test]
+    fn fragments_take_distinct_slots_that_are_not_skipped() {
+        for skipped in (1..1u32 << 9).filter(|bits| Code::new(5, 4).skips(bits.count_ones() as usize)) {
+            for sequence in 0..9 {
+                let narrow = StripeRef {
+                    stripe: StripeId::new(WriterId(1), sequence, 0),
+                    code: Code::new(5, 4),
+                    skipped: Some(skipped),
+                    ..stripe(u64::from(5 - skipped.count_ones()) * 1000, 1000)
+                };
+                assert_eq!(narrow.check(), Ok(()));
+                let used = narrow.indexes().fold(0, |bits, index| bits | 1 << narrow.slot(index));
+                assert_eq!(used, !skipped & 0x1ff, "{narrow:?}");
             }
         }
     }

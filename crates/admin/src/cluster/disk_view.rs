@@ -383,6 +383,8 @@ mod tests {
             plain_bytes: None,
             sealing: None,
             pack_offset: None,
+            skipped: None,
+            is_narrow: false,
             away: None,
         };
         let lacking = |stripe: &StripeRef| [4, 5].map(|disk| missing_on(&map, DiskId(disk), stripe));

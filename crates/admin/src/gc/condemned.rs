@@ -136,6 +136,8 @@ mod tests {
             plain_bytes: None,
             sealing: None,
             pack_offset: None,
+            skipped: None,
+            is_narrow: false,
             away: None,
         };
         Condemned { shard: GroupId(1), bucket: BucketId(1), key: "k".into(), stripe, at: HybridTime(1) }

@@ -82,6 +82,7 @@ mod tests {
             dropped: None,
             backups: Attempts::default(),
             drills: Attempts::default(),
+            level: None,
         };
         decide(&last, &[(GroupId(0), row)], &[])
     }

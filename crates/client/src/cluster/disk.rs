@@ -237,7 +237,7 @@ impl Client {
 
     /// Asks the disk's thread something small. True where it answers, whatever it says, within the time that a write
     /// would be waited for.
-    async fn probe(&self, location: &Location) -> bool {
+    pub(crate) async fn probe(&self, location: &Location) -> bool {
         let action = StorageAction::Stat(FragmentId { stripe: StripeId(0), index: 0 });
         let header =
             StorageRequest { disk: location.disk, incarnation: location.incarnation, class: IoClass::Read, action };
@@ -247,10 +247,14 @@ impl Client {
             payload: Vec::new(),
             deadline: self.patience(location.class).write_hedge(),
         };
-        match self.inner.link.call(&location.peer, call).await {
+        let has_answered = match self.inner.link.call(&location.peer, call).await {
             Ok(_) => true,
             Err(failure) => matches!(failure.kind, FailureKind::NotFound | FailureKind::Busy),
+        };
+        if !has_answered {
+            location.health.note_unreachable();
         }
+        has_answered
     }
 
     /// Notes at a disk's health what a failure says about it.
@@ -267,6 +271,9 @@ impl Client {
             // Overloaded or gone, fenced, or known to us under a stale incarnation.
             _ => {
                 self.strike(location);
+                if failure.kind != FailureKind::Busy {
+                    location.health.note_unreachable();
+                }
                 location
                     .health
                     .streak

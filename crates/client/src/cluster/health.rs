@@ -49,6 +49,8 @@ pub(crate) struct DiskHealth {
     probe_at_ms: AtomicU64,
     /// No stripe goes to the disk until a probe has been answered.
     is_out: AtomicBool,
+    /// Since it has been out, a request or a probe has failed. A disk that is only slow or busy is not unreachable.
+    is_unreachable: AtomicBool,
     /// A task probes the disk.
     is_probed: AtomicBool,
     full_until_ms: AtomicU64,
@@ -81,6 +83,16 @@ impl DiskHealth {
         !self.is_out.load(SeqCst) && now_ms >= self.full_until_ms.load(Relaxed)
     }
 
+    /// Returns whether new stripes may skip the disk.
+    pub(crate) fn is_unreachable(&self) -> bool {
+        self.is_out.load(SeqCst) && self.is_unreachable.load(Relaxed)
+    }
+
+    /// Notes that a disk with a strike has failed a request or a probe.
+    pub(crate) fn note_unreachable(&self) {
+        self.is_unreachable.store(true, Relaxed);
+    }
+
     /// Notes a failure or a stall.
     pub(crate) fn strike(&self, now_ms: u64) {
         self.struck.fetch_add(1, Relaxed);
@@ -108,6 +120,7 @@ impl DiskHealth {
     /// A probe has been answered in time: stripes may go to the disk again. A strike soon after keeps it out for
     /// longer than the last one did.
     pub(crate) fn is_back(&self) {
+        self.is_unreachable.store(false, Relaxed);
         self.is_out.store(false, SeqCst);
     }
 
@@ -120,7 +133,7 @@ impl DiskHealth {
     pub(crate) fn stored(&self) {
         if self.write_strikes.load(Relaxed) != 0 {
             self.write_strikes.store(0, Relaxed);
-            self.is_out.store(false, SeqCst);
+            self.is_back();
         }
     }
 

@@ -41,6 +41,13 @@ pub(crate) struct Location {
     pub(crate) health: Arc<DiskHealth>,
 }
 
+impl Location {
+    /// Returns whether a write to the disk would fail for another reason than its load or its free space.
+    pub(crate) fn is_unreachable(&self) -> bool {
+        !self.readable || self.failing || self.health.is_unreachable()
+    }
+}
+
 /// The map under one epoch, indexed.
 pub(crate) struct ClusterView {
     pub(crate) map: Arc<ClusterMap>,

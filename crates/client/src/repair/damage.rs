@@ -6,9 +6,11 @@
 use crate::client::Client;
 use crate::cluster::view::ClusterView;
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use plinth_protocol::storage::DamagedFragment;
 use plinth_protocol::stripe::{FragmentHeader, Owner, StripeRef};
 use plinth_protocol::{DiskId, Failure, FailureKind, FragmentId, StripeId};
+use std::collections::BTreeSet;
 
 /// Fragments that are written anew at a time: a small share of disks and network, clients come first.
 const MENDS_AT_A_TIME: usize = 4;
@@ -87,40 +89,27 @@ impl Client {
         Ok(stripes.into_iter().find(|known| known.stripe == stripe))
     }
 
-    /// Looks for the header of another fragment of the stripe, where the damaged one has lost its own: on the disks of
-    /// each placement group that would have placed it here.
+    /// Looks for the header of another fragment of the stripe, where the damaged one has lost its own. Only the row knows the
+    /// stripe's placement group and the slots that it skips, so every disk that shares a group with this one is asked.
     async fn header_of_neighbour(
         &self,
         view: &ClusterView,
         disk: DiskId,
         fragment: FragmentId,
     ) -> Option<FragmentHeader> {
+        let mut asked = BTreeSet::new();
         for pg in view.map.pgs.iter().filter(|pg| pg.disks.contains(&disk)) {
-            let (k, m) = (pg.code.k, pg.code.m);
-            // Enough of a reference to find its places. Every stripe has its first data fragment, and all of parity.
-            let guess = StripeRef {
-                stripe: fragment.stripe,
-                pg: pg.pg,
-                generation: pg.generation,
-                code: pg.code,
-                payload_bytes: 1,
-                fragment_payload_bytes: 1,
-                missing: None,
-                plain_bytes: None,
-                sealing: None,
-                pack_offset: None,
-                away: None,
-            };
-            if view.fragment_place(&guess, fragment.index).is_none_or(|location| location.disk != disk) {
-                continue;
-            }
-            for index in std::iter::once(0).chain(k..k.saturating_add(m)).filter(|index| *index != fragment.index) {
-                let Some(location) = view.fragment_place(&guess, index).filter(|place| place.readable) else {
-                    continue;
-                };
-                if let Ok(Some(header)) = self.fragment_header(location, guess.fragment(index)).await {
-                    return Some(header);
+            // Every stripe has its first data fragment, and all of parity.
+            let certain = std::iter::once(0).chain(pg.code.k..pg.code.k.saturating_add(pg.code.m));
+            let mut questions = Vec::new();
+            for index in certain.filter(|index| *index != fragment.index) {
+                let others = pg.disks.iter().filter(|other| **other != disk && asked.insert((**other, index)));
+                for location in others.filter_map(|other| view.location(*other)).filter(|place| place.readable) {
+                    questions.push(self.fragment_header(location, FragmentId { index, ..fragment }));
                 }
+            }
+            if let Some(header) = join_all(questions).await.into_iter().find_map(|answer| answer.ok().flatten()) {
+                return Some(header);
             }
         }
         None

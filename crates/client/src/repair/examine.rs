@@ -181,6 +181,14 @@ impl Client {
         }
     }
 
+    /// Returns a page of a shard's rows that have narrow stripes, without the stripes.
+    pub async fn narrow_rows(&self, group: GroupId, after: Option<StripesPlace>) -> Result<StripesPage, Failure> {
+        match self.query(group, Query::NarrowRows(after), Instant::now() + META_TIMEOUT).await? {
+            Reply::Stripes(page) => Ok(page),
+            _ => Err(unexpected("NarrowRows")),
+        }
+    }
+
     /// Has a disk verify so many bytes at full speed; with 0, only asks how far it is.
     pub async fn verify_disk(&self, disk: DiskId, bytes: u64) -> Result<Verification, Failure> {
         match self.inquire(disk, StorageAction::Verify(bytes)).await? {

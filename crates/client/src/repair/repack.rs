@@ -60,6 +60,7 @@ impl Client {
         let mut writer = self.write(owner.clone(), Some(size_bytes), Storing::default());
         writer.keep_out_of_row();
         writer.pool = Some(pool);
+        writer.may_narrow = false;
         writer.label = self.label_of(stripes).await;
         match stripes.first().and_then(|stripe| stripe.sealing) {
             Some(sealing) => self.move_blocks(stripes, sealing, &mut writer, pace).await?,

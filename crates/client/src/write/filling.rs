@@ -14,6 +14,7 @@ use plinth_protocol::frame::{
 };
 use plinth_protocol::stripe::{Code, Sealing};
 use plinth_protocol::{Failure, FailureKind, FragmentId, StripeId};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Returns the codec of a code; `Invalid` where its matrix or shape is not known here.
@@ -56,6 +57,8 @@ pub(crate) struct ClosedStripe {
     pub(crate) sealing: Option<Sealing>,
     /// Index and frames of each fragment: data, then parity from k.
     pub(crate) fragments: Vec<(u8, Bytes)>,
+    /// It is a piece of a wider stripe.
+    pub(crate) is_narrow: bool,
 }
 
 impl Filling {
@@ -197,6 +200,7 @@ impl Filling {
                 Seals::Key(_, FramePlace { sealing, .. }) | Seals::Given(sealing, _) => Some(sealing),
             },
             fragments: fragments.collect(),
+            is_narrow: false,
         }
     }
 }
@@ -209,6 +213,30 @@ pub(crate) fn coded_bytes(fragment: &[u8], payload: usize, row: usize) -> &[u8] 
 }
 
 impl ClosedStripe {
+    /// Returns how many data fragments it has.
+    pub(crate) fn data_count(&self) -> usize {
+        self.fragments.len() - usize::from(self.code.m)
+    }
+
+    /// Returns a narrow stripe with some of the data fragments, and with parity of its own. The seals stay valid, because they
+    /// name only offsets in the object.
+    pub(crate) fn piece(&self, data: Range<usize>, stripe: StripeId, pool: &Arc<Pool>) -> Result<Self, Failure> {
+        let each = self.fragment_payload_bytes as usize;
+        let payload_max = (self.payload_bytes as usize).min(data.end * each) - data.start * each;
+        let shape = StripeShape { fragment_payload: each, payload_max };
+        let mut filling = Filling::new(stripe, self.code, shape, pool)?;
+        for (_, fragment) in &self.fragments[data] {
+            for frame in fragment.chunks(FRAME_BYTES) {
+                let seal = frame[..frame.len() - TRAILER_BYTES].last_chunk().expect("every frame has a seal");
+                filling.seals = self.sealing.map_or(Seals::None, |sealing| Seals::Given(sealing, *seal));
+                let in_frame = (payload_max - filling.payload()).min(FRAME_PAYLOAD_BYTES);
+                filling.take(&frame[..in_frame]);
+            }
+        }
+        assert!(filling.is_full(), "only the last data fragment of a stripe ends within a frame");
+        Ok(ClosedStripe { is_narrow: true, ..filling.close() })
+    }
+
     /// Gives the stripe another id: copies every fragment and writes new trailers. The old
     /// fragments may still be in flight, so they can't be changed in place.
     pub(crate) fn renamed(self, stripe: StripeId, pool: &Arc<Pool>) -> ClosedStripe {
@@ -283,6 +311,25 @@ mod tests {
                     let (_, fragment) = &closed.fragments[data.len() + offset];
                     prop_assert_eq!(coded_bytes(fragment, size.min(each), row), &cell[..]);
                 }
+            }
+        }
+    }
+
+    #[test]
+    fn a_piece_equals_a_stripe_that_was_filled_with_its_bytes() {
+        let code = Code::new(5, 4);
+        let pool = Pool::new(32 << 20);
+        for size in [10 * FRAME_PAYLOAD_BYTES, 10 * FRAME_PAYLOAD_BYTES - 1, 8 * FRAME_PAYLOAD_BYTES + 1] {
+            let bytes: Vec<u8> = (0..size).map(|at| (at % 251) as u8).collect();
+            let whole = fill(code, Some(size as u64), &bytes, 50_000, &pool);
+            let each = whole.fragment_payload_bytes as usize;
+            for data in [0..2, 2..4, 4..5] {
+                let own = &bytes[data.start * each..size.min(data.end * each)];
+                let shape = StripeShape { fragment_payload: each, payload_max: own.len() };
+                let mut filling = Filling::new(StripeId(8), code, shape, &pool).unwrap();
+                filling.take(own);
+                let piece = whole.piece(data, StripeId(8), &pool).unwrap();
+                assert!(piece.is_narrow && piece.fragments == filling.close().fragments, "{size} bytes");
             }
         }
     }

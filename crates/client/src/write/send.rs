@@ -1,22 +1,25 @@
 //! Sends the fragments of a stripe to their disks in parallel, and returns once the write quorum has acknowledged.
 
 use crate::client::Client;
-use crate::cluster::view::Location;
+use crate::cluster::view::{ClusterView, Location};
 use crate::keys::sealing::DataKey;
 use crate::write::filling::ClosedStripe;
+use crate::write::skipping::{depends_on_one_rack, slots_to_skip};
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use plinth_env::{InjectedFault, RarePath, injected, reached};
+use plinth_protocol::cluster::map::{Feature, PlacementGroup};
 use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::keys::encryption::{Envelope, KekVersion};
 use plinth_protocol::storage::IoClass;
 use plinth_protocol::stripe::{FragmentHeader, Owner, StripeRef};
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{DiskId, Failure, FailureKind};
+use plinth_protocol::{DiskId, Failure, FailureKind, PgId};
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// How often a stripe is sent, each time to another placement group.
+/// How often a stripe is sent. Each try goes to another placement group, unless it can skip the unreachable disks of the last.
 const STRIPE_TRIES_MAX: usize = 4;
 
 /// How many fragments must be durable before a stripe of `data` data and `parity` parity fragments
@@ -47,11 +50,14 @@ pub(crate) struct Label {
 }
 
 /// The pool of a stripe, and what its fragments say of it.
+#[derive(Clone)]
 pub(crate) struct Destination {
     pub(crate) io_class: IoClass,
     pub(crate) pool: PoolId,
     pub(crate) owner: Owner,
     pub(crate) label: Label,
+    /// The stripe may be split into narrow ones.
+    pub(crate) may_narrow: bool,
 }
 
 impl Label {
@@ -68,50 +74,140 @@ impl Label {
     }
 }
 
+/// The durable stripes that hold the bytes of one closed stripe. There are several if it was split into narrow ones.
+pub(crate) struct Sent {
+    first: StripeRef,
+    rest: Vec<StripeRef>,
+}
+
+impl IntoIterator for Sent {
+    type Item = StripeRef;
+    type IntoIter = std::iter::Chain<std::iter::Once<StripeRef>, std::vec::IntoIter<StripeRef>>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        std::iter::once(self.first).chain(self.rest)
+    }
+}
+
+/// What the tries of a stripe have found out.
+#[derive(Clone, Default)]
+struct Tries {
+    count: usize,
+    /// The disks that have failed.
+    shunned: Vec<DiskId>,
+    /// The group whose unreachable disks are known. The next try stays in it, if it can skip them.
+    probed: Option<PgId>,
+}
+
+/// Where one try sends a stripe.
+#[derive(Clone, Copy)]
+struct Target<'a> {
+    view: &'a ClusterView,
+    pg: &'a PlacementGroup,
+    skipped: Option<u32>,
+}
+
+impl Target<'_> {
+    fn data_count_max(&self) -> usize {
+        usize::from(self.pg.code.k) - self.skipped.map_or(0, u32::count_ones) as usize
+    }
+}
+
+fn unavailable(text: impl Into<String>) -> Failure {
+    Failure::new(FailureKind::Unavailable, text.into())
+}
+
 impl Client {
     /// Makes a stripe durable; returns how a row refers to it. Fails with `Full`, `Busy` or
     /// `Unavailable`: what else a disk may answer says nothing about the object.
-    pub(crate) async fn send_stripe(&self, closed: ClosedStripe, label: Destination) -> Result<StripeRef, Failure> {
-        let sent = std::pin::pin!(self.send_until_durable(closed, label));
+    pub(crate) async fn send_stripe(&self, closed: ClosedStripe, label: Destination) -> Result<Sent, Failure> {
+        let sent = std::pin::pin!(self.send_until_durable(closed, &label, Tries::default()));
         self.unless_cut_off(crate::route::majority::STRIPE_PATIENCE, FailureKind::Unavailable, sent).await
     }
 
-    async fn send_until_durable(&self, mut closed: ClosedStripe, label: Destination) -> Result<StripeRef, Failure> {
-        let mut shunned: Vec<DiskId> = Vec::new();
-        let mut tries = 0;
+    async fn send_until_durable(
+        &self,
+        mut closed: ClosedStripe,
+        label: &Destination,
+        mut tries: Tries,
+    ) -> Result<Sent, Failure> {
         loop {
-            tries += 1;
-            match self.try_stripe(&closed, &label, &mut shunned).await {
-                Ok(reference) => {
+            let view = self.view();
+            let pg = self.choose_group(&view, label.pool, &tries);
+            let pg = pg.ok_or_else(|| unavailable(format!("no placement group of code {}", closed.code)))?;
+            if pg.code != closed.code {
+                return Err(unavailable("the cluster's code changed while the stripe was made"));
+            }
+            let mut target = Target { view: &view, pg, skipped: slots_to_skip(&view, pg) };
+            let must_split = closed.data_count() > target.data_count_max();
+            if target.skipped.is_some() && (must_split && !label.may_narrow || !Box::pin(self.may_skip_slots()).await) {
+                target.skipped = None;
+            } else if must_split {
+                let tries = Tries { probed: Some(pg.pg), ..tries };
+                return self.send_narrow(closed, label, target.data_count_max(), tries).await;
+            }
+            tries.count += 1;
+            let failure = match self.try_stripe(&closed, label, target, &mut tries).await {
+                Ok(first) => {
                     self.inner.counters.stripes_written.add(1);
                     self.inner.counters.bytes_written.add(closed.payload_bytes);
-                    return Ok(reference);
+                    return Ok(Sent { first, rest: Vec::new() });
                 }
-                Err(failure) if tries == STRIPE_TRIES_MAX => return Err(about_the_cluster(failure)),
-                Err(failure) => {
-                    tracing::info!(stripe = %closed.stripe, %failure, "stripe not durable: sent again elsewhere");
-                    self.inner.counters.stripes_resent.add(1);
-                    // A new id: of the first one, any subset of fragments may exist.
-                    let stripe = self.new_stripe_id().await?;
-                    closed = closed.renamed(stripe, &self.inner.pool);
-                }
+                Err(failure) if tries.count == STRIPE_TRIES_MAX => return Err(about_the_cluster(failure)),
+                Err(failure) => failure,
+            };
+            tracing::info!(stripe = %closed.stripe, %failure, "stripe not durable: sent again elsewhere");
+            self.inner.counters.stripes_resent.add(1);
+            // Two groups have failed. If a rack is down, every other group has unreachable disks too, which are not known yet.
+            if tries.count >= 2 && pg.code.skips(2) && view.map.has(Feature::NarrowStripes) {
+                Box::pin(self.probe_group(&view, pg)).await;
+                tries.probed = Some(pg.pg);
             }
+            // A new id: of the first one, any subset of fragments may exist.
+            let stripe = self.new_stripe_id().await?;
+            closed = closed.renamed(stripe, &self.inner.pool);
         }
     }
 
-    /// Sends a stripe to one placement group. On failure `shunned` has the disks that failed.
+    fn choose_group<'a>(&self, view: &'a ClusterView, pool: PoolId, tries: &Tries) -> Option<&'a PlacementGroup> {
+        let probed = tries.probed.and_then(|pg| view.map.pg(pg));
+        probed
+            .filter(|pg| view.map.is_open(pg) && slots_to_skip(view, pg).is_some())
+            .or_else(|| view.choose_pg(pool, &self.inner.rng, self.inner.uptime.ms(), &tries.shunned))
+    }
+
+    /// Splits a stripe between its fragments, and sends the pieces. They go one after another, because the write's share of
+    /// memory has room for one stripe only.
+    fn send_narrow<'a>(
+        &'a self,
+        closed: ClosedStripe,
+        label: &'a Destination,
+        data_count_max: usize,
+        tries: Tries,
+    ) -> BoxFuture<'a, Result<Sent, Failure>> {
+        Box::pin(async move {
+            let mut label = label.clone();
+            let mut stripes = Vec::new();
+            for first in (0..closed.data_count()).step_by(data_count_max) {
+                let fragments = first..closed.data_count().min(first + data_count_max);
+                let piece = closed.piece(fragments, self.new_stripe_id().await?, &self.inner.pool)?;
+                let bytes = piece.payload_bytes;
+                stripes.extend(self.send_until_durable(piece, &label, tries.clone()).await?);
+                label.owner.offset += bytes;
+            }
+            reached(RarePath::StripeNarrowed);
+            Ok(Sent { first: stripes.remove(0), rest: stripes })
+        })
+    }
+
+    /// Sends a stripe to one placement group. On failure `tries` has the disks that failed.
     async fn try_stripe(
         &self,
         closed: &ClosedStripe,
-        Destination { io_class, pool, owner, label }: &Destination,
-        shunned: &mut Vec<DiskId>,
+        Destination { io_class, owner, label, .. }: &Destination,
+        Target { view, pg, skipped }: Target<'_>,
+        tries: &mut Tries,
     ) -> Result<StripeRef, Failure> {
-        let view = self.view();
-        let none = || Failure::new(FailureKind::Unavailable, format!("no placement group of code {}", closed.code));
-        let pg = view.choose_pg(*pool, &self.inner.rng, self.inner.uptime.ms(), shunned).ok_or_else(none)?;
-        if pg.code != closed.code {
-            return Err(Failure::new(FailureKind::Unavailable, "the cluster's code changed while the stripe was made"));
-        }
         let mut reference = StripeRef {
             stripe: closed.stripe,
             pg: pg.pg,
@@ -124,12 +220,19 @@ impl Client {
             sealing: closed.sealing,
             pack_offset: None,
             away: None,
+            skipped,
+            is_narrow: closed.is_narrow,
         };
+        let none = || unavailable(format!("no placement group of code {}", closed.code));
         let locations: Vec<Arc<Location>> = (closed.fragments.iter())
             .map(|(index, _)| view.location(pg.disks[reference.slot(*index)]).cloned().ok_or_else(none))
             .collect::<Result<_, _>>()?;
-        let data = closed.fragments.iter().filter(|(index, _)| *index < closed.code.k).count();
-        let quorum = quorum(data, closed.fragments.len() - data);
+        let quorum = quorum(closed.data_count(), usize::from(closed.code.m));
+        if locations.iter().filter(|location| location.readable).count() < quorum {
+            // Nothing is sent, because the fragments would only become orphans. The disks may be back by a newer map.
+            Box::pin(self.refresh_old_map()).await.ok();
+            return Err(unavailable(format!("too many disks are down for the code {}", closed.code)));
+        }
         let spared = self.spared(&locations, locations.len() - quorum);
         let made = label.made.unwrap_or_else(|| self.made());
         let puts: FuturesUnordered<_> = (closed.fragments.iter().zip(&locations).enumerate())
@@ -148,10 +251,17 @@ impl Client {
                 async move { (position, put.await) }
             })
             .collect();
-        let durable = self.await_quorum(puts, quorum, &locations, spared, shunned).await?;
+        let durable = self.await_quorum(puts, quorum, &locations, spared, &mut tries.shunned).await?;
         let lacking = (0..closed.fragments.len()).filter(|position| durable >> position & 1 == 0);
         let missing = lacking.fold(0u32, |bits, position| bits | 1 << closed.fragments[position].0);
         reference.missing = (missing != 0).then_some(missing);
+        if missing != 0 && tries.count < STRIPE_TRIES_MAX && depends_on_one_rack(view, pg, &reference) {
+            Box::pin(self.probe_group(view, pg)).await;
+            if slots_to_skip(view, pg).is_some_and(|slots| Some(slots) != skipped) && self.may_skip_slots().await {
+                tries.probed = Some(pg.pg);
+                return Err(unavailable("the stripe would not survive the loss of a second rack"));
+            }
+        }
         Ok(reference)
     }
 

@@ -226,6 +226,7 @@ mod tests {
             dropped: None,
             backups: Attempts::default(),
             drills: Attempts::default(),
+            level: None,
         };
         change(&mut row);
         Grants { rows: vec![row], archive: ArchiveState::default() }

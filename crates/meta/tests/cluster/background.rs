@@ -40,6 +40,8 @@ fn put_part(key: &str, upload: UploadId, number: u16) -> Command {
         plain_bytes: None,
         sealing: None,
         pack_offset: None,
+        skipped: None,
+        is_narrow: false,
         away: None,
     };
     let (modified, request) = (HybridTime(0), RequestId(0));

@@ -680,6 +680,8 @@ pub fn stripe(sequence: u64) -> plinth_protocol::stripe::StripeRef {
         plain_bytes: None,
         sealing: None,
         pack_offset: None,
+        skipped: None,
+        is_narrow: false,
         away: None,
     }
 }

@@ -116,6 +116,8 @@ fn header(number: u64) -> FragmentHeader {
         plain_bytes: None,
         sealing: None,
         pack_offset: None,
+        skipped: None,
+        is_narrow: false,
         away: None,
     };
     let owner = Owner {

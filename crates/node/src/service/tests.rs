@@ -60,6 +60,8 @@ fn actions() -> Vec<(StorageAction, bool)> {
         plain_bytes: None,
         sealing: None,
         pack_offset: None,
+        skipped: None,
+        is_narrow: false,
         away: None,
     };
     vec![

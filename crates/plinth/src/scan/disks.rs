@@ -125,5 +125,7 @@ fn note(keys: &mut Keys, disk: usize, header: FragmentHeader, unlocker: Option<&
 fn is_full(stripe: &StripeRef) -> bool {
     let each = u64::from(stripe.fragment_payload_bytes);
     let has_whole_frames = each.is_multiple_of(plinth_protocol::frame::FRAME_PAYLOAD_BYTES as u64);
-    has_whole_frames && stripe.payload_bytes == each * u64::from(stripe.code.k)
+    // Any piece of a split stripe may have been followed by another.
+    let data_count = if stripe.is_narrow { stripe.data_count() } else { stripe.code.k };
+    has_whole_frames && stripe.payload_bytes == each * u64::from(data_count)
 }

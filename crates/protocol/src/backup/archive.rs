@@ -3,7 +3,7 @@
 //!
 //! The archive holds row changes, not commands, so that every later version replays it with the same result.
 
-use crate::cluster::map::ClusterMap;
+use crate::cluster::map::{ClusterMap, Feature};
 use crate::cluster::membership::OPERATOR_NODE_MIN;
 use crate::ids::{HybridTime, NodeId};
 use crate::keys::encryption::WRAPPED_KEY_BYTES;
@@ -244,6 +244,15 @@ record! {
         /// The results that the agent has reported. Only the system group stores them.
         6 => backups: Attempts,
         7 => drills: Attempts,
+        /// The highest feature level that the agent's program supports. Agents report it to the system group from level 20 on.
+        8 -> level: Option<u32>,
+    }
+}
+
+impl GrantRow {
+    /// Returns whether the agent makes backups, and may be too old to read narrow stripes. None are written then.
+    pub fn prevents_narrow_stripes(&self) -> bool {
+        self.following.is_some() && self.level.unwrap_or(0) < Feature::NarrowStripes.level()
     }
 }
 
@@ -303,6 +312,8 @@ choice! {
         347 => BindGrant(BindGrant),
         /// Drops an agent that holds more than so many bytes over all shards, if it holds this shard's safe point back.
         823 => DropAgent((NodeId, u64)),
+        /// Records the highest feature level that an agent's program supports.
+        881 => ReportLevel((NodeId, u32)),
     }
 }
 
@@ -311,6 +322,7 @@ impl ArchiveCommand {
     pub const fn sender(&self) -> Option<NodeId> {
         match self {
             ArchiveCommand::FollowArchive(domain) | ArchiveCommand::MarkArchive(domain) => Some(*domain),
+            ArchiveCommand::ReportLevel((domain, _)) => Some(*domain),
             ArchiveCommand::ConfirmCopy(confirm) => Some(confirm.domain),
             ArchiveCommand::ReportBackup(report) => Some(report.domain),
             ArchiveCommand::BindGrant(bind) => Some(bind.domain),

@@ -238,5 +238,11 @@ features! {
         SiteChecks,
         /// An erasure names the tables that it touches as remaining copies, and no quota refuses the clean-up of a warehouse.
         TableChecks,
+        /// New stripes skip unreachable disks, shards queue the narrow ones for widening, and backup agents report their level.
+        NarrowStripes,
+        /// One command records the rebuilt fragments of many stripes.
+        SharedFillIns,
+        /// An operator changes a node's failure domain.
+        DomainChanges,
     }
 }

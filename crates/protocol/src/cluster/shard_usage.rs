@@ -50,6 +50,18 @@ record! {
         46 -> wrong_index: Option<GroupId>,
         /// Snapshots that are being created or deleted here, or whose command has ended half-way.
         47 -> incomplete_snapshots: Vec<BucketId>,
+        /// What waits to be widened; absent if nothing does.
+        48 -> narrow: Option<NarrowCount>,
+    }
+}
+
+record! {
+    /// The objects and parts that have narrow stripes.
+    #[derive(Copy, Default)]
+    pub struct NarrowCount {
+        1 => rows: u64,
+        /// Their bytes without parity. Widening rewrites all of them.
+        2 => bytes: u64,
     }
 }
 

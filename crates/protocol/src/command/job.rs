@@ -93,8 +93,13 @@ choice! {
         822 => RebuildIndex,
         /// Compares keys with the other site of a pair, or acts on the differences.
         870 => SettleKeys(crate::site::keys::SettleKeys),
+        /// As `FillIn`, for at most [`FILL_INS_MAX`] stripes.
+        880 => FillInMany(Vec<FilledIn>),
     }
 }
+
+/// Most stripes whose fragments one command records as durable.
+pub const FILL_INS_MAX: usize = 64;
 
 /// Most rows of deferred deletes that one command forgets.
 pub const FINISHED_DELETES_MAX: usize = 1000;

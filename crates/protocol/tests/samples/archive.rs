@@ -73,7 +73,9 @@ fn grants(samples: &mut Samples) {
         dropped: Some(setback.clone()),
         backups: attempts.clone(),
         drills: Attempts::default(),
+        level: None,
     };
+    samples.grown("with the agent's level", GrantRow { level: Some(20), ..row.clone() });
     let (grants, mark) = (Grants { rows: vec![row.clone()], archive }, ArchiveMark { next_entry: 9, time: TIME });
     let confirm = ConfirmCopy { domain: DOMAIN, mark };
     let report = BackupReport { domain: DOMAIN, is_drill: true, failure: Some("why".into()) };

@@ -105,7 +105,7 @@ fn set_object_acl() -> SetObjectAcl {
     }
 }
 
-fn filled_in() -> FilledIn {
+pub fn filled_in() -> FilledIn {
     FilledIn { owner: owner(), stripe: fragment().stripe, fragments: 0b101, generation: None }
 }
 

@@ -26,6 +26,8 @@ pub fn bare_stripe() -> StripeRef {
         plain_bytes: None,
         sealing: None,
         pack_offset: None,
+        skipped: None,
+        is_narrow: false,
         away: None,
     }
 }

@@ -22,6 +22,7 @@ pub mod object;
 pub mod pools;
 pub mod queries;
 pub mod quota;
+pub mod racks;
 pub mod registry;
 pub mod repair;
 pub mod replication;

@@ -218,6 +218,7 @@ pub fn shard_stat() -> ShardStat {
         offsets: Vec::new(),
         trimmed: None,
         incomplete_snapshots: Vec::new(),
+        narrow: None,
         wrong_index: None,
     }
 }

@@ -270,6 +270,7 @@ impl Shard {
                 Command::Job(JobCommand::ScanMoved) => self.search(&mut step),
                 Command::Job(JobCommand::MarkMissing(damaged)) => self.mark_missing(damaged, &mut step),
                 Command::Job(JobCommand::FillIn(filled)) => self.fill_in(filled, &mut step),
+                Command::Job(JobCommand::FillInMany(all)) => all.iter().for_each(|one| self.fill_in(one, &mut step)),
                 Command::Job(JobCommand::SettleMoves(moves)) => {
                     if *moves != self.moves.unwrap_or(0) {
                         broken.push(format!("{moves} moves are settled; the shard knows {:?}", self.moves));

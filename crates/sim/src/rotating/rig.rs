@@ -70,6 +70,8 @@ impl Filling {
                 plain_bytes: None,
                 sealing: None,
                 pack_offset: None,
+                skipped: None,
+                is_narrow: false,
                 away: None,
             },
             owner: None,

@@ -62,7 +62,7 @@ fn of_query(query: &Query) -> Permitted {
         Object(_) | UnsharedObject(_) | Parts(_) | Upload(_) | List(_) | Uploads(_) | DueDeletes(_) | Exposed(_)
         | AccessKey(_) | JoinToken(_) | Token(_) | Repairs(_) | DamagedStripes(_) | ParkedDeletes(_) | KeptParts(_)
         | Fit(_) | Versions(_) | Body(_) | Events(_) | Envelopes(_) | Rows(_) | Archive(_) | RowDigests(_)
-        | SealedKek(_) | Location | Snapshot(_) | StoredKeys(_) | BucketById(_) | ClassBytes => ANYBODY,
+        | SealedKek(_) | Location | Snapshot(_) | StoredKeys(_) | BucketById(_) | ClassBytes | NarrowRows(_) => ANYBODY,
     }
 }
 

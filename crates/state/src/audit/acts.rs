@@ -338,7 +338,7 @@ impl Words<'_> {
             | Condemn(_) | SettleMoves(_) | LeaseJob(_) | ReportJob(_) | IssueToken(_) | MarkMissing(_)
             | RecordDamage(_) | AdvanceSafePoint(_) | HoldRead(_) | ReleaseRead(_) | ParkDeletes(_)
             | LearnQuotas(_) | Reseal(_) | QueueCopies(_) | FillClone(_) | ReportUpgrade(_) | IndexStripes
-            | DivideJob(_) | DistrustIndex | SettleKeys(_) => return None,
+            | DivideJob(_) | DistrustIndex | SettleKeys(_) | FillInMany(_) => return None,
             RebuildIndex => act("RebuildIndex", cluster(), ""),
         })
     }
@@ -402,7 +402,7 @@ fn archive_command(command: &ArchiveCommand) -> Option<Act> {
             it.failure.as_deref().unwrap_or(""),
         ),
         DropAgent((id, bytes)) => act("DropAgent", named("grant", id), format!("it held more than {bytes} bytes")),
-        FollowArchive(_) | MarkArchive(_) | ConfirmCopy(_) | TrimArchive => return None,
+        FollowArchive(_) | MarkArchive(_) | ConfirmCopy(_) | ReportLevel(_) | TrimArchive => return None,
     })
 }
 

@@ -118,6 +118,7 @@ impl<V: View> Apply<'_, V> {
                 dropped: None,
                 backups: Attempts::default(),
                 drills: Attempts::default(),
+                level: None,
             }),
         }
     }
@@ -202,6 +203,11 @@ impl<V: View> Apply<'_, V> {
             attempts.succeeded = Some(self.now);
         }
         self.put_grant(&row)
+    }
+
+    pub(crate) fn report_level(&mut self, (domain, level): (NodeId, u32)) -> Result<Outcome, StateError> {
+        let row = decided!(self.grant_of(domain, &[Role::Backup]));
+        self.put_grant(&GrantRow { level: Some(level), ..row })
     }
 
     pub(crate) fn trim_archive(&mut self) -> Result<Outcome, StateError> {

@@ -19,6 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Most placement groups that one change gives another disk.
 const GROUPS_MAX: usize = 1_000;
+/// Most slots of a disk that are tried in the search for a successor. Each try looks at all disks.
+const SLOTS_TRIED_MAX: usize = 16;
 /// What a share of slots is counted in, so that whole numbers tell disks of different sizes apart.
 const SHARE: u128 = 1 << 64;
 
@@ -80,6 +82,28 @@ pub fn plan_without(map: &ClusterMap, unneeded: Option<DiskId>) -> Option<Change
         add.extend(waiting(&map).filter_map(|pg| planner.replace(pg, unneeded)).take(room));
     }
     (!add.is_empty()).then(|| ChangePlacement { planned_on: map.epoch, add, close: Vec::new(), code: None })
+}
+
+/// Returns those of some disks whose slots no other disk could take if they were lost. Declaring them lost would rebuild nothing.
+pub fn without_successor(map: &ClusterMap, disks: &[DiskId]) -> BTreeSet<DiskId> {
+    let records = Vec::from_iter(disks.iter().filter_map(|disk| map.disk(*disk)));
+    let mut found = BTreeSet::new();
+    for pool in BTreeSet::from_iter(records.iter().map(|disk| disk.pool)) {
+        let map = map.of_pool(pool);
+        let mut planner = Planner::new(&map);
+        for disk in records.iter().filter(|disk| disk.pool == pool).map(|disk| disk.disk) {
+            let slots = map.pgs.iter().filter_map(|pg| Some((pg, pg.disks.iter().position(|it| *it == disk)?)));
+            let slots = Vec::from_iter(slots.take(SLOTS_TRIED_MAX));
+            let is_new = planner.lost.insert(disk);
+            if !slots.is_empty() && slots.iter().all(|(pg, slot)| planner.choose(pg, *slot).is_none()) {
+                found.insert(disk);
+            }
+            if is_new {
+                planner.lost.remove(&disk);
+            }
+        }
+    }
+    found
 }
 
 /// Carries out on a map what the leader of the system group will decide, now and as fragments arrive: for a look ahead.

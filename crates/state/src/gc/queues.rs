@@ -35,6 +35,7 @@ impl<V: View> Apply<'_, V> {
     pub(crate) fn track_stripes(&mut self, holder: Holder<'_>, body: &Body) {
         let Body::Stripes(stripes) = body else { return };
         self.index_stripes(holder, stripes);
+        self.queue_narrow(holder, stripes);
         let mut offset = 0u64;
         for (ordinal, stripe) in stripes.iter().enumerate() {
             if stripe.has_work() {
@@ -59,6 +60,7 @@ impl<V: View> Apply<'_, V> {
     pub(crate) fn untrack_stripes(&mut self, holder: Holder<'_>, body: &Body) -> Result<Vec<StripeRef>, StateError> {
         let Body::Stripes(stripes) = body else { return Ok(Vec::new()) };
         self.unindex_stripes(holder, stripes);
+        self.unqueue_narrow(holder, stripes);
         self.forget_lost(stripes)?;
         self.forget_damage(stripes)?;
         if self.shard.record.searches || stripes.iter().any(|stripe| stripe.away.is_some()) {
@@ -257,6 +259,8 @@ mod tests {
             plain_bytes: None,
             sealing: None,
             pack_offset: None,
+            skipped: None,
+            is_narrow: false,
             away: None,
         }
     }

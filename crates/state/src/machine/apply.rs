@@ -393,4 +393,5 @@ pub(crate) const EMPTY_SHARD: ShardRow = ShardRow {
     range: None,
     trim: None,
     has_sealed: false,
+    narrow: None,
 };

@@ -207,6 +207,7 @@ commands! { apply, request, whole:
         MarkArchive(domain) => All, BACKUPS, Backups, apply.mark_archive(*domain);
         ConfirmCopy(confirm) => All, BACKUPS, Backups, apply.confirm_copy(confirm);
         ReportBackup(report) => System, &[Role::Backup, Role::Restore], Backups, apply.report_backup(report);
+        ReportLevel(report) => System, BACKUPS, NarrowStripes, apply.report_level(*report);
         TrimArchive => All, NOBODY, Backups, apply.trim_archive();
     }
     Import(ImportCommand) {
@@ -223,6 +224,7 @@ commands! { apply, request, whole:
     }
     Job(JobCommand) {
         FillIn(filled) => Shards, GATEWAYS, Base, apply.fill_in(filled);
+        FillInMany(all) => Shards, GATEWAYS, SharedFillIns, all.iter().try_fold(Outcome::Done, |_, filled| apply.fill_in(filled));
         IssueToken(scope) => System, GATEWAYS, RepairTokens, apply.issue_token(scope);
         MarkMissing(damaged) => Shards, GATEWAYS, RepairQueue, apply.mark_missing(damaged);
         RecordDamage(found) => Shards, GATEWAYS, DamageRecords, apply.record_damage(found);

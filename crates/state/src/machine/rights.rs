@@ -30,6 +30,7 @@ const fn askers(query: &Query) -> &'static [Role] {
         | Query::Exposed(_)
         | Query::Repairs(_)
         | Query::DamagedStripes(_)
+        | Query::NarrowRows(_)
         | Query::Snapshot(_)
         | Query::AccessKey(_) => &[Role::Gateway],
         Query::Stripes(_) | Query::FillIns(_) => &[Role::Gateway, Role::Meta, Role::Admin],
@@ -57,7 +58,8 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::SealedKek(KekQuery { version: Some(_), .. }) => &[Role::Backup],
         // The question for no particular version would make the first one.
         Query::SealedKek(_) => &[],
-        Query::Grants => &[Role::Meta, Role::Admin, Role::Backup],
+        // Gateways write narrow stripes only if every backup agent can read them.
+        Query::Grants => &[Role::Gateway, Role::Meta, Role::Admin, Role::Backup],
         Query::Rows(_) | Query::RowDigests(_) | Query::Archive(_) => &[Role::Backup],
         Query::Location => &[Role::Backup, Role::Restore],
         Query::KekRing(_) | Query::KekRings(_) | Query::Destructions => &[Role::Meta, Role::Admin, Role::Backup],

@@ -18,11 +18,11 @@ use plinth_protocol::keys::destruction::SHRED_BUCKETS_MAX;
 use plinth_protocol::keys::rotation::ENVELOPES_MAX;
 use plinth_protocol::meta::{
     ADDRESS_BYTES_MAX, BucketCommand, CONDEMNED_AT_A_TIME_MAX, ChangePlacement, ClusterCommand, Command,
-    CompleteUpload, Condemn, CopyStep, CreateBucket, ErasureCommand, FINISHED_DELETES_MAX, FilledIn, Founding,
-    IMPORTS_MAX, IamCommand, ImportCommand, ImportedVersion, JOB_CURSOR_BYTES_MAX, JOB_TEXT_BYTES_MAX, JobCommand,
-    KeyCommand, LEAVING_DISKS_MAX, MOVED_GROUPS_MAX, Mutation, OPERATOR_NAME_BYTES_MAX, ObjectChange, ObjectCommand,
-    REASON_BYTES_MAX, RESTORE_TEXT_BYTES_MAX, RESTRICTION_MS_MAX, RegisterNode, RenameStep, STEPS_MAX, SetDiskState,
-    Step,
+    CompleteUpload, Condemn, CopyStep, CreateBucket, ErasureCommand, FILL_INS_MAX, FINISHED_DELETES_MAX, FilledIn,
+    Founding, IMPORTS_MAX, IamCommand, ImportCommand, ImportedVersion, JOB_CURSOR_BYTES_MAX, JOB_TEXT_BYTES_MAX,
+    JobCommand, KeyCommand, LEAVING_DISKS_MAX, MOVED_GROUPS_MAX, Mutation, OPERATOR_NAME_BYTES_MAX, ObjectChange,
+    ObjectCommand, REASON_BYTES_MAX, RESTORE_TEXT_BYTES_MAX, RESTRICTION_MS_MAX, RegisterNode, RenameStep, STEPS_MAX,
+    SetDiskState, Step,
 };
 use plinth_protocol::object::KEY_BYTES_MAX;
 use plinth_protocol::object::versions::EXPIRIES_MAX;
@@ -91,6 +91,7 @@ pub fn row_operations(command: &Command) -> usize {
         Command::Job(JobCommand::Expire(expire)) => EACH + 2 * EACH * expire.expiries.len(),
         Command::Job(JobCommand::FillClone(_) | JobCommand::RecoverKeys(_)) => 2 * EACH * STEP_KEYS_MAX as usize,
         Command::Bucket(BucketCommand::ConfigureBucket(_) | BucketCommand::RemoveAttempt(_)) => EACH + DOCUMENTS_MAX,
+        Command::Job(JobCommand::FillInMany(all)) => EACH * all.len().max(1),
         Command::Job(JobCommand::FinishDeletes(finish)) => EACH + 2 * finish.rows.len(),
         Command::Job(JobCommand::ParkDeletes(park)) => EACH + 4 * park.rows.len(),
         Command::Job(JobCommand::AdvanceSafePoint(_)) => EACH + 4 * crate::KEPT_ROWS_MAX,
@@ -525,6 +526,10 @@ fn check_acl(acl: Option<&Acl>) -> Checked {
 fn check_job(command: &JobCommand) -> Checked {
     match command {
         JobCommand::FillIn(filled) => check_filled(filled),
+        JobCommand::FillInMany(all) => {
+            check_that((1..=FILL_INS_MAX).contains(&all.len()), "stripes")?;
+            all.iter().try_for_each(check_filled)
+        }
         JobCommand::ChangeQueue(asked) => asked.check(),
         JobCommand::ChangeCopies(asked) => asked.check(),
         JobCommand::SettleKeys(asked) => asked.check(),

@@ -8,7 +8,7 @@ use super::owners::bucket_of;
 use crate::machine::apply::{Apply, Row, count_down, count_up};
 use crate::replication::copy_queues;
 use crate::store::row_keys::{self, registry};
-use crate::store::rows::{self, DeferredDelete, MissingFragments, TrimWalk, UsageOffset};
+use crate::store::rows::{self, DeferredDelete, MissingFragments, NarrowRow, TrimWalk, UsageOffset};
 use crate::store::{Cursor, Family, KeyRange, View};
 use crate::{StateError, audit, events};
 use plinth_protocol::cluster::ranges::ShardRange;
@@ -128,6 +128,7 @@ impl<V: View> Apply<'_, V> {
                 let stripe = row_keys::parse_upload(row_keys::untagged(&key)).map_err(rows::unreadable(family))?;
                 self.replace_damage(StripeId(stripe.0), Some(rows::decode(family, row)?), None);
             }
+            (Family::State, row_keys::NARROW) => self.uncount_narrow(rows::decode::<NarrowRow>(family, row)?.bytes),
             (Family::State, row_keys::HOLD) => {
                 self.shard.record.safe_point.iter_mut().for_each(|point| count_down(&mut point.holds, 1));
             }

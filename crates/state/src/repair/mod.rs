@@ -1,8 +1,9 @@
-//! The rules for repair: damage records, moved slots, the index of stripes, repacking and repair tokens.
+//! The rules for repair: damage records, moved slots, the index of stripes, narrow stripes, repacking and repair tokens.
 
 pub(crate) mod damage;
 pub(crate) mod empty_groups;
 pub(crate) mod moves;
+pub(crate) mod narrow;
 pub mod rebuilt;
 pub(crate) mod repack;
 pub(crate) mod search;

@@ -16,9 +16,10 @@ use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::wire::Record;
 use std::collections::BTreeSet;
 
-/// Whether new stripes are whole, and have so many parity fragments.
+/// Whether new stripes are whole, and have so many parity fragments. A narrow one would be rewritten again and again while a
+/// rack flaps.
 fn are_whole(new: &[StripeRef], parity: u8) -> bool {
-    new.iter().all(|stripe| stripe.code.m >= parity && stripe.missing.unwrap_or(0) == 0)
+    new.iter().all(|stripe| stripe.code.m >= parity && stripe.missing.unwrap_or(0) == 0 && !stripe.is_narrow)
 }
 
 impl<V: View> Apply<'_, V> {

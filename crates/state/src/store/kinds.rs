@@ -173,6 +173,7 @@ kinds! {
     State[KEPT_UPLOAD] "uploads kept for readers": read::<KeptUpload>, After(1 + TIME), Unsaved, Own, Own, Later, Later;
     State[PARKED_COUNT] "counts of parked deletes": read::<ParkedCount>, Both, Unsaved, Own, Own, Apart, Apart;
     State[DAMAGE] "damage records": read::<DamageRow>, Found(of_damage), Unsaved, Own, Own, Later, Later;
+    State[NARROW] "the queue of narrow stripes": read::<NarrowRow>, After(2), Unsaved, Own, Own, Later, Later;
     State[ACCOUNT_QUOTA] "a shard's copies of quotas": read::<AccountQuotaRow>, Both, Saved, Own, Own, Apart, Apart;
     State[BUCKET_RULES] "a shard's copies of rules": read::<BucketRules>, Both, Saved, Own, Own, Apart, Removed;
     State[BUCKET_KEYS] "gates and least KEK versions": read::<BucketKeysRow>, Both, Saved, Own, Own, Apart, Stays;

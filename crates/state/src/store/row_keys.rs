@@ -343,6 +343,8 @@ pub const KEPT_UPLOAD: u8 = 44;
 pub const PARKED_COUNT: u8 = 45;
 /// What the keys of damage records begin with in the state family.
 pub const DAMAGE: u8 = 46;
+/// The tag of the queue of rows with narrow stripes (`repair/narrow.rs`).
+pub const NARROW: u8 = 47;
 /// What the keys of parked deletes begin with. No time begins with it, so they follow all other deletes.
 pub const PARKED: u8 = 0xff;
 

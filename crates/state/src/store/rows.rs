@@ -152,6 +152,15 @@ record! {
 }
 
 record! {
+    /// An object or part that waits to be widened.
+    pub struct NarrowRow {
+        1 => owner: Owner,
+        /// The payload bytes of all its stripes.
+        2 => bytes: u64,
+    }
+}
+
+record! {
     /// The first outcome of a request, token or upload.
     pub struct Remembered {
         1 => expires: HybridTime,
@@ -258,6 +267,8 @@ record! {
         150 -> has_sealed: bool,
         /// Whether a scrub has found that the index of stripes differs from the rows.
         160 => is_index_wrong: bool,
+        /// Rows of [`NarrowRow`], and their bytes; absent while there are none.
+        170 => narrow: Option<plinth_protocol::meta::NarrowCount>,
     }
 }
 

@@ -197,6 +197,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         range: None,
         trim: None,
         has_sealed: false,
+        narrow: None,
         is_index_wrong: false,
     };
     let ruled = ShardRow { rules: Some(RULES_STRICT), discards: Some(13), ..shard.clone() };

@@ -265,6 +265,8 @@ pub fn stripe(sequence: u64, bytes: u64) -> StripeRef {
         plain_bytes: None,
         sealing: None,
         pack_offset: None,
+        skipped: None,
+        is_narrow: false,
         away: None,
     }
 }

@@ -308,6 +308,8 @@ impl Content {
                 plain_bytes: None,
                 sealing: None,
                 pack_offset: None,
+                skipped: None,
+                is_narrow: false,
                 away: None,
             },
             owner: None,

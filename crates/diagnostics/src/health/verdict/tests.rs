@@ -130,6 +130,7 @@ fn scene(storage: u64, k: u8, m: u8) -> Scene {
         offsets: Vec::new(),
         trimmed: None,
         incomplete_snapshots: Vec::new(),
+        narrow: None,
         wrong_index: None,
     };
     Scene { map, answers, shards: vec![stat], confirmed: true }

@@ -143,6 +143,8 @@ impl Cluster {
                 plain_bytes: None,
                 sealing: None,
                 pack_offset: None,
+                skipped: None,
+                is_narrow: false,
                 away: None,
             };
             if let Some(pg) = map.pg(stripe.pg) {
@@ -299,6 +301,8 @@ fn a_fragment_on_a_disk_that_is_being_emptied_is_in_place_and_so_is_its_copy() {
         plain_bytes: None,
         sealing: None,
         pack_offset: None,
+        skipped: None,
+        is_narrow: false,
         away: None,
     };
     assert_eq!(stripe.slot(0), 0);

@@ -23,6 +23,8 @@ const CHANGES_MAX: usize = 100;
 /// Share of all failure domains, as one part in so many, up to which disks are declared lost by themselves. More at
 /// once is a switch or a power supply, and comes back.
 const DOMAINS_PARTS: usize = 20;
+/// A disk without a successor is looked at again after one part in so many of the time after which disks are declared lost.
+const LOOK_AGAIN_PARTS: u32 = 60;
 
 /// Whether group 0 has a disk as serving, and its node.
 pub fn serves(map: &ClusterMap, disk: &DiskRecord) -> bool {
@@ -71,7 +73,14 @@ impl LostDisks {
             return Vec::new();
         }
         let due = self.0.iter().filter(|(_, since)| now.duration_since(**since) >= lost_after).map(|(disk, _)| *disk);
-        due.filter(|disk| groups_that_need(map, *disk) == 0).collect()
+        let mut due: Vec<DiskId> = due.filter(|disk| groups_that_need(map, *disk) == 0).collect();
+        // Such a disk stays down, so that it serves again without a command when it returns.
+        let kept = replacement::without_successor(map, &due);
+        due.retain(|disk| !kept.contains(disk));
+        for since in self.0.iter_mut().filter(|(disk, _)| kept.contains(disk)).map(|(_, since)| since) {
+            *since += lost_after / LOOK_AGAIN_PARTS;
+        }
+        due
     }
 }
 
@@ -261,6 +270,17 @@ mod tests {
         let (mut lost, now, limit) = (LostDisks::default(), Instant::now(), Duration::from_secs(60));
         lost.handle_map(map, limit, now);
         lost.handle_map(map, limit, now + limit)
+    }
+
+    #[test]
+    fn a_disk_is_not_declared_lost_while_no_other_could_take_its_slots() {
+        let mut small = map(5);
+        small.pgs = plinth_state::cluster::placement::plan(&small, small.code).unwrap().add;
+        small.disks[0].state = State::Down;
+        assert_eq!(declared_lost(&small), []);
+        let mut grown = ClusterMap { pgs: small.pgs, ..map(6) };
+        grown.disks[0].state = State::Down;
+        assert_eq!(declared_lost(&grown), [DiskId(1)]);
     }
 
     #[test]

@@ -131,6 +131,8 @@ mod tests {
             plain_bytes: None,
             sealing: None,
             pack_offset: None,
+            skipped: None,
+            is_narrow: false,
             away: None,
         };
         let bucket = BucketId(bucket);

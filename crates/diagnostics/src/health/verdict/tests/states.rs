@@ -20,6 +20,8 @@ fn row(key: &str, data_fragments: u64, missing: Option<u32>) -> StripesRow {
         plain_bytes: None,
         sealing: None,
         pack_offset: None,
+        skipped: None,
+        is_narrow: false,
         away: None,
     };
     let (holder, bucket) = (StripeHolder::Object, BucketId(1));

@@ -1,0 +1,145 @@
+//! Widening: rewrites the objects and parts that got narrow stripes while a rack was down, once it is back.
+//!
+//! Narrow stripes are as safe as others, and only take more space. So the work pauses with relocation, and keeps to the rate of
+//! repair if there is one. Gateways share each shard's queue by lanes (`lanes.rs`).
+
+use super::repack::check_target;
+use crate::controls::{Controls, time_of};
+use crate::lanes;
+use futures_util::future::join_all;
+use plinth_client::Client;
+use plinth_env::{RarePath, reached};
+use plinth_protocol::cluster::map::{ClusterMap, Feature};
+use plinth_protocol::cluster::pools::PoolId;
+use plinth_protocol::meta::{JobKind, REPACK_RATE_BYTES, StripesPlace, StripesRow};
+use plinth_protocol::wire::Wire;
+use plinth_protocol::{Failure, GroupId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long a pool must have had a whole placement group before rows are rewritten into it. A rack may flap.
+const STEADY_FOR: Duration = Duration::from_secs(30);
+/// The pause between two looks at the queues while they have no work.
+const IDLE_PAUSE: Duration = Duration::from_secs(10);
+/// Rows that are rewritten at a time.
+const ROWS_IN_FLIGHT_MAX: usize = 8;
+/// Turns of the lanes that count as one here. The next gateway of a lane would begin again with a large row that is under way.
+const TURNS_AS_ONE: u64 = 60;
+
+/// Rounds of widening, and where the next one goes on.
+pub(crate) struct Widening {
+    client: Client,
+    controls: Controls,
+    /// Since when each pool has been seen to take whole stripes.
+    steady_since: BTreeMap<PoolId, Instant>,
+    /// Where each shard's next page begins, so that rows which always fail hold no others up.
+    places: BTreeMap<GroupId, StripesPlace>,
+    /// When all that has been rewritten would be done at the rate.
+    due: Mutex<Instant>,
+}
+
+impl Widening {
+    pub(crate) fn new(client: &Client) -> Widening {
+        Widening {
+            client: client.clone(),
+            controls: Controls::default(),
+            steady_since: BTreeMap::new(),
+            places: BTreeMap::new(),
+            due: Mutex::new(Instant::now()),
+        }
+    }
+
+    /// Does rounds for ever.
+    pub(crate) async fn run(mut self) {
+        loop {
+            if !self.round().await {
+                tokio::time::sleep(IDLE_PAUSE).await;
+            }
+        }
+    }
+
+    /// Works on one page of each shard's queue. Returns whether a row was widened.
+    async fn round(&mut self) -> bool {
+        let map = self.client.map();
+        // Narrower codes never skip slots.
+        if !map.has(Feature::NarrowStripes) || !map.pgs.iter().any(|pg| pg.code.skips(2)) {
+            return false;
+        }
+        if self.steady_pools().is_empty() {
+            return false;
+        }
+        let mut has_widened = false;
+        for (position, shard) in map.shards.iter().enumerate() {
+            match self.work_on_page(shard.group, position).await {
+                Ok(count) => has_widened |= count > 0,
+                Err(failure) => tracing::debug!(group = %shard.group, %failure, "widening goes on in the next round"),
+            }
+        }
+        has_widened
+    }
+
+    /// Widens this gateway's rows of a shard's next page, and returns their number.
+    async fn work_on_page(&mut self, group: GroupId, position: usize) -> Result<usize, Failure> {
+        let gateways = lanes::gateways(&self.client.map());
+        let now_ms = self.client.now().millis() / TURNS_AS_ONE;
+        let Some(lane) = lanes::lane(&gateways, self.client.config().node, position, now_ms) else { return Ok(0) };
+        let mut page = self.client.narrow_rows(group, self.places.remove(&group)).await?;
+        self.places.extend(page.next.map(|place| (group, place)));
+        page.rows.retain(|row| lane.has(&row.owner().to_wire()));
+        let mut count = 0;
+        for rows in page.rows.chunks(ROWS_IN_FLIGHT_MAX) {
+            let pools = self.steady_pools();
+            if pools.is_empty() || !self.controls.allow(&self.client, JobKind::Relocation).await {
+                break;
+            }
+            let mut work = Vec::new();
+            for row in rows {
+                work.push(self.widen(group, row, &pools));
+            }
+            let results = join_all(work).await;
+            count += results.iter().filter(|result| **result == Ok(true)).count();
+            // The rack may be down again before the map says so.
+            if results.iter().all(Result::is_err) {
+                self.steady_since.clear();
+            }
+        }
+        Ok(count)
+    }
+
+    /// Returns the pools that have taken whole stripes for long enough.
+    fn steady_pools(&mut self) -> BTreeSet<PoolId> {
+        let map = self.client.map();
+        let pools = BTreeSet::from_iter(map.disks.iter().map(|disk| disk.pool));
+        let whole = pools.into_iter().filter(|pool| check_target(&map, *pool).is_ok());
+        let since = |pool| (pool, self.steady_since.get(&pool).copied().unwrap_or_else(Instant::now));
+        self.steady_since = whole.map(since).collect();
+        self.steady_since.iter().filter(|(_, since)| since.elapsed() >= STEADY_FOR).map(|(pool, _)| *pool).collect()
+    }
+
+    /// Rewrites a row if it still has narrow stripes. Returns whether it has done so.
+    async fn widen(&self, group: GroupId, row: &StripesRow, pools: &BTreeSet<PoolId>) -> Result<bool, Failure> {
+        let row = StripesRow { stripes: self.client.stripes_now(group, row).await?, ..row.clone() };
+        if !can_be_widened(&self.client.map(), &row, pools) {
+            return Ok(false);
+        }
+        let pace = |bytes| {
+            let mut due = self.due.lock().unwrap_or_else(PoisonError::into_inner);
+            *due = Instant::now().max(*due) + time_of(bytes, self.controls.repair_rate().unwrap_or(REPACK_RATE_BYTES));
+            tokio::time::sleep_until(*due)
+        };
+        self.client.repack(group, &row, pace).await.inspect_err(|failure| {
+            tracing::info!(bucket = %row.bucket, %failure, "an object keeps its narrow stripes until the next pass");
+        })?;
+        reached(RarePath::RowWidened);
+        Ok(true)
+    }
+}
+
+/// Returns whether a repack would be accepted. A shard refuses one that lowers the number of parity fragments.
+fn can_be_widened(map: &ClusterMap, row: &StripesRow, pools: &BTreeSet<PoolId>) -> bool {
+    let Some(pool) = map.pool_of(&row.stripes).filter(|pool| pools.contains(pool)) else { return false };
+    let parity = map.striping(pool).code.m;
+    row.stripes.iter().any(|stripe| stripe.is_narrow) && row.stripes.iter().all(|stripe| stripe.code.m <= parity)
+}
