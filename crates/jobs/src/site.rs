@@ -25,6 +25,7 @@ mod tables;
 mod unsent;
 
 pub use peer::SiteSettings;
+pub use progress::queue_gaps;
 
 use futures_util::future::BoxFuture;
 use peer::Peer;

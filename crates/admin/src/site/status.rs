@@ -7,6 +7,7 @@ use crate::report::Report;
 use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_diagnostics::site::{SiteGap, SitePair};
 use plinth_diagnostics::wording::{bytes_text, count_text, span_text};
+use plinth_jobs::site::queue_gaps;
 use plinth_protocol::GroupId;
 use plinth_protocol::replication::{CopyQueue, Lane};
 use plinth_protocol::site::SiteRow;
@@ -43,28 +44,24 @@ async fn view(operator: &Operator, with_keys: bool) -> Result<SiteView, Error> {
     Ok(view)
 }
 
-/// Returns gaps for the doubted keys and the refused changes in a site's queues, which the `reported` gaps may lack.
+/// Returns the gaps that a site's queues show now, and that the `reported` ones may lack.
 fn recent_gaps(queues: &[(GroupId, CopyQueue)], leads: bool, reported: &[Gap]) -> Vec<Gap> {
-    // An older standby can't compare keys, and the report has them under another kind.
-    if leads && reported.iter().any(|gap| gap.is(GapKind::Release)) {
-        return Vec::new();
+    let mut queues_of = BTreeMap::<&str, Vec<&(GroupId, CopyQueue)>>::new();
+    for one in queues {
+        queues_of.entry(&one.1.bucket).or_default().push(one);
     }
-    let mut counts = BTreeMap::<&str, (u64, u64)>::new();
-    for (_, queue) in queues {
-        let (doubted, refused) = counts.entry(&queue.bucket).or_default();
-        *doubted += queue.count(Lane::Doubted).versions;
+    let checks_keys = !reported.iter().any(|gap| gap.is(GapKind::Release));
+    let mut gaps = Vec::new();
+    for (bucket, queues) in queues_of {
+        let doubted: u64 = queues.iter().map(|(_, queue)| queue.count(Lane::Doubted).versions).sum();
         if leads {
-            *refused += queue.count(Lane::Failed).versions + queue.count(Lane::Stricter).versions;
+            gaps.extend(queue_gaps(bucket, &queues, checks_keys));
+        } else if doubted > 0 {
+            let text = format!("{doubted} of its keys may differ, and are yet to be compared");
+            gaps.push(Gap::counted(GapKind::Comparing, bucket, doubted, text));
         }
     }
-    let gap_of = |(bucket, (doubted, refused)): (&str, (u64, u64))| {
-        let is_refusal = |gap: &&Gap| gap.subject == bucket && (gap.is(GapKind::Failed) || gap.is(GapKind::Lock));
-        let listed: u64 = reported.iter().filter(is_refusal).filter_map(|gap| gap.count).sum();
-        let count = doubted + refused.saturating_sub(listed);
-        let text = format!("{count} of its keys may differ, and are yet to be compared");
-        (count > 0).then(|| Gap::counted(GapKind::Comparing, bucket, count, text))
-    };
-    counts.into_iter().filter_map(gap_of).collect()
+    gaps
 }
 
 /// Returns the cluster's pair, as it is stored and as operators see it. Fails if there is none.

@@ -108,8 +108,8 @@ pub(super) fn release_gap() -> Gap {
     Gap::new(GapKind::Release, "the pair", text)
 }
 
-/// Returns the gaps that the queues of one bucket show.
-fn queue_gaps(name: &str, queues: &[&(GroupId, CopyQueue)], checks_keys: bool) -> Vec<Gap> {
+/// Returns the gaps that the active site's queues of one bucket show. `checks_keys`: both sites can compare keys.
+pub fn queue_gaps(name: &str, queues: &[&(GroupId, CopyQueue)], checks_keys: bool) -> Vec<Gap> {
     let mut gaps = Vec::new();
     let mut add = |kind, lanes: &[Lane], text: &str| {
         let count = queues.iter().flat_map(|(_, queue)| lanes.iter().map(|lane| queue.count(*lane).versions)).sum();
