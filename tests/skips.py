@@ -14,6 +14,8 @@ ON_REQUEST = {
         "deploy/test_installing.py::TestOlderVersion",
         "faults/test_kms.py::TestKms::test_an_earlier_version",
         "faults/test_kms.py::TestSecrets::test_an_upgraded_cluster",
+        "faults/test_narrow.py::TestNarrowStripes::test_none_is_written_while",
+        "faults/test_rebuilds.py::TestRebuilds::test_the_gateway_waits_for_nodes_of_an_earlier",
         "faults/test_site_upgrade.py",
         "faults/test_upgrade.py",
         "s3/test_guards.py::TestGuards::test_an_upgraded_cluster",

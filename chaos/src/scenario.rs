@@ -6,6 +6,7 @@ mod metadata;
 mod network;
 mod power;
 mod processes;
+mod racks;
 mod storage;
 mod tenants;
 
@@ -372,6 +373,15 @@ const SCENARIOS: &[Scenario] = &[
         needs: Needs::Own,
         tags: &[],
         shape: |shape| shape.retention_seconds = 3,
+    },
+    Scenario {
+        name: "racks-in-turn",
+        play: racks::racks_in_turn,
+        does: "kills the storage nodes and the voter of one of three racks under 5+4, returns them, and kills another rack",
+        proves: "writes go on without a rack, with full parity",
+        needs: Needs::Own,
+        tags: &[],
+        shape: racks::three_racks,
     },
     Scenario {
         name: "rebalance-storm",

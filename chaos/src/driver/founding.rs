@@ -26,6 +26,9 @@ pub(crate) struct Shape {
     pub(crate) storage: u32,
     pub(crate) gateways: u32,
     pub(crate) shards: u32,
+    /// How many racks the nodes are dealt to, and the code. Without it, each node is a failure domain of its own.
+    #[serde(default)]
+    pub(crate) racks: Option<(u32, String)>,
     /// Whether disks are images that can be given faults, or plain folders.
     pub(crate) images: bool,
     /// Whether all nodes share the clients' loopback interface. Only then does Plinth take the settings `test`,
@@ -50,6 +53,7 @@ impl Shape {
             storage: 6,
             gateways: 2,
             shards: 1,
+            racks: None,
             images: false,
             loopback: false,
             segment_mib: 16,
@@ -180,8 +184,10 @@ fn check_settings(cluster: &Cluster, shape: &Shape, network: &Network) -> Result
 
 fn init(folder: &Path, shape: &Shape) -> Result<serde_json::Value> {
     let Shape { meta, storage, gateways, shards, segment_mib, capacity_mib, .. } = shape;
+    let racks =
+        shape.racks.as_ref().map(|(count, code)| format!(" --domains {count} --code {code}")).unwrap_or_default();
     let options = format!(
-        "init cluster --name {NAME} --meta {meta} --storage {storage} --gateway {gateways} --shards {shards} \
+        "init cluster --name {NAME} --meta {meta} --storage {storage} --gateway {gateways} --shards {shards}{racks} \
          --segment-mib {segment_mib} --capacity-mib {capacity_mib} --dir"
     );
     let folder = folder.to_string_lossy();

@@ -57,11 +57,18 @@ pub struct Shape {
     pub fragment_bytes_max: u32,
     /// Object shards. The second and later ones divide the bucket of the simulated clients.
     pub shards: u64,
+    /// Racks, to which the nodes are dealt in turn. With 0, each node is a failure domain of its own.
+    pub racks: u64,
+}
+
+/// Returns the name of a rack, by its number from 0.
+pub(crate) fn rack_name(rack: u64) -> String {
+    format!("rack{rack}")
 }
 
 impl Default for Shape {
     fn default() -> Self {
-        Shape { metas: 3, storages: 6, code: Code::new(3, 2), fragment_bytes_max: 1 << 20, shards: 1 }
+        Shape { metas: 3, storages: 6, code: Code::new(3, 2), fragment_bytes_max: 1 << 20, shards: 1, racks: 0 }
     }
 }
 
@@ -285,7 +292,7 @@ fn found_as(
         address: format!("{id}"),
         incarnation: Incarnation(1),
         state: State::Up,
-        domain: format!("domain{id}"),
+        domain: id.checked_rem(shape.racks).map_or_else(|| format!("domain{id}"), rack_name),
         version: None,
         public_key: None,
     };

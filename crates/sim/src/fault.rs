@@ -16,6 +16,8 @@ use std::time::Duration;
 pub enum Fault {
     /// A node loses power, and comes back.
     PowerCut(NodeId),
+    /// The nodes of a rack lose power, and come back.
+    PowerCutOfRack(u64),
     /// All nodes lose power at once, and come back.
     PowerCutEverywhere,
     /// The process of a node is killed, and started again.
@@ -66,7 +68,7 @@ pub struct Event {
 pub enum FaultKind {
     /// No fault lasts.
     None,
-    /// [`Fault::PowerCut`].
+    /// [`Fault::PowerCut`] and [`Fault::PowerCutOfRack`].
     PowerCut,
     /// [`Fault::PowerCutEverywhere`].
     PowerCutEverywhere,
@@ -156,7 +158,7 @@ impl Fault {
     /// Returns the fault's kind.
     pub fn kind(self) -> FaultKind {
         match self {
-            Fault::PowerCut(_) => FaultKind::PowerCut,
+            Fault::PowerCut(_) | Fault::PowerCutOfRack(_) => FaultKind::PowerCut,
             Fault::PowerCutEverywhere => FaultKind::PowerCutEverywhere,
             Fault::Kill(_) => FaultKind::Kill,
             Fault::PowerCutOfJobs => FaultKind::PowerCutOfJobs,
@@ -198,6 +200,7 @@ impl World {
                 self.await_write(nodes[drawn % nodes.len()]);
                 nodes.into_iter().for_each(|node| self.crash(node));
             }
+            Fault::PowerCutOfRack(rack) => self.nodes_of_rack(rack).into_iter().for_each(|node| self.crash(node)),
             Fault::Kill(node) => self.kill(node),
             Fault::PowerCutOfJobs => self.crash(crate::cluster::CLIENT_NODE),
             Fault::Isolation(node) => self.set_passing(node, Some(Passing::Refuse), Some(Passing::Refuse)),
@@ -230,6 +233,7 @@ impl World {
         match fault {
             Fault::PowerCut(node) | Fault::Kill(node) => self.restart(node),
             Fault::PowerCutEverywhere => self.nodes().into_iter().for_each(|node| self.restart(node)),
+            Fault::PowerCutOfRack(rack) => self.nodes_of_rack(rack).into_iter().for_each(|node| self.restart(node)),
             Fault::PowerCutOfJobs => self.restart(crate::cluster::CLIENT_NODE),
             Fault::Isolation(_) | Fault::Muteness(_) | Fault::Deafness(_) => self.network.heal_all(),
             Fault::Pause(_)
@@ -246,6 +250,11 @@ impl World {
                 self.restart(node);
             }
         }
+    }
+
+    fn nodes_of_rack(&self, rack: u64) -> Vec<NodeId> {
+        let name = crate::cluster::rack_name(rack);
+        self.nodes().into_iter().filter(|node| self.map.node(*node).is_some_and(|it| it.domain == name)).collect()
     }
 
     /// Damages a node's fragments of the stripes that lack none: these bear one more fault beside it.
@@ -283,6 +292,7 @@ impl fmt::Display for Fault {
     fn fmt(&self, out: &mut fmt::Formatter) -> fmt::Result {
         match self {
             Fault::PowerCut(node) => write!(out, "{node} loses power"),
+            Fault::PowerCutOfRack(rack) => write!(out, "rack{rack} loses power"),
             Fault::PowerCutEverywhere => write!(out, "all nodes lose power"),
             Fault::Kill(node) => write!(out, "the process of {node} is killed"),
             Fault::PowerCutOfJobs => write!(out, "the background work loses power"),

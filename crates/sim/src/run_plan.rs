@@ -9,6 +9,7 @@ use crate::invariant::stale_caches::Caches;
 use crate::invariant::v06_write_quorum::Durability;
 use crate::invariant::{self, Watch};
 use crate::recorder::Records;
+use crate::replica::Replica;
 use crate::run_log::Trace;
 use crate::{SecondPool, Shape, Speed, Weather, Workload, World};
 use plinth_history::{Bounds, History, Report, check};
@@ -27,6 +28,8 @@ const HEALING_MAX: Duration = Duration::from_secs(60);
 const SETTLING_MAX: Duration = Duration::from_secs(60);
 /// How long that may take where a disk has died: first it must be declared lost.
 const HEALING_DISK_MAX: Duration = Duration::from_secs(240);
+/// How long it may take where stripes are narrow: their pool must be whole for a while before they are widened.
+const WIDENING_MAX: Duration = Duration::from_secs(120);
 /// When a disk is lost, before the clients end.
 const LOST_BEFORE_END: Duration = Duration::from_secs(12);
 /// Of the clusters that can rebuild a disk, one in so many loses one.
@@ -53,6 +56,10 @@ const REPACK: u64 = 0x4e9a;
 const COLD: u64 = 0xc01d;
 /// What the moves of shards are drawn from, beside the seed.
 const MOVE: u64 = 0x5e75;
+/// What the power cuts of racks are drawn from, beside the seed.
+const RACK: u64 = 0x4ac5;
+/// How long racks are down, in turn: too briefly for the map to say so, long enough for that, and long enough for V13.
+const RACK_DOWN_MS: [std::ops::Range<u64>; 3] = [200..1_500, 4_000..8_000, 14_000..18_000];
 /// One cluster in so many has its shards split, at most so often.
 const SPLITS_ONE_IN: u64 = 3;
 const SPLITS_MAX: usize = 4;
@@ -117,7 +124,7 @@ impl Plan {
         let mut one_of = |count: u64| rng.below(count);
         let (storages, code) = [(3, Code::new(1, 2)), (5, Code::new(3, 2)), (6, Code::new(3, 2))][one_of(3) as usize];
         let (metas, shards) = ([1, 3, 3, 3][one_of(4) as usize], [1, 4][one_of(2) as usize]);
-        let shape = Shape { metas, storages, code, fragment_bytes_max: 256 << 10, shards };
+        let shape = Shape { metas, storages, code, fragment_bytes_max: 256 << 10, shards, racks: 0 };
         let speed = [Speed::FLASH, Speed::FLASH, Speed::HARD_DISK][one_of(3) as usize];
         let workload = Workload {
             clients: 2 + one_of(4) as u32,
@@ -196,6 +203,28 @@ impl Plan {
             let plan = PlanMove { group: plinth_protocol::GroupId(1 + shard), set: *set, reason: String::new() };
             self.moves.push((event.begins.saturating_sub(Duration::from_millis(2 * early)), plan));
         }
+    }
+
+    /// Puts the cluster into three racks with the code 5+4, and has one rack after another lose power. Meanwhile the slots of one
+    /// disk move.
+    pub fn add_racks(&mut self) {
+        self.shape = Shape { metas: 3, storages: 12, code: Code::new(5, 4), racks: 3, ..self.shape };
+        // A lost message can fail a request at any time, and would hide whether writes go on.
+        self.weather.lost = 0;
+        let mut rng = SeededRng::new(self.seed ^ RACK);
+        let mut begins = Duration::from_secs(2 + rng.below(5));
+        self.events.clear();
+        for down_ms in RACK_DOWN_MS.iter().cycle().skip(rng.below(RACK_DOWN_MS.len() as u64) as usize) {
+            let lasts = Duration::from_millis(down_ms.start + rng.below(down_ms.end - down_ms.start));
+            if begins + lasts > RUN {
+                break;
+            }
+            self.events.push(Event { number: 0, begins, lasts, fault: Fault::PowerCutOfRack(rng.below(3)) });
+            begins += lasts + Duration::from_millis(1_000 + rng.below(4_000));
+        }
+        self.events.extend(Plan::draw_before_fault(self.seed ^ DRAIN, 1, Fault::Drain, &self.shape, &self.events));
+        self.events.sort_by_key(|event| event.begins);
+        self.events.iter_mut().enumerate().for_each(|(number, event)| event.number = number);
     }
 
     fn draw_faults_anew(&mut self, mut rng: SeededRng) {
@@ -312,7 +341,12 @@ impl Plan {
     fn settle(&self, world: &mut World, watch: &mut Watch) -> Result<(), String> {
         let gone: Vec<NodeId> = self.events.iter().filter_map(|event| event.fault.removes()).collect();
         let is_lost = |node: &NodeId| self.has(Fault::LostDisk(*node));
-        let at_most = if gone.iter().any(is_lost) { HEALING_DISK_MAX } else { SETTLING_MAX };
+        let has_narrow = world.foremost().values().flat_map(Replica::live_stripes).any(|stripe| stripe.is_narrow);
+        let at_most = match gone.iter().any(is_lost) {
+            true => HEALING_DISK_MAX,
+            false if has_narrow => WIDENING_MAX,
+            false => SETTLING_MAX,
+        };
         let unfinished = watch.until_settled(world, &gone, at_most);
         if let Some(node) = world.missing_nodes().into_iter().find(|node| !is_lost(node)) {
             return Err(format!("V13: {node} does not start again"));

@@ -57,14 +57,17 @@ fn of_meta(request: &MetaRequest) -> String {
     }
 }
 
+fn of_fill_in(filled: &plinth_protocol::meta::FilledIn) -> String {
+    let fragments = (0..u32::BITS).filter(|index| filled.fragments >> index & 1 == 1);
+    let fragments: Vec<String> = fragments.map(|index| format!("{}.{index}", filled.stripe)).collect();
+    format!("FillIn {} {}", filled.owner.key, fragments.join(" "))
+}
+
 fn of_command(command: &Command) -> String {
     match command {
         Command::Object(command) => format!("{} {}", variant(command), key(command)),
-        Command::Job(JobCommand::FillIn(filled)) => {
-            let fragments = (0..u32::BITS).filter(|index| filled.fragments >> index & 1 == 1);
-            let fragments: Vec<String> = fragments.map(|index| format!("{}.{index}", filled.stripe)).collect();
-            format!("FillIn {} {}", filled.owner.key, fragments.join(" "))
-        }
+        Command::Job(JobCommand::FillIn(filled)) => of_fill_in(filled),
+        Command::Job(JobCommand::FillInMany(all)) => Vec::from_iter(all.iter().map(of_fill_in)).join(", "),
         Command::Job(command) => variant(command),
         Command::Archive(command) => variant(command),
         Command::Bucket(command) => variant(command),

@@ -90,7 +90,8 @@ async fn collect_garbage(client: &Client) -> u64 {
 
 impl Test {
     async fn start(limits: GrantLimits) -> Test {
-        let shape = Shape { metas: 1, storages: 4, code: Code::new(2, 2), shards: 2, fragment_bytes_max: 256 << 10 };
+        let shape =
+            Shape { metas: 1, storages: 4, code: Code::new(2, 2), shards: 2, fragment_bytes_max: 256 << 10, racks: 0 };
         let mut cluster = Cluster::start(shape).await;
         cluster.retention_ms = 50;
         cluster.stop_node(META).await;

@@ -32,6 +32,22 @@ fn objects_move_to_a_cold_pool_under_drawn_faults() {
 }
 
 #[test]
+fn writes_go_on_while_racks_flap_and_their_stripes_are_widened() {
+    use plinth_env::RarePath;
+    seed::each(1, |seed| {
+        let mut plan = Plan::draw(seed);
+        plan.add_racks();
+        plan.add_splits();
+        // Enough keys that some narrow stripes outlive the clients.
+        plan.workload.clients = 4;
+        plan.workload.keys = 40;
+        plan.workload.pause_max = std::time::Duration::from_millis(500);
+        assert_eq!(plan.run(Trace::default()).broken, [""; 0], "seed {seed}");
+    });
+    assert!(RarePath::StripeNarrowed.visits() > 0 && RarePath::RowWidened.visits() > 0);
+}
+
+#[test]
 fn shards_split_and_move_between_sets_under_drawn_faults() {
     seed::each(2, |seed| {
         let mut plan = Plan::draw(seed);

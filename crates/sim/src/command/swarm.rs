@@ -45,6 +45,9 @@ pub(crate) struct SwarmArguments {
     /// Each cluster has a second set of metadata nodes, and shards move there and back. No disk is emptied or repacked then.
     #[arg(long, conflicts_with_all = ["results", "transitions"])]
     moves: bool,
+    /// Each cluster has three racks and the code 5+4. One rack after another loses power while a disk is emptied.
+    #[arg(long, conflicts_with_all = ["results", "transitions", "moves"])]
+    racks: bool,
     /// Switches on a bug of ours in all runs; a wrong name lists them all.
     #[arg(long, value_name = "FAULT")]
     inject: Option<InjectedFault>,
@@ -144,6 +147,7 @@ pub(super) fn swarm(arguments: &SwarmArguments) -> ExitCode {
         transitions: arguments.transitions,
         splits: arguments.splits,
         moves: arguments.moves,
+        racks: arguments.racks,
         ..Variant::default()
     };
     let mut total = Summary { is_meaningful: true, ..Summary::default() };

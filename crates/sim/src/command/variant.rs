@@ -6,6 +6,8 @@ use plinth_sim::{Plan, Weather};
 
 /// One seed in so many has moves of shards without being asked: such a run takes three times as long.
 const MOVES_EVERY: u64 = 50;
+/// The same for racks that lose power.
+const RACKS_EVERY: u64 = 50;
 
 /// How a run differs from what its seed draws.
 #[derive(Args, Clone, Debug, Default)]
@@ -25,6 +27,9 @@ pub(crate) struct Variant {
     /// The cluster has a second set of metadata nodes, and shards move there and back.
     #[arg(long, conflicts_with = "transitions")]
     pub(crate) moves: bool,
+    /// The cluster has three racks and the code 5+4, and one rack after another loses power.
+    #[arg(long, conflicts_with_all = ["transitions", "moves"])]
+    pub(crate) racks: bool,
     /// How many clients work.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) clients: Option<u32>,
@@ -45,8 +50,9 @@ impl Variant {
     pub(super) fn apply(&self, plan: &mut Plan) {
         if self.transitions {
             plan.add_cold_pool();
-        }
-        if self.moves || (plan.seed % MOVES_EVERY == MOVES_EVERY - 1 && !self.transitions) {
+        } else if self.racks || (plan.seed % RACKS_EVERY == RACKS_EVERY / 2 && !self.moves) {
+            plan.add_racks();
+        } else if self.moves || plan.seed % MOVES_EVERY == MOVES_EVERY - 1 {
             plan.add_moves();
         }
         if self.splits {
@@ -78,6 +84,7 @@ impl Variant {
         options.extend(self.transitions.then(|| "--transitions".to_string()));
         options.extend(self.splits.then(|| "--splits".to_string()));
         options.extend(self.moves.then(|| "--moves".to_string()));
+        options.extend(self.racks.then(|| "--racks".to_string()));
         options.extend(self.calm.then(|| "--calm".to_string()));
         options.extend(self.clients.iter().flat_map(|clients| ["--clients".to_string(), clients.to_string()]));
         options.extend(self.keys.iter().flat_map(|keys| ["--keys".to_string(), keys.to_string()]));

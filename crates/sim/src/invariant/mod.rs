@@ -10,7 +10,7 @@
 //! | V10 | no voter returns to an earlier leader, and an index has one entry | every 100 ms |
 //! | V11 | deleted data stays for the retention in true time; no row names a stripe that is to be deleted | every 100 ms |
 //! | V12 | disks start from whatever a power cut leaves, undamaged | at the end |
-//! | V13 | once all is healed, each request succeeds within 10 s | at the end |
+//! | V13 | once all is healed, each request succeeds within 10 s; none fails once a rack has been down for 10 s | at the end |
 //! | V14 | bytes in flight stay within their bound, and are given back | every 100 ms |
 //! | V15 | nothing panics; no error is logged but those that a fault explains | at the end |
 //! | V16 | usage counters are the sums of the rows; the index of stripes equals the rows | at the end |
@@ -128,6 +128,9 @@ pub(crate) fn unfinished(world: &World, gone: &[NodeId]) -> Option<String> {
         }
         if let Some(stripe) = crate::transitions::left_behind(&world.map, replica.object_stripes()) {
             return Some(format!("{group} has not moved {} to the cold pool", stripe.stripe));
+        }
+        if let Some(stripe) = replica.live_stripes().into_iter().find(|stripe| stripe.is_narrow) {
+            return Some(format!("{group} has not widened {}", stripe.stripe));
         }
         if !replica.has_learned(moves) {
             return Some(format!("{group} has not gone through its rows for {moves} moves"));

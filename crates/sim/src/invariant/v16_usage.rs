@@ -15,7 +15,9 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<String> {
         let objects = replica.family::<ObjectRow>(Family::Objects);
         let bytes = objects.iter().map(|(_, row)| row.size_bytes).sum();
         let uploads = replica.family::<UploadRow>(Family::Uploads).len() as u64;
+        let narrow = replica.keys(Family::State).iter().filter(|key| key[0] == row_keys::NARROW).count() as u64;
         let counted = [
+            ("rows with narrow stripes", shard.narrow.map_or(0, |count| count.rows), narrow),
             ("objects", shard.objects, objects.len() as u64),
             ("bytes", shard.object_bytes, bytes),
             ("uploads", shard.uploads, uploads),
@@ -24,6 +26,9 @@ pub(super) fn judge(evidence: &Evidence) -> Vec<String> {
         ];
         let wrong = counted.iter().filter(|(_, says, is)| says != is);
         broken.extend(wrong.map(|(what, says, is)| format!("{group} counts {says} {what} and has {is}")));
+        if narrow > 0 && !replica.live_stripes().iter().any(|stripe| stripe.is_narrow) {
+            broken.push(format!("{group} queues {narrow} rows for widening, and has no narrow stripe"));
+        }
         let entered = replica.keys(Family::Registry).into_iter().map(|key| key[1..21].to_vec());
         let held = replica
             .live_stripes()

@@ -17,7 +17,8 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Mutex, watch};
 
 /// The least that has parity.
-const SHAPE: Shape = Shape { metas: 1, storages: 3, code: Code::new(2, 1), fragment_bytes_max: 1 << 20, shards: 1 };
+const SHAPE: Shape =
+    Shape { metas: 1, storages: 3, code: Code::new(2, 1), fragment_bytes_max: 1 << 20, shards: 1, racks: 0 };
 
 /// A cluster and the threads that it runs on: those of a test end with it, and may have their clock paused.
 pub struct SharedCluster {

@@ -42,9 +42,11 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-const OLD: Shape = Shape { metas: 1, storages: 3, code: Code::new(2, 1), fragment_bytes_max: 1 << 20, shards: 2 };
+const OLD: Shape =
+    Shape { metas: 1, storages: 3, code: Code::new(2, 1), fragment_bytes_max: 1 << 20, shards: 2, racks: 0 };
 /// Its stripes end elsewhere.
-const NEW: Shape = Shape { metas: 1, storages: 4, code: Code::new(3, 1), fragment_bytes_max: 1 << 18, shards: 1 };
+const NEW: Shape =
+    Shape { metas: 1, storages: 4, code: Code::new(3, 1), fragment_bytes_max: 1 << 18, shards: 1, racks: 0 };
 
 fn scratch(_: GroupId) -> Result<Database, StateError> {
     Ok(Database::Memory(MemoryStore::new()))

@@ -27,6 +27,42 @@ fn repack(part: Option<u16>, old: &[u64], new: StripeRef) -> Command {
         .into()
 }
 
+#[test]
+fn a_row_with_a_narrow_stripe_is_queued_until_it_is_widened_or_deleted() {
+    let narrow = |sequence, bytes| StripeRef {
+        fragment_payload_bytes: bytes as u32,
+        skipped: Some(0b101),
+        is_narrow: true,
+        ..stripe(sequence, bytes)
+    };
+    let queued = |shard: &Replica<MemoryStore>| {
+        let Reply::Stripes(page) = shard.query(Query::NarrowRows(None)) else { panic!("not a page") };
+        assert_eq!(shard.stat().narrow.map_or(0, |count| count.rows), page.rows.len() as u64);
+        Vec::from_iter(page.rows.into_iter().map(|row| row.key))
+    };
+    let mut shard = shard();
+    let small = StripeRef { is_narrow: false, ..narrow(4, 5_000) };
+    let objects = [("k", vec![stripe(1, 6_000), narrow(2, 3_000)]), ("l", vec![narrow(3, 5_000)]), ("m", vec![small])];
+    for (key, stripes) in objects {
+        object_row(shard.run(ObjectCommand::PutObject(put_stripes(key, stripes)).into()));
+    }
+    assert_eq!(queued(&shard), ["k", "l"]);
+    assert_eq!(shard.stat().narrow, Some(NarrowCount { rows: 2, bytes: 14_000 }));
+    shard.assert_counters();
+    let rows = dump(&shard.machine.store().view()).unwrap();
+    let entry = rows.into_iter().find(|row| row.0 == Family::State && row.1[0] == row_keys::NARROW).unwrap();
+    let counters = crate::store::rows::ShardRow { narrow: shard.stat().narrow, ..crate::machine::apply::EMPTY_SHARD };
+    let golden = [("key", entry.1), ("row", entry.2), ("shard", crate::store::rows::encode(&counters))];
+    crate::golden::assert_golden("meta_narrow_rows.hex", &golden);
+
+    assert_eq!(shard.run(repack(None, &[1, 2], narrow(8, 9_000))), Outcome::Changed(0));
+    assert_eq!(queued(&shard), ["k", "l"]);
+    assert_eq!(shard.run(repack(None, &[1, 2], stripe(9, 9_000))), Outcome::Changed(1));
+    assert_eq!(queued(&shard), ["l"]);
+    shard.run(ObjectCommand::DeleteObject(delete("l")).into());
+    assert_eq!((queued(&shard).len(), shard.stat().narrow), (0, None));
+}
+
 fn with_object() -> Replica<MemoryStore> {
     let mut shard = shard();
     let degraded = StripeRef { missing: Some(1), ..stripe(2, 3_000) };
