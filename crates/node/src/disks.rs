@@ -114,6 +114,8 @@ pub struct Memory {
     pub(crate) drives: smart::Drives,
     /// Disks whose folders were empty or absent at the start.
     unmounted: Mutex<Vec<KnownDisk>>,
+    /// The folders of `storage.disks`. A new disk is named by the position of its folder.
+    configured: Mutex<Vec<PathBuf>>,
     /// Held while a disk is added: two requests for one folder must not format it at once.
     adding: tokio::sync::Mutex<()>,
 }
@@ -154,6 +156,7 @@ impl Memory {
             declared_lost,
             drives: Default::default(),
             unmounted: Default::default(),
+            configured: Default::default(),
             adding: Default::default(),
         }
     }
@@ -336,6 +339,7 @@ fn known_disk(path: PathBuf, stat: &DiskStat, added: bool) -> KnownDisk {
 /// it was is left out, loudly; a node that has had disks goes on without any, so that it can be told which to open. Fails
 /// where a new node has none.
 pub fn prepare(host: &Host, config: &Config, identity: &Identity, memory: &Memory) -> Result<Vec<DiskConfig>, Error> {
+    lock(&memory.configured).clone_from(&config.storage.disks);
     let mut paths: Vec<PathBuf> = Vec::new();
     for path in config.storage.disks.iter().cloned().chain(memory.added()) {
         // A disk that was added by command may stand in the configuration by now.

@@ -2,7 +2,8 @@
 //! disk.
 
 use super::{
-    Memory, Obstacle, REPORT_TIME_MAX, ReportRequest, Starts, add_command, blocking, folder, replace_command, wipe,
+    Memory, Obstacle, REPORT_TIME_MAX, ReportRequest, Starts, add_command, blocking, folder, lock, replace_command,
+    wipe,
 };
 use crate::stopping::unless_stopped;
 use plinth_client::Client;
@@ -70,13 +71,13 @@ impl Reporter {
         let deadline = Instant::now() + REPORT_TIME_MAX;
         let mut map = ClusterMap::clone(&*self.client.current_map(deadline).await?);
         self.memory.note_map(&map);
-        for (number, stat) in self.storage.disks().iter().enumerate() {
+        for (position, stat) in &self.disks_in_order() {
             // Voters of an older version can't read a start.
             if map.has(Feature::DiskHistory) && !self.record_start(starts, stat, deadline).await {
                 continue;
             }
             let is_first = !reported.contains(&stat.disk);
-            let Some(command) = self.judge(&map, number, stat, is_first) else {
+            let Some(command) = self.judge(&map, *position, stat, is_first) else {
                 reported.insert(stat.disk);
                 continue;
             };
@@ -104,6 +105,20 @@ impl Reporter {
             }
         }
         Ok(())
+    }
+
+    /// Returns the disks in service with the positions of their folders in `storage.disks`, in that order. Disks that were
+    /// added by command have no position, and come last.
+    fn disks_in_order(&self) -> Vec<(Option<usize>, DiskStat)> {
+        let open = self.storage.metrics();
+        let configured = lock(&self.memory.configured).clone();
+        let position = |stat: &DiskStat| {
+            let path = &open.iter().find(|open| open.disk == stat.disk)?.path;
+            configured.iter().position(|folder| folder == path)
+        };
+        let mut disks = Vec::from_iter(self.storage.disks().into_iter().map(|stat| (position(&stat), stat)));
+        disks.sort_by_key(|(position, _)| position.unwrap_or(usize::MAX));
+        disks
     }
 
     /// Destroys what is on a disk, where the newest map needs nothing of it.
@@ -195,7 +210,7 @@ impl Reporter {
 
     /// Decides what is to be said of a disk, if anything: exact figures at a process's first report,
     /// later on only what is worth a commit.
-    fn judge(&self, map: &ClusterMap, number: usize, stat: &DiskStat, is_first: bool) -> Option<Command> {
+    fn judge(&self, map: &ClusterMap, position: Option<usize>, stat: &DiskStat, is_first: bool) -> Option<Command> {
         let wanted = if stat.fenced.is_some() { State::Failed } else { State::Up };
         let open = self.storage.metrics().into_iter().find(|open| open.disk == stat.disk);
         let class = open.map(|open| open.class).filter(|_| map.has(Feature::Pools));
@@ -215,7 +230,8 @@ impl Reporter {
             pool: Default::default(),
         };
         let Some(known) = map.disk(stat.disk) else {
-            return Some(Command::Cluster(ClusterCommand::RegisterDisk(record(free_name(map, &self.name, number)))));
+            let name = free_name(map, &self.name, position, lock(&self.memory.configured).len());
+            return Some(Command::Cluster(ClusterCommand::RegisterDisk(record(name))));
         };
         let is_back = matches!(known.state, State::Suspect | State::Down);
         let figures = (Some(stat.used_bytes), Some(stat.quarantined));
@@ -252,8 +268,9 @@ impl Reporter {
     }
 }
 
-/// A name that no disk of the map has: the node's own count, which is no stable order, or the next free number.
-fn free_name(map: &ClusterMap, base: &str, number: usize) -> String {
-    let mut names = (number..).map(|number| format!("{base}/d{number}"));
+/// Returns a name that no disk of the map has: by the position of the disk's folder, or else the first free number behind
+/// all configured folders. So a replacement never takes the number of a folder that is not mounted yet.
+fn free_name(map: &ClusterMap, base: &str, position: Option<usize>, configured_count: usize) -> String {
+    let mut names = position.into_iter().chain(configured_count..).map(|number| format!("{base}/d{number}"));
     names.find(|name| map.disks.iter().all(|disk| disk.name != *name)).expect("there are more numbers than disks")
 }

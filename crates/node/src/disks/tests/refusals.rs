@@ -78,6 +78,22 @@ impl Cluster {
     }
 }
 
+#[tokio::test]
+async fn new_disks_are_numbered_in_the_order_of_their_folders() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = config(folder.path(), &["f", "e", "absent", "c", "b", "a"]);
+    files::remove_tree(&config.storage.disks[2]).unwrap();
+    let cluster = Cluster::new();
+    let (storage, _) = cluster.start(&config, fake::ASKER).await;
+    let Reply::Map(map) = cluster.0.lock().unwrap().0.query(&Query::Map(None)).unwrap() else { panic!() };
+    assert_eq!(storage.metrics().len(), 5);
+    for open in storage.metrics() {
+        let position = config.storage.disks.iter().position(|path| *path == open.path).unwrap();
+        assert_eq!(map.disk(open.disk).unwrap().name, format!("s1/d{position}"));
+    }
+    storage.shutdown().await;
+}
+
 fn copy(from: &Path, to: &Path) {
     if files::exists(to) {
         files::remove_tree(to).unwrap();
