@@ -91,6 +91,8 @@ counters! {
     fragments_filled_in,
     /// Of those: by a worker on a storage node.
     fragments_by_workers,
+    /// Fragments that this client rebuilt itself, because their storage node had failed or had no repair token.
+    workers_bypassed,
     /// Requests to disks for which a client waited.
     foreground_requests,
     /// Their durations together, in microseconds.

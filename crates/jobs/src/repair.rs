@@ -3,8 +3,9 @@
 //!
 //! A round handles stripes by their number of spare fragments, fewest first, with one pass over all shards for each
 //! number. Pages of several shards are divided among the storage nodes on which the fragments belong. These nodes work in
-//! parallel, each at its own [`Pace`], which counts for each rotating disk. Work for a disk that does not accept it is
-//! parked: shards leave it out of their pages.
+//! parallel, each with a sliding [`Window`] at its own [`Pace`], which counts for each rotating disk. Fragments that end
+//! together are recorded in one commit of each shard. Work for a disk that does not accept it is parked: shards leave it
+//! out of their pages.
 //!
 //! Gateways share the storage nodes by their repair tokens: each keeps to the nodes that it directs, and takes on free ones.
 //! A gateway without work looks only into the shards in which it has a lane (`lanes.rs`). One with work goes through all, since
@@ -15,14 +16,17 @@ mod pace;
 mod parked;
 pub(crate) mod repack;
 pub(crate) mod widening;
+mod window;
 
 use crate::controls::Controls;
 use crate::lanes;
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::StreamExt;
+use futures_util::future::{join, join_all};
+use futures_util::stream::FuturesUnordered;
 use pace::{Effort, Pace};
 use parked::Parked;
-use plinth_client::{Client, Unfilled};
+use plinth_client::{Client, Filled, Unfilled, Worker};
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{DueQuery, JobKind, LIST_ENTRIES_MAX, Query, Reply};
 use plinth_protocol::repair::{Foreground, RepairsPage, RepairsQuery, TOKEN_MS, TOKEN_STRIPES_MAX};
@@ -32,7 +36,9 @@ use plinth_protocol::{DiskId, Failure, FailureKind, GroupId, HybridTime, NodeId,
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::Instant;
+use window::Window;
 
 /// How long one request to a shard may take.
 const META_TIMEOUT: Duration = Duration::from_secs(5);
@@ -50,8 +56,8 @@ const BUSY_PAUSE: Duration = Duration::from_millis(50);
 const SHARDS_AT_A_TIME: usize = 8;
 /// Workers that one gateway directs at a time.
 const WORKERS_MAX: usize = 64;
-/// Fragments that one worker has under way.
-const WAVE_FRAGMENTS_MAX: usize = 32;
+/// How long a durable fragment waits for others with which it can share a commit.
+const GATHER_TIME: Duration = Duration::from_millis(250);
 
 /// One fragment to be written.
 struct Task<'a> {
@@ -60,6 +66,8 @@ struct Task<'a> {
     index: u8,
     disk: DiskId,
     rotates: bool,
+    /// Whether the worker has answered `Busy`. The task then counts against the rate of repair already.
+    was_refused: bool,
 }
 
 /// A page of a shard, and the question that it answers.
@@ -70,7 +78,6 @@ struct Page {
 }
 
 /// What has come of some tasks.
-#[derive(Default)]
 struct Tally {
     done: usize,
     /// Whether some were not tried for want of time.
@@ -238,9 +245,17 @@ impl Repair {
             tokens.retain(|_, (asked, _)| asked.elapsed() < Duration::from_millis(TOKEN_MS));
             shares.sort_by_key(|(node, _)| tokens.get(node).map_or(1, |(_, is_own)| if *is_own { 0 } else { 2 }));
         }
-        let (begun, rest) = (Instant::now(), Tally { done: 0, has_left: shares.len() > WORKERS_MAX });
-        let work = shares.into_iter().take(WORKERS_MAX).map(|(node, tasks)| self.direct(spare, node, tasks));
-        let tally = join_all(work).await.into_iter().fold(rest, Tally::and);
+        let begun = Instant::now();
+        let has_more_nodes = shares.len() > WORKERS_MAX;
+        // The channel holds at most the tasks of these pages.
+        let (sender, receiver) = unbounded_channel();
+        let mut work = Vec::new();
+        for (node, tasks) in shares.into_iter().take(WORKERS_MAX) {
+            work.push(self.direct(spare, node, tasks, sender.clone()));
+        }
+        drop(sender);
+        let (left, done) = join(join_all(work), self.record(receiver)).await;
+        let tally = Tally { done, has_left: has_more_nodes || left.contains(&true) };
         // Waiting for disks that are down says nothing of how fast repair is.
         if tally.done > 0 {
             self.client.count_fill_in_time(begun.elapsed());
@@ -290,7 +305,7 @@ impl Repair {
                 let disk = map.pg(stripe.pg).and_then(|pg| map.disk(*pg.disks.get(stripe.slot(index))?));
                 if let Some(disk) = disk {
                     let rotates = disk.class == Some(DeviceClass::Hdd);
-                    let task = Task { group: page.group, of, index, disk: disk.disk, rotates };
+                    let task = Task { group: page.group, of, index, disk: disk.disk, rotates, was_refused: false };
                     shares.entry(disk.node).or_default().push_back(task);
                 }
             }
@@ -302,9 +317,16 @@ impl Repair {
         shares
     }
 
-    /// Has one node do its tasks, for [`PAGE_TIME`] at most.
-    async fn direct(&self, spare: u8, node: NodeId, mut tasks: VecDeque<Task<'_>>) -> Tally {
-        let mut tally = Tally { done: 0, has_left: tasks.len() > TOKEN_STRIPES_MAX };
+    /// Has one node do its tasks, for [`PAGE_TIME`] at most, and passes each durable fragment on. Returns whether tasks
+    /// are left for want of time.
+    async fn direct(
+        &self,
+        spare: u8,
+        node: NodeId,
+        mut tasks: VecDeque<Task<'_>>,
+        filled: UnboundedSender<(GroupId, Filled)>,
+    ) -> bool {
+        let is_cut = tasks.len() > TOKEN_STRIPES_MAX;
         tasks.truncate(TOKEN_STRIPES_MAX);
         let mut stripes: BTreeMap<_, Vec<_>> = BTreeMap::new();
         tasks.iter().for_each(|Task { of: (_, stripe), .. }| stripes.entry(stripe.pg).or_default().push(stripe.stripe));
@@ -313,50 +335,79 @@ impl Repair {
         self.shared().tokens.insert(node, (Instant::now(), !is_foreign));
         let worker = match engaged {
             Ok(worker) => Some(worker),
-            Err(_) if is_foreign => return Tally::default(),
+            Err(_) if is_foreign => return false,
             Err(failure) => {
                 tracing::debug!(%node, %failure, "no worker: the gateway rebuilds the node's fragments");
                 None
             }
         };
-        let (until, mut rest) = (Instant::now() + PAGE_TIME, Duration::ZERO);
-        while !tasks.is_empty() && Instant::now() + rest < until {
-            tokio::time::sleep(rest).await;
-            rest = self.controls.repair_rest(Instant::now());
-            if !rest.is_zero() {
-                continue;
-            }
-            let (effort, begun) = (self.effort(node, spare), Instant::now());
-            let wave = Self::next_wave(&mut tasks, effort.at_a_time());
-            wave.iter().for_each(|task| self.controls.count_repaired(begun, task.of.1.payload_bytes));
-            let results = wave.iter().map(|task| self.client.fill_in(task.group, task.of, task.index, worker.as_ref()));
-            for (task, result) in wave.iter().zip(join_all(results).await) {
-                tally.done += usize::from(result.is_ok());
-                if matches!(result, Err(Unfilled::Disk(_))) {
-                    tasks.retain(|other| other.disk != task.disk);
-                }
-                self.note(node, task, result);
-            }
-            if begun.elapsed() > PAGE_TIME {
-                // The other nodes have waited for this one.
-                wave.iter().for_each(|task| self.park(task.disk));
-            }
-            rest = effort.rest_after(begun.elapsed());
-        }
-        tally.has_left |= !tasks.is_empty();
-        tally
+        let has_left = self.slide(spare, node, worker.as_ref(), Window::new(tasks, Instant::now()), &filled).await;
+        has_left || is_cut
     }
 
-    /// Takes the next tasks of a node: so many for each rotating disk, and so many for all its flash drives, where the
-    /// processor is the limit.
-    fn next_wave<'a>(tasks: &mut VecDeque<Task<'a>>, each: usize) -> Vec<Task<'a>> {
-        let (mut taken, mut wave) = (BTreeMap::<Option<DiskId>, usize>::new(), Vec::new());
-        for task in std::mem::take(tasks) {
-            let count = taken.entry(task.rotates.then_some(task.disk)).or_default();
-            *count += 1;
-            if *count <= each && wave.len() < WAVE_FRAGMENTS_MAX { wave.push(task) } else { tasks.push_back(task) }
+    /// Begins a node's next fragment whenever one has ended and the pace allows it. Returns whether tasks are left.
+    async fn slide(
+        &self,
+        spare: u8,
+        node: NodeId,
+        worker: Option<&Worker>,
+        mut window: Window<'_>,
+        filled: &UnboundedSender<(GroupId, Filled)>,
+    ) -> bool {
+        let until = Instant::now() + PAGE_TIME;
+        let mut running = FuturesUnordered::new();
+        let mut throttled_until = Instant::now();
+        loop {
+            let now = Instant::now();
+            let effort = self.effort(node, spare);
+            while (throttled_until..until).contains(&now) {
+                throttled_until = now + self.controls.repair_rest(now);
+                if throttled_until > now {
+                    break;
+                }
+                let Some(task) = window.begin(now, effort) else { break };
+                if !task.was_refused {
+                    self.controls.count_repaired(now, task.of.1.payload_bytes);
+                }
+                running.push(async move {
+                    let result = self.client.fill_in(task.of, task.index, worker).await;
+                    (task, now.elapsed(), result)
+                });
+            }
+            let next = window.next_begin(effort).map(|at| at.max(throttled_until).max(now)).filter(|at| *at < until);
+            let (task, took, result) = tokio::select! {
+                biased;
+                Some(ended) = running.next() => ended,
+                () = tokio::time::sleep_until(next.unwrap_or(until)), if next.is_some() => continue,
+                else => return !window.is_empty(),
+            };
+            let group = task.group;
+            self.note(node, &task, &result);
+            if took > PAGE_TIME {
+                // The other nodes have waited for this fragment.
+                self.park(task.disk);
+            }
+            window.end(task, Instant::now(), effort.rest_after(took), result.as_ref().err());
+            if let Ok(fragment) = result {
+                filled.send((group, fragment)).expect("the receiver ends after its senders");
+            }
         }
-        wave
+    }
+
+    /// Records durable fragments until all senders are gone. Those that end within [`GATHER_TIME`] share their commits,
+    /// whichever nodes have rebuilt them. Returns how many were recorded.
+    async fn record(&self, mut filled: UnboundedReceiver<(GroupId, Filled)>) -> usize {
+        let mut recorded = 0;
+        while let Some((group, first)) = filled.recv().await {
+            let mut shards = BTreeMap::from([(group, vec![first])]);
+            let until = Instant::now() + GATHER_TIME;
+            while let Ok(Some((group, fragment))) = tokio::time::timeout_at(until, filled.recv()).await {
+                shards.entry(group).or_default().push(fragment);
+            }
+            let commits = shards.into_iter().map(|(group, fragments)| self.client.record_fill_ins(group, fragments));
+            recorded += join_all(commits).await.into_iter().sum::<usize>();
+        }
+        recorded
     }
 
     /// Returns how much a node may do now.
@@ -369,16 +420,17 @@ impl Repair {
         if spare == 0 { effort.max(Effort::URGENT) } else { effort }
     }
 
-    fn note(&self, node: NodeId, task: &Task<'_>, result: Result<Option<Foreground>, Unfilled>) {
+    fn note(&self, node: NodeId, task: &Task<'_>, result: &Result<Filled, Unfilled>) {
         match result {
-            Ok(load) => {
+            Ok(Filled { load, .. }) => {
                 let (mut shared, now) = (self.shared(), Instant::now());
                 shared.parked.release(task.disk);
                 match load {
-                    Some(load) => shared.workers.entry(node).or_default().observe(now, load),
+                    Some(load) => shared.workers.entry(node).or_default().observe(now, load.clone()),
                     None => drop(shared.workers.remove(&node)),
                 }
             }
+            Err(Unfilled::Busy) => {}
             Err(Unfilled::Disk(failure)) => {
                 tracing::info!(disk = %task.disk, %failure, "repair waits for a disk");
                 self.park(task.disk);

@@ -2,6 +2,8 @@
 //!
 //! With `--nocapture` they print their figures, beside those of an engine and a client that take the drive for flash.
 
+mod rebuilds;
+
 use crate::moves::ask;
 use crate::objects::{bucket, content, deadline, get, put};
 use plinth_protocol::meta::{ObjectQuery, Query, Reply};
@@ -15,7 +17,8 @@ use tokio::time::Instant;
 const MIB: usize = 1 << 20;
 /// Reads a second that keep the drive half busy.
 const HALF_BUSY: f64 = 39.0;
-const SHAPE: Shape = Shape { metas: 1, storages: 22, code: Code::new(8, 3), fragment_bytes_max: 4 << 20, shards: 1 };
+const SHAPE: Shape =
+    Shape { metas: 1, storages: 22, code: Code::new(8, 3), fragment_bytes_max: 4 << 20, shards: 1, racks: 0 };
 
 #[test]
 fn the_model_seeks_as_a_real_drive_does() {

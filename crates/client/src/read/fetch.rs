@@ -204,7 +204,11 @@ impl Client {
     pub(crate) async fn rebuild(&self, view: &ClusterView, rows: Rows<'_>, class: IoClass) -> Result<Bytes, Failure> {
         let codec = codec_of(rows.stripe.code)?;
         let needed = usize::from(rows.stripe.data_count());
-        let _held = self.inner.rebuild_budget.acquire(&self.tenant, needed * rows.count * FRAME_BYTES).await;
+        // A storage node has admitted its workers' rebuilds within a budget of its own.
+        let _held = match self.token {
+            Some(_) => None,
+            None => Some(self.inner.rebuild_budget.acquire(&self.tenant, needed * rows.count * FRAME_BYTES).await),
+        };
         let inputs = self.gather(view, rows, needed, class).await?;
         let indexes: Vec<u8> = inputs.iter().map(|(index, _)| *index).collect();
         let plan = codec

@@ -2,16 +2,19 @@
 //! disk of a slot that has moved.
 //!
 //! A gateway asks the storage node of the destination disk to do the work, so that the data does not pass through
-//! gateways. If that node fails, the gateway does the work itself. Either way the gateway records the result.
+//! gateways. A node that is busy is asked again later. Only if the node fails does the gateway bypass it, and do the
+//! work itself. Either way the gateway records the result.
 
 use crate::client::{Client, unexpected};
 use crate::cluster::view::{ClusterView, Location};
+use crate::config::piece_frames;
 use crate::read::check_stripe;
 use bytes::Bytes;
+use futures_util::future::join_all;
 use plinth_env::{RarePath, reached};
 use plinth_protocol::cluster::map::Feature;
-use plinth_protocol::frame::fragment_bytes;
-use plinth_protocol::meta::{Command, FilledIn, JobCommand, Outcome, RefusalKind};
+use plinth_protocol::frame::{FRAME_BYTES, fragment_bytes};
+use plinth_protocol::meta::{Command, FILL_INS_MAX, FilledIn, JobCommand, Outcome, RefusalKind};
 use plinth_protocol::repair::{
     Foreground, MarkMissing, RebuildFragment, Rebuilt, RepairRequest, TokenAction, TokenScope,
 };
@@ -42,12 +45,22 @@ pub struct Worker {
     is_bypassed: AtomicBool,
 }
 
+/// A fragment that is durable where it belongs, and that its shard has yet to record.
+#[derive(Debug)]
+pub struct Filled {
+    record: FilledIn,
+    /// What the worker has told of its load, if a worker has rebuilt the fragment.
+    pub load: Option<Foreground>,
+}
+
 /// Why a fragment was not filled in.
 #[derive(Debug)]
 pub enum Unfilled {
+    /// The worker has no room for it now, and should be asked again.
+    Busy,
     /// Its disk does not take it, and would not take others.
     Disk(Failure),
-    /// The reason concerns this stripe, or the metadata.
+    /// The reason concerns this stripe.
     Stripe(Failure),
 }
 
@@ -78,21 +91,20 @@ impl Client {
         }
     }
 
-    /// Makes a fragment durable where it belongs, and records that in its shard. Returns what the worker has told of its
-    /// load, if the worker did it.
+    /// Makes a fragment durable where it belongs. The shard lists it as missing until [`Client::record_fill_ins`].
     pub fn fill_in<'a>(
         &'a self,
-        group: GroupId,
         (owner, stripe): &'a (Owner, StripeRef),
         index: u8,
         worker: Option<&'a Worker>,
-    ) -> BoxFuture<'a, Result<Option<Foreground>, Unfilled>> {
+    ) -> BoxFuture<'a, Result<Filled, Unfilled>> {
         Box::pin(async move {
             check_stripe(stripe).map_err(Unfilled::Stripe)?;
             let view = self.view();
             let nowhere = || Unfilled::Disk(Failure::new(FailureKind::Unavailable, "the disk does not serve"));
             let location = view.fragment_place(stripe, index).filter(|location| location.up).ok_or_else(nowhere)?;
-            let (fragment, mut load) = (stripe.fragment(index), None);
+            let fragment = stripe.fragment(index);
+            let mut load = None;
             // The put that the writer gave up may have arrived after all.
             if !self.has_fragment(location, fragment).await.map_err(Unfilled::Disk)? {
                 let whole = StripeRef { missing: None, away: None, ..stripe.clone() };
@@ -110,21 +122,48 @@ impl Client {
                 if let Some(worker) = worker {
                     match self.request_rebuild(&view, location, worker, stripe, header.clone()).await {
                         Ok(told) => load = Some(told),
+                        Err(failure) if failure.kind == FailureKind::Busy => return Err(Unfilled::Busy),
                         Err(failure) => tracing::info!(%fragment, worker = %worker.node, %failure, "a worker failed"),
                     }
                 }
                 if load.is_none() {
                     self.write_fragment(&view, location, stripe, header).await?;
                     worker.inspect(|worker| worker.is_bypassed.store(true, Relaxed));
+                    self.inner.counters.workers_bypassed.add(1);
                 }
                 self.inner.counters.fill_in_bytes.add(fragment_bytes(stripe.fragment_payload(index)) as u64);
             }
-            self.record_filled(&view, group, owner, stripe, index).await.map_err(Unfilled::Stripe)?;
-            reached(RarePath::FragmentFilledIn);
-            self.inner.counters.fragments_filled_in.add(1);
-            self.inner.counters.fragments_by_workers.add(u64::from(load.is_some()));
-            Ok(load)
+            Ok(Filled { record: record_of(&view, owner, stripe, index), load })
         })
+    }
+
+    /// Records in a shard that fragments are durable, in as few commits as the cluster's feature level allows. Returns
+    /// how many were recorded. The next round of repair finds the others on their disks, and records them then.
+    pub fn record_fill_ins(&self, group: GroupId, filled: Vec<Filled>) -> BoxFuture<'_, usize> {
+        Box::pin(async move {
+            let each = if self.has_feature(Feature::SharedFillIns) { FILL_INS_MAX } else { 1 };
+            let mut commits = Vec::new();
+            for some in filled.chunks(each) {
+                commits.push(self.commit_fill_ins(group, some));
+            }
+            join_all(commits).await.into_iter().sum()
+        })
+    }
+
+    async fn commit_fill_ins(&self, group: GroupId, filled: &[Filled]) -> usize {
+        let command = match filled {
+            [one] => JobCommand::FillIn(one.record.clone()),
+            _ => JobCommand::FillInMany(filled.iter().map(|one| one.record.clone()).collect()),
+        };
+        if let Err(failure) = self.mutate(group, Command::Job(command), None, Instant::now() + META_TIMEOUT).await {
+            tracing::debug!(%group, %failure, "rebuilt fragments are not recorded yet");
+            return 0;
+        }
+        reached(RarePath::FragmentFilledIn);
+        let by_workers = filled.iter().filter(|one| one.load.is_some()).count();
+        self.inner.counters.fragments_filled_in.add(filled.len() as u64);
+        self.inner.counters.fragments_by_workers.add(by_workers as u64);
+        filled.len()
     }
 
     async fn request_rebuild(
@@ -181,8 +220,7 @@ impl Client {
         stripe: &StripeRef,
         index: u8,
     ) -> Result<(), Failure> {
-        let generation = view.map.pg(stripe.pg).map(|pg| pg.generation);
-        let done = FilledIn { owner: owner.clone(), stripe: stripe.stripe, fragments: 1 << index, generation };
+        let done = record_of(view, owner, stripe, index);
         self.mutate(group, Command::Job(JobCommand::FillIn(done)), None, Instant::now() + META_TIMEOUT).await.map(drop)
     }
 
@@ -206,6 +244,15 @@ impl Client {
         (outcome == Ok(Outcome::Changed(1))).then(|| (group, owner.clone()))
     }
 
+    /// Returns the bytes that a worker holds at most while it rebuilds a fragment: the fragment, a piece of each source,
+    /// and the piece that is computed from these.
+    pub fn rebuild_bytes(&self, stripe: &StripeRef) -> Result<u64, Failure> {
+        check_stripe(stripe)?;
+        let whole = fragment_bytes(stripe.fragment_payload(0));
+        let piece = whole.min(piece_frames(self.view().class_of(stripe)) * FRAME_BYTES);
+        Ok((whole + (usize::from(stripe.data_count()) + 1) * piece) as u64)
+    }
+
     /// A worker's part: reads from other disks by its token. Returns the frames of the fragment, and as bits the other
     /// fragments that it found damaged.
     pub fn frames_for<'a>(&'a self, request: &'a RebuildFragment) -> BoxFuture<'a, Result<(Bytes, u32), Failure>> {
@@ -226,4 +273,10 @@ impl Client {
             Ok((frames?, damaged))
         })
     }
+}
+
+/// Returns the statement that a fragment is durable where this view has its place.
+fn record_of(view: &ClusterView, owner: &Owner, stripe: &StripeRef, index: u8) -> FilledIn {
+    let generation = view.map.pg(stripe.pg).map(|pg| pg.generation);
+    FilledIn { owner: owner.clone(), stripe: stripe.stripe, fragments: 1 << index, generation }
 }

@@ -33,7 +33,7 @@ impl Effort {
     pub(super) const URGENT: Effort = Effort(Effort::ONE);
     pub(super) const FULL: Effort = Effort(4 * Effort::ONE);
 
-    /// Returns how many fragments are begun together.
+    /// Returns how many fragments may be in flight.
     pub(super) fn at_a_time(self) -> usize {
         (self.0 / Effort::ONE).max(1) as usize
     }

@@ -6,31 +6,66 @@ use plinth_protocol::meta::{Query, Reply};
 use plinth_protocol::repair::{
     Foreground, RebuildFragment, Rebuilt, RepairRequest, RepairToken, RequestWithToken, TokenAction,
 };
-use plinth_protocol::storage::{IoClass, StorageAction, StorageRequest};
+use plinth_protocol::storage::{DeviceClass, IoClass, StorageAction, StorageRequest};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, HybridTime, NodeId, Role};
 use plinth_storage::StorageNode;
 use plinth_transport::{Request, Response};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
-use tokio::sync::Semaphore;
+use std::time::Duration;
 use tokio::time::Instant;
 
-/// Fragments that a node rebuilds at a time, whatever gateways request. Each takes 4 MiB, and 1 MiB for each source.
-const REBUILDS_MAX: usize = 4;
+/// Fragments that a node rebuilds at a time for each rotating disk, and for all its flash drives together, where the
+/// processor is the limit.
+const REBUILDS_PER_DISK: usize = 4;
+/// Rebuilds may hold one part in so many of the node's bytes in flight, on top of these. That bound follows the node's
+/// rotating disks and its memory.
+const MEMORY_PARTS: u64 = 2;
+/// How long a rebuilt fragment waits for room in its disk's queue, and the pause between two tries.
+const PUT_WAIT_MAX: Duration = Duration::from_secs(2);
+const PUT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The last repair token that is known of a worker; locked while the system group is asked for it.
 type KnownToken = Arc<tokio::sync::Mutex<Option<RepairToken>>>;
 
 /// Answers [`RepairRequest`]s.
+#[derive(Default)]
 pub(super) struct RepairService {
-    rebuilds: Semaphore,
+    rebuilds: Mutex<Rebuilds>,
     tokens: Mutex<BTreeMap<NodeId, KnownToken>>,
 }
 
-impl Default for RepairService {
-    fn default() -> Self {
-        RepairService { rebuilds: Semaphore::new(REBUILDS_MAX), tokens: Mutex::default() }
+/// A number of rebuilds, and the memory that they hold.
+#[derive(Debug, Default, Clone, Copy)]
+struct Rebuilds {
+    count: usize,
+    bytes: u64,
+}
+
+impl Rebuilds {
+    /// Returns the most that a node with these disks admits, whatever gateways request.
+    fn limit(classes: &[DeviceClass], bytes_in_flight_max: u64) -> Rebuilds {
+        let rotating = classes.iter().filter(|class| **class == DeviceClass::Hdd).count();
+        let has_flash = rotating < classes.len();
+        Rebuilds {
+            count: REBUILDS_PER_DISK * (rotating + usize::from(has_flash)),
+            bytes: bytes_in_flight_max / MEMORY_PARTS,
+        }
+    }
+}
+
+/// A rebuild that counts against the node's limit until it is dropped.
+struct Admitted<'a> {
+    rebuilds: &'a Mutex<Rebuilds>,
+    bytes: u64,
+}
+
+impl Drop for Admitted<'_> {
+    fn drop(&mut self) {
+        let mut rebuilds = self.rebuilds.lock().unwrap_or_else(PoisonError::into_inner);
+        rebuilds.count -= 1;
+        rebuilds.bytes -= self.bytes;
     }
 }
 
@@ -62,13 +97,32 @@ impl RepairService {
         request: RebuildFragment,
         deadline: Instant,
     ) -> Result<Rebuilt, Failure> {
-        let busy = |_| Failure::new(FailureKind::Busy, "the node rebuilds as many fragments as it may");
-        let _turn = self.rebuilds.try_acquire().map_err(busy)?;
+        let classes: Vec<_> = storage.metrics().iter().map(|disk| disk.class).collect();
+        let limit = Rebuilds::limit(&classes, storage.bytes_in_flight_max());
+        let _admitted = self.admit(client.rebuild_bytes(&request.stripe)?, limit)?;
         let (frames, damaged) = client.frames_for(&request).await?;
         let RebuildFragment { disk, incarnation, header, .. } = request;
         let put = StorageRequest { disk, incarnation, class: IoClass::Repair, action: StorageAction::Put(header) };
-        storage.handle(put, frames, deadline).await?;
+        // Waiting for the disk is cheaper than reading all sources again.
+        let until = deadline.min(Instant::now() + PUT_WAIT_MAX);
+        while let Err(failure) = storage.handle(put.clone(), frames.clone(), deadline).await {
+            if failure.kind != FailureKind::Busy || Instant::now() + PUT_PAUSE >= until {
+                return Err(failure);
+            }
+            tokio::time::sleep(PUT_PAUSE).await;
+        }
         Ok(Rebuilt { damaged, foreground: foreground(storage) })
+    }
+
+    /// Admits a rebuild that holds so many bytes, or fails with `Busy`. A single rebuild is admitted however large it is.
+    fn admit(&self, bytes: u64, limit: Rebuilds) -> Result<Admitted<'_>, Failure> {
+        let mut rebuilds = self.rebuilds.lock().unwrap_or_else(PoisonError::into_inner);
+        if rebuilds.count > 0 && (rebuilds.count >= limit.count || rebuilds.bytes + bytes > limit.bytes) {
+            return Err(Failure::new(FailureKind::Busy, "the node rebuilds as many fragments as it may"));
+        }
+        rebuilds.count += 1;
+        rebuilds.bytes += bytes;
+        Ok(Admitted { rebuilds: &self.rebuilds, bytes })
     }
 
     /// Fails with `Denied` unless the system group has given the worker a token for this request.
@@ -118,4 +172,31 @@ fn foreground(storage: &StorageNode) -> Foreground {
         }
     }
     totals
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use DeviceClass::{Hdd, Nvme};
+
+    const MIB: u64 = 1 << 20;
+
+    /// Returns how many rebuilds of one size a node with 384 MiB in flight admits at a time.
+    fn admitted(service: &RepairService, classes: &[DeviceClass], bytes: u64) -> usize {
+        let limit = Rebuilds::limit(classes, 384 * MIB);
+        let held: Vec<_> = std::iter::from_fn(|| service.admit(bytes, limit).ok()).collect();
+        assert_eq!(service.admit(bytes, limit).err().map(|failure| failure.kind), Some(FailureKind::Busy));
+        held.len()
+    }
+
+    #[test]
+    fn a_node_admits_rebuilds_by_its_disks_and_their_bytes() {
+        let service = RepairService::default();
+        assert_eq!(admitted(&service, &[Nvme; 8], MIB), 4);
+        assert_eq!(admitted(&service, &[Hdd; 8], MIB), 32);
+        assert_eq!(admitted(&service, &[Hdd, Hdd, Nvme], MIB), 12);
+        assert_eq!(admitted(&service, &[Hdd; 8], 20 * MIB), 9, "whole fragments of 3+2");
+        assert_eq!(admitted(&service, &[Hdd; 8], 40 * MIB), 4, "whole fragments of 8+3");
+        assert_eq!(admitted(&service, &[Hdd; 8], 400 * MIB), 1);
+    }
 }
