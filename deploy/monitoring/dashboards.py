@@ -203,6 +203,9 @@ STORAGE = {
             "Throughput", "Bps", written=rate("repair_bytes_total"),
             while_at_work=f"{rate('repair_bytes_total')} / {rate('fill_in_seconds_total')}",
         ),
+        graph("Rebuilt by gateways instead of storage nodes", "ops", rate("fill_in_bypasses_total", "instance")),
+        graph("Narrow objects and parts", "short", value("narrow_objects")),
+        graph("Bytes that wait to be widened", "bytes", value("narrow_bytes")),
         graph("Jobs", "percentunit", done=value("job_progress_ratio", "kind"), paused=value("job_paused", "kind") + " == 1"),
     ],
     "Integrity": [

@@ -388,12 +388,17 @@ fn cache_families(now: &CounterSnapshot) -> [MetricFamily; 3] {
     ]
 }
 
-fn repair_families(now: &CounterSnapshot) -> [MetricFamily; 6] {
+fn repair_families(now: &CounterSnapshot) -> [MetricFamily; 7] {
     let one = |value: u64| vec![(vec![], value)];
     [
         counter("plinth_fill_in_fragments_total", "Owed fragments rebuilt and stored.", one(now.fragments_filled_in)),
         counter("plinth_fill_in_by_workers_total", "Those that storage nodes rebuilt.", one(now.fragments_by_workers)),
         counter("plinth_repair_bytes_total", "Bytes of these fragments.", one(now.fill_in_bytes)),
+        counter(
+            "plinth_fill_in_bypasses_total",
+            "Owed fragments that the gateway rebuilt because their storage node could not.",
+            one(now.workers_bypassed),
+        ),
         counter_of(
             "plinth_fill_in_seconds_total",
             "Time in which owed fragments were being written.",

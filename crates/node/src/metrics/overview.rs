@@ -11,7 +11,7 @@ use plinth_diagnostics::repair::redundancy::{Question, Redundancy};
 use plinth_diagnostics::wording;
 use plinth_meta::{GroupStats, MetaStats, ReplicaState};
 use plinth_protocol::cluster::map::{ClusterMap, Feature, State};
-use plinth_protocol::cluster::shard_usage::usage_of;
+use plinth_protocol::cluster::shard_usage::{NarrowCount, usage_of};
 use plinth_protocol::meta::{BucketsQuery, JobRow, JobsQuery, LIST_ENTRIES_MAX, NodeReport, Query, Reply, ShardStat};
 use plinth_protocol::{BucketId, GROUP_SYSTEM, GroupId, NodeId};
 use prometheus::proto::MetricFamily;
@@ -242,12 +242,25 @@ impl Overview {
             plinth_diagnostics::bucket::quota_usage::family(&self.quotas, &self.names),
         ]
         .into_iter()
+        .chain(self.narrow_families())
         .chain(plinth_diagnostics::events::backlog::families(&self.backlogs))
         .chain(plinth_diagnostics::backup::agents::families(&self.backups))
         .chain(plinth_diagnostics::replication::backlog::families(&self.replication))
         .chain(plinth_diagnostics::site::families(self.site.as_ref()))
         .chain(self.garbage.families(&self.shards, &self.jobs))
         .collect()
+    }
+
+    /// Exports what waits to be widened.
+    fn narrow_families(&self) -> [MetricFamily; 2] {
+        let sum = |of: fn(NarrowCount) -> u64| {
+            let total = self.shards.iter().filter_map(|shard| shard.narrow).map(of).fold(0, u64::saturating_add);
+            vec![(vec![], total as f64)]
+        };
+        [
+            gauge("plinth_narrow_objects", "Objects and parts that wait to be widened.", sum(|count| count.rows)),
+            gauge("plinth_narrow_bytes", "Their bytes without parity.", sum(|count| count.bytes)),
+        ]
     }
 
     fn shard_states(&self, map: &ClusterMap) -> Vec<(Vec<(&'static str, String)>, f64)> {
