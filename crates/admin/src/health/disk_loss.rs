@@ -2,11 +2,13 @@
 //! loss. These are pure functions of the cluster map and the gateways' measured repair speed, for `plinth durability`.
 
 use crate::health::durability::{Assumptions, DurabilityError, estimate, rebuild_time};
+use crate::health::rebuild_speed::{Drives, RebuildEstimate, estimate_rebuild};
 use plinth_diagnostics::health::verdict::Answers;
 use plinth_diagnostics::wording::{bytes_text, span_text};
 use plinth_meta::MetaLimits;
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, NodeRecord, State};
 use plinth_protocol::meta::{JobRow, JobState, Repaired};
+use plinth_protocol::storage::DeviceClass;
 use plinth_protocol::stripe::Code;
 use plinth_protocol::{DiskId, Role};
 use plinth_state::cluster::replacement;
@@ -21,6 +23,10 @@ const MEASURED_BYTES_MIN: u64 = 64 << 20;
 const ASSUMED_RATE: u64 = 50 << 20;
 /// A disk with this much on it is always told of, so that clusters can be compared.
 const YARDSTICK_BYTES: u64 = 1 << 40;
+/// The name of the loss of a disk that takes no more objects.
+const FULL_DISK: &str = "a full disk";
+/// Size of objects that is assumed if theirs is not known.
+const ASSUMED_OBJECT_BYTES: u64 = 16 << 20;
 /// Longest time between two losses that is told, in years.
 const YEARS_MAX: f64 = 1e99;
 
@@ -35,6 +41,8 @@ pub struct Circumstances {
     pub new_disk: Duration,
     /// Bytes a second that repair writes in the whole cluster, where that is not to be taken from the cluster.
     pub repair_rate: Option<u64>,
+    /// The mean size of objects, if it is known.
+    pub object_bytes: Option<u64>,
 }
 
 /// Why nothing can be told.
@@ -71,6 +79,8 @@ pub struct DurabilityView {
     pub new_disk_seconds: Option<u64>,
     /// The fullest disk.
     pub fullest_disk: String,
+    /// The mean size of objects from which `by_drives` follows; null if there are none, or if a shard did not answer.
+    pub object_bytes: Option<u64>,
     /// What becomes of which loss, for each code that is in use.
     pub items: Vec<LossView>,
 }
@@ -84,6 +94,8 @@ pub struct LossView {
     pub bytes: u64,
     /// Time until other disks have all of that, once the disk is declared lost.
     pub rebuild_seconds: u64,
+    /// The same time as the pool's drives and the objects' mean size suggest it. No other figure depends on it.
+    pub by_drives: RebuildEstimate,
     /// The code.
     #[schemars(extend("pattern" = plinth_diagnostics::answer::CODE))]
     pub code: String,
@@ -117,10 +129,12 @@ pub fn foresee(
             let assumptions = Assumptions { code, groups, disks, domains, failures_per_year, notice, rebuild };
             let senseless = |error| DiskLossError::Senseless { disk: disk.clone(), error };
             let found = estimate(&assumptions).map_err(senseless)?;
+            let drives = Drives { code, ..drives(map, given.object_bytes) };
             items.push(LossView {
                 disk: disk.clone(),
                 bytes,
                 rebuild_seconds: rebuild.as_secs(),
+                by_drives: estimate_rebuild(&drives, bytes),
                 code: code.to_string(),
                 placement_groups: groups,
                 nines: found.nines(),
@@ -137,6 +151,7 @@ pub fn foresee(
         notice_seconds: notice.as_secs(),
         new_disk_seconds: new_disk.map(|time| time.as_secs()),
         fullest_disk: fullest.name.clone(),
+        object_bytes: given.object_bytes,
         items,
     })
 }
@@ -206,9 +221,24 @@ fn losses(map: &ClusterMap) -> Option<(&DiskRecord, Vec<Loss>)> {
     let serving = || map.disks.iter().filter(|disk| !replacement::is_lost(disk) && !disk.leaving);
     let fullest = serving().max_by_key(|disk| (disk.used_bytes, disk.size_bytes))?;
     let now = fullest.used_bytes.map(|bytes| Loss { disk: format!("{} as it is now", fullest.name), bytes });
-    let full = serving().map(DiskRecord::write_stop).max().map(|bytes| Loss { disk: "a full disk".into(), bytes });
+    let full = serving().map(DiskRecord::write_stop).max().map(|bytes| Loss { disk: FULL_DISK.into(), bytes });
     let yardstick = Loss { disk: "any 1 TiB".into(), bytes: YARDSTICK_BYTES };
     Some((fullest, now.into_iter().chain(full).chain([yardstick]).collect()))
+}
+
+/// Returns the drives that would share a rebuild. If any of them rotates, all count as rotating.
+fn drives(map: &ClusterMap, object_bytes: Option<u64>) -> Drives {
+    let disks: Vec<_> = map.disks.iter().filter(|disk| !replacement::is_lost(disk) && !disk.leaving).collect();
+    let nodes: BTreeSet<_> = disks.iter().map(|disk| disk.node).collect();
+    let domains: BTreeSet<_> = nodes.iter().filter_map(|node| Some(&map.node(*node)?.domain)).collect();
+    Drives {
+        nodes: nodes.len() as u32,
+        drives: disks.len() as u32,
+        domains: if domains.len() > 1 { domains.len() } else { disks.len() } as u32,
+        rotate: disks.iter().any(|disk| disk.class == Some(DeviceClass::Hdd)),
+        code: map.code,
+        object_bytes: object_bytes.unwrap_or(ASSUMED_OBJECT_BYTES),
+    }
 }
 
 /// Whether other disks can't take over all that a disk holds, so that it waits for a new one.
@@ -258,6 +288,14 @@ impl DurabilityView {
         let mut text = format!("REPAIR  writes {}/s, {known}\n", bytes_text(self.repair_rate_bytes));
         if self.repair_paused {
             text.push_str("        It is paused: nothing is rebuilt before plinth job resume repair\n");
+        }
+        if let Some(full) = self.items.iter().find(|item| item.disk == FULL_DISK) {
+            let size = bytes_text(self.object_bytes.unwrap_or(ASSUMED_OBJECT_BYTES));
+            let known = if self.object_bytes.is_some() { "the mean size" } else { "an assumed size" };
+            text.push_str(&format!("DRIVES  could rebuild {FULL_DISK} in {}\n", full.by_drives.text()));
+            text.push_str(&format!(
+                "        This is an estimate for objects of {size}, {known}; the table does not use it\n"
+            ));
         }
         let percent = self.failures_per_year * 100.0;
         let notice = span_text(self.notice_seconds);

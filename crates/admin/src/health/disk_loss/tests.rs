@@ -10,6 +10,7 @@ const GIVEN: Circumstances = Circumstances {
     notice: None,
     new_disk: Duration::from_secs(3 * 24 * 3_600),
     repair_rate: Some(256 << 20),
+    object_bytes: None,
 };
 
 /// Nodes that are storage node and gateway, each with a disk of 2 TiB that holds 1 GiB for each number of its own.
@@ -148,6 +149,8 @@ fn people_are_told_where_the_figures_come_from() {
         found.text(),
         "REPAIR  writes 50.0 MiB/s, assumed, since no gateway has repaired enough yet to measure it\n        \
          It is paused: nothing is rebuilt before plinth job resume repair\n\
+         DRIVES  could rebuild a full disk in about 54 min without clients and 5 h beside them, for 667490 fragments\n        \
+         This is an estimate for objects of 16.0 MiB, an assumed size; the table does not use it\n\
          DISKS   1.60 % fail in a year; a lost one is given up after 60 min\n        \
          The others can't take over all of s5/d0: it waits 3 days for a new disk\n"
     );
