@@ -239,9 +239,9 @@ ROWS = [
         log={"m3": r"it was wiped.*plinth raft remove m3"}, remedy=("M110",), finish=join_in_place_of_m3),
     Row("voter never started", admit_voter_only, "OK", set(), stops={"m1": NONE}, finish=start_and_add, voters=(3, 1)),
     Row("storage node stopped", of("s1", end="stop"), "WARN", {"N201"},
-        stops={"s2": {"writes"}, "s3": {"writes"}, "m1": NONE}, states={"s1": "DOWN"}, ready={"s1": None, "g1": "read-write"},
+        stops={"s2": NONE, "s3": NONE, "m1": NONE}, states={"s1": "DOWN"}, ready={"s1": None, "g1": "read-write"},
         remedy=("N201",), seconds=GOODBYE_SECONDS_MAX),
-    Row("storage node denied", deny_storage_node, "WARN", {"N202"}, stops={"s2": {"writes"}, "s1": NONE},
+    Row("storage node denied", deny_storage_node, "WARN", {"N202"}, stops={"s2": NONE, "s1": NONE},
         states={"s1": "DENIED"}, ready={"s1": "none", "g1": "read-write"}, log={"s1": r"S214.*plinth node undeny s1"},
         remedy=("N202",)),
     Row("storage node denied and started again", deny_and_restart_storage_node, "WARN", {"N202"}, states={"s1": "DENIED"},
@@ -251,14 +251,14 @@ ROWS = [
     Row("three storage nodes stopped", of("s1", "s2", "s3", end="stop"), "CRITICAL", {"S203", "D202"}, works=(True, False),
         ready={"g1": "read-only", "s4": "read-only"}, log={"g1": r"not ready.*S203|S203.*not ready"},
         remedy=("N201",), seconds=GOODBYE_SECONDS_MAX),
-    Row("two storage nodes of five killed", of("s1", "s2"), "CRITICAL", {"S203"}, works=(True, False),
-        stops={"s3": ALL, "s1": NONE}, ready={"g1": "read-only"}, log={"g1": r"S203"}, remedy=("N201",)),
-    Row("disk wiped", wipe_disk, "WARN", {"D201", "S206"}, stops={"s2": {"writes"}}, states={"s1": "UP"},
+    Row("two storage nodes of five killed", of("s1", "s2"), "CRITICAL", {"L404", "R302"},
+        stops={"s3": ALL, "s1": NONE}, ready={"g1": "read-write"}, remedy=("N201",)),
+    Row("disk wiped", wipe_disk, "WARN", {"D201", "S206"}, stops={"s2": NONE}, states={"s1": "UP"},
         ready={"s1": "none", "g1": "read-write"}, log={"s1": r"plinth disk add s1"}, remedy=("D201",),
         finish=wiped_disk_takes_no_groups, whole="WARN"),
-    Row("disk wiped and forgotten", wipe_disk_and_memory, "WARN", {"D201"}, stops={"s2": {"writes"}}, states={"s1": "UP"},
+    Row("disk wiped and forgotten", wipe_disk_and_memory, "WARN", {"D201"}, stops={"s2": NONE}, states={"s1": "UP"},
         log={"s1": r"disk is missing"}, finish=wiped_disk_takes_no_groups, whole="WARN"),
-    Row("disk rolled back", roll_back_disk, "WARN", {"D201", "S206"}, stops={"s2": {"writes"}}, states={"s1": "UP"},
+    Row("disk rolled back", roll_back_disk, "WARN", {"D201", "S206"}, stops={"s2": NONE}, states={"s1": "UP"},
         ready={"s1": "none", "g1": "read-write"}, log={"s1": r"an old image"}, remedy=("D201",),
         finish=make_it_a_new_disk, whole="OK|WARN"),
     Row("only gateway stopped", of("g1", end="stop"), "CRITICAL", {"G501"}, states={"g1": "DOWN"}, ready={"g1": None},
@@ -338,8 +338,8 @@ class TestTruth:
         expect("authoritative", status.get("authoritative"), "M106" not in row.codes)
         for name, stops in row.stops.items():
             # A write may have left a fragment out. While that is owed, the answer is one disk more cautious.
-            if stops == {"writes"} and status.get("owed_stripes") and "owe a fragment" in nodes[name]["reason"]:
-                stops = {"reads", "writes"}
+            if not stops and status.get("owed_stripes") and "owe a fragment" in nodes[name]["reason"]:
+                stops = {"reads"}
             expect(f"what stops with {name} ({nodes[name]['reason']})", set(nodes[name].get("stops", ["unsaid"])), stops)
         for name, state in row.states.items():
             if nodes[name]["state"] not in state.split("|"):

@@ -34,6 +34,19 @@ pub fn shell_word(text: &str) -> String {
     if is_plain { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
+/// Returns the option that names a failure domain in a command.
+pub fn domain_option(domain: &str) -> String {
+    format!("--domain{}{}", if domain.starts_with('-') { '=' } else { ' ' }, shell_word(domain))
+}
+
+/// Returns the first few of some names, with commas.
+pub fn names_text<'a>(mut names: impl Iterator<Item = &'a str>) -> String {
+    const NAMES_MAX: usize = 5;
+    let mut shown = Vec::from_iter(names.by_ref().take(NAMES_MAX));
+    shown.extend(names.next().map(|_| "…"));
+    shown.join(", ")
+}
+
 /// Returns a state as people read it.
 pub fn state_text(state: State) -> &'static str {
     match state {

@@ -43,7 +43,8 @@ pub fn of_machine(config: &Config) -> Report {
 fn judge_smart(found: &mut Findings, node: &str, device: &str, answer: &Value) {
     found.ran("smart");
     let health = smart::Health::parse(answer);
-    let replace = "plinth disk drain DISK, then replace the drive";
+    let replace =
+        "plinth disk drain DISK for the disk whose plinth disk locate shows this device, then replace the drive";
     match (health.passed, health.defects.unwrap_or(0).saturating_add(health.unreadable.unwrap_or(0))) {
         (Some(false), _) => found.add(Problem, "smart", node, format!("{device} says that it is failing"), replace),
         (Some(true), 0) => {

@@ -15,13 +15,15 @@ use crate::report::Report;
 use plinth_diagnostics::answer::Document;
 use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_diagnostics::health::view;
+use plinth_diagnostics::jobs::waits;
 use plinth_protocol::cluster::map::{ClusterMap, DiskMark, DiskRecord, Feature, NodeRecord, State};
 use plinth_protocol::meta::{
     AdminReply, AdminRequest, Cause, DiskDetails, DiskFolder, DrainRequest, DueQuery, LIST_ENTRIES_MAX, Member, Query,
     Reply, RetireRequest, WipeRequest,
 };
 use plinth_protocol::repair::damage::ReplaceUnneeded;
-use plinth_protocol::{DiskId, GROUP_SYSTEM, HybridTime, Role};
+use plinth_protocol::{DiskId, GROUP_SYSTEM, HybridTime, NodeId, Role};
+use std::collections::BTreeSet;
 
 /// Has the leader change a disk.
 pub(crate) async fn change(
@@ -38,22 +40,125 @@ pub(crate) async fn change(
     }
 }
 
+/// Returns the nodes that a command means by a failure domain or by a name; none if the name is no node's.
+fn named_nodes(map: &ClusterMap, name: Option<&str>, domain: Option<&str>) -> Result<Option<BTreeSet<NodeId>>, Error> {
+    let is_named = |node: &&NodeRecord| Some(&*node.name) == name || Some(&*node.domain) == domain;
+    let nodes = map.nodes.iter().filter(|node| node.state != State::Retired).filter(is_named);
+    let nodes = BTreeSet::from_iter(nodes.map(|node| node.node));
+    match domain {
+        Some(domain) if nodes.is_empty() => {
+            Err(Error::new(ErrorCode::NotFound, format!("no failure domain is named {domain}; see plinth node list")))
+        }
+        _ => Ok((!nodes.is_empty()).then_some(nodes)),
+    }
+}
+
+/// Adds to the error of one step what the steps before it have done, which stays done.
+fn after_steps(error: Error, failed: &str, done: &[String], what: &str) -> Error {
+    match done.is_empty() {
+        true => error,
+        false => {
+            let why = error.text.trim_end_matches(". Nothing was changed");
+            Error::new(error.code, format!("{} {what}, but not {failed}: {why}", done.join(", ")))
+        }
+    }
+}
+
+fn several(disks: Vec<String>, message: String) -> Report<answers::DiskChange> {
+    Report::done(answers::DiskChange::Several { disks, message: message.clone() }, message)
+}
+
+/// Declares a disk lost, or all disks of a node or a failure domain that are down.
+pub(crate) async fn replace(
+    operator: &Operator,
+    name: Option<&str>,
+    domain: Option<&str>,
+) -> Result<Report<answers::DiskChange>, Error> {
+    let look = operator.look_confirmed().await?;
+    let map = &look.map;
+    let Some(nodes) = named_nodes(map, name, domain)? else {
+        return replace_one(operator, &look, name.unwrap_or_default()).await;
+    };
+    let is_down = |disk: &&DiskRecord| disk.state != State::Retired && !plinth_meta::serves(map, disk);
+    let disks = Vec::from_iter(map.disks.iter().filter(|disk| nodes.contains(&disk.node)).filter(is_down));
+    if disks.is_empty() {
+        let text = format!(
+            "no disk of {} is down. A node that has just stopped answering counts as down within a minute. Nothing was \
+             changed",
+            name.or(domain).unwrap_or_default()
+        );
+        return Err(Error::new(ErrorCode::Conflict, text));
+    }
+    let mut done = Vec::new();
+    for disk in disks {
+        // A disk that is declared lost already is named again while it has slots: they may be free to move now.
+        if disk.state != State::Failed || map.groups_of(disk.disk) > 0 {
+            let replaced = replace_one(operator, &look, &disk.name).await;
+            replaced.map_err(|error| after_steps(error, &disk.name, &done, "given up"))?;
+        }
+        done.push(disk.name.clone());
+    }
+    let after = operator.look_confirmed().await?;
+    let rest = match waits::unreplaced_disks(&after.map).iter().any(|disk| nodes.contains(&disk.node)) {
+        true => "Some placement groups have no other disks in their place yet: plinth job show repair says what to add",
+        false => "Other disks have taken their place, and what they held is rebuilt there: plinth job watch repair",
+    };
+    let message = format!("{} given up. {rest}", done.join(", "));
+    Ok(several(done, message))
+}
+
 /// Declares a disk lost. The leader judges by placement groups alone. If these can't tell, because a group is short of
 /// disks or fragments are damaged, the rows of the stripes decide.
-pub(crate) async fn replace(operator: &Operator, name: &str) -> Result<Report<answers::DiskChange>, Error> {
-    let look = operator.look_confirmed().await?;
-    let (map, by_groups) = (&look.map, AdminRequest::ReplaceDisk(name.into()));
+async fn replace_one(operator: &Operator, look: &Look, name: &str) -> Result<Report<answers::DiskChange>, Error> {
+    let map = &look.map;
+    let by_groups = AdminRequest::ReplaceDisk(name.into());
     let disk = find_disk(map, name)?;
     let is_in_service = plinth_meta::serves(map, disk) && !disk.is_failing();
     if !map.has(Feature::DamageRecords) || is_in_service || disk.state == State::Retired {
         return change(operator, name, by_groups).await;
     }
-    let is_damaged = operator.shard_stats(&look).await.iter().any(|shard| shard.damaged.is_some());
+    let is_damaged = operator.shard_stats(look).await.iter().any(|shard| shard.damaged.is_some());
     if !is_damaged && !disk.is_failing() && plinth_meta::groups_that_need(map, disk.disk) == 0 {
         return change(operator, name, by_groups).await;
     }
-    let without = stripes::require_unneeded(operator, &look, disk).await?;
+    let without = stripes::require_unneeded(operator, look, disk).await?;
     change(operator, name, AdminRequest::ReplaceUnneeded(ReplaceUnneeded { disk: disk.disk, without })).await
+}
+
+/// Takes a disk back, or all disks of a node or a failure domain that were declared lost. A failing disk must be named itself,
+/// because taking it back also clears that mark.
+pub(crate) async fn take_back(
+    operator: &Operator,
+    name: Option<&str>,
+    domain: Option<&str>,
+) -> Result<Report<answers::DiskChange>, Error> {
+    let map = operator.look_confirmed().await?.map;
+    let Some(nodes) = named_nodes(&map, name, domain)? else {
+        let name = name.unwrap_or_default();
+        return change(operator, name, AdminRequest::ReturnDisk(name.into())).await;
+    };
+    let lost = map.disks.iter().filter(|disk| nodes.contains(&disk.node) && disk.state == State::Failed);
+    let (failing, sound): (Vec<&DiskRecord>, Vec<&DiskRecord>) = lost.partition(|disk| disk.is_failing());
+    let mut done = Vec::new();
+    for disk in &sound {
+        let returned = change(operator, &disk.name, AdminRequest::ReturnDisk(disk.name.clone())).await;
+        returned.map_err(|error| after_steps(error, &disk.name, &done, "taken back"))?;
+        done.push(disk.name.clone());
+    }
+    let mut message = match done.is_empty() {
+        true => format!("{} has no disk to take back: nothing was changed", name.or(domain).unwrap_or_default()),
+        false => format!("{} taken back: each serves as soon as its node reports that it works", done.join(", ")),
+    };
+    if let Some(disk) = sound.iter().find(|disk| map.groups_of(disk.disk) == 0) {
+        let pool = map.pools().option(disk.pool);
+        message += &format!(
+            ". Slots that were given away stay where they are; plinth layout plan{pool} --rebalance moves data back"
+        );
+    }
+    for DiskRecord { name, .. } in failing {
+        message += &format!(". {name} was failing and stays given up; if it is sound: plinth disk return {name}");
+    }
+    Ok(several(done, message))
 }
 
 /// Has disks emptied, or all disks of nodes.
@@ -72,12 +177,32 @@ pub(crate) async fn drain(operator: &Operator, args: &Drain) -> Result<Report<an
     }
 }
 
-/// Removes a node for good.
-pub(crate) async fn node_remove(operator: &Operator, name: &str) -> Result<Report<answers::NodeChange>, Error> {
-    match operator.ask_leader(AdminRequest::RemoveNode(name.to_owned())).await? {
-        AdminReply::Done(text) => Ok(nodes::changed(name, text)),
-        _ => Err(unexpected_answer()),
+/// Removes nodes for good, one after another. The answer is about the first, and its message about all.
+pub(crate) async fn node_remove(
+    operator: &Operator,
+    first: &str,
+    more: &[String],
+) -> Result<Report<answers::NodeChange>, Error> {
+    let names = || std::iter::once(first).chain(more.iter().map(String::as_str));
+    // A mistyped name must not leave the command half done.
+    if !more.is_empty() {
+        let map = operator.map().await?;
+        if let Some(name) = names().find(|name| map.nodes.iter().all(|node| node.name != *name)) {
+            let text = format!("no node is named {name}; see plinth node list. Nothing was changed");
+            return Err(Error::new(ErrorCode::NotFound, text));
+        }
     }
+    let mut done = Vec::new();
+    let mut messages = Vec::new();
+    for name in names() {
+        let reply = operator.ask_leader(AdminRequest::RemoveNode(name.to_owned())).await;
+        let AdminReply::Done(text) = reply.map_err(|error| after_steps(error, name, &done, "removed"))? else {
+            return Err(unexpected_answer());
+        };
+        done.push(name.to_owned());
+        messages.push(text);
+    }
+    Ok(nodes::changed(first, messages.join("\n")))
 }
 
 /// Lists all disks.
@@ -121,7 +246,7 @@ pub(crate) async fn retire(
 pub(crate) async fn locate(operator: &Operator, name: &str) -> Result<Report<answers::DiskPlace>, Error> {
     let look = operator.look().await?;
     let disk = find_disk(&look.map, name)?;
-    let node = find_node(&look.map, &disk.node.to_string())?;
+    let node = node_of(&look.map, disk)?;
     if node.address.ends_with(":0") {
         return Err(Error::new(ErrorCode::FixedInDemo, "a demo's disks are no devices"));
     }
@@ -168,7 +293,7 @@ pub(crate) async fn wipe(
     check_confirmation(name, confirm)?;
     let look = operator.look_confirmed().await?;
     let disk = find_disk(&look.map, name)?;
-    let node = find_node(&look.map, &disk.node.to_string())?;
+    let node = node_of(&look.map, disk)?;
     if node.address.ends_with(":0") {
         return Err(Error::new(ErrorCode::FixedInDemo, "a demo's disks are fixed"));
     }
@@ -190,6 +315,10 @@ pub(crate) async fn wipe(
         }
         _ => Err(unexpected_answer()),
     }
+}
+
+fn node_of<'a>(map: &'a ClusterMap, disk: &DiskRecord) -> Result<&'a NodeRecord, Error> {
+    map.node(disk.node).ok_or_else(|| Error::new(ErrorCode::NotFound, format!("{} has no node", disk.name)))
 }
 
 fn find_disk<'a>(map: &'a ClusterMap, name: &str) -> Result<&'a DiskRecord, Error> {

@@ -10,7 +10,8 @@ use crate::repair::stripes;
 use crate::report::Report;
 use plinth_diagnostics::error::{Error, Exit};
 use plinth_diagnostics::health::view::{self, StatusView};
-use plinth_protocol::meta::JobRow;
+use plinth_diagnostics::jobs::waits::Waits;
+use plinth_protocol::meta::{JobRow, RETENTION_MS};
 
 /// Looks at the cluster and judges it.
 pub async fn judge(operator: &Operator) -> Result<(Look, StatusView), Error> {
@@ -35,8 +36,11 @@ pub async fn judge(operator: &Operator) -> Result<(Look, StatusView), Error> {
         reasons.map(|reason| format!("{} {} waits for {reason}", job.kind, job.id)).collect::<Vec<_>>()
     };
     let waiting = look.jobs.iter().flat_map(told).collect();
+    let collected = look.collected(Some(&shards));
+    let widening_waits_for =
+        Waits { collected, retention_ms: RETENTION_MS, now_ms: operator.cluster_ms() }.of_widening();
     let unchecked = look.unchecked.get_mut().map(std::mem::take).unwrap_or_default();
-    Ok((look, StatusView { scrub, unchecked, waiting, ..status }))
+    Ok((look, StatusView { scrub, unchecked, waiting, widening_waits_for, ..status }))
 }
 
 /// Carries out `plinth status`.

@@ -9,6 +9,7 @@ use crate::operator::Operator;
 use crate::operator::look::Look;
 use crate::report::Report;
 use plinth_diagnostics::error::ErrorCode;
+use plinth_diagnostics::health::verdict::{self, Collected};
 use plinth_diagnostics::inspection::facts::Programs;
 use plinth_diagnostics::inspection::facts::{Folder, Machine};
 use plinth_diagnostics::wording::bytes_text;
@@ -17,6 +18,7 @@ use plinth_protocol::cluster::inspection::Inspection;
 use plinth_protocol::cluster::map::{ClusterMap, Feature};
 use plinth_protocol::storage::DeviceClass;
 use plinth_state::cluster::exposure::{self, Loss};
+use plinth_state::cluster::racks;
 use std::collections::BTreeSet;
 
 /// The oldest kernel that Plinth is tested on.
@@ -35,6 +37,8 @@ const TERABYTE: u128 = 1_000_000_000_000;
 const YEAR_SECONDS: u128 = 365 * 24 * 3600;
 /// Days of a certificate for S3 that should be left.
 const CERTIFICATE_DAYS_MIN: i64 = 14;
+/// What gives a gateway HTTPS.
+const PLAIN_HTTP_FIX: &str = "plinth cert s3, then restart the node";
 
 /// Checks all nodes that answer, and whether they agree.
 pub async fn of_cluster(operator: &Operator, look: &Look) -> Report<answers::Doctor> {
@@ -92,11 +96,13 @@ pub async fn of_cluster(operator: &Operator, look: &Look) -> Report<answers::Doc
             }
         }
     }
-    for (node, machine) in machines.iter().filter_map(|(node, it)| Some((node, it.as_ref().ok()?))) {
+    let answered = || machines.iter().filter_map(|(node, it)| Some((node, it.as_ref().ok()?)));
+    for (node, machine) in answered() {
         if let Some(bytes) = fullest_rotating(&look.map, node.node) {
             judge_workload(&mut found, &node.name, bytes, machine.scrub_every_seconds);
         }
     }
+    judge_schemes(&mut found, &Vec::from_iter(answered().map(|(node, machine)| (&*node.name, machine))));
     judge_layout(&mut found, operator, look).await;
     if look.confirmed {
         super::exports::check(operator, &look.map, &mut found).await;
@@ -112,14 +118,32 @@ async fn judge_layout(found: &mut Findings, operator: &Operator, look: &Look) {
         found.add(severity, "layout", "", exposure.text.clone(), &exposure.remedy());
     }
     found.ran("domains");
-    if let Some(text) = plinth_diagnostics::health::verdict::needed_domain(&look.map) {
-        found.add(
-            Advice,
-            "domains",
-            "",
-            text,
-            "add failure domains, or choose a narrower code: docs/operations/sizing.md",
+    let backups = operator.backups(look).await;
+    for needed in verdict::needed_domains(&Collected { backups: &backups, ..look.collected(None) }) {
+        found.add(Advice, "domains", "", needed.text, &needed.remedy);
+    }
+    for node in racks::unnamed(&look.map) {
+        let text = format!(
+            "no rack is named for the machine of {}, although other machines share racks. It counts as a failure domain of \
+             its own, so the loss of its real rack can lose data",
+            node.name
         );
+        found.add(Problem, "domains", &node.name, text, &format!("plinth {}", racks::naming_command(node)));
+    }
+}
+
+/// Names the gateways that speak plain HTTP beside others that speak HTTPS, also on loopback or behind a proxy.
+fn judge_schemes(found: &mut Findings, machines: &[(&str, &Machine)]) {
+    let url_of = |machine: &Machine| machine.s3.as_ref().map(|(url, _)| url.clone()).unwrap_or_default();
+    let Some((secure, _)) = machines.iter().find(|(_, machine)| url_of(machine).starts_with("https://")) else {
+        return;
+    };
+    // The others have a finding of their own.
+    for (node, machine) in machines.iter().filter(|(_, machine)| machine.plain_s3.is_none()) {
+        if let Some(address) = url_of(machine).strip_prefix("http://") {
+            let text = format!("S3 is plain HTTP at {address}, although {secure} speaks HTTPS");
+            found.add(Advice, "tls", node, text, PLAIN_HTTP_FIX);
+        }
     }
 }
 
@@ -204,13 +228,7 @@ pub fn judge(found: &mut Findings, node: &str, machine: &Machine) {
         }
     }
     if let Some(address) = &machine.plain_s3 {
-        found.add(
-            Advice,
-            "tls",
-            node,
-            format!("S3 is plain HTTP at {address}"),
-            "plinth cert s3, then restart the node",
-        );
+        found.add(Advice, "tls", node, format!("S3 is plain HTTP at {address}"), PLAIN_HTTP_FIX);
     }
 }
 
@@ -300,6 +318,17 @@ mod tests {
             ["s1", "s2"].into_iter().for_each(|node| judge(&mut found, node, &machine));
             assert_eq!(problems(found), expected, "{machine:?}");
         }
+    }
+
+    #[test]
+    fn a_gateway_without_https_is_named_beside_one_that_has_it() {
+        let gateway = |url: &str| Machine { s3: Some((url.into(), "region".into())), ..sound() };
+        let [secure, plain] = ["https://127.0.0.1:9000", "http://127.0.0.2:9000"].map(gateway);
+        let mut found = Findings::default();
+        judge_schemes(&mut found, &[("g1", &plain), ("s1", &sound())]);
+        assert!(found.0.is_empty());
+        judge_schemes(&mut found, &[("g1", &secure), ("g2", &plain), ("s1", &sound())]);
+        assert_eq!((found.0.len(), found.0[0].nodes.join(",")), (1, "g2".into()));
     }
 
     #[test]

@@ -12,6 +12,8 @@ use crate::operator::{Operator, deadline, unexpected};
 use crate::report::Report;
 use plinth_diagnostics::answer::Change as Changed;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit};
+use plinth_diagnostics::jobs::waits::unreplaced_disks;
+use plinth_diagnostics::repair::redundancy::Redundancy;
 use plinth_diagnostics::wording::{bytes_text, time_text};
 use plinth_jobs::census::CensusReport;
 use plinth_protocol::GROUP_SYSTEM;
@@ -174,6 +176,14 @@ impl Shown {
         let name = |node| map.node(node).map_or_else(|| node.to_string(), |node| node.name.clone());
         let node = lease.filter(|_| row.kind != JobKind::Upgrade).map(|lease| name(lease.node));
         Shown { row, left, node, waits: Vec::new() }
+    }
+
+    /// Adds the stripes of lost disks that no other disks have replaced, if this job is repair. The shards don't count them yet.
+    fn count_unreplaced(&mut self, look: &Look) {
+        let is_waiting = self.row.kind == JobKind::Repair && !unreplaced_disks(&look.map).is_empty();
+        let Some(left) = self.left.as_mut().filter(|_| is_waiting) else { return };
+        left.count = left.count.max(look.stripes.as_ref().map_or(0, Redundancy::hurt));
+        left.is_exact &= look.stripes.as_ref().is_some_and(|stripes| stripes.complete);
     }
 
     /// Counts the buckets that are being created or deleted, if that is this job's work.
@@ -347,11 +357,13 @@ pub(crate) fn find(rows: Vec<JobRow>, name: JobName) -> Result<JobRow, Error> {
 pub(crate) async fn list(operator: &Operator) -> Result<Report<answers::JobList>, Error> {
     let mut look = look(operator).await?;
     let shards = complete(operator, &mut look).await;
+    count_waiting_stripes(operator, &mut look, &shards).await;
     let mut waits = waiting::of_jobs(operator, &look, &shards).await;
     let rows = rows(operator, true, deadline()).await?;
     let mut jobs: Vec<Shown> = rows.into_iter().map(|row| Shown::new(row, &look.map, &shards)).collect();
     for job in &mut jobs {
         job.count_buckets(operator).await?;
+        job.count_unreplaced(&look);
         job.waits = waits.remove(&job.row.id).unwrap_or_default();
     }
     let cells: Vec<Vec<String>> = jobs.iter().map(Shown::cells).collect();
@@ -375,12 +387,23 @@ async fn complete(operator: &Operator, look: &mut Look) -> Vec<ShardStat> {
     shards
 }
 
+/// Adds the stripes that lack fragments to a look, if repair waits for disks in the place of lost ones.
+async fn count_waiting_stripes(operator: &Operator, look: &mut Look, shards: &[ShardStat]) {
+    if !unreplaced_disks(&look.map).is_empty() {
+        look.stripes = crate::repair::stripes::count(operator, look, shards).await;
+    }
+}
+
 async fn shown(operator: &Operator, name: JobName) -> Result<Shown, Error> {
     let mut look = look(operator).await?;
     let row = find(rows(operator, true, deadline()).await?, name)?;
     let shards = complete(operator, &mut look).await;
+    if row.kind == JobKind::Repair {
+        count_waiting_stripes(operator, &mut look, &shards).await;
+    }
     let mut job = Shown::new(row, &look.map, &shards);
     job.count_buckets(operator).await?;
+    job.count_unreplaced(&look);
     job.waits = waiting::of_jobs(operator, &look, &shards).await.remove(&job.row.id).unwrap_or_default();
     Ok(job)
 }

@@ -158,8 +158,10 @@ pub(crate) async fn require_unneeded(
 
 /// Says whether nodes may stop at the same time; exits 8 where something would stop with them.
 pub(crate) async fn stop_check(operator: &Operator, named: &[String]) -> Result<Report<StopCheck>, Error> {
-    let look = operator.look_confirmed().await?;
-    let shards = operator.shard_stats(&look).await;
+    let mut look = operator.look_confirmed().await?;
+    // An old backup agent prevents narrow stripes, with which writes would go on.
+    let (shards, backups) = tokio::join!(operator.shard_stats(&look), operator.backups(&look));
+    look.backups = backups;
     let nodes = named.iter().map(|name| find_node(&look.map, name).map(|node| node.node));
     let nodes: BTreeSet<_> = nodes.collect::<Result<_, Error>>()?;
     let collected = look.collected(Some(&shards));

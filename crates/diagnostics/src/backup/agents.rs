@@ -86,8 +86,14 @@ fn date(time: HybridTime) -> String {
 }
 
 impl Agent {
-    fn name(&self) -> &str {
+    /// Returns the name of its backup domain.
+    pub fn name(&self) -> &str {
         &self.row.grant.name
+    }
+
+    /// Returns whether gateways write no narrow stripes because its program may be too old to read them.
+    pub fn prevents_narrow_stripes(&self) -> bool {
+        self.row.prevents_narrow_stripes()
     }
 
     fn is_backup(&self) -> bool {
@@ -204,7 +210,7 @@ pub fn families(agents: &[Agent]) -> [MetricFamily; 4] {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use plinth_protocol::NodeId;
     use plinth_protocol::backup::archive::{ArchiveState, ArchiveTotals, Following, Grant, GrantLimits};
@@ -230,6 +236,11 @@ mod tests {
         };
         change(&mut row);
         Grants { rows: vec![row], archive: ArchiveState::default() }
+    }
+
+    /// The agent vault, which has just made a backup with a program of this feature level.
+    pub(crate) fn agents_of_level(level: Option<u32>) -> Vec<Agent> {
+        join(&[group(100, |row| row.level = level)], at(101))
     }
 
     fn codes(groups: &[Grants], now: u64) -> Vec<&'static str> {

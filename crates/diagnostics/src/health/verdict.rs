@@ -25,11 +25,14 @@ mod gateways;
 mod jobs;
 mod lag;
 mod layout;
+mod members;
+mod outage;
 mod states;
 mod writes;
 
 pub use codes::CODES;
-pub use writes::{needed_domain, planned_writes_warning, takes_writes};
+pub use outage::{DOMAIN_DOWN, DownDomain};
+pub use writes::{NeededDomain, needed_domains, planned_writes_warning, takes_writes};
 
 /// Share of a disk's bytes before its write stop, in percent, in which `status` warns of it.
 const WRITE_STOP_NEAR_PERCENT: u64 = 5;
@@ -98,6 +101,8 @@ pub struct Reason {
     pub next: String,
     /// What does not work because of it.
     pub stops: Stops,
+    /// The failure domain whose outage this reason is about, if that whole domain is down. N204 stands for all such reasons.
+    pub down_domain: Option<String>,
 }
 
 /// The metadata's part of a verdict.
@@ -135,6 +140,10 @@ pub struct Verdict {
     pub stop: BTreeMap<NodeId, StopAnswer>,
     /// Gateways that serve, and in all.
     pub gateways: (usize, usize),
+    /// The failure domains that are down.
+    pub down_domains: Vec<DownDomain>,
+    /// Whether some objects can't be read for lack of their disks.
+    pub has_unreadable_objects: bool,
 }
 
 impl Verdict {
@@ -161,17 +170,24 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
     let storage = Storage::count(collected);
     let gateways: Vec<&NodeRecord> = of_role(collected.map, Role::Gateway).collect();
     let serving = gateways.iter().filter(|node| collected.serves_s3(node)).count();
-    let mut found = Found::default();
+    let down_domains = collected.down_domains();
+    let mut found =
+        Found { reasons: Vec::new(), down_domains: down_domains.iter().map(|it| it.name.clone()).collect() };
+    collected.outage_reasons(&down_domains, &mut found);
     votes.reasons(collected, &mut found);
     storage.reasons(collected, &mut found);
     collected.layout_reasons(&mut found);
-    disk_reasons(collected, &mut found);
+    members::disk_reasons(collected, &mut found);
     if serving == 0 && !gateways.is_empty() {
         let names: Vec<&str> = gateways.iter().map(|node| node.name.as_str()).collect();
-        let next = collected.remedy_of_gateway(gateways[0]);
+        let wanted = gateways.iter().find(|node| !collected.is_given_up(node));
+        let next = match wanted {
+            Some(gateway) => collected.remedy_of_gateway(gateway),
+            None => collected.command("cluster token create --roles gateway"),
+        };
         found.critical("G501", format!("no gateway serves S3; there are {}", names.join(", ")), next, Stops::Nothing);
     }
-    node_reasons(collected, &mut found);
+    members::node_reasons(collected, &mut found);
     collected.state_reasons(&mut found);
     collected.damage_reasons(&mut found);
     if let Some(text) = crate::events::backlog::describe_full(collected.backlogs) {
@@ -188,20 +204,8 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
     for (code, text, next) in backups.chain(collected.restores.iter().map(crate::backup::restores::warning)) {
         found.warn(code, text, next);
     }
-    if (Feature::UpgradeByVoters.level()..FEATURE_LEVEL).contains(&collected.map.feature_level) {
-        let level = collected.map.feature_level;
-        let text = format!(
-            "an upgrade is not finalized: the cluster stays at feature level {level}, without what level {FEATURE_LEVEL} \
-             adds, and can go back to the older version"
-        );
-        found.warn("M113", text, "upgrade and start all nodes, then: plinth upgrade finalize".into());
-    } else if collected.map.feature_level < FEATURE_LEVEL {
-        let text = "some metadata nodes run an older version: no bucket is created or deleted through upgraded gateways, \
-                    no node joins, no certificate is renewed";
-        let next = "upgrade all metadata nodes, then: plinth upgrade finalize".into();
-        found.warn("M113", text.into(), next);
-    }
-    let mut reasons = found.0;
+    upgrade_reasons(collected, &mut found);
+    let mut reasons = found.reasons;
     // Stable: within a severity the order of finding holds.
     reasons.sort_by_key(|reason| reason.severity);
     let stop = collected.map.nodes.iter().map(|node| {
@@ -220,6 +224,25 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
         states: votes.states,
         stop,
         gateways: (serving, gateways.len()),
+        down_domains,
+        has_unreadable_objects: collected.endangered().1 > 0
+            || storage.unreadable > 0 && !collected.is_no_stripe_lost(),
+    }
+}
+
+fn upgrade_reasons(collected: &Collected<'_>, found: &mut Found) {
+    if (Feature::UpgradeByVoters.level()..FEATURE_LEVEL).contains(&collected.map.feature_level) {
+        let level = collected.map.feature_level;
+        let text = format!(
+            "an upgrade is not finalized: the cluster stays at feature level {level}, without what level {FEATURE_LEVEL} \
+             adds, and can go back to the older version"
+        );
+        found.warn("M113", text, "upgrade and start all nodes, then: plinth upgrade finalize".into());
+    } else if collected.map.feature_level < FEATURE_LEVEL {
+        let text = "some metadata nodes run an older version: no bucket is created or deleted through upgraded gateways, \
+                    no node joins, no certificate is renewed";
+        let next = "upgrade all metadata nodes, then: plinth upgrade finalize".into();
+        found.warn("M113", text.into(), next);
     }
 }
 
@@ -251,11 +274,24 @@ impl Collected<'_> {
         disk.state == State::Up && self.map.node(disk.node).is_some_and(|node| self.serves(node))
     }
 
-    /// Returns how to have a node serve again: a denied one is not helped by a start.
-    fn start_of(&self, node: &NodeRecord) -> String {
-        match self.is_denied(node.node) {
-            true => self.command(&format!("node undeny {}", node.name)),
-            false => self.start(&node.name),
+    fn domain_of(&self, node: NodeId) -> Option<&str> {
+        Some(&self.map.node(node)?.domain)
+    }
+
+    /// Returns what to do about a node that does not serve. A start helps neither a denied node nor one that was given up.
+    fn remedy_of(&self, node: &NodeRecord) -> String {
+        match () {
+            () if self.is_denied(node.node) => self.command(&format!("node undeny {}", node.name)),
+            () if self.is_given_up(node) => self.replacement_step(node),
+            () => self.start(&node.name),
+        }
+    }
+
+    /// Returns what to do about a voter that does not answer.
+    fn remedy_of_voter(&self, voter: NodeId) -> String {
+        match (self.map.node(voter).filter(|node| self.is_given_up(node)), self.map.set_of(voter)) {
+            (Some(node), Some(set)) => self.voter_replacement_step(node, set),
+            _ => self.start(&self.name(voter)),
         }
     }
 
@@ -267,17 +303,32 @@ impl Collected<'_> {
         }
     }
 
-    fn command(&self, words: &str) -> String {
+    pub(crate) fn command(&self, words: &str) -> String {
         format!("plinth {}{words}", if self.demo { "--demo " } else { "" })
     }
 }
 
-#[derive(Default)]
-struct Found(Vec<Reason>);
+struct Found {
+    reasons: Vec<Reason>,
+    down_domains: BTreeSet<String>,
+}
 
 impl Found {
     fn warn(&mut self, code: &str, text: String, next: String) {
         self.add("WARN", code, text, next, Stops::Nothing);
+    }
+
+    /// Warns of something in a failure domain. If that whole domain is down, the warning is a part of its outage.
+    fn warn_about(&mut self, domain: Option<&str>, code: &str, text: String, next: String) {
+        let down_domain = domain.and_then(|domain| self.down_domains.get(domain)).cloned();
+        self.reasons.push(Reason {
+            severity: "WARN",
+            code: code.into(),
+            text,
+            next,
+            stops: Stops::Nothing,
+            down_domain,
+        });
     }
 
     fn critical(&mut self, code: &str, text: String, next: String, stops: Stops) {
@@ -285,7 +336,7 @@ impl Found {
     }
 
     fn add(&mut self, severity: &'static str, code: &str, text: String, next: String, stops: Stops) {
-        self.0.push(Reason { severity, code: code.to_owned(), text, next, stops });
+        self.reasons.push(Reason { severity, code: code.to_owned(), text, next, stops, down_domain: None });
     }
 }
 
@@ -419,7 +470,7 @@ impl Votes {
                         true => format!(". Only if it is lost for good: {remove}, then join a new node"),
                         false => String::new(),
                     };
-                    ("M108", format!("voter {name} does not answer: {why}{last}"), collected.start(&name))
+                    ("M108", format!("voter {name} does not answer: {why}{last}"), collected.remedy_of_voter(*voter))
                 }
                 Absence::Unheard(why) => {
                     ("M109", format!("voter {name} is not heard: {why}"), restart(collected, &name))
@@ -427,7 +478,7 @@ impl Votes {
                 Absence::Recovering(why) => ("M105", format!("node {name}: {why}"), collected.command("raft status")),
                 Absence::Stopped(why) => ("M104", format!("node {name} {why}"), restart(collected, &name)),
             };
-            found.warn(code, text, next);
+            found.warn_about(collected.domain_of(*voter), code, text, next);
         }
         self.lag_reasons(collected, found);
         self.group_reasons(collected, found);
@@ -480,10 +531,8 @@ impl Votes {
         }
         if voters == 2 && self.absent.is_empty() {
             let text = "both voters must take part: two bear the loss of none, three that of one".to_owned();
-            // A node that has joined needs no token any more. One that was removed as a voter is refused or stopped.
-            let is_sound = |node: &NodeRecord| collected.report(node.node).is_none_or(|it| it.refused_by.is_empty());
-            let spare = of_role(collected.map, Role::Meta).filter(|node| collected.map.set_of(node.node).is_none());
-            let next = match spare.filter(|node| collected.serves(node) && is_sound(node)).last() {
+            // A node that has joined needs no token any more.
+            let next = match collected.spare_metadata_node() {
                 Some(node) => format!("raft add {}", node.name),
                 None => "cluster token create --roles meta".into(),
             };
@@ -505,7 +554,7 @@ impl Votes {
     fn bring_back(&self, collected: &Collected<'_>) -> String {
         let silent = self.absent.iter().find(|(_, absence)| matches!(absence, Absence::Silent(_)));
         match silent.or(self.absent.iter().next()) {
-            Some((voter, Absence::Silent(_))) => collected.start(&collected.name(*voter)),
+            Some((voter, Absence::Silent(_))) => collected.remedy_of_voter(*voter),
             Some((voter, Absence::Denied)) => collected.command(&format!("node undeny {}", collected.name(*voter))),
             Some((voter, Absence::Refused(_))) => collected.command(&format!("raft remove {}", collected.name(*voter))),
             _ => collected.command("raft status"),
@@ -659,6 +708,10 @@ struct OpenGroups {
     open: usize,
     /// Those that take new stripes.
     writable: usize,
+    /// For each of the latter that takes only narrow stripes: the slots that these skip.
+    skipping: Vec<usize>,
+    /// Whether one of the others would take narrow stripes, if they were allowed.
+    could_skip: bool,
     /// The most disks that take writes in any of them.
     best: usize,
     /// For each node: the writable groups that fall below their quorum without it.
@@ -749,8 +802,8 @@ impl Storage {
     fn reasons(&self, collected: &Collected<'_>, found: &mut Found) {
         let map = collected.map;
         let away: Vec<&NodeRecord> = of_role(map, Role::Storage).filter(|node| !collected.serves(node)).collect();
-        let next = match away.first() {
-            Some(node) => collected.start_of(node),
+        let next = match away.iter().find(|node| !collected.is_given_up(node)).or(away.first()) {
+            Some(node) => collected.remedy_of(node),
             None => collected.command("disk list"),
         };
         if self.unreadable > 0 {
@@ -857,111 +910,6 @@ fn full_reason(map: &ClusterMap, disk: &DiskRecord) -> Option<(bool, String)> {
     match is_full(map, disk) {
         true => Some((true, format!("disk {} takes no new objects: {figures}", disk.name))),
         false => Some((false, format!("disk {} is near its write stop: {figures}", disk.name))),
-    }
-}
-
-/// Whether object shards still lack, or look for, fragments of disks that were declared lost.
-fn is_healing(collected: &Collected<'_>) -> bool {
-    let moves = collected.map.slot_moves();
-    let shards = collected.shards.unwrap_or_default();
-    shards.iter().any(|shard| shard.fill_ins > 0 || shard.moves.unwrap_or(0) < moves)
-}
-
-/// Disks that don't serve although their node does, and disks that are full or nearly so.
-fn disk_reasons(collected: &Collected<'_>, found: &mut Found) {
-    let is_healing = is_healing(collected);
-    let leaving =
-        collected.map.disks.iter().filter(|disk| disk.leaving && !matches!(disk.state, State::Failed | State::Retired));
-    let leaving: Vec<&str> = leaving.filter(|disk| !disk.is_failing()).map(|disk| disk.name.as_str()).collect();
-    if !leaving.is_empty() {
-        let away = collected.shards.into_iter().flatten().filter_map(|shard| shard.away).fold(0, u64::saturating_add);
-        let names = leaving.join(", ");
-        let text = format!("{names} being emptied: {away} stripes still have fragments there; leave the disk running");
-        found.warn("D205", text, collected.command("disk list"));
-    }
-    for disk in collected.map.disks.iter().filter(|disk| disk.state != State::Retired) {
-        let node = collected.map.node(disk.node);
-        if disk.state != State::Up {
-            // The node knows its folder, and better what to do.
-            let id = disk.disk.to_string();
-            let reasons = collected.report(disk.node).map_or(&[][..], |report| &report.reasons);
-            let is_told = reasons.iter().any(|reason| reason.code == "D201" && reason.text.contains(&id));
-            let in_use = collected.map.pgs.iter().any(|pg| pg.disks.contains(&disk.disk));
-            // Others have its place and all that it held.
-            let is_replaced = disk.state == State::Failed && !in_use && !is_healing;
-            if is_replaced {
-                collected.dead_reason(disk, found);
-            } else if !is_told {
-                let mut text = format!("disk {} is {}", disk.name, state_text(disk.state));
-                let next = match node {
-                    _ if disk.state == State::Failed && !in_use => {
-                        text.push_str(" and given up: repair rebuilds what it held on other disks");
-                        collected.command("job show repair")
-                    }
-                    Some(node) if !collected.serves(node) => collected.start_of(node),
-                    Some(node) if disk.state == State::Failed => {
-                        text.push_str(
-                            "; some placement groups have no disk in its place before there is one in a free failure domain",
-                        );
-                        let add = collected.command(&format!("disk add {} PATH", node.name));
-                        let plan = format!("layout plan{} --apply", collected.map.pools().option(disk.pool));
-                        format!("{add} && {}", collected.command(&plan))
-                    }
-                    Some(node) if in_use => {
-                        text.push_str(&format!(
-                            "; {} runs without it. Mount it and start {} again, or, where it is lost for good, have what it \
-                             held rebuilt on others",
-                            node.name, node.name
-                        ));
-                        collected.command(&format!("disk replace {}", disk.name))
-                    }
-                    _ => collected.command("disk list"),
-                };
-                found.warn("D201", text, next);
-            }
-        } else if let Some((is_full, text)) = full_reason(collected.map, disk).filter(|_| collected.disk_serves(disk)) {
-            let next = "add a disk (plinth disk add) or delete objects".to_string();
-            match is_full {
-                true => found.critical("D204", text, next, Stops::Nothing),
-                false => found.warn("D203", text, next),
-            }
-        }
-    }
-}
-
-/// What nodes say of themselves, and nodes that don't serve.
-fn node_reasons(collected: &Collected<'_>, found: &mut Found) {
-    let votes_in_shard = |node| collected.map.shards.iter().any(|shard| shard.voters.contains(&node));
-    let is_voter = |node| collected.map.voters.contains(&node) || votes_in_shard(node);
-    // A metadata node that votes nowhere has nothing to do: it was removed, or is to be added.
-    let has_work = |node: &&NodeRecord| collected.map.set_of(node.node).is_some() || node.roles != [Role::Meta];
-    for node in collected.map.nodes.iter().filter(|node| node.state != State::Retired).filter(has_work) {
-        if let Some(report) = collected.report(node.node) {
-            // Its groups may have said the same.
-            let is_told = |reason: &NodeReason| {
-                let mut groups = report.raft.iter().flat_map(|raft| &raft.groups);
-                groups.any(|group| group.condition.as_ref() == Some(&reason.text))
-            };
-            for reason in report.reasons.iter().filter(|reason| !is_told(reason)) {
-                let next = advice::checked(collected.map, node, &reason.next);
-                let next = next.replacen("plinth ", &collected.command(""), 1);
-                let severity = if reason.code == "K703" { "CRITICAL" } else { "WARN" };
-                found.add(severity, &reason.code, format!("{} says: {}", node.name, reason.text), next, Stops::Nothing);
-            }
-        }
-        if collected.serves(node) || is_voter(node.node) {
-            continue;
-        }
-        if collected.is_denied(node.node) {
-            let text = format!("node {} is denied by an operator: the others refuse it", node.name);
-            found.warn("N202", text, collected.start_of(node));
-            continue;
-        }
-        let text = match collected.answers.get(&node.node) {
-            Some(Err(why)) if node.state == State::Up => format!("node {} does not answer: {why}", node.name),
-            _ => format!("node {} is {}", node.name, state_text(node.state)),
-        };
-        found.warn("N201", text, collected.start(&node.name));
     }
 }
 

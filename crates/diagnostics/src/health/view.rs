@@ -3,7 +3,7 @@
 
 use crate::health::pools::{self, PoolView};
 pub use crate::health::verdict::Reason;
-use crate::health::verdict::{self, Collected, StopAnswer};
+use crate::health::verdict::{self, Collected, DOMAIN_DOWN, DownDomain, StopAnswer};
 use crate::repair::redundancy::Redundancy;
 use crate::wording::{bytes_text, disk_state_text, state_text};
 use plinth_keys::kms::settings::Provider;
@@ -12,9 +12,10 @@ use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, NodeRecord, State};
 use plinth_protocol::cluster::shard_usage::total_of;
 use plinth_protocol::meta::ShardStat;
 use plinth_protocol::text::one_line;
+use plinth_state::cluster::racks;
 use schemars::JsonSchema;
 use serde::Serialize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The cluster on one screen.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
@@ -35,12 +36,18 @@ pub struct StatusView {
     /// Whether reads work: a gateway serves, and the metadata answers. Some objects may lack their shard (`silent_shards`) or
     /// disks (D202) all the same.
     pub reads: bool,
+    /// Whether reads work, but some objects can't be read: their shard is silent, or their stripes have too few fragments.
+    pub reads_partly: bool,
     /// Whether objects of any size can be written.
     pub writes: bool,
     /// The accounts whose writes the cluster refuses all the same, because it is not the active site of their pair.
     pub read_only_accounts: Vec<String>,
-    /// Why writes would not survive the loss of one failure domain; null if the layout bears that.
+    /// Why writes, or reads too, would not survive the loss of one failure domain; null if the layout tolerates that.
     pub needed_domain: Option<String>,
+    /// What removes that dependence.
+    pub needed_domain_remedy: Option<String>,
+    /// The failure domains of several nodes, none of which serves.
+    pub down_domains: Vec<DownDomain>,
     /// What gave no answer in time, so that warnings about it may be missing.
     pub unchecked: Vec<&'static str>,
     /// Gateways that serve.
@@ -82,6 +89,12 @@ pub struct StatusView {
     pub lost_stripes: Option<u64>,
     /// Stripes with fragments on disks that are being emptied.
     pub away_stripes: Option<u64>,
+    /// Objects and parts with narrow stripes, which wait to be widened, in the shards that answered.
+    pub narrow_objects: u64,
+    /// Their bytes, without parity.
+    pub narrow_bytes: u64,
+    /// What their widening waits for, where that was asked.
+    pub widening_waits_for: Vec<String>,
     /// Object bytes that fit until the write stop.
     pub usable_bytes: u64,
     /// Bytes on disks, parity included.
@@ -128,6 +141,9 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
     let total = |of: fn(&ShardStat) -> u64| Some(collected.shards?.iter().map(of).fold(0, u64::saturating_add));
     let kms: BTreeSet<String> = collected.answers.values().flatten().filter_map(|report| report.kms.clone()).collect();
     let pools = pools::view(collected);
+    let silent_shards = collected.shards.map_or(0, |shards| map.shards.len().saturating_sub(shards.len()));
+    let needed = verdict::needed_domains(collected);
+    let joined = |parts: Vec<&str>| (!parts.is_empty()).then(|| parts.join("; "));
     StatusView {
         cluster: map.name.clone(),
         id: map.cluster.to_string(),
@@ -135,9 +151,11 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
         authoritative: collected.confirmed,
         epoch: map.epoch.0,
         reads: verdict.reads(),
+        reads_partly: verdict.reads() && (silent_shards > 0 || verdict.has_unreadable_objects),
         writes: verdict.writes(),
         read_only_accounts: collected.site.map(|pair| pair.read_only_accounts().to_vec()).unwrap_or_default(),
-        needed_domain: verdict::needed_domain(map),
+        needed_domain: joined(needed.iter().map(|it| &*it.text).collect()),
+        needed_domain_remedy: joined(needed.iter().map(|it| &*it.remedy).collect()),
         unchecked: Vec::new(),
         gateways_up: verdict.gateways.0,
         gateways: verdict.gateways.1,
@@ -145,7 +163,7 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
         voters: verdict.metadata.voters,
         groups: 1 + map.shards.len(),
         leaderless: verdict.metadata.leaderless,
-        silent_shards: collected.shards.map_or(0, |shards| map.shards.len().saturating_sub(shards.len())),
+        silent_shards,
         can_lose: verdict.metadata.can_lose,
         storage_up: storage.iter().filter(|node| collected.serves(node)).count(),
         storage: storage.len(),
@@ -158,6 +176,9 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
         exposed_stripes: collected.shards.map(|_| collected.endangered().0),
         lost_stripes: collected.shards.map(|_| collected.endangered().1),
         away_stripes: total(|shard| shard.away.unwrap_or(0)),
+        narrow_objects: total(|shard| shard.narrow.map_or(0, |it| it.rows)).unwrap_or(0),
+        narrow_bytes: total(|shard| shard.narrow.map_or(0, |it| it.bytes)).unwrap_or(0),
+        widening_waits_for: Vec::new(),
         usable_bytes: sum(&mut pools.iter().map(|pool| pool.usable_bytes)),
         used_bytes: sum(&mut disks.iter().map(|disk| disk.used_bytes.unwrap_or(0))),
         pools,
@@ -172,6 +193,7 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
         kms_for_trials: kms.iter().any(|name| Provider::is_for_trials(name)),
         kms,
         version: env!("CARGO_PKG_VERSION"),
+        down_domains: verdict.down_domains,
         reasons: verdict.reasons,
     }
 }
@@ -199,34 +221,79 @@ impl StatusView {
         format!("REDUNDANCY {stripes}\nREPAIR     {degraded} stripes owe fragments   ETA {eta}\n")
     }
 
-    /// Returns the screen.
-    pub fn text(&self) -> String {
-        let count = match self.reasons.len() {
+    /// Returns the first line and the reasons. A failure domain that is down comes first, and stands for its nodes and disks.
+    fn reasons_text(&self) -> String {
+        let outages = self.reasons.iter().filter(|reason| reason.code == DOMAIN_DOWN);
+        let shown = Vec::from_iter(outages.chain(self.reasons.iter().filter(|reason| reason.down_domain.is_none())));
+        let count = match shown.len() {
             0 => String::new(),
             1 => "  1 reason".to_string(),
             many => format!("  {many} reasons"),
         };
         let mut text = format!("CLUSTER  {} ({}…)      HEALTH  {}{count}\n", self.cluster, &self.id[..4], self.health);
-        for reason in &self.reasons {
+        for reason in shown {
             text.push_str(&format!("  {} {}  {}\n", reason.severity, reason.code, one_line(&reason.text)));
+            let domain = self.down_domains.iter().find(|domain| reason.down_domain.as_ref() == Some(&domain.name));
+            text.extend(domain.map(|domain| format!("             nodes: {}\n", one_line(&self.folded_text(domain)))));
             text.push_str(&format!("             next: {}\n", one_line(&reason.next)));
         }
+        text
+    }
+
+    /// Names the nodes of a failure domain that is down, and the codes of the reasons that are not shown.
+    fn folded_text(&self, domain: &DownDomain) -> String {
+        let parts = self.reasons.iter().filter(|reason| reason.down_domain.as_ref() == Some(&domain.name));
+        let codes = BTreeSet::from_iter(parts.map(|reason| &*reason.code).filter(|code| *code != DOMAIN_DOWN));
+        let codes = if codes.is_empty() { String::new() } else { format!(" ({})", Vec::from_iter(codes).join(", ")) };
+        format!("{}{codes}", domain.nodes.join(", "))
+    }
+
+    /// Returns the line DOMAINS. It is about the layout, which says little about the next loss while something is down.
+    fn domains_text(&self) -> String {
+        let is_whole = self.writes && self.disks_up == self.disks && self.voters_up == self.voters;
+        let down = String::from_iter(self.down_domains.iter().map(|it| format!("{} is down; ", one_line(&it.name))));
+        let layout = match (&self.needed_domain, &self.needed_domain_remedy) {
+            (Some(text), Some(remedy)) => format!("{}\n             next: {}", one_line(text), one_line(remedy)),
+            _ if is_whole => "writes go on without any one failure domain".into(),
+            _ => "with all nodes and disks in service, the layout tolerates the loss of any one failure domain".into(),
+        };
+        format!("DOMAINS    {down}{layout}\n")
+    }
+
+    fn widening_text(&self) -> String {
+        if self.narrow_objects == 0 {
+            return String::new();
+        }
+        let progress = match self.widening_waits_for.is_empty() {
+            true => "gateways rewrite them in the background".to_owned(),
+            false => format!("they wait for {}", one_line(&self.widening_waits_for.join("; and for "))),
+        };
+        let size = bytes_text(self.narrow_bytes);
+        format!("WIDENING   {} objects and parts of {size} have narrow stripes; {progress}\n", self.narrow_objects)
+    }
+
+    /// Returns the screen.
+    pub fn text(&self) -> String {
+        let mut text = self.reasons_text();
         let percent = |part: u64, whole: u64| if whole == 0 { 0.0 } else { part as f64 * 100.0 / whole as f64 };
         if !self.authoritative {
             text.push_str(&format!("NOT CONFIRMED by a majority: the map as of epoch {}\n", self.epoch));
         }
         text.extend((!self.unchecked.is_empty()).then(|| format!("NOT CHECKED: {}\n", self.unchecked.join(", "))));
-        let yes = if self.silent_shards > 0 { "IN PART" } else { "yes" };
-        let goes = |goes| if goes { yes } else { "NO" };
+        let goes = |goes: bool, is_partial: bool| match (goes, is_partial) {
+            (false, _) => "NO",
+            (true, true) => "PARTLY",
+            (true, false) => "yes",
+        };
         let writes = match &self.read_only_accounts[..] {
             [_, ..] if self.writes => {
                 format!("NOT for {} (see plinth site status)", self.read_only_accounts.join(", "))
             }
-            _ => goes(self.writes).into(),
+            _ => goes(self.writes, self.silent_shards > 0).into(),
         };
         text.push_str(&format!(
             "SERVICE    reads {}, writes {writes}, {}/{} gateways\n",
-            goes(self.reads),
+            goes(self.reads, self.reads_partly),
             self.gateways_up,
             self.gateways
         ));
@@ -238,8 +305,7 @@ impl StatusView {
             "STORAGE    {}/{} nodes, {}/{} disks, code {}\n",
             self.storage_up, self.storage, self.disks_up, self.disks, self.code
         ));
-        let domains = self.needed_domain.as_deref().unwrap_or("writes go on without any one failure domain");
-        text.push_str(&format!("DOMAINS    {domains}\n{}", self.redundancy_text()));
+        text.extend([self.domains_text(), self.redundancy_text(), self.widening_text()]);
         text.push_str(&format!(
             "CAPACITY   usable {} (to the write stop)   on disks {} with parity   {}\n",
             bytes_text(self.usable_bytes),
@@ -279,6 +345,8 @@ pub struct NodeView {
     pub roles: Vec<String>,
     /// Its failure domain.
     pub domain: String,
+    /// The host of its machine, if other nodes run there too.
+    pub machine: Option<String>,
     /// Its state.
     pub state: &'static str,
     /// Its disks that are up.
@@ -299,6 +367,8 @@ pub struct NodeView {
 pub fn nodes(collected: &Collected<'_>) -> Vec<NodeView> {
     let verdict = verdict::judge(collected);
     let map = collected.map;
+    let shared = racks::machines(map).into_iter().filter(|nodes| nodes.len() > 1).flatten();
+    let hosts: BTreeMap<_, _> = shared.filter_map(|node| Some((node.node, node.address.rsplit_once(':')?.0))).collect();
     map.nodes
         .iter()
         .map(|node| {
@@ -309,6 +379,7 @@ pub fn nodes(collected: &Collected<'_>) -> Vec<NodeView> {
                 id: node.node.0,
                 roles: node.roles.iter().map(Role::to_string).collect(),
                 domain: node.domain.clone(),
+                machine: hosts.get(&node.node).map(|host| (*host).to_owned()),
                 state: verdict.states.get(&node.node).copied().unwrap_or(state_text(node.state)),
                 disks_up: own.iter().filter(|disk| collected.disk_serves(disk)).count(),
                 disks: own.len(),

@@ -2,16 +2,14 @@
 //! plans.
 
 use crate::health::verdict::Collected;
-use crate::wording::span_text;
-use plinth_protocol::cluster::map::{DiskRecord, State};
+use crate::repair::redundancy::Redundancy;
+use crate::wording::{names_text, span_text};
+use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, PlacementGroup, State};
 use plinth_protocol::meta::{JobKind, JobRow, JobState, RepackCursor, ShardStat};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{DiskId, Role};
 use plinth_state::cluster::replacement;
 use std::collections::BTreeSet;
-
-/// Most disks that a reason names.
-const DISKS_NAMED_MAX: usize = 5;
 
 /// What is known of a cluster whose jobs are explained.
 pub struct Waits<'a> {
@@ -21,6 +19,13 @@ pub struct Waits<'a> {
     pub retention_ms: u64,
     /// The time of the system group, in milliseconds.
     pub now_ms: u64,
+}
+
+/// Returns the disks that are declared lost and still have slots. Their fragments can't be rebuilt, and the shards don't count
+/// them, until other disks take those slots.
+pub fn unreplaced_disks(map: &ClusterMap) -> Vec<&DiskRecord> {
+    let placed: BTreeSet<DiskId> = map.pgs.iter().flat_map(|pg| pg.disks.iter().copied()).collect();
+    map.disks.iter().filter(|disk| replacement::is_lost(disk) && placed.contains(&disk.disk)).collect()
 }
 
 impl Waits<'_> {
@@ -33,7 +38,7 @@ impl Waits<'_> {
         let own = match job.kind {
             JobKind::Upgrade => return self.upgrade(job),
             JobKind::Rekey | JobKind::Shred => return self.kms().into_iter().chain(self.shards()).collect(),
-            JobKind::Repair if self.total(|shard| shard.fill_ins) > 0 => self.disks(replacement::is_lost),
+            JobKind::Repair if self.has_repairs() => self.silent_disks().into_iter().chain(self.successors()).collect(),
             JobKind::Garbage if self.has_deletes() => self.deletion(),
             JobKind::Relocation if self.is_relocating() => self.relocation(),
             JobKind::Repair | JobKind::Garbage | JobKind::Relocation | JobKind::Buckets => return Vec::new(),
@@ -58,6 +63,58 @@ impl Waits<'_> {
             waits.extend(backups.map(|backup| format!("{backup}, once in each of {rounds} rounds")));
         }
         waits
+    }
+
+    /// Returns what the widening of narrow stripes waits for. Empty if it works or has nothing to do.
+    pub fn of_widening(&self) -> Vec<String> {
+        if self.stats().iter().all(|shard| shard.narrow.is_none()) {
+            return Vec::new();
+        }
+        let waits = [self.gateway(), self.kms(), self.resumption(JobKind::Relocation), self.whole_group()];
+        waits.into_iter().flatten().collect()
+    }
+
+    /// Says that a pool whose code can skip slots has no placement group to take whole stripes.
+    fn whole_group(&self) -> Option<String> {
+        let map = self.collected.map;
+        let gone = self.collected.gone_disks();
+        let open = || map.pgs.iter().filter(|pg| map.is_open(pg));
+        let is_whole = |pg: &PlacementGroup| pg.disks.iter().all(|disk| !gone.contains(disk));
+        let pools = BTreeSet::from_iter(open().filter(|pg| pg.code.skips(2)).map(|pg| pg.pool));
+        let pool = pools.into_iter().find(|pool| {
+            !open().any(|pg| pg.pool == *pool && is_whole(pg)) || plinth_jobs::check_repack_target(map, *pool).is_err()
+        })?;
+        let code = map.striping(pool).code;
+        let down = self.collected.down_domains().into_iter().map(|domain| format!("; {} is down", domain.name));
+        Some(format!("a placement group of code {code} with all its disks up and with room{}", String::from_iter(down)))
+    }
+
+    fn has_repairs(&self) -> bool {
+        self.total(|shard| shard.fill_ins) > 0 || !unreplaced_disks(self.collected.map).is_empty()
+    }
+
+    /// Names the disk or the machine that is needed in the place of lost disks, and the command that adds it.
+    fn successors(&self) -> Option<String> {
+        let map = self.collected.map;
+        let lost = unreplaced_disks(map);
+        let ids = BTreeSet::from_iter(lost.iter().map(|disk| disk.disk));
+        let groups = map.pgs.iter().filter(|pg| pg.disks.iter().any(|disk| ids.contains(disk))).count();
+        let node = map.node(lost.first()?.node)?;
+        let (needed, command) = match self.collected.serves(node) {
+            true => ("a disk with room".to_owned(), format!("disk add {} PATH", node.name)),
+            false => (
+                format!("a machine in the failure domain {} or in a new one", node.domain),
+                "cluster token create --roles storage".to_owned(),
+            ),
+        };
+        let names = names_text(lost.iter().map(|disk| &*disk.name));
+        let counted = |stripes: &Redundancy| {
+            let least = if stripes.complete { "" } else { "at least " };
+            format!(" ({least}{} stripes lack fragments)", stripes.hurt())
+        };
+        let stripes = self.collected.stripes.map(counted).unwrap_or_default();
+        let command = self.collected.command(&command);
+        Some(format!("{needed}, to take the place of {names} in {groups} placement groups{stripes}: {command}"))
     }
 
     fn stats(&self) -> &[ShardStat] {
@@ -129,15 +186,15 @@ impl Waits<'_> {
         let used: BTreeSet<DiskId> = map.pgs.iter().flat_map(|pg| pg.disks.iter().copied()).chain(sources).collect();
         let expected = map.disks.iter().filter(|disk| used.contains(&disk.disk) && !replacement::is_lost(disk));
         let silent: Vec<&str> = expected.filter(|disk| !self.collected.disk_serves(disk)).map(|it| &*it.name).collect();
-        let more = (silent.len() > DISKS_NAMED_MAX).then_some("…");
-        let names = Vec::from_iter(silent.iter().copied().take(DISKS_NAMED_MAX).chain(more)).join(", ");
+        let names = names_text(silent.iter().copied());
         (!silent.is_empty()).then(|| format!("disks that do not serve, until they do or are given up: {names}"))
     }
 
-    /// Returns the disks that fragments can't be written to: silent ones, and missing successors of those that `go`.
-    fn disks(&self, go: fn(&DiskRecord) -> bool) -> Vec<String> {
+    /// Returns the disks that fragments can't be copied to: silent ones, and missing successors of those that are leaving.
+    fn targets(&self) -> Vec<String> {
         let map = self.collected.map;
-        let going: BTreeSet<DiskId> = map.disks.iter().filter(|disk| go(disk)).map(|disk| disk.disk).collect();
+        let leaving = map.disks.iter().filter(|disk| disk.leaving && disk.state != State::Retired);
+        let going: BTreeSet<DiskId> = leaving.map(|disk| disk.disk).collect();
         let stuck = map.pgs.iter().filter(|pg| pg.disks.iter().any(|disk| going.contains(disk))).count();
         let successor = format!("a disk with room in a free failure domain, for {stuck} placement groups");
         self.silent_disks().into_iter().chain((stuck > 0).then_some(successor)).collect()
@@ -161,7 +218,7 @@ impl Waits<'_> {
         // A shard that has not counted the latest moves yet reports nothing to copy.
         let is_copied = self.stats().iter().all(|it| it.moves.unwrap_or(0) >= moves && it.away.unwrap_or(0) == 0);
         if !is_copied || !self.collected.map.has_copies_to_delete() {
-            let mut waits = self.disks(|disk| disk.leaving && disk.state != State::Retired);
+            let mut waits = self.targets();
             waits.extend(self.lost_objects());
             return waits;
         }

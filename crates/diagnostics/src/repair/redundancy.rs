@@ -65,12 +65,16 @@ impl Redundancy {
         is_told.then_some(counts)
     }
 
+    /// Returns the stripes that lack fragments, the lost ones included.
+    pub fn hurt(&self) -> u64 {
+        self.lacking.values().copied().fold(self.lost, u64::saturating_add)
+    }
+
     /// Returns the figures in one line.
     pub fn text(&self) -> String {
-        let hurt = self.lacking.values().copied().fold(self.lost, u64::saturating_add);
         let full = match self.full {
             Some(full) => format!("full {full}"),
-            None if hurt == 0 => "all full".into(),
+            None if self.hurt() == 0 => "all full".into(),
             None => "full except for".into(),
         };
         let lacking: String = self.lacking.iter().map(|(lacks, count)| format!("   -{lacks} {count}")).collect();

@@ -7,10 +7,15 @@ impl Collected<'_> {
     pub(super) fn dead_reason(&self, disk: &DiskRecord, found: &mut Found) {
         let name = &disk.name;
         let text = format!(
-            "disk {name} is dead, and what it held is rebuilt on others. Exchange the drive (plinth disk locate {name}), \
-             then retire the disk"
+            "disk {name} is dead, and what it held is rebuilt on others. Exchange the drive (plinth disk locate {name} \
+             tells its folder and serial number), then retire the disk"
         );
-        found.warn("D208", text, self.command(&format!("disk retire {name} --confirm {name}")));
+        found.warn_about(
+            self.domain_of(disk.node),
+            "D208",
+            text,
+            self.command(&format!("disk retire {name} --confirm {name}")),
+        );
     }
 
     /// Returns whether all stripes were counted, and each can be read.

@@ -17,6 +17,6 @@ impl Collected<'_> {
     /// Returns how to have a gateway serve again.
     pub(super) fn remedy_of_gateway(&self, gateway: &NodeRecord) -> String {
         self.refusal_of(gateway)
-            .map_or_else(|| self.start_of(gateway), |reason| format!("plinth explain {}", reason.code))
+            .map_or_else(|| self.remedy_of(gateway), |reason| format!("plinth explain {}", reason.code))
     }
 }

@@ -1,8 +1,10 @@
-//! The health verdict's findings about placement groups: whether the loss of one machine would lose data, and which
-//! disks are unused.
+//! The health verdict's findings about placement groups: whether the loss of one machine would lose data, which
+//! machines have no rack, and which disks are unused.
 
 use super::*;
+use crate::wording::names_text;
 use plinth_state::cluster::exposure::{self, Exposure, Loss};
+use plinth_state::cluster::racks;
 
 impl Collected<'_> {
     /// Returns the smallest single loss that would lose data. It needs the finished jobs too.
@@ -18,6 +20,15 @@ impl Collected<'_> {
         if let Some(exposure) = exposure.filter(|exposure| exposure.loss == Loss::Machine) {
             let next = exposure.command.as_ref().map_or_else(|| exposure.remedy(), |words| self.command(words));
             found.warn("L402", exposure.text, next);
+        }
+        let unnamed = self.shards.map(|_| racks::unnamed(self.map)).unwrap_or_default();
+        if let Some(first) = unnamed.first() {
+            let text = format!(
+                "no rack is named for {}, although other machines share racks. Such a machine counts as a failure domain of \
+                 its own, so the loss of its real rack can lose data",
+                names_text(unnamed.iter().map(|node| &*node.name))
+            );
+            found.warn("L405", text, self.command(&racks::naming_command(first)));
         }
     }
 

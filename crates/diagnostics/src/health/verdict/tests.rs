@@ -9,6 +9,7 @@ use plinth_protocol::stripe::MATRIX_VANDERMONDE;
 use plinth_protocol::{BucketId, ClusterId, DiskId, Epoch, Incarnation, PgId, WriterId};
 
 mod margins;
+mod outage;
 mod states;
 
 const SHARD: GroupId = GroupId(1);
@@ -237,7 +238,7 @@ type Hurt = fn(&mut Scene);
 /// whether reads and writes work.
 type Row = (&'static str, Hurt, &'static str, &'static [&'static str], (usize, usize), (bool, bool));
 
-const WOUNDS: [Row; 17] = [
+const WOUNDS: [Row; 18] = [
     ("nothing", |_| {}, "OK", &[], (3, 1), (true, true)),
     ("voter killed", |scene| scene.kill("m3"), "CRITICAL", &["M102", "M108"], (2, 0), (true, true)),
     (
@@ -317,7 +318,15 @@ const WOUNDS: [Row; 17] = [
         "three of six storage nodes down",
         |scene| scene.down(&["s1", "s2", "s3"]),
         "CRITICAL",
-        &["D202", "S203", "N201", "N201", "N201", "R305"],
+        &["D202", "L404", "N201", "N201", "N201", "R305"],
+        (3, 1),
+        (true, true),
+    ),
+    (
+        "four of six storage nodes down",
+        |scene| scene.down(&["s1", "s2", "s3", "s4"]),
+        "CRITICAL",
+        &["D202", "S203", "N201", "N201", "N201", "N201", "R305"],
         (3, 1),
         (true, false),
     ),
@@ -376,8 +385,9 @@ fn a_refused_voter_is_named_with_its_remedy_and_its_state() {
 #[test]
 fn safe_to_stop_answers_for_reads_writes_and_service() {
     let none: [&str; 0] = [];
-    // Five nodes at 3+2, one down: writes need four.
+    // Five nodes at 3+2, one down: without narrow stripes, writes need four.
     let mut five = scene(5, 3, 2);
+    five.map.feature_level = Feature::NarrowStripes.level() - 1;
     assert_eq!(stops(&five, "s2").0, none);
     five.kill("s1");
     let (what, why) = stops(&five, "s2");
@@ -433,7 +443,7 @@ fn a_disk_that_no_group_uses_makes_no_object_unreadable() {
     scene.state("s2", State::Down);
     let verdict = scene.verdict();
     assert!(!codes(&verdict).contains(&"D202"), "{:?}", verdict.reasons);
-    assert!(codes(&verdict).contains(&"S203"));
+    assert!(codes(&verdict).contains(&"L404"), "the two that are in groups are skipped");
 }
 
 #[test]
@@ -837,16 +847,4 @@ fn a_job_that_keeps_failing_and_a_wrong_index_are_warnings() {
     }
     scene.shards[0].wrong_index = Some(SHARD);
     assert_eq!(scene.verdict().reasons[0].next, "plinth shard reindex g1");
-}
-
-#[test]
-fn three_failure_domains_are_too_few_for_writes_with_the_code_5_4() {
-    let mut scene = scene(9, 5, 4);
-    scene.map.nodes.iter_mut().for_each(|node| node.domain = node.name.clone());
-    assert_eq!(needed_domain(&scene.map), None);
-    scene.map.nodes.iter_mut().for_each(|node| node.domain = format!("rack{}", node.node.0 % 3));
-    assert!(needed_domain(&scene.map).unwrap().contains("rack0: code 5+4 needs 8 disks"));
-    let disks = plinth_state::cluster::layout::expected_candidates(&scene.map);
-    assert!(planned_writes_warning(&disks, Code::new(5, 4)).unwrap().contains("needs 8 of its 9 disks"));
-    assert_eq!(planned_writes_warning(&disks, Code::new(1, 2)), None);
 }

@@ -179,7 +179,8 @@ async fn declare_lost(inner: &Arc<Inner>, disk: &DiskRecord, unneeded: Option<Di
     let rest = match waiting {
         0 => "what it held is rebuilt there; plinth status tells how much is left".to_owned(),
         _ => format!(
-            "{waiting} placement groups wait for a disk in another failure domain: add one (plinth disk add){again}"
+            "{waiting} placement groups wait for a disk in its place: add the disk or the machine that plinth status \
+             asks for{again}"
         ),
     };
     Ok(match (moved, waiting) {

@@ -78,7 +78,7 @@ fn a_job_that_waits_says_for_what() {
         (JobKind::Rebalance, moving, "retention period"),
         (JobKind::Relocation, |scene| scene.map.disks[0].leaving = true, "a free failure domain"),
         (JobKind::Repack, |scene| scene.down(&["s1", "s2"]), "no open placement group"),
-        (JobKind::Encrypt, |scene| scene.down(&["s1", "s2", "s3"]), "writes to resume"),
+        (JobKind::Encrypt, |scene| scene.down(&["s1", "s2", "s3", "s4"]), "writes to resume"),
         (
             JobKind::Repair,
             |scene| {
