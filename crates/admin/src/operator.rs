@@ -190,9 +190,10 @@ pub fn refused(refusal: &Refusal) -> Error {
     Error::new(code, refusal.text.clone())
 }
 
-/// Finds a node by its name or its id.
+/// Finds a node by its name, or else by its id. A name such as `n7` may also be the id of another node.
 pub fn find_node<'a>(map: &'a ClusterMap, name: &str) -> Result<&'a NodeRecord, Error> {
-    map.nodes.iter().find(|node| node.name == name || node.node.to_string() == name).ok_or_else(|| {
+    let by_name = map.nodes.iter().find(|node| node.name == name);
+    by_name.or_else(|| map.nodes.iter().find(|node| node.node.to_string() == name)).ok_or_else(|| {
         let names: Vec<&str> = map.nodes.iter().map(|node| node.name.as_str()).collect();
         Error::new(ErrorCode::NotFound, format!("there is no node {name}; nodes are {}", names.join(", ")))
     })
