@@ -353,3 +353,14 @@ class TestPropertiesInOtherStores:
         rgw.old.acl = f"<Owner><ID>{owner}</ID></Owner><AccessControlList><Grant><Grantee>{grantee}</Grantee></Grant></AccessControlList>"
         assert reasons(rgw.run(wanted=9 if is_named else 0)) == ({"key": "it is moved without its ACL"} if is_named else {})
         assert rgw.keys() == ["key"]
+
+
+class TestFileOfSettings:
+    client = TestMoveIn.client
+
+    @pytest.mark.parametrize("line, words", [('secret_file = ""', "secret_file must name the file"), ("secret_file = old", "line 3: ")])
+    def test_a_mistake_is_named_with_its_setting_or_its_line(self, plinth, tmp_path, line, words):
+        file = tmp_path / "old.toml"
+        file.write_text(f'url = "https://127.0.0.1:1"\naccess_key = "A"\n{line}\n')
+        done = subprocess.run([plinth, "move-in", "sales", "--from", file, "--to", file], capture_output=True, text=True, timeout=60)
+        assert done.returncode != 0 and words in done.stderr, done.stderr

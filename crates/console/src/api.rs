@@ -150,7 +150,7 @@ impl Console {
             Work::SignIn | Work::ShowSession => Ok(describe((String::new(), session))),
             Work::SignOut => {
                 lock(&self.sessions).end(&caller.token);
-                *lock(&self.entrance) = crate::demo::Entrance::Closed;
+                lock(&self.entrance).leave();
                 Ok(describe((String::new(), session)))
             }
             Work::Prove => self.prove(caller, session, code).map(describe),

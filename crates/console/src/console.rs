@@ -139,7 +139,9 @@ impl Console {
 
     /// Returns the gateway under the console's own access key.
     pub(crate) fn gateway(&self) -> Result<&Objects, Refusal> {
-        self.objects.as_ref().ok_or_else(|| Refusal::not_found("the console's settings have no section s3"))
+        let lack = "the console has no gateway yet. Add a section [s3] with its URL and an access key to console.toml, and \
+                    restart the console: see \"Objects\" in docs/operations/console.md";
+        self.objects.as_ref().ok_or_else(|| Refusal::not_found(lack))
     }
 
     pub(crate) fn now_ms(&self) -> u64 {

@@ -16,7 +16,9 @@ pub enum Entrance {
     Open([u8; 32]),
     /// That of the session, which lasts as long as the demo.
     Entered([u8; 32]),
-    /// Every other console, and a demo's after signing out.
+    /// The session was ended.
+    Left,
+    /// Every other console.
     Closed,
 }
 
@@ -33,6 +35,13 @@ impl Entrance {
             (*self == Entrance::Open(sha256(secret.as_bytes()))).then(|| BASE64URL_NOPAD.encode(&draw::<32>()))?;
         *self = Entrance::Entered(sha256(token.as_bytes()));
         Some(token)
+    }
+
+    /// Ends the session of a demo.
+    pub fn leave(&mut self) {
+        if *self != Entrance::Closed {
+            *self = Entrance::Left;
+        }
     }
 
     /// Returns whether a token is that of the session.

@@ -46,7 +46,8 @@ pub struct Objects {
 fn check_bucket(bucket: &str) -> Result<(), Refusal> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-".contains(&byte);
     let is_name = (3..=63).contains(&bucket.len()) && bucket.bytes().all(is_plain);
-    if is_name { Ok(()) } else { Err(Refusal::invalid("that is no name of a bucket")) }
+    let rule = "a bucket's name has 3 to 63 lower-case letters, digits, dots and hyphens";
+    if is_name { Ok(()) } else { Err(Refusal::invalid(rule)) }
 }
 
 /// Makes a request for an object. Without a key it would be one for the bucket.
@@ -148,10 +149,17 @@ impl Objects {
         now_ms: u64,
     ) -> Result<Presigned, Refusal> {
         check_bucket(bucket)?;
-        // Without a key it would be a request for the bucket, and browsers take dots out of a path.
-        if !["GET", "PUT"].contains(&method) || key.is_empty() || key.split('/').any(|part| [".", ".."].contains(&part))
-        {
-            return Err(Refusal::invalid("a link has the method GET or PUT, and a key without the parts . and .."));
+        if !["GET", "PUT"].contains(&method) {
+            return Err(Refusal::invalid("a link has the method GET or PUT"));
+        }
+        // Without a key it would be a request for the bucket.
+        if key.is_empty() {
+            return Err(Refusal::invalid("the key is empty"));
+        }
+        if key.split('/').any(|part| [".", ".."].contains(&part)) {
+            return Err(Refusal::invalid(
+                "browsers remove . and .. between slashes from a path, so no link can reach this key. Use an S3 client for it",
+            ));
         }
         let reading = match (method, version) {
             ("GET", "") => "&response-content-disposition=attachment".into(),

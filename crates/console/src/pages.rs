@@ -110,7 +110,8 @@ fn frame(view: &View, session: &Value, (title, mut blocks): (String, Vec<Block>)
     let page = Page {
         language: view.language,
         title,
-        user: word(&session["name"]).into(),
+        // A demo offers neither a password nor signing out, after which nobody could sign in again.
+        user: if view.is_demo() { String::new() } else { word(&session["name"]).into() },
         menu: menu::groups(view),
         // Also where the cluster does not answer, so that a screen on the wall comes back with it.
         refreshes: view.refreshes && view.path == "/" && view.role > Some(Role::Agency),
@@ -216,7 +217,8 @@ pub async fn submit(mut view: View, operation: &Operation) -> Reply {
             return frame(&view, &session, door::form(&view, "password"), Some(&refusal));
         }
         (Err(refusal), id) => {
-            return match sharing::form(&view, id).or_else(|| requests::form(&view, id).map(Block::Form)) {
+            let form = sharing::form(&view, id).or_else(|| requests::form(&view, id).map(Block::Form));
+            return match form.or_else(|| buckets::creation(&view).filter(|_| id == "create_bucket")) {
                 Some(form) => frame(&view, &session, (view.t("Error", "Lỗi").into(), vec![form]), Some(&refusal)),
                 None => refused(&view, &session, &refusal, &back),
             };

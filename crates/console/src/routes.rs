@@ -3,7 +3,7 @@
 mod transfers;
 
 use crate::console::{Caller, Console};
-use crate::operations::{OPERATIONS, Operation, Parameters, ROOT};
+use crate::operations::{DOCUMENT_BYTES_MAX, OPERATIONS, Operation, Parameters, ROOT};
 use crate::page::{Language, assets};
 use crate::pages::{self, PAGES, Reply, View};
 use crate::refusal::Refusal;
@@ -164,7 +164,13 @@ async fn read(request: Request, is_browser: bool) -> (Parts, Result<Parameters, 
         let path = RawPathParams::from_request_parts(&mut head, &()).await.map_err(Refusal::invalid)?;
         let mut pairs: Vec<(String, String)> = path.iter().map(|(name, value)| (name.into(), value.into())).collect();
         let body = tokio::time::timeout(BODY_TIME_MAX, axum::body::to_bytes(body, BODY_BYTES_MAX)).await;
-        let body = body.map_err(Refusal::invalid)?.map_err(Refusal::invalid)?;
+        let body = body.map_err(Refusal::invalid)?.map_err(|error| {
+            Refusal::invalid(format!(
+                "a request may have {} KiB, and a policy in it {} KiB: {error}",
+                BODY_BYTES_MAX >> 10,
+                DOCUMENT_BYTES_MAX >> 10
+            ))
+        })?;
         match (head.method == Method::POST, head.uri.query()) {
             (false, query) => pairs.extend(form_urlencoded::parse(query.unwrap_or_default().as_bytes()).into_owned()),
             (true, Some(_)) => return Err(Refusal::invalid("the parameters of a POST are in its body")),

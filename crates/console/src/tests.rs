@@ -20,6 +20,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
+mod outage;
+
 const ORIGIN: &str = "https://console.example";
 const PASSWORD: &str = "Tr4m-xanh-bien";
 const MINUTE: u64 = 60_000;
@@ -31,6 +33,8 @@ struct Fake {
     now_ms: AtomicU64,
     has_roles: AtomicBool,
     standing: Mutex<Option<Standing>>,
+    /// The answer to every request, instead of the usual ones.
+    answer: Mutex<Option<Value>>,
 }
 
 impl Commands for Fake {
@@ -73,7 +77,9 @@ impl Commands for Fake {
             _ => Vec::new(),
         };
         lock(&self.ran).push(request);
-        Box::pin(async move { Ok(json!({"items": items, "code": "4+2", "used_bytes": 6, "usable_bytes": 100})) })
+        let usual = json!({"items": items, "code": "4+2", "used_bytes": 6, "usable_bytes": 100});
+        let answer = lock(&self.answer).clone().unwrap_or(usual);
+        Box::pin(async move { Ok(answer) })
     }
 }
 

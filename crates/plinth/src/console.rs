@@ -262,7 +262,8 @@ async fn lay_out(folder: &Path, url: &str, choice: &Choice) -> Result<Report, Er
     let text = format!(
         "It will listen on {host}:{port}; if that is no address of this machine, change `listen` in {0}.\n\
          Have browsers trust {authority:?}. Then, as the folder's owner:\n  plinth console user add NAME --role administrator --config {0}\n  \
-         plinth console serve --config {0}",
+         plinth console serve --config {0}\n\
+         To open buckets, it also needs a section [s3] in that file: see \"Objects\" in docs/operations/console.md",
         config.display()
     );
     Ok(Report::of(answers::ConsoleInit { config, url: url.into(), s3_ca: authority }, text))

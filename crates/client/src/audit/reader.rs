@@ -122,11 +122,19 @@ impl Reader<'_> {
                     all.values_mut()
                         .filter(|it| Writer::of(&it.row.stream) == Some(writer))
                         .for_each(|it| it.is_silent = true);
-                    silent.push(format!("{}: {why}", self.name_of(writer)));
+                    silent.push(self.silence_text(writer, &why));
                 }
             }
         }
         Ok((all.into_values().collect(), silent))
+    }
+
+    /// Says what a writer's silence means. The transport knows a node only by its id, which people don't.
+    fn silence_text(&self, writer: Writer, why: &str) -> String {
+        let name = self.name_of(writer);
+        let Writer::Node(node) = writer else { return format!("{name}: {why}") };
+        let why = why.replace(&format!("{node} "), &format!("{name} "));
+        format!("{name}: the node does not answer, so the records that it has not archived yet are missing ({why})")
     }
 
     async fn page(&self, writer: Writer, after: u64) -> Result<RecordsPage, Failure> {

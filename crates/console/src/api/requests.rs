@@ -91,7 +91,9 @@ fn check(operation: &Operation, given: &Parameters, now_ms: u64) -> Result<(), R
         () if text(given, "reason").len() > JOB_TEXT_BYTES_MAX => {
             format!("a reason has at most {JOB_TEXT_BYTES_MAX} bytes")
         }
-        () if json!(given).to_string().len() > PARAMETERS_BYTES_MAX => "the request is too long".to_owned(),
+        () if json!(given).to_string().len() > PARAMETERS_BYTES_MAX => {
+            format!("the request is too long: it may have {PARAMETERS_BYTES_MAX} bytes")
+        }
         () => return Ok(()),
     }))
 }

@@ -24,10 +24,11 @@ pub fn tabs(view: &View, prefix: &str) -> Block {
     ])
 }
 
-fn creation(view: &View) -> Option<Block> {
-    let form =
-        view.form("create_bucket", view.t("Create a bucket", "Tạo bucket"), &[]).filter(|_| view.has_gateway())?;
-    Some(Block::Form(form.with(Field::required("bucket", view.t("Name of the bucket", "Tên bucket")))))
+/// Returns the form for a new bucket. After a refusal it has the name that was typed.
+pub fn creation(view: &View) -> Option<Block> {
+    let form = view.form_to("/buckets", "create_bucket", view.t("Create a bucket", "Tạo bucket"), &[]);
+    let name = Field::required("bucket", view.t("Name of the bucket", "Tên bucket"));
+    Some(Block::Form(form.filter(|_| view.has_gateway())?.with(Field { value: view.get("bucket").into(), ..name })))
 }
 
 /// Returns the word for a class of data.
@@ -176,6 +177,12 @@ pub async fn list(view: &View) -> Content {
     let mut blocks =
         vec![search, parts, table_or(advice(view), title, heads, items(&buckets).iter().map(bucket).collect())];
     blocks.extend(notes.iter().flat_map(|notes| notes.remarks(view)));
+    if notes.is_some() && !view.has_gateway() {
+        blocks.push(Block::text(view.t(
+            "To open or create buckets here, add a section [s3] to console.toml, and restart the console.",
+            "Để mở hoặc tạo bucket tại đây, hãy thêm mục [s3] vào console.toml rồi khởi động lại bảng điều khiển.",
+        )));
+    }
     if let Some(form) = creation(view) {
         let whose = view.t(
             "A new bucket belongs to the account of the access key in use.",

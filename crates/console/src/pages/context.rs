@@ -108,6 +108,11 @@ impl View {
         (self.console.provider.is_some(), self.console.settings.grafana_url.as_deref())
     }
 
+    /// Returns whether this is the console of a demo, in which nobody has a password.
+    pub fn is_demo(&self) -> bool {
+        *crate::console::lock(&self.console.entrance) != crate::demo::Entrance::Closed
+    }
+
     /// Returns whether the console knows a gateway.
     pub fn has_gateway(&self) -> bool {
         self.console.objects.is_some()

@@ -52,6 +52,13 @@ pub fn form(view: &View, needs: &str) -> (String, Vec<Block>) {
             (view.t("Choose a new password", "Chọn mật khẩu mới"), vec![Block::text(rules), Block::Form(form)])
         }
         "key" => (view.t("Your access key", "Khóa truy cập của bạn"), key(view)),
+        _ if view.is_demo() => {
+            let how = view.t(
+                "A demo has no passwords. Open the link that it has printed. The link signs in one browser, once: for a new one, start the demo again.",
+                "Bản dùng thử không có mật khẩu. Hãy mở liên kết mà nó đã in ra. Liên kết chỉ dùng được một lần, trên một trình duyệt: để có liên kết mới, hãy khởi động lại bản dùng thử.",
+            );
+            (view.t("Sign in", "Đăng nhập"), vec![Block::text(how)])
+        }
         _ => {
             let title = view.t("Sign in", "Đăng nhập");
             let form = Form::of("sign_in", title, &[])

@@ -33,7 +33,14 @@ struct Rack {
     machines: Vec<Machine>,
 }
 
+/// The nodes of one machine, or all nodes of a rack that have a machine to themselves.
 struct Machine {
+    /// Empty for the latter.
+    host: String,
+    nodes: Vec<Node>,
+}
+
+struct Node {
     name: String,
     to: String,
     state: State,
@@ -101,22 +108,26 @@ fn bay(view: &View, disk: &Value) -> Bay {
     Bay { tone: state.tone, tenths: percent.unwrap_or(0).div_ceil(10), label }
 }
 
-fn machine(view: &View, node: &Value, disks: &[&Value]) -> Machine {
+fn drawn_node(view: &View, node: &Value, disks: &[&Value]) -> Node {
     let (name, state) = (word(&node["name"]), State::of(view.language, &node["state"]));
     let bays: Vec<Bay> = disks.iter().map(|disk| bay(view, disk)).collect();
     let has = |tone: &str| state.tone == tone || bays.iter().any(|bay| bay.tone == tone);
     let light = ["bad", "warn"].into_iter().find(|tone| has(tone)).unwrap_or(state.tone);
     let (to, roles) = (format!("/nodes/{}", encode(name)), roles(view, node));
-    Machine { name: name.into(), to, state, light, roles, fill: fill_text(disks), disks: bays }
+    Node { name: name.into(), to, state, light, roles, fill: fill_text(disks), disks: bays }
 }
 
 fn rack(view: &View, name: &str, nodes: &[&Value], of_node: &BTreeMap<&str, Vec<&Value>>) -> Rack {
-    let (mut machines, mut disks) = (Vec::new(), Vec::<&Value>::new());
+    let mut hosts = BTreeMap::<&str, Vec<Node>>::new();
+    let mut disks = Vec::<&Value>::new();
     for node in nodes {
         let own = of_node.get(word(&node["name"])).map_or(&[][..], Vec::as_slice);
-        machines.push(machine(view, node, own));
+        hosts.entry(word(&node["machine"])).or_default().push(drawn_node(view, node, own));
         disks.extend_from_slice(own);
     }
+    let mut machines = Vec::from_iter(hosts.into_iter().map(|(host, nodes)| Machine { host: host.into(), nodes }));
+    // The sort is stable, so the length puts 10.0.0.2 before 10.0.0.10.
+    machines.sort_by_key(|machine| machine.host.len());
     let counts = [(count(nodes), view.t("nodes", "nút")), (count(&disks), view.t("disks", "ổ đĩa"))];
     let is_sound = counts.iter().all(|((up, all), _)| up == all);
     let counts = counts.into_iter().filter(|((_, all), _)| *all > 0);
@@ -208,8 +219,8 @@ fn exchange(view: &View, disk: &Value, drives: &[&Value]) -> Vec<(&'static str, 
     let is_plain = |path: &&str| path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-_.".contains(&byte));
     let path = drives.first().and_then(|it| it["path"].as_str()).filter(is_plain).unwrap_or("FOLDER");
     let swap = view.t(
-        "Find the drive by its serial number, exchange it, and delete its line from /etc/fstab.",
-        "Tìm ổ theo số sê-ri, thay ổ mới và xóa dòng của ổ cũ trong /etc/fstab.",
+        "Take the drive's serial number and folder from this command, never from the disk's name. Exchange that drive, and delete the folder's line from /etc/fstab.",
+        "Lấy số sê-ri và thư mục của ổ từ lệnh này, không suy ra từ tên ổ đĩa. Thay đúng ổ đó và xóa dòng của thư mục trong /etc/fstab.",
     );
     let prepare = view.t("On its machine, prepare the new drive.", "Trên máy đó, chuẩn bị ổ mới.");
     let add = view.t("Add it to the node.", "Thêm ổ mới vào nút.");
@@ -257,7 +268,12 @@ fn remedy(view: &View, disk: &Value, drives: &[&Value]) -> Option<Block> {
     Some(Block::Part(Rendered::of(&Remedy { title, tone, steps })))
 }
 
-fn remedy_of_node(view: &View, name: &str) -> Block {
+/// Returns whether all disks of a node are declared lost or retired.
+fn is_given_up(disks: &[Value]) -> bool {
+    disks.iter().all(|disk| ["FAILED", "RETIRED"].contains(&word(&disk["state"])))
+}
+
+fn remedy_of_node(view: &View, name: &str, disks: &[Value]) -> Block {
     let start = view.t(
         "Check the machine and its network, and start the node. Its disks come back with it.",
         "Kiểm tra máy và mạng, rồi khởi động nút. Các ổ đĩa sẽ hoạt động lại cùng với nút.",
@@ -267,7 +283,21 @@ fn remedy_of_node(view: &View, name: &str) -> Block {
         "Chỉ khi máy đã hỏng hẳn mới thay thế các ổ đĩa của nó, để dữ liệu được dựng lại trên các ổ khác.",
     );
     let title = format!("{} {name}", view.t("Next steps for", "Việc cần làm với"));
-    let steps = vec![(start, String::new()), (give_up, String::new())];
+    let back = view.t(
+        "Its disks are given up. If the node comes back, take them back.",
+        "Các ổ đĩa của nút đã bị bỏ. Nếu nút hoạt động trở lại, hãy nhận lại chúng.",
+    );
+    let remove = view.t(
+        "Otherwise remove the node, once its data is rebuilt on other disks.",
+        "Nếu không, hãy loại bỏ nút sau khi dữ liệu đã được dựng lại trên các ổ khác.",
+    );
+    let steps = match disks {
+        [] => vec![(start, String::new())],
+        _ if is_given_up(disks) => {
+            vec![(back, format!("plinth disk return {name}")), (remove, format!("plinth node remove {name}"))]
+        }
+        _ => vec![(start, String::new()), (give_up, format!("plinth disk replace {name}"))],
+    };
     Block::Part(Rendered::of(&Remedy { title, tone: "bad", steps }))
 }
 
@@ -353,7 +383,7 @@ pub async fn node(view: &View) -> Content {
     let (traffic, period) = graphs::history(view, word(&found["node"]["name"])).await?;
     let has_role = |role: &str| items(&found["node"]["roles"]).iter().any(|it| word(it) == role);
     let mut blocks = vec![facts(view, &found)];
-    blocks.extend((found["node"]["state"] == "DOWN").then(|| remedy_of_node(view, name)));
+    blocks.extend((found["node"]["state"] == "DOWN").then(|| remedy_of_node(view, name, items(&found["disks"]))));
     blocks.extend(warnings::of_node(view, &found["problems"]));
     if has_role("storage") {
         blocks.extend(disks(view, items(&found["disks"]), &drives));

@@ -13,10 +13,14 @@ pub fn of(part: &Value, whole: &Value) -> Cell {
 
 fn verdict(view: &View, status: &Value) -> Block {
     let health = State::of(view.language, &status["health"]);
+    let works = |field: &str, is_partial: bool| match status[field] == true && is_partial {
+        true => Cell::Text(view.t("partly", "một phần").into()),
+        false => yes_or_no(view, &status[field]),
+    };
     let facts = vec![
         (view.t("Health", "Tình trạng"), Cell::Text(health.word().into())),
-        (view.t("Reads work", "Đọc được"), yes_or_no(view, &status["reads"])),
-        (view.t("Writes work", "Ghi được"), yes_or_no(view, &status["writes"])),
+        (view.t("Reads work", "Đọc được"), works("reads", status["reads_partly"] == true)),
+        (view.t("Writes work", "Ghi được"), works("writes", status["silent_shards"].as_u64() > Some(0))),
         (view.t("Confirmed by a majority", "Được đa số xác nhận"), yes_or_no(view, &status["authoritative"])),
     ];
     Block::Verdict(health.tone, facts)
@@ -123,7 +127,8 @@ pub async fn page(view: &View) -> Content {
     let grafana = view.t("Dashboards in Grafana", "Bảng điều khiển Grafana");
     blocks.extend(view.links().1.map(|url| Block::Line(vec![Cell::link(grafana, url)])));
     blocks.extend(changes_before(view, &status));
-    blocks.extend([Block::Heading(view.t("Repair", "Sửa chữa")), repair(view, &status)]);
+    blocks.push(Block::Heading(view.t("Repair", "Sửa chữa")));
+    blocks.extend(repair(view, &status));
     blocks.extend(backups(view, &status));
     let facts = Block::Facts(vec![
         (view.t("Objects", "Đối tượng"), Cell::of(&status["objects"])),

@@ -4,6 +4,7 @@
 use super::context::{View, items, word};
 use crate::page::{Block, Language, Rendered, State};
 use askama::Template;
+use plinth_diagnostics::health::verdict::DOMAIN_DOWN;
 use serde_json::Value;
 
 /// A code and its Vietnamese title on each line.
@@ -29,6 +30,9 @@ struct Notice<'a> {
     text: &'a str,
     /// The command to run.
     next: &'a str,
+    /// Of a failure domain that is down: the names of its nodes, and the codes and words of the warnings about them.
+    nodes: String,
+    folded: Vec<(&'a str, &'a str)>,
 }
 
 fn vietnamese(code: &str) -> Option<&'static str> {
@@ -44,22 +48,35 @@ fn block(view: &View, name: &'static str, notices: Vec<Notice<'_>>) -> Block {
     Block::Part(Rendered::of(&Notices { language: view.language, name, notices }))
 }
 
-/// Shows why a cluster is not OK.
+fn notice<'a>(view: &View, reason: &'a Value) -> Notice<'a> {
+    Notice {
+        tone: State::of(view.language, &reason["severity"]).tone,
+        badge: match reason["severity"] == "CRITICAL" {
+            true => view.t("Critical", "Nghiêm trọng"),
+            false => view.t("Warning", "Cảnh báo"),
+        },
+        code: word(&reason["code"]),
+        title: translation(view, &reason["code"]).unwrap_or_default(),
+        text: word(&reason["text"]),
+        next: word(&reason["next"]),
+        ..Notice::default()
+    }
+}
+
+/// Shows why a cluster is not OK. A failure domain that is down comes first, with the warnings about its nodes folded below.
 pub fn reasons(view: &View, status: &Value) -> Vec<Block> {
-    let notices: Vec<_> = items(&status["reasons"])
-        .iter()
-        .map(|it| Notice {
-            tone: State::of(view.language, &it["severity"]).tone,
-            badge: match it["severity"] == "CRITICAL" {
-                true => view.t("Critical", "Nghiêm trọng"),
-                false => view.t("Warning", "Cảnh báo"),
-            },
-            code: word(&it["code"]),
-            title: translation(view, &it["code"]).unwrap_or_default(),
-            text: word(&it["text"]),
-            next: word(&it["next"]),
-        })
-        .collect();
+    let all = items(&status["reasons"]);
+    let mut notices = Vec::new();
+    for domain in items(&status["down_domains"]) {
+        let own = all.iter().filter(|reason| reason["down_domain"] == domain["name"]);
+        let (outages, parts): (Vec<&Value>, Vec<&Value>) = own.partition(|reason| reason["code"] == DOMAIN_DOWN);
+        notices.extend(outages.first().map(|outage| Notice {
+            nodes: Vec::from_iter(items(&domain["nodes"]).iter().map(word)).join(", "),
+            folded: parts.iter().map(|part| (word(&part["code"]), word(&part["text"]))).collect(),
+            ..notice(view, outage)
+        }));
+    }
+    notices.extend(all.iter().filter(|reason| reason["down_domain"].is_null()).map(|reason| notice(view, reason)));
     let name = view.t("Warnings", "Cảnh báo của cụm");
     let none =
         view.t("The cluster has no warning. There is nothing to do.", "Cụm không có cảnh báo nào. Không cần làm gì.");
@@ -72,7 +89,7 @@ pub fn of_node(view: &View, problems: &Value) -> Option<Block> {
     for problem in items(problems).iter().map(word) {
         let (code, text) = problem.split_once(' ').filter(|it| vietnamese(it.0).is_some()).unwrap_or(("", problem));
         let title = translation(view, &Value::from(code)).unwrap_or_default();
-        notices.push(Notice { tone: "warn", badge: name, code, title, text, next: "" });
+        notices.push(Notice { tone: "warn", badge: name, code, title, text, ..Notice::default() });
     }
     (!notices.is_empty()).then(|| block(view, name, notices))
 }
@@ -82,8 +99,16 @@ pub fn layout(view: &View, status: &Value) -> Block {
     let badge = view.t("Failure domains", "Miền lỗi");
     let mut notices = vec![match status["needed_domain"].as_str() {
         Some(text) => {
-            let title = view.t("", "Có một miền lỗi mà nếu mất thì việc ghi sẽ dừng");
-            Notice { tone: "warn", badge, title, text, ..Notice::default() }
+            let title = view.t("", "Có một miền lỗi mà nếu mất thì việc ghi, hoặc cả việc đọc, sẽ dừng");
+            let next = word(&status["needed_domain_remedy"]);
+            Notice { tone: "warn", badge, title, text, next, ..Notice::default() }
+        }
+        None if status["writes"] == false || !items(&status["down_domains"]).is_empty() => {
+            let title = view.t(
+                "With all nodes and disks in service, the layout tolerates the loss of any one failure domain",
+                "Khi mọi nút và ổ đĩa đều hoạt động, bố trí này chịu được việc mất một miền lỗi bất kỳ",
+            );
+            Notice { tone: "warn", badge, title, ..Notice::default() }
         }
         None => {
             let title = view.t(

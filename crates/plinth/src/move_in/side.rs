@@ -89,7 +89,19 @@ impl Side {
         let wrong = |text: &str| Error::new(ErrorCode::Configuration, format!("{}: {text}", path.display()));
         let text = files::read_text(path).map_err(|error| file_error(path, error))?;
         // The error's full text would quote the line, which may hold a secret.
-        let file: File = toml::from_str(&text).map_err(|error| wrong(error.message()))?;
+        let file: File = toml::from_str(&text).map_err(|error| match error.span().filter(|span| span.end > 0) {
+            Some(span) => {
+                let line = text.bytes().take(span.start).filter(|byte| *byte == b'\n').count() + 1;
+                wrong(&format!("line {line}: {}", error.message()))
+            }
+            None => wrong(error.message()),
+        })?;
+        if file.secret_file.file_name().is_none() {
+            return Err(wrong("secret_file must name the file that holds the secret key"));
+        }
+        if file.ca_certificate.as_ref().is_some_and(|path| path.file_name().is_none()) {
+            return Err(wrong("ca_certificate must name a file, or be left out"));
+        }
         let secret_file = path.with_file_name(&file.secret_file);
         let secret = files::read_access_secret(&secret_file).map_err(|error| file_error(&secret_file, error))?;
         let mut settings = Settings::new(&file.url, &file.access_key, &secret);

@@ -16,6 +16,7 @@ const PHRASES: &[(&str, &str, &str)] = &[
     ("put object", "Write an object", "Ghi đối tượng"),
     ("get object", "Read an object", "Đọc đối tượng"),
     ("set state", "Change the state of a node or disk", "Đổi trạng thái nút hoặc ổ đĩa"),
+    ("set domain", "Name the rack of a machine", "Khai báo tủ rack của máy"),
     ("cordon", "Cordon a node", "Ngừng ghi mới vào nút"),
     ("uncordon", "Uncordon a node", "Cho nút nhận ghi trở lại"),
     ("approve", "Approve a proposal", "Phê duyệt đề xuất"),
