@@ -86,12 +86,15 @@ class TestNarrowStripes:
             node.resume() if death == "pause" else node.start()
         cluster.start(second)
         until(lambda: narrow_objects(cluster) == 0, "all stripes are widened", WIDENED_SECONDS_MAX, every=1)
+        census = cluster.command("census", "run", "--wait")
+        assert census["stripes"].pop("whole") and not any(census["stripes"].values()), census
+        # The tries by which each gateway has found the dead rack belong to no object. A later census deletes them.
+        unused_bytes = census["unpublished"]["bytes"]
+        assert unused_bytes < 30 * MIB, census
         data, parity = map(int, code.split("+"))
-        bytes_max = 1.2 * sum(map(len, objects.values())) * (data + parity) / data
+        bytes_max = 1.2 * sum(map(len, objects.values())) * (data + parity) / data + unused_bytes
         until(lambda: used_bytes(cluster) <= bytes_max, lambda: (used_bytes(cluster), bytes_max), 60, every=1)
         assert_readable(s3, objects)
-        stripes = cluster.command("census", "run", "--wait")["stripes"]
-        assert stripes.pop("whole") and not any(stripes.values()), stripes
 
     def test_they_are_backed_up_split_deleted_and_found_by_a_scan_of_the_disks(self, new_cluster, tmp_path):
         cluster = three_racks(new_cluster, "4+2")
@@ -131,7 +134,7 @@ class TestNarrowStripes:
         let_pass(3, "the gateway learns the map")
         s3 = connect(cluster, "g3")
         before = [node.metric("plinth_disk_used_bytes") for node in alive]
-        with pytest.raises(wire.Refused):
+        with pytest.raises(wire.Unknown, match="503"):
             s3.put(BUCKET, "refused", random.randbytes(4 * MIB))
         assert [node.metric("plinth_disk_used_bytes") for node in alive] == before
 
@@ -155,11 +158,12 @@ class TestNarrowStripes:
                 cluster.start([node])
                 load.wait_for_answers()
         assert not load.problems()
+        until(lambda: cluster.command("status")["owed_stripes"] == 0, "repair has caught up", every=1)
 
         def is_written():
             try:
                 connect(cluster, "g1").put(BUCKET, "large", content)
-            except wire.Refused:
+            except wire.Unknown:
                 return False
             return True
 

@@ -300,6 +300,8 @@ pub(super) fn read_only_disk(run: &mut Run) -> Result<()> {
 pub(super) fn rack_loss(run: &mut Run) -> Result<()> {
     write_marked(run, "marked")?;
     // More nodes than the code bears losses. A founded node's domain has its name.
+    // The status warns that the other nodes' racks are unnamed.
+    run.expected = vec!["L405"];
     let first = run.pick(Role::Storage);
     let elsewhere = run.pick_but(Role::Storage, &first);
     let rack = vec![run.join(Role::Storage, Some(&first))?, run.join(Role::Storage, Some(&first))?, first];

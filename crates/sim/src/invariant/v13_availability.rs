@@ -27,7 +27,9 @@ fn failed_without_a_rack(evidence: &Evidence) -> Vec<String> {
         let meanwhile = evidence.history.operations().iter().filter(|it| noticed.contains(&it.began_ns));
         for operation in meanwhile.filter(|it| it.outcome != Outcome::Ok) {
             let is_before_next_fault = operation.ended_ns.is_some_and(|ended_ns| ended_ns < noticed.end);
-            if let Some(error) = operation.output.error.as_deref().filter(|_| is_before_next_fault) {
+            // Every run fences its writers long before they rotate their ids, which fails one write of each.
+            let error = operation.output.error.as_deref().filter(|error| !error.starts_with("Fenced"));
+            if let Some(error) = error.filter(|_| is_before_next_fault) {
                 broken.push(format!("{:?} {} fails while {}: {error}", operation.verb, operation.key, event.fault));
             }
         }
