@@ -790,6 +790,8 @@ fn a_gateway_that_asked_nobody_judges_by_the_map() {
     scene.state("s2", State::Down);
     assert!(scene.verdict().writes(), "groups without one of them need only four");
     scene.state("s3", State::Suspect);
+    assert!(scene.verdict().writes(), "narrow stripes skip two of them");
+    scene.state("s4", State::Down);
     assert!(!scene.verdict().writes() && scene.verdict().reads());
 }
 

@@ -110,7 +110,7 @@ fn full_disks_are_never_skipped() {
     let mut scene = without_rack3(5, 4);
     scene.map.disks[0].used_bytes = Some(850);
     assert!(scene.verdict().writes());
-    assert_eq!(stops(&scene, "s2").0, ["writes"]);
+    assert!(stops(&scene, "s2").0.is_empty(), "a fourth slot is skipped, and the quorum does without the full disk");
     scene.map.disks[1].used_bytes = Some(850);
     assert!(!scene.verdict().writes());
 }
