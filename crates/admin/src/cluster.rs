@@ -9,6 +9,7 @@ pub(crate) mod layout;
 pub(crate) mod nodes;
 pub(crate) mod placement;
 pub(crate) mod pools;
+pub(crate) mod racks;
 pub mod requests;
 pub(crate) mod shards;
 pub(crate) mod upgrade;

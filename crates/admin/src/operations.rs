@@ -7,7 +7,7 @@
 use crate::bucket::{answers::*, list as buckets, quotas, requests::*, single, snapshots};
 use crate::cluster::feature::require;
 use crate::cluster::{
-    answers::*, certificates, disks, layout, nodes, placement, pools, requests::*, shards, upgrade, voters,
+    answers::*, certificates, disks, layout, nodes, placement, pools, racks, requests::*, shards, upgrade, voters,
 };
 use crate::events::{answers::*, queues, requests::*};
 use crate::gc::{answers::*, condemned, requests::*, status as gc};
@@ -121,10 +121,11 @@ operations! { operator, it:
         ShowNode => Node, nodes::show(operator, &it.name);
         CordonNode => NodeChange, nodes::cordon(operator, &it.name, Some(&it.reason), it.lasts);
         UncordonNode => NodeChange, nodes::cordon(operator, &it.name, None, None);
+        SetDomain => DomainChange, racks::set_domain(operator, it);
         StopNode => NodeChange, nodes::demo_node(operator, AdminRequest::StopNode(it.name.clone()));
         StartNode => NodeChange, nodes::demo_node(operator, AdminRequest::StartNode(it.name.clone()));
         CheckStop => StopCheck, stripes::stop_check(operator, &it.names);
-        RemoveNode => NodeChange, disks::node_remove(operator, &it.name);
+        RemoveNode => NodeChange, disks::node_remove(operator, &it.name, &it.more);
         DenyNode => NodeChange, certificates::node_deny(operator, &it.name, true, it.lasts);
         UndenyNode => NodeChange, certificates::node_deny(operator, &it.name, false, None);
 
@@ -132,12 +133,12 @@ operations! { operator, it:
         ShowDisk => Disk, disks::show(operator, &it.name);
         CorruptDisk => DiskChange, corrupt::corrupt(operator, &it.name, it.part, it.count);
         AddDisk => DiskChange, disks::add(operator, &it.node, &it.path, it.create);
-        ReplaceDisk => DiskChange, disks::replace(operator, &it.name);
+        ReplaceDisk => DiskChange, disks::replace(operator, it.name.as_deref(), it.domain.as_deref());
         Drain => DiskChange, disks::drain(operator, it);
         RetireDisk => DiskChange, disks::retire(operator, &it.name, it.confirm.as_deref());
         LocateDisk => DiskPlace, disks::locate(operator, &it.name);
         WipeDisk => DiskChange, disks::wipe(operator, &it.name, it.confirm.as_deref());
-        ReturnDisk => DiskChange, disks::change(operator, &it.name, AdminRequest::ReturnDisk(it.name.clone()));
+        ReturnDisk => DiskChange, disks::take_back(operator, it.name.as_deref(), it.domain.as_deref());
 
         ListShards => ShardList, shards::list(operator);
         SplitShard => ShardSplit, shards::split(operator, it);

@@ -30,7 +30,7 @@ const VALUE_BYTES_MAX: usize = 2_048;
 /// The parameter that holds a policy.
 pub const DOCUMENT: &str = "document";
 /// Its longest value, in bytes: the limit of a bucket policy.
-const DOCUMENT_BYTES_MAX: usize = 20 << 10;
+pub const DOCUMENT_BYTES_MAX: usize = 20 << 10;
 /// Changes of the cluster that are shown.
 const CHANGES_MAX: u32 = 50;
 /// Audit records that are shown.
@@ -348,7 +348,7 @@ pub const OPERATIONS: &[Operation] = operations! {
         command!("disk show", it => cluster::ShowDisk { name: it.text("name") });
     replace_disk: "POST /disks/{name}/replace", "confirm!", Some(Operator), Guarded, DiskChange,
         "Gives up a disk that is down, so that what it held is rebuilt.",
-        command!("disk replace", it => cluster::ReplaceDisk { name: it.text("name") });
+        command!("disk replace", it => cluster::ReplaceDisk { name: Some(it.text("name")), domain: None });
     site: "GET /site", "", Some(Technical), Unguarded, SiteStatus,
         "Whether the standby site could take over, and what it lacks.",
         command!("site status", _ => ShowSite { keys: false });
@@ -744,10 +744,11 @@ impl Operation {
     /// Refuses parameters that it does not have, and the lack of one that it needs.
     pub fn check(&self, given: &Parameters) -> Result<(), Refusal> {
         for (name, value) in given {
+            let bytes_max = if name == DOCUMENT { DOCUMENT_BYTES_MAX } else { VALUE_BYTES_MAX };
             match self.parameters().find(|parameter| parameter.name == name) {
                 None => return Err(Refusal::invalid(format!("{} has no parameter {name}", self.id))),
-                Some(_) if value.len() > if name == DOCUMENT { DOCUMENT_BYTES_MAX } else { VALUE_BYTES_MAX } => {
-                    return Err(Refusal::invalid(format!("{name} is too long")));
+                Some(_) if value.len() > bytes_max => {
+                    return Err(Refusal::invalid(format!("{name} is too long: it may have {bytes_max} bytes")));
                 }
                 Some(it) if it.is_flag && value != "true" && value != "false" => {
                     return Err(Refusal::invalid(format!("{name} is true or false")));

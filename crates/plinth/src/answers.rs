@@ -238,6 +238,22 @@ pub struct ClusterInit {
     pub access_key: String,
     pub secret_key: String,
     pub profile: PathBuf,
+    /// The racks; empty for a cluster on one computer without `--domains`.
+    pub domains: Vec<LaidDomain>,
+    /// Racks that are unnamed, or have a majority of the voters.
+    pub domain_warnings: Vec<String>,
+    /// A code with more usable capacity that also survives a rack and one more disk.
+    pub cheaper_code: Option<String>,
+}
+
+/// A failure domain of the new cluster.
+#[derive(Default, Serialize, JsonSchema)]
+pub struct LaidDomain {
+    pub name: String,
+    /// Their addresses; the nodes' names in a cluster on one computer.
+    pub machines: Vec<String>,
+    /// The names of its metadata nodes.
+    pub voters: Vec<String>,
 }
 
 /// A node of the new cluster.
@@ -260,6 +276,10 @@ pub struct Joined {
     /// Files that its KMS needs first.
     pub lacking: Vec<PathBuf>,
     pub s3: Option<String>,
+    /// Its failure domain.
+    pub domain: String,
+    /// Set if other machines share racks, and this one's rack is unnamed.
+    pub warning: Option<String>,
 }
 
 /// The answer of `plinth config check`.
@@ -429,6 +449,24 @@ pub struct Size {
     pub nvme_code: Option<String>,
     /// What that pool holds of objects of 64 KiB.
     pub nvme_objects: Option<u64>,
+    /// The time to rebuild a full disk as the drives and the objects' size suggest it. No other figure depends on it.
+    pub by_drives: plinth_admin::health::rebuild_speed::RebuildEstimate,
+    /// With `--domains`: the chosen code, and the usual codes that survive the loss of a rack.
+    pub codes: Vec<SizedCode>,
+}
+
+/// What a code gives on the racks of a planned cluster.
+#[derive(Serialize, JsonSchema)]
+pub struct SizedCode {
+    #[schemars(extend("pattern" = CODE))]
+    pub code: String,
+    pub usable_bytes: u64,
+    /// The most fragments of a stripe in one rack.
+    pub fragments_per_domain: usize,
+    /// How many more disks may be lost after any one rack; null if the loss of a rack loses data.
+    pub spare_disks: Option<usize>,
+    /// Whether writes go on without any one rack, if the voters that are left are a majority.
+    pub writes_without_domain: bool,
 }
 
 /// The answer of `plinth bench drive`.

@@ -1,17 +1,23 @@
 //! `plinth init`: creates the files of a new cluster: certificates, configuration, the founding record and the first
 //! access key.
 
+pub mod codes;
 pub mod https;
 mod keys;
 mod machines;
 pub mod nvme;
+mod plan;
+mod racks;
 pub mod shards;
-mod spread;
+pub mod spread;
+
+pub use plan::{Plan, PlannedNode};
 
 use crate::answers;
 use crate::profile::{PROFILE_FILE, Profile};
 use clap::{Args, Subcommand};
 use https::Https;
+use plan::Racks;
 use plinth_admin::report::Report;
 use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_iam::kms::SecretKey;
@@ -20,7 +26,6 @@ use plinth_journal::Host;
 use plinth_local::files;
 use plinth_local::quantities::{Unit, duration};
 use plinth_node::cluster::founding;
-use plinth_node::config::inheritance::Inheritance;
 use plinth_node::config::*;
 use plinth_protocol::cluster::map::*;
 use plinth_protocol::cluster::pools::PoolId;
@@ -32,7 +37,7 @@ use plinth_state::cluster::placement;
 use plinth_storage::FormatConfig;
 use plinth_transport::Identity;
 use plinth_transport::authority::Authority;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -140,7 +145,10 @@ pub struct ClusterArgs {
     /// First port; each node takes one or two. Gateways' S3 ports come first.
     #[arg(long, default_value_t = 9100)]
     base_port: u16,
-    /// Code of new stripes as K+M; without it, by the number of storage nodes.
+    /// Racks to try: the nodes of each role are dealt in turn to rack1, rack2 and so on. Without it, each node is a failure domain.
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=NODES_MAX))]
+    domains: Option<u64>,
+    /// Code of new stripes as K+M; without it, by the number of storage nodes, or of racks.
     #[arg(long)]
     code: Option<Code>,
     /// Segment size of the disks in MiB.
@@ -193,82 +201,6 @@ pub fn require_disks(disks: &[PathBuf]) -> Result<(), Error> {
             );
             Err(Error::new(ErrorCode::NoFolder, text))
         }
-    }
-}
-
-/// One node to lay out.
-#[derive(Debug, Clone)]
-pub struct PlannedNode {
-    /// Its name.
-    pub name: String,
-    /// Its roles.
-    pub roles: Vec<RoleName>,
-    /// Node-to-node socket.
-    pub listen: SocketAddr,
-    /// S3 socket of gateways.
-    pub s3: Option<SocketAddr>,
-    /// Observability socket.
-    pub health: SocketAddr,
-    /// Disk folders.
-    pub disks: Vec<PathBuf>,
-    /// How many of them, at the end, are for the NVMe pool.
-    pub nvme_disks: usize,
-}
-
-/// A cluster to lay out.
-#[derive(Debug, Clone)]
-pub struct Plan {
-    /// The cluster's name.
-    pub name: String,
-    /// Folder that gets one folder a node.
-    pub folder: PathBuf,
-    /// Its nodes.
-    pub nodes: Vec<PlannedNode>,
-    /// How many object shards it has.
-    pub shards: u64,
-    /// Code of new stripes.
-    pub code: Code,
-    /// Largest fragment in bytes.
-    pub fragment_bytes_max: u32,
-    /// Cache of each metadata node in bytes.
-    pub cache_bytes: u64,
-    /// Segment size in bytes.
-    pub segment_bytes: u64,
-    /// Bytes that each disk may take; 0 = what its file system has.
-    pub capacity_bytes: u64,
-    /// How long deleted data is kept, in seconds.
-    pub deferred_delete_seconds: u64,
-    /// How long nodes' certificates are valid.
-    pub certificate_life: Duration,
-    /// The security profile and the KMS.
-    pub keys: Inheritance,
-    /// How its gateways are reached.
-    pub https: Https,
-    /// The failure domain of each node, if the nodes are for other machines. They format their disks themselves then.
-    pub domains: BTreeMap<String, String>,
-}
-
-impl Plan {
-    fn is_for_other_machines(&self) -> bool {
-        !self.domains.is_empty()
-    }
-
-    /// Returns the failure domains that have disks for the NVMe pool. The disks of an only node are its domains.
-    fn nvme_domains(&self) -> usize {
-        let with = self.nodes.iter().filter(|node| node.nvme_disks > 0);
-        match Vec::from_iter(self.nodes.iter().filter(|node| !node.disks.is_empty()))[..] {
-            [only] => only.nvme_disks,
-            _ => BTreeSet::from_iter(with.map(|node| self.domains.get(&node.name).unwrap_or(&node.name))).len(),
-        }
-    }
-
-    /// Returns the nodes whose disks are formatted here.
-    fn nodes_here(&self) -> &[PlannedNode] {
-        if self.is_for_other_machines() { &[] } else { &self.nodes }
-    }
-
-    fn operators_folder(&self) -> PathBuf {
-        self.folder.join("admin")
     }
 }
 
@@ -352,19 +284,20 @@ fn plan_single(args: SingleArgs) -> Result<Plan, Error> {
         certificate_life: args.certificate_lifetime,
         keys: args.keys.settings()?,
         https: Https::Off,
-        domains: BTreeMap::new(),
+        domains: Racks::default(),
     })
 }
 
 fn plan_machines(description: &machines::Description, base: &Path) -> Result<Plan, Error> {
     let (code, (https, keys)) = (description.check()?, description.options(base));
-    let (mut nodes, mut domains) = (Vec::new(), BTreeMap::new());
+    let mut nodes = Vec::new();
+    let mut domains = Racks { unnamed: description.unnamed(), are_elsewhere: true, ..Racks::default() };
     for (role, letter, offset) in [(RoleName::Gateway, 'g', 1), (RoleName::Meta, 'm', 11), (RoleName::Storage, 's', 21)]
     {
         for (index, machine) in description.machine.iter().enumerate().filter(|(_, it)| it.roles.contains(&role)) {
             let socket = |host, offset| SocketAddr::new(host, description.port.unwrap_or(9000) + offset);
             let name = format!("{letter}{}", index + 1);
-            domains.insert(name.clone(), description.domain(index));
+            domains.of_node.insert(name.clone(), description.domain(index));
             nodes.push(PlannedNode {
                 name,
                 roles: vec![role],
@@ -398,7 +331,11 @@ fn plan_cluster(args: ClusterArgs) -> Result<Plan, Error> {
     if ![1, 3, 5].contains(&args.meta) {
         return Err(usage("--meta is 1, 3 or 5: an even number of voters bears no more losses"));
     }
-    let code = args.code.unwrap_or(Code::for_domains(args.storage as usize));
+    if args.domains.is_some_and(|domains| domains > args.storage) {
+        return Err(usage("--domains is at most --storage: each rack needs a storage node"));
+    }
+    let domain_count = args.domains.filter(|domains| *domains > 1).unwrap_or(args.storage);
+    let code = args.code.unwrap_or(Code::for_domains(domain_count as usize));
     let mut ports = args.base_port..=u16::MAX;
     let mut next = |host: IpAddr| {
         ports.next().map(|port| SocketAddr::new(host, port)).ok_or(usage("--base-port leaves too few ports"))
@@ -433,6 +370,7 @@ fn plan_cluster(args: ClusterArgs) -> Result<Plan, Error> {
     Ok(Plan {
         name: args.name,
         folder,
+        domains: args.domains.map(|count| Racks::dealt(&nodes, count)).unwrap_or_default(),
         nodes,
         shards: args.shards,
         code,
@@ -444,7 +382,6 @@ fn plan_cluster(args: ClusterArgs) -> Result<Plan, Error> {
         certificate_life: args.certificate_lifetime,
         keys: args.keys.settings()?,
         https: args.https.settings()?,
-        domains: BTreeMap::new(),
     })
 }
 
@@ -569,7 +506,7 @@ fn found_map(plan: &Plan, cluster: ClusterId, disks: Vec<DiskRecord>) -> Result<
             address: node.listen.to_string(),
             incarnation: Incarnation(1),
             state: State::Up,
-            domain: plan.domains.get(&node.name).unwrap_or(&node.name).clone(),
+            domain: plan.domains.of(node).to_owned(),
             version: Some(env!("CARGO_PKG_VERSION").into()),
             public_key: None,
         })
@@ -750,6 +687,8 @@ fn report(plan: &Plan, laid: &Laid) -> Report {
     let shards_text =
         if plan.shards == 1 { "1 object shard".to_owned() } else { format!("{} object shards", plan.shards) };
     let mut text = format!("Cluster {}: {nodes_text}, {shards_text}, code {}\n", plan.name, plan.code);
+    let racks = racks::Summary::of(plan);
+    text.push_str(&racks.table());
     let scheme = if matches!(plan.https, Https::Off) { "http" } else { "https" };
     let (mut nodes, url) = (Vec::new(), |address| format!("{scheme}://{address}"));
     for (node, file) in &laid.nodes {
@@ -781,9 +720,10 @@ fn report(plan: &Plan, laid: &Laid) -> Report {
     if plan.code.m == 0 {
         text.push_str(&format!("{}\n", NO_REDUNDANCY));
     }
-    let machine = |node: &PlannedNode| (plan.domains.get(&node.name).unwrap_or(&node.name).clone(), node.disks.len());
-    let warning = spread::warning(&spread::candidates(plan.nodes.iter().map(machine)), plan.code);
+    let warning = spread::warning(&spread::of_plan(plan), plan.code);
     text.extend(warning.iter().filter(|_| plan.code.m > 0).map(|warning| format!("WARNING      {warning}\n")));
+    text.extend(racks.warnings.iter().map(|warning| format!("WARNING      {warning}\n")));
+    text.extend(racks.advice.iter().map(|advice| format!("Cheaper code {advice}\n")));
     let answer = answers::ClusterInit {
         cluster: plan.name.clone(),
         code: plan.code.to_string(),
@@ -795,6 +735,9 @@ fn report(plan: &Plan, laid: &Laid) -> Report {
         profile: laid.profile.clone(),
         warning,
         s3_ca: authority.map(|folder| folder.join(https::AUTHORITY_FILE)),
+        domains: racks.domains,
+        domain_warnings: racks.warnings,
+        cheaper_code: racks.cheaper_code.map(|code| code.to_string()),
     };
     Report::of(answer, text)
 }

@@ -18,6 +18,7 @@ use plinth_node::config::*;
 use plinth_protocol::meta::*;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::*;
+use plinth_state::cluster::racks;
 use plinth_transport::authority::{Authority, NodeCertificate, NodeKey};
 use plinth_transport::certificate::Fingerprint;
 use plinth_transport::{Call, call_joining};
@@ -71,7 +72,7 @@ pub struct JoinArgs {
     /// Observability socket, which asks nobody for credentials: ADDRESS:PORT.
     #[arg(long)]
     health: SocketAddr,
-    /// Failure domain, by default the node's name.
+    /// Failure domain: the rack that the machine stands in. Without it, the node counts as a rack of its own.
     #[arg(long)]
     domain: Option<String>,
     /// Segment size of new disks in MiB.
@@ -132,8 +133,10 @@ pub async fn run(mut args: JoinArgs) -> Result<Report, Error> {
         .s3
         .map(|address| format!("S3 endpoint  http://{address}   (for HTTPS: plinth cert s3)\n"))
         .unwrap_or_default();
+    let warning = rack_warning(&admitted);
+    let warning_line = warning.as_ref().map(|warning| format!("WARNING: {warning}\n")).unwrap_or_default();
     let text = format!(
-        "Joined {} as {} ({}). Start it:\n  plinth server --config {}\n{s3}{notes}",
+        "Joined {} as {} ({}). Start it:\n  plinth server --config {}\n{s3}{notes}{warning_line}",
         admitted.map.name,
         admitted.node.name,
         admitted.node.node,
@@ -145,9 +148,23 @@ pub async fn run(mut args: JoinArgs) -> Result<Report, Error> {
         id: admitted.node.node.0,
         config: file,
         lacking,
+        domain: admitted.node.domain.clone(),
+        warning,
         s3: args.s3.map(|address| format!("http://{address}")),
     };
     Ok(Report::of(answer, text))
+}
+
+/// Returns a warning if other machines share racks, and the new node's machine has none.
+fn rack_warning(admitted: &JoinReply) -> Option<String> {
+    let machine = racks::machine_of(&admitted.map, admitted.node.node);
+    let node = racks::unnamed(&admitted.map).into_iter().find(|node| machine.contains(node))?;
+    Some(format!(
+        "{} has no named rack, although other machines share racks. It counts as a failure domain of its own, so the loss \
+         of its real rack can lose data. Before the next layout plan, name the rack on an operator's machine: plinth {}",
+        node.name,
+        racks::naming_command(node)
+    ))
 }
 
 /// Takes an address to connect to: a host by name or number, and a port.

@@ -17,6 +17,7 @@ plinth_diagnostics::kinds!(
     NodeList,
     Node,
     NodeChange,
+    DomainChange,
     StopCheck,
     DiskList,
     DiskPlace,
@@ -184,6 +185,28 @@ pub struct NodeChange {
     pub message: String,
 }
 
+/// The answer of `plinth node set-domain`.
+#[derive(Serialize, JsonSchema)]
+pub struct DomainChange {
+    /// The nodes of the machine.
+    pub nodes: Vec<String>,
+    pub domain: String,
+    /// The earlier domain of the node that was named.
+    pub domain_before: String,
+    /// False for a dry run, and if all nodes were in that domain already.
+    pub changed: bool,
+    /// What the layout seemed to survive with the earlier domain.
+    pub redundancy_before: String,
+    /// What it survives with the new domain, until data has moved.
+    pub redundancy: String,
+    /// What it will survive after a rebalance. Null if none is needed, or none can be planned now.
+    pub redundancy_planned: Option<String>,
+    /// What a rebalance will not mend.
+    pub warnings: Vec<String>,
+    /// The command that plans the moves; null if no data needs to move.
+    pub next: Option<String>,
+}
+
 /// The answer of `plinth node stop-check`.
 #[derive(Serialize, JsonSchema)]
 pub struct StopCheck {
@@ -217,7 +240,7 @@ pub struct DiskPlace {
 /// The answer of `plinth layout apply`, and layout plan --apply.
 #[derive(Serialize, JsonSchema)]
 pub struct LayoutChange {
-    /// Set if the loss of one machine or failure domain would lose data.
+    /// Set if the loss of one machine or failure domain would lose data, or if a machine's rack is unnamed. One warning a line.
     pub warning: Option<String>,
     /// Null if layout apply without a plan finds nothing to do.
     pub plan: Option<String>,
@@ -481,6 +504,11 @@ pub enum DiskChange {
     Added {
         node: String,
         path: String,
+        message: String,
+    },
+    /// The disks of a node or a failure domain.
+    Several {
+        disks: Vec<String>,
         message: String,
     },
 }

@@ -17,6 +17,7 @@ use plinth_protocol::meta::{
 };
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{GROUP_SYSTEM, Method, Role};
+use plinth_state::cluster::racks::{self, PLACEHOLDER};
 use plinth_transport::{Call, Peer};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -240,23 +241,29 @@ pub(crate) async fn token_create(
     };
     operator.change(Change::Cluster(ClusterChange::CreateJoinToken(row))).await?;
     let address = admitting(&look).map(|node| node.address.clone()).unwrap_or_default();
-    let join = join_line(roles, &address);
-    let text = format!(
+    let are_racks_shared = racks::are_shared(&look.map);
+    let join = join_line(roles, &address, are_racks_shared);
+    let mut text = format!(
         "Token (admits one node, expires {}):\n  {}\nOn the new node, with the token in FILE:\n  {join}\n",
         Time(expires),
         token.text()
     );
+    if are_racks_shared {
+        let names = Vec::from_iter(racks::names(&look.map).into_iter().map(plinth_diagnostics::wording::shell_word));
+        text += &format!("{PLACEHOLDER} is where the machine stands: a new name, or one of {}\n", names.join(", "));
+    }
     let id = token_id(&token.hash());
     Ok(Report::done(answers::JoinToken { token: token.text(), id, expires: Time(expires), meta: address, join }, text))
 }
 
 /// Returns the command that uses a token, with every flag that these roles need.
-fn join_line(roles: &[RoleChoice], meta: &str) -> String {
+fn join_line(roles: &[RoleChoice], meta: &str, are_racks_shared: bool) -> String {
+    let domain = if are_racks_shared { format!(" --domain {PLACEHOLDER}") } else { String::new() };
     let words: Vec<String> = roles.iter().map(|&role| Role::from(role).to_string()).collect();
     let s3 = if roles.contains(&RoleChoice::Gateway) { " --s3 HOST:PORT" } else { "" };
     let disk = if roles.contains(&RoleChoice::Storage) { " [--disk MOUNT_POINT]..." } else { "" };
     format!(
-        "plinth join --token-file FILE --meta {meta} --roles {} --name NAME --data DIR --listen HOST:PORT \
+        "plinth join --token-file FILE --meta {meta} --roles {} --name NAME{domain} --data DIR --listen HOST:PORT \
          --health HOST:PORT{s3}{disk}",
         words.join(",")
     )

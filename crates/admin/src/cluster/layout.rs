@@ -29,6 +29,7 @@ use plinth_protocol::meta::{
 use plinth_state::cluster::exposure;
 use plinth_state::cluster::layout::expected_candidates;
 use plinth_state::cluster::plans::find;
+use plinth_state::cluster::racks;
 
 /// Shows each disk's share of the placement groups, or a plan.
 pub(crate) async fn show(
@@ -68,8 +69,14 @@ async fn look(operator: &Operator) -> Result<Look, Error> {
     Ok(look)
 }
 
-/// Returns a warning if the loss of one machine or failure domain would lose data, or stop writes, once a request is carried out.
+/// Returns the warnings about a request, one a line.
 fn warning(look: &Look, request: &PlanRequest) -> Option<String> {
+    let lines = Vec::from_iter(loss_warning(look, request).into_iter().chain(racks::unnamed_warning(&look.map)));
+    (!lines.is_empty()).then(|| lines.join("\n"))
+}
+
+/// Returns a warning if the loss of one machine or failure domain would lose data, or stop writes, once a request is carried out.
+fn loss_warning(look: &Look, request: &PlanRequest) -> Option<String> {
     let after = plinth_meta::map_after_plan(&look.map, request)?;
     let pool = super::pools::find(&after, request.pool.as_deref()).ok();
     let repacked = pool.filter(|_| request.repack).or(exposure::repacked(&after, &look.jobs));
@@ -80,7 +87,7 @@ fn warning(look: &Look, request: &PlanRequest) -> Option<String> {
 }
 
 fn warning_text(warning: &Option<String>) -> String {
-    warning.as_ref().map(|warning| format!("WARNING: {warning}\n")).unwrap_or_default()
+    warning.iter().flat_map(|all| all.lines()).map(|line| format!("WARNING: {line}\n")).collect()
 }
 
 /// Returns what the moves of a plan will wait for.

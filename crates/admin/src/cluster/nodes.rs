@@ -32,7 +32,8 @@ pub(crate) async fn note(operator: &Operator, look: &Look, member: Member) -> St
 
 /// Shows all that is known of a node.
 pub(crate) async fn show(operator: &Operator, name: &str) -> Result<Report<answers::Node>, Error> {
-    let look = operator.look().await?;
+    let mut look = operator.look().await?;
+    look.backups = operator.backups(&look).await;
     let node = find_node(&look.map, name)?;
     let (shards, note) = tokio::join!(operator.shard_stats(&look), note(operator, &look, Member::Node(node.node)));
     let collected = look.collected(look.confirmed.then_some(&shards[..]));
@@ -124,7 +125,9 @@ pub(crate) async fn cordon(
 
 /// Lists all nodes.
 pub(crate) async fn list(operator: &Operator) -> Result<Report<answers::NodeList>, Error> {
-    let look = operator.look().await?;
+    let mut look = operator.look().await?;
+    // An old backup agent prevents narrow stripes, and so decides whether a node is safe to stop.
+    look.backups = operator.backups(&look).await;
     let shards = operator.shard_stats(&look).await;
     let nodes = view::nodes(&look.collected(look.confirmed.then_some(&shards[..])));
     let rows: Vec<Vec<String>> = nodes.iter().map(view::NodeView::cells).collect();

@@ -71,6 +71,21 @@ pub struct UncordonNode {
     pub name: String,
 }
 
+/// The request of `plinth node set-domain`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct SetDomain {
+    /// The name of any node of the machine.
+    pub name: String,
+    /// The rack: a failure domain that `node list` shows, or a new name.
+    pub domain: String,
+    /// Changes only this node, and not the others at its address.
+    #[arg(long)]
+    pub node_only: bool,
+    /// Shows what the change would do to redundancy, and changes nothing.
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
 /// The request of `plinth node stop`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct StopNode {
@@ -98,6 +113,8 @@ pub struct CheckStop {
 pub struct RemoveNode {
     /// The node's name.
     pub name: String,
+    /// More nodes to remove.
+    pub more: Vec<String>,
 }
 
 /// The request of `plinth node deny`.
@@ -167,8 +184,12 @@ pub struct AddDisk {
 /// The request of `plinth disk replace`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ReplaceDisk {
-    /// The disk's name, as `disk list` shows it.
-    pub name: String,
+    /// The disk's name, as `disk list` shows it. A node's name stands for all its disks that are down.
+    #[arg(required_unless_present = "domain")]
+    pub name: Option<String>,
+    /// All disks of this failure domain that are down.
+    #[arg(long, value_name = "RACK", conflicts_with = "name")]
+    pub domain: Option<String>,
 }
 
 /// The request of `plinth disk retire`.
@@ -201,8 +222,12 @@ pub struct WipeDisk {
 /// The request of `plinth disk return`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ReturnDisk {
-    /// The disk's name, as `disk list` shows it.
-    pub name: String,
+    /// The disk's name, as `disk list` shows it. A node's name stands for all its disks that were declared lost.
+    #[arg(required_unless_present = "domain")]
+    pub name: Option<String>,
+    /// All disks of this failure domain that were declared lost.
+    #[arg(long, value_name = "RACK", conflicts_with = "name")]
+    pub domain: Option<String>,
 }
 
 /// Reads how long a cordon or a denial lasts.

@@ -27,6 +27,7 @@ use plinth_protocol::keys::destruction;
 use plinth_protocol::meta::*;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::*;
+use plinth_state::cluster::racks;
 use plinth_transport::authority::{Authority, NODE_VALIDITY_MAX, key_of_request};
 use plinth_transport::certificate::{CertificateFacts, pem_of};
 use plinth_transport::{Fingerprint, Identity, TransportError};
@@ -165,6 +166,7 @@ impl Admission {
             return Err(Failure::new(FailureKind::Conflict, text));
         }
         self.check_address(&request, public_key, deadline).await?;
+        self.check_domain(&request, deadline).await?;
         // Before the token is used up.
         let authority = self.authority(&known, true).await?;
         let packed = self.inheritance.pack(request.roles.contains(&Role::Meta));
@@ -255,6 +257,14 @@ impl Admission {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Refuses a failure domain that is no valid name, or nearly that of another: it would count as a rack of its own.
+    async fn check_domain(&self, request: &JoinRequest, deadline: Instant) -> Result<(), Failure> {
+        let Some(domain) = &request.domain else { return Ok(()) };
+        let map = self.map(deadline).await?;
+        racks::check_name(domain, &racks::names(&map))
+            .map_err(|why| Failure::new(FailureKind::Invalid, format!("{why}. The token is still good")))
     }
 
     /// Renews the certificate of a node or an operator, or writes the one in use down. The caller has proved the
@@ -460,15 +470,8 @@ fn check_request(request: &JoinRequest) -> Result<(), Failure> {
     if !name_ok {
         return Err(Failure::new(FailureKind::Invalid, "a node's name is 1 to 63 letters, digits and dashes"));
     }
-    let domain_ok = request.domain.as_ref().is_none_or(|domain| {
-        let sign = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
-        (1..=63).contains(&domain.len()) && domain.bytes().all(sign)
-    });
-    if !domain_ok {
-        return Err(Failure::new(
-            FailureKind::Invalid,
-            "a failure domain is 1 to 63 letters, digits, dots, dashes and underlines",
-        ));
+    if request.domain.as_ref().is_some_and(|domain| domain.len() > DOMAIN_BYTES_MAX) {
+        return Err(Failure::new(FailureKind::Invalid, "the failure domain's name is too long"));
     }
     let roles_ok = !request.roles.is_empty()
         && request.roles.iter().all(|role| matches!(role, Role::Gateway | Role::Meta | Role::Storage));

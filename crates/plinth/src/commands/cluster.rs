@@ -7,9 +7,9 @@ use plinth_admin::cluster::requests::{
     AddDisk, AddToPool, AddVoter, ApplyLayout, CheckStop, CheckUpgrade, ConfirmClock, CordonNode, CorruptDisk,
     CreatePool, CreateToken, DenyNode, Drain, FinalizeUpgrade, ListCertificates, ListDisks, ListNodes, ListPlans,
     ListPools, ListShards, ListTokens, LocateDisk, MapClass, MoveShard, PauseUpgrade, PlanLayout, ReindexShard,
-    RemoveNode, RemovePool, RemoveVoter, ReplaceDisk, RetireDisk, ReturnDisk, RevokeCertificate, RevokeToken, ShowDisk,
-    ShowLayout, ShowNode, ShowPlacement, ShowRaft, ShowUpgrade, SplitShard, StartNode, StartUpgrade, StopNode,
-    UncordonNode, UndenyNode, UnmapClass, WipeDisk,
+    RemoveNode, RemovePool, RemoveVoter, ReplaceDisk, RetireDisk, ReturnDisk, RevokeCertificate, RevokeToken,
+    SetDomain, ShowDisk, ShowLayout, ShowNode, ShowPlacement, ShowRaft, ShowUpgrade, SplitShard, StartNode,
+    StartUpgrade, StopNode, UncordonNode, UndenyNode, UnmapClass, WipeDisk,
 };
 
 commands! {
@@ -29,6 +29,13 @@ commands! {
         Cordon(CordonNode),
         /// Lets a cordoned node take new data again.
         Uncordon(UncordonNode),
+        /// Moves a machine, with all its nodes, to another failure domain (rack), and shows what that does to redundancy.
+        ///
+        /// The nodes at one address are one machine. They keep running, and their files stay as they are. No data moves until
+        /// you apply a plan: `layout plan --rebalance`.
+        ///
+        /// Example: plinth node set-domain s7 rack1 && plinth layout plan --rebalance
+        SetDomain(SetDomain),
         /// Stops a node of a demo.
         ///
         /// Example: plinth --demo node stop s1
@@ -43,7 +50,7 @@ commands! {
         ///
         /// Example: plinth node drain s4 --dry-run
         Drain(Drain),
-        /// Removes a node for good that is stopped, holds no data and does not vote.
+        /// Removes nodes for good that are stopped, hold no data and do not vote.
         Remove(RemoveNode),
         /// Cuts an untrusted node off: all other nodes refuse it within seconds.
         Deny(DenyNode),
@@ -100,7 +107,7 @@ commands! {
         /// Declares a disk lost that is down. Its data is rebuilt on other disks.
         ///
         /// Refused where too few other disks serve to rebuild from. A disk that has been down for an hour is given up without an
-        /// order. One that works again after all can be taken back: `disk return`.
+        /// order, if another disk can take its place. One that works again after all can be taken back: `disk return`.
         ///
         /// Example: plinth disk replace s1/d0 && plinth status
         Replace(ReplaceDisk),
@@ -126,6 +133,8 @@ commands! {
         /// Example: plinth disk wipe s4/d0 --confirm s4/d0
         Wipe(WipeDisk),
         /// Puts a disk back in service that was declared lost and works again, or is being drained.
+        ///
+        /// Example: plinth disk return --domain rack1
         Return(ReturnDisk),
     }
 

@@ -1,8 +1,12 @@
 //! `plinth size`: estimates a planned cluster's capacity, its time to heal, and the memory that it needs.
 
 use crate::answers;
+use crate::init::codes::{self, Fit};
+use crate::init::spread;
 use clap::Args;
+use plinth_admin::columns::table;
 use plinth_admin::health::durability::{Assumptions, estimate, rebuild_time};
+use plinth_admin::health::rebuild_speed::{Drives, RebuildEstimate, estimate_rebuild};
 use plinth_admin::health::requests::FailureRate;
 use plinth_admin::health::requests::bytes_a_second;
 use plinth_admin::report::Report;
@@ -11,10 +15,11 @@ use plinth_diagnostics::wording::{bytes_text, span_text};
 use plinth_local::files::SPACE_PERCENT;
 use plinth_local::quantities::{self, duration};
 use plinth_node::config::{GatewaySection, MetaSection};
+use plinth_protocol::NodeId;
 use plinth_protocol::cluster::map::WRITE_STOP_PERCENT;
 use plinth_protocol::cluster::pools::SPLIT_BYTES;
 use plinth_protocol::object::INLINE_BYTES_MAX;
-use plinth_protocol::stripe::Code;
+use plinth_protocol::stripe::{Code, WIDTH_MAX};
 use plinth_state::cluster::placement::MEMBERSHIPS;
 use std::time::Duration;
 
@@ -38,10 +43,13 @@ const SMALL_COPY_BYTES: u64 = SMALL_OBJECT_BYTES + 4096;
 /// Options of `plinth size`.
 #[derive(Debug, Args)]
 pub struct SizeArgs {
-    /// Storage nodes, each a failure domain.
+    /// Storage nodes. Without --domains, each is a failure domain.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     nodes: u32,
-    /// Drives of each.
+    /// Racks that the nodes are spread over evenly. Adds a table of the codes that survive the loss of a rack.
+    #[arg(long, value_name = "RACKS", value_parser = clap::value_parser!(u32).range(2..=10_000))]
+    domains: Option<u32>,
+    /// Drives of each node.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     disks: u32,
     /// The size of a drive, such as 16TB or 3.5TiB.
@@ -91,10 +99,101 @@ fn data_fragments(object_bytes: u64, k: u64) -> u64 {
     if (INLINE_BYTES_MAX as u64 + 1..=SPLIT_BYTES.into()).contains(&object_bytes) { 1 } else { k }
 }
 
+/// Returns the failure domains of a pool that has so many disks in each node. The disks of a single node are its domains.
+fn domain_count(args: &SizeArgs, disks: u32) -> u32 {
+    args.domains.unwrap_or(if args.nodes == 1 { disks } else { args.nodes })
+}
+
+/// Returns the bytes of objects that fit on full disks with a code.
+fn usable_bytes(args: &SizeArgs, code: Code, filled_share: f64) -> u64 {
+    let data = data_fragments(args.object_size, code.k.into());
+    let all = full_bytes(args.disk_size) * u64::from(args.nodes * args.disks) / (data + u64::from(code.m)) * data;
+    all - (all as f64 * (1.0 - filled_share)) as u64
+}
+
+/// What follows from the way that a code's fragments are spread over the failure domains.
+struct Layout {
+    usable_bytes: u64,
+    /// The sets of disks that hold at most one fragment of a stripe each.
+    independent_sets: u32,
+    /// Whether other disks can take over from a lost disk.
+    heals_disk: bool,
+    /// Whether other nodes can take over from a lost node.
+    heals_node: bool,
+    /// What may be lost, in words.
+    failures: String,
+    /// The codes to compare; empty without racks.
+    fits: Vec<Fit>,
+}
+
+/// Lays a code out over nodes that are failure domains of their own.
+fn over_nodes(args: &SizeArgs, code: Code) -> Result<Layout, String> {
+    let domains = domain_count(args, args.disks);
+    let width = code.width() as u32;
+    if domains < width {
+        return Err(format!("code {code} needs {width} failure domains, and there are {domains}"));
+    }
+    Ok(Layout {
+        usable_bytes: usable_bytes(args, code, 1.0),
+        independent_sets: domains,
+        heals_disk: domains > width || (args.nodes > 1 && args.disks > 1),
+        heals_node: domains > width && args.nodes > 1,
+        failures: format!("any {} of {domains} failure domains may be lost", code.m),
+        fits: Vec::new(),
+    })
+}
+
+/// Lays a code out over nodes that share racks.
+fn over_racks(args: &SizeArgs, code: Code, racks: u32) -> Result<Layout, String> {
+    if racks > args.nodes {
+        return Err(format!("{racks} racks need at least {racks} nodes"));
+    }
+    // A node holds at most one stripe's worth of slots in a group, so further disks change nothing here.
+    let disks_each = (args.disks as usize).min(WIDTH_MAX + 1);
+    let disks = spread::candidates((0..args.nodes).map(|node| ((node % racks).to_string(), disks_each)));
+    let too_wide = || format!("code {code} needs more disks or more nodes than these {racks} racks have");
+    let chosen = Fit::of(&disks, code).ok_or_else(too_wide)?;
+    let mut fits = codes::surviving(&disks);
+    if !fits.contains(&chosen) {
+        fits.push(chosen);
+    }
+    let writes = if chosen.writes_go_on { "go on" } else { "stop" };
+    Ok(Layout {
+        usable_bytes: usable_bytes(args, code, chosen.filled_share),
+        independent_sets: if chosen.spread.per_domain == 1 { racks } else { args.nodes * args.disks },
+        heals_disk: chosen.heals(&disks),
+        // The last rack is one of the smallest.
+        heals_node: chosen.holds_without(&disks, |disk| disk.node == NodeId(racks.into())),
+        failures: format!("the code survives {}; writes {writes} without one of {racks} racks", chosen.survives()),
+        fits,
+    })
+}
+
+/// Compares codes, as a table and for the answer.
+fn compare(args: &SizeArgs, fits: &[Fit]) -> (String, Vec<answers::SizedCode>) {
+    let mut rows = Vec::new();
+    let mut items = Vec::new();
+    for fit in fits {
+        let code = fit.code.to_string();
+        let usable_bytes = usable_bytes(args, fit.code, fit.filled_share);
+        let writes = if fit.writes_go_on { "go on" } else { "stop" };
+        rows.push(vec![code.clone(), bytes_text(usable_bytes), fit.survives(), writes.into()]);
+        items.push(answers::SizedCode {
+            code,
+            usable_bytes,
+            fragments_per_domain: fit.spread.per_domain,
+            spare_disks: fit.spare_disks,
+            writes_without_domain: fit.writes_go_on,
+        });
+    }
+    let header = ["CODE", "USABLE", "SURVIVES", "WRITES WITHOUT A RACK"];
+    (if rows.is_empty() { String::new() } else { format!("\n{}", table(&header, &rows)) }, items)
+}
+
 /// Returns the code of the NVMe pool, and how many small objects it holds. Each is a copy, and one more for each parity.
 fn nvme_pool(args: &SizeArgs) -> Option<(Code, u64)> {
     let (disks, size) = args.nvme_disks.zip(args.nvme_size)?;
-    let code = crate::init::nvme::code(if args.nodes == 1 { disks } else { args.nodes } as usize);
+    let code = crate::init::nvme::code(domain_count(args, disks) as usize);
     Some((code, full_bytes(size) / SMALL_COPY_BYTES * u64::from(disks * args.nodes) / (u64::from(code.m) + 1)))
 }
 
@@ -105,33 +204,44 @@ fn memory(args: &SizeArgs, fragments: u64) -> (u64, u64) {
     let in_flight = u64::from(args.rotating) * u64::from(args.disks) * plinth_storage::BYTES_IN_FLIGHT_ROTATING;
     let index = fragments.saturating_add(small).saturating_mul(INDEX_BYTES);
     let gateway = if args.rotating { GATEWAY_MEMORY_BYTES_ROTATING } else { GATEWAY_MEMORY_BYTES };
-    ((STORAGE_MEMORY_BYTES + in_flight).saturating_add(index), gateway + GatewaySection::CACHE_BYTES_NEW)
+    // Rebuilds may hold half as much again as the bytes in flight.
+    ((STORAGE_MEMORY_BYTES + in_flight * 3 / 2).saturating_add(index), gateway + GatewaySection::CACHE_BYTES_NEW)
+}
+
+/// Estimates how long the drives need to rebuild a full one.
+fn rebuild_by_drives(args: &SizeArgs, code: Code) -> RebuildEstimate {
+    let drives = Drives {
+        nodes: args.nodes,
+        drives: args.nodes * args.disks,
+        domains: domain_count(args, args.disks),
+        rotate: args.rotating,
+        code,
+        object_bytes: args.object_size,
+    };
+    estimate_rebuild(&drives, full_bytes(args.disk_size))
 }
 
 /// Carries out `plinth size`.
 pub fn run(args: &SizeArgs) -> Result<Report, Error> {
     let wrong = |text: String| Error::new(ErrorCode::Plan, text);
     let disks = args.nodes * args.disks;
-    // The disks of a single node are its failure domains.
-    let domains = if args.nodes == 1 { disks } else { args.nodes };
-    let code = args.code.unwrap_or(Code::for_domains(domains as usize));
+    let code = args.code.unwrap_or(Code::for_domains(domain_count(args, args.disks) as usize));
     let (k, width) = (u64::from(code.k), code.width() as u64);
-    if u64::from(domains) < width {
-        return Err(wrong(format!("code {code} needs {width} failure domains, and there are {domains}")));
-    }
     let full = full_bytes(args.disk_size);
     let raw = args.disk_size.checked_mul(disks.into()).ok_or_else(|| wrong("that is more than 16 EiB".into()))?;
     let data = data_fragments(args.object_size, k);
-    let usable = full * u64::from(disks) / (data + width - k) * data;
-    let can_heal = u64::from(domains) > width || (args.nodes > 1 && args.disks > 1);
-    let (rebuild, notice) =
-        (rebuild_time(full, args.repair_rate), if can_heal { args.notice } else { args.notice.max(args.new_disk) });
+    let layout = args.domains.map_or_else(|| over_nodes(args, code), |racks| over_racks(args, code, racks));
+    let Layout { usable_bytes: usable, independent_sets: domains, heals_disk, heals_node, failures, fits } =
+        layout.map_err(wrong)?;
+    let (comparison, codes) = compare(args, &fits);
+    let rebuild = rebuild_time(full, args.repair_rate);
+    let notice = if heals_disk { args.notice } else { args.notice.max(args.new_disk) };
+    let by_drives = rebuild_by_drives(args, code);
     let (groups, failures_per_year) =
         ((MEMBERSHIPS * u64::from(disks)).div_ceil(width) as u32, args.failure_rate.failures_per_year());
     let found = estimate(&Assumptions { code, groups, disks, domains, failures_per_year, notice, rebuild });
     let found = found.map_err(|error| wrong(error.to_string()))?;
-    let node_rebuild =
-        (u64::from(domains) > width && args.nodes > 1).then(|| rebuild.as_secs().saturating_mul(args.disks.into()));
+    let node_rebuild = heals_node.then(|| rebuild.as_secs().saturating_mul(args.disks.into()));
     let (objects, stripes) = (usable / args.object_size, args.object_size.div_ceil(k * FRAGMENT_BYTES));
     let fragments = objects.saturating_mul(stripes * (data + width - k)) / u64::from(args.nodes);
     let ((storage_memory, gateway_memory), nvme) = (memory(args, fragments), nvme_pool(args));
@@ -143,13 +253,14 @@ pub fn run(args: &SizeArgs) -> Result<Report, Error> {
     let of_node = node_rebuild.map_or("only onto a new node".into(), |seconds| format!("in {}", span_text(seconds)));
     let text = format!(
         "CAPACITY    usable {usable_text} of {raw_text} raw: code {code}, writes stop at {WRITE_STOP_PERCENT} % of a disk\n\
-         FAILURES    any {} of {domains} failure domains may be lost\n\
+         FAILURES    {failures}\n\
          REBUILD     a full disk, {full_text}, in {} at {rate}/s; a full node {of_node}\n\
+         DRIVES      could rebuild a full disk in {}\n\
          DURABILITY  {:.1} nines a year for an object; some loss once in {:.1e} years, if disks fail independently\n\
          OBJECTS     {objects} when full, with {rows_text} of rows on each metadata node\n\
          MEMORY      storage node {storage}, metadata node {meta}, gateway {gateway}\n",
-        code.m,
         span_text(rebuild.as_secs()),
+        by_drives.text(),
         found.nines(),
         1.0 / found.losses_per_year,
     );
@@ -168,6 +279,8 @@ pub fn run(args: &SizeArgs) -> Result<Report, Error> {
         gateway_memory_bytes: gateway_memory,
         nvme_code: nvme.map(|(code, _)| code.to_string()),
         nvme_objects: nvme.map(|(_, objects)| objects),
+        by_drives,
+        codes,
     };
-    Ok(Report::of(answer, text + &small.unwrap_or_default()))
+    Ok(Report::of(answer, text + &small.unwrap_or_default() + &comparison))
 }

@@ -4,11 +4,11 @@
 use super::https::{self, HttpsArgs};
 use super::keys::KeyArgs;
 use super::shards::SHARDS_MAX;
+use super::{racks, spread};
 use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_node::config::RoleName;
 use plinth_node::config::security_profile::SecurityProfile;
 use plinth_protocol::stripe::Code;
-use plinth_state::cluster::placement::{Spread, count_domains};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::io::{BufRead, Write};
@@ -87,6 +87,16 @@ impl Description {
         self.machine[index].domain.clone().unwrap_or_else(|| format!("machine{}", index + 1))
     }
 
+    /// Returns one node of each machine that has no `domain`.
+    pub fn unnamed(&self) -> Vec<String> {
+        let node = |(machine, number): (&Machine, usize)| {
+            let letters = [(RoleName::Storage, 's'), (RoleName::Meta, 'm'), (RoleName::Gateway, 'g')];
+            let (_, letter) = letters.into_iter().find(|(role, _)| machine.roles.contains(role))?;
+            Some(format!("{letter}{number}"))
+        };
+        self.machine.iter().zip(1..).filter(|(machine, _)| machine.domain.is_none()).filter_map(node).collect()
+    }
+
     /// Returns its options about HTTPS and keys.
     pub fn options(&self, base: &Path) -> (HttpsArgs, KeyArgs) {
         let file = |path: &Option<PathBuf>| path.as_ref().map(|path| base.join(path));
@@ -129,16 +139,11 @@ impl Description {
                 return Err(usage(format!("machine {address} {why}")));
             }
         }
-        let disks = self.machine.iter().enumerate().map(|(index, machine)| (self.domain(index), machine.disks.len()));
-        let disks = super::spread::candidates(disks);
-        let domains = count_domains(&disks);
+        let domains = Vec::from_iter((0..self.machine.len()).map(|index| self.domain(index)));
+        racks::check_names(&domains).map_err(usage)?;
+        let disks = spread::candidates(domains.into_iter().zip(self.machine.iter().map(|machine| machine.disks.len())));
         let code = self.code.as_ref().map(|code| code.parse::<Code>().map_err(|error| usage(format!("code: {error}"))));
-        match code.transpose()?.unwrap_or(Code::for_domains(domains)) {
-            code if !Spread::of(&disks, code).is_some_and(|spread| spread.is_allowed(code)) => {
-                Err(usage(format!("code {code} needs more than {domains} failure domains")))
-            }
-            code => Ok(code),
-        }
+        spread::code(&disks, code.transpose()?).map_err(usage)
     }
 }
 

@@ -1,8 +1,9 @@
 //! Warns during `plinth init` if the chosen erasure code would lose data with one machine or one failure domain.
 
+use super::plan::Plan;
 use plinth_protocol::stripe::Code;
 use plinth_protocol::{DiskId, NodeId};
-use plinth_state::cluster::placement::{Candidate, Spread};
+use plinth_state::cluster::placement::{Candidate, Spread, count_domains};
 
 /// Returns the disks of machines, each given by its failure domain and its number of disks. Their sizes are not known yet.
 pub fn candidates(machines: impl Iterator<Item = (String, usize)>) -> Vec<Candidate> {
@@ -14,6 +15,21 @@ pub fn candidates(machines: impl Iterator<Item = (String, usize)>) -> Vec<Candid
         }
     }
     disks
+}
+
+/// Returns the disks of a plan's default pool.
+pub fn of_plan(plan: &Plan) -> Vec<Candidate> {
+    candidates(plan.nodes.iter().map(|node| (plan.domains.of(node).to_owned(), node.disks.len() - node.nvme_disks)))
+}
+
+/// Returns the code for some disks: the chosen one, or the default for their failure domains. Fails with the reason in words.
+pub fn code(disks: &[Candidate], chosen: Option<Code>) -> Result<Code, String> {
+    let domains = count_domains(disks);
+    let code = chosen.unwrap_or(Code::for_domains(domains));
+    match Spread::of(disks, code) {
+        Some(spread) if spread.is_allowed(code) => Ok(code),
+        _ => Err(format!("code {code} needs more than {domains} failure domains")),
+    }
 }
 
 /// Returns a warning if the loss of one machine, or of one of several failure domains, would lose data.

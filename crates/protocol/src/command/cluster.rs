@@ -89,6 +89,8 @@ choice! {
         175 => EndRestrictions(NodeId),
         /// Answered with whether the disk's marks have changed, as 1 or 0.
         176 => MarkDisk(crate::repair::damage::MarkDisk),
+        /// Puts nodes into another failure domain.
+        177 => SetDomain(SetDomain),
         700 => ChangePools(crate::cluster::pools::PoolChange),
     }
 }
@@ -107,6 +109,27 @@ record! {
         1 => node: NodeId,
         /// Host and port of the node-to-node socket, at most [`crate::meta::ADDRESS_BYTES_MAX`].
         2 => address: String,
+    }
+}
+
+/// Most nodes whose failure domain one command changes.
+pub const DOMAIN_NODES_MAX: usize = 100;
+/// The longest failure domain that a command names.
+pub const DOMAIN_BYTES_MAX: usize = 1024;
+
+record! {
+    /// The failure domain of a machine's nodes.
+    pub struct SetDomain {
+        1 => nodes: Vec<NodeId>,
+        2 => domain: String,
+    }
+}
+
+impl SetDomain {
+    /// Validates the fields that need no state.
+    pub fn check(&self) -> Result<(), WireError> {
+        check_that((1..=DOMAIN_NODES_MAX).contains(&self.nodes.len()), "nodes")?;
+        check_that((1..=DOMAIN_BYTES_MAX).contains(&self.domain.len()), "domain")
     }
 }
 

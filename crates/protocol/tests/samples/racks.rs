@@ -5,7 +5,7 @@ use super::commands::filled_in;
 use super::queries::{shard_stat, stripes_place};
 use plinth_protocol::NodeId;
 use plinth_protocol::backup::archive::ArchiveCommand;
-use plinth_protocol::meta::{Command, JobCommand, NarrowCount, Query, ShardStat};
+use plinth_protocol::meta::{ClusterCommand, Command, JobCommand, NarrowCount, Query, SetDomain, ShardStat};
 use plinth_protocol::stripe::{Code, StripeRef};
 
 const WHEN: &str = "with narrow stripes";
@@ -28,4 +28,7 @@ pub fn samples(samples: &mut Samples) {
         Command::Job(JobCommand::FillInMany(vec![filled_in(), filled_in()])),
         ArchiveCommand::ReportLevel((NodeId(7), 20)).into(),
     ]);
+    let set = SetDomain { nodes: vec![NodeId(7), NodeId(8)], domain: "rack-2".into() };
+    samples.record([set.clone()]);
+    samples.families([Command::Cluster(ClusterCommand::SetDomain(set))]);
 }

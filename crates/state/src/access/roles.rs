@@ -85,6 +85,7 @@ pub(crate) fn of_command(command: &Command) -> Permitted {
         Command::Cluster(
             ClusterCommand::ConfirmTime
             | ClusterCommand::Cordon(_)
+            | ClusterCommand::SetDomain(_)
             | ClusterCommand::ChangePools(_)
             | ClusterCommand::CreateJoinToken(_),
         ) => OPERATORS,

@@ -189,6 +189,11 @@ impl Words<'_> {
                 let detail = format!("for {} s", it.lasts_ms / 1000);
                 because(it.cordon.as_deref().unwrap_or_default(), act(action, self.node(it.node), detail))
             }
+            SetDomain(it) => {
+                let others: String = it.nodes.iter().skip(1).map(|id| format!(", with {}", self.node(*id).0)).collect();
+                let first = it.nodes.first().map_or_else(cluster, |id| self.node(*id));
+                act("SetDomain", first, format!("to {}{others}", it.domain))
+            }
             DenyNode(it) => act(if it.denied { "DenyNode" } else { "UndenyNode" }, self.node(it.node), ""),
             CreateJoinToken(it) => act("CreateJoinToken", token(&it.hash), list(&it.roles)),
             RevokeJoinToken(hash) => act("RevokeJoinToken", token(hash), ""),

@@ -6,11 +6,13 @@
 //!   groups meanwhile. They are left out only on request.
 //! - The erasure code stays. That of the default pool follows the table of [`Code::for_domains`] only if it did before,
 //!   failure domains were added, and the table's code tolerates at least as many losses over at least as many domains.
+//!   It never changes while a machine's rack is unnamed, because the number of domains may then be wrong.
 //! - Failures never cause two fragments of a stripe to share a failure domain. That takes a request that names the
 //!   code, or a cluster that has fewer domains than its code has fragments.
 //! - Nothing changes if the open groups already use these disks and this code, and are spread as widely.
 
 use super::placement::{Candidate, PlacementError, Spread, count_domains, plan_over};
+use super::racks;
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, NodeRecord, PlacementGroup, State};
 use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::meta::{ChangePlacement, LayoutOutcome, LayoutRequest};
@@ -74,12 +76,13 @@ pub fn arrange(
     pool: PoolId,
     request: &LayoutRequest,
 ) -> Result<(Option<ChangePlacement>, LayoutOutcome), LayoutError> {
+    let are_racks_known = racks::unnamed(map).is_empty();
     let map = &*map.of_pool(pool);
     let seats = seats(map, request.skip_down);
     let candidates = || seats.taken.iter().map(|(disk, node)| candidate(disk, node)).collect::<Vec<_>>();
     let code = match request.code {
         Some(code) => checked(code)?,
-        None if pool == PoolId::DEFAULT => default_code(map, &candidates()),
+        None if pool == PoolId::DEFAULT && are_racks_known => default_code(map, &candidates()),
         None => map.code,
     };
     if code.m < map.code.m && !request.less_redundancy {

@@ -9,6 +9,7 @@ pub(crate) mod map_changes;
 pub mod placement;
 pub mod plans;
 pub(crate) mod pools;
+pub mod racks;
 pub mod rebalance;
 pub(crate) mod registry;
 pub mod replacement;

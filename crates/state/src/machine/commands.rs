@@ -159,6 +159,7 @@ commands! { apply, request, whole:
         MarkDisk(mark) => System, markers(mark), DamageRecords, apply.mark_disk(mark);
         EndEjection(disk) => System, NOBODY, SlowDisks, apply.end_ejection(*disk);
         Cordon(command) => System, OPERATORS, StateNotes, apply.cordon(command);
+        SetDomain(set) => System, OPERATORS, DomainChanges, apply.set_domain(set);
         Restrict(command) => System, OPERATORS, TimedRestrictions, apply.restrict(command);
         EndRestrictions(node) => System, NOBODY, TimedRestrictions, apply.end_restrictions(*node);
         SetVoters(set) => System, NOBODY, Base, apply.set_voters(set);

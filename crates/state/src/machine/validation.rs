@@ -111,6 +111,7 @@ pub fn row_operations(command: &Command) -> usize {
         ) => EACH + TAKE_APART_ROWS_MAX,
         Command::Cluster(ClusterCommand::SettleRebuilt(groups)) => EACH + 6 * groups.len(),
         Command::Cluster(ClusterCommand::ChangePlacement(change)) => EACH + 6 * (change.add.len() + change.close.len()),
+        Command::Cluster(ClusterCommand::SetDomain(set)) => EACH + 6 * set.nodes.len(),
         // It reads all placement groups.
         Command::Cluster(ClusterCommand::ChangePools(_)) => ENTRY_ROWS_MAX,
         Command::Shard(command) => shard_operations(command),
@@ -242,6 +243,7 @@ fn check_command(command: &Command) -> Checked {
         Command::Cluster(ClusterCommand::SetLeaving(set)) => check_that(set.disks.len() <= LEAVING_DISKS_MAX, "disks"),
         Command::Cluster(ClusterCommand::ChangePlacement(change)) => check_placement(change),
         Command::Cluster(ClusterCommand::ChangePools(change)) => change.check(),
+        Command::Cluster(ClusterCommand::SetDomain(set)) => set.check(),
         Command::Cluster(ClusterCommand::CreatePlan(plan)) => plan.request.check(),
         Command::Cluster(ClusterCommand::CommitPlan(commit)) => {
             commit.check().and(commit.steps.placement.iter().try_for_each(check_placement))

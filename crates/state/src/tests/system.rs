@@ -598,3 +598,21 @@ fn join_tokens_work_once_before_their_expiry_for_their_roles() {
     system.now_ms = now + 1_001;
     assert_refused(system.run(consume(3, Role::Meta)), RefusalKind::InvalidToken);
 }
+
+#[test]
+fn a_change_of_domain_takes_all_its_nodes_or_none() {
+    let mut system = system();
+    let set = |nodes: &[u64]| {
+        let nodes = nodes.iter().copied().map(NodeId).collect();
+        Command::Cluster(ClusterCommand::SetDomain(SetDomain { nodes, domain: "rack1".into() }))
+    };
+    let before = map(&system);
+    assert!(matches!(system.run(set(&[1, 9])), Outcome::Refused(_)));
+    assert_eq!(map(&system), before);
+    assert_eq!(system.run(set(&[1, 3])), Outcome::Done);
+    let after = map(&system);
+    assert_eq!(Vec::from_iter(after.nodes.iter().map(|node| node.domain.as_str())), ["rack1", "b", "rack1"]);
+    assert!(after.epoch > before.epoch);
+    assert_eq!(system.run(set(&[1, 3])), Outcome::Done);
+    assert_eq!(map(&system), after, "a repetition begins no epoch");
+}

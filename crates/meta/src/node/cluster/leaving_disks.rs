@@ -3,11 +3,11 @@
 use super::lost_disks::{COMMAND_MAX, move_slots, serves};
 use super::states::decide;
 use crate::node::voter::Inner;
-use plinth_protocol::cluster::map::{ClusterMap, DiskMark, DiskRecord, Feature, State};
+use plinth_protocol::cluster::map::{ClusterMap, DiskMark, DiskRecord, Feature, NodeRecord, State};
 use plinth_protocol::meta::{ClusterCommand, Command, DrainRequest, Member, Outcome, RetireRequest, SetLeaving};
 use plinth_protocol::repair::damage::MarkDisk;
 use plinth_protocol::{DiskId, Failure, FailureKind, GROUP_SYSTEM, Role};
-use plinth_state::cluster::replacement;
+use plinth_state::cluster::{racks, replacement};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -51,12 +51,18 @@ fn names_of(disks: &[&DiskRecord]) -> String {
 pub(crate) fn without_successor(after: &ClusterMap, goes: impl Fn(&DiskId) -> bool) -> Option<String> {
     let stuck = || after.pgs.iter().filter(|pg| pg.disks.iter().any(&goes));
     let code = stuck().map(|pg| pg.code).max_by_key(|code| code.width())?;
+    let is_emptied = |node: &&NodeRecord| after.disks.iter().any(|disk| disk.node == node.node && goes(&disk.disk));
+    let unnamed = racks::unnamed(after).into_iter().find(is_emptied).map(|node| {
+        let command = racks::naming_command(node);
+        format!(". {} counts as a rack of its own. If it shares a rack, name that first: plinth {command}", node.name)
+    });
     Some(format!(
         "{} placement groups would find no disk with room in another failure domain. Their code {code} has {} fragments, which \
          must stay spread as widely as they are, even if new objects get another code: add a storage node first, or repack to a narrower code \
-         and wait until they have left the map",
+         and wait until they have left the map{}",
         stuck().count(),
-        code.width()
+        code.width(),
+        unnamed.unwrap_or_default()
     ))
 }
 
@@ -215,7 +221,14 @@ pub(crate) async fn remove_node(inner: &Arc<Inner>, name: &str) -> Result<String
         |disk: &&DiskRecord| disk.node == node.node && disk.state != State::Retired && map.groups_of(disk.disk) > 0;
     let needed: Vec<&DiskRecord> = map.disks.iter().filter(is_needed).collect();
     if !needed.is_empty() {
-        let text = format!("{name} holds data on {}: plinth node drain {name} first", names_of(&needed));
+        let remedy = match () {
+            () if needed.iter().all(|disk| replacement::is_lost(disk)) => {
+                "no other disks have taken their place yet; see plinth job show repair".to_owned()
+            }
+            () if node.state == State::Up => format!("plinth node drain {name} first"),
+            () => format!("start it and run plinth node drain {name}, or if it is lost: plinth disk replace {name}"),
+        };
+        let text = format!("{name} holds data on {}: {remedy}", names_of(&needed));
         return refuse(FailureKind::Conflict, text);
     }
     if node.state == State::Up {
