@@ -31,7 +31,6 @@ mod states;
 mod writes;
 
 pub use codes::CODES;
-pub use outage::{DOMAIN_DOWN, DownDomain};
 pub use writes::{NeededDomain, needed_domains, planned_writes_warning, takes_writes};
 
 /// Share of a disk's bytes before its write stop, in percent, in which `status` warns of it.
@@ -103,6 +102,18 @@ pub struct Reason {
     pub stops: Stops,
     /// The failure domain whose outage this reason is about, if that whole domain is down. N204 stands for all such reasons.
     pub down_domain: Option<String>,
+}
+
+/// The code of the reason that names a failure domain that is down.
+pub const DOMAIN_DOWN: &str = "N204";
+
+/// A failure domain of several nodes, none of which serves.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct DownDomain {
+    /// The failure domain's name.
+    pub name: String,
+    /// The names of its nodes.
+    pub nodes: Vec<String>,
 }
 
 /// The metadata's part of a verdict.
@@ -177,7 +188,7 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
     votes.reasons(collected, &mut found);
     storage.reasons(collected, &mut found);
     collected.layout_reasons(&mut found);
-    members::disk_reasons(collected, &mut found);
+    collected.disk_reasons(&mut found);
     if serving == 0 && !gateways.is_empty() {
         let names: Vec<&str> = gateways.iter().map(|node| node.name.as_str()).collect();
         let wanted = gateways.iter().find(|node| !collected.is_given_up(node));
@@ -187,7 +198,7 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
         };
         found.critical("G501", format!("no gateway serves S3; there are {}", names.join(", ")), next, Stops::Nothing);
     }
-    members::node_reasons(collected, &mut found);
+    collected.node_reasons(&mut found);
     collected.state_reasons(&mut found);
     collected.damage_reasons(&mut found);
     if let Some(text) = crate::events::backlog::describe_full(collected.backlogs) {

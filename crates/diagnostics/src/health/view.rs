@@ -3,7 +3,7 @@
 
 use crate::health::pools::{self, PoolView};
 pub use crate::health::verdict::Reason;
-use crate::health::verdict::{self, Collected, DOMAIN_DOWN, DownDomain, StopAnswer};
+use crate::health::verdict::{self, Collected, DOMAIN_DOWN, DownDomain, NeededDomain, StopAnswer};
 use crate::repair::redundancy::Redundancy;
 use crate::wording::{bytes_text, disk_state_text, state_text};
 use plinth_keys::kms::settings::Provider;
@@ -142,7 +142,13 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
     let kms: BTreeSet<String> = collected.answers.values().flatten().filter_map(|report| report.kms.clone()).collect();
     let pools = pools::view(collected);
     let silent_shards = collected.shards.map_or(0, |shards| map.shards.len().saturating_sub(shards.len()));
-    let needed = verdict::needed_domains(collected);
+    let mut needed = verdict::needed_domains(collected);
+    // New stripes can avoid a crowded rack that stored ones depend on.
+    let exposure = collected.shards.filter(|_| needed.is_empty()).and_then(|_| collected.exposure());
+    needed.extend(exposure.map(|exposure| NeededDomain {
+        text: "the loss of one failure domain can make stored objects unreadable".into(),
+        remedy: exposure.remedy(),
+    }));
     let joined = |parts: Vec<&str>| (!parts.is_empty()).then(|| parts.join("; "));
     StatusView {
         cluster: map.name.clone(),

@@ -8,18 +8,6 @@ use crate::wording::{count_text, domain_option};
 use plinth_protocol::cluster::sets::FIRST_SET;
 use plinth_state::cluster::racks;
 
-/// The code of the reason that names a failure domain that is down.
-pub const DOMAIN_DOWN: &str = "N204";
-
-/// A failure domain of several nodes, none of which serves.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
-pub struct DownDomain {
-    /// The failure domain's name.
-    pub name: String,
-    /// The names of its nodes.
-    pub nodes: Vec<String>,
-}
-
 impl<'a> Collected<'a> {
     /// Returns the failure domains that are down, in the order of their names. A domain of one node is left out: the node's
     /// own reason says as much.
