@@ -59,8 +59,10 @@ def test_the_page_of_a_standby_has_its_gaps_and_the_changes_that_wait(plinth, cl
         tab.enter()
         until(lambda: tab.go("/site") and tab.fact("The standby could take over") == "yes", lambda: tab.text, 60)
         sales.s3.delete_bucket(Bucket="orders")
-        until(lambda: tab.go("/site") and "plinth site accept" in tab.text, lambda: tab.text, 60)
-        assert "versioning" in tab.row("unversioned").inner_text() and "delet" in tab.row("orders").inner_text()
+        # The change that waits is listed first, and its gap a round later.
+        until(lambda: tab.go("/site") and tab.row("orders").count() == 2, lambda: tab.text, 60)
+        assert "plinth site accept" in tab.text and "versioning" in tab.row("unversioned").inner_text()
+        assert all("delet" in row for row in tab.row("orders").all_inner_texts())
         tab.look("site-paired")
 
 

@@ -83,7 +83,8 @@ pub(crate) struct Inner {
     pub(crate) directory: DirectoryCopy,
     pub(crate) keks: Keks,
     pub(crate) writer: WriterSlot,
-    pub(crate) agent_levels: crate::write::skipping::AgentLevels,
+    /// Until when the last answer holds, and whether every backup agent can read stripes that skip slots.
+    pub(crate) agents_read_skips: tokio::sync::Mutex<Option<(Instant, bool)>>,
     pub(crate) write_budget: Shared,
     pub(crate) read_budget: Shared,
     /// Bytes that are being fetched at a time.
@@ -293,7 +294,7 @@ impl Inner {
             directory: DirectoryCopy::default(),
             keks: Keks::default(),
             writer: WriterSlot::default(),
-            agent_levels: Default::default(),
+            agents_read_skips: Default::default(),
             write_budget: Shared::new(config.write_bytes_max),
             read_budget: Shared::new(config.read_bytes_max),
             fetch_turns: Shared::new(config.fetch_bytes_max),

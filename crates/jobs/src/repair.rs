@@ -31,14 +31,13 @@ use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{DueQuery, JobKind, LIST_ENTRIES_MAX, Query, Reply};
 use plinth_protocol::repair::{Foreground, RepairsPage, RepairsQuery, TOKEN_MS, TOKEN_STRIPES_MAX};
 use plinth_protocol::storage::DeviceClass;
-use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::{DiskId, Failure, FailureKind, GroupId, HybridTime, NodeId, PgId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::Instant;
-use window::Window;
+use window::{Task, Window};
 
 /// How long one request to a shard may take.
 const META_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,17 +57,6 @@ const SHARDS_AT_A_TIME: usize = 8;
 const WORKERS_MAX: usize = 64;
 /// How long a durable fragment waits for others with which it can share a commit.
 const GATHER_TIME: Duration = Duration::from_millis(250);
-
-/// One fragment to be written.
-struct Task<'a> {
-    group: GroupId,
-    of: &'a (Owner, StripeRef),
-    index: u8,
-    disk: DiskId,
-    rotates: bool,
-    /// Whether the worker has answered `Busy`. The task then counts against the rate of repair already.
-    was_refused: bool,
-}
 
 /// A page of a shard, and the question that it answers.
 struct Page {

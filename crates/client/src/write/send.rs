@@ -158,10 +158,13 @@ impl Client {
             };
             tracing::info!(stripe = %closed.stripe, %failure, "stripe not durable: sent again elsewhere");
             self.inner.counters.stripes_resent.add(1);
-            // Two groups have failed. If a rack is down, every other group has unreachable disks too, which are not known yet.
-            if tries.count >= 2 && pg.code.skips(2) && view.map.has(Feature::NarrowStripes) {
+            if pg.code.skips(2) && view.map.has(Feature::NarrowStripes) {
                 Box::pin(self.probe_group(&view, pg)).await;
-                tries.probed = Some(pg.pg);
+                // After two groups have failed, a rack is probably down. Then every other group has unreachable disks too, which
+                // are not known yet.
+                if tries.count >= 2 {
+                    tries.probed = Some(pg.pg);
+                }
             }
             // A new id: of the first one, any subset of fragments may exist.
             let stripe = self.new_stripe_id().await?;

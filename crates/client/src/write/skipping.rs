@@ -20,10 +20,6 @@ const LEVELS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a failure. The writes that have waited for the answer do not each ask again.
 const LEVELS_RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// Whether every backup agent can read stripes that skip slots, after the time until which that answer holds.
-#[derive(Default)]
-pub(crate) struct AgentLevels(tokio::sync::Mutex<Option<(Instant, bool)>>);
-
 /// Returns the slots of a group that a new stripe should skip, as bits.
 pub(super) fn slots_to_skip(view: &ClusterView, pg: &PlacementGroup) -> Option<u32> {
     let is_unreachable = |disk: DiskId| view.location(disk).is_some_and(|location| location.is_unreachable());
@@ -50,7 +46,7 @@ pub(super) fn depends_on_one_rack(view: &ClusterView, pg: &PlacementGroup, strip
 impl Client {
     /// Returns whether all backup agents can read stripes that skip slots. An older agent's backups would fail on them.
     pub(super) async fn may_skip_slots(&self) -> bool {
-        let mut known = self.inner.agent_levels.0.lock().await;
+        let mut known = self.inner.agents_read_skips.lock().await;
         if let Some((_, may)) = known.filter(|(until, _)| Instant::now() < *until) {
             return may;
         }

@@ -7,10 +7,10 @@
 //! A node answers `Busy` beyond its limit, which depends on its version, its memory and the sizes of the fragments. The
 //! window then shrinks to what the node has admitted. Each page of work begins with a new window.
 
-use super::Task;
 use super::pace::Effort;
 use plinth_client::Unfilled;
-use plinth_protocol::DiskId;
+use plinth_protocol::stripe::{Owner, StripeRef};
+use plinth_protocol::{DiskId, GroupId};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -19,6 +19,17 @@ use tokio::time::Instant;
 const FRAGMENTS_MAX: usize = 32;
 /// Pause before a node is asked again that has admitted nothing.
 const BUSY_PAUSE: Duration = Duration::from_millis(200);
+
+/// One fragment to be written.
+pub(super) struct Task<'a> {
+    pub group: GroupId,
+    pub of: &'a (Owner, StripeRef),
+    pub index: u8,
+    pub disk: DiskId,
+    pub rotates: bool,
+    /// Whether the worker has answered `Busy`. The task then counts against the rate of repair already.
+    pub was_refused: bool,
+}
 
 /// The tasks of one node.
 pub(super) struct Window<'a> {

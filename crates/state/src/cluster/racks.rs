@@ -56,11 +56,13 @@ pub fn machine_of(map: &ClusterMap, node: NodeId) -> Vec<&NodeRecord> {
     machines(map).into_iter().find(|nodes| nodes.iter().any(|own| own.node == node)).unwrap_or_default()
 }
 
-/// Returns the failure domains that have nodes of several machines.
+/// Returns the failure domains that have nodes of several machines. Gateways don't count: they hold neither fragments nor votes.
 fn shared<'a>(machines: &[Vec<&'a NodeRecord>]) -> BTreeSet<&'a str> {
     let mut seen = BTreeSet::new();
-    let domains = machines.iter().flat_map(|nodes| BTreeSet::from_iter(nodes.iter().map(|node| node.domain.as_str())));
-    domains.filter(|domain| !seen.insert(*domain)).collect()
+    let domains_of = |nodes: &Vec<&'a NodeRecord>| {
+        BTreeSet::from_iter(nodes.iter().filter(|node| node.roles != [Role::Gateway]).map(|node| node.domain.as_str()))
+    };
+    machines.iter().flat_map(domains_of).filter(|domain| !seen.insert(*domain)).collect()
 }
 
 /// Returns whether any two machines share a failure domain.

@@ -64,6 +64,13 @@ fn the_nodes_of_one_machine_do_not_share_a_rack() {
 }
 
 #[test]
+fn gateways_that_share_a_domain_leave_no_other_machine_unnamed() {
+    let mut map = founded(3, 1, Code::new(1, 2));
+    map.nodes.extend([8, 9].map(|id| NodeRecord { domain: "edge".into(), ..beside(id, id, "g", Role::Gateway) }));
+    assert!(!are_shared(&map) && unnamed(&map).is_empty());
+}
+
+#[test]
 fn each_node_of_a_trial_cluster_stands_for_a_machine() {
     for host in ["127.0.0.1", "[::1]", "10.0.0.1"] {
         let mut map = founded(3, 1, Code::new(1, 2));
