@@ -76,11 +76,35 @@ async fn writes_fail_when_no_group_can_hold_a_quorum() {
     let client = cluster.client().await;
     cluster.kill(12);
     cluster.kill(13);
+    cluster.kill(14);
     assert_eq!(put(&client, "key", &noise(1, SIZE)).await.unwrap_err().kind, FailureKind::Unavailable);
     assert_eq!(client.counters().write_bytes_held, 0);
     cluster.revive(13);
     tokio::time::sleep(Duration::from_secs(16)).await;
     put(&client, "key", &noise(1, SIZE)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn unreachable_disks_are_skipped_and_the_stripes_survive_two_further_losses() {
+    let cluster = Cluster::new(Shape { nodes: 5, ..Shape::default() });
+    let client = cluster.client().await;
+    cluster.kill(12);
+    cluster.kill(13);
+    let body = put(&client, "key", &noise(1, SIZE)).await.unwrap();
+    assert!(stripes(&body).iter().any(|stripe| stripe.is_narrow));
+    assert!(stripes(&body).iter().all(|stripe| stripe.data_count() == 1 && stripe.missing.is_none()));
+    cluster.kill(14);
+    cluster.kill(15);
+    assert!(get(&client, "key").await.unwrap() == noise(1, SIZE));
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_disks_are_never_skipped() {
+    let cluster = Cluster::new(Shape { nodes: 5, ..Shape::default() });
+    let client = cluster.client().await;
+    cluster.disk(12).set_mood(Mood::Full);
+    cluster.disk(13).set_mood(Mood::Full);
+    assert_eq!(put(&client, "key", &noise(1, SIZE)).await.unwrap_err().kind, FailureKind::Full);
 }
 
 #[tokio::test(start_paused = true)]

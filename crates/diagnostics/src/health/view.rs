@@ -127,6 +127,18 @@ pub struct StatusView {
     pub version: &'static str,
 }
 
+/// Returns the failure domains that the service or the stored data can't do without.
+fn needed_domains(collected: &Collected<'_>) -> Vec<NeededDomain> {
+    let mut needed = verdict::needed_domains(collected);
+    // New stripes can avoid a crowded rack that stored ones depend on.
+    let exposure = collected.shards.filter(|_| needed.is_empty()).and_then(|_| collected.exposure());
+    needed.extend(exposure.map(|exposure| NeededDomain {
+        text: "the loss of one failure domain can make stored objects unreadable".into(),
+        remedy: exposure.remedy(),
+    }));
+    needed
+}
+
 /// Shows a cluster and judges it.
 pub fn status(collected: &Collected<'_>) -> StatusView {
     let verdict = verdict::judge(collected);
@@ -142,13 +154,7 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
     let kms: BTreeSet<String> = collected.answers.values().flatten().filter_map(|report| report.kms.clone()).collect();
     let pools = pools::view(collected);
     let silent_shards = collected.shards.map_or(0, |shards| map.shards.len().saturating_sub(shards.len()));
-    let mut needed = verdict::needed_domains(collected);
-    // New stripes can avoid a crowded rack that stored ones depend on.
-    let exposure = collected.shards.filter(|_| needed.is_empty()).and_then(|_| collected.exposure());
-    needed.extend(exposure.map(|exposure| NeededDomain {
-        text: "the loss of one failure domain can make stored objects unreadable".into(),
-        remedy: exposure.remedy(),
-    }));
+    let needed = needed_domains(collected);
     let joined = |parts: Vec<&str>| (!parts.is_empty()).then(|| parts.join("; "));
     StatusView {
         cluster: map.name.clone(),

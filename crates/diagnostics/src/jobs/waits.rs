@@ -71,7 +71,16 @@ impl Waits<'_> {
             return Vec::new();
         }
         let waits = [self.gateway(), self.kms(), self.resumption(JobKind::Relocation), self.whole_group()];
-        waits.into_iter().flatten().collect()
+        waits.into_iter().chain([self.earlier_parity()]).flatten().collect()
+    }
+
+    /// Says that objects of an earlier code with more parity can't be widened, because no rewrite lowers redundancy.
+    fn earlier_parity(&self) -> Option<String> {
+        let map = self.collected.map;
+        let earlier = map.pgs.iter().filter(|pg| pg.code.skips(2) && pg.code.m > map.striping(pg.pool).code.m);
+        let PlacementGroup { code, pool, .. } = earlier.max_by_key(|pg| pg.code.m)?;
+        let plan = self.collected.command(&format!("layout plan{} --code {code} --apply", map.pools().option(*pool)));
+        Some(format!("a code with at least {} parity fragments, if they were written with {code}: {plan}", code.m))
     }
 
     /// Says that a pool whose code can skip slots has no placement group to take whole stripes.

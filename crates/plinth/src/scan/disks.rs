@@ -129,3 +129,33 @@ fn is_full(stripe: &StripeRef) -> bool {
     let data_count = if stripe.is_narrow { stripe.data_count() } else { stripe.code.k };
     has_whole_frames && stripe.payload_bytes == each * u64::from(data_count)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use plinth_protocol::stripe::Code;
+    use plinth_protocol::{PgId, StripeId};
+
+    #[test]
+    fn a_narrow_stripe_that_ends_with_a_full_fragment_may_not_be_the_last() {
+        let each = plinth_protocol::frame::FRAME_PAYLOAD_BYTES as u32;
+        let short = StripeRef {
+            stripe: StripeId(1),
+            pg: PgId(1),
+            generation: 1,
+            code: Code::new(5, 4),
+            payload_bytes: 2 * u64::from(each),
+            fragment_payload_bytes: each,
+            missing: None,
+            plain_bytes: None,
+            sealing: None,
+            pack_offset: None,
+            away: None,
+            skipped: Some(0b111),
+            is_narrow: false,
+        };
+        let narrow = StripeRef { is_narrow: true, ..short.clone() };
+        assert!(!is_full(&short) && is_full(&narrow));
+        assert!(!is_full(&StripeRef { payload_bytes: narrow.payload_bytes - 1, ..narrow }));
+    }
+}

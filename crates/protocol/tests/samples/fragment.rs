@@ -97,5 +97,14 @@ pub fn samples() -> Samples {
     samples.grown("level 6", Owner { version: Some(plinth_protocol::VersionId(7)), ..bare_owner() });
     let (envelope, kek) = (super::encryption::envelope(), Some(Box::new(super::encryption::kek_version())));
     samples.grown("level 7", FragmentHeader { envelope, is_compressed: true, kek, ..header() });
+    let narrow = StripeRef {
+        code: Code::new(5, 4),
+        payload_bytes: 1500,
+        fragment_payload_bytes: 1000,
+        skipped: Some(0b1_0001_0010),
+        is_narrow: true,
+        ..bare_stripe()
+    };
+    samples.grown("level 20", narrow);
     samples
 }

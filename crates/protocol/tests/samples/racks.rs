@@ -6,20 +6,10 @@ use super::queries::{shard_stat, stripes_place};
 use plinth_protocol::NodeId;
 use plinth_protocol::backup::archive::ArchiveCommand;
 use plinth_protocol::meta::{ClusterCommand, Command, JobCommand, NarrowCount, Query, SetDomain, ShardStat};
-use plinth_protocol::stripe::{Code, StripeRef};
 
 const WHEN: &str = "with narrow stripes";
 
 pub fn samples(samples: &mut Samples) {
-    let narrow = StripeRef {
-        code: Code::new(5, 4),
-        payload_bytes: 1500,
-        fragment_payload_bytes: 1000,
-        skipped: Some(0b1_0001_0010),
-        is_narrow: true,
-        ..super::fragment::bare_stripe()
-    };
-    samples.grown(WHEN, narrow);
     let count = NarrowCount { rows: 2, bytes: 300 };
     samples.record([count]);
     samples.grown(WHEN, ShardStat { narrow: Some(count), ..shard_stat() });

@@ -149,17 +149,30 @@ fn needed_by_voters(collected: &Collected<'_>) -> Option<NeededDomain> {
 
 /// Warns of a planned code whose writes would need every one of several failure domains, even as narrow stripes.
 pub fn planned_writes_warning(disks: &[Candidate], code: Code) -> Option<String> {
-    let Spread { per_domain, domains, .. } = Spread::of(disks, code)?;
+    let spread = Spread::of(disks, code)?;
     let width = code.width();
-    let without_one = (domains - 1) * per_domain;
+    let slots = slots_of_domains(disks, spread);
+    let without_one = slots.iter().sum::<usize>() - slots.iter().max()?;
     let would_stop = Gaps::of_unreachable(width.saturating_sub(without_one)).slots_skipped(code, true).is_none();
-    (domains > 1 && would_stop).then(|| {
+    (spread.domains > 1 && would_stop).then(|| {
         format!(
             "writes would stop with the loss of one failure domain: code {code} needs {} of its {width} disks, and the \
              other domains have {without_one}. Add failure domains, or choose a narrower code",
             write_quorum(code)
         )
     })
+}
+
+/// Returns how many slots of a group each failure domain can have. A small one has fewer than the spread allows.
+fn slots_of_domains(disks: &[Candidate], spread: Spread) -> Vec<usize> {
+    let mut domains = BTreeMap::<&str, BTreeMap<NodeId, usize>>::new();
+    for disk in disks {
+        *domains.entry(&disk.domain).or_default().entry(disk.node).or_default() += 1;
+    }
+    let slots = |machines: &BTreeMap<NodeId, usize>| {
+        machines.values().map(|disks| spread.per_machine.min(*disks)).sum::<usize>().min(spread.per_domain)
+    };
+    domains.values().map(slots).collect()
 }
 
 /// Returns the bytes on disks for each byte of a large object, if its stripes skip so many slots. Each piece of a split stripe

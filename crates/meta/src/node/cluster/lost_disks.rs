@@ -273,6 +273,15 @@ mod tests {
         lost.handle_map(map, limit, now + limit)
     }
 
+    /// The same in a cluster that has one more disk, which could take any slot.
+    fn declared_lost_beside_a_spare(without: &ClusterMap) -> Vec<DiskId> {
+        let mut spare = map(9);
+        let mut grown = without.clone();
+        grown.nodes.extend(spare.nodes.pop());
+        grown.disks.extend(spare.disks.pop());
+        declared_lost(&grown)
+    }
+
     #[test]
     fn a_disk_is_not_declared_lost_while_no_other_could_take_its_slots() {
         let mut small = map(5);
@@ -302,7 +311,7 @@ mod tests {
             let mut map = map.clone();
             others.iter().for_each(|other| map.disks[*other].state = State::Failed);
             map.disks[disk].state = State::Down;
-            declared_lost(&map)
+            declared_lost_beside_a_spare(&map)
         };
         for disk in [0, 5] {
             assert_eq!(without(disk, &[1]), [map.disks[disk].disk], "three others hold all stripes");
@@ -316,9 +325,13 @@ mod tests {
         map.pgs = plinth_state::cluster::placement::plan(&map, map.code).unwrap().add;
         map.disks[0].state = State::Down;
         map.disks[1].state = State::Failed;
-        assert_eq!(declared_lost(&map), [DiskId(1)]);
+        assert_eq!(declared_lost_beside_a_spare(&map), [DiskId(1)]);
         map.disks[2].state = State::Failed;
-        assert_eq!(declared_lost(&map), [], "some groups have two disks left of the three that they need");
+        assert_eq!(
+            declared_lost_beside_a_spare(&map),
+            [],
+            "some groups have two disks left of the three that they need"
+        );
         // A disk that has taken a lost one's place holds nothing yet.
         map.disks[2].state = State::Up;
         let mut after = map.clone();
@@ -330,8 +343,8 @@ mod tests {
         }
         assert!(after.slot_moves() > 0);
         after.disks[2].state = State::Failed;
-        assert_eq!(declared_lost(&after), [], "only two disks hold what the first one held, too");
+        assert_eq!(declared_lost_beside_a_spare(&after), [], "only two disks hold what the first one held, too");
         after.pgs.iter_mut().for_each(|pg| replacement::settle(&mut pg.moved));
-        assert_eq!(declared_lost(&after), [DiskId(1)], "by now it is rebuilt");
+        assert_eq!(declared_lost_beside_a_spare(&after), [DiskId(1)], "by now it is rebuilt");
     }
 }

@@ -103,6 +103,26 @@ fn a_code_that_can_not_skip_a_third_of_its_slots_needs_every_rack() {
 }
 
 #[test]
+fn a_plan_warns_if_small_racks_can_not_make_up_for_the_large_one() {
+    for (k, m, rack_count) in [(2, 2, 3), (1, 2, 2)] {
+        let mut disks = plinth_state::cluster::layout::expected_candidates(&racks(k, m).map);
+        for (number, disk) in disks.iter_mut().enumerate() {
+            disk.domain = format!("rack{}", number % rack_count);
+        }
+        assert!(planned_writes_warning(&disks, Code::new(k, m)).is_some(), "{k}+{m}");
+    }
+}
+
+#[test]
+fn widening_waits_for_the_parity_of_an_earlier_code() {
+    let mut scene = racks(5, 4);
+    scene.shards[0].narrow = Some(NarrowCount { rows: 7, bytes: 2 << 20 });
+    scene.map.code = Code::new(4, 2);
+    let told = waits(scene.collected()).of_widening();
+    assert!(told.iter().any(|wait| wait.ends_with("plinth layout plan --code 5+4 --apply")), "{told:?}");
+}
+
+#[test]
 fn full_disks_are_never_skipped() {
     let mut scene = racks(5, 4);
     scene.map.disks[..2].iter_mut().for_each(|disk| disk.used_bytes = Some(850));
