@@ -395,6 +395,19 @@ async fn count_missing(operator: &Operator, map: &ClusterMap, disk: DiskId) -> O
     Some(lacking)
 }
 
+/// Returns a warning if a node's new disk may replace a lost one of another pool. Once a plan has used it, its pool is fixed.
+fn pool_advice(map: &ClusterMap, node: NodeId, added: Option<&DiskRecord>) -> Option<String> {
+    let joined = added.map(|disk| disk.pool).unwrap_or_default();
+    let is_lost = |disk: &&DiskRecord| disk.node == node && matches!(disk.state, State::Down | State::Failed);
+    let lost = map.disks.iter().filter(is_lost).find(|disk| disk.pool != joined)?;
+    let pool = map.pools().name(lost.pool);
+    let name = added.map_or("DISK", |disk| &disk.name);
+    Some(format!(
+        "\nWARNING: {} is in the pool {pool}. If the new disk replaces it, run this before any plan: plinth pool add {pool} {name}",
+        lost.name
+    ))
+}
+
 /// Has a storage node open one more folder as a disk.
 pub(crate) async fn add(
     operator: &Operator,
@@ -418,12 +431,9 @@ pub(crate) async fn add(
         AdminReply::Done(mut text) => {
             // The node's answer names the disk, and ends with the command that plans the default pool.
             let map = operator.map().await.unwrap_or(map.clone());
-            text.extend(
-                map.disks
-                    .iter()
-                    .find(|disk| text.contains(&disk.disk.to_string()))
-                    .map(|disk| map.pools().option(disk.pool)),
-            );
+            let added = map.disks.iter().find(|disk| text.contains(&disk.disk.to_string()));
+            text.extend(added.map(|disk| map.pools().option(disk.pool)));
+            text.extend(pool_advice(&map, node.node, added));
             Ok(Report::done(
                 answers::DiskChange::Added { node: name.into(), path: path.into(), message: text.clone() },
                 text,

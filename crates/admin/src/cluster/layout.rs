@@ -80,7 +80,11 @@ fn loss_warning(look: &Look, request: &PlanRequest) -> Option<String> {
     let after = plinth_meta::map_after_plan(&look.map, request)?;
     let pool = super::pools::find(&after, request.pool.as_deref()).ok();
     let repacked = pool.filter(|_| request.repack).or(exposure::repacked(&after, &look.jobs));
-    exposure::judge(&after, repacked).map(|exposure| exposure.line()).or_else(|| {
+    let of_pool = || {
+        let needed = plinth_diagnostics::health::verdict::pools_in_one_domain(&after).into_iter().next()?;
+        Some(format!("{}. To mend it: {}", needed.text, needed.remedy))
+    };
+    exposure::judge(&after, repacked).map(|exposure| exposure.line()).or_else(of_pool).or_else(|| {
         let map = after.of_pool(pool?);
         planned_writes_warning(&expected_candidates(&map), map.code)
     })

@@ -105,8 +105,8 @@ pub fn layout(view: &View, status: &Value) -> Block {
         }
         None if status["writes"] == false || !items(&status["down_domains"]).is_empty() => {
             let title = view.t(
-                "With all nodes and disks in service, the layout tolerates the loss of any one failure domain",
-                "Khi mọi nút và ổ đĩa đều hoạt động, bố trí này chịu được việc mất một miền lỗi bất kỳ",
+                "Once all disks take writes and repair is done, the layout tolerates the loss of any one failure domain",
+                "Khi mọi ổ đĩa đều nhận ghi và việc sửa chữa đã xong, bố trí này chịu được việc mất một miền lỗi bất kỳ",
             );
             Notice { tone: "warn", badge, title, ..Notice::default() }
         }

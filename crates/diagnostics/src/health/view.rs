@@ -46,6 +46,9 @@ pub struct StatusView {
     pub needed_domain: Option<String>,
     /// What removes that dependence.
     pub needed_domain_remedy: Option<String>,
+    /// The failure domain that has all the gateways, if one has. It only adds to the text.
+    #[serde(skip)]
+    pub gateway_domain: Option<String>,
     /// The failure domains of several nodes, none of which serves.
     pub down_domains: Vec<DownDomain>,
     /// What gave no answer in time, so that warnings about it may be missing.
@@ -127,6 +130,16 @@ pub struct StatusView {
     pub version: &'static str,
 }
 
+/// The codes of disks that are up and take no writes: full ones and failing ones.
+const UNFIT_DISK_CODES: [&str; 2] = ["D204", "D209"];
+
+/// Returns the failure domain that has all the gateways, if one has.
+fn gateway_domain(map: &ClusterMap) -> Option<String> {
+    let gateways = map.nodes.iter().filter(|node| node.roles.contains(&Role::Gateway));
+    let domains = BTreeSet::from_iter(gateways.filter(|node| node.state != State::Retired).map(|node| &node.domain));
+    domains.first().filter(|_| domains.len() == 1).map(ToString::to_string)
+}
+
 /// Returns the failure domains that the service or the stored data can't do without.
 fn needed_domains(collected: &Collected<'_>) -> Vec<NeededDomain> {
     let mut needed = verdict::needed_domains(collected);
@@ -168,6 +181,7 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
         read_only_accounts: collected.site.map(|pair| pair.read_only_accounts().to_vec()).unwrap_or_default(),
         needed_domain: joined(needed.iter().map(|it| &*it.text).collect()),
         needed_domain_remedy: joined(needed.iter().map(|it| &*it.remedy).collect()),
+        gateway_domain: gateway_domain(map),
         unchecked: Vec::new(),
         gateways_up: verdict.gateways.0,
         gateways: verdict.gateways.1,
@@ -262,14 +276,20 @@ impl StatusView {
 
     /// Returns the line DOMAINS. It is about the layout, which says little about the next loss while something is down.
     fn domains_text(&self) -> String {
-        let is_whole = self.writes && self.disks_up == self.disks && self.voters_up == self.voters;
+        let has_unfit_disks = self.reasons.iter().any(|reason| UNFIT_DISK_CODES.contains(&reason.code.as_str()));
+        let is_whole = self.writes && self.disks_up == self.disks && self.voters_up == self.voters && !has_unfit_disks;
         let down = String::from_iter(self.down_domains.iter().map(|it| format!("{} is down; ", one_line(&it.name))));
         let layout = match (&self.needed_domain, &self.needed_domain_remedy) {
             (Some(text), Some(remedy)) => format!("{}\n             next: {}", one_line(text), one_line(remedy)),
             _ if is_whole => "writes go on without any one failure domain".into(),
-            _ => "with all nodes and disks in service, the layout tolerates the loss of any one failure domain".into(),
+            _ => {
+                "once all disks take writes and repair is done, the layout tolerates the loss of any one failure domain"
+                    .into()
+            }
         };
-        format!("DOMAINS    {down}{layout}\n")
+        let gateways = self.gateway_domain.as_ref().filter(|_| self.needed_domain.is_none());
+        let gateways = gateways.map(|domain| format!(", but no gateway is outside {}", one_line(domain)));
+        format!("DOMAINS    {down}{layout}{}\n", gateways.unwrap_or_default())
     }
 
     fn widening_text(&self) -> String {

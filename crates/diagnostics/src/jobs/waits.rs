@@ -38,7 +38,9 @@ impl Waits<'_> {
         let own = match job.kind {
             JobKind::Upgrade => return self.upgrade(job),
             JobKind::Rekey | JobKind::Shred => return self.kms().into_iter().chain(self.shards()).collect(),
-            JobKind::Repair if self.has_repairs() => self.silent_disks().into_iter().chain(self.successors()).collect(),
+            JobKind::Repair if self.has_repairs() => {
+                [self.silent_disks(), self.successors(), self.full_disks()].into_iter().flatten().collect()
+            }
             JobKind::Garbage if self.has_deletes() => self.deletion(),
             JobKind::Relocation if self.is_relocating() => self.relocation(),
             JobKind::Repair | JobKind::Garbage | JobKind::Relocation | JobKind::Buckets => return Vec::new(),
@@ -96,6 +98,19 @@ impl Waits<'_> {
         let code = map.striping(pool).code;
         let down = self.collected.down_domains().into_iter().map(|domain| format!("; {} is down", domain.name));
         Some(format!("a placement group of code {code} with all its disks up and with room{}", String::from_iter(down)))
+    }
+
+    /// Names the full disks that have slots. A write leaves their fragments out.
+    fn full_disks(&self) -> Option<String> {
+        let map = self.collected.map;
+        let is_full = |disk: &&DiskRecord| !disk.takes(map.striping(disk.pool).fragment_bytes_max);
+        let full = map
+            .disks
+            .iter()
+            .filter(is_full)
+            .filter(|disk| self.collected.disk_serves(disk) && map.groups_of(disk.disk) > 0);
+        let names = names_text(full.map(|disk| &*disk.name));
+        (!names.is_empty()).then(|| format!("room on full disks, for the fragments that belong there: {names}"))
     }
 
     fn has_repairs(&self) -> bool {

@@ -85,10 +85,11 @@ pub struct NeededDomain {
     pub remedy: String,
 }
 
-/// Returns the failure domain that the placement groups can't do without, and the one that the voters can't, if there are such.
+/// Returns the failure domains that the placement groups, the voters or whole pools can't do without.
 /// It judges the layout, as if all nodes were up.
 pub fn needed_domains(collected: &Collected<'_>) -> Vec<NeededDomain> {
-    needed_by_groups(collected).into_iter().chain(needed_by_voters(collected)).collect()
+    let for_service = needed_by_groups(collected).into_iter().chain(needed_by_voters(collected));
+    for_service.chain(pools_in_one_domain(collected.map)).collect()
 }
 
 /// Returns the failure domains of some members, each with the number of its members.
@@ -151,8 +152,7 @@ fn needed_by_voters(collected: &Collected<'_>) -> Option<NeededDomain> {
 pub fn planned_writes_warning(disks: &[Candidate], code: Code) -> Option<String> {
     let spread = Spread::of(disks, code)?;
     let width = code.width();
-    let slots = slots_of_domains(disks, spread);
-    let without_one = slots.iter().sum::<usize>() - slots.iter().max()?;
+    let without_one = width - slots_of_busiest_domain(disks, spread, width);
     let would_stop = Gaps::of_unreachable(width.saturating_sub(without_one)).slots_skipped(code, true).is_none();
     (spread.domains > 1 && would_stop).then(|| {
         format!(
@@ -163,16 +163,53 @@ pub fn planned_writes_warning(disks: &[Candidate], code: Code) -> Option<String>
     })
 }
 
-/// Returns how many slots of a group each failure domain can have. A small one has fewer than the spread allows.
-fn slots_of_domains(disks: &[Candidate], spread: Spread) -> Vec<usize> {
-    let mut domains = BTreeMap::<&str, BTreeMap<NodeId, usize>>::new();
+/// Returns the fewest slots that the busiest failure domain has in any group. The planner deals a group's slots to the domains
+/// by their sizes, up to the number that the spread and each domain's disks allow.
+fn slots_of_busiest_domain(disks: &[Candidate], spread: Spread, width: usize) -> usize {
+    let mut domains = BTreeMap::<&str, (u128, BTreeMap<NodeId, usize>)>::new();
     for disk in disks {
-        *domains.entry(&disk.domain).or_default().entry(disk.node).or_default() += 1;
+        let (size, machines) = domains.entry(&disk.domain).or_default();
+        *size += u128::from(disk.weight.max(1));
+        *machines.entry(disk.node).or_default() += 1;
     }
-    let slots = |machines: &BTreeMap<NodeId, usize>| {
-        machines.values().map(|disks| spread.per_machine.min(*disks)).sum::<usize>().min(spread.per_domain)
+    let with_limit = |(size, machines): &(u128, BTreeMap<NodeId, usize>)| {
+        let slots: usize = machines.values().map(|disks| spread.per_machine.min(*disks)).sum();
+        (*size, slots.min(spread.per_domain) as u128)
     };
-    domains.values().map(slots).collect()
+    let mut domains = Vec::from_iter(domains.values().map(with_limit));
+    // The domains that reach their limits come first, because the others share the slots that they leave.
+    domains.sort_by(|(size, limit), (other_size, other_limit)| (limit * other_size).cmp(&(other_limit * size)));
+    let mut size_left: u128 = domains.iter().map(|(size, _)| size).sum();
+    let mut slots_left = width as u128;
+    let mut busiest = 0;
+    for (size, limit) in domains {
+        let slots = limit.min(slots_left * size / size_left);
+        busiest = busiest.max(slots);
+        if slots == limit {
+            slots_left -= limit;
+            size_left -= size;
+        }
+    }
+    busiest as usize
+}
+
+/// Returns the pools whose disks are all in one failure domain, although the cluster has disks in others.
+pub fn pools_in_one_domain(map: &ClusterMap) -> Vec<NeededDomain> {
+    let mut pools = BTreeMap::<PoolId, BTreeSet<&str>>::new();
+    for disk in map.disks.iter().filter(|disk| disk.state != State::Retired) {
+        pools.entry(disk.pool).or_default().extend(map.node(disk.node).map(|node| node.domain.as_str()));
+    }
+    let has_several = BTreeSet::from_iter(pools.values().flatten()).len() > 1;
+    pools.retain(|pool, domains| has_several && domains.len() == 1 && map.pgs.iter().any(|pg| pg.pool == *pool));
+    let describe = |(pool, domains): (PoolId, BTreeSet<&str>)| {
+        let name = map.pools().name(pool);
+        let domain = domains.first()?;
+        let text =
+            format!("all disks of the pool {name} are in the failure domain {domain}, so its loss would lose data");
+        let plan = format!("plinth layout plan{} --rebalance", map.pools().option(pool));
+        Some(NeededDomain { text, remedy: format!("give the pool disks in other failure domains, then: {plan}") })
+    };
+    pools.into_iter().filter_map(describe).collect()
 }
 
 /// Returns the bytes on disks for each byte of a large object, if its stripes skip so many slots. Each piece of a split stripe

@@ -114,6 +114,40 @@ fn a_plan_warns_if_small_racks_can_not_make_up_for_the_large_one() {
 }
 
 #[test]
+fn a_plan_warns_if_a_large_rack_gets_the_most_slots_of_every_group() {
+    let is_warned_of = |sizes: &[usize], code| {
+        let mut disks = plinth_state::cluster::layout::expected_candidates(&racks(5, 4).map);
+        let names = sizes.iter().enumerate().flat_map(|(rack, size)| vec![format!("rack{rack}"); *size]);
+        disks.truncate(sizes.iter().sum());
+        disks.iter_mut().zip(names).for_each(|(disk, name)| disk.domain = name);
+        planned_writes_warning(&disks, code).is_some()
+    };
+    assert!(is_warned_of(&[2, 1, 1], Code::new(1, 1)) && is_warned_of(&[4, 2, 2], Code::new(2, 2)));
+    assert!(!is_warned_of(&[1, 1, 1], Code::new(1, 1)) && !is_warned_of(&[2, 2, 2], Code::new(2, 2)));
+}
+
+#[test]
+fn a_pool_within_one_rack_needs_that_rack() {
+    let mut scene = racks(5, 4);
+    let rack1 = members(&scene, "rack1");
+    scene.map.disks.iter_mut().filter(|disk| rack1.contains(&disk.node)).for_each(|disk| disk.pool = PoolId(1));
+    assert_eq!(pools_in_one_domain(&scene.map), [], "it has no placement groups yet");
+    scene.map.pgs[0].pool = PoolId(1);
+    assert!(pools_in_one_domain(&scene.map)[0].text.contains("in the failure domain rack1"));
+}
+
+#[test]
+fn the_line_about_domains_tells_of_the_gateways_rack_and_promises_nothing_beside_a_full_disk() {
+    let mut scene = racks(5, 4);
+    assert!(view::status(&scene.collected()).text().contains("failure domain, but no gateway is outside rack1\n"));
+    scene.map.disks[0].used_bytes = Some(850);
+    scene.shards[0].fill_ins = 1;
+    assert!(!view::status(&scene.collected()).text().contains("writes go on without"));
+    let told = waits(scene.collected()).of(&JobRow::standing(JobId(1)).unwrap());
+    assert!(told.iter().any(|wait| wait.starts_with("room on full disks")), "{told:?}");
+}
+
+#[test]
 fn widening_waits_for_the_parity_of_an_earlier_code() {
     let mut scene = racks(5, 4);
     scene.shards[0].narrow = Some(NarrowCount { rows: 7, bytes: 2 << 20 });
