@@ -303,6 +303,10 @@ impl Plan {
         world.set_weather(Weather::default());
         watch.until(&mut world, self.workload.lasts);
         broken.extend(watch.until_done(&mut world, "clients").err());
+        // The reads at the end also overwrite every key, which would leave nothing to widen.
+        if self.shape.racks > 0 {
+            broken.extend(self.settle(&mut world, &mut watch).err());
+        }
         let healed_ns = world.clock()();
         world.read_back(self.workload, &records, &durability);
         broken.extend(watch.until_done(&mut world, "reads").err());

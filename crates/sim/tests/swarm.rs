@@ -44,7 +44,8 @@ fn writes_go_on_while_racks_flap_and_their_stripes_are_widened() {
         plan.workload.pause_max = std::time::Duration::from_millis(500);
         assert_eq!(plan.run(Trace::default()).broken, [""; 0], "seed {seed}");
     });
-    assert!(RarePath::StripeNarrowed.visits() > 0 && RarePath::RowWidened.visits() > 0);
+    assert_ne!(RarePath::StripeNarrowed.visits(), 0);
+    assert_ne!(RarePath::RowWidened.visits(), 0);
 }
 
 #[test]

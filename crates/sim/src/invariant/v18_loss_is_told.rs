@@ -19,9 +19,27 @@ const TOLD_WITHIN: Duration = Duration::from_secs(2);
 /// How long a client of a cluster without faults may take.
 const CLIENT_TIME_MAX: Duration = Duration::from_secs(60);
 
+/// How long no disk must have written before the damage, how often that is looked at, and how long it is waited for.
+const QUIET_FOR: Duration = Duration::from_millis(250);
+const QUIET_STEP: Duration = Duration::from_millis(8);
+const QUIET_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// Lets compactions end. One that has read a fragment already would replace the damaged copy with a sound one.
+fn await_quiet_disks(world: &mut World) {
+    let end = world.elapsed() + QUIET_WAIT_MAX;
+    let mut quiet_at = world.elapsed() + QUIET_FOR;
+    while world.elapsed() < quiet_at.min(end) {
+        world.wait(QUIET_STEP);
+        if world.nodes_with(Role::Storage).iter().any(|node| world.machines[node].disks.are_writing()) {
+            quiet_at = world.elapsed() + QUIET_FOR;
+        }
+    }
+}
+
 /// Damages the cluster, reads a key, and compares the outcome with the verdict.
 pub(crate) fn judge(world: &mut World) -> Result<(), String> {
     let beyond = (world.draw() % 2) as usize;
+    await_quiet_disks(world);
     damage(world, beyond);
     let records = world.read_first_key();
     world.run(CLIENT_TIME_MAX);
