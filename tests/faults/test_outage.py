@@ -4,6 +4,7 @@ import pathlib
 import random
 import re
 import shlex
+import shutil
 
 import pytest
 
@@ -79,6 +80,7 @@ class TestOutage:
             objects = fill(cluster)
             assert "DOMAINS    writes go on without any one failure domain" in cluster.text("status")
             assert cluster.command("node", "stop-check", *RACK1)["safe_to_stop"]
+            usable_bytes = cluster.command("status")["usable_bytes"]
             kill_rack1(cluster)
             objects["during"] = random.randbytes(6_000_000)
             cluster.s3.put(BUCKET, "during", objects["during"])
@@ -90,6 +92,7 @@ class TestOutage:
             assert re.search(r"WIDENING +1 .* wait for .*rack1 is down", text)
             status = cluster.command("status")
             assert {reason["code"] for reason in status["reasons"] if reason["down_domain"] == "rack1"} >= {"N204", "M108", "N201"}
+            assert 0 < status["usable_bytes"] < usable_bytes
             assert (status["narrow_objects"], status["narrow_bytes"]) == (1, len(objects["during"]))
 
             cluster.start([cluster.node(name) for name in RACK1])
@@ -159,9 +162,47 @@ class TestOutage:
             assert (status["reads"], status["reads_partly"]) == (True, True)
 
     def test_a_rack_with_most_voters_is_needed_for_reads_and_the_advice_moves_a_voter(self, plinth, tmp_path):
-        with Racks(plinth, tmp_path, voters=(1, 2, 3)) as cluster:
+        with Racks(plinth, tmp_path, voters=(1, 2, 3), gateways=[1]) as cluster:
             cluster.open()
             assert "reads and writes stop without the failure domain rack1" in cluster.text("status")
             _, doctor = cluster.offline("--profile", cluster.profile, "doctor")
             (finding,) = [item for item in doctor["items"] if item["check"] == "domains"]
             assert finding["fix"].endswith("plinth raft add NODE && plinth raft remove m2")
+
+    def test_a_rack_with_all_gateways_is_named_by_status_and_doctor(self, plinth, tmp_path):
+        with Racks(plinth, tmp_path) as cluster:
+            cluster.open()
+            assert cluster.command("status")["gateway_domain"] == "rack3"
+            _, doctor = cluster.offline("--profile", cluster.profile, "doctor")
+            (finding,) = [item for item in doctor["items"] if item["check"] == "domains"]
+            assert "rack3" in str(finding) and finding["fix"].endswith("plinth cluster token create --roles gateway")
+
+    def test_the_advice_puts_a_replacement_drive_into_the_pool_of_the_lost_one(self, plinth, tmp_path):
+        with Racks(plinth, tmp_path, code="1+2") as cluster:
+            cluster.wait_for_disks(12)
+            cluster.command("pool", "create", "cold", "--code", "1+2")
+            cluster.command("pool", "add", "cold", "s1/d1", "s3/d1", "s5/d1")
+            cluster.command("layout", "plan", "--pool", "cold", "--apply")
+            cluster.command("pool", "map", "STANDARD", "cold")
+            objects = fill(cluster)
+            cluster.node("s1").stop()
+            shutil.rmtree(tmp_path / "s1" / "d1")
+            cluster.node("s1").start()
+            until(lambda: disk_states(cluster, RACK1_DISKS[:2]) == {"UP", "DOWN"}, "s1 runs without its second disk")
+            cluster.command("disk", "replace", "s1/d1")
+
+            def advice():
+                (waiting,) = [line for line in cluster.command("status")["waiting"] if "to take the place of s1/d1" in line]
+                return waiting
+
+            assert "plinth disk add s1 PATH && plinth pool add cold NEW-DISK" in advice()
+            added = cluster.command("disk", "add", "--create", "s1", tmp_path / "s1" / "new")["message"]
+            assert added.startswith("The new disk is s1/d2.") and added.endswith("plinth pool add cold s1/d2")
+            commands = advice().split(": plinth ")[1].split(" && plinth ")
+            assert commands[0] == "pool add cold s1/d2"
+            for command in commands:
+                cluster.command(*command.split())
+            until(lambda: list(cluster.reasons()) == ["D208"], lambda: cluster.text("status"), 90, every=1)
+            for name in ("s3", "s5"):
+                cluster.node(name).stop()
+            assert_readable(cluster, objects)

@@ -35,12 +35,12 @@ def run(plinth, *words):
     return subprocess.run([str(word) for word in (plinth, *words)], capture_output=True, text=True, timeout=60, check=False)
 
 
-def describe(folder, racks=RACKS, voters=(1, 3, 5), code=None, disks=2, port=9000):
-    """Writes a cluster file. The gateway is on the last machine."""
+def describe(folder, racks=RACKS, voters=(1, 3, 5), code=None, disks=2, port=9000, gateways=()):
+    """Writes a cluster file. The last machine has a gateway, and so have those in `gateways`."""
     text = f'name = "racks"\ndir = "nodes"\nplain_http = true\nport = {port}\n' + (f'code = "{code}"\n' if code else "")
     for number, rack in enumerate(racks, 1):
         address = MACHINES[number - 1]
-        roles = ["storage"] + ["meta"] * (number in voters) + ["gateway"] * (number == len(racks))
+        roles = ["storage"] + ["meta"] * (number in voters) + ["gateway"] * (number in (*gateways, len(racks)))
         text += f'[[machine]]\naddress = "{address}"\nobservability_address = "{address}"\nroles = {roles}\n'
         text += f"disks = {make_disks(folder, number, disks)}\n" + ("" if rack is None else f'domain = "{rack}"\n')
     (folder / "cluster.toml").write_text(text)
@@ -186,6 +186,12 @@ class TestTopology:
             joined = cluster.join_with([*cluster.join_words("s7"), "--domain", "Hall B"])
             assert (joined["domain"], joined["warning"]) == ("Hall B", None)
 
+    def test_a_disk_of_another_node_is_not_added(self, plinth, tmp_path):
+        with Racks(plinth, tmp_path, racks=["rack1", "rack2"], voters=[1]) as cluster:
+            cluster.wait_for_disks(4)
+            cluster.node("s2").stop()
+            assert "s2/d0, a disk of the node s2" in cluster.command("disk", "add", "s1", tmp_path / "s2" / "d0", wanted=6)["message"]
+
     def test_new_disks_are_named_in_the_order_of_their_folders(self, plinth, tmp_path):
         with Racks(plinth, tmp_path, racks=["rack1"], voters=[1], disks=5) as cluster:
             cluster.wait_for_disks(5)
@@ -199,7 +205,7 @@ class TestPlanning:
     client = "racks"
 
     def test_init_lists_the_racks_and_names_a_cheaper_code(self, plinth, tmp_path):
-        printed = run(plinth, "init", "--file", describe(tmp_path)).stdout
+        printed = run(plinth, "init", "--file", describe(tmp_path, gateways=[1])).stdout
         assert re.search(f"(?m)^rack2 +m3 +{MACHINES[2]} {MACHINES[3]}$", printed), printed
         assert "plinth layout plan --code 5+4 --apply" in printed and "WARNING" not in printed
 
@@ -212,6 +218,10 @@ class TestPlanning:
     def test_init_warns_of_a_forgotten_rack_and_of_a_majority_of_voters(self, plinth, tmp_path):
         printed = run(plinth, "init", "--file", describe(tmp_path, racks=[*RACKS[:5], None], voters=(1, 2, 3))).stdout
         assert "plinth node set-domain s6 RACK" in printed and "rack1 has 2 of 3 voters, so reads and writes stop" in printed
+
+    def test_init_warns_if_one_rack_has_all_gateways(self, plinth, tmp_path):
+        printed = run(plinth, "init", "--file", describe(tmp_path, gateways=[5])).stdout
+        assert "all gateways are in rack3, so S3 stops without it" in printed
 
     def test_a_trial_cluster_is_dealt_to_racks(self, plinth, tmp_path):
         shape = ["--storage", 9, "--domains", 3, "--code", "5+4", "--segment-mib", SEGMENT_MIB]

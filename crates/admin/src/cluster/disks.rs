@@ -408,6 +408,16 @@ fn pool_advice(map: &ClusterMap, node: NodeId, added: Option<&DiskRecord>) -> Op
     ))
 }
 
+/// Fails if a folder holds a disk of another node. The cluster does not register such a disk, and the node closes it again.
+fn refuse_foreign(map: &ClusterMap, node: &NodeRecord, disk: &DiskRecord, path: &str) -> Result<(), Error> {
+    if disk.node == node.node {
+        return Ok(());
+    }
+    let owner = &node_of(map, disk)?.name;
+    let text = format!("{path} holds {}, a disk of the node {owner}: put the drive back into that node", disk.name);
+    Err(Error::new(ErrorCode::Conflict, text))
+}
+
 /// Has a storage node open one more folder as a disk.
 pub(crate) async fn add(
     operator: &Operator,
@@ -432,6 +442,10 @@ pub(crate) async fn add(
             // The node's answer names the disk, and ends with the command that plans the default pool.
             let map = operator.map().await.unwrap_or(map.clone());
             let added = map.disks.iter().find(|disk| text.contains(&disk.disk.to_string()));
+            if let Some(disk) = added {
+                refuse_foreign(&map, node, disk, path)?;
+                text = format!("The new disk is {}. {text}", disk.name);
+            }
             text.extend(added.map(|disk| map.pools().option(disk.pool)));
             text.extend(pool_advice(&map, node.node, added));
             Ok(Report::done(

@@ -11,7 +11,7 @@ use crate::report::Report;
 use plinth_diagnostics::error::{Error, Exit};
 use plinth_diagnostics::health::view::{self, StatusView};
 use plinth_diagnostics::jobs::waits::Waits;
-use plinth_protocol::meta::{JobRow, RETENTION_MS};
+use plinth_protocol::meta::{JobKind, JobRow, RETENTION_MS};
 
 /// Looks at the cluster and judges it.
 pub async fn judge(operator: &Operator) -> Result<(Look, StatusView), Error> {
@@ -36,11 +36,14 @@ pub async fn judge(operator: &Operator) -> Result<(Look, StatusView), Error> {
         reasons.map(|reason| format!("{} {} waits for {reason}", job.kind, job.id)).collect::<Vec<_>>()
     };
     let waiting = look.jobs.iter().flat_map(told).collect();
+    // The pace of the last minutes says nothing about stripes that wait for a disk.
+    let is_waiting = |job: &JobRow| job.kind == JobKind::Repair && waits.get(&job.id).is_some_and(|it| !it.is_empty());
+    let repair_seconds = status.repair_seconds.filter(|_| !look.jobs.iter().any(is_waiting));
     let collected = look.collected(Some(&shards));
     let widening_waits_for =
         Waits { collected, retention_ms: RETENTION_MS, now_ms: operator.cluster_ms() }.of_widening();
     let unchecked = look.unchecked.get_mut().map(std::mem::take).unwrap_or_default();
-    Ok((look, StatusView { scrub, unchecked, waiting, widening_waits_for, ..status }))
+    Ok((look, StatusView { scrub, unchecked, waiting, repair_seconds, widening_waits_for, ..status }))
 }
 
 /// Carries out `plinth status`.

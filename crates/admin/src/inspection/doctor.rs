@@ -10,6 +10,7 @@ use crate::operator::look::Look;
 use crate::report::Report;
 use plinth_diagnostics::error::ErrorCode;
 use plinth_diagnostics::health::verdict::{self, Collected};
+use plinth_diagnostics::health::view;
 use plinth_diagnostics::inspection::facts::Programs;
 use plinth_diagnostics::inspection::facts::{Folder, Machine};
 use plinth_diagnostics::wording::bytes_text;
@@ -122,6 +123,11 @@ async fn judge_layout(found: &mut Findings, operator: &Operator, look: &Look) {
     for needed in verdict::needed_domains(&Collected { backups: &backups, ..look.collected(None) }) {
         found.add(Advice, "domains", "", needed.text, &needed.remedy);
     }
+    if let Some(rack) = view::gateway_domain(&look.map).filter(|_| has_several_racks(&look.map)) {
+        let text = format!("all gateways are in the failure domain {rack}, so S3 stops without it");
+        let fix = "join a gateway in another failure domain: plinth cluster token create --roles gateway";
+        found.add(Advice, "domains", "", text, fix);
+    }
     for node in racks::unnamed(&look.map) {
         let text = format!(
             "no rack is named for the machine of {}, although other machines share racks. It counts as a failure domain of \
@@ -130,6 +136,10 @@ async fn judge_layout(found: &mut Findings, operator: &Operator, look: &Look) {
         );
         found.add(Problem, "domains", &node.name, text, &format!("plinth {}", racks::naming_command(node)));
     }
+}
+
+fn has_several_racks(map: &ClusterMap) -> bool {
+    racks::are_shared(map) && racks::names(map).len() > 1
 }
 
 /// Names the gateways that speak plain HTTP beside others that speak HTTPS, also on loopback or behind a proxy.

@@ -103,6 +103,15 @@ pub fn layout(view: &View, status: &Value) -> Block {
             let next = word(&status["needed_domain_remedy"]);
             Notice { tone: "warn", badge, title, text, next, ..Notice::default() }
         }
+        None if status["gateway_domain"].is_string() => {
+            let title = view.t(
+                "All gateways are in one failure domain, so S3 stops without it",
+                "Mọi gateway đều nằm trong một miền lỗi, nên S3 sẽ dừng nếu mất miền đó",
+            );
+            let text = word(&status["gateway_domain"]);
+            let next = "plinth cluster token create --roles gateway";
+            Notice { tone: "warn", badge, title, text, next, ..Notice::default() }
+        }
         None if status["writes"] == false || !items(&status["down_domains"]).is_empty() => {
             let title = view.t(
                 "Once all disks take writes and repair is done, the layout tolerates the loss of any one failure domain",

@@ -49,7 +49,9 @@ pub struct ClassView {
 
 /// Shows all pools, the default one first.
 pub fn view(collected: &Collected<'_>) -> Vec<PoolView> {
-    let (map, writable) = (collected.map, verdict::takes_writes(collected));
+    let map = collected.map;
+    let writable = verdict::takes_writes(collected);
+    let narrow_capacities = verdict::narrow_capacities(collected);
     let one = |pool: PoolId| {
         let own = map.of_pool(pool);
         let disks = || own.disks.iter().filter(|disk| disk.state != State::Retired);
@@ -60,6 +62,11 @@ pub fn view(collected: &Collected<'_>) -> Vec<PoolView> {
                 if main == pool { None } else { Some(small.filter(|it| it.pool == pool)?.bytes_max) };
             Some(ClassView { class: class.name(), object_bytes_max })
         };
+        let usable_bytes = match narrow_capacities.get(&pool) {
+            // No whole stripe fits on the disks that serve, so the figure starts from what all disks would take.
+            Some(ratio) => (usable_bytes(&own, &Vec::from_iter(disks())) as f64 * ratio) as u64,
+            None => usable_bytes(&own, &serving),
+        };
         PoolView {
             name: map.pools().name(pool).into(),
             device: map.pools().get(pool).and_then(|record| record.device).map(|class| class.name()),
@@ -69,7 +76,7 @@ pub fn view(collected: &Collected<'_>) -> Vec<PoolView> {
             disks_up: serving.len(),
             disks: disks().count(),
             writes: writable.contains(&pool),
-            usable_bytes: usable_bytes(&own, &serving),
+            usable_bytes,
             used_bytes: disks().filter_map(|disk| disk.used_bytes).fold(0, u64::saturating_add),
             classes: map.pools().mappings().filter_map(class).collect(),
         }

@@ -31,7 +31,9 @@ mod states;
 mod writes;
 
 pub use codes::CODES;
-pub use writes::{NeededDomain, needed_domains, planned_writes_warning, pools_in_one_domain, takes_writes};
+pub use writes::{
+    NeededDomain, narrow_capacities, needed_domains, planned_writes_warning, pools_in_one_domain, takes_writes,
+};
 
 /// Share of a disk's bytes before its write stop, in percent, in which `status` warns of it.
 const WRITE_STOP_NEAR_PERCENT: u64 = 5;

@@ -46,8 +46,7 @@ pub struct StatusView {
     pub needed_domain: Option<String>,
     /// What removes that dependence.
     pub needed_domain_remedy: Option<String>,
-    /// The failure domain that has all the gateways, if one has. It only adds to the text.
-    #[serde(skip)]
+    /// The failure domain that has all the gateways, so that S3 stops without it; null if they are in several.
     pub gateway_domain: Option<String>,
     /// The failure domains of several nodes, none of which serves.
     pub down_domains: Vec<DownDomain>,
@@ -134,7 +133,7 @@ pub struct StatusView {
 const UNFIT_DISK_CODES: [&str; 2] = ["D204", "D209"];
 
 /// Returns the failure domain that has all the gateways, if one has.
-fn gateway_domain(map: &ClusterMap) -> Option<String> {
+pub fn gateway_domain(map: &ClusterMap) -> Option<String> {
     let gateways = map.nodes.iter().filter(|node| node.roles.contains(&Role::Gateway));
     let domains = BTreeSet::from_iter(gateways.filter(|node| node.state != State::Retired).map(|node| &node.domain));
     domains.first().filter(|_| domains.len() == 1).map(ToString::to_string)

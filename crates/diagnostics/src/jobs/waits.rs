@@ -123,13 +123,15 @@ impl Waits<'_> {
         let lost = unreplaced_disks(map);
         let ids = BTreeSet::from_iter(lost.iter().map(|disk| disk.disk));
         let groups = map.pgs.iter().filter(|pg| pg.disks.iter().any(|disk| ids.contains(disk))).count();
-        let node = map.node(lost.first()?.node)?;
-        let (needed, command) = match self.collected.serves(node) {
-            true => ("a disk with room".to_owned(), format!("disk add {} PATH", node.name)),
-            false => (
-                format!("a machine in the failure domain {} or in a new one", node.domain),
-                "cluster token create --roles storage".to_owned(),
-            ),
+        let first = lost.first()?;
+        let node = map.node(first.node)?;
+        let in_pool = map.pools().get(first.pool).map(|pool| format!(" in the pool {}", pool.name));
+        let needed = match self.collected.serves(node) {
+            true => format!("a disk with room{}", in_pool.unwrap_or_default()),
+            false => {
+                let disks = in_pool.map(|in_pool| format!(", with disks{in_pool}")).unwrap_or_default();
+                format!("a machine in the failure domain {} or in a new one{disks}", node.domain)
+            }
         };
         let names = names_text(lost.iter().map(|disk| &*disk.name));
         let counted = |stripes: &Redundancy| {
@@ -137,7 +139,7 @@ impl Waits<'_> {
             format!(" ({least}{} stripes lack fragments)", stripes.hurt())
         };
         let stripes = self.collected.stripes.map(counted).unwrap_or_default();
-        let command = self.collected.command(&command);
+        let command = self.collected.successor_command(first, node);
         Some(format!("{needed}, to take the place of {names} in {groups} placement groups{stripes}: {command}"))
     }
 

@@ -9,7 +9,7 @@ use plinth_node::config::RoleName;
 use plinth_protocol::cluster::pools::SPLIT_BYTES;
 use plinth_protocol::stripe::Code;
 use plinth_state::cluster::racks::{PLACEHOLDER, are_confusable, voter_majority};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks the failure domains of a cluster file. Fails with the reason in words.
 pub fn check_names(names: &[String]) -> Result<(), String> {
@@ -51,7 +51,8 @@ impl Summary {
         if plan.domains.unnamed.len() == machines || domains.len() == 1 {
             return Summary { domains, ..Summary::default() };
         }
-        let warnings = unnamed_warning(&plan.domains.unnamed).into_iter().chain(voter_warning(plan)).collect();
+        let warnings = [unnamed_warning(&plan.domains.unnamed), voter_warning(plan), gateway_warning(plan)];
+        let warnings = warnings.into_iter().flatten().collect();
         // While a rack is unnamed, the number of racks is not known.
         let (cheaper_code, advice) = advice(plan).filter(|_| plan.domains.unnamed.is_empty()).unzip();
         Summary { domains, warnings, cheaper_code, advice }
@@ -104,6 +105,16 @@ fn voter_warning(plan: &Plan) -> Option<String> {
         "{rack} has {count} of {} voters, so reads and writes stop without it. Give the role meta to machines in three \
          different racks. In a running cluster, plinth raft add and plinth raft remove move a voter",
         racks.len()
+    ))
+}
+
+/// Warns if one rack has all gateways. A trial cluster on one computer has one gateway by default, and gets no warning.
+fn gateway_warning(plan: &Plan) -> Option<String> {
+    let gateways = plan.nodes.iter().filter(|node| node.roles.contains(&RoleName::Gateway));
+    let racks = BTreeSet::from_iter(gateways.map(|node| plan.domains.of(node)));
+    let rack = racks.first().filter(|_| racks.len() == 1 && plan.domains.are_elsewhere)?;
+    Some(format!(
+        "all gateways are in {rack}, so S3 stops without it. Give the role gateway to a machine in another rack too"
     ))
 }
 

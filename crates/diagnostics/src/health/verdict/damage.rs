@@ -7,8 +7,8 @@ impl Collected<'_> {
     pub(super) fn dead_reason(&self, disk: &DiskRecord, found: &mut Found) {
         let name = &disk.name;
         let text = format!(
-            "disk {name} is dead, and what it held is rebuilt on others. Exchange the drive (plinth disk locate {name} \
-             tells its folder and serial number), then retire the disk"
+            "disk {name} is dead, and what it held is rebuilt on others. Retire it once its drive is out of the machine \
+             (plinth disk locate {name} shows its folder and serial number)"
         );
         found.warn_about(
             self.domain_of(disk.node),

@@ -68,9 +68,8 @@ impl Collected<'_> {
                 text.push_str(
                     "; some placement groups have no disk in its place before there is one in a free failure domain",
                 );
-                let add = self.command(&format!("disk add {} PATH", node.name));
                 let plan = format!("layout plan{} --apply", self.map.pools().option(disk.pool));
-                format!("{add} && {}", self.command(&plan))
+                format!("{} && {}", self.successor_command(disk, node), self.command(&plan))
             }
             (Some(node), _) if in_use => {
                 text.push_str(&format!(
@@ -83,6 +82,27 @@ impl Collected<'_> {
             _ => self.command("disk list"),
         };
         found.warn_about(self.domain_of(disk.node), "D201", text, next);
+    }
+
+    /// Returns the commands that give a lost disk of this node a successor. A successor must be in the lost disk's pool, but
+    /// a new disk joins the pool of its drive's class.
+    pub fn successor_command(&self, lost: &DiskRecord, node: &NodeRecord) -> String {
+        let pools = self.map.pools();
+        let pool_add = |disk: &str| self.command(&format!("pool add {} {disk}", pools.name(lost.pool)));
+        let is_unused = |disk: &DiskRecord| self.map.groups_of(disk.disk) == 0 && !disk.leaving;
+        let is_misplaced = |disk: &DiskRecord| disk.pool != lost.pool && disk.pool == pools.of_new_disk(disk.class);
+        let mut nearby = self.map.disks.iter().filter(|disk| self.domain_of(disk.node) == Some(&node.domain));
+        if let Some(new) = nearby.find(|disk| self.disk_serves(disk) && is_misplaced(disk) && is_unused(disk)) {
+            return pool_add(&new.name);
+        }
+        if !self.serves(node) {
+            return self.command("cluster token create --roles storage");
+        }
+        let add = self.command(&format!("disk add {} PATH", node.name));
+        match pools.of_new_disk(lost.class) == lost.pool {
+            true => add,
+            false => format!("{add} && {}", pool_add("NEW-DISK")),
+        }
     }
 
     /// What nodes say of themselves, and nodes that don't serve.

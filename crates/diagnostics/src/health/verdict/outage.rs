@@ -63,8 +63,8 @@ impl<'a> Collected<'a> {
     pub(super) fn replacement_step(&self, node: &NodeRecord) -> String {
         let has_slots = |node: &NodeRecord| self.disks_of(&[node]).iter().any(|disk| self.map.groups_of(disk.disk) > 0);
         let lacks_gateway = !of_role(self.map, Role::Gateway).any(|gateway| self.serves(gateway));
-        if has_slots(node) {
-            return self.command("cluster token create --roles storage");
+        if let Some(lost) = self.disks_of(&[node]).into_iter().find(|disk| self.map.groups_of(disk.disk) > 0) {
+            return self.successor_command(lost, node);
         }
         if let Some(set) = self.map.set_of(node.node) {
             return self.voter_replacement_step(node, set);

@@ -12,6 +12,26 @@ pub fn takes_writes(collected: &Collected<'_>) -> BTreeSet<PoolId> {
     Writes::count(collected).0.into_iter().filter(|(_, groups)| groups.writable > 0).map(|(pool, _)| pool).collect()
 }
 
+/// Returns the pools in which every large write is narrow. Each comes with the ratio of what fits on its disks as narrow
+/// stripes to what would fit as whole ones.
+pub fn narrow_capacities(collected: &Collected<'_>) -> BTreeMap<PoolId, f64> {
+    let ratio = |(pool, groups): (PoolId, OpenGroups)| {
+        let code = collected.map.striping(pool).code;
+        let skipped = groups.slots_always_skipped(code)?;
+        let share_of_disks = (code.width() - skipped) as f64 / code.width() as f64;
+        Some((pool, share_of_disks * narrow_cost(code, 0) / narrow_cost(code, skipped)))
+    };
+    Writes::count(collected).0.into_iter().filter_map(ratio).collect()
+}
+
+impl OpenGroups {
+    /// Returns the fewest slots that a large write skips, or none if some group takes whole stripes.
+    fn slots_always_skipped(&self, code: Code) -> Option<usize> {
+        let fewest = self.skipping.iter().min().copied();
+        fewest.filter(|skipped| self.skipping.len() == self.writable && code.skips(*skipped))
+    }
+}
+
 /// The disks of a placement group that take no writes.
 #[derive(Clone, Copy)]
 struct Gaps {
@@ -262,9 +282,9 @@ impl Writes {
     /// Warns of the pools in which every large write is narrow, and says what that costs.
     fn narrow_reasons(&self, collected: &Collected<'_>, next: &str, found: &mut Found) {
         let map = collected.map;
-        for (&pool, groups) in self.0.iter().filter(|(_, groups)| groups.skipping.len() == groups.writable) {
+        for (&pool, groups) in &self.0 {
             let code = map.striping(pool).code;
-            let Some(&skipped) = groups.skipping.iter().min().filter(|skipped| code.skips(**skipped)) else { continue };
+            let Some(skipped) = groups.slots_always_skipped(code) else { continue };
             let disks = map.disks.iter().filter(|disk| disk.pool == pool && disk.state != State::Retired);
             let place = map.pools().get(pool).map(|record| format!(" of the pool {}", record.name)).unwrap_or_default();
             let text = format!(
