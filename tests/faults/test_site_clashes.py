@@ -50,6 +50,8 @@ def begin_with_fast_hanoi(pair):
 def shred_at_both(hanoi, saigon):
     hanoi.command("shred", "bucket", BUCKET, "--confirm", BUCKET, "--reason", "a request")
     saigon.command("site", "accept", saigon.change("shred")["id"], "--confirm", BUCKET, "--reason", "it is confirmed")
+    # The gap of a shred that waits is reported a round after the change itself, and may still be on its way.
+    saigon.catch_up()
     saigon.sees(lambda it: not it["gaps"], "both sites shred the bucket")
 
 
@@ -178,9 +180,10 @@ class TestBuckets:
         saigon.catch_up()
         pair.cut()
         saigon.fail_over()
-        until(lambda: saigon.status()["role"] == "active", "Saigon is active")
+        hanoi.s3.create_bucket(Bucket=BUCKET)
+        # The gateway learns the new role after the system group, which `site status` asks.
+        until(lambda: status_of(saigon.s3.create_bucket, Bucket=BUCKET) == 200, "Saigon takes writes")
         for site in hanoi, saigon:
-            site.s3.create_bucket(Bucket=BUCKET)
             if has_versions or site is saigon:
                 site.s3.put_bucket_versioning(Bucket=BUCKET, VersioningConfiguration={"Status": "Enabled"})
             for key in site.name, "both":
