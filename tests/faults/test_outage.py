@@ -9,6 +9,7 @@ import shutil
 import pytest
 
 import loopback
+import wire
 from cluster import Node
 from polling import until, watch
 from test_topology import BUCKET, SETTINGS, Racks, make_disks
@@ -206,3 +207,46 @@ class TestOutage:
             for name in ("s3", "s5"):
                 cluster.node(name).stop()
             assert_readable(cluster, objects)
+
+    def test_a_rack_that_returns_after_its_replacement_saves_the_objects_of_a_second_loss(self, plinth, tmp_path):
+        with Racks(plinth, tmp_path, code="4+2") as cluster:
+            objects = fill(cluster)
+            kill_rack1(cluster)
+            cluster.start([cluster.node("m1")])
+            for number in (7, 8):
+                join_machine(cluster, cluster.command("cluster", "token", "create", "--roles", "storage"), "storage", number)
+            cluster.command("job", "pause", "repair", "--reason", "it stands for a rebuild of hours")
+            cluster.command("disk", "replace", "--domain", "rack1")
+            for name in ("s3", "s4"):
+                cluster.node(name).stop()
+            until(lambda: "R303" in cluster.reasons(), "stripes are lost", 60, every=1)
+            assert "may hold their last fragments" in cluster.command("node", "remove", "s2", wanted=6)["message"]
+
+            for name in ("s1", "s2"):
+                cluster.node(name).start()
+            cluster.command("disk", "return", "--domain", "rack1")
+            until(lambda: disk_states(cluster, RACK1_DISKS) == {"UP"}, "the old disks serve")
+            assert cluster.reasons()["R303"]["text"].endswith("plinth census run")
+            census = cluster.command("census", "run", "--wait", wanted=8)
+            assert census["stripes"]["lost"] == 0 and "R303" not in cluster.reasons()
+            for name in ("s1", "s2"):
+                cluster.node(name).stop()
+            assert_readable(cluster, objects)
+
+    def test_racks_that_an_outage_has_filled_are_freed_by_widening(self, plinth, tmp_path, monkeypatch):
+        monkeypatch.setitem(SETTINGS, "PLINTH__STORAGE__CAPACITY_BYTES", str(200 << 20))
+        with Racks(plinth, tmp_path, code="5+4") as cluster:
+            cluster.open()
+            for name in ("s1", "s2"):
+                cluster.node(name).stop()
+            content, keys = random.randbytes(4 << 20), []
+            with pytest.raises(wire.Unknown, match="507"):
+                while len(keys) < 200:
+                    cluster.s3.put(BUCKET, key := f"during/{len(keys)}", content)
+                    keys.append(key)
+            for name in ("s1", "s2"):
+                cluster.node(name).start()
+            until(lambda: cluster.command("status")["narrow_objects"] == 0, lambda: cluster.text("status"), 240, every=2)
+            until(lambda: cluster.command("status")["writes"], lambda: cluster.text("status"), every=1)
+            cluster.s3.put(BUCKET, "after", content)
+            assert_readable(cluster, dict.fromkeys([*keys, "after"], content))

@@ -18,8 +18,8 @@ use bytes::Bytes;
 use plinth_env::{RarePath, reached};
 use plinth_protocol::frame::{FRAME_BYTES, frame_count, write_trailer};
 use plinth_protocol::storage::IoClass;
-use plinth_protocol::stripe::{FragmentHeader, StripeRef};
-use plinth_protocol::{Failure, FailureKind};
+use plinth_protocol::stripe::{FragmentHeader, Owner, StripeRef};
+use plinth_protocol::{DiskId, Failure, FailureKind};
 use std::sync::PoisonError;
 use std::time::Duration;
 
@@ -100,6 +100,25 @@ impl Client {
             self.record_filled(&view, group, &owner, stripe, index).await?;
         }
         Ok(())
+    }
+
+    /// Copies a missing fragment to where it belongs, from a disk that the map no longer counts on, and records it. Every
+    /// frame names its fragment, so no other bytes can be taken for it.
+    pub async fn salvage(&self, owner: &Owner, stripe: &StripeRef, index: u8, from: DiskId) -> Result<(), Failure> {
+        let view = self.view_for(stripe).await?;
+        let unavailable = |text| Failure::new(FailureKind::Unavailable, text);
+        let location = view.fragment_place(stripe, index).filter(|location| location.up);
+        let location = location.ok_or_else(|| unavailable("the fragment's new disk does not serve"))?;
+        let fragment = stripe.fragment(index);
+        if !self.has_fragment(location, fragment).await? {
+            let source = view.location(from).ok_or_else(|| unavailable("the copy's disk is not on the map"))?;
+            let header = self.fragment_header(source, fragment).await?.filter(|header| header.fragment == fragment);
+            let frames = self.copy_fragment(source, stripe, index).await;
+            let (header, frames) = header.zip(frames).ok_or_else(|| unavailable("the copy can't be read"))?;
+            let whole = StripeRef { missing: None, away: None, ..stripe.clone() };
+            self.put_fragment(location, IoClass::Repair, FragmentHeader { stripe: whole, ..header }, frames).await?;
+        }
+        self.record_filled(&view, self.group_of(owner.bucket, &owner.key), owner, stripe, index).await
     }
 
     /// Takes note of a time in which stripes were filled in, several at once: with the bytes it tells how fast repair

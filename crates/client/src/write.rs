@@ -87,7 +87,7 @@ pub struct ObjectWriter {
     /// Chosen by the class for the first stripe, unless it is given. All stripes of a row are in one pool.
     pub(crate) pool: Option<PoolId>,
     /// `Repair` may use the space beyond the write stop.
-    io_class: IoClass,
+    pub(crate) io_class: IoClass,
     /// False for a rewrite of stored bytes, which can wait until a rack is back.
     pub(crate) may_narrow: bool,
     /// Bytes that have come since the last stripe, while they are too few to open one for: all of them may yet go into

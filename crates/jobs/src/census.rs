@@ -5,6 +5,9 @@
 //! recorded in their shards, and rebuilt at once if possible. A census deletes nothing: at its end it has orphans
 //! condemned, that is, scheduled for later destruction (`census/orphans.rs`).
 //!
+//! The map forgets which fragments a disk had once the disk is declared lost. If that disk returns, only its list tells. So the
+//! census also copies the fragments of unreadable stripes back from wherever it finds them.
+//!
 //! # Parts
 //!
 //! A cluster may have more fragments than memory has room for. So the census goes through the ids of stripes in several
@@ -48,7 +51,7 @@ use plinth_client::Client;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, Query, Reply, StripeHolder, StripesQuery, StripesRow};
 use plinth_protocol::storage::{FragmentPage, LIST_FRAGMENTS_MAX};
-use plinth_protocol::stripe::StripeRef;
+use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::{BucketId, DiskId, Failure, FailureKind, FragmentId, GroupId, StripeId, WriterId};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
@@ -249,8 +252,10 @@ impl<'a> Census<'a> {
             let page = patiently(|| client.stripes_page(group, query.clone())).await?;
             let map = client.map();
             let mut doubtful = Vec::new();
+            let mut copies = Vec::new();
             let referred = self.referred.entry(group).or_default();
             for row in page.rows {
+                let owner = row.owner();
                 let mut stripes = Vec::new();
                 for stripe in row.stripes {
                     part.claim(&map, &stripe, row.holder);
@@ -264,7 +269,9 @@ impl<'a> Census<'a> {
                     }
                     referred.needed += 1;
                     let judged = judge(&map, &stripe, |disk, fragment| part.seen(disk, fragment));
-                    match judged.is_doubtful() || part.is_open(&map, &stripe, &judged) {
+                    let found = part.copies_to_salvage(stripe.stripe, &judged);
+                    copies.extend(found.iter().map(|(index, disk)| (owner.clone(), stripe.clone(), *index, *disk)));
+                    match !found.is_empty() || judged.is_doubtful() || part.is_open(&map, &stripe, &judged) {
                         true => stripes.push(stripe),
                         false => self.found.count(&judged),
                     }
@@ -273,6 +280,7 @@ impl<'a> Census<'a> {
                     doubtful.push(StripesRow { stripes, ..row });
                 }
             }
+            salvage(client, &copies).await;
             for look in 1..=LOOKS_MAX {
                 if !doubtful.is_empty() {
                     doubtful = self.look_again_at(group, part, doubtful, look == LOOKS_MAX).await?;
@@ -486,6 +494,18 @@ impl<'a> Census<'a> {
             }
         }
         Ok(names)
+    }
+}
+
+/// Copies fragments of unreadable stripes back from the disks that still have them.
+async fn salvage(client: &Client, copies: &[(Owner, StripeRef, u8, DiskId)]) {
+    for some in copies.chunks(HEALS_AT_A_TIME) {
+        let each = some.iter().map(|(owner, stripe, index, disk)| client.salvage(owner, stripe, *index, *disk));
+        for ((_, stripe, index, disk), outcome) in some.iter().zip(join_all(Vec::from_iter(each)).await) {
+            if let Err(failure) = outcome {
+                tracing::warn!(fragment = %stripe.fragment(*index), %disk, %failure, "fragment not copied back");
+            }
+        }
     }
 }
 

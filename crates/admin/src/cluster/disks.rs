@@ -152,7 +152,8 @@ pub(crate) async fn take_back(
     if let Some(disk) = sound.iter().find(|disk| map.groups_of(disk.disk) == 0) {
         let pool = map.pools().option(disk.pool);
         message += &format!(
-            ". Slots that were given away stay where they are; plinth layout plan{pool} --rebalance moves data back"
+            ". Slots that were given away stay where they are; plinth layout plan{pool} --rebalance moves data back. If \
+             objects are unreadable, plinth census run copies their fragments back first"
         );
     }
     for DiskRecord { name, .. } in failing {
@@ -185,12 +186,16 @@ pub(crate) async fn node_remove(
 ) -> Result<Report<answers::NodeChange>, Error> {
     let names = || std::iter::once(first).chain(more.iter().map(String::as_str));
     // A mistyped name must not leave the command half done.
-    if !more.is_empty() {
-        let map = operator.map().await?;
-        if let Some(name) = names().find(|name| map.nodes.iter().all(|node| node.name != *name)) {
-            let text = format!("no node is named {name}; see plinth node list. Nothing was changed");
-            return Err(Error::new(ErrorCode::NotFound, text));
-        }
+    let map = operator.map().await?;
+    if let Some(name) = names().find(|name| map.nodes.iter().all(|node| node.name != *name)) {
+        let text = format!("no node is named {name}; see plinth node list. Nothing was changed");
+        return Err(Error::new(ErrorCode::NotFound, text));
+    }
+    // The nodes' disks are retired with them. The leader refuses those that have slots, but does not know of lost stripes.
+    let is_named = |disk: &DiskRecord| map.node(disk.node).is_some_and(|node| names().any(|name| name == node.name));
+    let is_unplaced = |disk: &DiskRecord| disk.state != State::Retired && map.groups_of(disk.disk) == 0;
+    if let Some(disk) = map.disks.iter().find(|disk| is_named(disk) && is_unplaced(disk)) {
+        stripes::guard(operator, &operator.look_confirmed().await?, disk).await?;
     }
     let mut done = Vec::new();
     let mut messages = Vec::new();

@@ -16,6 +16,7 @@ use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::frame::FRAME_PAYLOAD_BYTES;
 use plinth_protocol::meta::{JobCommand, ObjectView, Outcome, Repack, StripesRow};
 use plinth_protocol::object::{Body, Content, Etag, ObjectBody, ObjectRow, StoredHeaders};
+use plinth_protocol::storage::IoClass;
 use plinth_protocol::stripe::{Owner, Sealing, StripeRef};
 use plinth_protocol::{Failure, FailureKind, GroupId, HybridTime, RequestId};
 use std::time::Duration;
@@ -43,8 +44,19 @@ impl Client {
         row: &StripesRow,
         pace: impl Fn(u64) -> F,
     ) -> Result<(), Failure> {
+        self.repack_as(group, row, IoClass::Write, pace).await
+    }
+
+    /// As [`Client::repack`], with a class for the writes. Disks take those of `IoClass::Repair` beyond their write stop.
+    pub async fn repack_as<F: Future<Output = ()>>(
+        &self,
+        group: GroupId,
+        row: &StripesRow,
+        io_class: IoClass,
+        pace: impl Fn(u64) -> F,
+    ) -> Result<(), Failure> {
         let pool = self.map().pool_of(&row.stripes).ok_or_else(|| unexpected("a stripe in no placement group"))?;
-        self.rewrite_stripes(group, (row.owner(), &row.stripes), pool, None, pace).await
+        self.rewrite_stripes(group, (row.owner(), &row.stripes), (pool, io_class), None, pace).await
     }
 
     /// As [`Client::repack`], into any pool.
@@ -52,7 +64,7 @@ impl Client {
         &self,
         group: GroupId,
         (owner, stripes): (Owner, &[StripeRef]),
-        pool: PoolId,
+        (pool, io_class): (PoolId, IoClass),
         transition: Option<&Transition>,
         pace: impl Fn(u64) -> F,
     ) -> Result<(), Failure> {
@@ -60,6 +72,7 @@ impl Client {
         let mut writer = self.write(owner.clone(), Some(size_bytes), Storing::default());
         writer.keep_out_of_row();
         writer.pool = Some(pool);
+        writer.io_class = io_class;
         writer.may_narrow = false;
         writer.label = self.label_of(stripes).await;
         match stripes.first().and_then(|stripe| stripe.sealing) {

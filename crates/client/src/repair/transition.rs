@@ -7,6 +7,7 @@ use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::meta::{JobCommand, ObjectQuery, Outcome, PartsQuery, Query, Reply};
 use plinth_protocol::object::Body;
+use plinth_protocol::storage::IoClass;
 use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::{Failure, GroupId};
 use std::time::Duration;
@@ -43,7 +44,7 @@ impl Client {
             if stripes.iter().all(|stripe| map.pg(stripe.pg).is_some_and(|pg| pg.pool == pool)) {
                 return Ok(());
             }
-            self.rewrite_stripes(group, (owner, stripes), pool, Some(transition), &pace).await
+            self.rewrite_stripes(group, (owner, stripes), (pool, IoClass::Write), Some(transition), &pace).await
         };
         move_stripes(Owner { version: row.body_id(), ..owner.clone() }, body.body.stripes()).await?;
         if let (Some(upload), Body::Parts(spans)) = (row.upload, &body.body) {

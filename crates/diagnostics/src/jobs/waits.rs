@@ -93,7 +93,8 @@ impl Waits<'_> {
         let is_whole = |pg: &PlacementGroup| pg.disks.iter().all(|disk| !gone.contains(disk));
         let pools = BTreeSet::from_iter(open().filter(|pg| pg.code.skips(2)).map(|pg| pg.pool));
         let pool = pools.into_iter().find(|pool| {
-            !open().any(|pg| pg.pool == *pool && is_whole(pg)) || plinth_jobs::check_repack_target(map, *pool).is_err()
+            !open().any(|pg| pg.pool == *pool && is_whole(pg))
+                || plinth_jobs::check_widening_target(map, *pool).is_err()
         })?;
         let code = map.striping(pool).code;
         let down = self.collected.down_domains().into_iter().map(|domain| format!("; {} is down", domain.name));

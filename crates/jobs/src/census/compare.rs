@@ -7,7 +7,7 @@ use plinth_protocol::meta::StripeHolder;
 use plinth_protocol::storage::FragmentPage;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{DiskId, FragmentId, StripeId};
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// Where a fragment belongs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -252,6 +252,18 @@ impl Part {
             Err(_) if self.silent[usize::from(number)] => Seen::Unknown,
             Err(_) => Seen::Absent,
         }
+    }
+
+    /// Returns the missing fragments of an unreadable stripe that some disk still lists, each with that disk. A disk that was
+    /// declared lost and has returned has such copies.
+    pub(super) fn copies_to_salvage(&self, stripe: StripeId, judged: &Judged) -> BTreeMap<u8, DiskId> {
+        if judged.there.count_ones() >= judged.needed {
+            return BTreeMap::new();
+        }
+        let begin = self.held.partition_point(|held| held.stripe() < stripe);
+        let of_stripe = self.held[begin..].iter().take_while(|held| held.stripe() == stripe);
+        let wanted = of_stripe.filter(|held| judged.owed.checked_shr(held.index.into()).is_some_and(|it| it & 1 == 1));
+        wanted.map(|held| (held.index, self.disks.ids[usize::from(held.disk)])).collect()
     }
 
     /// Whether nothing is known of some fragment of a stripe although no disk is to blame: the map or the row have changed.

@@ -156,10 +156,15 @@ fn bytes_of(row: &StripesRow) -> u64 {
 
 /// Fails with `Unavailable` while no placement group of a pool can take a whole stripe.
 pub fn check_target(map: &ClusterMap, pool: PoolId) -> Result<(), Failure> {
+    check_group(map, pool, |disk| disk.write_stop().saturating_sub(disk.size_bytes / HEADROOM_PARTS))
+}
+
+/// Fails unless a pool has an open placement group whose disks are all up, and have used no more bytes than `used_max` allows.
+pub(super) fn check_group(map: &ClusterMap, pool: PoolId, used_max: fn(&DiskRecord) -> u64) -> Result<(), Failure> {
     let takes = |disk: &&DiskRecord| {
         disk.state == State::Up
             && map.node(disk.node).is_some_and(|node| node.state == State::Up)
-            && disk.used_bytes.unwrap_or(0).saturating_add(disk.size_bytes / HEADROOM_PARTS) <= disk.write_stop()
+            && disk.used_bytes.unwrap_or(0) <= used_max(disk)
     };
     let taking: BTreeSet<DiskId> = map.disks.iter().filter(takes).map(|disk| disk.disk).collect();
     if map.pgs.iter().any(|pg| pg.pool == pool && map.is_open(pg) && pg.disks.iter().all(|disk| taking.contains(disk)))

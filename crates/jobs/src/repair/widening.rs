@@ -2,8 +2,11 @@
 //!
 //! Narrow stripes are as safe as others, and only take more space. So the work pauses with relocation, and keeps to the rate of
 //! repair if there is one. Gateways share each shard's queue by lanes (`lanes.rs`).
+//!
+//! An outage may have filled the other racks up to their write stop. Widening is what frees that room, but it writes before it
+//! frees. So it may use a small part of the reserve that disks keep for repair.
 
-use super::repack::check_target;
+use super::repack::{check_group, check_target};
 use crate::controls::{Controls, time_of};
 use crate::lanes;
 use futures_util::future::join_all;
@@ -12,6 +15,7 @@ use plinth_env::{RarePath, reached};
 use plinth_protocol::cluster::map::{ClusterMap, Feature};
 use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::meta::{JobKind, REPACK_RATE_BYTES, StripesPlace, StripesRow};
+use plinth_protocol::storage::IoClass;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, GroupId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +31,19 @@ const IDLE_PAUSE: Duration = Duration::from_secs(10);
 const ROWS_IN_FLIGHT_MAX: usize = 8;
 /// Turns of the lanes that count as one here. The next gateway of a lane would begin again with a large row that is under way.
 const TURNS_AS_ONE: u64 = 60;
+
+/// How far widening may fill a disk beyond its write stop, as one part in so many. The rest of the reserve is left to repair.
+const RESERVE_PARTS: u64 = 100;
+
+/// Fails unless a pool has a placement group that takes widened stripes.
+pub fn check_widening_target(map: &ClusterMap, pool: PoolId) -> Result<(), Failure> {
+    check_group(map, pool, |disk| disk.write_stop().saturating_add(disk.write_stop() / RESERVE_PARTS))
+}
+
+/// Returns whether a pool has room for widened stripes only near or beyond the write stop.
+fn needs_reserve(map: &ClusterMap, pool: PoolId) -> bool {
+    check_target(map, pool).is_err()
+}
 
 /// Rounds of widening, and where the next one goes on.
 pub(crate) struct Widening {
@@ -89,7 +106,9 @@ impl Widening {
         self.places.extend(page.next.map(|place| (group, place)));
         page.rows.retain(|row| lane.has(&row.owner().to_wire()));
         let mut count = 0;
-        for rows in page.rows.chunks(ROWS_IN_FLIGHT_MAX) {
+        // Rows that fail for lack of room leave orphans, so the reserve takes one row at a time.
+        let is_tight = self.steady_since.keys().any(|pool| needs_reserve(&self.client.map(), *pool));
+        for rows in page.rows.chunks(if is_tight { 1 } else { ROWS_IN_FLIGHT_MAX }) {
             let pools = self.steady_pools();
             if pools.is_empty() || !self.controls.allow(&self.client, JobKind::Relocation).await {
                 break;
@@ -100,8 +119,8 @@ impl Widening {
             }
             let results = join_all(work).await;
             count += results.iter().filter(|result| **result == Ok(true)).count();
-            // The rack may be down again before the map says so.
-            if results.iter().all(Result::is_err) {
+            // The rack may be down again before the map says so. A single row may fail for reasons of its own.
+            if results.iter().all(Result::is_err) && !is_tight {
                 self.steady_since.clear();
             }
         }
@@ -112,7 +131,7 @@ impl Widening {
     fn steady_pools(&mut self) -> BTreeSet<PoolId> {
         let map = self.client.map();
         let pools = BTreeSet::from_iter(map.disks.iter().map(|disk| disk.pool));
-        let whole = pools.into_iter().filter(|pool| check_target(&map, *pool).is_ok());
+        let whole = pools.into_iter().filter(|pool| check_widening_target(&map, *pool).is_ok());
         let since = |pool| (pool, self.steady_since.get(&pool).copied().unwrap_or_else(Instant::now));
         self.steady_since = whole.map(since).collect();
         self.steady_since.iter().filter(|(_, since)| since.elapsed() >= STEADY_FOR).map(|(pool, _)| *pool).collect()
@@ -121,15 +140,18 @@ impl Widening {
     /// Rewrites a row if it still has narrow stripes. Returns whether it has done so.
     async fn widen(&self, group: GroupId, row: &StripesRow, pools: &BTreeSet<PoolId>) -> Result<bool, Failure> {
         let row = StripesRow { stripes: self.client.stripes_now(group, row).await?, ..row.clone() };
-        if !can_be_widened(&self.client.map(), &row, pools) {
+        let map = self.client.map();
+        if !can_be_widened(&map, &row, pools) {
             return Ok(false);
         }
+        let is_tight = map.pool_of(&row.stripes).is_some_and(|pool| needs_reserve(&map, pool));
+        let io_class = if is_tight { IoClass::Repair } else { IoClass::Write };
         let pace = |bytes| {
             let mut due = self.due.lock().unwrap_or_else(PoisonError::into_inner);
             *due = Instant::now().max(*due) + time_of(bytes, self.controls.repair_rate().unwrap_or(REPACK_RATE_BYTES));
             tokio::time::sleep_until(*due)
         };
-        self.client.repack(group, &row, pace).await.inspect_err(|failure| {
+        self.client.repack_as(group, &row, io_class, pace).await.inspect_err(|failure| {
             tracing::info!(bucket = %row.bucket, %failure, "an object keeps its narrow stripes until the next pass");
         })?;
         reached(RarePath::RowWidened);

@@ -24,10 +24,14 @@ impl Collected<'_> {
         let (exposed, lost) = self.endangered();
         let least = if self.stripes.is_some_and(|stripes| !stripes.complete) { "at least " } else { "" };
         if lost > 0 {
-            let text = format!(
+            let mut text = format!(
                 "{least}{lost} stripes have too few fragments: their objects can't be read whole unless disks come back, \
                  or a backup restores them"
             );
+            if self.map.pgs.iter().flat_map(|pg| &pg.moved).any(|moved| moved.from.is_none() && !moved.settled) {
+                let census = self.command("census run");
+                text += &format!(". After you return a disk that was declared lost, copy its fragments back: {census}");
+            }
             found.critical("R303", text, self.command("repair queue --below 0"), Stops::Nothing);
         }
         if exposed > 0 {

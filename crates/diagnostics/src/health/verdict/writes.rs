@@ -285,7 +285,9 @@ impl Writes {
         for (&pool, groups) in &self.0 {
             let code = map.striping(pool).code;
             let Some(skipped) = groups.slots_always_skipped(code) else { continue };
-            let disks = map.disks.iter().filter(|disk| disk.pool == pool && disk.state != State::Retired);
+            let open = map.pgs.iter().filter(|pg| pg.pool == pool && map.is_open(pg));
+            let placed = BTreeSet::from_iter(open.flat_map(|pg| &pg.disks));
+            let disks = map.disks.iter().filter(|disk| placed.contains(&disk.disk));
             let place = map.pools().get(pool).map(|record| format!(" of the pool {}", record.name)).unwrap_or_default();
             let text = format!(
                 "large objects{place} are written in narrow stripes, with full parity. Until they are widened they take \
