@@ -23,7 +23,7 @@ pub use resync::ResyncWorker;
 pub use target::Target;
 
 use futures_util::future::join_all;
-use holds::{Gate, HELD_LANES, Sight};
+use holds::{Gate, HELD_LANES, ShardQueue};
 use plinth_client::Client;
 use plinth_protocol::GroupId;
 use plinth_protocol::replication::{CopyChange, CopyQueue, CopyQueueName};
@@ -35,13 +35,13 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
-/// How often a gateway looks at the queues.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// How often one without targets does. It only clears abandoned queues.
-const LOOK_WITHOUT_TARGETS_EVERY: Duration = Duration::from_secs(60);
+/// How often a gateway polls the queues.
+const POLL_EVERY: Duration = Duration::from_millis(500);
+/// How often a gateway without targets polls them. It only clears abandoned queues.
+const POLL_WITHOUT_TARGETS_EVERY: Duration = Duration::from_secs(60);
 
 /// The queues of each shard that has answered.
-type Look = BTreeMap<GroupId, BTreeMap<CopyQueueName, CopyQueue>>;
+type QueueStates = BTreeMap<GroupId, BTreeMap<CopyQueueName, CopyQueue>>;
 
 /// Replicates until the future is dropped. `location` is the name of this cluster's.
 pub async fn replicate(client: Client, targets: Vec<Target>, location: String) {
@@ -50,12 +50,12 @@ pub async fn replicate(client: Client, targets: Vec<Target>, location: String) {
 }
 
 pub(crate) async fn send(client: &Client, targets: &[Arc<Target>], location: &str) {
-    let pause = if targets.is_empty() { LOOK_WITHOUT_TARGETS_EVERY } else { LOOK_EVERY };
+    let pause = if targets.is_empty() { POLL_WITHOUT_TARGETS_EVERY } else { POLL_EVERY };
     let (mut tasks, mut busy) = (JoinSet::new(), BTreeMap::<(GroupId, CopyQueueName), AbortHandle>::new());
     let mut gates = BTreeMap::<(GroupId, CopyQueueName), watch::Sender<Gate>>::new();
     loop {
         tokio::time::sleep(client.jitter(pause)).await;
-        let queues = look(client).await;
+        let queues = poll(client).await;
         while tasks.try_join_next().is_some() {}
         busy.retain(|_, task| !task.is_finished());
         gates.retain(|id, _| busy.contains_key(id) || queues.get(&id.0).is_none_or(|own| own.contains_key(&id.1)));
@@ -63,9 +63,9 @@ pub(crate) async fn send(client: &Client, targets: &[Arc<Target>], location: &st
             queues.iter().flat_map(|(group, own)| own.values().map(move |queue| (*group, queue))).collect();
         for (group, queue) in all {
             let (id, now) = ((group, queue.name.clone()), client.group_time(group).unwrap_or_else(|| client.now()));
-            let shards = sights(client, &queues, queue).await;
+            let shards = shard_queues(client, &queues, queue).await;
             let gate = gates.entry(id.clone()).or_insert_with(|| watch::Sender::new(Gate::default()));
-            gate.send_modify(|gate| gate.handle_look(queue, shards.as_deref()));
+            gate.send_modify(|gate| gate.handle_queue_states(queue, shards.as_deref()));
             if busy.contains_key(&id) {
                 continue;
             }
@@ -86,7 +86,7 @@ pub(crate) async fn send(client: &Client, targets: &[Arc<Target>], location: &st
 }
 
 /// Returns the queues of the shards that answer.
-async fn look(client: &Client) -> Look {
+async fn poll(client: &Client) -> QueueStates {
     let groups: BTreeSet<GroupId> = client.map().shards.iter().map(|shard| shard.group).collect();
     let answers = join_all(groups.iter().map(|group| client.copy_queues(*group, Instant::now() + META_TIMEOUT))).await;
     let by_name = |queues: Vec<CopyQueue>| BTreeMap::from_iter(queues.into_iter().map(|it| (it.name.clone(), it)));
@@ -95,13 +95,13 @@ async fn look(client: &Client) -> Look {
 
 /// Returns what each shard of a queue's bucket has answered, if the queue holds entries back and all have answered.
 ///
-/// The map is read after the look: the answer of a shard that has split waits until the map has the other half.
-async fn sights<'a>(client: &Client, look: &'a Look, queue: &CopyQueue) -> Option<Vec<Sight<'a>>> {
+/// The map is read after the poll: the response of a shard that has split waits until the map has the other half.
+async fn shard_queues<'a>(client: &Client, states: &'a QueueStates, queue: &CopyQueue) -> Option<Vec<ShardQueue<'a>>> {
     if HELD_LANES.into_iter().all(|lane| queue.count(lane).versions == 0) {
         return None;
     }
     let shards = client.shards_of(queue.name.bucket).await.ok()?;
-    shards.into_iter().map(|group| Some((group, look.get(&group)?.get(&queue.name)))).collect()
+    shards.into_iter().map(|group| Some((group, states.get(&group)?.get(&queue.name)))).collect()
 }
 
 /// Removes a queue whose bucket no longer has the destination. The shard refuses once it has gone.

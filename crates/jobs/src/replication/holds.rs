@@ -1,16 +1,28 @@
-//! A table's commit must not reach the replica before the data files that it names. The files may be queued in other shards,
-//! so a commit waits until every shard has sent what was written before it. This file decides when that is, and does no I/O.
+//! A table's commit must not reach the replica before the data files that it names. The files may be queued in other
+//! shards, so a commit waits until every shard has sent what was written before it. This file decides when that is, and
+//! does no I/O.
 //!
-//! | lane | waits, in every shard of the bucket, for |
-//! | --- | --- |
-//! | commits | earlier files and notes of keys, a resync, and deferred or failed files of the same table |
-//! | trailing | earlier commits, also deferred or failed ones |
+//! Each shard has a queue for the bucket and destination, which is divided into lanes. Two lanes are *held*, which
+//! means that their entries wait for other keys:
 //!
-//! Files wait for neither lane, and a note that would is set aside (`site/checks.rs`), so no wait forms a circle.
-//! Times of different shards are never compared. One look at the
-//! queues fixes the entries that a barrier covers. The next look notes each shard's own latest time, which is at least
-//! that of everything written before those entries. The barrier is passed once no shard has an awaited entry up to its
-//! noted time. [`Gate`] does this with the looks that every gateway takes anyway, and [`HeldPass`] chooses the entries.
+//! | held lane | its entries | what they wait for, in every shard of the bucket |
+//! | --- | --- | --- |
+//! | `Commits` | commits of tables | earlier files, earlier notes of keys that a standby must check, a running resync, and deferred or failed files of the same table |
+//! | `Trailing` | delete markers, the catalog | earlier commits, including deferred or failed ones |
+//!
+//! These waits can't deadlock. Files wait for neither lane, and a note that would have to wait for a held entry is
+//! moved to another lane (`site/checks.rs`).
+//!
+//! Each shard has its own clock, so "earlier" can't be decided by comparing the times of different shards. A barrier
+//! decides it from the polls of the queues that every gateway makes anyway:
+//!
+//! 1. One poll fixes the held entries that the barrier covers: those that are in the queue at that moment.
+//! 2. The next poll records the time of the latest entry in each shard. Everything that was written before the covered
+//!    entries is already queued by then, so its time is at most the recorded time of its shard.
+//! 3. The barrier is passed once no shard has an awaited entry up to its recorded time.
+//!
+//! [`Gate`] keeps the barriers, and issues a [`Clearance`] when one is passed. [`HeldPass`] then chooses the entries to
+//! send.
 
 use super::selection::{Chain, SKIPPED_KEYS_MAX, Selection, order_key};
 use bytes::Bytes;
@@ -20,62 +32,73 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The lanes whose entries wait for other keys.
 pub(super) const HELD_LANES: [Lane; 2] = [Lane::Commits, Lane::Trailing];
-/// A held lane is not read while so many of its chains are under way.
+/// Most chains of one held lane that are in flight before reading pauses. A chain is a list of entries that are sent in
+/// order.
 const CHAINS_AT_A_TIME: usize = 128;
 
 /// A shard of the bucket, and its queue for the same destination if it has one.
-pub(super) type Sight<'a> = (GroupId, Option<&'a CopyQueue>);
+pub(super) type ShardQueue<'a> = (GroupId, Option<&'a CopyQueue>);
 
-/// Returns whether a queue may have deferred or failed entries that hold a lane back.
+/// Returns whether a queue may have *stuck* entries, deferred or failed ones, for which the given held lane must wait.
 pub(super) fn may_hold(queue: &CopyQueue, lane: Lane) -> bool {
     let has_stuck = queue.deferred().versions > 0 || queue.failed.versions > 0;
     has_stuck && (lane == Lane::Commits || queue.holds().has_commits)
 }
 
-/// The statement that all which some entries wait for has been sent, is deferred, or has failed.
+/// Permission to send the entries up to `up_to`: everything that they depend on was sent, deferred or failed. The
+/// sender must still check the deferred and failed entries.
 #[derive(Clone)]
 pub(super) struct Clearance {
-    /// The number of the look that has found this.
-    look: u64,
-    /// It covers the entries that were queued up to this time of their shard.
+    /// The number of the poll that issued the clearance. It distinguishes a new clearance from the previous one.
+    poll: u64,
+    /// The clearance covers the entries that were queued up to this time, by the clock of their own shard.
     up_to: HybridTime,
-    /// The time of the first file that waited in their shard.
+    /// When the oldest unsent file of the same shard was queued. It is 0 while a resync or a retry has queued files,
+    /// because those may be of any age.
     files_since: Option<HybridTime>,
     /// The shards of the bucket.
     pub shards: Vec<GroupId>,
-    /// Those whose deferred and failed entries must still be read, each with the time of its last retry.
+    /// The shards whose stuck entries the sender must still read. Each comes with the time when a resync or a retry
+    /// last requeued entries there, so that the sender notices if that happens again while it reads.
     pub stuck_in: Vec<(GroupId, Option<HybridTime>)>,
 }
 
+/// A wait for everything that was written before the held entries up to `up_to`.
 struct Barrier {
     up_to: HybridTime,
-    noted: BTreeMap<GroupId, HybridTime>,
+    /// For each shard, the time of its latest entry when the barrier first saw it. Later entries are not awaited.
+    cutoffs: BTreeMap<GroupId, HybridTime>,
 }
 
 impl Barrier {
-    /// Notes the shards' times, and returns whether nothing up to them is awaited any more.
-    fn is_passed(&mut self, lane: Lane, shards: &[Sight<'_>]) -> bool {
+    /// Records the cutoff of each shard that has none yet. Returns whether no shard has an awaited entry up to its
+    /// cutoff.
+    fn is_passed(&mut self, lane: Lane, shards: &[ShardQueue<'_>]) -> bool {
         let mut is_passed = true;
         for &(group, queue) in shards {
             let Some(queue) = queue else { continue };
-            // A queue from before the feature level tells no time, so all its entries are awaited.
-            let noted = queue.holds().latest.map(|latest| *self.noted.entry(group).or_insert(latest));
+            // A queue from before feature level 19 reports no latest time. It gets no cutoff, so all its entries are
+            // awaited.
+            let cutoff = queue.holds().latest.map(|latest| *self.cutoffs.entry(group).or_insert(latest));
             let awaited = if lane == Lane::Commits { queue.new } else { queue.holds().commits };
-            let is_later = |since| noted.is_some_and(|noted| since > noted);
-            is_passed &= awaited.since.is_none_or(is_later);
-            // A commit may name a file that was undeleted, of which a standby site hears by a note.
-            is_passed &= lane != Lane::Commits || queue.count(Lane::Unchecked).since.is_none_or(is_later);
-            // A resync or a retry gives an old file a new time.
+            let is_after_cutoff = |since| cutoff.is_some_and(|cutoff| since > cutoff);
+            is_passed &= awaited.since.is_none_or(is_after_cutoff);
+            // A commit may name a file that was undeleted. A standby site learns of an undelete through a note, so
+            // commits wait for earlier notes too.
+            is_passed &= lane != Lane::Commits || queue.count(Lane::Unchecked).since.is_none_or(is_after_cutoff);
+            // A resync or a retry queues old files with new times, so commits wait for all such files, whatever their
+            // times.
             is_passed &= lane != Lane::Commits || queue.old.versions == 0;
         }
         is_passed
     }
 }
 
-/// The barriers of one queue.
+/// Decides when the held lanes of one shard's queue may be sent. It has one barrier for each of [`HELD_LANES`].
 #[derive(Default)]
 pub(super) struct Gate {
-    looks: u64,
+    /// How many polls the gate has seen.
+    polls: u64,
     barriers: [Option<Barrier>; 2],
     /// When the queue got its latest entry.
     pub latest: Option<HybridTime>,
@@ -84,115 +107,153 @@ pub(super) struct Gate {
 }
 
 impl Gate {
-    /// Takes a look that began after the last one had ended. `shards` is absent unless all of the bucket's have answered.
-    pub fn handle_look(&mut self, own: &CopyQueue, shards: Option<&[Sight<'_>]>) {
-        self.looks += 1;
+    /// Advances the barriers with the result of a poll, which must have begun after the previous poll ended. `own` is
+    /// the gate's queue. `shards` is `None` unless every shard of the bucket has responded.
+    pub fn handle_queue_states(&mut self, own: &CopyQueue, shards: Option<&[ShardQueue<'_>]>) {
+        self.polls += 1;
         self.latest = own.holds().latest;
         for (at, lane) in HELD_LANES.into_iter().enumerate() {
-            let is_open = own.count(lane).versions > 0 && !(lane == Lane::Commits && own.holds().is_resyncing);
-            let Some(up_to) = self.latest.filter(|_| is_open) else {
-                (self.barriers[at], self.clearances[at]) = (None, None);
+            // An empty lane needs no barrier. Commits get none while a resync still has files to queue.
+            let needs_barrier = own.count(lane).versions > 0 && !(lane == Lane::Commits && own.holds().is_resyncing);
+            let Some(up_to) = self.latest.filter(|_| needs_barrier) else {
+                self.barriers[at] = None;
+                self.clearances[at] = None;
                 continue;
             };
-            // One shard answers with one state, so it needs no second look.
-            let is_alone = shards.is_some_and(|shards| shards.len() == 1);
-            let is_first_look = self.barriers[at].is_none();
-            let barrier = self.barriers[at].get_or_insert_with(|| Barrier { up_to, noted: BTreeMap::new() });
-            let Some(shards) = shards.filter(|_| is_alone || !is_first_look) else { continue };
+
+            // A new barrier waits for the next poll, because in this poll another shard may have responded before the gate's own
+            // shard. A bucket with only one shard needs no second poll, because one response shows its whole state.
+            let is_only_shard = shards.is_some_and(|shards| shards.len() == 1);
+            let is_new_barrier = self.barriers[at].is_none();
+            let barrier = self.barriers[at].get_or_insert_with(|| Barrier { up_to, cutoffs: BTreeMap::new() });
+            let Some(shards) = shards.filter(|_| is_only_shard || !is_new_barrier) else { continue };
             if !barrier.is_passed(lane, shards) {
                 continue;
             }
+
+            // The barrier is passed, so issue a clearance for the entries that it covers.
             let stuck_in = shards.iter().filter_map(|&(group, queue)| {
                 queue.filter(|queue| may_hold(queue, lane)).map(|queue| (group, queue.holds().requeued))
             });
             self.clearances[at] = Some(Clearance {
-                look: self.looks,
+                poll: self.polls,
                 up_to: barrier.up_to,
                 files_since: if own.old.versions > 0 { Some(HybridTime(0)) } else { own.new.since },
                 shards: shards.iter().map(|(group, _)| *group).collect(),
                 stuck_in: stuck_in.collect(),
             });
-            self.barriers[at] = (!is_alone).then(|| Barrier { up_to, noted: BTreeMap::new() });
+
+            // This poll also serves as the first poll of the next barrier.
+            self.barriers[at] = (!is_only_shard).then(|| Barrier { up_to, cutoffs: BTreeMap::new() });
         }
     }
 }
 
 /// What a sender knows when it has read a page of a held lane.
 #[derive(Clone, Copy)]
-pub(super) struct Terms {
-    /// The destination's generation. Entries of a lower one wait for nothing, since they only fail.
+pub(super) struct PageContext {
+    /// The destination's generation. Entries of an earlier generation need not wait, because the destination refuses
+    /// them anyway.
     pub generation: u64,
     /// Whether a chain may have several versions of one key.
     pub repeats_keys: bool,
-    /// Whether the [`Selection`] has just seen all files that wait.
+    /// Whether the [`Selection`] has just read all queued files, and so knows the keys that have an unsent version.
     pub has_seen_files: bool,
 }
 
-/// The passes through one held lane. Each begins at the lane's start, with a new clearance or when a chain has ended.
+/// Reads one held lane page by page, and chooses the entries that may be sent.
+///
+/// A pass begins at the start of the lane. Another pass is due when a new clearance arrives, or when a chain ends after
+/// the pass has skipped entries.
 pub(super) struct HeldPass {
     pub lane: Lane,
     clearance: Option<Clearance>,
-    /// The keys of deferred and failed entries that hold this lane back. If they are unknown, everything is held.
+    /// The keys of the stuck entries that this lane must wait for. `None` means that they are unknown, so every entry
+    /// waits.
     stuck: Option<BTreeSet<String>>,
-    /// Keys, or folders of commits, of which this pass has left an entry out.
+    /// The keys, or folders of commits, of which this pass has skipped an entry. Their later entries are skipped too,
+    /// to keep the order.
     skipped: BTreeSet<String>,
-    /// Where this pass is.
+    /// The position in the lane after which the next page begins.
     pub after: Option<Bytes>,
+    /// A pass has begun, and has more pages to read.
     pub is_reading: bool,
+    /// Another pass begins as soon as none is reading.
     is_due: bool,
-    /// Chains that are under way.
+    /// The number of chains in flight.
     running: usize,
 }
 
 impl HeldPass {
     /// Makes one that waits for a clearance.
     pub fn new(lane: Lane) -> Self {
-        let (clearance, stuck, skipped, after, is_reading, is_due, running) = Default::default();
-        HeldPass { lane, clearance, stuck, skipped, after, is_reading, is_due, running }
+        HeldPass {
+            lane,
+            clearance: None,
+            stuck: None,
+            skipped: BTreeSet::new(),
+            after: None,
+            is_reading: false,
+            is_due: false,
+            running: 0,
+        }
     }
 
-    /// Returns whether a clearance is new, and no pass is under way.
+    /// Returns whether to pass this clearance to `handle_clearance`: it is new, and no pass is reading.
     pub fn wants(&self, clearance: &Clearance) -> bool {
-        !self.is_reading && self.clearance.as_ref().is_none_or(|own| own.look != clearance.look)
+        !self.is_reading && self.clearance.as_ref().is_none_or(|own| own.poll != clearance.poll)
     }
 
-    /// Takes a clearance, and the keys that were deferred or had failed after it was given.
+    /// Stores a clearance, with the keys of the stuck entries. The caller must have read those keys after the clearance
+    /// was issued.
     pub fn handle_clearance(&mut self, clearance: Clearance, stuck: Option<BTreeSet<String>>) {
-        (self.clearance, self.stuck, self.is_due) = (Some(clearance), stuck, true);
+        self.clearance = Some(clearance);
+        self.stuck = stuck;
+        self.is_due = true;
     }
 
-    /// Returns whether the page at `after` is to be read now.
+    /// Begins a pass if one is due. Returns whether the caller should now read the page at `after`.
     pub fn poll_page(&mut self) -> bool {
         if self.is_due && !self.is_reading {
-            (self.skipped, self.after, self.is_reading, self.is_due) = (BTreeSet::new(), None, true, false);
+            self.skipped = BTreeSet::new();
+            self.after = None;
+            self.is_reading = true;
+            self.is_due = false;
         }
         self.is_reading && self.running < CHAINS_AT_A_TIME
     }
 
     /// Makes chains of the entries that may be sent.
-    pub fn handle_page(&mut self, page: CopiesPage, terms: Terms, selection: &mut Selection) -> Vec<Chain> {
-        (self.is_reading, self.after) = (page.last.is_some(), page.last);
-        let (mut chains, mut places) = (Vec::<Chain>::new(), BTreeMap::<String, usize>::new());
+    pub fn handle_page(&mut self, page: CopiesPage, context: PageContext, selection: &mut Selection) -> Vec<Chain> {
+        self.is_reading = page.last.is_some();
+        self.after = page.last;
+        let mut chains = Vec::<Chain>::new();
+        // For each key, or folder of commits, the index of its chain in `chains`.
+        let mut chain_of = BTreeMap::<String, usize>::new();
         for entry in page.entries {
-            let (key, is_fenced) = (order_key(self.lane, &entry.key).to_owned(), entry.generation < terms.generation);
+            // Find out whether the entry must wait, either for a stuck entry or for a later clearance.
+            let key = order_key(self.lane, &entry.key).to_owned();
+            let is_fenced = entry.generation < context.generation;
             let is_stuck = !is_fenced && self.is_stuck(&entry.key);
-            let is_early = !is_fenced && !self.is_cleared(&entry, terms.has_seen_files);
-            if self.lane == Lane::Trailing && (is_stuck || is_early) {
-                // The same holds for all entries behind it.
+            let lacks_clearance = !is_fenced && !self.is_cleared(&entry, context.has_seen_files);
+            if self.lane == Lane::Trailing && (is_stuck || lacks_clearance) {
+                // This lane is in the order of queueing, so all later entries must wait too.
                 self.is_reading = false;
                 break;
             }
-            let fits = |chain: &Chain| terms.repeats_keys || chain.entries.iter().all(|other| other.key != entry.key);
-            let place = places.get(&key).copied().filter(|place| fits(&chains[*place]));
+
+            // Append the entry to its key's chain, or start a chain if no other entry of the key is in flight.
+            let fits = |chain: &Chain| context.repeats_keys || chain.entries.iter().all(|other| other.key != entry.key);
+            let index = chain_of.get(&key).copied().filter(|index| fits(&chains[*index]));
             if is_stuck || self.skipped.contains(&key) {
                 continue;
             }
-            if is_early {
+            if lacks_clearance {
                 self.skipped.insert(key);
-            } else if let Some(place) = place {
-                chains[place].entries.push(entry);
+            } else if let Some(index) = index {
+                chains[index].entries.push(entry);
             } else if selection.reserve(&key) {
-                places.insert(key, chains.len());
+                chain_of.insert(key, chains.len());
                 chains.push(Chain { lane: self.lane, entries: vec![entry] });
             } else {
                 self.skipped.insert(key);
@@ -203,7 +264,9 @@ impl HeldPass {
         chains
     }
 
-    /// Takes note of a chain whose results are reported.
+    /// Records that a chain has ended and its results are reported. `is_whole` is false if an entry is left to retry,
+    /// or if a commit is missing at the destination. A chain of commits then counts as stuck, and the later commits of
+    /// its table wait.
     pub fn handle_end(&mut self, key: &str, is_whole: bool) {
         self.running -= 1;
         self.is_due |= !self.skipped.is_empty();
@@ -212,15 +275,20 @@ impl HeldPass {
         }
     }
 
+    /// Returns whether a key must wait for a stuck entry. A commit waits only for those inside its table's folder, and
+    /// a trailing entry waits for all.
     fn is_stuck(&self, key: &str) -> bool {
         let table = if self.lane == Lane::Commits { table_folder(key).unwrap_or_default() } else { "" };
         let is_inside = |stuck: &String| stuck.starts_with(table);
         self.stuck.as_ref().is_none_or(|stuck| stuck.range(table.to_owned()..).next().is_some_and(is_inside))
     }
 
+    /// Returns whether the current clearance allows an entry to be sent.
     fn is_cleared(&self, entry: &CopyEntry, has_seen_files: bool) -> bool {
         let Some((clearance, queued)) = self.clearance.as_ref().zip(entry.queued) else { return false };
-        // A delete marker must not overtake the version that it hides, which is in another lane.
+        // A delete marker must not overtake the version that it hides, which is in another lane. If the selection has
+        // seen all files, it keeps the order of each key. Otherwise the marker must be older than every unsent file of
+        // its shard.
         let is_in_order = has_seen_files || clearance.files_since.is_none_or(|since| since > queued);
         queued <= clearance.up_to && (self.lane == Lane::Commits || is_in_order)
     }
@@ -232,7 +300,7 @@ mod tests {
     use plinth_protocol::replication::{CopyQueueName, Destination, Holds, LaneCount, Replication};
     use plinth_protocol::{BucketId, VersionId};
 
-    const TERMS: Terms = Terms { generation: 0, repeats_keys: true, has_seen_files: true };
+    const CONTEXT: PageContext = PageContext { generation: 0, repeats_keys: true, has_seen_files: true };
 
     /// Returns a queue whose latest entry has this time, with the times of the first entries of some lanes.
     fn queue(latest: u64, lanes: &[(Lane, u64)]) -> CopyQueue {
@@ -248,23 +316,23 @@ mod tests {
     }
 
     /// Shows a gate two shards, and returns up to when each held lane is clear.
-    fn look(gate: &mut Gate, own: &CopyQueue, other: Option<&CopyQueue>) -> [Option<u64>; 2] {
+    fn poll(gate: &mut Gate, own: &CopyQueue, other: Option<&CopyQueue>) -> [Option<u64>; 2] {
         let shards = [(GroupId(1), Some(own)), (GroupId(2), other)];
-        gate.handle_look(own, other.map(|_| &shards[..]));
+        gate.handle_queue_states(own, other.map(|_| &shards[..]));
         gate.clearances.each_ref().map(|clearance| clearance.as_ref().map(|clearance| clearance.up_to.0))
     }
 
     fn cleared(lane: Lane, up_to: u64, stuck: &[&str]) -> HeldPass {
         let (shards, stuck_in) = Default::default();
         let files_since = Some(HybridTime(2));
-        let clearance = Clearance { look: 1, up_to: HybridTime(up_to), files_since, shards, stuck_in };
+        let clearance = Clearance { poll: 1, up_to: HybridTime(up_to), files_since, shards, stuck_in };
         let mut pass = HeldPass::new(lane);
         pass.handle_clearance(clearance, Some(stuck.iter().map(|key| key.to_string()).collect()));
         pass
     }
 
     /// Reads a whole lane, whose entries were queued at the times 1, 2 and so on. Returns the times of each chain.
-    fn take(pass: &mut HeldPass, selection: &mut Selection, keys: &[&str], terms: Terms) -> Vec<Vec<u64>> {
+    fn take(pass: &mut HeldPass, selection: &mut Selection, keys: &[&str], context: PageContext) -> Vec<Vec<u64>> {
         let entry = |(key, time): (&&str, u64)| {
             let (size_bytes, generation, tries, reason, from) = Default::default();
             let (key, version, queued) = (key.to_string(), VersionId(1), Some(HybridTime(time)));
@@ -273,18 +341,18 @@ mod tests {
         assert!(pass.poll_page());
         let page = CopiesPage { entries: keys.iter().zip(1u64..).map(entry).collect(), last: None };
         let times = |chain: Chain| Vec::from_iter(chain.entries.iter().map(|entry| entry.queued.unwrap().0));
-        pass.handle_page(page, terms, selection).into_iter().map(times).collect()
+        pass.handle_page(page, context, selection).into_iter().map(times).collect()
     }
 
     #[test]
     fn a_commit_waits_for_the_earlier_files_of_another_shard_whatever_its_clock_says() {
         for start in [10, 9_000] {
             let (mut gate, own) = (Gate::default(), queue(500, &[(Lane::Commits, 500)]));
-            assert_eq!(look(&mut gate, &own, Some(&queue(start - 1, &[]))), [None; 2], "it may have answered first");
-            assert_eq!(look(&mut gate, &own, Some(&queue(start, &[(Lane::New, start)]))), [None; 2]);
-            assert_eq!(look(&mut gate, &own, None), [None; 2], "a silent shard is not clear");
+            assert_eq!(poll(&mut gate, &own, Some(&queue(start - 1, &[]))), [None; 2], "it may have answered first");
+            assert_eq!(poll(&mut gate, &own, Some(&queue(start, &[(Lane::New, start)]))), [None; 2]);
+            assert_eq!(poll(&mut gate, &own, None), [None; 2], "a silent shard is not clear");
             let (own, later) = (queue(600, &[(Lane::Commits, 500)]), queue(start + 5, &[(Lane::New, start + 1)]));
-            assert_eq!(look(&mut gate, &own, Some(&later)), [Some(500), None], "later files are not awaited");
+            assert_eq!(poll(&mut gate, &own, Some(&later)), [Some(500), None], "later files are not awaited");
         }
     }
 
@@ -292,14 +360,14 @@ mod tests {
     fn a_resync_holds_commits_and_commits_hold_delete_markers() {
         let (mut gate, mut own) = (Gate::default(), queue(9, &[(Lane::Commits, 8), (Lane::Trailing, 9)]));
         for _ in 0..3 {
-            assert_eq!(look(&mut gate, &own, Some(&queue(70, &[(Lane::Old, 70)]))), [None; 2]);
+            assert_eq!(poll(&mut gate, &own, Some(&queue(70, &[(Lane::Old, 70)]))), [None; 2]);
         }
         own.holds.as_mut().unwrap().is_resyncing = true;
         for _ in 0..3 {
-            assert_eq!(look(&mut gate, &own, Some(&queue(70, &[]))), [None; 2]);
+            assert_eq!(poll(&mut gate, &own, Some(&queue(70, &[]))), [None; 2]);
         }
         let own = queue(9, &[(Lane::Trailing, 9)]);
-        assert_eq!(look(&mut gate, &own, Some(&queue(70, &[(Lane::New, 1), (Lane::Failed, 2)]))), [None, Some(9)]);
+        assert_eq!(poll(&mut gate, &own, Some(&queue(70, &[(Lane::New, 1), (Lane::Failed, 2)]))), [None, Some(9)]);
         assert!(gate.clearances[1].as_ref().unwrap().stuck_in.is_empty(), "files cost a marker no further call");
     }
 
@@ -307,21 +375,21 @@ mod tests {
     fn the_commits_of_a_folder_form_one_chain_and_a_stuck_file_holds_only_its_table() {
         let keys = ["a/_delta_log/1", "b/_delta_log/1", "ab/_delta_log/1", "a/_delta_log/2", "a/_delta_log/3"];
         let (mut pass, mut selection) = (cleared(Lane::Commits, 4, &["b/day=1/file"]), Selection::default());
-        assert_eq!(take(&mut pass, &mut selection, &keys, TERMS), [vec![1, 4], vec![3]]);
+        assert_eq!(take(&mut pass, &mut selection, &keys, CONTEXT), [vec![1, 4], vec![3]]);
         selection.end("a/_delta_log/");
         pass.handle_end("a/_delta_log/", false);
-        assert!(take(&mut pass, &mut selection, &keys, TERMS).is_empty(), "a commit that fails holds the next ones");
-        let (mut pass, fenced) = (cleared(Lane::Commits, 0, &["b/file"]), Terms { generation: 1, ..TERMS });
+        assert!(take(&mut pass, &mut selection, &keys, CONTEXT).is_empty(), "a commit that fails holds the next ones");
+        let (mut pass, fenced) = (cleared(Lane::Commits, 0, &["b/file"]), PageContext { generation: 1, ..CONTEXT });
         assert_eq!(take(&mut pass, &mut Selection::default(), &keys[1..2], fenced), [[1]]);
     }
 
     #[test]
     fn a_delete_marker_overtakes_no_file_of_its_key_and_no_stuck_commit() {
         let (keys, mut selection) = (["a", "b", "c"], Selection::default());
-        let unseen = Terms { has_seen_files: false, ..TERMS };
+        let unseen = PageContext { has_seen_files: false, ..CONTEXT };
         assert_eq!(take(&mut cleared(Lane::Trailing, 3, &[]), &mut Selection::default(), &keys, unseen), [[1]]);
-        assert!(take(&mut cleared(Lane::Trailing, 3, &["t/_delta_log/1"]), &mut selection, &keys, TERMS).is_empty());
+        assert!(take(&mut cleared(Lane::Trailing, 3, &["t/_delta_log/1"]), &mut selection, &keys, CONTEXT).is_empty());
         assert!(selection.reserve("b"));
-        assert_eq!(take(&mut cleared(Lane::Trailing, 3, &[]), &mut selection, &keys, TERMS), [[1], [3]]);
+        assert_eq!(take(&mut cleared(Lane::Trailing, 3, &[]), &mut selection, &keys, CONTEXT), [[1], [3]]);
     }
 }

@@ -20,7 +20,7 @@ pub(super) async fn keys(
 ) -> Result<Option<BTreeSet<String>>, Failure> {
     let (client, name, deadline) = (&route.client, &own.name, Instant::now() + READ_TIME_MAX);
     let mut groups: BTreeSet<_> = clearance.stuck_in.iter().map(|(group, _)| *group).collect();
-    // A commit may have failed here since the look.
+    // A commit may have failed here since the poll.
     groups.extend(may_hold(own, lane).then_some(route.group));
     let (mut keys, mut room) = (BTreeSet::new(), STUCK_COPIES_MAX);
     for group in groups {

@@ -1,7 +1,7 @@
 //! One gateway's turn at one replication queue, while it holds the lease: it reads entries, sends those that
 //! `selection` and `holds` allow, and reports the results to the shard.
 
-use super::holds::{Gate, HELD_LANES, HeldPass, Terms};
+use super::holds::{Gate, HELD_LANES, HeldPass, PageContext};
 use super::selection::{Chain, Rounds, Selection};
 use super::stuck;
 use super::target::{META_TIMEOUT, Target};
@@ -251,8 +251,8 @@ impl Turn {
         for (at, lane) in HELD_LANES.into_iter().enumerate() {
             if self.held[at].poll_page() {
                 let page = self.page(lane, self.held[at].after.clone()).await?;
-                let terms = Terms { generation, repeats_keys: self.length_max() > 1, has_seen_files };
-                for chain in self.held[at].handle_page(page, terms, &mut self.selection) {
+                let context = PageContext { generation, repeats_keys: self.length_max() > 1, has_seen_files };
+                for chain in self.held[at].handle_page(page, context, &mut self.selection) {
                     self.start(chain);
                 }
             }
