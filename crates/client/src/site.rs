@@ -1,7 +1,7 @@
-//! The cluster's side of a pair of sites: its state and its buckets.
+//! Reads and changes this cluster's side of a pair of sites: the pair's state, and the settings of its buckets.
 //!
-//! `read` makes the copy of the accounts that the active site sends, and `follow` takes it at the standby. `keys` reads and
-//! settles single keys, and `backlog` lists the gaps that a standby knows by itself.
+//! `read` builds the copy of the accounts that the active site sends, and `follow` applies that copy at the standby.
+//! `keys` compares and settles single keys, and `backlog` lists the gaps that a standby can find without its peer.
 
 mod backlog;
 pub(crate) mod entities;
@@ -29,11 +29,12 @@ use zeroize::Zeroizing;
 
 /// How long a group may take to answer.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
-/// Versions that are looked up at a time, and buckets that are changed.
+/// How many lookups of versions, or changes of buckets, are in flight at once.
 const REQUESTS_AT_A_TIME: usize = 32;
 
 impl Client {
-    /// Returns the cluster's pair. Only `with_keys` does it name object keys, which not every role may see.
+    /// Returns the cluster's pair. Object keys are included only if `with_keys` is set, because not every role may see
+    /// them.
     pub async fn site(&self, with_keys: bool) -> Result<SiteView, Failure> {
         if !self.has_feature(Feature::Sites) {
             return Ok(SiteView::default());
@@ -87,7 +88,8 @@ impl Client {
         Ok(Zeroizing::new(secret::unwrap(key.expose(), &site.wrapped_secret)?))
     }
 
-    /// Brings the buckets of a pair to the site's position, in every shard. Returns how many there are.
+    /// Updates the buckets of a pair, in every shard, to match the site's position. Returns the number of the pair's
+    /// buckets.
     pub async fn align_buckets(&self, site: &SiteRow) -> Result<usize, Failure> {
         let is_of_pair = |row: &BucketRow| site.has(&row.owner) && row.rules().site_rule().is_some();
         let mut rows = self.all_buckets(None).filter(is_of_pair).await?;
@@ -104,7 +106,8 @@ impl Client {
         Ok(())
     }
 
-    /// Removes the rules that empty a bucket whose deletion a standby has accepted. Only a gateway may read them.
+    /// Removes the lifecycle rules with which a standby was emptying a bucket whose deletion it had accepted. Only a
+    /// gateway can call this, because only gateways may read the rules.
     pub async fn stop_emptying(&self, row: &BucketRow) -> Result<(), Failure> {
         let rules = self.cached_document::<Lifecycle>(row, DocumentKind::Lifecycle).await?;
         if rules.is_some_and(|rules| *rules == Lifecycle::emptying()) {

@@ -32,13 +32,13 @@ pub struct SitePair {
     pub role: &'static str,
     pub generation: u64,
     pub accounts: Vec<String>,
-    /// The standby has a whole copy of all that follows, as of complete_until.
+    /// The standby has a complete copy of everything that is replicated, as of complete_until.
     pub can_take_over: bool,
-    /// Each key at the standby answers as the active site did at this time or later, but for the gaps.
+    /// A GET of any key at the standby returns what the active site did at this time or later, except for the gaps.
     pub complete_until: Option<Time>,
     /// How long ago that is.
     pub lag_seconds: Option<u64>,
-    /// How long ago the sites were last in touch. The counts and the gaps are from then.
+    /// The time since the sites last had contact. The counts and the gaps date from that contact.
     pub silent_seconds: u64,
     pub error: Option<String>,
     pub buckets: u64,
@@ -55,7 +55,7 @@ pub struct SitePair {
     pub unsent: Vec<String>,
 }
 
-/// Something that does not follow.
+/// Something that is not replicated to the standby.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
 pub struct SiteGap {
     /// A bucket or an account.
@@ -90,7 +90,7 @@ fn rule_text(rule: &LifecycleRule) -> Option<String> {
     (!all.is_empty()).then(|| format!("below {:?}, {}", rule.filter.prefix(), all.join(" and ")))
 }
 
-/// Returns the kind of a change, and what it does at most.
+/// Returns the kind of a change, and a description of the most that it can destroy.
 pub fn describe(what: &Destruction) -> (&'static str, String) {
     match what {
         Destruction::Expiry(content) => {
@@ -120,7 +120,8 @@ pub fn describe(what: &Destruction) -> (&'static str, String) {
     }
 }
 
-/// Returns the changes that wait. Of a bucket's removals that is only the newest, which includes the others.
+/// Returns the changes that wait for acceptance. Only the newest removal of each bucket is shown, because it includes
+/// the older ones.
 fn waiting(changes: &[WaitingChange]) -> Vec<SiteChange> {
     let is_included = |one: &WaitingChange| {
         one.what.is_removal()
@@ -133,17 +134,18 @@ fn waiting(changes: &[WaitingChange]) -> Vec<SiteChange> {
     changes.iter().filter(|change| !change.is_accepted && !is_included(change)).map(describe).collect()
 }
 
-/// Joins the gaps that the active site has told with those that a standby has found by itself. Either may be the newer.
-fn all_gaps(mut told: Vec<Gap>, own: Vec<Gap>) -> Vec<SiteGap> {
+/// Merges the gaps that the active site has reported with those that this site has found. Either list may be the newer
+/// one, so a gap that is in both gets the higher count.
+fn all_gaps(mut reported: Vec<Gap>, own: Vec<Gap>) -> Vec<SiteGap> {
     for gap in own {
-        match told.iter_mut().find(|it| it.subject == gap.subject && it.kind == gap.kind) {
+        match reported.iter_mut().find(|it| it.subject == gap.subject && it.kind == gap.kind) {
             // Only the standby knows whether its operator has accepted a deletion.
             Some(known) if gap.count >= known.count || gap.is(GapKind::Deleted) => *known = gap,
             Some(_) => {}
-            None => told.push(gap),
+            None => reported.push(gap),
         }
     }
-    told.sort_by_key(|gap| !gap.is_loss);
+    reported.sort_by_key(|gap| !gap.is_loss);
     let show = |gap: Gap| SiteGap {
         kind: gap.kind_name().into(),
         subject: gap.subject,
@@ -151,7 +153,7 @@ fn all_gaps(mut told: Vec<Gap>, own: Vec<Gap>) -> Vec<SiteGap> {
         is_loss: gap.is_loss,
         count: gap.count,
     };
-    told.into_iter().map(show).collect()
+    reported.into_iter().map(show).collect()
 }
 
 impl SitePair {
@@ -159,13 +161,15 @@ impl SitePair {
     pub fn of(SiteView { site, state }: SiteView, now_ms: u64) -> Option<SitePair> {
         let site = site?;
         let mut progress = state.progress;
-        // The progress knows nothing of an account that has just been added.
+        // If an account has just been added, the stored progress does not cover it, so the standby does not count as
+        // complete.
         if !progress.accounts.is_empty() {
             let is_gap = |name: &String| progress.gaps.iter().any(|gap| gap.subject == Gap::account_subject(name));
             let is_known = |name: &String| progress.accounts.contains(name) || is_gap(name);
             progress.complete_ms = progress.complete_ms.filter(|_| site.accounts.iter().all(is_known));
         }
-        // A failover has dropped the changes that these gaps from before it ask to accept.
+        // Gaps from before a failover may ask the operator to accept changes that the failover has dropped. Leave those
+        // gaps out.
         if site.position.role.leads() && state.heard_ms / 1000 <= site.position.fence {
             progress.gaps.retain(|gap| !gap.is(GapKind::Deleted) && !gap.is(GapKind::Removed));
         }
@@ -227,7 +231,7 @@ impl SitePair {
     }
 }
 
-/// Asks the system group for the cluster's pair. Only `with_keys` does it name object keys.
+/// Asks the system group for the cluster's pair. Object keys are included only if `with_keys` is set.
 pub async fn ask(client: &Client, with_keys: bool) -> Result<Option<SitePair>, Failure> {
     Ok(SitePair::of(client.site(with_keys).await?, client.system_ms()))
 }

@@ -1,4 +1,5 @@
-//! Answers the calls of the other site of a pair. Its replicas come as S3 requests, and pass `ops/replication`.
+//! Handles the calls that the other site of a pair sends to `PUT /_site`. Replicas don't come this way: they are
+//! ordinary S3 requests, which `ops/replication` handles.
 
 use aws_lc_rs::digest;
 use http::{Method, Response};
@@ -25,7 +26,8 @@ use crate::error::{Code, S3Error, S3Result};
 use crate::http::head::{Entry, Head, is_bucket_name};
 use crate::http::reply::Body;
 
-/// Calls that a gateway answers at a time: a hello or a copy, a drill's, and some whose links have broken.
+/// Most calls that a gateway handles at once. That is enough for a round, a drill, and some calls whose connections
+/// have broken.
 pub(crate) const CALLS_AT_A_TIME: usize = 8;
 /// How long the body of a call may take.
 const BODY_TIME_MAX: Duration = Duration::from_secs(120);
@@ -43,7 +45,11 @@ pub(crate) async fn answer(
     incoming: &mut Option<Incoming>,
 ) -> S3Result<Response<Body>> {
     let is_peer = verified.principal.account().is_some_and(|account| &**account == SITE_ACCOUNT);
-    let (true, PayloadProof::Hash(hash)) = (is_peer, &verified.payload) else { return Err(Code::AccessDenied.into()) };
+    // Only the peer may call, and its signature must cover the whole body.
+    let hash = match &verified.payload {
+        PayloadProof::Hash(hash) if is_peer => hash,
+        _ => return Err(Code::AccessDenied.into()),
+    };
     let _slot = inner.site_calls.try_acquire().map_err(|_| S3Error::from(Code::SlowDown))?;
     let body = tokio::time::timeout(BODY_TIME_MAX, read(incoming.take().ok_or(Code::InternalError)?)).await;
     let body = body.map_err(|_| S3Error::from(Code::RequestTimeout).closing())??;
@@ -71,7 +77,7 @@ async fn read(mut incoming: Incoming) -> S3Result<Vec<u8>> {
     Ok(body)
 }
 
-fn has_sound_names(copy: &SiteCopy) -> bool {
+fn has_valid_bucket_names(copy: &SiteCopy) -> bool {
     copy.accounts.iter().flat_map(|account| &account.buckets).all(|bucket| is_bucket_name(&bucket.name))
 }
 
@@ -80,7 +86,7 @@ async fn perform(inner: &Inner, site: &SiteRow, call: SiteCall) -> Result<Vec<u8
     let config = &inner.config;
     Ok(match call {
         SiteCall::Hello((position, progress)) => greet(client, site, position, progress).await?.to_wire(),
-        SiteCall::Copy(copy) if has_sound_names(&copy) => {
+        SiteCall::Copy(copy) if has_valid_bucket_names(&copy) => {
             let own_key = config.wrapping_key.as_ref();
             Standby { client, site, own_key, event_targets: &config.event_targets, copy: &copy }.take().await?.to_wire()
         }
@@ -114,7 +120,7 @@ fn conflict(text: impl Into<String>) -> Failure {
     Failure::new(FailureKind::Conflict, text)
 }
 
-/// Stores the progress that the active site tells, and answers with this site's position.
+/// Stores the progress that the active site reports, and responds with this site's position.
 async fn greet(client: &Client, site: &SiteRow, theirs: Position, progress: SiteProgress) -> Result<Greeting, Failure> {
     if site.position.follows(theirs) {
         client.report_site(SiteReport::Progress(progress)).await?;
@@ -136,13 +142,14 @@ async fn paired_bucket(client: &Client, site: &SiteRow, name: &str) -> Result<Op
     Ok(row.map(|row| BucketRow::clone(&row)))
 }
 
-/// Returns a bucket about which only the active site may ask, and only its standby.
+/// Returns a bucket of the pair, for the calls that only a standby serves. Fails if this site leads.
 async fn followed_bucket(client: &Client, site: &SiteRow, name: &str) -> Result<BucketRow, Failure> {
     let row = paired_bucket(client, site, name).await?.filter(|_| !site.position.role.leads());
     row.ok_or_else(|| conflict(format!("no bucket {name} follows the caller here")))
 }
 
-/// Returns a standby's gaps. Those that take long to find are as its first gateway has last reported them.
+/// Returns a standby's gaps. Conflicts and lost stripes take long to find, so they come from the first gateway's last
+/// report.
 async fn backlog(client: &Client, site: &SiteRow) -> Result<Backlog, Failure> {
     if site.position.role.leads() {
         return Err(conflict("this site does not follow the caller"));

@@ -1,16 +1,18 @@
 //! A gateway's work for a pair of sites.
 //!
-//! While the site leads, every gateway sends replicas to the peer. The first gateway also exchanges positions with the peer in
-//! `rounds`, and does the work of its site's role there:
+//! While the site leads, every gateway sends replicas to the other site, its *peer*. The cluster's first gateway also
+//! calls the peer every few seconds (`rounds`). In each round it learns the peer's position, and does the work of its
+//! own site's role:
 //!
 //! | role | module | work |
 //! | --- | --- | --- |
 //! | active | `leading` | sends the accounts, has keys compared (`checks`, `current`), and works out the `progress` |
 //! | active | `drill` | compares both sites for an operator |
 //! | standby | `following` | reports its own gaps, and carries out the deletions that its operator has accepted |
-//! | standby | `unsent`, `tables` | settles what the site had not sent when its peer took over |
+//! | standby | `unsent`, `tables` | handles the versions that the site had not replicated when its peer took over |
 //!
-//! All of that begins anew whenever the pair's row changes, so none of it sees the position move.
+//! All this work is cancelled and restarted whenever the pair's row changes. So each module can treat the site's
+//! position as constant.
 
 mod checks;
 mod current;
@@ -35,8 +37,8 @@ use plinth_protocol::site::SiteRow;
 use plinth_protocol::site::state::{SiteProgress, SiteReport};
 use std::time::Duration;
 
-/// How often a gateway looks at its copy of the pair's row.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// How often a gateway checks whether the pair's row has changed.
+const POLL_EVERY: Duration = Duration::from_millis(250);
 /// Pause after the peer's settings were found unusable.
 const RETRY_EVERY: Duration = Duration::from_secs(5);
 
@@ -66,10 +68,10 @@ pub fn serve(client: Client, settings: SiteSettings) -> BoxFuture<'static, ()> {
     })
 }
 
-/// Returns the pair's row, once it is another one.
+/// Waits until the pair's row differs from `old`, and returns the new row.
 async fn changed(client: &Client, old: Option<&SiteRow>) -> Option<SiteRow> {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_EVERY).await;
         if client.map().has(Feature::Sites)
             && let Ok(directory) = client.directory().await
             && directory.site() != old
@@ -79,6 +81,7 @@ async fn changed(client: &Client, old: Option<&SiteRow>) -> Option<SiteRow> {
     }
 }
 
+/// Does this gateway's work for one version of the pair's row. It returns only if the peer's settings are unusable.
 async fn work(client: &Client, site: &SiteRow, settings: &SiteSettings, reviewed: &mut unsent::Reviewed) {
     let peer = match Peer::open(client, site, settings).await {
         Ok(peer) => peer,

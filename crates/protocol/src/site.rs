@@ -1,5 +1,8 @@
-//! The records of a pair of sites: two clusters of which one follows the other's accounts. `docs/internals/standby.md` has
-//! the design.
+//! The records of a pair of sites: two clusters, one of which keeps a copy of the other's accounts as a standby.
+//!
+//! Only one site should accept the writes of these accounts, but the sites share no Raft group that could decide which.
+//! So each site stores its own [`Position`], learns the position of the other site (its *peer*), and moves by the rules
+//! of [`Position::next`]. `docs/internals/standby.md` has the design.
 
 pub mod buckets;
 pub mod calls;
@@ -23,15 +26,16 @@ pub const SITE_ACCOUNTS_MAX: usize = 256;
 pub const PEER_BYTES_MAX: usize = 48;
 /// Largest encoded [`SiteRow`], in bytes.
 const SITE_BYTES_MAX: usize = 64 << 10;
-/// A generation is about the seconds since 1970. One that is further ahead could never be overtaken.
+/// How far a peer's generation may be ahead of the clock, in seconds. A failover sets the generation to at least the
+/// seconds since 1970. Without this bound, a peer could report a generation that no later failover would exceed.
 const GENERATION_AHEAD_MAX: u64 = 24 * 60 * 60;
 
 numbered! {
     /// What a site does for the accounts of its pair.
     pub enum SiteRole {
-        /// It takes their writes.
+        /// The site accepts the accounts' writes.
         Active = 1,
-        /// It has stopped the writes, and sends what the peer lacks.
+        /// The site has stopped accepting writes for a failback, and sends what the peer still lacks.
         Yielding = 2,
         /// It follows the peer.
         Standby = 3,
@@ -41,7 +45,7 @@ numbered! {
 }
 
 impl SiteRole {
-    /// Returns whether the site sends to its peer.
+    /// Returns whether the site leads, which means that it replicates to its peer. A site that does not lead *follows*.
     pub fn leads(self) -> bool {
         self <= SiteRole::Yielding
     }
@@ -53,7 +57,7 @@ impl SiteRole {
 }
 
 record! {
-    /// Where a site stands in its pair.
+    /// A site's role in its pair, with the counters that order the changes of roles.
     #[derive(Copy)]
     pub struct Position {
         1 => role: SiteRole,
@@ -61,10 +65,12 @@ record! {
         2 => generation: u64,
         /// The generation of the last failover, in seconds since 1970. Buckets refuse replicas from before it.
         3 => fence: u64,
-        /// While claiming: the operator accepts that what does not follow stays behind.
+        /// Set while claiming, if the operator has allowed the failback to go ahead although some data is not
+        /// replicated.
         4 => leaves_gaps: bool,
-        /// While claiming or yielding: when the site stops waiting for the other one, in milliseconds by its own clock. It is
-        /// 0 once a claim has lapsed. From feature level 20 on.
+        /// The deadline of a claiming or yielding site, in milliseconds since 1970 by its own clock. After it, the site
+        /// stops waiting for its peer. The value is 0 once a claim has lapsed. The field exists from feature level 20
+        /// on.
         5 -> until_ms: Option<u64>,
     }
 }
@@ -88,12 +94,14 @@ impl Position {
         self.role == SiteRole::Claiming && self.until_ms == Some(0)
     }
 
-    /// Returns the position as the other site and operators see it: a lapsed claim asks for nothing.
+    /// Returns the position that the peer and operators are shown. A site whose claim has lapsed appears as a plain
+    /// standby.
     pub fn shown(self) -> Self {
         if self.has_lapsed() { self.with(SiteRole::Standby) } else { self }
     }
 
-    /// Returns the position to take because its deadline has passed. One that an older release has left has no time left.
+    /// Returns the position that a claiming or yielding site must take if its deadline has passed. A position that an
+    /// older release has stored has no deadline, and counts as overdue.
     pub fn after_deadline(self, now_ms: u64) -> Option<Position> {
         match self.role {
             _ if self.has_lapsed() || self.until_ms > Some(now_ms) => None,
@@ -103,33 +111,41 @@ impl Position {
         }
     }
 
-    /// Returns the position after a failover. Its generation is also above those that this site has never heard of.
+    /// Returns the position after a failover. The new generation is at least the current time in seconds, so that it
+    /// also exceeds generations of the peer that this site has never heard of.
     pub fn after_failover(self, now_s: u64) -> Self {
         let generation = self.generation.saturating_add(1).max(now_s);
-        // The queues of a site that has led all along stay valid.
+        // A site that already leads keeps its fence, so that the entries in its replication queues stay valid.
         let fence = if self.role.leads() { self.fence } else { generation };
         Position { generation, fence, ..Position::first(SiteRole::Active) }
     }
 
-    /// Returns whether this site takes what a peer in that position sends.
+    /// Returns whether this site accepts replicas and copies from a peer in the given position.
     pub fn follows(self, peer: Position) -> bool {
         !self.role.leads() && peer.role.leads() && self.generation == peer.generation
     }
 
-    /// Returns the position to take because of the peer's, if that is another one. `is_drained`: the peer has everything.
+    /// Returns the position that this site must take after learning the peer's position, or `None` if it stays as it
+    /// is. `is_drained` says that the peer has received all of this site's writes.
     pub fn next(self, peer: Position, is_drained: bool, now_s: u64) -> Option<Position> {
         use SiteRole::*;
         let is_ahead = peer.generation > self.generation
             && peer.generation <= now_s.saturating_add(GENERATION_AHEAD_MAX)
             && (self.fence..=peer.generation).contains(&peer.fence);
-        let is_level = peer.generation == self.generation;
+        let is_same_generation = peer.generation == self.generation;
         match (self.role, peer.role) {
+            // The peer leads in a later generation, as after a failover there.
             (_, Active | Yielding) if is_ahead => Some(peer.with(Standby)),
+            // The peer has handed the writes over.
             (Claiming, Standby) if is_ahead => Some(peer.with(Active)),
-            (Claiming, Active) if is_level && self.has_lapsed() => Some(self.with(Standby)),
-            (Active, Claiming) if is_level => Some(self.with(Yielding)),
-            (Yielding, Standby) if is_level => Some(self.with(Active)),
-            (Yielding, Claiming) if is_level && is_drained => {
+            // The claim has lapsed, and the peer has kept the writes.
+            (Claiming, Active) if is_same_generation && self.has_lapsed() => Some(self.with(Standby)),
+            // The peer asks for the writes.
+            (Active, Claiming) if is_same_generation => Some(self.with(Yielding)),
+            // The peer's claim was withdrawn or has lapsed.
+            (Yielding, Standby) if is_same_generation => Some(self.with(Active)),
+            // The peer has everything, so this site hands the writes over in a new generation.
+            (Yielding, Claiming) if is_same_generation && is_drained => {
                 Some(Position { generation: self.generation.saturating_add(1), ..self.with(Standby) })
             }
             _ => None,
@@ -146,7 +162,7 @@ record! {
         2 => url: String,
         /// The CAs that may sign the endpoint's certificate.
         3 => ca_pem: Option<String>,
-        /// Where it stands.
+        /// The place of the other site, such as `VN/saigon`.
         4 => place: Option<String>,
         5 => accounts: Vec<String>,
         /// The secret of [`SITE_ACCESS_KEY`], wrapped as that of any access key.
@@ -154,7 +170,8 @@ record! {
         /// This site was paired as the source.
         7 => is_home: bool,
         8 => position: Position,
-        /// When it was paired, in seconds since 1970. That tells it from an earlier pair with a peer of the same name.
+        /// When this site was paired, in seconds since 1970. It distinguishes the pair from an earlier one whose peer
+        /// had the same name.
         9 => paired_s: u64,
     }
 }
@@ -165,7 +182,7 @@ impl SiteRow {
         self.accounts.iter().any(|own| own == account)
     }
 
-    /// Returns whether an account can only be read here.
+    /// Returns whether an account is read-only here, because it belongs to the pair and this site is not active.
     pub fn freezes(&self, account: &str) -> bool {
         self.position.role != SiteRole::Active && self.has(account)
     }
@@ -184,7 +201,7 @@ impl SiteRow {
 }
 
 record! {
-    /// Replaces a site's position. Refused as `PreconditionFailed` if it has another one than `from`.
+    /// Replaces a site's position. It is refused with `PreconditionFailed` unless the current position is `from`.
     pub struct MoveSite {
         1 => from: Position,
         2 => to: Position,

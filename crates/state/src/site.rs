@@ -1,4 +1,8 @@
-//! The system group's side of a pair of sites: pairing, the moves of the writes, and what a standby takes from its source.
+//! The system group's rules for a pair of sites: pairing, changes of the site's role, and the changes that a standby
+//! accepts from its source.
+//!
+//! A standby trusts its source with the followed accounts and with nothing else. Gateways relay what the source sends,
+//! so the limits are enforced here and in `guards`, where every such command is checked again.
 //!
 //! | family   | key | row           |
 //! |----------|-----|---------------|
@@ -32,7 +36,7 @@ fn site_key() -> EntityKey {
     EntityKey { account: ACCOUNT_NONE.into(), kind: EntityKind::Site, name: String::new() }
 }
 
-/// Answers with the pair. Only `with_keys` does the answer name object keys.
+/// Returns the pair without its secret. Object keys are left out too, unless `with_keys` is set.
 pub(crate) fn view<V: View>(view: &V, with_keys: bool) -> Result<SiteView, StateError> {
     let stamp: Option<DirectoryStamp> = read(view, Family::Registry, &row_keys::directory_stamp(&site_key()))?;
     let Some(stamp) = stamp else { return Ok(SiteView::default()) };
@@ -50,8 +54,8 @@ pub(crate) fn view<V: View>(view: &V, with_keys: bool) -> Result<SiteView, State
     Ok(SiteView { site: Some(SiteRow { wrapped_secret: Bytes::new().into(), ..site }), state })
 }
 
-/// Replaces the removals that wait, or all other changes. An acceptance holds only for the very change that the operator has
-/// seen.
+/// Replaces one part of the list of waiting changes: the removals if `are_removals` is set, and otherwise all other
+/// changes. A change keeps its id and its acceptance only if it is exactly the change that was listed before.
 fn replace_changes(state: &mut SiteState, changes: &[WaitingChange], are_removals: bool) {
     let old: Vec<WaitingChange> = state.changes.extract_if(.., |it| it.what.is_removal() == are_removals).collect();
     for new in changes.iter().filter(|it| it.what.is_removal() == are_removals) {
@@ -86,7 +90,10 @@ impl<V: View> Apply<'_, V> {
 
     /// Pairs the cluster, or changes its pair's address, secret or accounts.
     pub(crate) fn pair_site(&mut self, new: &SiteRow) -> Result<Outcome, StateError> {
-        let (old, conflict) = (self.site()?, |text: String| Ok(refuse(RefusalKind::AlreadyExists, text)));
+        let old = self.site()?;
+        let conflict = |text: String| Ok(refuse(RefusalKind::AlreadyExists, text));
+
+        // An existing pair keeps its peer, its side and all its accounts.
         if let Some(old) = &old {
             if (&old.peer, old.is_home) != (&new.peer, new.is_home) {
                 let side = if old.is_home { "source" } else { "standby" };
@@ -96,15 +103,19 @@ impl<V: View> Apply<'_, V> {
                 return conflict(format!("name {left} too: an account leaves a pair only by plinth site unpair"));
             }
         }
+
+        // It also keeps its position and its time of pairing.
         let first = Position::first(if new.is_home { SiteRole::Active } else { SiteRole::Standby });
         let position = old.as_ref().map_or(first, |old| old.position);
         let paired_s = old.as_ref().map_or(self.now.millis() / 1000, |old| old.paired_s);
+
+        // Check the accounts that join the pair now.
         for account in new.accounts.iter().filter(|account| old.as_ref().is_none_or(|old| !old.has(account))) {
             let state = self.account(account)?.map(|row| row.state);
             if state == Some(AccountState::Closed) || (state.is_none() && position.role.leads()) {
                 return Ok(refuse(RefusalKind::NoSuchAccount, format!("there is no account {account}")));
             }
-            // The source would get the keys to them.
+            // At a standby, the source's access keys would reach the buckets of a local account with the same name.
             if !position.role.leads() && self.has_buckets(account, 1)? && !self.was_paired(account)? {
                 return conflict(format!("the name {account} is taken here, by an account that has buckets"));
             }
@@ -118,8 +129,9 @@ impl<V: View> Apply<'_, V> {
         self.put_site_state(&state)
     }
 
-    /// Returns whether a bucket of an account has been a part of a pair. The standby's gateway then checks that the new source
-    /// has one of these buckets, before it lets the source's keys in.
+    /// Returns whether any bucket of an account has belonged to a pair. In that case the account may be paired again.
+    /// The standby's gateway then checks that the new source has one of these buckets, before it copies the source's
+    /// access keys.
     fn was_paired(&self, account: &str) -> Result<bool, StateError> {
         let mut was_paired = false;
         if self.has_feature(Feature::SiteChecks)? {
@@ -140,18 +152,23 @@ impl<V: View> Apply<'_, V> {
         Ok(Outcome::Done)
     }
 
-    /// Changes the site's position. Only an operator takes a standby towards the writes.
+    /// Changes the site's position. Only an operator can make a standby claim the writes or take them over.
     pub(crate) fn move_site(&mut self, command: &MoveSite, by_operator: bool) -> Result<Outcome, StateError> {
         use SiteRole::*;
-        let (site, &MoveSite { from, to }) = (decided!(self.paired()), command);
+        let site = decided!(self.paired());
+        let &MoveSite { from, to } = command;
         if site.position != from {
             return Ok(refuse(RefusalKind::PreconditionFailed, format!("the site is {}", site.position.role.name())));
         }
+
+        // Check that the sender may make this move. Neither the generation nor the fence ever decreases.
         let is_later = to.generation > from.generation;
         let is_allowed = match (from.role, to.role) {
+            // An operator fails over, or makes or withdraws a claim.
             (_, Active) if by_operator => is_later,
             (Standby | Claiming, Standby | Claiming) if by_operator => !is_later,
             _ if by_operator => false,
+            // A gateway makes the moves of `Position::after_deadline` and `Position::next`.
             (Claiming, Claiming) => to.has_lapsed() && !is_later,
             (Claiming, Standby) if from.has_lapsed() => true,
             (_, Standby) | (Claiming, Active) => is_later,
@@ -162,6 +179,8 @@ impl<V: View> Apply<'_, V> {
             return Ok(refuse(RefusalKind::Forbidden, "the site can't take that position"));
         }
         self.write_entity(site_key(), Some(Entity::Site(SiteRow { position: to, ..site })))?;
+
+        // Drop the state that the new role has no use for. Erasures and shreds go on waiting at a site that leads.
         let mut state = self.site_state()?;
         if to.role.leads() {
             state.changes.retain(|change| change.what.is_order());
@@ -169,7 +188,8 @@ impl<V: View> Apply<'_, V> {
         } else {
             state.drill = state.drill.filter(|drill| drill.ended_ms.is_some());
         }
-        // What was sent in one direction says nothing about what is lacking in the other.
+        // A failover reverses the direction of replication, so the old progress says nothing about what the new standby
+        // lacks.
         match (to.fence > from.fence, self.has_feature(Feature::SiteChecks)?) {
             (true, true) if to.role.leads() => state.progress.complete_ms = None,
             (true, true) => state.progress = Default::default(),
@@ -190,11 +210,13 @@ impl<V: View> Apply<'_, V> {
         })
     }
 
+    /// Applies the source's changes of one account's IAM entities at a standby.
     pub(crate) fn follow_account(&mut self, follow: &FollowAccount) -> Result<Outcome, StateError> {
         let site = decided!(self.paired());
         decided!(self.check_copy(&site, follow.copy));
         let has_profile = self.security()?.profile.is_some();
-        // A closed account is closed for good.
+        // The source may not breach the standby's security profile, close an account (which can't be undone), or change
+        // a publication.
         let is_allowed = |edit: &Edit| match edit {
             Edit::Put(entity) if has_profile && breach_of_profile(entity, self.now.millis()).is_some() => false,
             Edit::Put(Entity::Account(row)) => row.state != AccountState::Closed,
@@ -206,8 +228,10 @@ impl<V: View> Apply<'_, V> {
         self.change_directory(&follow.change)
     }
 
+    /// Stores a gateway's report in the pair's state.
     pub(crate) fn report_site(&mut self, report: &SiteReport) -> Result<Outcome, StateError> {
-        let (site, mut state) = (decided!(self.paired()), self.site_state()?);
+        let site = decided!(self.paired());
+        let mut state = self.site_state()?;
         match report {
             SiteReport::Progress(progress) => {
                 state.progress = progress.clone();
@@ -232,7 +256,7 @@ impl<V: View> Apply<'_, V> {
             }
             SiteReport::Unsent(names) => {
                 let mut bytes: usize = state.unsent.iter().map(String::len).sum();
-                // A gateway that was interrupted names some again.
+                // A gateway that was interrupted may report some names a second time.
                 for name in names.iter().filter(|name| !state.unsent.contains(name)).collect::<Vec<_>>() {
                     count_up(&mut state.unsent_count, 1);
                     bytes += name.len();
@@ -260,9 +284,11 @@ impl<V: View> Apply<'_, V> {
         self.put_site_state(&state)
     }
 
-    /// Starts a drill, unless one is running that reads as many bytes.
+    /// Starts a drill. A running drill continues instead, unless it reads only a sample and all bytes are now asked
+    /// for.
     pub(crate) fn start_drill(&mut self, reads_all: bool) -> Result<Outcome, StateError> {
-        let (site, mut state) = (decided!(self.paired()), self.site_state()?);
+        let site = decided!(self.paired());
+        let mut state = self.site_state()?;
         if site.position.role != SiteRole::Active {
             return Ok(refuse(RefusalKind::JobConflict, format!("run the drill at {}, which leads", site.peer)));
         }

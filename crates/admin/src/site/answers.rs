@@ -36,7 +36,7 @@ pub struct SiteFailover {
     pub generation: u64,
     /// The buckets that take writes here.
     pub buckets: u64,
-    /// The pair as the command has found it, with what is lost.
+    /// The state of the pair before the failover, which shows what is lost.
     pub before: SitePair,
 }
 
@@ -50,14 +50,14 @@ pub struct SiteDrill {
     pub accounts: Vec<String>,
     pub started: String,
     pub ended: String,
-    /// There is no reason against it.
+    /// Whether the drill has passed. If not, `reasons` says why.
     pub passed: bool,
     pub buckets: u64,
     /// Versions and delete markers that were compared.
     pub versions: u64,
-    /// Those that were not, because they were on their way.
+    /// Versions that were not compared, because they were still being replicated.
     pub waiting: u64,
-    /// Those that were not, because they were given up.
+    /// Versions that were not compared, because an operator had given up on replicating them.
     pub given_up: u64,
     pub missing: u64,
     pub different: u64,
@@ -65,7 +65,7 @@ pub struct SiteDrill {
     pub different_settings: u64,
     /// The first buckets with missing or different versions.
     pub faulty_buckets: Vec<String>,
-    /// What does not follow.
+    /// The gaps: everything that is not replicated to the standby.
     pub gaps: Vec<String>,
     /// Keys for which the sites serve different versions. This and the next six are null if a site is below feature level 20.
     #[serde(default)]
@@ -73,7 +73,7 @@ pub struct SiteDrill {
     /// Versions of which both sites were asked to read some or all bytes.
     #[serde(default)]
     pub read_versions: Option<u64>,
-    /// The bytes that both sites have read alike.
+    /// The bytes that both sites have read and found equal.
     #[serde(default)]
     pub read_bytes: Option<u64>,
     /// Versions that one of the sites could not read.

@@ -1,4 +1,4 @@
-//! `plinth site accept`: lets a change of the source destroy versions at the standby.
+//! `plinth site accept`: allows the standby to apply a change of the source that could destroy versions.
 
 use super::answers::SiteAcceptance;
 use super::requests::AcceptSiteChange;
@@ -20,7 +20,8 @@ async fn find(operator: &Operator, id: u64, with_keys: bool) -> Result<WaitingCh
         .ok_or_else(|| not_found("waiting change", &id.to_string()))
 }
 
-/// Accepts a change. An erasure or a shred begins as this operator's own, with the same roles and second person.
+/// Accepts a change. An erasure or a shred is started as if this operator had ordered it here, so it needs the same
+/// roles and the same approval by a second person.
 pub(crate) async fn accept(operator: &Operator, request: &AcceptSiteChange) -> Result<Report<SiteAcceptance>, Error> {
     let mut change = find(operator, request.id, false).await?;
     if request.confirm != change.name {
@@ -31,16 +32,17 @@ pub(crate) async fn accept(operator: &Operator, request: &AcceptSiteChange) -> R
         change = find(operator, request.id, true).await?;
     }
     let reason = request.reason.as_ref().map(|reason| format!("{ORDERED_BY_PEER}{reason}"));
-    let (bucket, confirm) = (change.name.clone(), Some(change.name.clone()));
+    let bucket = change.name.clone();
+    let confirm = Some(change.name.clone());
     let text = match &change.what {
         Destruction::Erasure((_, selectors)) => {
-            let [key, prefix] = [false, true].map(|is_prefix| {
-                selectors.iter().filter(|it| it.is_prefix == is_prefix).map(|it| it.key.clone()).collect::<Vec<_>>()
-            });
+            let key = selectors.iter().filter(|it| !it.is_prefix).map(|it| it.key.clone()).collect();
+            let prefix = selectors.iter().filter(|it| it.is_prefix).map(|it| it.key.clone()).collect();
             // The certificate shows the reason, and must not claim more than was erased.
             let limit = change.until.map(|until| format!(" (versions written up to {})", time_text(until.millis())));
             let reason = reason.map(|reason| reason + &limit.unwrap_or_default());
-            // The other site has decided about its tables.
+            // Files that tables use are erased too (`allow_in_use`), because the other site's operator has already
+            // decided that.
             let erasure = StartErasure {
                 bucket,
                 key,

@@ -22,17 +22,18 @@ use tokio::time::Instant;
 
 /// How often the command looks at the drill.
 const POLL_EVERY: Duration = Duration::from_millis(500);
-/// How often it tells the progress.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+/// How often the command prints the progress.
+const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 
 /// How long the standby may take after the drill to have all that was written before it.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// What every report says of itself.
+/// The statement in every report of what was compared.
 const STATEMENT: &str = "The active site has sent its identities, policies and bucket settings, and the standby has answered how \
     many of its own differ. For each version and delete marker of the buckets that follow, the standby has answered whether it \
     has one with the same id and size, with the same ETag where replicas keep that, and with a lock that lasts at least as long.";
-/// What it says if both sites have feature level 20, before the bytes that were read.
+/// The addition to the statement if both sites have feature level 20. It is followed by the amount of bytes that were
+/// read.
 const STATEMENT_OF_CONTENTS: &str = "The tags of these versions were compared too, and so was the current version of every key at \
     either site. Both sites have read from their disks, and compared by SHA-256,";
 /// What no drill compares.
@@ -83,7 +84,8 @@ fn reasons(drill: &Drill, pair: &SitePair) -> Vec<String> {
     all
 }
 
-/// Returns the pair once the standby has all that was written before the drill, or has had its time for that.
+/// Waits until the standby has all writes from before the drill and no keys are being compared, but at most for
+/// [`CATCH_UP_TIME_MAX`]. Returns the pair's state at that time.
 async fn await_catching_up(operator: &Operator, drill: &Drill) -> Result<SitePair, Error> {
     let end = Instant::now() + CATCH_UP_TIME_MAX;
     loop {
@@ -99,7 +101,8 @@ async fn await_catching_up(operator: &Operator, drill: &Drill) -> Result<SitePai
 
 /// Returns the drill once it has ended.
 async fn await_end(operator: &Operator, wait: Duration) -> Result<(Drill, u64), Error> {
-    let (end, mut tell_at) = (Instant::now() + wait, Instant::now() + TELL_EVERY);
+    let end = Instant::now() + wait;
+    let mut progress_at = Instant::now() + PROGRESS_EVERY;
     let conflict = |text: &str| Error::new(ErrorCode::Conflict, text);
     loop {
         let drill = operator.client.site(false).await?.state.drill;
@@ -112,13 +115,13 @@ async fn await_end(operator: &Operator, wait: Duration) -> Result<(Drill, u64), 
                 "the drill has not ended. See plinth site status, and repeat this command to wait for it",
             ));
         }
-        if Instant::now() >= tell_at {
+        if Instant::now() >= progress_at {
             let read = bytes_text(drill.contents.unwrap_or_default().read_bytes);
             operator.observer.step(&format!(
                 "{} versions and {} buckets are compared, and {read} read",
                 drill.versions, drill.buckets
             ));
-            tell_at = Instant::now() + TELL_EVERY;
+            progress_at = Instant::now() + PROGRESS_EVERY;
         }
         tokio::time::sleep(POLL_EVERY).await;
     }
@@ -126,7 +129,8 @@ async fn await_end(operator: &Operator, wait: Duration) -> Result<(Drill, u64), 
 
 fn report(found: SiteDrill, last_line: String) -> Report<SiteDrill> {
     let (verdict, exit) = if found.passed { ("PASSED", Exit::Done) } else { ("FAILED", Exit::Problem) };
-    let (versions, buckets) = (count_text(found.versions, "version"), count_text(found.buckets, "bucket"));
+    let versions = count_text(found.versions, "version");
+    let buckets = count_text(found.buckets, "bucket");
     let mut text = format!(
         "{verdict} at {}. Of {versions} in {buckets}, {} lacks {}, and {} differ. Identities and settings that differ: {}.\n",
         found.ended, found.peer, found.missing, found.different, found.different_settings

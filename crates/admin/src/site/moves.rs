@@ -23,13 +23,15 @@ fn conflict(text: String) -> Error {
     Error::new(ErrorCode::Conflict, text)
 }
 
-async fn take(operator: &Operator, site: &mut SiteRow, to: Position) -> Result<(), Error> {
+/// Commits a new position of this site, and updates `site`.
+async fn move_to(operator: &Operator, site: &mut SiteRow, to: Position) -> Result<(), Error> {
     operator.change(IamCommand::MoveSite(MoveSite { from: site.position, to }).into()).await?;
     site.position = to;
     Ok(())
 }
 
-/// Returns the number of the pair's buckets, once they all take writes. A gateway does the same, and may get in the way.
+/// Makes all buckets of the pair accept writes, and returns their number. A gateway does the same at the same time, and
+/// may cause a conflict, so failures are retried.
 async fn open_buckets(operator: &Operator, site: &SiteRow) -> Result<u64, Error> {
     let end = deadline();
     loop {
@@ -42,7 +44,10 @@ async fn open_buckets(operator: &Operator, site: &SiteRow) -> Result<u64, Error>
 
 /// Makes this site the one that takes writes, without asking the other.
 pub(crate) async fn failover(operator: &Operator, incomplete: bool) -> Result<Report<SiteFailover>, Error> {
-    let ((mut site, before), mut lost) = (paired(operator).await?, String::new());
+    let (mut site, before) = paired(operator).await?;
+    let mut lost = String::new();
+
+    // At a standby, check that it is ready, and describe what the failover loses.
     if !site.position.role.leads() {
         if !before.can_take_over && !incomplete {
             return Err(conflict(
@@ -57,9 +62,10 @@ pub(crate) async fn failover(operator: &Operator, incomplete: bool) -> Result<Re
     }
     if site.position.role != SiteRole::Active {
         let to = site.position.after_failover(operator.cluster_ms() / 1000);
-        take(operator, &mut site, to).await?;
+        move_to(operator, &mut site, to).await?;
     }
-    let (buckets, generation) = (open_buckets(operator, &site).await?, site.position.generation);
+    let buckets = open_buckets(operator, &site).await?;
+    let generation = site.position.generation;
     let text =
         format!("This site takes the writes of {}, in generation {generation}. {lost}", count_text(buckets, "bucket"));
     Ok(Report::done(SiteFailover { generation, buckets, before }, text))
@@ -67,7 +73,8 @@ pub(crate) async fn failover(operator: &Operator, incomplete: bool) -> Result<Re
 
 /// Refuses a failback that would move clients onto other data, or drop a change.
 fn check_nothing_stays_behind(pair: &SitePair) -> Result<(), Error> {
-    // The other site hands the writes over only after it has compared such keys.
+    // Keys that are being compared don't prevent a failback, because the other site finishes comparing them before it
+    // hands over.
     let lasting = pair.gaps.iter().filter(|gap| gap.is_loss && gap.kind != GapKind::Comparing.name());
     let gaps = lasting.map(|gap| format!("{}: {}", gap.subject, gap.text));
     let dropped = pair.changes.iter().filter(|it| !matches!(it.kind, "erasure" | "shred"));
@@ -85,8 +92,11 @@ async fn await_claim(operator: &Operator, site: &mut SiteRow, wait: Duration) ->
     while site.position.role == SiteRole::Claiming {
         let has_ended = match site.position.until_ms {
             Some(_) => Instant::now() >= end + LAPSE_TIME_MAX,
-            // Below feature level 20 only this command knows the deadline. The withdrawal is refused if the writes have just arrived.
-            None => Instant::now() >= end && take(operator, site, site.position.with(SiteRole::Standby)).await.is_ok(),
+            // Below feature level 20 the position has no deadline, so this command withdraws the claim itself. The
+            // withdrawal is refused if the writes have just arrived.
+            None => {
+                Instant::now() >= end && move_to(operator, site, site.position.with(SiteRole::Standby)).await.is_ok()
+            }
         };
         if has_ended {
             break;
@@ -101,6 +111,8 @@ async fn await_claim(operator: &Operator, site: &mut SiteRow, wait: Duration) ->
 pub(crate) async fn failback(operator: &Operator, request: &FailBackSite) -> Result<Report<SiteStatus>, Error> {
     let (mut site, pair) = paired(operator).await?;
     let was_leading = site.position.role.leads();
+
+    // Claim the writes. The gateways of both sites do the rest, even if this command is interrupted.
     if !was_leading {
         if !request.leave_gaps {
             check_nothing_stays_behind(&pair)?;
@@ -108,9 +120,11 @@ pub(crate) async fn failback(operator: &Operator, request: &FailBackSite) -> Res
         let wait_ms = u64::try_from(request.wait.as_millis()).unwrap_or(u64::MAX);
         let until_ms = operator.client.checks_site_keys().then(|| operator.cluster_ms().saturating_add(wait_ms));
         let claim = Position { role: SiteRole::Claiming, leaves_gaps: request.leave_gaps, until_ms, ..site.position };
-        take(operator, &mut site, claim).await?;
+        move_to(operator, &mut site, claim).await?;
         operator.observer.step(&format!("{} stops its writes, and sends the rest", site.peer));
     }
+
+    // The role after the claim shows whether the writes have moved.
     await_claim(operator, &mut site, request.wait).await?;
     let peer = &site.peer;
     match site.position.role {

@@ -45,7 +45,8 @@ fn check(request: &PairSite) -> Result<Option<String>, Error> {
     Ok(settings.ca_pem)
 }
 
-/// Reads the pair's secret, which a standby draws if the file does not exist.
+/// Reads the pair's secret from its file. At a standby, a random secret is first written to the file if the file does
+/// not exist.
 fn secret(request: &PairSite) -> Result<Zeroizing<String>, Error> {
     let file = &request.secret_file;
     if !files::exists(file) {
@@ -67,7 +68,9 @@ fn secret(request: &PairSite) -> Result<Zeroizing<String>, Error> {
 /// Makes this cluster one side of a pair, or changes its side's settings.
 pub(crate) async fn pair(operator: &Operator, request: &PairSite) -> Result<Report<SiteStatus>, Error> {
     require(&operator.client.map(), Feature::Sites)?;
-    let (ca_pem, secret, is_home) = (check(request)?, secret(request)?, request.side == PairSide::Source);
+    let ca_pem = check(request)?;
+    let secret = secret(request)?;
+    let is_home = request.side == PairSide::Source;
     let wrapped_secret = wrapping_key(operator).await?.wrap(&secret).map_err(Failure::from)?.into();
     let row = SiteRow {
         peer: request.peer.clone(),
@@ -81,7 +84,8 @@ pub(crate) async fn pair(operator: &Operator, request: &PairSite) -> Result<Repo
         paired_s: 0,
     };
     operator.change(IamCommand::PairSite(Box::new(row)).into()).await?;
-    let (peer, file) = (&request.peer, request.secret_file.display());
+    let peer = &request.peer;
+    let file = request.secret_file.display();
     let text = match is_home {
         true => {
             format!("Paired with {peer}. Once plinth site status shows no error, delete {file} at both sites.\n")
@@ -93,7 +97,7 @@ pub(crate) async fn pair(operator: &Operator, request: &PairSite) -> Result<Repo
 
 /// Ends this cluster's side of its pair. Its buckets keep their versions, and take writes.
 pub(crate) async fn unpair(operator: &Operator, peer: &str) -> Result<Report<SiteUnpair>, Error> {
-    // Without a pair, an earlier run may have been cut off.
+    // The pair may already be gone because an earlier run was interrupted. The buckets must still leave it then.
     if let Some(site) = operator.client.site(false).await?.site {
         if site.peer != peer {
             return Err(invalid(format!("the other site is {}. Nothing was changed", site.peer)));

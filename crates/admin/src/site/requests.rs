@@ -8,12 +8,12 @@ use plinth_local::quantities::duration;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// What a cluster is when it is paired.
+/// The side that a cluster takes when it is paired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum PairSide {
-    /// It has the accounts.
+    /// The cluster has the accounts, and accepts their writes.
     Source,
-    /// It follows them.
+    /// The cluster keeps a read-only copy of the accounts.
     Standby,
 }
 
@@ -22,10 +22,10 @@ pub enum PairSide {
 pub struct PairSite {
     /// A name for the other site.
     pub peer: String,
-    /// What this cluster is. To change a pair, repeat what it was at first.
+    /// The side of this cluster. To change an existing pair, give the same side as at first.
     #[arg(long = "as", value_name = "SIDE")]
     pub side: PairSide,
-    /// The URL of the other site's S3 endpoint. Only one on the loopback may lack TLS.
+    /// The URL of the other site's S3 endpoint. It must use TLS, unless it is a loopback address.
     #[arg(long)]
     pub url: String,
     /// The certificates of the CAs that may sign that endpoint's certificate, PEM.
@@ -52,7 +52,7 @@ pub struct UnpairSite {
 /// The request of `plinth site status`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ShowSite {
-    /// Also name object keys: those of erasures, and of the commits that were hidden after a failover.
+    /// Also list object keys: those of waiting erasures, and those of the commits that were hidden after a failover.
     #[arg(long)]
     pub keys: bool,
 }
@@ -65,7 +65,7 @@ pub struct AcceptSiteChange {
     /// The name of its bucket.
     #[arg(long, value_name = "BUCKET")]
     pub confirm: String,
-    /// Why. An erasure and a shred need it, and their certificates show it.
+    /// The reason for accepting. It is required for an erasure or a shred, whose certificate shows it.
     #[arg(long, value_parser = reason::required)]
     pub reason: Option<String>,
 }
@@ -73,7 +73,7 @@ pub struct AcceptSiteChange {
 /// The request of `plinth site failover`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct FailOverSite {
-    /// Take over although this site has no whole copy.
+    /// Take over although this site has no complete copy.
     #[arg(long)]
     pub incomplete: bool,
 }
@@ -81,10 +81,11 @@ pub struct FailOverSite {
 /// The request of `plinth site failback`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct FailBackSite {
-    /// How long to wait, such as 30s or 10m. After that the other site takes writes again, also if this command was ended.
+    /// How long to wait for the handover, such as 30s or 10m. After that, the other site accepts writes again, even if
+    /// this command was interrupted.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "2m")]
     pub wait: Duration,
-    /// Go on although some data does not follow, or changes wait for acceptance.
+    /// Fail back although some data is not replicated, or changes wait for acceptance.
     #[arg(long)]
     pub leave_gaps: bool,
 }
@@ -95,7 +96,7 @@ pub struct DrillSite {
     /// The file for the signed report.
     #[arg(long, value_name = "FILE")]
     pub to: PathBuf,
-    /// How long to wait. The drill goes on after that, and the same command waits for it again.
+    /// How long to wait. The drill continues after that; repeat the command to wait for it again.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "12h")]
     pub wait: Duration,
     /// Read every byte of every version at both sites, and not only a sample.

@@ -21,8 +21,10 @@ const HIDDEN_MAX: usize = 1_000_000;
 /// How long the shards may take to tell their queues. A failover must not wait for one that is down.
 const QUEUES_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Reads the pair. Gaps are reported only every few seconds, but a standby can take new tags and refuse a weaker lock at any
-/// moment. The shards of both sites know such keys by then, so they are asked too.
+/// Reads the pair, and adds the gaps that the shards' queues show now.
+///
+/// The stored gaps are a few seconds old. In that time, a standby may have accepted a version's new tags and refused
+/// its weaker lock. The shards of both sites already have a note for such a key, so they are asked too.
 async fn view(operator: &Operator, with_keys: bool) -> Result<SiteView, Error> {
     let client = &operator.client;
     client.refresh_map().await?;
@@ -80,7 +82,8 @@ pub(super) fn losses(pair: &SitePair) -> String {
         }
         None => "It has no whole copy yet.\n".into(),
     };
-    let (versions, bytes) = (count_text(pair.pending_versions, "version"), bytes_text(pair.pending_bytes));
+    let versions = count_text(pair.pending_versions, "version");
+    let bytes = bytes_text(pair.pending_bytes);
     text += &format!("At the last exchange, {} ago, it lacked {versions} with {bytes}", span_text(pair.silent_seconds));
     text += &format!(", and {} of {} were being copied.\n", pair.copying, count_text(pair.buckets, "bucket"));
     let row = |gap: &SiteGap| {
@@ -107,7 +110,10 @@ pub(super) fn changes(pair: &SitePair) -> String {
 }
 
 fn text(pair: &SitePair) -> String {
-    let (role, peer, url, accounts) = (pair.role, &pair.peer, &pair.url, pair.accounts.join(", "));
+    let role = pair.role;
+    let peer = &pair.peer;
+    let url = &pair.url;
+    let accounts = pair.accounts.join(", ");
     let mut text = format!("This site is {role} for {accounts}. The other one is {peer}, at {url}.\n");
     text.extend(pair.error.iter().map(|error| format!("ERROR: {error}\n")));
     text += match (pair.can_take_over, pair.gaps.iter().any(|gap| gap.is_loss)) {

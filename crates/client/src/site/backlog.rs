@@ -1,4 +1,5 @@
-//! Lists the gaps that a standby knows by itself: from its queues, its buckets and the changes that wait for its operator.
+//! Lists the gaps that a standby can find without asking its peer: in its queues, its buckets, and the changes that
+//! wait for its operator. So the standby's status stays true while the active site is down.
 
 use super::ANSWER_TIME_MAX;
 use crate::client::{Client, unexpected};
@@ -13,7 +14,7 @@ use plinth_protocol::{BucketId, Failure, GroupId};
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 
-/// No further page of doubted keys is added to an answer that has so many.
+/// Once a response has this many doubted keys, no further page of them is added.
 const DOUBTED_KEYS_MAX: usize = 2048;
 
 /// The lanes of a standby's queue that are gaps, each with its kind and the text after its count.
@@ -47,7 +48,8 @@ fn queue_gaps(bucket: &str, queues: &[&CopyQueue]) -> Vec<Gap> {
     gaps
 }
 
-/// Returns the gap of a bucket that the active site has deleted, and that has so many versions left here.
+/// Returns the gap for a bucket that the active site has deleted. `versions` is the number of its versions that remain
+/// here.
 fn deletion_gap(change: &WaitingChange, versions: u64) -> Gap {
     let WaitingChange { id, name, is_accepted, .. } = change;
     let text = match is_accepted {
@@ -64,7 +66,8 @@ fn deletion_gap(change: &WaitingChange, versions: u64) -> Gap {
 }
 
 impl Client {
-    /// Returns a standby's own gaps. `queues` are those of [`Client::site_queues`], and `changes` those that wait.
+    /// Returns a standby's own gaps. `queues` comes from [`Client::site_queues`], and `changes` is the list of waiting
+    /// changes.
     pub async fn own_backlog(
         &self,
         site: &SiteRow,
@@ -75,6 +78,8 @@ impl Client {
         let rows = self.all_buckets(None).filter(is_of_pair).await?;
         let deletions = changes.iter().filter(|change| change.what == Destruction::Deletion);
         let deletions: BTreeMap<BucketId, &WaitingChange> = deletions.map(|change| (change.bucket, change)).collect();
+
+        // Ask the shards for the numbers of versions only if a gap will show one.
         let needs_counts = !deletions.is_empty() || rows.iter().any(|row| row.rules().site_rule().is_none());
         let usage =
             if needs_counts { self.bucket_usage(Instant::now() + ANSWER_TIME_MAX).await? } else { BTreeMap::new() };
@@ -82,6 +87,9 @@ impl Client {
         for (_, queue) in queues {
             queues_of.entry(queue.name.bucket).or_default().push(queue);
         }
+
+        // Each bucket was deleted at the active site, exists only here, or is replicated and has its gaps in its
+        // queues.
         let mut backlog = Backlog::default();
         for row in &rows {
             let versions = usage.get(&row.bucket).map_or(0, |usage| usage.objects);
@@ -101,7 +109,7 @@ impl Client {
         Ok(backlog)
     }
 
-    /// Returns the first keys that a standby doubts, after the names of their buckets.
+    /// Returns the first keys that a standby has noted as possibly different, grouped by the name of their bucket.
     pub async fn doubted_keys(
         &self,
         queues: &[(GroupId, CopyQueue)],

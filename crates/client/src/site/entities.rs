@@ -1,4 +1,5 @@
-//! The parts of an account that both sites read alike, so that they can be compared: its entities and its buckets' documents.
+//! Reads an account's IAM entities and its buckets' configuration documents. Both sites use these functions, so that
+//! the standby can compare the source's copy with its own state.
 
 use crate::client::Client;
 use plinth_iam::directory::Account;
@@ -10,12 +11,13 @@ use plinth_protocol::object::BucketRow;
 use plinth_protocol::{BucketId, Failure};
 use std::collections::BTreeSet;
 
-/// The documents that follow. The others have the cluster write into further buckets, which may be anybody's at the standby.
+/// The kinds of bucket documents that a standby copies. The other kinds make the cluster write into further buckets,
+/// and at the standby those buckets may belong to somebody else.
 pub(super) const FOLLOWED_DOCUMENTS: [DocumentKind; 5] =
     [DocumentKind::Tags, DocumentKind::Cors, DocumentKind::Website, DocumentKind::Lifecycle, DocumentKind::Encryption];
 
-/// Returns an account's row, its identities, and the entities of some of its buckets. Secrets are in the form for transit;
-/// one that does not open is left empty.
+/// Returns an account's row, its identities, and the entities of the given buckets. Secrets are wrapped for transit. A
+/// secret that can't be unwrapped is left empty.
 pub(super) async fn entities_of(
     client: &Client,
     account: &Account,
@@ -43,7 +45,7 @@ pub(super) async fn entities_of(
     Ok(all)
 }
 
-/// Returns those documents of a bucket that follow.
+/// Returns the documents of a bucket that a standby copies.
 pub(super) async fn documents_of(client: &Client, row: &BucketRow) -> Result<Vec<BucketDocument>, Failure> {
     let mut all = Vec::new();
     for kind in FOLLOWED_DOCUMENTS {

@@ -1,8 +1,8 @@
-//! Translates between a site's own ids of buckets and the ids by which the sites of a pair name them to each other.
+//! Translates between a site's own bucket ids and the *pair ids*, which both sites use in their calls.
 //!
-//! A bucket's id can't be used twice in one cluster: the keys, tombstones and counters of a deleted bucket outlive it. But a
-//! bucket that one site has deleted comes back when the other site rescues it by a failover. So a standby gives each bucket an
-//! id of its own.
+//! A bucket's id can't be used twice in one cluster, because the keys, tombstones and counters of a deleted bucket
+//! outlive it. But a site may have to create a deleted bucket again, if the other site still has the bucket and takes
+//! over. So a standby gives each bucket an id of its own.
 
 use aws_lc_rs::digest;
 use plinth_protocol::BucketId;
@@ -38,8 +38,8 @@ pub(super) fn translate(copy: &mut SiteCopy, ids: &BTreeMap<BucketId, BucketId>)
     copy.orders.iter_mut().for_each(|order| replace(&mut order.bucket));
 }
 
-/// Returns the id for a bucket that a standby creates. Two gateways that take copies at the same time get the same one, and a
-/// later generation gets another.
+/// Returns the id for a bucket that a standby creates. Two gateways that apply copies at the same time compute the same
+/// id, and a later generation computes a different one.
 pub(super) fn own_id(site: &SiteRow, pair_id: BucketId) -> BucketId {
     let seed = [pair_id.0, site.paired_s, site.position.generation, site.is_home.into()].map(u64::to_be_bytes);
     let sum = digest::digest(&digest::SHA256, seed.as_flattened());

@@ -1,4 +1,5 @@
-//! Reads what the sites of a pair compare of single keys and versions, and commits the steps that settle a key.
+//! Reads the keys and versions that the sites of a pair compare, and commits the steps that bring a key back into
+//! agreement. [`plinth_protocol::site::keys`] explains why keys can differ.
 
 use super::{ANSWER_TIME_MAX, REQUESTS_AT_A_TIME};
 use crate::client::{Client, unexpected};
@@ -64,7 +65,7 @@ impl Client {
         Ok(self.version_view(query).await?.map(|view| view.row))
     }
 
-    /// The same by the id that the version's replica has.
+    /// Returns the row of a version or a delete marker by the id that its replica has.
     pub async fn replicated_row(
         &self,
         bucket: BucketId,
@@ -106,7 +107,8 @@ impl Client {
         Ok(CurrentPage { objects, more: page.more })
     }
 
-    /// Says for each of the other site's versions how a bucket here has it.
+    /// Returns, for each of the other site's versions, whether the bucket here has the same version, a different one,
+    /// or none.
     pub async fn compare_versions(&self, bucket: BucketId, all: &[VersionFacts]) -> Result<Vec<Likeness>, Failure> {
         let mut found = Vec::new();
         for some in all.chunks(REQUESTS_AT_A_TIME) {
@@ -123,7 +125,8 @@ impl Client {
         Ok(if is_same { Likeness::Same } else { Likeness::Different })
     }
 
-    /// Reads pieces from the disks, and returns the SHA-256 of each, or no bytes for one that can't be read in time.
+    /// Reads pieces from the disks, and returns the SHA-256 of each. The digest of a piece that can't be read in time
+    /// is empty.
     pub async fn piece_digests(&self, bucket: BucketId, pieces: &[Piece]) -> Vec<Bytes> {
         let read = |piece| async move {
             let digest = tokio::time::timeout(ANSWER_TIME_MAX, self.piece_digest(bucket, piece)).await;
@@ -190,7 +193,7 @@ impl Client {
         Ok(results)
     }
 
-    /// Fails unless every shard of a bucket takes notes of the keys that change.
+    /// Fails unless every shard of a bucket records a note for each key that changes. An empty command tests that.
     pub async fn check_takes_notes(&self, bucket: BucketId) -> Result<(), Failure> {
         for group in self.shards_of(bucket).await? {
             self.settle_in(group, bucket, Vec::new()).await?;
@@ -212,12 +215,13 @@ impl Client {
         }
     }
 
-    /// Follows what the active site says about keys of a standby's bucket.
+    /// Applies the active site's state of some keys to a standby's bucket.
     pub async fn follow_keys(
         &self,
         row: &BucketRow,
         keys: Vec<(String, FollowKey)>,
     ) -> Result<Vec<KeyResult>, Failure> {
+        // The standby must not ask again for a version that it has erased. The erasures are read only if a key differs.
         let differs = |follow: &FollowKey| {
             follow.state.is_some_and(|it| it.latest.is_some_and(|own| Some(own.version) != it.seen))
         };

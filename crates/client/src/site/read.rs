@@ -1,4 +1,7 @@
-//! Reads the copy of a pair's accounts that the active site sends, and finds what of them can't follow.
+//! Builds the copy of a pair's accounts that the active site sends to the standby.
+//!
+//! The copy is complete each time, so there is no log of changes that could be lost or replayed. Whatever must be left
+//! out of the copy is reported as a gap.
 
 use super::entities::{FOLLOWED_DOCUMENTS, documents_of, entities_of};
 use super::ids;
@@ -27,7 +30,7 @@ const ORDERS_EVERY: Duration = Duration::from_secs(10);
 /// How long a page of shreds may take.
 const SHREDS_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Reads copies, and remembers what seldom changes.
+/// Builds copies, and caches the parts that seldom change.
 #[derive(Default)]
 pub struct CopyReader {
     /// Each bucket's documents, with the revision that they belong to.
@@ -35,7 +38,7 @@ pub struct CopyReader {
     orders: Option<(Instant, Vec<WaitingChange>)>,
 }
 
-/// A copy, with what the source knows beside it.
+/// A copy, with the details that the source keeps for itself.
 pub struct ReadCopy {
     /// What is sent.
     pub copy: SiteCopy,
@@ -46,12 +49,12 @@ pub struct ReadCopy {
 }
 
 impl CopyReader {
-    /// Makes the next copy have the erasures and shreds of that moment.
+    /// Drops the cached erasures and shreds, so that the next copy reads them again.
     pub fn forget_orders(&mut self) {
         self.orders = None;
     }
 
-    /// Reads all that was acknowledged before the call. `own_key` is as for [`Client::wrapping_key`].
+    /// Builds a copy that has every change acknowledged before the call. `own_key` is as for [`Client::wrapping_key`].
     pub async fn read(
         &mut self,
         client: &Client,
@@ -61,17 +64,22 @@ impl CopyReader {
         let read_ms = client.system_ms();
         let mut all = client.all_buckets(None).filter(|row| row.exists() && site.has(&row.owner)).await?;
         let directory = client.directory_now().await?;
-        let (mut accounts, mut rows, mut gaps) = (Vec::new(), Vec::new(), Vec::new());
-        let mut known = self.documents.clone();
+        let mut accounts = Vec::new();
+        let mut rows = Vec::new();
+        let mut gaps = Vec::new();
+        let mut cached = self.documents.clone();
         for name in &site.accounts {
             let Some(account) = directory.account(name) else { continue };
+
+            // Choose the account's buckets. Their documents are read again only if the bucket's revision has changed.
             let mut own: Vec<BucketRow> = all.extract_if(.., |row| row.owner == *name).collect();
             let unfilled = unfilled_clones(client, &own).await?;
-            own.retain(|row| follows(site, account, row, unfilled.contains(&row.bucket), &mut gaps));
+            own.retain(|row| is_in_copy(site, account, row, unfilled.contains(&row.bucket), &mut gaps));
             let mut buckets = Vec::new();
             for row in &own {
-                let (bucket, rules) = (row.bucket, row.rules());
-                let documents = match known.remove(&bucket) {
+                let bucket = row.bucket;
+                let rules = row.rules();
+                let documents = match cached.remove(&bucket) {
                     Some((revision, documents)) if revision == rules.revision => documents,
                     _ => documents_of(client, row).await?,
                 };
@@ -87,24 +95,31 @@ impl CopyReader {
                     compared_with: rules.twin.filter(|twin| twin.is_compared).and_then(|twin| twin.peer_id),
                 });
             }
+
+            // Add the account's identities, and the policies, labels and shares of the chosen buckets.
             let ids: BTreeSet<BucketId> = own.iter().map(|row| row.bucket).collect();
             let mut entities = entities_of(client, account, &ids, own_key).await?;
-            entities.retain_mut(|entity| fit(site, account, entity, read_ms, &mut gaps));
+            entities.retain_mut(|entity| adapt_for_standby(site, account, entity, read_ms, &mut gaps));
             accounts.push(AccountCopy { name: name.clone(), entities, buckets });
             rows.extend(own);
         }
-        self.documents.retain(|bucket, _| !known.contains_key(bucket));
+
+        // What is left in `cached` belongs to buckets that are no longer in the copy.
+        self.documents.retain(|bucket, _| !cached.contains_key(bucket));
         if self.orders.as_ref().is_none_or(|(at, _)| at.elapsed() >= ORDERS_EVERY) {
             self.orders = Some((Instant::now(), orders(client, site).await?));
         }
         let orders = self.orders.as_ref().map(|(_, orders)| orders.clone()).unwrap_or_default();
+
+        // The copy names buckets by their pair ids.
         let mut copy = SiteCopy { position: site.position, read_ms, accounts, orders, is_trial: false };
         ids::translate(&mut copy, &rows.iter().map(|row| (row.bucket, row.pair_id())).collect());
         Ok(ReadCopy { copy, rows, gaps })
     }
 }
 
-/// Returns the clones that are still being filled. No queue would get the objects that they have yet to get.
+/// Returns the clones that are still being filled. They must not join the pair yet, because the objects that a clone
+/// gets from its origin are not queued for replication.
 async fn unfilled_clones(client: &Client, rows: &[BucketRow]) -> Result<BTreeSet<BucketId>, Failure> {
     let mut unfilled = BTreeSet::new();
     for row in rows {
@@ -117,9 +132,11 @@ async fn unfilled_clones(client: &Client, rows: &[BucketRow]) -> Result<BTreeSet
     Ok(unfilled)
 }
 
-/// Returns whether a bucket is part of the copy, and notes what of it does not follow.
-fn follows(site: &SiteRow, account: &Account, row: &BucketRow, is_unfilled: bool, gaps: &mut Vec<Gap>) -> bool {
-    let (rules, name) = (row.rules(), &row.name);
+/// Returns whether a bucket is part of the copy. Adds a gap for the bucket, or for each of its settings, that is not
+/// replicated.
+fn is_in_copy(site: &SiteRow, account: &Account, row: &BucketRow, is_unfilled: bool, gaps: &mut Vec<Gap>) -> bool {
+    let rules = row.rules();
+    let name = &row.name;
     let has_joined = rules.site_rule().is_some();
     let why_not = match account.label(row.bucket) {
         _ if rules.is_snapshot() => Some("it is a snapshot".to_owned()),
@@ -133,7 +150,8 @@ fn follows(site: &SiteRow, account: &Account, row: &BucketRow, is_unfilled: bool
     };
     if let Some(why_not) = why_not {
         gaps.push(Gap::new(GapKind::Bucket, name, why_not));
-        // The versions that the standby has already must stay under the bucket's present policy.
+        // A bucket that has joined stays in the copy, so that its current policy protects the versions that the standby
+        // already has.
         return has_joined;
     }
     let left_out = row.documents.iter().filter(|kind| !FOLLOWED_DOCUMENTS.contains(kind));
@@ -146,8 +164,8 @@ fn follows(site: &SiteRow, account: &Account, row: &BucketRow, is_unfilled: bool
     true
 }
 
-/// Makes an entity decide at the standby as it does here. Returns whether it is sent.
-fn fit(site: &SiteRow, account: &Account, entity: &mut Entity, now_ms: u64, gaps: &mut Vec<Gap>) -> bool {
+/// Adapts an entity so that it allows and denies the same requests at the standby as here. Returns whether it is sent.
+fn adapt_for_standby(site: &SiteRow, account: &Account, entity: &mut Entity, now_ms: u64, gaps: &mut Vec<Gap>) -> bool {
     match entity {
         Entity::Account(row) if row.state == AccountState::Closed => row.state = AccountState::Suspended,
         Entity::Key(key) if key.wrapped_secret.is_empty() => {
@@ -156,7 +174,8 @@ fn fit(site: &SiteRow, account: &Account, entity: &mut Entity, now_ms: u64, gaps
             return false;
         }
         Entity::Key(key) => {
-            // Use at the standby must not keep an idle key alive, nor use here change the copy more than once a day.
+            // A key that is idle here is sent as inactive, so that using it at the standby can't revive it. The time of
+            // last use is rounded down to the day, so that using a key here changes the copy at most once a day.
             key.inactive |= key_state(account, key, now_ms) == KeyState::Idle;
             let used_ms = account.activity.get(&key.id).and_then(|it| it.row.used_ms);
             key.activated_ms = key.activated_ms.max(used_ms.map(|ms| ms - ms % DAY_MS));
@@ -199,10 +218,10 @@ async fn orders(client: &Client, site: &SiteRow) -> Result<Vec<WaitingChange>, F
     Ok(all)
 }
 
-/// Returns this site's shreds of the pair's accounts that are not called off, also those that it has accepted from the other
-/// site: either site can cancel its own.
+/// Returns this site's shreds in the pair's accounts that were neither cancelled nor refused. Shreds that were accepted
+/// from the other site are included, because each site can cancel its own shred independently.
 pub(super) async fn own_shreds(client: &Client, site: &SiteRow) -> Result<Vec<ShredRow>, Failure> {
-    let is_due =
+    let is_in_force =
         |row: &ShredRow| site.has(&row.account) && !matches!(row.state, ShredState::Cancelled | ShredState::Refused);
     let mut all = Vec::new();
     let mut from = Some(JobId(0));
@@ -210,7 +229,7 @@ pub(super) async fn own_shreds(client: &Client, site: &SiteRow) -> Result<Vec<Sh
         let reply = client.query(GROUP_SYSTEM, Query::Shreds(first), Instant::now() + SHREDS_TIME_MAX).await?;
         let Reply::Shreds(page) = reply else { return Err(unexpected("Shreds")) };
         from = page.shreds.last().filter(|_| page.more).map(|last| JobId(last.job.0.saturating_add(1)));
-        all.extend(page.shreds.into_iter().filter(is_due));
+        all.extend(page.shreds.into_iter().filter(is_in_force));
     }
     Ok(all)
 }

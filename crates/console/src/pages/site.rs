@@ -7,7 +7,8 @@ use serde_json::Value;
 
 /// Whether the standby could take over, and what it lacks.
 pub async fn page(view: &View) -> Content {
-    let (found, title) = (view.ask("site", &[]).await?, view.t("Standby site", "Trung tâm dự phòng").into());
+    let found = view.ask("site", &[]).await?;
+    let title = view.t("Standby site", "Trung tâm dự phòng").into();
     let pair = &found["pair"];
     if pair.is_null() {
         let text = view.t(
@@ -28,10 +29,8 @@ pub async fn page(view: &View) -> Content {
     facts.extend((!pair["error"].is_null()).then(|| (view.t("Error", "Lỗi"), Cell::english(&pair["error"]))));
     let gap = |it: &Value| vec![Cell::of(&it["subject"]), Cell::english(&it["text"])];
     let change = |it: &Value| vec![Cell::of(&it["id"]), Cell::of(&it["bucket"]), Cell::english(&it["text"])];
-    let (lacking, waiting) = (
-        view.t("What does not follow", "Những gì không được đồng bộ"),
-        view.t("Changes that wait for acceptance", "Thay đổi chờ chấp nhận"),
-    );
+    let lacking = view.t("What does not follow", "Những gì không được đồng bộ");
+    let waiting = view.t("Changes that wait for acceptance", "Thay đổi chờ chấp nhận");
     let gaps = table_or(
         view.t("No gap has been reported.", "Chưa có thiếu sót nào được báo cáo."),
         lacking,

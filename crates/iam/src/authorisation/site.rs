@@ -1,11 +1,12 @@
-//! What a pair of sites means for a request. No policy can widen these rules.
+//! The limits that a pair of sites puts on requests. No policy can lift them.
 
 use super::request::{Denial, Resource};
 use crate::policy::Action;
 use plinth_protocol::site::SiteRow;
 
-/// How the names of the actions begin that change nothing.
-const READS: [&str; 7] = ["s3:Get", "s3:List", "iam:Get", "iam:List", "iam:Simulate", "iam:Lookup", "sts:"];
+/// The prefixes of the actions that change nothing, and that a standby therefore allows.
+const READ_ONLY_PREFIXES: [&str; 7] =
+    ["s3:Get", "s3:List", "iam:Get", "iam:List", "iam:Simulate", "iam:Lookup", "sts:"];
 
 /// Decides a request of the other site. It may send replicas to the pair's buckets, and read no object.
 pub(super) fn decide_for_peer(site: Option<&SiteRow>, action: Action, resource: Resource<'_>) -> Result<(), Denial> {
@@ -31,15 +32,17 @@ pub(super) fn decide_for_peer(site: Option<&SiteRow>, action: Action, resource: 
     is_allowed.then_some(()).ok_or(Denial::Credentials)
 }
 
-/// Refuses a change at a standby, and a request between an account of the pair and another one.
+/// Refuses changes of the pair's accounts at a standby, and most requests between an account of the pair and an account
+/// outside it.
 ///
-/// Policies name accounts, and one that the pair lacks may be somebody else's at the other site. So only the source admits them.
+/// A policy may name an account outside the pair, and at the other site that name may belong to somebody else. So only
+/// the original source allows such requests, and only while it leads.
 pub(super) fn check(site: &SiteRow, caller: Option<&str>, owner: &str, action: Action) -> Result<(), Denial> {
-    let is_at_home = site.is_home && site.position.role.leads();
-    if !is_at_home && caller.is_some_and(|caller| site.has(caller) != site.has(owner)) {
+    let is_leading_source = site.is_home && site.position.role.leads();
+    if !is_leading_source && caller.is_some_and(|caller| site.has(caller) != site.has(owner)) {
         return Err(Denial::OutsidePair);
     }
-    if site.freezes(owner) && !READS.iter().any(|start| action.name().starts_with(start)) {
+    if site.freezes(owner) && !READ_ONLY_PREFIXES.iter().any(|start| action.name().starts_with(start)) {
         return Err(Denial::Standby);
     }
     Ok(())

@@ -1,8 +1,13 @@
-//! Makes the keys that either site has noted answer alike at both, or has their gaps recorded.
+//! Brings single keys back into agreement between the sites, or has the standby record them as gaps.
 //!
-//! The active site first asks for the standby's latest version of a key, and then reads its own. Whatever the standby had at
-//! the first moment and the active site lacks at the second was deleted, since it can't be a write that is still on its way. The
-//! standby acts only if its latest version is still the same. So no clocks are compared, and no new write is undone.
+//! Some changes of a key, such as a deletion by id, queue no version for replication. The shard queues a *note* for the
+//! key instead. The active site checks its own notes, and the keys that the standby has noted.
+//!
+//! The difficulty is to tell a deleted version from a new one while clients go on writing. So the active site first
+//! asks for the standby's latest version of a key, and only then reads its own. A version that the standby had at the
+//! first moment, and that the active site lacks at the second, must have been deleted: it can't be a write in flight.
+//! The standby acts only if its latest version is still the same. So no clocks are compared, and no new write is
+//! undone.
 
 use super::peer::Peer;
 use crate::bucket_scan::META_TIMEOUT;
@@ -16,11 +21,12 @@ use plinth_protocol::{BucketId, Failure, GroupId, VersionId};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
-/// The lanes of keys. The active site has entries in the last two from its time as a standby.
+/// The lanes that hold notes of keys. An active site has entries in the last two only from an earlier time as a
+/// standby.
 const KEY_LANES: [Lane; 4] = [Lane::Unchecked, Lane::Doubted, Lane::Surplus, Lane::Erased];
 
 /// A key to check, with this site's note of it. A key that only the standby has noted has none.
-struct Noted {
+struct NotedKey {
     key: String,
     note: Option<(Lane, CopyEntry)>,
 }
@@ -28,76 +34,86 @@ struct Noted {
 /// What the active site does about a key.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
-    /// Its latest version is on its way, or the standby has yet to hear of its refused lock. The key is checked after that.
+    /// The key is checked later, because its latest version is still being replicated, or because the standby has not
+    /// yet learnt that it refused the version's lock.
     Wait,
-    /// The same, but that version may itself wait for the table commits which wait for the note. The key becomes a gap.
-    StepAside,
+    /// The latest version is still being replicated, but it may be waiting for table commits, which in turn wait for
+    /// this note. To avoid a deadlock, the note moves to the lane of doubted keys, where it counts as a gap and delays
+    /// nothing.
+    MoveToDoubted,
     /// The standby has a version that was written after the note, so the note is out of date.
-    Overtaken,
-    /// Its latest version can't be sent, and is a gap already.
-    Listed,
+    Obsolete,
+    /// The latest version can't be sent, and is already listed as a gap.
+    AlreadyAGap,
     /// The standby has the version with other tags, or with a weaker lock.
     Restate(VersionId),
     /// The standby has the version with a stricter lock.
     Stricter(VersionId),
-    /// The standby is told the latest version.
-    Tell,
+    /// The standby is told which version is the latest.
+    SendLatest,
 }
 
+/// Decides what to do about a noted key, from its latest version here (`own`) and at the standby (`theirs`).
 fn judge(
-    noted: &Noted,
+    noted: &NotedKey,
     own: Option<&ObjectRow>,
     theirs: Option<&VersionFacts>,
     site: &Destination,
     now_ms: u64,
-    has_told_refusals: bool,
+    has_reported_refusals: bool,
 ) -> Verdict {
-    let Some(own) = own else { return Verdict::Tell };
+    let Some(own) = own else { return Verdict::SendLatest };
     let lane = own.copy_for(site).map(|copy| copy.lane);
     if own.is_pending(site) {
-        // A key that is written all the time always has a version on its way, and must not hold up the lag.
-        let is_overtaken = noted.note.as_ref().zip(theirs).is_some_and(|((lane, note), theirs)| {
+        // A key that is written continuously always has a version in flight. If its note waited for that, the reported
+        // lag would grow for ever. So the note is dropped once the standby has a version from after it.
+        let is_obsolete = noted.note.as_ref().zip(theirs).is_some_and(|((lane, note), theirs)| {
             let is_later = theirs.time > note.queued && theirs.version != note.version;
             *lane == Lane::Unchecked && is_later && theirs.time <= Some(own.origin_time())
         });
         let holds_commits = noted.note.as_ref().is_some_and(|(lane, _)| *lane == Lane::Unchecked);
         return match lane {
-            _ if is_overtaken => Verdict::Overtaken,
-            Some(Lane::Commits | Lane::Trailing | Lane::Deferred) if holds_commits => Verdict::StepAside,
+            _ if is_obsolete => Verdict::Obsolete,
+            Some(Lane::Commits | Lane::Trailing | Lane::Deferred) if holds_commits => Verdict::MoveToDoubted,
             _ => Verdict::Wait,
         };
     }
     if matches!(lane, Some(Lane::Failed | Lane::Abandoned)) && own.is_unsent(site) {
-        return Verdict::Listed;
+        return Verdict::AlreadyAGap;
     }
-    // The check ends the standby's note, which is all that its status knows of the refusal so far.
-    if matches!(lane, Some(Lane::Failed | Lane::Stricter)) && !has_told_refusals {
+    // The check would remove the standby's note. Until the standby has received a progress report that counts the
+    // refusal, that note is the only sign of the refusal in the standby's status.
+    if matches!(lane, Some(Lane::Failed | Lane::Stricter)) && !has_reported_refusals {
         return Verdict::Wait;
     }
-    // The lanes of both sites count the changes that they have not sent, or that were refused.
+    // Compare the tags and the lock if both sites have the same latest version. A version that is still in the
+    // standby's queue is left out, because each site already counts its own unsent and refused changes.
     let facts = VersionFacts::of(&noted.key, own);
     let same = theirs.filter(|it| it.version == facts.version && !it.marker && !it.is_queued);
     match same {
         Some(theirs) if facts.has_other_tags_than(theirs) && (!facts.is_queued || lane == Some(Lane::Stricter)) => {
             Verdict::Restate(facts.version)
         }
-        _ if facts.is_queued => Verdict::Tell,
+        _ if facts.is_queued => Verdict::SendLatest,
         Some(theirs) if theirs.is_stricter_than(&facts, now_ms) => Verdict::Stricter(facts.version),
         Some(theirs) if facts.is_stricter_than(theirs, now_ms) => Verdict::Restate(facts.version),
-        _ => Verdict::Tell,
+        _ => Verdict::SendLatest,
     }
 }
 
-/// Where the passes through the lanes of keys are. Keys that have to wait stay at the start of their lanes.
+/// The progress of the checks from one round to the next. Keys that must wait stay in their lanes, so each lane has a
+/// cursor that lets the next round continue behind them.
 #[derive(Default)]
 pub(super) struct Checks {
-    places: BTreeMap<(GroupId, BucketId, Lane), Bytes>,
-    /// What each queue's lane of abandoned versions has counted when its last whole pass began.
+    cursors: BTreeMap<(GroupId, BucketId, Lane), Bytes>,
+    /// For each queue, the counters of its abandoned versions when their last complete review began. They are reviewed
+    /// again only when the counters change.
     reviewed: BTreeMap<(GroupId, BucketId), LaneCount>,
-    /// The same for the passes that are under way.
+    /// The same counters for the reviews that are in progress.
     reviewing: BTreeMap<(GroupId, BucketId), LaneCount>,
-    /// The buckets for which the last reported progress counts refused changes. The standby hears it before the next checks.
-    pub told_refusals: BTreeSet<BucketId>,
+    /// The buckets whose refused changes are counted in the last progress report. The standby receives that report
+    /// before the next checks.
+    pub reported_refusals: BTreeSet<BucketId>,
 }
 
 /// Returns the buckets whose queues count refused changes.
@@ -107,8 +123,8 @@ pub(super) fn buckets_with_refusals(queues: &[(GroupId, CopyQueue)]) -> BTreeSet
 }
 
 impl Checks {
-    /// Checks the keys that the standby doubts, and those in this site's queues until a time. Returns whether the next call is
-    /// likely to get further.
+    /// Checks the keys that the standby has noted, and then those in this site's queues until `end`. Returns whether
+    /// any key was settled, in which case another call is likely to settle more.
     pub async fn run(
         &mut self,
         peer: &Peer<'_>,
@@ -121,9 +137,11 @@ impl Checks {
         for (name, keys) in doubted {
             if let Some(row) = rows.iter().find(|row| row.name == name) {
                 settled +=
-                    self.check(peer, row, keys.into_iter().map(|key| Noted { key, note: None }).collect()).await?;
+                    self.check(peer, row, keys.into_iter().map(|key| NotedKey { key, note: None }).collect()).await?;
             }
         }
+
+        // Collect this site's lanes that have notes, or abandoned versions that need a review.
         let rows: BTreeMap<BucketId, &BucketRow> = rows.iter().map(|row| (row.bucket, row)).collect();
         let mut lanes = Vec::new();
         for (group, queue) in queues {
@@ -143,12 +161,12 @@ impl Checks {
                 lanes.push((*group, queue, *row, Lane::Abandoned));
             }
         }
-        // The lanes take turns page by page, so that a long one holds no other up.
+        // The lanes take turns page by page, so that a long lane does not delay the others.
         while !lanes.is_empty() {
             let mut unfinished = Vec::new();
             for (group, queue, row, lane) in lanes {
                 let id = (group, row.bucket, lane);
-                let query = CopiesQuery { queue: queue.name.clone(), lane, after: self.places.remove(&id) };
+                let query = CopiesQuery { queue: queue.name.clone(), lane, after: self.cursors.remove(&id) };
                 let page = peer.client.copies(group, query, Instant::now() + META_TIMEOUT).await?;
                 let Some(last) = page.last else {
                     if lane == Lane::Abandoned {
@@ -156,12 +174,12 @@ impl Checks {
                     }
                     continue;
                 };
-                let noted = |entry: CopyEntry| Noted { key: entry.key.clone(), note: Some((lane, entry)) };
+                let noted = |entry: CopyEntry| NotedKey { key: entry.key.clone(), note: Some((lane, entry)) };
                 settled += match lane {
                     Lane::Abandoned => review_abandoned(peer, row, &page.entries).await?,
                     _ => self.check(peer, row, page.entries.into_iter().map(noted).collect()).await?,
                 };
-                self.places.insert(id, last);
+                self.cursors.insert(id, last);
                 unfinished.push((group, queue, row, lane));
             }
             lanes = if Instant::now() < end { unfinished } else { Vec::new() };
@@ -170,17 +188,18 @@ impl Checks {
     }
 
     /// Checks keys of a bucket. Returns how many are settled.
-    async fn check(&self, peer: &Peer<'_>, row: &BucketRow, all: Vec<Noted>) -> Result<usize, Failure> {
+    async fn check(&self, peer: &Peer<'_>, row: &BucketRow, all: Vec<NotedKey>) -> Result<usize, Failure> {
         let mut settled = 0;
         for some in all.chunks(KEY_STEPS_MAX) {
-            settled += check_some(peer, row, some, self.told_refusals.contains(&row.bucket)).await?;
+            settled += check_batch(peer, row, some, self.reported_refusals.contains(&row.bucket)).await?;
         }
         Ok(settled)
     }
 }
 
-/// Finds the abandoned versions that the standby has after all, and returns their number. It has refused only a weaker lock, of
-/// a version that has come from there, or whose arrival was never reported.
+/// Finds the abandoned versions that the standby does have, and returns their number. In such a case the standby has
+/// refused only a weaker lock: the version itself came from the standby, or its arrival was never reported. These
+/// versions are recorded as having a stricter lock there, and their keys are checked again.
 async fn review_abandoned(peer: &Peer<'_>, row: &BucketRow, entries: &[CopyEntry]) -> Result<usize, Failure> {
     let mut count = 0;
     for some in entries.chunks(KEY_STEPS_MAX) {
@@ -199,28 +218,32 @@ async fn review_abandoned(peer: &Peer<'_>, row: &BucketRow, entries: &[CopyEntry
     Ok(count)
 }
 
-async fn check_some(
+/// Checks as many keys as fit into one call. Returns how many are settled.
+async fn check_batch(
     peer: &Peer<'_>,
     row: &BucketRow,
-    all: &[Noted],
-    has_told_refusals: bool,
+    all: &[NotedKey],
+    has_reported_refusals: bool,
 ) -> Result<usize, Failure> {
     let client = peer.client;
     let site = peer.site.bucket(&row.name, &row.owner).destination;
     let keys: Vec<String> = all.iter().map(|noted| noted.key.clone()).collect();
+
+    // The standby must be read first, as the top of this file explains.
     let their_latest = peer.latest(&row.name, &keys).await?;
     let own_latest = client.latest_rows(row.bucket, &keys).await?;
 
+    // Decide for each key what to change in this site's queue, and what to send to the standby.
     let mut own_steps = Vec::new();
-    let mut told = Vec::new();
+    let mut sent = Vec::new();
     let mut follows = Vec::new();
     for (noted, own) in all.iter().zip(&own_latest) {
         let theirs = their_latest.get(&noted.key);
         let step = |action| KeyStep { key: noted.key.clone(), action };
-        let verdict = judge(noted, own.as_ref(), theirs, &site, client.system_ms(), has_told_refusals);
+        let verdict = judge(noted, own.as_ref(), theirs, &site, client.system_ms(), has_reported_refusals);
         match verdict {
             Verdict::Wait => continue,
-            Verdict::StepAside => {
+            Verdict::MoveToDoubted => {
                 own_steps.push(step(KeyAction::Doubt));
                 own_steps.extend(noted.note.clone().map(KeyAction::Forget).map(step));
                 continue;
@@ -230,7 +253,7 @@ async fn check_some(
                 continue;
             }
             Verdict::Stricter(id) => own_steps.push(step(KeyAction::NoteStricter(id))),
-            Verdict::Overtaken | Verdict::Listed | Verdict::Tell => {}
+            Verdict::Obsolete | Verdict::AlreadyAGap | Verdict::SendLatest => {}
         }
         let latest = own.as_ref().map(|own| LatestVersion {
             version: own.replica_id(),
@@ -239,17 +262,19 @@ async fn check_some(
         });
         let state = KeyState { seen: theirs.map(|it| it.version), latest, is_erased: false };
         let follow = FollowKey {
-            deleted: deleted_on_its_way(peer, row, noted).await?,
-            state: (verdict != Verdict::Overtaken).then_some(state),
-            is_listed: verdict == Verdict::Listed,
+            deleted: deleted_in_flight(peer, row, noted).await?,
+            state: (verdict != Verdict::Obsolete).then_some(state),
+            is_listed: verdict == Verdict::AlreadyAGap,
         };
         follows.push((noted.key.clone(), follow));
-        told.push((noted, latest));
+        sent.push((noted, latest));
     }
 
-    let results: Vec<KeyResult> = peer.call_for_each(told.len(), SiteCall::Follow((row.name.clone(), follows))).await?;
+    // Let the standby apply the keys' states. Then remove the notes that it has settled, and queue the versions that it
+    // lacks.
+    let results: Vec<KeyResult> = peer.call_for_each(sent.len(), SiteCall::Follow((row.name.clone(), follows))).await?;
     let settled = results.iter().filter(|result| **result == KeyResult::Done).count();
-    for ((noted, latest), result) in told.into_iter().zip(results) {
+    for ((noted, latest), result) in sent.into_iter().zip(results) {
         let action = match result {
             KeyResult::Done => noted.note.clone().map(KeyAction::Forget),
             // The note stays until the version has arrived, and has been seen to be the latest one there.
@@ -262,7 +287,7 @@ async fn check_some(
 }
 
 /// Returns the version that a note names as deleted before it was sent, unless a restore has brought it back.
-async fn deleted_on_its_way(peer: &Peer<'_>, row: &BucketRow, noted: &Noted) -> Result<Option<VersionId>, Failure> {
+async fn deleted_in_flight(peer: &Peer<'_>, row: &BucketRow, noted: &NotedKey) -> Result<Option<VersionId>, Failure> {
     let Some((Lane::Unchecked, CopyEntry { version, .. })) = noted.note else { return Ok(None) };
     let is_gone =
         version != VersionId::NULL && peer.client.replicated_row(row.bucket, &noted.key, version).await?.is_none();

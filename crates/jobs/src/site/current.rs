@@ -1,7 +1,8 @@
 //! Compares the current objects of a bucket at both sites, by walking through both listings side by side.
 //!
-//! The queues name every key that changes once both sites take notes. They know nothing of what has happened before, such as
-//! under an older release or between two pairings. So each bucket is compared once, and the keys that differ are noted.
+//! Once both sites record notes, their queues name every key that changes. But the queues know nothing of earlier
+//! changes, such as those under an older release or between two pairings. So each bucket is compared once, and each key
+//! that differs gets a note.
 
 use super::peer::Peer;
 use super::progress::has_old_versions;
@@ -22,7 +23,8 @@ const BUCKETS_AT_A_TIME: usize = 4;
 
 /// One step of the walk.
 pub(super) struct Step {
-    /// The keys that seemed to differ, each with the standby's object. Both sites go on working, so they may not any more.
+    /// The keys that seemed to differ, each with the standby's object. Clients go on writing, so a key may agree again
+    /// by now.
     pub suspects: Vec<(String, Option<VersionFacts>)>,
     pub keys: u64,
     /// The key after which the walk goes on; none at the end.
@@ -41,7 +43,7 @@ pub(super) async fn step(peer: &Peer<'_>, row: &BucketRow, after: &str) -> Resul
     Ok(merge(own, theirs, peer.client.system_ms()))
 }
 
-/// Compares two pages as far as both reach.
+/// Compares two pages, up to the last key that both listings have reached.
 fn merge(own: CurrentPage, theirs: CurrentPage, now_ms: u64) -> Step {
     let end_of = |page: &CurrentPage| page.objects.last().filter(|_| page.more).map(|last| last.key.clone());
     let next = end_of(&own).into_iter().chain(end_of(&theirs)).min();
@@ -57,7 +59,7 @@ fn merge(own: CurrentPage, theirs: CurrentPage, now_ms: u64) -> Step {
     Step { suspects: pairs.into_iter().map(|(key, [_, theirs])| (key, theirs)).collect(), keys, next }
 }
 
-/// Where the first comparison of one bucket is.
+/// The progress of one bucket's first comparison.
 struct Walk {
     name: String,
     /// The twin that it is compared with.
@@ -66,14 +68,14 @@ struct Walk {
     keys: u64,
 }
 
-/// The first comparisons that are under way. Another gateway would begin them anew.
+/// The first comparisons that are in progress. They are kept in memory, so another gateway would start them again.
 #[derive(Default)]
 pub(super) struct Comparisons {
     walks: BTreeMap<BucketId, Walk>,
 }
 
 impl Comparisons {
-    /// Compares the buckets that are due, until a time. Returns whether it has got further.
+    /// Continues, until `end`, the comparisons of the buckets that were never compared. Returns whether there were any.
     pub async fn run(
         &mut self,
         peer: &Peer<'_>,
@@ -81,7 +83,7 @@ impl Comparisons {
         queues: &[(GroupId, CopyQueue)],
         end: Instant,
     ) -> Result<bool, Failure> {
-        // While a bucket's existing versions are on their way, most of its keys differ.
+        // Skip a bucket while its existing versions are being copied, because most of its keys would differ.
         let copying: BTreeSet<BucketId> = queues
             .iter()
             .filter(|(_, queue)| has_old_versions(queue) || queue.holds().is_resyncing)
@@ -96,21 +98,23 @@ impl Comparisons {
             let fresh = || Walk { name: row.name.clone(), twin, after: String::new(), keys: 0 };
             due.push((row, earlier.remove(&row.bucket).filter(|walk| walk.twin == twin).unwrap_or_else(fresh)));
         }
+
+        // The buckets take turns, one page at a time. An unfinished bucket goes to the back of the list.
         let has_work = !due.is_empty();
         let mut failure = None;
         while !due.is_empty() && failure.is_none() && Instant::now() < end {
             let mut some: Vec<_> = due.drain(..due.len().min(BUCKETS_AT_A_TIME)).collect();
-            let ended = join_all(some.iter_mut().map(|(row, walk)| advance(peer, row, walk))).await;
-            for (one, ended) in some.into_iter().zip(ended) {
-                due.extend((ended != Ok(true)).then_some(one));
-                failure = failure.or(ended.err());
+            let results = join_all(some.iter_mut().map(|(row, walk)| advance(peer, row, walk))).await;
+            for (one, result) in some.into_iter().zip(results) {
+                due.extend((result != Ok(true)).then_some(one));
+                failure = failure.or(result.err());
             }
         }
         self.walks = due.into_iter().map(|(row, walk)| (row.bucket, walk)).collect();
         failure.map_or(Ok(has_work), Err)
     }
 
-    /// Tells operators how far the long comparisons are.
+    /// Returns a gap for each unfinished comparison, which shows operators its progress.
     pub fn progress(&self) -> impl Iterator<Item = Gap> {
         self.walks.values().filter(|walk| walk.keys > 0).map(|walk| {
             let text = format!("its keys are being compared for the first time, and {} are done", walk.keys);
@@ -119,15 +123,16 @@ impl Comparisons {
     }
 }
 
-/// Does one step of a bucket's first comparison. Returns whether it has ended.
+/// Does one step of a bucket's first comparison. Returns whether the comparison is complete.
 async fn advance(peer: &Peer<'_>, row: &BucketRow, walk: &mut Walk) -> Result<bool, Failure> {
     let client = peer.client;
     if walk.after.is_empty() {
-        // Otherwise a key could change behind the walk without a note.
+        // Every shard must record notes before the walk begins. Otherwise a key that the walk has passed could change
+        // unnoticed.
         client.check_takes_notes(row.bucket).await?;
     }
     let Step { mut suspects, keys, next } = step(peer, row, &walk.after).await?;
-    // The standby counts the versions that it has not sent.
+    // Skip the versions that the standby has written and not sent. It lists those as a gap of its own.
     suspects.retain(|(_, theirs)| theirs.as_ref().is_none_or(|theirs| !theirs.is_queued));
     client
         .settle_keys(
@@ -140,7 +145,8 @@ async fn advance(peer: &Peer<'_>, row: &BucketRow, walk: &mut Walk) -> Result<bo
         walk.after = next;
         return Ok(false);
     }
-    // It is refused if an operator has asked for a resync meanwhile.
+    // Record that the bucket is compared. The change is refused if the bucket's settings have changed meanwhile, as
+    // they do when an operator asks for a resync.
     let compared = BucketChange::Replication(ReplicationChange::Twin(Twin { is_compared: true, ..walk.twin }));
     client.configure_bucket_at(row, compared, Some(row.rules().revision)).await.map(|_| true)
 }

@@ -1,12 +1,12 @@
 //! Compares both sites of a pair while they work, when an operator has asked for it.
 //!
 //! A drill compares the accounts, then every version of each bucket, then the bucket's current objects, and reads some or all
-//! bytes (`reading`). Clients go on writing meanwhile, so a difference counts only if it is still there at a later look.
+//! bytes (`reading`). Clients go on writing meanwhile, so a difference counts only if it is still there when it is checked again.
 
 mod reading;
 
 use super::current;
-use super::peer::{Peer, patiently};
+use super::peer::{Peer, with_retries};
 use plinth_client::{CopyReader, ReadCopy};
 use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::object::versions::VersionsQuery;
@@ -20,13 +20,15 @@ use reading::Sample;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often the first gateway looks for a drill, and reports one.
+/// How often the first gateway checks for a new drill, and reports the progress of a running one.
 const STEP_EVERY: Duration = Duration::from_secs(2);
-/// How often accounts and current objects are compared before a difference counts: a change may be on its way.
-const LOOKS_MAX: u32 = 4;
+/// How often accounts and current objects are compared before a difference counts: a change may be in flight.
+const ATTEMPTS_MAX: u32 = 4;
 /// Most buckets that a drill names.
 const FAULTY_MAX: usize = 100;
 
+/// Runs each drill that an operator starts, if this gateway is the first one. A drill that fails with an error starts
+/// again.
 pub(super) async fn run(peer: &Peer<'_>) {
     loop {
         tokio::time::sleep(STEP_EVERY).await;
@@ -48,7 +50,7 @@ pub(super) async fn run(peer: &Peer<'_>) {
 /// What a drill does with a version.
 enum Task {
     Compare(Box<VersionFacts>),
-    /// It is on its way.
+    /// The version is still being replicated.
     Waiting,
     GivenUp,
     /// The standby is not meant to have it.
@@ -91,7 +93,7 @@ impl Run<'_> {
             }
         }
         if let Some(contents) = &mut self.drill.contents {
-            contents.lost_stripes = patiently(|| peer.call(SiteCall::LostStripes)).await?;
+            contents.lost_stripes = with_retries(|| peer.call(SiteCall::LostStripes)).await?;
         }
         peer.client
             .report_site(SiteReport::Drill(Drill { ended_ms: Some(peer.client.system_ms()), ..self.drill }))
@@ -107,7 +109,7 @@ impl Run<'_> {
             + contents.different_bytes
     }
 
-    async fn tell_progress(&mut self) -> Result<(), Failure> {
+    async fn report_progress(&mut self) -> Result<(), Failure> {
         if self.reported.elapsed() >= STEP_EVERY {
             self.peer.client.report_site(SiteReport::Drill(self.drill.clone())).await?;
             self.reported = Instant::now();
@@ -119,16 +121,16 @@ impl Run<'_> {
     async fn compare_accounts(&mut self) -> Result<Vec<BucketRow>, Failure> {
         let Peer { client, site, own_key, .. } = *self.peer;
         let mut reader = CopyReader::default();
-        let mut looks = 1;
+        let mut attempts = 1;
         loop {
             let ReadCopy { copy, mut rows, .. } = reader.read(client, site, own_key).await?;
             let taken: CopyTaken = self.peer.call(SiteCall::Copy(SiteCopy { is_trial: true, ..copy })).await?;
-            if taken.differences == 0 || looks == LOOKS_MAX {
+            if taken.differences == 0 || attempts == ATTEMPTS_MAX {
                 self.drill.settings = taken.differences;
                 rows.retain(|row| taken.held.contains(&row.pair_id()));
                 return Ok(rows);
             }
-            looks += 1;
+            attempts += 1;
             tokio::time::sleep(STEP_EVERY).await;
         }
     }
@@ -138,9 +140,9 @@ impl Run<'_> {
         let peer = self.peer;
         let site = peer.site.bucket(&row.name, &row.owner).destination;
         let mut sample = Sample::new(self.drill.reads_all);
-        let mut place: Option<(String, HybridTime)> = None;
+        let mut cursor: Option<(String, HybridTime)> = None;
         loop {
-            let (after, after_modified) = place.unzip();
+            let (after, after_modified) = cursor.unzip();
             let limit = COPIES_MAX as u32;
             let bucket = row.bucket;
             let query = VersionsQuery {
@@ -153,26 +155,30 @@ impl Run<'_> {
                 limit,
             };
             let page = peer.client.versions(query).await?;
+
+            // Ask the standby about the page's versions. Those that agree are candidates for reading.
             let facts = Vec::from_iter(page.entries.iter().filter_map(|it| self.count(task(&it.key, &it.row, &site))));
-            let found = patiently(|| peer.compare(&row.name, facts.clone())).await?;
+            let found = with_retries(|| peer.compare(&row.name, facts.clone())).await?;
             for (facts, likeness) in facts.into_iter().zip(found) {
                 if likeness == Likeness::Same {
                     self.drill.versions += 1;
                     sample.offer(facts, peer.client.draw());
                 } else {
-                    self.look_again(row, &facts, &site).await?;
+                    self.recheck(row, &facts, &site).await?;
                 }
             }
-            place = page.entries.last().filter(|_| page.more).map(|last| (last.key.clone(), last.row.modified));
+            cursor = page.entries.last().filter(|_| page.more).map(|last| (last.key.clone(), last.row.modified));
+
+            // Read bytes. A full drill reads after each page, whereas a sample is complete only after the last page.
             while let Some(mut contents) = self.drill.contents
-                && (self.drill.reads_all || place.is_none())
+                && (self.drill.reads_all || cursor.is_none())
                 && sample.read_some(peer, row, &mut contents).await?
             {
                 self.drill.contents = Some(contents);
-                self.tell_progress().await?;
+                self.report_progress().await?;
             }
-            self.tell_progress().await?;
-            if place.is_none() {
+            self.report_progress().await?;
+            if cursor.is_none() {
                 return Ok(());
             }
         }
@@ -189,14 +195,15 @@ impl Run<'_> {
         None
     }
 
-    /// Counts a version that has seemed to differ, unless a client has changed or deleted it since it was listed.
-    async fn look_again(&mut self, row: &BucketRow, listed: &VersionFacts, site: &Destination) -> Result<(), Failure> {
+    /// Compares a version again that seemed to differ, and counts the result. A client may have changed or deleted the
+    /// version since it was listed.
+    async fn recheck(&mut self, row: &BucketRow, listed: &VersionFacts, site: &Destination) -> Result<(), Failure> {
         let peer = self.peer;
         let Some(now) = peer.client.replicated_row(row.bucket, &listed.key, listed.version).await? else {
             return Ok(());
         };
         let Some(facts) = self.count(task(&listed.key, &now, site)) else { return Ok(()) };
-        let found = patiently(|| peer.compare(&row.name, vec![facts.clone()])).await?;
+        let found = with_retries(|| peer.compare(&row.name, vec![facts.clone()])).await?;
         self.drill.versions += 1;
         if found == [Likeness::Missing] && self.may_be_deleted_there(row, &listed.key, &now, site).await? {
             self.drill.contents.iter_mut().for_each(|contents| contents.surplus_here += 1);
@@ -207,8 +214,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Returns whether a version that the standby lacks is a noncurrent one that it had, and had a reason to delete: it has
-    /// been the active site, or its lifecycle rules have run earlier than this site's. Such deletions are not sent.
+    /// Returns whether the standby may have deleted a missing noncurrent version legitimately: while it was the active
+    /// site, or because its lifecycle rules ran before this site's. Such deletions are not replicated.
     async fn may_be_deleted_there(
         &self,
         bucket: &BucketRow,
@@ -222,7 +229,8 @@ impl Run<'_> {
         if self.drill.contents.is_none() || version.is_unsent(site) || !had_reason {
             return Ok(false);
         }
-        // A delete marker is never missed as such. The comparison of current objects finds a key that only the standby serves.
+        // A missing delete marker is no fault in itself. If it leaves an object visible at the standby, the comparison
+        // of current objects finds that key.
         let latest = self.peer.client.latest_rows(bucket.bucket, &[key.to_owned()]).await?.pop().flatten();
         Ok(version.marker || latest.is_none_or(|latest| latest.version_id() != version.version_id()))
     }
@@ -232,11 +240,11 @@ impl Run<'_> {
         let peer = self.peer;
         let mut next = Some(String::new());
         while let Some(after) = next {
-            let step = patiently(|| current::step(peer, row, &after)).await?;
+            let step = with_retries(|| current::step(peer, row, &after)).await?;
             let mut keys: Vec<String> = step.suspects.into_iter().map(|(key, _)| key).collect();
-            for look in 0..LOOKS_MAX {
+            for attempt in 0..ATTEMPTS_MAX {
                 // Once the drill has failed, waiting for each page would only make it slow.
-                if look > 0 && !keys.is_empty() && self.faults() == 0 {
+                if attempt > 0 && !keys.is_empty() && self.faults() == 0 {
                     tokio::time::sleep(STEP_EVERY).await;
                 }
                 keys = self.still_different(row, &keys).await?;
@@ -245,26 +253,28 @@ impl Run<'_> {
             // Whatever the cause was, the rounds repair these keys or list them as gaps.
             let doubts = keys.into_iter().map(|key| KeyStep { key, action: KeyAction::Doubt }).collect();
             peer.client.settle_keys(row.bucket, doubts).await?;
-            self.tell_progress().await?;
+            self.report_progress().await?;
             next = step.next;
         }
         Ok(())
     }
 
+    /// Returns those of the keys whose current versions still differ, except keys whose latest version is in flight.
     async fn still_different(&self, row: &BucketRow, keys: &[String]) -> Result<Vec<String>, Failure> {
         let peer = self.peer;
         let site = peer.site.bucket(&row.name, &row.owner).destination;
         let mut different = Vec::new();
         for some in keys.chunks(KEY_STEPS_MAX) {
-            let their_latest = patiently(|| peer.latest(&row.name, some)).await?;
+            let their_latest = with_retries(|| peer.latest(&row.name, some)).await?;
             for (key, own) in some.iter().zip(peer.client.latest_rows(row.bucket, some).await?) {
                 let theirs = their_latest.get(key);
                 let facts = own.as_ref().map(|own| VersionFacts::of(key, own));
-                let is_under_way = own.as_ref().is_some_and(|own| own.is_pending(&site));
+                let is_in_flight = own.as_ref().is_some_and(|own| own.is_pending(&site));
                 // The tags and locks of each version have been compared before.
-                let is_met = facts.as_ref().zip(theirs).is_some_and(|(own, theirs)| own.version == theirs.version);
-                if !is_under_way
-                    && !is_met
+                let is_same_version =
+                    facts.as_ref().zip(theirs).is_some_and(|(own, theirs)| own.version == theirs.version);
+                if !is_in_flight
+                    && !is_same_version
                     && !VersionFacts::answer_alike(facts.as_ref(), theirs, peer.client.system_ms())
                 {
                     different.push(key.clone());

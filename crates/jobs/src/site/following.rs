@@ -1,4 +1,8 @@
-//! The standby's part of a round: it reports its own gaps, offers and carries out deletions, and settles its unsent versions.
+//! The standby's part of a round.
+//!
+//! A standby destroys nothing because its peer says so. So it lists the peer's deletions for its operator, and applies
+//! those that the operator has accepted. It also reports its own gaps, and handles the versions that it had not sent
+//! when the peer took over.
 
 use super::leading::request_resync;
 use super::peer::Peer;
@@ -24,14 +28,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long one round deletes.
+/// How long one round may spend on deleting versions.
 const WORK_TIME_MAX: Duration = Duration::from_secs(2);
-/// How often the shards are asked for lost stripes. Their answers name every bucket.
+/// How often the shards are asked for lost stripes. Their responses are large, because they list every bucket.
 const DAMAGE_EVERY: Duration = Duration::from_secs(10);
-/// How many times as long as a pass through the unsent commits the pause after it is.
+/// The pause after a pass through the unsent commits, as a multiple of the time that the pass took.
 const PAUSE_PER_PASS: u32 = 10;
-/// Most removals of one bucket that can be accepted. Each newer one includes the older ones, which stay so that an operator
-/// can accept what `plinth site status` has shown a minute ago.
+/// Most removals that are listed for one bucket. A *removal* offers to delete the versions that the active site has
+/// deleted by their ids. Each newer removal includes the older ones. Those stay listed, so that an operator can still
+/// accept what `plinth site status` showed a minute ago.
 const REMOVALS_MAX: usize = 32;
 /// Versions of a deleted bucket that are deleted at a time.
 const DELETIONS_AT_A_TIME: u32 = 64;
@@ -39,10 +44,11 @@ const DELETIONS_AT_A_TIME: u32 = 64;
 /// How far the emptying of a deleted bucket is.
 #[derive(Default)]
 struct Emptying {
-    /// The objects have had their turn. Delete markers come last, so that no object shows again.
+    /// The pass over the objects is complete. Delete markers are deleted last, so that no hidden object becomes visible
+    /// again.
     is_at_markers: bool,
-    /// A lock or a snapshot keeps an object. The bucket's lifecycle rules delete it later.
-    has_kept: bool,
+    /// A lock or a snapshot has prevented a deletion. The bucket's lifecycle rules delete that version later.
+    has_refused_deletion: bool,
     after: Option<(String, HybridTime)>,
     has_ended: bool,
 }
@@ -56,13 +62,14 @@ pub(super) struct Follower {
     emptying: BTreeMap<BucketId, Emptying>,
 }
 
-/// Returns the time up to which a change has the standby delete surplus versions.
+/// If a change is a removal, returns the time up to which it covers the recorded surplus versions.
 fn removal_time(change: &WaitingChange) -> Option<HybridTime> {
     if let Destruction::Removal((_, time)) = change.what { Some(time) } else { None }
 }
 
 /// Returns the removals that the standby's operator can accept, each bucket's newest one first.
 fn removals(queues: &[(GroupId, CopyQueue)], changes: &[WaitingChange], erasures: &[ErasureRow]) -> Vec<WaitingChange> {
+    // Sum up each bucket's surplus keys over the shards, with the time when the last one was recorded.
     let mut surplus = BTreeMap::<BucketId, (&str, u64, HybridTime)>::new();
     for (_, queue) in queues {
         let Some(lanes) = queue.site.filter(|lanes| lanes.surplus.versions > 0) else { continue };
@@ -74,7 +81,8 @@ fn removals(queues: &[(GroupId, CopyQueue)], changes: &[WaitingChange], erasures
     let mut older = Vec::new();
     for (bucket, (name, keys, time)) in surplus {
         let own = || changes.iter().filter(move |change| change.bucket == bucket);
-        // An erasure or the bucket's deletion will take the keys along, and an erasure has its own roles and certificate.
+        // Offer no removal while an erasure or the bucket's deletion is pending. Either will delete the keys anyway,
+        // and an erasure must go through its own roles and get its certificate.
         let is_covered =
             own().any(|it| {
                 it.what == Destruction::Deletion || matches!(it.what, Destruction::Erasure(_)) && !it.is_accepted
@@ -82,6 +90,8 @@ fn removals(queues: &[(GroupId, CopyQueue)], changes: &[WaitingChange], erasures
         if is_covered {
             continue;
         }
+
+        // Keep the bucket's earlier removals, and add one if keys were recorded since.
         let mut offers: Vec<WaitingChange> = own().filter(|change| change.what.is_removal()).cloned().collect();
         if offers.iter().all(|offer| removal_time(offer) < Some(time)) {
             offers.push(WaitingChange::new(bucket, name, Destruction::Removal((keys, time))));
@@ -95,6 +105,8 @@ fn removals(queues: &[(GroupId, CopyQueue)], changes: &[WaitingChange], erasures
             }
         }
     }
+
+    // If the list is too long, the older removals are cut first.
     newest.extend(older);
     let mut bytes = 0;
     newest.retain(|offer| {
@@ -105,16 +117,19 @@ fn removals(queues: &[(GroupId, CopyQueue)], changes: &[WaitingChange], erasures
 }
 
 impl Follower {
-    /// Does what needs no peer. Returns whether work is left over.
+    /// Does the work that needs no response from the peer. Returns whether work is left over.
     pub async fn work_alone(&mut self, peer: &Peer<'_>, state: &SiteState) -> Result<bool, Failure> {
         let client = peer.client;
         if !client.checks_site_keys() {
             return Ok(false);
         }
-        // An erasure that is seen to have ended has taken its keys out of the queues that are read after it.
+        // Read the erasures before the queues. If an erasure shows as finished, its keys are then already gone from the
+        // queues.
         let may_erase = state.changes.iter().any(|change| matches!(change.what, Destruction::Erasure(_)));
         let erasures = if may_erase { client.erasures(true).await? } else { Vec::new() };
         let queues = client.site_queues().await?;
+
+        // Store this site's gaps and removals, if they have changed.
         let backlog = client.own_backlog(peer.site, &queues, &state.changes).await?;
         if !backlog.resyncing.is_empty() {
             request_resync(client).await?;
@@ -127,6 +142,7 @@ impl Follower {
             client.report_site(SiteReport::Own((own_gaps, offers))).await?;
         }
 
+        // Apply the accepted removals.
         let end = Instant::now() + WORK_TIME_MAX;
         let mut has_more = false;
         let accepted = || state.changes.iter().filter(|change| change.is_accepted);
@@ -136,6 +152,8 @@ impl Follower {
                 has_more |= remove_surplus(Queue { peer, group: *group, row }, until, end).await?;
             }
         }
+
+        // Empty the buckets whose deletion was accepted.
         let deleted: Vec<BucketId> =
             accepted().filter(|it| it.what == Destruction::Deletion).map(|it| it.bucket).collect();
         self.emptying.retain(|bucket, _| deleted.contains(bucket));
@@ -149,7 +167,8 @@ impl Follower {
         Ok(has_more)
     }
 
-    /// Returns the gaps that are not worked out anew in each round.
+    /// Returns the gaps that are not recomputed in every round: conflicts, the peer's feature level, and lost stripes.
+    /// Until this gateway knows the first two, it repeats what was last reported.
     async fn slow_gaps(&mut self, peer: &Peer<'_>, state: &SiteState) -> Result<Vec<Gap>, Failure> {
         let reported = |kind| Vec::from_iter(state.own_gaps.iter().filter(|gap| gap.is(kind)).cloned());
         let mut gaps = self.conflicts.as_ref().map_or_else(|| reported(GapKind::Conflict), |(gaps, _)| gaps.clone());
@@ -169,15 +188,22 @@ impl Follower {
         Ok(gaps)
     }
 
-    /// Settles what this site has not sent. Before it `takes_over`, no unsent version may be in the way of the other site's.
+    /// Handles the versions that this site had not sent when its peer took over.
+    ///
+    /// `takes_over` says that the site is about to become active. The call then fails if an unsent version still covers
+    /// one of the peer's versions, unless the operator has accepted gaps.
     pub async fn settle(&mut self, peer: &Peer<'_>, reviewed: &mut Reviewed, takes_over: bool) -> Result<(), Failure> {
-        // A gateway that had not heard of the new role may have moved entries to a lane that was done.
+        // Review twice. A gateway that did not know the new role yet may have moved entries into a lane that the first
+        // review had already passed.
         if unsent::review(peer, reviewed).await? {
             unsent::review(peer, reviewed).await?;
         }
         if !takes_over && self.conflicts.as_ref().is_some_and(|(_, due)| Instant::now() < *due) {
             return Ok(());
         }
+
+        // Hiding one version can uncover another, so repeat until a pass changes nothing. What is still blocked then is
+        // a conflict.
         let began = Instant::now();
         let conflicts = loop {
             let mut changed = 0;
@@ -265,10 +291,11 @@ impl Emptying {
         };
         let due: Vec<_> =
             page.entries.iter().filter(|entry| entry.row.marker == self.is_at_markers).map(delete).collect();
-        self.has_kept |= try_join_all(due).await?.iter().any(|outcome| matches!(outcome, Outcome::Refused(_)));
+        self.has_refused_deletion |=
+            try_join_all(due).await?.iter().any(|outcome| matches!(outcome, Outcome::Refused(_)));
         self.after = page.entries.last().filter(|_| page.more).map(|last| (last.key.clone(), last.row.modified));
         if self.after.is_none() {
-            self.has_ended = self.is_at_markers || self.has_kept;
+            self.has_ended = self.is_at_markers || self.has_refused_deletion;
             self.is_at_markers = true;
         }
         Ok(())

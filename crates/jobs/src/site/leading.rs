@@ -1,10 +1,13 @@
-//! The active site's part of a round: it sends the accounts, lets new buckets replicate, has keys compared, and reports how far
-//! the standby is.
+//! The active site's part of a round.
+//!
+//! It sends the copy of the accounts, starts replication for the buckets that the standby has created, and compares
+//! keys. Then it measures the time up to which the standby is complete. The order of the reads matters: a difference
+//! that moves from one site's queue to the other site's gaps must show in at least one of the two places.
 
 use super::checks::{Checks, buckets_with_refusals};
 use super::current::Comparisons;
 use super::peer::Peer;
-use super::progress::{self, Seen};
+use super::progress::{self, Observations};
 use super::queue::Queue;
 use crate::bucket_scan::META_TIMEOUT;
 use aws_lc_rs::digest;
@@ -26,17 +29,18 @@ use tokio::time::Instant;
 
 /// How often a copy is sent although it has not changed: a gap may have closed at the standby.
 const COPY_EVERY: Duration = Duration::from_secs(30);
-/// Most buckets that begin to replicate in one round. The next round may bring a revocation.
+/// Most buckets that begin to replicate in one round. The next round may have to send a revocation, and must not wait
+/// long.
 const JOINS_MAX: usize = 128;
 /// Buckets that are changed at a time.
 const CHANGES_AT_A_TIME: usize = 32;
-/// How long one round checks noted keys, and again how long it compares whole buckets.
+/// How long one round may check noted keys. It may spend the same time again on comparing whole buckets.
 const WORK_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The last copy that the standby has answered.
 struct Sent {
     at: Instant,
-    /// Of the copy, and of what the standby has said about itself.
+    /// The digest of the copy, and of the fields of the standby's greeting whose change calls for a new copy.
     digest: Vec<u8>,
     taken: CopyTaken,
 }
@@ -56,7 +60,7 @@ pub(super) struct Leader {
     is_drained: bool,
 }
 
-/// Has the resync job queue existing versions. It is refused while there is one.
+/// Starts the resync job, which queues existing versions. If that job already exists, the refusal is ignored.
 pub(super) async fn request_resync(client: &Client) -> Result<(), Failure> {
     let create = CreateJob {
         kind: JobKind::Resync,
@@ -72,18 +76,21 @@ pub(super) async fn request_resync(client: &Client) -> Result<(), Failure> {
 }
 
 impl Leader {
-    /// Returns whether the last round has found the standby complete. That holds for one round only.
+    /// Returns whether the last round has found the standby complete, and clears the flag, because it is valid for one
+    /// round only.
     pub fn take_drained(&mut self) -> bool {
         std::mem::take(&mut self.is_drained)
     }
 
-    /// Does one round. `last` is what the last one has reported. Returns whether the next one should follow soon.
+    /// Does one round. `last` is the progress that the previous round reported. Returns whether the next round should
+    /// follow soon.
     pub async fn lead(&mut self, peer: &Peer<'_>, greeting: &Greeting, last: &SiteProgress) -> Result<bool, Failure> {
         let Peer { client, site, own_key, .. } = *peer;
         let checks_keys = peer.is_checking_keys();
-        let is_noting = client.checks_site_keys();
-        let earlier_queues = if is_noting { client.site_queues().await? } else { Vec::new() };
-        // The standby must hear of an erasure before it hears of the erased keys, or it would offer to delete them.
+        let records_notes = client.checks_site_keys();
+        let earlier_queues = if records_notes { client.site_queues().await? } else { Vec::new() };
+        // Send the accounts. If there are notes, the erasures are read afresh: the standby must learn of an erasure
+        // before it learns of the erased keys, or it would offer their deletion as an ordinary removal.
         if earlier_queues.iter().any(|(_, queue)| queue.count(Lane::Unchecked).versions > 0) {
             self.reader.forget_orders();
         }
@@ -92,7 +99,8 @@ impl Leader {
         let taken = self.send(peer, copy, greeting).await?;
         gaps.extend(taken.gaps.iter().cloned());
 
-        // The versions of a bucket that does not follow as a whole may wait for ever.
+        // Sort the buckets into those that the standby has (`held`) and those that it has yet to create (`awaited`). A
+        // bucket that is a gap as a whole is in neither list, because its versions may wait for ever.
         let stops_bucket = |gap: &&Gap| gap.is_loss && (gap.is(GapKind::Bucket) || gap.is(GapKind::Shred));
         let stopped: BTreeSet<String> = gaps.iter().filter(stops_bucket).map(|gap| gap.subject.clone()).collect();
         let held_ids: BTreeSet<BucketId> = taken.held.iter().copied().collect();
@@ -104,10 +112,12 @@ impl Leader {
         awaited.retain(|_| taken.is_partial);
         let linked = link(peer, &held, &taken).await?;
 
+        // Check the noted keys, and continue the first comparisons of buckets.
         let mut has_more = false;
         if checks_keys {
             let doubted = std::mem::take(&mut self.doubted);
-            // A change that the standby has yet to find would be taken for a fault, and overwritten.
+            // Skip the buckets in which the standby is still searching for its own unsent changes. Such a change would
+            // be mistaken for a fault, and overwritten.
             let ready = Vec::from_iter(linked.iter().filter(|row| !self.resyncing.contains(&row.name)).cloned());
             let end = Instant::now() + WORK_TIME_MAX;
             has_more |= self.checks.run(peer, &ready, &earlier_queues, doubted, end).await?;
@@ -115,16 +125,19 @@ impl Leader {
             has_more |= self.comparisons.run(peer, &ready, &earlier_queues, end).await?;
             gaps.extend(self.comparisons.progress());
         } else {
-            // Table commits would wait for these notes until the standby is upgraded.
+            // The sites can't check notes until both are upgraded, and table commits would wait for the notes until
+            // then.
             for (group, row) in &earlier_queues {
                 Queue { peer, group: *group, row }.doubt_unchecked().await?;
             }
         }
-        // A twin that this round has replaced was compared with another bucket.
+        // A bucket that was linked only in this round counts as awaited. Its row is out of date, and may record a
+        // comparison with an earlier bucket of the standby.
         let linked_ids: BTreeSet<BucketId> = linked.iter().map(|row| row.bucket).collect();
         awaited.extend(held.extract_if(.., |row| !linked_ids.contains(&row.bucket)));
 
-        // A key leaves this site's queues only after the standby has recorded its gap. So those are read first.
+        // Read this site's queues before the standby's gaps. A key leaves the queues only after the standby has
+        // recorded its gap, so in this order no key is missed.
         let queues = client.site_queues().await?;
         let backlog = if checks_keys { peer.call(SiteCall::Backlog).await? } else { Backlog::default() };
         let Backlog { gaps: their_gaps, doubted, resyncing, wants_copy } = backlog;
@@ -132,8 +145,10 @@ impl Leader {
         self.doubted = doubted;
         self.resyncing.clone_from(&resyncing);
         self.sent.take_if(|_| wants_copy);
+
+        // Measure the progress, and store it.
         let refusals = buckets_with_refusals(&queues);
-        let seen = Seen {
+        let observed = Observations {
             read_ms,
             last_complete_ms: last.complete_ms,
             checks_keys,
@@ -145,22 +160,25 @@ impl Leader {
             queues,
             gaps,
         };
-        let (progress, is_level) = progress::measure(peer, seen).await?;
+        let (progress, is_caught_up) = progress::measure(peer, observed).await?;
         let has_losses = progress.gaps.iter().any(|gap| gap.is_loss);
-        self.is_drained = is_level && (greeting.position.leaves_gaps || !has_losses);
-        // The standby hears the progress with the next greeting, and must not go on saying that it is ready.
+        self.is_drained = is_caught_up && (greeting.position.leaves_gaps || !has_losses);
+        // The standby receives the progress with the next greeting. If its readiness or the number of gaps has changed,
+        // that greeting should come soon.
         has_more |=
             progress.complete_ms.is_some() != last.complete_ms.is_some() || progress.gaps.len() != last.gaps.len();
         client.report_site(SiteReport::Progress(progress)).await?;
-        self.checks.told_refusals = refusals;
+        self.checks.reported_refusals = refusals;
         Ok(has_more)
     }
 
+    /// Sends the copy, unless the standby has recently applied an identical one in full. Returns the standby's latest
+    /// response.
     async fn send(&mut self, peer: &Peer<'_>, copy: SiteCopy, greeting: &Greeting) -> Result<CopyTaken, Failure> {
         let of_standby = [greeting.accepted.to_wire(), greeting.checks_keys.to_wire()].concat();
         let content = [copy.accounts.to_wire(), copy.orders.to_wire(), of_standby].concat();
         let digest = digest::digest(&digest::SHA256, &content).as_ref().to_vec();
-        // After a call without an answer nobody knows what the standby has.
+        // The record is taken out first, because after a failed call it is unknown which copy the standby has.
         let sent = match self.sent.take() {
             Some(sent) if sent.digest == digest && !sent.taken.is_partial && sent.at.elapsed() < COPY_EVERY => sent,
             _ => Sent { taken: peer.call(SiteCall::Copy(copy)).await?, at: Instant::now(), digest },
@@ -169,7 +187,8 @@ impl Leader {
     }
 }
 
-/// Lets the buckets replicate that the standby holds, and records their twins. Returns those that needed neither.
+/// Links buckets to the standby's: starts their replication, and records each one's id at the standby (its *twin*).
+/// Returns the buckets that were already linked before this call.
 async fn link(peer: &Peer<'_>, held: &[BucketRow], taken: &CopyTaken) -> Result<Vec<BucketRow>, Failure> {
     let Peer { client, site, .. } = *peer;
     let their_ids: BTreeMap<BucketId, BucketId> = taken.own_ids.iter().copied().collect();

@@ -1,4 +1,4 @@
-//! The way to the other site of a pair.
+//! Calls the other site of a pair, through its S3 endpoint.
 
 use crate::replication::{Limits, Target};
 use plinth_client::{Client, WrappingKey};
@@ -15,14 +15,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How long a call may make no progress. A revocation may wait behind it.
+/// How long a call may stall before it fails. The limit is short, because the revocation of a key may wait for the next
+/// call.
 const CALL_STALL_MAX: Duration = Duration::from_secs(15);
-/// How often a step of long work is tried over a link that fails, and the pause between the tries.
+/// How many times [`with_retries`] tries a step.
 const TRIES_MAX: u32 = 30;
+/// The pause between two tries.
 const TRY_PAUSE: Duration = Duration::from_secs(2);
 
-/// Repeats a step that fails.
-pub(super) async fn patiently<T, F: Future<Output = Result<T, Failure>>>(step: impl Fn() -> F) -> Result<T, Failure> {
+/// Retries a step that fails, so that long work such as a drill survives a short outage of the network.
+pub(super) async fn with_retries<T, F: Future<Output = Result<T, Failure>>>(
+    step: impl Fn() -> F,
+) -> Result<T, Failure> {
     for _ in 1..TRIES_MAX {
         if let Ok(done) = step().await {
             return Ok(done);
@@ -44,7 +48,7 @@ pub struct SiteSettings {
     pub clock: WallClock,
 }
 
-/// The other site, as seen from one position.
+/// The connection to the other site, with this site's client and row. It is replaced whenever the row changes.
 pub(super) struct Peer<'a> {
     pub client: &'a Client,
     pub site: &'a SiteRow,
@@ -56,7 +60,7 @@ pub(super) struct Peer<'a> {
 }
 
 impl<'a> Peer<'a> {
-    /// Fails with a text for operators. Nothing is connected yet.
+    /// Prepares the calls, without connecting yet. The error is a message for operators.
     pub async fn open(client: &'a Client, site: &'a SiteRow, own: &'a SiteSettings) -> Result<Peer<'a>, String> {
         if let Some(allowed) = &own.allowed_places
             && !site.place.as_deref().is_some_and(|place| is_within_any(place, allowed))
@@ -73,7 +77,7 @@ impl<'a> Peer<'a> {
         Ok(Peer { client, site, own_key, target: Arc::new(target), remote, checks_keys: watch::Sender::new(None) })
     }
 
-    /// Returns whether this gateway is the one that calls.
+    /// Returns whether this gateway is the cluster's first, which runs the rounds and the drills.
     pub fn is_first_gateway(&self) -> bool {
         self.client.map().first_gateway() == Some(self.client.config().node)
     }
@@ -83,7 +87,7 @@ impl<'a> Peer<'a> {
         *self.checks_keys.borrow() == Some(true)
     }
 
-    /// Calls once.
+    /// Makes one call, without retries.
     pub async fn call<T: Wire>(&self, call: SiteCall) -> Result<T, Failure> {
         let request = Request::new(Method::PUT, SITE_PATH, "").body(call.to_bytes());
         let failed = |error| Failure::new(FailureKind::Unavailable, format!("{}: {error}", self.site.peer));
@@ -102,7 +106,7 @@ impl<'a> Peer<'a> {
         Ok(answers)
     }
 
-    /// Asks how the peer has each of some versions.
+    /// Asks the peer, for each version, whether it has the same version, a different one, or none.
     pub async fn compare(&self, bucket: &str, versions: Vec<VersionFacts>) -> Result<Vec<Likeness>, Failure> {
         self.call_for_each(versions.len(), SiteCall::Compare((bucket.into(), versions))).await
     }

@@ -1,8 +1,9 @@
 //! Works out up to which time the standby is complete, and which gaps the active site's queues show.
 //!
-//! A queued write counts as lag: the standby has everything before it. But a version that a resync, a retry or a failback has
-//! queued may be of any age, and so may a difference in a bucket that was never compared. While a bucket has either, the
-//! standby is complete up to no time at which that bucket existed.
+//! An ordinary queued write counts as lag: the standby has everything that was written before it. But a version that a
+//! resync, a retry or a failback has queued may be of any age, and so may a difference in a bucket that was never
+//! compared. While a bucket has either, the standby can only be called complete up to a time before the bucket was
+//! created.
 
 use super::peer::Peer;
 use crate::bucket_scan::META_TIMEOUT;
@@ -15,11 +16,11 @@ use plinth_protocol::{BucketId, Failure, GroupId};
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 
-/// How long versions may wait behind an error before a gap names it, in milliseconds.
+/// How long an error must hold versions back before it is listed as a gap, in milliseconds.
 const STUCK_MS_MIN: u64 = 10_000;
 
-/// What a round has seen.
-pub(super) struct Seen {
+/// What a round has read from both sites, as the input of [`measure`].
+pub(super) struct Observations {
     /// The standby has the copy of the accounts from this time. Everything else was read later.
     pub read_ms: u64,
     /// What the last round has reported.
@@ -31,7 +32,7 @@ pub(super) struct Seen {
     pub buckets: u64,
     /// The buckets that replicate.
     pub held: Vec<BucketRow>,
-    /// Those that are about to.
+    /// The buckets that will replicate once the standby has created them and they are linked.
     pub awaited: Vec<BucketRow>,
     /// The names of the buckets in which the standby is looking for versions that only it has.
     pub resyncing: Vec<String>,
@@ -48,29 +49,31 @@ pub(super) fn has_old_versions(queue: &CopyQueue) -> bool {
 }
 
 /// Returns the progress, and whether the standby has every write so far.
-pub(super) async fn measure(peer: &Peer<'_>, mut seen: Seen) -> Result<(SiteProgress, bool), Failure> {
+pub(super) async fn measure(peer: &Peer<'_>, mut observed: Observations) -> Result<(SiteProgress, bool), Failure> {
     let client = peer.client;
     let mut queues_of = BTreeMap::<BucketId, Vec<&(GroupId, CopyQueue)>>::new();
-    for one in &seen.queues {
+    for one in &observed.queues {
         queues_of.entry(one.1.name.bucket).or_default().push(one);
     }
     let mut progress =
-        SiteProgress { buckets: seen.buckets, accounts: peer.site.accounts.clone(), ..Default::default() };
-    let mut copying: Vec<&BucketRow> = seen.awaited.iter().collect();
+        SiteProgress { buckets: observed.buckets, accounts: peer.site.accounts.clone(), ..Default::default() };
+
+    // Find the buckets that may lack versions of any age. Add up the queues of all buckets, and find the greatest lag.
+    let mut copying: Vec<&BucketRow> = observed.awaited.iter().collect();
     let mut lag_ms = 0;
     let mut unchecked = 0;
-    for row in &seen.held {
+    for row in &observed.held {
         let queues = queues_of.remove(&row.bucket).unwrap_or_default();
-        let is_compared = match seen.checks_keys {
-            true => row.rules().twin.is_some_and(|twin| twin.is_compared) && !seen.resyncing.contains(&row.name),
+        let is_compared = match observed.checks_keys {
+            true => row.rules().twin.is_some_and(|twin| twin.is_compared) && !observed.resyncing.contains(&row.name),
             false => row.rules().resync.is_none(),
         };
         if !is_compared || queues.iter().any(|(_, queue)| has_old_versions(queue)) {
             copying.push(row);
         }
         for (group, queue) in &queues {
-            // Keys that the standby can't compare are a gap instead.
-            let notes = if seen.checks_keys { queue.count(Lane::Unchecked) } else { Default::default() };
+            // Notes count as lag only if the sites can check them. Otherwise they are listed as a gap.
+            let notes = if observed.checks_keys { queue.count(Lane::Unchecked) } else { Default::default() };
             let since = queue.lags_since().into_iter().chain(notes.since).min();
             lag_ms = lag_ms.max(since.map_or(0, |since| now_ms(client, *group).saturating_sub(since.millis())));
             unchecked += notes.versions;
@@ -79,22 +82,24 @@ pub(super) async fn measure(peer: &Peer<'_>, mut seen: Seen) -> Result<(SiteProg
                 progress.pending_bytes = progress.pending_bytes.saturating_add(count.bytes);
             }
         }
-        seen.gaps.extend(queue_gaps(&row.name, &queues, seen.checks_keys));
-        seen.gaps.extend(stuck_gap(client, &row.name, &queues));
+        observed.gaps.extend(queue_gaps(&row.name, &queues, observed.checks_keys));
+        observed.gaps.extend(stuck_gap(client, &row.name, &queues));
     }
-    // Until its shards know a bucket's new rules, a queue may lack what those rules select.
-    let is_unsettled = seen.is_partial || seen.held.iter().any(|row| row.unsettled);
+    // Work out the time up to which the standby is complete. It does not advance until all shards know a bucket's new
+    // rules, because until then a queue may lack versions that those rules select.
+    let is_unsettled = observed.is_partial || observed.held.iter().any(|row| row.unsettled);
     let is_current = copying.is_empty() && !is_unsettled;
     progress.complete_ms = match is_current {
-        true => Some(seen.read_ms.saturating_sub(lag_ms)),
-        false => seen.last_complete_ms.filter(|then_ms| copying.iter().all(|row| row.created.millis() > *then_ms)),
+        true => Some(observed.read_ms.saturating_sub(lag_ms)),
+        // The previous time stays true if every bucket that is being copied was created after it.
+        false => observed.last_complete_ms.filter(|then_ms| copying.iter().all(|row| row.created.millis() > *then_ms)),
     };
-    progress.copying = (copying.len() as u64).max(seen.is_partial.into());
-    seen.gaps.extend((!seen.checks_keys).then(release_gap));
-    count_whole_buckets(client, &mut seen.gaps).await?;
-    progress.gaps = gaps::bounded(seen.gaps);
-    let is_level = is_current && progress.pending == 0 && unchecked == 0;
-    Ok((progress, is_level))
+    progress.copying = (copying.len() as u64).max(observed.is_partial.into());
+    observed.gaps.extend((!observed.checks_keys).then(release_gap));
+    count_whole_buckets(client, &mut observed.gaps).await?;
+    progress.gaps = gaps::bounded(observed.gaps);
+    let is_caught_up = is_current && progress.pending == 0 && unchecked == 0;
+    Ok((progress, is_caught_up))
 }
 
 fn now_ms(client: &Client, group: GroupId) -> u64 {
@@ -108,7 +113,8 @@ pub(super) fn release_gap() -> Gap {
     Gap::new(GapKind::Release, "the pair", text)
 }
 
-/// Returns the gaps that the active site's queues of one bucket show. `checks_keys`: both sites can compare keys.
+/// Returns the gaps that the active site's queues show for one bucket. `checks_keys` says that both sites can compare
+/// keys.
 pub fn queue_gaps(name: &str, queues: &[&(GroupId, CopyQueue)], checks_keys: bool) -> Vec<Gap> {
     let mut gaps = Vec::new();
     let mut add = |kind, lanes: &[Lane], text: &str| {
@@ -123,7 +129,8 @@ pub fn queue_gaps(name: &str, queues: &[&(GroupId, CopyQueue)], checks_keys: boo
         &format!("of its versions were given up, and the standby lacks them: {retry}"),
     );
     add(GapKind::Lock, &[Lane::Stricter], "of its versions keep a stricter lock at the standby, which weakens no lock");
-    // What this site has recorded as a standby is open again now that its own state counts.
+    // This site may have recorded surplus and erased keys while it was a standby. Now that it is active, those keys
+    // must be compared again.
     let doubted = [Lane::Doubted, Lane::Surplus, Lane::Erased, Lane::Unchecked];
     match checks_keys {
         true => add(GapKind::Comparing, &doubted[..3], "of its keys may differ, and are being compared"),
@@ -136,7 +143,7 @@ pub fn queue_gaps(name: &str, queues: &[&(GroupId, CopyQueue)], checks_keys: boo
     gaps
 }
 
-/// Returns a gap that names the error behind which a bucket's versions have been waiting for a while.
+/// Returns a gap with the error that has been holding a bucket's versions back, if there is one.
 fn stuck_gap(client: &Client, name: &str, queues: &[&(GroupId, CopyQueue)]) -> Option<Gap> {
     let (_, queue) = queues.iter().find(|(group, queue)| {
         let since = queue.lags_since().into_iter().chain(queue.old.since).min();
@@ -147,7 +154,7 @@ fn stuck_gap(client: &Client, name: &str, queues: &[&(GroupId, CopyQueue)]) -> O
     Some(Gap::counted(GapKind::Stuck, name, count, text))
 }
 
-/// Gives the gaps that concern whole buckets the number of their versions.
+/// Sets the count of each gap that concerns a whole bucket to the number of the bucket's versions.
 async fn count_whole_buckets(client: &Client, gaps: &mut [Gap]) -> Result<(), Failure> {
     let is_whole = |gap: &Gap| gap.count.is_none() && (gap.is(GapKind::Bucket) || gap.is(GapKind::Shred));
     if !gaps.iter().any(is_whole) {

@@ -33,7 +33,8 @@ impl Queue<'_> {
         entry.generation < self.peer.site.position.fence || entry.is_fenced()
     }
 
-    /// Turns the keys that this site has noted while it was active, and can't check, into doubted ones. Those are a gap.
+    /// Moves the notes that can't be checked now from the lane of unchecked keys to the lane of doubted keys. There
+    /// they count as a gap, and no longer as lag.
     pub async fn doubt_unchecked(&self) -> Result<(), Failure> {
         let mut after = None;
         while let CopiesPage { entries, last: Some(last) } = self.page(Lane::Unchecked, after).await? {

@@ -1,6 +1,10 @@
-//! The first gateway's rounds with the other site: it learns the peer's position, and moves its own site accordingly.
+//! The loop in which the first gateway calls the other site.
 //!
-//! Each round can be repeated, so a crash anywhere only delays the next one.
+//! In each *round*, the gateway learns the peer's position, changes its own site's role if that position requires it,
+//! and otherwise does the work of the current role. A site trusts only the responses to its own calls for this, never a
+//! caller.
+//!
+//! Every step of a round is safe to repeat, so a crash at any point only causes a delay.
 
 use super::following::Follower;
 use super::leading::Leader;
@@ -17,22 +21,25 @@ use std::time::Duration;
 
 /// Pause between two rounds.
 const ROUND_EVERY: Duration = Duration::from_secs(2);
-/// The same while clients wait for the writes to move, or while work is left over.
+/// The shorter pause while a failback has stopped the writes, or while work is left over.
 const SHORT_ROUND_EVERY: Duration = Duration::from_millis(250);
-/// How long a site yields to a claim without a deadline, as an older release makes them, before it looks again.
+/// How long a site yields if the claim has no deadline, as the claims of older releases don't. After that, the site
+/// becomes active and reads the peer's position again.
 const YIELD_MS_DEFAULT: u64 = 2 * 60 * 1000;
-/// How much longer than the claim a site yields. So the claim usually lapses first, and is not followed a second time.
+/// How much longer a site yields than the claim lasts. The claim then usually lapses first, so the site does not yield
+/// to the same claim twice.
 const YIELD_SLACK_MS: u64 = 1000;
 
 struct Rounds<'a> {
     peer: &'a Peer<'a>,
     leader: Leader,
     follower: Follower,
-    /// No bucket has the rules that were emptying it while this site was a standby.
+    /// The lifecycle rules with which this site was emptying deleted buckets as a standby have all been removed.
     has_stopped_emptying: bool,
 }
 
-/// Ends a claim, or the yielding to one, when its deadline has passed. That needs no answer of the peer, and no operator.
+/// Stops claiming or yielding when the deadline has passed. That needs neither a response from the peer nor an
+/// operator.
 pub(super) async fn keep_deadline(client: &Client, site: &SiteRow) {
     loop {
         tokio::time::sleep(SHORT_ROUND_EVERY).await;
@@ -45,6 +52,7 @@ pub(super) async fn keep_deadline(client: &Client, site: &SiteRow) {
     }
 }
 
+/// Runs rounds whenever this gateway is the first one, until the future is dropped.
 pub(super) async fn run<'a>(peer: &'a Peer<'a>, reviewed: &mut Reviewed) {
     let mut rounds =
         Rounds { peer, leader: Leader::default(), follower: Follower::default(), has_stopped_emptying: false };
@@ -56,7 +64,8 @@ pub(super) async fn run<'a>(peer: &'a Peer<'a>, reviewed: &mut Reviewed) {
                 Ok(more) => has_more = more,
                 Err(failure) => {
                     tracing::warn!(event = "site_waits", name = peer.site.peer, %failure, "no exchange with the other site");
-                    // A standby's progress is the active site's to tell, unless there is no active site.
+                    // A standby gets its progress from the active site. It stores an error of its own only if neither
+                    // site accepts writes.
                     if role.leads() || failure.text.starts_with(NOBODY_WRITES) {
                         report_error(peer.client, &failure).await;
                     }
@@ -84,7 +93,7 @@ fn conflict(text: String) -> Failure {
     Failure::new(FailureKind::Conflict, text)
 }
 
-/// Fails if both sites are standbys, and says how the writes come back.
+/// Fails if both sites are standbys, with a message that says how to make one of them active.
 fn check_one_leads(site: &SiteRow, theirs: Position) -> Result<(), Failure> {
     if site.position.role != SiteRole::Standby || theirs.role != SiteRole::Standby {
         return Ok(());
@@ -100,7 +109,8 @@ impl Rounds<'_> {
         let Peer { client, site, .. } = *self.peer;
         let own = site.position;
         let was_drained = self.leader.take_drained();
-        // These steps need no peer. The first one also finishes a failover whose command was cut off.
+        // First do the steps that need no peer. Aligning the buckets also finishes a failover whose command was
+        // interrupted.
         client.align_buckets(site).await?;
         if own.role.leads() && !self.has_stopped_emptying {
             for row in client.all_buckets(None).filter(|row| site.has(&row.owner)).await? {
@@ -111,16 +121,20 @@ impl Rounds<'_> {
         let state = client.site(false).await?.state;
         let has_more = !own.role.leads() && self.follower.work_alone(self.peer, &state).await?;
 
+        // Learn the peer's position, and work out this site's next one.
         let greeting = self.greet(&state).await?;
         let theirs = greeting.position;
         let next = own.next(theirs, was_drained, client.system_ms() / 1000);
         let takes_over = next.is_some_and(|to| to.role == SiteRole::Active);
+
+        // A standby handles its unsent versions once both sites know the same last failover, and before it takes the
+        // writes.
         if !own.role.leads() && own.fence == theirs.fence {
             self.follower.settle(self.peer, reviewed, takes_over).await?;
         }
         if let Some(to) = next {
             self.move_to(to, &greeting).await?;
-            // The new row ends these rounds.
+            // The pair's row has changed, so `serve` cancels this loop and starts a new one.
             return std::future::pending().await;
         }
         if !own.role.leads() {
@@ -139,7 +153,7 @@ impl Rounds<'_> {
         let own = site.position.shown();
         let progress = if own.role.leads() { state.progress.clone() } else { SiteProgress::default() };
         let greeting: Greeting = self.peer.call(SiteCall::Hello((own, progress))).await?;
-        // A rebuilt peer lacks what was sent to its predecessor, whatever the queues say.
+        // If the peer was rebuilt, it lacks what was sent to the old cluster, although this site's queues are empty.
         if state.peer_paired_s.is_some_and(|it| it != greeting.paired_s)
             || greeting.peer_paired_s.is_some_and(|it| it != site.paired_s)
         {
@@ -161,6 +175,7 @@ impl Rounds<'_> {
         Ok(greeting)
     }
 
+    /// Commits a new position of this site.
     async fn move_to(&self, mut to: Position, greeting: &Greeting) -> Result<(), Failure> {
         let Peer { client, site, .. } = *self.peer;
         // The claiming site may be lost at any moment, so this one keeps the deadline too.

@@ -1,13 +1,18 @@
-//! Lets the active site's tables win over what a returning site had not sent.
+//! Keeps tables readable when a site returns after a failover with table commits that it never sent.
 //!
-//! Two writers that don't know of each other give their commits the same names, and a table with commits of both is broken. So
-//! if the active site has written in a table's folder of commits, the returning site hides its own unsent commits there. They
-//! stay stored. If the active site has not gone on with the table, they stay current, and are sent after the failback. The
-//! catalog is treated like one such folder. `clashes` finds the further cases in which unsent commits lose. An unsent delete marker is removed if it hides an object that the active site
-//! serves, since a table there may still name that file.
+//! Two writers that don't know of each other give their commits the same names, and a table with commits of both is
+//! broken. So the active site's commits win:
 //!
-//! The active site may go on with a table at any time, so this is repeated until the writes come back. No clocks of different
-//! sites are compared: a replica is the active site's later work if it has arrived here after the unsent commit was written.
+//! - If the active site has written in a table's folder of commits, the returning site hides its own unsent commits
+//!   there. The hidden commits stay stored. The catalog is treated like one such folder.
+//! - If the active site has not written to the table, the unsent commits stay current, and are sent after the failback.
+//!   `clashes` finds the exceptions.
+//! - An unsent delete marker is removed if it hides an object that the active site serves, because a table there may
+//!   still name that file.
+//!
+//! The active site may write to a table at any time, so the check is repeated until the failback. It never compares the
+//! clocks of different sites. A replica counts as the active site's later work if it arrived here after the unsent
+//! commit was written.
 
 mod clashes;
 mod versions;
@@ -34,25 +39,28 @@ struct Loser<'a> {
     version: &'a Version,
     /// The newest version of its key that the active site has.
     winner: Option<&'a Version>,
-    /// It must stand before this time, so that the active site's versions win whatever the clocks say.
+    /// The commit is placed before this time in its key's history, so that the active site's versions win whatever the
+    /// clocks say.
     below: HybridTime,
 }
 
-/// Returns the unsent commits that the active site has overtaken, among all versions of one folder in the order of a listing.
-/// After a clash, those are all of them.
+/// Returns the unsent commits that must be hidden: those that were written before a replica from the active site
+/// arrived, or all of them if `has_clash` is set. `versions` has all versions of one folder, in the order of a listing.
 fn losers(versions: &[Version], has_clash: bool) -> Vec<Loser<'_>> {
     let theirs = || versions.iter().filter(|it| it.whose == Whose::Theirs);
     let last_arrival = theirs().map(|it| it.arrived).max();
     let is_overtaken = |it: &&Version| it.is_contender() && (has_clash || Some(it.arrived) < last_arrival);
     let Some(first) = versions.iter().filter(is_overtaken).map(|it| it.arrived).min() else { return Vec::new() };
-    // Commits arrive in their order, so all that the active site has yet to send or to write is later than these.
-    let gone_on_at = theirs().filter(|it| it.arrived > first).map(|it| it.modified).min();
+    // The time at which the active site continued the table. Commits arrive in order, so whatever that site sends or
+    // writes from now on has a later time.
+    let continued_at = theirs().filter(|it| it.arrived > first).map(|it| it.modified).min();
     let mut all = Vec::new();
     for of_key in versions.chunk_by(|one, other| one.key == other.key) {
         let winner = of_key.iter().find(|it| it.is_shared());
-        let limit = winner.map(|winner| winner.modified).or(gone_on_at);
+        let limit = winner.map(|winner| winner.modified).or(continued_at);
         for (count, version) in (0..).zip(of_key.iter().filter(is_overtaken)) {
-            // Each gets a place of its own, so that they keep their order. Without a limit it stays, below its marker's place.
+            // Each loser gets its own time, so that the losers keep their order. Without a limit, the commit stays
+            // where it is, just before the time of the delete marker that will hide it.
             let below = limit.map_or(version.modified.next().next(), |limit| HybridTime(limit.0.saturating_sub(count)));
             all.push(Loser { version, winner, below });
         }
@@ -69,21 +77,24 @@ pub(super) struct Settled {
     pub blocked: u64,
 }
 
-/// Settles a standby's queue. `is_last`: the active site has stopped, and has sent everything.
+/// Hides the losing commits, and removes the harmful delete markers, among the unsent entries of a standby's queue.
+/// `is_last` says that the active site has stopped its writes and has sent everything.
 pub(super) async fn settle(queue: Queue<'_>, is_last: bool) -> Result<Settled, Failure> {
     let mut settled = Settled::default();
     let can_move = queue.peer.client.checks_site_keys();
-    // Without moving versions down, the outcome is certain only when no further replica can come.
+    // Below feature level 20, a version can't be moved in its key's history. The outcome is then certain only once no
+    // further replica can arrive.
     if queue.row.holds().is_resyncing || !(can_move || is_last) {
         return Ok(settled);
     }
-    let mut done = BTreeSet::new();
+    let mut handled = BTreeSet::new();
     for lane in Lane::UNSENT {
         let mut after = None;
         while let CopiesPage { entries, last: Some(last) } = queue.page(lane, after).await? {
             for entry in &entries {
                 let versions = match table_scope(entry) {
-                    Some(scope) if done.insert(scope.to_owned()) => {
+                    // Each folder of commits, and the catalog, is handled as a whole, at its first entry.
+                    Some(scope) if handled.insert(scope.to_owned()) => {
                         let versions = list(queue, scope, scope != CATALOG_KEY).await?;
                         let has_clash = clashes::exists(queue, scope, &versions).await?;
                         let blocked_before = settled.blocked;
@@ -94,6 +105,7 @@ pub(super) async fn settle(queue: Queue<'_>, is_last: bool) -> Result<Settled, F
                         }
                         versions
                     }
+                    // Any other entry matters only if it is a delete marker, and those have no bytes.
                     None if entry.size_bytes == 0 => list(queue, &entry.key, false).await?,
                     _ => continue,
                 };
@@ -105,8 +117,9 @@ pub(super) async fn settle(queue: Queue<'_>, is_last: bool) -> Result<Settled, F
     Ok(settled)
 }
 
-/// Settles the queue of a site that has failed over before it had done so as a standby. It can't ask the peer any more. So it
-/// hides only commits that were queued again, which a standby does after it has asked.
+/// Hides losing commits at a site that has failed over before it finished [`settle`] as a standby. The site can no
+/// longer ask its peer which commits have arrived. So it hides only the commits that were queued again, because a
+/// standby queues them again only after it has asked.
 pub(super) async fn settle_alone(queue: Queue<'_>) -> Result<(), Failure> {
     let mut scopes = BTreeSet::new();
     let mut asked = BTreeSet::new();
@@ -134,7 +147,7 @@ fn table_scope(entry: &CopyEntry) -> Option<&str> {
     commit_folder(&entry.key).or((entry.key == CATALOG_KEY).then_some(CATALOG_KEY))
 }
 
-/// Lists versions for `plinth site status`.
+/// Adds versions to the list that `plinth site status --keys` shows.
 async fn report(queue: Queue<'_>, versions: &[&Version]) -> Result<(), Failure> {
     let name = |it: &&Version| unsent_name(&queue.row.bucket, &it.key, it.id, it.marker);
     match versions {
@@ -143,6 +156,7 @@ async fn report(queue: Queue<'_>, versions: &[&Version]) -> Result<(), Failure> 
     }
 }
 
+/// Hides losing commits, and counts the results in `settled`.
 async fn hide(queue: Queue<'_>, losers: &[Loser<'_>], settled: &mut Settled) -> Result<(), Failure> {
     let client = queue.peer.client;
     for some in losers.chunks(VERSIONS_AT_A_TIME) {
@@ -154,7 +168,7 @@ async fn hide(queue: Queue<'_>, losers: &[Loser<'_>], settled: &mut Settled) -> 
                 };
                 client.settle_keys(queue.row.name.bucket, some.iter().map(step).collect()).await?
             }
-            false => cover(queue, some).await?,
+            false => hide_with_markers(queue, some).await?,
         };
         let hidden = some.iter().zip(results).filter(|(_, result)| *result == KeyResult::Done);
         let hidden: Vec<&Version> = hidden.map(|(loser, _)| loser.version).collect();
@@ -165,8 +179,9 @@ async fn hide(queue: Queue<'_>, losers: &[Loser<'_>], settled: &mut Settled) -> 
     Ok(())
 }
 
-/// Hides commits below feature level 20, where no version can be moved. One that stands above the active site's version stays.
-async fn cover(queue: Queue<'_>, losers: &[Loser<'_>]) -> Result<Vec<KeyResult>, Failure> {
+/// Hides commits below feature level 20, where versions can't be moved. A commit whose key the active site lacks gets a
+/// delete marker. A commit that is newer than the active site's version of its key can't be hidden, and is blocked.
+async fn hide_with_markers(queue: Queue<'_>, losers: &[Loser<'_>]) -> Result<Vec<KeyResult>, Failure> {
     let mut results = Vec::new();
     let mut discarded = Vec::new();
     for Loser { version, winner, .. } in losers {
@@ -175,7 +190,7 @@ async fn cover(queue: Queue<'_>, losers: &[Loser<'_>]) -> Result<Vec<KeyResult>,
             continue;
         }
         if winner.is_none() {
-            // As a replica the marker takes its place by its time, and is not sent.
+            // The marker is written as a replica, so that it is placed by the given time and is not sent to the peer.
             let replica = Replica {
                 version: VersionId(!(version.id.0 ^ u128::from(version.modified.0))),
                 origin: Origin { time: version.modified.next(), location: HIDING_LOCATION.into() },
@@ -200,9 +215,10 @@ async fn cover(queue: Queue<'_>, losers: &[Loser<'_>]) -> Result<Vec<KeyResult>,
     queue.report(discarded).await.map(|()| results)
 }
 
+/// Removes unsent delete markers, and counts the results in `settled`.
 async fn remove(queue: Queue<'_>, markers: &[&Version], settled: &mut Settled) -> Result<(), Failure> {
     for some in markers.chunks(VERSIONS_AT_A_TIME) {
-        // A marker that has gone can't be listed any more.
+        // Report the markers first, because after a crash a removed marker could not be found again.
         report(queue, some).await?;
         for marker in some {
             let erase = ErasureCommand::EraseVersion(deletion(queue, marker, Some(marker.id)));
@@ -219,7 +235,7 @@ fn deletion(queue: Queue<'_>, of: &Version, version: Option<VersionId>) -> Delet
     DeleteObject { bucket, key: of.key.clone(), expectation: None, version, bypass: false, replica: None }
 }
 
-/// Returns false if a snapshot needs the version as it is.
+/// Commits a change of a version's key. Returns false if the change is refused because a snapshot needs the version.
 async fn commit(queue: Queue<'_>, of: &Version, command: Command) -> Result<bool, Failure> {
     let client = queue.peer.client;
     let group = client.group_of(queue.row.name.bucket, &of.key);

@@ -1,8 +1,9 @@
 //! Keeps the versions that a site had not sent when its peer took over, so that they are sent when the site is active again.
 //!
-//! Their queue entries are of an earlier generation, which the peer refuses. A standby asks the peer which of them have arrived
-//! after all, since the power may have failed between a replica's arrival and its report. It queues the others under the present
-//! generation. `tables` then deals with those that stand in the way of the peer's own writes.
+//! The queue entries of these versions are *stale*: they have an earlier generation, so the peer refuses them. A
+//! standby asks the peer which of the versions have arrived after all, because the power may have failed between a
+//! replica's arrival and its report. It queues the others again under the current generation. `tables` then handles
+//! those that conflict with the peer's own writes.
 
 use super::peer::Peer;
 use super::queue::Queue;
@@ -19,34 +20,46 @@ const ENTRIES_AT_A_TIME: usize = 64;
 /// Pause before an active site looks again for entries of an earlier generation.
 const RENEW_EVERY: Duration = Duration::from_millis(500);
 
-/// The queues that a standby has gone through, each with what changes when it gets entries that the peer was not asked about:
-/// the fence, the time of the last requeueing, and the number of failed versions. It outlasts the moves of a failback, which
-/// would otherwise have to wait for another pass.
+/// The queues that a standby has reviewed, each with its [`Fingerprint`] at that time. The record outlives the changes
+/// of role during a failback, which would otherwise have to wait for another review.
 #[derive(Default)]
-pub(super) struct Reviewed(BTreeMap<(GroupId, CopyQueueName), (u64, Option<HybridTime>, u64)>);
+pub(super) struct Reviewed(BTreeMap<(GroupId, CopyQueueName), Fingerprint>);
 
-/// Goes through a standby's queues, unless it has done so before. Returns whether it has found any to go through.
+/// The values that change when a queue gets entries about which the peer has not been asked.
+#[derive(PartialEq)]
+struct Fingerprint {
+    fence: u64,
+    requeued: Option<HybridTime>,
+    failed_versions: u64,
+}
+
+/// Reviews those queues of a standby that have changed since their last review. Returns whether there were any.
 pub(super) async fn review(peer: &Peer<'_>, reviewed: &mut Reviewed) -> Result<bool, Failure> {
     let mut earlier = std::mem::take(&mut reviewed.0);
-    let mut ended = Ok(false);
+    let mut outcome = Ok(false);
     let queues = peer.client.site_queues().await.inspect_err(|_| reviewed.0 = std::mem::take(&mut earlier))?;
     for (group, row) in queues {
         let id = (group, row.name.clone());
-        let state = (peer.site.position.fence, row.holds().requeued, row.failed.versions);
-        let is_new = earlier.get(&id) != Some(&state) || row.count(Lane::Unchecked).versions > 0;
+        let fingerprint = Fingerprint {
+            fence: peer.site.position.fence,
+            requeued: row.holds().requeued,
+            failed_versions: row.failed.versions,
+        };
+        let is_new = earlier.get(&id) != Some(&fingerprint) || row.count(Lane::Unchecked).versions > 0;
         // One queue that is leased or damaged must not hold the others up.
         if is_new && let Err(failure) = (Queue { peer, group, row: &row }).review().await {
-            ended = Err(failure);
+            outcome = Err(failure);
             continue;
         }
-        ended = ended.map(|has_found| has_found || is_new);
-        reviewed.0.extend((!row.holds().is_resyncing).then_some((id, state)));
+        outcome = outcome.map(|has_found| has_found || is_new);
+        reviewed.0.extend((!row.holds().is_resyncing).then_some((id, fingerprint)));
     }
-    ended
+    outcome
 }
 
-/// Returns once an active site's queues have no entry of an earlier generation. They have some if the site has failed over
-/// while it was a standby with unsent versions. No gateway sends before that, or commits could overtake their files.
+/// Waits until an active site's queues have no stale entries. They have some if the site has failed over while it was a
+/// standby with unsent versions. No gateway sends replicas before this returns, because commits could overtake their
+/// files.
 pub(super) async fn renew(peer: &Peer<'_>) {
     if peer.site.position.fence == 0 {
         return;
@@ -61,7 +74,7 @@ pub(super) async fn renew(peer: &Peer<'_>) {
     }
 }
 
-/// Returns whether any queue had such entries. Only the first gateway changes them.
+/// Returns whether any queue had stale entries. The first gateway also queues them again, while the others only wait.
 async fn renew_all(peer: &Peer<'_>) -> Result<bool, Failure> {
     let mut has_found = false;
     for (group, row) in peer.client.site_queues().await? {
@@ -70,7 +83,7 @@ async fn renew_all(peer: &Peer<'_>) -> Result<bool, Failure> {
             continue;
         }
         if peer.is_first_gateway() {
-            // New entries get the generation that their shard knows.
+            // New entries get the generation that their shard knows, so the shards must learn the current one first.
             if !has_found {
                 peer.client.align_buckets(peer.site).await?;
             }
@@ -105,18 +118,20 @@ impl Queue<'_> {
         for lane in Lane::UNSENT {
             let mut after = None;
             while let CopiesPage { entries, last: Some(last) } = self.page(lane, after).await? {
-                self.keep_stale(&entries).await?;
+                self.requeue_stale(&entries).await?;
                 after = Some(last);
             }
         }
         Ok(())
     }
 
+    /// Reviews all unsent entries of a standby's queue, and turns its unchecked notes into doubted ones.
     async fn review(&self) -> Result<(), Failure> {
         for lane in Lane::UNSENT {
             let mut after = None;
             while let CopiesPage { mut entries, last: Some(last) } = self.page(lane, after).await? {
-                // A resync is still adding entries, and the pass after its end asks about them.
+                // While a resync is adding entries, only the stale ones are reviewed. The review after the resync
+                // covers the rest.
                 entries.retain(|entry| self.is_stale(entry) || !self.row.holds().is_resyncing);
                 for some in entries.chunks(ENTRIES_AT_A_TIME) {
                     self.review_entries(some).await?;
@@ -127,6 +142,7 @@ impl Queue<'_> {
         self.doubt_unchecked().await
     }
 
+    /// Asks the peer about some entries. Marks those that it has as sent, and queues the other stale ones again.
     async fn review_entries(&self, entries: &[CopyEntry]) -> Result<(), Failure> {
         let bucket = self.row.name.bucket;
         let rows =
@@ -137,7 +153,8 @@ impl Queue<'_> {
         let likenesses = self.peer.compare(&self.row.bucket, facts).await?;
         let mut arrived = Vec::new();
         for ((entry, row), likeness) in found.into_iter().zip(likenesses) {
-            // An entry stays queued if the result names other changes than its row has. An older peer compares no changes.
+            // An entry stays queued unless the result has the same times of tag and lock changes as its row. So the
+            // times are reported only if the peer has compared them, which a peer below feature level 20 does not do.
             let changed = match likeness {
                 Likeness::Missing => continue,
                 Likeness::Same if self.peer.is_checking_keys() => {
@@ -147,17 +164,18 @@ impl Queue<'_> {
             };
             arrived.push(CopyResult { changed, ..result(entry, CopyEnd::Stored(String::new())) });
         }
-        // A crash must not leave a commit that has arrived looking like one that the peer lacks. But a failed entry takes no
-        // result before it is queued again, so the arrivals are reported on both sides of that.
+        // The arrivals are reported twice. The first report comes before the entries are queued again, so that a crash
+        // can't leave a commit that has arrived looking like one that the peer lacks. The second report is for failed
+        // entries, which accept a result only after they are queued again.
         self.report(arrived.clone()).await?;
         if !entries.iter().any(|entry| self.is_stale(entry)) {
             return Ok(());
         }
-        self.keep_stale(entries).await?;
+        self.requeue_stale(entries).await?;
         self.report(arrived).await
     }
 
-    async fn keep_stale(&self, entries: &[CopyEntry]) -> Result<(), Failure> {
+    async fn requeue_stale(&self, entries: &[CopyEntry]) -> Result<(), Failure> {
         self.report(
             entries.iter().filter(|entry| self.is_stale(entry)).map(|entry| result(entry, CopyEnd::Kept)).collect(),
         )

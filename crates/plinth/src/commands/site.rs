@@ -18,7 +18,8 @@ commands! {
         ///
         /// Example: plinth site status
         Status(ShowSite),
-        /// Lets an expiry rule, a weaker lock, a deletion of versions or of a bucket, an erasure or a shred of the source happen here.
+        /// Allows this standby to apply a waiting change of the source: an expiry rule, a weaker lock, a deletion, an
+        /// erasure or a shred.
         ///
         /// Example: plinth site accept 3 --confirm orders
         Accept(AcceptSiteChange),
@@ -26,7 +27,7 @@ commands! {
         ///
         /// Example: plinth site failover
         Failover(FailOverSite),
-        /// Brings the writes to this site, with all that the other one has acknowledged.
+        /// Moves the writes to this site, without losing any write that the other site has acknowledged.
         ///
         /// Example: plinth site failback
         Failback(FailBackSite),

@@ -1,4 +1,8 @@
-//! What a pair of sites means for a bucket: its rule of replication, and the changes of it that can destroy versions.
+//! How a bucket takes part in a pair of sites.
+//!
+//! Versions reach the standby by ordinary replication, so each bucket of the pair gets a replication rule for the peer.
+//! This file builds that rule. It also recognises the changes of a bucket's settings that could destroy versions, which
+//! a standby applies only after its operator has accepted them.
 
 use crate::bucket::lifecycle::{
     Expiration, FilterForm, Lifecycle, LifecycleFilter, LifecycleRule, NoncurrentExpiration,
@@ -11,7 +15,8 @@ use crate::replication::{Destination, ReplicationFilter, ReplicationRule, SiteBu
 use crate::site::{SiteRole, SiteRow};
 use crate::wire::Wire;
 
-/// How the name of the peer begins as a target of replication. No configured target may have such a name.
+/// The prefix of the replication target that stands for the peer. No configured target may have a name with this
+/// prefix.
 pub const SITE_TARGET_PREFIX: &str = "_site-";
 
 impl BucketRow {
@@ -22,12 +27,13 @@ impl BucketRow {
 }
 
 impl SiteRow {
-    /// Returns the peer's name as a target of replication. What an earlier pair has sent does not count for it.
+    /// Returns the name of the replication target that stands for the peer. The name includes the time of pairing, so
+    /// that versions which an earlier pair has replicated do not count as sent.
     pub fn target(&self) -> String {
         format!("{SITE_TARGET_PREFIX}{}-{}", self.peer, self.paired_s)
     }
 
-    /// Returns what a bucket of the pair must be, at the site's present position.
+    /// Returns the replication settings that a bucket of the pair must have at the site's current position.
     pub fn bucket(&self, name: &str, account: &str) -> SiteBucket {
         SiteBucket {
             destination: Destination { target: self.target(), bucket: name.into() },
@@ -46,7 +52,7 @@ impl SiteRow {
 }
 
 impl Destination {
-    /// Returns whether it is at the other site of a pair.
+    /// Returns whether the destination is a bucket at the other site of a pair.
     pub fn is_site(&self) -> bool {
         self.target.starts_with(SITE_TARGET_PREFIX)
     }
@@ -78,8 +84,9 @@ impl BucketRules {
         self.replication.as_ref()?.rules.iter().find(|rule| rule.destination.is_site())
     }
 
-    /// Returns whether the bucket is or was a part of a pair. Below feature level 20 a pair leaves only a standing behind,
-    /// without the time that the failover of a single bucket has.
+    /// Returns whether the bucket may belong, or may once have belonged, to a pair. Below feature level 20 a pair
+    /// records no twin. Its only trace is then a standing without the time and the heir that the failover of a single
+    /// bucket records.
     pub fn may_have_been_paired(&self) -> bool {
         self.twin.is_some() || self.standing.as_ref().is_some_and(|it| it.since.is_none() && it.heir.is_none())
     }
@@ -99,7 +106,8 @@ impl LockRule {
 }
 
 impl BucketDocument {
-    /// Returns whether it has lifecycle rules that delete versions. One that can't be read counts as such.
+    /// Returns whether the document has lifecycle rules that delete versions. A lifecycle document that can't be
+    /// decoded is assumed to have such rules.
     pub fn expires(&self) -> bool {
         let deletes = |all: Lifecycle| all.enabled().any(|rule| rule.expiration.is_some() || rule.noncurrent.is_some());
         self.name.kind == DocumentKind::Lifecycle && Lifecycle::decode(&self.content).ok().is_none_or(deletes)
@@ -113,7 +121,8 @@ impl BucketDocument {
 }
 
 impl Lifecycle {
-    /// Returns the lifecycle rules that empty a bucket whose deletion was accepted. Locks hold against them.
+    /// Returns the lifecycle rules with which a standby empties a bucket whose deletion its operator has accepted.
+    /// Object locks still apply.
     pub fn emptying() -> Self {
         let rule = |id: &str, expiration| LifecycleRule {
             id: id.into(),

@@ -14,7 +14,7 @@ use crate::site::keys::FollowKey;
 use crate::site::state::{SiteProgress, WaitingChange};
 use crate::{choice, numbered, record};
 
-/// What stands in the place of a bucket in the path of a call. No bucket can have this name.
+/// The name that a call's path has in place of a bucket's name. No bucket can have this name.
 pub const SITE_PATH: &str = "_site";
 /// Largest call in bytes.
 pub const SITE_CALL_BYTES_MAX: usize = 96 << 20;
@@ -25,26 +25,28 @@ pub const PIECE_BYTES: u64 = 8 << 20;
 pub const PIECES_MAX: usize = 16;
 
 choice! {
-    /// A call of the peer. Those from `Latest` on are sent only if both sites have feature level 20. They name a bucket by its
-    /// name.
+    /// A call from one site to the other. `Latest` and the calls after it are sent only if both sites have feature
+    /// level 20. Those that concern one bucket begin with the bucket's name.
     pub enum SiteCall {
-        /// Its position and, if it leads, its progress. The answer is a [`Greeting`].
+        /// Tells the caller's position and, if the caller leads, the progress of replication. The response is a
+        /// [`Greeting`].
         1 => Hello((Position, SiteProgress)),
-        /// The answer is a [`CopyTaken`].
+        /// Sends a copy of the accounts to the standby. The response is a [`CopyTaken`].
         2 => Copy(SiteCopy),
-        /// Versions of the bucket with this name. The answer has a [`Likeness`] for each.
+        /// Asks whether the site has these versions of the named bucket. The response has a [`Likeness`] for each.
         3 => Compare((String, Vec<VersionFacts>)),
-        /// The answer has the [`VersionFacts`] of the latest version of each of these keys that has one.
+        /// Asks for the latest version of each key. The response has [`VersionFacts`] for the keys that have a version.
         4 => Latest((String, Vec<String>)),
-        /// The answer has a [`KeyResult`](crate::site::keys::KeyResult) for each key.
+        /// Tells the standby the active site's state of some keys. The response has a
+        /// [`KeyResult`](crate::site::keys::KeyResult) for each key.
         5 => Follow((String, Vec<(String, FollowKey)>)),
-        /// The answer is a [`CurrentPage`] of the objects after this key. The empty key stands before all others.
+        /// Asks for a [`CurrentPage`] of the objects after this key. The empty key starts the listing.
         6 => Current((String, String)),
-        /// The answer is a [`Backlog`].
+        /// Asks for the standby's [`Backlog`].
         7 => Backlog,
-        /// The answer has the SHA-256 of each piece, or no bytes for a piece that can't be read.
+        /// Asks for the SHA-256 of each piece. The digest of a piece that can't be read is empty.
         8 => Digests((String, Vec<Piece>)),
-        /// The answer is the number of stripes that the site knows to be lost.
+        /// Asks for the number of stripes that the site knows to be lost.
         9 => LostStripes,
     }
 }
@@ -58,15 +60,16 @@ record! {
 }
 
 record! {
-    /// What a standby's own queues and buckets say.
+    /// The gaps and the unfinished work that a standby finds in its own queues and buckets.
     #[derive(Default)]
     pub struct Backlog {
         1 => gaps: Vec<Gap>,
-        /// Some of the keys that it doubts, after the names of their buckets.
+        /// Some of the keys that may differ between the sites, grouped by the name of their bucket.
         2 => doubted: Vec<(String, Vec<String>)>,
-        /// The buckets in which it has yet to find out which versions only it has.
+        /// The buckets in which the standby is still searching for versions that the active site lacks.
         3 => resyncing: Vec<String>,
-        /// It has emptied a deleted bucket, and removes the bucket with the next copy.
+        /// The standby asks for another copy. It removes a deleted bucket that it has emptied, and reuses that bucket's
+        /// name, only while it applies a copy.
         4 => wants_copy: bool,
     }
 }
@@ -89,9 +92,10 @@ record! {
         /// How many changes operators have accepted. When it rises, the standby needs a copy to carry them out.
         2 => accepted: u64,
         3 => paired_s: u64,
-        /// The `paired_s` of the site that it knows as its peer.
+        /// The `paired_s` that the responding site has recorded for its peer. It differs from the caller's if the
+        /// caller was paired anew.
         4 => peer_paired_s: Option<u64>,
-        /// It has feature level 20, and answers all calls.
+        /// The responding site has feature level 20, and so supports all calls.
         5 -> checks_keys: bool,
         /// How long its claim still lasts, in milliseconds.
         6 -> claim_ms: Option<u64>,
@@ -99,15 +103,15 @@ record! {
 }
 
 record! {
-    /// All that follows of a pair's accounts, but for the versions.
+    /// Everything that a standby copies from the pair's accounts, except the versions of objects.
     pub struct SiteCopy {
         1 => position: Position,
         /// When it was read.
         2 => read_ms: u64,
         3 => accounts: Vec<AccountCopy>,
-        /// Erasures and shreds.
+        /// The erasures and shreds that the sender has ordered in these accounts.
         4 => orders: Vec<WaitingChange>,
-        /// The standby only counts the differences.
+        /// Set by a drill: the standby counts the differences, and changes nothing.
         5 => is_trial: bool,
     }
 }
@@ -116,7 +120,8 @@ record! {
     /// One account of a copy.
     pub struct AccountCopy {
         1 => name: String,
-        /// Also those of its buckets. Secrets are in the form for transit, which only TLS protects.
+        /// The account's IAM entities, including those of its buckets. Secrets are wrapped for transit, so only TLS
+        /// protects them.
         2 => entities: Vec<Entity>,
         3 => buckets: Vec<BucketCopy>,
     }
@@ -125,7 +130,7 @@ record! {
 record! {
     /// One bucket of a copy. It has versioning.
     pub struct BucketCopy {
-        /// The id by which the sites name it to each other. Entities and orders use that one too.
+        /// The bucket's pair id, which is the same at both sites. The copy's entities and orders use that id too.
         1 => bucket: BucketId,
         2 => name: String,
         3 => location: Option<String>,
@@ -140,17 +145,17 @@ record! {
 }
 
 record! {
-    /// What a standby has made of a copy.
+    /// A standby's response to a copy.
     #[derive(Default)]
     pub struct CopyTaken {
-        /// The buckets that take replicas.
+        /// The pair ids of the buckets that now accept replicas.
         1 => held: Vec<BucketId>,
         2 => gaps: Vec<Gap>,
-        /// An account was refused, or the time for one call was not enough: the copy must come again.
+        /// The copy must be sent again, because an account was refused or the standby ran out of time.
         3 => is_partial: bool,
         /// The entities, buckets and settings that have differed.
         4 => differences: u64,
-        /// The standby's own id of each bucket in `held`, after the id that the copy has.
+        /// For each bucket in `held`, its pair id and its id at the standby.
         5 -> own_ids: Vec<(BucketId, BucketId)>,
     }
 }
@@ -163,7 +168,7 @@ record! {
         2 => version: VersionId,
         3 => size_bytes: u64,
         4 => marker: bool,
-        /// Absent where a replica has another one.
+        /// Absent for the kinds of versions whose replicas get a different ETag, and for delete markers.
         5 => etag: Option<Etag>,
         6 => lock: ObjectLock,
         /// Sorted. Absent if they are not to be compared.
@@ -172,13 +177,13 @@ record! {
         8 -> time: Option<HybridTime>,
         /// When its tags and lock were last changed. Absent if that is not to be compared.
         9 -> changed: Option<ChangeTimes>,
-        /// The site has not sent it, or a change of it, to the other site.
+        /// The version, or a change of its tags or lock, is still in the site's queue for the other site.
         10 -> is_queued: bool,
     }
 }
 
 numbered! {
-    /// How a site has a version.
+    /// Whether a site has a version, and whether its copy agrees with the caller's.
     pub enum Likeness {
         Same = 1,
         Different = 2,
@@ -219,12 +224,13 @@ impl VersionFacts {
             && !self.is_stricter_than(copy, now_ms)
     }
 
-    /// Returns whether both name their tags, and those differ.
+    /// Returns whether both records include tags, and the tags differ.
     pub fn has_other_tags_than(&self, other: &VersionFacts) -> bool {
         self.tags.as_ref().zip(other.tags.as_ref()).is_some_and(|(own, other)| own != other)
     }
 
-    /// Returns whether its lock protects it in some way in which the other one's lock does not.
+    /// Returns whether this version has a longer or firmer retention than the other, or a legal hold that the other
+    /// lacks.
     pub fn is_stricter_than(&self, other: &VersionFacts, now_ms: u64) -> bool {
         let running = self.lock.retention.filter(|own| own.until_ms > now_ms);
         let has_firmer_retention = running.is_some_and(|own| {
@@ -234,7 +240,7 @@ impl VersionFacts {
             || self.lock.legal_hold == Some(LegalHold::On) && other.lock.legal_hold != Some(LegalHold::On)
     }
 
-    /// Returns whether a GET of the key answers alike at two sites, given the latest version at each.
+    /// Returns whether a GET of a key gets the same response at two sites, given the key's latest version at each.
     pub fn answer_alike(one: Option<&VersionFacts>, other: Option<&VersionFacts>, now_ms: u64) -> bool {
         match (one.filter(|it| !it.marker), other.filter(|it| !it.marker)) {
             (None, None) => true,

@@ -1,4 +1,7 @@
-//! Gaps: the exceptions to the promise that the standby answers as the active site did.
+//! Gaps: the known differences between the two sites of a pair.
+//!
+//! A pair promises that the standby responds as the active site did at the reported time. Whatever breaks that promise
+//! must be listed as a gap, so that operators know what a failover would lose.
 
 use crate::record;
 use crate::wire::Wire;
@@ -9,21 +12,21 @@ pub const GAPS_BYTES_MAX: usize = 64 << 10;
 /// The reasons for gaps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GapKind {
-    /// A whole bucket does not follow.
+    /// A whole bucket is not replicated.
     Bucket,
-    /// An account, or one of its identities, does not follow.
+    /// An account, or one of its identities, is not replicated.
     Account,
-    /// A setting does not follow.
+    /// A setting is not replicated.
     Setting,
     /// One site is below feature level 20, so the sites compare no keys.
     Release,
-    /// Versions have failed.
+    /// Versions have failed to replicate.
     Failed,
-    /// Versions were given up.
+    /// An operator has given up on failed versions, and the standby lacks them.
     Abandoned,
     /// The standby keeps stricter locks.
     Lock,
-    /// Versions are deferred. They also count as lag.
+    /// An error is holding versions back. They also count as lag.
     Stuck,
     /// The standby serves versions that the active site has deleted by their ids.
     Removed,
@@ -33,7 +36,7 @@ pub enum GapKind {
     Comparing,
     /// Only the standby has some versions, or a bucket.
     Unsent,
-    /// An unsent commit hides one of the active site, and can't be moved.
+    /// A table commit that only the standby has covers a commit of the active site, and can't be moved below it.
     Conflict,
     /// The active site has deleted the bucket.
     Deleted,
@@ -73,10 +76,11 @@ impl GapKind {
 }
 
 record! {
-    /// Something that does not follow.
+    /// Something that is not replicated.
     #[derive(PartialOrd, Ord)]
     pub struct Gap {
-        /// A bucket's name, or a text with a space, which no bucket has for its name.
+        /// A bucket's name, or a phrase such as `account sales`. A phrase contains a space, so it is never a bucket's
+        /// name.
         1 => subject: String,
         2 => text: String,
         /// The standby lacks data or identities because of it, or serves other data.
@@ -100,7 +104,7 @@ impl Gap {
         Gap { count: Some(count), ..Gap::new(kind, subject, text) }
     }
 
-    /// Makes one because of which the standby lacks an account, or one of its identities.
+    /// Makes a gap for an account, or one of its identities, that the standby lacks.
     pub fn of_account(name: &str, text: impl Into<String>) -> Self {
         Gap::new(GapKind::Account, &Gap::account_subject(name), text)
     }
@@ -110,12 +114,12 @@ impl Gap {
         format!("account {name}")
     }
 
-    /// Makes one because of which the standby lacks a setting.
+    /// Makes a gap for a setting that the standby lacks.
     pub fn setting(subject: &str, text: impl Into<String>) -> Self {
         Gap::new(GapKind::Setting, subject, text)
     }
 
-    /// Returns the name of its kind. The gaps of older releases name none.
+    /// Returns the name of the gap's kind. Older releases send no kind, so theirs is inferred from the other fields.
     pub fn kind_name(&self) -> &str {
         let guessed = match self.is_loss {
             false => GapKind::Setting,
@@ -131,7 +135,7 @@ impl Gap {
     }
 }
 
-/// Keeps the gaps that fit into half a report, losses first, and counts the others.
+/// Keeps as many gaps as fit into [`GAPS_BYTES_MAX`], losses first. One more gap says how many were left out.
 pub fn bounded(mut gaps: Vec<Gap>) -> Vec<Gap> {
     gaps.sort_by_key(|gap| !gap.is_loss);
     let mut bytes = 0;

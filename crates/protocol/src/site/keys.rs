@@ -1,9 +1,9 @@
-//! The records by which the sites of a pair make a key answer alike.
+//! The records with which the sites of a pair bring single keys back into agreement.
 //!
-//! Replication sends new versions. But a key also changes when a version is removed, or arrives with an old time, and an empty
-//! queue of versions says nothing about that. So a shard notes each such key in its queue for the other site. The active site
-//! then tells the standby what the key's latest version is. The standby removes surplus delete markers, asks for a version that
-//! it lacks, or records a gap.
+//! Replication sends new versions. But a key's latest version also changes when a version is deleted by its id, or
+//! arrives with an old timestamp, and neither queues a version. So a shard adds a *note* for each such key to its queue
+//! for the other site. The active site then tells the standby what the key's latest version is. The standby removes
+//! surplus delete markers, asks for a version that it lacks, or records a gap.
 //!
 //! This keeps one invariant: a key that differs between the sites has an entry in the queue of at least one of them.
 
@@ -15,11 +15,12 @@ use crate::{choice, numbered, record};
 
 /// Most steps of one command, and most keys of one call between the sites.
 pub const KEY_STEPS_MAX: usize = 128;
-/// The location that a site names as the origin of a delete marker with which it hides a version. Such a marker is not sent.
+/// The origin of a delete marker that a site has created only to hide an unsent version. Such a marker is not
+/// replicated.
 pub const HIDING_LOCATION: &str = "_discarded";
 
 record! {
-    /// Steps for keys of a bucket of a pair. The outcome is `Settled`. Each step can be repeated.
+    /// A command that applies steps to keys of a paired bucket. Its outcome is `Settled`. Each step is safe to retry.
     pub struct SettleKeys {
         1 => bucket: BucketId,
         2 => steps: Vec<KeyStep>,
@@ -39,9 +40,9 @@ choice! {
     pub enum KeyAction {
         /// Notes that the key may differ between the sites.
         1 => Doubt,
-        /// Removes this entry from this lane of keys, unless the entry has been replaced.
+        /// Removes a note from its lane, unless a newer note has replaced it.
         2 => Forget((Lane, CopyEntry)),
-        /// At the standby: follows the active site as far as that destroys no version.
+        /// At the standby: makes the key agree with the active site, as far as that destroys no version.
         3 => Follow(FollowKey),
         /// At the active site: queues a version, because the standby lacks it.
         4 => Resend(VersionId),
@@ -51,7 +52,7 @@ choice! {
         6 => NoteStricter(VersionId),
         /// At the standby: deletes the key's surplus versions, if they were recorded by this time. Locked ones are hidden.
         7 => Accept(HybridTime),
-        /// Hides an unsent version, so that each version from this time on wins over it.
+        /// Hides an unsent version by placing it before this time in its key's history, so that all later versions win.
         8 => Hide((VersionId, HybridTime)),
     }
 }
@@ -59,11 +60,13 @@ choice! {
 record! {
     /// What the active site says about a key.
     pub struct FollowKey {
-        /// A version that it has deleted while the version was on its way. The standby refuses it from now on.
+        /// A version that the active site has deleted while its replica may have been in flight. The standby refuses
+        /// that replica from now on.
         1 => deleted: Option<VersionId>,
-        /// Absent if there is nothing more to say.
+        /// The key's state at both sites. Absent if a later write has made the note obsolete.
         2 => state: Option<KeyState>,
-        /// It can't send the key's latest version, and lists that as a gap. So the standby needs no note of the key.
+        /// The active site can't send the key's latest version, and already lists that as a gap. So the standby needs
+        /// no note for the key.
         3 => is_listed: bool,
     }
 }
@@ -72,8 +75,8 @@ record! {
     /// A key at both sites. Versions have the ids that their replicas have.
     #[derive(Copy)]
     pub struct KeyState {
-        /// The standby's latest version, which the active site has asked for before it read its own. The standby does nothing
-        /// if it has another one by now.
+        /// The standby's latest version, as the active site saw it just before reading its own. The standby does
+        /// nothing if its latest version has changed since.
         1 => seen: Option<VersionId>,
         /// The active site's latest version.
         2 => latest: Option<LatestVersion>,
@@ -99,9 +102,9 @@ numbered! {
         Done = 1,
         /// The standby needs the active site's latest version.
         Lacks = 2,
-        /// The key has changed, or the command has done its share of work: repeat the step.
+        /// The key has changed, or the command has reached its limit of work. The step must be retried.
         Again = 3,
-        /// A snapshot or a recovered version keeps a version in its place.
+        /// A version can't be moved or removed, because a snapshot or a recovered version depends on it.
         Blocked = 4,
     }
 }
@@ -117,8 +120,8 @@ impl SettleKeys {
 }
 
 impl ObjectRow {
-    /// Returns the id that the version has at other locations. A key has one `null` version after the other, so a replica can't
-    /// keep that name.
+    /// Returns the id of the version's replicas. Successive `null` versions of a key all have the same id, so their
+    /// replicas use the id of the request that wrote them instead.
     pub fn replica_id(&self) -> VersionId {
         self.version.unwrap_or(VersionId(self.request.0))
     }
@@ -154,7 +157,7 @@ impl ObjectRow {
     pub fn is_unsent(&self, site: &Destination) -> bool {
         match self.copy_for(site) {
             Some(copy) => copy.stored.is_none() && copy.lane != Lane::Hidden,
-            // A marker that was never queued is one of a lifecycle rule.
+            // A local delete marker that was never queued comes from a lifecycle rule, and does not count as unsent.
             None => !self.is_replica() && !self.marker,
         }
     }

@@ -1,5 +1,5 @@
-//! What the system group knows of how its pair is doing: the progress, the changes that wait for an operator, and the last
-//! drill.
+//! The state of a pair that the system group stores: the progress of replication, the changes that wait for an
+//! operator's acceptance, and the last drill.
 
 use crate::ids::{BucketId, HybridTime, VersionId};
 use crate::keys::selector::Selector;
@@ -11,16 +11,18 @@ use crate::wire::{Wire, WireError};
 use crate::{choice, record};
 use bytes::Bytes;
 
-/// Most bytes of the changes that wait. Further ones are listed when these have gone.
+/// Most bytes of the list of waiting changes. Changes that don't fit are listed once earlier ones have left the list.
 pub const CHANGES_BYTES_MAX: usize = 384 << 10;
 /// Most bytes of any other report, and of the names of unsent versions.
 pub const SITE_REPORT_BYTES_MAX: usize = 2 * GAPS_BYTES_MAX;
-/// How the error of the progress begins if both sites are standbys.
+/// The beginning of [`SiteProgress::error`] while neither site accepts writes. Released programs match this phrase.
 pub const NOBODY_WRITES: &str = "neither site takes writes";
-/// How the reason of an erasure or a shred begins that the peer has ordered. Such a one is not sent back.
+/// The beginning of the reason of an erasure or a shred that was accepted from the peer. It keeps such an erasure from
+/// being sent back to the peer.
 pub const ORDERED_BY_PEER: &str = "ordered at the other site: ";
 
-/// Returns how a version is listed that was hidden after a failover, or a delete marker that was removed.
+/// Returns the line with which `plinth site status` lists a version that was hidden after a failover, or a delete
+/// marker that was removed.
 pub fn unsent_name(bucket: &str, key: &str, id: VersionId, is_marker: bool) -> String {
     let kind = match is_marker {
         true => "delete marker",
@@ -32,10 +34,10 @@ pub fn unsent_name(bucket: &str, key: &str, id: VersionId, is_marker: bool) -> S
 }
 
 record! {
-    /// How far the standby is, as the active site has last seen it.
+    /// The progress of replication to the standby, as the active site last measured it.
     #[derive(Default)]
     pub struct SiteProgress {
-        /// The standby has all that was acknowledged before this time, but for the gaps.
+        /// The standby has every write that was acknowledged before this time, except for the gaps.
         1 => complete_ms: Option<u64>,
         2 => buckets: u64,
         /// Buckets whose existing versions are still being copied.
@@ -46,13 +48,13 @@ record! {
         6 => gaps: Vec<Gap>,
         /// Why the last exchange has failed.
         7 => error: Option<String>,
-        /// The accounts that it speaks of. From feature level 20 on.
+        /// The accounts that this progress covers. From feature level 20 on.
         8 -> accounts: Vec<String>,
     }
 }
 
 choice! {
-    /// What a change would destroy with.
+    /// A kind of change at the peer that could destroy versions if the standby applied it.
     pub enum Destruction {
         /// These lifecycle rules, encoded.
         1 => Expiry(Bytes),
@@ -70,7 +72,8 @@ choice! {
 }
 
 impl Destruction {
-    /// Returns whether an operator carries it out, and not the gateways.
+    /// Returns whether this is an *order*: an erasure or a shred. The operator who accepts an order starts it, whereas
+    /// the gateways apply the other changes.
     pub fn is_order(&self) -> bool {
         matches!(self, Destruction::Erasure(_) | Destruction::Shred(_))
     }
@@ -84,7 +87,7 @@ impl Destruction {
 record! {
     /// A change at the source that waits for the standby's operator.
     pub struct WaitingChange {
-        /// The system group sets it, and `is_accepted`.
+        /// The system group assigns the id, and sets `is_accepted`.
         1 => id: u64,
         2 => bucket: BucketId,
         /// The bucket's name.
@@ -112,9 +115,9 @@ record! {
         3 => buckets: u64,
         /// Versions and delete markers that were compared.
         4 => versions: u64,
-        /// Those that were not, because they are on their way.
+        /// Versions that were not compared, because they are still being replicated.
         5 => waiting: u64,
-        /// Those that were not, because they were given up.
+        /// Versions that were not compared, because an operator has given up on replicating them.
         6 => given_up: u64,
         7 => missing: u64,
         8 => different: u64,
@@ -150,7 +153,7 @@ record! {
 }
 
 record! {
-    /// Names a copy of the accounts. Later ones compare as greater.
+    /// Identifies a copy of the accounts. A later copy has a greater stamp.
     #[derive(Default, Copy, PartialOrd, Ord)]
     pub struct CopyStamp {
         1 => generation: u64,
@@ -160,13 +163,13 @@ record! {
 }
 
 record! {
-    /// The row beside a [`SiteRow`] for all that changes often.
+    /// The part of a pair's state that changes often. It is stored apart from the [`SiteRow`].
     #[derive(Default)]
     pub struct SiteState {
         1 => progress: SiteProgress,
-        /// When the sites were last in touch, or else paired.
+        /// When the sites last had contact. Before the first contact, it is the time of pairing.
         2 => heard_ms: u64,
-        /// The only copy whose changes are taken.
+        /// The latest copy that the standby has begun to apply. Changes from earlier copies are refused.
         3 => copy: CopyStamp,
         4 => changes: Vec<WaitingChange>,
         5 => last_change: u64,
@@ -174,7 +177,7 @@ record! {
         6 => accepted: u64,
         /// The first commits that were hidden after failovers, and the first delete markers that were removed.
         7 => unsent: Vec<String>,
-        /// How many there are in all.
+        /// The number of hidden commits and removed markers, including those that `unsent` has no room for.
         8 => unsent_count: u64,
         9 => drill: Option<Drill>,
         /// The `paired_s` of the peer, once it has answered.
@@ -197,7 +200,8 @@ choice! {
     /// A gateway's change of the [`SiteState`].
     pub enum SiteReport {
         1 => Progress(SiteProgress),
-        /// Refused unless the site follows in that generation, and has begun no later copy.
+        /// Begins to apply a copy. It is refused unless the site follows in the copy's generation, and has begun no
+        /// later copy.
         2 => BeginCopy(CopyStamp),
         /// Replaces the changes that wait. Those that stay keep their ids and their acceptance.
         3 => Changes((CopyStamp, Vec<WaitingChange>)),

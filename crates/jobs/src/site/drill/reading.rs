@@ -1,6 +1,6 @@
 //! Reads versions from the disks of both sites, and compares the digests of their pieces.
 
-use crate::site::peer::{Peer, patiently};
+use crate::site::peer::{Peer, with_retries};
 use bytes::Bytes;
 use plinth_protocol::Failure;
 use plinth_protocol::object::BucketRow;
@@ -30,7 +30,8 @@ impl Sample {
         Sample { takes_all, offered: 0, chosen: Vec::new() }
     }
 
-    /// Offers a version. In the end each one that has bytes is in the sample with the same chance.
+    /// Offers a version to the sample. This is reservoir sampling: in the end, each version that is not empty has the
+    /// same chance of being in the sample. `random` chooses both the slot and the piece to read.
     pub fn offer(&mut self, facts: VersionFacts, random: u128) {
         if facts.size_bytes == 0 {
             return;
@@ -65,7 +66,8 @@ impl Sample {
         let pieces: Vec<Piece> = batch.iter().map(Chosen::next_piece).collect();
         for (mut chosen, digests) in batch.into_iter().zip(read(peer, row, &pieces).await?) {
             let is_sound = |(own, theirs): &(Bytes, Bytes)| !own.is_empty() && own == theirs;
-            // A site may have been busy, or a client may have deleted the version.
+            // Read a piece again if it differs or is unreadable, because a site may have been busy. If it fails again,
+            // it counts as a fault, unless a client has deleted the version.
             let digests =
                 if is_sound(&digests) { digests } else { read(peer, row, &[chosen.next_piece()]).await?.remove(0) };
             if is_sound(&digests) {
@@ -96,7 +98,8 @@ impl Chosen {
 
 /// Returns this site's digest and the standby's for each piece.
 async fn read(peer: &Peer<'_>, row: &BucketRow, pieces: &[Piece]) -> Result<Vec<(Bytes, Bytes)>, Failure> {
-    let theirs = patiently(|| peer.call_for_each(pieces.len(), SiteCall::Digests((row.name.clone(), pieces.to_vec()))));
+    let theirs =
+        with_retries(|| peer.call_for_each(pieces.len(), SiteCall::Digests((row.name.clone(), pieces.to_vec()))));
     let (own, theirs) = tokio::join!(peer.client.piece_digests(row.bucket, pieces), theirs);
     Ok(own.into_iter().zip(theirs?).collect())
 }

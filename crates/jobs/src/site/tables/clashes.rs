@@ -13,14 +13,12 @@ use plinth_protocol::{Failure, FailureKind, HybridTime};
 use plinth_tables::{INDEX_BYTES_MAX, Index};
 use std::collections::BTreeSet;
 
-/// Returns whether the unsent versions in a folder of commits, or those of the catalog, must lose.
+/// Returns whether the unsent versions in a folder of commits, or those of the catalog, clash with the active site's
+/// work.
 pub(super) async fn exists(queue: Queue<'_>, scope: &str, versions: &[Version]) -> Result<bool, Failure> {
     let contenders = || versions.iter().filter(|it| it.is_contender());
-    let (Some(first), Some(last)) =
-        (contenders().min_by_key(|it| it.arrived), contenders().max_by_key(|it| it.arrived))
-    else {
-        return Ok(false);
-    };
+    let Some(first) = contenders().min_by_key(|it| it.arrived) else { return Ok(false) };
+    let Some(last) = contenders().max_by_key(|it| it.arrived) else { return Ok(false) };
     if scope == CATALOG_KEY {
         let Some(theirs) = versions.iter().find(|it| it.is_shared()) else { return Ok(false) };
         return drops_table_in_use(queue, last, theirs, first.arrived).await;
@@ -57,12 +55,14 @@ fn mixes_two_tables(versions: &[Version]) -> bool {
         is_emptied &= of_key[place].marker || above.iter().any(|it| it.marker && it.whose == Whose::Unsent);
         has_replaced_commit |= !is_pointer(&of_key[0].key) && above.iter().any(Version::is_contender);
     }
-    // A clean-up of old commits does neither.
+    // A table that was deleted here has lost all its shared commits, or has had one replaced. A clean-up of old commits
+    // does neither.
     (is_emptied || has_replaced_commit) && !hiding_markers(versions).is_empty()
 }
 
-/// Returns whether a delete marker of the active site has arrived after a commit was written, and hides a file from before.
-/// The active site knows nothing of the commit, so it takes the commit's files for orphans.
+/// Returns whether the active site has deleted a file that an unsent commit may name: the file is older than the
+/// commit, and the delete marker arrived after the commit was `written`. The active site does not know the commit, so
+/// it may have mistaken the commit's files for orphans.
 async fn has_lost_file(queue: Queue<'_>, folder: &str, written: HybridTime) -> Result<bool, Failure> {
     let mut pages = Pages::new(queue, folder);
     // The latest version of the key that the listing is at.
@@ -82,8 +82,8 @@ async fn has_lost_file(queue: Queue<'_>, folder: &str, written: HybridTime) -> R
     Ok(false)
 }
 
-/// Returns whether this site's catalog lacks a table of the active site's, whose pointer has changed there since a time.
-/// Commits write only that pointer, and not the catalog.
+/// Returns whether this site's catalog lacks a table to which the active site has committed after `since`. A commit
+/// writes only the table's pointer and not the catalog, so the pointers are checked.
 async fn drops_table_in_use(
     queue: Queue<'_>,
     own: &Version,
@@ -106,12 +106,13 @@ fn pointer_keys(index: &Index) -> BTreeSet<String> {
     entries.map(|entry| entry.location.pointer_key()).collect()
 }
 
-/// Returns a version of the catalog, unless it is none that the catalog itself could ever read.
+/// Reads and parses a version of the catalog. Returns `None` if the version is gone or permanently unreadable.
 async fn read_index(queue: Queue<'_>, version: &Version) -> Result<Option<Index>, Failure> {
     let read = queue.peer.client.version_bytes(queue.row.name.bucket, CATALOG_KEY, version.id, INDEX_BYTES_MAX);
     match read.await {
         Ok(bytes) => Ok(bytes.and_then(|bytes| Index::parse(&queue.row.bucket, &bytes).ok())),
-        // Its stripes are lost, or its key is a client's or was shredded. Waiting would keep the writes from coming back.
+        // The version's stripes are lost, or its encryption key belongs to a client or was shredded. A retry would
+        // never succeed, and would block the failback.
         Err(failure) if matches!(failure.kind, FailureKind::Corrupt | FailureKind::Denied | FailureKind::Invalid) => {
             Ok(None)
         }

@@ -10,7 +10,7 @@ use plinth_protocol::{Failure, HybridTime, VersionId};
 /// Entries of a page when one key is listed. The rest of the page has longer keys, which are not needed.
 const KEY_PAGE_ENTRIES_MAX: u32 = 64;
 
-/// Whose a version is.
+/// Which site has written a version, and whether the other site has it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Whose {
     /// Only this site has it.
@@ -23,12 +23,13 @@ pub(super) enum Whose {
     Theirs,
 }
 
-/// What matters of a version. A folder of commits can have a million.
+/// The few fields of a version that are needed here. A folder of commits can have a million versions, so whole rows are
+/// not kept.
 #[derive(Debug, Clone)]
 pub(super) struct Version {
     pub key: String,
     pub id: VersionId,
-    /// Its place among the versions of its key.
+    /// The time that orders the version within its key's history.
     pub modified: HybridTime,
     /// When it was written here, or has arrived.
     pub arrived: HybridTime,
@@ -55,7 +56,8 @@ impl Version {
         }
     }
 
-    /// Returns whether it is an unsent commit that readers of its table would take for a part of it.
+    /// Returns whether the version is an unsent commit that could conflict with one of the active site. A metadata file
+    /// with a random name can't, because it becomes a part of its table only when a catalog names it.
     pub fn is_contender(&self) -> bool {
         self.whose == Whose::Unsent && !self.marker && !has_unique_name(&self.key)
     }
