@@ -1,7 +1,7 @@
 //! Records about the cluster itself: its map, its members, and their reports.
 
 pub mod authorities;
-mod feature;
+pub(crate) mod feature;
 pub mod inspection;
 pub(crate) mod joining;
 pub mod map;

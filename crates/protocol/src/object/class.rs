@@ -1,6 +1,6 @@
 //! The storage classes of S3 that a cluster can offer: those whose objects are read without a restore.
 
-use crate::cluster::map::Feature;
+use crate::cluster::feature::Feature;
 use crate::wire::{Wire, WireError};
 use std::cmp::Ordering;
 
