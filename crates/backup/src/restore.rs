@@ -34,7 +34,6 @@ mod target_cluster;
 mod tombstones;
 
 pub use crate::restore_error::RestoreError;
-pub use plan::has_made;
 pub use prepared::Restore;
 pub use request::{Count, Forecast, Progress, RestoreRequest, Scope, When};
 pub(crate) use source::Source;

@@ -38,7 +38,6 @@ mod xml;
 
 pub use crate::audit::Trail;
 pub use crate::auth::signature::{Credential, KeyRing, StaticKeys};
-pub use crate::bucket::reserved_names::is_name_for_new_bucket;
 pub use crate::http::pace::{BODY_RATE_MIN, Patience};
 pub use crate::http::proxies::Proxy;
 pub use crate::http::server::serve;

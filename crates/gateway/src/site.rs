@@ -6,6 +6,7 @@ use http::{Method, Response};
 use http_body::Body as _;
 use hyper::body::Incoming;
 use plinth_client::{Client, Standby};
+use plinth_protocol::bucket::names::is_bucket_name;
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::replication::COPIES_MAX;
 use plinth_protocol::site::calls::{
@@ -23,7 +24,7 @@ use std::time::Duration;
 use crate::auth::signature::{PayloadProof, Verified};
 use crate::call::Inner;
 use crate::error::{Code, S3Error, S3Result};
-use crate::http::head::{Entry, Head, is_bucket_name};
+use crate::http::head::{Entry, Head};
 use crate::http::reply::Body;
 
 /// Most calls that a gateway handles at once. That is enough for a round, a drill, and some calls whose connections

@@ -8,6 +8,7 @@ pub mod access_log;
 pub(crate) mod filter_form;
 pub mod inventory;
 pub mod lifecycle;
+pub mod names;
 pub mod quotas;
 pub mod snapshots;
 

@@ -7,6 +7,8 @@ use crate::report::Report;
 use plinth_diagnostics::answer::Time;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use plinth_diagnostics::wording::bytes_text;
+use plinth_protocol::backup::restored_ids::has_made;
+use plinth_protocol::bucket::names::is_name_for_new_bucket;
 use plinth_protocol::cluster::shard_usage::{BucketUsage, usage_of};
 use plinth_protocol::meta::BucketsQuery;
 use plinth_protocol::object::BucketRow;
@@ -49,7 +51,7 @@ pub(crate) async fn list(operator: &Operator) -> Result<Report<answers::BucketLi
         let created = Time::from(bucket.created);
         let shards = operator.client.shards_of_row(&bucket).await?;
         let (shard, more) = (shards.first().copied(), shards.len().saturating_sub(1));
-        let is_unfinished = restores.iter().any(|restore| plinth_backup::restore::has_made(restore, &bucket));
+        let is_unfinished = restores.iter().any(|restore| has_made(restore, &bucket));
         if is_unfinished {
             notes += &format!("{}: its restore is unfinished; see plinth status\n", bucket.name);
         }
@@ -84,7 +86,7 @@ pub(crate) async fn list(operator: &Operator) -> Result<Report<answers::BucketLi
 }
 
 pub(super) fn check_new_name(name: &str) -> Result<(), Error> {
-    if plinth_gateway::is_name_for_new_bucket(name) {
+    if is_name_for_new_bucket(name) {
         return Ok(());
     }
     let text = format!("{name} can't be a bucket's name: 3 to 63 lower-case letters, digits, hyphens and dots");

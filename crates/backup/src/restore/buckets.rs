@@ -1,7 +1,6 @@
 //! Restores buckets and their configuration. Settings that protect or describe objects are written before the objects,
 //! and rules that act on objects are written last.
 
-use super::plan::bucket_ids;
 use super::prepared::{BucketPlan, Restore};
 use super::request::Scope;
 use super::target_cluster::{accepted, unexpected};
@@ -9,6 +8,7 @@ use crate::restore_error::{Result, failed};
 use plinth_client::for_root_alone;
 use plinth_iam::directory::{Account, Directory};
 use plinth_protocol::audit::AUDIT_BUCKET;
+use plinth_protocol::backup::restored_ids::bucket_ids;
 use plinth_protocol::bucket::{BucketChange, BucketRules, DocumentKind, DocumentName, DocumentsQuery, Versioning};
 use plinth_protocol::events::Notifications;
 use plinth_protocol::iam::{BucketAccess, Edit, Entity};

@@ -3,7 +3,6 @@
 //!
 //! A version's time determines its position in its key's history, so batches may be committed in any order.
 
-use super::plan::derived_id;
 use super::prepared::{BucketPlan, Restore};
 use super::request::{Count, Progress};
 use super::source::Source;
@@ -14,6 +13,7 @@ use crate::restore_error::{Result, failed};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use md5::{Digest, Md5};
 use plinth_client::Client;
+use plinth_protocol::backup::restored_ids::derived_id;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::keys::encryption::{Envelope, KekScope};
 use plinth_protocol::meta::*;

@@ -9,39 +9,18 @@ use super::target_cluster::{ask, unexpected};
 use crate::replay::{Keys, Replayed, Scratch, choose};
 use crate::repository::{Manifest, Repository};
 use crate::restore_error::{RestoreError, Result, failed};
-use aws_lc_rs::digest::{SHA256, digest};
 use plinth_client::Client;
 use plinth_protocol::audit::AUDIT_BUCKET;
+use plinth_protocol::backup::restored_ids::{derived_id, has_made};
 use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::{ACCOUNT_ROOT, AccountState};
 use plinth_protocol::meta::{BucketsQuery, Query, Reply, RestoreRow};
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::sharing::OPEN_DATA_BUCKET;
-use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, Epoch, FailureKind, GROUP_SYSTEM, HybridTime};
 use plinth_remote::date_text;
 use std::sync::{Arc, OnceLock};
-
-/// Ids that one restore may use for a bucket: an operator may delete what is half done, and an id is used once.
-const BUCKET_IDS_MAX: u8 = 8;
-
-/// Returns 128 bits that only these fields give.
-pub(super) fn derived_id(fields: &[&[u8]]) -> u128 {
-    let fields: Vec<bytes::Bytes> = fields.iter().map(|field| bytes::Bytes::copy_from_slice(field)).collect();
-    u128::from_le_bytes(*digest(&SHA256, &fields.to_wire()).as_ref().first_chunk().expect("SHA-256 has 32 bytes"))
-}
-
-/// Returns the ids under which a restore creates a bucket. They tell its own buckets from those of others when it resumes.
-pub(super) fn bucket_ids(record: &RestoreRow, name: &str) -> Vec<BucketId> {
-    let id = |salt| derived_id(&[&record.id.to_le_bytes(), &record.began.0.to_le_bytes(), name.as_bytes(), &[salt]]);
-    (0..BUCKET_IDS_MAX).map(|salt| BucketId(id(salt) as u64)).collect()
-}
-
-/// Returns whether a restore has created a bucket.
-pub fn has_made(record: &RestoreRow, bucket: &BucketRow) -> bool {
-    bucket_ids(record, &bucket.name).contains(&bucket.bucket)
-}
 
 /// Describes a scope. The cluster shows that to operators, so it has no key. [`RestoreRow`] reads these words.
 fn subject(scope: &Scope) -> String {

@@ -419,17 +419,6 @@ impl Query {
     }
 }
 
-/// Checks a bucket name: 3 to 63 characters, DNS form, no IP address.
-pub fn is_bucket_name(name: &str) -> bool {
-    let label = |label: &str| {
-        !label.is_empty()
-            && !label.starts_with('-')
-            && !label.ends_with('-')
-            && label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
-    };
-    (3..=63).contains(&name.len()) && name.split('.').all(label) && name.parse::<std::net::Ipv4Addr>().is_err()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -489,16 +478,6 @@ mod tests {
         assert!(locate(None, "/b/%zz").is_err());
         assert!(locate(None, "/b/%ff").is_err());
         assert!(locate(None, "//k").is_err());
-    }
-
-    #[test]
-    fn bucket_names_are_dns_names() {
-        for good in ["abc", "a.b-c.d", "0ab", &"a".repeat(63)] {
-            assert!(is_bucket_name(good), "{good}");
-        }
-        for bad in ["ab", "Abc", "a_b", "-ab", "ab-", "a..b", "a.-b", "192.168.0.1", "", &"a".repeat(64)] {
-            assert!(!is_bucket_name(bad), "{bad}");
-        }
     }
 
     proptest! {

@@ -16,6 +16,7 @@ use plinth_local::quantities::moment;
 use plinth_node::clock::wall_clock_ms;
 use plinth_node::config::residency::LocationSection;
 use plinth_node::config::residency::check_egress;
+use plinth_protocol::bucket::names::is_name_for_new_bucket;
 use plinth_protocol::{ClusterId, HybridTime, Role};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -124,7 +125,7 @@ struct Naming {
 }
 
 fn bucket_name(text: &str) -> Result<String, &'static str> {
-    plinth_gateway::is_name_for_new_bucket(text).then(|| text.into()).ok_or("S3 allows no bucket of this name")
+    is_name_for_new_bucket(text).then(|| text.into()).ok_or("S3 allows no bucket of this name")
 }
 
 fn path(text: &str) -> Result<(String, String), &'static str> {

@@ -5,11 +5,11 @@ use http::{Response, StatusCode};
 use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::bucket::access_log::{LogKeys, Logging};
 use plinth_protocol::bucket::inventory::DELIVERY_PREFIX_BYTES_MAX;
+use plinth_protocol::bucket::names::is_bucket_name;
 
 use super::configuration::{configure, delete_document, put_document};
 use crate::call::Call;
 use crate::error::{Code, S3Error, S3Result};
-use crate::http::head::is_bucket_name;
 use crate::http::reply::{self, Body};
 use crate::request_trace::Stage;
 use crate::support::LOGGING;

@@ -4,6 +4,7 @@ use http::{Response, StatusCode};
 use plinth_protocol::bucket::inventory::{
     DELIVERY_PREFIX_BYTES_MAX, Inventory, InventoryDestination, InventoryEncryption, InventoryField, InventoryFormat,
 };
+use plinth_protocol::bucket::names::is_bucket_name;
 use plinth_protocol::bucket::{DOCUMENT_ID_BYTES_MAX, DocumentKind};
 use plinth_protocol::object::KEY_BYTES_MAX;
 use plinth_protocol::wire::Wire;
@@ -11,7 +12,7 @@ use plinth_protocol::wire::Wire;
 use super::configuration::{configure, delete_document, put_document};
 use crate::call::Call;
 use crate::error::{Code, S3Error, S3Result};
-use crate::http::head::{Head, is_bucket_name};
+use crate::http::head::Head;
 use crate::http::reply::{self, Body};
 use crate::object::encryption::key_id;
 use crate::request_trace::Stage;

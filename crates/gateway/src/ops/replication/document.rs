@@ -2,11 +2,11 @@
 //! sent them.
 
 use plinth_protocol::bucket::lifecycle::FilterForm;
+use plinth_protocol::bucket::names::is_bucket_name;
 use plinth_protocol::object::{KEY_BYTES_MAX, OBJECT_TAGS_MAX, Tags};
 use plinth_protocol::replication::{Destination, Exclusion, Replication, ReplicationFilter, ReplicationRule};
 
 use crate::error::{Code, S3Error, S3Result};
-use crate::http::head::is_bucket_name;
 use crate::object::tags;
 use crate::support::REPLICATION;
 use crate::xml::{Element, Writer};
