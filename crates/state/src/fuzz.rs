@@ -1,10 +1,8 @@
 //! Fuzz targets for the state machine: plain functions over untrusted bytes. They panic if an entry stops a replica, or
 //! if two replicas end with different rows. The ordinary tests run them on samples of every command and on seeded
-//! mutations of those (`tests/forged.rs`); a fuzzer can call them directly:
+//! mutations of those (`tests/forged.rs`).
 //!
-//! ```text
-//! cargo fuzz init && cargo fuzz add command   # fuzz_target!(|data: &[u8]| plinth_state::fuzz::command(data));
-//! ```
+//! Only tests compile this module: its `Machine<MemoryStore>` is a second copy of the whole state machine.
 
 use crate::cluster::placement;
 use crate::machine::log_entry::decode_batch;

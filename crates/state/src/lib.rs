@@ -18,8 +18,8 @@ pub mod audit;
 mod backup;
 pub mod bucket;
 pub mod cluster;
-#[doc(hidden)]
-pub mod fuzz;
+#[cfg(test)]
+mod fuzz;
 mod gc;
 #[cfg(test)]
 mod golden;
