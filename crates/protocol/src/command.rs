@@ -37,9 +37,17 @@ use crate::wire::{Choice, Wire, WireError, decode_varint};
 macro_rules! families {
     ($($(#[$about:meta])* $family:ident($commands:ident),)*) => {
         /// A change that one Raft commit decides.
-        #[derive(Debug, Clone, PartialEq, Eq)]
+        #[derive(Debug, PartialEq, Eq)]
         #[allow(clippy::large_enum_variant)]
         pub enum Command { $($(#[$about])* $family($commands),)* }
+
+        // A derived `clone` is inline, so each code unit that calls it would compile the clone of every command again.
+        impl Clone for Command {
+            #[inline(never)]
+            fn clone(&self) -> Self {
+                match self { $(Command::$family(command) => Command::$family(command.clone()),)* }
+            }
+        }
 
         impl Choice for Command {
             const TAGS: &'static [u64] = &joined::<{ 0 $(+ $commands::TAGS.len())* }>(&[$($commands::TAGS),*]);
