@@ -433,6 +433,7 @@ impl<T, R> RaftLog<T, R> {
             Change::Vote(..) => injected(InjectedFault::VoteBeforeDurable),
             _ => false,
         };
+        assert!(placed.sequence > self.journal.durable(), "a new record lies above the durable floor");
         let mut appended = None;
         match change {
             Change::Append(group, entries) => {
@@ -461,6 +462,8 @@ impl<T, R> RaftLog<T, R> {
             self.finished.push((done, Ok(())));
             return;
         }
+        let is_in_order = self.waiting.back().is_none_or(|last| last.sequence < placed.sequence);
+        assert!(is_in_order, "changes are acknowledged in the order of their records");
         self.waiting.push_back(Waiting { sequence: placed.sequence, done, appended });
     }
 
@@ -632,6 +635,8 @@ impl<T, R> RaftLog<T, R> {
                 Err(refused) => return self.put_off_release(segment, &refused),
             }
         }
+        let is_emptied = self.live_places(segment).is_empty() || injected(InjectedFault::ReleaseWithoutCarry);
+        assert!(is_emptied, "a segment is released only after all its live entries were carried");
         let sequence = last.unwrap_or(self.journal.durable());
         self.release = Some(Release::Writing { segment, sequence });
     }

@@ -146,6 +146,7 @@ impl GroupView {
             place,
             payload: Some(entry.payload.clone()),
         });
+        self.assert_consistent();
         Ok(())
     }
 
@@ -165,6 +166,7 @@ impl GroupView {
         }
         self.evicted = self.evicted.min(self.slots.len());
         self.durable_end = self.durable_end.min(keep_end);
+        self.assert_consistent();
     }
 
     /// Drops the entries up to and with `upto`.
@@ -178,6 +180,19 @@ impl GroupView {
             self.evicted = self.evicted.saturating_sub(1);
         }
         self.purged = Some(upto);
+        self.assert_consistent();
+    }
+
+    /// Checks the view's own bookkeeping, in constant time. Entries are found by their distance from the first one, so a
+    /// hole would return the wrong entry.
+    fn assert_consistent(&self) {
+        assert!(self.evicted <= self.slots.len(), "only entries that exist are evicted");
+        match self.slots.front().zip(self.slots.back()) {
+            Some((first, last)) => {
+                assert_eq!(last.id.index - first.id.index + 1, self.slots.len() as u64, "the log has no hole");
+            }
+            None => assert_eq!(self.cached_bytes, 0, "an empty log caches no payload"),
+        }
     }
 
     /// Notes that entries below `end` are durable.

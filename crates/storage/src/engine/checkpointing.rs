@@ -46,6 +46,9 @@ impl<T: Responder> Engine<T> {
         };
         let lives = used.map(life).collect::<Vec<_>>();
         let mark = self.journal.mark();
+        // A recovery replays only what follows the mark, so an earlier record that the index lacks would be lost.
+        let is_applied = self.appended.front().is_none_or(|first| first.sequence > mark.sequence);
+        assert!(is_applied, "the index has every record up to a checkpoint's mark");
         tracing::debug!(disk = %self.disk, sequence = %mark.sequence, "checkpoint begun");
         self.checkpointing.is_asked = false;
         self.checkpointing.last += 1;

@@ -455,6 +455,9 @@ impl<T: Responder> Engine<T> {
 
     /// Notes an append and what it will do.
     fn note_append(&mut self, now: Instant, placed: Placed, effect: Effect<T>) {
+        // Effects are applied from the front of the queue, and a repeated put finds the first one by a binary search.
+        assert!(self.appended.back().is_none_or(|last| last.sequence < placed.sequence), "appends queue in log order");
+        assert!(placed.sequence > self.journal.durable(), "a new record lies above the durable floor");
         let segment = placed.position.segment.0;
         self.space.begin(segment);
         // A segment was finished for this one to be opened: perhaps it can be released now.
