@@ -13,7 +13,7 @@ use plinth_protocol::access::{Behalf, FIRST_OPERATOR};
 use plinth_protocol::cluster::map::{ClusterMap, NodeRecord};
 use plinth_protocol::meta::{AdminReply, AdminRequest, Command as Change, Outcome, Refusal, RefusalKind, Reply};
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{BucketId, GROUP_SYSTEM, HybridTime, Method};
+use plinth_protocol::{BucketId, Failure, GROUP_SYSTEM, HybridTime, Method};
 use plinth_transport::authority::NodeCertificate;
 use plinth_transport::{Call, Link, Peer};
 use std::collections::HashMap;
@@ -127,11 +127,11 @@ impl Operator {
         node: &NodeRecord,
         request: &AdminRequest,
         time: Duration,
-    ) -> Result<plinth_transport::Reply, Error> {
+    ) -> Result<plinth_transport::Reply, Failure> {
         let peer = Peer { node: node.node, incarnation: Some(node.incarnation), address: node.address.clone() };
         let call =
             Call { method: Method::Admin, header: request.to_bytes(), payload: Vec::<Bytes>::new(), deadline: time };
-        Ok(self.link.call(&peer, call).await?)
+        self.link.call(&peer, call).await
     }
 
     /// Commits a change and turns a refusal into an error.

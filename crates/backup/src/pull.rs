@@ -27,7 +27,9 @@ use outcome::unexpected;
 use plinth_client::Client;
 use plinth_env::Backoff;
 use plinth_iam::recipient::RecipientKey;
-use plinth_protocol::backup::archive::{ArchiveCommand, ArchiveMark, ArchiveQuery, BindGrant, ConfirmCopy};
+use plinth_protocol::backup::archive::{
+    ArchiveCommand, ArchiveMark, ArchiveQuery, BACKUP_INCOMPLETE, BindGrant, ConfirmCopy,
+};
 use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL, Feature};
 use plinth_protocol::meta::{Outcome, Query, Reply};
 use plinth_protocol::wire::Wire;
@@ -80,7 +82,7 @@ pub async fn pull_with_progress(
             0 => pulled.progress.alterations().map(|altered| format!("it is complete, but {altered}")),
             count => {
                 let altered = pulled.progress.alterations().map_or(String::new(), |altered| format!(", and {altered}"));
-                Some(format!("it lacks {count} stripes that the cluster could not read{altered}"))
+                Some(format!("{BACKUP_INCOMPLETE} {count} stripes that the cluster could not read{altered}"))
             }
         },
         // The source is not to learn where the repository is.

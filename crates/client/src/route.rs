@@ -485,7 +485,8 @@ impl Search {
             Some(last) => format!("{group} did not answer in time; last: {last}"),
             None => format!("no time left to ask {group}"),
         };
-        Failure::new(if self.unknown { FailureKind::Unknown } else { FailureKind::Unavailable }, text)
+        let kind = if self.unknown { FailureKind::Unknown } else { FailureKind::Unavailable };
+        Failure::new(kind, text).with_cause(self.last.as_ref().and_then(Failure::cause))
     }
 }
 

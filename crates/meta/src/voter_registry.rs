@@ -12,7 +12,7 @@
 
 use crate::voter_contacts::VoterContacts;
 use plinth_protocol::meta::{LOST_LOG, VoterRecord, VoterSight};
-use plinth_protocol::{Failure, FailureKind, NodeId, record};
+use plinth_protocol::{Failure, FailureCause, FailureKind, NodeId, record};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -173,7 +173,7 @@ impl VoterRegistry {
             Err(reason) => {
                 known.refused += 1;
                 note_refused(&mut known, from.node, &reason);
-                Err(refusal(from.node, &reason))
+                Err(refusal(FailureCause::CallingVoterRefused, from.node, &reason))
             }
         }
     }
@@ -197,9 +197,17 @@ impl VoterRegistry {
 
     /// Notes what a failed call to a peer says: that it refuses this voter, or that it is not the voter that was meant.
     pub(crate) fn note_failure(&self, peer: NodeId, failure: &Failure) {
-        match parse_refusal(failure) {
-            Some((node, reason)) if node == self.node => self.note_standing(peer, Some(reason)),
-            Some((node, reason)) if node == peer => note_refused(&mut self.lock(), peer, reason),
+        let parsed = parse_refusal(failure);
+        let reason = parsed.map_or(failure.text.as_str(), |(_, reason)| reason);
+        // Releases up to 0.4.0 send no cause, and name the refused voter only in the text.
+        let refused = match failure.cause() {
+            Some(FailureCause::CallingVoterRefused) => Some(self.node),
+            Some(FailureCause::CalledVoterRefused) => Some(peer),
+            _ => parsed.map(|(node, _)| node),
+        };
+        match refused {
+            Some(node) if node == self.node => self.note_standing(peer, Some(reason)),
+            Some(node) if node == peer => note_refused(&mut self.lock(), peer, reason),
             _ => {}
         }
     }
@@ -219,10 +227,14 @@ impl VoterRegistry {
         self.lock().contacts.sights(Instant::now())
     }
 
-    /// Checks that a message was meant for this log; fails with `Denied`.
-    pub(crate) fn check_addressee(&self, expected: Option<u128>) -> Result<(), Failure> {
+    /// Checks that a peer's message was meant for this log. Otherwise notes that the peer refuses this voter, and fails
+    /// with `Denied`.
+    pub(crate) fn check_addressee(&self, peer: NodeId, expected: Option<u128>) -> Result<(), Failure> {
         match expected {
-            Some(log) if log != self.log => Err(refusal(self.node, WIPED)),
+            Some(log) if log != self.log => {
+                self.note_standing(peer, Some(WIPED));
+                Err(refusal(FailureCause::CalledVoterRefused, self.node, WIPED))
+            }
             _ => Ok(()),
         }
     }
@@ -270,9 +282,9 @@ pub(crate) fn remedy(name: &str) -> String {
     format!("plinth raft remove {name}, then join a new node: plinth cluster token create --roles meta")
 }
 
-/// Makes the failure that says who is refused and why; [`parse_refusal`] reads it.
-fn refusal(node: NodeId, reason: &str) -> Failure {
-    Failure::new(FailureKind::Denied, format!("voter {node} refused: {reason}"))
+/// Makes the failure that says who is refused and why. Releases up to 0.4.0 parse this text.
+fn refusal(cause: FailureCause, node: NodeId, reason: &str) -> Failure {
+    Failure::denied(cause, format!("voter {node} refused: {reason}"))
 }
 
 /// Reads who is refused, and why, from the failure of a call.
@@ -379,16 +391,37 @@ mod tests {
         voter_registry.admit(&voter(7, 4, 3, 10)).unwrap();
         assert_eq!(voter_registry.refusal_of(peer), None);
         // The other side learns of it from the failed call, or from the next message that it is sent.
-        voter_registry.note_failure(peer, &refusal(NodeId(1), reason));
+        voter_registry.note_failure(peer, &refusal(FailureCause::CallingVoterRefused, NodeId(1), reason));
         assert_eq!(voter_registry.refused_by(), [(peer, reason.to_owned())]);
         voter_registry.note_standing(peer, None);
         assert_eq!(voter_registry.refused_by(), []);
-        voter_registry.note_failure(peer, &voter_registry.check_addressee(Some(12)).unwrap_err());
+        voter_registry.check_addressee(peer, Some(12)).unwrap_err();
         assert_eq!(voter_registry.refused_by(), [(peer, WIPED.to_owned())]);
         // A peer that says so of itself is not the voter that was meant.
-        voter_registry.note_failure(peer, &refusal(peer, WIPED));
+        voter_registry.note_failure(peer, &refusal(FailureCause::CalledVoterRefused, peer, WIPED));
         assert_eq!(voter_registry.refusal_of(peer).as_deref(), Some(WIPED));
         voter_registry.note_failure(peer, &Failure::new(FailureKind::Denied, "voter n refused"));
+    }
+
+    #[test]
+    fn a_refusal_is_known_by_its_cause_or_by_the_text_of_an_older_release() {
+        let peer = NodeId(2);
+        for failure in [
+            Failure::denied(FailureCause::CallingVoterRefused, "other words"),
+            Failure::new(FailureKind::Denied, "voter n1 refused: other words"),
+        ] {
+            let voter_registry = voter_registry();
+            voter_registry.note_failure(peer, &failure);
+            assert_eq!(voter_registry.refused_by(), [(peer, "other words".to_owned())]);
+        }
+        for failure in [
+            Failure::denied(FailureCause::CalledVoterRefused, "other words"),
+            Failure::new(FailureKind::Denied, "voter n2 refused: other words"),
+        ] {
+            let voter_registry = voter_registry();
+            voter_registry.note_failure(peer, &failure);
+            assert_eq!(voter_registry.refusal_of(peer).as_deref(), Some("other words"));
+        }
     }
 
     #[test]
@@ -437,8 +470,8 @@ mod tests {
 
     #[test]
     fn wiped_voter_learns_it_from_a_peer() {
-        assert!(voter_registry().check_addressee(Some(12)).unwrap_err().text.contains("wiped"));
-        voter_registry().check_addressee(Some(11)).unwrap();
-        voter_registry().check_addressee(None).unwrap();
+        assert!(voter_registry().check_addressee(NodeId(2), Some(12)).unwrap_err().text.contains("wiped"));
+        voter_registry().check_addressee(NodeId(2), Some(11)).unwrap();
+        voter_registry().check_addressee(NodeId(2), None).unwrap();
     }
 }

@@ -609,7 +609,8 @@ fn open_audit(config: &Config, node: NodeId, peers: &PeerCheck) -> Result<Arc<Au
 /// Has a check of peers record whom it refuses.
 fn recording(allowed: Allowed, audit: Arc<Audit>) -> Allowed {
     Arc::new(move |peer, certificate| {
-        allowed(peer, certificate).inspect_err(|error| {
+        allowed(peer, certificate).inspect_err(|failure| {
+            let error = &failure.text;
             let actor = &match certificate.and_then(|it| it.operator.as_deref()) {
                 name if peer.roles.contains(&Role::Admin) => {
                     format!("operator/{}", name.unwrap_or(access::FIRST_OPERATOR))
@@ -738,8 +739,8 @@ async fn connect(
                     return Some(client);
                 }
                 Err(failure) => {
-                    measures.set_outage(Some(failure.to_string()));
                     tracing::warn!(%failure, "the cluster does not answer yet");
+                    measures.set_outage(Some(failure));
                 }
             },
             _ = stop.wait_for(|stop| *stop) => return None,

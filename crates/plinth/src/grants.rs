@@ -19,7 +19,7 @@ use plinth_node::certificates::membership::grant_id;
 use plinth_protocol::backup::archive::{ArchiveCommand, Grant, GrantLimits};
 use plinth_protocol::cluster::map::{ClusterMap, Feature};
 use plinth_protocol::meta::ClusterCommand;
-use plinth_protocol::{GROUP_SYSTEM, Role};
+use plinth_protocol::{FailureCause, GROUP_SYSTEM, Role};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -214,7 +214,7 @@ pub async fn connect(file: &Path, role: Role) -> Result<Client, Error> {
     let config = ClientConfig { connect_timeout: CONNECT_TIME_MAX, ..client.config().clone() };
     let client = Client::connect(config, link.clone()).await.map_err(|failure| {
         let revoked = format!("the grant of {} is revoked; {advice}", file.display());
-        match failure.text.contains("certificate is revoked") {
+        match failure.cause() == Some(FailureCause::CertificateRevoked) {
             true => Error::new(ErrorCode::CertificateRefused, revoked),
             false => failure.into(),
         }

@@ -179,11 +179,12 @@ fn parse_address(text: &str) -> Result<String, String> {
 /// token of another cluster are what is mistaken most.
 fn unanswered(meta: &str, failure: Failure) -> Failure {
     let text = &failure.text;
-    let hint = if text.contains("UnknownIssuer") {
+    let cause = failure.cause();
+    let hint = if cause == Some(FailureCause::UnknownAuthority) {
         "it is a node of another cluster than the one that made the token"
-    } else if text.contains("InvalidContentType") {
+    } else if cause == Some(FailureCause::NotTls) {
         "it is no socket between nodes: name the transport.listen of a metadata node, not its S3 or observability socket"
-    } else if text.contains("peer is no meta node") {
+    } else if cause == Some(FailureCause::CalleeLacksRole) {
         "it is a node of the cluster, but no metadata node"
     } else if failure.kind == FailureKind::Unavailable {
         "is a metadata node's process running there, and does a firewall let this machine through?"
@@ -409,21 +410,22 @@ mod tests {
 
     #[test]
     fn who_reaches_no_metadata_node_is_told_the_address_and_the_mistake() {
-        let told = |kind, text: &str| unanswered("m1:7000", Failure::new(kind, text)).text;
-        for (text, expected) in [
-            ("TLS: invalid peer certificate: UnknownIssuer", "another cluster"),
-            ("TLS: received corrupt message of type InvalidContentType", "transport.listen"),
-            ("TLS: unexpected error: peer is no meta node", "no metadata node"),
-            ("connection: Connection refused (os error 111)", "process running"),
+        let told = |kind, cause, text: &str| unanswered("m1:7000", Failure::new(kind, text).with_cause(cause)).text;
+        let text = "any words";
+        for (cause, expected) in [
+            (Some(FailureCause::UnknownAuthority), "another cluster"),
+            (Some(FailureCause::NotTls), "transport.listen"),
+            (Some(FailureCause::CalleeLacksRole), "no metadata node"),
+            (None, "process running"),
         ] {
-            let told = told(FailureKind::Unavailable, text);
+            let told = told(FailureKind::Unavailable, cause, text);
             assert!(
                 told.starts_with("m1:7000 does not admit") && told.contains(expected) && told.contains(text),
                 "{told}"
             );
         }
         let refusal = "the token is unknown, withdrawn or expired";
-        assert_eq!(told(FailureKind::Denied, refusal), refusal, "it answered");
+        assert_eq!(told(FailureKind::Denied, None, refusal), refusal, "it answered");
         for good in ["m1.example:7000", "10.0.0.1:7000", "[::1]:7000"] {
             assert_eq!(parse_address(good).as_deref(), Ok(good));
         }

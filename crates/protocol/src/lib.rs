@@ -35,5 +35,5 @@ pub mod usage;
 
 pub use hidden::Hidden;
 pub use plinth_wire::ids::*;
-pub use plinth_wire::rpc::{Failure, FailureKind, Method, Role};
+pub use plinth_wire::rpc::{Failure, FailureCause, FailureKind, Method, Role};
 pub use plinth_wire::{choice, frame, ids, numbered, record, rpc, storage, stripe, wire};

@@ -47,6 +47,7 @@ fn messages() -> Samples {
     samples::site_checks::samples(&mut samples);
     samples::table_checks::samples(&mut samples);
     samples::racks::samples(&mut samples);
+    samples::admin::causes(&mut samples);
     samples
 }
 

@@ -432,7 +432,7 @@ impl Driver {
             let _ = self.channel.poll_flush(cx)?;
             let Standing { callee, certificate, allowed, expires } = &self.standing;
             if let Err(why) = allowed(callee, certificate.as_ref()) {
-                return Err(TransportError::Identity(format!("{} is no longer allowed: {why}", callee.node)));
+                return Err(TransportError::Identity(format!("{} is no longer allowed: {}", callee.node, why.text)));
             }
             let expired = Instant::now() >= *expires;
             let mut state = self.shared.lock();

@@ -8,7 +8,7 @@
 use crate::authority::{NODE_VALIDITY_MAX, NodeCertificate};
 use crate::certificate::{CertificateFacts, Fingerprint, parse_certificates, refuse, verify_signed_by};
 use crate::cryptography::{SCHEMES, provider};
-use crate::error::TransportError;
+use crate::error::{LacksRole, TransportError};
 use crate::name::NodeName;
 use crate::rpc::Identity;
 use plinth_wire::{ClusterId, Incarnation, NodeId, Role};
@@ -230,7 +230,7 @@ impl ServerCertVerifier for NodeVerifier {
             return Err(rustls::Error::General(format!("peer belongs to cluster {}", name.cluster)));
         }
         if let Some(role) = self.role.filter(|role| !name.roles.contains(role)) {
-            return Err(rustls::Error::General(format!("peer is no {role} node")));
+            return Err(rustls::Error::Other(rustls::OtherError(Arc::new(LacksRole(role)))));
         }
         let any = self.any_node && *server_name == name_of(NodeId(0));
         if !any && *server_name != name_of(name.node) {

@@ -40,7 +40,7 @@ use bytes::Bytes;
 use plinth_memory::buffer::AlignedBuf;
 use plinth_memory::pool::BufferPool;
 use plinth_wire::wire::Wire;
-use plinth_wire::{ClusterId, Failure, FailureKind, Incarnation, Method, NodeId, numbered, record};
+use plinth_wire::{ClusterId, Failure, Incarnation, Method, NodeId, numbered, record};
 use std::sync::Arc;
 
 /// The version of the frame format that this code speaks.
@@ -277,8 +277,8 @@ impl OutFrame {
     }
 
     /// Makes a goodbye with its reason.
-    pub fn goodbye(kind: FailureKind, text: &str) -> Self {
-        Self::control(FrameKind::Goodbye, 0, Failure::new(kind, text).to_bytes())
+    pub fn goodbye(reason: &Failure) -> Self {
+        Self::control(FrameKind::Goodbye, 0, reason.to_bytes())
     }
 
     /// Makes the answer of a failed request.

@@ -289,7 +289,7 @@ impl TlsLink {
                     counters.handshakes_refused.fetch_add(1, Relaxed);
                     tracing::debug!(peer = %peer.node, address = %peer.address, %error, "cannot connect");
                     let text = format!("cannot connect to {} at {}: {error}", peer.node, peer.address);
-                    guard.outcome = Some(Err(Failure::new(FailureKind::Unavailable, text)));
+                    guard.outcome = Some(Err(Failure { text, ..error.to_failure(false) }));
                 }
             }
         });
@@ -557,7 +557,7 @@ async fn dial(peer: &Peer, dialler: Dialler) -> Result<(Connection, Driver), Tra
     let callee =
         Identity { cluster: answer.cluster, node: name.node, roles: name.roles, incarnation: answer.incarnation };
     if let Err(why) = allowed(&callee, certificate.as_ref()) {
-        return Err(TransportError::Identity(format!("{} is not allowed: {why}", callee.node)));
+        return Err(TransportError::Identity(format!("{} is not allowed: {}", callee.node, why.text)));
     }
     let left = lifetime(facts).min(credentials.lifetime());
     let expires = Instant::now() + left.saturating_sub(REPLACE_BEFORE_END.min(left / 4));

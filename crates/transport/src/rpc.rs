@@ -54,8 +54,8 @@ impl Identity {
 }
 
 /// Decides whether a peer may connect and stay connected, by what group 0 knows of it: the registry and the deny
-/// list. Says why not.
-pub type Allowed = Arc<dyn Fn(&Identity, Option<&CertificateFacts>) -> Result<(), String> + Send + Sync>;
+/// list. A refused caller is told the text and the cause of the failure.
+pub type Allowed = Arc<dyn Fn(&Identity, Option<&CertificateFacts>) -> Result<(), Failure> + Send + Sync>;
 
 /// Whom a call is for.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -19,7 +19,7 @@ use crate::tls_session::Session;
 use plinth_memory::budget::Budget;
 use plinth_memory::pool::BufferPool;
 use plinth_wire::wire::Wire;
-use plinth_wire::{ClusterId, FailureKind, Incarnation, NodeId};
+use plinth_wire::{ClusterId, Failure, FailureCause, Incarnation, NodeId};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
@@ -320,12 +320,16 @@ impl Endpoint {
         let checked =
             checked.and_then(|(caller, unauthenticated)| match (self.allowed)(&caller, certificate.as_ref()) {
                 Ok(()) => Ok((caller, unauthenticated)),
-                Err(why) => Err(refuse(format!("{} is not allowed: {why}", caller.node))),
+                Err(why) => {
+                    let text = format!("{} is not allowed: {}", caller.node, why.text);
+                    Err(TransportError::NotAdmitted(Failure { text, ..why }))
+                }
             });
         let (caller, unauthenticated) = match checked {
             Ok(checked) => checked,
             Err(error) => {
-                channel.send(OutFrame::goodbye(FailureKind::Denied, &error.to_string())).await?;
+                let cause = error.cause().unwrap_or(FailureCause::NotAdmitted);
+                channel.send(OutFrame::goodbye(&Failure::denied(cause, error.to_string()))).await?;
                 channel.close();
                 return Err(error);
             }

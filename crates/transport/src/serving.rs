@@ -337,7 +337,7 @@ impl Serving {
         }
         if closing && !self.said_goodbye {
             self.said_goodbye = true;
-            let goodbye = OutFrame::goodbye(FailureKind::Unavailable, "node is shutting down");
+            let goodbye = OutFrame::goodbye(&Failure::new(FailureKind::Unavailable, "node is shutting down"));
             self.answers.push_back((goodbye, 0));
         }
         Ok(any)
@@ -369,7 +369,9 @@ impl Serving {
             ticked?;
             // A ping that was pushed leaves at once.
             let _ = self.channel.poll_flush(cx)?;
-            if let Err(why) = (self.terms.allowed)(&self.terms.caller, self.terms.certificate.as_deref()) {
+            if let Err(Failure { text: why, .. }) =
+                (self.terms.allowed)(&self.terms.caller, self.terms.certificate.as_deref())
+            {
                 let text = format!("{} is no longer allowed: {why}", self.terms.caller.node);
                 tracing::warn!(caller = %self.terms.caller.node, why, "connection closed: the caller is no longer allowed");
                 return Err(TransportError::Identity(text));

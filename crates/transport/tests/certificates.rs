@@ -8,7 +8,7 @@ use plinth_transport::{
     Allowed, Authority, Call, Credentials, Identity, Link, NodeCertificate, NodeName, Request, Response, Server,
     ServerConfig, Service, TlsLink, call_joining,
 };
-use plinth_wire::{FailureKind, Incarnation, Method, NodeId, Role};
+use plinth_wire::{Failure, FailureKind, Incarnation, Method, NodeId, Role};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
@@ -74,7 +74,11 @@ async fn a_certificate_that_names_no_incarnation_leaves_it_to_the_registry() {
             certificate.map(|facts| (facts.serial, facts.incarnation)),
             Some((0x4141 * (u128::MAX / 0xffff), None))
         );
-        if caller.incarnation == Incarnation(2) { Ok(()) } else { Err("the registry knows i2".into()) }
+        if caller.incarnation == Incarnation(2) {
+            Ok(())
+        } else {
+            Err(Failure::new(FailureKind::Denied, "the registry knows i2"))
+        }
     });
     let server = Server::bind("127.0.0.1:0", config, echo()).await.unwrap();
     let old = || certificate_without_incarnation(&cluster.authority, 2, Role::Gateway);
@@ -183,7 +187,7 @@ async fn a_callee_that_is_denied_is_left_and_not_called_again() {
     let list = denied.clone();
     let allowed: Allowed = Arc::new(move |callee, certificate| {
         assert!(callee.roles == [Role::Meta, Role::Storage] && certificate.is_some());
-        if list.load(SeqCst) { Err("denied by an operator".into()) } else { Ok(()) }
+        if list.load(SeqCst) { Err(Failure::new(FailureKind::Denied, "denied by an operator")) } else { Ok(()) }
     });
     link.set_allowed(allowed);
     link.call(&peer, call(Method::Meta, "", vec![])).await.unwrap();

@@ -7,7 +7,7 @@ use plinth_transport::{
     Authority, Credentials, Fingerprint, Identity, Link, NodeCertificate, NodeKey, Peer, Request, Response, Server,
     ServerConfig, Service, TlsLink, call_joining,
 };
-use plinth_wire::{ClusterId, FailureKind, Incarnation, Method, NodeId, Role};
+use plinth_wire::{ClusterId, Failure, FailureCause, FailureKind, Incarnation, Method, NodeId, Role};
 use std::io::{Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -290,13 +290,14 @@ async fn denied_node_is_refused_and_put_out() {
     let mut config = ServerConfig::new(cluster.credentials(&identity(1, &[Role::Meta])));
     config.allowed = Arc::new(move |caller, _| match caller.node != NodeId(2) || !list.load(SeqCst) {
         true => Ok(()),
-        false => Err("denied by an operator".into()),
+        false => Err(Failure::denied(FailureCause::NodeDenied, "in any words")),
     });
     let server = Server::bind("127.0.0.1:0", config, echo()).await.unwrap();
     let (peer, link) = (peer(1, &server), cluster.link(2));
     let failure = link.call(&peer, call(Method::Meta, "", vec![])).await.unwrap_err();
     assert_eq!(failure.kind, FailureKind::Unavailable);
     assert!(failure.text.contains("not allowed"), "{failure}");
+    assert_eq!(failure.cause(), Some(FailureCause::NodeDenied));
     cluster.link(3).call(&peer, call(Method::Meta, "", vec![])).await.unwrap();
     denied.store(false, SeqCst);
     let link = cluster.link(2);

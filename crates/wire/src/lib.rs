@@ -18,4 +18,4 @@ pub mod stripe;
 pub mod wire;
 
 pub use ids::*;
-pub use rpc::{Failure, FailureKind, Method, Role};
+pub use rpc::{Failure, FailureCause, FailureKind, Method, Role};

@@ -128,6 +128,53 @@ numbered! {
     }
 }
 
+numbered! {
+    /// The cause of a failure, where a caller must know more than its kind. Callers branch on this, never on the text.
+    pub enum FailureCause {
+        /// The callee does not admit the caller, for a reason that has no cause of its own.
+        NotAdmitted = 1,
+        /// The caller's certificate is revoked, alone or with its CA.
+        CertificateRevoked = 2,
+        /// The operator who holds the caller's certificate is revoked.
+        OperatorRevoked = 3,
+        /// The operator must sign in with a second factor.
+        SecondFactorNeeded = 4,
+        /// The operator's name, key, term or role does not admit the request.
+        OperatorRefused = 5,
+        /// An operator has put the calling node on the deny list.
+        NodeDenied = 6,
+        /// The caller's certificate has expired.
+        CallerExpired = 7,
+        /// The callee's certificate has expired.
+        CalleeExpired = 8,
+        /// One side does not know the other's CA.
+        UnknownAuthority = 9,
+        /// The callee does not speak TLS.
+        NotTls = 10,
+        /// The callee lacks the role that the caller requires.
+        CalleeLacksRole = 11,
+        /// The reader of a message does not know one of its variants: the writer is newer.
+        UnknownVariant = 12,
+        /// The calling voter must not vote under its id.
+        CallingVoterRefused = 13,
+        /// The called voter does not have the log that the caller knows.
+        CalledVoterRefused = 14,
+    }
+}
+
+/// The phrases that stand for a cause in the failures of releases up to 0.4.0, which send none. The first match counts.
+const RELEASED_PHRASES: [(FailureKind, &str, FailureCause); 9] = [
+    (FailureKind::Denied, "revoked with the operator", FailureCause::OperatorRevoked),
+    (FailureKind::Denied, "needs a second factor", FailureCause::SecondFactorNeeded),
+    (FailureKind::Denied, "certificate is revoked", FailureCause::CertificateRevoked),
+    (FailureKind::Denied, "denied by an operator", FailureCause::NodeDenied),
+    (FailureKind::Denied, "the operator ", FailureCause::OperatorRefused),
+    (FailureKind::Denied, "no operator ", FailureCause::OperatorRefused),
+    (FailureKind::Denied, "console acts", FailureCause::OperatorRefused),
+    (FailureKind::Denied, "no console", FailureCause::OperatorRefused),
+    (FailureKind::Invalid, "unknown variant", FailureCause::UnknownVariant),
+];
+
 record! {
     /// The failure of a request, in its wire form.
     pub struct Failure {
@@ -137,13 +184,42 @@ record! {
         4 -> leader: Option<NodeId>,
         /// Where the leader is: the caller's map may be older than the leader.
         5 -> leader_address: Option<String>,
+        /// Read it with [`Failure::cause`]. It is a bare number, so that a newer release's cause does not make the
+        /// failure unreadable.
+        6 -> cause_number: Option<u8>,
     }
 }
 
 impl Failure {
     /// Makes a failure without delay or leader.
     pub fn new(kind: FailureKind, text: impl Into<String>) -> Self {
-        Failure { kind, text: text.into(), retry_after_ms: None, leader: None, leader_address: None }
+        Failure {
+            kind,
+            text: text.into(),
+            retry_after_ms: None,
+            leader: None,
+            leader_address: None,
+            cause_number: None,
+        }
+    }
+
+    /// Makes the failure of a caller that is refused for this cause.
+    pub fn denied(cause: FailureCause, text: impl Into<String>) -> Self {
+        Failure::new(FailureKind::Denied, text).with_cause(Some(cause))
+    }
+
+    /// Sets the cause.
+    pub fn with_cause(self, cause: Option<FailureCause>) -> Self {
+        Failure { cause_number: cause.map(|cause| cause as u8), ..self }
+    }
+
+    /// Returns the cause, if there is one that this release knows. The text counts only where no cause was sent.
+    pub fn cause(&self) -> Option<FailureCause> {
+        if let Some(number) = self.cause_number {
+            return FailureCause::try_from(number).ok();
+        }
+        let phrase = RELEASED_PHRASES.iter().find(|(kind, phrase, _)| *kind == self.kind && self.text.contains(phrase));
+        phrase.map(|(.., cause)| *cause)
     }
 }
 
@@ -155,6 +231,51 @@ impl fmt::Display for Failure {
 impl std::error::Error for Failure {}
 impl From<WireError> for Failure {
     fn from(error: WireError) -> Self {
-        Failure::new(FailureKind::Invalid, error.to_string())
+        let cause = matches!(error, WireError::UnknownVariant(_)).then_some(FailureCause::UnknownVariant);
+        Failure::new(FailureKind::Invalid, error.to_string()).with_cause(cause)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::Wire;
+
+    fn received(failure: &Failure) -> Option<FailureCause> {
+        Failure::decode(&failure.to_wire()).unwrap().cause()
+    }
+
+    #[test]
+    fn a_cause_does_not_depend_on_the_wording() {
+        for &cause in FailureCause::ALL {
+            for text in ["other words", "its certificate is revoked"] {
+                assert_eq!(received(&Failure::denied(cause, text)), Some(cause));
+            }
+        }
+    }
+
+    #[test]
+    fn the_cause_of_a_newer_release_is_read_as_none() {
+        let newer = Failure { cause_number: Some(200), ..Failure::new(FailureKind::Denied, "denied by an operator") };
+        assert_eq!(received(&newer), None);
+    }
+
+    #[test]
+    fn the_failures_of_older_releases_are_known_by_their_phrases() {
+        for (text, cause) in [
+            ("its certificate is revoked with the operator an", Some(FailureCause::OperatorRevoked)),
+            ("its certificate is revoked with the CA that has signed it", Some(FailureCause::CertificateRevoked)),
+            ("the operator an needs a second factor now", Some(FailureCause::SecondFactorNeeded)),
+            ("the term of the operator an has ended", Some(FailureCause::OperatorRefused)),
+            ("identity: n9 is not allowed: denied by an operator", Some(FailureCause::NodeDenied)),
+            ("it is retired", None),
+        ] {
+            assert_eq!(received(&Failure::new(FailureKind::Denied, text)), cause, "{text}");
+            assert_eq!(received(&Failure::new(FailureKind::NotFound, text)), None, "{text}");
+        }
+        assert_eq!(
+            Failure::new(FailureKind::Invalid, "unknown variant 21").cause(),
+            Some(FailureCause::UnknownVariant)
+        );
     }
 }

@@ -5,6 +5,7 @@ use crate::operator::Operator;
 use crate::operator::look::Look;
 use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_diagnostics::inspection::facts::answer_bytes_max;
+use plinth_protocol::FailureCause;
 use plinth_protocol::cluster::inspection::Inspection;
 use plinth_protocol::cluster::map::{NodeRecord, State};
 use plinth_protocol::meta::AdminRequest;
@@ -57,10 +58,10 @@ impl Operator {
                 Err(unknown("its answer is longer than was asked for".into()))
             }
             Ok(reply) => serde_json::from_slice(&reply.payload).map_err(|error| unknown(error.to_string())),
-            Err(error) if error.code == ErrorCode::Invalid && error.text.contains("unknown variant") => {
+            Err(failure) if failure.cause() == Some(FailureCause::UnknownVariant) => {
                 Err(unknown("it runs a version from before feature level 10".into()))
             }
-            Err(error) => Err(error),
+            Err(failure) => Err(failure.into()),
         }
     }
 

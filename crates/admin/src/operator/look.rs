@@ -12,8 +12,9 @@ use plinth_diagnostics::health::verdict::{Answers, Collected};
 use plinth_protocol::cluster::map::{ClusterMap, NodeRecord};
 use plinth_protocol::meta::{AdminReply, AdminRequest, JobRow, NodeReport, Query, Reply, RestoreRow, ShardStat};
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{Epoch, Failure, FailureKind, GroupId, Method, NodeId, Role};
+use plinth_protocol::{Epoch, Failure, FailureCause, FailureKind, GroupId, Method, NodeId, Role};
 use plinth_transport::{Call, Peer};
+use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -147,7 +148,7 @@ impl Operator {
                 self.ask_missing(&map, &mut answers).await;
                 return Ok(Look::new(map, true, answers, self.demo));
             }
-            let Some(map) = seen.map else { return Err(nobody(&self.bootstrap, &seen.answers)) };
+            let Some(map) = seen.map else { return Err(nobody(&self.bootstrap, &seen.failures)) };
             let look = Look::new(map, false, seen.answers, self.demo);
             // A majority that answers will have a leader in a moment.
             if !majority_answers(&look) || Instant::now() >= until {
@@ -245,13 +246,16 @@ impl Operator {
     /// Asks the configured metadata nodes, and then all nodes of the newest map that they know.
     async fn ask_around(&self) -> Seen {
         let asked = self.bootstrap.iter().map(|peer| self.report(peer.clone(), Epoch(0)));
-        let mut answers: Answers = futures_util::future::join_all(asked).await.into_iter().collect();
+        let reports = futures_util::future::join_all(asked).await;
+        let failures =
+            reports.iter().filter_map(|(node, report)| Some((*node, report.as_ref().err()?.clone()))).collect();
+        let mut answers: Answers = reports.into_iter().map(as_answer).collect();
         let maps = answers.values_mut().flatten().filter_map(|report| report.map.take());
         let map = maps.max_by_key(|map| map.epoch);
         if let Some(map) = &map {
             self.ask_missing(map, &mut answers).await;
         }
-        Seen { map, answers }
+        Seen { map, answers, failures }
     }
 
     /// Asks the nodes of a map that have not been asked yet. Nodes of a demo have no sockets, but for the metadata's.
@@ -262,26 +266,26 @@ impl Operator {
             let peer = Peer { node: node.node, incarnation: Some(node.incarnation), address: node.address.clone() };
             self.report(peer, map.epoch)
         });
-        answers.extend(futures_util::future::join_all(asked).await);
+        answers.extend(futures_util::future::join_all(asked).await.into_iter().map(as_answer));
     }
 
-    async fn report(&self, peer: Peer, known: Epoch) -> (NodeId, Result<NodeReport, String>) {
+    async fn report(&self, peer: Peer, known: Epoch) -> (NodeId, Result<NodeReport, Failure>) {
         let answer = match self.ask_peer(&peer, &AdminRequest::Report(known), ANSWER_TIME_MAX).await {
             Ok(AdminReply::Report(report)) => Ok(*report),
-            Ok(_) => Err("unexpected answer".to_owned()),
+            Ok(_) => Err(Failure::new(FailureKind::Internal, "unexpected answer")),
             // A node of an older version knows its groups and no more.
             Err(failure) if failure.kind == FailureKind::Invalid => self.old_report(&peer).await,
-            Err(failure) => Err(plainly(&failure.text, &peer)),
+            Err(failure) => Err(failure),
         };
-        (peer.node, answer)
+        (peer.node, answer.map_err(|failure| Failure { text: plainly(&failure.text, &peer), ..failure }))
     }
 
-    async fn old_report(&self, peer: &Peer) -> Result<NodeReport, String> {
+    async fn old_report(&self, peer: &Peer) -> Result<NodeReport, Failure> {
         let raft = match self.ask_peer(peer, &AdminRequest::RaftStatus, ANSWER_TIME_MAX).await {
             Ok(AdminReply::RaftStatus(raft)) => Some(raft),
             // It answers, and is no metadata node.
             Ok(_) | Err(Failure { kind: FailureKind::Unavailable, .. }) => None,
-            Err(failure) => return Err(plainly(&failure.text, peer)),
+            Err(failure) => return Err(failure),
         };
         let (voters, refused_by, reasons) = (vec![], vec![], vec![]);
         Ok(NodeReport {
@@ -307,6 +311,13 @@ impl Operator {
 struct Seen {
     map: Option<ClusterMap>,
     answers: Answers,
+    /// Why metadata nodes of the profile gave no report.
+    failures: BTreeMap<NodeId, Failure>,
+}
+
+/// Keeps only the text of a failure, which is all that the verdict shows.
+fn as_answer((node, report): (NodeId, Result<NodeReport, Failure>)) -> (NodeId, Result<NodeReport, String>) {
+    (node, report.map_err(|failure| failure.text))
 }
 
 fn majority_answers(look: &Look) -> bool {
@@ -331,52 +342,49 @@ fn plainly(text: &str, peer: &Peer) -> String {
 }
 
 /// Says why no map was found: what each node of the profile answered, and what helps.
-fn nobody(bootstrap: &[Peer], answers: &Answers) -> Error {
+fn nobody(bootstrap: &[Peer], failures: &BTreeMap<NodeId, Failure>) -> Error {
     if bootstrap.is_empty() {
         return Error::new(ErrorCode::NoNodeNamed, "the profile names no metadata node");
     }
-    let said = |peer: &Peer| match answers.get(&peer.node) {
-        Some(Err(why)) => why.clone(),
-        _ => format!("{} answers, but knows no cluster yet", peer.address),
+    let said = |peer: &Peer| match failures.get(&peer.node) {
+        Some(failure) => failure.text.clone(),
+        None => format!("{} answers, but knows no cluster yet", peer.address),
     };
     let said: Vec<String> = bootstrap.iter().map(said).collect();
-    let silent: Vec<&String> = answers.values().filter_map(|answer| answer.as_ref().err()).collect();
-    let all_say = |words: &str| !silent.is_empty() && silent.iter().all(|why| why.contains(words));
-    for (words, text) in [
+    let any_has = |cause| failures.values().any(|failure| failure.cause() == Some(cause));
+    let all_have = |cause| !failures.is_empty() && failures.values().all(|failure| failure.cause() == Some(cause));
+    for (cause, text) in [
         (
-            "revoked with the operator",
+            FailureCause::OperatorRevoked,
             "you are revoked as an operator. A security officer can add you under a new name: plinth access add",
         ),
-        ("needs a second factor", "you need a second factor now: plinth login NAME --console URL --ca FILE"),
+        (FailureCause::SecondFactorNeeded, "you need a second factor now: plinth login NAME --console URL --ca FILE"),
     ] {
-        if silent.iter().any(|why| why.contains(words)) {
+        if any_has(cause) {
             return Error::new(ErrorCode::CertificateRefused, text);
         }
     }
-    let (code, remedy) = if silent.iter().any(|why| why.contains("certificate is revoked")) {
+    let (code, remedy) = if any_has(FailureCause::CertificateRevoked) {
         let remedy = "This profile's certificate is revoked: have another operator run plinth cert operator NAME --dir DIR, \
              or with roles plinth access add";
         (ErrorCode::CertificateRefused, remedy)
-    } else if silent
-        .iter()
-        .any(|why| ["the operator ", "no operator ", "console acts", "no console"].iter().any(|it| why.contains(it)))
-    {
+    } else if any_has(FailureCause::OperatorRefused) {
         (ErrorCode::CertificateRefused, "A security officer gives roles and terms: plinth access add")
-    } else if all_say("received fatal alert: CertificateExpired") {
+    } else if all_have(FailureCause::CallerExpired) {
         let remedy = "This profile's certificate has ended. On a metadata node: plinth cert reissue --config ITS_PLINTH_TOML \
                       --node FOLDER_OF_THE_PROFILE";
         (ErrorCode::CertificateRefused, remedy)
-    } else if all_say("certificate expired") {
+    } else if all_have(FailureCause::CalleeExpired) {
         let remedy = "The metadata nodes' certificates have ended. On one of them: plinth cert reissue --config \
                       ITS_PLINTH_TOML --node FOLDER [--node FOLDER]..., with each node's folder";
         (ErrorCode::CertificatesEnded, remedy)
-    } else if silent.iter().any(|why| why.contains("UnknownIssuer") || why.contains("alert: UnknownCA")) {
+    } else if any_has(FailureCause::UnknownAuthority) {
         let remedy = "What answers there is of another cluster than this profile, or its CA was replaced: then sign in again, \
                       or run plinth cert reissue on a metadata node";
         (ErrorCode::CertificateRefused, remedy)
-    } else if silent.is_empty() {
+    } else if failures.is_empty() {
         (ErrorCode::Unreachable, "The cluster has not been founded: start a majority of its metadata nodes")
-    } else if silent.len() < bootstrap.len() {
+    } else if failures.len() < bootstrap.len() {
         (ErrorCode::Unreachable, "A majority of the metadata nodes must run: start those that are missing")
     } else {
         (ErrorCode::Unreachable, "Are their processes running?")
@@ -408,27 +416,19 @@ mod tests {
         Peer { node: NodeId(id), incarnation: None, address: format!("host{id}:1") }
     }
 
-    fn refused(id: u64, why: &str) -> (NodeId, Result<NodeReport, String>) {
-        let text = format!("cannot connect to n{id} at host{id}:1: {why}");
-        (NodeId(id), Err(plainly(&text, &peer(id))))
+    fn refused(id: u64, why: &str, cause: Option<FailureCause>) -> (NodeId, Failure) {
+        let text = plainly(&format!("cannot connect to n{id} at host{id}:1: {why}"), &peer(id));
+        (NodeId(id), Failure::new(FailureKind::Unavailable, text).with_cause(cause))
+    }
+
+    fn told(why: &str, cause: Option<FailureCause>) -> Error {
+        nobody(&[peer(3), peer(4)], &BTreeMap::from([refused(3, why, cause), refused(4, why, cause)]))
     }
 
     #[test]
     fn an_operator_who_reaches_nobody_is_told_why_and_what_helps() {
-        let (voters, refused_by, reasons) = (vec![], vec![], vec![]);
-        let report = NodeReport {
-            node: NodeId(3),
-            map: None,
-            raft: None,
-            voters,
-            refused_by,
-            reasons,
-            repaired: None,
-            pace: None,
-            kms: None,
-        };
         let gone = "connection: Connection refused (os error 111)";
-        let first = nobody(&[peer(3), peer(4)], &Answers::from([(NodeId(3), Ok(report)), refused(4, gone)]));
+        let first = nobody(&[peer(3), peer(4)], &BTreeMap::from([refused(4, gone, None)]));
         assert_eq!(first.code, ErrorCode::Unreachable);
         assert_eq!(
             first.text,
@@ -436,15 +436,24 @@ mod tests {
              host4:1: Connection refused (os error 111). A majority of the metadata nodes must run: start those that are \
              missing"
         );
-        let told = |why: &str| nobody(&[peer(3), peer(4)], &Answers::from([refused(3, why), refused(4, why)]));
-        assert!(told(gone).text.ends_with("Are their processes running?"));
-        let revoked = told("closed by peer: Denied: identity: n9 is not allowed: its certificate is revoked");
-        assert_eq!(revoked.exit(), Exit::Denied);
-        assert!(revoked.text.contains("plinth cert operator") && !revoked.text.contains("running?"), "{revoked}");
-        let ended = told("TLS: received fatal alert: CertificateExpired");
-        assert!(ended.text.contains("--node FOLDER_OF_THE_PROFILE"), "{ended}");
-        let dark = told("TLS: invalid peer certificate: certificate expired: verification time 1 (UNIX), but …");
-        assert!(dark.text.contains("plinth cert reissue --config") && dark.exit() == Exit::Unreachable, "{dark}");
-        assert!(told("TLS: invalid peer certificate: UnknownIssuer").text.contains("another cluster"));
+        assert!(told(gone, None).text.ends_with("Are their processes running?"));
+    }
+
+    #[test]
+    fn the_exit_code_and_the_remedy_follow_the_cause_and_not_the_wording() {
+        for (cause, exit, remedy) in [
+            (FailureCause::OperatorRevoked, Exit::Denied, "under a new name"),
+            (FailureCause::SecondFactorNeeded, Exit::Denied, "plinth login"),
+            (FailureCause::CertificateRevoked, Exit::Denied, "plinth cert operator"),
+            (FailureCause::OperatorRefused, Exit::Denied, "plinth access add"),
+            (FailureCause::CallerExpired, Exit::Denied, "--node FOLDER_OF_THE_PROFILE"),
+            (FailureCause::CalleeExpired, Exit::Unreachable, "plinth cert reissue --config"),
+            (FailureCause::UnknownAuthority, Exit::Denied, "another cluster"),
+        ] {
+            let error = told("any words", Some(cause));
+            assert_eq!(error.exit(), exit, "{error}");
+            assert!(error.text.contains(remedy) && !error.text.contains("running?"), "{error}");
+        }
+        assert_eq!(told("the operator may be asleep", None).exit(), Exit::Unreachable);
     }
 }

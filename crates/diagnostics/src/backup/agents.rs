@@ -5,7 +5,7 @@ use crate::answer::Time;
 use crate::metrics::gauge;
 use crate::wording::{bytes_text, time_text};
 use plinth_client::Client;
-use plinth_protocol::backup::archive::{Attempts, GrantRow, Grants, Setback};
+use plinth_protocol::backup::archive::{Attempts, BACKUP_INCOMPLETE, GrantRow, Grants, Setback};
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::{Failure, GROUP_SYSTEM, HybridTime, Role};
 use prometheus::proto::MetricFamily;
@@ -164,7 +164,7 @@ impl Agent {
         }
         if let Some(Setback { at, reason }) = &row.backups.failed {
             // An incremental backup lacks what the one before it does, also after a repair.
-            let command = if reason.starts_with("it lacks") { "create --full" } else { "create" };
+            let command = if reason.starts_with(BACKUP_INCOMPLETE) { "create --full" } else { "create" };
             warn("B802", format!("the last backup of {name} has failed on {}: {reason}", date(*at)), command);
         }
         if let Some(Setback { at, reason }) = &self.dropped {

@@ -526,15 +526,14 @@ impl Votes {
             );
             found.warn("M114", text, collected.command("clock confirm"));
         }
-        let conditions: Vec<_> = conditions(collected).filter(|(node, ..)| !self.absent.contains_key(node)).collect();
+        let conditions: Vec<_> = conditions(collected).filter(|it| !self.absent.contains_key(&it.node)).collect();
         // Growth goes on as long as the leader and a majority have room.
-        let short = conditions.iter().filter(|(_, why, _)| why.contains("no room"));
-        let refused =
-            short.clone().any(|(_, _, leads)| *leads) || short.count() > voters - (voters / 2 + 1).min(voters);
-        for (node, why, _) in conditions {
+        let short = conditions.iter().filter(|it| it.lacks_room);
+        let refused = short.clone().any(|it| it.leads) || short.count() > voters - (voters / 2 + 1).min(voters);
+        for Condition { node, why, lacks_room, .. } in conditions {
             let name = collected.name(node);
             let text = format!("node {name}: {why}");
-            match why.contains("no room") {
+            match lacks_room {
                 true if refused => found.critical("M105", text, make_room(&name), Stops::Writes),
                 true => found.warn("M105", text, make_room(&name)),
                 false => found.warn("M105", text, collected.command("raft status")),
@@ -652,18 +651,26 @@ fn absence(collected: &Collected<'_>, voter: NodeId) -> Option<Absence> {
     None
 }
 
-/// Returns what is not as it should be with replicas that take part, once for each node, and whether it leads such a
-/// group.
-fn conditions<'a>(collected: &Collected<'a>) -> impl Iterator<Item = (NodeId, &'a str, bool)> {
-    let mut told: BTreeMap<(NodeId, &str), bool> = BTreeMap::new();
+/// A condition that a node reports for one or more of its replicas.
+struct Condition<'a> {
+    node: NodeId,
+    why: &'a str,
+    lacks_room: bool,
+    /// Whether the node leads one of those groups.
+    leads: bool,
+}
+
+/// Returns the conditions of all replicas, each once for its node.
+fn conditions<'a>(collected: &Collected<'a>) -> impl Iterator<Item = Condition<'a>> {
+    let mut told: BTreeMap<(NodeId, &str, bool), bool> = BTreeMap::new();
     for (node, report) in collected.answers.iter().filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?))) {
         for group in report.raft.iter().flat_map(|raft| &raft.groups) {
             if let Some(why) = &group.condition {
-                *told.entry((node, why.as_str())).or_default() |= group.leader == Some(node);
+                *told.entry((node, why.as_str(), group.lacks_room())).or_default() |= group.leader == Some(node);
             }
         }
     }
-    told.into_iter().map(|((node, why), leads)| (node, why, leads))
+    told.into_iter().map(|((node, why, lacks_room), leads)| Condition { node, why, lacks_room, leads })
 }
 
 fn sight(report: &NodeReport, voter: NodeId) -> Option<&VoterSight> {

@@ -171,9 +171,7 @@ impl MetaNode {
             }
             let voter_registry = &self.inner.voter_registry;
             voter_registry.admit(&header.from)?;
-            voter_registry
-                .check_addressee(header.expected)
-                .inspect_err(|failure| voter_registry.note_failure(from, failure))?;
+            voter_registry.check_addressee(from, header.expected)?;
             voter_registry.note_standing(from, header.refused.as_deref());
             voter_registry.note_level(from, header.level);
             if let Some(address) = &header.address {

@@ -276,6 +276,7 @@ impl RaftGroup {
             matched: matched.map(|(node, id)| (NodeId(*node), id.as_ref().map_or(0, |id| id.index))).collect(),
             stopped,
             condition: None,
+            is_shortage: None,
         }
     }
 

@@ -104,6 +104,7 @@ fn full_file_system_refuses_growth_takes_deletes_and_resumes_by_itself() {
         for node in cluster.running() {
             let told = until(|| async { cluster.status(node, SHARD).await?.condition }).await;
             assert!(told.is_some_and(|text| text.contains("no room")), "{node} tells");
+            assert_eq!(cluster.status(node, SHARD).await.unwrap().is_shortage, Some(true));
             assert_eq!(cluster.status(node, SHARD).await.unwrap().stopped, None, "it takes part all the while");
         }
         disks.iter().for_each(SmallDisk::empty);

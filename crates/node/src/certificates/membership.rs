@@ -326,7 +326,7 @@ impl Admission {
     ) -> Result<Duration, Failure> {
         let (map, now_ms) = (self.map(deadline).await?, self.client.now().millis());
         let security = map.security();
-        plinth_state::access::roles::check_holder(security, name, &key_of(csr)?).map_err(|why| denied(&why))?;
+        plinth_state::access::roles::check_holder(security, name, &key_of(csr)?)?;
         let Some(row) = security.operator(name) else { return Ok(wanted) };
         let asker = asker.and_then(|actor| actor.details.as_deref());
         let holder = asker.and_then(|it| security.operator(it.certified.as_deref()?));

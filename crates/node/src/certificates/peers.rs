@@ -12,7 +12,7 @@ use plinth_protocol::access::{FIRST_OPERATOR, Security};
 use plinth_protocol::cluster::map::{ClusterMap, State};
 use plinth_protocol::meta::OPERATOR_NODE_MIN;
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{Failure, FailureKind, NodeId, Role};
+use plinth_protocol::{Failure, FailureCause, FailureKind, NodeId, Role};
 use plinth_state::access::roles::{check_holder, lasts_as_a_sign_in};
 use plinth_transport::certificate::{CertificateFacts, Issuers};
 use plinth_transport::{Allowed, Identity};
@@ -22,9 +22,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{SetOnce, watch};
 use tokio::time::Instant;
-
-/// What a denied node is told.
-pub const DENIED: &str = "denied by an operator";
 
 /// Name of the file in the node's data folder: one `node <id>`, `certificate <serial, hexadecimal>` or
 /// `security <wire form, Base64>` a line.
@@ -91,14 +88,14 @@ impl Denied {
             .collect()
     }
 
-    fn judge(&self, peer: &Identity, certificate: Option<&CertificateFacts>) -> Result<(), String> {
+    fn judge(&self, peer: &Identity, certificate: Option<&CertificateFacts>) -> Result<(), Failure> {
         let Some(certificate) = certificate else { return Ok(()) };
         if self.certificates.contains(&certificate.serial) {
-            return Err("its certificate is revoked".into());
+            return Err(revoked());
         }
         judge_issuers(&self.security, certificate)?;
         judge_operator(&self.security, peer, certificate)?;
-        if self.nodes.contains(&peer.node.0) { Err(DENIED.into()) } else { Ok(()) }
+        if self.nodes.contains(&peer.node.0) { Err(denied_node()) } else { Ok(()) }
     }
 }
 
@@ -149,7 +146,7 @@ impl PeerCheck {
                 })?
             }
         };
-        judge(&client.map(), peer, certificate).map_err(|why| Failure::new(FailureKind::Denied, why))
+        judge(&client.map(), peer, certificate)
     }
 
     /// Takes the client that keeps the map fresh.
@@ -187,17 +184,32 @@ pub(crate) fn is_outside(roles: &[Role]) -> bool {
     matches!(roles, [Role::Admin | Role::Backup | Role::Restore])
 }
 
+fn revoked() -> Failure {
+    Failure::denied(FailureCause::CertificateRevoked, "its certificate is revoked")
+}
+
+fn denied_node() -> Failure {
+    Failure::denied(FailureCause::NodeDenied, "denied by an operator")
+}
+
+fn not_admitted(text: impl Into<String>) -> Failure {
+    Failure::denied(FailureCause::NotAdmitted, text)
+}
+
 /// Says why the CAs of a certificate are not believed.
-fn judge_issuers(security: &Security, certificate: &CertificateFacts) -> Result<(), String> {
+fn judge_issuers(security: &Security, certificate: &CertificateFacts) -> Result<(), Failure> {
     let Issuers { root, serials } = &certificate.issuers;
     match security.authorities.as_ref().is_some_and(|all| all.refuses(root.map(|root| root.0), serials)) {
-        true => Err("its certificate is revoked with the CA that has signed it".into()),
+        true => Err(Failure::denied(
+            FailureCause::CertificateRevoked,
+            "its certificate is revoked with the CA that has signed it",
+        )),
         false => Ok(()),
     }
 }
 
 /// Says why the holder of an operator's certificate is not spoken with.
-fn judge_operator(security: &Security, peer: &Identity, certificate: &CertificateFacts) -> Result<(), String> {
+fn judge_operator(security: &Security, peer: &Identity, certificate: &CertificateFacts) -> Result<(), Failure> {
     let name = certificate.operator.as_deref().unwrap_or(FIRST_OPERATOR);
     if !peer.roles.contains(&Role::Admin) {
         return Ok(());
@@ -205,17 +217,18 @@ fn judge_operator(security: &Security, peer: &Identity, certificate: &Certificat
     check_holder(security, name, &certificate.public_key.0)?;
     let signs_in = security.is_strict && security.operator(name).is_some_and(|row| row.needs_login);
     if signs_in && !lasts_as_a_sign_in(certificate.valid_from_s, certificate.valid_until_s) {
-        return Err(format!("the operator {name} needs a second factor now"));
+        let text = format!("the operator {name} needs a second factor now");
+        return Err(Failure::denied(FailureCause::SecondFactorNeeded, text));
     }
     Ok(())
 }
 
 /// Says why a peer is not spoken with.
-fn judge(map: &ClusterMap, peer: &Identity, certificate: Option<&CertificateFacts>) -> Result<(), String> {
+fn judge(map: &ClusterMap, peer: &Identity, certificate: Option<&CertificateFacts>) -> Result<(), Failure> {
     // Without certificate it may ask for admission and nothing else.
     let Some(certificate) = certificate else { return Ok(()) };
     if map.revoked_certificates.contains(&certificate.serial) {
-        return Err("its certificate is revoked".into());
+        return Err(revoked());
     }
     judge_issuers(map.security(), certificate)?;
     if peer.node >= NodeId(OPERATOR_NODE_MIN) || is_outside(&peer.roles) {
@@ -223,27 +236,27 @@ fn judge(map: &ClusterMap, peer: &Identity, certificate: Option<&CertificateFact
         return if is_operator {
             judge_operator(map.security(), peer, certificate)
         } else {
-            Err("an operator is no node".into())
+            Err(not_admitted("an operator is no node"))
         };
     }
     if map.denied_nodes.contains(&peer.node) {
-        return Err(DENIED.into());
+        return Err(denied_node());
     }
     // A node that joined after this map was taken: the authority wrote its certificate down.
     let Some(record) = map.node(peer.node) else { return Ok(()) };
     if record.state == State::Retired {
-        return Err("it is retired".into());
+        return Err(not_admitted("it is retired"));
     }
     if record.public_key.is_some_and(|known| known != certificate.public_key.0) {
-        return Err("the registry knows it by another key".into());
+        return Err(not_admitted("the registry knows it by another key"));
     }
     if let Some(role) = peer.roles.iter().find(|role| !record.roles.contains(role)) {
-        return Err(format!("the registry does not have it as {role}"));
+        return Err(not_admitted(format!("the registry does not have it as {role}")));
     }
     // A certificate may prove an incarnation that this map does not have yet.
     let newer = peer.incarnation > record.incarnation && certificate.incarnation.is_some();
     if peer.incarnation != record.incarnation && !newer {
-        return Err(format!("the registry has it as {}, not {}", record.incarnation, peer.incarnation));
+        return Err(not_admitted(format!("the registry has it as {}, not {}", record.incarnation, peer.incarnation)));
     }
     Ok(())
 }
@@ -293,7 +306,7 @@ mod tests {
     fn a_peer_is_what_the_registry_has_of_it() {
         let good = peer(3, &[Role::Storage]);
         let judged = |map: &ClusterMap, peer: &Identity, certificate: &CertificateFacts| {
-            judge(map, peer, Some(certificate)).err().unwrap_or_default()
+            judge(map, peer, Some(certificate)).err().map(|why| why.text).unwrap_or_default()
         };
         assert_eq!(judged(&map(), &good, &certificate()), "");
         assert_eq!(judge(&map(), &Identity::anonymous(ClusterId(7)), None), Ok(()));
@@ -318,8 +331,8 @@ mod tests {
         let check = PeerCheck::of_node(folder.path());
         let (allowed, revoked) = (check.allowed(), CertificateFacts { serial: 7 << 100, ..certificate() });
         let (denied, other) = (peer(3, &[Role::Gateway]), peer(4, &[Role::Gateway]));
-        assert_eq!(allowed(&denied, Some(&certificate())), Err(DENIED.into()));
-        assert!(allowed(&other, Some(&revoked)).is_err_and(|why| why.contains("revoked")));
+        assert_eq!(allowed(&denied, Some(&certificate())), Err(denied_node()));
+        assert!(allowed(&other, Some(&revoked)).is_err_and(|why| why == super::revoked()));
         assert_eq!(allowed(&other, Some(&certificate())), Ok(()));
         // Of those that were denied meanwhile it knows nothing: so nobody requests anything of its disks yet.
         let came = Instant::now();

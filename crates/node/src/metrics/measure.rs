@@ -1,6 +1,5 @@
 //! A node's metrics and readiness, computed from snapshots of each component's counters when a scrape arrives.
 
-use crate::certificates::peers;
 use crate::config::{Config, RoleName};
 use crate::disks::Memory;
 use crate::metrics::ending_keys::EndingKeys;
@@ -18,8 +17,8 @@ use plinth_diagnostics::wording;
 use plinth_meta::{MetaNode, MetaStats, VoterReport};
 use plinth_protocol::cluster::map::ShardRecord;
 use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL, Feature, State};
-use plinth_protocol::meta::{CLOCK_BOUND_MS, DueQuery, NodeReason, NodeReport, Query, Repaired};
-use plinth_protocol::{DiskId, Epoch, HybridTime, NodeId, Role};
+use plinth_protocol::meta::{CLOCK_BOUND_MS, DueQuery, NodeReason, NodeReport, Query, Repaired, shortage_text};
+use plinth_protocol::{DiskId, Epoch, Failure, FailureCause, HybridTime, NodeId, Role};
 use plinth_transport::BoxFuture;
 use prometheus::Registry;
 use prometheus::core::{Collector, Desc};
@@ -97,7 +96,7 @@ struct PartMeasures {
     client: Mutex<Option<Client>>,
     meta: Mutex<MetaStats>,
     /// Why the metadata does not answer, where it does not.
-    outage: Mutex<Option<String>>,
+    outage: Mutex<Option<Failure>>,
     /// Object shards that do not answer although others do; a gateway alone asks them.
     silent_shards: AtomicUsize,
     /// Whether the log has been told that the wall clock is off.
@@ -164,7 +163,7 @@ impl Measures {
     }
 
     /// Takes why the cluster has not answered yet; nothing once it has.
-    pub fn set_outage(&self, outage: Option<String>) {
+    pub fn set_outage(&self, outage: Option<Failure>) {
         *lock(&self.parts.outage) = outage;
     }
 
@@ -214,7 +213,7 @@ impl Measures {
 
     /// Asks the system group, and on a gateway the object shards. Returns why nothing can be served, where that is so;
     /// else how many shards do not answer: a gateway goes on serving the buckets of the others.
-    async fn ask_metadata(&self, client: &Client, turn: usize) -> (Option<String>, usize) {
+    async fn ask_metadata(&self, client: &Client, turn: usize) -> (Option<Failure>, usize) {
         let map = client.map();
         let all = if self.parts.is_gateway { &map.shards[..] } else { &[] };
         let was_well = lock(&self.parts.outage).is_none() && self.parts.silent_shards.load(Ordering::Relaxed) == 0;
@@ -227,7 +226,7 @@ impl Measures {
         Self::ask(client, all).await
     }
 
-    async fn ask(client: &Client, shards: &[ShardRecord]) -> (Option<String>, usize) {
+    async fn ask(client: &Client, shards: &[ShardRecord]) -> (Option<Failure>, usize) {
         let deadline = Instant::now() + PROBE_TIME_MAX;
         // The cheapest question to a shard: the first of no rows.
         let none = DueQuery { before: HybridTime(0), after: None, limit: 1, age_ms: None, lane: None };
@@ -236,10 +235,10 @@ impl Measures {
         let (system, shards) = tokio::join!(system, futures_util::future::join_all(asked));
         let asked = shards.len();
         let mut silent = shards.into_iter().filter_map(Result::err).peekable();
-        let why = silent.peek().map(ToString::to_string);
+        let why = silent.peek().cloned();
         let silent = silent.count();
         match system {
-            Err(failure) => (Some(failure.to_string()), 0),
+            Err(failure) => (Some(failure), 0),
             Ok(_) if silent > 0 && silent == asked => (why, 0),
             Ok(_) => (None, silent),
         }
@@ -252,7 +251,7 @@ impl Measures {
         if told.as_ref() == Some(&codes) || (told.is_none() && codes.is_empty()) {
             return;
         }
-        let why = lock(&self.parts.outage).clone().unwrap_or_default();
+        let why = lock(&self.parts.outage).as_ref().map(ToString::to_string).unwrap_or_default();
         for reason in readiness.all() {
             let (code, text, next) = (&reason.code, &reason.text, &reason.next);
             match code.as_str() {
@@ -489,8 +488,8 @@ impl PartMeasures {
     /// Says that an operator has denied this node, where the others refuse it for that.
     fn denial(&self, map: Option<&ClusterMap>) -> Option<ReadyReason> {
         let outage = lock(&self.outage);
-        let is_denied =
-            outage.as_ref()?.contains(peers::DENIED) || map.is_some_and(|map| map.denied_nodes.contains(&self.node));
+        let is_denied = outage.as_ref()?.cause() == Some(FailureCause::NodeDenied)
+            || map.is_some_and(|map| map.denied_nodes.contains(&self.node));
         is_denied.then(|| ReadyReason {
             code: "S214".into(),
             text: "an operator has denied this node: the others refuse it".into(),
@@ -628,7 +627,7 @@ impl PartMeasures {
                 add("S204", format!("{recovering} replicas here are being brought back; the log says why"), "wait");
             }
             if let Some(why) = &lock(&self.meta).no_room {
-                add("S205", format!("no room for growth: {why}"), "free room on its file system");
+                add("S205", shortage_text(why), "free room on its file system");
             }
             if let Some((_, reason)) = report.refused_by.first() {
                 let text =

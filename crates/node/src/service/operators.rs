@@ -13,7 +13,7 @@ use plinth_protocol::iam::Actor;
 use plinth_protocol::keys::erasure::StartErasure;
 use plinth_protocol::meta::*;
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{Failure, FailureKind, Role};
+use plinth_protocol::{Failure, FailureCause, FailureKind, Role};
 use plinth_state::access::roles::{self, Permitted};
 use plinth_transport::{Fingerprint, Request, Response};
 
@@ -129,7 +129,7 @@ impl Parts {
                 audit.spool.add(&Entry { outcome: Outcome::Denied, error, ..sender.entry(action, "") });
             }
         }
-        checked.map_err(|why| Failure::new(FailureKind::Denied, why))
+        checked.map_err(|why| Failure::denied(FailureCause::OperatorRefused, why))
     }
 
     /// Checks and completes a request to the metadata from an operator or a grant.

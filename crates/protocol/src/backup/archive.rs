@@ -212,6 +212,9 @@ record! {
     }
 }
 
+/// How the reason of a backup's [`Setback`] begins if the backup lacks stripes. Grants store this text.
+pub const BACKUP_INCOMPLETE: &str = "it lacks";
+
 record! {
     /// The time and the reason of a failure.
     pub struct Setback {

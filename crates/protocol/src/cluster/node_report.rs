@@ -88,5 +88,21 @@ record! {
         9 -> stopped: Option<String>,
         /// A condition from which the replica recovers by itself: out of space, or damaged and being rebuilt.
         15 -> condition: Option<String>,
+        /// Whether the condition is a shortage of space. Read it with [`RaftGroupStatus::lacks_room`].
+        16 -> is_shortage: Option<bool>,
     }
+}
+
+impl RaftGroupStatus {
+    /// Returns whether the replica's node has no room for growth.
+    pub fn lacks_room(&self) -> bool {
+        // Releases up to 0.4.0 say so only in the condition's text.
+        self.is_shortage.unwrap_or_else(|| self.condition.as_ref().is_some_and(|text| text.contains("no room")))
+    }
+}
+
+/// Words a metadata node's shortage of space. The node and its groups report the same text, so the verdict shows it
+/// once. Programs up to release 0.4.0 look for "no room" in it.
+pub fn shortage_text(why: &str) -> String {
+    format!("no room for growth: {why}")
 }

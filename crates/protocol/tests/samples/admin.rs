@@ -7,7 +7,7 @@ use bytes::Bytes;
 use plinth_protocol::meta::*;
 use plinth_protocol::repair::scrub::*;
 use plinth_protocol::stripe::Code;
-use plinth_protocol::{Epoch, Failure, FailureKind, GroupId, Method, NodeId, Role};
+use plinth_protocol::{Epoch, Failure, FailureCause, FailureKind, GroupId, Method, NodeId, Role};
 
 fn scrub_report() -> ScrubReport {
     let damage = vec![ScrubCount { part: ScrubPart::Index, found: 2, repaired: 1 }];
@@ -25,7 +25,16 @@ fn failure() -> Failure {
         retry_after_ms: Some(500),
         leader: Some(NodeId(300)),
         leader_address: Some("node-300.example:7400".into()),
+        cause_number: None,
     }
+}
+
+/// Adds what failures and reports have gained so that nobody needs to parse their texts.
+pub fn causes(samples: &mut Samples) {
+    samples.numbered(FailureCause::ALL);
+    samples.grown("with a cause", Failure::denied(FailureCause::NodeDenied, "denied by an operator"));
+    let condition = Some("no room for growth".into());
+    samples.grown("with a shortage", RaftGroupStatus { condition, is_shortage: Some(true), ..group() });
 }
 
 fn group() -> RaftGroupStatus {
@@ -40,6 +49,7 @@ fn group() -> RaftGroupStatus {
         matched: vec![(NodeId(2), 998), (NodeId(3), 1_000)],
         stopped: None,
         condition: None,
+        is_shortage: None,
     }
 }
 

@@ -13,6 +13,7 @@ use plinth_protocol::bucket::{BucketChange, DocumentKind};
 use plinth_protocol::iam::{ACCOUNT_NONE, DirectoryChange, Edit, Entity, EntityKind};
 use plinth_protocol::meta::*;
 use plinth_protocol::replication::ReplicationChange;
+use plinth_protocol::{Failure, FailureCause};
 
 /// The roles that may do something. An emergency certificate has each of the first four; a console stands for itself
 /// only where it is named.
@@ -173,11 +174,15 @@ pub fn of_audit(request: &AuditRequest) -> Permitted {
 }
 
 /// Says why the holder of a certificate is no operator any more. `key` is the hash of its public key.
-pub fn check_holder(security: &Security, name: &str, key: &[u8; 32]) -> Result<(), String> {
+pub fn check_holder(security: &Security, name: &str, key: &[u8; 32]) -> Result<(), Failure> {
+    let refused = |text: String| Err(Failure::denied(FailureCause::OperatorRefused, text));
     match security.operator(name) {
-        Some(row) if row.is_revoked => Err(format!("its certificate is revoked with the operator {name}")),
-        Some(row) if row.key != *key => Err(format!("the operator {name} has another key now")),
-        None if security.has_roles => Err(format!("roles are enforced, and there is no operator {name}")),
+        Some(row) if row.is_revoked => {
+            let text = format!("its certificate is revoked with the operator {name}");
+            Err(Failure::denied(FailureCause::OperatorRevoked, text))
+        }
+        Some(row) if row.key != *key => refused(format!("the operator {name} has another key now")),
+        None if security.has_roles => refused(format!("roles are enforced, and there is no operator {name}")),
         _ => Ok(()),
     }
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use plinth_memory::buffer::BLOCK_BYTES;
-use plinth_wire::Role;
+use plinth_wire::{FailureKind, Role};
 use proptest::prelude::*;
 
 #[path = "../../../../tests/format/golden.rs"]
@@ -54,7 +54,7 @@ fn samples() -> Vec<(&'static str, OutFrame)> {
         ("failure", OutFrame::failure(0x1_0000_0003, &failure)),
         ("cancel", OutFrame::cancel(0x1_0000_0004)),
         ("ping", OutFrame::ping()),
-        ("goodbye", OutFrame::goodbye(FailureKind::Unavailable, "node is shutting down")),
+        ("goodbye", OutFrame::goodbye(&Failure::new(FailureKind::Unavailable, "node is shutting down"))),
     ]
 }
 

@@ -149,6 +149,7 @@ fn report(id: NodeId) -> NodeReport {
         matched: vec![],
         stopped: None,
         condition: None,
+        is_shortage: None,
     };
     let is_meta = id.0 <= 3;
     let raft = is_meta.then(|| RaftStatus { groups: vec![group(GROUP_SYSTEM), group(SHARD)], copies: Vec::new() });
@@ -478,6 +479,23 @@ fn a_replica_that_comes_back_by_itself_is_told_once_and_without_a_restart() {
     assert!(!scene.verdict().writes() && scene.verdict().reads(), "a leader refuses what grows");
     scene.report("m3").raft.as_mut().unwrap().groups[0].stopped = Some("corrupt".into());
     assert_eq!(scene.verdict().metadata.voters_up, 2, "it is being brought back");
+}
+
+#[test]
+fn a_leader_without_room_stops_writes_however_its_condition_is_worded() {
+    for (text, is_shortage, writes) in [
+        ("the volume is nearly full", Some(true), false),
+        ("there is no room for doubt: it is damaged", Some(false), true),
+        // A node of release 0.4.0.
+        ("no room for growth: 5 MiB are free", None, false),
+    ] {
+        let mut scene = scene(6, 3, 2);
+        let group = &mut scene.report("m1").raft.as_mut().unwrap().groups[1];
+        group.condition = Some(text.into());
+        group.is_shortage = is_shortage;
+        assert_eq!(codes(&scene.verdict()), ["M105"], "{text}");
+        assert_eq!(scene.verdict().writes(), writes, "{text}");
+    }
 }
 
 #[test]

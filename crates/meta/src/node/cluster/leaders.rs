@@ -139,6 +139,7 @@ mod tests {
             matched: VOTERS.map(|node| (node, 100)).to_vec(),
             stopped: None,
             condition: None,
+            is_shortage: None,
         };
         (1..).zip(leaders).map(shard).collect()
     }

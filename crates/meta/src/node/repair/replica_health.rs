@@ -22,9 +22,14 @@ impl Inner {
             let (group, status) = (open.raft.group, open.raft.status());
             let differs = open.index_differs.load(Ordering::Relaxed) && status.stopped.is_none();
             let condition = conditions.get(&group).map(|condition| condition.text.clone());
-            let condition = condition.or_else(|| shortage.clone().map(|why| format!("no room for growth: {why}")));
+            let is_shortage = Some(condition.is_none() && shortage.is_some());
+            let condition = condition.or_else(|| shortage.as_deref().map(plinth_protocol::meta::shortage_text));
             let of_index = || format!("the index of stripes of {group} differs from its rows: repair may miss stripes");
-            groups.push(RaftGroupStatus { condition: condition.or_else(|| differs.then(of_index)), ..status });
+            groups.push(RaftGroupStatus {
+                condition: condition.or_else(|| differs.then(of_index)),
+                is_shortage,
+                ..status
+            });
         }
         for (group, condition) in conditions.iter().filter(|(_, condition)| condition.is_closed) {
             if groups.iter().all(|status| status.group != *group) {
@@ -100,6 +105,7 @@ fn closed_status(group: GroupId, condition: &Condition) -> RaftGroupStatus {
         matched: Vec::new(),
         stopped: Some(condition.text.clone()),
         condition: Some(condition.text.clone()),
+        is_shortage: Some(false),
     }
 }
 
