@@ -20,6 +20,7 @@ mod quotas;
 mod requests;
 mod sharing;
 mod site;
+mod status;
 mod tables;
 mod tenants;
 mod usage;

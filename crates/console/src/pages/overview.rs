@@ -1,7 +1,8 @@
 //! The console's overview: first what is wrong, then traffic, capacity, repair and backups.
 
-use super::cluster::{changes_before, duration, repair, yes_or_no};
+use super::cluster::yes_or_no;
 use super::context::{Content, View, items, word};
+use super::status::{changes_before, duration, repair};
 use super::{graphs, warnings};
 use crate::page::{Block, Cell, State, plain};
 use serde_json::Value;
