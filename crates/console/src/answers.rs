@@ -100,14 +100,14 @@ pub enum RequestState {
 }
 
 /// The admin API: Alertmanager's alerts.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct AlertList {
     pub configured: bool,
     pub items: Vec<Alert>,
 }
 
 /// An alert that Alertmanager has.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct Alert {
     pub name: String,
     pub severity: String,
@@ -118,7 +118,7 @@ pub struct Alert {
 }
 
 /// The admin API: capacity without parity.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct Capacity {
     pub used_bytes: u64,
     pub usable_bytes: u64,
@@ -128,7 +128,7 @@ pub struct Capacity {
 }
 
 /// The used capacity at a time.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct CapacitySample {
     pub at: Time,
     pub used_bytes: u64,

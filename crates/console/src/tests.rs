@@ -77,7 +77,7 @@ impl Commands for Fake {
             _ => Vec::new(),
         };
         lock(&self.ran).push(request);
-        let usual = json!({"items": items, "code": "4+2", "used_bytes": 6, "usable_bytes": 100});
+        let usual = json!({"items": items, "version": 1, "code": "4+2", "used_bytes": 6, "usable_bytes": 100});
         let answer = lock(&self.answer).clone().unwrap_or(usual);
         Box::pin(async move { Ok(answer) })
     }
@@ -479,6 +479,49 @@ async fn the_menu_and_the_buttons_follow_the_role_in_the_cluster() {
         let page = rig.page(&token, "/plans").await;
         let found = ["/nodes", "/accounts", "/audit", "/do/make_plan"].map(|to| page.contains(&format!("=\"{to}\"")));
         assert_eq!(found, offered, "{standing:?}");
+    }
+}
+
+#[tokio::test]
+async fn pages_read_typed_answers_back_and_report_one_that_lacks_a_field() {
+    use plinth_admin::cluster::answers::{Forecast, LayoutPlan, Plan, Planned};
+    use plinth_diagnostics::answer::{Change, Document, Time};
+    let rig = Rig::new();
+    rig.person("mai", Role::Administrator).await;
+    let token = rig.browser("mai").await;
+    let plan = Plan {
+        plan: "p1".into(),
+        state: "planned".into(),
+        base_version: 1,
+        order: "drain s7".into(),
+        expires: Time(86_400_000),
+        created: Change { by: "mai".into(), at: Time(0), reason: String::new() },
+        applied: None,
+    };
+    let history = json!({"version": 1, "items": [&plan]});
+    let forecast = Forecast {
+        nodes: Vec::new(),
+        moved_slots: 1,
+        moved_bytes: 3 << 30,
+        rounds: 1,
+        repacked_bytes: 0,
+        seconds: 60,
+        peak_extra_bytes: 0,
+        peak_percent: 50,
+        waits_for: Vec::new(),
+        losses_borne: 2,
+    };
+    let made = Planned::Plan { plan: Box::new(plan), forecast };
+    let shown = Document::of(&LayoutPlan { made, groups: None, warning: None }).0;
+    for (path, answer, expected) in [
+        ("/plans", history, "drain s7"),
+        ("/plans/p1-0123456789abcdef", shown.clone(), "3.0 GiB"),
+        ("/plans/p1-0123456789abcdef", shown, "1970-01-02"),
+        ("/shards", json!({"items": [{}]}), "missing field"),
+    ] {
+        *lock(&rig.fake.answer) = Some(answer);
+        let page = rig.page(&token, path).await;
+        assert!(page.contains(expected), "{path}: {page}");
     }
 }
 

@@ -4,11 +4,11 @@
 //! Byte counts are integers, times are RFC 3339 in UTC, and ids are whole.
 
 use crate::schema::Schemas;
-use plinth_local::quantities::time_text;
+use plinth_local::quantities::{moment, time_text};
 use plinth_protocol::meta::JobChange;
 use plinth_protocol::{HybridTime, Role};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::fmt;
@@ -105,6 +105,12 @@ impl Serialize for Time {
     }
 }
 
+impl<'de> Deserialize<'de> for Time {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        moment(&String::deserialize(deserializer)?, 0).map(Time).map_err(serde::de::Error::custom)
+    }
+}
+
 impl JsonSchema for Time {
     fn schema_name() -> Cow<'static, str> {
         "Time".into()
@@ -116,7 +122,7 @@ impl JsonSchema for Time {
 }
 
 /// Who has changed something, when, and why.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct Change {
     /// The operator, or the part of the cluster.
     pub by: String,

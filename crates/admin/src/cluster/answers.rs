@@ -10,7 +10,7 @@ use plinth_diagnostics::answer::{CODE, Change, SERIAL, Time, role_name};
 use plinth_diagnostics::health::view::{DiskView, LayoutView, NodeView};
 use plinth_diagnostics::inspection::facts::Version;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 plinth_diagnostics::kinds!(
@@ -48,7 +48,7 @@ plinth_diagnostics::kinds!(
 );
 
 /// The answer of `plinth shard list`.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct ShardList {
     pub items: Vec<Shard>,
     pub sets: Vec<MetaSet>,
@@ -57,7 +57,7 @@ pub struct ShardList {
 }
 
 /// An object shard. Its leader and its figures are null if it has not answered.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct Shard {
     pub group: u64,
     /// The lowest bucket id of its range.
@@ -89,7 +89,7 @@ pub struct Shard {
 }
 
 /// Metadata nodes that hold the same shards.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct MetaSet {
     pub set: u32,
     pub nodes: Vec<String>,
@@ -99,7 +99,7 @@ pub struct MetaSet {
 }
 
 /// How far a node has copied a shard.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct ShardCopy {
     pub node: String,
     pub bytes: u64,
@@ -252,18 +252,18 @@ pub struct LayoutChange {
 }
 
 /// The answer of `plinth layout history`.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct LayoutHistory {
     pub version: u64,
     pub items: Vec<Plan>,
 }
 
 /// A layout plan, and what became of it.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct Plan {
     pub plan: String,
     #[schemars(extend("enum" = ["planned", "applied", "stale", "expired"]))]
-    pub state: &'static str,
+    pub state: String,
     pub base_version: u64,
     /// The options that it was made with.
     pub order: String,
@@ -273,7 +273,7 @@ pub struct Plan {
 }
 
 /// The change of the placement groups for new objects.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct GroupsChange {
     pub added: u64,
     pub closed: u64,
@@ -514,7 +514,7 @@ pub enum DiskChange {
 }
 
 /// The answer of `plinth layout plan`, and layout show PLAN. If there is nothing to do, the plan is null.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct LayoutPlan {
     #[serde(flatten)]
     pub made: Planned,
@@ -523,7 +523,7 @@ pub struct LayoutPlan {
 }
 
 /// A plan with its forecast, or none if there is nothing to do.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub enum Planned {
     Nothing {
@@ -537,7 +537,7 @@ pub enum Planned {
 }
 
 /// The consequences of a plan.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct Forecast {
     pub nodes: Vec<NodeForecast>,
     pub moved_slots: u64,
@@ -554,7 +554,7 @@ pub struct Forecast {
 }
 
 /// The bytes of a node before and after a plan, and those that come and go.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct NodeForecast {
     pub node: String,
     pub before_bytes: u64,

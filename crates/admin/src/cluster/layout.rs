@@ -229,11 +229,11 @@ fn request_text(request: &PlanRequest) -> String {
     if words.is_empty() { "use all disks".into() } else { words.join(" ") }
 }
 
-fn plan_answer(plan: &LayoutPlan, state: &'static str) -> answers::Plan {
+fn plan_answer(plan: &LayoutPlan, state: &str) -> answers::Plan {
     let created = Change { by: plan.request.by.clone(), at: plan.created.into(), reason: plan.request.reason.clone() };
     answers::Plan {
         plan: plan.name.to_string(),
-        state,
+        state: state.into(),
         base_version: plan.version,
         order: request_text(&plan.request),
         expires: plan.expires.into(),

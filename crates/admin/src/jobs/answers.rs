@@ -8,22 +8,22 @@ use plinth_diagnostics::answer::{Change, Time};
 use plinth_jobs::census::CensusReport;
 use plinth_protocol::meta::JobKind;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 plinth_diagnostics::kinds!(JobList, Job, JobChange);
 
 /// The answer of `plinth job list`.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct JobList {
     pub items: Vec<JobItem>,
 }
 
 /// A background job.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct JobItem {
     pub id: String,
     #[schemars(extend("enum" = Vec::from_iter(JobKind::ALL.iter().map(|kind| kind.name()))))]
-    pub job: &'static str,
+    pub job: String,
     /// Whether it never ends.
     pub standing: bool,
     #[schemars(extend("enum" = ["queued", "running", "paused", "done", "failed", "cancelled"]))]
@@ -43,11 +43,11 @@ pub struct JobItem {
 }
 
 /// The work that is left of a standing job.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct Left {
     pub count: u64,
     #[schemars(extend("enum" = ["stripes", "deletes", "buckets"]))]
-    pub unit: &'static str,
+    pub unit: String,
     /// Stripes that bear no further loss.
     pub exposed: u64,
     pub lost: u64,
@@ -56,7 +56,7 @@ pub struct Left {
 }
 
 /// How far a one-off job is.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub struct Progress {
     pub done: u64,
     pub total: Option<u64>,
@@ -64,7 +64,7 @@ pub struct Progress {
 }
 
 /// The result of a job: a sentence, or the report of a census.
-#[derive(Serialize, JsonSchema)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub enum JobResult {
     Text(String),

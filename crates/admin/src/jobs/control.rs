@@ -237,7 +237,7 @@ impl Shown {
         let Shown { row, left, node, waits } = self;
         answers::JobItem {
             id: row.id.to_string(),
-            job: row.kind.name(),
+            job: row.kind.name().into(),
             standing: row.kind.is_standing(),
             state: row.state.to_string(),
             created: change(&row.created),
@@ -247,7 +247,7 @@ impl Shown {
             node: node.clone(),
             left: left.as_ref().map(|&Left { count, unit, exposed, lost, is_exact }| answers::Left {
                 count,
-                unit,
+                unit: unit.into(),
                 exposed,
                 lost,
                 exact: is_exact,

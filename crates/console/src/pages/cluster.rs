@@ -1,18 +1,21 @@
 //! The console's pages about the cluster itself: shards, jobs, capacity, plans and alerts.
+//!
+//! These pages read typed answers ([`View::ask_as`]), and are the example for new ones.
 
-use super::context::{Content, View, items, word};
+use super::context::{Content, View};
 use super::status::{changes_before, repair};
 use super::{graphs, warnings};
-use crate::page::{Block, Cell, Field, Link, plain};
+use crate::answers::{Alert, AlertList, Capacity};
+use crate::page::{Block, Cell, Field, Link};
+use crate::refusal::Refusal;
+use plinth_admin::cluster::answers::{LayoutHistory, LayoutPlan, NodeForecast, Plan, Planned, Shard, ShardList};
+use plinth_admin::explain::Code;
+use plinth_admin::jobs::answers::{JobItem, JobList};
 use plinth_remote::encode;
-use serde_json::Value;
+use serde_json::{Value, json};
 
-fn code_link(code: &Value) -> Cell {
-    if word(code).is_empty() {
-        Cell::of(&Value::Null)
-    } else {
-        Cell::link(word(code), format!("/codes/{}", encode(word(code))))
-    }
+fn code_link(code: &str) -> Cell {
+    if code.is_empty() { Cell::of(&Value::Null) } else { Cell::link(code, format!("/codes/{}", encode(code))) }
 }
 
 /// Shows whether something holds.
@@ -27,33 +30,31 @@ pub fn table_or(empty: &str, name: &'static str, heads: Vec<&'static str>, rows:
 
 /// The shards in the order of their ranges, each with a bar for its share of all objects.
 pub async fn shards(view: &View) -> Content {
-    let found = view.ask("shards", &[]).await?;
-    let all = items(&found["items"]);
-    let total = Value::from(all.iter().filter_map(|it| it["objects"].as_u64()).fold(0, u64::saturating_add));
+    let found: ShardList = view.ask_as("shards", &[]).await?;
+    let total = found.items.iter().filter_map(|it| it.objects).fold(0, u64::saturating_add);
     let share = view.t("Share of objects", "Tỷ lệ đối tượng");
-    let shard = |it: &Value| {
-        let start = match it["first_bucket_name"].as_str() {
-            Some(bucket) => format!("{bucket}/{}", word(&it["first_key"])),
-            None => plain(&it["first_bucket"]),
+    let shard = |it: &Shard| {
+        let start = match &it.first_bucket_name {
+            Some(bucket) => format!("{bucket}/{}", it.first_key),
+            None => it.first_bucket.clone(),
         };
-        let split = match (&it["splits_into"], &it["trimmed_rows"]) {
-            (Value::Null, Value::Null) => Cell::of(&Value::Null),
-            (Value::Null, rows) => Cell::Text(format!("{}: {rows}", view.t("rows trimmed", "số hàng đã dọn"))),
-            (child, _) => Cell::Text(format!("{} g{child}", view.t("makes", "đang tạo"))),
+        let split = match (it.splits_into, it.trimmed_rows) {
+            (None, None) => Cell::of(&Value::Null),
+            (None, Some(rows)) => Cell::Text(format!("{}: {rows}", view.t("rows trimmed", "số hàng đã dọn"))),
+            (Some(child), _) => Cell::Text(format!("{} g{child}", view.t("makes", "đang tạo"))),
         };
-        let set = match &it["moves_to"] {
-            Value::Null => Cell::of(&it["set"]),
-            to => Cell::Text(format!("{}, {} {to}", it["set"], view.t("moves to", "đang chuyển sang"))),
+        let set = match it.moves_to {
+            None => it.set.to_string(),
+            Some(to) => format!("{}, {} {to}", it.set, view.t("moves to", "đang chuyển sang")),
         };
-        let (name, bar) = (Cell::Text(format!("g{}", it["group"])), Cell::share(&it["objects"], &total, share));
         vec![
-            name,
+            Cell::Text(format!("g{}", it.group)),
             Cell::Code(start),
-            bar,
-            Cell::of(&it["objects"]),
-            Cell::bytes(&it["bytes"]),
-            set,
-            Cell::of(&it["leader"]),
+            Cell::share(&it.objects.into(), &total.into(), share),
+            Cell::of(&it.objects.into()),
+            Cell::bytes(&it.bytes.into()),
+            Cell::Text(set),
+            Cell::of(&it.leader.as_deref().into()),
             split,
         ]
     };
@@ -68,32 +69,32 @@ pub async fn shards(view: &View) -> Content {
         view.t("Split", "Chia tách"),
     ];
     let name = view.t("Shards", "Phân mảnh");
-    Ok((name.into(), vec![Block::Table(name, heads, all.iter().map(shard).collect())]))
+    Ok((name.into(), vec![Block::Table(name, heads, found.items.iter().map(shard).collect())]))
 }
 
 /// Repair and jobs.
 pub async fn jobs(view: &View) -> Content {
-    let (status, jobs) = tokio::try_join!(view.ask("status", &[]), view.ask("jobs", &[]))?;
-    let job = |job: &Value| {
-        let own = [("job", word(&job[if job["standing"] == true { "job" } else { "id" }]))];
-        let button = match word(&job["state"]) {
+    let (status, jobs) = tokio::try_join!(view.ask("status", &[]), view.ask_as::<JobList>("jobs", &[]))?;
+    let job = |job: &JobItem| {
+        let own = [("job", if job.standing { job.job.as_str() } else { job.id.as_str() })];
+        let button = match job.state.as_str() {
             "paused" => view.form("resume_job", view.t("Resume", "Tiếp tục"), &own),
             "running" | "queued" => view
                 .form("pause_job", view.t("Pause", "Tạm dừng"), &own)
                 .map(|form| form.with(Field::required("reason", view.t("Reason", "Lý do")))),
             _ => None,
         };
-        let progress = match job["left"]["count"].as_u64() {
-            Some(count) => Cell::Text(format!("{} {count}", view.t("left:", "còn lại:"))),
-            None => Cell::share(&job["progress"]["done"], &job["progress"]["total"], view.t("Progress", "Tiến độ")),
+        let progress = match (&job.left, &job.progress) {
+            (Some(left), _) => Cell::Text(format!("{} {}", view.t("left:", "còn lại:"), left.count)),
+            (None, Some(it)) => Cell::share(&it.done.into(), &it.total.into(), view.t("Progress", "Tiến độ")),
+            (None, None) => Cell::of(&Value::Null),
         };
-        let [id, by] = [&job["id"], &job["changed"]["by"]].map(Cell::of);
         vec![
-            id,
-            Cell::english(&job["job"]),
-            Cell::state(view.language, &job["state"]),
+            Cell::Text(job.id.clone()),
+            Cell::English(job.job.clone()),
+            Cell::state(view.language, &job.state.as_str().into()),
             progress,
-            by,
+            Cell::of(&job.changed.as_ref().map(|change| change.by.as_str()).into()),
             Cell::Forms(button.into_iter().collect()),
         ]
     };
@@ -105,7 +106,7 @@ pub async fn jobs(view: &View) -> Content {
         view.t("Changed by", "Người thay đổi"),
         view.t("Action", "Thao tác"),
     ];
-    let table = Block::Table(view.t("Jobs", "Tác vụ"), heads, items(&jobs["items"]).iter().map(job).collect());
+    let table = Block::Table(view.t("Jobs", "Tác vụ"), heads, jobs.items.iter().map(job).collect());
     let mut blocks = repair(view, &status);
     blocks.push(table);
     Ok((view.t("Repair and jobs", "Sửa chữa và tác vụ").into(), blocks))
@@ -113,20 +114,20 @@ pub async fn jobs(view: &View) -> Content {
 
 /// Capacity and its forecast.
 pub async fn capacity(view: &View) -> Content {
-    let found = view.ask("capacity", &[]).await?;
-    let full = match (&found["full_in_days"], &found["daily_growth_bytes"]) {
-        (_, Value::Null) => view.t("known after a day", "cần số liệu của một ngày").into(),
-        (Value::Null, _) => view.t("it does not grow", "dữ liệu không tăng").into(),
-        (days, _) => format!("{days} {}", view.t("days", "ngày")),
+    let found: Capacity = view.ask_as("capacity", &[]).await?;
+    let full = match (found.full_in_days, found.daily_growth_bytes) {
+        (_, None) => view.t("known after a day", "cần số liệu của một ngày").into(),
+        (None, _) => view.t("it does not grow", "dữ liệu không tăng").into(),
+        (Some(days), _) => format!("{days} {}", view.t("days", "ngày")),
     };
     let facts = Block::Facts(vec![
-        (view.t("Used", "Đã dùng"), Cell::bytes(&found["used_bytes"])),
-        (view.t("Usable capacity", "Dung lượng khả dụng"), Cell::bytes(&found["usable_bytes"])),
+        (view.t("Used", "Đã dùng"), Cell::bytes(&found.used_bytes.into())),
+        (view.t("Usable capacity", "Dung lượng khả dụng"), Cell::bytes(&found.usable_bytes.into())),
         (
             view.t("Fill", "Mức sử dụng"),
-            Cell::share(&found["used_bytes"], &found["usable_bytes"], view.t("Fill", "Mức sử dụng")),
+            Cell::share(&found.used_bytes.into(), &found.usable_bytes.into(), view.t("Fill", "Mức sử dụng")),
         ),
-        (view.t("Growth a day", "Mức tăng mỗi ngày"), Cell::bytes(&found["daily_growth_bytes"])),
+        (view.t("Growth a day", "Mức tăng mỗi ngày"), Cell::bytes(&found.daily_growth_bytes.into())),
         (view.t("Full in", "Sẽ đầy sau"), Cell::Text(full)),
     ]);
     let periods =
@@ -134,21 +135,21 @@ pub async fn capacity(view: &View) -> Content {
     let days: u32 = periods.iter().map(|it| it.0).find(|days: &u32| days.to_string() == view.get("days")).unwrap_or(30);
     let tabs =
         periods.map(|(own, text)| (Link { text: text.into(), to: format!("/capacity?days={own}") }, own == days));
-    let graph = graphs::capacity(view, &found, None, days);
+    let graph = graphs::capacity(view, &json!(found), None, days);
     Ok((view.t("Capacity", "Dung lượng").into(), vec![facts, Block::Tabs(tabs.into()), Block::Graphs(vec![graph])]))
 }
 
 /// The plans that were made, and the form for a new one.
 pub async fn plans(view: &View) -> Content {
-    let plans = view.ask("plans", &[]).await?;
-    let plan = |it: &Value| {
-        let link = Cell::link(word(&it["plan"]), format!("/plans/{}", encode(word(&it["plan"]))));
+    let plans: LayoutHistory = view.ask_as("plans", &[]).await?;
+    let plan = |it: &Plan| {
+        let link = Cell::link(&it.plan, format!("/plans/{}", encode(&it.plan)));
         vec![
             link,
-            Cell::state(view.language, &it["state"]),
-            Cell::english(&it["order"]),
-            Cell::time(&it["created"]["at"]),
-            Cell::of(&it["created"]["by"]),
+            Cell::state(view.language, &it.state.as_str().into()),
+            Cell::English(it.order.clone()),
+            Cell::time_ms(it.created.at.0),
+            Cell::Text(it.created.by.clone()),
         ]
     };
     let heads = vec![
@@ -163,7 +164,7 @@ pub async fn plans(view: &View) -> Content {
         "There is no plan yet. An operator makes one to use new disks, to empty a node or to change the erasure code. Nothing moves until it is applied.",
         "Chưa có kế hoạch nào. Người vận hành lập kế hoạch để dùng ổ đĩa mới, chuyển dữ liệu khỏi một nút hoặc đổi mã xóa. Dữ liệu chỉ di chuyển khi kế hoạch được áp dụng.",
     );
-    let mut blocks = vec![table_or(none, title, heads, items(&plans["items"]).iter().rev().map(plan).collect())];
+    let mut blocks = vec![table_or(none, title, heads, plans.items.iter().rev().map(plan).collect())];
     if let Some(form) = view.form("make_plan", view.t("Make a plan", "Lập kế hoạch"), &[]) {
         let form = form
             .with(Field::optional("drain", view.t("Node or disk to empty", "Nút hoặc ổ đĩa cần chuyển dữ liệu")))
@@ -182,11 +183,12 @@ pub async fn plans(view: &View) -> Content {
 /// One plan and its consequences.
 pub async fn plan(view: &View) -> Content {
     let own = [("plan", view.get("plan"))];
-    let plan = view.ask("plan", &own).await?;
-    let forecast = &plan["forecast"];
-    let node = |it: &Value| {
-        let bytes = ["before_bytes", "after_bytes", "in_bytes", "out_bytes"].map(|field| Cell::bytes(&it[field]));
-        std::iter::once(Cell::of(&it["node"])).chain(bytes).collect()
+    let found: LayoutPlan = view.ask_as("plan", &own).await?;
+    let Planned::Plan { plan, forecast } = found.made else { return Err(Refusal::not_found("there is no such plan")) };
+    let node = |it: &NodeForecast| {
+        let bytes =
+            [it.before_bytes, it.after_bytes, it.in_bytes, it.out_bytes].map(|bytes| Cell::bytes(&bytes.into()));
+        std::iter::once(Cell::Text(it.node.clone())).chain(bytes).collect()
     };
     let heads = vec![
         view.t("Node", "Nút"),
@@ -196,48 +198,43 @@ pub async fn plan(view: &View) -> Content {
         view.t("Out", "Chuyển đi"),
     ];
     let facts = Block::Facts(vec![
-        (view.t("State", "Trạng thái"), Cell::state(view.language, &plan["state"])),
-        (view.t("Order", "Nội dung"), Cell::english(&plan["order"])),
-        (view.t("Valid until", "Có hiệu lực đến"), Cell::time(&plan["expires"])),
-        (view.t("Data to move", "Dữ liệu cần chuyển"), Cell::bytes(&forecast["moved_bytes"])),
-        (view.t("Seconds that it takes", "Số giây thực hiện"), Cell::of(&forecast["seconds"])),
+        (view.t("State", "Trạng thái"), Cell::state(view.language, &plan.state.as_str().into())),
+        (view.t("Order", "Nội dung"), Cell::English(plan.order.clone())),
+        (view.t("Valid until", "Có hiệu lực đến"), Cell::time_ms(plan.expires.0)),
+        (view.t("Data to move", "Dữ liệu cần chuyển"), Cell::bytes(&forecast.moved_bytes.into())),
+        (view.t("Seconds that it takes", "Số giây thực hiện"), Cell::of(&forecast.seconds.into())),
         (
             view.t("Disks that may be lost meanwhile", "Số ổ đĩa có thể mất trong lúc đó"),
-            Cell::of(&forecast["losses_borne"]),
+            Cell::of(&forecast.losses_borne.into()),
         ),
     ]);
-    let mut blocks = vec![
-        facts,
-        Block::Table(view.t("Nodes", "Các nút"), heads, items(&forecast["nodes"]).iter().map(node).collect()),
-    ];
+    let mut blocks =
+        vec![facts, Block::Table(view.t("Nodes", "Các nút"), heads, forecast.nodes.iter().map(node).collect())];
     blocks.extend(
-        view.form("apply_plan", view.t("Apply", "Áp dụng"), &own)
-            .filter(|_| plan["state"] == "planned")
-            .map(Block::Form),
+        view.form("apply_plan", view.t("Apply", "Áp dụng"), &own).filter(|_| plan.state == "planned").map(Block::Form),
     );
     Ok((format!("{} {}", view.t("Plan", "Kế hoạch"), view.get("plan")), blocks))
 }
 
 /// The cluster's warnings and Alertmanager's alerts. Each is shown although the other does not answer.
 pub async fn alerts(view: &View) -> Content {
-    let (status, alerts) = tokio::join!(view.ask("status", &[]), view.ask("alerts", &[]));
+    let (status, alerts) = tokio::join!(view.ask("status", &[]), view.ask_as::<AlertList>("alerts", &[]));
     let mut blocks = match status {
         Ok(status) => warnings::reasons(view, &status).into_iter().chain(changes_before(view, &status)).collect(),
         Err(refusal) => vec![view.problem(&refusal)],
     };
-    let alert = |it: &Value| {
-        let [name, state] = ["name", "state"].map(|field| Cell::english(&it[field]));
-        let summary = match warnings::translation(view, &it["code"]) {
-            Some(title) => Cell::Text(format!("{title} ({})", word(&it["summary"]))),
-            None => Cell::english(&it["summary"]),
+    let alert = |it: &Alert| {
+        let summary = match warnings::translation(view, &it.code.as_str().into()) {
+            Some(title) => Cell::Text(format!("{title} ({})", it.summary)),
+            None => Cell::English(it.summary.clone()),
         };
         vec![
-            Cell::state(view.language, &it["severity"]),
-            code_link(&it["code"]),
-            name,
+            Cell::state(view.language, &it.severity.as_str().into()),
+            code_link(&it.code),
+            Cell::English(it.name.clone()),
             summary,
-            state,
-            Cell::time(&it["since"]),
+            Cell::English(it.state.clone()),
+            Cell::time(&it.since.as_str().into()),
         ]
     };
     let heads = vec![
@@ -255,8 +252,8 @@ pub async fn alerts(view: &View) -> Content {
     let quiet = view.t("No alert is firing.", "Không có cảnh báo nào đang phát.");
     blocks.push(Block::Heading("Alertmanager"));
     blocks.push(match alerts {
-        Ok(alerts) if alerts["configured"] == false => Block::Line(vec![Cell::Text(none.into())]),
-        Ok(alerts) => table_or(quiet, "Alertmanager", heads, items(&alerts["items"]).iter().map(alert).collect()),
+        Ok(alerts) if !alerts.configured => Block::Line(vec![Cell::Text(none.into())]),
+        Ok(alerts) => table_or(quiet, "Alertmanager", heads, alerts.items.iter().map(alert).collect()),
         Err(refusal) => view.problem(&refusal),
     });
     Ok((view.t("Alerts", "Cảnh báo").into(), blocks))
@@ -264,14 +261,13 @@ pub async fn alerts(view: &View) -> Content {
 
 /// What a code means.
 pub async fn code(view: &View) -> Content {
-    let found = view.ask("explain", &[("code", view.get("code"))]).await?;
-    let line = |field: &str| Block::Manual(plain(&found[field]));
-    let mut blocks = Vec::from_iter(warnings::translation(view, &found["code"]).map(Block::Heading));
+    let found: Code = view.ask_as("explain", &[("code", view.get("code"))]).await?;
+    let mut blocks = Vec::from_iter(warnings::translation(view, &found.code.as_str().into()).map(Block::Heading));
     blocks.extend([
-        line("title"),
-        line("meaning"),
+        Block::Manual(found.title),
+        Block::Manual(found.meaning),
         Block::Heading(view.t("What to do", "Việc cần làm")),
-        line("action"),
+        Block::Manual(found.action),
     ]);
-    Ok((plain(&found["code"]), blocks))
+    Ok((found.code, blocks))
 }

@@ -10,7 +10,9 @@ use crate::page::{Block, Cell, Field, Form, Language, Link};
 use crate::refusal::Refusal;
 use crate::settings::Role;
 use crate::sign_in::SIGN_IN_REFUSED;
+use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_remote::encode;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::sync::Arc;
 
@@ -155,6 +157,14 @@ impl View {
     /// Calls the API by the id of an operation.
     pub async fn ask(&self, id: &str, given: &[(&str, &str)]) -> Result<Value, Refusal> {
         Ok(self.answer(id, given).await?.value)
+    }
+
+    /// Calls the API by the id of an operation, and returns the operation's own type of answer. New pages use this, so
+    /// that the compiler checks their fields.
+    pub async fn ask_as<A: DeserializeOwned>(&self, id: &str, given: &[(&str, &str)]) -> Result<A, Refusal> {
+        let unreadable =
+            |error| Error::new(ErrorCode::UnexpectedAnswer, format!("the answer of {id} can't be read: {error}"));
+        serde_json::from_value(self.ask(id, given).await?).map_err(|error| Refusal::of_command(unreadable(error)))
     }
 
     /// Asks for the part of a list that the page's parameters name. Returns it, a form to search it, and links to the
