@@ -1,4 +1,4 @@
-//! The table of bench/RESULTS.md: each row with its bar, measured against two fresh clusters of separate processes.
+//! The table of bench/RESULTS.md: each row with its target, measured against two fresh clusters of separate processes.
 
 // A tool that writes a page into the repository and asks git for the commit.
 #![allow(clippy::disallowed_methods)]
@@ -55,7 +55,7 @@ pub struct TableOptions {
     pub keep: bool,
 }
 
-/// One row: what is done, and the bar it is held against.
+/// One row: what is done, and its target.
 #[derive(Clone, Copy)]
 struct Row {
     name: &'static str,
@@ -63,21 +63,18 @@ struct Row {
     bucket: &'static str,
     size: u64,
     clients: usize,
-    bar: Bar,
+    target: Target,
 }
 
-/// What a row must reach.
+/// What a row's CPU time is compared with. CPU time depends on the processor, so the table gives a ratio and no verdict.
 #[derive(Clone, Copy)]
-enum Bar {
-    /// Server processor milliseconds an operation, at most.
-    CpuMsMax(f64),
-    /// Server processor seconds a GiB, at most.
-    CpuPerGibMax(f64),
-    /// Operations a second, and operations for a server processor second, as a share of those of the row with this
-    /// name, at least.
-    NotSlowerThan(&'static str),
-    /// Keys listed for a server processor second, at least, and as fast as above.
-    ListsAsFastAs(f64, &'static str),
+enum Target {
+    /// Server processor milliseconds for each operation.
+    CpuMs(f64),
+    /// Server processor seconds for each GiB.
+    CpuPerGib(f64),
+    /// The CPU time of the row with this name, which is measured in turn with it.
+    Twin(&'static str),
     /// Only shown.
     None,
 }
@@ -92,30 +89,27 @@ const CACHE_MIB: f64 = 512.0;
 /// How long a demo rests before its memory is read.
 const REST: Duration = Duration::from_secs(5);
 
-/// How much slower than its twin a row may be before it counts as slower: the noise between runs on a shared machine.
-const NOISE_SHARE: f64 = 0.10;
-
 /// What is measured, in this order; the rows of one line run by run in turn, so that they share the machine's hour.
 const TURNS: [&[Row]; 11] = [
-    &[row("PUT 4 KiB", Operation::Put, "bench-small", 4 * KIB, 16, Bar::CpuMsMax(0.5))],
-    &[row("GET 4 KiB", Operation::Get, "bench-small", 4 * KIB, 16, Bar::CpuMsMax(0.15))],
-    &[row("HEAD", Operation::Head, "bench-small", 4 * KIB, 16, Bar::None)],
-    &[row("PUT 1 MiB", Operation::Put, "bench-1m", MIB, 8, Bar::CpuPerGibMax(5.0))],
-    &[row("PUT 1 MiB, more clients", Operation::Put, "bench-1m", MIB, 32, Bar::CpuPerGibMax(5.0))],
-    &[row("GET 1 MiB", Operation::Get, "bench-1m", MIB, 8, Bar::CpuPerGibMax(2.0))],
-    &[row("PUT 64 MiB", Operation::Put, "bench-64m", 64 * MIB, 4, Bar::None)],
-    &[row("GET 64 MiB", Operation::Get, "bench-64m", 64 * MIB, 4, Bar::CpuPerGibMax(2.0))],
+    &[row("PUT 4 KiB", Operation::Put, "bench-small", 4 * KIB, 16, Target::CpuMs(0.5))],
+    &[row("GET 4 KiB", Operation::Get, "bench-small", 4 * KIB, 16, Target::CpuMs(0.15))],
+    &[row("HEAD", Operation::Head, "bench-small", 4 * KIB, 16, Target::None)],
+    &[row("PUT 1 MiB", Operation::Put, "bench-1m", MIB, 8, Target::CpuPerGib(5.0))],
+    &[row("PUT 1 MiB, more clients", Operation::Put, "bench-1m", MIB, 32, Target::CpuPerGib(5.0))],
+    &[row("GET 1 MiB", Operation::Get, "bench-1m", MIB, 8, Target::CpuPerGib(2.0))],
+    &[row("PUT 64 MiB", Operation::Put, "bench-64m", 64 * MIB, 4, Target::None)],
+    &[row("GET 64 MiB", Operation::Get, "bench-64m", 64 * MIB, 4, Target::CpuPerGib(2.0))],
     &[
-        row("PUT 64 B, few keys", Operation::Put, FEW, 64, 16, Bar::None),
-        row("PUT 64 B, many keys", Operation::Put, MANY, 64, 16, Bar::NotSlowerThan("PUT 64 B, few keys")),
+        row("PUT 64 B, few keys", Operation::Put, FEW, 64, 16, Target::None),
+        row("PUT 64 B, many keys", Operation::Put, MANY, 64, 16, Target::Twin("PUT 64 B, few keys")),
     ],
     &[
-        row("GET 64 B, few keys", Operation::Get, FEW, 64, 16, Bar::None),
-        row("GET 64 B, many keys", Operation::Get, MANY, 64, 16, Bar::NotSlowerThan("GET 64 B, few keys")),
+        row("GET 64 B, few keys", Operation::Get, FEW, 64, 16, Target::None),
+        row("GET 64 B, many keys", Operation::Get, MANY, 64, 16, Target::Twin("GET 64 B, few keys")),
     ],
     &[
-        row("LIST, few keys", Operation::List, FEW, 0, 4, Bar::None),
-        row("LIST, many keys", Operation::List, MANY, 0, 4, Bar::ListsAsFastAs(300_000.0, "LIST, few keys")),
+        row("LIST, few keys", Operation::List, FEW, 0, 4, Target::None),
+        row("LIST, many keys", Operation::List, MANY, 0, 4, Target::Twin("LIST, few keys")),
     ],
 ];
 
@@ -128,9 +122,9 @@ const fn row(
     bucket: &'static str,
     size: u64,
     clients: usize,
-    bar: Bar,
+    target: Target,
 ) -> Row {
-    Row { name, operation, bucket, size, clients, bar }
+    Row { name, operation, bucket, size, clients, target }
 }
 
 /// The clusters of a table: the large bucket has one of its own, so that the others' databases stay small.
@@ -251,7 +245,7 @@ async fn memory_rows(cluster: &Cluster, options: &TableOptions, demo_bytes: u64)
     let (gateway, storage) = (cluster.servers("g"), cluster.servers("s"));
     gateway.forget_peaks();
     storage.forget_peaks();
-    let row = row("64 concurrent", Operation::Put, "bench-64m", 64 * MIB, 64, Bar::None);
+    let row = row("64 concurrent", Operation::Put, "bench-64m", 64 * MIB, 64, Target::None);
     let mut crowd = plan(cluster, options, &row, Operation::Put);
     // Each PUT shares two cores with 63 others: a short run would end before any was answered.
     crowd.duration = Duration::from_secs(options.seconds.max(CROWD_SECONDS_MIN));
@@ -307,10 +301,12 @@ fn page_part(
     let _ = writeln!(text, "Commit `{commit}`. {}", machine::description());
     let _ =
         writeln!(text, "Command: `make bench ARGS='{arguments}'`; each row is the median of {} runs.\n", options.runs);
-    text += "| row | clients | operations/s | MiB/s or keys/s | p50 ms | p99 ms | server CPU | bar | |\n";
-    text += "| --- | --: | --: | --: | --: | --: | --: | --: | --- |\n";
+    text += "| row | clients | operations/s | MiB/s or keys/s | p50 ms | p99 ms | server CPU | target | ratio |\n";
+    text += "| --- | --: | --: | --: | --: | --: | --: | --: | --: |\n";
     for (row, report) in measured {
-        let (cost, bar, verdict) = judge(row, report, measured);
+        let cost = cost_text(report);
+        let (target, ratio) = compare(row, report, measured);
+        let ratio = ratio.map_or("–".to_owned(), |ratio| format!("{ratio:.2}"));
         let moved = match report.keys {
             0 => format!("{:.1} MiB/s", report.mib_per_second()),
             _ => format!("{:.0} keys/s", report.keys_per_second()),
@@ -318,7 +314,7 @@ fn page_part(
         let errors = if report.failed() > 0 { format!(" ({} errors!)", report.failed()) } else { String::new() };
         let _ = writeln!(
             text,
-            "| {} | {} | {:.0}{errors} | {moved} | {:.2} | {:.2} | {cost} | {bar} | {verdict} |",
+            "| {} | {} | {:.0}{errors} | {moved} | {:.2} | {:.2} | {cost} | {target} | {ratio} |",
             row.name,
             report.clients,
             report.operations_per_second(),
@@ -342,46 +338,35 @@ fn page_part(
     text
 }
 
-/// Cost, bar and verdict of a row, in words.
-fn judge(row: &Row, report: &Report, measured: &[(&Row, Report)]) -> (String, String, &'static str) {
-    let (per_operation, per_gib) = (report.cpu_seconds_per_thousand(), report.cpu_seconds_per_gib());
-    let own_cost = if report.keys > 0 {
+/// Returns a row's CPU time in the unit that suits the row.
+fn cost_text(report: &Report) -> String {
+    if report.keys > 0 {
         format!("{:.0} keys/CPU-s", report.keys_per_cpu_second())
     } else if report.size >= MIB && report.bytes > 0 {
-        format!("{per_gib:.2} CPU-s/GiB")
+        format!("{:.2} CPU-s/GiB", report.cpu_seconds_per_gib())
     } else {
-        format!("{per_operation:.3} ms")
-    };
-    let as_fast_as = |name: &str| {
-        // Both: what one cluster does behind its answers slows its twin's clients as well, but shows in its own cost.
-        let holds = measured.iter().find(|(row, _)| row.name == name).is_some_and(|(_, twin)| {
-            let is_near = |own: f64, other: f64| own >= other * (1.0 - NOISE_SHARE);
-            is_near(report.operations_per_second(), twin.operations_per_second())
-                && is_near(twin.cpu_seconds_per_thousand(), per_operation)
-        });
-        (format!("as fast and as cheap as {name}, ± {:.0} %", NOISE_SHARE * 100.0), holds)
-    };
-    let (bar, holds) = match row.bar {
-        Bar::CpuMsMax(max) => (format!("≤ {max} ms"), Some(per_operation <= max)),
-        Bar::CpuPerGibMax(max) => (format!("≤ {max} CPU-s/GiB"), Some(per_gib <= max)),
-        Bar::NotSlowerThan(name) => {
-            let (bar, holds) = as_fast_as(name);
-            (bar, Some(holds))
-        }
-        Bar::ListsAsFastAs(min, name) => {
-            let (bar, holds) = as_fast_as(name);
-            (format!("≥ {min:.0} keys/CPU-s, {bar}"), Some(holds && report.keys_per_cpu_second() >= min))
-        }
-        Bar::None => ("–".to_string(), None),
-    };
+        format!("{:.3} ms", report.cpu_seconds_per_thousand())
+    }
+}
+
+/// Returns a row's target in words, and how many times the target's CPU time the row has taken.
+fn compare(row: &Row, report: &Report, measured: &[(&Row, Report)]) -> (String, Option<f64>) {
     // A rate with errors in it proves nothing.
-    let holds = holds.map(|holds| holds && report.failed() == 0 && report.operations > 0);
-    let verdict = match holds {
-        Some(true) => "holds",
-        Some(false) => "**falls short**",
-        None => "",
+    let is_sound = |report: &Report| report.failed() == 0 && report.operations > 0;
+    let (target, ratio) = match row.target {
+        Target::CpuMs(target) => (format!("{target} ms"), Some(report.cpu_seconds_per_thousand() / target)),
+        Target::CpuPerGib(target) => (format!("{target} CPU-s/GiB"), Some(report.cpu_seconds_per_gib() / target)),
+        Target::Twin(name) => {
+            let twin = measured.iter().find(|(other, twin)| other.name == name && is_sound(twin));
+            let ratio = twin.map(|(_, twin)| match report.keys {
+                0 => report.cpu_seconds_per_thousand() / twin.cpu_seconds_per_thousand(),
+                _ => twin.keys_per_cpu_second() / report.keys_per_cpu_second(),
+            });
+            (name.to_owned(), ratio)
+        }
+        Target::None => ("–".to_owned(), None),
     };
-    (own_cost, bar, verdict)
+    (target, ratio.filter(|_| is_sound(report)))
 }
 
 /// Replaces the generated part of the page, or appends it.
