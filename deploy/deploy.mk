@@ -12,6 +12,7 @@ PACKAGING := $(CARGO_TARGET_DIR)/packaging
 pack = rm -rf $(2) && mkdir -p $(2)/build/release && cp $(1) $(2)/build/release/plinth \
 	&& $(1) manual $(2)/build/release/man && gzip -9n $(2)/build/release/man/* \
 	$(foreach name,bash zsh fish,&& $(1) completion $(name) >$(2)/build/release/completion.$(name)) \
+	&& deploy/release/moved-pages $(2)/build/release/moved-pages \
 	&& CARGO_TARGET_DIR=$(2)/build $(CARGO_DEB) --package plinth --no-build --locked --strip --compress-system \
 		--deb-revision $(DEB_REVISION) --output $(2)/ $(3) && rm -r $(2)/build
 

@@ -15,6 +15,7 @@ import tarfile
 import pytest
 import yaml
 
+import links
 from machines import DRIVE_BYTES, Machine, debian_root, network, run, wait
 from polling import let_pass
 from traffic import Access, load, proxy
@@ -172,6 +173,13 @@ class TestPackage:
         assert files["/usr/bin/plinth"] == program.split()[0]
         assert {f"/usr/lib/systemd/system/{name}" for name in ("plinth@.service", "plinth.target", "plinth-drives.timer")} <= set(files)
         run("rm", rpm)
+
+    def test_its_manual_is_whole_and_has_no_broken_link(self, package, tmp_path):
+        run("dpkg-deb", "--extract", package, tmp_path)
+        manual = tmp_path / "usr/share/doc/plinth"
+        assert [page for page in PROJECT.glob("docs/**/*.md") if not (manual / page.relative_to(PROJECT)).exists()] == []
+        assert links.broken(manual) == [] and "docs/operations/installing.md" in (manual / "installing.md").read_text()
+        run("rm", "-r", tmp_path / "usr")
 
     def test_it_has_manual_pages_and_completion(self, package, tmp_path):
         run("dpkg-deb", "--extract", package, tmp_path)
