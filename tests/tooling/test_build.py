@@ -26,6 +26,12 @@ def test_plain_cargo_compiles_nothing_after_make(command):
     assert built and [it["target"]["name"] for it in built if not it["fresh"]] == []
 
 
+def test_cargo_run_starts_the_program_that_make_has_built():
+    *messages, version = run("cargo", "run", "-q", "--message-format=json", "--", "--version").splitlines()
+    built = [it for it in map(json.loads, messages) if it["reason"] == "compiler-artifact"]
+    assert version.startswith("plinth ") and built and [it["target"]["name"] for it in built if not it["fresh"]] == []
+
+
 def test_only_the_test_build_lacks_jitter_entropy(tmp_path):
     """With the project's settings for cargo, on a stand-in for AWS-LC that prints what its build script was told."""
     shutil.copytree(ROOT / ".cargo", tmp_path / ".cargo")
