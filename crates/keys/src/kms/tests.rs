@@ -118,6 +118,19 @@ async fn nodes_that_make_a_key_file_at_once_make_one() {
     }
 }
 
+const SOFTHSM_NEEDED: &str =
+    "this test needs SoftHSM: install the package softhsm2 on Debian and Ubuntu, or softhsm on Fedora, RHEL and Arch";
+
+/// Where systems keep SoftHSM's module: Debian and Arch, Fedora and RHEL, and a build from source.
+const SOFTHSM_MODULES: [&str; 3] =
+    ["/usr/lib/softhsm/libsofthsm2.so", "/usr/lib64/pkcs11/libsofthsm2.so", "/usr/local/lib/softhsm/libsofthsm2.so"];
+
+/// Returns the settings of the token that [`softhsm_folder`] has made.
+fn softhsm_settings(pin_file: std::path::PathBuf) -> Pkcs11Section {
+    let module = SOFTHSM_MODULES.into_iter().find(|module| Path::new(module).exists()).expect(SOFTHSM_NEEDED);
+    Pkcs11Section { module: module.into(), pin_file, ..KmsSection::example().pkcs11.unwrap() }
+}
+
 /// Runs the calling test again in a process with a token of its own, unless this is that one: SoftHSM is configured by the
 /// environment. Returns the folder there.
 fn softhsm_folder() -> Option<std::path::PathBuf> {
@@ -133,7 +146,7 @@ fn softhsm_folder() -> Option<std::path::PathBuf> {
     let mut again = Command::new(std::env::current_exe().unwrap());
     again.args(["--exact", std::thread::current().name().unwrap()]).env("PLINTH_TEST_HSM", scratch.path());
     for (mut command, says) in [(init, "initialized"), (again, "1 passed")] {
-        let done = command.env("SOFTHSM2_CONF", &settings).output().expect("Debian's softhsm2 is installed");
+        let done = command.env("SOFTHSM2_CONF", &settings).output().expect(SOFTHSM_NEEDED);
         let text = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
         assert!(done.status.success() && text.contains(says), "{text}");
     }
@@ -156,7 +169,7 @@ fn assert_cannot_leave(module: &Path, name: &str) {
 async fn softhsm_keeps_the_contract() {
     let Some(folder) = softhsm_folder() else { return };
     let (pin_file, tokens, away) = (folder.join("pin"), folder.join("tokens"), folder.join("away"));
-    let settings = Pkcs11Section { pin_file: pin_file.clone(), ..KmsSection::example().pkcs11.unwrap() };
+    let settings = softhsm_settings(pin_file.clone());
     let module = settings.module.clone();
     let kms = opened(&KmsSection { provider: Provider::Pkcs11, pkcs11: Some(settings), ..KmsSection::default() });
     assert_unavailable(kms.create("one").await, "No such file");
@@ -191,7 +204,7 @@ fn import_key(module: &Path, name: &str, wraps: bool) {
 #[tokio::test]
 async fn softhsm_encrypts_from_level_eleven_on_and_opens_both_forms() {
     let Some(folder) = softhsm_folder() else { return };
-    let settings = Pkcs11Section { pin_file: folder.join("pin"), ..KmsSection::example().pkcs11.unwrap() };
+    let settings = softhsm_settings(folder.join("pin"));
     files::write_secret(&settings.pin_file, b"12345678\n").unwrap();
     let section = KmsSection { provider: Provider::Pkcs11, pkcs11: Some(settings.clone()), ..KmsSection::default() };
     let service = open(ClusterId(7), &section, None, &Arc::default()).unwrap();
