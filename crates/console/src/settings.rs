@@ -106,7 +106,7 @@ pub struct Ldap {
     pub url: String,
     /// The CAs that may sign its certificate, PEM.
     pub ca_certificate: PathBuf,
-    /// Whether TLS 1.2 will do, with ECDHE and AES-GCM.
+    /// Whether TLS 1.2 is accepted, with ECDHE and AES-GCM.
     #[serde(default)]
     pub allow_tls12: bool,
     /// A person's entry, with `{name}` for the name.

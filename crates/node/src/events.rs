@@ -59,7 +59,7 @@ pub struct TargetSection {
     pub sasl_mechanism: Option<SaslMechanism>,
     /// The certificates of the CAs that may sign the target's certificate, PEM. It turns TLS on; `https` needs it.
     pub ca_certificate: Option<PathBuf>,
-    /// Whether TLS 1.2 will do, with ECDHE and AES-GCM.
+    /// Whether TLS 1.2 is accepted, with ECDHE and AES-GCM.
     #[serde(default)]
     pub allow_tls12: bool,
     /// NATS: whether TLS begins before the server greets, as its `handshake_first` demands.

@@ -35,19 +35,20 @@ pub struct BackupArgs {
 
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
-    /// At the cluster, as its operator: makes the credential of a backup agent, which READS ALL DATA, or of a restore.
+    /// Run by the cluster's operator: creates the credential of a backup agent, which READS ALL DATA, or of a restore.
     ///
-    /// Either also reads the secrets of all access keys, so its thief can act as any account.
+    /// Both kinds can also read the secrets of all access keys, so whoever steals one can act as any account.
     ///
     /// Example: plinth backup grant vault --out vault-grant
     Grant(grants::GrantArgs),
-    /// At the cluster, as its operator: ends a grant, and revokes its certificates.
+    /// Run by the cluster's operator: revokes a grant and its certificates.
     Revoke(grants::RevokeArgs),
-    /// At the cluster, as its operator: gives up a restore that was interrupted. What it has written stays.
+    /// Run by the cluster's operator: abandons a restore that was interrupted. What it has written stays.
     Abandon(abandon::AbandonArgs),
-    /// Ends the warning about controls that a cluster's restore has left out, and that you do without.
+    /// Accepts that the controls which a cluster's restore has left out stay off, and ends the warning about them.
     Settle(settle::SettleArgs),
-    /// Makes the backup key, the settings and a repository. Run it again to add a repository, or to use one that exists.
+    /// Creates the backup key, the settings and a repository. Run it again to add a repository, or to use one that
+    /// exists.
     ///
     /// Example: plinth backup init --folder /backups --source grant/profile.toml
     Init(Box<init::InitArgs>),
@@ -87,7 +88,8 @@ enum BackupCommand {
     ///
     /// The source is told, so that plinth status shows drills that have failed or are overdue.
     Drill(drill::DrillArgs),
-    /// Copies backups to another repository, where they have the same id and Merkle root. Only what it lacks is moved.
+    /// Copies backups to another repository, where they have the same id and Merkle root. Only the data that the other
+    /// repository lacks is transferred.
     ///
     /// Example: plinth backup copy --to vault
     Copy(copies::CopyArgs),

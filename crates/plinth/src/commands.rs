@@ -35,13 +35,14 @@ commands! {
         ///
         /// Example: plinth status --exit-status && echo healthy
         Status(ShowStatus),
-        /// Tells how long a lost disk takes to rebuild, and how seldom data is lost with that.
+        /// Estimates how long a lost disk takes to rebuild, and how durable the data is as a result.
         ///
-        /// It goes by the speed that repair has had since the gateways' start, and by independent failures of disks.
+        /// The estimate uses the repair speed measured since the gateways started, and assumes that disks fail
+        /// independently.
         ///
         /// Example: plinth durability --failure-rate 2.5
         Durability(EstimateDurability),
-        /// Nodes: list them, empty and remove one, deny one that is not to be trusted any more; in a demo stop and start them.
+        /// Nodes: list them, drain and remove one, deny one that is no longer trusted; in a demo stop and start them.
         #[command(subcommand)]
         Node(cluster::NodeCommand),
         /// Disks: list and show them, add one to a running storage node, drain one, declare one lost.
@@ -68,7 +69,7 @@ commands! {
         /// The cluster itself: tokens for nodes that join.
         #[command(subcommand)]
         Cluster(cluster::ClusterCommand),
-        /// Certificates of nodes and operators: list, revoke, make.
+        /// Certificates of nodes and operators: list, revoke, create.
         #[command(subcommand)]
         Cert(cluster::CertCommand),
         /// The cluster's CA: replace it, keep its root offline, renew its signers.
@@ -77,7 +78,8 @@ commands! {
         /// Operators as persons: their roles, proposals that need a second person, and reviews.
         #[command(subcommand)]
         Access(security::AccessCommand),
-        /// Trades the console's password and one-time code for a certificate of 8 hours. It reads both from standard input.
+        /// Exchanges your console password and one-time code for a certificate that is valid for 8 hours. It reads both
+        /// from standard input.
         ///
         /// Example: plinth login mai --console https://10.0.0.1:9003 --ca s3-ca.crt
         Login(access::SignIn),
@@ -127,13 +129,13 @@ commands! {
         /// Raft groups and their voters.
         #[command(subcommand)]
         Raft(cluster::RaftCommand),
-        /// Placement groups: show them, plan them anew over the disks that are up.
+        /// Placement groups: show them, and plan a new layout over the disks that are up.
         #[command(subcommand)]
         Layout(cluster::LayoutCommand),
         /// The cluster's time.
         #[command(subcommand)]
         Clock(cluster::ClockCommand),
-        /// Background work: how far it is; pause, resume, slow down, cancel it.
+        /// Background work: show its progress; pause, resume, slow down, cancel it.
         #[command(subcommand)]
         Job(jobs::JobCommand),
         /// Garbage collection: whether deleted objects are destroyed; stop that at once.

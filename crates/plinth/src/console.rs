@@ -34,7 +34,7 @@ const REPORT_TIME_MAX: Duration = Duration::from_secs(3);
 /// Commands for the console.
 #[derive(Debug, Subcommand)]
 pub enum ConsoleCommand {
-    /// Makes a folder with the console's settings, its certificate for HTTPS, and an operator's profile of its own.
+    /// Creates a folder with the console's settings, its certificate for HTTPS, and an operator's profile of its own.
     ///
     /// Example: plinth console init --out console --url https://10.0.0.1:9003
     Init {
@@ -65,7 +65,7 @@ pub struct ConfigArgs {
 /// Commands for the console's accounts.
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {
-    /// Makes an account, and shows its second factor once; with --role also its first password.
+    /// Creates an account, and shows its second factor once; with --role also its first password.
     ///
     /// Example: plinth console user add mai --role administrator
     Add {
@@ -105,7 +105,7 @@ pub struct SourceArgs {
     /// The directory checks the password, and its groups give the role.
     #[arg(long)]
     ldap: bool,
-    /// The OpenID Connect provider does.
+    /// The OpenID Connect provider signs the person in, and its groups give the role.
     #[arg(long)]
     oidc: bool,
 }

@@ -45,7 +45,7 @@ pub struct DemoArgs {
     /// Seconds within which everything that is stored is verified again. A real cluster takes 21 days.
     #[arg(long, default_value_t = 300, value_parser = Unit::Seconds.within::<u64>(ScrubSection::SECONDS))]
     scrub_seconds: u64,
-    /// Ends after the self-test: exit 0 where it passed.
+    /// Exits after the self-test, with 0 if it passed.
     #[arg(long)]
     exit_after_selftest: bool,
 }

@@ -13,7 +13,8 @@ use plinth_diagnostics::error::Error;
 /// What `plinth bench` measures.
 #[derive(Debug, Subcommand)]
 pub enum BenchCommand {
-    /// Measures a drive by one temporary file in a folder. Refused for a device, and for the folder of a node or a disk.
+    /// Measures a drive with one temporary file in a folder. Refused for a device, and for the folder of a node or a
+    /// disk.
     ///
     /// Example: plinth bench drive /srv/plinth/s1/d0
     Drive(drive::DriveArgs),

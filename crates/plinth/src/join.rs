@@ -63,7 +63,7 @@ pub struct JoinArgs {
     /// A disk folder that counts as flash.
     #[arg(long, value_name = "DISK")]
     nvme_disk: Vec<PathBuf>,
-    /// Makes the disk folders that do not exist: on whatever file system is there.
+    /// Creates the disk folders that do not exist, on whatever file system is at those paths.
     #[arg(long)]
     create: bool,
     /// S3 socket of a gateway: ADDRESS:PORT; a gateway must have one.

@@ -57,16 +57,16 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 #[derive(Debug, Parser)]
 #[command(name = "plinth", version, arg_required_else_help = true, after_help = FIRST_MINUTE)]
 struct Cli {
-    /// How answers are printed; with json, jsonl and yaml, errors too.
+    /// The output format. With json, jsonl and yaml, it also applies to errors.
     #[arg(long, global = true, help_heading = help::GLOBAL, value_enum, default_value_t = OutputFormat::Table)]
     output: OutputFormat,
     /// The operator's profile file that `plinth init` wrote.
     #[arg(long, global = true, help_heading = help::GLOBAL, env = "PLINTH_PROFILE")]
     profile: Option<PathBuf>,
-    /// Speaks to the cluster that `plinth profile add` has given this name.
+    /// Uses the cluster that `plinth profile add` has given this name.
     #[arg(long, global = true, help_heading = help::GLOBAL, value_name = "NAME", conflicts_with = "demo")]
     cluster: Option<String>,
-    /// Speaks to the demo that runs on this machine.
+    /// Uses the demo that runs on this machine.
     #[arg(long, global = true, help_heading = help::GLOBAL, conflicts_with = "profile")]
     demo: bool,
     /// Why you do it: for the audit trail, and for the person who must approve it. --reason does the same.
@@ -89,7 +89,7 @@ enum Action {
     ///
     /// Example: plinth connect duckdb
     Connect(connect::ConnectArgs),
-    /// Lays out a new cluster: certificates, configuration, founding record, first access key.
+    /// Creates a new cluster: certificates, configuration, founding record, first access key.
     ///
     /// Without options it asks for the machines.
     Init(Box<init::InitArgs>),
@@ -119,7 +119,7 @@ enum Action {
     ///
     /// Example: plinth move-in photos --from old.toml --to new.toml
     MoveIn(move_in::MoveInArgs),
-    /// The web console and the admin API: run them, and keep their accounts.
+    /// The web console and the admin API: run them, and manage their accounts.
     #[command(subcommand)]
     Console(console::ConsoleCommand),
     /// Names for the profiles of several clusters.
@@ -139,7 +139,7 @@ enum Action {
         /// The code.
         code: Option<String>,
     },
-    /// Prints the script that has a shell complete commands, and the names of nodes, disks and buckets.
+    /// Prints the script for shell completion of commands, and the names of nodes, disks and buckets.
     ///
     /// Example: source <(plinth completion bash)
     Completion {

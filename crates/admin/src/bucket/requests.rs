@@ -39,14 +39,14 @@ pub struct DeleteSnapshot {
 /// A new clone.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct CloneSnapshot {
-    /// The snapshot whose objects it begins with.
+    /// The snapshot whose objects the clone starts with.
     pub snapshot: String,
     /// The name of the new bucket.
     pub name: String,
     /// Follow the job until the clone can be used.
     #[arg(long)]
     pub wait: bool,
-    /// Why: `job list` shows it.
+    /// The reason, which `job list` shows.
     #[arg(long, default_value = "", value_parser = reason::any)]
     pub reason: String,
 }
@@ -71,7 +71,7 @@ pub struct RecoverBucket {
     /// Follow the job until it ends.
     #[arg(long)]
     pub wait: bool,
-    /// Why: `job list` shows it.
+    /// The reason, which `job list` shows.
     #[arg(long, default_value = "", value_parser = reason::any)]
     pub reason: String,
     /// The caller has checked that the Iceberg tables will be whole.

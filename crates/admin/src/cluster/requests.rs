@@ -24,7 +24,7 @@ use std::time::Duration;
 pub enum RoleChoice {
     /// Speaks S3.
     Gateway,
-    /// Votes and keeps the namespace.
+    /// Stores the metadata, and votes in its Raft groups.
     Meta,
     /// Keeps fragments.
     Storage,
@@ -56,10 +56,10 @@ pub struct ShowNode {
 pub struct CordonNode {
     /// The node's name.
     pub name: String,
-    /// Why; `node show` tells it.
+    /// The reason, which `node show` shows.
     #[arg(long, default_value = "", value_parser = reason::any)]
     pub reason: String,
-    /// The cluster ends the cordon by itself after this time, such as 90s or 2h; at most 30d.
+    /// The cordon expires after this time, such as 90s or 2h; at most 30d.
     #[arg(long = "for", value_name = "TIME", value_parser = restriction_time)]
     pub lasts: Option<Duration>,
 }
@@ -122,7 +122,7 @@ pub struct RemoveNode {
 pub struct DenyNode {
     /// The node's name.
     pub name: String,
-    /// The cluster admits the node again by itself after this time, such as 90s or 2h: for drills.
+    /// The cluster admits the node again automatically after this time, such as 90s or 2h: for drills.
     #[arg(long = "for", value_name = "TIME", value_parser = restriction_time)]
     pub lasts: Option<Duration>,
 }
@@ -176,7 +176,7 @@ pub struct AddDisk {
     pub node: String,
     /// The folder on that node, where the disk is mounted; empty, or a disk of this cluster.
     pub path: String,
-    /// Makes the folder where it does not exist: on whatever file system is there.
+    /// Creates the folder if it does not exist, on whatever file system is at that path.
     #[arg(long)]
     pub create: bool,
 }
@@ -197,7 +197,7 @@ pub struct ReplaceDisk {
 pub struct RetireDisk {
     /// The disk's name, as `disk list` shows it.
     pub name: String,
-    /// The disk's name once more: it can't be taken back then.
+    /// The disk's name again, to confirm. A retired disk can't return to service.
     #[arg(long, value_name = "NAME")]
     pub confirm: Option<String>,
 }
@@ -214,7 +214,7 @@ pub struct LocateDisk {
 pub struct WipeDisk {
     /// The disk's name, as `disk list` shows it.
     pub name: String,
-    /// The disk's name once more: destroys its data.
+    /// The disk's name again, to confirm that its data is destroyed.
     #[arg(long, value_name = "NAME")]
     pub confirm: Option<String>,
 }
@@ -283,7 +283,8 @@ pub struct ShowRaft;
 pub struct AddVoter {
     /// The node's name.
     pub name: String,
-    /// Its set. The first one has the system group; a new number begins a further set, which takes some of the shards.
+    /// The set of metadata nodes that it joins. The first set has the system group. A new number creates another set,
+    /// which takes over some of the shards.
     #[arg(long, default_value_t = FIRST_SET, value_parser = set_number)]
     pub set: u32,
 }
@@ -311,7 +312,7 @@ pub struct ShowLayout {
 pub struct ApplyLayout {
     /// The plan's number and hash, as `layout plan` prints them. Without it, the same as `layout plan --apply`.
     pub plan: Option<PlanName>,
-    /// Why; it is kept with the plan.
+    /// The reason, which is stored with the plan.
     #[arg(long, default_value = "", value_parser = reason::any)]
     pub reason: String,
 }
@@ -332,13 +333,13 @@ pub struct PlanLayout {
     /// Leaves out disks that are down or on nodes that are down.
     #[arg(long)]
     pub skip_down: bool,
-    /// Allows a code that bears fewer losses than the present one.
+    /// Allows a code that tolerates fewer losses than the current one.
     #[arg(long)]
     pub less_redundancy: bool,
-    /// Empties a disk, or all disks of a node.
+    /// Drains a disk, or all disks of a node.
     #[arg(long, value_name = "NAME")]
     pub drain: Vec<String>,
-    /// Gives up a disk that is down, or all disks of a node: what they held is rebuilt on others.
+    /// Declares a disk that is down lost, or all disks of a node. Their data is rebuilt on other disks.
     #[arg(long, value_name = "NAME")]
     pub replace: Vec<String>,
     /// Moves stored data until each disk has its share.
@@ -347,10 +348,10 @@ pub struct PlanLayout {
     /// Rewrites stored data with the code of new objects.
     #[arg(long)]
     pub repack: bool,
-    /// Applies the plan at once, unread: for scripts.
+    /// Applies the plan at once, without a review. This is meant for scripts.
     #[arg(long)]
     pub apply: bool,
-    /// Why; it is kept with the plan.
+    /// The reason, which is stored with the plan.
     #[arg(long, default_value = "", value_parser = reason::any)]
     pub reason: String,
 }
@@ -405,7 +406,7 @@ pub struct MoveShard {
     /// The shard, as plinth shard list names it.
     #[arg(value_parser = shard_number)]
     pub shard: u64,
-    /// The set of metadata nodes. The shard's own set takes back a move that is under way.
+    /// The set of metadata nodes. Name the shard's current set to cancel a move in progress.
     #[arg(long, value_name = "SET", value_parser = set_number)]
     pub to: u32,
     /// Wait until the shard is there.
@@ -437,7 +438,7 @@ pub struct CreatePool {
     /// Code of its stripes as K+M.
     #[arg(long)]
     pub code: Code,
-    /// New disks of this class join the pool by themselves: hdd or nvme.
+    /// New disks of this class join the pool automatically: hdd or nvme.
     #[arg(long, value_name = "CLASS")]
     pub device: Option<DeviceClass>,
     /// Its largest fragment, 128KiB to 4MiB; without it, that of the default pool.
@@ -511,7 +512,7 @@ pub struct ShowUpgrade;
 /// The request of `plinth upgrade pause`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct PauseUpgrade {
-    /// Why; `upgrade status` tells it.
+    /// The reason, which `upgrade status` shows.
     #[arg(long, default_value = "", value_parser = reason::any)]
     pub reason: String,
 }
@@ -529,7 +530,7 @@ pub struct FinalizeUpgrade {
 pub struct Conditions {
     /// The version that must be installed.
     pub version: Option<String>,
-    /// A code of `plinth status` that does not hold the upgrade up.
+    /// A code of `plinth status` that does not block the upgrade.
     #[arg(long, value_name = "CODE")]
     pub accept: Vec<String>,
     /// Also restarts a node without which reads, writes or service stop, such as the only gateway.
@@ -542,13 +543,13 @@ pub struct Conditions {
 pub struct StartUpgrade {
     #[command(flatten)]
     pub conditions: Conditions,
-    /// Pause after each step, in which load balancers find a gateway again.
+    /// The pause after each step, which gives load balancers time to find a restarted gateway.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
     pub settle: Duration,
     /// How long it waits for a node to be back, or for the cluster to be healthy, before it gives up.
     #[arg(long, value_name = "TIME", default_value = "30m", value_parser = duration)]
     pub patience: Duration,
-    /// Why; it is kept with the job.
+    /// The reason, which is stored with the job.
     #[arg(long, default_value = "", value_parser = reason::any)]
     pub reason: String,
 }

@@ -13,7 +13,7 @@ pub struct ShowGarbage;
 /// The request of `plinth gc pause`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct PauseGarbage {
-    /// Why: `status` shows it.
+    /// The reason, which `status` shows.
     #[arg(long, value_parser = reason::required)]
     pub reason: String,
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// The request of `plinth status`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ShowStatus {
-    /// Exits 8 where the verdict is not OK.
+    /// Exits 8 if the verdict is not OK.
     #[arg(long)]
     pub exit_status: bool,
 }
@@ -22,10 +22,12 @@ pub struct EstimateDurability {
     /// The pool; without it, the default pool.
     #[arg(long)]
     pub pool: Option<String>,
-    /// Disks of 100 that fail in a year: 0.01 to 100. In 2024, 1.57 % of about 300,000 disks at Backblaze did.
+    /// The percentage of disks that fail in a year: 0.01 to 100. Backblaze measured 1.57 % among about 300,000 disks in
+    /// 2024.
     #[arg(long, value_name = "PERCENT", default_value = "1.6")]
     pub failure_rate: FailureRate,
-    /// Time until a lost disk is given up, such as 30m or 2h; by default what the cluster waits for a silent disk.
+    /// Time until a failed disk is declared lost, such as 30m or 2h. The default is the time that the cluster waits for
+    /// an unresponsive disk.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub notice: Option<Duration>,
     /// Time until there is a new disk for a lost one. It counts only if the other disks can't take over.

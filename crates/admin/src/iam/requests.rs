@@ -112,10 +112,11 @@ pub struct AccountSettings {
     /// What the account is for.
     #[arg(long)]
     pub description: Option<String>,
-    /// How long new keys of users and service accounts are valid; 0 is for ever. At first 90.
+    /// How long new keys of users and service accounts are valid; 0 is for ever. A new account has 90.
     #[arg(long, value_name = "DAYS", value_parser = Unit::Days.within::<u32>(0..=u32::MAX.into()))]
     pub key_lifetime_days: Option<u32>,
-    /// Refuses keys, root keys too, that were not used for so long; 0 is never. At first 45, and never for root keys.
+    /// Refuses keys, root keys too, that were not used for this long; 0 is never. A new account has 45, and exempts
+    /// root keys.
     #[arg(long, value_name = "DAYS", value_parser = Unit::Days.within::<u32>(0..=u32::MAX.into()))]
     pub key_idle_days: Option<u32>,
     /// Space for the account's identities and policies.
@@ -343,7 +344,7 @@ pub struct DeleteRole {
 pub struct CreateServiceAccount {
     #[command(flatten)]
     pub name: Name,
-    /// The user whose permissions it has at most.
+    /// The user whose permissions are the upper limit for the service account.
     #[arg(long)]
     pub user: String,
     /// A policy that limits it further.

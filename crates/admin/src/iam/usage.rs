@@ -51,7 +51,7 @@ pub struct ShowUsage {
     /// Only this account.
     #[arg(long)]
     pub account: Option<String>,
-    /// What has a line, for each storage class.
+    /// How the usage is grouped. Each group has a line for each storage class.
     #[arg(long, value_enum, default_value_t)]
     pub by: Detail,
     /// Months and days begin at midnight in the zone that is so many hours ahead of UTC: 7 for Viet Nam.

@@ -25,7 +25,7 @@ pub enum Grouping {
 /// The request of `plinth top`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ShowTop {
-    /// What has a row.
+    /// What the rows of the table show.
     #[arg(long, value_enum, default_value_t = Grouping::Api)]
     pub by: Grouping,
     /// Prints one table and ends.
@@ -56,7 +56,7 @@ pub struct ListSlowRequests {
 /// The request of `plinth request show`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ShowRequest {
-    /// The header x-amz-request-id of its answer.
+    /// The x-amz-request-id header of the request's response.
     #[arg(value_parser = request_id)]
     pub id: String,
 }
@@ -69,13 +69,13 @@ fn request_id(text: &str) -> Result<String, &'static str> {
 /// The request of `plinth events`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ShowEvents {
-    /// Goes on to print new lines until Ctrl-C.
+    /// Keeps printing new lines until Ctrl-C.
     #[arg(long)]
     pub follow: bool,
     /// Only operators' commands, starts and stops, states of nodes, and changes of the verdict.
     #[arg(long)]
     pub changes: bool,
-    /// Most lines from before now.
+    /// The maximum number of past lines to show.
     #[arg(long, default_value_t = 50)]
     pub limit: u32,
 }

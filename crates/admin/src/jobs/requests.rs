@@ -25,10 +25,10 @@ pub struct StartJob {
     /// With encrypt and --bucket: only keys that begin with this.
     #[arg(long, requires = "bucket")]
     pub prefix: Option<String>,
-    /// With encrypt: what is encrypted already is written again too, under new keys. For keys that have leaked.
+    /// With encrypt: also rewrites encrypted objects, under new keys. Use it if keys have leaked.
     #[arg(long)]
     pub new_keys: bool,
-    /// Why: `job list` shows it.
+    /// The reason, which `job list` shows.
     #[arg(long, default_value = "", value_parser = reason::any)]
     pub reason: String,
 }
@@ -52,7 +52,7 @@ pub struct WatchJob {
 pub struct PauseJob {
     /// Kind or id.
     pub job: JobName,
-    /// Why: `job list` and `status` show it.
+    /// The reason, which `job list` and `status` show.
     #[arg(long, value_parser = reason::required)]
     pub reason: String,
 }
@@ -96,7 +96,7 @@ pub enum StartedJob {
     Lifecycle,
     /// Writes inventory reports.
     Inventory,
-    /// Encrypts the objects and uploads that are stored in clear.
+    /// Encrypts the objects and uploads that are stored as plaintext.
     Encrypt,
 }
 

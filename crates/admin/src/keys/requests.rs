@@ -16,10 +16,10 @@ use std::time::Duration;
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[group(required = true, multiple = false)]
 pub struct Target {
-    /// That of one bucket.
+    /// Only the KEK of this bucket.
     #[arg(long, value_name = "NAME")]
     pub bucket: Option<String>,
-    /// Those of an account's buckets.
+    /// Only the KEKs of this account's buckets.
     #[arg(long, value_name = "NAME")]
     pub account: Option<String>,
     /// All of them.
@@ -42,7 +42,7 @@ pub struct RotateKeks {
     /// Follows the job until it ends.
     #[arg(long)]
     pub wait: bool,
-    /// Why: `job list` shows it.
+    /// The reason, which `job list` shows.
     #[arg(long, default_value = "", value_parser = reason::any)]
     pub reason: String,
 }
@@ -68,7 +68,7 @@ pub struct PlaceVeto {
     /// Whose keys.
     #[command(flatten)]
     pub target: Target,
-    /// Ends it by itself after this time. Without it, a veto whose secret is lost stands for ever.
+    /// The veto expires after this time. Without this option, a veto whose secret is lost lasts for ever.
     #[arg(long = "for", value_name = "TIME", value_parser = duration)]
     pub lasts: Option<Duration>,
     /// The new file that its secret is written to.
@@ -152,7 +152,7 @@ pub struct StartErasure {
     /// A file with one key on each line, as an editor or a spreadsheet saves it.
     #[arg(long, group = "what")]
     pub file: Option<PathBuf>,
-    /// The same with prefixes.
+    /// A file with one prefix on each line.
     #[arg(long, group = "what", value_name = "FILE")]
     pub prefix_file: Option<PathBuf>,
     /// The bucket's name again.
@@ -214,10 +214,10 @@ pub struct ShredArgs {
     /// The name again.
     #[arg(long, value_name = "NAME", requires = "reason")]
     pub confirm: Option<String>,
-    /// It answers a person's request for erasure: the waiting time is 72 hours, or 24 once roles are enforced.
+    /// The shred fulfils a person's request for erasure: the waiting time is 72 hours, or 24 once roles are enforced.
     #[arg(long)]
     pub erasure_request: bool,
-    /// Why. It stands in the certificate, and is kept for ever.
+    /// The reason. It appears in the certificate, and is kept for ever.
     #[arg(long, value_parser = reason::required)]
     pub reason: Option<String>,
 }

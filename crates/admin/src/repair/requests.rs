@@ -8,10 +8,10 @@ use clap::Args;
 /// The request of `plinth repair queue`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ShowRepairQueue {
-    /// Only objects that bear fewer further losses than this; 0 lists the lost ones.
+    /// Only objects that tolerate fewer further losses than this; 0 lists the lost ones.
     #[arg(long, value_name = "LOSSES")]
     pub below: Option<u8>,
-    /// Most objects that are listed.
+    /// The maximum number of objects to list.
     #[arg(long, default_value_t = 1_000)]
     pub limit: u32,
 }
@@ -19,14 +19,14 @@ pub struct ShowRepairQueue {
 /// The request of `plinth census run`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct RunCensus {
-    /// Follows it, shows the report, and exits 8 unless everything is where it should be.
+    /// Waits for the census, shows its report, and exits 8 unless everything is where it should be.
     #[arg(long)]
     pub wait: bool,
-    /// Condemns the leftovers of failed uploads however many they are. Otherwise a census condemns none where they
-    /// are more than 5 % of all stripes, since rows may be missing then.
+    /// Condemns the leftovers of failed uploads however many there are. Without this option, a census condemns none if
+    /// they exceed 5 % of all stripes, because that suggests missing metadata.
     #[arg(long)]
     pub any_orphans: bool,
-    /// Why: `job list` shows it.
+    /// The reason, which `job list` shows.
     #[arg(long, default_value = "", value_parser = reason::any)]
     pub reason: String,
 }

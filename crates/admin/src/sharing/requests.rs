@@ -66,7 +66,7 @@ pub struct SetLabel {
     /// public, internal, important or core. A new label needs it.
     #[arg(long, value_parser = class)]
     pub class: Option<DataClass>,
-    /// The agency that answers for the data. A new label needs it.
+    /// The agency that is responsible for the data. A new label needs it.
     #[arg(long, value_parser = words)]
     pub agency: Option<String>,
     /// Whether the bucket holds personal data. A new label needs it.

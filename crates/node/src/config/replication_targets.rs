@@ -20,7 +20,7 @@ pub struct ReplicationTargetSection {
     pub url: String,
     /// The certificates of the CAs that may sign the endpoint's certificate, PEM. `https` needs it.
     pub ca_certificate: Option<PathBuf>,
-    /// Whether TLS 1.2 will do, with ECDHE and AES-GCM.
+    /// Whether TLS 1.2 is accepted, with ECDHE and AES-GCM.
     #[serde(default)]
     pub allow_tls12: bool,
     /// Whether the host names the bucket, as in `bucket.s3.example.com`, instead of the path.
@@ -41,7 +41,7 @@ pub struct ReplicationTargetSection {
     /// Most bytes of objects that this gateway sends there in a second. Without it there is no limit.
     #[serde(default, deserialize_with = "plinth_local::quantities::bytes_per_second")]
     pub bytes_per_second_max: Option<u64>,
-    /// Most bytes of objects that this gateway holds on their way there, unless it is 64 MiB.
+    /// Most bytes of objects that this gateway has in flight to the target; 64 MiB by default.
     #[serde(default, deserialize_with = "plinth_local::quantities::bytes")]
     pub in_flight_bytes_max: Option<u64>,
 }

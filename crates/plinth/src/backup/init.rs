@@ -50,7 +50,7 @@ pub struct InitArgs {
     /// Instead of these two: a file with a temporary key, as `aws configure export-credentials` prints it.
     #[arg(long, conflicts_with_all = ["folder", "secret_key_file"], group = "key", value_name = "FILE")]
     credentials_file: Option<PathBuf>,
-    /// Nobody can delete a backup for so many days. The bucket must have object lock.
+    /// Nobody can delete a backup for this many days. The bucket must have object lock.
     #[arg(long, conflicts_with = "folder", value_name = "DAYS", value_parser = Unit::Days.within::<u32>(0..=u32::MAX.into()))]
     lock_days: Option<u32>,
     /// What the repository is stored on [default: disk for a folder, s3 for a bucket].
@@ -59,7 +59,7 @@ pub struct InitArgs {
     /// Where it is, as residency rules name places.
     #[arg(long)]
     place: Option<String>,
-    /// It would survive the loss of the cluster's building.
+    /// The repository would survive the loss of the cluster's building.
     #[arg(long)]
     offsite: bool,
     /// The profile that `plinth backup grant` has written. Only for new settings.

@@ -19,22 +19,22 @@ use std::time::Duration;
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("rule").required(true).multiple(true), group = ArgGroup::new("mode").required(true))]
 pub struct PruneArgs {
-    /// Keeps so many of the newest backups.
+    /// Keeps this many of the newest backups.
     #[arg(long, group = "rule", value_name = "COUNT")]
     keep_last: Option<usize>,
-    /// Keeps the backups that are younger, such as 7d.
+    /// Keeps the backups that are younger than this, such as 7d.
     #[arg(long, group = "rule", value_name = "TIME", value_parser = duration)]
     keep_within: Option<Duration>,
-    /// Keeps the newest backup of each of so many days that have one.
+    /// Keeps the newest backup of each day, for this many days that have a backup.
     #[arg(long, group = "rule", value_name = "COUNT")]
     keep_daily: Option<usize>,
-    /// The same for weeks.
+    /// Keeps the newest backup of each week, for this many weeks that have a backup.
     #[arg(long, group = "rule", value_name = "COUNT")]
     keep_weekly: Option<usize>,
-    /// The same for months.
+    /// Keeps the newest backup of each month, for this many months that have a backup.
     #[arg(long, group = "rule", value_name = "COUNT")]
     keep_monthly: Option<usize>,
-    /// Keeps what a backup that runs, or was interrupted, has written in this time.
+    /// Keeps the data that a running or interrupted backup has written within this time.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "7d")]
     keep_unfinished: Duration,
     /// Says what would be dropped, and changes nothing.

@@ -43,7 +43,7 @@ pub struct RepositorySection {
     pub medium: String,
     /// Where it is, as residency rules name places.
     pub place: Option<String>,
-    /// It would survive the loss of the cluster's building.
+    /// The repository would survive the loss of the cluster's building.
     #[serde(default)]
     pub offsite: bool,
     /// For how many days object lock protects each backup. The bucket must have object lock.

@@ -46,7 +46,7 @@ pub struct AddOperator {
     /// The folder with the person's request.pem, or an operator's folder. An empty one gets a new key.
     #[arg(long)]
     dir: PathBuf,
-    /// Days until the term ends: 1 to 400.
+    /// Days until the term expires: 1 to 400.
     #[arg(long, default_value_t = 365, value_parser = Unit::Days.within::<u64>(1..=400))]
     days: u64,
     /// The person gets certificates only from `plinth login`, for 8 hours each.

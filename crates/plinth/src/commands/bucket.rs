@@ -29,11 +29,12 @@ commands! {
         /// Snapshots: read-only buckets that show another one as it was.
         #[command(subcommand)]
         Snapshot(SnapshotCommand),
-        /// Makes a writable bucket with the objects of a snapshot. No data is copied.
+        /// Creates a writable bucket with the objects of a snapshot. No data is copied.
         ///
         /// Example: plinth bucket clone sales-2026-03 sales-test --wait
         Clone(CloneSnapshot),
-        /// Gives the keys of a bucket the state that they had at a time, by new versions. Nothing is destroyed.
+        /// Returns the keys of a bucket to their state at an earlier time, by adding new versions. Nothing is
+        /// destroyed.
         ///
         /// Example: plinth bucket recover sales --at 2026-03-01T12:00:00Z --dry-run
         Recover(RecoverBucketWithTables),
@@ -41,7 +42,7 @@ commands! {
 
     /// Snapshot commands.
     pub enum SnapshotCommand {
-        /// Makes a read-only bucket that shows a bucket with versioning as it is now. Nothing is copied.
+        /// Creates a read-only bucket that shows a versioned bucket as it is now. Nothing is copied.
         ///
         /// Example: plinth bucket snapshot create sales sales-2026-03
         Create(CreateSnapshot),

@@ -42,15 +42,15 @@ commands! {
         Stop(StopNode),
         /// Starts a stopped node of a demo.
         Start(StartNode),
-        /// Says whether nodes may stop at the same time; exits 8 where reads, writes or service would stop with them.
+        /// Says whether nodes may stop at the same time; exits 8 if that would stop reads, writes or service.
         ///
         /// Example: plinth node stop-check s1 s2 && echo safe
         StopCheck(CheckStop),
-        /// Empties all disks of nodes, so that the nodes can be removed: other disks take over what they hold.
+        /// Drains all disks of nodes, so that the nodes can be removed. Their data is copied to other disks.
         ///
         /// Example: plinth node drain s4 --dry-run
         Drain(Drain),
-        /// Removes nodes for good that are stopped, hold no data and do not vote.
+        /// Permanently removes nodes that are stopped, hold no data and do not vote.
         Remove(RemoveNode),
         /// Cuts an untrusted node off: all other nodes refuse it within seconds.
         Deny(DenyNode),
@@ -60,20 +60,21 @@ commands! {
 
     /// Certificate commands.
     pub enum CertCommand {
-        /// Lists certificates that have not ended: whose they are, how long they last, and which are revoked.
+        /// Lists certificates that have not expired: whose they are, how long they last, and which are revoked.
         List(ListCertificates),
-        /// Refuses a certificate from now on, everywhere within seconds. A node is better denied: `node deny`.
+        /// Refuses a certificate from now on, everywhere within seconds. To cut off a node, use `node deny` instead.
         Revoke(RevokeCertificate),
-        /// Makes a certificate and a profile for an operator of that name.
+        /// Creates a certificate and a profile for an operator of that name.
         ///
         /// Example: plinth cert operator mai --out mai && plinth --profile mai/profile.toml status
         Operator(CertifyOperator),
-        /// Makes a certificate for HTTPS, for a gateway or the console. The CA's key is beside the profile; the first call makes it.
+        /// Creates a certificate for HTTPS, for a gateway or the console. The CA's key is beside the profile; the first
+        /// call creates it.
         ///
         /// Example: plinth cert s3 --name s3.example.com --name 10.0.0.4 --out g4
         S3(CertifyServer),
-        /// Makes certificates anew that have ended, offline: for a cluster whose nodes refuse each other. Runs where a
-        /// metadata node's folder is; nodes that run take their new certificate by themselves.
+        /// Reissues expired certificates offline, for a cluster whose nodes refuse each other. Run it on a machine with
+        /// a metadata node's folder. Running nodes load their new certificates automatically.
         ///
         /// Example: plinth cert reissue --config m1/plinth.toml --node m1 --node m2 --node admin
         Reissue(ReissueCertificates),
@@ -104,23 +105,23 @@ commands! {
         ///
         /// Example: plinth disk add s1 /srv/plinth/s1/d4
         Add(AddDisk),
-        /// Declares a disk lost that is down. Its data is rebuilt on other disks.
+        /// Declares that a disk which is down is lost. Its data is rebuilt on other disks.
         ///
-        /// Refused where too few other disks serve to rebuild from. A disk that has been down for an hour is given up without an
-        /// order, if another disk can take its place. One that works again after all can be taken back: `disk return`.
+        /// Refused if too few other disks are in service to rebuild from. A disk that has been down for an hour is
+        /// declared lost automatically, if another disk can take its place. If it works again later, use `disk return`.
         ///
         /// Example: plinth disk replace s1/d0 && plinth status
         Replace(ReplaceDisk),
-        /// Empties a disk that still serves: other disks take over what it holds, and then it is retired.
+        /// Drains a disk that is still in service: its data is copied to other disks, and then it is retired.
         ///
-        /// No redundancy is lost meanwhile: each fragment stays readable until its copy is durable. Refused where the others
-        /// can't take what it holds.
+        /// No redundancy is lost meanwhile: each fragment stays readable until its copy is durable. Refused if the
+        /// other disks can't take its data.
         ///
         /// Example: plinth disk drain s4/d0 && plinth status
         Drain(Drain),
-        /// Retires a disk for good: one that was declared lost and rebuilt elsewhere, or was never used.
+        /// Permanently retires a disk that was declared lost and rebuilt elsewhere, or was never used.
         ///
-        /// Refused for any other disk, with what would be lost. Without --confirm it only checks.
+        /// For any other disk, it refuses and shows what would be lost. Without --confirm it only checks.
         ///
         /// Example: plinth disk retire s4/d0 --confirm s4/d0
         Retire(RetireDisk),
@@ -128,7 +129,8 @@ commands! {
         Locate(LocateDisk),
         /// Erases a disk that is retired, or was declared lost and rebuilt elsewhere.
         ///
-        /// Refused for any other disk, with what would be lost. Without --confirm it only tells what would be destroyed.
+        /// For any other disk, it refuses and shows what would be lost. Without --confirm it only tells what would be
+        /// destroyed.
         ///
         /// Example: plinth disk wipe s4/d0 --confirm s4/d0
         Wipe(WipeDisk),
@@ -140,11 +142,13 @@ commands! {
 
     /// Shard commands.
     pub enum ShardCommand {
-        /// Lists the object shards with their ranges, leaders, sets and sizes, and how far their splits, moves and indexes are.
+        /// Lists the object shards with their ranges, leaders, sets and sizes, and the progress of their splits, moves
+        /// and index rebuilds.
         List(ListShards),
-        /// Splits a shard in two while it serves. Shards split by themselves as they grow; a split can't be undone.
+        /// Splits a shard in two while it serves. Shards split automatically as they grow; a split can't be undone.
         Split(SplitShard),
-        /// Moves a shard to another set of metadata nodes while it serves. Shards also move by themselves, to even out the sets.
+        /// Moves a shard to another set of metadata nodes while it serves. Shards also move automatically, to even out
+        /// the sets.
         Move(MoveShard),
         /// Rebuilds a shard's index of stripes from its rows, while it serves.
         Reindex(ReindexShard),
@@ -154,7 +158,7 @@ commands! {
     pub enum PoolCommand {
         /// Lists pools with their code, their capacity, and the storage classes that use them.
         List(ListPools),
-        /// Makes a pool, without disks yet.
+        /// Creates a pool, without disks yet.
         ///
         /// Example: plinth pool create cold --code 16+4
         Create(CreatePool),
@@ -196,12 +200,12 @@ commands! {
     pub enum RaftCommand {
         /// Shows every Raft group as every metadata node sees it.
         Status(ShowRaft),
-        /// Makes a registered metadata node a voter of every group of a set: learner first.
+        /// Makes a registered metadata node a voter of every group of a set. It catches up as a learner first.
         Add(AddVoter),
         /// Removes a metadata node from the voters of every Raft group.
         Remove(RemoveVoter),
-        /// Has the cluster go on from one metadata node after the majority was lost for good. Offline: on the machine of a
-        /// node that is left, while its process is stopped, and as the user that it runs as.
+        /// Recovers the cluster from one metadata node after the majority was permanently lost. Run it on that node's
+        /// machine, as the node's user, while the node is stopped.
         ///
         /// Without --confirm it only tells what the node holds, and what would be lost.
         ///
@@ -211,10 +215,11 @@ commands! {
 
     /// Clock commands.
     pub enum ClockCommand {
-        /// Confirms a jump of time by more than a day, or a recovery: deleted data is destroyed on time again.
+        /// Confirms a jump of time by more than a day, or a recovery, so that deleted data is destroyed on schedule
+        /// again.
         ///
-        /// Right after all metadata nodes were down for long; wrong while their clocks are. After `raft recover`, once you have
-        /// seen that what you need is there.
+        /// Run it after all metadata nodes were down for a long time, but never while their clocks are wrong. After
+        /// `raft recover`, run it once you have checked that the data you need is there.
         Confirm(ConfirmClock),
     }
 
@@ -229,7 +234,7 @@ commands! {
         ///
         /// Example: plinth layout plan --code 4+2 --repack
         Plan(PlanLayout),
-        /// Applies a layout plan. A second time changes nothing; a plan that is stale exits with 6.
+        /// Applies a layout plan. Applying it again changes nothing. Exits 6 if the plan is stale.
         ///
         /// Example: plinth layout apply p42-9b1f03c2a7d45e68
         Apply(ApplyLayout),
@@ -251,7 +256,8 @@ commands! {
         ///
         /// Example: plinth upgrade check 0.2.0
         Check(CheckUpgrade),
-        /// Restarts the nodes with the program that is installed, one failure domain at a time. Goes on with an earlier upgrade.
+        /// Restarts the nodes with the program that is installed, one failure domain at a time. Also resumes an earlier
+        /// upgrade.
         ///
         /// It runs until the last node is back. Before each step it waits until the cluster is healthy and has nothing to repair.
         ///

@@ -10,7 +10,7 @@ commands! {
         ///
         /// Example: plinth event list
         List(ListBacklogs),
-        /// Has a gateway send a test event to a target, and waits for the confirmation. Exits 8 without it.
+        /// Sends a test event from a gateway to a target, and waits for the confirmation. Exits 8 without it.
         ///
         /// Example: plinth event test search-index
         Test(TestTarget),

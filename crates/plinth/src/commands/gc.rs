@@ -15,7 +15,7 @@ commands! {
         Pause(PauseGarbage),
         /// Resumes garbage collection.
         Resume(ResumeGarbage),
-        /// Lists what failed uploads have left and a census has condemned: it is destroyed 14 days later.
+        /// Lists the leftovers of failed uploads that a census has condemned. They are destroyed 14 days later.
         Condemned(Condemned),
         /// Keeps condemned stripes: short for `gc condemned restore`.
         Restore(RestoreCondemned),

@@ -27,7 +27,7 @@ commands! {
     pub enum LockoutCommand {
         /// Lists which access keys are locked for which addresses, and until when.
         List(ListLockouts),
-        /// Ends the locks of an access key, and forgets its failures.
+        /// Clears the lockouts of an access key, and forgets its failures.
         ///
         /// Example: plinth lockout delete PLKAOFL3UJ5HXT37EKYU --source 192.0.2.7
         #[command(name = "delete", visible_alias = "clear")]
@@ -48,7 +48,7 @@ commands! {
         /// Roles, which users and holders of OpenID Connect tokens assume for a time.
         #[command(subcommand)]
         Role(RoleCommand),
-        /// Service accounts: identities for programs, never wider than their user.
+        /// Service accounts: identities for programs, with at most the permissions of their user.
         #[command(subcommand)]
         ServiceAccount(ServiceAccountCommand),
         /// OpenID Connect issuers that an account trusts.
@@ -102,7 +102,7 @@ commands! {
         Disable(DisableUser),
         /// Enables a disabled user.
         Enable(EnableUser),
-        /// Ends the sessions of a user and of its service accounts. Those of roles that it has assumed go on.
+        /// Ends the sessions of a user and of its service accounts. Sessions of roles that it has assumed stay valid.
         RevokeSessions(RevokeUserSessions),
         /// Lists the users of an account.
         ///
@@ -138,7 +138,7 @@ commands! {
         ///
         /// Example: plinth role create loader --account sales --trust trust.json
         Create(CreateRole),
-        /// Changes a role. Sessions that have begun outlast a change of its trust policy.
+        /// Changes a role. Existing sessions stay valid after a change of its trust policy.
         Set(SetRole),
         /// Ends all sessions that the role has now.
         RevokeSessions(RevokeRoleSessions),
@@ -209,7 +209,7 @@ commands! {
         Disable(DisableKey),
         /// Accepts a disabled or idle key again.
         Enable(EnableKey),
-        /// Revokes an access key at once and for good.
+        /// Revokes an access key immediately and permanently.
         ///
         /// Example: plinth key revoke PLKEXAMPLE0123456789
         Revoke(RevokeKey),

@@ -13,7 +13,7 @@ use std::io::IsTerminal;
 commands! {
     /// Job commands. A job is named by its kind (repair, census, repack …) or by its id, as `job list` shows them.
     pub enum JobCommand {
-        /// Lists standing work and one-off jobs with state, progress and who changed them last.
+        /// Lists continuous work and one-off jobs with state, progress and who changed them last.
         ///
         /// Example: plinth job list
         List(ListJobs),
@@ -21,11 +21,11 @@ commands! {
         ///
         /// Example: plinth job start inventory --bucket sales
         Start(StartJob),
-        /// Shows a job: who wants it and why, which node has it, how far it is, and what came of it.
+        /// Shows a job: who started it and why, which node runs it, its progress, and its result.
         Show(ShowJob),
-        /// Follows a job until it ends; standing work until nothing is left to do.
+        /// Follows a job until it ends, or continuous work until nothing is left to do.
         ///
-        /// With --output json it prints a line of JSON for each change. Exits 1 where the job has failed or is cancelled.
+        /// With --output json it prints a line of JSON for each change. Exits 1 if the job has failed or is cancelled.
         Watch(Watch),
         /// Pauses a job within seconds. It stays paused when nodes restart.
         ///
@@ -33,11 +33,11 @@ commands! {
         Pause(PauseJob),
         /// Resumes a paused job.
         Resume(ResumeJob),
-        /// Ends a one-off job for good. Standing work can only be paused.
+        /// Cancels a one-off job permanently. Continuous work can only be paused.
         Cancel(CancelJob),
         /// Limits how many bytes a second repair or a one-off job moves.
         ///
-        /// The rate of repair holds for each gateway: three gateways repair three times as much.
+        /// The rate of repair applies to each gateway: three gateways repair three times as much.
         ///
         /// Example: plinth job throttle repair 50MiB
         Throttle(ThrottleJob),

@@ -16,14 +16,14 @@ commands! {
         ///
         /// Example: plinth rekey --bucket sales --wait
         Rekey(RotateKeks),
-        /// Makes a bucket or an account unreadable for good, by destroying its keys.
+        /// Makes a bucket or an account permanently unreadable, by destroying its keys.
         #[command(subcommand)]
         Shred(ShredCommand),
     }
 
     /// Commands for the KMS.
     pub enum KmsCommand {
-        /// Has each metadata node call its KMS, and lists KEKs and vetoes. Exits 8 if a KMS is down.
+        /// Tests the KMS from each metadata node, and lists KEKs and vetoes. Exits 8 if a KMS is down.
         ///
         /// Example: plinth kms show --account sales
         Show(ShowKms),
@@ -42,7 +42,7 @@ commands! {
 
     /// Commands for shreds.
     pub enum ShredCommand {
-        /// Has the keys of a bucket destroyed in 7 days. Without --confirm it only checks, and tells what would be lost.
+        /// Destroys the keys of a bucket in 7 days. Without --confirm it only checks, and tells what would be lost.
         ///
         /// Example: plinth shred bucket old-hr --confirm old-hr --reason "ticket 4711"
         Bucket(ShredBucket),
@@ -52,7 +52,7 @@ commands! {
         List(ListShreds),
         /// Shows a shred with its buckets, and what it waits for.
         Show(ShowShred),
-        /// Calls a shred off that has destroyed nothing yet.
+        /// Cancels a shred that has destroyed nothing yet.
         Cancel(CancelShred),
         /// Writes the certificate of a shred that is done, and beside it, as FILE.sig, the signature of the cluster's CA.
         ///

@@ -22,7 +22,7 @@ pub struct CertifyOperator {
     /// Folder for profile, certificate and key; must be empty or absent.
     #[arg(long)]
     pub dir: PathBuf,
-    /// Days until the certificate ends: 1 to 400.
+    /// Days until the certificate expires: 1 to 400.
     #[arg(long, default_value_t = 365, value_parser = Unit::Days.within::<u64>(1..=400))]
     pub days: u64,
     /// Copies the file wrapping.key too, which `key create` needs while nodes of a version before encryption run.
@@ -51,10 +51,10 @@ pub struct ReissueCertificates {
     /// metadata node's own.
     #[arg(long)]
     pub node: Vec<PathBuf>,
-    /// How long the certificates are valid, in days: 1 to 400; unless told, as the metadata node is configured.
+    /// How long the certificates are valid, in days: 1 to 400; by default, as the metadata node is configured.
     #[arg(long, value_parser = Unit::Days.within::<u64>(1..=400))]
     pub days: Option<u64>,
-    /// Signs with the root CA in this folder: for a cluster whose signers have ended.
+    /// Signs with the root CA in this folder: for a cluster whose signers have expired.
     #[arg(long, value_name = "FOLDER")]
     pub root: Option<PathBuf>,
 }

@@ -15,13 +15,14 @@ commands! {
 
     /// Census commands.
     pub enum CensusCommand {
-        /// Has a gateway compare every fragment on the disks with the metadata, and write anew what is missing.
+        /// Compares every fragment on the disks with the metadata, and rebuilds the missing ones.
         ///
         /// Example: plinth census run --wait
         Run(RunCensus),
         /// Shows the report of the last census that has ended; exits 8 unless everything was where it should be.
         Show(ShowCensus),
-        /// Counts a stopped cluster, from the files that `plinth fsck` has written of a metadata node and of each disk.
+        /// Takes a census of a stopped cluster, from the files that `plinth fsck` has written for a metadata node and
+        /// for each disk.
         ///
         /// Names what is missing, doubled, misplaced or orphaned, and changes nothing. Exits 8 unless every stripe is whole.
         ///

@@ -20,11 +20,13 @@ commands! {
         ///
         /// Example: plinth replication accept orders --from arn:aws:iam::123456789012:user/hanoi
         Accept(AcceptSenders),
-        /// Sends the versions again that have failed, also those from before a failover unless they are commits of tables.
+        /// Retries the versions that have failed. That includes versions from before a failover, except commits of
+        /// tables.
         ///
         /// Example: plinth replication retry orders
         Retry(RetryReplication),
-        /// Has a job queue all versions that the rules select, also replicas and those that were sent before.
+        /// Starts a job that queues all versions that the rules select, including replicas and versions that were sent
+        /// before.
         ///
         /// Example: plinth replication resync orders
         Resync(ResyncBucket),

@@ -44,7 +44,7 @@ commands! {
     pub enum AccessCommand {
         /// Lists the operators and their roles.
         List(ListOperators),
-        /// Makes your key, and the request with which a security officer adds you. Asks no cluster.
+        /// Creates your key, and the request with which a security officer adds you. It needs no cluster.
         Request(RequestAccess),
         /// Gives a person a role, or another role or term.
         ///
@@ -58,7 +58,7 @@ commands! {
         Revoke(RevokeOperator),
         /// Switches roles and four eyes on. It can't be undone.
         Enforce(EnforceRoles),
-        /// Lists the acts that need a second person.
+        /// Lists the actions that need a second person.
         Proposals(ListProposals),
         /// Approves a proposal as its second person. The proposer can then repeat the command once.
         ///
@@ -78,9 +78,9 @@ commands! {
         ///
         /// Exit 8: a control fails. Exit 9: none fails, and some were not checked.
         Report(MakeReport),
-        /// Signs for a control that the cluster can't show by itself.
+        /// Attests a control that the cluster can't check itself.
         Attest(AttestControl),
-        /// Checks the signature of a report. Asks no cluster.
+        /// Checks the signature of a report. It needs no cluster.
         Verify(VerifyReport),
     }
 }
@@ -88,7 +88,7 @@ commands! {
 /// The options of `plinth audit verify`.
 #[derive(Debug, Args)]
 pub struct VerifyTrail {
-    /// Checks these files instead, and asks no cluster: an export, or a syslog server's files from the oldest on.
+    /// Checks these files instead, without a cluster: an export, or a syslog server's files from the oldest on.
     #[arg(requires = "ca")]
     files: Vec<PathBuf>,
     /// A file with the cluster's CA, such as an operator's admin.crt.

@@ -35,7 +35,7 @@ commands! {
         ///
         /// Example: plinth share create residents --prefix 2026/ --to tax --purpose "Check tax codes" --legal-basis "Agreement 12" --until 90d
         Create(SharePrefixOrTable),
-        /// Lists the shares with their use, also those that are over.
+        /// Lists the shares with their use, including those that have ended.
         ///
         /// Example: plinth share list --account tax
         List(ListShares),
@@ -69,7 +69,8 @@ commands! {
 
     /// Erasure commands.
     pub enum ErasureCommand {
-        /// Deletes all versions of keys for good, and destroys the old KEK versions. Without --confirm it only tells what it would do.
+        /// Permanently deletes all versions of keys, and destroys the old KEK versions. Without --confirm it only tells
+        /// what it would do.
         ///
         /// Example: plinth erasure start residents --prefix people/7f3a/ --confirm residents --reason "request 2027/114"
         Start(StartErasureInTables),

@@ -51,11 +51,11 @@ commands! {
         ///
         /// Example: plinth table clean lake --confirm lake
         Clean(CleanTables),
-        /// Moves a table's times back that a writer with a wrong clock has put into the future. No row changes.
+        /// Corrects a table's timestamps that a writer with a wrong clock has put into the future. No row changes.
         ///
         /// Example: plinth table repair lake sales.orders
         Repair(RepairTable),
-        /// Gives one table the state that it had at a time, by new versions. Stop its writers first.
+        /// Returns one table to its state at an earlier time, by adding new versions. Stop its writers first.
         ///
         /// It first checks that all files of that time still exist. Otherwise it changes nothing, and names a time that works.
         ///

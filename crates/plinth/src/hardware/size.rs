@@ -73,10 +73,10 @@ pub struct SizeArgs {
     /// Bytes a second that repair writes in the whole cluster. On a running cluster, `plinth durability` measures it.
     #[arg(long, value_name = "BYTES", default_value = "200MiB", value_parser = bytes_a_second)]
     repair_rate: u64,
-    /// Disks of 100 that fail in a year.
+    /// The percentage of disks that fail in a year.
     #[arg(long, value_name = "PERCENT", default_value = "1.6")]
     failure_rate: FailureRate,
-    /// Time until a lost disk is given up.
+    /// Time until a failed disk is declared lost.
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = duration)]
     notice: Duration,
     /// Time until there is a new drive for a lost one. It counts only if the other disks can't take over.

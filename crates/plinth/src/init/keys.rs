@@ -20,7 +20,7 @@ pub struct KeyArgs {
     /// A folder for key files that all metadata nodes share: for trials on one machine, with keys that can be shredded.
     #[arg(long, value_name = "FOLDER", conflicts_with = "kms")]
     pub(super) kms_folder: Option<PathBuf>,
-    /// Has the nodes refuse to start with settings that this level forbids.
+    /// Makes the nodes refuse to start with settings that this level forbids.
     #[arg(long, value_enum, default_value_t = SecurityProfile::None)]
     pub(super) security_profile: SecurityProfile,
 }

@@ -33,7 +33,7 @@ pub struct PlannedNode {
 pub struct Plan {
     /// The cluster's name.
     pub name: String,
-    /// Folder that gets one folder a node.
+    /// Folder that gets a subfolder for each node.
     pub folder: PathBuf,
     /// Its nodes.
     pub nodes: Vec<PlannedNode>,

@@ -46,7 +46,7 @@ pub struct SearchAudit {
     /// What records must have.
     #[command(flatten)]
     pub wanted: Wanted,
-    /// Most records; the latest are shown. `plinth audit export` writes any number.
+    /// The maximum number of records; the latest are shown. `plinth audit export` writes any number.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub limit: u32,
 }
@@ -57,10 +57,10 @@ pub struct TailAudit {
     /// What records must have.
     #[command(flatten)]
     pub wanted: Wanted,
-    /// Most records from before now.
+    /// The maximum number of past records to show.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub limit: u32,
-    /// Goes on to print new records until Ctrl-C.
+    /// Keeps printing new records until Ctrl-C.
     #[arg(long)]
     pub follow: bool,
 }
@@ -82,7 +82,7 @@ pub struct ArchiveAudit;
 pub struct ExemptReads {
     /// The bucket.
     pub bucket: String,
-    /// Has its reads recorded again.
+    /// Resumes recording the bucket's reads.
     #[arg(long)]
     pub undo: bool,
 }

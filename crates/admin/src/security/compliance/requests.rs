@@ -28,7 +28,7 @@ pub struct ProbeTarget {
     /// A file with ACCESS_KEY:SECRET of the canary's account.
     #[arg(long, value_name = "FILE", requires = "canary")]
     pub owner_key: Option<PathBuf>,
-    /// The same of another account.
+    /// A file with ACCESS_KEY:SECRET of another account.
     #[arg(long, value_name = "FILE", requires = "canary")]
     pub other_key: Option<PathBuf>,
 }
@@ -59,7 +59,7 @@ pub struct AttestControl {
     /// The document that shows it. Its SHA-256 is signed.
     #[arg(long)]
     pub file: PathBuf,
-    /// When the attestation ends: a day such as 2031-05-04, a time, or a duration such as 180d.
+    /// When the attestation expires: a day such as 2031-05-04, a time, or a duration such as 180d.
     #[arg(long, value_name = "TIME")]
     pub until: String,
     /// The folder of the attestations.

@@ -36,10 +36,10 @@ pub struct CleanTables {
     bucket: String,
     /// The table with its namespace, such as sales.orders [default: all].
     table: Option<String>,
-    /// Spares unused files that are younger. It must be longer than the longest write to the table.
+    /// Keeps unused files that are younger than this. It must be longer than the longest write to the table.
     #[arg(long, value_name = "DURATION", default_value = "3d", value_parser = duration)]
     older_than: Duration,
-    /// Keeps only so many snapshots of each branch, whatever the table's history.expire properties say.
+    /// Keeps only this many snapshots of each branch, whatever the table's history.expire properties say.
     #[arg(long, value_name = "COUNT", requires = "table", value_parser = clap::value_parser!(u32).range(1..))]
     keep_snapshots: Option<u32>,
     /// Deletes no file, but writes the keys of the unused ones for plinth erasure start --file. It includes those that have only

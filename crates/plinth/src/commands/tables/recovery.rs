@@ -159,7 +159,7 @@ pub struct RecoverTable {
     /// Follow the job until it ends.
     #[arg(long)]
     wait: bool,
-    /// Why: `job list` shows it.
+    /// The reason, which `job list` shows.
     #[arg(long, default_value = "", value_parser = plinth_admin::reason::any)]
     reason: String,
     #[command(flatten)]
