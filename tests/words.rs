@@ -37,7 +37,7 @@ const EXEMPT: [&str; 1] = ["tests/words.rs"];
 const FOREIGN_NAMES: [&str; 1] = ["serde::de::Visitor"];
 
 /// Names in golden files, texts that users see, and the glossary's entry for those texts.
-const PUBLISHED: [&str; 5] = ["BucketTour", "KekLoan", "every loan of those", "the last loan ends", "key lease (loan)"];
+const PUBLISHED: [&str; 4] = ["BucketTour", "KekLoan", "every loan of those", "key lease (loan)"];
 
 /// The words of a line, in lower case: `PulseTimer`, `pulse_timer` and `PULSE_TIMER` are two each.
 fn words(line: &str) -> Vec<String> {

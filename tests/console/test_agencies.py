@@ -159,7 +159,7 @@ def test_an_agency_serves_itself_and_an_officer_decides(cluster, console, tab):
     assert MARKUP in tab.text and "waiting" in tab.text
     tab.look("own-requests")
     tab.go("/key")
-    tab.press("Have this browser forget its key")
+    tab.press("Forget the key in this browser")
     assert "__Host-key" not in str(tab.page.context.cookies())
 
     tab.enter()

@@ -25,7 +25,7 @@ def test_traffic_and_backups_appear_without_a_click(cluster, console, tab, tmp_p
     _, api = console.session("technical", "kim")
     tab.enter("technical")
     tab.go("/")
-    tab.follow("Refresh by itself")
+    tab.follow("Auto-refresh")
     assert "no backup agent" in tab.text
 
     def has_only_uploads():

@@ -162,7 +162,7 @@ class TestPages:
         console.start()
         tab.enter("technical")
         tab.go("/capacity")
-        assert tab.fact("Growth a day") == "100.0 MiB"
+        assert tab.fact("Growth per day") == "100.0 MiB"
         days = cluster.command("status")["usable_bytes"] / (100 << 20)
         assert 10 < days and days - 3 < int(tab.fact("Full in").removesuffix(" days")) <= days
         assert len(tab.page.locator("polyline").get_attribute("points").split()) == 11

@@ -27,7 +27,7 @@ class TestAdvice:
             return " ".join(scene.command("job", "show", "relocation").get("waits_for", []))
 
         until(lambda: "plinth repair queue --below 0" in waits(), "the relocation names the lost objects", 30)
-        assert "by order" not in scene.command("disk", "show", name)["reason"]
+        assert "an operator" not in scene.command("disk", "show", name)["reason"]
         assert "plinth job show relocation" in scene.command("disk", "retire", name, "--confirm", name, wanted=6)["message"]
         for key in shared:
             scene.s3().delete("damage", key)

@@ -85,7 +85,7 @@ class TestDark(CertificateTest):
         assert "plinth cert reissue" in checked.stderr
         for node in cluster.nodes:
             node.start()
-        until(lambda: "certificate ended" in self.readiness(gateway), "the gateway says why it is not ready", 20)
+        until(lambda: "certificate expired" in self.readiness(gateway), "the gateway says why it is not ready", 20)
         assert "certificate_ended" in gateway.log.read_text(errors="replace")
         folders = [word for node in cluster.nodes for word in ("--node", node.folder)]
         words = [cluster.plinth, "cert", "reissue", "--config", meta.config, "--days", "1", *map(str, folders)]

@@ -409,5 +409,5 @@ class TestMemory:
         assert "swap_in_clear" in gateway.log.read_text() and locked_bytes(gateway) == 0
         gateway.settings = {"PLINTH__SECURITY__PROFILE": "vn-l3", "PLINTH__GATEWAY__SIGNATURE_V2": "false"}
         gateway.settings["PLINTH__TRANSPORT__SEALED_ONCE"] = "false"
-        with pytest.raises(ClusterError, match="(?s)ended with 1.*vn-l3 forbids swap in clear"):
+        with pytest.raises(ClusterError, match="(?s)ended with 1.*vn-l3 forbids unencrypted swap"):
             restart(cluster, [gateway])

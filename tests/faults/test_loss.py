@@ -77,7 +77,7 @@ class TestThreeAtOnce(LossTest):
         assert command("repair", "queue", "--below", 0)["items"] == []
         command("disk", "retire", "s1/d0", "--confirm", "s1/d0")
         retired = self.disk("s1/d0")
-        assert (retired["state"], retired["cause"]) == ("RETIRED", "it was retired by order")
+        assert (retired["state"], retired["cause"]) == ("RETIRED", "an operator has retired it")
         self.replace_unneeded("s2", "s3", "s4")
         assert all(self.read(key) == objects[key] for key in objects.keys() - reported)
 
@@ -113,7 +113,7 @@ class TestThreeAtOnce(LossTest):
         assert (stripes["full"], stripes["lacking"], stripes["lost"]) == (STRIPES - held, {"1": held}, 0)
         command("disk", "add", "--create", "s1", self.cluster.node("s1").folder / "new")
         command("disk", "replace", "s1/d0")
-        assert self.disk("s1/d0")["cause"] == "it was given up by order"
+        assert self.disk("s1/d0")["cause"] == "an operator has declared it lost"
         watch = [self.cluster.plinth, "--profile", self.cluster.profile, "job", "watch", "repair"]
         lines = subprocess.check_output(watch, timeout=HEALED_SECONDS_MAX).splitlines()
         assert [answer_of(self.cluster.plinth, line) for line in lines][-1]["left"]["count"] == 0
@@ -126,7 +126,7 @@ class TestThreeAtOnce(LossTest):
 
     def may_retire(self, name):
         try:
-            return "can be retired" in self.cluster.command("disk", "retire", name)["message"]
+            return "can be permanently retired" in self.cluster.command("disk", "retire", name)["message"]
         except ClusterError:
             return False
 

@@ -64,7 +64,7 @@ class TestOfflineCensus(FaultTest):
         orphan = f"{'f' * 32}.0 4096"
         forge(one, drop=[gone, moved])
         forge(two, add=[moved, copied, orphan])
-        self.assert_refused("signature does not fit", *self.lists, "--key-file", self.key)
+        self.assert_refused("signature does not match", *self.lists, "--key-file", self.key)
         self.assert_refused("--key-file", *self.lists)
         for signature in one.parent.glob("*.hmac"):
             signature.unlink()

@@ -131,7 +131,7 @@ class TestJobsOfOneBucket(FaultTest):
         assert [len(keys) for keys in files] == [6, 4, 252]
         assert [key for keys in files for key in keys] == written
         assert [key for keys in self.report("current") for key in keys] == sorted(contents)
-        assert self.finished(rekey)["result"] == f"buckets with a new KEK version: 1; DEKs wrapped anew: {len(written)}"
+        assert self.finished(rekey)["result"] == f"buckets with a new KEK version: 1; DEKs rewrapped: {len(written)}"
 
         self.configure("all", "All", "absent")
         inventory = cluster.command("job", "start", "inventory", "--bucket", "lake")["id"]

@@ -99,14 +99,14 @@ class TestTwoSets(SmallCluster):
         until(says("5 of 6 metadata nodes take part; 0 more may be lost"), "status misses the node")
         assert_has(s3, "tables", contents)
         second[1].kill()
-        until(says("objects in a part of the buckets can't be read"), "status misses the shard")
+        until(says("objects in some buckets can't be read"), "status misses the shard")
         assert s3.get_or_none("tables", "a") == contents["a"]
         second[2].kill()
         code, answer = cluster.offline("raft", "recover", "--config", second[2].config, "--confirm", "plinth")
         assert code == 0 and [group["group"] for group in answer["groups"]] == [self.moved], answer
         cluster.start(second[2:])
         until(lambda: cluster.command("shard", "list")["sets"][1]["nodes"] == ["m6"], "the map has the recovery")
-        until(says("set 2 bears the loss of none"), "status asks for more nodes")
+        until(says("set 2 can't tolerate the loss of any"), "status asks for more nodes")
         assert_has(s3, "tables", contents)
 
     def test_an_account_quota_counts_both_sets(self):

@@ -103,7 +103,7 @@ class TestRemovals:
             hanoi.delete(key, VersionId=version)
         assert_equal_or_listed(hanoi, saigon)
         assert saigon.contents() == dict.fromkeys(removed, b"a mistake") and saigon.gap("removed")["is_loss"]
-        assert "not everything would come along" in saigon.command("site", "failback", wanted=6)["message"]
+        assert "the failback would leave something behind" in saigon.command("site", "failback", wanted=6)["message"]
         code, report = hanoi.drill()
         assert code == 8 and report["reasons"], report
         saigon.command("site", "accept", saigon.change("removal")["id"], "--confirm", "another", wanted=2)

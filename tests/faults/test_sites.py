@@ -285,7 +285,7 @@ class TestStandby:
             sees(cluster, lambda it: wanted <= {gap["subject"] for gap in it["gaps"] if gap["is_loss"]}, "the gaps are listed")
             assert "R734" in warnings(cluster)
         assert read(self.local.s3, "taken", "k") == b"the standby's own"
-        assert "not everything would come along" in self.saigon.command("site", "failback", wanted=6)["message"]
+        assert "the failback would leave something behind" in self.saigon.command("site", "failback", wanted=6)["message"]
 
     def test_destructive_changes_wait_for_the_standbys_operator(self):
         s3, there, hanoi, saigon = self.sales.s3, self.there, self.hanoi, self.saigon

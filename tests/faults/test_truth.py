@@ -338,7 +338,7 @@ class TestTruth:
         expect("authoritative", status.get("authoritative"), "M106" not in row.codes)
         for name, stops in row.stops.items():
             # A write may have left a fragment out. While that is owed, the answer is one disk more cautious.
-            if not stops and status.get("owed_stripes") and "owe a fragment" in nodes[name]["reason"]:
+            if not stops and status.get("owed_stripes") and "are missing a fragment" in nodes[name]["reason"]:
                 stops = {"reads"}
             expect(f"what stops with {name} ({nodes[name]['reason']})", set(nodes[name].get("stops", ["unsaid"])), stops)
         for name, state in row.states.items():

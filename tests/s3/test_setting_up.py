@@ -254,7 +254,7 @@ class TestPrepare:
         self.refused("a folder's name", blank, folder=self.shell.home / "a b")
         (self.shell.home / "link").symlink_to(self.shell.home)
         self.refused("is a symbolic link", blank, folder=self.shell.home / "link/d0")
-        self.refused("is no block device", self.fstab)
+        self.refused("is not a block device", self.fstab)
         self.refused("is smaller than", self.drive(size=GIB))
         self.refused("is read-only", self.drive("--read-only"))
         self.refused("data of an unknown kind", self.drive(start=bytes(70_000) + b"precious"))

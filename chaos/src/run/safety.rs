@@ -50,7 +50,7 @@ pub(crate) fn unsteady(status: &Value, expected: &[&str]) -> Option<String> {
     let is_healthy = each(&status["reasons"])
         .all(|reason| expected.iter().chain(&["A901", "D208"]).any(|code| reason["code"] == *code));
     let is_steady = is_healthy && status["owed_stripes"] == 0 && all_up;
-    (!is_steady).then(|| format!("{}; {} stripes owe fragments", summary(status), status["owed_stripes"]))
+    (!is_steady).then(|| format!("{}; {} stripes are missing fragments", summary(status), status["owed_stripes"]))
 }
 
 /// Says why a run must be aborted for its failures. `requests` are those that have ended.

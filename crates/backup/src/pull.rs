@@ -168,8 +168,9 @@ impl Pull<'_> {
         match standings.iter().find(|(group, _)| *group == GROUP_SYSTEM).and_then(|(_, row)| row.grant.recipient) {
             Some(bound) if bound == own => Ok(()),
             Some(_) => {
-                let text = "the grant is bound to another backup key. Unless this domain has changed its key, somebody else has \
-                    used the grant: revoke it. Otherwise an operator repeats it with --recipient, which plinth backup init prints";
+                let text = "the grant is bound to another backup key. Unless this agent has changed its key, somebody \
+                    else has used the grant: revoke it. Otherwise an operator repeats it with --recipient, which \
+                    plinth backup init prints";
                 Err(Failure::new(FailureKind::Denied, text))
             }
             None => {
@@ -208,7 +209,7 @@ impl Pull<'_> {
         let distinct = BTreeSet::from_iter(last.groups.iter().flat_map(|group| &group.rows)).len();
         match count(|group| group.changes.len()) >= count(|group| group.rows.len()).max(CHANGE_BLOBS_MAX) {
             _ if self.options.is_full || self.options.is_anew => Some("that was asked for"),
-            true => Some("the changes since the last full backup have become many"),
+            true => Some("there are many changes since the last full backup"),
             // A restore replays the rows of a parent once for each of its halves.
             false if count(|group| group.rows.len()) > SHARED_BLOBS_MAX + 2 * distinct => Some("shards have split"),
             false => None,
@@ -379,7 +380,7 @@ impl Pull<'_> {
         // After a drop, changes may be missing without a gap in the numbers, and destroyed stripes would pass for lost.
         let has_followed = |(_, row): &Standing| row.following.is_some_and(|it| it.since <= contents.earliest);
         if !self.standings().await?.iter().all(has_followed) {
-            let text = "the cluster has dropped this domain meanwhile: the next backup begins anew; see plinth status";
+            let text = "the cluster has dropped this agent meanwhile: the next backup is a full one; see plinth status";
             return Err(Failure::new(FailureKind::Conflict, text).into());
         }
         Ok(copier.writer.flush().await?)
@@ -394,7 +395,7 @@ impl Pull<'_> {
                 return Err(unexpected("Archive"));
             };
             if page.entries.is_empty() {
-                let text = format!("{} has removed its archive meanwhile: the next backup begins anew", of.group);
+                let text = format!("{} has removed its archive meanwhile: the next backup is a full one", of.group);
                 return Err(Failure::new(FailureKind::Conflict, text).into());
             }
             for entry in page.entries {

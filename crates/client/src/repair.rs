@@ -63,7 +63,7 @@ impl Client {
             };
             if let Err(failure) = handled.await {
                 // Deleted meanwhile, or its disk is away: the next read tells.
-                tracing::debug!(%fragment, %failure, "damaged fragment not written anew");
+                tracing::debug!(%fragment, %failure, "damaged fragment not rebuilt");
             }
         }
     }

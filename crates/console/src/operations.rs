@@ -276,7 +276,7 @@ pub const OPERATIONS: &[Operation] = operations! {
         "Changes the caller's password, and ends all its sessions. The answer has a new token.",
         Work::ChangePassword;
     use_key: "POST /session/key", "access_key! secret_key!", Some(Administrator), Unguarded, Session,
-        "Has the session reach buckets and objects with the caller's own access key, which must be allowed to list buckets.",
+        "Lets the session reach buckets and objects with the caller's own access key, which must be allowed to list buckets.",
         Work::UseKey;
     certify: "POST /session/certificate", "request!", Some(Technical), Guarded, SignInCertificate,
         "Certifies the caller's own key as an operator's for 8 hours. It needs a one-time code of the last 5 minutes.",
@@ -338,7 +338,7 @@ pub const OPERATIONS: &[Operation] = operations! {
             lasts: it.read_optional("for", restriction_time)?
         });
     uncordon: "POST /nodes/{name}/uncordon", "", Some(Operator), Unguarded, NodeChange,
-        "Has a node take new stripes again.",
+        "Lets a node take new stripes again.",
         command!("node uncordon", it => cluster::UncordonNode { name: it.text("name") });
     disks: "GET /disks", "", Some(Technical), Unguarded, DiskList,
         "All disks.",
@@ -347,7 +347,7 @@ pub const OPERATIONS: &[Operation] = operations! {
         "One disk. Write the slash in its name as %2F.",
         command!("disk show", it => cluster::ShowDisk { name: it.text("name") });
     replace_disk: "POST /disks/{name}/replace", "confirm!", Some(Operator), Guarded, DiskChange,
-        "Gives up a disk that is down, so that what it held is rebuilt.",
+        "Declares that a disk which is down is lost, so that its data is rebuilt.",
         command!("disk replace", it => cluster::ReplaceDisk { name: Some(it.text("name")), domain: None });
     site: "GET /site", "", Some(Technical), Unguarded, SiteStatus,
         "Whether the standby site could take over, and what it lacks.",
@@ -378,7 +378,7 @@ pub const OPERATIONS: &[Operation] = operations! {
         "A plan and its consequences.",
         command!("layout show", it => cluster::ShowLayout { plan: Some(it.read("plan", str::parse)?) });
     make_plan: "POST /plans", "code drain rebalance? reason pool", Some(Operator), Unguarded, LayoutPlan,
-        "Makes a plan. Nothing else is changed.",
+        "Creates a plan. Nothing else is changed.",
         command!("layout plan", it => cluster::PlanLayout {
             pool: it.read_optional("pool", cluster::pool_name)?,
             code: it.read_optional("code", str::parse)?, drain: Vec::from_iter(it.optional("drain")),
@@ -399,7 +399,7 @@ pub const OPERATIONS: &[Operation] = operations! {
         "The buckets of the account of the access key in use.",
         Work::S3(S3Work::ListBuckets);
     create_bucket: "POST /buckets/{bucket}", "", Some(Administrator), Unguarded, BucketChange,
-        "Makes a bucket in the account of the access key in use.",
+        "Creates a bucket in the account of the access key in use.",
         Work::S3(S3Work::CreateBucket);
     delete_bucket: "POST /buckets/{bucket}/delete", "confirm!", Some(Administrator), Guarded, BucketChange,
         "Deletes an empty bucket.",
@@ -423,7 +423,7 @@ pub const OPERATIONS: &[Operation] = operations! {
         "One page of the versions below a prefix.",
         Work::S3(S3Work::ListVersions);
     delete_object: "POST /buckets/{bucket}/objects/delete", "key! version confirm!", Some(Administrator), Guarded, BucketChange,
-        "Deletes an object. A named version, and an object of a bucket without versioning, are gone for good.",
+        "Deletes an object. A named version, and an object of a bucket without versioning, are deleted permanently.",
         Work::S3(S3Work::DeleteObject);
     objects: "GET /buckets/{bucket}/objects", "prefix after", Some(Administrator), Unguarded, ObjectList,
         "One page of a folder, as the access key in use sees it.",
@@ -450,12 +450,12 @@ pub const OPERATIONS: &[Operation] = operations! {
         "All accounts of S3.",
         list!("account list", _ => iam::ListAccounts);
     create_account: "POST /accounts/{name}", "description", Some(Administrator), Unguarded, Account,
-        "Makes an account.",
+        "Creates an account.",
         command!("account create", it => iam::CreateAccount {
             settings: AccountSettings { name: it.text("name"), description: it.optional("description"), ..Default::default() }
         });
     suspend_account: "POST /accounts/{name}/suspend", "confirm!", Some(Administrator), Guarded, Account,
-        "Has all requests of an account refused.",
+        "Suspends an account: all its requests are refused.",
         command!("account suspend", it => iam::SuspendAccount { account: AccountName { name: it.text("name") } });
     resume_account: "POST /accounts/{name}/resume", "", Some(Administrator), Guarded, Account,
         "Ends a suspension.",
@@ -467,15 +467,15 @@ pub const OPERATIONS: &[Operation] = operations! {
         "The users of an account.",
         list!("user list", it => iam::ListUsers { account: it.text("account") });
     create_user: "POST /users/{name}", "account!", Some(Administrator), Unguarded, User,
-        "Makes a user, without rights.",
+        "Creates a user, without rights.",
         command!("user create", it => iam::CreateUser {
             new: it.new_name(), attributes: iam::Attributes { boundary: None, tag: Vec::new() }
         });
     disable_user: "POST /users/{name}/disable", "account!", Some(Administrator), Unguarded, User,
-        "Has all requests of a user refused.",
+        "Disables a user: all its requests are refused.",
         command!("user disable", it => iam::DisableUser { name: it.name() });
     enable_user: "POST /users/{name}/enable", "account!", Some(Administrator), Guarded, User,
-        "Has them accepted again.",
+        "Enables a disabled user.",
         command!("user enable", it => iam::EnableUser { name: it.name() });
     delete_user: "POST /users/{name}/delete", "account! confirm!", Some(Administrator), Guarded, Deletion,
         "Deletes a user who has no keys, policies or groups.",
@@ -487,7 +487,7 @@ pub const OPERATIONS: &[Operation] = operations! {
         "The keys and managed policies of a user of the caller's account.",
         of_agency(AgencyWork::ShowUser);
     create_own_user: "POST /session/users/{name}", "", Some(Administrator), Unguarded, OwnUserChange,
-        "Makes a user of the caller's account, without rights.",
+        "Creates a user of the caller's account, without rights.",
         of_agency(AgencyWork::ChangeUser("CreateUser"));
     set_own_user_status: "POST /session/users/{name}/status", "status!", Some(Administrator), Guarded, OwnUserChange,
         "Sets a user of the caller's account to Active or Inactive.",
@@ -499,22 +499,22 @@ pub const OPERATIONS: &[Operation] = operations! {
         "Gives a user of the caller's account the policy with this ARN.",
         of_agency(AgencyWork::ChangeUser("AttachUserPolicy"));
     detach_own_policy: "POST /session/users/{name}/detach", "policy!", Some(Administrator), Guarded, OwnUserChange,
-        "Takes it from the user.",
+        "Detaches a policy from a user of the caller's account.",
         of_agency(AgencyWork::ChangeUser("DetachUserPolicy"));
     create_own_key: "POST /session/users/{name}/keys", "confirm!", Some(Administrator), Guarded, OwnUserChange,
-        "Makes an access key for a user of the caller's account. Its secret is shown once.",
+        "Creates an access key for a user of the caller's account. Its secret is shown once.",
         of_agency(AgencyWork::ChangeUser("CreateAccessKey"));
     set_own_key_status: "POST /session/users/{name}/keys/{id}/status", "status!", Some(Administrator), Guarded, OwnUserChange,
-        "Sets such a key to Active or Inactive.",
+        "Sets an access key of a user of the caller's account to Active or Inactive.",
         of_agency(AgencyWork::ChangeUser("UpdateAccessKey"));
     delete_own_key: "POST /session/users/{name}/keys/{id}/delete", "confirm!", Some(Administrator), Guarded, OwnUserChange,
-        "Removes an access key of a user of the caller's account for good.",
+        "Removes an access key of a user of the caller's account permanently.",
         of_agency(AgencyWork::ChangeUser("DeleteAccessKey"));
     groups: "GET /groups", "account!", Some(Administrator), Unguarded, GroupList,
         "The groups of an account.",
         list!("group list", it => iam::ListGroups { account: it.text("account") });
     create_group: "POST /groups/{name}", "account!", Some(Administrator), Unguarded, Group,
-        "Makes a group.",
+        "Creates a group.",
         command!("group create", it => iam::CreateGroup { new: it.new_name() });
     add_member: "POST /groups/{name}/add", "account! user!", Some(Administrator), Guarded, Group,
         "Adds a user to a group.",
@@ -532,7 +532,7 @@ pub const OPERATIONS: &[Operation] = operations! {
         "One policy, by its name or its ARN.",
         command!("policy show", it => iam::ShowPolicy { name: it.name() });
     create_policy: "POST /policies/{name}", "account! document!", Some(Administrator), Guarded, Policy,
-        "Makes a managed policy.",
+        "Creates a managed policy.",
         command!("policy create", it => iam::WritePolicy { name: it.name(), document: it.text(DOCUMENT), is_new: true });
     update_policy: "POST /policies/{name}/update", "account! document! confirm!", Some(Administrator), Guarded, Policy,
         "Puts a new version of a policy in force, for all who have it.",
@@ -544,13 +544,13 @@ pub const OPERATIONS: &[Operation] = operations! {
         "Gives a user a policy.",
         command!("policy attach", it => iam::AttachPolicy { name: it.name(), holder: it.holder() });
     detach_from_user: "POST /policies/{name}/detach-user", "account! user!", Some(Administrator), Guarded, User,
-        "Takes a policy from a user.",
+        "Detaches a policy from a user.",
         command!("policy detach", it => iam::DetachPolicy { name: it.name(), holder: it.holder(), inline: false });
     attach_to_group: "POST /policies/{name}/attach-group", "account! group!", Some(Administrator), Guarded, Group,
         "Gives a group a policy.",
         command!("policy attach", it => iam::AttachPolicy { name: it.name(), holder: it.holder() });
     detach_from_group: "POST /policies/{name}/detach-group", "account! group!", Some(Administrator), Guarded, Group,
-        "Takes a policy from a group.",
+        "Detaches a policy from a group.",
         command!("policy detach", it => iam::DetachPolicy { name: it.name(), holder: it.holder(), inline: false });
     quotas: "GET /quotas", "", Some(Administrator), Unguarded, QuotaList,
         "The accounts and buckets that have limits.",
@@ -595,11 +595,11 @@ pub const OPERATIONS: &[Operation] = operations! {
             purpose: it.read("purpose", sharing::words)?, legal_basis: it.read("legal_basis", sharing::words)?
         });
     end_share: "POST /shares/{id}/end", "confirm!", Some(Administrator), Guarded, Share,
-        "Ends a share for good.",
+        "Ends a share permanently.",
         command!("share end", it => sharing::EndShare { id: it.text("id") });
     // Without a command line: the cluster's history, which all operators read, must not name what is erased.
     start_erasure: "POST /buckets/{bucket}/erasures", "key! is_prefix? allow_in_use? reason! because confirm!", Some(Administrator), Guarded, Erasure,
-        "Erases an object, or all objects with a prefix, with all versions and for good.",
+        "Erases an object, or all objects with a prefix, permanently and with all versions.",
         command!("", it => {
             let (named, is_prefix) = (vec![it.text("key")], it.text("is_prefix") == "true");
             let (key, prefix) = if is_prefix { (Vec::new(), named) } else { (named, Vec::new()) };
@@ -640,18 +640,18 @@ pub const OPERATIONS: &[Operation] = operations! {
         "Access keys, without their secrets.",
         list!("key list", it => iam::ListKeys { account: it.optional("account") });
     create_key: "POST /keys", "account! user description because confirm!", Some(Administrator), Guarded, AccessKey,
-        "Makes an access key, which can destroy the account's data. Its secret is shown once.",
+        "Creates an access key, which can destroy the account's data. Its secret is shown once.",
         command!("key create", it => iam::CreateKey {
             account: it.text("account"), user: it.optional("user"), description: it.optional("description"), ..Default::default()
         });
     disable_key: "POST /keys/{id}/disable", "", Some(Administrator), Unguarded, AccessKeyChange,
-        "Has an access key refused.",
+        "Disables an access key.",
         command!("key disable", it => iam::DisableKey { key: KeyId { id: it.text("id") } });
     enable_key: "POST /keys/{id}/enable", "", Some(Administrator), Guarded, AccessKeyChange,
-        "Has it accepted again.",
+        "Enables a disabled access key.",
         command!("key enable", it => iam::EnableKey { key: KeyId { id: it.text("id") } });
     revoke_key: "POST /keys/{id}/revoke", "confirm!", Some(Administrator), Guarded, AccessKeyChange,
-        "Removes an access key for good.",
+        "Removes an access key permanently.",
         command!("key revoke", it => iam::RevokeKey { key: KeyId { id: it.text("id") } });
 };
 

@@ -105,7 +105,7 @@ pub fn describe(what: &Destruction) -> (&'static str, String) {
                 let unit = if it.in_years { "years" } else { "days" };
                 format!("lock new versions for only {} {unit}, in the mode {:?}", it.count, it.mode)
             });
-            ("lock", weaker.unwrap_or_else(|| "lock new versions no more by default".into()))
+            ("lock", weaker.unwrap_or_else(|| "no longer lock new versions by default".into()))
         }
         Destruction::Deletion => ("deletion", "delete the bucket with all its versions".into()),
         Destruction::Erasure((id, selectors)) => {
@@ -205,7 +205,7 @@ impl SitePair {
     fn why_stopped(&self) -> Option<String> {
         let is_moving = [SiteRole::Yielding, SiteRole::Claiming].iter().any(|role| role.name() == self.role);
         let moving =
-            || format!("the writes of the pair with {} are stopped, because a failback is under way", self.peer);
+            || format!("the writes of the pair with {} are stopped, because a failback is in progress", self.peer);
         self.error.clone().filter(|error| error.starts_with(NOBODY_WRITES)).or_else(|| is_moving.then(moving))
     }
 
@@ -216,7 +216,7 @@ impl SitePair {
             _ if self.silent_seconds >= SILENCE_SECONDS_MAX => {
                 Some(format!("no exchange with the site {peer} for {}", span_text(self.silent_seconds)))
             }
-            None => Some(format!("the standby of the pair with {peer} has no whole copy yet")),
+            None => Some(format!("the standby of the pair with {peer} has no complete copy yet")),
             Some(lag) if lag >= LAG_SECONDS_MAX => Some(format!("the standby is {} behind", span_text(lag))),
             Some(_) => None,
         };
@@ -244,10 +244,14 @@ pub fn families(pair: Option<&SitePair>) -> [MetricFamily; 5] {
     };
     let roles = SiteRole::ALL.iter().map(role).collect();
     [
-        gauge("plinth_site_role", "The role in a pair of sites: 1 for the one that holds.", roles),
-        gauge("plinth_site_ready", "Whether the standby has a whole copy.", one(|it| it.can_take_over.into())),
-        gauge("plinth_site_lag_seconds", "Age of that copy.", one(|it| it.lag_seconds.unwrap_or(0))),
-        gauge("plinth_site_gaps", "Things that do not follow to the standby.", one(|it| it.gaps.len() as u64)),
+        gauge("plinth_site_role", "The site's role in its pair: 1 for the current role.", roles),
+        gauge("plinth_site_ready", "Whether the standby has a complete copy.", one(|it| it.can_take_over.into())),
+        gauge("plinth_site_lag_seconds", "Age of the standby's complete copy.", one(|it| it.lag_seconds.unwrap_or(0))),
+        gauge(
+            "plinth_site_gaps",
+            "Gaps: things that are not replicated to the standby.",
+            one(|it| it.gaps.len() as u64),
+        ),
         gauge("plinth_site_waiting_changes", "Changes that wait for acceptance.", one(|it| it.changes.len() as u64)),
     ]
 }

@@ -145,7 +145,7 @@ codes! {
 
 /// What a client is told of a change that may or may not have happened.
 const UNDECIDED: &str =
-    "The outcome of the request is not known now. Repeat it; with a client token the repetition settles it.";
+    "The outcome of the request is not known now. Retry it; with a client token, the retry determines the outcome.";
 
 /// Longest text that an answer repeats of its request, in bytes. A key fits.
 pub(crate) const ECHO_BYTES_MAX: usize = 1 << 10;

@@ -69,8 +69,10 @@ impl Metrics {
             registry.register(Box::new(made.clone()))?;
             Ok::<_, prometheus::Error>(made)
         };
-        let throttled_s =
-            Counter::new("plinth_s3_throttled_seconds_total", "Time that requests waited for their account's rates.")?;
+        let throttled_s = Counter::new(
+            "plinth_s3_throttled_seconds_total",
+            "Time that requests waited because of their account's rate limits, or for their turn at a busy gateway.",
+        )?;
         registry.register(Box::new(throttled_s.clone()))?;
         let rejected = counters(
             "plinth_s3_rejected_requests_total",

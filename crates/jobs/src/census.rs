@@ -400,7 +400,7 @@ impl<'a> Census<'a> {
                 match outcome {
                     Ok(()) => self.found.fragments.healed += 1,
                     Err(failure) => {
-                        tracing::info!(fragment = %stripe.fragment(*index), %failure, "missing fragment not written anew");
+                        tracing::info!(fragment = %stripe.fragment(*index), %failure, "missing fragment not rebuilt");
                     }
                 }
             }

@@ -64,7 +64,9 @@ impl Controls {
         match client.query(GROUP_SYSTEM, query, Instant::now() + time).await {
             Ok(Reply::Jobs(list)) => self.follow(&list.jobs),
             Ok(_) => tracing::warn!("unexpected answer: Jobs"),
-            Err(failure) => tracing::info!(%failure, "orders for background work are not known; the last ones hold"),
+            Err(failure) => {
+                tracing::info!(%failure, "the controls of background work can't be read; the last known ones apply")
+            }
         }
     }
 

@@ -424,7 +424,7 @@ impl Repair {
                 self.park(task.disk);
             }
             Err(Unfilled::Stripe(failure)) => {
-                tracing::debug!(stripe = %task.of.1.stripe, %failure, "fragment still owed");
+                tracing::debug!(stripe = %task.of.1.stripe, %failure, "fragment still missing");
             }
         }
     }

@@ -119,7 +119,7 @@ fn shortage(sizes: &Sizes, was_short: bool) -> Option<String> {
     let Sizes { log, free_bytes, free_bytes_min } = sizes;
     let mib = |bytes: u64| bytes >> 20;
     if log.is_full {
-        return Some("its Raft log is full; it goes on by itself once there is room".into());
+        return Some("its Raft log is full; it resumes automatically once there is room".into());
     }
     if *free_bytes < wanted(*free_bytes_min) {
         let (free, kept) = (mib(*free_bytes), mib(wanted(*free_bytes_min)));

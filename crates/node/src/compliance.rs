@@ -58,7 +58,7 @@ pub fn weaknesses(config: &Config, status: impl Fn(&str) -> Option<u64>) -> Vec<
         (
             crate::swap::exposed_areas(config).is_empty() || is_set("VmLck:"),
             "swap",
-            "its memory may be swapped in clear",
+            "its memory may be swapped as plaintext",
         ),
         (config.log.keys != KeysInLogs::Full, "log", "log.keys puts the names of objects into the log"),
         (!sends_data || config.location.allowed_places.is_some(), "places", "location.allowed_places is not set"),

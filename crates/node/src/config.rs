@@ -89,9 +89,9 @@ pub struct NodeSection {
     pub name: String,
     /// `gateway`, `meta`, `storage`: one or more.
     pub roles: Vec<RoleName>,
-    /// Folder of everything that the node keeps but its disks.
+    /// Folder of everything that the node stores, except its disks.
     pub data: PathBuf,
-    /// How often the node has been made anew under its id; the cluster's registry must agree.
+    /// How often the node was set up again under its id; the cluster's registry must agree.
     #[serde(default = "first_incarnation")]
     pub incarnation: u64,
 }
@@ -158,7 +158,7 @@ pub struct SecuritySection {
     /// The standard whose demands the node checks when it starts. Give all nodes the same.
     #[serde(default)]
     pub profile: SecurityProfile,
-    /// Attests that the drives of the data folder and of the disks encrypt by themselves, in place of dm-crypt.
+    /// Attests that the drives of the data folder and of the disks are self-encrypting, so that dm-crypt is not needed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub self_encrypting_drives: bool,
     /// The key that signs releases, as its file has it: `ssh-ed25519 AAAA…`. With it, an upgrade takes only signed programs.
@@ -210,21 +210,22 @@ pub struct MetaSection {
     /// are read from files again; about 350 bytes an object keep all of them.
     #[serde(deserialize_with = "quantities::bytes")]
     pub cache_bytes: u64,
-    /// How long deleted and overwritten data is kept, in seconds of the cluster's own time. The leader of each shard goes
-    /// by its own value, so give all metadata nodes the same.
+    /// How long deleted and overwritten data is kept, in seconds of the cluster's own time. The leader of each shard
+    /// uses its own value, so give all metadata nodes the same.
     #[serde(deserialize_with = "quantities::seconds")]
     pub retention_seconds: u64,
-    /// A shard is split when its rows have about so many bytes: 16 GiB are some 40 million objects. 0 turns that off. The leader
-    /// of each shard goes by its own value.
+    /// A shard is split when its rows have about this many bytes: 16 GiB are some 40 million objects. 0 turns that off.
+    /// The leader of each shard uses its own value.
     #[serde(deserialize_with = "quantities::bytes")]
     pub split_bytes: u64,
-    /// A shard is also split after a minute with so many requests a second, if each half gets a quarter of them. 0 turns that off.
+    /// A shard is also split after a minute with this many requests a second, if each half gets a quarter of them. 0
+    /// turns that off.
     pub split_requests_per_second: u64,
     /// Bytes a second at which the node copies a shard that moves to it. 0 sets no bound.
     #[serde(deserialize_with = "quantities::bytes")]
     pub move_bytes_per_second: u64,
-    /// Shards move by themselves when two sets of metadata nodes differ by so many bytes of rows, and by a fifth. 0 turns that
-    /// off. The leader of the system group goes by its own value.
+    /// Shards move automatically when two sets of metadata nodes differ by this many bytes of rows, and by a fifth. 0
+    /// turns that off. The leader of the system group uses its own value.
     #[serde(deserialize_with = "quantities::bytes")]
     pub balance_bytes: u64,
 }
@@ -295,7 +296,7 @@ impl From<OwnershipName> for plinth_protocol::iam::Ownership {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ScrubSection {
-    /// Within which time all of it is read again, in seconds: 1 second to 90 days.
+    /// The time within which the scrub reads all of the node's data, in seconds: 1 second to 90 days.
     #[serde(deserialize_with = "quantities::seconds")]
     pub every_seconds: u64,
 }
@@ -455,7 +456,9 @@ impl Config {
             return fail(&format!("{section}.listen: \"{address}\" is not <host>:<port>"));
         }
         if let Some(address) = self.transport.advertise.as_ref().filter(|address| !is_dialable(address)) {
-            return fail(&format!("transport.advertise: \"{address}\" is no <host>:<port> that others can dial"));
+            return fail(&format!(
+                "transport.advertise: \"{address}\" is not a <host>:<port> that other nodes can connect to"
+            ));
         }
         if let Some((section, address)) = sockets.iter().enumerate().find_map(|(at, (section, address))| {
             let twice = sockets[..at].iter().any(|(_, other)| other == address) && !address.ends_with(":0");

@@ -134,7 +134,7 @@ impl Memory {
             return Err(wrong(format!("version {} is not known here", content.version)));
         }
         if let Some(bad) = content.disk.iter().find(|disk| disk.identity().is_none()) {
-            return Err(wrong(format!("\"{}\" is no disk id", bad.id)));
+            return Err(wrong(format!("\"{}\" is not a disk id", bad.id)));
         }
         let level = content.needs_feature_level.unwrap_or(0);
         if level > plinth_protocol::cluster::map::FEATURE_LEVEL {
@@ -612,13 +612,13 @@ async fn close_predecessor(storage: &StorageNode, memory: &Memory, path: &Path) 
         }
         (false, false) => return Ok(()),
         (true, false) => format!(
-            "{path} is empty, but the cluster still reads disk {disk} from the files that were there: add another folder \
-             to take its place, or give it up first: {}",
+            "{path} is empty, but the cluster still reads disk {disk} from the files that were there: add another \
+             folder to take its place, or declare it lost first: {}",
             replace_command(disk)
         ),
         (false, true) => format!(
-            "{path} still holds disk {disk}, which is given up: mount the new drive there, or empty it: plinth disk wipe \
-             {disk}"
+            "{path} still holds disk {disk}, which was declared lost: mount the new drive there, or empty it: plinth \
+             disk wipe {disk}"
         ),
     };
     Err(Failure::new(FailureKind::Conflict, text))

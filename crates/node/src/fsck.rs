@@ -86,7 +86,7 @@ fn kind_of(path: &Path, env: &Env) -> Result<Kind, Error> {
     }
     let names = match files.list(path) {
         Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
-            let text = "is no folder: a disk is the folder where its file system is mounted";
+            let text = "is not a folder: a disk is the folder where its file system is mounted";
             return Err(refused(format!("{} {text}", path.display())));
         }
         listed => listed.map_err(|error| refused(format!("{}: {error}", path.display())))?,

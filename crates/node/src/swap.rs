@@ -16,11 +16,11 @@ pub fn keep_out(config: &Config, lock_memory: impl FnOnce() -> std::io::Result<(
         return Ok(());
     }
     match lock_memory() {
-        Ok(()) => tracing::info!(event = "memory_locked", areas, "memory is locked: there is swap in clear"),
+        Ok(()) => tracing::info!(event = "memory_locked", areas, "memory is locked: there is unencrypted swap"),
         Err(error) => {
             let text = format!(
-                "swap in clear ({areas}) while memory can't be locked ({error}): encrypt it, turn it off, or give the \
-                 service MemorySwapMax=0 or LimitMEMLOCK=infinity"
+                "unencrypted swap ({areas}) while memory can't be locked ({error}): encrypt it, turn it off, or give \
+                 the service MemorySwapMax=0 or LimitMEMLOCK=infinity"
             );
             config.security.profile.forbid(&text)?;
             tracing::warn!(event = "swap_in_clear", "keys may reach {text}");

@@ -42,7 +42,7 @@ impl CensusKey {
         read.map_err(|error| format!("its signature can't be read: {error}"))?;
         let tag = self.tag(file).map_err(|error| format!("it can't be read: {error}"))?;
         constant_time::verify_slices_are_equal(tag.as_ref(), &signature)
-            .map_err(|_| "its signature does not fit: it was changed, or signed with another secret".to_owned())
+            .map_err(|_| "its signature does not match: it was changed, or signed with another secret".to_owned())
     }
 
     fn tag(&self, file: &Path) -> io::Result<hmac::Tag> {

@@ -122,7 +122,7 @@ pub fn reissue(config_file: &Path, nodes: &[PathBuf], days: Option<u64>, root: O
             .authority(all.as_ref().map(|all| all.signing(true)))
             .map_err(|why| {
                 let others = if all.is_some() { "; name another, or add --root" } else { "" };
-                usage(format!("{} is no metadata node with the CA's key: {why}{others}", config_file.display()))
+                usage(format!("{} is not a metadata node with the CA's key: {why}{others}", config_file.display()))
             })?,
     };
     if root.is_some() && !all.iter().flat_map(|all| all.trusted()).any(|it| it.fingerprint == authority.fingerprint().0)

@@ -32,7 +32,7 @@ const TELL_TIME_MAX: Duration = Duration::from_secs(3);
 /// What `plinth backup grant` is told.
 #[derive(Debug, Clone, Args)]
 pub struct GrantArgs {
-    /// A name for the backup domain: letters, digits, dots, dashes, underlines and @.
+    /// A name for the backup agent: letters, digits, dots, dashes, underlines and @.
     name: String,
     /// A new folder for certificate, key and profile. Without it, only the limits of an existing grant change.
     #[arg(long)]
@@ -46,19 +46,22 @@ pub struct GrantArgs {
     /// How long the certificate is valid. It is renewed when it is used in the last third of that.
     #[arg(long, default_value_t = 90, value_parser = Unit::Days.within::<u64>(1..=400))]
     days: u64,
-    /// The domain must begin anew if it confirms no backup for so long. A first backup must fit into it [default: 72h].
+    /// The agent must start again with a full backup if it confirms no backup for this long. The first backup must
+    /// finish within this time [default: 72h].
     #[arg(long, value_parser = duration, conflicts_with = "restore")]
     hold: Option<Duration>,
-    /// The same, if so much deleted data waits for it in one shard [default: a tenth of the disks, over all shards].
+    /// The agent must start again with a full backup if this much deleted data waits for it in one shard [default: a
+    /// tenth of the disks, over all shards].
     #[arg(long, value_parser = size, conflicts_with = "restore")]
     hold_bytes: Option<Limit>,
-    /// The same, if so much of the archive waits for it in one group [default: 8GiB].
+    /// The agent must start again with a full backup if this much of the archive waits for it in one group [default:
+    /// 8GiB].
     #[arg(long, value_parser = size, conflicts_with = "restore")]
     archive_bytes: Option<Limit>,
-    /// `plinth status` warns when changes have not been backed up for so long [default: 26h].
+    /// `plinth status` warns when changes have not been backed up for this long [default: 26h].
     #[arg(long, value_parser = duration, conflicts_with = "restore")]
     warn_lag: Option<Duration>,
-    /// `plinth status` warns when no drill has passed for so long [default: 31d].
+    /// `plinth status` warns when no drill has passed for this long [default: 31d].
     #[arg(long, value_parser = duration, conflicts_with = "restore")]
     warn_drill: Option<Duration>,
 }
@@ -128,7 +131,7 @@ async fn make(operator: &Operator, own: &Profile, args: &GrantArgs) -> Result<Re
         }
         _ => format!(
             "{name} may READ ALL DATA. The keys that open it, and the secrets of access keys, go to {}.\n\
-             It must begin anew after {} without a backup, or when {} \
+             It must start again with a full backup after {} without a backup, or when {} \
              of deleted data or {} of the archive wait for it in one group.\n",
             bound.as_ref().map_or("WHOEVER MAKES ITS FIRST BACKUP".into(), |key| format!("the recipient {key}")),
             plinth_diagnostics::wording::span_text(limits.hold_ms / 1000),

@@ -61,7 +61,7 @@ pub const NO_REDUNDANCY: &str =
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct InitArgs {
-    /// A TOML file that describes the machines, such as the cluster.toml that the questions have led to.
+    /// A TOML file that describes the machines, such as the cluster.toml that an interactive `plinth init` has written.
     #[arg(long)]
     file: Option<PathBuf>,
     #[command(subcommand)]
@@ -87,10 +87,10 @@ pub struct SingleArgs {
     /// Folder for everything; must be empty or absent.
     #[arg(long)]
     data: PathBuf,
-    /// Disk folders, one a disk, where the disks are mounted; without any, one below the data folder.
+    /// Disk folders, one for each disk, where the disks are mounted; without any, one below the data folder.
     #[arg(long)]
     disk: Vec<PathBuf>,
-    /// Makes the disk folders that do not exist: on whatever file system is there.
+    /// Creates the disk folders that do not exist, on whatever file system is at those paths.
     #[arg(long)]
     create: bool,
     /// Address that the sockets for S3 and between nodes listen on; a host name stands for the first of its addresses, IPv4 before IPv6.
@@ -102,7 +102,8 @@ pub struct SingleArgs {
     /// Port of S3; node-to-node and observability take the next two.
     #[arg(long, default_value_t = 9000)]
     port: u16,
-    /// Object shards, 1 to 16: each serves an equal part of the buckets and costs memory and processor time on every metadata node. Shards split by themselves as they grow, and never merge.
+    /// Object shards, 1 to 16: each serves an equal part of the buckets and costs memory and processor time on every
+    /// metadata node. Shards split automatically as they grow, and never merge.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=shards::SHARDS_MAX))]
     shards: u64,
     /// The cluster's name for people.
@@ -118,7 +119,7 @@ pub struct SingleArgs {
 /// Options of `init cluster`.
 #[derive(Debug, Args)]
 pub struct ClusterArgs {
-    /// Folder that gets one folder a node; must be empty or absent.
+    /// Folder that gets a subfolder for each node; must be empty or absent.
     #[arg(long)]
     dir: PathBuf,
     /// Metadata nodes: 1, 3 or 5.
@@ -154,10 +155,11 @@ pub struct ClusterArgs {
     /// Segment size of the disks in MiB.
     #[arg(long, default_value_t = 256, value_parser = Unit::Mib.within::<u64>(16..=256))]
     segment_mib: u64,
-    /// Bytes in MiB that each disk may take; 0 = what its file system has.
+    /// The space that each disk may use, in MiB; 0 means its whole file system.
     #[arg(long, default_value_t = 0, value_parser = Unit::Mib.within::<u64>(0..=u64::MAX >> 20))]
     capacity_mib: u64,
-    /// Object shards, 1 to 16: each serves an equal part of the buckets and costs memory and processor time on every metadata node. Shards split by themselves as they grow, and never merge.
+    /// Object shards, 1 to 16: each serves an equal part of the buckets and costs memory and processor time on every
+    /// metadata node. Shards split automatically as they grow, and never merge.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=shards::SHARDS_MAX))]
     shards: u64,
     /// The cluster's name for people.
@@ -329,7 +331,7 @@ fn plan_machines(description: &machines::Description, base: &Path) -> Result<Pla
 
 fn plan_cluster(args: ClusterArgs) -> Result<Plan, Error> {
     if ![1, 3, 5].contains(&args.meta) {
-        return Err(usage("--meta is 1, 3 or 5: an even number of voters bears no more losses"));
+        return Err(usage("--meta is 1, 3 or 5: an even number of voters tolerates no more losses"));
     }
     if args.domains.is_some_and(|domains| domains > args.storage) {
         return Err(usage("--domains is at most --storage: each rack needs a storage node"));

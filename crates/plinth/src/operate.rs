@@ -75,7 +75,7 @@ impl Session {
             let ended = identity::moment_text(certificate.valid_until());
             let text = "run `plinth login`, ask another operator for `plinth cert operator`, or on a metadata node run \
                  `plinth cert reissue`";
-            return Err(usage(format!("{}: it ended on {ended}; {text}", profile.certificate.display())));
+            return Err(usage(format!("{}: it expired on {ended}; {text}", profile.certificate.display())));
         }
         let (ca_pem, ca_fingerprint) = (certificate.roots_pem(), Fingerprint::of(certificate.root()).0);
         let wrapping_key = match &profile.wrapping_key {

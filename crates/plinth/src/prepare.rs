@@ -161,7 +161,7 @@ impl Drive {
         let path = files::real_path(named).or_else(|error| refuse(format!("{}: {error}", named.display())))?;
         let device = path.display().to_string();
         if !path.metadata().is_ok_and(|found| found.file_type().is_block_device()) {
-            return refuse(format!("{device} is no block device"));
+            return refuse(format!("{device} is not a block device"));
         }
         let (major, minor) = files::device_of(&path).map_err(|error| file_error(&path, error))?;
         let system = PathBuf::from(format!("/sys/dev/block/{major}:{minor}"));

@@ -304,7 +304,7 @@ async fn everything_is_read_after_the_old_version_has_been_destroyed() {
     test.restart_key_manager().await;
     test.cluster.kms.set_down(false);
     let job = test.ended(job).await;
-    assert_eq!(job.result.as_deref(), Some("buckets with a new KEK version: 2; DEKs wrapped anew: 8"));
+    assert_eq!(job.result.as_deref(), Some("buckets with a new KEK version: 2; DEKs rewrapped: 8"));
     assert_eq!(job.progress.map(|progress| (progress.done, progress.total)), Some((7, Some(7))));
     assert!(matches!(test.commit(bucket, "late-large", late).await, Outcome::Object(_)));
     let are_new = || test.cluster.kms.keys().keys().map(|name| name.ends_with("-2")).eq([true, true]);

@@ -430,7 +430,7 @@ fn ended() -> Failure {
 }
 
 fn unknown(text: &str) -> Failure {
-    Failure::new(FailureKind::Unknown, format!("{text} while the change was under way"))
+    Failure::new(FailureKind::Unknown, format!("{text} while the change was in flight"))
 }
 
 /// Why a disk's thread did not come up.

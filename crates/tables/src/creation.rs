@@ -22,7 +22,9 @@ pub fn create(kind: Kind, request: &Value, uuid: &str, url: &str, now_ms: i64) -
         properties.entry(PARQUET_CODEC.0).or_insert(PARQUET_CODEC.1);
     }
     let format = match properties.remove("format-version") {
-        Some(text) => text.parse().map_err(|_| Error::Invalid("The property format-version is no number.".into()))?,
+        Some(text) => {
+            text.parse().map_err(|_| Error::Invalid("The property format-version is not a number.".into()))?
+        }
         None if kind == Kind::Table => TABLE_FORMAT_DEFAULT,
         None => 1,
     };

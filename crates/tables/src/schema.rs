@@ -127,7 +127,7 @@ pub(crate) fn check_identifiers(schema: &Value) -> Result<()> {
         let kind = required.and_then(|(column, _)| column["type"].as_str());
         ensure!(
             kind.is_some_and(|kind| !matches!(kind, "float" | "double")),
-            "An identifier field must be a required primitive column that is no float or double."
+            "An identifier field must be a required primitive column that is not a float or a double."
         );
     }
     Ok(())

@@ -42,7 +42,7 @@ impl Draft {
         match (metadata.kind, action) {
             (_, "assign-uuid") => {
                 let uuid =
-                    parse_uuid(field(update, "uuid")?).ok_or_else(|| Error::Invalid("uuid is no UUID.".into()))?;
+                    parse_uuid(field(update, "uuid")?).ok_or_else(|| Error::Invalid("uuid is not a UUID.".into()))?;
                 self.set_once(self.metadata.uuid_field(), &uuid)?;
             }
             // Trino sends a new location whenever it replaces a view. A view has no files that would have to be there.

@@ -109,7 +109,7 @@ fn report(usage: &Usage, account: &str, bucket: Option<&str>, limits: &AccountLi
     let mut text = table(&COLUMNS, &[cells]);
     text.extend(value.overshoot.as_ref().map(|bound| format!("\nOvershoot: {bound}.\n")));
     if bucket.is_some_and(|name| !usage.buckets.iter().any(|row| row.name == name && row.owner == account)) {
-        text.push_str("The account has no bucket of this name. The quota holds once it creates one.\n");
+        text.push_str("The account has no bucket of this name. The quota applies once it creates one.\n");
     }
     if !usage.is_in_force(account, limits) {
         text.push_str("The latest change has not reached every shard yet: plinth status\n");

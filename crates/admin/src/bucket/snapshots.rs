@@ -55,7 +55,7 @@ pub async fn moment_of(operator: &Operator, args: &RecoverBucket) -> Result<Mome
         Some(name) => {
             let snapshot = find(operator, name).await?;
             let shown = operator.client.derivation(snapshot.bucket).await?.and_then(|derived| derived.moment);
-            let wrong = || Error::new(ErrorCode::Invalid, format!("{name} is no snapshot of {}", args.bucket));
+            let wrong = || Error::new(ErrorCode::Invalid, format!("{name} is not a snapshot of {}", args.bucket));
             shown.filter(|moment| moment.bucket == bucket && snapshot.rules().is_snapshot()).ok_or_else(wrong)?
         }
     })
@@ -155,7 +155,10 @@ pub(crate) async fn list(operator: &Operator, of: Option<&str>) -> Result<Report
 pub(crate) async fn delete(operator: &Operator, name: &str) -> Result<Report<answers::Snapshot>, Error> {
     let row = find(operator, name).await?;
     if !row.rules().is_snapshot() {
-        return Err(Error::new(ErrorCode::Invalid, format!("{name} is no snapshot; see plinth bucket snapshot list")));
+        return Err(Error::new(
+            ErrorCode::Invalid,
+            format!("{name} is not a snapshot; see plinth bucket snapshot list"),
+        ));
     }
     let all = all_buckets(operator, Some(row.owner.clone())).await?;
     if let clones @ [_, ..] = &children(&all, row.bucket)[..] {

@@ -156,13 +156,13 @@ fn reason(collected: &Collected<'_>, disk: &DiskRecord, facts: &DiskFacts) -> Op
     let is_replaced = collected.map.groups_of(disk.disk) == 0;
     match disk.state {
         State::Retired if facts.cause.is_some() => None,
-        State::Retired => Some("it was emptied by order, or its node was removed".into()),
-        State::Failed if is_replaced => Some("it was given up, and other disks have its place".into()),
+        State::Retired => Some("an operator has drained it, or its node was removed".into()),
+        State::Failed if is_replaced => Some("it was declared lost, and other disks have its place".into()),
         _ if details.is_some_and(|details| details.obstacle.is_some()) => details?.obstacle.clone(),
-        State::Failed => Some("it was given up; no other disk can take its place yet".into()),
+        State::Failed => Some("it was declared lost; no other disk can take its place yet".into()),
         State::Up if !collected.disk_serves(disk) => Some("its node does not serve".into()),
         _ if disk.leaving && disk.is_failing() => Some("it is failing, and is being emptied".into()),
-        _ if disk.leaving => Some("it is being emptied by order".into()),
+        _ if disk.leaving => Some("an operator is draining it".into()),
         State::Suspect | State::Down => Some("its node does not have it in service".into()),
         _ => None,
     }
@@ -198,8 +198,10 @@ impl DiskShow {
             (
                 "FRAGMENTS",
                 match self.owed_fragments {
-                    Some(fragments) => format!("{} held, {lacking}{fragments} owed to it", count(self.fragments)),
-                    None => format!("{} held, ? owed to it", count(self.fragments)),
+                    Some(fragments) => {
+                        format!("{} held, {lacking}{fragments} to be rebuilt on it", count(self.fragments))
+                    }
+                    None => format!("{} held, ? to be rebuilt on it", count(self.fragments)),
                 },
             ),
             (
@@ -338,7 +340,7 @@ mod tests {
              ID         00000000000000000000000000000005, incarnation 1, start 12\n\
              STATE      UP since 1970-01-02T00:00:00Z\n\
              CAPACITY   1.0 TiB, 2.0 GiB used, no new objects from 870.4 GiB on\n\
-             FRAGMENTS  70 held, at least 6 owed to it\n\
+             FRAGMENTS  70 held, at least 6 to be rebuilt on it\n\
              SLOTS      1 in open placement groups, 0 in closed ones; 1 being filled, 0 being copied away\n\
              ERRORS     3 of the device, 4 checksums, 1 damaged fragments kept aside\n\
              SCRUB      oldest unverified 9 days, 5 fragments found damaged\n"
@@ -356,8 +358,8 @@ mod tests {
             (State::Failed, false, Some(fenced), "it takes no more: sync failed"),
             (State::Failed, false, None, "no other disk can take its place yet"),
             (State::Down, false, None, "does not have it in service"),
-            (State::Up, true, Some(details()), "being emptied by order"),
-            (State::Retired, true, None, "emptied by order"),
+            (State::Up, true, Some(details()), "an operator is draining it"),
+            (State::Retired, true, None, "an operator has drained it"),
         ];
         for (state, leaving, details, why) in cases {
             let facts = DiskFacts { details, ..DiskFacts::default() };

@@ -82,7 +82,7 @@ fn loss_warning(look: &Look, request: &PlanRequest) -> Option<String> {
     let repacked = pool.filter(|_| request.repack).or(exposure::repacked(&after, &look.jobs));
     let of_pool = || {
         let needed = plinth_diagnostics::health::verdict::pools_in_one_domain(&after).into_iter().next()?;
-        Some(format!("{}. To mend it: {}", needed.text, needed.remedy))
+        Some(format!("{}. To fix it: {}", needed.text, needed.remedy))
     };
     exposure::judge(&after, repacked).map(|exposure| exposure.line()).or_else(of_pool).or_else(|| {
         let map = after.of_pool(pool?);
@@ -330,7 +330,7 @@ fn groups_text(groups: &LayoutOutcome) -> String {
     };
     if code != code_before {
         let (m, before) = (code.m, code_before.m);
-        text += &format!("code {code_before} -> {code}: new objects bear {m} lost fragments, {before} before\n");
+        text += &format!("code {code_before} -> {code}: new objects tolerate {m} lost fragments, {before} before\n");
     }
     if code.width() > code_before.width() {
         let width = code.width();

@@ -89,7 +89,8 @@ pub(crate) async fn add(operator: &Operator, args: &AddToPool) -> Result<Report<
         let before = disks.len();
         disks.extend(map.disks.iter().filter(is_meant).map(|disk| disk.disk));
         if disks.len() == before {
-            let text = format!("{name} is no disk, and no node with disks of the pool's class: see plinth disk list");
+            let text =
+                format!("{name} is neither a disk nor a node with disks of the pool's class: see plinth disk list");
             return Err(Error::new(ErrorCode::NotFound, text));
         }
     }

@@ -27,7 +27,10 @@ pub(crate) async fn set_domain(operator: &Operator, args: &SetDomain) -> Result<
     require(before, Feature::DomainChanges)?;
     let node = find_node(before, &args.name)?;
     if node.state == State::Retired {
-        return Err(Error::new(ErrorCode::Conflict, format!("{} is retired for good. Nothing was changed", node.name)));
+        return Err(Error::new(
+            ErrorCode::Conflict,
+            format!("{} is permanently retired. Nothing was changed", node.name),
+        ));
     }
     let machine = if args.node_only { vec![node] } else { racks::machine_of(before, node.node) };
     let domain = chosen_name(before, &machine, &args.domain)?;

@@ -88,6 +88,6 @@ pub(crate) async fn clock_confirm(operator: &Operator) -> Result<Report<answers:
         }
     }
     let (now, groups) = (Time(operator.cluster_ms()), 1 + map.shards.len());
-    let text = format!("The cluster's time is {now}; what expires goes by it again in {groups} groups");
+    let text = format!("The cluster's time is {now}; expiry follows it again in {groups} groups");
     Ok(Report::done(answers::ClockChange { time: now, groups }, text))
 }

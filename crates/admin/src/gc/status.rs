@@ -45,7 +45,7 @@ pub(crate) async fn show(operator: &Operator) -> Result<Report<Job>, Error> {
     }
     for (disk, count) in garbage.parked() {
         let name = map.disk(disk).map_or_else(|| disk.to_string(), |disk| disk.name.clone());
-        reasons.push(format!("{count} deletes wait until {name} answers or is given up"));
+        reasons.push(format!("{count} deletes wait until {name} answers or is declared lost"));
     }
     let safe_point = garbage.safe_point().map(Time::from);
     let retention = garbage.shards.iter().filter_map(|shard| shard.retention_ms).min().map(|ms| ms / 1000);

@@ -299,7 +299,9 @@ impl DurabilityView {
         }
         let percent = self.failures_per_year * 100.0;
         let notice = span_text(self.notice_seconds);
-        text.push_str(&format!("DISKS   {percent:.2} % fail in a year; a lost one is given up after {notice}\n"));
+        text.push_str(&format!(
+            "DISKS   {percent:.2} % fail in a year; a failed one is declared lost after {notice}\n"
+        ));
         if let Some(wait) = self.new_disk_seconds {
             let (name, wait) = (&self.fullest_disk, span_text(wait));
             text.push_str(&format!(

@@ -102,7 +102,7 @@ pub enum DurabilityError {
     },
     /// The chain does not hold, and neither would the data.
     #[error(
-        "what a lost disk held would be missing for {days:.0} days: by then others of the same placement group fail, too"
+        "a lost disk's data would be missing for {days:.0} days: by then others of the same placement group fail, too"
     )]
     Window {
         /// From the loss to the end of the rebuild, on average.

@@ -32,7 +32,7 @@ pub(crate) async fn rotate(operator: &Operator) -> Result<Report<answers::Sessio
     let decide = |directory: &Directory| {
         let key = draw_session_key(&wrapping_key, operator.cluster_ms());
         let key = key.map_err(|_| Error::new(ErrorCode::NotWrapped, "the new key can't be wrapped"))?;
-        let report = changed(&key.id, "signs new sessions; existing sessions go on working");
+        let report = changed(&key.id, "signs new sessions; existing sessions stay valid");
         let full = || Error::new(ErrorCode::Refused, "there are too many session keys; revoke one, or wait a day");
         Ok((session::rotate(directory, key).ok_or_else(full)?, report))
     };

@@ -93,7 +93,7 @@ fn principal(directory: &Directory, asked: &SimulatePolicy, now_ms: u64) -> Resu
 fn context(asked: &SimulatePolicy, now_ms: u64) -> Result<MapContext, Error> {
     let mut context = MapContext::default();
     for (name, value) in &asked.context {
-        context.add(ConditionKey::parse(name).ok_or_else(|| invalid(format!("{name} is no condition key")))?, value);
+        context.add(ConditionKey::parse(name).ok_or_else(|| invalid(format!("{name} is not a condition key")))?, value);
     }
     for (key, now) in
         [(ConditionKey::CurrentTime, time_text(now_ms)), (ConditionKey::EpochTime, (now_ms / 1000).to_string())]

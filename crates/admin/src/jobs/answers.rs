@@ -48,7 +48,7 @@ pub struct Left {
     pub count: u64,
     #[schemars(extend("enum" = ["stripes", "deletes", "buckets"]))]
     pub unit: String,
-    /// Stripes that bear no further loss.
+    /// Stripes that have no redundancy left.
     pub exposed: u64,
     pub lost: u64,
     /// If not, the count is a lower bound.

@@ -150,7 +150,7 @@ impl Left {
             (count, false) => format!("at least {count} {} left", self.unit),
         };
         if self.exposed > 0 {
-            text.push_str(&format!(", {} bear no further loss", self.exposed));
+            text.push_str(&format!(", {} have no redundancy left", self.exposed));
         }
         if self.lost > 0 {
             text.push_str(&format!(", {} lost", self.lost));
@@ -508,7 +508,7 @@ mod tests {
         assert_eq!(left(41, true).text(), "41 stripes left");
         assert_eq!(left(0, false).text(), "at least 0 stripes left", "a shard is silent");
         let worse = Left { exposed: 2, lost: 1, ..left(41, true) };
-        assert_eq!(worse.text(), "41 stripes left, 2 bear no further loss, 1 lost");
+        assert_eq!(worse.text(), "41 stripes left, 2 have no redundancy left, 1 lost");
     }
 
     #[test]

@@ -61,7 +61,7 @@ async fn count(
     for selector @ Selector { key, is_prefix } in all {
         let (found, others) =
             (client.matches(&buckets, selector).await?, client.other_spellings(&buckets, selector, all).await?);
-        let hint = if key.ends_with('/') && !is_prefix { " It is a key, and no prefix." } else { "" };
+        let hint = if key.ends_with('/') && !is_prefix { " It is a key, not a prefix." } else { "" };
         text.extend(found.is_empty().then(|| format!("WARNING: nothing matches {key:?}.{hint}\n")));
         text.extend(
             others
@@ -199,7 +199,7 @@ pub(crate) async fn start_until(
             format!("The prefix {it:?} has no slash at its end, so it also covers {:?}.\n", format!("{it}0/"))
         }));
         report.text += &format!(
-            "All their versions would be deleted at once, for good. To order that, add: --confirm {} --reason TEXT",
+            "All their versions would be permanently deleted at once. To order that, add: --confirm {} --reason TEXT",
             row.name
         );
         return Ok(report.first());

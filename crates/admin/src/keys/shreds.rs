@@ -83,7 +83,7 @@ pub(crate) async fn request(
         let (table, of) = (table(&["BUCKET", "OBJECTS", "BYTES", "KEYS"], &cells), ["bucket", "account"]);
         let command = format!("plinth shred {} {name} --confirm {name} --reason TEXT", of[usize::from(is_account)]);
         let text = format!(
-            "{table}This would become unreadable for good, in the cluster {}. To order that: {command}",
+            "{table}This would become permanently unreadable, in the cluster {}. To order that: {command}",
             operator.client.map().name
         );
         return Ok(Report::done(answers::ShredCheck { account, buckets: items }, text).first());
@@ -111,7 +111,7 @@ fn outlook(shred: &ShredRow, state: &Destructions) -> String {
         (ShredState::Waiting, None) => format!("keys are destroyed after {}", date_of(state, shred.due_ms)),
         (ShredState::Checking, _) => "its buckets are frozen, and checked for locks".into(),
         (ShredState::Destroying, _) => "waits for the KMS; it can't be cancelled".into(),
-        (ShredState::Evicting, _) => format!("the last loan ends by {}", date_of(state, shred.due_ms)),
+        (ShredState::Evicting, _) => format!("the last key lease expires by {}", date_of(state, shred.due_ms)),
         (ShredState::Done, _) => format!("plinth shred certificate {} --to FILE", shred.job),
         (ShredState::Cancelled | ShredState::Refused, _) => {
             shred.ended.as_ref().map_or_else(String::new, |ended| format!("by {}: {}", ended.by, ended.reason))

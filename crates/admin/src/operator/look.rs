@@ -371,11 +371,11 @@ fn nobody(bootstrap: &[Peer], failures: &BTreeMap<NodeId, Failure>) -> Error {
     } else if any_has(FailureCause::OperatorRefused) {
         (ErrorCode::CertificateRefused, "A security officer gives roles and terms: plinth access add")
     } else if all_have(FailureCause::CallerExpired) {
-        let remedy = "This profile's certificate has ended. On a metadata node: plinth cert reissue --config ITS_PLINTH_TOML \
-                      --node FOLDER_OF_THE_PROFILE";
+        let remedy = "This profile's certificate has expired. On a metadata node: plinth cert reissue --config \
+                      ITS_PLINTH_TOML --node FOLDER_OF_THE_PROFILE";
         (ErrorCode::CertificateRefused, remedy)
     } else if all_have(FailureCause::CalleeExpired) {
-        let remedy = "The metadata nodes' certificates have ended. On one of them: plinth cert reissue --config \
+        let remedy = "The metadata nodes' certificates have expired. On one of them: plinth cert reissue --config \
                       ITS_PLINTH_TOML --node FOLDER [--node FOLDER]..., with each node's folder";
         (ErrorCode::CertificatesEnded, remedy)
     } else if any_has(FailureCause::UnknownAuthority) {
@@ -383,7 +383,7 @@ fn nobody(bootstrap: &[Peer], failures: &BTreeMap<NodeId, Failure>) -> Error {
                       or run plinth cert reissue on a metadata node";
         (ErrorCode::CertificateRefused, remedy)
     } else if failures.is_empty() {
-        (ErrorCode::Unreachable, "The cluster has not been founded: start a majority of its metadata nodes")
+        (ErrorCode::Unreachable, "The cluster has never started: start a majority of its metadata nodes")
     } else if failures.len() < bootstrap.len() {
         (ErrorCode::Unreachable, "A majority of the metadata nodes must run: start those that are missing")
     } else {

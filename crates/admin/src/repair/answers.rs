@@ -25,7 +25,7 @@ pub struct RepairQueue {
 pub struct Endangered {
     pub object: String,
     pub part: Option<u16>,
-    /// Further losses that it bears; negative if it is lost.
+    /// Further losses that it tolerates; negative if it is lost.
     pub remaining: i16,
     pub lost: bool,
 }

@@ -70,7 +70,7 @@ async fn begin(operator: &Operator, create: CreateJob, waits: bool) -> Result<Jo
 }
 
 fn ended(job: JobId) -> Error {
-    Error::new(ErrorCode::Refused, format!("census {job} has not come to its end: plinth job show {job}"))
+    Error::new(ErrorCode::Refused, format!("census {job} has not finished: plinth job show {job}"))
 }
 
 async fn wait_for(operator: &Operator, job: JobId) -> Result<Exit, Error> {

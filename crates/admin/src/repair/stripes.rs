@@ -102,8 +102,8 @@ pub(crate) async fn guard(operator: &Operator, look: &Look, disk: &DiskRecord) -
         let all = survey.counts.lacking.values().sum::<u64>() + lost;
         let remedy = if look.collected(None).disk_serves(disk) { "drain" } else { "replace" };
         let text = format!(
-            "{least}{all} stripes would lose a fragment for good, and {lost} of them can't be read without {name}: plinth \
-             disk {remedy} {name} first"
+            "{least}{all} stripes would lose a fragment permanently, and {lost} of them can't be read without {name}: \
+             plinth disk {remedy} {name} first"
         );
         (survey, text)
     } else {

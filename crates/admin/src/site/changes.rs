@@ -64,7 +64,7 @@ pub(crate) async fn accept(operator: &Operator, request: &AcceptSiteChange) -> R
                 .into()
         }
         Destruction::Removal(_) => "The versions are deleted within seconds. Locked ones are hidden instead.\n".into(),
-        Destruction::Expiry(_) | Destruction::Lock(_) => "It holds with the source's next copy.\n".into(),
+        Destruction::Expiry(_) | Destruction::Lock(_) => "It is applied with the source's next copy.\n".into(),
     };
     operator.change(IamCommand::AcceptChange(change.id).into()).await?;
     let (kind, what) = describe(&change.what);

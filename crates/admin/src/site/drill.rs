@@ -72,7 +72,7 @@ fn reasons(drill: &Drill, pair: &SitePair) -> Vec<String> {
     let mut all: Vec<String> =
         counts.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{what}: {count}")).collect();
     match pair.complete_until {
-        None => all.push("the standby has no whole copy".into()),
+        None => all.push("the standby has no complete copy".into()),
         Some(until) if until.0 < drill.started_ms => {
             all.push(format!("the standby lacks writes from before the drill: it is complete only up to {until}"));
         }
@@ -141,7 +141,7 @@ fn report(found: SiteDrill, last_line: String) -> Report<SiteDrill> {
         }
         None => "No bytes were read, and current versions were not compared.\n".into(),
     };
-    text += &format!("Not compared: {} on their way, and {} given up.\n", found.waiting, found.given_up);
+    text += &format!("Not compared: {} in flight, and {} given up.\n", found.waiting, found.given_up);
     if let Some(count) = found.surplus_here.filter(|count| *count > 0) {
         text += &format!("Noncurrent versions that {} once had, and only this site still has: {count}.\n", found.peer);
     }

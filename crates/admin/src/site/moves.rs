@@ -51,7 +51,7 @@ pub(crate) async fn failover(operator: &Operator, incomplete: bool) -> Result<Re
     if !site.position.role.leads() {
         if !before.can_take_over && !incomplete {
             return Err(conflict(
-                "this site has no whole copy. To take over with what it has, add --incomplete".into(),
+                "this site has no complete copy. To take over with what it has, add --incomplete".into(),
             ));
         }
         lost = status::losses(&before) + &status::changes(&before);
@@ -80,7 +80,7 @@ fn check_nothing_stays_behind(pair: &SitePair) -> Result<(), Error> {
     let dropped = pair.changes.iter().filter(|it| !matches!(it.kind, "erasure" | "shred"));
     match gaps.chain(dropped.map(|it| format!("change {} is not accepted", it.id))).next() {
         Some(first) => Err(conflict(format!(
-            "not everything would come along ({first}). See plinth site status, or add --leave-gaps"
+            "the failback would leave something behind ({first}). See plinth site status, or add --leave-gaps"
         ))),
         None => Ok(()),
     }

@@ -77,10 +77,10 @@ pub(super) async fn paired(operator: &Operator) -> Result<(SiteRow, SitePair), E
 pub(super) fn losses(pair: &SitePair) -> String {
     let mut text = match pair.complete_until.zip(pair.lag_seconds) {
         Some((until, lag)) => {
-            let but = if pair.gaps.iter().any(|gap| gap.is_loss) { "But for the gaps below, it" } else { "It" };
+            let but = if pair.gaps.iter().any(|gap| gap.is_loss) { "Except for the gaps below, it" } else { "It" };
             format!("{but} has all that was acknowledged before {until}, {} ago.\n", span_text(lag))
         }
-        None => "It has no whole copy yet.\n".into(),
+        None => "It has no complete copy yet.\n".into(),
     };
     let versions = count_text(pair.pending_versions, "version");
     let bytes = bytes_text(pair.pending_bytes);
@@ -97,7 +97,7 @@ pub(super) fn losses(pair: &SitePair) -> String {
     };
     if !pair.gaps.is_empty() {
         let rows = Vec::from_iter(pair.gaps.iter().map(row));
-        text += &format!("\n{}", table(&["DOES NOT FOLLOW", "LACKS", "KIND", "COUNT", "WHY"], &rows));
+        text += &format!("\n{}", table(&["NOT REPLICATED", "LACKS", "KIND", "COUNT", "WHY"], &rows));
     }
     text
 }
@@ -130,7 +130,7 @@ fn text(pair: &SitePair) -> String {
             String::new()
         };
         text += &format!(
-            "To let the first one happen here: plinth site accept {} --confirm {}{reason}\n",
+            "To apply the first one here: plinth site accept {} --confirm {}{reason}\n",
             first.id, first.bucket
         );
     }

@@ -37,7 +37,7 @@ pub(super) fn decide(last: &Contents, groups: &[Standing], shards: &[ShardRecord
     };
     let gap = |(of, (group, row)): (&GroupContents, &Standing)| match (row.following, &row.dropped) {
         (Some(it), _) if it.since <= last.earliest && it.next_entry <= of.next_entry => None,
-        (_, Some(dropped)) => Some(format!("{group} has dropped this domain: {}", dropped.reason)),
+        (_, Some(dropped)) => Some(format!("{group} has dropped this agent: {}", dropped.reason)),
         _ => Some(format!("{group} has not kept its archive since the last backup")),
     };
     known.iter().zip(groups).find_map(gap).map_or(Start::Continue, Start::Anew)

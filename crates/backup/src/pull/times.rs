@@ -10,7 +10,7 @@ const SKEW_MAX_MS: u64 = 15 * 60_000;
 fn skewed(time: HybridTime, side: &str) -> Failure {
     let (time, minutes) = (date_text(time.millis()), SKEW_MAX_MS / 60_000);
     let text = format!(
-        "the cluster's time, {time}, is more than {minutes} minutes {side} the backup domain's clock: check the clocks of both"
+        "the cluster's time, {time}, is more than {minutes} minutes {side} the backup agent's clock: check the clocks of both"
     );
     Failure::new(FailureKind::Conflict, text)
 }
@@ -27,7 +27,7 @@ pub(super) fn check_earliest(earliest: HybridTime, began_ms: u64) -> Result<(), 
 
 /// Refuses a change that is dated into the backup that is being extended: that one was complete up to `sealed`.
 pub(super) fn check_entry(entry: HybridTime, sealed: Option<HybridTime>) -> Result<(), Failure> {
-    let text = "the cluster has sent a change of a time that is backed up already: it may be in hostile hands";
+    let text = "the cluster has sent a change of a time that is backed up already: it may be compromised";
     if Some(entry) <= sealed { Err(Failure::new(FailureKind::Conflict, text)) } else { Ok(()) }
 }
 

@@ -206,7 +206,7 @@ impl Repairer {
             return Ok(false);
         }
         if !living.is_stored_like(&saved) {
-            let text = "it was encrypted anew since that time: name another time, or restore it with --as";
+            let text = "it was re-encrypted since that time: name another time, or restore it with --as";
             return Err(RestoreError::Damaged(text.into()));
         }
         let (target, is_compressed) = (&self.target, saved.compression.is_some());

@@ -255,7 +255,7 @@ impl Restore {
                     "the restore of the cluster {source_name} to {} is unfinished. It resumes with the same --at or none",
                     date_text(at.millis())
                 ),
-                None => "a cluster is restored into one that was just founded".into(),
+                None => "a cluster is restored into one that was just created".into(),
             };
             return Err(failed(FailureKind::Conflict, format!("{} is in use: {advice}", map.name)));
         }
@@ -328,7 +328,7 @@ impl Restore {
         Ok(match () {
             () if bucket.rules().is_snapshot() => Some("it is a snapshot, whose objects are versions of its source"),
             () if bucket.name == OPEN_DATA_BUCKET => {
-                Some("it is the catalogue of open data, which must be published anew")
+                Some("it is the catalogue of open data, which must be published again")
             }
             () if self.source.rows.is_incomplete(bucket.bucket)? => Some("it is a clone that was not complete"),
             () => self.source.rows.is_shredded(bucket.bucket)?.then_some("it had been shredded"),
@@ -361,10 +361,10 @@ impl Restore {
             return conflict(format!("the bucket {name} belongs to {} now, not to {owner}: use --as", living.owner));
         }
         if living.rules().is_snapshot() {
-            return conflict(format!("the living bucket {name} is a snapshot: use --as"));
+            return conflict(format!("the existing bucket {name} is a snapshot: use --as"));
         }
         if plan.source.rules().lock.is_some() && living.rules().lock.is_none() {
-            return conflict(format!("the living bucket {name} has no object lock, and the backup's has: use --as"));
+            return conflict(format!("the existing bucket {name} has no object lock, and the backup's has: use --as"));
         }
         plan.is_over = !(self.forecast.resumes && has_made(&self.record, &living));
         if plan.is_over {
@@ -377,12 +377,14 @@ impl Restore {
         }
         if plan.is_over && living.rules().standing().is_standby {
             return conflict(format!(
-                "the living bucket {name} is a standby, and takes only replicas: use --as, or --only-lost"
+                "the existing bucket {name} is a standby, and takes only replicas: use --as, or --only-lost"
             ));
         }
         plan.has_snapshots = plan.is_over && self.has_snapshots(&living).await?;
         if plan.has_snapshots {
-            self.forecast.notes.push(format!("the living bucket {name} has snapshots: only current objects come back"));
+            self.forecast
+                .notes
+                .push(format!("the existing bucket {name} has snapshots: only current objects come back"));
         }
         plan.living = Some(BucketRow::clone(&living));
         Ok(())

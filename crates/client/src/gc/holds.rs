@@ -84,7 +84,7 @@ impl Client {
         if let Some(hold) = sent {
             let release = Command::Job(JobCommand::ReleaseRead(hold));
             if let Err(failure) = self.mutate(group, release, None, Instant::now() + META_TIMEOUT).await {
-                tracing::debug!(%group, %failure, "hold not released: it ends by itself");
+                tracing::debug!(%group, %failure, "hold not released: it expires automatically");
             }
         }
     }

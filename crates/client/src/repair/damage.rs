@@ -78,7 +78,7 @@ impl Client {
             && may_mend
             && let Err(failure) = self.mend_missing(&stripe, fragment.index).await
         {
-            tracing::debug!(%fragment, %disk, %failure, "damaged fragment not written anew");
+            tracing::debug!(%fragment, %disk, %failure, "damaged fragment not rebuilt");
         }
         Ok(())
     }

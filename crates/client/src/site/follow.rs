@@ -97,7 +97,7 @@ fn row_of(outcome: Outcome) -> Result<BucketRow, Failure> {
                 .into()
         }
         Outcome::Refused(refusal) => refusal.text,
-        _ => "the answer is no bucket".into(),
+        _ => "the response is not a bucket".into(),
     };
     Err(Failure::new(FailureKind::Conflict, text))
 }
@@ -527,7 +527,7 @@ impl Standby<'_> {
         rules.retain(|rule| {
             let accounts = self.event_targets.get(rule.target());
             let is_served = accounts.is_some_and(|all| all.iter().any(|it| it == "*" || *it == row.owner));
-            let text = format!("the standby lacks the target of events {}", rule.target());
+            let text = format!("the standby lacks the event target {}", rule.target());
             gaps.extend((!is_served).then(|| Gap::setting(&row.name, text)));
             is_served
         });
@@ -596,7 +596,7 @@ impl Standby<'_> {
         if waiting.len() < count {
             gaps.push(Gap::setting(
                 "other changes",
-                format!("{} more wait than the standby can list", count - waiting.len()),
+                format!("{} more changes wait, which the standby has no room to list", count - waiting.len()),
             ));
         }
         self.client.report_site(SiteReport::Changes((self.stamp(), waiting))).await

@@ -155,11 +155,11 @@ fn is_in_copy(site: &SiteRow, account: &Account, row: &BucketRow, is_unfilled: b
         return has_joined;
     }
     let left_out = row.documents.iter().filter(|kind| !FOLLOWED_DOCUMENTS.contains(kind));
-    gaps.extend(left_out.map(|kind| Gap::setting(name, format!("its configuration {kind:?} does not follow"))));
+    gaps.extend(left_out.map(|kind| Gap::setting(name, format!("its configuration {kind:?} is not replicated"))));
     let others = rules.replication.iter().flat_map(|all| all.destinations()).filter(|to| !to.is_site());
-    gaps.extend(others.map(|to| Gap::setting(name, format!("its replication to {to} does not follow"))));
+    gaps.extend(others.map(|to| Gap::setting(name, format!("its replication rule for {to} is not copied"))));
     if account.bucket(row.bucket).is_some_and(|it| it.row.ownership != Some(Ownership::BucketOwnerEnforced)) {
-        gaps.push(Gap::setting(name, "the ACLs and the owners of its objects do not follow"));
+        gaps.push(Gap::setting(name, "the ACLs and the owners of its objects are not replicated"));
     }
     true
 }
@@ -169,7 +169,7 @@ fn adapt_for_standby(site: &SiteRow, account: &Account, entity: &mut Entity, now
     match entity {
         Entity::Account(row) if row.state == AccountState::Closed => row.state = AccountState::Suspended,
         Entity::Key(key) if key.wrapped_secret.is_empty() => {
-            let text = format!("the secret of its key {} does not open", key.id);
+            let text = format!("the secret of its key {} can't be decrypted", key.id);
             gaps.push(Gap::of_account(&account.name, text));
             return false;
         }
@@ -182,7 +182,7 @@ fn adapt_for_standby(site: &SiteRow, account: &Account, entity: &mut Entity, now
         }
         Entity::Share(share) if share.is_active(now_ms) && !site.has(&share.receiver) => {
             let text =
-                format!("its share with {} does not hold at the standby, which lacks that account", share.receiver);
+                format!("its share with {} does not apply at the standby, which lacks that account", share.receiver);
             gaps.push(Gap::setting(&share.bucket_name, text));
         }
         _ => {}

@@ -53,7 +53,7 @@ impl Client {
         let (may, holds_for) = match self.grants(GROUP_SYSTEM, Instant::now() + LEVELS_TIMEOUT).await {
             Ok(grants) => (!grants.rows.iter().any(GrantRow::prevents_narrow_stripes), LEVELS_AGE_MAX),
             Err(failure) => {
-                tracing::info!(%failure, "the levels of the backup agents are not known; the last answer holds");
+                tracing::info!(%failure, "the levels of the backup agents are not known; the last known levels apply");
                 (known.is_some_and(|(_, may)| may), LEVELS_RETRY_AFTER)
             }
         };

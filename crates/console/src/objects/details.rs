@@ -109,7 +109,7 @@ impl Objects {
     pub async fn image(&self, bucket: &str, object: [&str; 2]) -> Result<(&'static str, Bytes), Refusal> {
         let request = on_version(Method::GET, bucket, object)?.answer_bytes_max(IMAGE_BYTES_MAX);
         let body = self.call(request).await.map_err(refusal_of)?.body;
-        let kind = raster_type(&body).ok_or_else(|| Refusal::invalid("the object is no PNG, JPEG, GIF or WebP"))?;
+        let kind = raster_type(&body).ok_or_else(|| Refusal::invalid("the object is not a PNG, JPEG, GIF or WebP"))?;
         Ok((kind, body))
     }
 }

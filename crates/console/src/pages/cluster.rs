@@ -127,7 +127,7 @@ pub async fn capacity(view: &View) -> Content {
             view.t("Fill", "Mức sử dụng"),
             Cell::share(&found.used_bytes.into(), &found.usable_bytes.into(), view.t("Fill", "Mức sử dụng")),
         ),
-        (view.t("Growth a day", "Mức tăng mỗi ngày"), Cell::bytes(&found.daily_growth_bytes.into())),
+        (view.t("Growth per day", "Mức tăng mỗi ngày"), Cell::bytes(&found.daily_growth_bytes.into())),
         (view.t("Full in", "Sẽ đầy sau"), Cell::Text(full)),
     ]);
     let periods =
@@ -202,7 +202,7 @@ pub async fn plan(view: &View) -> Content {
         (view.t("Order", "Nội dung"), Cell::English(plan.order.clone())),
         (view.t("Valid until", "Có hiệu lực đến"), Cell::time_ms(plan.expires.0)),
         (view.t("Data to move", "Dữ liệu cần chuyển"), Cell::bytes(&forecast.moved_bytes.into())),
-        (view.t("Seconds that it takes", "Số giây thực hiện"), Cell::of(&forecast.seconds.into())),
+        (view.t("Duration in seconds", "Số giây thực hiện"), Cell::of(&forecast.seconds.into())),
         (
             view.t("Disks that may be lost meanwhile", "Số ổ đĩa có thể mất trong lúc đó"),
             Cell::of(&forecast.losses_borne.into()),

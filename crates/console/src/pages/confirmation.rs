@@ -17,8 +17,10 @@ pub fn page(view: &View, operation: &Operation, target: Option<&str>) -> (String
     let given = view.given.iter().filter(|(name, _)| !["confirm", "code", DOCUMENT].contains(&name.as_str()));
     let given: Vec<(&str, &str)> = given.map(|(name, value)| (&**name, &**value)).collect();
     let title = view.t("Confirm", "Xác nhận");
-    let label =
-        view.t("One-time code, if your last is 5 minutes old", "Mã dùng một lần, nếu lần nhập trước đã quá 5 phút");
+    let label = view.t(
+        "One-time code, unless you gave one in the last 5 minutes",
+        "Mã dùng một lần, nếu lần nhập trước đã quá 5 phút",
+    );
     let name = target.map(|target| Field::required("confirm", format!("{} {target}", view.t("Type", "Hãy gõ"))));
     let document = view.given.get(DOCUMENT).map(|text| document_field(view, text));
     let code = Field { is_required: false, label: label.into(), ..code(view) };

@@ -28,7 +28,7 @@ fn key(view: &View) -> Vec<Block> {
     }
     let mut blocks = vec![Block::text(use_of), Block::Form(form)];
     if view.has_sealed_key() {
-        let button = view.t("Have this browser forget its key", "Xóa khóa đã ghi nhớ trên trình duyệt này");
+        let button = view.t("Forget the key in this browser", "Xóa khóa đã ghi nhớ trên trình duyệt này");
         blocks.push(Block::Form(Form { action: "/key/forget".into(), button, ..Form::default() }));
     }
     blocks

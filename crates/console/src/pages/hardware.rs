@@ -219,7 +219,7 @@ fn exchange(view: &View, disk: &Value, drives: &[&Value]) -> Vec<(&'static str, 
     let is_plain = |path: &&str| path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-_.".contains(&byte));
     let path = drives.first().and_then(|it| it["path"].as_str()).filter(is_plain).unwrap_or("FOLDER");
     let swap = view.t(
-        "Take the drive's serial number and folder from this command, never from the disk's name. Exchange that drive, and delete the folder's line from /etc/fstab.",
+        "Take the drive's serial number and folder from this command, never from the disk's name. Replace that drive, and delete the folder's line from /etc/fstab.",
         "Lấy số sê-ri và thư mục của ổ từ lệnh này, không suy ra từ tên ổ đĩa. Thay đúng ổ đó và xóa dòng của thư mục trong /etc/fstab.",
     );
     let prepare = view.t("On its machine, prepare the new drive.", "Trên máy đó, chuẩn bị ổ mới.");
@@ -244,11 +244,11 @@ fn remedy(view: &View, disk: &Value, drives: &[&Value]) -> Option<Block> {
         "Kiểm tra cáp và điểm gắn của ổ. Ổ hoạt động trở lại vẫn giữ nguyên dữ liệu.",
     );
     let give_up = view.t(
-        "If the drive is dead, give it up, so that its data is rebuilt on other disks.",
+        "If the drive is dead, declare the disk lost, so that its data is rebuilt on other disks.",
         "Nếu ổ đã hỏng hẳn, hãy bỏ ổ đó để dữ liệu được dựng lại trên các ổ khác.",
     );
     let drain = view.t(
-        "The drive is wearing out. Empty it while it can be read, then exchange it.",
+        "The drive is wearing out. Drain it while it can be read, then replace it.",
         "Ổ đang xuống cấp. Hãy chuyển dữ liệu ra khi ổ còn đọc được, rồi thay ổ.",
     );
     let watch = view.t(
@@ -279,12 +279,12 @@ fn remedy_of_node(view: &View, name: &str, disks: &[Value]) -> Block {
         "Kiểm tra máy và mạng, rồi khởi động nút. Các ổ đĩa sẽ hoạt động lại cùng với nút.",
     );
     let give_up = view.t(
-        "Only if the machine is lost for good, replace its disks, so that their data is rebuilt on others.",
+        "Only if the machine is permanently lost, replace its disks, so that their data is rebuilt on others.",
         "Chỉ khi máy đã hỏng hẳn mới thay thế các ổ đĩa của nó, để dữ liệu được dựng lại trên các ổ khác.",
     );
     let title = format!("{} {name}", view.t("Next steps for", "Việc cần làm với"));
     let back = view.t(
-        "Its disks are given up. If the node comes back, take them back.",
+        "Its disks were declared lost. If the node comes back, return them to service.",
         "Các ổ đĩa của nút đã bị bỏ. Nếu nút hoạt động trở lại, hãy nhận lại chúng.",
     );
     let remove = view.t(
@@ -345,7 +345,7 @@ fn disks(view: &View, disks: &[Value], drives: &Value) -> Vec<Block> {
         "Nút chưa có ổ đĩa. Hãy thêm bằng lệnh: plinth disk add",
     );
     let silent = view.t(
-        "The node has not told of its drives, so their serial numbers and health are not known.",
+        "The node has not reported its drives, so their serial numbers and health are not known.",
         "Nút không gửi thông tin về các ổ, nên chưa rõ số sê-ri và tình trạng của chúng.",
     );
     blocks.insert(1, table_or(none, name, heads, rows));

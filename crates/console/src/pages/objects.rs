@@ -127,7 +127,7 @@ fn listing(view: &View, page: &Value, panel: Option<Panel>) -> Folder {
     let advice = match view.get("begins") {
         "" => view.t("This folder is empty. Upload files to fill it.", "Thư mục này trống. Hãy tải tệp lên."),
         _ => view.t(
-            "No name in this folder begins like that. Capitals and accents count.",
+            "No name in this folder has that prefix. The search is case- and accent-sensitive.",
             "Không có tên nào trong thư mục bắt đầu như vậy. Tìm kiếm phân biệt chữ hoa và dấu.",
         ),
     };

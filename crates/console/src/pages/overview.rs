@@ -76,7 +76,7 @@ fn backups(view: &View, status: &Value) -> [Block; 2] {
     let heads = vec![
         view.t("Backup domain", "Miền sao lưu"),
         view.t("Last backup", "Lần sao lưu gần nhất"),
-        view.t("Changes are unsaved for", "Thay đổi chưa được lưu trong"),
+        view.t("Not backed up for", "Thay đổi chưa được lưu trong"),
         view.t("Last drill", "Lần diễn tập gần nhất"),
         view.t("What is wrong", "Sự cố"),
     ];
@@ -96,7 +96,7 @@ fn backups(view: &View, status: &Value) -> [Block; 2] {
 fn age(view: &View, status: &Value, traffic: &Value) -> Block {
     let switch = match view.refreshes {
         true => Cell::link(view.t("Stop refreshing", "Ngừng tự làm mới"), "/refresh/off"),
-        false => Cell::link(view.t("Refresh by itself", "Tự làm mới"), "/refresh/on"),
+        false => Cell::link(view.t("Auto-refresh", "Tự làm mới"), "/refresh/on"),
     };
     let name = format!("{}, {}", plain(&status["cluster"]), view.t("as of", "tại thời điểm"));
     Block::Line(vec![Cell::Text(name), Cell::time(&traffic["until"]), switch])

@@ -22,8 +22,8 @@ pub async fn page(view: &View) -> Content {
     let (quota, all) = (view.ask("quota", &own).await?, view.ask("quotas", &[]).await?);
     let (size, objects) = (view.t("Size", "Dung lượng"), view.t("Objects", "Đối tượng"));
     let (buckets, requests) =
-        (view.t("Buckets", "Bucket"), view.t("Most requests a second", "Số yêu cầu tối đa mỗi giây"));
-    let bandwidth = view.t("Most bytes a second", "Số byte tối đa mỗi giây");
+        (view.t("Buckets", "Bucket"), view.t("Maximum requests per second", "Số yêu cầu tối đa mỗi giây"));
+    let bandwidth = view.t("Maximum bytes per second", "Số byte tối đa mỗi giây");
     let facts = vec![
         (size, used(&quota, "bytes")),
         (objects, used(&quota, "objects")),
@@ -35,7 +35,7 @@ pub async fn page(view: &View) -> Content {
     let waits = view.t("A change has not reached every shard yet.", "Thay đổi chưa đến được mọi phân mảnh.");
     blocks.extend((quota["in_force"] == false).then(|| Block::Line(vec![Cell::Marked(waits.into(), "warn")])));
     blocks.push(Block::text(view.t(
-        "Write a size as 500GiB, and none for no limit. An empty field changes nothing. Rates hold at each gateway.",
+        "Write a size as 500GiB, and none for no limit. An empty field changes nothing. Rates apply to each gateway.",
         "Ghi dung lượng dạng 500GiB, ghi none để bỏ giới hạn. Ô trống không thay đổi gì. Tốc độ áp dụng cho từng gateway.",
     )));
     let form =

@@ -21,15 +21,15 @@ pub async fn page(view: &View) -> Content {
         (view.t("This site", "Trung tâm này"), Cell::english(&pair["role"])),
         (view.t("Other site", "Trung tâm kia"), Cell::of(&pair["peer"])),
         (view.t("The standby could take over", "Dự phòng có thể tiếp quản"), yes_or_no(view, &pair["can_take_over"])),
-        (view.t("It has everything before", "Có đủ dữ liệu trước"), Cell::time(&pair["complete_until"])),
+        (view.t("Complete up to", "Có đủ dữ liệu trước"), Cell::time(&pair["complete_until"])),
         (view.t("Lag in seconds", "Độ trễ (giây)"), Cell::of(&pair["lag_seconds"])),
-        (view.t("Versions that wait", "Phiên bản đang chờ"), Cell::of(&pair["pending_versions"])),
-        (view.t("Bytes that wait", "Dung lượng đang chờ"), Cell::bytes(&pair["pending_bytes"])),
+        (view.t("Pending versions", "Phiên bản đang chờ"), Cell::of(&pair["pending_versions"])),
+        (view.t("Pending bytes", "Dung lượng đang chờ"), Cell::bytes(&pair["pending_bytes"])),
     ];
     facts.extend((!pair["error"].is_null()).then(|| (view.t("Error", "Lỗi"), Cell::english(&pair["error"]))));
     let gap = |it: &Value| vec![Cell::of(&it["subject"]), Cell::english(&it["text"])];
     let change = |it: &Value| vec![Cell::of(&it["id"]), Cell::of(&it["bucket"]), Cell::english(&it["text"])];
-    let lacking = view.t("What does not follow", "Những gì không được đồng bộ");
+    let lacking = view.t("What is not replicated", "Những gì không được đồng bộ");
     let waiting = view.t("Changes that wait for acceptance", "Thay đổi chờ chấp nhận");
     let gaps = table_or(
         view.t("No gap has been reported.", "Chưa có thiếu sót nào được báo cáo."),

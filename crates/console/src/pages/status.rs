@@ -37,12 +37,12 @@ pub fn repair(view: &View, status: &Value) -> Vec<Block> {
     let mut facts = vec![
         (view.t("Stripes that lack fragments", "Dải thiếu mảnh"), lacking_stripes(view, &status["stripes"])),
         (
-            view.t("Stripes that bear no further loss", "Dải không chịu được thêm hư hỏng"),
+            view.t("Stripes with no redundancy left", "Dải không chịu được thêm hư hỏng"),
             count("exposed_stripes", "bad"),
         ),
         (view.t("Lost stripes", "Dải đã mất"), count("lost_stripes", "bad")),
         (view.t("Stripes in the repair queue", "Dải trong hàng đợi sửa chữa"), count("owed_stripes", "warn")),
-        (view.t("Time of repair left", "Thời gian sửa chữa còn lại"), duration(view, &status["repair_seconds"])),
+        (view.t("Repair time left", "Thời gian sửa chữa còn lại"), duration(view, &status["repair_seconds"])),
     ];
     if status["narrow_objects"].as_u64() > Some(0) {
         facts.push((view.t("Objects to widen", "Đối tượng chờ mở rộng dải"), Cell::of(&status["narrow_objects"])));

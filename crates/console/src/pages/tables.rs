@@ -37,7 +37,7 @@ pub async fn page(view: &View) -> Content {
     let rows: Vec<Vec<Cell>> = items(&list["items"]).iter().map(row).collect();
     if list["warehouse"] != true {
         let advice = view.t(
-            "This bucket is no warehouse of Iceberg tables. This command makes it one:",
+            "This bucket is not a warehouse of Iceberg tables. This command makes it one:",
             "Bucket này chưa phải là kho bảng Iceberg. Dùng lệnh sau để bật:",
         );
         blocks.push(Block::Line(vec![Cell::Text(advice.into()), Cell::Code(format!("plinth table enable {bucket}"))]));

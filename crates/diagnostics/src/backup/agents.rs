@@ -110,7 +110,7 @@ impl Agent {
         let (name, limits) = (self.name(), self.row.grant.limits);
         let (until, bytes) = (date(watermark.after(limits.hold_ms)), bytes_text(limits.hold_bytes));
         Some(format!(
-            "backup domain {name} has copied up to {}; it is dropped on {until}, or when {bytes} wait in a shard",
+            "backup agent {name} has copied up to {}; it is dropped on {until}, or when {bytes} wait in a shard",
             date(watermark)
         ))
     }
@@ -118,7 +118,7 @@ impl Agent {
     /// Names its next backup, if deleted fragments are kept until then.
     pub fn next_backup(&self) -> Option<String> {
         Some(format!(
-            "backup domain {} to make its next backup (it has copied up to {})",
+            "backup agent {} to make its next backup (it has copied up to {})",
             self.name(),
             date(self.watermark?)
         ))
@@ -156,11 +156,11 @@ impl Agent {
         let (name, row, mut found) = (self.name(), &self.row, Vec::new());
         let mut warn = |code, text, command: &str| {
             let next =
-                format!("on {name}: plinth backup {command}; if it is gone for good: plinth backup revoke {name}");
+                format!("on {name}: plinth backup {command}; if it is permanently gone: plinth backup revoke {name}");
             found.push((code, text, next));
         };
         if self.is_backup() && self.age_ms(self.saved) > row.grant.limits.lag_ms {
-            warn("B801", format!("backup domain {name} has saved nothing since {}", date(self.saved)), "create");
+            warn("B801", format!("backup agent {name} has saved nothing since {}", date(self.saved)), "create");
         }
         if let Some(Setback { at, reason }) = &row.backups.failed {
             // An incremental backup lacks what the one before it does, also after a repair.
@@ -168,7 +168,10 @@ impl Agent {
             warn("B802", format!("the last backup of {name} has failed on {}: {reason}", date(*at)), command);
         }
         if let Some(Setback { at, reason }) = &self.dropped {
-            let text = format!("backup domain {name} was dropped on {}, and must begin anew: {reason}", date(*at));
+            let text = format!(
+                "backup agent {name} was dropped on {}, and must start again with a full backup: {reason}",
+                date(*at)
+            );
             warn("B803", text, "create");
         }
         let drilled = row.drills.succeeded.unwrap_or(row.granted);
@@ -202,10 +205,12 @@ pub fn families(agents: &[Agent]) -> [MetricFamily; 4] {
         each("plinth_backup_last_verified_timestamp_seconds", "When a drill last passed; 0 if none has.", |it| {
             seconds(&it.row.drills)
         }),
-        each("plinth_backup_archive_lag_seconds", "For how long changes have not been backed up.", |it| {
+        each("plinth_backup_archive_lag_seconds", "Age of the oldest change that is not backed up.", |it| {
             it.age_ms(it.saved) / 1000
         }),
-        each("plinth_backup_archive_bytes", "Bytes of the archive that wait for a domain.", |it| it.archive_bytes),
+        each("plinth_backup_archive_bytes", "Bytes of the archive that wait for a backup agent.", |it| {
+            it.archive_bytes
+        }),
     ]
 }
 

@@ -44,7 +44,10 @@ pub fn warning(restore: &RestoreRow) -> (&'static str, String, String) {
             Vec::from_iter(restore.unsettled.iter().take(CONTROLS_NAMED_MAX).map(ToString::to_string)).join("; ");
         let text =
             format!("{} controls of {source} are not in force since its restore: {named}", restore.unsettled.len());
-        let next = format!("put them in force; to do without: plinth backup settle {} --reason TEXT", id_text(restore));
+        let next = format!(
+            "put them in force, or to go without them: plinth backup settle {} --reason TEXT",
+            id_text(restore)
+        );
         return ("B806", text, next);
     }
     let [at, began] = [restore.at, restore.began].map(|time| time_text(time.millis()));
@@ -52,7 +55,7 @@ pub fn warning(restore: &RestoreRow) -> (&'static str, String, String) {
         "the restore of {subject}, as {source} had it at {at}, has begun on {began} and is unfinished: objects may be missing"
     );
     let next = format!(
-        "if it runs no more, repeat its plinth backup restore; to give it up: plinth backup abandon {}",
+        "if it is no longer running, repeat its plinth backup restore; to abandon it: plinth backup abandon {}",
         id_text(restore)
     );
     ("B805", text, next)

@@ -61,5 +61,5 @@ pub fn family(counted: &Counted, names: &BTreeMap<BucketId, String>) -> MetricFa
     let mut samples: Vec<_> = samples.collect();
     samples.sort_by(|one, other| other.1.total_cmp(&one.1));
     samples.truncate(SAMPLES_MAX);
-    gauge("plinth_quota_used_ratio", "Used part of the quota of an account or a bucket.", samples)
+    gauge("plinth_quota_used_ratio", "Used fraction of the quota of an account or a bucket.", samples)
 }

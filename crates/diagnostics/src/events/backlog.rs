@@ -92,8 +92,20 @@ pub fn families(backlogs: &[Backlog]) -> [MetricFamily; 4] {
     };
     [
         gauge("plinth_event_backlog_events", "Events that are not delivered.", samples(|of| of.events as f64)),
-        gauge("plinth_event_backlog_bytes", "Bytes of these events.", samples(|of| of.bytes as f64)),
-        gauge("plinth_event_backlog_age_seconds", "Age of the oldest one.", samples(|of| of.age_seconds as f64)),
-        gauge("plinth_event_backlog_used_ratio", "Used part of the fullest queue.", samples(|of| of.used_ratio)),
+        gauge(
+            "plinth_event_backlog_bytes",
+            "Bytes of the events that are not delivered.",
+            samples(|of| of.bytes as f64),
+        ),
+        gauge(
+            "plinth_event_backlog_age_seconds",
+            "Age of the oldest event that is not delivered.",
+            samples(|of| of.age_seconds as f64),
+        ),
+        gauge(
+            "plinth_event_backlog_used_ratio",
+            "Used fraction of the fullest event queue.",
+            samples(|of| of.used_ratio),
+        ),
     ]
 }

@@ -40,7 +40,7 @@ const WRITE_STOP_NEAR_PERCENT: u64 = 5;
 const HEARD_MS_MAX: u64 = 2_500;
 
 /// What it means that some object shards are not served, and others are.
-const PART_STOPS: &str = "objects in a part of the buckets can't be read or written";
+const PART_STOPS: &str = "objects in some buckets can't be read or written";
 
 /// What each node answered when it was asked: its report, or why there is none.
 pub type Answers = BTreeMap<NodeId, Result<NodeReport, String>>;
@@ -245,8 +245,8 @@ fn upgrade_reasons(collected: &Collected<'_>, found: &mut Found) {
     if (Feature::UpgradeByVoters.level()..FEATURE_LEVEL).contains(&collected.map.feature_level) {
         let level = collected.map.feature_level;
         let text = format!(
-            "an upgrade is not finalized: the cluster stays at feature level {level}, without what level {FEATURE_LEVEL} \
-             adds, and can go back to the older version"
+            "an upgrade is not finalized: the cluster stays at feature level {level}, without the features of level \
+             {FEATURE_LEVEL}, and can go back to the older version"
         );
         found.warn("M113", text, "upgrade and start all nodes, then: plinth upgrade finalize".into());
     } else if collected.map.feature_level < FEATURE_LEVEL {
@@ -440,8 +440,8 @@ impl Votes {
             let known: Vec<String> =
                 collected.answers.keys().filter(has_raft).map(|node| collected.name(*node)).collect();
             let text = format!(
-                "the metadata nodes have no majority: no reads, no writes. Shown is what {} knew at epoch {} of the map; it \
-                 may be out of date",
+                "the metadata nodes have no majority: no reads, no writes. This shows what {} knew at epoch {} of the \
+                 map; it may be out of date",
                 if known.is_empty() { "a node".into() } else { known.join(", ") },
                 collected.map.epoch.0
             );
@@ -468,17 +468,21 @@ impl Votes {
                         collected.command(&format!("raft remove {name}")),
                         collected.command("cluster token create --roles meta")
                     );
-                    ("M110", format!("voter {name} is refused by the others and counts for nothing: {reason}"), next)
+                    (
+                        "M110",
+                        format!("voter {name} is refused by the others and does not count as a voter: {reason}"),
+                        next,
+                    )
                 }
                 Absence::Denied => {
-                    let text = format!("voter {name} is denied by an operator and counts for nothing");
+                    let text = format!("voter {name} is denied by an operator and does not count as a voter");
                     ("N202", text, collected.command(&format!("node undeny {name}")))
                 }
                 Absence::Silent(why) => {
                     // Without a majority no voter can be removed.
                     let remove = collected.command(&format!("raft remove {name}"));
                     let last = match collected.confirmed {
-                        true => format!(". Only if it is lost for good: {remove}, then join a new node"),
+                        true => format!(". Only if it is permanently lost: {remove}, then join a new node"),
                         false => String::new(),
                     };
                     ("M108", format!("voter {name} does not answer: {why}{last}"), collected.remedy_of_voter(*voter))
@@ -521,8 +525,8 @@ impl Votes {
         if let Some(recovery) = collected.shards.into_iter().flatten().find_map(|shard| shard.recovered.as_ref()) {
             let (name, at) = (collected.name(recovery.node), time_text(recovery.at_ms));
             let text = format!(
-                "the cluster was recovered from {name} alone at {at}: what only the lost metadata nodes had is gone. \
-                 Nothing that was deleted is destroyed until you confirm"
+                "the cluster was recovered from {name} alone at {at}: changes that only the lost metadata nodes had \
+                 are gone. Nothing that was deleted is destroyed until you confirm"
             );
             found.warn("M114", text, collected.command("clock confirm"));
         }
@@ -540,7 +544,8 @@ impl Votes {
             }
         }
         if voters == 2 && self.absent.is_empty() {
-            let text = "both voters must take part: two bear the loss of none, three that of one".to_owned();
+            let text =
+                "both voters must take part: two voters tolerate no failure, whereas three tolerate one".to_owned();
             // A node that has joined needs no token any more.
             let next = match collected.spare_metadata_node() {
                 Some(node) => format!("raft add {}", node.name),
@@ -550,7 +555,8 @@ impl Votes {
         }
         let has_shards = |set: u32| collected.map.shards.iter().any(|shard| shard.set() == set);
         for set in collected.map.sets.iter().filter(|set| set.nodes.len() < voters.min(3) && has_shards(set.number)) {
-            let text = format!("set {} bears the loss of none of its metadata nodes: give it three", set.number);
+            let text =
+                format!("set {} can't tolerate the loss of any of its metadata nodes: give it three", set.number);
             found.warn("M112", text, collected.command("cluster token create --roles meta"));
         }
         for (voter, groups) in &self.missing {
@@ -588,7 +594,7 @@ pub fn silent_text(silent: usize, shards: usize) -> (String, Stops) {
 
 /// Says what helps a metadata node that takes no growth.
 fn make_room(name: &str) -> String {
-    format!("free room on the file system of {name}; it goes on by itself")
+    format!("free space on the file system of {name}; it resumes automatically")
 }
 
 fn restart(collected: &Collected<'_>, name: &str) -> String {
@@ -624,7 +630,7 @@ fn absence(collected: &Collected<'_>, voter: NodeId) -> Option<Absence> {
                 return Some(Absence::Recovering(why));
             }
             if let Some((group, why)) = stopped.and_then(|group| Some((group.group, group.stopped.as_ref()?))) {
-                let text = format!("takes part in {group} no more until it is started again: {why}");
+                let text = format!("no longer takes part in {group} until it is restarted: {why}");
                 return Some(Absence::Stopped(text));
             }
         }
@@ -837,7 +843,7 @@ impl Storage {
         collected.stripe_reasons(&next, found);
         if self.searching > 0 {
             let text = format!(
-                "{} of {} object shards still count what their stripes have lost with a disk",
+                "{} of {} object shards are still counting the fragments that were lost with a disk",
                 self.searching,
                 map.shards.len()
             );
@@ -852,8 +858,8 @@ impl Storage {
                 true if jobs::is_repair_paused(collected.jobs) => {
                     ("repair is paused", collected.command("job resume repair"))
                 }
-                true => ("fill-in is under way", collected.command("disk list")),
-                false => ("they are filled in once their disks serve again", next),
+                true => ("they are being rebuilt", collected.command("disk list")),
+                false => ("they are rebuilt once their disks serve again", next),
             };
             let damaged =
                 map.disks.iter().filter(|disk| members.contains(&disk.disk)).filter_map(|disk| disk.quarantined);
@@ -861,14 +867,14 @@ impl Storage {
                 0 => String::new(),
                 count => format!(". {count} damaged fragments may not be counted yet: stop no storage node"),
             };
-            found.warn("R301", format!("{} stripes owe fragments; {how}{more}", self.degraded), next);
+            found.warn("R301", format!("{} stripes are missing fragments; {how}{more}", self.degraded), next);
         }
     }
 
     fn stop(&self, collected: &Collected<'_>, node: &NodeRecord, answer: &mut StopAnswer) {
         if let Some(left) = self.ends_reads.get(&node.node) {
             let degraded = if self.degraded > 0 {
-                format!(" and {} stripes owe a fragment", self.degraded)
+                format!(" and {} stripes are missing a fragment", self.degraded)
             } else {
                 String::new()
             };

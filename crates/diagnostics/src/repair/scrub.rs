@@ -52,7 +52,7 @@ pub fn families(scrubs: &Scrubs, map: Option<&ClusterMap>) -> Vec<MetricFamily> 
         ages.push((vec![disk], report.oldest_unverified_seconds as f64));
     }
     vec![
-        counter("plinth_scrub_verified_bytes_total", "Bytes that the scrub has read and found whole.", verified),
+        counter("plinth_scrub_verified_bytes_total", "Bytes that the scrub has read and found intact.", verified),
         counter("plinth_scrub_corruptions_total", "Damage that was found, and that was repaired.", damage),
         gauge("plinth_scrub_oldest_unverified_seconds", "Age of the oldest verification, or of the start.", ages),
     ]

@@ -111,9 +111,17 @@ pub fn families(backlogs: &[Backlog]) -> [MetricFamily; 4] {
         worst.iter().map(|of| (labels(of), value(of) as f64)).collect()
     };
     [
-        gauge("plinth_replication_lag_seconds", "Age of the oldest change that waits.", samples(|of| of.lag_seconds)),
-        gauge("plinth_replication_backlog_versions", "Versions that wait.", samples(|of| of.pending)),
-        gauge("plinth_replication_backlog_bytes", "Bytes of these versions.", samples(|of| of.pending_bytes)),
-        gauge("plinth_replication_failed_versions", "Versions that have failed.", samples(|of| of.failed)),
+        gauge(
+            "plinth_replication_lag_seconds",
+            "Age of the oldest change that waits to be replicated.",
+            samples(|of| of.lag_seconds),
+        ),
+        gauge("plinth_replication_backlog_versions", "Versions that wait to be replicated.", samples(|of| of.pending)),
+        gauge(
+            "plinth_replication_backlog_bytes",
+            "Bytes of the versions that wait to be replicated.",
+            samples(|of| of.pending_bytes),
+        ),
+        gauge("plinth_replication_failed_versions", "Versions that have failed to replicate.", samples(|of| of.failed)),
     ]
 }

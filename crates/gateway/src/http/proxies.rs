@@ -20,7 +20,7 @@ impl FromStr for Proxy {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         match network(text) {
-            None => Err("is no address or network"),
+            None => Err("is not an address or a network"),
             Some((_, 0)) => Err("would let every client choose its address"),
             Some(network) => Ok(Proxy(network)),
         }

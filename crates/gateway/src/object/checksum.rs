@@ -104,7 +104,7 @@ pub fn parse_kind(text: &str) -> S3Result<ChecksumKind> {
     match &*text.to_ascii_uppercase() {
         "FULL_OBJECT" => Ok(ChecksumKind::FullObject),
         "COMPOSITE" => Ok(ChecksumKind::Composite),
-        _ => Code::InvalidRequest.fail(format!("'{text}' is no checksum type.")),
+        _ => Code::InvalidRequest.fail(format!("'{text}' is not a checksum type.")),
     }
 }
 

@@ -71,7 +71,7 @@ pub fn read(head: &Head) -> S3Result<StoredHeaders> {
             Some((_, known)) if known == value => continue,
             Some(_) => return Err(S3Error::argument(&folded, value, "The metadata stands twice, with two values.")),
             // It could never be given back.
-            None if !is_header => return Err(S3Error::argument(&folded, value, "The metadata is no valid header.")),
+            None if !is_header => return Err(S3Error::argument(&folded, value, "The metadata is not a valid header.")),
             None => {}
         }
         bytes += short.len() + value.len();

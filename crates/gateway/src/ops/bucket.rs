@@ -106,7 +106,7 @@ fn read_document(body: &[u8]) -> S3Result<(Option<String>, Tags)> {
     };
     if let Some(text) = location.filter(|text| !is_region(text)) {
         let shown: String = text.chars().take(LOCATION_CHARACTERS_MAX).collect();
-        return Err(S3Error::argument("LocationConstraint", &shown, "The location is no name of a region."));
+        return Err(S3Error::argument("LocationConstraint", &shown, "The location is not the name of a region."));
     }
     let tags = root.child("Tags")?.map(|parent| tags::from_xml(parent, BUCKET_TAGS_MAX)).transpose()?;
     Ok((location.map(str::to_owned), tags.unwrap_or_default()))

@@ -82,7 +82,7 @@ impl Policy {
             file_bytes: 0..=u64::MAX,
         };
         for condition in conditions.ok_or_else(|| invalid("it needs a list of conditions."))? {
-            policy.add(condition).ok_or_else(|| invalid(&format!("{condition} is no condition.")))?;
+            policy.add(condition).ok_or_else(|| invalid(&format!("{condition} is not a condition.")))?;
         }
         Ok(policy)
     }

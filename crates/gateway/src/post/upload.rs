@@ -154,7 +154,7 @@ async fn next_bytes(incoming: &mut Incoming) -> S3Result<Bytes> {
 
 fn add_header(put: &mut Head, name: &str, value: &str) -> S3Result<()> {
     let (Ok(header), Ok(text)) = (HeaderName::try_from(name), HeaderValue::try_from(value)) else {
-        return Err(S3Error::argument(name, value, "The field is no valid header."));
+        return Err(S3Error::argument(name, value, "The field is not a valid header."));
     };
     match put.headers.insert(header, text) {
         Some(_) => Err(S3Error::argument(name, value, "Two fields of the form stand for this header.")),

@@ -90,7 +90,7 @@ impl<R: BufRead> FragmentList<R> {
                 Ok(list)
             }
             [MAGIC, version, ..] => Err(format!("version {version} of such lists is not known here")),
-            _ => Err("it is no list of fragments".to_owned()),
+            _ => Err("it is not a list of fragments".to_owned()),
         }
     }
 
@@ -126,7 +126,7 @@ impl<R: BufRead> FragmentList<R> {
             ["end", count, checksum] => {
                 let expected = (self.count.to_string(), format!("{:08x}", self.checksum.clone().finalize()));
                 if (count, checksum) != (&expected.0, &expected.1) {
-                    return Err("its checksum does not fit: it was changed or damaged".to_owned());
+                    return Err("its checksum does not match: it was changed or damaged".to_owned());
                 }
                 self.is_at_end = true;
                 let rest = self.input.fill_buf().map_err(|error| format!("it can't be read: {error}"))?;

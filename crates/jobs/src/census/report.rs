@@ -123,7 +123,7 @@ impl CensusReport {
         match self.is_sound() {
             true if self.fragments.healed > 0 => {
                 let (short, healed) = (self.stripes.short, self.fragments.healed);
-                format!("{short} of {count} stripes were short; all {healed} missing fragments were written anew")
+                format!("{short} of {count} stripes were short; all {healed} missing fragments were rebuilt")
             }
             true if owing == 0 => format!("all {count} stripes are whole"),
             true => format!("{owing} of {count} stripes are being repaired, nothing is missing beyond that"),
@@ -131,8 +131,8 @@ impl CensusReport {
                 let (missing, healed) = (self.fragments.missing, self.fragments.healed);
                 let disks = self.disks_not_counted.len();
                 format!(
-                    "of {count} stripes {lost} are lost; {missing} fragments were missing, of which {healed} were written \
-                     anew; {disks} disks did not answer"
+                    "of {count} stripes {lost} are lost; {missing} fragments were missing, of which {healed} were \
+                     rebuilt; {disks} disks did not answer"
                 )
             }
         }
@@ -196,12 +196,12 @@ impl fmt::Display for CensusReport {
             ("  owed", fragments.owed, "known to be missing, and being written"),
             ("  unknown", fragments.unknown, "on disks that did not answer"),
             ("  missing", fragments.missing, "not there, although they should be"),
-            ("  healed", fragments.healed, "of the missing ones were written anew"),
+            ("  healed", fragments.healed, "of the missing ones were rebuilt"),
             ("  misplaced", self.misplaced, "on disks where they do not belong"),
             ("  deleted", self.deleted, "wait for the end of the retention period"),
             ("  orphans", self.orphans.fragments, "belong to nothing"),
             ("  condemned", self.condemned, "stripes of these will be destroyed after 14 days: plinth gc condemned"),
-            ("  unpublished", unpublished.fragments, "belong to nothing yet; uploads under way are among them"),
+            ("  unpublished", unpublished.fragments, "belong to nothing yet; uploads in progress are among them"),
             ("disks", self.disks_counted, "counted"),
         ];
         for (label, count, meaning) in lines {

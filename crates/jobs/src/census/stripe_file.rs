@@ -70,7 +70,7 @@ impl<R: Read> StripeFile<R> {
 
     /// Returns the next reply; none at the end.
     pub(super) fn read(&mut self) -> Result<Option<Reply>, String> {
-        let changed = || "its checksum does not fit: it was changed or damaged".to_owned();
+        let changed = || "its checksum does not match: it was changed or damaged".to_owned();
         let length = u32::from_le_bytes(self.bytes()?);
         if length > REPLY_BYTES_MAX {
             return Err(changed());

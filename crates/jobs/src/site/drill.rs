@@ -41,7 +41,7 @@ pub(super) async fn run(peer: &Peer<'_>) {
             let contents = checks_keys.then(DrillContents::default);
             let drill = Drill { started_ms, reads_all, contents, ..Drill::default() };
             if let Err(failure) = (Run { peer, drill, reported: Instant::now() }).compare().await {
-                tracing::info!(%failure, "the drill begins anew");
+                tracing::info!(%failure, "the drill starts again");
             }
         }
     }

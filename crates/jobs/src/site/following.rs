@@ -243,7 +243,7 @@ fn conflict_gap(peer: &Peer<'_>, bucket: &str, count: u64) -> Gap {
         false => "To settle them, run at the standby: plinth upgrade finalize",
     };
     let text = format!(
-        "{count} commits or delete markers that only the standby has hide the active site's versions. {remedy}"
+        "{count} commits or delete markers exist only at the standby, and hide the active site's versions. {remedy}"
     );
     Gap::counted(GapKind::Conflict, bucket, count, text)
 }

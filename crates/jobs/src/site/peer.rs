@@ -101,7 +101,7 @@ impl<'a> Peer<'a> {
         }
         let answers: Vec<T> = self.call(call).await?;
         if answers.len() != count {
-            return Err(Failure::new(FailureKind::Invalid, "the peer has left answers out"));
+            return Err(Failure::new(FailureKind::Invalid, "the peer's response is incomplete"));
         }
         Ok(answers)
     }

@@ -108,8 +108,8 @@ fn now_ms(client: &Client, group: GroupId) -> u64 {
 
 /// Returns the gap of a pair whose sites can't compare keys.
 pub(super) fn release_gap() -> Gap {
-    let text = "a site is below feature level 20, so undeletes and deletions by id do not follow, and a drill reads no bytes. \
-        Upgrade both sites, and run at each: plinth upgrade finalize";
+    let text = "a site is below feature level 20, so undeletes and deletions by id are not replicated, and a drill \
+        reads no bytes. Upgrade both sites, and run at each: plinth upgrade finalize";
     Gap::new(GapKind::Release, "the pair", text)
 }
 

@@ -100,7 +100,7 @@ fn check_one_leads(site: &SiteRow, theirs: Position) -> Result<(), Failure> {
     }
     // The site with the later generation has handed the writes over, so the other one has everything.
     let place = if site.position.generation < theirs.generation { "here".into() } else { format!("at {}", site.peer) };
-    Err(conflict(format!("{NOBODY_WRITES}, because a failback was cut off. Run {place}: plinth site failback")))
+    Err(conflict(format!("{NOBODY_WRITES}, because a failback was interrupted. Run {place}: plinth site failback")))
 }
 
 impl Rounds<'_> {

@@ -149,7 +149,7 @@ impl Rotation<'_> {
         }
         self.cursor.after = page.next;
         let RekeyCursor { buckets, envelopes, failed, failure, .. } = &self.cursor;
-        let done = format!("buckets with a new KEK version: {buckets}; DEKs wrapped anew: {envelopes}");
+        let done = format!("buckets with a new KEK version: {buckets}; DEKs rewrapped: {envelopes}");
         Ok(page.next.is_none().then(|| match failure {
             None => JobEnd::Done(done),
             Some(why) => JobEnd::Failed(format!("{done}; buckets that keep old versions: {failed}, such as {why}")),

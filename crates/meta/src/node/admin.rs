@@ -101,7 +101,7 @@ fn first_groups(map: &ClusterMap) -> Result<Vec<GroupId>, Failure> {
     let shards = map.shards.iter().filter(|shard| shard.concerns(FIRST_SET));
     if let Some(shard) = shards.clone().find(|shard| shard.moving.is_some()) {
         let (group, set) = (shard.group, shard.set());
-        let text = format!("{group} is moving: wait, or take that back by plinth shard move {group} --to {set}");
+        let text = format!("{group} is moving: wait, or cancel the move with plinth shard move {group} --to {set}");
         return Err(Failure::new(FailureKind::Conflict, format!("{text}. Nothing was changed")));
     }
     Ok(std::iter::once(GROUP_SYSTEM).chain(shards.map(|shard| shard.group)).collect())

@@ -215,7 +215,7 @@ impl NodeCheck {
         }
         let views = (self.problem_count == before).then_some(groups);
         for copy in recovery.damaged_copies() {
-            let text = format!("{copy}; the others are whole, and the next start writes it anew");
+            let text = format!("{copy}; the others are whole, and the next start rewrites it");
             self.tell(NodePart::Log, None, text);
         }
         views

@@ -103,8 +103,9 @@ pub fn moment_text(moment: SystemTime) -> String {
 pub fn ended_text(until: SystemTime) -> String {
     let ended = moment_text(until);
     format!(
-        "this node's certificate ended on {ended}: no other node answers it. On a metadata node run `plinth cert \
-         reissue --config ITS_PLINTH_TOML --node THIS_NODES_FOLDER`; the running node takes the new certificate by itself"
+        "this node's certificate expired on {ended}: no other node answers it. On a metadata node run `plinth cert \
+         reissue --config ITS_PLINTH_TOML --node THIS_NODES_FOLDER`; the running node loads the new certificate \
+         automatically"
     )
 }
 

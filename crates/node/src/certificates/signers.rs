@@ -82,7 +82,7 @@ pub fn reason(map: &ClusterMap, own: NodeId, now_ms: u64) -> Option<NodeReason> 
     let all = map.security().authorities.as_ref().filter(|_| speaker.is_some_and(|node| node.node == own))?;
     let ends_ms = all.generations().flat_map(|it| &it.signers).map(|row| row.ends_s.saturating_mul(1000)).min()?;
     let text = if now_ms + WARN_DAYS * 86_400_000 >= ends_ms {
-        format!("a signer of the CA ends at {}, and all certificates of it", time_text(ends_ms))
+        format!("a signer of the CA expires at {}, and with it all certificates that it has signed", time_text(ends_ms))
     } else if all.step == RotationStep::Done {
         return None;
     } else {

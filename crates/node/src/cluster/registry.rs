@@ -73,8 +73,8 @@ fn judge_address(map: &ClusterMap, known: &NodeRecord, config: &Config, found: &
     let Some(address) = config.advertised() else {
         let listen = &config.transport.listen;
         found.notes.push(format!(
-            "transport.listen {listen} is no address that others can dial and transport.advertise is not set: the \
-             registry keeps {}",
+            "transport.listen {listen} is not an address that other nodes can connect to and transport.advertise is \
+             not set: the registry keeps {}",
             known.address
         ));
         return;
@@ -102,7 +102,7 @@ fn judge_peers(map: &ClusterMap, config: &Config, found: &mut Comparison) {
             Some(voter) => found
                 .notes
                 .push(format!("cluster.meta has {} at {address}, the registry at {}", voter.name, voter.address)),
-            None => found.notes.push(format!("cluster.meta names {node} at {address}, which is no voter")),
+            None => found.notes.push(format!("cluster.meta names {node} at {address}, which is not a voter")),
         }
     }
 }
@@ -157,7 +157,7 @@ mod tests {
         let notes: [(Change, &str); 4] = [
             (|config| config.transport.listen = "10.0.0.1:7000".into(), "announces 10.0.0.1:7000 when it starts"),
             (|config| config.transport.listen = "0.0.0.0:7000".into(), "transport.advertise is not set"),
-            (|config| config.cluster.meta.push("5@127.0.0.1:5".into()), "which is no voter"),
+            (|config| config.cluster.meta.push("5@127.0.0.1:5".into()), "which is not a voter"),
             (|config| config.cluster.meta = vec!["9@10.0.0.2:1".into()], "the registry at 127.0.0.1:1"),
         ];
         for (change, says) in notes {

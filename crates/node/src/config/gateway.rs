@@ -42,7 +42,7 @@ pub struct GatewaySection {
     /// Bytes a second that they get; 100 MiB unless set.
     #[serde(deserialize_with = "quantities::bytes_per_second")]
     pub open_data_bytes_per_second: Option<u64>,
-    /// Stores objects in clear unless their request or their bucket asks for encryption.
+    /// Stores objects as plaintext unless their request or their bucket asks for encryption.
     pub unencrypted: bool,
     /// Accepts signature version 2. `plinth init` switches it on in a cluster without a security profile.
     pub signature_v2: bool,
@@ -53,7 +53,7 @@ pub struct GatewaySection {
     /// Consecutive wrong signatures that lock an access key for an address from which it has not succeeded lately;
     /// 0 = never. Give all gateways the same lockout settings.
     pub lockout_failures: u32,
-    /// The same for an address from which it has.
+    /// Consecutive wrong signatures that lock an access key for an address from which it has succeeded lately.
     pub lockout_known_source_failures: u32,
     /// How long a lock lasts, in seconds: 1 second to 7 days.
     #[serde(deserialize_with = "quantities::seconds")]
@@ -95,7 +95,7 @@ impl GatewaySection {
         let is_domain = |name: &str| name.split('.').all(|label| !label.is_empty() && label.bytes().all(is_letter));
         for (key, domains) in [("base_domains", &self.base_domains), ("website_domains", &self.website_domains)] {
             if let Some(bad) = domains.iter().find(|name| !is_domain(name)) {
-                return Err(format!("gateway.{key}: \"{bad}\" is no domain name in lower case without a port"));
+                return Err(format!("gateway.{key}: \"{bad}\" is not a domain name in lower case without a port"));
             }
         }
         if let Some(both) = self.website_domains.iter().find(|name| self.base_domains.contains(name)) {

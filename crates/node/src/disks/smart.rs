@@ -170,7 +170,7 @@ impl Drives {
         let reason = |((disk, _), health): (&(DiskId, PathBuf), &Health)| {
             let name = name(*disk)?;
             let Some(why) = health.complaint() else {
-                let text = format!("the drive of disk {name} has no current answer about its health");
+                let text = format!("the drive of disk {name} has no recent health report");
                 return health.is_silent.then(|| NodeReason {
                     code: "D211".into(),
                     text,

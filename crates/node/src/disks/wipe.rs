@@ -28,8 +28,8 @@ pub fn check(map: &ClusterMap, disk: &DiskRecord) -> Result<(), Failure> {
     let groups = map.pgs.iter().filter(|pg| pg.moved.iter().any(is_lacking)).count();
     if disk.state == State::Failed && groups > 0 {
         return refuse(format!(
-            "fragments of {groups} placement groups are still being rebuilt, and {name} may have some of them: wait until \
-             plinth status tells of no stripes that owe any"
+            "fragments of {groups} placement groups are still being rebuilt, and {name} may have some of them: wait \
+             until plinth status shows no stripes with missing fragments"
         ));
     }
     Ok(())

@@ -192,10 +192,10 @@ impl Connection {
     async fn read(&mut self) -> Result<Option<(Method, Vec<u8>)>, SinkError> {
         let (kind, _channel) = (self.stream.read_u8().await?, self.stream.read_u16().await?);
         let length = self.stream.read_u32().await?;
-        demand(length <= FRAME_BYTES_MAX, "this is no AMQP 0-9-1 broker")?;
+        demand(length <= FRAME_BYTES_MAX, "this is not an AMQP 0-9-1 broker")?;
         let mut payload = vec![0; length as usize];
         self.stream.read_exact(&mut payload).await?;
-        demand(self.stream.read_u8().await? == FRAME_END, "this is no AMQP 0-9-1 broker")?;
+        demand(self.stream.read_u8().await? == FRAME_END, "this is not an AMQP 0-9-1 broker")?;
         Ok(payload.split_first_chunk().filter(|_| kind == METHOD).map(|(method, rest)| (*method, rest.to_vec())))
     }
 

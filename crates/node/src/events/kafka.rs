@@ -246,7 +246,7 @@ impl Connection {
         self.stream.write_all(&[&(bytes.len() as u32).to_be_bytes()[..], &bytes].concat()).await?;
         self.stream.flush().await?;
         let length = self.stream.read_u32().await?;
-        demand(length <= ANSWER_BYTES_MAX, "this is no Kafka broker, or it demands TLS")?;
+        demand(length <= ANSWER_BYTES_MAX, "this is not a Kafka broker, or it demands TLS")?;
         let mut answer = vec![0; length as usize];
         self.stream.read_exact(&mut answer).await?;
         let mut answer = Bytes::from(answer);

@@ -85,7 +85,7 @@ async fn connect(endpoint: &Endpoint, address: &Address, inbox: &str) -> Result<
 }
 
 async fn greeting(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<Value, SinkError> {
-    Ok(serde_json::from_str(line(stream).await?.strip_prefix("INFO ").ok_or("this is no NATS server")?)?)
+    Ok(serde_json::from_str(line(stream).await?.strip_prefix("INFO ").ok_or("this is not a NATS server")?)?)
 }
 
 async fn line(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<String, SinkError> {

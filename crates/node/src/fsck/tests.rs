@@ -387,7 +387,7 @@ fn a_folder_that_is_neither_is_refused() {
     fs::write(root.path().join("log/messages"), "others'").unwrap();
     for (path, expected) in [
         (root.path().to_owned(), "neither a Plinth disk nor a metadata node"),
-        (root.path().join("notes"), "is no folder"),
+        (root.path().join("notes"), "is not a folder"),
         (root.path().join("absent"), "neither"),
     ] {
         let refused = check(&path, None, &env()).unwrap_err();

@@ -16,7 +16,7 @@ pub(crate) fn families(audit: &Audit) -> Vec<MetricFamily> {
         ),
         counter_of(
             "plinth_audit_lost_records_total",
-            "Audit records that have found no room.",
+            "Audit records that were dropped because the spool had no room.",
             audit.spool.lost() as f64,
         ),
         of("plinth_audit_spool_bytes", "Bytes in the audit spool.", state.held_bytes),
@@ -27,7 +27,7 @@ pub(crate) fn families(audit: &Audit) -> Vec<MetricFamily> {
         ),
         of(
             "plinth_audit_unexported_records",
-            "Own records that the syslog server may lack.",
+            "This node's audit records that the syslog server may lack.",
             audit.unexported().unwrap_or(0),
         ),
     ]

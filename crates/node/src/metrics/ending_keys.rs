@@ -49,7 +49,7 @@ impl EndingKeys {
         let speaker = map.nodes.iter().find(|node| node.roles.contains(&Role::Gateway) && node.state == State::Up);
         let (ends_ms, id, account) = self.first.as_ref().filter(|_| speaker.is_some_and(|node| node.node == own))?;
         let text = format!(
-            "{} without a successor will end within {WARN_DAYS} days; the first is {id} of the account {account}, at {}",
+            "{} without a successor will expire within {WARN_DAYS} days; the first is {id} of the account {account}, at {}",
             count_text(self.count, "access key"),
             time_text(*ends_ms)
         );

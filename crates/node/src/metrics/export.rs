@@ -104,16 +104,20 @@ pub fn disk_families(storage: &StorageNode, name: impl Fn(DiskId) -> String) -> 
     });
     let mut families = vec![
         gauge("plinth_disk_info", "Id, folder and class of each disk; always 1.", info.collect()),
-        gauge("plinth_disk_state", "State of each disk: 1 for the one that holds.", states.collect()),
+        gauge("plinth_disk_state", "State of each disk: 1 for the current state.", states.collect()),
         histogram("plinth_journal_sync_duration_seconds", "Time of a batch from submission to durable.", syncs),
         histogram("plinth_journal_batch_records", "Records in a durable batch.", batches),
-        histogram("plinth_disk_operation_duration_seconds", "Time from arrival to answer.", operations),
+        histogram(
+            "plinth_disk_operation_duration_seconds",
+            "Time from a request's arrival to its response.",
+            operations,
+        ),
         counter("plinth_disk_errors_total", "Errors by kind.", errors),
         counter("plinth_disk_bytes_total", "Bytes of frames stored, returned and moved by compaction.", bytes),
         counter("plinth_disk_refused_requests_total", "Requests refused by reason.", refused),
         gauge(
             "plinth_storage_in_flight_bytes",
-            "Bytes of requests and answers in flight.",
+            "Bytes of requests and responses in flight.",
             vec![(vec![], storage.bytes_in_flight() as f64)],
         ),
     ];
@@ -128,14 +132,14 @@ fn space_families(stats: &[DiskStat], labels: impl Fn(DiskId) -> Labels) -> Vec<
         gauge("plinth_disk_size_bytes", "Bytes that a disk may use.", gauges(|stat| stat.size_bytes as f64)),
         gauge(
             "plinth_disk_write_stop_bytes",
-            "Used bytes from which on a disk takes no new objects.",
+            "The used bytes at which a disk stops taking new objects.",
             gauges(|stat| stat.write_stop_bytes.unwrap_or(0) as f64),
         ),
         gauge("plinth_disk_used_bytes", "Bytes of live records.", gauges(|stat| stat.used_bytes as f64)),
         gauge("plinth_disk_fragments", "Live fragments.", gauges(|stat| stat.fragments as f64)),
         gauge(
             "plinth_disk_quarantined_fragments",
-            "Fragments kept aside as damaged.",
+            "Damaged fragments in quarantine.",
             gauges(|stat| stat.quarantined as f64),
         ),
     ]
@@ -149,7 +153,7 @@ fn buckets(snapshot: &plinth_storage::HistogramSnapshot, unit: f64) -> Buckets<'
 pub fn span_family() -> MetricFamily {
     let (sent, dropped) = crate::logging::traces::counts();
     let lines = [("sent", sent), ("dropped", dropped)].map(|(result, count)| (vec![("result", result.into())], count));
-    counter("plinth_trace_spans_total", "Spans for the OTLP collector, by what became of them.", lines.into())
+    counter("plinth_trace_spans_total", "Spans for the OTLP collector, by outcome.", lines.into())
 }
 
 /// Exports a voter. While the metadata `is_silent`, no group counts as led: a leader without a majority keeps its name.
@@ -285,8 +289,8 @@ pub fn wire_families(sides: &[WireSide]) -> Vec<MetricFamily> {
         histogram("plinth_rpc_duration_seconds", "Time of calls that ended, failed ones included.", durations),
         counter("plinth_rpc_errors_total", "Calls that failed, by peer and kind of failure.", errors),
         counter("plinth_rpc_bytes_total", "Bytes of headers and payloads.", bytes),
-        counter("plinth_rpc_connections_total", "Connections between nodes by what became of them.", connections),
-        counter("plinth_rpc_events_total", "Calls given up, damaged frames, pauses for want of memory.", events),
+        counter("plinth_rpc_connections_total", "Connections between nodes by outcome.", connections),
+        counter("plinth_rpc_events_total", "Abandoned calls, damaged frames, and pauses for lack of memory.", events),
     ]
 }
 
@@ -304,8 +308,12 @@ pub fn certificate_families(
         (label(purpose), (seconds(now) - seconds(*from)) / whole)
     });
     vec![
-        gauge("plinth_certificate_expiry_timestamp_seconds", "When a certificate ends.", ends.collect()),
-        gauge("plinth_certificate_life_ratio", "Part of a certificate's life that has passed.", ratios.collect()),
+        gauge("plinth_certificate_expiry_timestamp_seconds", "When a certificate expires.", ends.collect()),
+        gauge(
+            "plinth_certificate_life_ratio",
+            "Fraction of a certificate's lifetime that has passed.",
+            ratios.collect(),
+        ),
     ]
 }
 
@@ -332,11 +340,15 @@ pub fn client_families(client: &Client) -> Vec<MetricFamily> {
     );
     vec![
         offset,
-        histogram("plinth_client_call_duration_seconds", "Time of answered calls by what was asked.", durations.into()),
+        histogram(
+            "plinth_client_call_duration_seconds",
+            "Duration of completed calls, by kind of request.",
+            durations.into(),
+        ),
         counter(
             "plinth_fragment_reads_total",
-            "Reads of fragments: plain, rebuilt from others, rebuilt because the plain one was slow, repeated \
-             because they did not open.",
+            "Reads of fragments: plain, rebuilt from others, rebuilt because the plain one was slow, retried because \
+             they failed to decrypt.",
             vec![
                 (kind("plain"), now.fragment_reads_plain),
                 (kind("degraded"), now.fragment_reads_degraded),
@@ -352,16 +364,12 @@ pub fn client_families(client: &Client) -> Vec<MetricFamily> {
         ),
         counter(
             "plinth_stripes_short_total",
-            "Stripes acknowledged with a fragment owed.",
+            "Stripes acknowledged with a missing fragment.",
             one(now.quorums_hedged + now.quorums_short),
         ),
         counter("plinth_fragments_corrupt_total", "Fragments whose frames did not verify.", one(now.fragments_corrupt)),
-        counter("plinth_seals_broken_total", "Reads whose sealed blocks did not open.", one(now.seals_broken)),
-        counter(
-            "plinth_keks_borrowed_total",
-            "Questions for a KEK; each is a call to the KMS.",
-            one(now.keks_borrowed),
-        ),
+        counter("plinth_seals_broken_total", "Reads whose blocks failed to decrypt.", one(now.seals_broken)),
+        counter("plinth_keks_borrowed_total", "Requests for a KEK; each is a call to the KMS.", one(now.keks_borrowed)),
         gauge(
             "plinth_client_write_bytes_held",
             "Bytes of stripe buffers held by writers.",
@@ -383,30 +391,42 @@ fn cache_families(now: &CounterSnapshot) -> [MetricFamily; 3] {
     let one = |value: u64| vec![(vec![], value)];
     [
         counter("plinth_cache_hits_total", "Frames that were read from the gateway's cache.", one(now.frames_cached)),
-        counter("plinth_cache_misses_total", "Frames that were not in it.", one(now.frames_uncached)),
-        gauge("plinth_cache_bytes", "Bytes that it holds.", vec![(vec![], now.cache_bytes_held as f64)]),
+        counter("plinth_cache_misses_total", "Frames that were not in the gateway's cache.", one(now.frames_uncached)),
+        gauge("plinth_cache_bytes", "Bytes in the gateway's cache.", vec![(vec![], now.cache_bytes_held as f64)]),
     ]
 }
 
 fn repair_families(now: &CounterSnapshot) -> [MetricFamily; 7] {
     let one = |value: u64| vec![(vec![], value)];
     [
-        counter("plinth_fill_in_fragments_total", "Owed fragments rebuilt and stored.", one(now.fragments_filled_in)),
-        counter("plinth_fill_in_by_workers_total", "Those that storage nodes rebuilt.", one(now.fragments_by_workers)),
-        counter("plinth_repair_bytes_total", "Bytes of these fragments.", one(now.fill_in_bytes)),
+        counter(
+            "plinth_fill_in_fragments_total",
+            "Missing fragments rebuilt and stored.",
+            one(now.fragments_filled_in),
+        ),
+        counter(
+            "plinth_fill_in_by_workers_total",
+            "Missing fragments that storage nodes rebuilt.",
+            one(now.fragments_by_workers),
+        ),
+        counter(
+            "plinth_repair_bytes_total",
+            "Bytes of the missing fragments that were rebuilt.",
+            one(now.fill_in_bytes),
+        ),
         counter(
             "plinth_fill_in_bypasses_total",
-            "Owed fragments that the gateway rebuilt because their storage node could not.",
+            "Missing fragments that the gateway rebuilt because their storage node could not.",
             one(now.workers_bypassed),
         ),
         counter_of(
             "plinth_fill_in_seconds_total",
-            "Time in which owed fragments were being written.",
+            "Time in which missing fragments were being written.",
             now.fill_in_us as f64 * MICROSECOND,
         ),
         counter(
             "plinth_mended_fragments_total",
-            "Damaged fragments rebuilt and stored anew.",
+            "Damaged fragments rebuilt and stored again.",
             one(now.fragments_mended),
         ),
         counter(

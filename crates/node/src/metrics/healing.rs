@@ -78,17 +78,17 @@ pub fn families(collected: &Collected<'_>, status: &StatusView, pace: &Pace) -> 
     let censuses = collected.jobs.iter().filter(|job| (job.kind, job.state) == (JobKind::Census, JobState::Done));
     let census = censuses.map(|job| job.changed.at.millis() / 1000).max();
     vec![
-        gauge("plinth_stripes", "Stripes that lack fragments, by the further losses that they bear.", stripes),
+        gauge("plinth_stripes", "Stripes that lack fragments, by the further losses that they tolerate.", stripes),
         gauge("plinth_repair_queue_stripes", "Stripes with fragments that are to be written.", queues.collect()),
         counter_of("plinth_repair_stripes_total", "Stripes by which the repair queue has shrunk.", pace.fallen as f64),
         gauge(
             "plinth_repair_remaining_seconds",
-            "Time that the repair still takes at its pace.",
+            "Estimated time until the repair is done, at its current speed.",
             one(status.repair_seconds),
         ),
         gauge("plinth_disks", "Disks by their state in the cluster.", disks.to_vec()),
         gauge("plinth_job_paused", "Whether a job is paused.", paused.collect()),
-        gauge("plinth_job_progress_ratio", "Part of a one-off job that is done.", progress.collect()),
+        gauge("plinth_job_progress_ratio", "Fraction of a one-off job that is done.", progress.collect()),
         gauge("plinth_census_last_success_timestamp_seconds", "When a census last ran to its end.", one(census)),
     ]
 }

@@ -598,7 +598,7 @@ impl PartMeasures {
                 "node" => "plinth cert reissue --config A_METADATA_NODES_PLINTH_TOML --node THIS_NODES_FOLDER",
                 _ => "replace the files of gateway.tls_certificate and gateway.tls_private_key",
             };
-            add("S210", format!("the {purpose} certificate ended on {ended}"), remedy);
+            add("S210", format!("the {purpose} certificate expired on {ended}"), remedy);
         }
         if self.service.parts.leaving.load(Ordering::Acquire) {
             add("S207", "the node is stopping".into(), "wait for its end");
@@ -624,7 +624,7 @@ impl PartMeasures {
                 add("S204", format!("{stopped} replicas here have stopped; the log says why"), "start the node again");
             } else if lock(&self.meta).recovering > 0 {
                 let recovering = lock(&self.meta).recovering;
-                add("S204", format!("{recovering} replicas here are being brought back; the log says why"), "wait");
+                add("S204", format!("{recovering} replicas here are being recovered; the log says why"), "wait");
             }
             if let Some(why) = &lock(&self.meta).no_room {
                 add("S205", shortage_text(why), "free room on its file system");

@@ -199,10 +199,10 @@ impl Overview {
         vec![
             gauge(
                 "plinth_cluster_health",
-                "The verdict on the cluster: 1 for the one that holds.",
+                "The verdict on the cluster: 1 for the current verdict.",
                 healths(status.health),
             ),
-            gauge("plinth_node_state", "State of each node: 1 for the one that holds.", node_states(map)),
+            gauge("plinth_node_state", "State of each node: 1 for the current state.", node_states(map)),
             gauge(
                 "plinth_pool_usable_bytes",
                 "Object bytes that fit until the write stop.",
@@ -212,7 +212,7 @@ impl Overview {
             gauge("plinth_pool_writable", "Whether a pool takes new stripes.", pools(|pool| pool.writes.into())),
             gauge(
                 "plinth_fill_in_fragments",
-                "Stripes that owe a fragment.",
+                "Stripes that are missing a fragment.",
                 status.owed_stripes.map_or_else(Vec::new, one),
             ),
             gauge(
@@ -222,7 +222,7 @@ impl Overview {
             ),
             gauge(
                 "plinth_lost_stripes",
-                "Stripes that have lost more fragments than their code bears.",
+                "Stripes that have lost more fragments than their code tolerates.",
                 status.lost_stripes.map_or_else(Vec::new, one),
             ),
             gauge("plinth_gc_pending_stripes", "Deleted stripes that wait for the safe point.", one(deferred)),
@@ -259,7 +259,11 @@ impl Overview {
         };
         [
             gauge("plinth_narrow_objects", "Objects and parts that wait to be widened.", sum(|count| count.rows)),
-            gauge("plinth_narrow_bytes", "Their bytes without parity.", sum(|count| count.bytes)),
+            gauge(
+                "plinth_narrow_bytes",
+                "Bytes of the objects and parts that wait to be widened, without parity.",
+                sum(|count| count.bytes),
+            ),
         ]
     }
 

@@ -89,7 +89,7 @@ impl Busy {
 
     /// Exports it; 0 before the second look.
     pub fn family(&self) -> MetricFamily {
-        let help = "Part of the last 10 seconds in which the runtime's workers ran tasks.";
+        let help = "Fraction of the last 10 seconds in which the runtime's workers ran tasks.";
         gauge("plinth_runtime_busy_ratio", help, vec![(vec![], self.ratio.unwrap_or(0.0))])
     }
 }

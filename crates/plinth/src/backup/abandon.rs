@@ -33,7 +33,7 @@ async fn abandon(operator: &Operator, id: &str) -> Result<Report, Error> {
     let restore = found.ok_or_else(absent)?;
     operator.change(ImportCommand::EndRestore(restore.id).into()).await?;
     let text = format!(
-        "The restore of {} is given up, and can't be resumed. What it has written stays, also its open uploads.\n",
+        "The restore of {} is abandoned, and can't be resumed. What it has written stays, also its open uploads.\n",
         restore.subject.escape_debug()
     );
     Ok(Report::of(answers::RestoreAbandoned { id: id.into(), subject: restore.subject }, text))

@@ -16,13 +16,13 @@ use std::sync::Arc;
 /// The options of every command of a backup agent.
 #[derive(Debug, Clone, Args)]
 pub struct AgentArgs {
-    /// The backup domain's settings [default: backup.toml beside the default profile].
+    /// The backup agent's settings [default: backup.toml beside the default profile].
     #[arg(long, global = true, env = "PLINTH_BACKUP", value_name = "FILE")]
     pub settings: Option<PathBuf>,
     /// A repository of the settings [default: the first].
     #[arg(long, global = true, value_name = "NAME")]
     pub repository: Option<String>,
-    /// Goes on with what is sound if links or manifests of the repository are refused. The newest backups may be
+    /// Continues with the intact backups if links or manifests of the repository are refused. The newest backups may be
     /// missing.
     #[arg(long, global = true)]
     pub skip_damaged: bool,
@@ -87,7 +87,7 @@ impl Agent {
                 format!(". Check {} and {}", self.settings.key_file.display(), section.location())
             }
             RepositoryError::Damaged(_) if !self.skip_damaged => {
-                ". Use another copy, or go on with what is sound by --skip-damaged".into()
+                ". Use another copy, or continue with the intact backups by adding --skip-damaged".into()
             }
             _ => String::new(),
         };

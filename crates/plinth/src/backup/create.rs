@@ -114,7 +114,7 @@ async fn alone(agent: &Agent) -> Result<std::fs::File, Error> {
             Err(std::fs::TryLockError::WouldBlock) => tokio::time::sleep(LOCK_PAUSE).await,
         }
         if !std::mem::replace(&mut is_told, true) {
-            eprintln!("backup: waiting for another backup of this domain to end");
+            eprintln!("backup: waiting for another backup of this agent to end");
         }
     }
 }

@@ -54,7 +54,7 @@ pub(super) async fn list(agent: &Agent) -> Result<Report, Error> {
     let mut text = table(&["BACKUP", "CREATED", "RESTORES FROM", "TO", "SIZE", "LOCKED UNTIL"], &rows);
     if let Some(successor) = &state.successor {
         let (name, at) = (&successor.name, time_text(successor.time_ms));
-        text.push_str(&format!("\nThe cluster was restored as {name} at {at}. It is backed up no more.\n"));
+        text.push_str(&format!("\nThe cluster was restored as {name} at {at}. It is no longer backed up.\n"));
     }
     if !state.quarantined.is_empty() {
         text.push_str(&format!(

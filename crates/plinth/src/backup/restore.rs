@@ -47,19 +47,20 @@ pub struct RestoreArgs {
     /// Uses only this backup [default: the oldest one that covers the time].
     #[arg(long, global = true, value_name = "ID")]
     backup: Option<BackupId>,
-    /// Writes over the living bucket or account of this name. Without versions, what has changed since is destroyed.
+    /// Overwrites the existing bucket or account of this name. Without versioning, all later changes are destroyed.
     #[arg(long, global = true, value_name = "NAME")]
     confirm: Option<String>,
-    /// Leaves the living objects and identities that did not exist at that time.
+    /// Keeps the existing objects and identities that did not exist at that time.
     #[arg(long, global = true)]
     keep_new: bool,
-    /// Only writes the data that living versions have lost with their disks. Nothing is set back, and nothing needs --confirm.
+    /// Only restores the data that existing versions have lost with their disks. Nothing is rolled back, and nothing
+    /// needs --confirm.
     #[arg(long, global = true, conflicts_with_all = ["confirm", "keep_new"])]
     only_lost: bool,
     /// Does not read the stripes before the target is touched. Damage to them then stops the restore half-way.
     #[arg(long, global = true)]
     no_read_first: bool,
-    /// Restores the rest although so many versions and access keys can't be. Exit 9.
+    /// Restores the rest, although this many versions and access keys can't be restored. Exit 9.
     #[arg(long, global = true, value_name = "COUNT", default_value_t = 0)]
     accept_data_loss: u64,
     /// Also brings back versions that were erased since, by mistake or by an intruder. Their erasures become incomplete.
@@ -106,9 +107,11 @@ enum What {
         /// Its name.
         name: String,
     },
-    /// Restores everything, into a cluster that was just founded. That one takes the place of the source, which is backed up no more.
+    /// Restores everything, into a newly created cluster. That cluster replaces the source, which is no longer backed
+    /// up.
     Cluster {
-        /// The source lives on: makes a copy that does not take its place, replicates nothing and sends no events.
+        /// Use it if the source stays in service: creates a copy that does not replace the source, replicates nothing
+        /// and sends no events.
         #[arg(long)]
         beside: bool,
     },
@@ -116,10 +119,10 @@ enum What {
 
 #[derive(Debug, Args)]
 struct Naming {
-    /// Restores into a bucket of this name, beside the living one. A new one is private, and has no rules that act.
+    /// Restores into a bucket of this name, beside the existing one. A new bucket is private, and has no active rules.
     #[arg(long = "as", value_name = "NAME", value_parser = bucket_name)]
     new_name: Option<String>,
-    /// Gives the bucket to this account, likewise.
+    /// Gives the bucket to this account. As with --as, a new bucket is private and has no active rules.
     #[arg(long, value_name = "ACCOUNT")]
     owner: Option<String>,
 }
@@ -316,7 +319,7 @@ fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Pr
             text += &format!("{written} written, {removed} deleted or marked.\n");
         }
         (None, Some(name)) => {
-            text += &format!("It writes over what lives, and needs --confirm {name}. ");
+            text += &format!("It overwrites existing data, and needs --confirm {name}. ");
             text += "Objects that were added since are deleted or marked, unless --keep-new is given.\n";
         }
         (None, None) => {}
@@ -370,7 +373,7 @@ fn report_repairs(progress: &Progress, answer: &mut answers::Restore, text: &mut
     (answer.repaired, answer.unrepaired, answer.unrepaired_names) =
         (Some(repaired), Some(unrepaired), Some(names.clone()));
     text.extend(
-        (repaired > 0).then(|| format!("{repaired} living versions had lost their data, and have it again.\n")),
+        (repaired > 0).then(|| format!("{repaired} existing versions had lost their data, and have it again.\n")),
     );
     text.extend(
         (unrepaired > 0).then(|| format!("NOT REPAIRED: {unrepaired}, among them:\n  {}\n", names.join("\n  "))),

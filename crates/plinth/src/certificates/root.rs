@@ -32,7 +32,8 @@ fn usage(text: String) -> Error {
 /// Reads requests or certificates.
 pub fn read(file: &Path) -> Result<Signing, Error> {
     let text = files::read_text(file).map_err(|error| file_error(file, error))?;
-    serde_json::from_str(&text).map_err(|error| usage(format!("{} is no file of plinth ca: {error}", file.display())))
+    serde_json::from_str(&text)
+        .map_err(|error| usage(format!("{} is not a file of plinth ca: {error}", file.display())))
 }
 
 /// Loads the root of a cluster. With `may_create`, an empty folder gets a new one.

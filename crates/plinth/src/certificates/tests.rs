@@ -49,7 +49,7 @@ fn ended_certificates_of_named_folders_are_made_anew_for_the_same_keys() {
     let check = Config::load(&config, &[]).unwrap();
     let secrets = Secrets::load(&check).unwrap();
     let said = identity::check_validity(&secrets.certificate, wall_clock()).unwrap_err();
-    assert!(said.contains("ended on") && said.contains("plinth cert reissue"), "{said}");
+    assert!(said.contains("expired on") && said.contains("plinth cert reissue"), "{said}");
     reissue(&config, &[folder("m1"), folder("s1").join("plinth.toml")], Some(30), None).unwrap();
     assert_eq!(valid_in(&folder("m1")).node(), NodeId(1));
     let second = valid_in(&folder("s1"));
@@ -77,5 +77,5 @@ fn what_the_ca_did_not_sign_is_not_signed_for_it() {
     reissue(&config, &[folder("x1")], None, None).expect_err("forged");
     ended(&folder("s1"), &own, 3, "storage", 1);
     let gateway = reissue(&folder("s1").join("plinth.toml"), &[], None, None).unwrap_err();
-    assert!(gateway.text.contains("no metadata node"), "{gateway}");
+    assert!(gateway.text.contains("not a metadata node"), "{gateway}");
 }

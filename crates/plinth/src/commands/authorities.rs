@@ -25,15 +25,17 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 commands! {
     /// Commands for the cluster's CA.
     pub enum CaCommand {
-        /// Shows the root, the signers with their ends, and for whom a replacement waits.
+        /// Shows the root, the signers with their expiry dates, and whose certificates a replacement is waiting for.
         Status(ShowAuthorities),
-        /// Gives each metadata node a new signer, renews all certificates, and removes the old CA. Requests go on meanwhile.
+        /// Gives each metadata node a new signer, renews all certificates, and removes the old CA. Requests are served
+        /// meanwhile.
         ///
-        /// Without --root and --signed, it goes on with a replacement that has begun. Exit 9: somebody is behind.
+        /// Without --root and --signed, it continues a replacement that has begun. Exit 9: somebody still has an old
+        /// certificate.
         ///
         /// Example: plinth ca rotate --root /media/safe/plinth-root --new-root
         Rotate(Rotate),
-        /// Has each metadata node make a key, and writes their requests for a root on another machine.
+        /// Creates a key on each metadata node, and writes the signing requests for a root on another machine.
         Request(RequestSigners),
         /// Signs the requests of `plinth ca request` with the root CA. It needs no cluster.
         ///
@@ -47,10 +49,10 @@ commands! {
 /// What a root signs.
 #[derive(Debug, Args)]
 struct Terms {
-    /// Makes a new root if the folder is empty or absent.
+    /// Creates a new root if the folder is empty or absent.
     #[arg(long, requires = "root")]
     new_root: bool,
-    /// Days until the signers end: 1 to 3000.
+    /// Days until the signers expire: 1 to 3000.
     #[arg(long, default_value_t = 365, requires = "root", value_parser = Unit::Days.within::<u64>(1..=3000))]
     days: u64,
 }
@@ -58,10 +60,11 @@ struct Terms {
 /// How a replacement waits.
 #[derive(Debug, Args)]
 struct Waiting {
-    /// Goes on without other operators, grants and silent nodes. They are refused afterwards, until plinth cert reissue.
+    /// Continues without waiting for other operators, grants and unresponsive nodes. They are refused afterwards, until
+    /// plinth cert reissue.
     #[arg(long)]
     force: bool,
-    /// How long one step waits for those who are behind.
+    /// How long one step waits for those who still have an old certificate.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration)]
     patience: Duration,
 }
@@ -87,7 +90,7 @@ pub struct RequestSigners {
     /// The file to write. Earlier requests can't be used any more.
     #[arg(long, value_name = "FILE")]
     to: PathBuf,
-    /// Goes on without metadata nodes that don't answer.
+    /// Continues without metadata nodes that don't answer.
     #[arg(long)]
     force: bool,
 }
@@ -188,7 +191,7 @@ impl Waiting {
                 return Ok(report.untyped());
             }
             if is_late {
-                report.text += "Requests go on meanwhile. To go on: plinth ca rotate\n";
+                report.text += "Requests are served meanwhile. To continue: plinth ca rotate\n";
                 return Ok(Report { exit: Exit::Partial, ..report.untyped() });
             }
             tokio::time::sleep(LOOK_EVERY).await;

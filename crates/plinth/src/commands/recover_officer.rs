@@ -54,7 +54,7 @@ async fn recover(RecoverOfficer { name, config: settings, dir }: &RecoverOfficer
     let (map, asked, file) = (client.map(), dir.join(REQUEST_FILE), dir.join(PROFILE_FILE));
     let authority = Signers::new(secrets.identity.node, &config.security, secrets.authority)
         .authority(map.security().authorities.as_ref().map(|all| all.signing(false)))
-        .map_err(|why| unusable(settings, format!("this is no metadata node with the CA's key: {why}")))?;
+        .map_err(|why| unusable(settings, format!("this is not a metadata node with the CA's key: {why}")))?;
     let csr = match files::exists(&asked) {
         true => files::read_text(&asked).map_err(|error| file_error(&asked, error))?,
         false => request_for(&dir.join(KEY_FILE))?,

@@ -149,7 +149,7 @@ impl<'a> SelfTest<'a> {
             let left = degraded(client).await?;
             if left == 0 && is_up {
                 let stripes = if before == 1 { "stripe" } else { "stripes" };
-                return Ok(format!("started s3: it serves again, {before} {stripes} filled in, 0 at risk"));
+                return Ok(format!("started s3: it serves again, {before} {stripes} rebuilt, 0 at risk"));
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }

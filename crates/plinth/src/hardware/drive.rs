@@ -45,7 +45,7 @@ fn check(folder: &Path, bytes: u64) -> Result<(), Error> {
     let refuse =
         |why: String| Err(Error::new(ErrorCode::Invalid, format!("{} {why}. Nothing was written", folder.display())));
     if !folder.is_dir() {
-        return refuse("is no folder: mount the drive, and name a folder on it".into());
+        return refuse("is not a folder: mount the drive, and name a folder on it".into());
     }
     let is_owned = |path: &&Path| {
         let entries = files::list(path).unwrap_or_default();

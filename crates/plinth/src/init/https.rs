@@ -51,7 +51,7 @@ pub struct HttpsArgs {
     /// Its private key, PEM.
     #[arg(long, value_name = "FILE")]
     pub s3_private_key: Option<PathBuf>,
-    /// Has the gateways speak plain HTTP: for trials, and behind a proxy that ends TLS.
+    /// Makes the gateways use plain HTTP: for trials, and behind a proxy that terminates TLS.
     #[arg(long, env = "PLINTH_PLAIN_HTTP")]
     pub plain_http: bool,
 }
@@ -87,7 +87,7 @@ pub fn check_names(names: &[String]) -> Result<(), Error> {
     let is_name =
         |name: &str| name.parse::<std::net::IpAddr>().is_ok() || name.trim_start_matches("*.").split('.').all(is_label);
     match names.iter().find(|name| !is_name(name)) {
-        Some(bad) => Err(failed(format!("\"{bad}\" is no host name or address: leave out scheme and port"))),
+        Some(bad) => Err(failed(format!("\"{bad}\" is not a host name or address: leave out scheme and port"))),
         None => Ok(()),
     }
 }

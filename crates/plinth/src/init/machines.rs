@@ -24,7 +24,7 @@ const DISKS_MAX: usize = 64;
 pub struct Description {
     /// The cluster's name.
     pub name: String,
-    /// The folder that gets one folder a node.
+    /// The folder that gets a subfolder for each node.
     pub dir: PathBuf,
     /// The code as K+M; without it, by the number of failure domains.
     pub code: Option<String>,
@@ -114,7 +114,9 @@ impl Description {
     pub fn check(&self) -> Result<Code, Error> {
         let with = |role| (0..self.machine.len()).filter(move |index| self.machine[*index].roles.contains(&role));
         if ![1, 3, 5].contains(&with(RoleName::Meta).count()) {
-            return Err(usage("1, 3 or 5 machines have the role meta: an even number of voters bears no more losses"));
+            return Err(usage(
+                "1, 3 or 5 machines have the role meta: an even number of voters tolerates no more losses",
+            ));
         }
         if with(RoleName::Storage).next().is_none() || with(RoleName::Gateway).next().is_none() {
             return Err(usage("a cluster needs a machine with the role storage, and one with the role gateway"));
@@ -125,7 +127,7 @@ impl Description {
         for (index, machine @ Machine { address, roles, .. }) in self.machine.iter().enumerate() {
             let disks = &machine.all_disks();
             let obstacles = [
-                (address.is_unspecified(), "is no address that others can dial"),
+                (address.is_unspecified(), "is not an address that other nodes can connect to"),
                 (self.machine[..index].iter().any(|other| other.address == *address), "is there twice"),
                 (roles.is_empty(), "has no role"),
                 (

@@ -42,8 +42,8 @@ pub fn warning(disks: &[Candidate], code: Code) -> Option<String> {
         _ => return plinth_diagnostics::health::verdict::planned_writes_warning(disks, code),
     };
     Some(format!(
-        "the loss of one {place} would lose data: it holds up to {fragments} fragments of a stripe, and code {code} bears the \
-         loss of {}. Leave the code out to get one that fits",
+        "the loss of one {place} would lose data: it holds up to {fragments} fragments of a stripe, and code {code} \
+         tolerates the loss of {}. Leave the code out to get one that fits",
         code.m
     ))
 }

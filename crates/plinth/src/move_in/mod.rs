@@ -67,7 +67,8 @@ pub fn start(args: &MoveInArgs, output: OutputFormat) -> Result<Report, Error> {
 async fn generation_of(target: &Side, bucket: &str) -> Result<u64, Error> {
     let answer = target.call(target.request(Method::GET, "").query("versioning", "")).await?;
     let Some(peer) = answer.header(PEER_HEADER).and_then(Peer::parse) else {
-        let text = format!("--to is no Plinth that takes replicas, or a proxy drops its header {PEER_HEADER}");
+        let text =
+            format!("--to is not a Plinth cluster that takes replicas, or a proxy drops its header {PEER_HEADER}");
         return Err(Error::new(ErrorCode::Conflict, text));
     };
     let document = answer.document("VersioningConfiguration").map_err(|error| target.fault(error))?;

@@ -105,7 +105,7 @@ pub(super) fn text(answer: &MoveIn) -> String {
         (answer.updated, "given new tags or locks"),
         (answer.changed_meanwhile, "changed at the source meanwhile: run it again"),
         (answer.only_in_plinth, "only in Plinth, and kept"),
-        (answer.to_remove, "gone from the source: run it with --remove and --confirm to delete them for good"),
+        (answer.to_remove, "gone from the source: run it with --remove and --confirm to delete them permanently"),
         (answer.removed, "removed"),
         (answer.problem_count, if answer.check { "differ, as named above" } else { "have problems, as named above" }),
     ] {

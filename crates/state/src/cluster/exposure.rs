@@ -48,7 +48,7 @@ impl Exposure {
 
     /// Returns the warning with its remedy.
     pub fn line(&self) -> String {
-        format!("{}. To mend it: {}", self.text, self.remedy())
+        format!("{}. To fix it: {}", self.text, self.remedy())
     }
 }
 
@@ -90,7 +90,7 @@ fn judge_pool(map: &ClusterMap, is_repacked: bool) -> Option<Exposure> {
     };
     let text = format!(
         "the loss of one {place} would lose data: {} of {} placement groups have more fragments there than their code \
-         bears to lose ({})",
+         can afford to lose ({})",
         exposed.len(),
         groups.len(),
         names(&critical)

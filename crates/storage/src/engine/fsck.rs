@@ -172,7 +172,7 @@ impl DiskCheck {
                 DamagedCopy::Superblock(_) | DamagedCopy::FloorSlot(_) => DiskPart::Superblock,
                 DamagedCopy::SegmentHead { .. } => DiskPart::Journal,
             };
-            check.tell(part, None, None, format!("{copy}; the others are whole, and the next start writes it anew"));
+            check.tell(part, None, None, format!("{copy}; the others are whole, and the next start rewrites it"));
         }
         check
     }

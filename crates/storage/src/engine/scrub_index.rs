@@ -60,7 +60,7 @@ impl<T: Responder> Engine<T> {
         } else if tries < READ_TRIES_MAX {
             self.read_checkpoint_record(tries + 1);
         } else {
-            tracing::warn!(disk = %self.disk, at = %place.position(), "checkpoint of the index is damaged: written anew");
+            tracing::warn!(disk = %self.disk, at = %place.position(), "checkpoint of the index is damaged: rewritten");
             // In a new segment, so that the damaged one can be released. Only a fenced journal refuses that.
             if !self.is_pressed() && self.checkpointing.is_idle() {
                 let _ = self.journal.finish(Stream::Checkpoint);

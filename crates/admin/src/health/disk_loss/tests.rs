@@ -151,7 +151,7 @@ fn people_are_told_where_the_figures_come_from() {
          It is paused: nothing is rebuilt before plinth job resume repair\n\
          DRIVES  could rebuild a full disk in about 54 min without clients and 5 h beside them, for 667490 fragments\n        \
          This is an estimate for objects of 16.0 MiB, an assumed size; the table does not use it\n\
-         DISKS   1.60 % fail in a year; a lost one is given up after 60 min\n        \
+         DISKS   1.60 % fail in a year; a failed one is declared lost after 60 min\n        \
          The others can't take over all of s5/d0: it waits 3 days for a new disk\n"
     );
     let cells = found.items[2].cells();
@@ -166,7 +166,7 @@ fn what_makes_no_sense_is_refused() {
     let map = cluster(6, Code::new(3, 2));
     let refused = |map: &ClusterMap, given: &Circumstances| foresee(map, &Answers::new(), None, given).unwrap_err();
     let slow = refused(&map, &Circumstances { repair_rate: Some(1_024), ..GIVEN }).to_string();
-    assert!(slow.starts_with("a full disk: what a lost disk held would be missing for "), "{slow}");
+    assert!(slow.starts_with("a full disk: a lost disk's data would be missing for "), "{slow}");
     assert_eq!(refused(&ClusterMap { pgs: vec![], ..map.clone() }, &GIVEN), DiskLossError::Empty);
     assert_eq!(refused(&ClusterMap { disks: vec![], ..map }, &GIVEN), DiskLossError::Empty);
 }

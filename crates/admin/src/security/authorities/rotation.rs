@@ -120,7 +120,7 @@ async fn status(operator: &Operator, map: &ClusterMap) -> Result<Report<Authorit
         RotationStep::Trusting => ("TRUSTING", "nodes learn the new root"),
         RotationStep::Operators => ("OPERATORS", "operators and grants get new certificates"),
         RotationStep::Nodes => ("NODES", "nodes get new certificates"),
-        RotationStep::Leaving => ("LEAVING", "nodes give the old CA up"),
+        RotationStep::Leaving => ("LEAVING", "nodes stop trusting the old CA"),
         RotationStep::Done => ("DONE", "only these signers' certificates are in use"),
     };
     let waiting = match all.step {

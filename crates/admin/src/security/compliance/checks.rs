@@ -58,7 +58,7 @@ async fn of_machines(operator: &Operator, look: &Look, seen: &mut Observations) 
         ("health", "health", "all health ports are on private addresses"),
         ("drives", "drives", "all folders are on dm-crypt"),
         ("public", "public", "new buckets block public access"),
-        ("swap", "swap", "no node with keys can swap them in clear"),
+        ("swap", "swap", "no node with keys can swap them as plaintext"),
         ("log", "log", "no node logs the names of objects"),
         ("places", "places", "gateways and metadata nodes restrict where data may go"),
         ("service", "service", "no node runs as root, can gain privileges or lacks a filter of system calls"),
@@ -93,7 +93,7 @@ async fn of_directory(operator: &Operator, seen: &mut Observations) -> Result<()
         "keys-end",
         none_of(
             lasting.map(|key| format!("{} of {} lasts beyond 90 days", key.access_key, key.account)).collect(),
-            "every active key ends within 90 days",
+            "every active key expires within 90 days",
         ),
     );
     let (directory, names) = (operator.client.directory_known(), crate::operator::bucket_names(operator).await?);

@@ -19,7 +19,7 @@ pub fn words(result: ControlResult) -> [&'static str; 4] {
         ControlResult::Fail => [
             "fail",
             "không đạt",
-            "A check has failed, or an attestation has ended.",
+            "A check has failed, or an attestation has expired.",
             "Một phép kiểm tra không đạt, hoặc xác nhận đã hết hạn.",
         ],
         ControlResult::NotChecked => {

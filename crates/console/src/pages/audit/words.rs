@@ -5,7 +5,7 @@ use crate::page::{Cell, Language};
 /// Actions whose own words say too little: the action, English and Vietnamese.
 const PHRASES: &[(&str, &str, &str)] = &[
     ("sign in", "Sign in", "Đăng nhập"),
-    ("use key", "Use an own access key", "Dùng khóa truy cập riêng"),
+    ("use key", "Use a personal access key", "Dùng khóa truy cập riêng"),
     ("prove", "Give a one-time code", "Nhập mã dùng một lần"),
     ("sign out", "Sign out", "Đăng xuất"),
     ("certify", "Get a certificate by signing in", "Nhận chứng thư qua đăng nhập"),

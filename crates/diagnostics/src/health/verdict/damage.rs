@@ -7,8 +7,8 @@ impl Collected<'_> {
     pub(super) fn dead_reason(&self, disk: &DiskRecord, found: &mut Found) {
         let name = &disk.name;
         let text = format!(
-            "disk {name} is dead, and what it held is rebuilt on others. Exchange the drive (plinth disk locate {name} \
-             tells its folder and serial number), then retire the disk"
+            "disk {name} is dead, and its data has been rebuilt on other disks. Replace the drive (plinth disk locate \
+             {name} shows its folder and serial number), then retire the disk"
         );
         found.warn_about(
             self.domain_of(disk.node),

@@ -14,7 +14,7 @@ pub(super) fn warnings(jobs: &[JobRow]) -> impl Iterator<Item = (&'static str, (
     let shreds = jobs.iter().filter(|job| job.kind == JobKind::Shred && !job.state.is_finished()).map(|job| {
         let JobChange { by, at, reason } = &job.created;
         let ordered = format!("ordered on {} by {by} ({reason})", time_text(at.millis()));
-        let text = format!("shred {} is pending, {ordered}: it makes data unreadable for good", job.id);
+        let text = format!("shred {} is pending, {ordered}: it makes data permanently unreadable", job.id);
         ("K702", (text, format!("shred show {}", job.id)))
     });
     paused(jobs).map(|warning| ("J601", warning)).chain(shreds).chain(failing(jobs).map(|warning| ("J602", warning)))
@@ -53,7 +53,7 @@ fn paused(jobs: &[JobRow]) -> impl Iterator<Item = (String, String)> {
     let paused = jobs.iter().filter(|job| job.kind.is_standing() && job.state == JobState::Paused);
     paused.map(|job| {
         let (what, effect) = match job.kind {
-            JobKind::Repair => ("repair", "stripes stay without the fragments that they owe"),
+            JobKind::Repair => ("repair", "missing fragments are not rebuilt"),
             JobKind::Garbage => ("garbage collection", "deleted objects keep their space"),
             JobKind::Buckets => ("work on buckets", "interrupted creations and deletions stay unfinished"),
             _ => (job.kind.name(), "it waits"),

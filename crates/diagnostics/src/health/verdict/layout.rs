@@ -52,7 +52,9 @@ impl Collected<'_> {
             let mut classes = busy.iter().filter_map(|disk| disk.class);
             if classes.next().is_some_and(|first| classes.any(|class| class != first)) {
                 let name = pools.name(pool);
-                notes.push(format!("the pool {name} has rotating disks and flash, and is as slow as the former"));
+                notes.push(format!(
+                    "the pool {name} has rotating disks and flash, and is as slow as its rotating disks"
+                ));
             }
         }
         notes

@@ -129,8 +129,10 @@ impl<'a> Collected<'a> {
                     next = self.replacement_step(node);
                 }
                 Some(_) => {
-                    text +=
-                        &format!(". Only if it is lost for good: {}", self.command(&format!("disk replace {option}")));
+                    text += &format!(
+                        ". Only if it is permanently lost: {}",
+                        self.command(&format!("disk replace {option}"))
+                    );
                 }
                 None => {}
             }

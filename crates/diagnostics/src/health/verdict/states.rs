@@ -31,7 +31,7 @@ impl Collected<'_> {
             found.critical("R303", text, self.command("repair queue --below 0"), Stops::Nothing);
         }
         if exposed > 0 {
-            let text = format!("{least}{exposed} stripes bear no further loss; they are filled in first");
+            let text = format!("{least}{exposed} stripes have no redundancy left. They are rebuilt first");
             found.critical("R302", text, next.into(), Stops::Nothing);
         }
     }
@@ -41,7 +41,7 @@ impl Collected<'_> {
         for disk in map.disks.iter().filter(|disk| disk.ejection().is_some() && self.disk_serves(disk)) {
             let (name, state) = (&disk.name, crate::wording::disk_state_text(disk));
             let text =
-                format!("disk {name} is {state}: new stripes avoid it, and it is read last. It comes back by itself");
+                format!("disk {name} is {state}: new stripes avoid it, and it is read last. It recovers automatically");
             found.warn("D206", text, self.command(&format!("disk show {name}")));
         }
         let cordoned =
@@ -53,8 +53,8 @@ impl Collected<'_> {
         let down = plinth_meta::mass_failure(map);
         if let Some(first) = down.iter().map(|disk| &disk.name).min() {
             let text = format!(
-                "{} disks in several failure domains are down, so none is given up and rebuilt without an order. The pause \
-             ends when they are back; give up each one that is lost for good",
+                "{} disks in several failure domains are down, so none is declared lost and rebuilt automatically. \
+             The pause ends when they are back. Declare each one lost that will not come back",
                 down.len()
             );
             found.warn("R305", text, self.command(&format!("disk replace {first}")));

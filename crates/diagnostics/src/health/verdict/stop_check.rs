@@ -15,7 +15,7 @@ pub fn stop_together(collected: &Collected<'_>, nodes: &BTreeSet<NodeId>) -> Sto
     let pools: BTreeSet<_> = stopping.map(|disk| disk.pool).collect();
     if !pools.is_empty() && (storage.unreadable > before.unreadable || storage.spare.is_some_and(|spare| spare < 0)) {
         let degraded = if storage.degraded > 0 {
-            format!(", and {} stripes owe a fragment", storage.degraded)
+            format!(", and {} stripes are missing a fragment", storage.degraded)
         } else {
             String::new()
         };

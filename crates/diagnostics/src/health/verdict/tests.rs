@@ -474,7 +474,7 @@ fn a_replica_that_comes_back_by_itself_is_told_once_and_without_a_restart() {
     }
     let verdict = scene.verdict();
     assert_eq!((verdict.metadata.voters_up, codes(&verdict)), (3, vec!["M105"]), "it takes part all the while");
-    assert!(!verdict.reasons[0].text.contains("started again") && verdict.writes());
+    assert!(!verdict.reasons[0].text.contains("restarted") && verdict.writes());
     scene.report("m1").raft.as_mut().unwrap().groups[1].condition = Some("no room for growth".into());
     assert!(!scene.verdict().writes() && scene.verdict().reads(), "a leader refuses what grows");
     scene.report("m3").raft.as_mut().unwrap().groups[0].stopped = Some("corrupt".into());
@@ -513,7 +513,7 @@ fn a_voter_without_room_is_told_once_with_what_helps() {
     }
     let verdict = scene.verdict();
     assert_eq!(codes(&verdict), ["M105"; 3], "the nodes' own words say the same");
-    assert_eq!(verdict.reasons[0].next, "free room on the file system of m1; it goes on by itself");
+    assert_eq!(verdict.reasons[0].next, "free space on the file system of m1; it resumes automatically");
     for reason in &verdict.reasons {
         let known = CODES.iter().find(|(code, _)| *code == reason.code).unwrap();
         assert!(known.1.contains(&reason.severity), "{} can't be alerted on as {}", reason.code, reason.severity);
@@ -638,7 +638,7 @@ fn a_lost_disk_is_told_until_what_it_held_is_rebuilt() {
     let jobs = [JobRow { state: plinth_protocol::meta::JobState::Paused, ..repair }];
     scene.map.disks.iter_mut().find(|disk| disk.disk != lost).unwrap().quarantined = Some(3);
     let told = format!("{:?}", judge(&Collected { jobs: &jobs, ..scene.collected() }).reasons);
-    assert!(told.contains("3 damaged fragments") && !told.contains("under way"), "{told}");
+    assert!(told.contains("3 damaged fragments") && !told.contains("being rebuilt"), "{told}");
     let text = view::status(&scene.collected()).text();
     assert!(text.contains("REPAIR     5 stripes owe fragments   ETA not known"), "{text}");
     scene.shards[0] = ShardStat { fill_ins: 0, exposed: None, ..scene.shards[0].clone() };
@@ -833,7 +833,7 @@ fn a_shard_without_a_leader_stops_its_own_buckets_alone() {
     let verdict = scene.verdict();
     assert_eq!((verdict.health(), codes(&verdict)), ("CRITICAL", vec!["M101", "M103"]));
     assert!(verdict.reads() && verdict.writes(), "the other shard serves its buckets");
-    assert!(verdict.reasons.iter().all(|reason| reason.text.contains("a part of the buckets")), "{verdict:?}");
+    assert!(verdict.reasons.iter().all(|reason| reason.text.contains("objects in some buckets")), "{verdict:?}");
     for name in ["m1", "m2", "m3"] {
         scene.report(name).raft.as_mut().unwrap().groups[1].leader = None;
     }
@@ -847,7 +847,7 @@ fn an_upgrade_that_is_not_finalized_names_both_levels() {
     for level in Feature::UpgradeByVoters.level()..FEATURE_LEVEL {
         scene.map.feature_level = level;
         let text = scene.verdict().reasons.remove(0).text;
-        let levels = format!("feature level {level}, without what level {FEATURE_LEVEL} adds");
+        let levels = format!("feature level {level}, without the features of level {FEATURE_LEVEL}");
         assert!(text.contains(&levels) && !text.contains("bucket"), "{text}");
     }
 }

@@ -62,8 +62,8 @@ impl Collected<'_> {
         for agent in self.backups.iter().filter(|agent| agent.prevents_narrow_stripes()) {
             if map.has(Feature::NarrowStripes) && could_skip() {
                 let text = format!(
-                    "backup domain {} has made no backup with a program that reads narrow stripes. Until it has, none are \
-                     written, so large writes can stop while a rack or several disks are down",
+                    "backup agent {} has made no backup with a program that reads narrow stripes. Until it has, none \
+                     are written, so large writes can stop while a rack or several disks are down",
                     agent.name()
                 );
                 found.warn("B807", text, agent_remedy(agent.name()));

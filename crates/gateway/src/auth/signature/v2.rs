@@ -161,7 +161,7 @@ fn amz_headers(head: &Head) -> S3Result<String> {
         // A line break or a colon would let one parameter pass for two headers.
         let is_one_line = HeaderName::try_from(&name).is_ok() && !value.contains(['\r', '\n']);
         if name.starts_with("x-amz-") && !(is_one_line && names.insert(name.clone())) {
-            return Err(S3Error::argument(&name, value, "The parameter stands twice, or is no valid header."));
+            return Err(S3Error::argument(&name, value, "The parameter is given twice, or is not a valid header."));
         }
     }
     for name in head.headers.keys().map(HeaderName::as_str) {
@@ -198,7 +198,7 @@ fn parameters(head: &Head) -> S3Result<String> {
         // Values are signed unescaped, so one could swallow the parameter that follows it.
         let swallows = value.split('&').skip(1).any(|rest| is_signed(rest.split('=').next().unwrap_or_default()));
         if swallows || signed.insert(name, value).is_some() {
-            return Err(S3Error::argument(name, value, "The parameter stands twice, or holds another one."));
+            return Err(S3Error::argument(name, value, "The parameter is given twice, or contains another parameter."));
         }
     }
     let pair = |(name, value): (&str, &str)| if value.is_empty() { name.to_owned() } else { format!("{name}={value}") };

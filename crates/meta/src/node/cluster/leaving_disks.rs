@@ -70,7 +70,7 @@ pub(crate) fn without_successor(after: &ClusterMap, goes: impl Fn(&DiskId) -> bo
 fn obstacle(map: &ClusterMap, after: &ClusterMap, disks: &[&DiskRecord]) -> Option<String> {
     if let Some(disk) = disks.iter().find(|disk| !serves(map, disk) && disk.state != State::Retired) {
         return Some(format!(
-            "{} does not serve: start its node, or give it up: plinth disk replace {}",
+            "{} does not serve: start its node, or declare it lost: plinth disk replace {}",
             disk.name, disk.name
         ));
     }
@@ -138,12 +138,12 @@ pub(crate) async fn take_back(inner: &Arc<Inner>, name: &str) -> Result<String, 
     match disk.state {
         State::Retired => {
             let text =
-                format!("{name} is retired for good: empty its folder and add it as a new disk (plinth disk add)");
+                format!("{name} is permanently retired: empty its folder and add it as a new disk (plinth disk add)");
             return refuse(FailureKind::Conflict, text);
         }
         State::Failed => {}
         _ if disk.leaving => {}
-        _ => return Ok(format!("{name} is neither given up nor being emptied: nothing was changed")),
+        _ => return Ok(format!("{name} is neither declared lost nor being drained: nothing was changed")),
     }
     if disk.is_failing() {
         let (disk, mark) = (disk.disk, DiskMark::Failing);
@@ -161,7 +161,7 @@ pub(crate) async fn take_back(inner: &Arc<Inner>, name: &str) -> Result<String, 
     let when = match disk.state {
         // Its node knows whether it works: the next report says so.
         State::Failed => {
-            decide(inner, Member::Disk(disk.disk), State::Down, "it was taken back by order").await?;
+            decide(inner, Member::Disk(disk.disk), State::Down, "an operator has returned it to service").await?;
             "is taken back as soon as its node reports that it works, within seconds"
         }
         _ if disk.is_failing() => "stays, if its node was restarted since it found the damage",
@@ -198,11 +198,11 @@ pub(crate) async fn retire(inner: &Arc<Inner>, request: &RetireRequest) -> Resul
     }
     if request.dry_run {
         return Ok(format!(
-            "{name} can be retired for good: plinth disk retire {name} --confirm {name}. Nothing was changed"
+            "{name} can be permanently retired: plinth disk retire {name} --confirm {name}. Nothing was changed"
         ));
     }
-    decide(inner, Member::Disk(disk.disk), State::Retired, "it was retired by order").await?;
-    Ok(format!("{name} is retired for good. If it is still mounted, plinth disk wipe {name} destroys what is on it"))
+    decide(inner, Member::Disk(disk.disk), State::Retired, "an operator has retired it").await?;
+    Ok(format!("{name} is permanently retired. If it is still mounted, plinth disk wipe {name} destroys what is on it"))
 }
 
 /// Removes a node that holds nothing any more, for good.
@@ -237,7 +237,7 @@ pub(crate) async fn remove_node(inner: &Arc<Inner>, name: &str) -> Result<String
     for disk in map.disks.iter().filter(|disk| disk.node == node.node && disk.state != State::Retired) {
         decide(inner, Member::Disk(disk.disk), State::Retired, "its node was removed").await?;
     }
-    decide(inner, Member::Node(node.node), State::Retired, "it was removed by order").await?;
+    decide(inner, Member::Node(node.node), State::Retired, "an operator has removed it").await?;
     let role = if node.roles.contains(&Role::Storage) { " and its disks" } else { "" };
     Ok(format!("{name}{role} removed: it can't come back under its identity"))
 }

@@ -91,11 +91,11 @@ pub(crate) async fn tend(inner: &Arc<Inner>, map: &ClusterMap, lost: &mut LostDi
     }
     let lost_after = Duration::from_millis(inner.config.limits.lost_after_ms);
     for disk in lost.handle_map(map, lost_after, Instant::now()) {
-        let reason = format!("it was given up after {} s out of service", lost_after.as_secs());
+        let reason = format!("it was declared lost after {} s out of service", lost_after.as_secs());
         let name = map.disk(disk).map_or("", |disk| &disk.name);
-        tracing::error!(event = "disk_given_up", %disk, name, "disk given up: what it held is rebuilt on others");
+        tracing::error!(event = "disk_given_up", %disk, name, "disk declared lost: its data is rebuilt on other disks");
         if let Err(failure) = decide(inner, Member::Disk(disk), State::Failed, &reason).await {
-            tracing::debug!(%disk, %failure, "disk not given up yet; retrying");
+            tracing::debug!(%disk, %failure, "disk not declared lost yet; retrying");
         }
     }
     if let Some(change) = replacement::plan(map) {
@@ -141,8 +141,9 @@ pub(crate) async fn replace(inner: &Arc<Inner>, name: &str) -> Result<String, Fa
     let short = groups_that_need(&map, disk.disk);
     if short > 0 {
         let text = format!(
-            "{short} placement groups have too few other disks to rebuild {name} from: bring those back first that are \
-             down (plinth disk list), and wait until what is owed already has been written (plinth status)"
+            "{short} placement groups have too few other disks to rebuild {name} from: first bring back the disks \
+             that are down (plinth disk list), and wait until the fragments that are already missing have been \
+             rebuilt (plinth status)"
         );
         return refuse(FailureKind::Conflict, text);
     }
@@ -171,22 +172,22 @@ fn refuse<T>(kind: FailureKind, text: String) -> Result<T, Failure> {
 }
 
 async fn declare_lost(inner: &Arc<Inner>, disk: &DiskRecord, unneeded: Option<DiskId>) -> Result<String, Failure> {
-    decide(inner, Member::Disk(disk.disk), State::Failed, "it was given up by order").await?;
+    decide(inner, Member::Disk(disk.disk), State::Failed, "an operator has declared it lost").await?;
     let moved = move_slots(inner, unneeded).await?;
     let (map, name) = (inner.cluster_map().await?, &disk.name);
     let waiting = replacement::waiting(&map).filter(|pg| pg.disks.contains(&disk.disk)).count();
     let again = if unneeded.is_some() { ", then repeat this command" } else { "" };
     let rest = match waiting {
-        0 => "what it held is rebuilt there; plinth status tells how much is left".to_owned(),
+        0 => "its data is rebuilt there; plinth status tells how much is left".to_owned(),
         _ => format!(
             "{waiting} placement groups wait for a disk in its place: add the disk or the machine that plinth status \
              asks for{again}"
         ),
     };
     Ok(match (moved, waiting) {
-        (0, 0) => format!("{name} is given up: other disks have its place already; {rest}"),
-        (0, _) => format!("{name} is given up: {rest}"),
-        _ => format!("{name} is given up: other disks have taken its place in {moved} placement groups; {rest}"),
+        (0, 0) => format!("{name} is declared lost: other disks have its place already; {rest}"),
+        (0, _) => format!("{name} is declared lost: {rest}"),
+        _ => format!("{name} is declared lost: other disks have taken its place in {moved} placement groups; {rest}"),
     })
 }
 

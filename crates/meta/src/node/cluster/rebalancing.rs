@@ -37,7 +37,7 @@ pub fn obstacle(map: &ClusterMap) -> Option<String> {
     }
     if let Some(disk) = map.disks.iter().find(|disk| !replacement::is_lost(disk) && !serves(map, disk)) {
         let name = &disk.name;
-        return Some(format!("{name} does not serve: start its node, or give it up: plinth disk replace {name}"));
+        return Some(format!("{name} does not serve: start its node, or declare it lost: plinth disk replace {name}"));
     }
     // The planner would give their disks no share.
     let has_disks = |node| map.disks.iter().any(|disk| disk.node == node && !replacement::is_lost(disk));
@@ -49,7 +49,7 @@ pub fn obstacle(map: &ClusterMap) -> Option<String> {
     let names: Vec<&str> = sources.iter().filter_map(|disk| map.disk(*disk)).map(|disk| disk.name.as_str()).collect();
     match names[..] {
         [] if under_way.is_empty() => None,
-        [] => Some("what a lost disk held is still being rebuilt: plinth status tells how much is left".to_owned()),
+        [] => Some("a lost disk's data is still being rebuilt: plinth status tells how much is left".to_owned()),
         _ => Some(format!(
             "data still moves away from {}: plinth job show relocation tells how much is left. The moves end when the \
              old copies are deleted, which is after the retention period of deleted data",
@@ -79,7 +79,7 @@ pub(crate) async fn rebalance(inner: &Arc<Inner>, request: &RebalanceRequest) ->
     let later = moves.saturating_sub(count);
     let rest = match later {
         0 => String::new(),
-        _ => format!(". {later} more slots have to move after that: repeat the order then"),
+        _ => format!(". {later} more slots have to move after that: repeat the command then"),
     };
     if request.dry_run {
         return Ok(format!(

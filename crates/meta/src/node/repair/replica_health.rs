@@ -153,7 +153,7 @@ pub(crate) fn handle_stop(inner: &Inner, group: GroupId, reason: &str) {
     if open.raft.shard().lacks_space() {
         if !open.is_fenced.swap(true, Ordering::AcqRel) {
             tracing::error!(%group, reason, "database has no space: the replica is opened again once there is room");
-            let text = format!("its database found no space; it resumes by itself: {reason}");
+            let text = format!("its database found no space; it resumes automatically: {reason}");
             inner.set_condition(group, Condition { text, is_fenced: true, is_closed: true });
             inner.request_recovery(Fenced::NoSpace(group));
         }

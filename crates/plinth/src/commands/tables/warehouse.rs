@@ -172,9 +172,10 @@ impl Warehouse {
     pub async fn index_in(&self, stored: Option<&Stored>) -> Result<Index, Error> {
         let bucket = &self.bucket;
         let document = self.read(INDEX_KEY, stored, INDEX_BYTES_MAX).await.map_err(|error| match error.code {
-            ErrorCode::NotFound if error.text.contains("NoSuchKey") => {
-                Error::new(ErrorCode::NotFound, format!("{bucket} is no warehouse: `plinth table enable` makes it one"))
-            }
+            ErrorCode::NotFound if error.text.contains("NoSuchKey") => Error::new(
+                ErrorCode::NotFound,
+                format!("{bucket} is not a warehouse: `plinth table enable` makes it one"),
+            ),
             _ => error,
         })?;
         Index::parse(bucket, &document).map_err(|error| Error::new(ErrorCode::Invalid, error.to_string()))

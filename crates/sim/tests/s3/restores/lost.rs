@@ -113,7 +113,7 @@ async fn a_lost_version_that_was_encrypted_since_the_backup_is_named_and_stops_n
     assert_eq!(s3.lose("bucket", "").await, 2);
     let done = old.restore(s3, RestoreRequest { only_lost: true, ..old.bucket("bucket", None, None) }).await.unwrap();
     assert_eq!((done.repaired.get(), done.unrepaired.get()), (1, 1));
-    assert!(done.unrepaired_names.lock().unwrap()[0].contains("bucket/a: it was encrypted anew"));
+    assert!(done.unrepaired_names.lock().unwrap()[0].contains("bucket/a: it was re-encrypted"));
     assert!(s3.done(request("GET", "/bucket/b")).await.body == content(9000));
 }
 

@@ -71,7 +71,9 @@ fn to_drain(map: &ClusterMap, names: &[String]) -> Result<Vec<DiskId>, Failure> 
     let mut disks = named(map, names)?;
     disks.retain(|disk| !disk.leaving && disk.state != State::Retired);
     match disks.iter().find(|disk| !serves(map, disk)) {
-        Some(disk) => refuse(format!("{0} does not serve: start its node, or give it up: --replace {0}", disk.name)),
+        Some(disk) => {
+            refuse(format!("{0} does not serve: start its node, or declare it lost: --replace {0}", disk.name))
+        }
         None => Ok(disks.iter().map(|disk| disk.disk).collect()),
     }
 }
@@ -146,7 +148,7 @@ fn to_repack(after: &ClusterMap) -> Result<Option<Code>, Failure> {
     let code = after.code;
     match after.pgs.iter().map(|pg| pg.code).filter(|other| *other != code).min_by_key(|other| other.m) {
         Some(other) if other.m > code.m => {
-            refuse(format!("code {code} bears fewer losses than {other}, and a repack never lowers redundancy"))
+            refuse(format!("code {code} tolerates fewer losses than {other}, and a repack never lowers redundancy"))
         }
         other => Ok(other.map(|_| code)),
     }
