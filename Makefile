@@ -39,7 +39,7 @@ help: ## List every target
 		grep -hE '^(##@|[a-z0-9-]+:.*##) ' $(MAKEFILE_LIST) | grep -v $(EVERYDAY:%=-e ^%:); } \
 		| sed -E 's/^##@ /\n/; s/^([a-z0-9-]+):.*## /  \1\t/' | expand -t 18
 
-demo: build-packages ## Build, start a whole cluster in one process, test it, print lines to paste (ARGS=--exit-after-selftest)
+demo: this-machine build-packages ## Build, start a whole cluster in one process, test it, print lines to paste (ARGS=--exit-after-selftest)
 	@[ -e $(CARGO_TARGET_DIR)/debug/plinth ] || echo "Compiling Plinth and its libraries (about 11 minutes on 2 cores the first time)"
 	$(CARGO) build --workspace --bin plinth -j $(JOBS)
 	@$(CARGO_TARGET_DIR)/debug/plinth demo $(ARGS)
@@ -61,10 +61,15 @@ programs: build-packages $(if $(RELEASE),plinth)
 env: this-clone ## Give plain cargo and editors the settings of make's build, and print them for a shell
 	@echo 'export CARGO_TARGET_DIR=$(CARGO_TARGET_DIR) ROCKSDB_LIB_DIR=$(ROCKSDB_LIB_DIR) ROCKSDB_STATIC=$(ROCKSDB_STATIC) RUSTC_WRAPPER=$(RUSTC_WRAPPER)'
 
-# The comparison with the last clone is left out where Python or git is missing: `make demo` needs neither.
+# The comparison with the last clone is left out where Python 3.11 or git is missing: `make demo` needs neither.
 this-clone:
-	@if command -v python3 >/dev/null && command -v git >/dev/null; then python3 tests/clones.py $(CARGO_TARGET_DIR); fi
+	@if $(PYTHON3) -c 'import tomllib' 2>/dev/null && command -v git >/dev/null; then $(PYTHON3) tests/clones.py $(CARGO_TARGET_DIR); fi
 	@tests/cargo-settings
+
+# For targets that run Plinth: what would stop them is said before the long build.
+this-machine:
+	@tests/debian-packages $(BUILD_PACKAGES)
+	@tests/check-machine $(JOBS)
 
 build-packages: this-clone
 	@tests/debian-packages $(BUILD_PACKAGES)

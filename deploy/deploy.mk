@@ -68,7 +68,7 @@ packaging-tools: $(VENV)/ready $(PACKAGING)/venv/ready $(CARGO_DEB)
 
 $(PACKAGING)/venv/ready: tests/requirements-packaging.txt | test-packages
 	@echo "Installing Ansible and linters into $(@D)"
-	@python3 -m venv --clear $(@D)
+	@$(PYTHON3) -m venv --clear $(@D)
 	@$(@D)/bin/pip install --quiet --disable-pip-version-check --no-deps --require-hashes --requirement $<
 	@touch $@
 

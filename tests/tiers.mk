@@ -18,10 +18,11 @@ SYSTEM_STAGES := system-programs= console=5 ++monitoring-scrape +packaging +moni
 	faults-system=1.5 ++unit-root system-alone=3.5 vault=1.5 chaos=7
 
 # Runs stages with the options and stages $(1). Each tier has its own counts.
-stages = python3 tests/stages.py $(CARGO_TARGET_DIR)/totals/$@ $(1)
+stages = $(PYTHON3) tests/stages.py $(CARGO_TARGET_DIR)/totals/$@ $(1)
 
 test: ## A sample of every layer in 10 minutes: Rust tests, simulator, real S3 clients, killed processes, a restore
 	@tests/debian-packages $(BUILD_PACKAGES) $(QUICK_PACKAGES)
+	@tests/check-machine $(JOBS)
 	@$(call stages,$(QUICK_STAGES))
 
 test-lints: quick-packages ## What CI runs before `make test`: clippy, the linters of scripts, and cargo-deny if its inputs have changed
@@ -55,10 +56,10 @@ ci-tools: build test-programs client-tools chaos-packages
 system-programs: test-programs rust-clients client-tools system-tools console-tools packaging-tools chaos-packages
 
 unit-quick: build-packages quick-packages
-	export PLINTH_DIVISOR=5; $(call rust-tests,$$(python3 tests/tiers.py quick))
+	export PLINTH_DIVISOR=5; $(call rust-tests,$$($(PYTHON3) tests/tiers.py quick))
 
 unit-ci: build-packages quick-packages
-	$(call rust-tests,$$(python3 tests/tiers.py ci))
+	$(call rust-tests,$$($(PYTHON3) tests/tiers.py ci))
 
 clients-quick: quick-tools
 	$(call clients-with,not system and not alone) --tier=quick
@@ -90,7 +91,7 @@ chaos-ci: programs chaos-packages
 
 # Fails unless the last runs of the two quicker tiers have together caught every injected fault.
 caught:
-	@python3 tests/caught.py $(CARGO_TARGET_DIR)/totals/test $(CARGO_TARGET_DIR)/totals/test-ci
+	@$(PYTHON3) tests/caught.py $(CARGO_TARGET_DIR)/totals/test $(CARGO_TARGET_DIR)/totals/test-ci
 
 # Each stage's record of the commands that its last run has carried out.
 RAN := $(CARGO_TARGET_DIR)/totals/commands
@@ -98,7 +99,7 @@ STAGES_WITH_COMMANDS := interfaces clients-shared clients-alone clients-system f
 	console monitoring-scrape packaging minio vault
 
 commands: $(STAGES_WITH_COMMANDS:%=$(RAN)/%.jsonl) ## Fail unless the full tier has carried out every command of the program; runs the stages that never ran
-	@python3 tests/ran.py $(TESTED) $^
+	@$(PYTHON3) tests/ran.py $(TESTED) $^
 
 $(RAN)/%.jsonl:
 	@$(MAKE) --no-print-directory $*

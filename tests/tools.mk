@@ -4,6 +4,9 @@ QUICK_PACKAGES := git openssl python3-venv softhsm2
 TEST_PACKAGES := awscli jq openssh-client restic s3cmd shellcheck xz-utils zstd
 SYSTEM_PACKAGES := fuse3 s3fs skopeo sqlite3 strace
 
+# The tests are written for Python 3.11. Where a system has it beside an older or a newer `python3`, it is preferred.
+PYTHON3 = $(shell python3.11 -c '' 2>/dev/null && echo python3.11 || echo python3)
+
 # One virtual environment for each content of the two lists: a changed pin makes a new one.
 VENV := $(CARGO_TARGET_DIR)/python-$(shell cat tests/requirements-quick.txt tests/requirements.txt | sha256sum | cut -c1-12)
 PYTHON := $(VENV)/bin/python
@@ -19,7 +22,7 @@ test-packages:
 
 $(VENV)/quick: | quick-packages
 	@echo "Installing pytest, boto3, the AWS CLI and DuckDB into $(VENV)"
-	@python3 -m venv --clear $(VENV)
+	@$(PYTHON3) -m venv --clear $(VENV)
 	@$(PIP_INSTALL) --requirement tests/requirements-quick.txt
 	@touch $@
 
