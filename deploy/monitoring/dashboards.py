@@ -135,7 +135,7 @@ S3 = {
         graph("Bytes", "bytes", value("bucket_bytes", "bucket")),
         graph("Objects", "short", value("bucket_objects", "bucket")),
         graph("Quotas used", "percentunit", value("quota_used_ratio", "account, bucket")),
-        graph("Requests that wait for their account's rates", "short", rate("s3_throttled_seconds_total", "instance")),
+        graph("Requests that wait for rate limits or a busy gateway", "short", rate("s3_throttled_seconds_total", "instance")),
         graph("Access keys that end within 14 days", "short", value("access_keys_ending", "instance")),
     ],
     "Audit trail": [

@@ -104,7 +104,7 @@ groups:
         keep_firing_for: 1m
         labels: { severity: warning, code: N201 }
         annotations:
-          summary: "{{ $labels.instance }} is down: the cluster bears fewer further failures"
+          summary: "{{ $labels.instance }} is down: the cluster tolerates fewer further failures"
           runbook_url: docs/operations/runbooks.md#plinthnodedown
 
       - alert: PlinthDiskFailed
@@ -122,7 +122,7 @@ groups:
         keep_firing_for: 1m
         labels: { severity: warning, cause: missing, code: D201 }
         annotations:
-          summary: "Disks are missing or given up: objects have less redundancy until they are rebuilt"
+          summary: "Disks are missing or declared lost: objects have less redundancy until they are rebuilt"
           runbook_url: docs/operations/runbooks.md#plinthdiskfailed
 
       # Not the two `plinth_pool_*` gauges: one counts parity and the other does not.
