@@ -32,9 +32,9 @@ pub enum LayoutError {
     /// The code asked for is none.
     #[error("{0} is not a code that this version knows")]
     Code(Code),
-    /// The code bears fewer losses than the present one.
+    /// The code tolerates fewer losses than the current one.
     #[error(
-        "code {to} bears {} lost fragments, the present {from} bears {}: to allow it for new objects, \
+        "code {to} tolerates {} lost fragments, the current {from} tolerates {}: to allow it for new objects, \
          add --less-redundancy", to.m, from.m
     )]
     LessRedundancy {
@@ -57,6 +57,18 @@ pub enum LayoutError {
         left_out: Vec<String>,
         /// The command that would be carried out.
         remedy: String,
+    },
+    /// The code shares failure domains, and does not fit the disks that are not left out.
+    #[error(
+        "code {code} does not fit the disks that are left{}: bring those back, or add machines in their place. The \
+         current layout stays, and plinth status says whether it takes writes",
+        without(left_out)
+    )]
+    Disks {
+        /// The code.
+        code: Code,
+        /// Disks that were left out.
+        left_out: Vec<String>,
     },
     /// The plan would be too large.
     #[error("{0} placement groups are too many")]
@@ -197,14 +209,20 @@ fn refusal(
     seats: &Seats<'_>,
     error: PlacementError,
 ) -> LayoutError {
+    let left_out = Vec::from_iter(seats.left_out.iter().map(|(disk, _)| disk.name.clone()));
     match error {
         PlacementError::Groups(groups) => LayoutError::Groups(groups),
+        // A code that follows the few domains that are left would have far less parity than narrow stripes have.
+        PlacementError::Domains { code, .. }
+            if code == map.code && !left_out.is_empty() && racks::are_shared(map) && has_few_domains(map, code) =>
+        {
+            LayoutError::Disks { code, left_out }
+        }
         PlacementError::Domains { code, domains } => {
             let other = Code::for_domains(domains);
             let skip = if request.skip_down { " --skip-down" } else { "" };
             let less = if other.m < map.code.m { " --less-redundancy" } else { "" };
             let remedy = format!("plinth layout plan{}{skip} --code {other}{less}", map.pools().option(pool));
-            let left_out = seats.left_out.iter().map(|(disk, _)| disk.name.clone()).collect();
             LayoutError::Domains { code, domains, left_out, remedy }
         }
     }
@@ -297,6 +315,19 @@ mod tests {
         let less = LayoutRequest { code: Some(Code::new(1, 1)), ..skip };
         assert!(matches!(arrange(&map, PoolId::DEFAULT, &less), Err(LayoutError::LessRedundancy { .. })));
         assert!(told(&map, &LayoutRequest { less_redundancy: true, ..less }).0);
+    }
+
+    #[test]
+    fn a_rack_that_is_down_is_no_reason_to_advise_a_weaker_code() {
+        let mut map = founded(9, 1, Code::new(5, 4));
+        for (index, node) in map.nodes.iter_mut().enumerate() {
+            node.domain = format!("rack{}", index % 3);
+            node.address = format!("10.0.0.{index}:9021");
+            node.state = if index % 3 == 0 { State::Down } else { State::Up };
+        }
+        let skip = LayoutRequest { skip_down: true, ..by_default() };
+        let text = arrange(&map, PoolId::DEFAULT, &skip).unwrap_err().to_string();
+        assert!(text.starts_with("code 5+4 does not fit the disks that are left without s1/d0"), "{text}");
     }
 
     #[test]
