@@ -30,7 +30,7 @@ def test_the_page_filters_an_accounts_records(cluster, console, tab):
     tab.go("/audit?account=nobody")
     assert "PutObject" not in tab.text
     tab.go("/audit?since=last+week")
-    assert "wanted a time" in tab.text
+    assert "expected a time" in tab.text
 
 
 def test_a_sign_in_is_recorded_although_the_cluster_is_down_and_the_console_dies(cluster, console):

@@ -70,7 +70,7 @@ class TestInit:
         needs_address(MACHINES[0], "it stands for a machine")
         answers = ["shop", "10.0.0", " ".join(MACHINES), "0", "", "https://s3.shop.test", "s3.shop.test", str(shell.home), "asked"]
         asked = shell.run("init", typed="\n".join(answers) + "\n")
-        assert all(why in asked.stderr for why in ("wanted addresses", "wanted 1 to", "leave out scheme", "that exists")), asked.stderr
+        assert all(why in asked.stderr for why in ("expected addresses", "expected 1 to", "leave out scheme", "that exists")), asked.stderr
         assert re.search(f"{MACHINES[1]} +g2 m2 s2 +/srv/plinth/s2/d0\n", asked.stdout), asked.stdout
         assert tomllib.loads((shell.home / "asked/s2/plinth.toml").read_text())["storage"]["disks"] == ["/srv/plinth/s2/d0"]
         # The same answers as a file, with ports and disks that a test may use.

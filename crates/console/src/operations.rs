@@ -250,12 +250,12 @@ const fn of_agency(work: AgencyWork) -> Work {
 
 fn outcome(text: &str) -> Result<String, &'static str> {
     let is_known = ["done", "begun", "denied", "failed", "unknown"].contains(&text);
-    if is_known { Ok(text.into()) } else { Err("wanted done, begun, denied, failed or unknown") }
+    if is_known { Ok(text.into()) } else { Err("expected done, begun, denied, failed or unknown") }
 }
 
 fn record_count(text: &str) -> Result<u32, String> {
     let count = text.parse::<u32>().ok().filter(|count| (1..=SCANNED_RECORDS_MAX).contains(count));
-    count.ok_or_else(|| format!("wanted 1 to {SCANNED_RECORDS_MAX}"))
+    count.ok_or_else(|| format!("expected 1 to {SCANNED_RECORDS_MAX}"))
 }
 
 /// All of them. One with the parameter `confirm` destroys something.

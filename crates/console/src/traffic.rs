@@ -39,7 +39,7 @@ impl Period {
 
     /// Returns the period of a name.
     pub fn named(name: &str) -> Result<Period, &'static str> {
-        KEPT.into_iter().chain([Period::MINUTES]).find(|it| it.name == name).ok_or("wanted 5m, 1h, 24h or 7d")
+        KEPT.into_iter().chain([Period::MINUTES]).find(|it| it.name == name).ok_or("expected 5m, 1h, 24h or 7d")
     }
 
     fn begins_ms(self, now_ms: u64) -> u64 {

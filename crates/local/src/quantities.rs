@@ -15,7 +15,7 @@ const SIZE_DIGITS_MAX: usize = 20;
 pub fn size(text: &str) -> Result<u64, String> {
     let text = unsigned(text)?;
     let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
-    let (number, wanted) = (number.trim_end(), || "wanted a size such as 500MB, 10GiB or 1.5TB".to_owned());
+    let (number, wanted) = (number.trim_end(), || "expected a size such as 500MB, 10GiB or 1.5TB".to_owned());
     let digits = number.bytes().filter(u8::is_ascii_digit).count();
     let prefix = unit.chars().next().unwrap_or_default().to_ascii_uppercase();
     let base = if unit.contains(['i', 'I']) { "i" } else { "" };
@@ -57,12 +57,12 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     match humantime::parse_duration(&text.to_lowercase()) {
         // Commands and settings count in seconds, and would drop the rest.
         Ok(span) if span.subsec_nanos() == 0 => Ok(span),
-        Ok(_) => Err("wanted whole seconds".into()),
+        Ok(_) => Err("expected whole seconds".into()),
         Err(humantime::DurationError::NumberOverflow) => Err("the time is too long, or not whole seconds".into()),
         Err(humantime::DurationError::UnknownUnit { unit, value, .. }) if unit.is_empty() => {
             Err(format!("{value} needs a unit: {value}s, {value}m, {value}h or {value}d"))
         }
-        Err(_) => Err("wanted a time such as 90s, 30m, 1d12h or 2 weeks".into()),
+        Err(_) => Err("expected a time such as 90s, 30m, 1d12h or 2 weeks".into()),
     }
 }
 
@@ -110,7 +110,7 @@ pub fn deadline(text: &str, now_ms: u64) -> Result<u64, String> {
 /// A date alone is the start of that day in UTC.
 pub fn moment(text: &str, now_ms: u64) -> Result<u64, String> {
     const WANTED: &str =
-        "wanted a time such as 2031-05-04, 2031-05-04T09:30:00Z, \"2031-05-04 16:30 +0700\" or \"5m ago\"";
+        "expected a time such as 2031-05-04, 2031-05-04T09:30:00Z, \"2031-05-04 16:30 +0700\" or \"5m ago\"";
     let text = text.trim();
     let early = || "the time is before 1970".to_owned();
     if let Some(span) = text.strip_suffix("ago").or(text.strip_suffix("AGO")).or(duration(text).is_ok().then_some(text))
@@ -133,7 +133,7 @@ pub fn moment(text: &str, now_ms: u64) -> Result<u64, String> {
             let seconds = if clock.matches(':').count() == 1 { ":00" } else { "" };
             let Some(offset) = offset(zone) else {
                 return Err(format!(
-                    "wanted the zone as an offset: \"{date} {clock} UTC\", or for example \"{date} {clock} +07:00\""
+                    "expected the zone as an offset: \"{date} {clock} UTC\", or for example \"{date} {clock} +07:00\""
                 ));
             };
             let whole = format!("{date}T{clock}{seconds}{offset}");
@@ -205,7 +205,7 @@ impl Unit {
         let count = amount / factor;
         match amount % factor {
             0 => Ok(count),
-            _ => Err(format!("wanted whole {name}, and {text} is between {count} and {}", count + 1)),
+            _ => Err(format!("expected whole {name}, and {text} is between {count} and {}", count + 1)),
         }
     }
 
@@ -216,7 +216,7 @@ impl Unit {
     ) -> impl Fn(&str) -> Result<T, String> + Clone + Send + Sync + 'static {
         move |text| {
             let count = Some(self.read(text)?).filter(|count| range.contains(count));
-            let wanted = || format!("wanted {} to {} {}", range.start(), range.end(), self.name_and_factor().0);
+            let wanted = || format!("expected {} to {} {}", range.start(), range.end(), self.name_and_factor().0);
             count.and_then(|count| count.try_into().ok()).ok_or_else(wanted)
         }
     }

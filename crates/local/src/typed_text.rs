@@ -76,14 +76,15 @@ pub fn lookalike(text: &str, line: usize) -> Option<String> {
 pub fn hexadecimal<const N: usize>(text: &str) -> Result<Zeroizing<[u8; N]>, String> {
     let (mut key, mut count) = (Zeroizing::new([0; N]), 0);
     for letter in text.chars().filter(|letter| !letter.is_whitespace() && !"-:".contains(*letter)) {
-        let wrong = || format!("wanted {} hexadecimal digits, and number {} is not 0 to 9 or a to f", 2 * N, count + 1);
+        let wrong =
+            || format!("expected {} hexadecimal digits, and number {} is not 0 to 9 or a to f", 2 * N, count + 1);
         let digit = letter.to_digit(16).ok_or_else(wrong)?;
         if let Some(byte) = key.get_mut(count / 2) {
             *byte = *byte << 4 | digit as u8;
         }
         count += 1;
     }
-    if count == 2 * N { Ok(key) } else { Err(format!("wanted {} hexadecimal digits, and there are {count}", 2 * N)) }
+    if count == 2 * N { Ok(key) } else { Err(format!("expected {} hexadecimal digits, and there are {count}", 2 * N)) }
 }
 
 #[cfg(test)]

@@ -111,7 +111,10 @@ pub struct SourceArgs {
 }
 
 fn role(text: &str) -> Result<Role, &'static str> {
-    Role::ALL.into_iter().find(|role| role.name() == text).ok_or("wanted technical, operator, administrator or agency")
+    Role::ALL
+        .into_iter()
+        .find(|role| role.name() == text)
+        .ok_or("expected technical, operator, administrator or agency")
 }
 
 fn failed(text: String) -> Error {

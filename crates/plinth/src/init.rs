@@ -177,7 +177,7 @@ pub struct ClusterArgs {
 /// Reads a certificate's lifetime.
 pub fn parse_lifetime(text: &str) -> Result<Duration, String> {
     let lifetime = Some(duration(text)?).filter(|lifetime| CERTIFICATE_LIFETIMES.contains(&lifetime.as_secs()));
-    lifetime.ok_or_else(|| "wanted a time from 10s to 400d".into())
+    lifetime.ok_or_else(|| "expected a time from 10s to 400d".into())
 }
 
 /// Reads an address, or asks the system for those of a host name.

@@ -171,7 +171,7 @@ fn rack_warning(admitted: &JoinReply) -> Option<String> {
 fn parse_address(text: &str) -> Result<String, String> {
     match is_address(text) {
         true => Ok(text.to_owned()),
-        false => Err("HOST:PORT is wanted".to_owned()),
+        false => Err("expected HOST:PORT".to_owned()),
     }
 }
 

@@ -182,7 +182,7 @@ impl std::str::FromStr for DeviceClass {
     type Err = &'static str;
 
     fn from_str(name: &str) -> Result<Self, Self::Err> {
-        DeviceClass::ALL.iter().copied().find(|class| class.name() == name).ok_or("wanted hdd or nvme")
+        DeviceClass::ALL.iter().copied().find(|class| class.name() == name).ok_or("expected hdd or nvme")
     }
 }
 

@@ -157,7 +157,7 @@ pub struct Limit(pub Option<u64>);
 
 /// Reads a number, or `none`.
 pub fn count(text: &str) -> Result<Limit, String> {
-    (text != "none").then(|| text.parse()).transpose().map(Limit).map_err(|_| "wanted none, or a number".into())
+    (text != "none").then(|| text.parse()).transpose().map(Limit).map_err(|_| "expected none, or a number".into())
 }
 
 /// Reads a number of bytes, or `none`.
@@ -180,7 +180,7 @@ fn limit(text: &str, read: fn(&str) -> Result<u64, String>) -> Result<Limit, Str
 }
 
 fn at_least(limit: Limit, min: u64) -> Result<Limit, String> {
-    if limit.0.is_none_or(|value| value >= min) { Ok(limit) } else { Err(format!("wanted none, or at least {min}")) }
+    if limit.0.is_none_or(|value| value >= min) { Ok(limit) } else { Err(format!("expected none, or at least {min}")) }
 }
 
 /// The request of `plinth bucket create`.

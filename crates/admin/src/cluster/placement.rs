@@ -46,7 +46,7 @@ pub(crate) async fn show(operator: &Operator, target: &str, limit: u32) -> Resul
 }
 
 fn of_group(look: &Look, number: &str) -> Result<Placed, Error> {
-    let usage = |_| Error::new(ErrorCode::Invalid, "wanted BUCKET/KEY, or the number of a placement group");
+    let usage = |_| Error::new(ErrorCode::Invalid, "expected BUCKET/KEY, or the number of a placement group");
     let id = PgId(number.trim_start_matches("pg").parse().map_err(usage)?);
     let absent = || Error::new(ErrorCode::NotFound, format!("there is no placement group {number}"));
     let pg = look.map.pg(id).ok_or_else(absent)?;

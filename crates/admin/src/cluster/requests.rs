@@ -233,12 +233,12 @@ pub struct ReturnDisk {
 /// Reads how long a cordon or a denial lasts.
 pub fn restriction_time(text: &str) -> Result<Duration, String> {
     let allowed = Duration::from_secs(1)..=Duration::from_millis(plinth_protocol::meta::RESTRICTION_MS_MAX);
-    Some(duration(text)?).filter(|time| allowed.contains(time)).ok_or_else(|| "wanted a time from 1s to 30d".into())
+    Some(duration(text)?).filter(|time| allowed.contains(time)).ok_or_else(|| "expected a time from 1s to 30d".into())
 }
 
 fn scrub_part(text: &str) -> Result<ScrubPart, &'static str> {
     let part = ScrubPart::ALL.iter().find(|part| part.name() == text);
-    part.copied().ok_or("wanted fragment, index, superblock, database or log")
+    part.copied().ok_or("expected fragment, index, superblock, database or log")
 }
 
 /// What is to be emptied.
@@ -358,17 +358,18 @@ pub struct PlanLayout {
 
 /// Reads the name of a pool.
 pub fn pool_name(text: &str) -> Result<String, String> {
-    let wanted = || format!("wanted up to {POOL_NAME_BYTES_MAX} lower-case letters, digits and dashes, a letter first");
+    let wanted =
+        || format!("expected up to {POOL_NAME_BYTES_MAX} lower-case letters, digits and dashes, a letter first");
     is_pool_name(text).then(|| text.into()).ok_or_else(wanted)
 }
 
 fn fragment_size(text: &str) -> Result<u32, String> {
     let bytes = Some(size(text)?).filter(|bytes| (2 * FRAME_BYTES as u64..=FRAGMENT_BYTES_MAX as u64).contains(bytes));
-    bytes.map(|bytes| bytes as u32).ok_or_else(|| "wanted a size from 128KiB to 4MiB".into())
+    bytes.map(|bytes| bytes as u32).ok_or_else(|| "expected a size from 128KiB to 4MiB".into())
 }
 
 fn split_size(text: &str) -> Result<u32, String> {
-    u32::try_from(size(text)?).map_err(|_| "wanted a size up to that of a fragment".into())
+    u32::try_from(size(text)?).map_err(|_| "expected a size up to that of a fragment".into())
 }
 
 /// The request of `plinth shard list`.
@@ -416,13 +417,13 @@ pub struct MoveShard {
 
 fn set_number(text: &str) -> Result<u32, String> {
     let number = text.parse().ok().filter(|number| (FIRST_SET..=SETS_MAX).contains(number));
-    number.ok_or_else(|| format!("wanted the number of a set, from {FIRST_SET} to {SETS_MAX}"))
+    number.ok_or_else(|| format!("expected the number of a set, from {FIRST_SET} to {SETS_MAX}"))
 }
 
 /// Reads a shard's name, or its number alone.
 fn shard_number(text: &str) -> Result<u64, String> {
     let number = text.strip_prefix('g').unwrap_or(text).parse();
-    number.map_err(|_| "wanted a shard as plinth shard list names it, such as g1".into())
+    number.map_err(|_| "expected a shard as plinth shard list names it, such as g1".into())
 }
 
 /// The request of `plinth pool list`.

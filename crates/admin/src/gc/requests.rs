@@ -44,7 +44,7 @@ pub struct RestoreCondemned {
 /// Reads a stripe's id as `plinth gc condemned` shows it.
 fn stripe_id(text: &str) -> Result<StripeId, String> {
     let id = u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32 && !text.starts_with('+'));
-    id.map(StripeId).ok_or_else(|| "wanted a stripe's 32 digits, as `plinth gc condemned` shows them".into())
+    id.map(StripeId).ok_or_else(|| "expected a stripe's 32 digits, as `plinth gc condemned` shows them".into())
 }
 
 #[cfg(test)]

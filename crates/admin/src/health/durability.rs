@@ -81,7 +81,7 @@ pub struct Durability {
 pub enum DurabilityError {
     /// No such disk was ever sold.
     #[error(
-        "disks don't fail {0} times a year: wanted {min} to {max}",
+        "disks don't fail {0} times a year: expected {min} to {max}",
         min = FAILURES_PER_YEAR_MIN,
         max = FAILURES_PER_YEAR_MAX
     )]

@@ -56,10 +56,10 @@ impl FromStr for FailureRate {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let percent: f64 = text.parse().map_err(|_| "wanted a number of percent, such as 1.6")?;
+        let percent: f64 = text.parse().map_err(|_| "expected a number of percent, such as 1.6")?;
         let hundredths = (percent * 100.0).round();
         if !(1.0..=f64::from(FAILURE_RATE_MAX)).contains(&hundredths) {
-            return Err("wanted 0.01 to 100 percent");
+            return Err("expected 0.01 to 100 percent");
         }
         Ok(FailureRate(hundredths as u16))
     }
@@ -67,7 +67,7 @@ impl FromStr for FailureRate {
 
 /// Reads a number of bytes a second that is not zero.
 pub fn bytes_a_second(text: &str) -> Result<u64, String> {
-    Some(rate(text)?).filter(|bytes| *bytes > 0).ok_or_else(|| "wanted more than 0 bytes a second".into())
+    Some(rate(text)?).filter(|bytes| *bytes > 0).ok_or_else(|| "expected more than 0 bytes a second".into())
 }
 
 #[cfg(test)]

@@ -21,8 +21,8 @@ const ID_NAMES: [&str; 3] = ["awsaccesskeyid", "accesskeyid", "accesskey"];
 const SECRET_NAMES: [&str; 3] = ["awssecretaccesskey", "secretaccesskey", "secretkey"];
 const TOKEN_NAMES: [&str; 2] = ["awssessiontoken", "sessiontoken"];
 
-const FORMS: &str = "wanted one key: its id and its secret on two lines, JSON with accessKey and secretKey, or lines that set \
-                     aws_access_key_id and aws_secret_access_key";
+const FORMS: &str = "expected one key: its id and its secret on two lines, JSON with accessKey and secretKey, or \
+                     lines that set aws_access_key_id and aws_secret_access_key";
 
 type Secret = Zeroizing<String>;
 
@@ -131,9 +131,9 @@ mod tests {
     fn a_refusal_names_its_cause_and_never_the_secret() {
         let pair = "aws_access_key_id=ann\naws_secret_access_key=canary-canary\n";
         for (text, cause) in [
-            (String::new(), "wanted one key"),
-            ("canary-canary".into(), "wanted one key"),
-            (pair.repeat(2), "wanted one key"),
+            (String::new(), "expected one key"),
+            ("canary-canary".into(), "expected one key"),
+            (pair.repeat(2), "expected one key"),
             (pair.replace("y-c", "y # c"), "blank"),
             (format!("{pair}aws_session_token=canary"), "session token"),
             ("{\"accessKey\": \"ann\",\n\"secretKey\": canary}".into(), "line 2"),

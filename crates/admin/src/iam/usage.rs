@@ -38,7 +38,7 @@ impl std::str::FromStr for Detail {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        ValueEnum::from_str(text, true).map_err(|_| "wanted account, bucket, day or hour")
+        ValueEnum::from_str(text, true).map_err(|_| "expected account, bucket, day or hour")
     }
 }
 

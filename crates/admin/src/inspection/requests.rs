@@ -42,7 +42,7 @@ pub struct ShowTop {
 fn window(text: &str) -> Result<Duration, String> {
     Some(duration(text)?)
         .filter(|time| (1..=3_600).contains(&time.as_secs()))
-        .ok_or_else(|| "wanted a time from 1s to 1h".into())
+        .ok_or_else(|| "expected a time from 1s to 1h".into())
 }
 
 /// The request of `plinth slow list`.

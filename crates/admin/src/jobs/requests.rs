@@ -118,7 +118,7 @@ impl FromStr for JobName {
         }
         let kinds: Vec<&str> = JobKind::ALL.iter().map(|kind| kind.name()).collect();
         let id = text.strip_prefix('j').unwrap_or(text).parse().map(|id| JobName::Id(JobId(id)));
-        id.map_err(|_| format!("wanted {} or an id such as j100", kinds.join(", ")))
+        id.map_err(|_| format!("expected {} or an id such as j100", kinds.join(", ")))
     }
 }
 

@@ -223,5 +223,5 @@ pub struct ShredArgs {
 }
 
 fn shred_id(text: &str) -> Result<JobId, &'static str> {
-    text.strip_prefix('j').unwrap_or(text).parse().map(JobId).map_err(|_| "wanted an id such as j104")
+    text.strip_prefix('j').unwrap_or(text).parse().map(JobId).map_err(|_| "expected an id such as j104")
 }

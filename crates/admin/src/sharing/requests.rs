@@ -10,7 +10,7 @@ use plinth_protocol::text::is_deceptive;
 pub fn line(text: &str) -> Result<String, String> {
     match text.len() <= SHARING_TEXT_BYTES_MAX && !text.contains(is_deceptive) {
         true => Ok(text.into()),
-        false => Err(format!("wanted one line of plain text, of at most {SHARING_TEXT_BYTES_MAX} bytes")),
+        false => Err(format!("expected one line of plain text, of at most {SHARING_TEXT_BYTES_MAX} bytes")),
     }
 }
 
@@ -24,7 +24,7 @@ pub fn class(text: &str) -> Result<DataClass, &'static str> {
     let name = text.trim().to_lowercase();
     DataClass::ALL.iter().copied().find(|class| class.name() == name).ok_or(match name.contains("secret") {
         true => "state secrets need state cryptography, and must not be stored in Plinth",
-        false => "wanted public, internal, important or core",
+        false => "expected public, internal, important or core",
     })
 }
 
@@ -33,7 +33,7 @@ pub fn yes_or_no(text: &str) -> Result<bool, &'static str> {
     match &*text.trim().to_lowercase() {
         "yes" | "true" => Ok(true),
         "no" | "false" => Ok(false),
-        _ => Err("wanted yes or no"),
+        _ => Err("expected yes or no"),
     }
 }
 
@@ -46,13 +46,13 @@ fn url(text: &str) -> Result<String, String> {
     if is_web_url(text.trim()) {
         line(text.trim())
     } else {
-        Err("wanted a URL that begins with https:// or http://".into())
+        Err("expected a URL that begins with https:// or http://".into())
     }
 }
 
 fn endpoint(text: &str) -> Result<String, String> {
     if text.contains(['?', '#', '@']) {
-        Err("wanted a URL without ?, # and @".into())
+        Err("expected a URL without ?, # and @".into())
     } else {
         url(text.trim().trim_end_matches('/'))
     }

@@ -29,7 +29,7 @@ fn end_of(text: &str, now_ms: u64) -> Result<u64, Error> {
             Err(invalid(format!("until: a share lasts at most {YEARS_MAX} years")))
         }
         read => {
-            read.map_err(|_| invalid("until: wanted a day such as 2031-06-30, \"2031-06-30 17:00 +07:00\", or 90d"))
+            read.map_err(|_| invalid("until: expected a day such as 2031-06-30, \"2031-06-30 17:00 +07:00\", or 90d"))
         }
     }
 }

@@ -39,7 +39,7 @@ fn a_size_with_two_readings_is_refused_with_both() {
             (&["1,5GB", "1,500GB", "1 5GB"], "as 1.5, and thousands as 1500"),
             (&["1.5", "1.000"], "needs a unit"),
             (&["16EiB", "18446744073709551616", "184467440737095516159"], "too large"),
-            (&["", "GB", "-1", "1e3", "10i", "10GBB", "1GB1", "1.2.3GB", "100Mbit", "5é"], "wanted a size"),
+            (&["", "GB", "-1", "1e3", "10i", "10GBB", "1GB1", "1.2.3GB", "100Mbit", "5é"], "expected a size"),
         ],
     );
 }
@@ -63,7 +63,7 @@ fn durations_have_words_sums_and_fractions() {
             (&["500ms", "1.5s"], "whole seconds"),
             (&["1,5h", "1 5m"], "as 1.5"),
             (&["999999999999999999d"], "too long"),
-            (&["", "h", "-1h", "1hh", "1:30", "é"], "wanted a time"),
+            (&["", "h", "-1h", "1hh", "1:30", "é"], "expected a time"),
         ],
     );
 }
@@ -98,7 +98,7 @@ fn times_need_a_zone_but_no_seconds() {
             (&["2026-02-30 12:00Z"], "day"),
             (&["1969-12-31T23:59:59Z", "100 years ago"], "before 1970"),
             (&["5M ago"], "months"),
-            (&["", "01/03/2026 12:00 UTC", "2026-02-30", "@1772366400000"], "wanted a time"),
+            (&["", "01/03/2026 12:00 UTC", "2026-02-30", "@1772366400000"], "expected a time"),
         ],
     );
 }

@@ -113,9 +113,10 @@ fn check_set(map: &ClusterMap, record: &NodeRecord, set: u32) -> Result<(), Fail
         _ if !(FIRST_SET..=SETS_MAX).contains(&set) => {
             (FailureKind::Invalid, format!("sets are numbered up to {SETS_MAX}"))
         }
-        _ if set != FIRST_SET && !map.has(Feature::Sets) => {
-            (FailureKind::Conflict, "the cluster keeps to an older version: run plinth upgrade finalize first".into())
-        }
+        _ if set != FIRST_SET && !map.has(Feature::Sets) => (
+            FailureKind::Conflict,
+            "the cluster is still at an older version: run plinth upgrade finalize first".into(),
+        ),
         Some(own) if own != set => {
             (FailureKind::Conflict, format!("{0} belongs to set {own}: plinth raft remove {0} first", record.name))
         }

@@ -64,7 +64,7 @@ fn period(text: &str) -> Result<Duration, String> {
     let year = Duration::from_secs(366 * 24 * 3600);
     Some(duration(text)?)
         .filter(|span| !span.is_zero() && *span <= year)
-        .ok_or_else(|| "wanted a time from 1s to 366d".into())
+        .ok_or_else(|| "expected a time from 1s to 366d".into())
 }
 
 fn pull_error(error: PullError) -> Error {

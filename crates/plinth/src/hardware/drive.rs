@@ -37,7 +37,7 @@ pub struct DriveArgs {
 }
 
 fn file_size(text: &str) -> Result<u64, String> {
-    Some(quantities::size(text)?).filter(|bytes| *bytes >= 16 << 20).ok_or_else(|| "wanted at least 16MiB".into())
+    Some(quantities::size(text)?).filter(|bytes| *bytes >= 16 << 20).ok_or_else(|| "expected at least 16MiB".into())
 }
 
 /// Refuses what is no folder on a drive, what a node owns, and a file that would take over half of the free space.

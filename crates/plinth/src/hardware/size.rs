@@ -86,7 +86,7 @@ pub struct SizeArgs {
 
 fn size(text: &str) -> Result<u64, String> {
     let bytes = Some(quantities::size(text)?).filter(|bytes| (1 << 10..=1 << 50).contains(bytes));
-    bytes.ok_or_else(|| "wanted a size from 1KiB to 1PiB".into())
+    bytes.ok_or_else(|| "expected a size from 1KiB to 1PiB".into())
 }
 
 /// Returns the bytes of a drive that are in use when writes stop.

@@ -6,5 +6,5 @@ use std::time::Duration;
 /// Reads how long one measurement takes.
 pub fn parse(text: &str) -> Result<Duration, String> {
     let allowed = Duration::from_secs(1)..=Duration::from_secs(60);
-    Some(duration(text)?).filter(|time| allowed.contains(time)).ok_or_else(|| "wanted a time from 1s to 60s".into())
+    Some(duration(text)?).filter(|time| allowed.contains(time)).ok_or_else(|| "expected a time from 1s to 60s".into())
 }

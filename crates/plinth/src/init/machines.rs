@@ -160,12 +160,12 @@ pub fn ask(input: &mut dyn BufRead, output: &mut dyn Write) -> Result<Descriptio
             .iter()
             .map(|it| it.parse())
             .collect::<Result<_, _>>()
-            .map_err(|_| "wanted addresses such as 10.0.0.1")?;
+            .map_err(|_| "expected addresses such as 10.0.0.1")?;
         let is_sound = !addresses.is_empty() && BTreeSet::from_iter(&addresses).len() == addresses.len();
-        is_sound.then_some(addresses).ok_or("wanted one address for each machine".into())
+        is_sound.then_some(addresses).ok_or("expected one address for each machine".into())
     })?;
     let disks = dialogue.ask("Drives for data in each machine", "1", |line| {
-        line.parse().ok().filter(|count| (1..=DISKS_MAX).contains(count)).ok_or(format!("wanted 1 to {DISKS_MAX}"))
+        line.parse().ok().filter(|count| (1..=DISKS_MAX).contains(count)).ok_or(format!("expected 1 to {DISKS_MAX}"))
     })?;
     let s3_names = dialogue.ask("Host names under which clients will reach S3, if any", "", |line| {
         https::check_names(&words(line)).map(|()| words(line)).map_err(|error| error.text)

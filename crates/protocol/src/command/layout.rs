@@ -143,7 +143,8 @@ impl std::str::FromStr for PlanName {
             let (id, hash) = text.strip_prefix('p')?.split_once('-').filter(|(_, hash)| hash.len() == 16)?;
             Some(PlanName { id: id.parse().ok()?, hash: u64::from_str_radix(hash, 16).ok()? })
         };
-        read().ok_or("wanted a plan's number and hash as plinth layout plan prints them, such as p42-9b1f03c2a7d45e68")
+        read()
+            .ok_or("expected a plan's number and hash as plinth layout plan prints them, such as p42-9b1f03c2a7d45e68")
     }
 }
 

@@ -71,7 +71,7 @@ impl Prober<'_> {
         let line = files::read_secret_line(file).map_err(|error| file_error(file, error))?;
         let wrong = |text: String| Error::new(ErrorCode::CommandLine, text);
         let (id, secret) =
-            line.split_once(':').ok_or_else(|| wrong(format!("{}: wanted ACCESS_KEY:SECRET", file.display())))?;
+            line.split_once(':').ok_or_else(|| wrong(format!("{}: expected ACCESS_KEY:SECRET", file.display())))?;
         let settings = Settings::new(self.url, id, if spoils_secret { "a-wrong-secret" } else { secret });
         let (settings, now_ms, began) = (
             Settings { ca_pem: self.authority.clone(), stall: PROBE_TIME_MAX, ..settings },

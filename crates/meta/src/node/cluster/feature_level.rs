@@ -57,7 +57,7 @@ impl Inner {
             if self.level() == 0 {
                 return Err(Failure::new(FailureKind::Unavailable, "this voter does not know the feature level yet"));
             }
-            let text = "the cluster keeps to an older version: upgrade all nodes, then run plinth upgrade finalize";
+            let text = "the cluster is still at an older version: upgrade all nodes, then run plinth upgrade finalize";
             return Err(Failure::new(FailureKind::Conflict, text));
         }
         let is_older = level < Feature::IssueTimes.level() && mutation.issued.is_some();
