@@ -117,10 +117,7 @@ pub(super) async fn plan(
     progress: Arc<Progress>,
 ) -> Result<Restore> {
     if !target.map().has(Feature::Backups) {
-        return Err(failed(
-            FailureKind::Conflict,
-            "the target is still at an older version: see plinth upgrade status",
-        ));
+        return Err(failed(FailureKind::Conflict, "the target is at an older version: see plinth upgrade status"));
     }
     let backups = match request.backup {
         Some(id) => vec![repository.backup(id).await?],
