@@ -82,7 +82,7 @@ pub fn run(code: Option<&str>) -> Result<Report<Either<CodeList, Code>>, Error> 
     };
     let unknown = || Error::new(ErrorCode::NotFound, format!("there is no code {code}; plinth explain lists them all"));
     let Entry { title, meaning, action, see } = all.remove(&code).ok_or_else(unknown)?;
-    let packaged = |page: &str| page.replace("docs/operations", "/usr/share/doc/plinth");
+    let packaged = |page: &str| format!("/usr/share/doc/plinth/{page}");
     let more = see.as_ref().map(|page| format!("\nSee {page}, or with the package {}\n", packaged(page)));
     let more = more.unwrap_or_default();
     let text = format!("{code}  {title}\n\n{meaning}\n\nWhat to do:\n{action}\n{}{more}", exits_text(&code));
