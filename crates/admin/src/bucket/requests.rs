@@ -39,14 +39,14 @@ pub struct DeleteSnapshot {
 /// A new clone.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct CloneSnapshot {
-    /// The snapshot whose objects it begins with.
+    /// The snapshot whose objects the clone starts with.
     pub snapshot: String,
     /// The name of the new bucket.
     pub name: String,
     /// Follow the job until the clone can be used.
     #[arg(long)]
     pub wait: bool,
-    /// Why: `job list` shows it.
+    /// The reason, which `job list` shows.
     #[arg(long, default_value = "", value_parser = reason::any)]
     pub reason: String,
 }
@@ -71,7 +71,7 @@ pub struct RecoverBucket {
     /// Follow the job until it ends.
     #[arg(long)]
     pub wait: bool,
-    /// Why: `job list` shows it.
+    /// The reason, which `job list` shows.
     #[arg(long, default_value = "", value_parser = reason::any)]
     pub reason: String,
     /// The caller has checked that the Iceberg tables will be whole.
@@ -157,7 +157,7 @@ pub struct Limit(pub Option<u64>);
 
 /// Reads a number, or `none`.
 pub fn count(text: &str) -> Result<Limit, String> {
-    (text != "none").then(|| text.parse()).transpose().map(Limit).map_err(|_| "wanted none, or a number".into())
+    (text != "none").then(|| text.parse()).transpose().map(Limit).map_err(|_| "expected none, or a number".into())
 }
 
 /// Reads a number of bytes, or `none`.
@@ -180,7 +180,7 @@ fn limit(text: &str, read: fn(&str) -> Result<u64, String>) -> Result<Limit, Str
 }
 
 fn at_least(limit: Limit, min: u64) -> Result<Limit, String> {
-    if limit.0.is_none_or(|value| value >= min) { Ok(limit) } else { Err(format!("wanted none, or at least {min}")) }
+    if limit.0.is_none_or(|value| value >= min) { Ok(limit) } else { Err(format!("expected none, or at least {min}")) }
 }
 
 /// The request of `plinth bucket create`.

@@ -94,16 +94,16 @@ pub(crate) async fn replace(
         // A disk that is declared lost already is named again while it has slots: they may be free to move now.
         if disk.state != State::Failed || map.groups_of(disk.disk) > 0 {
             let replaced = replace_one(operator, &look, &disk.name).await;
-            replaced.map_err(|error| after_steps(error, &disk.name, &done, "given up"))?;
+            replaced.map_err(|error| after_steps(error, &disk.name, &done, "declared lost"))?;
         }
         done.push(disk.name.clone());
     }
     let after = operator.look_confirmed().await?;
     let rest = match waits::unreplaced_disks(&after.map).iter().any(|disk| nodes.contains(&disk.node)) {
         true => "Some placement groups have no other disks in their place yet: plinth job show repair says what to add",
-        false => "Other disks have taken their place, and what they held is rebuilt there: plinth job watch repair",
+        false => "Other disks have taken their place, and their data is rebuilt there: plinth job watch repair",
     };
-    let message = format!("{} given up. {rest}", done.join(", "));
+    let message = format!("{} declared lost. {rest}", done.join(", "));
     Ok(several(done, message))
 }
 
@@ -157,7 +157,8 @@ pub(crate) async fn take_back(
         );
     }
     for DiskRecord { name, .. } in failing {
-        message += &format!(". {name} was failing and stays given up; if it is sound: plinth disk return {name}");
+        message +=
+            &format!(". {name} was failing and stays declared lost; if it is healthy: plinth disk return {name}");
     }
     Ok(several(done, message))
 }
@@ -253,7 +254,7 @@ pub(crate) async fn locate(operator: &Operator, name: &str) -> Result<Report<ans
     let disk = find_disk(&look.map, name)?;
     let node = node_of(&look.map, disk)?;
     if node.address.ends_with(":0") {
-        return Err(Error::new(ErrorCode::FixedInDemo, "a demo's disks are no devices"));
+        return Err(Error::new(ErrorCode::FixedInDemo, "a demo's disks are not devices"));
     }
     let AdminReply::Place(place) = operator.ask(node, &AdminRequest::LocateDisk(disk.disk), COMMAND_TIME_MAX).await?
     else {
@@ -439,7 +440,10 @@ pub(crate) async fn add(
         ));
     }
     if !node.roles.contains(&Role::Storage) {
-        return Err(Error::new(ErrorCode::Invalid, format!("{name} keeps no disks: it has not the role storage")));
+        return Err(Error::new(
+            ErrorCode::Invalid,
+            format!("{name} keeps no disks: it does not have the role storage"),
+        ));
     }
     let folder = DiskFolder { path: path.to_string(), create };
     match operator.ask(node, &AdminRequest::AddDiskFolder(folder), COMMAND_TIME_MAX).await? {

@@ -81,7 +81,7 @@ pub struct Durability {
 pub enum DurabilityError {
     /// No such disk was ever sold.
     #[error(
-        "disks don't fail {0} times a year: wanted {min} to {max}",
+        "disks don't fail {0} times a year: expected {min} to {max}",
         min = FAILURES_PER_YEAR_MIN,
         max = FAILURES_PER_YEAR_MAX
     )]
@@ -102,7 +102,7 @@ pub enum DurabilityError {
     },
     /// The chain does not hold, and neither would the data.
     #[error(
-        "what a lost disk held would be missing for {days:.0} days: by then others of the same placement group fail, too"
+        "a lost disk's data would be missing for {days:.0} days: by then others of the same placement group fail, too"
     )]
     Window {
         /// From the loss to the end of the rebuild, on average.

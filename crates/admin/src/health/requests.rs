@@ -11,7 +11,7 @@ use std::time::Duration;
 /// The request of `plinth status`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ShowStatus {
-    /// Exits 8 where the verdict is not OK.
+    /// Exits 8 if the verdict is not OK.
     #[arg(long)]
     pub exit_status: bool,
 }
@@ -22,10 +22,12 @@ pub struct EstimateDurability {
     /// The pool; without it, the default pool.
     #[arg(long)]
     pub pool: Option<String>,
-    /// Disks of 100 that fail in a year: 0.01 to 100. In 2024, 1.57 % of about 300,000 disks at Backblaze did.
+    /// The percentage of disks that fail in a year: 0.01 to 100. Backblaze measured 1.57 % among about 300,000 disks in
+    /// 2024.
     #[arg(long, value_name = "PERCENT", default_value = "1.6")]
     pub failure_rate: FailureRate,
-    /// Time until a lost disk is given up, such as 30m or 2h; by default what the cluster waits for a silent disk.
+    /// Time until a failed disk is declared lost, such as 30m or 2h. The default is the time that the cluster waits for
+    /// an unresponsive disk.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub notice: Option<Duration>,
     /// Time until there is a new disk for a lost one. It counts only if the other disks can't take over.
@@ -54,10 +56,10 @@ impl FromStr for FailureRate {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let percent: f64 = text.parse().map_err(|_| "wanted a number of percent, such as 1.6")?;
+        let percent: f64 = text.parse().map_err(|_| "expected a number of percent, such as 1.6")?;
         let hundredths = (percent * 100.0).round();
         if !(1.0..=f64::from(FAILURE_RATE_MAX)).contains(&hundredths) {
-            return Err("wanted 0.01 to 100 percent");
+            return Err("expected 0.01 to 100 percent");
         }
         Ok(FailureRate(hundredths as u16))
     }
@@ -65,7 +67,7 @@ impl FromStr for FailureRate {
 
 /// Reads a number of bytes a second that is not zero.
 pub fn bytes_a_second(text: &str) -> Result<u64, String> {
-    Some(rate(text)?).filter(|bytes| *bytes > 0).ok_or_else(|| "wanted more than 0 bytes a second".into())
+    Some(rate(text)?).filter(|bytes| *bytes > 0).ok_or_else(|| "expected more than 0 bytes a second".into())
 }
 
 #[cfg(test)]

@@ -224,15 +224,15 @@ pub fn judge(found: &mut Findings, node: &str, machine: &Machine) {
         let (left_min, fix) = match &*certificate.purpose {
             "node" => (
                 certificate.life_seconds as i64 / 6,
-                "read why it is not renewed in the node's log; if it has ended: plinth cert reissue",
+                "read why it is not renewed in the node's log; if it has expired: plinth cert reissue",
             ),
             _ => (CERTIFICATE_DAYS_MIN * 86_400, "replace its files; with the cluster's own CA: plinth cert s3"),
         };
         if certificate.left_seconds < left_min {
             let ends = if certificate.left_seconds < 0 {
-                "has ended".into()
+                "has expired".into()
             } else {
-                format!("ends in {} days", certificate.left_seconds / 86_400)
+                format!("expires in {} days", certificate.left_seconds / 86_400)
             };
             found.add(Problem, "certificates", node, format!("the {} certificate {ends}", certificate.purpose), fix);
         }

@@ -9,39 +9,18 @@ use super::target_cluster::{ask, unexpected};
 use crate::replay::{Keys, Replayed, Scratch, choose};
 use crate::repository::{Manifest, Repository};
 use crate::restore_error::{RestoreError, Result, failed};
-use aws_lc_rs::digest::{SHA256, digest};
 use plinth_client::Client;
 use plinth_protocol::audit::AUDIT_BUCKET;
+use plinth_protocol::backup::restored_ids::{derived_id, has_made};
 use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::{ACCOUNT_ROOT, AccountState};
 use plinth_protocol::meta::{BucketsQuery, Query, Reply, RestoreRow};
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::sharing::OPEN_DATA_BUCKET;
-use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, Epoch, FailureKind, GROUP_SYSTEM, HybridTime};
 use plinth_remote::date_text;
 use std::sync::{Arc, OnceLock};
-
-/// Ids that one restore may use for a bucket: an operator may delete what is half done, and an id is used once.
-const BUCKET_IDS_MAX: u8 = 8;
-
-/// Returns 128 bits that only these fields give.
-pub(super) fn derived_id(fields: &[&[u8]]) -> u128 {
-    let fields: Vec<bytes::Bytes> = fields.iter().map(|field| bytes::Bytes::copy_from_slice(field)).collect();
-    u128::from_le_bytes(*digest(&SHA256, &fields.to_wire()).as_ref().first_chunk().expect("SHA-256 has 32 bytes"))
-}
-
-/// Returns the ids under which a restore creates a bucket. They tell its own buckets from those of others when it resumes.
-pub(super) fn bucket_ids(record: &RestoreRow, name: &str) -> Vec<BucketId> {
-    let id = |salt| derived_id(&[&record.id.to_le_bytes(), &record.began.0.to_le_bytes(), name.as_bytes(), &[salt]]);
-    (0..BUCKET_IDS_MAX).map(|salt| BucketId(id(salt) as u64)).collect()
-}
-
-/// Returns whether a restore has created a bucket.
-pub fn has_made(record: &RestoreRow, bucket: &BucketRow) -> bool {
-    bucket_ids(record, &bucket.name).contains(&bucket.bucket)
-}
 
 /// Describes a scope. The cluster shows that to operators, so it has no key. [`RestoreRow`] reads these words.
 fn subject(scope: &Scope) -> String {
@@ -138,7 +117,7 @@ pub(super) async fn plan(
     progress: Arc<Progress>,
 ) -> Result<Restore> {
     if !target.map().has(Feature::Backups) {
-        return Err(failed(FailureKind::Conflict, "the target keeps to an older version: see plinth upgrade status"));
+        return Err(failed(FailureKind::Conflict, "the target is at an older version: see plinth upgrade status"));
     }
     let backups = match request.backup {
         Some(id) => vec![repository.backup(id).await?],
@@ -276,7 +255,7 @@ impl Restore {
                     "the restore of the cluster {source_name} to {} is unfinished. It resumes with the same --at or none",
                     date_text(at.millis())
                 ),
-                None => "a cluster is restored into one that was just founded".into(),
+                None => "a cluster is restored into one that was just created".into(),
             };
             return Err(failed(FailureKind::Conflict, format!("{} is in use: {advice}", map.name)));
         }
@@ -349,7 +328,7 @@ impl Restore {
         Ok(match () {
             () if bucket.rules().is_snapshot() => Some("it is a snapshot, whose objects are versions of its source"),
             () if bucket.name == OPEN_DATA_BUCKET => {
-                Some("it is the catalogue of open data, which must be published anew")
+                Some("it is the catalogue of open data, which must be published again")
             }
             () if self.source.rows.is_incomplete(bucket.bucket)? => Some("it is a clone that was not complete"),
             () => self.source.rows.is_shredded(bucket.bucket)?.then_some("it had been shredded"),
@@ -382,10 +361,10 @@ impl Restore {
             return conflict(format!("the bucket {name} belongs to {} now, not to {owner}: use --as", living.owner));
         }
         if living.rules().is_snapshot() {
-            return conflict(format!("the living bucket {name} is a snapshot: use --as"));
+            return conflict(format!("the existing bucket {name} is a snapshot: use --as"));
         }
         if plan.source.rules().lock.is_some() && living.rules().lock.is_none() {
-            return conflict(format!("the living bucket {name} has no object lock, and the backup's has: use --as"));
+            return conflict(format!("the existing bucket {name} has no object lock, and the backup's has: use --as"));
         }
         plan.is_over = !(self.forecast.resumes && has_made(&self.record, &living));
         if plan.is_over {
@@ -398,12 +377,14 @@ impl Restore {
         }
         if plan.is_over && living.rules().standing().is_standby {
             return conflict(format!(
-                "the living bucket {name} is a standby, and takes only replicas: use --as, or --only-lost"
+                "the existing bucket {name} is a standby, and takes only replicas: use --as, or --only-lost"
             ));
         }
         plan.has_snapshots = plan.is_over && self.has_snapshots(&living).await?;
         if plan.has_snapshots {
-            self.forecast.notes.push(format!("the living bucket {name} has snapshots: only current objects come back"));
+            self.forecast
+                .notes
+                .push(format!("the existing bucket {name} has snapshots: only current objects come back"));
         }
         plan.living = Some(BucketRow::clone(&living));
         Ok(())

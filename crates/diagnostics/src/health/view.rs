@@ -243,7 +243,7 @@ impl StatusView {
             Some(seconds @ ..7_200) => format!("{} min", seconds.div_ceil(60)),
             Some(seconds) => format!("{:.1} h", seconds as f64 / 3_600.0),
         };
-        format!("REDUNDANCY {stripes}\nREPAIR     {degraded} stripes owe fragments   ETA {eta}\n")
+        format!("REDUNDANCY {stripes}\nREPAIR     {degraded} stripes are missing fragments   ETA {eta}\n")
     }
 
     /// Returns the first line and the reasons. A failure domain that is down comes first, and stands for its nodes and disks.

@@ -214,7 +214,7 @@ impl Waits<'_> {
         let expected = map.disks.iter().filter(|disk| used.contains(&disk.disk) && !replacement::is_lost(disk));
         let silent: Vec<&str> = expected.filter(|disk| !self.collected.disk_serves(disk)).map(|it| &*it.name).collect();
         let names = names_text(silent.iter().copied());
-        (!silent.is_empty()).then(|| format!("disks that do not serve, until they do or are given up: {names}"))
+        (!silent.is_empty()).then(|| format!("disks that do not serve, until they do or are declared lost: {names}"))
     }
 
     /// Returns the disks that fragments can't be copied to: silent ones, and missing successors of those that are leaving.
@@ -261,7 +261,7 @@ impl Waits<'_> {
     fn rebalance(&self) -> Vec<String> {
         let Some(obstacle) = plinth_meta::rebalance_obstacle(self.collected.map) else { return Vec::new() };
         if !self.is_relocating() {
-            return vec![format!("a whole cluster: {obstacle}")];
+            return vec![format!("a healthy cluster: {obstacle}")];
         }
         let mut waits = Vec::from_iter(self.resumption(JobKind::Relocation));
         waits.extend(self.relocation());
@@ -274,7 +274,7 @@ impl Waits<'_> {
     /// The operator's program keeps its present step in the cursor.
     fn upgrade(&self, job: &JobRow) -> Vec<String> {
         if job.lease.as_ref().is_none_or(|lease| lease.until.millis() <= self.now_ms) {
-            return vec!["an operator to go on with it: plinth upgrade start".into()];
+            return vec!["an operator to resume it: plinth upgrade start".into()];
         }
         let step = String::from_utf8_lossy(job.cursor.as_deref().unwrap_or_default());
         Vec::from_iter(step.strip_prefix("waits: ").map(|why| format!("the cluster: {why}")))

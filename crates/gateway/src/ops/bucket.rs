@@ -11,6 +11,7 @@ pub(crate) mod web;
 use http::{HeaderValue, Response, StatusCode, header};
 use plinth_iam::directory::account_id;
 use plinth_iam::policy::Action;
+use plinth_protocol::bucket::names::is_bucket_name;
 use plinth_protocol::bucket::{BucketChange, Versioning};
 use plinth_protocol::meta::{BucketsQuery, Outcome};
 use plinth_protocol::object::Tags;
@@ -23,7 +24,6 @@ use crate::bucket::reserved_names;
 use crate::call::Call;
 use crate::error::{Code, S3Error, S3Result};
 use crate::http::dates::Seconds;
-use crate::http::head::is_bucket_name;
 use crate::http::reply::{self, Body};
 use crate::object::tags::{self, BUCKET_TAGS_MAX};
 use crate::request_trace::Stage;
@@ -106,7 +106,7 @@ fn read_document(body: &[u8]) -> S3Result<(Option<String>, Tags)> {
     };
     if let Some(text) = location.filter(|text| !is_region(text)) {
         let shown: String = text.chars().take(LOCATION_CHARACTERS_MAX).collect();
-        return Err(S3Error::argument("LocationConstraint", &shown, "The location is no name of a region."));
+        return Err(S3Error::argument("LocationConstraint", &shown, "The location is not the name of a region."));
     }
     let tags = root.child("Tags")?.map(|parent| tags::from_xml(parent, BUCKET_TAGS_MAX)).transpose()?;
     Ok((location.map(str::to_owned), tags.unwrap_or_default()))

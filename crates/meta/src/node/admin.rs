@@ -101,7 +101,7 @@ fn first_groups(map: &ClusterMap) -> Result<Vec<GroupId>, Failure> {
     let shards = map.shards.iter().filter(|shard| shard.concerns(FIRST_SET));
     if let Some(shard) = shards.clone().find(|shard| shard.moving.is_some()) {
         let (group, set) = (shard.group, shard.set());
-        let text = format!("{group} is moving: wait, or take that back by plinth shard move {group} --to {set}");
+        let text = format!("{group} is moving: wait, or cancel the move with plinth shard move {group} --to {set}");
         return Err(Failure::new(FailureKind::Conflict, format!("{text}. Nothing was changed")));
     }
     Ok(std::iter::once(GROUP_SYSTEM).chain(shards.map(|shard| shard.group)).collect())
@@ -113,9 +113,10 @@ fn check_set(map: &ClusterMap, record: &NodeRecord, set: u32) -> Result<(), Fail
         _ if !(FIRST_SET..=SETS_MAX).contains(&set) => {
             (FailureKind::Invalid, format!("sets are numbered up to {SETS_MAX}"))
         }
-        _ if set != FIRST_SET && !map.has(Feature::Sets) => {
-            (FailureKind::Conflict, "the cluster keeps to an older version: run plinth upgrade finalize first".into())
-        }
+        _ if set != FIRST_SET && !map.has(Feature::Sets) => (
+            FailureKind::Conflict,
+            "the cluster is still at an older version: run plinth upgrade finalize first".into(),
+        ),
         Some(own) if own != set => {
             (FailureKind::Conflict, format!("{0} belongs to set {own}: plinth raft remove {0} first", record.name))
         }

@@ -64,7 +64,7 @@ fn period(text: &str) -> Result<Duration, String> {
     let year = Duration::from_secs(366 * 24 * 3600);
     Some(duration(text)?)
         .filter(|span| !span.is_zero() && *span <= year)
-        .ok_or_else(|| "wanted a time from 1s to 366d".into())
+        .ok_or_else(|| "expected a time from 1s to 366d".into())
 }
 
 fn pull_error(error: PullError) -> Error {
@@ -114,7 +114,7 @@ async fn alone(agent: &Agent) -> Result<std::fs::File, Error> {
             Err(std::fs::TryLockError::WouldBlock) => tokio::time::sleep(LOCK_PAUSE).await,
         }
         if !std::mem::replace(&mut is_told, true) {
-            eprintln!("backup: waiting for another backup of this domain to end");
+            eprintln!("backup: waiting for another backup of this agent to end");
         }
     }
 }

@@ -37,7 +37,7 @@ pub struct DriveArgs {
 }
 
 fn file_size(text: &str) -> Result<u64, String> {
-    Some(quantities::size(text)?).filter(|bytes| *bytes >= 16 << 20).ok_or_else(|| "wanted at least 16MiB".into())
+    Some(quantities::size(text)?).filter(|bytes| *bytes >= 16 << 20).ok_or_else(|| "expected at least 16MiB".into())
 }
 
 /// Refuses what is no folder on a drive, what a node owns, and a file that would take over half of the free space.
@@ -45,7 +45,7 @@ fn check(folder: &Path, bytes: u64) -> Result<(), Error> {
     let refuse =
         |why: String| Err(Error::new(ErrorCode::Invalid, format!("{} {why}. Nothing was written", folder.display())));
     if !folder.is_dir() {
-        return refuse("is no folder: mount the drive, and name a folder on it".into());
+        return refuse("is not a folder: mount the drive, and name a folder on it".into());
     }
     let is_owned = |path: &&Path| {
         let entries = files::list(path).unwrap_or_default();

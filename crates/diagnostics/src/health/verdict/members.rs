@@ -21,7 +21,7 @@ impl Collected<'_> {
             let away = self.shards.into_iter().flatten().filter_map(|shard| shard.away).fold(0, u64::saturating_add);
             let names = leaving.join(", ");
             let text =
-                format!("{names} being emptied: {away} stripes still have fragments there; leave the disk running");
+                format!("{names} being drained: {away} stripes still have fragments there; leave the disk running");
             found.warn("D205", text, self.command("disk list"));
         }
         for disk in self.map.disks.iter().filter(|disk| disk.state != State::Retired) {
@@ -55,26 +55,24 @@ impl Collected<'_> {
         let next = match (node, node.and_then(|node| self.return_of_many(node))) {
             (_, Some(take_back)) => {
                 text.push_str(
-                    " and given up, as are all disks of its node, which serves. Take them back if they are sound",
+                    " and declared lost, like all disks of its node, although the node is up. Return them if they are healthy",
                 );
                 take_back
             }
             _ if disk.state == State::Failed && !in_use => {
-                text.push_str(" and given up: repair rebuilds what it held on other disks");
+                text.push_str(" and declared lost: repair rebuilds its data on other disks");
                 self.command("job show repair")
             }
             (Some(node), _) if !self.serves(node) => self.remedy_of(node),
             (Some(node), _) if disk.state == State::Failed => {
-                text.push_str(
-                    "; some placement groups have no disk in its place before there is one in a free failure domain",
-                );
+                text.push_str("; some placement groups can't replace it until a free failure domain has a disk");
                 let plan = format!("layout plan{} --apply", self.map.pools().option(disk.pool));
                 format!("{} && {}", self.successor_command(disk, node), self.command(&plan))
             }
             (Some(node), _) if in_use => {
                 text.push_str(&format!(
-                "; {0} runs without it. Mount it and start {0} again, or, where it is lost for good, have what it held \
-                 rebuilt on others",
+                "; {0} runs without it. Mount it and start {0} again, or, if it is permanently lost, rebuild its data \
+                 on other disks",
                 node.name
             ));
                 self.command(&format!("disk replace {}", disk.name))
@@ -145,7 +143,7 @@ impl Collected<'_> {
             };
             if node.roles.contains(&Role::Storage) && self.is_given_up(node) {
                 let back = self.command(&format!("disk return {}", node.name));
-                text += &format!(". Its disks are given up. If it comes back: {back}");
+                text += &format!(". Its disks were declared lost. If it comes back: {back}");
             }
             found.warn_about(Some(&node.domain), "N201", text, self.remedy_of(node));
         }

@@ -125,12 +125,14 @@ impl<'a> Collected<'a> {
             match storage_node.filter(|_| self.confirmed) {
                 Some(node) if self.has_only_lost_disks(&nodes) => {
                     let back = self.command(&format!("disk return {option}"));
-                    text += &format!(". Its disks are given up. If it comes back: {back}");
+                    text += &format!(". Its disks were declared lost. If it comes back: {back}");
                     next = self.replacement_step(node);
                 }
                 Some(_) => {
-                    text +=
-                        &format!(". Only if it is lost for good: {}", self.command(&format!("disk replace {option}")));
+                    text += &format!(
+                        ". Only if it is permanently lost: {}",
+                        self.command(&format!("disk replace {option}"))
+                    );
                 }
                 None => {}
             }

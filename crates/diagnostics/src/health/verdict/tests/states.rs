@@ -88,5 +88,5 @@ fn the_time_of_a_repair_follows_from_its_pace() {
     let mut scene = scene(5, 3, 2);
     scene.shards[0].fill_ins = 6_000;
     scene.report("m1").pace = Some(RepairPace { stripes: 100, within_ms: 10_000 });
-    assert!(view::status(&scene.collected()).text().contains("6000 stripes owe fragments   ETA 10 min"));
+    assert!(view::status(&scene.collected()).text().contains("6000 stripes are missing fragments   ETA 10 min"));
 }
