@@ -240,7 +240,7 @@ class TestOutage:
             for name in ("s1", "s2"):
                 cluster.node(name).stop()
             content, keys = random.randbytes(4 << 20), []
-            with pytest.raises(wire.Unknown, match="507"):
+            with pytest.raises(wire.Refused, match="507"):
                 while len(keys) < 200:
                     cluster.s3.put(BUCKET, key := f"during/{len(keys)}", content)
                     keys.append(key)
