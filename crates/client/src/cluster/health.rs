@@ -80,7 +80,12 @@ impl DiskHealth {
 
     /// Returns whether new stripes may go to the disk.
     pub(crate) fn takes_stripes(&self, now_ms: u64) -> bool {
-        !self.is_out.load(SeqCst) && now_ms >= self.full_until_ms.load(Relaxed)
+        !self.is_out.load(SeqCst) && !self.was_full(now_ms)
+    }
+
+    /// Returns whether the disk has lately refused a fragment for lack of room.
+    pub(crate) fn was_full(&self, now_ms: u64) -> bool {
+        now_ms < self.full_until_ms.load(Relaxed)
     }
 
     /// Returns whether new stripes may skip the disk.

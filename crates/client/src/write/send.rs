@@ -236,6 +236,7 @@ impl Client {
             Box::pin(self.refresh_old_map()).await.ok();
             return Err(unavailable(format!("too many disks are down for the code {}", closed.code)));
         }
+        self.refuse_narrow_on_full(closed, &locations, 0, tries)?;
         let spared = self.spared(&locations, locations.len() - quorum);
         let made = label.made.unwrap_or_else(|| self.made());
         let puts: FuturesUnordered<_> = (closed.fragments.iter().zip(&locations).enumerate())
@@ -255,6 +256,7 @@ impl Client {
             })
             .collect();
         let durable = self.await_quorum(puts, quorum, &locations, spared, &mut tries.shunned).await?;
+        self.refuse_narrow_on_full(closed, &locations, durable, tries)?;
         let lacking = (0..closed.fragments.len()).filter(|position| durable >> position & 1 == 0);
         let missing = lacking.fold(0u32, |bits, position| bits | 1 << closed.fragments[position].0);
         reference.missing = (missing != 0).then_some(missing);
@@ -266,6 +268,26 @@ impl Client {
             }
         }
         Ok(reference)
+    }
+
+    /// Fails if a narrow stripe lacks a fragment whose disk is full. Repair would write that fragment into the disk's reserve,
+    /// which widening needs after the outage. `durable` has the positions that are stored, as bits.
+    fn refuse_narrow_on_full(
+        &self,
+        closed: &ClosedStripe,
+        locations: &[Arc<Location>],
+        durable: u32,
+        tries: &mut Tries,
+    ) -> Result<(), Failure> {
+        if !closed.is_narrow {
+            return Ok(());
+        }
+        let now_ms = self.inner.uptime.ms();
+        let mut lacking = locations.iter().enumerate().filter(|(position, _)| durable >> position & 1 == 0);
+        let Some((_, full)) = lacking.find(|(_, location)| location.health.was_full(now_ms)) else { return Ok(()) };
+        tries.shunned.push(full.disk);
+        tries.probed = None;
+        Err(Failure::new(FailureKind::Full, "a disk has no room for a narrow stripe"))
     }
 
     /// Returns the positions, as bits, whose disks get no fragment: known not to answer, and no more of them than the

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 /// How often the first gateway checks for a new drill, and reports the progress of a running one.
 const STEP_EVERY: Duration = Duration::from_secs(2);
-/// How often accounts and current objects are compared before a difference counts: a change may be in flight.
+/// How many times accounts and current objects are compared before a difference counts: a change may be in flight.
 const ATTEMPTS_MAX: u32 = 4;
 /// Most buckets that a drill names.
 const FAULTY_MAX: usize = 100;

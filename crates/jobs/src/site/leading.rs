@@ -60,7 +60,7 @@ pub(super) struct Leader {
     is_drained: bool,
 }
 
-/// Starts the resync job, which queues existing versions. If that job already exists, the refusal is ignored.
+/// Starts the resync job, which queues existing versions. A refusal is ignored: usually the job exists already.
 pub(super) async fn request_resync(client: &Client) -> Result<(), Failure> {
     let create = CreateJob {
         kind: JobKind::Resync,

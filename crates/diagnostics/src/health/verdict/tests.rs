@@ -679,6 +679,8 @@ fn usable_bytes_are_those_that_stripes_can_fill() {
     small.kill("s1");
     assert_eq!(usable(&small), stop * 3);
     small.kill("s2");
+    assert_eq!(usable(&small), stop, "each of the three disks takes a whole copy in narrow stripes");
+    small.kill("s3");
     assert_eq!(usable(&small), 0, "and below their quorum they don't");
 }
 

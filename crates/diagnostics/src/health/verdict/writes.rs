@@ -37,7 +37,7 @@ impl OpenGroups {
 struct Gaps {
     /// Those that don't serve or are failing. Narrow stripes skip them.
     unreachable: usize,
-    /// The others that have no room. They are never skipped, because narrow stripes take more space.
+    /// The others that have no room. They are never skipped, and a group that has one takes no narrow stripes.
     full: usize,
 }
 
@@ -54,7 +54,8 @@ impl Gaps {
     fn slots_skipped(self, code: Code, may_skip: bool) -> Option<usize> {
         let skipped = if may_skip && code.skips(self.unreachable) { self.unreachable } else { 0 };
         let narrowed = Code { k: code.k - skipped as u8, ..code };
-        (self.disks_left(code) >= write_quorum(narrowed)).then_some(skipped)
+        let has_room = skipped == 0 || self.full == 0;
+        (has_room && self.disks_left(code) >= write_quorum(narrowed)).then_some(skipped)
     }
 }
 

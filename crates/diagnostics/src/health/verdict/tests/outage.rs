@@ -162,11 +162,9 @@ fn full_disks_are_never_skipped() {
     scene.map.disks[..2].iter_mut().for_each(|disk| disk.used_bytes = Some(850));
     assert!(!scene.verdict().writes());
     let mut scene = without_rack3(5, 4);
+    assert!(stops(&scene, "s2").0.is_empty(), "a fourth slot is skipped");
     scene.map.disks[0].used_bytes = Some(850);
-    assert!(scene.verdict().writes());
-    assert!(stops(&scene, "s2").0.is_empty(), "a fourth slot is skipped, and the quorum does without the full disk");
-    scene.map.disks[1].used_bytes = Some(850);
-    assert!(!scene.verdict().writes());
+    assert!(!scene.verdict().writes(), "narrow stripes leave the reserve of a full disk to widening");
 }
 
 #[test]
