@@ -130,15 +130,17 @@ impl Route {
         }
     }
 
-    /// Sends a version. Returns what it had, and its id at the destination if that is another; nothing if it is gone.
+    /// Sends a version. Returns its id at the destination if that is another, and nothing if the version is gone.
     ///
-    /// `is_clear` says that no earlier version of its key is deferred, and is set once that is known.
+    /// `is_clear` says that no earlier version of its key is deferred, and is set once that is known. `changed` is set to
+    /// the times of the tags and the lock that are sent, also if the destination refuses them.
     pub async fn send(
         &self,
         lane: Lane,
         entry: &CopyEntry,
         is_clear: &mut bool,
-    ) -> Result<Option<(ChangeTimes, String)>, Miss> {
+        changed: &mut ChangeTimes,
+    ) -> Result<Option<String>, Miss> {
         if self.peer.as_ref().is_some_and(|peer| peer.generation > entry.generation) {
             return Err(Miss::Refused(FENCED.into()));
         }
@@ -165,6 +167,7 @@ impl Route {
             }
             *is_clear = true;
         }
+        *changed = known.changed;
         let is_replica = known.origin.is_some();
         let replica = Replica {
             version: view.row.replica_id(),
@@ -191,7 +194,7 @@ impl Route {
             {
                 Err(Miss::Later(reason))
             }
-            sent => sent.map(|id| Some((known.changed, id))),
+            sent => sent.map(Some),
         }
     }
 }

@@ -56,18 +56,22 @@ async fn send_chain(route: Arc<Route>, chain: Chain, mut is_clear: bool) -> Ende
     let (key, lane, length) = (chain.key().to_owned(), chain.lane, chain.entries.len());
     let mut ended = Ended { key, lane, length, results: Vec::new(), has_sent: false, is_whole: true, error: None };
     for entry in chain.entries {
-        let sent = if ended.is_whole { route.send(lane, &entry, &mut is_clear).await } else { Err(Miss::Behind) };
-        let (changed, end) = match sent {
-            Ok(Some((changed, id))) => (changed, CopyEnd::Stored(id)),
+        let mut changed = Default::default();
+        let sent = match ended.is_whole {
+            true => route.send(lane, &entry, &mut is_clear, &mut changed).await,
+            false => Err(Miss::Behind),
+        };
+        let end = match sent {
+            Ok(Some(id)) => CopyEnd::Stored(id),
             Ok(None) => continue,
             Err(Miss::Behind) if lane == Lane::Deferred => return Ended { is_whole: false, ..ended },
-            Err(Miss::Behind) => (Default::default(), CopyEnd::Behind),
-            Err(Miss::Later(reason)) => (Default::default(), CopyEnd::Later(short(reason))),
-            Err(Miss::Error(reason) | Miss::Broken(reason)) => (Default::default(), CopyEnd::Error(short(reason))),
+            Err(Miss::Behind) => CopyEnd::Behind,
+            Err(Miss::Later(reason)) => CopyEnd::Later(short(reason)),
+            Err(Miss::Error(reason) | Miss::Broken(reason)) => CopyEnd::Error(short(reason)),
             Err(Miss::Refused(reason)) => {
                 let (bucket, version) = (&route.queue.bucket, entry.version);
                 tracing::warn!(event = "replica_failed", bucket, %version, name = route.target.name, "not replicated");
-                (Default::default(), CopyEnd::Refused(short(reason)))
+                CopyEnd::Refused(short(reason))
             }
         };
         ended.has_sent |= end.is_final();

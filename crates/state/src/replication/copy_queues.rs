@@ -83,6 +83,11 @@ fn is_abandoned(rules: &BucketRules, name: &CopyQueueName) -> bool {
     rules.replication.as_ref().is_none_or(|all| all.rules.iter().all(|rule| rule.destination != name.destination))
 }
 
+/// Returns whether a result is about a change of a version's tags or lock, and a later change has followed.
+fn is_changed_since(row: &ObjectRow, result: &CopyResult) -> bool {
+    result.changed != ChangeTimes::default() && row.replicated.as_ref().is_some_and(|all| all.changed != result.changed)
+}
+
 /// Returns whether lifecycle rules must leave a version alone: it waits for a destination, has failed there, or is hidden
 /// after a failover.
 pub(crate) fn is_queued(row: &ObjectRow) -> bool {
@@ -528,6 +533,10 @@ impl<V: View> Apply<'_, V> {
         Ok(Ok(()))
     }
 
+    fn is_checked_site(&self, name: &CopyQueueName) -> bool {
+        name.destination.is_site() && self.follows(RULES_SITE_CHECKS)
+    }
+
     fn take_result(&mut self, name: &CopyQueueName, result: &CopyResult) -> Result<(), StateError> {
         let key = &result.key;
         let Some(mut version) = version_lookup::find(self, name.bucket, key, Some(result.version))? else {
@@ -554,6 +563,8 @@ impl<V: View> Apply<'_, V> {
             }
             CopyEnd::Kept => self.queue_copy(name, key, row, Lane::Old)?,
             CopyEnd::Discarded => self.move_copy(name, key, row, Lane::GivenUp, None)?,
+            // A standby takes a version's tags although it refuses a weaker lock, so a later change must still be sent.
+            CopyEnd::Refused(_) if is_changed_since(row, result) && self.is_checked_site(name) => {}
             CopyEnd::Refused(reason) => self.move_copy(name, key, row, Lane::Failed, Some(reason.clone()))?,
             CopyEnd::Error(_) | CopyEnd::Later(_) | CopyEnd::Behind => self.defer_copy(name, key, row, &result.end)?,
         }

@@ -216,3 +216,27 @@ fn a_replica_at_a_standby_gets_no_default_lock() {
     take_role(&mut shard, 2, true, LockRule { default });
     assert_eq!(object_row(receive(&mut shard, 1, None)).lock, None);
 }
+
+#[test]
+fn a_change_that_overtakes_a_refused_one_is_still_sent() {
+    let mut shard = site(false);
+    write(&mut shard, 1);
+    let tag = |shard: &mut Shard, value: &str| {
+        let change = ObjectChange::Tags(vec![("round".into(), value.into())]);
+        let change = ChangeObject { bucket: BUCKET, key: "k".into(), version: None, request: None, change };
+        object_row(shard.run(ObjectCommand::ChangeObject(change).into())).replicated.unwrap().changed
+    };
+    let refuse = |shard: &mut Shard, changed| {
+        let mut run = |change| shard.run(JobCommand::ChangeCopies(ChangeCopies { queue: name(), change }).into());
+        let Outcome::CopyQueue(queue) = run(CopyChange::Lease(NodeId(1))) else { panic!("no lease") };
+        let end = CopyEnd::Refused("403".into());
+        let results = vec![CopyResult { key: "k".into(), version: VersionId(1), changed, end }];
+        run(CopyChange::Report(CopyReport { fence: queue.lease.unwrap().fence, results, error: None }));
+    };
+    let sent = tag(&mut shard, "1");
+    let later = tag(&mut shard, "2");
+    refuse(&mut shard, sent);
+    assert_eq!((entries(&shard, Lane::New).len(), entries(&shard, Lane::Failed).len()), (1, 0));
+    refuse(&mut shard, later);
+    assert_eq!((entries(&shard, Lane::New).len(), entries(&shard, Lane::Failed).len()), (0, 1));
+}
