@@ -160,8 +160,11 @@ async fn report(queue: Queue<'_>, versions: &[&Version]) -> Result<(), Failure> 
 async fn hide(queue: Queue<'_>, losers: &[Loser<'_>], settled: &mut Settled) -> Result<(), Failure> {
     let client = queue.peer.client;
     for some in losers.chunks(VERSIONS_AT_A_TIME) {
-        let results = match client.checks_site_keys() {
+        let can_move = client.checks_site_keys();
+        let results = match can_move {
             true => {
+                // List the commits first: after a crash or a change of role, no later pass would find a hidden one again.
+                report(queue, &Vec::from_iter(some.iter().map(|it| it.version))).await?;
                 let step = |it: &Loser<'_>| KeyStep {
                     key: it.version.key.clone(),
                     action: KeyAction::Hide((it.version.id, it.below)),
@@ -174,7 +177,9 @@ async fn hide(queue: Queue<'_>, losers: &[Loser<'_>], settled: &mut Settled) -> 
         let hidden: Vec<&Version> = hidden.map(|(loser, _)| loser.version).collect();
         settled.changed += hidden.len() as u64;
         settled.blocked += (some.len() - hidden.len()) as u64;
-        report(queue, &hidden).await?;
+        if !can_move {
+            report(queue, &hidden).await?;
+        }
     }
     Ok(())
 }
