@@ -52,5 +52,7 @@ pub use link::{TlsLink, call_joining};
 pub use local::{Fault, Judge, LocalLink, LocalNetwork, Passage};
 pub use name::NodeName;
 pub use plain_http::refuse_plain_http;
-pub use rpc::{Allowed, BoxFuture, Call, DEADLINE_MAX, Identity, Link, Peer, Reply, Request, Response, Service};
+pub use rpc::{
+    Allowed, BoxFuture, Call, DEADLINE_MAX, Identity, Link, METHOD_DENIED, Peer, Reply, Request, Response, Service,
+};
 pub use server::{BYTES_IN_FLIGHT_MAX, Server, ServerConfig, UNAUTHENTICATED_MAX};

@@ -13,6 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// The words with which a call is denied because of its method. The self-test looks for them.
+pub const METHOD_DENIED: &str = "may not call";
+
 /// Longest deadline of a call; longer ones are cut to it.
 pub const DEADLINE_MAX: Duration = Duration::from_secs(24 * 3600);
 
@@ -49,7 +52,7 @@ impl Identity {
         if self.may_call(method) {
             return Ok(());
         }
-        Err(Failure::new(FailureKind::Denied, format!("{} may not call {method:?}", self.node)))
+        Err(Failure::new(FailureKind::Denied, format!("{} {METHOD_DENIED} {method:?}", self.node)))
     }
 }
 

@@ -15,6 +15,10 @@ use tokio::time::Instant;
 const NODE_DISKS_MAX: usize = 512;
 /// Longest name of a disk in bytes: that of a node, `/d` and a number.
 const NAME_BYTES_MAX: usize = 80;
+/// The words with which a report about another node's disk is denied. The self-test looks for them.
+pub(super) const FOREIGN_DISK: &str = "is another node's";
+/// The words with which a new disk's name is denied. The self-test looks for them.
+pub(super) const BAD_DISK_NAME: &str = "a new disk needs an unused name of the form NODE/dNUMBER, with its own node";
 
 /// Checks the reports that reach a metadata node.
 #[derive(Default)]
@@ -64,7 +68,7 @@ async fn map(meta: &MetaNode, deadline: Instant) -> Result<ClusterMap, Failure> 
 /// Returns the map's record of a disk. Fails if the disk is another node's.
 fn own_disk(map: &ClusterMap, caller: NodeId, disk: DiskId) -> Result<Option<&DiskRecord>, String> {
     match map.disk(disk) {
-        Some(known) if known.node != caller => Err(format!("disk {disk} is another node's")),
+        Some(known) if known.node != caller => Err(format!("disk {disk} {FOREIGN_DISK}")),
         known => Ok(known),
     }
 }
@@ -94,7 +98,7 @@ fn check_record(map: &ClusterMap, caller: NodeId, record: &DiskRecord) -> Result
             .rsplit_once("/d")
             .is_some_and(|(node, number)| number.parse::<u32>().is_ok() && !is_others(node));
     if !is_own_name || map.disks.iter().any(|disk| disk.name == record.name) {
-        return Err("a new disk needs an unused name of the form NODE/dNUMBER, with its own node".into());
+        return Err(BAD_DISK_NAME.into());
     }
     if record.leaving || !matches!(record.state, State::Up | State::Failed) {
         return Err("a new disk is up, or has failed".into());

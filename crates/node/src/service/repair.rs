@@ -25,6 +25,8 @@ const MEMORY_PARTS: u64 = 2;
 /// How long a rebuilt fragment waits for room in its disk's queue, and the pause between two tries.
 const PUT_WAIT_MAX: Duration = Duration::from_secs(2);
 const PUT_PAUSE: Duration = Duration::from_millis(50);
+/// The words with which an unknown repair token is denied. The self-test looks for them.
+pub(super) const UNKNOWN_TOKEN: &str = "was never issued";
 
 /// The last repair token that is known of a worker; locked while the system group is asked for it.
 type KnownToken = Arc<tokio::sync::Mutex<Option<RepairToken>>>;
@@ -149,7 +151,7 @@ impl RepairService {
 
 /// Says why a worker's last repair token does not allow a request.
 fn judge(token: Option<&RepairToken>, asked: &RequestWithToken, now: HybridTime) -> Result<(), &'static str> {
-    let token = token.filter(|token| token.fence >= asked.fence).ok_or("was never issued")?;
+    let token = token.filter(|token| token.fence >= asked.fence).ok_or(UNKNOWN_TOKEN)?;
     match (token.scope.action, asked.request.class, &asked.request.action) {
         _ if token.fence > asked.fence => Err("has been replaced by a later one"),
         _ if token.until <= now => Err("has expired"),

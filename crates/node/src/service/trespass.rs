@@ -3,13 +3,16 @@
 //! The tests of the TLS server, the demo and the simulator's cluster all send them. A server that lacks one of the
 //! checks of callers grants one of these requests.
 
+use super::disk_reports::{BAD_DISK_NAME, FOREIGN_DISK};
+use super::repair::UNKNOWN_TOKEN;
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord};
 use plinth_protocol::meta::{ClusterCommand, Command, GroupQuery, MetaRequest, Mutation, Query};
 use plinth_protocol::repair::{RepairRequest, RequestWithToken};
 use plinth_protocol::storage::{IoClass, ListFragments, StorageAction, StorageRequest};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{DiskId, FailureKind, GROUP_SYSTEM, Incarnation, Method, NodeId, RequestId, Role};
-use plinth_transport::{Call, Identity, Link, Peer};
+use plinth_state::machine::rights::ROLES_DENIED;
+use plinth_transport::{Call, Identity, Link, METHOD_DENIED, Peer};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -73,42 +76,42 @@ fn trespasses(map: &ClusterMap) -> Vec<Trespass> {
     vec![
         Trespass {
             what: "a storage node reads all access keys",
-            denial: "may not ask the metadata for this",
+            denial: ROLES_DENIED,
             role: Role::Storage,
             method: Method::Meta,
             header: query.to_bytes(),
         },
         Trespass {
             what: "a storage node takes over another's disk",
-            denial: "is another node's",
+            denial: FOREIGN_DISK,
             role: Role::Storage,
             method: Method::Meta,
             header: register(disk.clone()),
         },
         Trespass {
             what: "a storage node gives its disk the name of another's",
-            denial: "needs an unused name",
+            denial: BAD_DISK_NAME,
             role: Role::Storage,
             method: Method::Meta,
             header: register(DiskRecord { disk: DiskId(0), ..disk.clone() }),
         },
         Trespass {
             what: "a storage node orders something of another's disk",
-            denial: "may not call Storage",
+            denial: METHOD_DENIED,
             role: Role::Storage,
             method: Method::Storage,
             header: request(StorageAction::Disk).to_bytes(),
         },
         Trespass {
             what: "a metadata node lists a disk",
-            denial: "may not call Storage",
+            denial: METHOD_DENIED,
             role: Role::Meta,
             method: Method::Storage,
             header: request(StorageAction::List(ListFragments { after: None, limit: 1 })).to_bytes(),
         },
         Trespass {
             what: "a storage node makes up a ticket",
-            denial: "was never issued",
+            denial: UNKNOWN_TOKEN,
             role: Role::Storage,
             method: Method::Repair,
             header: RepairRequest::WithToken(RequestWithToken { fence: 1, request: request(StorageAction::Disk) })

@@ -13,6 +13,9 @@ use plinth_protocol::meta::{Command, IamCommand, MetaRequest, Query};
 use plinth_protocol::{Failure, FailureKind, NodeId, Role};
 use std::net::IpAddr;
 
+/// The words with which a request is denied because of the caller's roles. The self-test looks for them.
+pub const ROLES_DENIED: &str = "roles may not ask the metadata for this";
+
 /// Returns the roles that may ask a query. A query without a row does not compile.
 const fn askers(query: &Query) -> &'static [Role] {
     match query {
@@ -90,7 +93,7 @@ pub fn check_caller(request: &MetaRequest, caller: NodeId, roles: &[Role]) -> Re
         MetaRequest::Query(query) => askers(&query.query),
     };
     if !roles.iter().any(|role| role.is_among(callers)) {
-        return denied(format!("{caller}'s roles may not ask the metadata for this"));
+        return denied(format!("{caller}'s {ROLES_DENIED}"));
     }
     let MetaRequest::Mutate(mutation) = request else { return Ok(()) };
     if claims_state(&mutation.command) {
