@@ -293,7 +293,7 @@ impl Endpoint {
         let frame = channel.receive().await?;
         let hello = match frame.head.kind {
             FrameKind::Hello => Hello::decode(&frame.header).map_err(|error| refuse(format!("hello: {error}")))?,
-            _ => return Err(refuse("first frame is no hello".to_string())),
+            _ => return Err(refuse("the first frame is not a hello".to_string())),
         };
         let checked = check_hello(&hello, own).and_then(|()| match name {
             Some(name) if name.cluster != own.cluster => {

@@ -176,7 +176,7 @@ pub fn bandwidth(text: &str) -> Result<Limit, String> {
 }
 
 fn limit(text: &str, read: fn(&str) -> Result<u64, String>) -> Result<Limit, String> {
-    (text != "none").then(|| read(text)).transpose().map(Limit).map_err(|why| format!("{why}; none is no limit"))
+    (text != "none").then(|| read(text)).transpose().map(Limit).map_err(|why| format!("{why}; use none for no limit"))
 }
 
 fn at_least(limit: Limit, min: u64) -> Result<Limit, String> {

@@ -130,7 +130,11 @@ impl FromStr for Rate {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        (text != "none").then(|| rate(text)).transpose().map(Rate).map_err(|why| format!("{why}; none is no limit"))
+        (text != "none")
+            .then(|| rate(text))
+            .transpose()
+            .map(Rate)
+            .map_err(|why| format!("{why}; use none for no limit"))
     }
 }
 

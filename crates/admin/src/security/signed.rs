@@ -36,7 +36,7 @@ pub fn read<T: DeserializeOwned>(file: &Path, authorities: &str) -> Result<(T, S
     let (json, signature) = parts().ok_or_else(|| unsound(&"it is not a signed file as Plinth writes them"))?;
     let (signer, facts) = signature.verify(json, authorities).map_err(|error| unsound(&error))?;
     if !signer.roles.contains(&Role::Admin) {
-        return Err(unsound(&"its signer is no operator"));
+        return Err(unsound(&"its signer is not an operator"));
     }
     Ok((serde_json::from_str(json).map_err(|error| unsound(&error))?, facts.operator.unwrap_or(FIRST_OPERATOR.into())))
 }

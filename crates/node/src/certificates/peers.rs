@@ -236,7 +236,7 @@ fn judge(map: &ClusterMap, peer: &Identity, certificate: Option<&CertificateFact
         return if is_operator {
             judge_operator(map.security(), peer, certificate)
         } else {
-            Err(not_admitted("an operator is no node"))
+            Err(not_admitted("an operator is not a node"))
         };
     }
     if map.denied_nodes.contains(&peer.node) {

@@ -88,7 +88,7 @@ fn planned(file: &Path) -> Result<PlannedNode, Error> {
     let config = Config::load(file, &[]).map_err(|error| Error::new(ErrorCode::Configuration, error.to_string()))?;
     let socket = |text: &str| {
         text.parse::<SocketAddr>()
-            .map_err(|_| Error::new(ErrorCode::Configuration, format!("{}: {text} is no address", file.display())))
+            .map_err(|_| Error::new(ErrorCode::Configuration, format!("{}: {text} is not an address", file.display())))
     };
     let s3 = config.has_role(RoleName::Gateway).then(|| socket(&config.gateway.listen)).transpose()?;
     Ok(PlannedNode {

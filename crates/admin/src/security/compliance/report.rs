@@ -79,7 +79,7 @@ fn flaw(security: &Security, by: &str, sha256: &str, left_ms: u64) -> Option<&'s
             "only a security officer attests",
         ),
         (left_ms > ATTESTED_MS_MAX, "an attestation lasts a year at most"),
-        (sha256 == plinth_sigv4::hex(&plinth_iam::secret::sha256(b"")), "an empty file is no evidence"),
+        (sha256 == plinth_sigv4::hex(&plinth_iam::secret::sha256(b"")), "an empty file is not evidence"),
     ]
     .into_iter()
     .find_map(|(applies, why)| applies.then_some(why))
