@@ -82,7 +82,8 @@ impl Client {
         self.change_site(IamCommand::ReportSite(Box::new(report))).await
     }
 
-    /// Returns the secret of a pair. `own` is as for [`Client::wrapping_key`].
+    /// Returns the secret of a pair. `own` is the wrapping key from the caller's own file, if it has one (see
+    /// [`Client::wrapping_key`]).
     pub async fn site_secret(&self, site: &SiteRow, own: Option<&WrappingKey>) -> Result<Zeroizing<String>, Failure> {
         let key = self.wrapping_key(Some(split_version(&site.wrapped_secret).0), own).await?;
         Ok(Zeroizing::new(secret::unwrap(key.expose(), &site.wrapped_secret)?))

@@ -33,7 +33,7 @@ pub(crate) const CALLS_AT_A_TIME: usize = 8;
 /// How long the body of a call may take.
 const BODY_TIME_MAX: Duration = Duration::from_secs(120);
 
-/// Returns whether a request is a call of the other site, whoever has sent it.
+/// Returns whether a request has the method and path of a call between sites. It does not check who has sent it.
 pub(crate) fn is_call(head: &Head) -> bool {
     let is_path = head.target.bucket.as_deref() == Some(SITE_PATH) && head.target.key.is_none();
     is_path && head.method == Method::PUT && head.entry == Entry::Api

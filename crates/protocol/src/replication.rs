@@ -596,7 +596,9 @@ record! {
         /// The name of the bucket, and its owner.
         2 => bucket: String,
         3 => account: String,
+        /// Versions that were queued when they were written.
         4 => new: LaneCount,
+        /// Versions that a resync or a retry has queued later.
         5 => old: LaneCount,
         6 => failed: LaneCount,
         /// How many entries the destination has confirmed.

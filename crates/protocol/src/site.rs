@@ -3,6 +3,19 @@
 //! Only one site should accept the writes of these accounts, but the sites share no Raft group that could decide which.
 //! So each site stores its own [`Position`], learns the position of the other site (its *peer*), and moves by the rules
 //! of [`Position::next`]. `docs/internals/standby.md` has the design.
+//!
+//! The code of a pair uses these terms:
+//!
+//! | term | meaning |
+//! | --- | --- |
+//! | source, or *home* | the site that had the accounts when the pair was made. A failover does not change it |
+//! | active | the site that accepts the writes now |
+//! | to lead | to send replicas: a site leads while it is active or yielding, and otherwise *follows* |
+//! | copy | a message with the accounts' identities and bucket settings. A copied version is a *replica* |
+//! | note | an entry in a replication queue which says that a key may differ between the sites |
+//! | gap | something that differs between the sites, and that replication will not mend by itself |
+//! | unsent version | a version that a site had not replicated when its peer took over |
+//! | surplus version | a version that the standby still has, although the active site has deleted it |
 
 pub mod buckets;
 pub mod calls;
@@ -39,7 +52,7 @@ numbered! {
         Yielding = 2,
         /// It follows the peer.
         Standby = 3,
-        /// It follows the peer, and its operator has asked for the writes.
+        /// It follows the peer, and its operator has started a failback to make it active.
         Claiming = 4,
     }
 }
@@ -63,7 +76,7 @@ record! {
         1 => role: SiteRole,
         /// Rises whenever the writes move.
         2 => generation: u64,
-        /// The generation of the last failover, in seconds since 1970. Buckets refuse replicas from before it.
+        /// The generation that the last failover began. Buckets refuse replicas of an earlier generation.
         3 => fence: u64,
         /// Set while claiming, if the operator has allowed the failback to go ahead although some data is not
         /// replicated.
@@ -165,7 +178,7 @@ record! {
         /// The place of the other site, such as `VN/saigon`.
         4 => place: Option<String>,
         5 => accounts: Vec<String>,
-        /// The secret of [`SITE_ACCESS_KEY`], wrapped as that of any access key.
+        /// The secret of [`SITE_ACCESS_KEY`], encrypted in the same way as the secrets of other access keys.
         6 => wrapped_secret: Hidden<Bytes>,
         /// This site was paired as the source.
         7 => is_home: bool,

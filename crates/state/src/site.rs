@@ -115,7 +115,8 @@ impl<V: View> Apply<'_, V> {
             if state == Some(AccountState::Closed) || (state.is_none() && position.role.leads()) {
                 return Ok(refuse(RefusalKind::NoSuchAccount, format!("there is no account {account}")));
             }
-            // At a standby, the source's access keys would reach the buckets of a local account with the same name.
+            // A standby copies the account's access keys from its peer. If a local account had the same name, those
+            // keys would gain access to its buckets.
             if !position.role.leads() && self.has_buckets(account, 1)? && !self.was_paired(account)? {
                 return conflict(format!("the name {account} is taken here, by an account that has buckets"));
             }
@@ -190,7 +191,9 @@ impl<V: View> Apply<'_, V> {
         }
         // A failover reverses the direction of replication, so the old progress says nothing about what the new standby
         // lacks.
-        match (to.fence > from.fence, self.has_feature(Feature::SiteChecks)?) {
+        let is_failover = to.fence > from.fence;
+        let checks_keys = self.has_feature(Feature::SiteChecks)?;
+        match (is_failover, checks_keys) {
             (true, true) if to.role.leads() => state.progress.complete_ms = None,
             (true, true) => state.progress = Default::default(),
             (true, false) if !to.role.leads() => {
@@ -201,7 +204,8 @@ impl<V: View> Apply<'_, V> {
         self.put_site_state(&state)
     }
 
-    /// Refuses a copy unless this site follows in its generation, and has begun no later one.
+    /// Refuses a copy of the accounts that is out of date: this site leads, a failover has changed the generation, or a
+    /// later copy has arrived.
     fn check_copy(&self, site: &SiteRow, stamp: CopyStamp) -> Decided<()> {
         let follows = !site.position.role.leads() && site.position.generation == stamp.generation;
         Ok(match follows && self.site_state()?.copy <= stamp {

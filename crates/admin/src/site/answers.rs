@@ -85,8 +85,8 @@ pub struct SiteDrill {
     /// Stripes that the standby knows to be lost.
     #[serde(default)]
     pub lost_stripes: Option<u64>,
-    /// Noncurrent versions and delete markers that only the active site still has, after the writes have moved or under
-    /// lifecycle rules. They don't fail the drill.
+    /// Noncurrent versions and delete markers that only the active site still has. That is expected after a failover,
+    /// and in buckets with lifecycle rules. They don't fail the drill.
     #[serde(default)]
     pub surplus_here: Option<u64>,
     /// Why the drill has failed.

@@ -25,15 +25,15 @@ const POLL_EVERY: Duration = Duration::from_millis(500);
 /// How often the command prints the progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 
-/// How long the standby may take after the drill to have all that was written before it.
+/// How long the command waits after a drill for the standby to receive the writes from before the drill.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// The statement in every report of what was compared.
 const STATEMENT: &str = "The active site has sent its identities, policies and bucket settings, and the standby has answered how \
     many of its own differ. For each version and delete marker of the buckets that follow, the standby has answered whether it \
     has one with the same id and size, with the same ETag where replicas keep that, and with a lock that lasts at least as long.";
-/// The addition to the statement if both sites have feature level 20. It is followed by the amount of bytes that were
-/// read.
+/// The addition to the statement if both sites have feature level 20. The report completes the sentence with the number
+/// of bytes read.
 const STATEMENT_OF_CONTENTS: &str = "The tags of these versions were compared too, and so was the current version of every key at \
     either site. Both sites have read from their disks, and compared by SHA-256,";
 /// What no drill compares.

@@ -23,15 +23,16 @@ const QUEUES_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Reads the pair, and adds the gaps that the shards' queues show now.
 ///
-/// The stored gaps are a few seconds old. In that time, a standby may have accepted a version's new tags and refused
-/// its weaker lock. The shards of both sites already have a note for such a key, so they are asked too.
+/// The stored gaps are a few seconds old. A new difference may have arisen since: for example, the standby refuses to
+/// weaken a version's lock. The shards' queues show such a difference at once, so they are read too.
 async fn view(operator: &Operator, with_keys: bool) -> Result<SiteView, Error> {
     let client = &operator.client;
     client.refresh_map().await?;
     if !client.checks_site_keys() {
         return Ok(client.site(with_keys).await?);
     }
-    // A key leaves the queues only after a report has its gap, so the queues are read first.
+    // A key leaves the queues only after its gap has been stored. Reading the queues before the stored gaps therefore
+    // misses no key.
     let queues = tokio::time::timeout(QUEUES_TIME_MAX, client.site_queues()).await;
     let mut view = client.site(with_keys).await?;
     let Some(site) = &view.site else { return Ok(view) };

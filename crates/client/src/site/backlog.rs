@@ -17,7 +17,8 @@ use tokio::time::Instant;
 /// Once a response has this many doubted keys, no further page of them is added.
 const DOUBTED_KEYS_MAX: usize = 2048;
 
-/// The lanes of a standby's queue that are gaps, each with its kind and the text after its count.
+/// The lanes of a standby's queue whose entries are reported as gaps. Each row has the lanes, the kind of gap, and the
+/// words that follow the number of entries in the gap's message.
 const GAP_LANES: [(&[Lane], GapKind, &str); 5] = [
     (
         &[Lane::Surplus],

@@ -11,8 +11,8 @@ use plinth_protocol::object::BucketRow;
 use plinth_protocol::{BucketId, Failure};
 use std::collections::BTreeSet;
 
-/// The kinds of bucket documents that a standby copies. The other kinds make the cluster write into further buckets,
-/// and at the standby those buckets may belong to somebody else.
+/// The kinds of bucket documents that a standby copies. The other kinds, such as inventories and access logs, name a
+/// second bucket to write into. At the standby, a bucket of that name may belong to somebody else.
 pub(super) const FOLLOWED_DOCUMENTS: [DocumentKind; 5] =
     [DocumentKind::Tags, DocumentKind::Cors, DocumentKind::Website, DocumentKind::Lifecycle, DocumentKind::Encryption];
 

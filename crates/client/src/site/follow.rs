@@ -32,9 +32,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// If both sites have created a bucket with the same name and owner, the two are merged, unless this site's bucket was
-/// created more than this long before the failover. An older bucket was left unreplicated for a reason, and keeps its
-/// own policy.
+/// Around a failover, both sites may create a bucket with the same name and owner. The two are merged if this site
+/// created its bucket at most this long before the failover. An older bucket was left unreplicated for a reason, and
+/// keeps its own policy.
 const TWICE_CREATED_AGE_MAX: Duration = Duration::from_secs(15 * 60);
 /// How long one call may spend on changing buckets. The next copy may revoke an access key, and must not wait long.
 const BUCKETS_TIME_MAX: Duration = Duration::from_secs(5);
@@ -124,7 +124,8 @@ fn shred_gap(row: &BucketRow, waiting: &[WaitingChange], local: &LocalState) -> 
         (None, true) => {
             Some(Gap::new(GapKind::Shred, &row.name, "the standby shreds it, and the active site does not"))
         }
-        // The standby lacks nothing, and the shred goes on waiting after a move of the writes.
+        // This is no loss: the standby still has the data, and the shred will still wait for acceptance after a
+        // failover.
         (Some(_), false) => {
             let text =
                 "the active site shreds it, and the standby's operator has not accepted that, or has cancelled it";
@@ -142,7 +143,7 @@ impl Standby<'_> {
     /// Applies the copy: the identities of all accounts first, then their buckets.
     ///
     /// # Errors
-    /// `Conflict` if this site does not follow the copy's sender, or has taken a later copy.
+    /// `Conflict` if this site does not follow the copy's sender, or has begun to apply a later copy.
     pub async fn take(&self) -> Result<CopyTaken, Failure> {
         if !self.site.position.follows(self.copy.position) {
             return Err(Failure::new(FailureKind::Conflict, "this site does not follow the sender"));
@@ -483,6 +484,7 @@ impl Standby<'_> {
     fn plan_pairing(&self, row: &BucketRow, copy: &BucketCopy, pair_id: BucketId) -> Vec<ReplicationChange> {
         let rules = row.rules();
         let join = self.site.bucket(&row.name, &row.owner);
+        // A bucket that does not replicate to this peer yet joins the pair now, and its twin at the peer is not known.
         let is_adopted = rules.site_rule().is_none_or(|rule| rule.destination != join.destination);
         let alone = Twin { pair_id, peer_id: None, is_compared: false };
         let mut changes = Vec::new();
@@ -532,8 +534,8 @@ impl Standby<'_> {
             is_served
         });
         let own = row.rules().notifications.as_ref().map_or(&[][..], |it| &it.rules[..]);
-        // The other site may have left out some rules of the original source for that reason. When the original source
-        // follows, it must not lose those rules.
+        // The other site may lack an event target, and so have left out some of the home site's rules. When the home
+        // site follows after a failover, it must keep those rules.
         let stays = rules == own || (self.site.is_home && rules.iter().all(|rule| own.contains(rule)));
         let bucket = row.name.clone();
         let account = row.owner.clone();
@@ -565,8 +567,8 @@ impl Standby<'_> {
             });
         }
         gaps.extend(rows.values().filter_map(|row| shred_gap(row, &waiting, local)));
-        // A shred that has begun here leaves the list once its acceptance is recorded. If it is cancelled here later,
-        // it therefore returns to the list as a new change.
+        // A shred is removed from the waiting changes once it has begun here and its acceptance is recorded. If an
+        // operator cancels it here later, it is listed again, and must be accepted again.
         waiting.retain(|change| {
             let is_open =
                 |old: &WaitingChange| !old.is_accepted && old.bucket == change.bucket && old.what == change.what;

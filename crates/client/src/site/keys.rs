@@ -193,7 +193,8 @@ impl Client {
         Ok(results)
     }
 
-    /// Fails unless every shard of a bucket records a note for each key that changes. An empty command tests that.
+    /// Fails unless every shard of a bucket records a note for each key that changes. It sends each shard a command
+    /// without steps, which only such a shard accepts.
     pub async fn check_takes_notes(&self, bucket: BucketId) -> Result<(), Failure> {
         for group in self.shards_of(bucket).await? {
             self.settle_in(group, bucket, Vec::new()).await?;

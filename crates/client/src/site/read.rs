@@ -38,7 +38,7 @@ pub struct CopyReader {
     orders: Option<(Instant, Vec<WaitingChange>)>,
 }
 
-/// A copy, with the details that the source keeps for itself.
+/// A copy of the accounts, together with the local rows from which it was made. Those rows are not sent.
 pub struct ReadCopy {
     /// What is sent.
     pub copy: SiteCopy,
@@ -197,7 +197,8 @@ fn is_at_peer(site: &SiteRow, destination: &str, bucket: &str) -> bool {
     target.is_some_and(|target| without_time(target) == without_time(&site.target()))
 }
 
-/// Returns the shreds of the pair's buckets, and the erasures whose certificates still name the peer.
+/// Returns the orders that the peer must repeat: the shreds of the pair's buckets, and the erasures for which nobody
+/// has confirmed yet that the peer's replicas are gone.
 async fn orders(client: &Client, site: &SiteRow) -> Result<Vec<WaitingChange>, Failure> {
     let mut all = Vec::new();
     for row in client.erasures(false).await? {

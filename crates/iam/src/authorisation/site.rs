@@ -4,7 +4,7 @@ use super::request::{Denial, Resource};
 use crate::policy::Action;
 use plinth_protocol::site::SiteRow;
 
-/// The prefixes of the actions that change nothing, and that a standby therefore allows.
+/// The prefixes of the actions that a standby allows: those that only read, and those that issue temporary keys.
 const READ_ONLY_PREFIXES: [&str; 7] =
     ["s3:Get", "s3:List", "iam:Get", "iam:List", "iam:Simulate", "iam:Lookup", "sts:"];
 

@@ -7,11 +7,12 @@
 //!
 //! | held lane | its entries | what they wait for, in every shard of the bucket |
 //! | --- | --- | --- |
-//! | `Commits` | commits of tables | earlier files, earlier notes of keys that a standby must check, a running resync, and deferred or failed files of the same table |
+//! | `Commits` | commits of tables | earlier files, earlier notes, a running resync, and deferred or failed files of the same table |
 //! | `Trailing` | delete markers, the catalog | earlier commits, including deferred or failed ones |
 //!
-//! These waits can't deadlock. Files wait for neither lane, and a note that would have to wait for a held entry is
-//! moved to another lane (`site/checks.rs`).
+//! A *note* asks for a key to be compared with the standby site, for example after an undelete. These waits can't
+//! deadlock. Files wait for neither lane. A note may depend on a commit that waits for that very note, so
+//! `site/checks.rs` moves such a note to a lane for which nothing waits.
 //!
 //! Each shard has its own clock, so "earlier" can't be decided by comparing the times of different shards. A barrier
 //! decides it from the polls of the queues that every gateway makes anyway:
@@ -53,8 +54,8 @@ pub(super) struct Clearance {
     poll: u64,
     /// The clearance covers the entries that were queued up to this time, by the clock of their own shard.
     up_to: HybridTime,
-    /// When the oldest unsent file of the same shard was queued. It is 0 while a resync or a retry has queued files,
-    /// because those may be of any age.
+    /// When the oldest unsent file of the same shard was queued. Files that a resync or a retry has queued may be of
+    /// any age, so the time is 0 while there are any.
     files_since: Option<HybridTime>,
     /// The shards of the bucket.
     pub shards: Vec<GroupId>,
@@ -185,7 +186,7 @@ pub(super) struct HeldPass {
 }
 
 impl HeldPass {
-    /// Makes one that waits for a clearance.
+    /// Makes a pass through a held lane. It sends nothing until it has a clearance.
     pub fn new(lane: Lane) -> Self {
         HeldPass {
             lane,
@@ -264,9 +265,9 @@ impl HeldPass {
         chains
     }
 
-    /// Records that a chain has ended and its results are reported. `is_whole` is false if an entry is left to retry,
-    /// or if a commit is missing at the destination. A chain of commits then counts as stuck, and the later commits of
-    /// its table wait.
+    /// Records that a chain has ended and its results are reported. `is_whole` says that no entry needs a retry and
+    /// that every commit has reached the destination. A chain of commits that is not whole counts as stuck, and the
+    /// later commits of its table wait.
     pub fn handle_end(&mut self, key: &str, is_whole: bool) {
         self.running -= 1;
         self.is_due |= !self.skipped.is_empty();

@@ -34,8 +34,8 @@ struct NotedKey {
 /// What the active site does about a key.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
-    /// The key is checked later, because its latest version is still being replicated, or because the standby has not
-    /// yet learnt that it refused the version's lock.
+    /// The key is checked later, because its latest version is still being replicated, or because the standby has
+    /// refused a change of the version and no progress report has counted that yet.
     Wait,
     /// The latest version is still being replicated, but it may be waiting for table commits, which in turn wait for
     /// this note. To avoid a deadlock, the note moves to the lane of doubted keys, where it counts as a gap and delays
@@ -81,13 +81,14 @@ fn judge(
     if matches!(lane, Some(Lane::Failed | Lane::Abandoned)) && own.is_unsent(site) {
         return Verdict::AlreadyAGap;
     }
-    // The check would remove the standby's note. Until the standby has received a progress report that counts the
-    // refusal, that note is the only sign of the refusal in the standby's status.
+    // The standby has refused a change of this version, such as a weaker lock. Until a progress report tells it of that
+    // gap, its status shows the gap only through its own note of the key. A check would remove that note, so the check
+    // must wait.
     if matches!(lane, Some(Lane::Failed | Lane::Stricter)) && !has_reported_refusals {
         return Verdict::Wait;
     }
     // Compare the tags and the lock if both sites have the same latest version. A version that is still in the
-    // standby's queue is left out, because each site already counts its own unsent and refused changes.
+    // standby's queue is left out, because the standby already reports the entries of its own queue as gaps.
     let facts = VersionFacts::of(&noted.key, own);
     let same = theirs.filter(|it| it.version == facts.version && !it.marker && !it.is_queued);
     match same {
@@ -106,8 +107,8 @@ fn judge(
 #[derive(Default)]
 pub(super) struct Checks {
     cursors: BTreeMap<(GroupId, BucketId, Lane), Bytes>,
-    /// For each queue, the counters of its abandoned versions when their last complete review began. They are reviewed
-    /// again only when the counters change.
+    /// Each queue's count of abandoned versions at the start of its last complete review. A queue is reviewed again
+    /// only when that count has changed.
     reviewed: BTreeMap<(GroupId, BucketId), LaneCount>,
     /// The same counters for the reviews that are in progress.
     reviewing: BTreeMap<(GroupId, BucketId), LaneCount>,
@@ -197,9 +198,10 @@ impl Checks {
     }
 }
 
-/// Finds the abandoned versions that the standby does have, and returns their number. In such a case the standby has
-/// refused only a weaker lock: the version itself came from the standby, or its arrival was never reported. These
-/// versions are recorded as having a stricter lock there, and their keys are checked again.
+/// Finds the abandoned versions that the standby does have, and returns their number. The standby may have such a
+/// version because it wrote the version itself, or because the response to the replica was lost. What it refused was
+/// then only a change that weakens the lock. These versions are recorded as having a stricter lock there, and their
+/// keys are checked again.
 async fn review_abandoned(peer: &Peer<'_>, row: &BucketRow, entries: &[CopyEntry]) -> Result<usize, Failure> {
     let mut count = 0;
     for some in entries.chunks(KEY_STEPS_MAX) {

@@ -243,7 +243,8 @@ impl Run<'_> {
             let step = with_retries(|| current::step(peer, row, &after)).await?;
             let mut keys: Vec<String> = step.suspects.into_iter().map(|(key, _)| key).collect();
             for attempt in 0..ATTEMPTS_MAX {
-                // Once the drill has failed, waiting for each page would only make it slow.
+                // The pause lets changes in flight arrive. Once the drill has found a fault, it fails anyway, so the
+                // pause is skipped.
                 if attempt > 0 && !keys.is_empty() && self.faults() == 0 {
                     tokio::time::sleep(STEP_EVERY).await;
                 }

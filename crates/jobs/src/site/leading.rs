@@ -1,8 +1,9 @@
 //! The active site's part of a round.
 //!
 //! It sends the copy of the accounts, starts replication for the buckets that the standby has created, and compares
-//! keys. Then it measures the time up to which the standby is complete. The order of the reads matters: a difference
-//! that moves from one site's queue to the other site's gaps must show in at least one of the two places.
+//! keys. Then it measures the time up to which the standby is complete. A key that differs is first in this site's
+//! queue, and later among the standby's gaps. The queue is read first, so that a key which moves between the two reads
+//! is not missed.
 
 use super::checks::{Checks, buckets_with_refusals};
 use super::current::Comparisons;
@@ -40,7 +41,7 @@ const WORK_TIME_MAX: Duration = Duration::from_secs(2);
 /// The last copy that the standby has answered.
 struct Sent {
     at: Instant,
-    /// The digest of the copy, and of the fields of the standby's greeting whose change calls for a new copy.
+    /// A digest of the copy and of some fields of the standby's greeting. A new copy is sent when the digest changes.
     digest: Vec<u8>,
     taken: CopyTaken,
 }
@@ -131,8 +132,8 @@ impl Leader {
                 Queue { peer, group: *group, row }.doubt_unchecked().await?;
             }
         }
-        // A bucket that was linked only in this round counts as awaited. Its row is out of date, and may record a
-        // comparison with an earlier bucket of the standby.
+        // A bucket whose replication began in this round is not complete yet. Its row was read before that, and may
+        // record a comparison with an earlier bucket of the standby.
         let linked_ids: BTreeSet<BucketId> = linked.iter().map(|row| row.bucket).collect();
         awaited.extend(held.extract_if(.., |row| !linked_ids.contains(&row.bucket)));
 

@@ -1,9 +1,9 @@
 //! Works out up to which time the standby is complete, and which gaps the active site's queues show.
 //!
-//! An ordinary queued write counts as lag: the standby has everything that was written before it. But a version that a
-//! resync, a retry or a failback has queued may be of any age, and so may a difference in a bucket that was never
-//! compared. While a bucket has either, the standby can only be called complete up to a time before the bucket was
-//! created.
+//! Ordinary writes are queued when they happen, so the standby is complete up to the time of the oldest one that still
+//! waits. But a version that a resync, a retry or a failback has queued may be of any age, and so may a difference in a
+//! bucket that was never compared. While a bucket has either, the standby can only be called complete up to a time
+//! before the bucket was created.
 
 use super::peer::Peer;
 use crate::bucket_scan::META_TIMEOUT;
@@ -43,6 +43,8 @@ pub(super) struct Observations {
 /// Returns whether a queue has a version that was queued long after it was written.
 pub(super) fn has_old_versions(queue: &CopyQueue) -> bool {
     let holds = queue.holds();
+    // Old versions wait in their own lane, or in a deferred or held lane. There, an entry may be old if it was queued no
+    // later than the last resync or retry.
     let commits_since = holds.commits.since.and(holds.commits_since.max(holds.commits.since));
     let firsts = [queue.deferred().since, holds.trailing.since, commits_since];
     queue.old.versions > 0 || firsts.into_iter().flatten().any(|since| Some(since) <= holds.requeued)

@@ -28,7 +28,7 @@ use plinth_protocol::site::state::{SiteReport, unsent_name};
 use plinth_protocol::{Failure, FailureKind, HybridTime, VersionId};
 use std::collections::BTreeSet;
 use tokio::time::Instant;
-use versions::{Version, Whose, hiding_markers, list};
+use versions::{Version, Whose, list, unsent_deletions};
 
 /// Versions that are hidden or removed at a time. Their names must fit into a report.
 const VERSIONS_AT_A_TIME: usize = 64;
@@ -59,8 +59,9 @@ fn losers(versions: &[Version], has_clash: bool) -> Vec<Loser<'_>> {
         let winner = of_key.iter().find(|it| it.is_shared());
         let limit = winner.map(|winner| winner.modified).or(continued_at);
         for (count, version) in (0..).zip(of_key.iter().filter(is_overtaken)) {
-            // Each loser gets its own time, so that the losers keep their order. Without a limit, the commit stays
-            // where it is, just before the time of the delete marker that will hide it.
+            // `below` is the time before which the losing commit is placed in its key's history. Each loser gets its
+            // own time, so that the losers keep their order. Without a limit, the commit stays where it is, and a
+            // delete marker just after it will hide it.
             let below = limit.map_or(version.modified.next().next(), |limit| HybridTime(limit.0.saturating_sub(count)));
             all.push(Loser { version, winner, below });
         }
@@ -99,7 +100,8 @@ pub(super) async fn settle(queue: Queue<'_>, is_last: bool) -> Result<Settled, F
                         let has_clash = clashes::exists(queue, scope, &versions).await?;
                         let blocked_before = settled.blocked;
                         hide(queue, &losers(&versions, has_clash), &mut settled).await?;
-                        // The markers may be the only sign of the clash, so they stay as long as its commits do.
+                        // Some commits could not be hidden. The next pass may recognise the clash only by these delete
+                        // markers, so they are kept.
                         if has_clash && settled.blocked > blocked_before {
                             continue;
                         }
@@ -109,7 +111,7 @@ pub(super) async fn settle(queue: Queue<'_>, is_last: bool) -> Result<Settled, F
                     None if entry.size_bytes == 0 => list(queue, &entry.key, false).await?,
                     _ => continue,
                 };
-                remove(queue, &hiding_markers(&versions), &mut settled).await?;
+                remove(queue, &unsent_deletions(&versions), &mut settled).await?;
             }
             after = Some(last);
         }
@@ -118,8 +120,8 @@ pub(super) async fn settle(queue: Queue<'_>, is_last: bool) -> Result<Settled, F
 }
 
 /// Hides losing commits at a site that has failed over before it finished [`settle`] as a standby. The site can no
-/// longer ask its peer which commits have arrived. So it hides only the commits that were queued again, because a
-/// standby queues them again only after it has asked.
+/// longer ask its peer which commits have arrived. But a standby queues a commit again only after the peer has said
+/// that it lacks the commit. So those commits are known to be unsent, and only they are hidden.
 pub(super) async fn settle_alone(queue: Queue<'_>) -> Result<(), Failure> {
     let mut scopes = BTreeSet::new();
     let mut asked = BTreeSet::new();
@@ -300,6 +302,6 @@ mod tests {
             ("c!", Unsent, 20, 20),
             ("c", Sent, 10, 10),
         ];
-        assert_eq!(Vec::from_iter(hiding_markers(&versions(&all)).iter().map(|it| it.id.0)), [0]);
+        assert_eq!(Vec::from_iter(unsent_deletions(&versions(&all)).iter().map(|it| it.id.0)), [0]);
     }
 }

@@ -153,8 +153,9 @@ impl Queue<'_> {
         let likenesses = self.peer.compare(&self.row.bucket, facts).await?;
         let mut arrived = Vec::new();
         for ((entry, row), likeness) in found.into_iter().zip(likenesses) {
-            // An entry stays queued unless the result has the same times of tag and lock changes as its row. So the
-            // times are reported only if the peer has compared them, which a peer below feature level 20 does not do.
+            // A result removes an entry from the queue only if it confirms the latest changes of the version's tags and
+            // lock. So it may confirm them only if the peer has compared them, which a peer below feature level 20 does
+            // not do.
             let changed = match likeness {
                 Likeness::Missing => continue,
                 Likeness::Same if self.peer.is_checking_keys() => {

@@ -20,7 +20,8 @@ use crate::wire::Wire;
 pub const SITE_TARGET_PREFIX: &str = "_site-";
 
 impl BucketRow {
-    /// Returns the id by which the sites of a pair name the bucket to each other.
+    /// Returns the id by which the sites of a pair name the bucket to each other. Each site has its own id for the
+    /// bucket, so both use the id at the site that created it.
     pub fn pair_id(&self) -> BucketId {
         self.rules().twin.map_or(self.bucket, |twin| twin.pair_id)
     }
@@ -44,7 +45,8 @@ impl SiteRow {
         }
     }
 
-    /// Returns whether a bucket's rules agree with the site's position.
+    /// Returns whether a bucket has caught up with the site's position: the bucket knows of the last failover, and
+    /// refuses clients' writes exactly if the site is not active.
     pub fn is_obeyed_by(&self, rules: &BucketRules) -> bool {
         let standing = rules.standing();
         standing.generation >= self.position.fence && standing.is_standby == (self.position.role != SiteRole::Active)
@@ -85,8 +87,8 @@ impl BucketRules {
     }
 
     /// Returns whether the bucket may belong, or may once have belonged, to a pair. Below feature level 20 a pair
-    /// records no twin. Its only trace is then a standing without the time and the heir that the failover of a single
-    /// bucket records.
+    /// records no twin. The only trace of the pair is then the bucket's failover state (`standing`). A pair leaves
+    /// `since` and `heir` empty in that state, whereas the failover of a single bucket sets one of them.
     pub fn may_have_been_paired(&self) -> bool {
         self.twin.is_some() || self.standing.as_ref().is_some_and(|it| it.since.is_none() && it.heir.is_none())
     }

@@ -18,8 +18,8 @@ use crate::{choice, numbered, record};
 pub const SITE_PATH: &str = "_site";
 /// Largest call in bytes.
 pub const SITE_CALL_BYTES_MAX: usize = 96 << 20;
-/// The size of the pieces in which a drill reads an object, in bytes. It is fixed, so that the digests of small ranges can't
-/// be used to read an object.
+/// The size of the pieces in which a drill reads an object, in bytes. It is fixed: a peer that could ask for the digest
+/// of any small range could guess an object's content byte by byte.
 pub const PIECE_BYTES: u64 = 8 << 20;
 /// Most pieces of one call.
 pub const PIECES_MAX: usize = 16;
@@ -31,7 +31,7 @@ choice! {
         /// Tells the caller's position and, if the caller leads, the progress of replication. The response is a
         /// [`Greeting`].
         1 => Hello((Position, SiteProgress)),
-        /// Sends a copy of the accounts to the standby. The response is a [`CopyTaken`].
+        /// Sends the accounts' identities and bucket settings to the standby. The response is a [`CopyTaken`].
         2 => Copy(SiteCopy),
         /// Asks whether the site has these versions of the named bucket. The response has a [`Likeness`] for each.
         3 => Compare((String, Vec<VersionFacts>)),
@@ -64,12 +64,13 @@ record! {
     #[derive(Default)]
     pub struct Backlog {
         1 => gaps: Vec<Gap>,
-        /// Some of the keys that may differ between the sites, grouped by the name of their bucket.
+        /// Some of the *doubted* keys, which may differ between the sites and must be compared. They are grouped by
+        /// bucket name.
         2 => doubted: Vec<(String, Vec<String>)>,
         /// The buckets in which the standby is still searching for versions that the active site lacks.
         3 => resyncing: Vec<String>,
-        /// The standby asks for another copy. It removes a deleted bucket that it has emptied, and reuses that bucket's
-        /// name, only while it applies a copy.
+        /// The standby asks for another copy. It has emptied a bucket that the active site deleted, and it can remove
+        /// that bucket, or reuse its name, only while it applies a copy.
         4 => wants_copy: bool,
     }
 }
@@ -92,8 +93,8 @@ record! {
         /// How many changes operators have accepted. When it rises, the standby needs a copy to carry them out.
         2 => accepted: u64,
         3 => paired_s: u64,
-        /// The `paired_s` that the responding site has recorded for its peer. It differs from the caller's if the
-        /// caller was paired anew.
+        /// When the caller was paired, as the responding site remembers it. Another time than the caller's own means
+        /// that the caller has since been paired again.
         4 => peer_paired_s: Option<u64>,
         /// The responding site has feature level 20, and so supports all calls.
         5 -> checks_keys: bool,
@@ -212,7 +213,8 @@ impl VersionFacts {
         }
     }
 
-    /// Returns whether a copy has the same content and tags, knows of all changes, and is locked at least as firmly.
+    /// Returns whether `copy` is an adequate replica of this version. It must have the same content and tags, every
+    /// change of tags and locks, and a lock that is at least as strict.
     pub fn are_met_by(&self, copy: &VersionFacts, now_ms: u64) -> bool {
         let knows_changes = |(own, other): (ChangeTimes, ChangeTimes)| {
             other.tags >= own.tags && other.retention >= own.retention && other.legal_hold >= own.legal_hold

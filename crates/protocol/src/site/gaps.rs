@@ -36,7 +36,8 @@ pub enum GapKind {
     Comparing,
     /// Only the standby has some versions, or a bucket.
     Unsent,
-    /// A table commit that only the standby has covers a commit of the active site, and can't be moved below it.
+    /// The sites have different table commits under one key. The standby serves its own, and can't make the active
+    /// site's commit the current version.
     Conflict,
     /// The active site has deleted the bucket.
     Deleted,

@@ -38,7 +38,7 @@ record! {
 choice! {
     /// What a step does.
     pub enum KeyAction {
-        /// Notes that the key may differ between the sites.
+        /// Queues a note that the key may differ between the sites, so that they compare it.
         1 => Doubt,
         /// Removes a note from its lane, unless a newer note has replaced it.
         2 => Forget((Lane, CopyEntry)),
@@ -46,13 +46,16 @@ choice! {
         3 => Follow(FollowKey),
         /// At the active site: queues a version, because the standby lacks it.
         4 => Resend(VersionId),
-        /// At the active site: queues a version's tags and lock as a new change, which wins at the standby.
+        /// At the active site: sends a version's tags and lock again, with a new time, so that they replace the
+        /// standby's.
         5 => Restate(VersionId),
         /// At the active site: records that the standby keeps a stricter lock on a version.
         6 => NoteStricter(VersionId),
-        /// At the standby: deletes the key's surplus versions, if they were recorded by this time. Locked ones are hidden.
+        /// At the standby: deletes the key's versions that the active site has deleted, unless the standby learnt of
+        /// that after this time. A locked version can't be deleted, so it is hidden.
         7 => Accept(HybridTime),
-        /// Hides an unsent version by placing it before this time in its key's history, so that all later versions win.
+        /// Hides a version that was never replicated. It moves to just before this time in its key's history, so that
+        /// any later version becomes the current one.
         8 => Hide((VersionId, HybridTime)),
     }
 }
@@ -80,7 +83,8 @@ record! {
         1 => seen: Option<VersionId>,
         /// The active site's latest version.
         2 => latest: Option<LatestVersion>,
-        /// An erasure that the standby's own operators have ordered covers that version. The standby's gateway sets it.
+        /// The standby's own operators have ordered an erasure that includes the `latest` version. The standby's
+        /// gateway sets this field.
         3 => is_erased: bool,
     }
 }

@@ -30,11 +30,12 @@ fn may_create(site: &SiteRow, create: &CreateBucket, is_client_or_operator: bool
         BucketChange::Replication(ReplicationChange::Join(join)) => {
             matches_position(site, join, &create.name, &create.owner)
         }
+        // This only records the bucket's id at the other site.
         BucketChange::Replication(ReplicationChange::Twin(_)) => true,
         other => matches!(other, BucketChange::Versioning(_) | BucketChange::Lock(_)),
     };
     match &create.changes[..] {
-        // A snapshot destroys nothing, so it is always allowed.
+        // A bucket that has only an origin is a snapshot. It destroys nothing, so it is always allowed.
         [BucketChange::Origin(_)] => true,
         changes if changes.iter().any(is_join) => {
             !is_client_or_operator && site.freezes(&create.owner) && changes.iter().all(is_harmless)

@@ -6,7 +6,7 @@
 //! | a table's commits | the active site has deleted or erased a file in the table's folder that they may name |
 //! | the catalog | it lacks a table to which the active site has committed |
 
-use super::versions::{Pages, Version, Whose, hiding_markers, list};
+use super::versions::{Pages, Version, Whose, list, unsent_deletions};
 use crate::site::queue::Queue;
 use plinth_protocol::replication::{CATALOG_KEY, CopiesPage, Lane, is_pointer, table_folder};
 use plinth_protocol::{Failure, FailureKind, HybridTime};
@@ -57,7 +57,7 @@ fn mixes_two_tables(versions: &[Version]) -> bool {
     }
     // A table that was deleted here has lost all its shared commits, or has had one replaced. A clean-up of old commits
     // does neither.
-    (is_emptied || has_replaced_commit) && !hiding_markers(versions).is_empty()
+    (is_emptied || has_replaced_commit) && !unsent_deletions(versions).is_empty()
 }
 
 /// Returns whether the active site has deleted a file that an unsent commit may name: the file is older than the

@@ -69,7 +69,7 @@ impl Version {
 }
 
 /// Returns the unsent delete markers that hide an object which the active site serves.
-pub(super) fn hiding_markers(versions: &[Version]) -> Vec<&Version> {
+pub(super) fn unsent_deletions(versions: &[Version]) -> Vec<&Version> {
     let mut all = Vec::new();
     for of_key in versions.chunk_by(|one, other| one.key == other.key) {
         if of_key.iter().find(|it| it.is_shared()).is_some_and(|theirs| !theirs.marker) {
@@ -82,7 +82,8 @@ pub(super) fn hiding_markers(versions: &[Version]) -> Vec<&Version> {
 /// Returns all versions of a key, or of the commits in a folder.
 pub(super) async fn list(queue: Queue<'_>, scope: &str, is_folder: bool) -> Result<Vec<Version>, Failure> {
     let mut pages = Pages::new(queue, scope);
-    // The commits of a table at the top of its bucket have the whole bucket below them.
+    // A table at the top of its bucket has an empty prefix. The delimiter keeps the listing from reading the whole
+    // bucket.
     pages.query.delimiter = scope.is_empty().then(|| "/".into());
     if !is_folder {
         pages.query.limit = KEY_PAGE_ENTRIES_MAX;
