@@ -11,7 +11,7 @@ use plinth_protocol::Failure;
 use plinth_protocol::bucket::lifecycle::{Expiration, Lifecycle, LifecycleRule};
 use plinth_protocol::site::SiteRole;
 use plinth_protocol::site::gaps::{Gap, GapKind};
-use plinth_protocol::site::state::{Destruction, NOBODY_WRITES, SiteView, WaitingChange};
+use plinth_protocol::site::state::{Destruction, SiteView, WaitingChange};
 use plinth_protocol::wire::Wire;
 use prometheus::proto::MetricFamily;
 use schemars::JsonSchema;
@@ -19,7 +19,7 @@ use serde::Serialize;
 
 /// How long the sites may be out of touch before `plinth status` warns, in seconds. No revocation arrives meanwhile.
 const SILENCE_SECONDS_MAX: u64 = 60;
-/// The lag from which on it warns, in seconds.
+/// How far the standby may be behind before `plinth status` warns, in seconds.
 const LAG_SECONDS_MAX: u64 = 15 * 60;
 
 /// A cluster's pair.
@@ -34,7 +34,7 @@ pub struct SitePair {
     pub accounts: Vec<String>,
     /// The standby has a complete copy of everything that is replicated, as of complete_until.
     pub can_take_over: bool,
-    /// A GET of any key at the standby returns what the active site did at this time or later, except for the gaps.
+    /// The standby has every change that the active site made before this time, except for the gaps.
     pub complete_until: Option<Time>,
     /// How long ago that is.
     pub lag_seconds: Option<u64>,
@@ -53,6 +53,9 @@ pub struct SitePair {
     pub unsent_count: u64,
     /// Their names, with --keys.
     pub unsent: Vec<String>,
+    /// The error, if it says why neither site accepts writes.
+    #[serde(skip)]
+    stoppage: Option<String>,
 }
 
 /// Something that is not replicated to the standby.
@@ -157,7 +160,8 @@ fn all_gaps(mut reported: Vec<Gap>, own: Vec<Gap>) -> Vec<SiteGap> {
 }
 
 impl SitePair {
-    /// Returns the pair that a view has, at a time of the system group.
+    /// Describes the pair as the system group has stored it, or returns nothing if the cluster is not paired. `now_ms`
+    /// is the system group's time.
     pub fn of(SiteView { site, state }: SiteView, now_ms: u64) -> Option<SitePair> {
         let site = site?;
         let mut progress = state.progress;
@@ -184,6 +188,7 @@ impl SitePair {
             complete_until: progress.complete_ms.map(Time),
             lag_seconds: progress.complete_ms.map(age),
             silent_seconds: age(state.heard_ms),
+            stoppage: progress.why_writes_are_stopped().map(str::to_owned),
             error: progress.error,
             buckets: progress.buckets,
             copying: progress.copying,
@@ -206,7 +211,7 @@ impl SitePair {
         let is_moving = [SiteRole::Yielding, SiteRole::Claiming].iter().any(|role| role.name() == self.role);
         let moving =
             || format!("the writes of the pair with {} are stopped, because a failback is in progress", self.peer);
-        self.error.clone().filter(|error| error.starts_with(NOBODY_WRITES)).or_else(|| is_moving.then(moving))
+        self.stoppage.clone().or_else(|| is_moving.then(moving))
     }
 
     /// Returns the code, the text and the next command of each warning.

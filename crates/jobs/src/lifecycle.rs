@@ -89,6 +89,10 @@ impl Worker for LifecycleWorker {
         Box::pin(async move { Ok(result(&parts::sum(cursors)?)) })
     }
 
+    fn have_parts_left_work(&self, cursors: &[Bytes]) -> bool {
+        parts::sum(cursors).is_ok_and(|sum| sum.unmoved.is_some())
+    }
+
     fn step<'a>(
         &'a self,
         client: &'a Client,
@@ -106,7 +110,8 @@ impl Worker for LifecycleWorker {
                 Some(Stop::Gone) => Page::Last,
                 None => {
                     progress.tell(cursor.bucket_scan.done, Some(cursor.bucket_scan.done), "objects");
-                    return Ok(Step { bytes: 0, next: Next::Done(result(&cursor)) });
+                    let end = if cursor.unmoved.is_some() { Next::Partial } else { Next::Done };
+                    return Ok(Step { bytes: 0, next: end(result(&cursor)) });
                 }
             };
             match page {

@@ -69,6 +69,11 @@ pub trait Worker: Send + Sync + 'static {
         Box::pin(async { Err(Failure::new(FailureKind::Internal, format!("{} has no parts", self.kind()))) })
     }
 
+    /// Returns whether the parts, given their last cursors, left something undone that the result names.
+    fn have_parts_left_work(&self, _cursors: &[Bytes]) -> bool {
+        false
+    }
+
     /// Does the next step of the job: from the beginning without a cursor, else from where that one says.
     ///
     /// It tells meanwhile how far the whole job is. Failures that pass by themselves (`Unavailable`, `Busy` and their like)
@@ -139,6 +144,8 @@ pub enum Next {
     GoOn(Bytes),
     /// Nothing: the job is done, with this result for operators.
     Done(String),
+    /// Nothing: the job is done, but this result names something that it left undone.
+    Partial(String),
 }
 
 /// The background task that does one-off jobs; ends when this is dropped.
@@ -274,7 +281,10 @@ async fn run(mut held: Held<'_>, worker: &dyn Worker) -> Result<(), Stopped> {
     let cursors: Vec<Bytes> = parts.into_iter().filter_map(|part| part.cursor).collect();
     loop {
         match held.during(worker.sum_up(client, &cursors)).await? {
-            Ok(result) => return held.end(JobEnd::Done(result)).await,
+            Ok(result) => {
+                held.is_partial = worker.have_parts_left_work(&cursors);
+                return held.end(JobEnd::Done(result)).await;
+            }
             Err(failure) if passes(failure.kind) => held.wait_after(&failure).await?,
             Err(failure) => return held.end(JobEnd::Failed(failure.to_string())).await,
         }
@@ -325,6 +335,8 @@ struct Held<'a> {
     ends_at: Instant,
     report_at: Instant,
     failing_since: Option<Instant>,
+    /// The job is ending with a result that names something left undone.
+    is_partial: bool,
 }
 
 async fn carry_out(mut held: Held<'_>, worker: &dyn Worker) -> Result<(), Stopped> {
@@ -347,6 +359,10 @@ async fn carry_out(mut held: Held<'_>, worker: &dyn Worker) -> Result<(), Stoppe
                 return held.end(JobEnd::Failed(text)).await;
             }
             Next::Done(result) => return held.end(JobEnd::Done(result)).await,
+            Next::Partial(result) => {
+                held.is_partial = true;
+                return held.end(JobEnd::Done(result)).await;
+            }
         }
         if let Some(rate) = progress.rate() {
             held.during(tokio::time::sleep(time_of(step.bytes, rate))).await?;
@@ -381,6 +397,7 @@ impl<'a> Held<'a> {
             ends_at: sent + LEASE,
             report_at: sent + REPORT_EVERY,
             failing_since: None,
+            is_partial: false,
         })
     }
 
@@ -436,6 +453,7 @@ impl<'a> Held<'a> {
             end,
             part: self.part,
             failure: self.progress.failure().clone().filter(|_| self.client.map().has(Feature::JobFailures)),
+            is_partial: self.is_partial && self.client.map().has(Feature::PartialResults),
         };
         let command = Command::Job(JobCommand::ReportJob(report));
         // A worker that gets no answer before its lease ends has lost the job.

@@ -6,7 +6,7 @@
 //!
 //! | role | module | work |
 //! | --- | --- | --- |
-//! | active | `leading` | sends the accounts, has keys compared (`checks`, `current`), and works out the `progress` |
+//! | active | `leading` | sends the accounts, compares keys with the standby (`checks`, `current`), and works out the `progress` |
 //! | active | `drill` | compares both sites for an operator |
 //! | standby | `following` | reports its own gaps, and carries out the deletions that its operator has accepted |
 //! | standby | `unsent`, `tables` | handles the versions that the site had not replicated when its peer took over |
@@ -88,7 +88,7 @@ async fn work(client: &Client, site: &SiteRow, settings: &SiteSettings, reviewed
         Err(error) => {
             tracing::warn!(event = "site_unusable", name = site.peer, error, "the other site can't be called");
             if let Ok(view) = client.site(false).await {
-                let progress = SiteProgress { error: Some(error), ..view.state.progress };
+                let progress = SiteProgress { error: Some(error), are_writes_stopped: false, ..view.state.progress };
                 let _ = client.report_site(SiteReport::Progress(progress)).await;
             }
             return tokio::time::sleep(RETRY_EVERY).await;

@@ -81,7 +81,8 @@ impl Worker for RecoverWorker {
                 None => {
                     let text = result(state.counts, is_dry_run);
                     let room_bytes = JOB_TEXT_BYTES_MAX.saturating_sub(text.len());
-                    Next::Done(text + &tables::warning(client, &request, &state, room_bytes).await?)
+                    let warning = tables::warning(client, &request, &state, room_bytes).await?;
+                    if warning.is_empty() { Next::Done(text) } else { Next::Partial(text + &warning) }
                 }
             };
             Ok(Step { bytes: 0, next })

@@ -4,6 +4,8 @@
 //! *Standing work*, such as repair, always exists, and every gateway does a part of it. A *one-off job* has an end, and
 //! one worker at a time. That worker may divide it into *parts*, which are leased and reported on like jobs.
 
+use crate::bucket::lifecycle::UNMOVED_TEXT;
+use crate::bucket::snapshots::TABLES_UNCHECKED;
 use crate::cluster::map::{FEATURE_LEVEL, Feature};
 use crate::ids::{HybridTime, JobId, NodeId};
 use crate::{numbered, record};
@@ -207,6 +209,8 @@ record! {
         10 => result: Option<String>,
         /// Whether the unfinished job has parts.
         11 => is_divided: bool,
+        /// Set by the last report, from feature level 20 on. Read it with [`JobRow::has_left_work`].
+        12 -> is_partial: bool,
     }
 }
 
@@ -227,7 +231,19 @@ impl JobRow {
             cursor: None,
             result: None,
             is_divided: false,
+            is_partial: false,
         }
+    }
+
+    /// Returns whether the job is done, but its result names something that it left undone. Rows that were written below
+    /// feature level 20 say so only by a phrase in the result.
+    pub fn has_left_work(&self) -> bool {
+        let phrase = match self.kind {
+            JobKind::Lifecycle => Some(UNMOVED_TEXT),
+            JobKind::Recover => Some(TABLES_UNCHECKED),
+            _ => None,
+        };
+        self.is_partial || self.result.as_ref().zip(phrase).is_some_and(|(result, phrase)| result.contains(phrase))
     }
 
     /// Returns the default row of standing work, before any command for it; nothing for ids of one-off jobs.

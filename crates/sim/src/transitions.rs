@@ -57,7 +57,7 @@ pub(crate) async fn run(client: &Client) {
         if let Ok(step) = (LifecycleWorker { day_ms: 1 }).step(client, cursor.clone(), &Progress::default()).await {
             cursor = match step.next {
                 Next::GoOn(next) => Some(next),
-                Next::Done(_) => None,
+                Next::Done(_) | Next::Partial(_) => None,
             };
         }
         tokio::time::sleep(PAUSE).await;

@@ -160,6 +160,7 @@ impl<V: View> Apply<'_, V> {
             };
             (job.state, job.changed) = (state, self.change_by(lease.node)?);
             job.result = Some(result.clone());
+            job.is_partial = report.is_partial;
         }
         // A paused job is let go, so that whoever comes first goes on once it is resumed.
         let lease_ms = if job.state == JobState::Running { report.lease_ms } else { 0 };

@@ -159,6 +159,8 @@ numbered! {
         CallingVoterRefused = 13,
         /// The called voter does not have the log that the caller knows.
         CalledVoterRefused = 14,
+        /// Neither site of a pair accepts writes until an operator acts.
+        NoSiteAcceptsWrites = 15,
     }
 }
 

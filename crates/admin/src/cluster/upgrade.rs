@@ -446,6 +446,7 @@ impl Driver<'_> {
         let cursor = Some(self.step.chars().take(STEP_CHARACTERS_MAX).collect::<String>().into());
         let report = ReportJob {
             failure: None,
+            is_partial: false,
             job: self.id,
             fence: self.fence,
             lease_ms,

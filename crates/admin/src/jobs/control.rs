@@ -19,7 +19,6 @@ use plinth_jobs::census::CensusReport;
 use plinth_protocol::GROUP_SYSTEM;
 use plinth_protocol::bucket::inventory::InventoryCursor;
 use plinth_protocol::bucket::lifecycle::{BucketScanCursor, LifecycleCursor};
-use plinth_protocol::bucket::snapshots::TABLES_UNCHECKED;
 use plinth_protocol::cluster::map::{ClusterMap, Feature};
 use plinth_protocol::keys::reseal::EncryptCursor;
 use plinth_protocol::meta::{
@@ -425,10 +424,9 @@ pub(crate) async fn watch(operator: &Operator, name: JobName) -> Result<Report<a
         let is_read = operator.observer.progress(&job.report(line).untyped(), job.has_ended());
         if !is_read || job.has_ended() {
             let has_failed = is_read && matches!(job.row.state, JobState::Failed | JobState::Cancelled);
-            let result = job.row.result.as_deref().filter(|_| job.row.kind == JobKind::Recover);
             let exit = match () {
                 () if has_failed => Exit::Failed,
-                () if result.is_some_and(|text| text.contains(TABLES_UNCHECKED)) => Exit::Partial,
+                () if job.row.kind == JobKind::Recover && job.row.has_left_work() => Exit::Partial,
                 () => Exit::Done,
             };
             return Ok(Report { exit, is_shown: true, ..job.report(job.text()) });

@@ -20,7 +20,7 @@ use plinth_protocol::replication::{CopiesPage, CopyQueue, Lane};
 use plinth_protocol::site::gaps::{self, Gap, GapKind};
 use plinth_protocol::site::keys::{KeyAction, KeyResult, KeyStep};
 use plinth_protocol::site::state::{
-    CHANGES_BYTES_MAX, Destruction, NOBODY_WRITES, SiteReport, SiteState, WaitingChange,
+    CHANGES_BYTES_MAX, Destruction, SiteReport, SiteState, WaitingChange, nobody_writes,
 };
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, Failure, FailureKind, GroupId, HybridTime};
@@ -34,9 +34,9 @@ const WORK_TIME_MAX: Duration = Duration::from_secs(2);
 const DAMAGE_EVERY: Duration = Duration::from_secs(10);
 /// The pause after a pass through the unsent commits, as a multiple of the time that the pass took.
 const PAUSE_PER_PASS: u32 = 10;
-/// Most removals that are listed for one bucket. A *removal* offers to delete the versions that the active site has
-/// deleted by their ids. Each newer removal includes the older ones. Those stay listed, so that an operator can still
-/// accept what `plinth site status` showed a minute ago.
+/// Most removals that are listed for one bucket. A *removal* is a waiting change: if the operator accepts it, the
+/// standby deletes the versions that the active site has deleted by their ids. Each newer removal includes the older
+/// ones. Those stay listed, so that an operator can still accept what `plinth site status` showed a minute ago.
 const REMOVALS_MAX: usize = 32;
 /// Versions of a deleted bucket that are deleted at a time.
 const DELETIONS_AT_A_TIME: u32 = 64;
@@ -168,7 +168,8 @@ impl Follower {
     }
 
     /// Returns the gaps that are not recomputed in every round: conflicts, the peer's feature level, and lost stripes.
-    /// Until this gateway knows the first two, it repeats what was last reported.
+    /// Until this gateway has searched for conflicts and learnt the peer's level, it repeats the stored gaps of those
+    /// kinds.
     async fn slow_gaps(&mut self, peer: &Peer<'_>, state: &SiteState) -> Result<Vec<Gap>, Failure> {
         let reported = |kind| Vec::from_iter(state.own_gaps.iter().filter(|gap| gap.is(kind)).cloned());
         let mut gaps = self.conflicts.as_ref().map_or_else(|| reported(GapKind::Conflict), |(gaps, _)| gaps.clone());
@@ -190,8 +191,8 @@ impl Follower {
 
     /// Handles the versions that this site had not sent when its peer took over.
     ///
-    /// `takes_over` says that the site is about to become active. The call then fails if an unsent version still covers
-    /// one of the peer's versions, unless the operator has accepted gaps.
+    /// `takes_over` says that the site is about to become active. The call then fails if a GET would still return an
+    /// unsent version instead of the peer's, unless the operator has accepted gaps.
     pub async fn settle(&mut self, peer: &Peer<'_>, reviewed: &mut Reviewed, takes_over: bool) -> Result<(), Failure> {
         // Review twice. A gateway that did not know the new role yet may have moved entries into a lane that the first
         // review had already passed.
@@ -227,11 +228,8 @@ impl Follower {
         match first.filter(|_| takes_over && !peer.site.position.leaves_gaps) {
             None => Ok(()),
             Some(first) => {
-                let text = format!(
-                    "{NOBODY_WRITES}. To give them back, run at {}: plinth site failover. {first}",
-                    peer.site.peer
-                );
-                Err(Failure::new(FailureKind::Conflict, text))
+                let other = &peer.site.peer;
+                Err(nobody_writes(&format!(". To give them back, run at {other}: plinth site failover. {first}")))
             }
         }
     }

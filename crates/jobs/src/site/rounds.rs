@@ -1,8 +1,8 @@
 //! The loop in which the first gateway calls the other site.
 //!
 //! In each *round*, the gateway learns the peer's position, changes its own site's role if that position requires it,
-//! and otherwise does the work of the current role. A site trusts only the responses to its own calls for this, never a
-//! caller.
+//! and otherwise does the work of the current role. A site learns that position only from the responses to its own
+//! calls. An incoming call never changes its role.
 //!
 //! Every step of a round is safe to repeat, so a crash at any point only causes a delay.
 
@@ -13,18 +13,18 @@ use super::unsent::Reviewed;
 use plinth_client::Client;
 use plinth_protocol::meta::IamCommand;
 use plinth_protocol::site::calls::{Greeting, SiteCall};
-use plinth_protocol::site::state::{NOBODY_WRITES, SiteProgress, SiteReport, SiteState};
+use plinth_protocol::site::state::{SiteProgress, SiteReport, SiteState, nobody_writes};
 use plinth_protocol::site::{MoveSite, Position, SiteRole, SiteRow};
 use plinth_protocol::text::REASON_BYTES_MAX;
-use plinth_protocol::{Failure, FailureKind};
+use plinth_protocol::{Failure, FailureCause, FailureKind};
 use std::time::Duration;
 
 /// Pause between two rounds.
 const ROUND_EVERY: Duration = Duration::from_secs(2);
 /// The shorter pause while a failback has stopped the writes, or while work is left over.
 const SHORT_ROUND_EVERY: Duration = Duration::from_millis(250);
-/// How long a site yields if the claim has no deadline, as the claims of older releases don't. After that, the site
-/// becomes active and reads the peer's position again.
+/// How long a site yields to a claim without a deadline. Older releases send such claims. After that, the site becomes
+/// active and reads the peer's position again.
 const YIELD_MS_DEFAULT: u64 = 2 * 60 * 1000;
 /// How much longer a site yields than the claim lasts. The claim then usually lapses first, so the site does not yield
 /// to the same claim twice.
@@ -66,7 +66,7 @@ pub(super) async fn run<'a>(peer: &'a Peer<'a>, reviewed: &mut Reviewed) {
                     tracing::warn!(event = "site_waits", name = peer.site.peer, %failure, "no exchange with the other site");
                     // A standby gets its progress from the active site. It stores an error of its own only if neither
                     // site accepts writes.
-                    if role.leads() || failure.text.starts_with(NOBODY_WRITES) {
+                    if role.leads() || stops_writes(&failure) {
                         report_error(peer.client, &failure).await;
                     }
                 }
@@ -84,9 +84,14 @@ pub(super) async fn run<'a>(peer: &'a Peer<'a>, reviewed: &mut Reviewed) {
 async fn report_error(client: &Client, failure: &Failure) {
     if let Ok(view) = client.site(false).await {
         let text = &failure.text[..failure.text.floor_char_boundary(REASON_BYTES_MAX)];
-        let progress = SiteProgress { error: Some(text.into()), ..view.state.progress };
+        let progress =
+            SiteProgress { error: Some(text.into()), are_writes_stopped: stops_writes(failure), ..view.state.progress };
         let _ = client.report_site(SiteReport::Progress(progress)).await;
     }
+}
+
+fn stops_writes(failure: &Failure) -> bool {
+    failure.cause() == Some(FailureCause::NoSiteAcceptsWrites)
 }
 
 fn conflict(text: String) -> Failure {
@@ -100,7 +105,7 @@ fn check_one_leads(site: &SiteRow, theirs: Position) -> Result<(), Failure> {
     }
     // The site with the later generation has handed the writes over, so the other one has everything.
     let place = if site.position.generation < theirs.generation { "here".into() } else { format!("at {}", site.peer) };
-    Err(conflict(format!("{NOBODY_WRITES}, because a failback was interrupted. Run {place}: plinth site failback")))
+    Err(nobody_writes(&format!(", because a failback was interrupted. Run {place}: plinth site failback")))
 }
 
 impl Rounds<'_> {

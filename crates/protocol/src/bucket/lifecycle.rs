@@ -148,7 +148,8 @@ impl LifecycleRule {
     }
 }
 
-/// The words in the result of a lifecycle job by which the health verdict knows of failed transitions.
+/// The words with which the result of a lifecycle job counts failed transitions. Release 0.4.0 matches them, and below
+/// feature level 20 they are the only sign.
 pub const UNMOVED_TEXT: &str = "versions keep their class until the next job";
 
 impl Lifecycle {

@@ -156,5 +156,6 @@ record! {
     }
 }
 
-/// Begins the part of a recovery's result that names the tables which it may have left unreadable.
+/// Begins the part of a recovery's result that names the tables which it may have left unreadable. Below feature
+/// level 20, these words are the only sign.
 pub const TABLES_UNCHECKED: &str = "WARNING: these Iceberg tables may be unreadable now";

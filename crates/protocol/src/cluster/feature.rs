@@ -244,5 +244,7 @@ features! {
         SharedFillIns,
         /// An operator changes a node's failure domain.
         DomainChanges,
+        /// A job's row says whether the job left something undone.
+        PartialResults,
     }
 }

@@ -234,6 +234,8 @@ record! {
         7 => part: Option<u16>,
         /// Why the steps of a job that goes on keep failing.
         8 => failure: Option<String>,
+        /// The job ends as done, but its result names something that it left undone. From feature level 20 on.
+        9 -> is_partial: bool,
     }
 }
 

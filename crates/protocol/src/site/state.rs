@@ -8,18 +8,24 @@ use crate::replication::is_pointer;
 use crate::site::SiteRow;
 use crate::site::gaps::{GAPS_BYTES_MAX, Gap};
 use crate::wire::{Wire, WireError};
-use crate::{choice, record};
+use crate::{Failure, FailureCause, FailureKind, choice, record};
 use bytes::Bytes;
 
 /// Most bytes of the list of waiting changes. Changes that don't fit are listed once earlier ones have left the list.
 pub const CHANGES_BYTES_MAX: usize = 384 << 10;
-/// Most bytes of any other report, and of the names of unsent versions.
+/// Most bytes of a report without such a list. The stored names of unsent versions have the same limit.
 pub const SITE_REPORT_BYTES_MAX: usize = 2 * GAPS_BYTES_MAX;
-/// The beginning of [`SiteProgress::error`] while neither site accepts writes. Released programs match this phrase.
-pub const NOBODY_WRITES: &str = "neither site takes writes";
+/// The beginning of [`SiteProgress::error`] while neither site accepts writes. Below feature level 20, it is the only sign.
+const NOBODY_WRITES: &str = "neither site takes writes";
 /// The beginning of the reason of an erasure or a shred that was accepted from the peer. It keeps such an erasure from
 /// being sent back to the peer.
 pub const ORDERED_BY_PEER: &str = "ordered at the other site: ";
+
+/// Makes the failure of an exchange that finds that neither site accepts writes. `rest` continues the sentence.
+pub fn nobody_writes(rest: &str) -> Failure {
+    let text = format!("{NOBODY_WRITES}{rest}");
+    Failure::new(FailureKind::Conflict, text).with_cause(Some(FailureCause::NoSiteAcceptsWrites))
+}
 
 /// Returns the line with which `plinth site status` lists a version that was hidden after a failover, or a delete
 /// marker that was removed.
@@ -50,21 +56,30 @@ record! {
         7 => error: Option<String>,
         /// The accounts that this progress covers. From feature level 20 on.
         8 -> accounts: Vec<String>,
+        /// The error says why neither site accepts writes. From feature level 20 on.
+        9 -> are_writes_stopped: bool,
+    }
+}
+
+impl SiteProgress {
+    /// Returns why neither site accepts writes, if the last exchange has found that.
+    pub fn why_writes_are_stopped(&self) -> Option<&str> {
+        self.error.as_deref().filter(|error| self.are_writes_stopped || error.starts_with(NOBODY_WRITES))
     }
 }
 
 choice! {
     /// A kind of change at the peer that could destroy versions if the standby applied it.
     pub enum Destruction {
-        /// These lifecycle rules, encoded.
+        /// New lifecycle rules, in their encoded form, which expire versions.
         1 => Expiry(Bytes),
-        /// This weaker default for locks.
+        /// A weaker default retention for new versions.
         2 => Lock(LockRule),
         /// The bucket's deletion.
         3 => Deletion,
-        /// The peer's erasure of this id.
+        /// An erasure at the peer: its id, and the keys that it selects.
         4 => Erasure((u64, Vec<Selector>)),
-        /// The peer's shred of this id.
+        /// A shred at the peer, by its id.
         5 => Shred(u64),
         /// The peer's deletions of current versions by their ids: the number of keys, and when the last one was recorded here.
         6 => Removal((u64, HybridTime)),
@@ -100,7 +115,7 @@ record! {
 }
 
 impl WaitingChange {
-    /// Makes one that is yet to be reported.
+    /// Makes a change that has no id yet, because it has not been reported.
     pub fn new(bucket: BucketId, name: &str, what: Destruction) -> Self {
         WaitingChange { id: 0, bucket, name: name.into(), what, is_accepted: false, until: None }
     }
@@ -147,7 +162,8 @@ record! {
         5 => different_bytes: u64,
         /// The stripes that the standby knows to be lost.
         6 => lost_stripes: u64,
-        /// Noncurrent versions that the standby once had, and that its clients or its lifecycle rules may have deleted.
+        /// Noncurrent versions that only the active site still has. The standby once had them, and its clients or its
+        /// lifecycle rules may have deleted them.
         7 => surplus_here: u64,
     }
 }
@@ -175,7 +191,8 @@ record! {
         5 => last_change: u64,
         /// How many changes operators have accepted.
         6 => accepted: u64,
-        /// The first commits that were hidden after failovers, and the first delete markers that were removed.
+        /// The names of the table commits that this site hid after failovers, and of the delete markers that it
+        /// removed, as far as they fit.
         7 => unsent: Vec<String>,
         /// The number of hidden commits and removed markers, including those that `unsent` has no room for.
         8 => unsent_count: u64,
@@ -208,9 +225,10 @@ choice! {
         4 => Unsent(Vec<String>),
         /// Refused unless this drill is running.
         5 => Drill(Drill),
-        /// Sets `peer_paired_s`, unless that is known.
+        /// Records when the peer was paired, at the first contact with it.
         6 => Met(u64),
-        /// Replaces a standby's own gaps, and the removals that wait. Refused unless the site follows.
+        /// Replaces the gaps that a standby has found itself, and the deletions of versions that wait for its operator.
+        /// Refused unless the site follows.
         7 => Own((Vec<Gap>, Vec<WaitingChange>)),
     }
 }
@@ -227,6 +245,7 @@ impl SiteReport {
         match self {
             SiteReport::Progress(progress) => {
                 progress.accounts.clear();
+                progress.are_writes_stopped = false;
                 for gap in &mut progress.gaps {
                     gap.kind = None;
                     gap.count = None;

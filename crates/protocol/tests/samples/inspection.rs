@@ -32,6 +32,7 @@ pub fn samples(samples: &mut Samples) {
         end: None,
         part: None,
         failure: None,
+        is_partial: false,
     };
     samples.families([Command::Job(JobCommand::ReportUpgrade(report))]);
 }

@@ -35,6 +35,7 @@ pub fn job() -> JobRow {
         cursor: Some(Bytes::from_static(b"\x00row 1")),
         result: Some("nothing is missing".into()),
         is_divided: false,
+        is_partial: false,
     }
 }
 
@@ -57,6 +58,7 @@ pub fn report() -> ReportJob {
         end: Some(JobEnd::Done("nothing is missing".into())),
         part: None,
         failure: None,
+        is_partial: false,
     }
 }
 

@@ -5,7 +5,7 @@ use super::iam::shown;
 use super::sites::POSITION;
 use plinth_protocol::bucket::BucketRules;
 use plinth_protocol::keys::erasure::{ErasureRow, StartErasure};
-use plinth_protocol::meta::{Command, IamCommand, JobChange, JobCommand, Outcome};
+use plinth_protocol::meta::{Command, IamCommand, JobChange, JobCommand, JobRow, Outcome, ReportJob};
 use plinth_protocol::object::{Etag, ObjectRow};
 use plinth_protocol::replication::*;
 use plinth_protocol::site::Position;
@@ -132,6 +132,9 @@ fn state(samples: &mut Samples) {
     samples.grown(WHEN, Position { until_ms: Some(400), ..POSITION });
     samples.grown(WHEN, gap());
     samples.grown(WHEN, SiteProgress { accounts: vec!["a".into()], ..SiteProgress::default() });
+    samples.grown("with stopped writes", SiteProgress { are_writes_stopped: true, ..SiteProgress::default() });
+    samples.grown("with a partial result", ReportJob { is_partial: true, ..super::jobs::report() });
+    samples.grown("with a partial result", JobRow { is_partial: true, ..super::jobs::job() });
     let removal = Destruction::Removal((2, TIME));
     samples.choice([removal.clone()]);
     let change = WaitingChange { until: Some(TIME), ..WaitingChange::new(BUCKET, "b", removal) };

@@ -52,6 +52,7 @@ fn progress() -> SiteProgress {
         gaps: vec![gap()],
         error: Some("down".into()),
         accounts: Vec::new(),
+        are_writes_stopped: false,
     }
 }
 

@@ -53,7 +53,7 @@ pub async fn run_job(server: &Server, worker: &dyn Worker, mut cursor: Bytes, tw
         }
         match worker.step(&server.client, Some(cursor), &progress).await.unwrap().next {
             Next::GoOn(next) => cursor = next,
-            Next::Done(result) => return result,
+            Next::Done(result) | Next::Partial(result) => return result,
         }
     }
 }

@@ -482,6 +482,7 @@ fn change_feature(change: &BucketChange) -> Feature {
 
 fn report_feature(report: &ReportJob, plain: Feature) -> Feature {
     match (&report.failure, report.part) {
+        _ if report.is_partial => Feature::PartialResults,
         (Some(_), _) => Feature::JobFailures,
         (None, Some(_)) => Feature::JobParts,
         (None, None) => plain,

@@ -311,6 +311,7 @@ fn gateway_has_no_part_in_rotations_and_destructions() {
         end: None,
         part: None,
         failure: None,
+        is_partial: false,
     };
     assert_eq!(run(&mut system, JobCommand::ReportJob(forged)), Err(RefusalKind::JobConflict));
 }

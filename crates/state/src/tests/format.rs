@@ -411,6 +411,7 @@ fn job_commands() -> [JobCommand; 4] {
             end,
             part: None,
             failure: None,
+            is_partial: false,
         }),
         JobCommand::ControlJob(ControlJob {
             job,

@@ -31,6 +31,7 @@ fn report(job: JobId, fence: u64, done: u64, end: Option<JobEnd>) -> Command {
         end,
         part: None,
         failure: None,
+        is_partial: false,
     }))
 }
 
@@ -184,6 +185,7 @@ fn the_leader_refuses_what_is_too_long_or_too_slow() {
             end: None,
             part: None,
             failure: None,
+            is_partial: false,
         })),
         report(FIRST, 1, 1, Some(JobEnd::Done("x".repeat(JOB_RESULT_BYTES_MAX + 1)))),
     ] {
@@ -222,8 +224,17 @@ fn a_worker_can_not_let_a_census_condemn_any_number_of_orphans() {
     job(system.run(create("weekly")));
     job(system.run(take(FIRST, 1)));
     let cursor = Some(Bytes::from_static(ANY_ORPHANS));
-    let forged =
-        ReportJob { job: FIRST, fence: 1, lease_ms: 0, progress: None, cursor, end: None, part: None, failure: None };
+    let forged = ReportJob {
+        job: FIRST,
+        fence: 1,
+        lease_ms: 0,
+        progress: None,
+        cursor,
+        end: None,
+        part: None,
+        failure: None,
+        is_partial: false,
+    };
     assert_refused(system.run(Command::Job(JobCommand::ReportJob(forged))), RefusalKind::Invalid);
 }
 
@@ -254,6 +265,7 @@ fn one_program_at_a_time_drives_an_upgrade_and_no_gateway() {
             end,
             part: None,
             failure: None,
+            is_partial: false,
         };
         Command::Job(JobCommand::ReportUpgrade(report))
     };

@@ -1,7 +1,6 @@
 //! The health verdict's warnings about background work that is paused, fails or was left half done, and about pending shreds.
 
 use crate::wording::time_text;
-use plinth_protocol::bucket::lifecycle::UNMOVED_TEXT;
 use plinth_protocol::meta::{JobChange, JobKind, JobRow, JobState, ShardStat};
 use std::collections::BTreeSet;
 
@@ -22,9 +21,7 @@ pub(super) fn warnings(jobs: &[JobRow]) -> impl Iterator<Item = (&'static str, (
 
 /// Warns of a running job whose steps keep failing, and of recurring work whose last two jobs have failed.
 fn failing(jobs: &[JobRow]) -> impl Iterator<Item = (String, String)> {
-    let has_failed = |job: &&JobRow| {
-        job.state == JobState::Failed || job.result.as_ref().is_some_and(|it| it.contains(UNMOVED_TEXT))
-    };
+    let has_failed = |job: &&JobRow| job.state == JobState::Failed || job.has_left_work();
     let recurring =
         JobKind::ALL.iter().filter(|kind| kind.is_daily() || matches!(kind, JobKind::Census | JobKind::Rekey));
     let twice = recurring.filter_map(move |kind| {

@@ -867,6 +867,14 @@ fn a_job_that_keeps_failing_and_a_wrong_index_are_warnings() {
         let jobs = Vec::from_iter(states.iter().map(job));
         assert_eq!(codes(&judge(&Collected { jobs: &jobs, ..scene.collected() })) == ["J602"], warns, "{states:?}");
     }
+    // A lifecycle job that could not move versions counts as failed, whatever its result's words are. Release 0.4.0 said
+    // so only in words.
+    let released = "0 versions expired; 3 versions keep their class until the next job";
+    for (result, is_partial, warns) in [("why", true, true), ("why", false, false), (released, false, true)] {
+        let ended = JobRow { kind: JobKind::Lifecycle, result: Some(result.into()), is_partial, ..job(&Done) };
+        let jobs = [ended.clone(), ended];
+        assert_eq!(codes(&judge(&Collected { jobs: &jobs, ..scene.collected() })) == ["J602"], warns, "{result}");
+    }
     scene.shards[0].wrong_index = Some(SHARD);
     assert_eq!(scene.verdict().reasons[0].next, "plinth shard reindex g1");
 }

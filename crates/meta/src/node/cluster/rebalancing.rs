@@ -113,6 +113,7 @@ pub(crate) async fn tend(inner: &Arc<Inner>, seen: &ClusterMap) -> Result<(), Fa
     let result = "every disk has its share of the data, as far as it has room";
     let report = ReportJob {
         failure: None,
+        is_partial: false,
         job: job.id,
         fence: job.lease.map_or(0, |lease| lease.fence),
         lease_ms: 0,
