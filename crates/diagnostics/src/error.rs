@@ -209,6 +209,8 @@ error_codes! {
     KekForgotten: E2066, NotFound;
     /// The cluster has been restored as another one.
     ClusterSucceeded: E2067, Conflict;
+    /// A backup would take a repository past one of its limits.
+    RepositoryFull: E2068, Conflict;
     /// A backup lacks something that is to be restored, or what a drill has restored differs from it.
     NotRestorable: E2070, Problem;
     /// A restore, a drill or an upgrade was ended by Ctrl-C.

@@ -19,10 +19,11 @@ use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
-/// Bytes of the stripes that are being read, or wait for the repository. One stripe may be larger.
-const BYTES_UNDER_WAY_MAX: u64 = 32 << 20;
-/// What the smallest stripe counts as.
-const STRIPE_BYTES_MIN: u64 = 256 << 10;
+/// The stripes that are being read, or wait for the repository, have a budget of one pack's size, but at least these bytes.
+/// One stripe may be larger.
+const BUDGET_BYTES_MIN: u64 = 32 << 20;
+/// Most stripes that are read at a time, however small they are.
+const READS_MAX: u64 = 128;
 /// Most stripes that a backup notes as unreadable. With more, it fails.
 const UNREADABLE_MAX: usize = 100_000;
 /// How long a stripe or a KEK is tried again: longer than the restart of a node.
@@ -254,12 +255,13 @@ impl<'a> Copier<'a> {
         name: StripeName,
         key: Option<StripeKey>,
     ) -> Result<(), PullError> {
-        let weight = stripe.payload_bytes.clamp(STRIPE_BYTES_MIN, BYTES_UNDER_WAY_MAX);
+        let budget_bytes = BUDGET_BYTES_MIN.max(self.writer.pack_bytes() as u64);
+        let weight = stripe.payload_bytes.clamp(budget_bytes / READS_MAX, budget_bytes);
         // Under a rate limit, reads end long before the budget does. What waits here is lost by a kill.
         while let Some(ended) = self.reads.try_join_next() {
             self.handle_read(ended).await?;
         }
-        while self.bytes_under_way + weight > BYTES_UNDER_WAY_MAX {
+        while self.bytes_under_way + weight > budget_bytes {
             self.store_next().await?;
         }
         stripe.check().map_err(Failure::from)?;

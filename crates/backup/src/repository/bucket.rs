@@ -2,14 +2,15 @@
 //! delete marker nor an overwrite hides them.
 
 use super::error::{Damage, RepositoryError, Result};
+use super::limits::PACKS_MAX;
 use super::target::{Removal, Stored, Target};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use plinth_remote::{Answer, Method, Remote, RemoteError, Request, date_text, decode, parse_date};
 use std::ops::Range;
 
-/// Files of one listing: 64 TB in full packs.
-const LISTED_MAX: usize = 4_000_000;
+/// Files of one listing.
+const LISTED_MAX: usize = PACKS_MAX as usize;
 /// Pages of one listing, of which some may hold nothing but delete markers.
 const PAGES_MAX: usize = 40_000;
 
@@ -151,7 +152,7 @@ impl Target for Bucket {
                     Err(error) => return Err(error.into()),
                 }
             }
-            Err(RepositoryError::Invalid(format!("{prefix} holds more than {LISTED_MAX} files")))
+            Err(RepositoryError::LongListing(prefix.into()))
         })
     }
 

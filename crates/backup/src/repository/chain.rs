@@ -9,6 +9,7 @@ use super::keys::{PublicKey, from_hex};
 use super::signed;
 use super::target::{Listing, REQUESTS_MAX, Stored, Target, first_sound, gather};
 use plinth_iam::secret::sha256;
+use plinth_protocol::backup::span::SpanName;
 use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::wire::{Wire, WireError};
 use plinth_protocol::{ClusterId, HybridTime, choice, record};
@@ -63,6 +64,8 @@ record! {
         9 => manifest_hash: [u8; 32],
         /// Until when object lock protects all that it needs.
         10 => lock_ms: Option<u64>,
+        /// The range of shards that it has. Absent if it has all of them.
+        11 => shards: Option<SpanName>,
     }
 }
 

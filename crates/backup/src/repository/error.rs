@@ -1,5 +1,6 @@
 //! The errors of a backup repository, sorted by how the caller reacts.
 
+use super::limits::Limit;
 use plinth_protocol::ClusterId;
 use plinth_remote::{RemoteError, date_text};
 
@@ -23,6 +24,12 @@ pub enum RepositoryError {
     /// It can never work as it was asked for.
     #[error("{0}")]
     Invalid(String),
+    /// A backup or a copy would take the repository past a limit.
+    #[error("the repository is full: {0}")]
+    Full(Limit),
+    /// More files have this prefix than one listing may hold.
+    #[error("{0} holds too many files to be listed")]
+    LongListing(String),
     /// A file is refused.
     #[error(transparent)]
     Damaged(#[from] Problem),

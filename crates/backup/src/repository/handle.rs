@@ -5,6 +5,7 @@ use super::blob_table::Table;
 use super::chain::{self, BackupId, CHAIN, Chain, Link, State, Step, Successor, Summary};
 use super::error::{Damage, Problem, RepositoryError, Result, judged};
 use super::keys::{Keys, PublicKey, from_hex};
+use super::limits::{Fullness, Limits, PACK_BYTES_DEFAULT, PACK_BYTES_MAX};
 use super::manifest::{self, MANIFESTS, Manifest};
 use super::pack::{self, Indexes, PACKS, Pack, PackId, RECORD_BYTES};
 use super::signed;
@@ -42,8 +43,10 @@ pub struct Options {
     pub note: Option<Arc<dyn Target>>,
     /// Goes on with what is sound if links or manifests are refused. The newest backups may then be missing.
     pub skip_damaged: bool,
-    /// Bytes at which a pack is closed; at most 32 MiB.
+    /// Bytes at which a pack is closed; at most [`PACK_BYTES_MAX`].
     pub pack_bytes: usize,
+    /// How far backups and copies may fill the repository.
+    pub limits: Limits,
     /// The folder on this machine for the index of a large repository. Its files have no names, and go with the process.
     pub index_folder: PathBuf,
 }
@@ -58,7 +61,8 @@ impl Default for Options {
             lock_days: None,
             note: None,
             skip_damaged: false,
-            pack_bytes: 16 << 20,
+            pack_bytes: PACK_BYTES_DEFAULT,
+            limits: Limits::default(),
             index_folder: std::env::temp_dir(),
         }
     }
@@ -84,6 +88,8 @@ pub(super) struct Shared {
     packs: Mutex<Loaded>,
     /// Until when the files of the last backup are known to be locked.
     locked: Mutex<(u64, HashSet<Stored>)>,
+    /// What a writer saw at its last commit or refusal.
+    fullness: Mutex<Option<Fullness>>,
 }
 
 /// A repository. Clones share what has been read. Any number of processes may use one at once.
@@ -124,7 +130,14 @@ impl Note {
 impl Repository {
     fn new(target: Arc<dyn Target>, key: &SecretKey, options: Options) -> Repository {
         let (packs, locked) = (Mutex::new(Loaded::new(&options.index_folder)), Mutex::default());
-        Repository(Arc::new(Shared { target, keys: Keys::new(key), options, packs, locked }))
+        Repository(Arc::new(Shared {
+            target,
+            keys: Keys::new(key),
+            options,
+            packs,
+            locked,
+            fullness: Mutex::default(),
+        }))
     }
 
     /// Makes a repository on a target that holds none, with the default options.
@@ -197,6 +210,17 @@ impl Repository {
         self.chosen(|state| Ok(state.backups.clone()), self.0.options.skip_damaged).await
     }
 
+    /// Returns the summaries of the backups that [`Repository::backups`] returns. This reads no manifest, unless the
+    /// options skip the damaged ones.
+    pub async fn summaries(&self) -> Result<Vec<Summary>> {
+        let mut summaries = self.state().await?.backups;
+        if self.0.options.skip_damaged {
+            let sound: HashSet<BackupId> = self.backups().await?.iter().map(|backup| backup.id).collect();
+            summaries.retain(|summary| sound.contains(&summary.id));
+        }
+        Ok(summaries)
+    }
+
     /// Returns the newest backup.
     pub async fn latest(&self) -> Result<Option<Manifest>> {
         if self.0.options.skip_damaged {
@@ -232,6 +256,21 @@ impl Repository {
         self.change(record).await.map(drop)
     }
 
+    /// Returns how full the repository was when this process last committed a backup or a copy, or was refused one.
+    pub fn fullness(&self) -> Option<Fullness> {
+        *held(&self.0.fullness)
+    }
+
+    pub(super) fn note_fullness(&self, packs: u64, manifest_bytes: u64) {
+        let Limits { packs_max, manifest_bytes_max } = self.0.options.limits;
+        *held(&self.0.fullness) = Some(Fullness { packs, packs_max, manifest_bytes, manifest_bytes_max });
+    }
+
+    /// Returns the size at which packs are closed.
+    pub(super) fn pack_bytes(&self) -> usize {
+        self.0.options.pack_bytes.min(PACK_BYTES_MAX)
+    }
+
     pub(super) fn target(&self) -> &dyn Target {
         &*self.0.target
     }
@@ -243,6 +282,11 @@ impl Repository {
     /// Forgets the indexes that have been read.
     pub(super) fn forget_packs(&self) {
         *held(&self.0.packs) = Loaded::new(self.index_folder());
+    }
+
+    /// Returns whether the index of a pack has been read.
+    pub(super) fn has_read_pack(&self, id: &PackId) -> bool {
+        held(&self.0.packs).packs.contains_key(id)
     }
 
     /// Forgets those of packs that are not listed.
@@ -372,9 +416,11 @@ impl Repository {
     }
 
     /// Reads manifests, each with its own result.
-    pub(super) async fn manifests(&self, summaries: &[Summary]) -> Result<Vec<Result<Manifest, Problem>>> {
-        let prefix = if let [only] = summaries { &only.manifest } else { MANIFESTS };
-        let listing = &self.target().listing(prefix).await?;
+    pub(super) async fn manifests(
+        &self,
+        listing: &Listing,
+        summaries: &[Summary],
+    ) -> Result<Vec<Result<Manifest, Problem>>> {
         let mut reads = Vec::new();
         for summary in summaries {
             reads.push(async move { judged(self.manifest(listing, summary).await.map(|(manifest, _)| manifest)) });
@@ -385,7 +431,9 @@ impl Repository {
     async fn chosen(&self, choose: impl Fn(&State) -> Result<Vec<Summary>>, skips: bool) -> Result<Vec<Manifest>> {
         for _ in 0..TRIES_MAX {
             let chain = self.chain().await?;
-            let read = self.manifests(&choose(&chain.state)?).await?;
+            let summaries = choose(&chain.state)?;
+            let prefix = if let [only] = summaries.as_slice() { &only.manifest } else { MANIFESTS };
+            let read = self.manifests(&self.target().listing(prefix).await?, &summaries).await?;
             let problem = read.iter().find_map(|read| read.as_ref().err()).cloned();
             if problem.is_some() && self.has_moved(&chain).await? {
                 continue;
@@ -419,13 +467,24 @@ impl Repository {
         Ok(pack)
     }
 
+    /// Lists all packs, however many there are.
+    pub(super) async fn pack_listing(&self) -> Result<Listing> {
+        self.target().listing_of(PACKS, |_| true).await
+    }
+
     /// Returns the packs that a new backup may use. They are listed after the state was read: what it has not condemned
     /// stays until a later link does.
     pub(super) async fn usable_packs(&self, state: &State) -> Result<Vec<Arc<Pack>>> {
-        let listing = self.target().listing(PACKS).await?;
+        Ok(self.usable_and_all_packs(state).await?.0)
+    }
+
+    /// As [`Repository::usable_packs`], and also returns how many files count against the limit on packs.
+    pub(super) async fn usable_and_all_packs(&self, state: &State) -> Result<(Vec<Arc<Pack>>, u64)> {
+        let listing = self.pack_listing().await?;
+        let files = listing.values().map(|versions| versions.len() as u64).sum();
         let barred: HashSet<&PackId> = state.condemned.iter().chain(&state.quarantined).collect();
         let ids = listing.keys().filter_map(|name| pack::id_of(name)).filter(|id| !barred.contains(id)).collect();
-        Ok(self.packs(&listing, ids).await?.into_iter().flatten().collect())
+        Ok((self.packs(&listing, ids).await?.into_iter().flatten().collect(), files))
     }
 
     /// Returns the blobs of a backup, whose root it recomputes from the indexes.

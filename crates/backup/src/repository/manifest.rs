@@ -16,7 +16,7 @@ use plinth_sigv4::hex;
 
 pub(super) const MANIFESTS: &str = "manifests/";
 /// Manifests that are in memory at once while all are gone through.
-pub(super) const MANIFESTS_AT_ONCE: usize = 256;
+pub(super) const MANIFESTS_AT_ONCE: usize = 16;
 
 record! {
     /// A manifest as it is signed.
@@ -99,7 +99,9 @@ impl Manifest {
 
     pub(super) fn summary(&self, manifest: String, file: &[u8], lock_ms: Option<u64>) -> Summary {
         let Manifest { id, root, created_ms, blobs, bytes, contents: Contents { earliest, latest, .. }, .. } = *self;
-        Summary { id, root, created_ms, earliest, latest, blobs, bytes, manifest, manifest_hash: sha256(file), lock_ms }
+        let manifest_hash = sha256(file);
+        let shards = self.contents.shards.as_ref().map(|span| span.name());
+        Summary { id, root, created_ms, earliest, latest, blobs, bytes, manifest, manifest_hash, lock_ms, shards }
     }
 }
 

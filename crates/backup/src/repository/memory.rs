@@ -22,6 +22,7 @@ struct Files {
     written: u64,
     now_ms: u64,
     changes_left: Option<u64>,
+    listed_max: Option<usize>,
     reads: u64,
     read_bytes: u64,
 }
@@ -85,6 +86,11 @@ impl Memory {
         self.held().changes_left = changes;
     }
 
+    /// Refuses listings of more than so many files, as a bucket does.
+    pub fn limit_listings(&self, files_max: usize) {
+        self.held().listed_max = Some(files_max);
+    }
+
     /// Returns how many reads there have been, and their bytes.
     pub fn reads(&self) -> (u64, u64) {
         let held = self.held();
@@ -123,6 +129,9 @@ impl Target for Memory {
                 for Version { id, bytes, .. } in versions {
                     files.push(Stored { name: name.clone(), version: Some(id.clone()), bytes: bytes.len() as u64 });
                 }
+            }
+            if held.listed_max.is_some_and(|max| files.len() > max) {
+                return Err(RepositoryError::LongListing(prefix.into()));
             }
             Ok(files)
         }))

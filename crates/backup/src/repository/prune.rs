@@ -6,9 +6,10 @@
 
 use super::blob_table::{Selection, Table};
 use super::chain::{self, BackupId, Chain, State, Step, Summary};
-use super::error::{RepositoryError, Result};
+use super::error::{Damage, RepositoryError, Result};
 use super::handle::{Repository, TRIES_MAX, contended};
-use super::manifest::{self, MANIFESTS, MANIFESTS_AT_ONCE, Manifest};
+use super::limits::PACK_BYTES_DEFAULT;
+use super::manifest::{self, MANIFESTS, MANIFESTS_AT_ONCE};
 use super::pack::{self, PACKS, Pack, PackId};
 use super::target::{DRAFTS, REQUESTS_MAX, Removal, Stored, gather};
 use plinth_protocol::object::lock::DAY_MS;
@@ -19,8 +20,12 @@ use std::time::Duration;
 
 /// Small packs are merged once there are so many.
 const SMALL_PACKS_MAX: usize = 16;
-/// A pack is small if so many of its size fit into a full one.
+/// A pack is small if so many of its size fit into a full one of at most the default size. With a threshold that grew with
+/// `pack_bytes`, raising that setting would have the next prune rewrite every older pack.
 const SMALL_SHARE: u64 = 16;
+
+/// Most links that one prune tries to add. They suffice for the most packs that can be listed.
+const ROUNDS_MAX: usize = 16 * TRIES_MAX;
 
 /// Names the day, week or month of a time.
 type Period = fn(u64) -> String;
@@ -117,7 +122,7 @@ impl Repository {
         let reasons = keep.reasons(&chain.state.backups, self.now_ms());
         let mut backups: Vec<_> = chain.state.backups.iter().cloned().zip(reasons).collect();
         if self.0.options.skip_damaged {
-            let sound: BTreeSet<BackupId> = self.backups().await?.iter().map(|backup| backup.id).collect();
+            let sound = self.sound_backups(chain).await?;
             // The rules count only backups that can be restored.
             let (counted, damaged): (Vec<_>, Vec<_>) =
                 chain.state.backups.iter().cloned().partition(|backup| sound.contains(&backup.id));
@@ -128,7 +133,7 @@ impl Repository {
         let dropped = backups.iter().filter(|(_, reason)| reason.is_none()).map(|(backup, _)| backup.id).collect();
         let used = self.used(&chain.state, &dropped).await?;
         let packs = self.usable_packs(&chain.state).await?;
-        let wasteful = wasteful(&packs, &used.kept, self.0.options.pack_bytes as u64)?;
+        let wasteful = wasteful(&packs, &used.kept, self.pack_bytes().min(PACK_BYTES_DEFAULT) as u64)?;
         let mut pruned = Pruned { backups, repacked: wasteful.len(), ..Pruned::default() };
         if dry_run {
             let mut all = used.dropped;
@@ -139,23 +144,49 @@ impl Repository {
             return Ok(pruned);
         }
         self.repack(&chain.state, &wasteful, &used.kept).await?;
-        for _ in 0..TRIES_MAX {
+        // A round is repeated if another process has won the link, or if the link had no room for all unused packs.
+        for _ in 0..ROUNDS_MAX {
             let chain = self.chain().await?;
-            let state = self.state_after(&chain, &dropped, &wasteful, keep.unfinished).await?;
+            let mut state = self.state_after(&chain, &dropped, &wasteful, keep.unfinished).await?;
+            let is_complete = limit_condemned(&mut state, &chain.state, self.0.options.limits.packs_max);
             let is_same = state == chain.state && chain.problems.is_empty();
             let after = if is_same { Some(chain) } else { self.append(&chain, Step::Whole(state)).await? };
             if let Some(after) = after {
-                (pruned.freed_bytes, pruned.locked_bytes) = self.remove_unneeded(&after).await?;
-                return Ok(pruned);
+                let (freed_bytes, locked_bytes) = self.remove_unneeded(&after).await?;
+                pruned.freed_bytes += freed_bytes;
+                pruned.locked_bytes = locked_bytes;
+                if is_complete || freed_bytes == 0 {
+                    return Ok(pruned);
+                }
             }
         }
         Err(contended())
     }
 
+    /// Returns the backups whose manifests are sound.
+    async fn sound_backups(&self, chain: &Chain) -> Result<BTreeSet<BackupId>> {
+        let listing = self.target().listing(MANIFESTS).await?;
+        let mut sound = BTreeSet::new();
+        for summaries in chain.state.backups.chunks(MANIFESTS_AT_ONCE) {
+            for read in self.manifests(&listing, summaries).await? {
+                match read {
+                    Ok(manifest) => _ = sound.insert(manifest.id),
+                    // Another prune may have replaced the manifest. Such a backup must not be dropped as damaged.
+                    Err(problem) if problem.damage == Damage::Missing && self.has_moved(chain).await? => {
+                        return Err(problem.into());
+                    }
+                    Err(_) => {}
+                }
+            }
+        }
+        Ok(sound)
+    }
+
     async fn used(&self, state: &State, dropped: &BTreeSet<BackupId>) -> Result<Use> {
         let mut used = Use::default();
+        let listing = self.target().listing(MANIFESTS).await?;
         for summaries in state.backups.chunks(MANIFESTS_AT_ONCE) {
-            for (summary, read) in summaries.iter().zip(self.manifests(summaries).await?) {
+            for (summary, read) in summaries.iter().zip(self.manifests(&listing, summaries).await?) {
                 match (dropped.contains(&summary.id), read) {
                     (false, read) => used.kept.unite(&read?.selection),
                     (true, Ok(manifest)) => used.dropped.unite(&manifest.selection),
@@ -170,7 +201,7 @@ impl Repository {
         if wasteful.is_empty() {
             return Ok(());
         }
-        let writer = self.writer_for(&without(state, wasteful), None).await?;
+        let writer = self.repacking_writer(&without(state, wasteful)).await?;
         for pack in wasteful.values() {
             let lacking = writer.keep_or_lack(live.slots(pack)?)?;
             if !lacking.is_empty() {
@@ -189,25 +220,34 @@ impl Repository {
         unfinished: Duration,
     ) -> Result<State> {
         let mut state = chain.state.clone();
-        let listing = self.target().listing(PACKS).await?;
+        let listing = self.pack_listing().await?;
+        let manifests = self.target().listing(MANIFESTS).await?;
         let others = Table::new(self.usable_packs(&without(&state, wasteful)).await?, None, self.index_folder())?;
         let (mut before, mut needed) = (BTreeSet::new(), BTreeSet::new());
         let (mut copies, mut lock_ms) = (BTreeSet::new(), None);
         state.backups.clear();
         for summaries in chain.state.backups.chunks(MANIFESTS_AT_ONCE) {
-            for (summary, read) in summaries.iter().zip(self.manifests(summaries).await?) {
+            for (summary, read) in summaries.iter().zip(self.manifests(&manifests, summaries).await?) {
                 before.extend(read.iter().flat_map(|manifest| manifest.selection.0.keys().copied()));
                 if dropped.contains(&summary.id) {
                     continue;
                 }
-                let (manifest, mut summary) = (read?, summary.clone());
+                let mut manifest = read?;
+                let mut summary = summary.clone();
                 let selection = moved(&manifest.selection, wasteful, &others)?;
-                needed.extend(selection.0.keys().copied());
                 if selection != manifest.selection {
-                    copies.extend(selection.0.keys().filter(|id| !manifest.selection.0.contains_key(*id)).copied());
-                    lock_ms = lock_ms.max(summary.lock_ms);
-                    summary = self.write_manifest(chain, &Manifest { selection, ..manifest }, summary.lock_ms).await?.0;
+                    let old = std::mem::replace(&mut manifest.selection, selection);
+                    match self.write_manifest(chain, &manifest, summary.lock_ms).await {
+                        // The copies would take the manifest past its limit, so the backup keeps its old packs.
+                        Err(RepositoryError::Full(_)) => manifest.selection = old,
+                        written => {
+                            copies.extend(manifest.selection.0.keys().filter(|id| !old.0.contains_key(*id)).copied());
+                            lock_ms = lock_ms.max(summary.lock_ms);
+                            summary = written?.0;
+                        }
+                    }
                 }
+                needed.extend(manifest.selection.0.keys().copied());
                 state.backups.push(summary);
             }
         }
@@ -234,7 +274,7 @@ impl Repository {
         files.extend(
             target.list(MANIFESTS).await?.into_iter().filter(|file| is_past(file) && !named.contains(&file.name)),
         );
-        files.extend(target.list(PACKS).await?.into_iter().filter(|file| condemned.contains(&file.name)));
+        files.extend(target.listing_of(PACKS, |name| condemned.contains(name)).await?.into_values().flatten());
         files.extend(chain.listing.values().flatten().filter(|file| is_early(file)).cloned());
         let mut removals = Vec::new();
         for file in &files {
@@ -249,6 +289,22 @@ impl Repository {
         }
         Ok((freed_bytes, locked_bytes))
     }
+}
+
+/// Limits the condemned packs to three quarters of the limit on packs, so that their ids fit into a link. Returns whether all
+/// of them fit. Packs that were condemned before always stay condemned, because a prune may be removing them.
+fn limit_condemned(state: &mut State, before: &State, packs_max: u64) -> bool {
+    let earlier: BTreeSet<&PackId> = before.condemned.iter().collect();
+    let count = state.condemned.len();
+    let earlier_count = state.condemned.iter().filter(|id| earlier.contains(id)).count();
+    let mut room = (packs_max - packs_max / 4).saturating_sub(earlier_count as u64);
+    state.condemned.retain(|id| {
+        let is_new = !earlier.contains(id);
+        let fits = !is_new || room > 0;
+        room = room.saturating_sub(u64::from(is_new));
+        fits
+    });
+    state.condemned.len() == count
 }
 
 /// Returns a state in which no writer uses these packs.

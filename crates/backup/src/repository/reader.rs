@@ -6,7 +6,8 @@ use super::chain::BackupId;
 use super::error::{RepositoryError, Result};
 use super::handle::{Repository, TRIES_MAX, contended, held};
 use super::manifest::Manifest;
-use super::pack::{BlobKey, PACKS, Pack, PackId, blob_text, key_of};
+use super::pack::{BlobKey, PACKS, Pack, PackId, blob_text, id_of, key_of};
+use super::target::Listing;
 use crate::contents::{BlobId, KekName};
 use bytes::Bytes;
 use plinth_iam::kms::SecretKey;
@@ -98,12 +99,19 @@ impl Repository {
         self.reader_of(manifest.id).await
     }
 
+    /// Lists the packs of a backup, and those whose indexes this process keeps. So the memory of a restore does not
+    /// depend on the other packs, however many there are.
+    async fn listing_for(&self, manifest: &Manifest) -> Result<Listing> {
+        let is_wanted = |id: PackId| manifest.selection.0.contains_key(&id) || self.has_read_pack(&id);
+        self.target().listing_of(PACKS, |name| id_of(name).is_some_and(is_wanted)).await
+    }
+
     pub(super) async fn reader_of(&self, id: BackupId) -> Result<Reader> {
         for _ in 0..TRIES_MAX {
             let chain = self.chain().await?;
             let table = async {
                 let (manifest, _) = self.one_manifest(chain.state.backup(id)?).await?;
-                self.table(&self.target().listing(PACKS).await?, &manifest).await
+                self.table(&self.listing_for(&manifest).await?, &manifest).await
             };
             let table = match table.await {
                 Err(error) if error.is_missing() && self.has_moved(&chain).await? => continue,

@@ -1,6 +1,7 @@
 //! The `Target` trait: the storage that holds a repository's files, such as a folder or an S3 bucket.
 
 use super::error::{Damage, RepositoryError, Result, judged};
+use super::limits::MANIFEST_BYTES_MAX;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
@@ -9,7 +10,9 @@ use std::ops::Range;
 /// Small requests to a target that one task has under way.
 pub(super) const REQUESTS_MAX: usize = 16;
 /// Bytes of a link, a manifest or a KEK file.
-pub(super) const SMALL_FILE_BYTES_MAX: u64 = 64 << 20;
+pub(super) const SMALL_FILE_BYTES_MAX: u64 = MANIFEST_BYTES_MAX;
+/// Most digits by which a listing that is too long is divided, into 16 listings for each digit.
+const LISTING_DIGITS_MAX: usize = 2;
 /// What a killed process has left of files that it was writing.
 pub(super) const DRAFTS: &str = "drafts/";
 /// The files whose bytes must not outlive them.
@@ -41,7 +44,7 @@ pub trait Target: Send + Sync + 'static {
     fn create<'a>(&'a self, name: &'a str, bytes: Bytes, lock_ms: Option<u64>) -> BoxFuture<'a, Result<bool>>;
 
     /// Lists every version of the files whose names begin with a prefix, which includes their folder. Of one name the oldest
-    /// version comes first. Delete markers hide nothing.
+    /// version comes first. Delete markers hide nothing. Fails with `LongListing` if there are too many.
     fn list<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Result<Vec<Stored>>>;
 
     /// Reads exactly a range, which is not empty.
@@ -62,6 +65,28 @@ impl dyn Target {
         let mut listing = Listing::new();
         for file in self.list(prefix).await? {
             listing.entry(file.name.clone()).or_default().push(file);
+        }
+        Ok(listing)
+    }
+
+    /// Lists the wanted files of a folder whose names are random hexadecimal digits.
+    ///
+    /// If the folder has too many files for one listing, it is listed digit by digit. Release 0.4.0 wrote packs without a
+    /// limit, and a prune may pass the limit for a while.
+    pub(super) async fn listing_of(&self, folder: &str, is_wanted: impl Fn(&str) -> bool) -> Result<Listing> {
+        let mut listing = Listing::new();
+        let mut prefixes = vec![folder.to_owned()];
+        while let Some(prefix) = prefixes.pop() {
+            let files = match self.list(&prefix).await {
+                Err(RepositoryError::LongListing(_)) if prefix.len() < folder.len() + LISTING_DIGITS_MAX => {
+                    prefixes.extend((0..16).map(|digit| format!("{prefix}{digit:x}")));
+                    continue;
+                }
+                other => other?,
+            };
+            for file in files.into_iter().filter(|file| is_wanted(&file.name)) {
+                listing.entry(file.name.clone()).or_default().push(file);
+            }
         }
         Ok(listing)
     }

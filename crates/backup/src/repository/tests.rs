@@ -2,6 +2,7 @@
 
 mod damage;
 mod format;
+mod limits;
 mod races;
 
 use super::*;
@@ -59,6 +60,8 @@ fn contents(mark: u64, rows: BlobId) -> Contents {
         epoch: None,
         location: None,
         controls: None,
+        shards: None,
+        agents: Vec::new(),
     }
 }
 

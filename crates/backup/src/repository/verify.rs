@@ -5,7 +5,7 @@ use super::error::{Damage, Problem, Result, judged};
 use super::handle::{Repository, TRIES_MAX, contended, read_unnoted_chain};
 use super::keys::PublicKey;
 use super::manifest::{self, MANIFESTS, MANIFESTS_AT_ONCE, Manifest};
-use super::pack::{self, PACKS, Pack, PackId, key_of};
+use super::pack::{self, Pack, PackId, key_of};
 use super::target::{KEKS, Listing, Target, gather};
 use crate::contents::KekName;
 use std::collections::{BTreeMap, BTreeSet};
@@ -76,11 +76,12 @@ impl Repository {
     /// Returns the backups whose manifests are sound, and whose packs are listed and not in quarantine. It reads no pack.
     pub async fn complete_backups(&self) -> Result<Vec<Summary>> {
         let state = self.state().await?;
-        let listing = self.target().listing(PACKS).await?;
+        let listing = self.pack_listing().await?;
+        let manifests = self.target().listing(MANIFESTS).await?;
         let is_there = |id: &PackId| listing.contains_key(&pack::name_of(id)) && !state.quarantined.contains(id);
         let mut complete = Vec::new();
         for summaries in state.backups.chunks(MANIFESTS_AT_ONCE) {
-            for (summary, read) in summaries.iter().zip(self.manifests(summaries).await?) {
+            for (summary, read) in summaries.iter().zip(self.manifests(&manifests, summaries).await?) {
                 if read.is_ok_and(|manifest| manifest.selection.0.keys().all(is_there)) {
                     complete.push(summary.clone());
                 }
@@ -111,7 +112,8 @@ impl Repository {
             None => &chain.state.backups,
         };
         let manifests = self.target().listing(MANIFESTS).await?;
-        let (pack_files, kek_files) = (self.target().listing(PACKS).await?, self.target().listing(KEKS).await?);
+        let pack_files = self.pack_listing().await?;
+        let kek_files = self.target().listing(KEKS).await?;
         let mut checked = Checked { pack_files, kek_files, packs: BTreeMap::new(), keks: BTreeMap::new(), bytes: 0 };
         let mut verified = Verified { problems: chain.problems.clone(), ..Verified::default() };
         for summary in summaries {

@@ -7,9 +7,10 @@ use super::handle::{Repository, TRIES_MAX, contended, held};
 use super::keks::{KekOwner, prefix_of};
 use super::key_set::KeySet;
 use super::keys::SEAL_BYTES;
+use super::limits::Limit;
 use super::manifest::{self, Manifest};
 use super::pack::{
-    self, BLOB_BYTES_MAX, BlobKey, OpenPack, SLOT_BYTES, SLOTS_MAX, Slot, blob_text, is_content, key_of,
+    self, BLOB_BYTES_MAX, BlobKey, OpenPack, Pack, SLOT_BYTES, SLOTS_MAX, Slot, blob_text, is_content, key_of,
 };
 use super::target::Stored;
 use crate::contents::{BlobId, Contents, KekName, StripeName};
@@ -22,10 +23,10 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
-/// Bytes of the open pack and of those on their way. A blob counts with at most half of it.
-const BUDGET_BYTES: usize = 96 << 20;
-/// The largest size at which packs are closed. With the largest blob it must fit into the budget.
-const PACK_BYTES_MAX: usize = 32 << 20;
+/// The open pack and those being uploaded share a budget of memory: this many packs, but at least these bytes. A blob
+/// counts with at most half of the budget, so it always fits beside the open pack.
+const BUDGET_PACKS: usize = 4;
+const BUDGET_BYTES_MIN: usize = 96 << 20;
 
 /// What a writer has done.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -65,6 +66,8 @@ struct Work {
     keks: BTreeMap<KekName, SecretKey>,
     /// The owner that each scope was first stored with.
     owners: BTreeMap<KekScope, KekOwner>,
+    /// The repository's packs: those that were listed at the start, and those that this writer has begun.
+    packs: u64,
     open: OpenPack,
     /// The budget that the open pack holds.
     permit: Option<OwnedSemaphorePermit>,
@@ -100,6 +103,9 @@ pub struct Writer {
     found: Table,
     wanted: Mutex<Wanted>,
     forgotten: Vec<KekScope>,
+    /// The number of packs from which no further one is begun.
+    packs_max: u64,
+    budget_bytes: usize,
     budget: Arc<Semaphore>,
     work: Mutex<Work>,
 }
@@ -111,15 +117,31 @@ impl Repository {
     }
 
     pub(super) async fn writer_for(&self, state: &State, parent: Option<BackupId>) -> Result<Writer> {
-        let found = Table::new(self.usable_packs(state).await?, None, self.index_folder())?;
+        let (usable, packs) = self.usable_and_all_packs(state).await?;
+        let found = Table::new(usable, None, self.index_folder())?;
         let wanted = Mutex::new(Wanted { kept: vec![0; found.count.div_ceil(8) as usize], added: self.key_set() });
-        let mut work = Work::default();
+        let mut work = Work { packs, ..Work::default() };
         for (name, kek) in self.keks().await? {
             work.keks.insert(name, kek.key);
             work.owners.entry(name.scope).or_insert(kek.owner);
         }
-        let (budget, work) = (Arc::new(Semaphore::new(BUDGET_BYTES)), Mutex::new(work));
-        Ok(Writer { repository: self.clone(), parent, found, wanted, forgotten: state.forgotten.clone(), budget, work })
+        let budget_bytes = BUDGET_BYTES_MIN.max(BUDGET_PACKS * self.pack_bytes());
+        Ok(Writer {
+            repository: self.clone(),
+            parent,
+            found,
+            wanted,
+            forgotten: state.forgotten.clone(),
+            packs_max: self.0.options.limits.packs_max,
+            budget_bytes,
+            budget: Arc::new(Semaphore::new(budget_bytes)),
+            work: Mutex::new(work),
+        })
+    }
+
+    /// Returns a writer for the packs that a prune rewrites. It has no limit, because a full repository must be able to shrink.
+    pub(super) async fn repacking_writer(&self, state: &State) -> Result<Writer> {
+        Ok(Writer { packs_max: u64::MAX, ..self.writer_for(state, None).await? })
     }
 
     /// Returns an empty set for as many blobs as the repository may have.
@@ -127,7 +149,7 @@ impl Repository {
         KeySet::new(self.index_folder())
     }
 
-    /// Writes a manifest for the chain's next link.
+    /// Writes a manifest for the chain's next link, and returns its size too. Fails with `Full` if it is too large.
     pub(super) async fn write_manifest(
         &self,
         chain: &Chain,
@@ -136,6 +158,10 @@ impl Repository {
     ) -> Result<(Summary, u64)> {
         let name = manifest::name_of(chain.next_number(), draw());
         let file = manifest.encode(&self.0.keys, &name);
+        let bytes_max = self.0.options.limits.manifest_bytes_max;
+        if file.len() as u64 > bytes_max {
+            return Err(RepositoryError::Full(Limit::ManifestBytes(bytes_max)));
+        }
         let written = (manifest.summary(name.clone(), &file, lock_ms), file.len() as u64);
         self.target().create_small(&name, file, lock_ms.filter(|until_ms| *until_ms > self.now_ms())).await?;
         Ok(written)
@@ -152,6 +178,11 @@ impl Writer {
     /// As [`Repository::key_set`].
     pub(crate) fn key_set(&self) -> KeySet {
         self.repository.key_set()
+    }
+
+    /// Returns the size at which packs are closed.
+    pub(crate) fn pack_bytes(&self) -> usize {
+        self.repository.pack_bytes()
     }
 
     /// Returns whether the repository had any blob when this writer began.
@@ -247,9 +278,9 @@ impl Writer {
         // Stripes are sealed or compressed already.
         let frame = is_content(&key).then(|| zstd::bulk::compress(plain, 1).expect("the level exists"));
         let stored = frame.as_deref().filter(|frame| frame.len() < plain.len()).unwrap_or(plain);
-        let share = (stored.len() + SEAL_BYTES + SLOT_BYTES + size_of::<Slot>()).min(BUDGET_BYTES / 2) as u32;
+        let share = (stored.len() + SEAL_BYTES + SLOT_BYTES + size_of::<Slot>()).min(self.budget_bytes / 2) as u32;
         let permit = self.budget.clone().acquire_many_owned(share).await.expect("the budget is never closed");
-        let pack_bytes = self.repository.0.options.pack_bytes.min(PACK_BYTES_MAX);
+        let pack_bytes = self.pack_bytes();
         let mut work = held(&self.work);
         work.check()?;
         if !held(&self.wanted).added.insert(&key)? {
@@ -259,6 +290,7 @@ impl Writer {
             self.close_pack(&mut work);
         }
         if work.open.slots.is_empty() {
+            self.count_new_pack(&mut work)?;
             // With room for an index. Pages that are not touched cost nothing.
             work.open.bytes.reserve(pack_bytes.max(stored.len()) + pack_bytes / 8);
         }
@@ -272,6 +304,18 @@ impl Writer {
         if work.open.bytes.len() >= pack_bytes {
             self.close_pack(&mut work);
         }
+        Ok(())
+    }
+
+    /// Counts a pack that is about to be begun, or refuses it if the repository is full.
+    fn count_new_pack(&self, work: &mut Work) -> Result<()> {
+        if work.packs >= self.packs_max {
+            self.repository.note_fullness(work.packs, 0);
+            // The blob is wanted and will not be stored, so this writer must never commit.
+            work.failure = Some(RepositoryError::Full(Limit::Packs(self.packs_max)));
+            return work.check();
+        }
+        work.packs += 1;
         Ok(())
     }
 
@@ -381,9 +425,13 @@ impl Writer {
     }
 
     /// Returns the manifest as it would be after this chain, and the files that it needs.
-    async fn assemble(&self, chain: &Chain, contents: &Contents) -> Result<(Manifest, Vec<Stored>)> {
+    async fn assemble(
+        &self,
+        chain: &Chain,
+        packs: Vec<Arc<Pack>>,
+        contents: &Contents,
+    ) -> Result<(Manifest, Vec<Stored>)> {
         let repository = &self.repository;
-        let packs = repository.usable_packs(&chain.state).await?;
         let table = {
             let (wanted, mut find) = (held(&self.wanted), self.found.finder());
             let is_wanted = |key: &BlobKey| {
@@ -427,7 +475,8 @@ impl Writer {
         original: Option<&Manifest>,
     ) -> Result<Option<Manifest>> {
         let repository = &self.repository;
-        let (mut manifest, mut files) = self.assemble(chain, contents).await?;
+        let (usable, packs) = repository.usable_and_all_packs(&chain.state).await?;
+        let (mut manifest, mut files) = self.assemble(chain, usable, contents).await?;
         if let Some(original) = original {
             if original.root != manifest.root {
                 let text = format!("the copy of {} would have another Merkle root", original.id);
@@ -438,15 +487,20 @@ impl Writer {
         let mut lock_ms = repository.lock_ms();
         if let Ok(known) = chain.state.backup(manifest.id) {
             manifest.created_ms = known.created_ms;
-            if let Ok((same, _)) = judged(repository.one_manifest(known).await)? {
+            if let Ok((same, file)) = judged(repository.one_manifest(known).await)? {
                 manifest.parent = same.parent;
                 if same == manifest && known.lock_ms >= lock_ms && chain.problems.is_empty() {
+                    repository.note_fullness(packs, file.bytes);
                     return Ok(Some(manifest));
                 }
             }
             lock_ms = lock_ms.max(known.lock_ms.filter(|until_ms| *until_ms > repository.now_ms()));
         }
-        let (summary, bytes) = repository.write_manifest(chain, &manifest, lock_ms).await?;
+        let written = repository.write_manifest(chain, &manifest, lock_ms).await;
+        if let Ok((_, bytes)) | Err(RepositoryError::Full(Limit::ManifestBytes(bytes))) = &written {
+            repository.note_fullness(packs, *bytes);
+        }
+        let (summary, bytes) = written?;
         held(&self.work).written.stored_bytes += bytes;
         files.push(repository.one_manifest(&summary).await?.1);
         repository.lock(files, lock_ms).await?;

@@ -4,7 +4,7 @@
 use super::settings::{RepositorySection, Settings, invalid, secret_error};
 use crate::profile::Profile;
 use clap::Args;
-use plinth_backup::repository::{Damage, Folder, Options, Problem, Repository, RepositoryError};
+use plinth_backup::repository::{Damage, Folder, Options, PACK_BYTES_DEFAULT, Problem, Repository, RepositoryError};
 use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_iam::kms::SecretKey;
 use plinth_local::files;
@@ -99,6 +99,7 @@ impl Agent {
         Options {
             clock: Arc::new(clock::wall_clock_ms),
             lock_days: section.lock_days,
+            pack_bytes: section.pack_bytes.unwrap_or(PACK_BYTES_DEFAULT),
             note: Some(Arc::new(Folder::new(self.settings.state.join("repositories").join(&section.name)))),
             skip_damaged: self.skip_damaged,
             index_folder: self.settings.state.clone(),
@@ -114,7 +115,8 @@ pub fn repository_error(error: RepositoryError) -> Error {
         RepositoryError::Denied(_) => ErrorCode::RepositoryDenied,
         RepositoryError::NotFound(_) => ErrorCode::NoBackup,
         RepositoryError::Conflict(_) => ErrorCode::RepositoryConflict,
-        RepositoryError::Invalid(_) => ErrorCode::RepositoryUnfit,
+        RepositoryError::Invalid(_) | RepositoryError::LongListing(_) => ErrorCode::RepositoryUnfit,
+        RepositoryError::Full(_) => ErrorCode::RepositoryFull,
         RepositoryError::Damaged(_) => ErrorCode::BackupRefused,
         RepositoryError::Forgotten(_) => ErrorCode::KekForgotten,
         RepositoryError::Succeeded { .. } => ErrorCode::ClusterSucceeded,

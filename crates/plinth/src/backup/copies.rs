@@ -67,6 +67,10 @@ pub(super) async fn copy(agent: &Agent, args: &CopyArgs) -> Result<Report, Error
         });
         rows.push(vec![copied.manifest.id.to_string(), bytes_text(bytes), root]);
     }
+    // The cluster does not know this repository, so `plinth status` can't warn of it.
+    if let Some(warning) = to.fullness().and_then(|fullness| fullness.warning()) {
+        eprintln!("backup: {}: {warning}", args.to);
+    }
     let answer = answers::BackupCopy { from: agent.section.name.clone(), to: args.to.clone(), items };
     Ok(Report::of(answer, table(&["BACKUP", "MOVED", "ROOT"], &rows)))
 }
@@ -156,7 +160,16 @@ mod tests {
     fn three_two_one_needs_two_repositories_on_two_media_and_one_offsite() {
         let section = |medium: &str, offsite| {
             let (name, medium) = (String::new(), medium.into());
-            RepositorySection { name, medium, place: None, offsite, lock_days: None, folder: None, s3: None }
+            RepositorySection {
+                name,
+                medium,
+                place: None,
+                offsite,
+                lock_days: None,
+                pack_bytes: None,
+                folder: None,
+                s3: None,
+            }
         };
         let (disk, far_disk, tape) = (section("disk", false), section("disk", true), section("tape", false));
         assert_eq!(lacks(&[&far_disk]), ["a third copy", "a second medium"]);

@@ -53,6 +53,9 @@ pub struct InitArgs {
     /// Nobody can delete a backup for this many days. The bucket must have object lock.
     #[arg(long, conflicts_with = "folder", value_name = "DAYS", value_parser = Unit::Days.within::<u32>(0..=u32::MAX.into()))]
     lock_days: Option<u32>,
+    /// The size of new packs, from 1MiB to 256MiB [default: 16MiB]. A repository holds 4 million packs.
+    #[arg(long, value_name = "SIZE", value_parser = super::settings::pack_bytes)]
+    pack_bytes: Option<usize>,
     /// What the repository is stored on [default: disk for a folder, s3 for a bucket].
     #[arg(long)]
     medium: Option<String>,
@@ -102,6 +105,7 @@ impl InitArgs {
             place: self.place.clone(),
             offsite: self.offsite,
             lock_days: self.lock_days,
+            pack_bytes: self.pack_bytes,
             folder: absolute(&self.folder)?,
             s3,
         })

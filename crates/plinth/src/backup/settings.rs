@@ -1,6 +1,6 @@
 //! The settings of a backup agent: one TOML file. Relative paths start at its folder. Secrets are in separate files.
 
-use plinth_backup::repository::{Bucket, Folder, Target};
+use plinth_backup::repository::{Bucket, Folder, PACK_BYTES_MAX, Target};
 use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_local::files;
 use plinth_node::clock;
@@ -15,6 +15,8 @@ use std::sync::Arc;
 
 /// The longest lock, in days. Nobody can shorten one, so a slip of the finger must not make it a century.
 const LOCK_DAYS_MAX: u32 = 3660;
+/// The smallest value of `pack_bytes`.
+const PACK_BYTES_MIN: usize = 1 << 20;
 
 /// The settings.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -49,6 +51,9 @@ pub struct RepositorySection {
     /// For how many days object lock protects each backup. The bucket must have object lock.
     #[serde(default, deserialize_with = "plinth_local::quantities::days")]
     pub lock_days: Option<u32>,
+    /// The size of new packs, from 1MiB to 256MiB, instead of 16MiB. Larger packs let it hold more, and need more memory.
+    #[serde(default, deserialize_with = "plinth_local::quantities::bytes")]
+    pub pack_bytes: Option<usize>,
     /// Its folder.
     pub folder: Option<PathBuf>,
     /// Its bucket.
@@ -86,6 +91,13 @@ pub struct S3Section {
 /// Returns the error for settings that can't be used.
 pub fn invalid(text: impl Into<String>) -> Error {
     Error::new(ErrorCode::Configuration, text)
+}
+
+/// Reads the value of an option `--pack-bytes`.
+pub fn pack_bytes(text: &str) -> Result<usize, String> {
+    let bytes = usize::try_from(plinth_local::quantities::size(text)?).ok();
+    let allowed = bytes.filter(|bytes| (PACK_BYTES_MIN..=PACK_BYTES_MAX).contains(bytes));
+    allowed.ok_or_else(|| "expected a size from 1MiB to 256MiB".into())
 }
 
 impl Settings {
@@ -147,6 +159,10 @@ impl RepositorySection {
             (!self.medium.is_empty(), "medium is empty"),
             (self.lock_days.is_none() || self.s3.is_some(), "a folder has no object lock"),
             (self.lock_days.is_none_or(|days| (1..=LOCK_DAYS_MAX).contains(&days)), "lock_days must be 1 to 3660"),
+            (
+                self.pack_bytes.is_none_or(|bytes| (PACK_BYTES_MIN..=PACK_BYTES_MAX).contains(&bytes)),
+                "pack_bytes must be 1MiB to 256MiB",
+            ),
         ];
         rules.into_iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, text)| Err(text.into()))
     }
@@ -223,6 +239,8 @@ mod tests {
             ("folder = 'x'\nsecret_key = 'canary'".to_owned(), "backup.toml:7: unknown key `secret_key`"),
             (String::new(), "either folder or s3"),
             ("folder = 'x'\nlock_days = 3".into(), "no object lock"),
+            ("folder = 'x'\npack_bytes = '257MiB'".into(), "pack_bytes must be 1MiB to 256MiB"),
+            ("folder = 'x'\npack_bytes = 64".into(), "pack_bytes must be 1MiB to 256MiB"),
             (format!("{second}name = 'a'\nfolder = 'y'"), "this name"),
             (format!("{second}name = 'b'\nfolder = 'x/'"), "same location"),
             (format!("{second}name = '../b'\nfolder = 'y'"), "letters"),

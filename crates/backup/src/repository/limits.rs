@@ -1,0 +1,114 @@
+//! The limits of a repository, and how close it is to them.
+//!
+//! The agent keeps a listing of all packs and a whole manifest in memory, so both are bounded. Only the writers of backups
+//! and copies enforce the bounds. Restores, verifications and prunes ignore them: a full repository must still give its data
+//! back, and must be able to shrink.
+
+use plinth_protocol::backup::archive::REPOSITORY_WARNING_PERCENT;
+use std::fmt;
+
+/// Most packs that backups add to a repository: 67 TB at the default size.
+pub const PACKS_MAX: u64 = 4_000_000;
+/// Largest manifest in bytes.
+pub const MANIFEST_BYTES_MAX: u64 = 64 << 20;
+/// The size at which a pack is closed by default, in bytes.
+pub const PACK_BYTES_DEFAULT: usize = 16 << 20;
+/// The largest size at which a pack can be closed, in bytes.
+pub const PACK_BYTES_MAX: usize = 256 << 20;
+
+/// The limits that a repository's writers enforce. Tests lower them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Limits {
+    /// Most files in the folder of packs. Every version counts, and so do unused packs that are not yet removed.
+    pub packs_max: u64,
+    /// Largest manifest in bytes.
+    pub manifest_bytes_max: u64,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Limits { packs_max: PACKS_MAX, manifest_bytes_max: MANIFEST_BYTES_MAX }
+    }
+}
+
+/// A limit that a backup would pass, with its value. It is displayed with advice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Limit {
+    /// The number of packs.
+    Packs(u64),
+    /// The size of the manifest.
+    ManifestBytes(u64),
+}
+
+impl Limit {
+    fn advice(self) -> &'static str {
+        match self {
+            Limit::Packs(_) => {
+                "Free space with plinth backup prune. If the backups that you keep need it all, add a repository with larger \
+                 packs (plinth backup init --pack-bytes 256MiB), or divide the shards among more agents"
+            }
+            Limit::ManifestBytes(_) => {
+                "A manifest grows with the objects and the packs of one backup, so pruning does not help. Divide the shards \
+                 among more agents"
+            }
+        }
+    }
+}
+
+impl fmt::Display for Limit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Limit::Packs(max) => write!(f, "it has reached its limit of {max} packs")?,
+            Limit::ManifestBytes(max) => write!(f, "the manifest of this backup would have more than {max} bytes")?,
+        }
+        write!(f, ". Its backups can still be restored. {}", self.advice())
+    }
+}
+
+/// How close a repository is to its limits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Fullness {
+    /// The files in its folder of packs.
+    pub packs: u64,
+    /// The limit on these.
+    pub packs_max: u64,
+    /// The size of the newest manifest. It is the limit if a manifest was refused, and 0 if a pack was refused.
+    pub manifest_bytes: u64,
+    /// The limit on that.
+    pub manifest_bytes_max: u64,
+}
+
+impl Fullness {
+    /// The percentage of a limit from which operators are warned.
+    pub const WARNING_PERCENT: u8 = REPOSITORY_WARNING_PERCENT;
+
+    /// Returns the limit that is nearest, and the percentage of it that is used, at most 100.
+    fn nearest(&self) -> (Limit, u8) {
+        let percent = |used: u64, max: u64| (used.saturating_mul(100) / max.max(1)).min(100) as u8;
+        let packs = percent(self.packs, self.packs_max);
+        let manifest = percent(self.manifest_bytes, self.manifest_bytes_max);
+        if packs >= manifest {
+            (Limit::Packs(self.packs_max), packs)
+        } else {
+            (Limit::ManifestBytes(self.manifest_bytes_max), manifest)
+        }
+    }
+
+    /// Returns the percentage of the nearest limit that is used, at most 100.
+    pub fn percent(&self) -> u8 {
+        self.nearest().1
+    }
+
+    /// Returns a warning with advice, from [`Fullness::WARNING_PERCENT`] on.
+    pub fn warning(&self) -> Option<String> {
+        let (limit, percent) = self.nearest();
+        let used = match limit {
+            Limit::Packs(max) => format!("it has {} of at most {max} packs", self.packs),
+            Limit::ManifestBytes(max) => {
+                format!("its newest manifest has {} of at most {max} bytes", self.manifest_bytes)
+            }
+        };
+        let text = format!("The repository is {percent} % full: {used}. Backups stop at 100 %. {}.", limit.advice());
+        (percent >= Fullness::WARNING_PERCENT).then_some(text)
+    }
+}

@@ -1,0 +1,161 @@
+//! Tests of a repository at and beyond its limits, which are lowered here.
+
+use super::*;
+
+/// Stripes that fill one pack of a test's repository, about.
+const PACK_STRIPES: u32 = 8;
+
+impl World {
+    async fn limited(&self, limits: Limits) -> Repository {
+        let options = Options { limits, ..self.options.clone() };
+        Repository::open_with(self.target.clone(), &key(0), options).await.unwrap()
+    }
+
+    fn packs(&self) -> usize {
+        self.target.files("packs/").len()
+    }
+}
+
+fn packs_max(packs_max: u64) -> Limits {
+    Limits { packs_max, ..Limits::default() }
+}
+
+fn keep_newest() -> Keep {
+    Keep { unfinished: Duration::ZERO, ..Keep::default() }
+}
+
+#[tokio::test]
+async fn backups_warn_from_three_quarters_of_the_packs_and_stop_at_the_limit() {
+    let world = World::new(None).await;
+    let repository = world.limited(packs_max(20)).await;
+    assert_eq!(repository.fullness(), None);
+    for mark in 1..=20 {
+        back_up(&repository, mark.into(), [mark]).await.unwrap();
+        let fullness = repository.fullness().unwrap();
+        assert_eq!((fullness.packs, fullness.percent()), (mark.into(), 5 * mark as u8));
+        assert_eq!(fullness.warning().is_some(), mark >= 15, "{fullness:?}");
+    }
+    let refusal = back_up(&repository, 21, [21]).await.unwrap_err();
+    assert_eq!(refusal, RepositoryError::Full(Limit::Packs(20)));
+    assert_eq!((world.packs(), repository.fullness().unwrap().percent()), (20, 100));
+    assert_sound(&repository, 20).await;
+
+    // The advice works.
+    assert!(refusal.to_string().contains("plinth backup prune"));
+    repository.prune(&Keep::default(), false).await.unwrap();
+    let manifest = back_up(&repository, 21, [21]).await.unwrap();
+    restore(&repository, &manifest, [21]).await.unwrap();
+    assert_eq!(repository.fullness().unwrap().warning(), None);
+}
+
+#[tokio::test]
+async fn a_writer_that_was_refused_a_pack_can_not_commit() {
+    let world = World::new(None).await;
+    let repository = world.limited(packs_max(3)).await;
+    let writer = repository.writer(None).await.unwrap();
+    let contents = fill(&writer, 1, []).await.unwrap();
+    let full = Err(RepositoryError::Full(Limit::Packs(3)));
+    assert_eq!(fill(&writer, 1, 0..10 * PACK_STRIPES).await.map(drop), full);
+    assert_eq!(writer.commit(contents).await.map(drop), full);
+    assert_eq!((world.packs(), repository.backups().await.unwrap().len()), (3, 0));
+}
+
+#[tokio::test]
+async fn a_prune_rewrites_packs_although_the_repository_is_full() {
+    let world = World::new(None).await;
+    let few = || (0..20 * PACK_STRIPES).step_by(4);
+    back_up(&world.open().await, 1, 0..20 * PACK_STRIPES).await.unwrap();
+    let kept = back_up(&world.open().await, 2, few()).await.unwrap();
+    let before = world.packs();
+    let repository = world.limited(packs_max(before as u64)).await;
+    world.target.limit_listings(before);
+    assert!(repository.prune(&keep_newest(), false).await.unwrap().repacked > 0);
+    assert!(world.packs() < before / 2, "{} of {before} packs are left", world.packs());
+    restore(&repository, &kept, few()).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_repository_that_was_filled_beyond_one_listing_restores_verifies_and_prunes() {
+    let world = World::new(None).await;
+    let stripes = || 0..10 * PACK_STRIPES;
+    let manifest = back_up(&world.open().await, 1, stripes()).await.unwrap();
+    let needed = world.packs();
+    // A writer without a limit leaves packs that no backup uses.
+    let writer = world.open().await.writer(None).await.unwrap();
+    fill(&writer, 2, 1_000..1_000 + 200 * PACK_STRIPES).await.unwrap();
+    writer.flush().await.unwrap();
+    world.target.limit_listings(20);
+    assert_eq!(world.target.list("packs/").await, Err(RepositoryError::LongListing("packs/".into())));
+
+    let repository = world.limited(packs_max(20)).await;
+    restore(&repository, &manifest, stripes()).await.unwrap();
+    assert_sound(&repository, 1).await;
+    assert_eq!(repository.complete_backups().await.unwrap().len(), 1);
+    let copy = World::new(None).await.open().await;
+    assert_eq!(repository.copy(manifest.id, &copy).await.unwrap().manifest.root, manifest.root);
+    assert_eq!(back_up(&repository, 3, [5_000]).await.unwrap_err(), RepositoryError::Full(Limit::Packs(20)));
+
+    // No link has room for all the unused packs, so the prune adds several.
+    repository.prune(&keep_newest(), false).await.unwrap();
+    assert!(repository.state().await.unwrap().condemned.len() <= 15);
+    assert_eq!(world.packs(), needed);
+    restore(&repository, &manifest, stripes()).await.unwrap();
+    back_up(&repository, 3, [5_000]).await.unwrap();
+}
+
+#[tokio::test]
+async fn backups_warn_of_a_large_manifest_and_refuse_one_beyond_the_limit() {
+    let world = World::new(None).await;
+    let repository = world.limited(Limits { manifest_bytes_max: 1_200, ..Limits::default() }).await;
+    let mut percents = Vec::new();
+    let refusal = loop {
+        let mark = percents.len() as u32 + 1;
+        match back_up(&repository, mark.into(), 0..mark * 2 * PACK_STRIPES).await {
+            Ok(_) => percents.push(repository.fullness().unwrap().percent()),
+            Err(refusal) => break refusal,
+        }
+    };
+    assert_eq!(refusal, RepositoryError::Full(Limit::ManifestBytes(1_200)));
+    assert!(percents[0] < 75 && percents[percents.len() - 2] >= 75, "{percents:?}");
+    assert!(repository.fullness().unwrap().warning().unwrap().contains("100 % full: its newest manifest"));
+    assert_sound(&repository, percents.len()).await;
+}
+
+#[tokio::test]
+async fn a_backup_whose_manifest_can_not_be_rewritten_keeps_its_packs_in_a_prune() {
+    let world = World::new(None).await;
+    let few = || (0..10 * PACK_STRIPES).step_by(4);
+    back_up(&world.open().await, 1, 0..10 * PACK_STRIPES).await.unwrap();
+    let kept = back_up(&world.open().await, 2, few()).await.unwrap();
+    let repository = world.limited(Limits { manifest_bytes_max: 100, ..Limits::default() }).await;
+    repository.prune(&keep_newest(), false).await.unwrap();
+    assert_sound(&repository, 1).await;
+    restore(&repository, &kept, few()).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_copy_is_refused_by_a_full_repository_and_fits_into_one_with_larger_packs() {
+    let source = World::new(None).await.open().await;
+    let manifest = back_up(&source, 1, 0..20 * PACK_STRIPES).await.unwrap();
+    let small = World::new(None).await.limited(packs_max(10)).await;
+    assert_eq!(source.copy(manifest.id, &small).await, Err(RepositoryError::Full(Limit::Packs(10))));
+
+    let mut world = World::new(None).await;
+    world.options.pack_bytes *= 4;
+    let large = world.limited(packs_max(10)).await;
+    let copied = source.copy(manifest.id, &large).await.unwrap();
+    restore(&large, &copied.manifest, 0..20 * PACK_STRIPES).await.unwrap();
+}
+
+#[tokio::test]
+async fn raising_the_size_of_packs_does_not_have_a_prune_rewrite_the_older_ones() {
+    let mut world = World::new(None).await;
+    world.options.pack_bytes = 1 << 20;
+    let writer = world.open().await.writer(None).await.unwrap();
+    for number in 0..17 {
+        writer.put_stripe(StripeName(number), vec![0; 1 << 20].into()).await.unwrap();
+    }
+    writer.commit(fill(&writer, 1, []).await.unwrap()).await.unwrap();
+    world.options.pack_bytes = PACK_BYTES_MAX;
+    assert_eq!(world.open().await.prune(&Keep::default(), true).await.unwrap().repacked, 0);
+}
