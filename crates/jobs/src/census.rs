@@ -8,15 +8,17 @@
 //! The map forgets which fragments a disk had once the disk is declared lost. If that disk returns, only its list tells. So the
 //! census also copies the fragments of unreadable stripes back from wherever it finds them.
 //!
-//! # Parts
+//! # Batches
 //!
 //! A cluster may have more fragments than memory has room for. So the census goes through the ids of stripes in several
-//! parts, each with at most [`CensusLimits::fragments_max`] fragments. Disks list fragments in the order of their ids, so
-//! that all parts together read each list once. Shards read all their rows for each part, and send those of the part.
+//! batches, each with at most [`CensusLimits::fragments_max`] fragments. Disks list fragments in the order of their ids, so
+//! that all batches together read each list once. Shards find the rows of each batch by their index of stripes.
+//!
+//! A census of more than one batch is also divided into *parts*, which the gateways share (`census/parts.rs`).
 //!
 //! # Why a cluster that is being written to gives no false alarm
 //!
-//! Within a part, the disks' lists are read first, then the rows, and every mismatch is checked a second time.
+//! Within a batch, the disks' lists are read first, then the rows, and every mismatch is checked a second time.
 //!
 //! - **A fragment that is not in its disk's list, but in a row:** it may be newer than the list. So the disk is asked again,
 //!   and *after* that the row. Fragments are written before their row and deleted at least the retention period after it has
@@ -32,6 +34,7 @@ mod compare;
 mod fragment_list;
 pub mod offline;
 mod orphans;
+mod parts;
 mod report;
 mod sample;
 mod stripe_file;
@@ -43,7 +46,7 @@ pub use report::{CensusReport, FragmentCounts, LostObject, StripeCounts, Unclaim
 pub use stripe_file::StripeFileWriter;
 pub use worker::CensusWorker;
 
-use compare::{Judged, Mark, Part, Place, Seen, Verdict, judge, place_of};
+use compare::{Batch, Judged, Mark, Place, Seen, Verdict, judge, place_of};
 use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use orphans::{Orphans, Referred};
@@ -117,31 +120,25 @@ pub fn run<'a>(
             return Err(Failure::new(FailureKind::Unavailable, text));
         }
         let mut census = Census::new(client, limits);
-        census.ask_totals().await;
+        census.total = fragment_counts(client).await.into_iter().map(|(_, count)| count).fold(0, u64::saturating_add);
         let sampled = sample::verify(client, DISKS_AT_A_TIME).await;
-        let mut from = StripeId(0);
-        loop {
-            // Before the lists: from now on nothing of older writers is published.
-            let fence = census.fence().await?;
-            if from == StripeId(0) {
-                census.orphans.list_damaged(client, fence).await;
-            }
-            let mut part = census.lists(from).await;
-            for group in client.each_shard() {
-                census.rows(group, &mut part, report).await?;
-            }
-            census.restore_needed(&part).await?;
-            census.leftovers(&part, fence).await;
-            census.done += part.len() as u64;
-            match part.to {
-                Some(next) => from = next,
-                None => {
-                    sampled.unmark(client, |disk| !census.silent.contains_key(disk)).await;
-                    return census.finish().await;
-                }
-            }
-        }
+        census.count(StripeId(0), None, report).await?;
+        sampled.unmark(client, |disk| !census.silent.contains_key(disk)).await;
+        let orphans = std::mem::take(&mut census.orphans);
+        orphans.condemn(client, limits.orphans_percent_max, census.referred, &mut census.found).await;
+        census.finish().await
     })
+}
+
+/// Asks the disks how many fragments they have. A disk that does not answer is left out; its listing will fail too.
+async fn fragment_counts(client: &Client) -> Vec<(DiskId, u64)> {
+    let asked = Batch::new(&client.map(), StripeId(0)).asked();
+    let mut counts = Vec::new();
+    for disks in asked.chunks(DISKS_AT_A_TIME) {
+        let answers = join_all(disks.iter().map(|(_, disk)| client.count_fragments(*disk))).await;
+        counts.extend(disks.iter().zip(answers).filter_map(|((_, disk), answer)| Some((*disk, answer.ok()?))));
+    }
+    counts
 }
 
 /// A census that is under way.
@@ -151,14 +148,16 @@ struct Census<'a> {
     found: CensusReport,
     /// Disks that have not answered at some time, each with its last failure.
     silent: BTreeMap<DiskId, String>,
+    /// Disks that are not asked for their lists.
+    left_out: Vec<DiskId>,
     /// The buckets of the lost objects that the report names.
     buckets_of_lost: Vec<BucketId>,
     orphans: Orphans,
-    /// The condemned stripes of a part, each with its shard.
+    /// The condemned stripes of a batch, each with its shard.
     condemned: Vec<(GroupId, StripeId)>,
-    /// What the rows of each shard refer to.
-    referred: BTreeMap<GroupId, Referred>,
-    /// Fragments of the parts that are done, and of all disks when the census began.
+    /// What the rows of all shards refer to.
+    referred: Referred,
+    /// Fragments of the batches that are done, and of all disks when the census began.
     done: u64,
     total: u64,
 }
@@ -166,18 +165,52 @@ struct Census<'a> {
 impl<'a> Census<'a> {
     fn new(client: &'a Client, limits: CensusLimits) -> Self {
         let found = CensusReport { started_ms: client.now().millis(), ..CensusReport::default() };
-        let (silent, buckets_of_lost) = (BTreeMap::new(), Vec::new());
-        let (orphans, condemned, referred) = (Orphans::default(), Vec::new(), BTreeMap::new());
-        Census { client, limits, found, silent, buckets_of_lost, orphans, condemned, referred, done: 0, total: 0 }
+        Census {
+            client,
+            limits,
+            found,
+            silent: BTreeMap::new(),
+            left_out: Vec::new(),
+            buckets_of_lost: Vec::new(),
+            orphans: Orphans::default(),
+            condemned: Vec::new(),
+            referred: Referred::default(),
+            done: 0,
+            total: 0,
+        }
     }
 
-    /// Asks the disks how many fragments they have. A disk that does not answer has its say when it is listed.
-    async fn ask_totals(&mut self) {
-        let asked = Part::new(&self.client.map(), StripeId(0)).asked();
-        for disks in asked.chunks(DISKS_AT_A_TIME) {
-            let counts = join_all(disks.iter().map(|(_, disk)| self.client.count_fragments(*disk))).await;
-            self.total = counts.into_iter().flatten().fold(self.total, u64::saturating_add);
+    /// Counts and heals the stripes with ids from `from` up to `end`, which is excluded. It notes orphans, and condemns none.
+    async fn count(
+        &mut self,
+        from: StripeId,
+        end: Option<StripeId>,
+        report: &mut (dyn FnMut(u64, Option<u64>) + Send),
+    ) -> Result<(), Failure> {
+        let client = self.client;
+        let mut next = from;
+        loop {
+            // Before the lists: from now on nothing of older writers is published.
+            let fence = self.fence().await?;
+            if next == from {
+                self.orphans.list_damaged(client, fence, from, end).await;
+            }
+            let mut batch = self.lists(next, end).await;
+            for group in client.each_shard() {
+                self.rows(group, &mut batch, report).await?;
+            }
+            self.restore_needed(&batch).await?;
+            self.leftovers(&batch, fence).await;
+            self.orphans.end_batch();
+            self.done += batch.len() as u64;
+            match batch.to.filter(|to| Some(*to) != end) {
+                Some(to) => next = to,
+                None => break,
+            }
         }
+        self.orphans.count_damaged(client).await;
+        self.found.orphan_stripes = self.orphans.count();
+        Ok(())
     }
 
     /// Returns the writer below which no shard publishes anything any more.
@@ -201,31 +234,35 @@ impl<'a> Census<'a> {
         Ok(lowest.unwrap_or(WriterId(0)))
     }
 
-    /// Lists the fragments of all disks from a stripe on, until memory is taken or the lists end.
-    async fn lists(&mut self, from: StripeId) -> Part {
-        let mut part = Part::new(&self.client.map(), from);
+    /// Lists the fragments of all disks from a stripe on, until memory is taken, the lists end, or `end` is reached.
+    async fn lists(&mut self, from: StripeId, end: Option<StripeId>) -> Batch {
+        let mut batch = Batch::new(&self.client.map(), from);
+        self.left_out.iter().for_each(|disk| batch.leave_out(*disk));
         for disk in self.orphans.doubted_disks(self.limits.fragments_max) {
-            part.leave_out(disk);
+            batch.leave_out(disk);
             self.silent.insert(disk, "it lists too many fragments that no row refers to".into());
         }
         let fragments_max = self.limits.fragments_max.max(1);
-        let each = fragments_max.min(WINDOW_FRAGMENTS) / part.asked().len().max(1);
+        let each = fragments_max.min(WINDOW_FRAGMENTS) / batch.asked().len().max(1);
         let mut limit = u32::try_from(each).unwrap_or(u32::MAX).clamp(1, LIST_FRAGMENTS_MAX);
-        while let Some(begin) = part.to.filter(|_| part.len() < fragments_max) {
-            let pages = self.pages(&part, FragmentId { stripe: begin, index: 0 }, limit).await;
-            part.extend(pages);
-            if part.to == Some(begin) {
+        while let Some(begin) = batch.to.filter(|to| Some(*to) != end && batch.len() < fragments_max) {
+            let pages = self.pages(&batch, FragmentId { stripe: begin, index: 0 }, limit).await;
+            batch.extend(pages);
+            if let Some(end) = end {
+                batch.end_at(end);
+            }
+            if batch.to == Some(begin) {
                 // A page ended within its first stripe. One of the longest has room for more than a stripe can have.
                 limit = limit.saturating_mul(2).min(LIST_FRAGMENTS_MAX);
             }
         }
-        part
+        batch
     }
 
-    /// Asks the disks of a part for one page each.
-    async fn pages(&mut self, part: &Part, first: FragmentId, limit: u32) -> Vec<(u16, Option<FragmentPage>)> {
+    /// Asks the disks of a batch for one page each.
+    async fn pages(&mut self, batch: &Batch, first: FragmentId, limit: u32) -> Vec<(u16, Option<FragmentPage>)> {
         let mut pages = Vec::new();
-        for disks in part.asked().chunks(DISKS_AT_A_TIME) {
+        for disks in batch.asked().chunks(DISKS_AT_A_TIME) {
             let answers = join_all(disks.iter().map(|(_, disk)| list(self.client, *disk, first, limit))).await;
             for ((number, disk), answer) in disks.iter().zip(answers) {
                 pages.push((*number, self.heard(*disk, answer)));
@@ -243,35 +280,34 @@ impl<'a> Census<'a> {
     async fn rows(
         &mut self,
         group: GroupId,
-        part: &mut Part,
+        batch: &mut Batch,
         report: &mut (dyn FnMut(u64, Option<u64>) + Send),
     ) -> Result<(), Failure> {
         let client = self.client;
-        let mut query = StripesQuery { after: None, from: part.from, to: part.to, groups: Vec::new() };
+        let mut query = StripesQuery { after: None, from: batch.from, to: batch.to, groups: Vec::new() };
         loop {
             let page = patiently(|| client.stripes_page(group, query.clone())).await?;
             let map = client.map();
             let mut doubtful = Vec::new();
             let mut copies = Vec::new();
-            let referred = self.referred.entry(group).or_default();
             for row in page.rows {
                 let owner = row.owner();
                 let mut stripes = Vec::new();
                 for stripe in row.stripes {
-                    part.claim(&map, &stripe, row.holder);
+                    batch.claim(&map, &stripe, row.holder);
                     self.orphans.claim(stripe.stripe);
                     if row.condemned.is_some() {
-                        referred.condemned += 1;
+                        self.referred.condemned += 1;
                         self.condemned.push((group, stripe.stripe));
                     }
                     if row.holder == StripeHolder::Deleted {
                         continue;
                     }
-                    referred.needed += 1;
-                    let judged = judge(&map, &stripe, |disk, fragment| part.seen(disk, fragment));
-                    let found = part.copies_to_salvage(stripe.stripe, &judged);
+                    self.referred.needed += 1;
+                    let judged = judge(&map, &stripe, |disk, fragment| batch.seen(disk, fragment));
+                    let found = batch.copies_to_salvage(stripe.stripe, &judged);
                     copies.extend(found.iter().map(|(index, disk)| (owner.clone(), stripe.clone(), *index, *disk)));
-                    match !found.is_empty() || judged.is_doubtful() || part.is_open(&map, &stripe, &judged) {
+                    match !found.is_empty() || judged.is_doubtful() || batch.is_open(&map, &stripe, &judged) {
                         true => stripes.push(stripe),
                         false => self.found.count(&judged),
                     }
@@ -283,10 +319,10 @@ impl<'a> Census<'a> {
             salvage(client, &copies).await;
             for look in 1..=LOOKS_MAX {
                 if !doubtful.is_empty() {
-                    doubtful = self.look_again_at(group, part, doubtful, look == LOOKS_MAX).await?;
+                    doubtful = self.look_again_at(group, batch, doubtful, look == LOOKS_MAX).await?;
                 }
             }
-            let done = self.done + part.claimed;
+            let done = self.done + batch.claimed;
             report(done, Some(self.total.max(done)));
             match page.next {
                 Some(next) => query.after = Some(next),
@@ -300,7 +336,7 @@ impl<'a> Census<'a> {
     async fn look_again_at(
         &mut self,
         group: GroupId,
-        part: &Part,
+        batch: &Batch,
         rows: Vec<StripesRow>,
         is_last: bool,
     ) -> Result<Vec<StripesRow>, Failure> {
@@ -313,14 +349,14 @@ impl<'a> Census<'a> {
         for stripe in rows.iter().flat_map(|row| &row.stripes) {
             for index in stripe.indexes() {
                 if let Place::On(disk) = place_of(&map, stripe, index)
-                    && part.seen(disk, stripe.fragment(index)) == Seen::Absent
+                    && batch.seen(disk, stripe.fragment(index)) == Seen::Absent
                 {
                     wanted.entry(disk).or_default().insert(stripe.fragment(index));
                 }
             }
         }
         let looked = self.look_again(wanted).await;
-        let seen = |disk, fragment| match (part.seen(disk, fragment), looked.get(&(disk, fragment))) {
+        let seen = |disk, fragment| match (batch.seen(disk, fragment), looked.get(&(disk, fragment))) {
             (Seen::Absent, Some(true)) => Seen::There,
             (Seen::Absent, Some(false)) => Seen::Absent,
             // It was not asked for: it has come to belong there since.
@@ -334,7 +370,7 @@ impl<'a> Census<'a> {
             // What the row does not refer to any more has been deleted or replaced.
             for stripe in now.iter().filter(|now| row.stripes.iter().any(|before| before.stripe == now.stripe)) {
                 let judged = judge(&map, stripe, seen);
-                if !is_last && part.is_open(&map, stripe, &judged) {
+                if !is_last && batch.is_open(&map, stripe, &judged) {
                     again.push(stripe.clone());
                     continue;
                 }
@@ -417,10 +453,10 @@ impl<'a> Census<'a> {
 
     /// Takes condemned stripes back that an object or a part refers to. None ever does: this would be a bug, and the
     /// last moment to notice it.
-    async fn restore_needed(&mut self, part: &Part) -> Result<(), Failure> {
+    async fn restore_needed(&mut self, batch: &Batch) -> Result<(), Failure> {
         let client = self.client;
         for (group, stripe) in std::mem::take(&mut self.condemned) {
-            if part.is_needed(stripe) {
+            if batch.is_needed(stripe) {
                 tracing::error!(event = "condemned_stripe_needed", %stripe, "a row refers to a condemned stripe: it is kept");
                 self.found.restored += patiently(|| client.restore(group, vec![stripe])).await?;
             }
@@ -428,12 +464,12 @@ impl<'a> Census<'a> {
         Ok(())
     }
 
-    /// Counts what the lists of a part have and no row wants there, as far as it is still there.
-    async fn leftovers(&mut self, part: &Part, fence: WriterId) {
-        self.found.deleted += part.deleted();
+    /// Counts what the lists of a batch have and no row wants there, as far as it is still there.
+    async fn leftovers(&mut self, batch: &Batch, fence: WriterId) {
+        self.found.deleted += batch.deleted();
         let map = self.client.map();
-        for begin in (0..part.len()).step_by(LEFTOVERS_AT_A_TIME) {
-            let leftovers = part.leftovers(begin..part.len().min(begin + LEFTOVERS_AT_A_TIME));
+        for begin in (0..batch.len()).step_by(LEFTOVERS_AT_A_TIME) {
+            let leftovers = batch.leftovers(begin..batch.len().min(begin + LEFTOVERS_AT_A_TIME));
             let mut wanted: BTreeMap<DiskId, BTreeSet<FragmentId>> = BTreeMap::new();
             for leftover in &leftovers {
                 if leftover.mark == Mark::Unclaimed {
@@ -458,10 +494,8 @@ impl<'a> Census<'a> {
         }
     }
 
-    /// Has orphans condemned, puts names to ids and ends the report.
+    /// Puts names to ids, and ends the report.
     async fn finish(mut self) -> Result<CensusReport, Failure> {
-        let orphans = std::mem::take(&mut self.orphans);
-        orphans.condemn(self.client, self.limits.orphans_percent_max, &self.referred, &mut self.found).await;
         let names = self.bucket_names().await?;
         for (bucket, lost) in self.buckets_of_lost.iter().zip(&mut self.found.lost) {
             if let Some(name) = names.get(bucket) {
@@ -473,7 +507,7 @@ impl<'a> Census<'a> {
         let not_counted = self.silent.iter().map(|(disk, why)| UncountedDisk { name: name(disk), why: why.clone() });
         self.found.disks_not_counted = not_counted.collect();
         let counted =
-            Part::new(&map, StripeId(0)).asked().iter().filter(|(_, disk)| !self.silent.contains_key(disk)).count();
+            Batch::new(&map, StripeId(0)).asked().iter().filter(|(_, disk)| !self.silent.contains_key(disk)).count();
         self.found.disks_counted = counted as u64;
         self.found.finished_ms = self.client.now().millis();
         Ok(self.found)

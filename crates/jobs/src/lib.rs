@@ -61,7 +61,7 @@ pub fn first_gateway_work(client: plinth_client::Client) -> futures_util::future
 /// `day_ms` is the length of a day for lifecycle rules and inventories.
 pub fn workers(day_ms: u64) -> Vec<Box<dyn Worker>> {
     vec![
-        Box::new(census::CensusWorker),
+        Box::new(census::CensusWorker::default()),
         Box::new(RepackWorker),
         Box::new(EncryptWorker),
         Box::new(replication::ResyncWorker),

@@ -63,6 +63,11 @@ pub trait Worker: Send + Sync + 'static {
         Box::pin(async { Ok(Vec::new()) })
     }
 
+    /// Returns whether the job is divided even for a single gateway, because a part is the least that it can resume from.
+    fn resumes_by_parts(&self) -> bool {
+        false
+    }
+
     /// Does what is left of a divided job after its parts, given their last cursors, and returns its result. As a step, it may
     /// be stopped and done again.
     fn sum_up<'a>(&'a self, _client: &'a Client, _cursors: &'a [Bytes]) -> BoxFuture<'a, Result<String, Failure>> {
@@ -251,7 +256,8 @@ async fn lease(client: &Client, job: JobId, part: Option<u16>) -> Result<Option<
 /// Does what was taken over: a part, a whole job, or the direction of a divided one.
 async fn run(mut held: Held<'_>, worker: &dyn Worker) -> Result<(), Stopped> {
     let (client, job, map) = (held.client, held.job, held.client.map());
-    if held.part.is_none() && !held.is_divided && map.has(Feature::JobParts) && lanes::gateways(&map).len() > 1 {
+    let gains_by_parts = worker.resumes_by_parts() || lanes::gateways(&map).len() > 1;
+    if held.part.is_none() && !held.is_divided && map.has(Feature::JobParts) && gains_by_parts {
         // The first step meets the same failure, and deals with it.
         let parts = held.during(worker.divide(client, held.cursor.clone())).await?.unwrap_or_default();
         if parts.len() > 1 {

@@ -14,7 +14,7 @@ use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{FailureKind, HybridTime, UploadId};
 use std::sync::atomic::Ordering::Relaxed;
 
-/// So few fragments that a census takes several parts.
+/// So few fragments that a census takes several batches.
 const FEW: CensusLimits = CensusLimits { fragments_max: 8, examples_max: 2, condemned_max: 2, orphans_percent_max: 5 };
 
 async fn count_with(client: &Client, limits: CensusLimits) -> CensusReport {
@@ -47,17 +47,17 @@ async fn delete(client: &Client, key: &str) {
 }
 
 /// Loses a fragment of a stripe behind everybody's back.
-fn lose(cluster: &Cluster, stripe: &StripeRef, index: u8) {
+pub fn lose(cluster: &Cluster, stripe: &StripeRef, index: u8) {
     let fragment = stripe.fragment(index);
     cluster.disks[&cluster.holder(fragment).unwrap()].lose(fragment);
 }
 
-fn without_times(report: CensusReport) -> CensusReport {
+pub fn without_times(report: CensusReport) -> CensusReport {
     CensusReport { started_ms: 0, finished_ms: 0, ..report }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_whole_cluster_is_found_whole_in_any_number_of_parts() {
+async fn a_whole_cluster_is_found_whole_in_any_number_of_batches() {
     let cluster = Cluster::new(Shape { splits: vec!["key3"], ..Shape::default() });
     let client = cluster.client().await;
     puts(&client, 6).await;
@@ -70,8 +70,8 @@ async fn a_whole_cluster_is_found_whole_in_any_number_of_parts() {
     assert_eq!(found.stripes, StripeCounts { whole: found.stripes.whole, ..StripeCounts::default() });
     assert_eq!((found.fragments.there, found.disks_counted), (fragments, 6));
     assert_eq!((found.orphans.fragments, found.unpublished.fragments, found.misplaced), (0, 0, 0));
-    let in_parts = count_with(&client, FEW).await;
-    assert_eq!(without_times(in_parts), without_times(found));
+    let in_batches = count_with(&client, FEW).await;
+    assert_eq!(without_times(in_batches), without_times(found));
 }
 
 #[tokio::test(start_paused = true)]
@@ -204,7 +204,7 @@ async fn garbage_is_counted_by_its_kind_and_left_alone() {
 }
 
 /// Writes an object whose commit never comes, as if the gateway had crashed.
-async fn abandon(client: &Client, key: &str) -> StripeRef {
+pub async fn abandon(client: &Client, key: &str) -> StripeRef {
     let body = write(client, key, &noise(99, SIZE), SIZE, true).await.unwrap();
     stripes(&body)[0].clone()
 }
@@ -214,7 +214,7 @@ fn fragments(cluster: &Cluster) -> usize {
 }
 
 /// Lets time pass and has garbage collected.
-async fn collect_after(cluster: &Cluster, client: &Client, days: u64) {
+pub async fn collect_after(cluster: &Cluster, client: &Client, days: u64) {
     cluster.meta.wall.fetch_add(days * 24 * 3_600_000 + 901_000, Relaxed);
     Maintenance::run_once(client).await;
 }

@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 mod census;
+mod census_parts;
 #[path = "../../client/tests/fakes/mod.rs"]
 mod fakes;
 mod maintenance;

@@ -38,7 +38,7 @@ impl Service for Distant {
 }
 
 /// Lets two days pass, slows the metadata down, and connects so many gateways, all of which the map knows.
-async fn gateways(cluster: &Cluster, count: u64, delay: Duration) -> Vec<Client> {
+pub async fn gateways(cluster: &Cluster, count: u64, delay: Duration) -> Vec<Client> {
     cluster.meta.wall.fetch_add(2 * DAY_MS, Relaxed);
     cluster.wall.fetch_add(2 * DAY_MS, Relaxed);
     for node in (1..=3).map(NodeId) {
@@ -64,7 +64,7 @@ async fn gateways(cluster: &Cluster, count: u64, delay: Duration) -> Vec<Client>
 }
 
 /// Returns how long it takes until something holds.
-async fn time_until(mut holds: impl AsyncFnMut() -> bool) -> f64 {
+pub async fn time_until(mut holds: impl AsyncFnMut() -> bool) -> f64 {
     let began = Instant::now();
     while !holds().await {
         assert!(began.elapsed() < Duration::from_secs(550), "it never ends");

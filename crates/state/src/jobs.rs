@@ -90,7 +90,12 @@ impl<V: View> Apply<'_, V> {
     pub(crate) fn divide_job(&mut self, divide: &DivideJob) -> Result<Outcome, StateError> {
         let mut row = decided!(self.job(divide.job));
         let job = &mut row.record;
-        if !(job.kind.is_daily() || job.kind == JobKind::Repack && self.has_feature(Feature::RepackParts)?) {
+        let may_have_parts = match job.kind {
+            JobKind::Repack => self.has_feature(Feature::RepackParts)?,
+            JobKind::Census => self.has_feature(Feature::CensusParts)?,
+            kind => kind.is_daily(),
+        };
+        if !may_have_parts {
             return Ok(refuse(RefusalKind::Invalid, format!("{} has no parts", job.kind)));
         }
         if job.state.is_finished() || job.is_divided || job.lease.as_ref().is_none_or(|it| it.fence != divide.fence) {

@@ -171,11 +171,11 @@ struct Disks {
     declared_lost: HashSet<DiskId>,
 }
 
-/// One part of a census: all fragments on disks whose stripes are in one range of ids.
-pub(super) struct Part {
+/// One batch of a census: all fragments on disks whose stripes are in one range of ids.
+pub(super) struct Batch {
     /// The first stripe.
     pub(super) from: StripeId,
-    /// The first stripe after it; none where it is the last part.
+    /// The first stripe after it; none where it is the last batch.
     pub(super) to: Option<StripeId>,
     disks: Disks,
     /// The disks, by number, whose lists are not complete.
@@ -186,9 +186,9 @@ pub(super) struct Part {
     pub(super) claimed: u64,
 }
 
-impl Part {
-    /// Begins a part that holds nothing yet.
-    pub(super) fn new(map: &ClusterMap, from: StripeId) -> Part {
+impl Batch {
+    /// Begins a batch that holds nothing yet.
+    pub(super) fn new(map: &ClusterMap, from: StripeId) -> Batch {
         let (lost, ids): (Vec<_>, Vec<_>) =
             map.disks.iter().partition(|disk| matches!(disk.state, State::Failed | State::Retired));
         // Disks beyond the last number have no list: a second look asks them.
@@ -197,10 +197,10 @@ impl Part {
         let declared_lost = lost.iter().map(|disk| disk.disk).collect();
         let silent = vec![false; ids.len()];
         let disks = Disks { ids, numbers, declared_lost };
-        Part { from, to: Some(from), disks, silent, held: Vec::new(), claimed: 0 }
+        Batch { from, to: Some(from), disks, silent, held: Vec::new(), claimed: 0 }
     }
 
-    /// Returns how many fragments the part holds.
+    /// Returns how many fragments the batch holds.
     pub(super) fn len(&self) -> usize {
         self.held.len()
     }
@@ -218,7 +218,7 @@ impl Part {
         }
     }
 
-    /// Takes one page of each disk's list, all of them from `to` on: the part then ends where the first of them ends. A
+    /// Takes one page of each disk's list, all of them from `to` on: the batch then ends where the first of them ends. A
     /// disk without a page has not answered.
     pub(super) fn extend(&mut self, pages: Vec<(u16, Option<FragmentPage>)>) {
         let last = |page: &FragmentPage| page.fragments.last().filter(|_| page.more).map(|entry| entry.fragment.stripe);
@@ -241,7 +241,15 @@ impl Part {
         self.to = end;
     }
 
-    /// Returns what the lists say of a fragment. A disk that is new since the part began has none of them.
+    /// Drops what lies at or beyond a stripe, so that the batch ends there at the latest.
+    pub(super) fn end_at(&mut self, end: StripeId) {
+        if self.to.is_none_or(|to| to > end) {
+            self.held.truncate(self.held.partition_point(|held| held.stripe() < end));
+            self.to = Some(end);
+        }
+    }
+
+    /// Returns what the lists say of a fragment. A disk that is new since the batch began has none of them.
     pub(super) fn seen(&self, disk: DiskId, fragment: FragmentId) -> Seen {
         let Some(&number) = self.disks.numbers.get(&disk) else {
             return if self.disks.declared_lost.contains(&disk) { Seen::DeclaredLost } else { Seen::Absent };

@@ -1,9 +1,9 @@
 //! The census of a stopped cluster: compares the files that `plinth fsck` has written of its disks, and of one metadata node of each set.
 //!
-//! It judges as the online census does (`compare.rs`), and in the same parts. Nothing changes meanwhile, so nothing needs a
+//! It judges as the online census does (`compare.rs`), and in the same batches. Nothing changes meanwhile, so nothing needs a
 //! second look. A fragment counts only if `fsck` has read and verified all of it.
 
-use super::compare::{Leftover, Mark, Part, Place, Seen, Verdict, judge, place_of};
+use super::compare::{Batch, Leftover, Mark, Place, Seen, Verdict, judge, place_of};
 use super::fragment_list::FragmentList;
 use super::report::{CensusReport, FragmentCounts, StripeCounts};
 use super::stripe_file::StripeFile;
@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 
 /// Most findings of each kind that are named; all are counted.
 pub const NAMED_MAX: usize = 1_000;
-/// Fragments in memory from which on a part ends: 384 MiB.
+/// Fragments in memory from which on a batch ends: 384 MiB.
 pub const PART_FRAGMENTS_MAX: usize = 16 << 20;
 
 /// What an offline census has found.
@@ -83,22 +83,22 @@ pub fn compare<R: BufRead>(
     let mut census = Census { map, buckets: BTreeMap::new(), counts, report };
     let mut from = Some(StripeId(0));
     while let Some(first) = from {
-        let mut part = Part::new(&census.map, first);
-        while let Some(stripe) = part.to.filter(|_| part.len() < fragments_max.max(1)) {
+        let mut batch = Batch::new(&census.map, first);
+        while let Some(stripe) = batch.to.filter(|_| batch.len() < fragments_max.max(1)) {
             let page = |(number, disk)| {
                 let Some((path, list)) = disks.get_mut(&disk) else { return Ok((number, None)) };
                 let page = list.page(FragmentId { stripe, index: 0 }, LIST_FRAGMENTS_MAX as usize);
                 Ok((number, Some(page.map_err(about(path))?)))
             };
-            part.extend(part.asked().into_iter().map(page).collect::<Result<_, String>>()?);
+            batch.extend(batch.asked().into_iter().map(page).collect::<Result<_, String>>()?);
         }
         for path in stripes {
-            open_rows(path).and_then(|rows| census.read_rows(rows.file, &mut part)).map_err(about(path))?;
+            open_rows(path).and_then(|rows| census.read_rows(rows.file, &mut batch)).map_err(about(path))?;
         }
-        census.count_leftovers(&part);
-        from = part.to;
+        census.count_leftovers(&batch);
+        from = batch.to;
     }
-    for (_, disk) in Part::new(&census.map, StripeId(0)).asked() {
+    for (_, disk) in Batch::new(&census.map, StripeId(0)).asked() {
         if disks.remove(&disk).is_none() {
             census.report.disks_not_counted.push(census.disk_name(disk));
         }
@@ -172,30 +172,30 @@ struct Census {
 }
 
 impl Census {
-    fn read_rows<R: BufRead>(&mut self, mut file: StripeFile<R>, part: &mut Part) -> Result<(), String> {
+    fn read_rows<R: BufRead>(&mut self, mut file: StripeFile<R>, batch: &mut Batch) -> Result<(), String> {
         while let Some(reply) = file.read()? {
             match reply {
                 Reply::Buckets(page) => self.buckets.extend(page.buckets.into_iter().map(|row| (row.bucket, row.name))),
-                Reply::Stripes(page) => page.rows.iter().try_for_each(|row| self.count_row(row, part))?,
+                Reply::Stripes(page) => page.rows.iter().try_for_each(|row| self.count_row(row, batch))?,
                 _ => return Err("it holds something other than buckets and stripes".to_owned()),
             }
         }
         Ok(())
     }
 
-    fn count_row(&mut self, row: &StripesRow, part: &mut Part) -> Result<(), String> {
+    fn count_row(&mut self, row: &StripesRow, batch: &mut Batch) -> Result<(), String> {
         for stripe in &row.stripes {
             // A stripe that is lost lacks more fragments than a new one may.
             let geometry = StripeRef { missing: None, away: None, ..stripe.clone() };
             geometry.check().map_err(|error| format!("stripe {} is impossible: {error}", stripe.stripe))?;
-            if stripe.stripe < part.from || part.to.is_some_and(|end| stripe.stripe >= end) {
+            if stripe.stripe < batch.from || batch.to.is_some_and(|end| stripe.stripe >= end) {
                 continue;
             }
-            part.claim(&self.map, stripe, row.holder);
+            batch.claim(&self.map, stripe, row.holder);
             if row.holder == StripeHolder::Deleted {
                 continue;
             }
-            let judged = judge(&self.map, stripe, |disk, fragment| part.seen(disk, fragment));
+            let judged = judge(&self.map, stripe, |disk, fragment| batch.seen(disk, fragment));
             self.counts.count(&judged);
             if judged.verdict() == Verdict::Lost {
                 self.name("lost", &stripe.stripe, None, Some(row));
@@ -211,11 +211,11 @@ impl Census {
         Ok(())
     }
 
-    fn count_leftovers(&mut self, part: &Part) {
-        self.report.deleted += part.deleted();
-        let disks = part.asked();
-        for Leftover { disk, fragment, mark, .. } in (0..part.len()).flat_map(|at| part.leftovers(at..at + 1)) {
-            let has_copy = |(_, other): &(u16, DiskId)| *other != disk && part.seen(*other, fragment) == Seen::There;
+    fn count_leftovers(&mut self, batch: &Batch) {
+        self.report.deleted += batch.deleted();
+        let disks = batch.asked();
+        for Leftover { disk, fragment, mark, .. } in (0..batch.len()).flat_map(|at| batch.leftovers(at..at + 1)) {
+            let has_copy = |(_, other): &(u16, DiskId)| *other != disk && batch.seen(*other, fragment) == Seen::There;
             let (kind, count) = match mark {
                 Mark::Unclaimed => ("orphaned", &mut self.report.orphaned),
                 _ if disks.iter().any(has_copy) => ("doubled", &mut self.report.doubled),

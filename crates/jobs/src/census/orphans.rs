@@ -16,9 +16,9 @@ use super::report::CensusReport;
 use crate::controls::Controls;
 use futures_util::future::join_all;
 use plinth_client::Client;
-use plinth_protocol::meta::{CONDEMNED_AT_A_TIME_MAX, JobKind, Orphan};
+use plinth_protocol::meta::{CONDEMNED_AT_A_TIME_MAX, JobKind, Orphan, Query, Reply, StripeHolder, StripesQuery};
 use plinth_protocol::storage::DAMAGED_FRAGMENTS_MAX;
-use plinth_protocol::{DiskId, FragmentId, GroupId, NodeId, StripeId, WriterId};
+use plinth_protocol::{DiskId, Failure, FailureKind, FragmentId, GroupId, NodeId, StripeId, WriterId, record};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -30,6 +30,21 @@ const DAMAGED_PAGES_MAX: usize = 32;
 const DAMAGED_TIME_MAX: Duration = Duration::from_secs(60);
 /// Fragments without a row that a disk may list, however little memory a census has.
 const UNCLAIMED_MIN: usize = 10_000;
+/// Most ranges of ids by which a census remembers where it has found orphans.
+pub(super) const SPANS_MAX: usize = 16;
+/// How long a request to a shard may take.
+const META_TIMEOUT: Duration = Duration::from_secs(10);
+
+record! {
+    /// A range of stripe ids that begins and ends with an orphan.
+    #[derive(Copy)]
+    pub struct OrphanSpan {
+        1 => first: StripeId,
+        2 => last: StripeId,
+        /// How many orphans were found in it.
+        3 => count: u64,
+    }
+}
 
 /// What the rows of a shard, or of several, refer to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -61,6 +76,11 @@ pub(super) struct Orphans {
     last_node: Option<NodeId>,
     /// Stripes of fenced writers with a damaged fragment, as long as neither a row nor a list has shown them.
     damaged: BTreeSet<StripeId>,
+    /// Those of them that were still on their disks after all rows had been read.
+    damaged_orphans: Vec<Orphan>,
+    /// Where the orphans of the current batch are, and those of the earlier batches, in the order of their ids.
+    batch_span: Option<OrphanSpan>,
+    spans: Vec<OrphanSpan>,
     /// How many fragments without a row each disk has listed.
     unclaimed: BTreeMap<DiskId, usize>,
 }
@@ -72,6 +92,9 @@ impl Orphans {
         if self.last != Some(stripe) {
             (self.last, self.last_node, self.count) = (Some(stripe), node, self.count + 1);
             self.damaged.remove(&stripe);
+            let span = self.batch_span.get_or_insert(OrphanSpan { first: stripe, last: stripe, count: 0 });
+            span.last = stripe;
+            span.count += 1;
             if self.stripes.len() < condemned_max {
                 self.stripes.insert(stripe, Vec::new());
                 self.lone.insert(stripe);
@@ -90,21 +113,80 @@ impl Orphans {
         }
     }
 
+    /// Remembers where the orphans of a batch were.
+    pub(super) fn end_batch(&mut self) {
+        if let Some(span) = self.batch_span.take() {
+            self.add_span(span);
+        }
+    }
+
+    /// Adds a span. Spans that overlap are merged, and so are the two closest ones if there are too many.
+    fn add_span(&mut self, span: OrphanSpan) {
+        let spans = &mut self.spans;
+        spans.insert(spans.partition_point(|other| other.first < span.first), span);
+        loop {
+            let gaps = spans.windows(2).map(|pair| pair[1].first.0.saturating_sub(pair[0].last.0));
+            let closest = gaps.enumerate().min_by_key(|(_, gap)| *gap);
+            let Some((at, _)) = closest.filter(|(_, gap)| *gap == 0 || spans.len() > SPANS_MAX) else { return };
+            let next = spans.remove(at + 1);
+            spans[at].last = spans[at].last.max(next.last);
+            spans[at].count += next.count;
+        }
+    }
+
+    /// Returns ranges of ids that hold all orphans found so far.
+    pub(super) fn spans(&self) -> &[OrphanSpan] {
+        &self.spans
+    }
+
+    /// Returns how many stripes are orphans.
+    pub(super) fn count(&self) -> u64 {
+        self.count
+    }
+
+    /// Returns how many orphans are kept for condemning that no single node can have invented.
+    pub(super) fn confirmed(&self) -> usize {
+        self.stripes.len() - self.lone.len()
+    }
+
     /// Counts a fragment that a disk has listed and no row refers to.
     pub(super) fn count_unclaimed(&mut self, disk: DiskId) {
         *self.unclaimed.entry(disk).or_default() += 1;
     }
 
-    /// Returns the disks that have listed as many of those as half a part holds. What rows refer to is bounded by the
+    /// Returns the disks that have listed as many of those as half a batch holds. What rows refer to is bounded by the
     /// rows, so a census ends without these disks.
     pub(super) fn doubted_disks(&self, fragments_max: usize) -> Vec<DiskId> {
         let bound = (fragments_max / 2).max(UNCLAIMED_MIN);
         self.unclaimed.iter().filter(|(_, count)| **count >= bound).map(|(disk, _)| *disk).collect()
     }
 
-    /// Asks for damaged fragments, which are in no list. It comes before any row is read.
-    pub(super) async fn list_damaged(&mut self, client: &Client, fence: WriterId) {
-        self.damaged = damaged(client).await.into_keys().filter(|stripe| stripe.writer() < fence).collect();
+    /// Asks for the damaged fragments in a range of ids, which are in no list. It comes before any row of the range is read.
+    pub(super) async fn list_damaged(
+        &mut self,
+        client: &Client,
+        fence: WriterId,
+        from: StripeId,
+        end: Option<StripeId>,
+    ) {
+        let is_in_range = |stripe: &StripeId| *stripe >= from && end.is_none_or(|end| *stripe < end);
+        let stripes = damaged(client).await.into_keys().filter(is_in_range);
+        self.damaged = stripes.filter(|stripe| stripe.writer() < fence).collect();
+    }
+
+    /// Counts those of them that no row refers to. It comes after all rows of the range have been read.
+    pub(super) async fn count_damaged(&mut self, client: &Client) {
+        let unclaimed = std::mem::take(&mut self.damaged);
+        if unclaimed.is_empty() {
+            return;
+        }
+        // They are asked for again: what was deleted meanwhile has no row either.
+        for (stripe, orphan) in damaged(client).await.into_iter().filter(|(stripe, _)| unclaimed.contains(stripe)) {
+            self.count += 1;
+            self.stripes.insert(stripe, Vec::new());
+            self.damaged_orphans.push(orphan);
+            self.add_span(OrphanSpan { first: stripe, last: stripe, count: 1 });
+        }
     }
 
     /// Notes that a row refers to a stripe.
@@ -118,44 +200,35 @@ impl Orphans {
         u64::try_from(all.div_ceil(self.stripes.len().max(1) as u128)).unwrap_or(u64::MAX)
     }
 
+    /// Takes the number of orphans in the whole cluster, of which only some were noted here.
+    pub(super) fn set_count(&mut self, count: u64) {
+        self.count = count;
+    }
+
     /// Has the orphans condemned, unless they are more than this share of all stripes; or says in the report why not.
-    pub(super) async fn condemn(
-        mut self,
-        client: &Client,
-        percent_max: u64,
-        shards: &BTreeMap<GroupId, Referred>,
-        found: &mut CensusReport,
-    ) {
-        // They are asked for again: what was deleted meanwhile has no row either.
-        let mut damaged = if self.damaged.is_empty() { BTreeMap::new() } else { damaged(client).await };
-        damaged.retain(|stripe, _| self.damaged.contains(stripe));
-        self.count += damaged.len() as u64;
-        self.stripes.extend(damaged.keys().map(|stripe| (*stripe, Vec::new())));
-        found.orphan_stripes = self.count;
-        if self.count == 0 {
-            found.not_condemned = None;
-        }
-        if self.count == 0 || found.not_condemned.is_some() {
-            return;
-        }
-        let sum = |of: fn(&Referred) -> u64| shards.values().map(of).fold(0, u64::saturating_add);
-        let all = Referred { needed: sum(|shard| shard.needed), condemned: sum(|shard| shard.condemned) };
-        if all.has_too_many(self.count, percent_max) {
-            tracing::warn!(orphans = self.count, ?all, "too many stripes without a row: none is condemned");
-            found.not_condemned = Some(too_many("all stripes", percent_max));
+    /// `all` is what the rows of all shards refer to.
+    pub(super) async fn condemn(mut self, client: &Client, percent_max: u64, all: Referred, found: &mut CensusReport) {
+        if !may_condemn(percent_max, all, found) {
             return;
         }
         let mut controls = Controls::default();
         let mut described = self.describe(client).await;
-        for orphan in damaged.into_values() {
+        for orphan in std::mem::take(&mut self.damaged_orphans) {
             described.entry(client.group_of(orphan.owner.bucket, &orphan.owner.key)).or_default().push(orphan);
         }
         for (group, orphans) in described {
-            let (count, shard) = (self.of_shard(orphans.len()), shards.get(&group).copied().unwrap_or_default());
-            if shard.has_too_many(count, percent_max) {
-                tracing::warn!(%group, count, ?shard, "too many stripes of a shard without a row: none is condemned");
-                found.not_condemned = Some(too_many(&format!("the stripes of {group}"), percent_max));
-                continue;
+            let count = self.of_shard(orphans.len());
+            match has_shard_too_many(client, group, count, percent_max).await {
+                Ok(false) => {}
+                Ok(true) => {
+                    tracing::warn!(%group, count, "too many stripes of a shard without a row: none is condemned");
+                    found.not_condemned = Some(too_many(&format!("the stripes of {group}"), percent_max));
+                    continue;
+                }
+                Err(failure) => {
+                    found.not_condemned = Some(format!("the stripes of {group} could not be counted: {failure}"));
+                    continue;
+                }
             }
             for some in orphans.chunks(CONDEMNED_AT_A_TIME_MAX) {
                 if !controls.allow(client, JobKind::Garbage).await {
@@ -182,6 +255,44 @@ impl Orphans {
             }
         }
         of_shards
+    }
+}
+
+/// Returns whether a report has orphans that may be condemned, judged for the cluster as a whole. Otherwise the report says
+/// why not. `all` is what the rows of all shards refer to.
+pub(super) fn may_condemn(percent_max: u64, all: Referred, found: &mut CensusReport) -> bool {
+    let orphans = found.orphan_stripes;
+    if orphans == 0 {
+        found.not_condemned = None;
+    } else if found.not_condemned.is_none() && all.has_too_many(orphans, percent_max) {
+        tracing::warn!(orphans, ?all, "too many stripes without a row: none is condemned");
+        found.not_condemned = Some(too_many("all stripes", percent_max));
+    }
+    orphans > 0 && found.not_condemned.is_none()
+}
+
+/// Returns whether so many orphans are too large a share of a shard's stripes.
+///
+/// It counts the shard's stripes now, and only until there are enough. Counts from the census would be stale after a split.
+async fn has_shard_too_many(client: &Client, group: GroupId, orphans: u64, percent_max: u64) -> Result<bool, Failure> {
+    if percent_max >= 100 {
+        return Ok(false);
+    }
+    let Reply::ShardStat(stat) = client.query(group, Query::ShardStat, Instant::now() + META_TIMEOUT).await? else {
+        return Err(Failure::new(FailureKind::Internal, "unexpected answer: ShardStat"));
+    };
+    let mut shard = Referred { needed: 0, condemned: stat.condemned.unwrap_or(0) };
+    // No stripe has the id 0. A query for a range is answered from the index, which skips objects without stripes.
+    let mut query = StripesQuery { after: None, from: StripeId(1), to: None, groups: Vec::new() };
+    loop {
+        let page = client.stripes_page(group, query.clone()).await?;
+        let needed = page.rows.iter().filter(|row| row.holder != StripeHolder::Deleted);
+        shard.needed += needed.map(|row| row.stripes.len() as u64).sum::<u64>();
+        query.after = page.next.filter(|next| next.holder != StripeHolder::Deleted);
+        let has_too_many = shard.has_too_many(orphans, percent_max);
+        if !has_too_many || query.after.is_none() {
+            return Ok(has_too_many);
+        }
     }
 }
 
@@ -247,6 +358,24 @@ mod tests {
         let orphans = orphans(7);
         assert_eq!((orphans.count, orphans.stripes.len()), (7, 3));
         assert!(orphans.stripes.values().all(|fragments| fragments.len() == 5));
+    }
+
+    #[test]
+    fn spans_hold_all_orphans_however_many_batches_have_some() {
+        let mut orphans = Orphans::default();
+        let ids = Vec::from_iter((1..100).map(|number| StripeId(number * number)));
+        for stripe in &ids {
+            orphans.note(None, DiskId(1), FragmentId { stripe: *stripe, index: 0 }, 3);
+            orphans.end_batch();
+        }
+        // A damaged orphan comes out of order.
+        orphans.add_span(OrphanSpan { first: StripeId(2), last: StripeId(2), count: 1 });
+        assert_eq!(orphans.spans().len(), SPANS_MAX);
+        assert_eq!(orphans.spans().iter().map(|span| span.count).sum::<u64>(), 100);
+        for span in orphans.spans() {
+            let inside = ids.iter().chain([&StripeId(2)]).filter(|id| (span.first..=span.last).contains(*id));
+            assert_eq!(inside.count() as u64, span.count, "{span:?}");
+        }
     }
 
     #[test]

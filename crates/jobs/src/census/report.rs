@@ -138,6 +138,53 @@ impl CensusReport {
         }
     }
 
+    /// Adds the counts of another range of stripes, and as many of its lost objects as keep them within `examples_max`.
+    /// Times and disks are left as they are.
+    pub(super) fn add(&mut self, other: &CensusReport, examples_max: usize) {
+        let counts = [
+            (&mut self.stripes.whole, other.stripes.whole),
+            (&mut self.stripes.owing, other.stripes.owing),
+            (&mut self.stripes.unknown, other.stripes.unknown),
+            (&mut self.stripes.short, other.stripes.short),
+            (&mut self.stripes.lost, other.stripes.lost),
+            (&mut self.fragments.there, other.fragments.there),
+            (&mut self.fragments.owed, other.fragments.owed),
+            (&mut self.fragments.unknown, other.fragments.unknown),
+            (&mut self.fragments.missing, other.fragments.missing),
+            (&mut self.fragments.healed, other.fragments.healed),
+            (&mut self.deleted, other.deleted),
+            (&mut self.misplaced, other.misplaced),
+            (&mut self.orphans.fragments, other.orphans.fragments),
+            (&mut self.orphans.bytes, other.orphans.bytes),
+            (&mut self.orphan_stripes, other.orphan_stripes),
+            (&mut self.condemned, other.condemned),
+            (&mut self.restored, other.restored),
+            (&mut self.unpublished.fragments, other.unpublished.fragments),
+            (&mut self.unpublished.bytes, other.unpublished.bytes),
+        ];
+        for (sum, count) in counts {
+            *sum = sum.saturating_add(count);
+        }
+        self.not_condemned = self.not_condemned.take().or_else(|| other.not_condemned.clone());
+        for lost in &other.lost {
+            let is_named = self.lost.iter().any(|named| named.bucket == lost.bucket && named.key == lost.key);
+            if !is_named && self.lost.len() < examples_max {
+                self.lost.push(lost.clone());
+            }
+        }
+    }
+
+    /// Returns the report as JSON of at most so many bytes. It drops the names of objects and disks that don't fit.
+    pub(super) fn into_json(mut self, bytes_max: usize) -> String {
+        loop {
+            let text = serde_json::to_string(&self).expect("a report has a JSON form");
+            // Names are as long as clients make them.
+            if text.len() <= bytes_max || self.lost.pop().is_none() && self.disks_not_counted.pop().is_none() {
+                return text;
+            }
+        }
+    }
+
     /// Counts a stripe.
     pub(super) fn count(&mut self, judged: &Judged) {
         let stripes = &mut self.stripes;

@@ -4,11 +4,10 @@
 //! A census only compares lists, and a disk lists a fragment until it has read it and found it damaged. The sample
 //! exposes a disk that has lost its content unnoticed; such a disk then verifies all its data by itself.
 
-use super::compare::Part;
+use super::compare::Batch;
 use futures_util::future::join_all;
 use plinth_client::Client;
 use plinth_protocol::cluster::map::{DiskMark, Feature};
-use plinth_protocol::repair::damage::Verification;
 use plinth_protocol::{DiskId, StripeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,7 +22,7 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
 
 /// The disks that were marked as incomplete when the lists began, each with what it had found by then.
 #[derive(Default)]
-pub(super) struct Sampled(BTreeMap<DiskId, Verification>);
+pub(super) struct Sampled(BTreeMap<DiskId, u64>);
 
 /// Has all disks verify their samples, and waits for them. So many disks are asked at a time.
 pub(super) async fn verify(client: &Client, at_a_time: usize) -> Sampled {
@@ -31,7 +30,7 @@ pub(super) async fn verify(client: &Client, at_a_time: usize) -> Sampled {
         return Sampled::default();
     }
     let mut running: Vec<DiskId> =
-        Part::new(&client.map(), StripeId(0)).asked().iter().map(|(_, disk)| *disk).collect();
+        Batch::new(&client.map(), StripeId(0)).asked().iter().map(|(_, disk)| *disk).collect();
     let (mut done, mut bytes, until) = (BTreeMap::new(), SAMPLE_BYTES, Instant::now() + WAIT_MAX);
     while !running.is_empty() && Instant::now() < until {
         if bytes == 0 {
@@ -42,7 +41,7 @@ pub(super) async fn verify(client: &Client, at_a_time: usize) -> Sampled {
             // A disk that does not answer has its say when it is listed.
             for (disk, answer) in disks.iter().zip(answers).filter_map(|(disk, answer)| Some((*disk, answer.ok()?))) {
                 running.extend(answer.is_running.then_some(disk));
-                done.insert(disk, answer);
+                done.insert(disk, answer.found);
             }
         }
         bytes = 0;
@@ -56,11 +55,21 @@ pub(super) async fn verify(client: &Client, at_a_time: usize) -> Sampled {
 }
 
 impl Sampled {
+    /// Returns each disk with the number of damaged fragments that it had found.
+    pub(super) fn entries(&self) -> Vec<(DiskId, u64)> {
+        self.0.iter().map(|(disk, found)| (*disk, *found)).collect()
+    }
+
+    /// Takes back what [`Sampled::entries`] has returned.
+    pub(super) fn of(entries: impl IntoIterator<Item = (DiskId, u64)>) -> Sampled {
+        Sampled(entries.into_iter().collect())
+    }
+
     /// Removes the mark of each disk that was counted, and has found no further damage since the lists began.
     pub(super) async fn unmark(&self, client: &Client, was_counted: impl Fn(&DiskId) -> bool) {
         for (disk, before) in &self.0 {
             if was_counted(disk)
-                && client.verify_disk(*disk, 0).await.is_ok_and(|now| now.found == before.found)
+                && client.verify_disk(*disk, 0).await.is_ok_and(|now| now.found == *before)
                 && let Err(failure) = client.mark_disk(*disk, DiskMark::Incomplete, false).await
             {
                 tracing::info!(%disk, %failure, "the disk stays marked for another census");

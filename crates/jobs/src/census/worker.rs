@@ -1,19 +1,53 @@
-//! The census as a job: one gateway runs it, and its report is the job's result.
+//! The census as a job. Its report is the job's result.
 
-use super::{CensusLimits, CensusReport, run};
-use crate::runner::{Next, Progress, Step, Worker};
+use super::parts::{self, PartCursor};
+use super::{CensusLimits, run};
+use crate::runner::{Next, Parts, Progress, Step, Worker};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use plinth_client::Client;
-use plinth_protocol::Failure;
-use plinth_protocol::meta::{ANY_ORPHANS, JOB_RESULT_BYTES_MAX, JobKind};
+use plinth_protocol::meta::{ANY_ORPHANS, JOB_RESULT_BYTES_MAX, JobKind, JobsQuery, Query, Reply};
+use plinth_protocol::wire::Wire;
+use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM};
+use tokio::time::Instant;
 
-/// Runs a census in one step: if its gateway stops, another one begins anew.
-pub struct CensusWorker;
+/// Runs censuses. A census of one batch is a single step, and a larger one is divided into parts.
+#[derive(Default)]
+pub struct CensusWorker {
+    /// The limits of a census for which no operator has lifted the limit on orphans.
+    pub limits: CensusLimits,
+}
+
+impl CensusWorker {
+    /// Returns the limits for a job with this cursor.
+    fn limits_for(&self, cursor: Option<&[u8]>) -> CensusLimits {
+        match cursor {
+            Some(ANY_ORPHANS) => CensusLimits { orphans_percent_max: 100, ..self.limits },
+            _ => self.limits,
+        }
+    }
+}
 
 impl Worker for CensusWorker {
     fn kind(&self) -> JobKind {
         JobKind::Census
+    }
+
+    fn resumes_by_parts(&self) -> bool {
+        true
+    }
+
+    fn divide<'a>(&'a self, client: &'a Client, _cursor: Option<Bytes>) -> BoxFuture<'a, Result<Parts, Failure>> {
+        Box::pin(async move { Ok(parts::divide(client, self.limits).await) })
+    }
+
+    fn sum_up<'a>(&'a self, client: &'a Client, cursors: &'a [Bytes]) -> BoxFuture<'a, Result<String, Failure>> {
+        Box::pin(async move {
+            // Only the job's own cursor can lift the limit on orphans: the system group lets no gateway set that one.
+            let limits = self.limits_for(job_cursor(client).await?.as_deref());
+            let parts = cursors.iter().map(|cursor| PartCursor::decode(cursor)).collect::<Result<Vec<_>, _>>()?;
+            Ok(parts::sum_up(client, limits, parts).await?.into_json(JOB_RESULT_BYTES_MAX))
+        })
     }
 
     fn step<'a>(
@@ -23,34 +57,37 @@ impl Worker for CensusWorker {
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<Step, Failure>> {
         Box::pin(async move {
-            let mut tell = |done, total| progress.tell(done, total, "fragments");
-            let mut limits = CensusLimits::default();
-            if cursor.as_deref() == Some(ANY_ORPHANS) {
-                limits.orphans_percent_max = 100;
-            }
-            let report = run(client, &mut tell, limits).await?;
-            Ok(Step { bytes: 0, next: Next::Done(result(report)) })
+            let mut tell = |done, total| progress.tell(done, total, parts::UNIT);
+            let next = match cursor.as_deref() {
+                None | Some(ANY_ORPHANS) => {
+                    let report = run(client, &mut tell, self.limits_for(cursor.as_deref())).await?;
+                    Next::Done(report.into_json(JOB_RESULT_BYTES_MAX))
+                }
+                // The findings of a part outlive it only in its cursor, so they are stored by a step before the last.
+                Some(cursor) => match PartCursor::decode(cursor)? {
+                    part if part.findings.is_some() => Next::Done(String::new()),
+                    part => Next::GoOn(parts::count(client, self.limits, part, &mut tell).await?.to_bytes()),
+                },
+            };
+            Ok(Step { bytes: 0, next })
         })
     }
 }
 
-/// Returns a report as the result of a job: JSON, with as many examples as there is room for.
-fn result(mut report: CensusReport) -> String {
-    loop {
-        let text = serde_json::to_string(&report).expect("a report has a JSON form");
-        if text.len() <= JOB_RESULT_BYTES_MAX {
-            return text;
+/// Returns the cursor of the unfinished census.
+async fn job_cursor(client: &Client) -> Result<Option<Bytes>, Failure> {
+    let query = Query::Jobs(JobsQuery::new(false));
+    match client.query(GROUP_SYSTEM, query, Instant::now() + super::META_TIMEOUT).await? {
+        Reply::Jobs(list) => {
+            Ok(list.jobs.into_iter().find(|job| job.kind == JobKind::Census).and_then(|job| job.cursor))
         }
-        // Names are as long as clients make them.
-        if report.lost.pop().is_none() && report.disks_not_counted.pop().is_none() {
-            return text;
-        }
+        _ => Err(Failure::new(FailureKind::Internal, "unexpected answer: Jobs")),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::{LostObject, UncountedDisk};
+    use super::super::{CensusReport, LostObject, UncountedDisk};
     use super::*;
 
     #[test]
@@ -66,7 +103,7 @@ mod tests {
         let disk = |number: usize| UncountedDisk { name: format!("s{number}/d0"), why: "gone".repeat(20) };
         let mut report = CensusReport { lost: (0..20).map(lost).collect(), ..CensusReport::default() };
         report.disks_not_counted = (0..500).map(disk).collect();
-        let text = result(report);
+        let text = report.into_json(JOB_RESULT_BYTES_MAX);
         assert!(text.len() <= JOB_RESULT_BYTES_MAX);
         assert!(!serde_json::from_str::<CensusReport>(&text).unwrap().disks_not_counted.is_empty());
     }

@@ -244,6 +244,10 @@ features! {
         SharedFillIns,
         /// An operator changes a node's failure domain.
         DomainChanges,
+        /// Backup agents have ranges of shards and report on their repositories, and a cluster may have 256 grants.
+        BackupRanges,
+        /// Parts of a census, each for a range of stripe ids.
+        CensusParts,
         /// A job's row says whether the job left something undone.
         PartialResults,
     }

@@ -1,4 +1,4 @@
-//! Tests the census's comparison in parts against a naive one that has everything in memory.
+//! Tests the census's comparison in batches against a naive one that has everything in memory.
 
 use super::*;
 use crate::census::report::CensusReport;
@@ -172,33 +172,33 @@ impl Cluster {
 /// The counts of a census, and what no row wants where it is.
 type Found = (CensusReport, BTreeMap<(DiskId, FragmentId), Mark>);
 
-/// Goes through a cluster in parts; returns also how many they were.
-fn in_parts(cluster: &Cluster, fragments_max: usize) -> (Found, usize) {
+/// Goes through a cluster in batches; returns also how many they were.
+fn in_batches(cluster: &Cluster, fragments_max: usize) -> (Found, usize) {
     let (mut report, mut leftovers) = (CensusReport::default(), BTreeMap::new());
-    let (mut from, mut parts) = (StripeId(0), 0);
+    let (mut from, mut batches) = (StripeId(0), 0);
     loop {
-        parts += 1;
-        let mut part = Part::new(&cluster.map, from);
+        batches += 1;
+        let mut batch = Batch::new(&cluster.map, from);
         let mut limit = fragments_max.min(4);
-        while let Some(begin) = part.to.filter(|_| part.len() < fragments_max) {
-            let asked = part.asked().into_iter();
-            part.extend(asked.map(|(number, disk)| (number, cluster.page(disk, begin, limit))).collect());
-            limit += usize::from(part.to == Some(begin));
+        while let Some(begin) = batch.to.filter(|_| batch.len() < fragments_max) {
+            let asked = batch.asked().into_iter();
+            batch.extend(asked.map(|(number, disk)| (number, cluster.page(disk, begin, limit))).collect());
+            limit += usize::from(batch.to == Some(begin));
         }
-        let is_inside = |id: StripeId| id >= part.from && part.to.is_none_or(|to| id < to);
+        let is_inside = |id: StripeId| id >= batch.from && batch.to.is_none_or(|to| id < to);
         let inside: Vec<_> = cluster.rows.iter().filter(|(stripe, _)| is_inside(stripe.stripe)).collect();
         for (stripe, holder) in inside {
-            part.claim(&cluster.map, stripe, *holder);
+            batch.claim(&cluster.map, stripe, *holder);
             if *holder != StripeHolder::Deleted {
-                report.count(&judge(&cluster.map, stripe, |disk, fragment| part.seen(disk, fragment)));
+                report.count(&judge(&cluster.map, stripe, |disk, fragment| batch.seen(disk, fragment)));
             }
         }
-        report.deleted += part.deleted();
-        let left = part.leftovers(0..part.len()).into_iter();
+        report.deleted += batch.deleted();
+        let left = batch.leftovers(0..batch.len()).into_iter();
         leftovers.extend(left.map(|leftover| ((leftover.disk, leftover.fragment), leftover.mark)));
-        match part.to {
+        match batch.to {
             Some(next) => from = next,
-            None => return ((report, leftovers), parts),
+            None => return ((report, leftovers), batches),
         }
     }
 }
@@ -248,22 +248,22 @@ proptest! {
     #![proptest_config(plinth_tests::seed::cases(256))]
 
     #[test]
-    fn any_number_of_parts_finds_what_a_naive_comparison_finds(
+    fn any_number_of_batches_finds_what_a_naive_comparison_finds(
         samples in proptest::collection::vec(any_sample(), 0..60),
         silent in proptest::collection::btree_set(0..DECLARED_LOST, 0..3),
         fragments_max in 1usize..40,
     ) {
         let cluster = Cluster::new(&samples, silent);
         let wanted = naively(&cluster);
-        let (found, parts) = in_parts(&cluster, usize::MAX);
-        prop_assert_eq!(parts, 1);
+        let (found, batches) = in_batches(&cluster, usize::MAX);
+        prop_assert_eq!(batches, 1);
         prop_assert_eq!(&found, &wanted);
-        let (found, parts) = in_parts(&cluster, fragments_max);
+        let (found, batches) = in_batches(&cluster, fragments_max);
         prop_assert_eq!(&found, &wanted);
         let listed = |disk: &DiskId| *disk != self::disk(DECLARED_LOST) && !cluster.silent.contains(disk);
         let fragments: usize = cluster.disks.iter().filter(|(disk, _)| listed(disk)).map(|(_, held)| held.len()).sum();
-        // A part takes one page of each disk more than it has room for.
-        prop_assert!(parts * (fragments_max + usize::from(DISKS) * 8) >= fragments, "{parts} parts for {fragments}");
+        // A batch takes one page of each disk more than it has room for.
+        prop_assert!(batches * (fragments_max + usize::from(DISKS) * 8) >= fragments, "{batches} batches for {fragments}");
     }
 }
 
@@ -318,7 +318,7 @@ fn a_fragment_on_a_disk_that_is_being_emptied_is_in_place_and_so_is_its_copy() {
 }
 
 #[test]
-fn an_offline_census_in_several_parts_misses_nothing() {
+fn an_offline_census_in_several_batches_misses_nothing() {
     use crate::census::{ListedDisk, StripeFileWriter, offline, write_list};
     use plinth_protocol::meta::{Reply, StripesPage, StripesRow};
     use std::path::PathBuf;
