@@ -12,6 +12,8 @@ COLUMNS = {
     "code": r"code (\S+),", "usable": r"usable (.+?) of", "nines": r"(\S+) nines", "objects": r"OBJECTS +(\d+)",
     "a full disk is rebuilt": r"a full disk, .+?, (in .+?) at", "a full node is rebuilt": r"a full node (.+)",
     "rows on each metadata node": r"with (.+?) of rows", "memory of a storage node": r"storage node (.+?),",
+    "agents": r"BACKUP +(\d+)", "packs": r"packs of (.+?);", "first backup": r"first backup (in .+?),",
+    "restore": r"everything (in .+?)\.",
 }
 
 

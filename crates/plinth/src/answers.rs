@@ -453,6 +453,24 @@ pub struct Size {
     pub by_drives: plinth_admin::health::rebuild_speed::RebuildEstimate,
     /// With `--domains`: the chosen code, and the usual codes that survive the loss of a rack.
     pub codes: Vec<SizedCode>,
+    pub backup: SizedBackup,
+}
+
+/// The backup agents of a planned cluster when it is full. All figures are computed, for equal ranges of shards.
+#[derive(Serialize, JsonSchema)]
+pub struct SizedBackup {
+    pub agents: u64,
+    /// The most agents that a cluster can have.
+    pub agents_max: u64,
+    /// The smallest `pack_bytes` with which a backup uses at most half of each limit of its repository.
+    pub pack_bytes: u64,
+    pub first_backup_seconds: u64,
+    /// The time of an incremental backup without any changes.
+    pub incremental_seconds: u64,
+    /// The time in which all agents together restore the cluster.
+    pub restore_seconds: u64,
+    /// The rate of each agent that the times assume.
+    pub assumed_bytes_per_second: u64,
 }
 
 /// What a code gives on the racks of a planned cluster.

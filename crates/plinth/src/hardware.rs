@@ -1,5 +1,6 @@
 //! The commands for choosing and accepting servers: `plinth size` and `plinth bench`.
 
+mod backup_agents;
 mod drive;
 mod net;
 pub mod size;

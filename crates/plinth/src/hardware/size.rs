@@ -1,5 +1,6 @@
-//! `plinth size`: estimates a planned cluster's capacity, its time to heal, and the memory that it needs.
+//! `plinth size`: estimates a planned cluster's capacity, its time to heal, and the memory and backup agents that it needs.
 
+use super::backup_agents::{self, Load};
 use crate::answers;
 use crate::init::codes::{self, Fit};
 use crate::init::spread;
@@ -82,6 +83,16 @@ pub struct SizeArgs {
     /// Time until there is a new drive for a lost one. It counts only if the other disks can't take over.
     #[arg(long, value_name = "TIME", default_value = "1d", value_parser = duration)]
     new_disk: Duration,
+    /// Bytes a second that one backup agent moves, in a backup and in a restore.
+    #[arg(long, value_name = "BYTES", default_value = "500MiB", value_parser = bytes_a_second)]
+    backup_rate: u64,
+    /// Time in which the first backup of the full cluster must finish. Keep it below the --hold of the agents' grants.
+    #[arg(long, value_name = "TIME", default_value = "48h", value_parser = backup_time)]
+    backup_within: Duration,
+}
+
+fn backup_time(text: &str) -> Result<Duration, String> {
+    Some(duration(text)?).filter(|time| !time.is_zero()).ok_or_else(|| "expected a time of at least 1s".into())
 }
 
 fn size(text: &str) -> Result<u64, String> {
@@ -221,6 +232,21 @@ fn rebuild_by_drives(args: &SizeArgs, code: Code) -> RebuildEstimate {
     estimate_rebuild(&drives, full_bytes(args.disk_size))
 }
 
+/// Estimates the backups of so many objects, which have so many stripes each, and these bytes of rows together.
+fn backups(args: &SizeArgs, objects: u64, stripes: u64, row_bytes: u64) -> answers::SizedBackup {
+    let objects = objects as f64;
+    let is_inline = args.object_size <= INLINE_BYTES_MAX as u64;
+    let load = Load {
+        objects,
+        stripes: if is_inline { 0.0 } else { objects * stripes as f64 },
+        stripe_bytes: args.object_size as f64 / stripes as f64,
+        row_bytes: row_bytes as f64 + if is_inline { objects * args.object_size as f64 } else { 0.0 },
+        bytes_per_second: args.backup_rate,
+        within: args.backup_within,
+    };
+    load.estimate()
+}
+
 /// Carries out `plinth size`.
 pub fn run(args: &SizeArgs) -> Result<Report, Error> {
     let wrong = |text: String| Error::new(ErrorCode::Plan, text);
@@ -264,6 +290,8 @@ pub fn run(args: &SizeArgs) -> Result<Report, Error> {
         found.nines(),
         1.0 / found.losses_per_year,
     );
+    let backup = backups(args, objects, stripes, rows);
+    let text = text + &small.unwrap_or_default() + &backup_agents::text(&backup) + &comparison;
     let answer = answers::Size {
         code: code.to_string(),
         raw_bytes: raw,
@@ -281,6 +309,7 @@ pub fn run(args: &SizeArgs) -> Result<Report, Error> {
         nvme_objects: nvme.map(|(_, objects)| objects),
         by_drives,
         codes,
+        backup,
     };
-    Ok(Report::of(answer, text + &small.unwrap_or_default() + &comparison))
+    Ok(Report::of(answer, text))
 }
