@@ -6,7 +6,7 @@ use plinth_client::Client;
 use plinth_keys::queries::unexpected;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{Query, Reply, RestoreRow};
-use plinth_protocol::{Failure, GROUP_SYSTEM};
+use plinth_protocol::{Failure, GROUP_SYSTEM, HybridTime};
 use tokio::time::Instant;
 
 /// Most controls that a warning names.
@@ -35,6 +35,11 @@ pub fn id_text(restore: &RestoreRow) -> String {
     format!("{:016x}", restore.id as u64)
 }
 
+/// Returns a time as `--at` takes it.
+pub fn exact_text(time: HybridTime) -> String {
+    time_text(time.millis()).replace('Z', &format!(".{:03}Z", time.millis() % 1000))
+}
+
 /// Returns the code, the text and the remedy of its warning.
 pub fn warning(restore: &RestoreRow) -> (&'static str, String, String) {
     // The holder of a grant has chosen these words.
@@ -51,6 +56,26 @@ pub fn warning(restore: &RestoreRow) -> (&'static str, String, String) {
         return ("B806", text, next);
     }
     let [at, began] = [restore.at, restore.began].map(|time| time_text(time.millis()));
+    if let Some(joint) = &restore.joint {
+        let state = joint.missing_text().map_or_else(
+            || "all ranges are restored, but rules and controls are not".to_owned(),
+            |missing| format!("it lacks {missing}"),
+        );
+        let text = format!(
+            "the joint restore of {subject}, as {source} had it at {at}, has begun on {began} and is unfinished: {state}"
+        );
+        let agents = match joint.last_erasure.filter(|_| joint.missing().is_empty()) {
+            Some(last) => format!("the agent with the shards {}", last.known_by),
+            None => "each agent that has not finished".to_owned(),
+        };
+        let next = format!(
+            "unless it is running, run the same plinth backup restore with --at {} on {agents}. If a repository is lost, \
+             add --accept-missing on an agent that has finished; to abandon it: plinth backup abandon {}",
+            exact_text(restore.at),
+            id_text(restore)
+        );
+        return ("B805", text, next);
+    }
     let text = format!(
         "the restore of {subject}, as {source} had it at {at}, has begun on {began} and is unfinished: objects may be missing"
     );

@@ -1,6 +1,7 @@
 //! Commands of a restore from backup. They import object versions that were written earlier, or in another cluster.
 
 use super::Repack;
+use crate::backup::joint::{JointRestore, RangeReport};
 use crate::ids::{BucketId, ClusterId, Epoch, HybridTime, UploadId, VersionId};
 use crate::keys::encryption::Envelope;
 use crate::keys::erasure::ErasureRow;
@@ -37,6 +38,8 @@ choice! {
         825 => ImportRestore(RestoreRow),
         /// Ends the warning about the controls that a restore has not brought back; with the operator's reason.
         826 => SettleRestore((u128, String)),
+        /// Records an agent's progress in a joint restore, unless that has ended. The outcome is `Restore`.
+        897 => ReportRange(Box<RangeReport>),
     }
 }
 
@@ -147,6 +150,8 @@ record! {
         9 => erased_until: Option<HybridTime>,
         /// The source's controls that it does not bring back. Replies lack those that are in force again.
         10 => unsettled: Vec<Control>,
+        /// Present if several agents restore one range of shards each. From feature level 20 on.
+        11 -> joint: Option<Box<JointRestore>>,
     }
 }
 
@@ -180,6 +185,14 @@ impl RestoreRow {
     /// Returns whether a whole cluster is restored.
     pub fn is_of_cluster(&self) -> bool {
         matches!(&*self.subject, "the cluster" | "a copy of the cluster")
+    }
+
+    /// Returns whether this is an unfinished joint restore that another restore would mix its data into: one of the
+    /// same things from another cluster's backups, or another restore of a whole cluster.
+    pub fn excludes(&self, other: &RestoreRow) -> bool {
+        let is_same_subject = self.subject == other.subject && self.source != other.source;
+        let are_both_of_cluster = self.is_of_cluster() && other.is_of_cluster() && self.id != other.id;
+        self.joint.is_some() && self.ended.is_none() && (is_same_subject || are_both_of_cluster)
     }
 
     /// Returns the names of the only restored bucket: in the backup, and in this cluster.

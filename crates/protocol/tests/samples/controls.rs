@@ -109,6 +109,7 @@ pub fn samples(samples: &mut Samples) {
         succeeds: None,
         erased_until: Some(TIME),
         unsettled: controls.to_vec(),
+        joint: None,
     };
     let erasure = ErasureRow {
         id: 1,

@@ -3,10 +3,62 @@
 use super::Samples;
 use super::encryption::envelope;
 use super::object::*;
+use plinth_protocol::backup::joint::{AgentRange, JointRestore, LastErasure, Places, RangeReport};
+use plinth_protocol::backup::span::{ShardSpan, SpanBound};
+use plinth_protocol::cluster::map::ShardStart;
 use plinth_protocol::meta::*;
 use plinth_protocol::object::Body;
 use plinth_protocol::stripe::Owner;
-use plinth_protocol::{ClusterId, Epoch, StripeId, VersionId};
+use plinth_protocol::{ClusterId, Epoch, GroupId, StripeId, VersionId};
+
+fn restore_row() -> RestoreRow {
+    RestoreRow {
+        id: 0x1d,
+        source: ClusterId(0x50),
+        source_name: "hanoi".into(),
+        subject: "the cluster".into(),
+        at: TIME,
+        began: TIME.after(1),
+        ended: Some(TIME.after(2)),
+        succeeds: Some(Epoch(41)),
+        erased_until: None,
+        unsettled: Vec::new(),
+        joint: None,
+    }
+}
+
+/// Adds the records of a joint restore (feature level 20).
+pub fn joint(samples: &mut Samples) {
+    let bound = SpanBound { group: GroupId(3), start: ShardStart { bucket: BUCKET, key: "m".into() } };
+    let shards = ShardSpan { from: Some(bound), to: None };
+    let agent = AgentRange { name: "vault-2".into(), shards: shards.clone() };
+    let needed = Places { homes: vec![BUCKET], prefix: "2031/".into() };
+    let last_erasure = LastErasure { ordered: TIME, known_by: shards.name() };
+    let joint = JointRestore {
+        needed: needed.clone(),
+        agents: vec![agent.clone()],
+        buckets: Some(0xb1),
+        restored: vec![shards.clone()],
+        last_erasure: Some(last_erasure),
+        incomplete_clones: vec!["copy".into()],
+        has_losses: true,
+    };
+    let report = RangeReport {
+        restore: 0x1d,
+        began: TIME,
+        buckets: 0xb1,
+        restored: Some(shards),
+        incomplete_clones: vec!["copy".into()],
+        has_losses: true,
+    };
+    samples.record([agent]);
+    samples.record([needed]);
+    samples.record([last_erasure]);
+    samples.record([joint.clone()]);
+    samples.record([report.clone()]);
+    samples.grown("of several agents", RestoreRow { joint: Some(Box::new(joint)), ..restore_row() });
+    samples.families([Command::from(ImportCommand::ReportRange(Box::new(report)))]);
+}
 
 pub fn samples(samples: &mut Samples) {
     let version = ImportedVersion {
@@ -19,18 +71,7 @@ pub fn samples(samples: &mut Samples) {
     let import = Import { bucket: BUCKET, versions: vec![version.clone()] };
     let (upload, envelope, part) = (UPLOAD, envelope(), part_row());
     let part = ImportPart { bucket: BUCKET, key: key(), upload, envelope, number: 3, part };
-    let restore = RestoreRow {
-        id: 0x1d,
-        source: ClusterId(0x50),
-        source_name: "hanoi".into(),
-        subject: "the cluster".into(),
-        at: TIME,
-        began: TIME.after(1),
-        ended: Some(TIME.after(2)),
-        succeeds: Some(Epoch(41)),
-        erased_until: None,
-        unsettled: Vec::new(),
-    };
+    let restore = restore_row();
     samples.numbered(Imported::ALL);
     samples.record([version]);
     samples.record([import.clone()]);

@@ -8,10 +8,11 @@ use crate::machine::apply::{Apply, Decided, decided, refusal, refuse};
 use crate::object::version_lookup::Rows;
 use crate::store::rows::{self, MapHeader};
 use crate::store::{Family, KeyRange, View, row_keys};
+use plinth_protocol::backup::joint::{JointRestore, RangeReport};
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::keys::erasure::{ErasureRow, Remnant, RemnantKind};
-use plinth_protocol::meta::{Control, Outcome, RESTORES_MAX, RefusalKind, RestoreRow};
+use plinth_protocol::meta::{Control, Outcome, RESTORES_MAX, RefusalKind, RestoreRow, UNSETTLED_MAX};
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::{ClusterId, Epoch, HybridTime};
 use std::collections::BTreeSet;
@@ -94,7 +95,7 @@ impl History {
             let made = bucket(rows, &of.name)?.map(|row| row.created).filter(|made| *made <= deleted);
             for name in made.iter().flat_map(|made| self.predecessors(account, &of.name, *made)) {
                 let why = "the bucket was restored from the backups of that cluster: they and its disks have the data";
-                findings.note(Remnant::new(RemnantKind::Backup, name, why));
+                findings.note_backup(name, why, has_feature(rows, Feature::BackupRanges)?);
             }
         }
         for restore in self.restores.iter().filter(|row| row.at < deleted && row.erased_until < Some(ordered.at)) {
@@ -120,16 +121,41 @@ impl History {
     }
 }
 
+/// Adds what a further agent knows to the record of a joint restore. Its repository may end later than the others.
+fn join(row: &mut RestoreRow, new: &RestoreRow) {
+    let Some(offered) = new.joint.as_deref() else { return };
+    let joint = row.joint.get_or_insert_with(|| {
+        let JointRestore { needed, agents, .. } = offered.clone();
+        Box::new(JointRestore { needed, agents, ..JointRestore::default() })
+    });
+    if offered.last_erasure.map(|last| last.ordered) > joint.last_erasure.map(|last| last.ordered) {
+        joint.last_erasure = offered.last_erasure;
+    }
+    for control in &new.unsettled {
+        if row.unsettled.len() < UNSETTLED_MAX && !row.unsettled.contains(control) {
+            row.unsettled.push(control.clone());
+        }
+    }
+}
+
 impl<V: View> Apply<'_, V> {
     pub(crate) fn begin_restore(&mut self, new: &RestoreRow) -> Result<Outcome, StateError> {
         let known = restores(self)?;
         let same = known.iter().find(|row| row.id == new.id);
-        if let Some(mut row) = same.filter(|row| row.ended.is_none()).cloned() {
-            if new.erased_until < row.erased_until {
-                row.erased_until = new.erased_until;
+        if let Some(unfinished) = same.filter(|row| row.ended.is_none()) {
+            let mut row = unfinished.clone();
+            // An agent that asks for another time writes nothing, so it must not change a joint restore.
+            if row.at == new.at || row.joint.is_none() && new.joint.is_none() {
+                row.erased_until = row.erased_until.min(new.erased_until);
+                join(&mut row, new);
+            }
+            if row != *unfinished {
                 self.put(Family::Registry, row_keys::restore(row.id), &row);
             }
             return Ok(Outcome::Restore(Box::new(row)));
+        }
+        if known.iter().any(|row| row.excludes(new)) {
+            return Ok(refuse(RefusalKind::AlreadyExists, "a joint restore from other backups is unfinished"));
         }
         if let Some(epoch) = new.succeeds {
             let mut header = decided!(self.header());
@@ -144,8 +170,22 @@ impl<V: View> Apply<'_, V> {
         {
             self.keep_past_restore(earlier)?;
         }
-        let row = RestoreRow { began: self.now, ended: None, ..new.clone() };
+        let mut row = RestoreRow { began: self.now, ended: None, joint: None, ..new.clone() };
+        join(&mut row, new);
         self.keep_restore(&row)?;
+        Ok(Outcome::Restore(Box::new(row)))
+    }
+
+    pub(crate) fn report_range(&mut self, report: &RangeReport) -> Result<Outcome, StateError> {
+        let key = row_keys::restore(report.restore);
+        let found: Option<RestoreRow> = self.read(Family::Registry, &key)?;
+        let Some(mut row) = found.filter(|row| row.began == report.began && row.joint.is_some()) else {
+            return Ok(refuse(RefusalKind::NoSuchJob, "the joint restore has ended, and another one has begun"));
+        };
+        if let (Some(joint), None) = (&mut row.joint, row.ended) {
+            joint.handle_report(report);
+            self.put(Family::Registry, key, &row);
+        }
         Ok(Outcome::Restore(Box::new(row)))
     }
 
@@ -165,7 +205,7 @@ impl<V: View> Apply<'_, V> {
     /// Stores a record for the [`History`] alone, under an id that no request has.
     fn keep_past_restore(&mut self, row: &RestoreRow) -> Result<(), StateError> {
         let (id, ended) = (row.id.wrapping_add(row.began.0.into()), row.ended.or(Some(self.now)));
-        self.keep_restore(&RestoreRow { id, ended, succeeds: None, unsettled: Vec::new(), ..row.clone() })
+        self.keep_restore(&RestoreRow { id, ended, succeeds: None, unsettled: Vec::new(), joint: None, ..row.clone() })
     }
 
     /// Returns the unfinished restore of a whole cluster.
@@ -181,7 +221,12 @@ impl<V: View> Apply<'_, V> {
 
     pub(crate) fn end_restore(&mut self, id: u128) -> Result<Outcome, StateError> {
         let now = self.now;
-        self.edit_restore(id, |row| row.ended = row.ended.or(Some(now)))
+        self.edit_restore(id, |row| {
+            row.ended = row.ended.or(Some(now));
+            if let Some(joint) = &mut row.joint {
+                joint.end();
+            }
+        })
     }
 
     pub(crate) fn settle_restore(&mut self, id: u128) -> Result<Outcome, StateError> {

@@ -4,6 +4,8 @@ use super::system::founding;
 use super::uploads::{UPLOAD, part};
 use super::versions::{Shard, advance, all_versions, delete_version, limit, put_version, ruled_by, with_versioning};
 use super::*;
+use plinth_protocol::backup::joint::{JointRestore, LastErasure, RangeReport};
+use plinth_protocol::backup::span::{ShardSpan, SpanBound};
 use plinth_protocol::bucket::quotas::Quota;
 use plinth_protocol::bucket::{BucketRules, Versioning};
 use plinth_protocol::object::lock::{LegalHold, LockRule, ObjectLock};
@@ -164,6 +166,7 @@ fn a_cluster_succeeds_one_other_and_raises_its_epoch_once() {
             succeeds,
             erased_until: None,
             unsettled: Vec::new(),
+            joint: None,
         };
         Command::from(ImportCommand::BeginRestore(row))
     };
@@ -179,6 +182,99 @@ fn a_cluster_succeeds_one_other_and_raises_its_epoch_once() {
     }
     let Reply::Restores(known) = system.query(Query::Restores) else { panic!("no restores") };
     assert_eq!((known.len(), known[0].succeeds, known[1].id), (RESTORES_MAX, Some(Epoch(70)), 257));
+}
+
+/// Returns the source's shards from one bucket id up to another. Bucket 0 is the start, and bucket 9 the end.
+fn shards(from: u64, to: u64) -> ShardSpan {
+    let bound = |id: u64| {
+        let start = plinth_protocol::cluster::map::ShardStart { bucket: BucketId(id), key: String::new() };
+        (1..9).contains(&id).then_some(SpanBound { group: GroupId(id as _), start })
+    };
+    ShardSpan { from: bound(from), to: bound(to) }
+}
+
+/// Returns the record with which an agent joins, if its repository knows the erasures up to a time.
+fn joining(erasure: u64) -> RestoreRow {
+    let last_erasure = Some(LastErasure { ordered: HybridTime(erasure), known_by: Default::default() });
+    RestoreRow {
+        id: 1,
+        source: ClusterId(2),
+        source_name: "old".into(),
+        subject: "a copy of the cluster".into(),
+        at: HybridTime(5),
+        began: HybridTime(0),
+        ended: None,
+        succeeds: None,
+        erased_until: Some(HybridTime(erasure)),
+        unsettled: vec![Control::Shred(format!("bucket-{erasure}"))],
+        joint: Some(Box::new(JointRestore { last_erasure, ..JointRestore::default() })),
+    }
+}
+
+fn report(row: &RestoreRow, buckets: u128, restored: ShardSpan) -> ImportCommand {
+    ImportCommand::ReportRange(Box::new(RangeReport {
+        restore: row.id,
+        began: row.began,
+        buckets,
+        restored: Some(restored),
+        incomplete_clones: Vec::new(),
+        has_losses: false,
+    }))
+}
+
+fn founded() -> Shard {
+    let mut system = Replica::new(MemoryStore::new(), GROUP_SYSTEM);
+    assert_eq!(system.run(ClusterCommand::Found(Box::new(founding())).into()), Outcome::Done);
+    system
+}
+
+fn recorded(system: &mut Shard, command: ImportCommand) -> RestoreRow {
+    match system.run(command.into()) {
+        Outcome::Restore(row) => *row,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_joint_restore_misses_ranges_until_all_are_reported_for_the_same_buckets() {
+    let mut system = founded();
+    let row = recorded(&mut system, ImportCommand::BeginRestore(joining(7)));
+    let mut missing = |buckets, span| recorded(&mut system, report(&row, buckets, span)).joint.unwrap().missing();
+    assert_eq!(missing(1, shards(2, 4)), [shards(0, 2), shards(4, 9)]);
+    assert_eq!(missing(1, shards(2, 4)), [shards(0, 2), shards(4, 9)], "a report may be repeated");
+    assert_eq!(missing(1, shards(3, 9)), [shards(0, 2)], "ranges may overlap");
+    assert_eq!(missing(2, shards(0, 2)), [shards(2, 9)], "a bucket was created again");
+    assert_eq!(missing(2, shards(2, 9)), []);
+    system.run(ImportCommand::EndRestore(1).into());
+    assert_eq!(recorded(&mut system, report(&row, 3, shards(0, 2))).joint.unwrap().missing(), []);
+}
+
+#[test]
+fn a_report_completes_neither_an_abandoned_restore_nor_the_next_one() {
+    let mut system = founded();
+    let row = recorded(&mut system, ImportCommand::BeginRestore(joining(7)));
+    recorded(&mut system, report(&row, 1, shards(0, 4)));
+    system.run(ImportCommand::EndRestore(1).into());
+    assert_ne!(recorded(&mut system, report(&row, 1, shards(4, 9))).joint.unwrap().missing(), []);
+    let mut claiming = joining(7);
+    claiming.joint.as_mut().unwrap().restored = vec![ShardSpan::WHOLE];
+    let next = recorded(&mut system, ImportCommand::BeginRestore(claiming));
+    assert_eq!(next.joint.unwrap().missing(), [ShardSpan::WHOLE]);
+    assert_refused(system.run(report(&row, 1, shards(0, 9)).into()), RefusalKind::NoSuchJob);
+}
+
+#[test]
+fn a_joint_restore_keeps_what_any_agent_knows_and_what_all_have_honoured() {
+    let mut system = founded();
+    let rows = [7, 9, 6, 8].map(|erasure| recorded(&mut system, ImportCommand::BeginRestore(joining(erasure))));
+    let row = &rows[3];
+    assert_eq!(row.erased_until, Some(HybridTime(6)));
+    assert_eq!(row.joint.as_ref().unwrap().last_erasure.unwrap().ordered, HybridTime(9));
+    assert_eq!(row.unsettled.len(), 4);
+    let other_time = RestoreRow { at: HybridTime(4), ..joining(1) };
+    assert_eq!(recorded(&mut system, ImportCommand::BeginRestore(other_time)), *row);
+    let other_cluster = RestoreRow { id: 2, source: ClusterId(3), ..joining(7) };
+    assert_refused(system.run(ImportCommand::BeginRestore(other_cluster).into()), RefusalKind::AlreadyExists);
 }
 
 #[test]
