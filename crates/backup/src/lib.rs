@@ -7,6 +7,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod contents;
+pub mod coverage;
 pub mod drill;
 pub mod pull;
 mod referenced;

@@ -70,9 +70,7 @@ fn extends(later: &Contents, first: &Contents) -> bool {
 ///
 /// Fails with `NotFound`, which names the times that can be restored.
 pub fn choose(backups: &[Manifest], at: Option<HybridTime>) -> Result<(&Manifest, HybridTime)> {
-    let latest = backups.iter().map(|backup| backup.contents.latest).max();
-    let latest = latest.ok_or_else(|| failed(FailureKind::NotFound, "the repository has no backup"))?;
-    let at = at.unwrap_or(latest);
+    let at = covered_time(backups.iter().map(|it| (it.contents.earliest, it.contents.latest)).collect(), at)?;
     let covering = backups.iter().filter(|backup| (backup.contents.earliest..=backup.contents.latest).contains(&at));
     let found = covering.clone().next().and_then(|first| {
         let lost: BTreeSet<_> = first.contents.unreadable.iter().collect();
@@ -80,13 +78,23 @@ pub fn choose(backups: &[Manifest], at: Option<HybridTime>) -> Result<(&Manifest
         // Of equals, this takes the first.
         covering.filter(|backup| extends(&backup.contents, &first.contents)).min_by_key(still_lost)
     });
-    found.map(|backup| (backup, at)).ok_or_else(|| {
-        let all = windows(backups.iter().map(|backup| (backup.contents.earliest, backup.contents.latest)).collect());
-        let (time, advice) =
-            (date_text(at.millis()), if at > latest { ". For later times: plinth backup create" } else { "" });
-        let text = format!("no backup covers {time}; the repository can restore {}{advice}", all.join(", "));
-        failed(FailureKind::NotFound, text)
-    })
+    found.map(|backup| (backup, at)).ok_or_else(unexpected)
+}
+
+/// Returns `at`, or without it the latest time of all backups, given the first and the last time of each backup.
+///
+/// Fails with `NotFound` unless a backup covers that time. The error names the times that can be restored.
+pub(crate) fn covered_time(all: Vec<(HybridTime, HybridTime)>, at: Option<HybridTime>) -> Result<HybridTime> {
+    let latest = all.iter().map(|(_, latest)| *latest).max();
+    let latest = latest.ok_or_else(|| failed(FailureKind::NotFound, "the repository has no backup"))?;
+    let at = at.unwrap_or(latest);
+    if all.iter().any(|(from, to)| (*from..=*to).contains(&at)) {
+        return Ok(at);
+    }
+    let time = date_text(at.millis());
+    let advice = if at > latest { ". For later times: plinth backup create" } else { "" };
+    let text = format!("no backup covers {time}; the repository can restore {}{advice}", windows(all).join(", "));
+    Err(failed(FailureKind::NotFound, text))
 }
 
 /// Joins the windows that overlap, and writes each from its first whole second to its last whole millisecond.
@@ -247,14 +255,26 @@ impl Replayed {
         scratch: &Scratch,
         needed: &Needed<'_>,
     ) -> Result<Replayed> {
-        let (groups, mut replayed) = (&backup.contents.groups, Replayed::of_system(reader, backup, at, scratch).await?);
-        let places = places_of(&replayed.buckets()?, needed);
-        let mut shards = Vec::from_iter(groups.iter().filter(|it| it.group != GROUP_SYSTEM));
+        let system = Replayed::of_system(reader, backup, at, scratch).await?;
+        system.with_shards(reader, backup, at, scratch, needed).await
+    }
+
+    /// Adds the shards to the result of [`Replayed::of_system`] for the same backup and time.
+    pub(crate) async fn with_shards(
+        mut self,
+        reader: &Reader,
+        backup: &Manifest,
+        at: HybridTime,
+        scratch: &Scratch,
+        needed: &Needed<'_>,
+    ) -> Result<Replayed> {
+        let places = places_of(&self.buckets()?, needed);
+        let mut shards = Vec::from_iter(backup.contents.groups.iter().filter(|it| it.group != GROUP_SYSTEM));
         shards.sort_by_key(|it| it.range.as_ref().map(|range| range.start.place()));
         for shard in shards {
-            replayed.shards.push(replay(reader, shard, at, scratch, places.as_ref()).await?);
+            self.shards.push(replay(reader, shard, at, scratch, places.as_ref()).await?);
         }
-        Ok(replayed)
+        Ok(self)
     }
 
     /// Replays the system group alone.

@@ -6,6 +6,8 @@
 //! | module | subject |
 //! | --- | --- |
 //! | `plan`, `deletion` | the time, the buckets, and the confirmations that the operator must give |
+//! | `choice` | the backup that is used for a time |
+//! | `joint` | the steps of one agent among several, each of which has a range of shards |
 //! | `left_out` | keys deleted shortly before a time that the operator has not named |
 //! | `check` | checks of the backup before the target is changed |
 //! | `accounts`, `buckets`, `objects` | the writing, in this order; bucket rules that act on objects come last |
@@ -18,9 +20,11 @@
 mod accounts;
 mod buckets;
 mod check;
+mod choice;
 mod controls;
 mod deletion;
 mod erased;
+mod joint;
 mod left_out;
 mod lost;
 mod objects;
@@ -35,6 +39,6 @@ mod tombstones;
 
 pub use crate::restore_error::RestoreError;
 pub use prepared::Restore;
-pub use request::{Count, Forecast, Progress, RestoreRequest, Scope, When};
+pub use request::{Count, Forecast, JointOutcome, Progress, RestoreRequest, Scope, When};
 pub(crate) use source::Source;
 pub(crate) use target_cluster::ask;

@@ -8,13 +8,13 @@ use crate::restore_error::{Result, failed};
 use plinth_client::for_root_alone;
 use plinth_iam::directory::{Account, Directory};
 use plinth_protocol::audit::AUDIT_BUCKET;
-use plinth_protocol::backup::restored_ids::bucket_ids;
+use plinth_protocol::backup::restored_ids::{bucket_ids, has_made};
 use plinth_protocol::bucket::{BucketChange, BucketRules, DocumentKind, DocumentName, DocumentsQuery, Versioning};
 use plinth_protocol::events::Notifications;
 use plinth_protocol::iam::{BucketAccess, Edit, Entity};
 use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::meta::{CreateBucket, LIST_ENTRIES_MAX, Outcome, RefusalKind, RestoreRow};
-use plinth_protocol::object::BucketRow;
+use plinth_protocol::object::{BucketRow, BucketState};
 use plinth_protocol::replication::{Replication, ReplicationChange};
 use plinth_protocol::sharing::{BucketLabel, Share};
 use plinth_protocol::{BucketId, FailureKind};
@@ -105,6 +105,14 @@ impl Restore {
                     return Ok(row);
                 }
                 Outcome::Refused(refusal) if refusal.kind == RefusalKind::AlreadyExists => {}
+                Outcome::Refused(refusal) if record.joint.is_some() => {
+                    // Another agent may have created it since this one made its plan.
+                    let found = self.target.bucket_now(&plan.name).await?;
+                    let made = found.filter(|row| row.state == BucketState::Active && has_made(record, row));
+                    let made = made.ok_or(refusal)?;
+                    self.target.kek(KekScope::Bucket(made.bucket), None).await?;
+                    return Ok(BucketRow::clone(&made));
+                }
                 Outcome::Refused(refusal) => return Err(refusal.into()),
                 _ => break,
             }

@@ -104,6 +104,12 @@ impl Restore {
                     .notes
                     .extend((count > 0).then(|| format!("{count} versions of {} {what}", plan.source.name)));
             }
+            // A table's pointer and its erased files may be in the ranges of two agents, so that neither sees both.
+            let spans_agents = self.forecast.joint.is_some() && !self.backup.contents.span().has_home(plan.home);
+            if spans_agents && tally.erased.get() > 0 {
+                let advice = "has Iceberg tables, check them after the restore: plinth table check";
+                self.forecast.notes.push(format!("if {0} {advice} {0}", plan.name));
+            }
             self.forecast.bytes += tally.bytes.get();
             self.forecast.lost += lost.len() as u64;
             self.forecast.lost_names.extend(reasons.iter().map(|reason| format!("{}/{reason}", plan.source.name)));

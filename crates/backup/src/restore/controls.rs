@@ -7,6 +7,7 @@ use super::request::Scope;
 use super::source::as_loss;
 use super::target_cluster::{accepted, commit};
 use crate::replay::{Replayed, Scratch};
+use crate::repository::Manifest;
 use crate::restore_error::Result;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::keys::destruction::{ShredRow, ShredState, Veto};
@@ -21,28 +22,40 @@ use std::sync::Arc;
 
 impl Restore {
     /// A drill's sample is no cluster that anybody uses.
-    fn takes_controls(&self) -> bool {
+    pub(super) fn takes_controls(&self) -> bool {
         matches!(self.request.scope, Scope::Cluster { .. }) && self.request.sample_seed.is_none()
     }
 
-    /// Returns the system group's rows at the end of the repository, if that is after the restored time.
-    async fn later_rows(&self, scratch: &Scratch) -> Result<Option<Replayed>> {
-        let Some(newest) = self.repository.latest().await?.filter(|it| it.contents.latest > self.at) else {
+    /// Returns the newest backup, if it ends after the restored time.
+    async fn later_backup(&self) -> Result<Option<Manifest>> {
+        let Some(newest) = self.repository.summaries().await?.pop().filter(|it| it.latest > self.at) else {
             return Ok(None);
         };
+        Ok(Some(self.repository.backup(newest.id).await?))
+    }
+
+    /// Returns the system group's rows at the end of such a backup.
+    async fn later_rows(&self, newest: Result<Option<Manifest>>, scratch: &Scratch) -> Result<Option<Replayed>> {
+        let Some(newest) = newest? else { return Ok(None) };
         let reader = self.repository.reader(&newest).await?;
         Replayed::of_system(&reader, &newest, newest.contents.latest, scratch).await.map(Some)
     }
 
     pub(super) async fn plan_controls(&mut self, scratch: &Scratch) -> Result<()> {
+        let newest = match self.later_backup().await {
+            // To go without the newest manifest, the operator must name a backup or skip the damaged ones.
+            Err(error) if self.request.backup.is_none() => return Err(error),
+            newest => newest,
+        };
         // An older backup is the remedy for a damaged one, so that must not stand in its way.
-        let later = as_loss(self.later_rows(scratch).await)?.unwrap_or_else(|why| {
+        let later = as_loss(self.later_rows(newest, scratch).await)?.unwrap_or_else(|why| {
             self.forecast.notes.push(format!("erasures that only the newest backup knows are NOT honoured: {why}"));
             None
         });
         let source = self.source.clone();
         let last = later.as_ref().unwrap_or(&source.rows);
         self.plan_erasures(last).await?;
+        self.offer_last_erasure();
         self.forecast.not_restored = match self.request.scope {
             Scope::Cluster { .. } => not_restored(|kind| kind.cluster_restore),
             _ => not_restored(|kind| kind.bucket_restore),

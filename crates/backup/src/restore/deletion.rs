@@ -5,7 +5,7 @@
 
 use crate::contents::Rows;
 use crate::replay::{Keys, blobs, each_entry};
-use crate::repository::{Manifest, Reader, Repository};
+use crate::repository::{Manifest, Reader, Repository, Summary};
 use crate::restore_error::{Result, damaged};
 use futures_util::TryStreamExt;
 use plinth_protocol::backup::archive::{ArchivedEntry, RowChange};
@@ -110,7 +110,7 @@ async fn last_bucket(
 /// backup knows the bucket.
 pub(super) async fn before_deletion(
     repository: &Repository,
-    backups: &[Manifest],
+    backups: &[Summary],
     name: &str,
     wanted: &Keys,
 ) -> Result<Option<HybridTime>> {
@@ -130,10 +130,10 @@ pub(super) async fn before_deletion(
 /// The same for the bucket that had the name before another one, if anything was written or deleted in it.
 pub(super) async fn before_namesake(
     repository: &Repository,
-    backups: &[Manifest],
+    backups: &[Summary],
     later: &BucketRow,
 ) -> Result<Option<HybridTime>> {
-    if backups.iter().all(|backup| backup.contents.earliest >= later.created) {
+    if backups.iter().all(|backup| backup.earliest >= later.created) {
         return Ok(None);
     }
     let found = search(repository, backups, &later.name, &Keys::default(), &[later.bucket]).await?;
@@ -144,19 +144,19 @@ pub(super) async fn before_namesake(
 /// deleted in it.
 async fn search(
     repository: &Repository,
-    backups: &[Manifest],
+    backups: &[Summary],
     name: &str,
     wanted: &Keys,
     skipped: &[BucketId],
 ) -> Result<Option<(BucketId, HybridTime, bool)>> {
     let (mut known, mut best, mut was_used, mut read_from) = (None, None, false, HybridTime(u64::MAX));
-    for backup in backups.iter().rev() {
-        let (earliest, latest) = (backup.contents.earliest, backup.contents.latest);
+    for &Summary { id, earliest, latest, .. } in backups.iter().rev() {
         // A later backup has had the same changes.
         if earliest >= read_from {
             continue;
         }
         read_from = earliest;
+        let backup = &repository.backup(id).await?;
         let reader = repository.reader(backup).await?;
         let found = last_bucket(&reader, backup, name, skipped).await?;
         let Some((bucket, removed)) = found.filter(|(id, _)| *known.get_or_insert(*id) == *id) else { continue };

@@ -5,7 +5,7 @@
 //! are earlier than that.
 
 use crate::replay::{Keys, each_entry};
-use crate::repository::{Manifest, Repository};
+use crate::repository::{Repository, Summary};
 use crate::restore_error::Result;
 use plinth_protocol::backup::archive::{ArchivedEntry, RowChange};
 use plinth_protocol::object::ObjectRow;
@@ -101,20 +101,22 @@ impl Deletions {
 /// Returns what was deleted among some keys of a bucket in the day before a time, as far as the backups cover that.
 pub(super) async fn deleted_before(
     repository: &Repository,
-    backups: &[Manifest],
+    backups: &[Summary],
     bucket: BucketId,
     wanted: &Keys,
     at: HybridTime,
 ) -> Result<Option<LeftOut>> {
     let mut read_until = HybridTime::from_millis(at.millis().saturating_sub(WINDOW_MS));
     let mut deletions = Deletions::default();
-    for (index, backup) in backups.iter().enumerate() {
-        let (since, until) = (read_until.max(backup.contents.earliest), at.min(backup.contents.latest));
-        let is_extended = backups.get(index + 1).is_some_and(|next| next.contents.earliest <= backup.contents.earliest);
+    for (index, summary) in backups.iter().enumerate() {
+        let since = read_until.max(summary.earliest);
+        let until = at.min(summary.latest);
+        let is_extended = backups.get(index + 1).is_some_and(|next| next.earliest <= summary.earliest);
         if since >= until || (until < at && is_extended) {
             continue;
         }
-        let reader = repository.reader(backup).await?;
+        let backup = repository.backup(summary.id).await?;
+        let reader = repository.reader(&backup).await?;
         for shard in backup.contents.groups.iter().filter(|it| it.group != GROUP_SYSTEM) {
             each_entry(&reader, shard, until, |entry| {
                 if entry.time > since {

@@ -14,6 +14,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use md5::{Digest, Md5};
 use plinth_client::Client;
 use plinth_protocol::backup::restored_ids::derived_id;
+use plinth_protocol::backup::span::ShardSpan;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::keys::encryption::{Envelope, KekScope};
 use plinth_protocol::meta::*;
@@ -22,7 +23,7 @@ use plinth_protocol::object::{Body, BucketRow, Etag, Home, ObjectBody, ObjectRow
 use plinth_protocol::replication::Replicated;
 use plinth_protocol::stripe::Owner;
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{FailureKind, GroupId, HybridTime, RequestId, UploadId, VersionId};
+use plinth_protocol::{BucketId, FailureKind, GroupId, HybridTime, RequestId, UploadId, VersionId};
 use plinth_tables::{INDEX_KEY, NAMES_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError};
@@ -77,10 +78,17 @@ impl Restore {
         });
         self.source.each_batch(&plan.selection, |batch| copier.clone().copy(batch)).await?;
         match over.filter(|_| !self.request.keeps_new) {
-            Some(before) => copier.remove_newer(plan, before).await,
+            Some(before) => copier.remove_newer(plan, self.backup.contents.span(), before).await,
             None => Ok(()),
         }
     }
+}
+
+/// Returns a key shortly before the first key of a range, if the range begins inside a bucket. A listing starts there.
+fn key_before(shards: &ShardSpan, home: BucketId) -> Option<String> {
+    let (first_home, first_key) = shards.start();
+    let (last_letter, _) = first_key.char_indices().last().filter(|_| first_home == home)?;
+    Some(first_key[..last_letter].to_owned())
 }
 
 impl Copier {
@@ -311,15 +319,23 @@ impl Copier {
     }
 
     /// Deletes or marks the living objects whose keys had none in the backup.
-    async fn remove_newer(&self, plan: &BucketPlan, before: HybridTime) -> Result<()> {
+    ///
+    /// The backup knows nothing about keys outside its range of shards, so those keys stay as they are.
+    async fn remove_newer(&self, plan: &BucketPlan, shards: &ShardSpan, before: HybridTime) -> Result<()> {
+        if !shards.meets(plan.home) {
+            return Ok(());
+        }
         let (bucket, keys) = (self.bucket.bucket, &plan.selection.keys);
         let (prefix, limit) = (keys.prefix.clone(), LIST_ENTRIES_MAX);
-        let mut query = ListQuery { bucket, prefix, delimiter: None, after: None, after_prefix: false, limit };
+        let after = key_before(shards, plan.home).filter(|key| *key > prefix);
+        let mut query = ListQuery { bucket, prefix, delimiter: None, after, after_prefix: false, limit };
+        let is_selected = |key: &str| keys.contains(key) && shards.contains((plan.home, key));
+        let is_past = |key: &str| shards.end().is_some_and(|end| end <= (plan.home, key));
         let keeps_index = !keys.contains(INDEX_KEY) && has_object(&self.target, bucket, INDEX_KEY).await?;
         loop {
             let (page, mut markers) = (self.target.list(query.clone()).await?, Vec::new());
             query.after = page.entries.last().map(|(key, _)| key.clone()).or(query.after);
-            for (key, _) in page.entries.into_iter().filter(|(key, row)| keys.contains(key) && row.modified < before) {
+            for (key, _) in page.entries.into_iter().filter(|(key, row)| is_selected(key) && row.modified < before) {
                 if !self.source.rows.has_object(plan.source.bucket, &key)? {
                     if let Some(folder) = folder_of_pointer(&key).filter(|_| keeps_index) {
                         let mut tables = self.progress.removed_tables.lock().unwrap_or_else(PoisonError::into_inner);
@@ -334,7 +350,7 @@ impl Copier {
                 }
             }
             self.import(markers, &self.progress.removed).await?;
-            if !page.more || keys.is_exact {
+            if !page.more || keys.is_exact || query.after.as_deref().is_some_and(is_past) {
                 return Ok(());
             }
         }

@@ -1,24 +1,27 @@
 //! Plans a restore: its point in time, its accounts and buckets, and the existing data that it overwrites.
 
+use super::choice::{backup_at, time_in};
 use super::deletion::{before_deletion, before_namesake};
+use super::joint::{check_time_is_named, homes, only_finishes, shared_places};
 use super::left_out::deleted_before;
 use super::prepared::{BucketPlan, Restore, Rights};
 use super::request::{Forecast, Progress, RestoreRequest, Scope, When};
 use super::source::{Selection, Source};
-use super::target_cluster::{ask, unexpected};
-use crate::replay::{Keys, Replayed, Scratch, choose};
-use crate::repository::{Manifest, Repository};
+use super::target_cluster::restores;
+use crate::replay::{Keys, Replayed, Scratch};
+use crate::repository::{Manifest, Repository, Summary};
 use crate::restore_error::{RestoreError, Result, failed};
 use plinth_client::Client;
 use plinth_protocol::audit::AUDIT_BUCKET;
+use plinth_protocol::backup::joint::{JointRestore, Places, agents_text};
 use plinth_protocol::backup::restored_ids::{derived_id, has_made};
 use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::{ACCOUNT_ROOT, AccountState};
-use plinth_protocol::meta::{BucketsQuery, Query, Reply, RestoreRow};
+use plinth_protocol::meta::{BucketsQuery, RestoreRow};
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::sharing::OPEN_DATA_BUCKET;
-use plinth_protocol::{BucketId, Epoch, FailureKind, GROUP_SYSTEM, HybridTime};
+use plinth_protocol::{BucketId, ClusterId, Epoch, FailureKind, HybridTime};
 use plinth_remote::date_text;
 use std::sync::{Arc, OnceLock};
 
@@ -34,13 +37,14 @@ fn subject(scope: &Scope) -> String {
 }
 
 /// Returns the id of a restore. It tells how the time was named, since `now` means another one after the next backup.
-fn request_id(backup: &Manifest, scope: &Scope, when: When) -> u128 {
+fn request_id(source: ClusterId, scope: &Scope, when: When) -> u128 {
     let time = match when {
         When::Unsaid | When::At(_) => "",
         When::Latest => " to now",
         When::BeforeDeletes => " to before deletes",
     };
-    let (cluster, subject) = (backup.contents.cluster.0.to_le_bytes(), subject(scope) + time);
+    let cluster = source.0.to_le_bytes();
+    let subject = subject(scope) + time;
     let Scope::Bucket { keys, new_name, new_owner, .. } = scope else {
         return derived_id(&[&cluster, subject.as_bytes()]);
     };
@@ -49,11 +53,7 @@ fn request_id(backup: &Manifest, scope: &Scope, when: When) -> u128 {
     derived_id(&[&cluster, subject.as_bytes(), prefix.as_bytes(), &[is_exact.into()], name, owner])
 }
 
-async fn time_of(
-    repository: &Repository,
-    backups: &[Manifest],
-    request: &RestoreRequest,
-) -> Result<Option<HybridTime>> {
+async fn time_of(repository: &Repository, backups: &[Summary], request: &RestoreRequest) -> Result<Option<HybridTime>> {
     let (name, keys) = match (request.when, &request.scope) {
         (When::At(at), _) => return Ok(Some(at)),
         (When::Unsaid | When::BeforeDeletes, Scope::Bucket { name, keys, .. }) => {
@@ -90,23 +90,88 @@ fn needed_keys(scope: &Scope, bucket: &BucketRow) -> Option<Keys> {
     }
 }
 
-/// Replays the time that a request means.
+/// A backup at the time that a request means.
+struct Chosen {
+    backup: Manifest,
+    at: HybridTime,
+    source: Arc<Source>,
+    /// The places that the request needs, if the backup has only some of them.
+    shared: Option<Places>,
+}
+
+/// Replays the time that a request means. Without `needs_objects`, the rows of objects are left out.
 async fn replay(
     repository: &Repository,
-    backups: &[Manifest],
+    backups: &[Summary],
     scratch: &Scratch,
     request: &RestoreRequest,
-) -> Result<(Manifest, HybridTime, Source)> {
-    let mut at = if request.when == When::Unsaid { None } else { time_of(repository, backups, request).await? };
+    needs_objects: bool,
+) -> Result<Chosen> {
+    let mut asked = if request.when == When::Unsaid { None } else { time_of(repository, backups, request).await? };
     loop {
-        let (backup, time) = choose(backups, at)?;
-        let reader = repository.reader(backup).await?;
-        let rows = Replayed::load(&reader, backup, time, scratch, &|row| needed_keys(&request.scope, row)).await?;
-        if at.is_some() || request.when != When::Unsaid || !is_gone(&rows, &request.scope)? {
-            return Ok((backup.clone(), time, Source::new(rows, reader, request.bytes_per_s)));
+        let at = time_in(backups, asked)?;
+        let backup = backup_at(repository, backups, at).await?;
+        let reader = repository.reader(&backup).await?;
+        // The system group tells whether other agents are needed. The shards take much longer to replay.
+        let system = Replayed::of_system(&reader, &backup, at, scratch).await?;
+        let shared = shared_places(&backup.contents, &system, &request.scope)?;
+        if let Some(places) = &shared {
+            check_time_is_named(request, &backup.contents, places, at)?;
         }
-        at = time_of(repository, backups, request).await?;
+        let needed = |row: &BucketRow| needed_keys(&request.scope, row).filter(|_| needs_objects);
+        let rows = system.with_shards(&reader, &backup, at, scratch, &needed).await?;
+        if asked.is_some() || request.when != When::Unsaid || !is_gone(&rows, &request.scope)? {
+            let source = Arc::new(Source::new(rows, reader, request.bytes_per_s));
+            return Ok(Chosen { backup, at, source, shared });
+        }
+        asked = time_of(repository, backups, request).await?;
     }
+}
+
+/// Returns the backups that a request may use, and the cluster that they are of.
+async fn usable_backups(repository: &Repository, request: &RestoreRequest) -> Result<(Vec<Summary>, ClusterId)> {
+    let state = repository.state().await?;
+    let backups = match request.backup {
+        Some(id) => vec![state.backup(id)?.clone()],
+        None => repository.summaries().await?,
+    };
+    let latest = time_in(&backups, None)?;
+    let cluster = match state.cluster {
+        Some(cluster) => cluster,
+        None => backup_at(repository, &backups, latest).await?.contents.cluster,
+    };
+    Ok((backups, cluster))
+}
+
+/// Returns the record of a restore that begins now.
+fn new_record(id: u128, chosen: &Chosen, scope: &Scope) -> RestoreRow {
+    let contents = &chosen.backup.contents;
+    RestoreRow {
+        id,
+        source: contents.cluster,
+        source_name: contents.cluster_name.clone(),
+        subject: match scope {
+            Scope::Bucket { new_name: Some(name), .. } => format!("{} as {name}", subject(scope)),
+            scope => subject(scope),
+        },
+        at: chosen.at,
+        began: HybridTime(0),
+        ended: None,
+        succeeds: (*scope == Scope::Cluster { is_beside: false }).then_some(contents.epoch.unwrap_or(Epoch(0))),
+        erased_until: None,
+        unsettled: Vec::new(),
+        joint: None,
+    }
+}
+
+/// Returns the record with which a restore begins, resumes, or joins the other agents.
+fn record_of(id: u128, chosen: &Chosen, request: &RestoreRequest, resumed: Option<&RestoreRow>) -> RestoreRow {
+    let mut record = resumed.cloned().unwrap_or_else(|| new_record(id, chosen, &request.scope));
+    if let Some(needed) = chosen.shared.clone().filter(|_| record.joint.is_none() && request.is_joint_if_shared()) {
+        let agents = chosen.backup.contents.agents.clone();
+        record.joint = Some(Box::new(JointRestore { needed, agents, ..JointRestore::default() }));
+    }
+    record
 }
 
 pub(super) async fn plan(
@@ -116,75 +181,85 @@ pub(super) async fn plan(
     mut request: RestoreRequest,
     progress: Arc<Progress>,
 ) -> Result<Restore> {
-    if !target.map().has(Feature::Backups) {
-        return Err(failed(FailureKind::Conflict, "the target is at an older version: see plinth upgrade status"));
-    }
-    let backups = match request.backup {
-        Some(id) => vec![repository.backup(id).await?],
-        None => repository.backups().await?,
+    require(target, Feature::Backups)?;
+    let (backups, cluster) = usable_backups(repository, &request).await?;
+    let asked = request.when;
+    let id = request_id(cluster, &request.scope, asked);
+    let ids = [When::Unsaid, When::Latest, When::BeforeDeletes].map(|when| request_id(cluster, &request.scope, when));
+    let may_resume = !request.only_lost;
+    let find_unfinished = |known: &[RestoreRow]| {
+        known.iter().find(|row| may_resume && ids.contains(&row.id) && row.ended.is_none()).cloned()
     };
-    let newest = choose(&backups, None)?.0;
-    let id = request_id(newest, &request.scope, request.when);
-    let ids = [When::Unsaid, When::Latest, When::BeforeDeletes].map(|when| request_id(newest, &request.scope, when));
-    let Reply::Restores(known) = ask(target, GROUP_SYSTEM, Query::Restores).await? else { return Err(unexpected()) };
-    let (succession, asked) = (known.iter().find(|row| row.succeeds.is_some()).cloned(), request.when);
-    let unfinished = known.into_iter().find(|row| ids.contains(&row.id) && row.ended.is_none() && !request.only_lost);
-    match (&unfinished, request.when) {
+    let mut known = restores(target).await?;
+    let mut unfinished = find_unfinished(&known);
+    match (&unfinished, asked) {
         (Some(row), When::Unsaid) => request.when = When::At(row.at),
         (Some(row), When::Latest | When::BeforeDeletes) if row.id == id => request.when = When::At(row.at),
         _ => {}
     }
-    let (backup, at, source) = replay(repository, &backups, scratch, &request).await?;
-    let superseded = unfinished.as_ref().filter(|row| row.at != at).map(|row| row.id);
-    let resumed = unfinished.filter(|row| row.at == at);
-    let forecast = Forecast { resumes: resumed.is_some(), ..Forecast::default() };
-    let record = resumed.unwrap_or_else(|| RestoreRow {
-        id,
-        source: backup.contents.cluster,
-        source_name: backup.contents.cluster_name.clone(),
-        subject: match &request.scope {
-            Scope::Bucket { new_name: Some(name), .. } => format!("{} as {name}", subject(&request.scope)),
-            scope => subject(scope),
-        },
-        at,
-        began: HybridTime(0),
-        ended: None,
-        succeeds: (request.scope == Scope::Cluster { is_beside: false })
-            .then_some(backup.contents.epoch.unwrap_or(Epoch(0))),
-        erased_until: None,
-        unsettled: Vec::new(),
-    });
-    let (repository, target, source) = (repository.clone(), target.clone(), Arc::new(source));
-    let (buckets, accounts, erasures, older) = Default::default();
-    let mut restore = Restore {
-        backup,
-        at,
-        forecast,
-        source,
-        buckets,
-        accounts,
-        request,
-        erasures,
-        older,
-        record,
-        superseded,
-        repository,
-        target,
-        progress,
-    };
-    restore.plan_contents(scratch, succession).await?;
-    restore.note_other_times(&backups).await?;
-    restore.note_left_out(&backups, asked).await?;
-    Ok(restore)
+    let only_finishes = only_finishes(unfinished.as_ref(), &request);
+    let chosen = replay(repository, &backups, scratch, &request, !only_finishes).await?;
+    loop {
+        let resumed = unfinished.as_ref().filter(|row| row.at == chosen.at);
+        let record = record_of(id, &chosen, &request, resumed);
+        let forecast = Forecast {
+            resumes: resumed.is_some(),
+            shards: chosen.backup.contents.shards.clone(),
+            joint: record.joint.as_deref().cloned(),
+            ..Forecast::default()
+        };
+        let mut restore = Restore {
+            backup: chosen.backup.clone(),
+            at: chosen.at,
+            forecast,
+            source: chosen.source.clone(),
+            buckets: Vec::new(),
+            accounts: Vec::new(),
+            request: request.clone(),
+            erasures: Vec::new(),
+            older: Vec::new(),
+            superseded: unfinished.as_ref().filter(|row| row.at != chosen.at).map(|row| row.id),
+            last_ended: known.iter().find(|row| row.id == record.id).and_then(|row| row.ended),
+            only_finishes,
+            record,
+            repository: repository.clone(),
+            target: target.clone(),
+            progress: progress.clone(),
+        };
+        let planned = restore.plan_contents(scratch, &known).await;
+        if restore.record.joint.is_some() && unfinished.is_none() {
+            // If another agent has begun meanwhile, this plan has taken its accounts and buckets for those of clients.
+            known = restores(target).await?;
+            unfinished = find_unfinished(&known);
+            if unfinished.is_some() {
+                continue;
+            }
+            restore.check_joint(&known)?;
+        }
+        planned?;
+        restore.note_times_and_shards(&backups, asked, chosen.shared.as_ref()).await?;
+        return Ok(restore);
+    }
+}
+
+fn require(target: &Client, feature: Feature) -> Result<()> {
+    match target.map().has(feature) {
+        true => Ok(()),
+        false => Err(failed(FailureKind::Conflict, "the target is at an older version: see plinth upgrade status")),
+    }
 }
 
 impl Restore {
-    async fn plan_contents(&mut self, scratch: &Scratch, succession: Option<RestoreRow>) -> Result<()> {
+    async fn plan_contents(&mut self, scratch: &Scratch, known: &[RestoreRow]) -> Result<()> {
+        if self.record.joint.is_some() {
+            require(&self.target, Feature::BackupRanges)?;
+        }
+        self.check_joint(known)?;
         if self.request.only_lost {
             return self.plan_buckets(Default::default()).await;
         }
         if matches!(self.request.scope, Scope::Cluster { .. }) && !self.forecast.resumes {
-            self.check_empty(succession).await?;
+            self.check_empty(known.iter().find(|row| row.succeeds.is_some()).cloned()).await?;
         }
         let accesses = self.plan_accounts().await?;
         self.plan_buckets(accesses).await?;
@@ -195,8 +270,27 @@ impl Restore {
         failed(FailureKind::NotFound, format!("there was no {what} at {}; see --at", date_text(self.at.millis())))
     }
 
+    /// Notes the other times that the operator may have meant, and the other agents that a repair needs.
+    async fn note_times_and_shards(&mut self, backups: &[Summary], asked: When, shared: Option<&Places>) -> Result<()> {
+        if let Some(places) = shared.filter(|_| self.request.only_lost) {
+            let contents = &self.backup.contents;
+            let others = contents.agents.iter().filter(|it| it.shards != *contents.span() && places.meet(&it.shards));
+            self.forecast.notes.push(format!(
+                "only the shards {} are repaired here. Run the command on the other agents too{}",
+                contents.span(),
+                agents_text(others)
+            ));
+        }
+        // The time of a joint restore was named by the operator, also if this agent has taken it from the record.
+        if self.record.joint.is_some() {
+            return Ok(());
+        }
+        self.note_other_times(backups).await?;
+        self.note_left_out(backups, asked).await
+    }
+
     /// Notes what an operator who has named no time may have meant instead.
-    async fn note_other_times(&mut self, backups: &[Manifest]) -> Result<()> {
+    async fn note_other_times(&mut self, backups: &[Summary]) -> Result<()> {
         let (Scope::Bucket { .. }, [plan]) = (&self.request.scope, &self.buckets[..]) else { return Ok(()) };
         if matches!(self.request.when, When::At(_)) || self.request.only_lost {
             return Ok(());
@@ -215,7 +309,7 @@ impl Restore {
     }
 
     /// Notes the deletions before a time that was found as `before-deletes`: a write in their midst makes it too late.
-    async fn note_left_out(&mut self, backups: &[Manifest], asked: When) -> Result<()> {
+    async fn note_left_out(&mut self, backups: &[Summary], asked: When) -> Result<()> {
         let (Scope::Bucket { name, .. }, [plan]) = (&self.request.scope, &self.buckets[..]) else { return Ok(()) };
         let (repository, keys) = (&self.repository, &plan.selection.keys);
         let is_found = match asked {
@@ -227,7 +321,7 @@ impl Restore {
                 self.at != self.backup.contents.latest
                     && before_deletion(repository, backups, name, keys).await? == Some(self.at)
             }
-            When::Unsaid => self.at != choose(backups, None)?.1,
+            When::Unsaid => self.at != time_in(backups, None)?,
         };
         if is_found && let Some(found) = deleted_before(repository, backups, plan.source.bucket, keys, self.at).await? {
             self.forecast.notes.push(found.text(self.at));
@@ -264,6 +358,7 @@ impl Restore {
 
     async fn plan_buckets(&mut self, mut accesses: std::collections::BTreeMap<BucketId, Rights>) -> Result<()> {
         let (scope, mut rows) = (self.request.scope.clone(), self.source.rows.buckets()?);
+        let homes = homes(&rows);
         let (mut keys, mut new_name, mut new_owner) = (None, None, None);
         match &scope {
             Scope::Cluster { .. } => {}
@@ -275,7 +370,8 @@ impl Restore {
             }
         }
         for source in rows {
-            if let Some(why) = self.why_left_out(&source)? {
+            let home = homes[&source.bucket];
+            if let Some(why) = self.why_left_out(&source, home)? {
                 let text = format!("the bucket {} is not restored: {why}", source.name);
                 if matches!(scope, Scope::Bucket { .. }) {
                     return Err(failed(FailureKind::NotFound, text));
@@ -293,6 +389,8 @@ impl Restore {
                 name: new_name.clone().unwrap_or_else(|| source.name.clone()),
                 owner: new_owner.clone().unwrap_or_else(|| source.owner.clone()),
                 rights: accesses.remove(&source.bucket).unwrap_or_default(),
+                home,
+                is_incomplete: self.record.joint.is_some() && self.is_incomplete(&source, home)?,
                 source,
                 living: None,
                 is_over: false,
@@ -324,13 +422,21 @@ impl Restore {
         Ok(())
     }
 
-    fn why_left_out(&self, bucket: &BucketRow) -> Result<Option<&'static str>> {
+    /// Returns whether a bucket is a clone that had not been filled in this backup's range.
+    fn is_incomplete(&self, bucket: &BucketRow, home: BucketId) -> Result<bool> {
+        Ok(self.backup.contents.span().meets(home) && self.source.rows.is_incomplete(bucket.bucket)?)
+    }
+
+    fn why_left_out(&self, bucket: &BucketRow, home: BucketId) -> Result<Option<&'static str>> {
         Ok(match () {
             () if bucket.rules().is_snapshot() => Some("it is a snapshot, whose objects are versions of its source"),
             () if bucket.name == OPEN_DATA_BUCKET => {
                 Some("it is the catalogue of open data, which must be published again")
             }
-            () if self.source.rows.is_incomplete(bucket.bucket)? => Some("it is a clone that was not complete"),
+            // All agents of a joint restore must create the same buckets. They report incomplete clones instead.
+            () if self.record.joint.is_none() && self.is_incomplete(bucket, home)? => {
+                Some("it is a clone that was not complete")
+            }
             () => self.source.rows.is_shredded(bucket.bucket)?.then_some("it had been shredded"),
         })
     }

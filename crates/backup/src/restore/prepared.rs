@@ -5,11 +5,11 @@ use super::request::{Forecast, Progress, RestoreRequest};
 use super::source::{Selection, Source};
 use crate::repository::{Manifest, Repository};
 use plinth_client::Client;
-use plinth_protocol::HybridTime;
 use plinth_protocol::iam::{AccountRow, BucketAccess, Edit, Entity};
 use plinth_protocol::meta::RestoreRow;
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::sharing::{BucketLabel, Share};
+use plinth_protocol::{BucketId, HybridTime};
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
@@ -32,6 +32,10 @@ pub struct Restore {
     pub(super) record: RestoreRow,
     /// An unfinished restore of the same things to another time.
     pub(super) superseded: Option<u128>,
+    /// When the last restore with the same id had ended, as of the planning.
+    pub(super) last_ended: Option<HybridTime>,
+    /// It writes no objects, and only finishes a joint restore.
+    pub(super) only_finishes: bool,
     pub(super) repository: Repository,
     pub(super) target: Client,
     pub(super) progress: Arc<Progress>,
@@ -59,6 +63,10 @@ pub(super) struct Rights {
 pub(crate) struct BucketPlan {
     pub(crate) source: BucketRow,
     pub(crate) selection: Selection,
+    /// The bucket's home in the source. The home and a key decide the source's shard, whatever id the target gives.
+    pub(super) home: BucketId,
+    /// In a joint restore: a clone that had not been filled in this agent's range. Its keys there are left alone.
+    pub(super) is_incomplete: bool,
     /// Name and owner in the target.
     pub(crate) name: String,
     pub(super) owner: String,

@@ -3,8 +3,10 @@
 use crate::replay::Keys;
 use crate::repository::BackupId;
 use plinth_protocol::HybridTime;
-use std::sync::Mutex;
+use plinth_protocol::backup::joint::JointRestore;
+use plinth_protocol::backup::span::ShardSpan;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, OnceLock};
 
 /// What is restored.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,6 +67,8 @@ pub struct RestoreRequest {
     pub reads_first: bool,
     /// The number of versions and access keys that the operator knows to be lost.
     pub accepted_loss: u64,
+    /// Ends a joint restore although ranges are missing. This agent must have restored its own range before.
+    pub accepts_missing: bool,
     /// Most bytes a second that are read of stripes.
     pub bytes_per_s: Option<u64>,
     /// A drill: only a sample of the objects, which this number chooses, and no rules that act.
@@ -84,9 +88,16 @@ impl RestoreRequest {
             includes_erased: false,
             reads_first: true,
             accepted_loss: 0,
+            accepts_missing: false,
             bytes_per_s: None,
             sample_seed: None,
         }
+    }
+
+    /// Returns whether the request needs the other agents if the backup has only a part of its scope. A repair and a
+    /// drill concern only the shards of this agent.
+    pub(super) fn is_joint_if_shared(&self) -> bool {
+        !self.only_lost && self.sample_seed.is_none()
     }
 }
 
@@ -128,6 +139,28 @@ pub struct Progress {
     pub removed: Count,
     /// The Iceberg tables among them that a catalog may still name, each as `BUCKET/FOLDER/`.
     pub removed_tables: Mutex<Vec<String>>,
+    /// Set when this agent has done its part of a joint restore. The restore as a whole may be unfinished.
+    pub joint: OnceLock<JointOutcome>,
+}
+
+/// The state of a joint restore after one agent has done its part.
+#[derive(Debug, Clone)]
+pub struct JointOutcome {
+    /// The target's record, which says what is missing.
+    pub record: JointRestore,
+    /// The controls and rules are restored, and the restore takes no more ranges.
+    pub has_ended: bool,
+    /// Another agent's repository knows later erasures, so this agent cannot bring all erasures back.
+    pub lacks_erasures: bool,
+    /// Some agent did not leave out the versions of all erasures that the others know.
+    pub may_have_erased: bool,
+}
+
+impl JointOutcome {
+    /// Returns whether the restore has ended with every range.
+    pub fn is_complete(&self) -> bool {
+        self.has_ended && self.record.missing().is_empty()
+    }
 }
 
 /// What a restore is going to do.
@@ -162,4 +195,8 @@ pub struct Forecast {
     pub over: Option<String>,
     /// It goes on with one that was not finished.
     pub resumes: bool,
+    /// The range of the backup, if it lacks some shards of the cluster. The counts are for this range.
+    pub shards: Option<ShardSpan>,
+    /// For a joint restore: its record before this agent writes.
+    pub joint: Option<JointRestore>,
 }

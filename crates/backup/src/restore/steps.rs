@@ -1,15 +1,17 @@
 //! The steps of a restore in their order: preparing it, checking the operator's consent, and writing.
 
 use super::plan;
-use super::prepared::Restore;
+use super::prepared::{BucketPlan, Restore};
 use super::request::{Forecast, Progress, RestoreRequest, Scope};
-use super::target_cluster::{accepted, ask, commit, unexpected};
+use super::target_cluster::{accepted, ask, commit, unexpected, with_tries};
 use crate::replay::Scratch;
 use crate::repository::Repository;
 use crate::restore_error::{RestoreError, Result, failed};
 use plinth_client::Client;
-use plinth_protocol::meta::{ImportCommand, Outcome, Query};
+use plinth_protocol::meta::{ImportCommand, Outcome, Query, RestoreRow};
+use plinth_protocol::object::BucketRow;
 use plinth_protocol::{FailureKind, GROUP_SYSTEM, HybridTime};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl Restore {
@@ -23,7 +25,9 @@ impl Restore {
         progress: Arc<Progress>,
     ) -> Result<Restore> {
         let mut restore = plan::plan(repository, target, scratch, request, progress).await?;
-        restore.check().await?;
+        if !restore.only_finishes {
+            restore.check().await?;
+        }
         restore.plan_older(scratch).await?;
         Ok(restore)
     }
@@ -50,12 +54,15 @@ impl Restore {
     }
 
     /// Writes. After a failure the same order goes on where this one has stopped.
+    ///
+    /// In a joint restore, success means that this agent has done its part. [`Progress::joint`] tells the rest.
     pub async fn run(&self) -> Result<()> {
         self.check_consent()?;
         if self.request.only_lost {
             return self.repair_all().await;
         }
-        let (target, id) = (&self.target, self.record.id);
+        let target = &self.target;
+        self.check_still_open().await?;
         if let Some(other) = self.superseded {
             accepted(commit(target, GROUP_SYSTEM, ImportCommand::EndRestore(other)).await?)?;
         }
@@ -76,29 +83,68 @@ impl Restore {
             self.repository.record_successor(map.cluster, &map.name, self.backup.id).await?;
         }
         // What clients have written since the first try stays.
-        let began = if self.forecast.resumes { record.began } else { now };
-        for account in &self.accounts {
-            self.open_account(account).await?;
+        let over = if self.forecast.resumes { record.began } else { now };
+        if record.joint.is_some() {
+            // Another agent may have begun while this one checked its backup.
+            return self.run_jointly(&record, over.min(record.began.after(1))).await;
+        }
+        let opened = self.open(&record, false).await?;
+        self.copy_all(&opened, record.began, over).await?;
+        self.finish(&opened).await
+    }
+
+    /// Writes the accounts and opens the buckets. Returns each bucket's row in the target. With `is_opened`, another
+    /// agent has done that, and what exists is left as it is: clients may have changed it since.
+    pub(super) async fn open(&self, record: &RestoreRow, is_opened: bool) -> Result<Vec<(&BucketPlan, BucketRow)>> {
+        for account in self.accounts.iter().filter(|_| !is_opened) {
+            with_tries(&self.target, |_| self.open_account(account)).await?;
         }
         let mut opened = Vec::new();
         for plan in &self.buckets {
-            let bucket = self.open_bucket(plan, &record).await?;
+            if let Some(living) = plan.living.clone().filter(|_| is_opened) {
+                opened.push((plan, living));
+                continue;
+            }
+            let bucket = self.open_bucket(plan, record).await?;
             self.restore_sharing(plan, bucket.bucket).await?;
-            opened.push((plan, bucket.bucket));
+            opened.push((plan, bucket));
+        }
+        Ok(opened)
+    }
+
+    /// Writes the objects and the tombstones. What was written before `over` gives way to the backup.
+    pub(super) async fn copy_all(
+        &self,
+        opened: &[(&BucketPlan, BucketRow)],
+        began: HybridTime,
+        over: HybridTime,
+    ) -> Result<()> {
+        for (plan, bucket) in opened.iter().filter(|(plan, _)| !plan.is_incomplete) {
             if plan.is_over {
                 self.repair_objects(plan).await?;
             }
-            self.copy_objects(plan, bucket, record.began, plan.is_over.then_some(began)).await?;
+            self.copy_objects(plan, bucket.clone(), began, plan.is_over.then_some(over)).await?;
         }
-        self.restore_controls(&opened.iter().map(|(plan, id)| (plan.source.bucket, *id)).collect()).await?;
-        self.copy_tombstones(opened).await?;
+        self.copy_tombstones(opened.iter().map(|(plan, bucket)| (*plan, bucket.bucket)).collect()).await
+    }
+
+    /// Restores the controls and the rules, and ends the restore.
+    pub(super) async fn finish(&self, opened: &[(&BucketPlan, BucketRow)]) -> Result<()> {
+        let new_ids = BTreeMap::from_iter(opened.iter().map(|(plan, bucket)| (plan.source.bucket, bucket.bucket)));
+        self.restore_controls(&new_ids).await?;
+        self.finish_rules().await?;
+        accepted(commit(&self.target, GROUP_SYSTEM, ImportCommand::EndRestore(self.record.id)).await?).map(drop)
+    }
+
+    /// Gives the buckets the rules that act on objects, and the accounts their limits.
+    pub(super) async fn finish_rules(&self) -> Result<()> {
         for plan in &self.buckets {
             self.finish_bucket(plan).await?;
         }
         for account in &self.accounts {
             self.finish_account(account).await?;
         }
-        accepted(commit(target, GROUP_SYSTEM, ImportCommand::EndRestore(id)).await?).map(drop)
+        Ok(())
     }
 
     /// Returns a time after that of every write which the target has acknowledged.

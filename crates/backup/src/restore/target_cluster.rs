@@ -3,8 +3,8 @@
 use crate::restore_error::{RestoreError, Result, failed};
 use plinth_client::Client;
 use plinth_env::Backoff;
-use plinth_protocol::meta::{Command, Outcome, Query, RefusalKind, Reply};
-use plinth_protocol::{FailureKind, GroupId};
+use plinth_protocol::meta::{Command, Outcome, Query, RefusalKind, Reply, RestoreRow};
+use plinth_protocol::{FailureKind, GROUP_SYSTEM, GroupId};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -20,6 +20,14 @@ pub(super) fn unexpected() -> RestoreError {
 
 pub(crate) async fn ask(target: &Client, group: GroupId, query: Query) -> Result<Reply> {
     Ok(target.query(group, query, Instant::now() + REQUEST_TIME_MAX).await?)
+}
+
+/// Returns the restores that the target remembers.
+pub(super) async fn restores(target: &Client) -> Result<Vec<RestoreRow>> {
+    match ask(target, GROUP_SYSTEM, Query::Restores).await? {
+        Reply::Restores(rows) => Ok(rows),
+        _ => Err(unexpected()),
+    }
 }
 
 pub(super) async fn commit(target: &Client, group: GroupId, command: impl Into<Command>) -> Result<Outcome> {

@@ -3,7 +3,7 @@
 
 use super::agent::Agent;
 use super::answers;
-use super::restore::{exact_text, watched};
+use super::restore::watched;
 use super::settings::invalid;
 use super::work::WorkFolder;
 use crate::demo::nodes::{self, Demo};
@@ -14,6 +14,7 @@ use plinth_backup::drill::{Drilled, drill};
 use plinth_backup::repository::BackupId;
 use plinth_backup::restore::Progress;
 use plinth_client::Client;
+use plinth_diagnostics::backup::restores::exact_text;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use plinth_diagnostics::wording::bytes_text;
 use plinth_keys::kms::settings::KmsSection;
@@ -82,6 +83,8 @@ async fn connect(cluster: &Demo) -> Result<Client, Error> {
             role,
             limits: Default::default(),
             recipient: None,
+            shards: None,
+            skips_handover: false,
         }))
         .await?;
     cluster.client(domain, role).await
@@ -163,7 +166,7 @@ fn passed(drilled: &Drilled, began_ms: u64) -> Report<answers::DrillOutcome> {
     let (at, rpo_s) = (exact_text(drilled.at), began_ms.saturating_sub(drilled.at.millis()) as f64 / 1000.0);
     let (rto_s, all_s) =
         ((drilled.metadata_time + drilled.sample_time).as_secs_f64(), drilled.estimated_time().as_secs_f64());
-    let text = format!(
+    let mut text = format!(
         "Drill passed: backup {backup} at {at}.\n\
          Checked: {} accounts, {} buckets, {} versions ({}).\n\
          Restored and compared: {objects} objects ({}); {unopened} of SSE-C without opening them.\n\
@@ -174,6 +177,11 @@ fn passed(drilled: &Drilled, began_ms: u64) -> Report<answers::DrillOutcome> {
         bytes_text(whole.bytes),
         bytes_text(*bytes)
     );
+    let shards = whole.shards.as_ref().map(ToString::to_string);
+    if let Some(shards) = &shards {
+        text +=
+            &format!("This drill covers only the shards {shards}. Each of the other agents drills its own range.\n");
+    }
     let outcome = answers::DrillOutcome::Passed {
         passed: true,
         backup: backup.to_string(),
@@ -188,6 +196,7 @@ fn passed(drilled: &Drilled, began_ms: u64) -> Report<answers::DrillOutcome> {
         rpo_seconds: rpo_s,
         rto_seconds: rto_s,
         estimated_rto_seconds: all_s,
+        shards,
     };
     Report::done(outcome, text)
 }

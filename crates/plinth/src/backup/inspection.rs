@@ -43,15 +43,20 @@ pub(super) fn chosen(state: &State, id: Option<BackupId>) -> Result<&Summary, Er
 pub(super) async fn list(agent: &Agent) -> Result<Report, Error> {
     let repository = agent.repository().await?;
     let state = repository.state().await.map_err(repository_error)?;
+    let has_ranges = state.backups.iter().any(|backup| backup.shards.is_some());
     let row = |backup: &Summary| {
         // Both as `--at` takes them, unless the backup covers no whole millisecond.
         let (earliest, latest) = (backup.earliest.millis(), backup.latest.millis().saturating_sub(1));
         let window = [earliest, latest.max(earliest)].map(plinth_remote::date_text);
         let (size, lock) = (bytes_text(backup.bytes), backup.lock_ms.map_or("-".into(), time_text));
-        [[backup.id.to_string(), time_text(backup.created_ms)], window, [size, lock]].concat()
+        let mut row = [[backup.id.to_string(), time_text(backup.created_ms)], window, [size, lock]].concat();
+        row.extend(has_ranges.then(|| backup.shards.unwrap_or_default().to_string()));
+        row
     };
     let rows: Vec<Vec<String>> = state.backups.iter().map(row).collect();
-    let mut text = table(&["BACKUP", "CREATED", "RESTORES FROM", "TO", "SIZE", "LOCKED UNTIL"], &rows);
+    let mut headings = vec!["BACKUP", "CREATED", "RESTORES FROM", "TO", "SIZE", "LOCKED UNTIL"];
+    headings.extend(has_ranges.then_some("SHARDS"));
+    let mut text = table(&headings, &rows);
     if let Some(successor) = &state.successor {
         let (name, at) = (&successor.name, time_text(successor.time_ms));
         text.push_str(&format!("\nThe cluster was restored as {name} at {at}. It is no longer backed up.\n"));
@@ -93,6 +98,7 @@ pub(super) async fn show(agent: &Agent, id: Option<BackupId>) -> Result<Report, 
         ("created", time_text(summary.created_ms)),
         ("after", parent.clone().unwrap_or_else(|| "-".into())),
         ("restores", format!("{} to {}", time_text(summary.earliest.millis()), time_text(summary.latest.millis()))),
+        ("shards", contents.span().to_string()),
         ("size", format!("{} in {} blobs and {} packs", bytes_text(summary.bytes), summary.blobs, manifest.packs())),
         ("keys", format!("{} KEK versions, {forgotten} of them forgotten", contents.keks.len())),
         ("lacks", format!("{} stripes that the cluster could not read", contents.unreadable.len())),

@@ -9,13 +9,15 @@ use plinth_admin::health::requests::bytes_a_second;
 use plinth_admin::report::Report;
 use plinth_backup::replay::Keys;
 use plinth_backup::repository::BackupId;
-use plinth_backup::restore::{Forecast, Progress, Restore, RestoreError, RestoreRequest, Scope, When};
+use plinth_backup::restore::{Forecast, JointOutcome, Progress, Restore, RestoreError, RestoreRequest, Scope, When};
+use plinth_diagnostics::backup::restores::exact_text;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit};
-use plinth_diagnostics::wording::{bytes_text, count_text, time_text};
+use plinth_diagnostics::wording::{bytes_text, count_text};
 use plinth_local::quantities::moment;
 use plinth_node::clock::wall_clock_ms;
 use plinth_node::config::residency::LocationSection;
 use plinth_node::config::residency::check_egress;
+use plinth_protocol::backup::joint::JointRestore;
 use plinth_protocol::bucket::names::is_name_for_new_bucket;
 use plinth_protocol::{ClusterId, HybridTime, Role};
 use std::collections::BTreeSet;
@@ -63,6 +65,10 @@ pub struct RestoreArgs {
     /// Restores the rest, although this many versions and access keys can't be restored. Exit 9.
     #[arg(long, global = true, value_name = "COUNT", default_value_t = 0)]
     accept_data_loss: u64,
+    /// Ends a restore by several agents without the ranges that are missing, because their repositories are lost. Use it
+    /// on an agent that has restored its own range. Exit 9.
+    #[arg(long, global = true, conflicts_with = "only_lost")]
+    accept_missing: bool,
     /// Also brings back versions that were erased since, by mistake or by an intruder. Their erasures become incomplete.
     #[arg(long, global = true)]
     include_erased: bool,
@@ -146,11 +152,6 @@ fn when(text: &str) -> Result<When, String> {
     Ok(When::At(HybridTime(HybridTime::from_millis(milliseconds + 1).0 - 1)))
 }
 
-/// Returns a time as `--at` takes it.
-pub(super) fn exact_text(time: HybridTime) -> String {
-    time_text(time.millis()).replace('Z', &format!(".{:03}Z", time.millis() % 1000))
-}
-
 impl RestoreArgs {
     fn request(&self) -> RestoreRequest {
         let of_bucket = |name: &String, keys, naming: &Naming| Scope::Bucket {
@@ -176,6 +177,7 @@ impl RestoreArgs {
             includes_erased: self.include_erased,
             reads_first: !self.no_read_first,
             accepted_loss: self.accept_data_loss,
+            accepts_missing: self.accept_missing,
             bytes_per_s: self.rate,
             ..RestoreRequest::new(scope)
         }
@@ -246,7 +248,82 @@ pub async fn run(agent: &Agent, args: &RestoreArgs) -> Result<Report, Error> {
     if !args.dry_run {
         report.text += &format!("RPO {rpo_s:.1} s (from that time to the start of this command)   RTO {rto_s:.1} s\n");
     }
+    match (progress.joint.get(), &restore.forecast.joint) {
+        (Some(outcome), _) => report_joint(outcome, &mut report),
+        (None, Some(record)) => forecast_joint(record, &mut report),
+        (None, None) => {}
+    }
     Ok(report.untyped())
+}
+
+fn joint_answer(record: &JointRestore) -> answers::JointRestore {
+    answers::JointRestore {
+        complete: false,
+        ended: false,
+        missing: record.missing().iter().map(ToString::to_string).collect(),
+        awaited: record.awaited().iter().map(|agent| agent.name.clone()).collect(),
+        incomplete_clones: record.incomplete_clones.clone(),
+        has_losses: record.has_losses,
+        may_have_erased: false,
+    }
+}
+
+/// Adds to a dry run which agents the joint restore still needs.
+fn forecast_joint(record: &JointRestore, report: &mut Report<answers::Restore>) {
+    report.text += &match record.missing_text() {
+        Some(missing) => format!("This is one part of a joint restore, which needs {missing}.\n"),
+        None => "All ranges of the joint restore are restored. This command would finish it.\n".into(),
+    };
+    report.answer.joint = Some(joint_answer(record));
+}
+
+/// Adds the state of the whole joint restore. The exit code is 0 only if that is complete, and has left nothing out.
+fn report_joint(outcome: &JointOutcome, report: &mut Report<answers::Restore>) {
+    let record = &outcome.record;
+    let mut warnings = Vec::new();
+    for name in record.incomplete_clones.iter().map(|name| name.escape_debug()) {
+        warnings.push(format!("the clone {name} was still being filled at that time, and lacks objects"));
+    }
+    if record.has_losses {
+        warnings.push("an agent has left out versions that its backup has lost, and has named them".into());
+    }
+    if outcome.may_have_erased {
+        let text = "some agents did not know the latest erasures, and may have restored erased versions. After the \
+                    restore, erase those keys again (see plinth erasure list)";
+        warnings.push(text.into());
+    }
+    let informed = record.last_erasure.map(|last| last.known_by).unwrap_or_default();
+    if outcome.lacks_erasures && outcome.has_ended {
+        warnings.push(format!("the erasures that only the agent with the shards {informed} knew are not recorded"));
+    }
+    report.text.extend(warnings.iter().map(|warning| format!("WARNING: {warning}.\n")));
+    let giving_up = match outcome.lacks_erasures {
+        true => format!("the agent with the shards {informed}, which knows the latest erasures, or else on this one"),
+        false => "this agent".into(),
+    };
+    report.text += &match (record.missing_text(), outcome.has_ended) {
+        (None, true) => "The joint restore is complete: all ranges are restored.\n".into(),
+        (Some(missing), true) => format!("The joint restore has ended INCOMPLETE, without {missing}.\n"),
+        (Some(missing), false) => format!(
+            "The joint restore is NOT COMPLETE yet: it lacks {missing}.\n\
+             Run the same command there, unless it is running. The last agent to finish completes the restore.\n\
+             If a repository is lost, wait for the other agents, and then add --accept-missing on {giving_up}.\n"
+        ),
+        (None, false) => format!(
+            "The joint restore is NOT COMPLETE yet. All ranges are restored, but only the agent with the shards \
+             {informed} knows the latest erasures.\n\
+             Run the same command there again, to finish. If that repository is lost, add --accept-missing here.\n"
+        ),
+    };
+    if !outcome.is_complete() || !warnings.is_empty() {
+        report.exit = Exit::Partial;
+    }
+    report.answer.joint = Some(answers::JointRestore {
+        complete: outcome.is_complete(),
+        ended: outcome.has_ended,
+        may_have_erased: outcome.may_have_erased,
+        ..joint_answer(record)
+    });
 }
 
 /// Refuses to write the end of the newest backup over a bucket of its own cluster unless `--at` says so: the backup may well
@@ -264,13 +341,17 @@ fn check_time_is_meant(args: &RestoreArgs, restore: &Restore, target: ClusterId)
     Err(Error::new(ErrorCode::Conflict, text))
 }
 
-fn verb(only_lost: bool, progress: Option<&Progress>, resumes: bool) -> &'static str {
-    match (progress, resumes) {
+fn verb(only_lost: bool, progress: Option<&Progress>, forecast: &Forecast) -> String {
+    let verb = match (progress, forecast.resumes && forecast.joint.is_none()) {
         (None, _) if only_lost => "Would look for lost data of",
         (Some(_), _) if only_lost => "Looked for lost data of",
         (None, _) => "Would restore",
         (Some(_), true) => "Resumed and restored",
         (Some(_), false) => "Restored",
+    };
+    match forecast.shards.as_ref().filter(|_| forecast.joint.is_some()) {
+        Some(shards) => format!("{verb} the shards {shards} of"),
+        None => verb.into(),
     }
 }
 
@@ -280,7 +361,7 @@ fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Pr
         &restore.forecast;
     let Forecast { erased, not_restored, .. } = &restore.forecast;
     let (at, backup, source) = (exact_text(restore.at), restore.backup.id, &restore.backup.contents.cluster_name);
-    let verb = verb(only_lost, progress, *resumes);
+    let verb = verb(only_lost, progress, &restore.forecast);
     let mut text = format!(
         "{verb} {}, {}, {} ({}) {} {target}\n\
          as {source} had them at {at} (backup {backup}).\n",
@@ -310,6 +391,7 @@ fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Pr
         dry_run: progress.is_none(),
         left_out,
         left_out_at: earlier.clone(),
+        shards: restore.forecast.shards.as_ref().map(ToString::to_string),
         ..Default::default()
     };
     match (progress, over) {

@@ -1,0 +1,240 @@
+//! A joint restore: several agents restore to the same time, each from a repository that has one range of shards.
+//!
+//! Every repository has the system group, so every agent can create the accounts and buckets, and every agent can finish.
+//! All agents run the same steps, in any order, and meet only in the target's record of the restore:
+//!
+//! 1. Begin the restore, or join it.
+//! 2. Create the accounts and buckets, unless the record says that another agent has. Report that.
+//! 3. Restore the objects of the own range. Report the range.
+//! 4. If no range is missing now, restore the controls and the rules, and end the restore.
+//!
+//! No agent waits for another one, and each step may be repeated. So an agent that is killed blocks nobody, and the
+//! restore stays unfinished until its command is run again.
+
+use super::prepared::{BucketPlan, Restore};
+use super::request::{JointOutcome, RestoreRequest, Scope, When};
+use super::target_cluster::{accepted, commit, restores, unexpected};
+use crate::contents::Contents;
+use crate::coverage::last_whole_ms;
+use crate::replay::Replayed;
+use crate::restore_error::{RestoreError, Result, failed};
+use plinth_protocol::backup::joint::{
+    AgentRange, CLONES_MAX, HOMES_MAX, JointRestore, LastErasure, Places, RangeReport, agents_text,
+};
+use plinth_protocol::backup::restored_ids::derived_id;
+use plinth_protocol::backup::span::ShardSpan;
+use plinth_protocol::meta::{ImportCommand, Outcome, RestoreRow};
+use plinth_protocol::object::BucketRow;
+use plinth_protocol::{BucketId, FailureKind, GROUP_SYSTEM, HybridTime};
+use plinth_remote::date_text;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Returns the home of each bucket. The home and a key decide the shard. A snapshot or clone has the home of its parent.
+pub(super) fn homes(buckets: &[BucketRow]) -> BTreeMap<BucketId, BucketId> {
+    let parents = BTreeMap::from_iter(buckets.iter().filter_map(|row| Some((row.bucket, row.rules().origin?.parent))));
+    let home = |bucket: BucketId| {
+        let line = std::iter::successors(Some(bucket), |child| parents.get(child).copied());
+        line.take(parents.len() + 1).last().unwrap_or(bucket)
+    };
+    buckets.iter().map(|row| (row.bucket, home(row.bucket))).collect()
+}
+
+/// Returns the places that a scope needs, if some of them are outside the backup's range. Fails if all of them are.
+pub(super) fn shared_places(contents: &Contents, system: &Replayed, scope: &Scope) -> Result<Option<Places>> {
+    let Some(own) = &contents.shards else { return Ok(None) };
+    let buckets = system.buckets()?;
+    let homes = homes(&buckets);
+    let (selected, keys): (Vec<_>, _) = match scope {
+        Scope::Cluster { .. } => return Ok(Some(Places::default())),
+        Scope::Account(name) => (buckets.iter().filter(|row| row.owner == *name).collect(), None),
+        Scope::Bucket { name, keys, .. } => (buckets.iter().filter(|row| row.name == *name).collect(), keys.clone()),
+    };
+    let keys = keys.unwrap_or_default();
+    let homes = Vec::from_iter(BTreeSet::from_iter(selected.iter().map(|row| homes[&row.bucket])));
+    let Some(&first_home) = homes.first() else { return Ok(None) };
+    let places = Places { homes: if homes.len() > HOMES_MAX { Vec::new() } else { homes }, prefix: keys.prefix };
+    let has_some = |span: &ShardSpan| match keys.is_exact {
+        true => span.contains((first_home, &places.prefix)),
+        false => places.meet(span),
+    };
+    if !has_some(own) {
+        let holders = Vec::from_iter(contents.agents.iter().filter(|agent| has_some(&agent.shards)));
+        return Err(held_elsewhere(own, &holders));
+    }
+    let is_shared = !keys.is_exact && !places.outside([own]).is_empty();
+    Ok(is_shared.then_some(places))
+}
+
+fn held_elsewhere(own: &ShardSpan, holders: &[&AgentRange]) -> RestoreError {
+    let advice = match holders {
+        [] => "No agent had its shards when this backup was made".into(),
+        _ => format!("Run the command where its shards are backed up{}", agents_text(holders.iter().copied())),
+    };
+    let text = format!("this repository has the shards {own}, and nothing of what you have named is in them. {advice}");
+    failed(FailureKind::NotFound, text)
+}
+
+/// Fails unless the request has a time that all agents understand alike. `at` is its meaning in this repository.
+pub(super) fn check_time_is_named(
+    request: &RestoreRequest,
+    contents: &Contents,
+    places: &Places,
+    at: HybridTime,
+) -> Result<()> {
+    if matches!(request.when, When::At(_)) || !request.is_joint_if_shared() {
+        return Ok(());
+    }
+    let holders = agents_text(contents.agents.iter().filter(|agent| places.meet(&agent.shards)));
+    let text = format!(
+        "this repository has only the shards {}, so several agents must restore together{holders}. Run the command on \
+         each of them, with the same --at TIME. In this repository, the time that you have asked for is {}: use the \
+         earliest time that the agents name, or see plinth backup coverage",
+        contents.span(),
+        date_text(last_whole_ms(at))
+    );
+    Err(failed(FailureKind::Invalid, text))
+}
+
+/// Returns whether an agent that joins this restore has no objects to write, and can only finish it.
+pub(super) fn only_finishes(unfinished: Option<&RestoreRow>, request: &RestoreRequest) -> bool {
+    let joint = unfinished.and_then(|row| row.joint.as_ref());
+    joint.is_some_and(|joint| request.accepts_missing || joint.missing().is_empty())
+}
+
+fn has_restored(joint: &JointRestore, span: &ShardSpan) -> bool {
+    joint.restored.iter().any(|restored| restored.includes(span))
+}
+
+impl Restore {
+    /// Refuses a request that does not fit the restores which the target has recorded.
+    pub(super) fn check_joint(&self, known: &[RestoreRow]) -> Result<()> {
+        if let Some(other) = known.iter().find(|row| row.excludes(&self.record) && !self.request.only_lost) {
+            let text = format!(
+                "the joint restore of {}, from the cluster {} ({}), is unfinished. This command would restore {}, from \
+                 the cluster {} ({}): check the repository and the options",
+                other.subject.escape_debug(),
+                other.source_name.escape_debug(),
+                other.source,
+                self.record.subject,
+                self.record.source_name.escape_debug(),
+                self.record.source
+            );
+            return Err(failed(FailureKind::Conflict, text));
+        }
+        let superseded = known.iter().find(|row| Some(row.id) == self.superseded && row.joint.is_some());
+        if let Some(other) = superseded {
+            let text = format!(
+                "the agents are restoring this to another time. Join them with --at {}, or have the target's operator \
+                 abandon that restore (see plinth status)",
+                date_text(other.at.millis())
+            );
+            return Err(failed(FailureKind::Conflict, text));
+        }
+        let has_finished = self.record.joint.as_ref().is_some_and(|it| has_restored(it, self.backup.contents.span()));
+        if self.request.accepts_missing && !has_finished {
+            let text = "--accept-missing ends an unfinished joint restore, on an agent that has restored its own range. \
+                        Run the command without it first";
+            return Err(failed(FailureKind::Invalid, text));
+        }
+        Ok(())
+    }
+
+    /// Enters this repository's last erasure into the record with which the agent joins.
+    pub(super) fn offer_last_erasure(&mut self) {
+        let known_by = self.backup.contents.span().name();
+        let last = self.erasures.last().map(|known| LastErasure { ordered: known.row.ordered.at, known_by });
+        if let Some(joint) = &mut self.record.joint {
+            joint.last_erasure = last;
+        }
+    }
+
+    /// Fails if the restore has ended while this agent checked its backup. To join now would begin another restore.
+    pub(super) async fn check_still_open(&self) -> Result<()> {
+        if self.record.joint.is_some() && self.ended_at().await? > self.last_ended {
+            let text =
+                "the joint restore has ended while this agent checked its backup. This agent has written nothing";
+            return Err(failed(FailureKind::Conflict, text));
+        }
+        Ok(())
+    }
+
+    async fn ended_at(&self) -> Result<Option<HybridTime>> {
+        Ok(restores(&self.target).await?.iter().find(|row| row.id == self.record.id).and_then(|row| row.ended))
+    }
+
+    /// Runs the steps after the first one. What was written before `over` gives way to the backup.
+    pub(super) async fn run_jointly(&self, record: &RestoreRow, over: HybridTime) -> Result<()> {
+        let is_opened = record.joint.as_ref().is_some_and(|joint| joint.buckets.is_some());
+        let opened = self.open(record, is_opened).await?;
+        // If this agent was so slow that the others have finished, it has just undone their limits and lifecycle rules.
+        let (mut row, mut joint) = self.report(record, &opened, None).await?;
+        let is_covered_by_others = joint.missing().is_empty();
+        if row.ended.is_some() && is_covered_by_others && !is_opened {
+            self.finish_rules().await?;
+        }
+        if row.ended.is_none() && !is_covered_by_others && !self.only_finishes {
+            self.copy_all(&opened, record.began, over).await?;
+            (row, joint) = self.report(record, &opened, Some(self.backup.contents.span())).await?;
+        }
+        if row.ended.is_some() && !joint.missing().is_empty() {
+            let text = "the joint restore was abandoned, or ended without some ranges, before this agent had finished";
+            return Err(failed(FailureKind::Conflict, text));
+        }
+
+        // Only an agent that knows all erasures may bring them back, unless the operator has given up on the others.
+        let last_erasure = joint.last_erasure.map(|last| last.ordered);
+        let lacks_erasures =
+            self.takes_controls() && last_erasure > self.erasures.last().map(|known| known.row.ordered.at);
+        let may_end = match self.request.accepts_missing {
+            true => has_restored(&joint, self.backup.contents.span()),
+            false => joint.missing().is_empty() && !lacks_erasures,
+        };
+        if may_end && row.ended.is_none() {
+            self.finish_jointly(&opened).await?;
+        }
+        self.progress.joint.get_or_init(|| JointOutcome {
+            has_ended: may_end || row.ended.is_some(),
+            lacks_erasures: lacks_erasures && row.ended.is_none(),
+            may_have_erased: row.erased_until < last_erasure && !self.request.includes_erased,
+            record: joint,
+        });
+        Ok(())
+    }
+
+    async fn finish_jointly(&self, opened: &[(&BucketPlan, BucketRow)]) -> Result<()> {
+        match self.finish(opened).await {
+            // Two agents with overlapping ranges can both finish. The cluster refuses controls after the first has ended.
+            Err(RestoreError::Failed(failure))
+                if failure.kind == FailureKind::Conflict && self.ended_at().await? > self.last_ended =>
+            {
+                self.finish_rules().await
+            }
+            finished => finished,
+        }
+    }
+
+    /// Reports that the buckets exist, and perhaps that a range is restored. Returns the record after the report.
+    async fn report(
+        &self,
+        record: &RestoreRow,
+        opened: &[(&BucketPlan, BucketRow)],
+        restored: Option<&ShardSpan>,
+    ) -> Result<(RestoreRow, JointRestore)> {
+        let ids = Vec::from_iter(opened.iter().flat_map(|(_, bucket)| bucket.bucket.0.to_le_bytes()));
+        let incomplete = self.buckets.iter().filter(|plan| plan.is_incomplete).map(|plan| plan.name.clone());
+        let report = RangeReport {
+            restore: record.id,
+            began: record.began,
+            buckets: derived_id(&[&ids]),
+            restored: restored.cloned(),
+            incomplete_clones: incomplete.take(CLONES_MAX).collect(),
+            has_losses: restored.is_some() && self.forecast.lost > 0,
+        };
+        let command = ImportCommand::ReportRange(Box::new(report));
+        let Outcome::Restore(mut row) = accepted(commit(&self.target, GROUP_SYSTEM, command).await?)? else {
+            return Err(unexpected());
+        };
+        let joint = row.joint.take().ok_or_else(unexpected)?;
+        Ok((*row, *joint))
+    }
+}
