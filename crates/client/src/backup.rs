@@ -12,6 +12,7 @@ use crate::read::opening::blocks;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
 use plinth_protocol::backup::archive::{ArchiveCommand, BackupReport, Grants, Location, SealedKek};
+use plinth_protocol::backup::span::ShardSpan;
 use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES, SEAL_BYTES};
 use plinth_protocol::keys::encryption::{KekQuery, KekScope};
 use plinth_protocol::meta::{Outcome, Query, REASON_BYTES_MAX, RefusalKind, Reply};
@@ -83,10 +84,18 @@ impl Client {
 
     /// Commits a grant or its revocation in every group. After a failure it is to be repeated.
     pub async fn tell_all_groups(&self, command: ArchiveCommand) -> Result<(), Failure> {
-        let mut next = Some(GROUP_SYSTEM);
-        while let Some(group) = next {
-            self.change_archive(group, command.clone()).await?;
-            next = self.next_shard(next);
+        self.tell_groups_in(&ShardSpan::WHOLE, command).await
+    }
+
+    /// Commits a grant or its revocation in the system group, and then in the shards of a range. After a failure it is
+    /// to be repeated.
+    pub async fn tell_groups_in(&self, span: &ShardSpan, command: ArchiveCommand) -> Result<(), Failure> {
+        self.change_archive(GROUP_SYSTEM, command.clone()).await?;
+        // This order includes the shards that are split off meanwhile.
+        for group in self.each_shard() {
+            if self.map().shards.iter().any(|shard| shard.group == group && span.has_shard(shard)) {
+                self.change_archive(group, command.clone()).await?;
+            }
         }
         Ok(())
     }

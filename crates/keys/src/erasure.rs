@@ -115,7 +115,7 @@ async fn waiting_keks(client: &Client, row: &ErasureRow) -> Result<Vec<Remaining
             (None, _) => "are destroyed, but gateways may keep them for an hour".into(),
             (_, Some(obstacle)) => format!("are held by {obstacle}"),
             (Some(Some(_)), None) if awaits_backup => {
-                "wait for a backup, which needs them for other objects: plinth backup create".into()
+                "wait for a backup, which needs them for other objects: plinth backup create, on each agent".into()
             }
             (Some(Some(retired)), None) => format!("are destroyed after {}", date(retired.due_ms)),
             (Some(None), None) => "wait for a rotation: plinth job list".into(),

@@ -248,6 +248,8 @@ impl Cluster {
             role,
             limits,
             recipient: None,
+            shards: None,
+            skips_handover: false,
         });
         self.operator_over(|link| link).await.tell_all_groups(grant).await.expect("the cluster takes the grant");
         let identity = Identity { cluster: self.map.cluster, node, roles: vec![role], incarnation: Incarnation(1) };

@@ -3,6 +3,7 @@
 //!
 //! The archive holds row changes, not commands, so that every later version replays it with the same result.
 
+use super::span::SpanName;
 use crate::cluster::map::{ClusterMap, Feature};
 use crate::cluster::membership::OPERATOR_NODE_MIN;
 use crate::ids::{HybridTime, NodeId};
@@ -15,8 +16,14 @@ use crate::{choice, record};
 use bytes::Bytes;
 
 /// Most grants of a cluster.
-pub const GRANTS_MAX: usize = 16;
-/// By default, an agent may keep deleted data in one part in so many of the disks.
+pub const GRANTS_MAX: usize = 256;
+/// Most grants of a cluster that lacks [`Feature::BackupRanges`].
+pub const EARLY_GRANTS_MAX: usize = 16;
+/// Most periods in a [`RepositoryReport`].
+pub const PERIODS_MAX: usize = 8;
+/// How full a repository is when the cluster and the agent begin to warn.
+pub const REPOSITORY_WARNING_PERCENT: u8 = 75;
+/// By default, all agents together may keep deleted data in one part in so many of the disks.
 const HELD_PARTS: u64 = 10;
 /// Mean bytes of a run of rows.
 const RUN_BYTES_MEAN: u64 = 128 << 10;
@@ -127,7 +134,7 @@ impl GrantLimits {
         is_hold_chosen: false,
     };
 
-    /// Returns the bytes of deleted objects that an agent may hold over all shards by default.
+    /// Returns the bytes of deleted objects that all agents together may hold over all shards by default.
     pub fn default_hold_bytes(map: &ClusterMap) -> u64 {
         let disks = map.disks.iter().map(|disk| disk.size_bytes).fold(0, u64::saturating_add);
         disks / map.code.width() as u64 * u64::from(map.code.k) / HELD_PARTS
@@ -141,7 +148,8 @@ impl Default for GrantLimits {
 }
 
 record! {
-    /// An operator's permission to back the cluster up, or to restore into it. Every group has a copy.
+    /// An operator's permission to back the cluster up, or to restore into it. The system group has a copy,
+    /// and so has every shard of its range.
     pub struct Grant {
         /// The node id in the agent's certificates.
         1 => domain: NodeId,
@@ -151,6 +159,11 @@ record! {
         4 => limits: GrantLimits,
         /// The X25519 public key that KEKs are sealed to for this agent. A command without one keeps the current key.
         5 => recipient: Option<[u8; 32]>,
+        /// The shards that the agent backs up; absent for all of them. An older agent ignores the field. It asks every
+        /// shard for its grant, so it makes either a backup of the whole cluster or none.
+        6 -> shards: Option<SpanName>,
+        /// The agent gives up the shards outside its range at once, and does not wait for another agent to have them.
+        7 -> skips_handover: bool,
     }
 }
 
@@ -234,6 +247,27 @@ record! {
 }
 
 record! {
+    /// A range of shards, and the times to which a repository can restore it.
+    #[derive(Copy)]
+    pub struct SavedPeriod {
+        1 => shards: SpanName,
+        2 => earliest: HybridTime,
+        3 => latest: HybridTime,
+    }
+}
+
+record! {
+    /// What a backup agent says about its repository. The cluster can't verify it.
+    #[derive(Default)]
+    pub struct RepositoryReport {
+        /// The newest periods, at most [`PERIODS_MAX`]. The last one has the newest backup.
+        1 => periods: Vec<SavedPeriod>,
+        /// How near the repository is to a limit. It is 100 if the repository has refused a backup as too large.
+        2 => used_percent: Option<u8>,
+    }
+}
+
+record! {
     /// A grant as one group knows it.
     pub struct GrantRow {
         1 => grant: Grant,
@@ -249,6 +283,8 @@ record! {
         7 => drills: Attempts,
         /// The highest feature level that the agent's program supports. Agents report it to the system group from level 20 on.
         8 -> level: Option<u32>,
+        /// The agent's last report about its repository. Only the system group stores it, from level 20 on.
+        9 -> repository: Option<RepositoryReport>,
     }
 }
 
@@ -317,6 +353,8 @@ choice! {
         823 => DropAgent((NodeId, u64)),
         /// Records the highest feature level that an agent's program supports.
         881 => ReportLevel((NodeId, u32)),
+        /// Records what an agent's repository can restore, and how full it is.
+        895 => ReportRepository((NodeId, RepositoryReport)),
     }
 }
 
@@ -325,7 +363,7 @@ impl ArchiveCommand {
     pub const fn sender(&self) -> Option<NodeId> {
         match self {
             ArchiveCommand::FollowArchive(domain) | ArchiveCommand::MarkArchive(domain) => Some(*domain),
-            ArchiveCommand::ReportLevel((domain, _)) => Some(*domain),
+            ArchiveCommand::ReportLevel((domain, _)) | ArchiveCommand::ReportRepository((domain, _)) => Some(*domain),
             ArchiveCommand::ConfirmCopy(confirm) => Some(confirm.domain),
             ArchiveCommand::ReportBackup(report) => Some(report.domain),
             ArchiveCommand::BindGrant(bind) => Some(bind.domain),
@@ -339,13 +377,17 @@ impl ArchiveCommand {
     /// Validates the fields that need no state.
     pub fn check(&self) -> Result<(), WireError> {
         let (is_sound, field) = match self {
-            ArchiveCommand::Grant(Grant { domain, name, role, .. }) => {
+            ArchiveCommand::Grant(Grant { domain, name, role, shards, skips_handover, .. }) => {
                 let is_named = (1..=OPERATOR_NAME_BYTES_MAX).contains(&name.len())
                     && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_@".contains(&byte));
-                (is_named && role.is_granted() && domain.0 >= OPERATOR_NODE_MIN, "grant")
+                let has_sound_range = if shards.is_some() { *role == Role::Backup } else { !skips_handover };
+                (is_named && has_sound_range && role.is_granted() && domain.0 >= OPERATOR_NODE_MIN, "grant")
             }
             ArchiveCommand::ReportBackup(report) => {
                 (report.failure.as_ref().is_none_or(|text| text.len() <= REASON_BYTES_MAX), "failure")
+            }
+            ArchiveCommand::ReportRepository((_, report)) => {
+                (report.periods.len() <= PERIODS_MAX && report.used_percent <= Some(100), "repository")
             }
             _ => return Ok(()),
         };

@@ -1,4 +1,7 @@
 //! The records that a cluster and its backup agents exchange.
 
 pub mod archive;
+mod handover;
+pub mod joint;
 pub mod restored_ids;
+pub mod span;

@@ -16,6 +16,8 @@ pub const ERASURE_BUCKETS_MAX: usize = 100;
 pub const ERASURES_OPEN_MAX: usize = 1000;
 /// Most remnants of one kind that a row names. The others are counted.
 pub const REMNANTS_MAX: usize = 50;
+/// Most backup agents that a row names from feature level 20 on: all that can exist, and as many that were revoked.
+pub const BACKUP_REMNANTS_MAX: usize = 2 * crate::backup::archive::GRANTS_MAX;
 /// Most tables that one erasure touches. Each must be named, so that a person can confirm it.
 pub const ERASURE_TABLES_MAX: usize = REMNANTS_MAX;
 /// Longest name of a remnant, in bytes: a bucket, a key and a version.
@@ -148,7 +150,7 @@ record! {
         2 => bytes: u64,
         3 => uploads: u64,
         4 => remnants: Vec<Remnant>,
-        /// Remnants beyond [`REMNANTS_MAX`].
+        /// Remnants beyond [`REMNANTS_MAX`] or [`BACKUP_REMNANTS_MAX`].
         5 => unnamed: u64,
     }
 }
@@ -156,10 +158,21 @@ record! {
 impl Findings {
     /// Adds a remnant, unless it is known.
     pub fn note(&mut self, new: Remnant) {
+        self.note_up_to(REMNANTS_MAX, new);
+    }
+
+    /// Adds the repositories of a backup agent or of an earlier cluster, unless they are known. `has_ranges` says
+    /// whether the cluster has [`BackupRanges`](crate::cluster::map::Feature::BackupRanges).
+    pub fn note_backup(&mut self, name: String, why: &str, has_ranges: bool) {
+        let named_max = if has_ranges { BACKUP_REMNANTS_MAX } else { REMNANTS_MAX };
+        self.note_up_to(named_max, Remnant::new(RemnantKind::Backup, name, why));
+    }
+
+    fn note_up_to(&mut self, named_max: usize, new: Remnant) {
         let alike = || self.remnants.iter().filter(|known| known.kind == new.kind);
         match alike().count() {
             _ if alike().any(|known| known.name == new.name) => {}
-            REMNANTS_MAX.. => self.unnamed = self.unnamed.saturating_add(1),
+            count if count >= named_max => self.unnamed = self.unnamed.saturating_add(1),
             _ => self.remnants.push(new),
         }
     }

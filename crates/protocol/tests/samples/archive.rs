@@ -29,7 +29,15 @@ fn digests_and_recipients(samples: &mut Samples) {
     samples.record([run]);
     samples.record([page.clone()]);
     let (limits, recipient) = (GrantLimits::default(), [2; 32]);
-    let grant = Grant { domain: DOMAIN, name: "vault".into(), role: Role::Backup, limits, recipient: Some(recipient) };
+    let grant = Grant {
+        domain: DOMAIN,
+        name: "vault".into(),
+        role: Role::Backup,
+        limits,
+        recipient: Some(recipient),
+        shards: None,
+        skips_handover: false,
+    };
     let (bind, sealed) = (BindGrant { domain: DOMAIN, recipient }, SealedKek { sender: [3; 32], wrapped: [4; 40] });
     samples.grown("bound", grant);
     samples.record([bind.clone()]);
@@ -59,7 +67,15 @@ fn pages(samples: &mut Samples) {
 fn grants(samples: &mut Samples) {
     let limits =
         GrantLimits { hold_ms: 1, hold_bytes: 2, archive_bytes: 3, lag_ms: 4, drill_ms: 5, is_hold_chosen: false };
-    let grant = Grant { domain: DOMAIN, name: "vault".into(), role: Role::Backup, limits, recipient: None };
+    let grant = Grant {
+        domain: DOMAIN,
+        name: "vault".into(),
+        role: Role::Backup,
+        limits,
+        recipient: None,
+        shards: None,
+        skips_handover: false,
+    };
     let totals = ArchiveTotals { archived_bytes: 300, deleted_bytes: 7 };
     let archive = ArchiveState { first_entry: 1, next_entry: 9, totals, needed: Some(2), copied: Some(TIME) };
     let following = Following { since: TIME, next_entry: 2, totals, copied: TIME };
@@ -74,8 +90,10 @@ fn grants(samples: &mut Samples) {
         backups: attempts.clone(),
         drills: Attempts::default(),
         level: None,
+        repository: None,
     };
     samples.grown("with the agent's level", GrantRow { level: Some(20), ..row.clone() });
+    ranges(samples, &row);
     let (grants, mark) = (Grants { rows: vec![row.clone()], archive }, ArchiveMark { next_entry: 9, time: TIME });
     let confirm = ConfirmCopy { domain: DOMAIN, mark };
     let report = BackupReport { domain: DOMAIN, is_drill: true, failure: Some("why".into()) };
@@ -107,4 +125,27 @@ fn grants(samples: &mut Samples) {
     samples.choice([Query::Grants]);
     samples.choice([Reply::Grants(grants)]);
     samples.choice([Outcome::Marked(mark)]);
+}
+
+/// Adds what feature level 20 has for agents with ranges of shards.
+fn ranges(samples: &mut Samples, row: &GrantRow) {
+    use plinth_protocol::backup::span::{ShardSpan, SpanBound, SpanName};
+    use plinth_protocol::cluster::map::ShardStart;
+    use plinth_protocol::{BucketId, GroupId};
+    let bound = |group, key: &str| SpanBound {
+        group: GroupId(group),
+        start: ShardStart { bucket: BucketId(5), key: key.into() },
+    };
+    let span = ShardSpan { from: Some(bound(3, "a")), to: Some(bound(7, "m")) };
+    let shards: SpanName = span.name();
+    let period = SavedPeriod { shards, earliest: TIME, latest: TIME };
+    let report = RepositoryReport { periods: vec![period], used_percent: Some(80) };
+    samples.record([bound(3, "a")]);
+    samples.record([span]);
+    samples.record([shards]);
+    samples.record([period]);
+    samples.record([report.clone()]);
+    samples.grown("with a range", Grant { shards: Some(shards), skips_handover: true, ..row.grant.clone() });
+    samples.grown("with a report about the repository", GrantRow { repository: Some(report.clone()), ..row.clone() });
+    samples.families([Command::Archive(ArchiveCommand::ReportRepository((DOMAIN, report)))]);
 }

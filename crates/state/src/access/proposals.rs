@@ -11,7 +11,7 @@ use crate::machine::apply::{Apply, Decided, refusal, refuse};
 use crate::store::row_keys;
 use crate::store::{Family, View};
 use plinth_protocol::access::*;
-use plinth_protocol::backup::archive::ArchiveCommand;
+use plinth_protocol::backup::archive::{ArchiveCommand, Grant};
 use plinth_protocol::cluster::pools::{PoolChange, PoolId, Pools};
 use plinth_protocol::iam::{DirectoryChange, Edit, Entity, KeyRow, Subject};
 use plinth_protocol::meta::{ClusterCommand, Command, ErasureCommand, IamCommand, KeyCommand, Outcome, RefusalKind};
@@ -105,7 +105,11 @@ impl<V: View> Apply<'_, V> {
             Command::Archive(ArchiveCommand::Grant(grant)) => {
                 let recipient =
                     grant.recipient.map(|key| format!(", for the recipient {}", hex(&key))).unwrap_or_default();
-                format!("grant {} the role {} over all data, with a certificate{recipient}", grant.name, grant.role)
+                let at_once = if grant.skips_handover { " and give up all others at once" } else { "" };
+                let shards =
+                    grant.shards.map(|it| format!(", to back up the shards {it}{at_once}")).unwrap_or_default();
+                let Grant { name, role, .. } = grant;
+                format!("grant {name} the role {role} over all data, with a certificate{recipient}{shards}")
             }
             Command::Iam(IamCommand::CreateAccessKey(key)) if self.account(&key.account)?.is_some() => {
                 format!("make a root key of the account {} that never ends", key.account)

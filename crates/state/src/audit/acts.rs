@@ -398,7 +398,10 @@ impl Words<'_> {
 fn archive_command(command: &ArchiveCommand) -> Option<Act> {
     use ArchiveCommand::*;
     Some(match command {
-        Grant(it) => act("Grant", named("grant", &it.name), format!("{}, id {}", it.role, it.domain)),
+        Grant(it) => {
+            let shards = it.shards.map(|shards| format!(", shards {shards}")).unwrap_or_default();
+            act("Grant", named("grant", &it.name), format!("{}, id {}{shards}", it.role, it.domain))
+        }
         RevokeGrant(id) => act("RevokeGrant", named("grant", id), ""),
         BindGrant(it) => act("BindGrant", named("grant", it.domain), hex(&it.recipient)),
         ReportBackup(it) => act(
@@ -407,7 +410,9 @@ fn archive_command(command: &ArchiveCommand) -> Option<Act> {
             it.failure.as_deref().unwrap_or(""),
         ),
         DropAgent((id, bytes)) => act("DropAgent", named("grant", id), format!("it held more than {bytes} bytes")),
-        FollowArchive(_) | MarkArchive(_) | ConfirmCopy(_) | ReportLevel(_) | TrimArchive => return None,
+        FollowArchive(_) | MarkArchive(_) | ConfirmCopy(_) | ReportLevel(_) | ReportRepository(_) | TrimArchive => {
+            return None;
+        }
     })
 }
 
@@ -419,6 +424,7 @@ fn import_command(command: &ImportCommand) -> Option<Act> {
         }
         EndRestore(id) => act("EndRestore", named("restore", id), ""),
         SettleRestore((id, reason)) => because(reason, act("SettleRestore", named("restore", id), "")),
+        ReportRange(it) => act("ReportRange", named("restore", it.restore), it.restored.as_ref()?),
         ImportErasure(it) => act("ImportErasure", named("erasure", it.id), ""),
         ImportRestore(_) | Import(_) | ImportPart(_) | ReplaceLost(_) | ImportTombstones(_) => return None,
     })

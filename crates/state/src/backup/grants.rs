@@ -18,7 +18,8 @@ use crate::store::row_keys::{GRANT, REVOKED_GRANT};
 use crate::store::rows::{self, ArchiveRow, RevokedGrant, ShardRow};
 use crate::store::{Family, KeyRange, View};
 use plinth_protocol::backup::archive::*;
-use plinth_protocol::meta::{Outcome, RULES_SPLIT_SAFE, RefusalKind};
+use plinth_protocol::cluster::map::Feature;
+use plinth_protocol::meta::{Outcome, RULES_SITE_CHECKS, RULES_SPLIT_SAFE, RefusalKind};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{GROUP_SYSTEM, HybridTime, NodeId, Role};
 
@@ -99,6 +100,9 @@ impl<V: View> Apply<'_, V> {
 
     pub(crate) fn grant(&mut self, grant: &Grant) -> Result<Outcome, StateError> {
         let rows: Vec<GrantRow> = tagged(self, GRANT)?;
+        // A shard does not know the feature level, but it follows these rules from the same level on.
+        let has_ranges = self.has_feature(Feature::BackupRanges)? || self.follows(RULES_SITE_CHECKS);
+        let grants_max = if has_ranges { GRANTS_MAX } else { EARLY_GRANTS_MAX };
         match rows.iter().find(|row| row.grant.domain == grant.domain) {
             Some(row) if row.grant.role != grant.role => {
                 Ok(refuse(RefusalKind::AlreadyExists, format!("{} is a {} grant already", grant.name, row.grant.role)))
@@ -107,8 +111,8 @@ impl<V: View> Apply<'_, V> {
                 let grant = Grant { recipient: grant.recipient.or(row.grant.recipient), ..grant.clone() };
                 self.put_grant(&GrantRow { grant, ..row.clone() })
             }
-            None if rows.len() >= GRANTS_MAX => {
-                Ok(refuse(RefusalKind::LimitExceeded, format!("there are {GRANTS_MAX} grants already")))
+            None if rows.len() >= grants_max => {
+                Ok(refuse(RefusalKind::LimitExceeded, format!("there are {grants_max} grants already")))
             }
             None => self.put_grant(&GrantRow {
                 grant: grant.clone(),
@@ -119,6 +123,7 @@ impl<V: View> Apply<'_, V> {
                 backups: Attempts::default(),
                 drills: Attempts::default(),
                 level: None,
+                repository: None,
             }),
         }
     }
@@ -208,6 +213,18 @@ impl<V: View> Apply<'_, V> {
     pub(crate) fn report_level(&mut self, (domain, level): (NodeId, u32)) -> Result<Outcome, StateError> {
         let row = decided!(self.grant_of(domain, &[Role::Backup]));
         self.put_grant(&GrantRow { level: Some(level), ..row })
+    }
+
+    pub(crate) fn report_repository(
+        &mut self,
+        domain: NodeId,
+        report: &RepositoryReport,
+    ) -> Result<Outcome, StateError> {
+        let row = decided!(self.grant_of(domain, &[Role::Backup]));
+        // A run that fails early has not seen how full the repository is, which must not end a warning.
+        let used_percent = report.used_percent.or(row.repository.as_ref().and_then(|known| known.used_percent));
+        let repository = Some(RepositoryReport { periods: report.periods.clone(), used_percent });
+        self.put_grant(&GrantRow { repository, ..row })
     }
 
     pub(crate) fn trim_archive(&mut self) -> Result<Outcome, StateError> {

@@ -256,7 +256,7 @@ impl<V: View> Apply<'_, V> {
             let created = self.bucket_with_id(of.bucket)?.map_or(HybridTime(0), |bucket| bucket.created);
             for agent in self.borrowers_since(created)? {
                 let why = "its repositories have the data until every backup from before the deletion is pruned";
-                row.findings.note(Remnant::new(RemnantKind::Backup, agent, why));
+                row.findings.note_backup(agent, why, self.has_feature(Feature::BackupRanges)?);
             }
             let Ok(ring) = self.ring(KekScope::Bucket(of.bucket))? else { continue };
             of.keks_below = ring.versions.last().map_or(0, |last| last.number.saturating_add(1));

@@ -200,7 +200,7 @@ commands! { apply, request, whole:
         StartFullDrill => System, OPERATORS, SiteChecks, apply.start_drill(true);
     }
     Archive(ArchiveCommand) {
-        Grant(grant) => All, OPERATORS, if grant.limits.is_hold_chosen { WatchedGrants } else { Backups }, apply.grant(grant);
+        Grant(grant) => All, OPERATORS, if grant.shards.is_some() { BackupRanges } else if grant.limits.is_hold_chosen { WatchedGrants } else { Backups }, apply.grant(grant);
         DropAgent(it) => Shards, METADATA, WatchedGrants, apply.drop_agent(*it);
         RevokeGrant(domain) => All, &[Role::Admin, Role::Meta], Backups, apply.revoke_grant(*domain);
         BindGrant(bind) => System, BACKUPS, Backups, apply.bind_grant(bind);
@@ -209,6 +209,7 @@ commands! { apply, request, whole:
         ConfirmCopy(confirm) => All, BACKUPS, Backups, apply.confirm_copy(confirm);
         ReportBackup(report) => System, &[Role::Backup, Role::Restore], Backups, apply.report_backup(report);
         ReportLevel(report) => System, BACKUPS, NarrowStripes, apply.report_level(*report);
+        ReportRepository((domain, report)) => System, BACKUPS, BackupRanges, apply.report_repository(*domain, report);
         TrimArchive => All, NOBODY, Backups, apply.trim_archive();
     }
     Import(ImportCommand) {
@@ -219,8 +220,9 @@ commands! { apply, request, whole:
         ImportErasure(row) => System, &[Role::Restore], RestoredControls, apply.import_erasure(row);
         ImportRestore(row) => System, &[Role::Restore], RestoredControls, apply.import_restore(row);
         SettleRestore(it) => System, OPERATORS, RestoredControls, apply.settle_restore(it.0);
+        ReportRange(report) => System, &[Role::Restore], BackupRanges, apply.report_range(report);
         BeginRestore(row) => System, &[Role::Restore],
-            if row.erased_until.is_some() || !row.unsettled.is_empty() { RestoredControls } else { Backups }, apply.begin_restore(row);
+            if row.joint.is_some() { BackupRanges } else if row.erased_until.is_some() || !row.unsettled.is_empty() { RestoredControls } else { Backups }, apply.begin_restore(row);
         EndRestore(id) => System, &[Role::Admin, Role::Restore], Backups, apply.end_restore(*id);
     }
     Job(JobCommand) {

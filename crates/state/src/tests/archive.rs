@@ -15,7 +15,18 @@ const OTHER: NodeId = NodeId(OPERATOR_NODE_MIN + 2);
 
 pub(super) fn grant(group: &mut Group, domain: NodeId, role: Role, limits: GrantLimits) -> Outcome {
     let name = format!("d{}", domain.0 - OPERATOR_NODE_MIN);
-    group.run(ArchiveCommand::Grant(Grant { domain, name, role, limits, recipient: None }).into())
+    group.run(
+        ArchiveCommand::Grant(Grant {
+            domain,
+            name,
+            role,
+            limits,
+            recipient: None,
+            shards: None,
+            skips_handover: false,
+        })
+        .into(),
+    )
 }
 
 fn marked(outcome: Outcome) -> ArchiveMark {
@@ -208,6 +219,33 @@ fn writers_and_certificates_need_a_grant_of_their_role() {
     assert_refused(system.run(ClusterCommand::RegisterWriter(VAULT).into()), RefusalKind::NoSuchNode);
     grant(&mut system, OTHER, Role::Restore, GrantLimits::default());
     assert!(matches!(system.run(ClusterCommand::RegisterWriter(OTHER).into()), Outcome::Writer(_)));
+}
+
+#[test]
+fn a_shard_takes_many_grants_only_once_all_its_voters_do() {
+    let mut shard = shard();
+    let mut number = 0;
+    let mut fill = |shard: &mut Group| {
+        while grant(shard, NodeId(OPERATOR_NODE_MIN + number), Role::Backup, GrantLimits::default()) == Outcome::Done {
+            number += 1;
+        }
+        number as usize
+    };
+    assert_eq!(fill(&mut shard), EARLY_GRANTS_MAX);
+    assert_eq!(shard.run(ClusterCommand::RaiseRules(RULES_SITE_CHECKS).into()), Outcome::Done);
+    assert_eq!(fill(&mut shard), GRANTS_MAX);
+}
+
+#[test]
+fn a_report_without_a_fullness_keeps_the_last_one() {
+    let mut system = super::system::system();
+    grant(&mut system, VAULT, Role::Backup, GrantLimits::default());
+    for used_percent in [Some(80), None] {
+        let report = RepositoryReport { periods: Vec::new(), used_percent };
+        assert_eq!(system.run(ArchiveCommand::ReportRepository((VAULT, report)).into()), Outcome::Done);
+    }
+    let rows = crate::backup::grants::all(&system.machine.store().view()).unwrap().rows;
+    assert_eq!(rows[0].repository.as_ref().unwrap().used_percent, Some(80));
 }
 
 #[test]

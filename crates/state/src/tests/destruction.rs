@@ -340,6 +340,18 @@ pub(super) fn erased(system: System) -> System {
 }
 
 #[test]
+fn an_erasure_names_each_of_the_most_agents_that_a_cluster_can_have() {
+    use plinth_protocol::backup::archive::{GRANTS_MAX, GrantLimits};
+    let mut system = system();
+    for number in 0..GRANTS_MAX as u64 {
+        super::archive::grant(&mut system, NodeId(OPERATOR_NODE_MIN + number), Role::Backup, GrantLimits::default());
+    }
+    let reply = erased(system).query(Query::Erasures(ErasuresQuery { from: 0, is_open: true }));
+    let Reply::Erasures(rows) = reply else { panic!("{reply:?}") };
+    assert_eq!((rows[0].findings.remnants.len(), rows[0].findings.unnamed), (GRANTS_MAX, 0));
+}
+
+#[test]
 fn an_erasure_is_done_within_72_hours_but_not_before_its_keks_are_destroyed() {
     let (mut system, all) = (erased(system()), OldKeks { below: 3, ..OLD });
     let is_done_after = |system: &mut System, hours| {
