@@ -31,6 +31,8 @@ fn contents(latest: u64) -> Contents {
         epoch: None,
         location: None,
         controls: None,
+        shards: None,
+        agents: Vec::new(),
     }
 }
 

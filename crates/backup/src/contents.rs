@@ -7,6 +7,8 @@
 
 use plinth_iam::secret::sha256;
 use plinth_protocol::backup::archive::{ArchivedEntry, Location, RowChange};
+use plinth_protocol::backup::joint::AgentRange;
+use plinth_protocol::backup::span::ShardSpan;
 use plinth_protocol::cluster::ranges::ShardRange;
 use plinth_protocol::keys::destruction::Veto;
 use plinth_protocol::keys::encryption::KekScope;
@@ -124,6 +126,18 @@ record! {
         9 => location: Option<Location>,
         /// At about `latest`. From feature level 19 on.
         10 -> controls: Option<Controls>,
+        /// The shards that the backup has, beside the system group. Absent if it has all of them. The field is required,
+        /// so that an older program refuses the backup and does not take it for the whole cluster.
+        11 => shards: Option<ShardSpan>,
+        /// In a backup of a range: all backup agents of the cluster at about `latest`, including the one that made it.
+        12 -> agents: Vec<AgentRange>,
+    }
+}
+
+impl Contents {
+    /// Returns the shards that the backup has.
+    pub fn span(&self) -> &ShardSpan {
+        ShardSpan::or_whole(&self.shards)
     }
 }
 

@@ -9,10 +9,15 @@
 //! keeps its archive of changes and all deleted data, so a pull may be interrupted at any step. `start` chooses between
 //! full and incremental, `rows` decides which rows must be sent, `times` checks the source's timestamps, and `copier`
 //! moves the bytes.
+//!
+//! An agent whose grant has a range follows only the system group and the shards of that range. If the range has
+//! shrunk, the next backup is incremental and has fewer shards. If it has grown, the next backup is a full one.
 
 mod copier;
 mod groups;
 mod outcome;
+mod periods;
+mod range;
 mod rows;
 mod start;
 mod times;
@@ -20,7 +25,7 @@ mod times;
 pub use outcome::{Progress, PullError, Pulled};
 
 use crate::contents::{Changes, Contents, Controls, GroupContents};
-use crate::repository::{Manifest, Repository};
+use crate::repository::{Limit, Manifest, Repository, RepositoryError};
 use copier::{Copier, Origin};
 use futures_util::future::try_join_all;
 use outcome::unexpected;
@@ -28,15 +33,16 @@ use plinth_client::Client;
 use plinth_env::Backoff;
 use plinth_iam::recipient::RecipientKey;
 use plinth_protocol::backup::archive::{
-    ArchiveCommand, ArchiveMark, ArchiveQuery, BACKUP_INCOMPLETE, BindGrant, ConfirmCopy,
+    ArchiveCommand, ArchiveMark, ArchiveQuery, BACKUP_INCOMPLETE, BindGrant, ConfirmCopy, RepositoryReport, SavedPeriod,
 };
+use plinth_protocol::backup::span::ShardSpan;
 use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL, Feature};
 use plinth_protocol::meta::{Outcome, Query, Reply};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, NodeId};
 use rows::{QUERY_TIME_MAX, RowCopy, ask};
 use start::{Standing, Start};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -49,6 +55,8 @@ const CHANGE_BLOBS_MAX: usize = 1_000;
 const SHARED_BLOBS_MAX: usize = 1_000;
 /// Pauses before the groups are marked again, while the time of one is behind that of another.
 const MARK_BACKOFF: Backoff = Backoff::unbounded(2);
+/// How often one call starts again because the agent's range has changed under it.
+const RESTARTS_MAX: usize = 3;
 
 /// How to back up.
 #[derive(Debug, Clone, Copy, Default)]
@@ -75,8 +83,14 @@ pub async fn pull_with_progress(
     options: PullOptions,
     progress: &watch::Sender<Progress>,
 ) -> Result<Pulled, PullError> {
-    let pull = Pull { client, repository, options, progress, recipient: repository.recipient_key() };
-    let pulled = Box::pin(pull.run()).await;
+    let pulled = Box::pin(pull_own_range(client, repository, options, progress)).await;
+    let is_full = matches!(pulled, Err(PullError::Repository(RepositoryError::Full(_))));
+    // After another failure, the repository may be unreachable, or hold another cluster.
+    if (pulled.is_ok() || is_full)
+        && let Err(error) = report_repository(client, repository, is_full).await
+    {
+        tracing::warn!(%error, "the cluster was not told what the repository has");
+    }
     let failure = match &pulled {
         Ok(pulled) => match pulled.manifest.contents.unreadable.len() {
             0 => pulled.progress.alterations().map(|altered| format!("it is complete, but {altered}")),
@@ -85,6 +99,7 @@ pub async fn pull_with_progress(
                 Some(format!("{BACKUP_INCOMPLETE} {count} stripes that the cluster could not read{altered}"))
             }
         },
+        Err(_) if is_full => Some("its repository is full".into()),
         // The source is not to learn where the repository is.
         Err(PullError::Repository(_)) => Some("its repository has failed, or has refused it".into()),
         Err(error) => Some(error.to_string()),
@@ -95,6 +110,46 @@ pub async fn pull_with_progress(
     pulled
 }
 
+/// Backs up the agent's range. The end of a handover takes shards away from a running backup, which then starts again.
+async fn pull_own_range(
+    client: &Client,
+    repository: &Repository,
+    options: PullOptions,
+    progress: &watch::Sender<Progress>,
+) -> Result<Pulled, PullError> {
+    let mut restarts = 0;
+    loop {
+        // In this order, the groups know the marks of that backup, even if another process has just made it.
+        let last = repository.latest().await?;
+        let saved = last.as_ref().map(|last| last.contents.span());
+        let span = range::choose(client, saved).await?;
+        let pull = Pull { client, repository, options, progress, recipient: repository.recipient_key(), span };
+        let pulled = pull.run(last.as_ref()).await;
+        let may_restart = restarts < RESTARTS_MAX && matches!(pulled, Err(PullError::Cluster(_)));
+        if !may_restart || !range::choose(client, saved).await.is_ok_and(|span| span != pull.span) {
+            return pulled;
+        }
+        restarts += 1;
+    }
+}
+
+/// Tells the cluster which shards and times the repository can restore, and how full it is.
+async fn report_repository(client: &Client, repository: &Repository, is_full: bool) -> Result<(), PullError> {
+    if !client.map().has(Feature::BackupRanges) {
+        return Ok(());
+    }
+    let state = repository.state().await?;
+    let periods = periods::merged(state.backups.iter().map(|backup| SavedPeriod {
+        shards: backup.shards.unwrap_or_default(),
+        earliest: backup.earliest,
+        latest: backup.latest,
+    }));
+    let used_percent = if is_full { Some(100) } else { repository.fullness().map(|fullness| fullness.percent()) };
+    let report = ArchiveCommand::ReportRepository((client.config().node, RepositoryReport { periods, used_percent }));
+    client.change_archive(GROUP_SYSTEM, report).await?;
+    Ok(())
+}
+
 /// One run.
 struct Pull<'a> {
     client: &'a Client,
@@ -102,36 +157,41 @@ struct Pull<'a> {
     options: PullOptions,
     progress: &'a watch::Sender<Progress>,
     recipient: RecipientKey,
+    /// The shards that it copies.
+    span: ShardSpan,
+}
+
+/// A backup that the archive continues.
+#[derive(Clone, Copy)]
+struct Parent<'a> {
+    manifest: &'a Manifest,
+    /// Those of its shards that the agent still has.
+    kept: &'a ShardSpan,
 }
 
 /// A mark of each group, all made while the shards had the ranges of one map.
 struct Marks {
     map: Arc<ClusterMap>,
-    marks: Vec<ArchiveMark>,
-}
-
-/// Returns the groups of a map in the order of their ids.
-fn groups_of(map: &ClusterMap) -> Vec<GroupId> {
-    Vec::from_iter(BTreeSet::from_iter(map.shards.iter().map(|shard| shard.group).chain([GROUP_SYSTEM])))
+    marks: BTreeMap<GroupId, ArchiveMark>,
 }
 
 impl Marks {
-    /// Returns the contents of each group, with those that were split off since some contents were read.
-    fn continued(&self, known: &[GroupContents]) -> Result<Vec<GroupContents>, PullError> {
-        groups::continued(known, &self.map.shards, &groups_of(&self.map))
+    /// Returns the contents of each group of a range, with those that were split off since some contents were read.
+    fn continued(&self, known: &[GroupContents], span: &ShardSpan) -> Result<Vec<GroupContents>, PullError> {
+        groups::continued(known, &self.map.shards, &groups::within(&self.map.shards, span))
             .ok_or_else(|| unexpected("Map, with an unknown shard"))
     }
 
     /// Returns the end of the last whole millisecond that no group has a later entry of. Within a millisecond, the times of two
     /// groups have no order.
     fn complete_to(&self) -> HybridTime {
-        let earliest = self.marks.iter().map(|mark| mark.time.millis()).min().unwrap_or(0);
+        let earliest = self.marks.values().map(|mark| mark.time.millis()).min().unwrap_or(0);
         HybridTime(HybridTime::from_millis(earliest).0.saturating_sub(1))
     }
 
     /// Returns a time after all of them.
     fn all_passed(&self) -> HybridTime {
-        HybridTime::from_millis(self.marks.iter().map(|mark| mark.time.millis()).max().unwrap_or(0) + 1)
+        HybridTime::from_millis(self.marks.values().map(|mark| mark.time.millis()).max().unwrap_or(0) + 1)
     }
 }
 
@@ -140,22 +200,24 @@ impl Pull<'_> {
         self.client.config().node
     }
 
-    async fn run(&self) -> Result<Pulled, PullError> {
-        // In this order, the groups know the marks of that backup, even if another process has just made it.
-        let last = self.repository.latest().await?;
-        let standings = self.standings().await?;
+    async fn run(&self, last: Option<&Manifest>) -> Result<Pulled, PullError> {
+        let standings = self.standings(&self.span).await?;
         self.repository.admit(self.client.map().cluster).await?;
         self.bind(&standings).await?;
         self.report_level(&standings).await?;
+        // Without a report, the cluster takes a confirmed backup for one of all shards.
+        if !self.span.is_whole() && standings.iter().all(|(_, row)| row.repository.is_none()) {
+            report_repository(self.client, self.repository, false).await?;
+        }
         let (manifest, why_full) = match last {
             None => (self.full(None).await?, Some("it is the first backup".into())),
-            Some(last) => match start::decide(&last.contents, &standings, &self.client.map().shards) {
+            Some(last) => match start::decide(&last.contents, &self.span, &standings, &self.client.map().shards) {
                 Start::Refuse(_) if self.options.is_anew => {
                     (self.full(None).await?, Some("the cluster does not know of the last backup".into()))
                 }
                 Start::Refuse(why) => return Err(PullError::Refused(why)),
                 Start::Anew(why) => (self.full(None).await?, Some(why)),
-                Start::Continue => self.go_on(&last).await?,
+                Start::Continue(kept) => self.go_on(Parent { manifest: last, kept: &kept }).await?,
             },
         };
         self.confirm(&manifest.contents).await?;
@@ -191,23 +253,25 @@ impl Pull<'_> {
     }
 
     /// Makes the backup after one that the archive continues, and says why if it is a full one.
-    async fn go_on(&self, last: &Manifest) -> Result<(Manifest, Option<String>), PullError> {
+    async fn go_on(&self, parent: Parent<'_>) -> Result<(Manifest, Option<String>), PullError> {
+        let last = &parent.manifest.contents;
         // The run that made it may have been killed before it could.
-        self.confirm(&last.contents).await?;
-        let why = match self.why_full(&last.contents) {
+        self.confirm(last).await?;
+        let why = match self.why_full(last) {
             Some(why) => why,
-            None => match self.incremental(last, &self.marks_after(last.contents.latest).await?).await? {
-                Some(manifest) => return Ok((manifest, None)),
-                None => "the last backup is damaged",
+            None => match self.incremental(parent, &self.marks_after(last.latest).await?).await? {
+                Ok(manifest) => return Ok((manifest, None)),
+                Err(why) => why,
             },
         };
-        Ok((self.full(Some(last)).await?, Some(why.into())))
+        Ok((self.full(Some(parent)).await?, Some(why.into())))
     }
 
     fn why_full(&self, last: &Contents) -> Option<&'static str> {
         let count = |of: fn(&GroupContents) -> usize| last.groups.iter().map(of).sum::<usize>();
         let distinct = BTreeSet::from_iter(last.groups.iter().flat_map(|group| &group.rows)).len();
         match count(|group| group.changes.len()) >= count(|group| group.rows.len()).max(CHANGE_BLOBS_MAX) {
+            _ if !last.span().includes(&self.span) => Some("the agent has more shards now"),
             _ if self.options.is_full || self.options.is_anew => Some("that was asked for"),
             true => Some("there are many changes since the last full backup"),
             // A restore replays the rows of a parent once for each of its halves.
@@ -216,30 +280,35 @@ impl Pull<'_> {
         }
     }
 
-    async fn standings(&self) -> Result<Vec<Standing>, Failure> {
-        try_join_all(self.client.all_groups().into_iter().map(|group| self.standing(group))).await
-    }
-
-    async fn standing(&self, group: GroupId) -> Result<Standing, Failure> {
-        let grants = self.client.grants(group, Instant::now() + QUERY_TIME_MAX).await?;
-        let row = grants.rows.into_iter().find(|row| row.grant.domain == self.domain());
-        let absent =
-            || Failure::new(FailureKind::Denied, format!("{group} has no such grant: run plinth backup grant again"));
-        Ok((group, row.ok_or_else(absent)?))
-    }
-
-    async fn marks(&self, command: fn(NodeId) -> ArchiveCommand) -> Result<Marks, PullError> {
-        let mark = async |group| match self.client.change_archive(group, command(self.domain())).await? {
-            Outcome::Marked(mark) => Ok(mark),
-            _ => Err(unexpected("MarkArchive")),
+    async fn standings(&self, span: &ShardSpan) -> Result<Vec<Standing>, Failure> {
+        let standing = async |group| {
+            let row = range::own_row(self.client, group).await?;
+            Ok((group, row.ok_or_else(|| range::no_grant(group))?))
         };
+        try_join_all(groups::within(&self.client.map().shards, span).into_iter().map(standing)).await
+    }
+
+    /// Marks the archive of each group. The agent has followed the system group and the shards of `followed` so far,
+    /// and begins to follow the other shards. Without `followed`, it begins to follow all groups.
+    async fn marks(&self, followed: Option<&ShardSpan>) -> Result<Marks, PullError> {
         loop {
             let map = self.client.map();
-            let marks = try_join_all(groups_of(&map).into_iter().map(mark)).await?;
-            marks.iter().try_for_each(|mark| times::check_mark(mark.time, self.repository.now_ms()))?;
+            let followed = followed.map(|span| groups::within(&map.shards, span)).unwrap_or_default();
+            let mark = async |group| {
+                let command = match followed.contains(&group) {
+                    true => ArchiveCommand::MarkArchive(self.domain()),
+                    false => ArchiveCommand::FollowArchive(self.domain()),
+                };
+                match self.client.change_archive(group, command).await? {
+                    Outcome::Marked(mark) => Ok((group, mark)),
+                    _ => Err(unexpected("MarkArchive")),
+                }
+            };
+            let marks = try_join_all(groups::within(&map.shards, &self.span).into_iter().map(mark)).await?;
+            marks.iter().try_for_each(|(_, mark)| times::check_mark(mark.time, self.repository.now_ms()))?;
             // By now the client knows of every split before these marks.
             if self.client.map().shards.len() == map.shards.len() {
-                return Ok(Marks { map, marks });
+                return Ok(Marks { map, marks: BTreeMap::from_iter(marks) });
             }
         }
     }
@@ -248,7 +317,7 @@ impl Pull<'_> {
     async fn marks_after(&self, time: HybridTime) -> Result<Marks, PullError> {
         let (deadline, mut pauses) = (Instant::now() + QUERY_TIME_MAX, 0);
         loop {
-            let marks = self.marks(ArchiveCommand::MarkArchive).await?;
+            let marks = self.marks(Some(&self.span)).await?;
             if marks.complete_to() > time {
                 return Ok(marks);
             }
@@ -267,14 +336,15 @@ impl Pull<'_> {
             self.client
                 .change_archive(of.group, ArchiveCommand::ConfirmCopy(ConfirmCopy { domain: self.domain(), mark }))
         };
-        try_join_all(contents.groups.iter().map(confirm)).await.map(drop)
+        let own = groups::within(&self.client.map().shards, &self.span);
+        try_join_all(contents.groups.iter().filter(|of| own.contains(&of.group)).map(confirm)).await.map(drop)
     }
 
     /// Copies all rows. A backup that the archive continues is extended too, so that no second lies between the two.
-    async fn full(&self, continued: Option<&Manifest>) -> Result<Manifest, PullError> {
-        let begin = if continued.is_some() { ArchiveCommand::MarkArchive } else { ArchiveCommand::FollowArchive };
+    async fn full(&self, continued: Option<Parent<'_>>) -> Result<Manifest, PullError> {
+        range::await_trims(self.client, &self.span, self.progress).await?;
         let began_ms = self.repository.now_ms();
-        let begin = self.marks(begin).await?;
+        let begin = self.marks(continued.map(|parent| parent.kept)).await?;
         // An honest cluster with a wrong clock hears of it before all is copied.
         times::check_earliest(begin.all_passed(), began_ms)?;
         let mut copier = self.copier(None).await?;
@@ -295,10 +365,14 @@ impl Pull<'_> {
             location,
             epoch: Some(map.epoch),
             controls: None,
+            shards: self.span.clone().if_partial(),
+            agents: Vec::new(),
         };
         self.finish(&mut copier, &mut contents, &end).await?;
-        if let Some(last) = continued {
-            self.incremental(last, &end).await?;
+        if let Some(parent) = continued
+            && let Err(why) = self.incremental(parent, &end).await?
+        {
+            tracing::warn!(why, "the times between the last backup and this one can't be restored");
         }
         copier.commit(contents).await
     }
@@ -309,15 +383,15 @@ impl Pull<'_> {
         copier: &mut Copier<'_>,
         mut marks: Marks,
     ) -> Result<(Vec<GroupContents>, HybridTime), PullError> {
-        let begun = |(group, mark): (GroupId, &ArchiveMark)| GroupContents {
-            group,
+        let begun = |(group, mark): (&GroupId, &ArchiveMark)| GroupContents {
+            group: *group,
             rows: Vec::new(),
             changes: Vec::new(),
             next_entry: mark.next_entry,
             range: None,
         };
-        let (mut groups, mut read) =
-            (Vec::from_iter(groups_of(&marks.map).into_iter().zip(&marks.marks).map(begun)), BTreeSet::new());
+        let mut groups = Vec::from_iter(marks.marks.iter().map(begun));
+        let mut read = BTreeSet::new();
         // A shard that has split while it was read has left the other half out.
         while groups.len() > read.len() {
             for of in groups.iter_mut().filter(|of| read.insert(of.group)) {
@@ -325,27 +399,34 @@ impl Pull<'_> {
                 of.rows.clear();
                 RowCopy { client, progress, copier, group, blobs: &mut of.rows }.run().await?;
             }
-            marks = self.marks(ArchiveCommand::MarkArchive).await?;
-            groups = marks.continued(&groups)?;
+            marks = self.marks(Some(&self.span)).await?;
+            groups = marks.continued(&groups, &self.span)?;
         }
         Ok((groups, marks.all_passed()))
     }
 
-    /// Returns nothing if the repository lacks some of the parent.
-    async fn incremental(&self, parent: &Manifest, end: &Marks) -> Result<Option<Manifest>, PullError> {
+    /// Extends a backup up to the marks, or returns why only a full backup can follow it.
+    async fn incremental(&self, parent: Parent<'_>, end: &Marks) -> Result<Result<Manifest, &'static str>, PullError> {
+        let Parent { manifest: parent, kept } = parent;
         let mut copier = self.copier(Some(parent)).await?;
         if !copier.writer.inherit().await? || !parent.contents.keks.iter().all(|name| copier.writer.has_kek(*name)) {
-            return Ok(None);
+            return Ok(Err("the last backup is damaged"));
         }
         let location = Some(self.client.location().await?);
         let mut contents = Contents {
             latest: end.complete_to(),
             location,
             epoch: Some(self.client.map().epoch),
+            shards: kept.clone().if_partial(),
             ..parent.contents.clone()
         };
         self.finish(&mut copier, &mut contents, end).await?;
-        copier.commit(contents).await.map(Some)
+        match copier.commit(contents).await {
+            Err(PullError::Repository(RepositoryError::Full(Limit::ManifestBytes(_)))) => {
+                Ok(Err("the manifest has no room for more changes"))
+            }
+            committed => committed.map(Ok),
+        }
     }
 
     async fn controls(&self) -> Result<Option<Controls>, PullError> {
@@ -372,14 +453,16 @@ impl Pull<'_> {
     /// Copies the archive up to the marks, and makes all that was copied durable.
     async fn finish(&self, copier: &mut Copier<'_>, contents: &mut Contents, end: &Marks) -> Result<(), PullError> {
         contents.controls = self.controls().await?;
-        contents.groups = end.continued(&contents.groups)?;
-        for (of, mark) in contents.groups.iter_mut().zip(&end.marks) {
+        contents.agents = if contents.shards.is_some() { range::of_all_agents(self.client).await? } else { Vec::new() };
+        contents.groups = end.continued(&contents.groups, contents.span())?;
+        for of in &mut contents.groups {
+            let mark = end.marks.get(&of.group).ok_or_else(|| unexpected("Map, with a shard that was not marked"))?;
             self.copy_changes(copier, of, mark.next_entry).await?;
         }
         copier.drain().await?;
         // After a drop, changes may be missing without a gap in the numbers, and destroyed stripes would pass for lost.
         let has_followed = |(_, row): &Standing| row.following.is_some_and(|it| it.since <= contents.earliest);
-        if !self.standings().await?.iter().all(has_followed) {
+        if !self.standings(contents.span()).await?.iter().all(has_followed) {
             let text = "the cluster has dropped this agent meanwhile: the next backup is a full one; see plinth status";
             return Err(Failure::new(FailureKind::Conflict, text).into());
         }

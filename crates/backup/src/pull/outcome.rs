@@ -1,7 +1,7 @@
 //! The progress, the result and the errors of a pull, the run that makes one backup.
 
 use crate::repository::{Manifest, RepositoryError};
-use plinth_protocol::{DiskId, Failure, FailureKind};
+use plinth_protocol::{DiskId, Failure, FailureKind, GroupId};
 
 /// Why there is no new backup.
 #[derive(Debug, thiserror::Error)]
@@ -46,6 +46,8 @@ pub struct Progress {
     pub altered_stripes: u64,
     /// The disk of the last such fragment.
     pub altered_on: Option<DiskId>,
+    /// The shard for which the backup waits, because it still has rows of the other half of a split.
+    pub trimming: Option<GroupId>,
 }
 
 impl Progress {

@@ -2,9 +2,10 @@
 //! of the Raft groups' records of the backup agent.
 
 use crate::contents::{Contents, GroupContents};
-use plinth_protocol::GroupId;
 use plinth_protocol::backup::archive::GrantRow;
+use plinth_protocol::backup::span::{ShardSpan, SpanBound};
 use plinth_protocol::cluster::map::ShardRecord;
+use plinth_protocol::{GROUP_SYSTEM, GroupId};
 
 /// What a group knows of the domain.
 pub(super) type Standing = (GroupId, GrantRow);
@@ -12,16 +13,19 @@ pub(super) type Standing = (GroupId, GrantRow);
 /// Where a backup starts.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Start {
-    /// The archive has all changes since the last backup.
-    Continue,
+    /// The archive has all changes since the last backup, in these shards: those that both backups have.
+    Continue(ShardSpan),
     /// It has not, for this reason.
     Anew(String),
     /// The cluster must not be backed up into this repository, for this reason.
     Refuse(String),
 }
 
-/// Decides where a backup starts.
-pub(super) fn decide(last: &Contents, groups: &[Standing], shards: &[ShardRecord]) -> Start {
+/// Decides where a backup of a range starts. `groups` are the system group and the shards of that range.
+pub(super) fn decide(last: &Contents, span: &ShardSpan, groups: &[Standing], shards: &[ShardRecord]) -> Start {
+    // Shards that are new to the agent know nothing of the last backup.
+    let saved = super::groups::within(shards, last.span());
+    let groups = Vec::from_iter(groups.iter().filter(|(group, _)| saved.contains(group)));
     // A backup ends before the marks that it has made. Such a cluster would also use ids of stripes a second time.
     if let Some((group, _)) = groups.iter().find(|(_, row)| row.marked.is_some_and(|marked| marked <= last.latest)) {
         return Start::Refuse(format!(
@@ -30,9 +34,20 @@ pub(super) fn decide(last: &Contents, groups: &[Standing], shards: &[ShardRecord
              that backup was forged: plinth backup create --anew"
         ));
     }
+    let Some(kept) = last.span().intersection(span) else {
+        return Start::Anew("the agent has other shards now".into());
+    };
+    // Before its split, such a shard has archived changes of keys outside the range, whose stripes nothing keeps.
+    let is_new_shard = |bound: &SpanBound| {
+        last.span().to.as_ref() != Some(bound) && last.groups.iter().all(|of| of.group != bound.group)
+    };
+    if kept.from.iter().chain(&kept.to).any(is_new_shard) {
+        return Start::Anew("the range was narrowed to a shard that is newer than the last backup".into());
+    }
+    let exists = |of: &GroupContents| of.group == GROUP_SYSTEM || shards.iter().any(|shard| shard.group == of.group);
     let ids: Vec<GroupId> = groups.iter().map(|(group, _)| *group).collect();
     let known = super::groups::continued(&last.groups, shards, &ids);
-    let Some(known) = known.filter(|_| last.groups.iter().all(|of| ids.contains(&of.group))) else {
+    let Some(known) = known.filter(|_| last.groups.iter().all(exists)) else {
         return Start::Anew("the cluster has other groups now".into());
     };
     let gap = |(of, (group, row)): (&GroupContents, &Standing)| match (row.following, &row.dropped) {
@@ -40,7 +55,7 @@ pub(super) fn decide(last: &Contents, groups: &[Standing], shards: &[ShardRecord
         (_, Some(dropped)) => Some(format!("{group} has dropped this agent: {}", dropped.reason)),
         _ => Some(format!("{group} has not kept its archive since the last backup")),
     };
-    known.iter().zip(groups).find_map(gap).map_or(Start::Continue, Start::Anew)
+    known.iter().zip(groups).find_map(gap).map_or(Start::Continue(kept), Start::Anew)
 }
 
 #[cfg(test)]
@@ -63,6 +78,8 @@ mod tests {
             epoch: None,
             location: None,
             controls: None,
+            shards: None,
+            agents: Vec::new(),
         };
         let follow = |(since, next_entry)| {
             let (since, totals) = (HybridTime(since), ArchiveTotals::default());
@@ -75,6 +92,8 @@ mod tests {
                 role: Role::Backup,
                 limits: GrantLimits::default(),
                 recipient: None,
+                shards: None,
+                skips_handover: false,
             },
             granted: HybridTime(1),
             following: following.map(follow),
@@ -83,14 +102,19 @@ mod tests {
             backups: Attempts::default(),
             drills: Attempts::default(),
             level: None,
+            repository: None,
         };
-        decide(&last, &[(GroupId(0), row)], &[])
+        decide(&last, &ShardSpan::WHOLE, &[(GroupId(0), row)], &[])
     }
 
     #[test]
     fn a_backup_continues_only_an_archive_without_a_gap() {
-        assert_eq!(start(Some(101), Some((50, 10))), Start::Continue);
-        assert_eq!(start(Some(101), Some((50, 3))), Start::Continue, "the last one was not confirmed");
+        assert_eq!(start(Some(101), Some((50, 10))), Start::Continue(ShardSpan::WHOLE));
+        assert_eq!(
+            start(Some(101), Some((50, 3))),
+            Start::Continue(ShardSpan::WHOLE),
+            "the last one was not confirmed"
+        );
         for (marked, following) in
             [(Some(200), Some((50, 11))), (Some(200), Some((150, 10))), (Some(101), None), (None, None)]
         {
