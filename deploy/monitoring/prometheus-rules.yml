@@ -230,12 +230,12 @@ groups:
 
       # The limits are those of each grant: `plinth backup grant --warn-lag` and `--warn-drill`.
       - alert: PlinthSafetyNetStale
-        expr: max by (cluster, code) (plinth_health_check{code=~"B801|B802|B803"}) == 1
+        expr: max by (cluster, code) (plinth_health_check{code=~"B801|B802|B803|B808"}) == 1
         for: 5m
         keep_firing_for: 1m
         labels: { severity: warning, cause: backup }
         annotations:
-          summary: "Recent changes can't be restored: backups are late or fail"
+          summary: "Recent changes can't be restored: backups are late, fail, or leave shards out"
           runbook_url: docs/operations/runbooks.md#plinthsafetynetstale
 
       - alert: PlinthSafetyNetStale
@@ -342,7 +342,7 @@ groups:
 
       - alert: PlinthHealthCheck
         expr: |
-          max by (cluster, code) (plinth_health_check{severity="warning", code!~"S2..|B80[1-4]|D201|K701|N201|R305|R733"}) == 1
+          max by (cluster, code) (plinth_health_check{severity="warning", code!~"S2..|B80[1-48]|D201|K701|N201|R305|R733"}) == 1
           or max by (cluster, code, instance) (plinth_health_check{severity="warning", code=~"S2..", code!="S212"}) == 1
         for: 10m
         keep_firing_for: 1m

@@ -58,7 +58,25 @@ fn pools(view: &View, status: &Value) -> Vec<Block> {
     if rows.len() > 1 { vec![Block::Heading(name), Block::Table(name, heads, rows)] } else { Vec::new() }
 }
 
-fn backups(view: &View, status: &Value) -> [Block; 2] {
+/// Says whether every shard is backed up, and to what time the whole cluster can be restored.
+fn coverage(view: &View, coverage: &Value) -> Block {
+    let gaps = ["without_agent", "without_backup"].into_iter().flat_map(|field| items(&coverage[field]));
+    let gaps = Vec::from_iter(gaps.filter_map(Value::as_str)).join(", ");
+    let shards = match coverage["complete"] == true {
+        true => Cell::Text(view.t("yes", "có").into()),
+        false => Cell::Marked(format!("{} {gaps}", view.t("no; not backed up:", "không; chưa được sao lưu:")), "warn"),
+    };
+    let time = match coverage["restorable_to"].as_str() {
+        Some(_) => Cell::time(&coverage["restorable_to"]),
+        None => Cell::Marked(view.t("no time is known", "chưa có thời điểm nào").into(), "warn"),
+    };
+    Block::Facts(vec![
+        (view.t("Every shard is backed up", "Mọi phân mảnh đều được sao lưu"), shards),
+        (view.t("The whole cluster can be restored to", "Có thể khôi phục toàn bộ cụm về thời điểm"), time),
+    ])
+}
+
+fn backups(view: &View, status: &Value) -> Vec<Block> {
     let time = |time: &Value| match time.as_str() {
         Some(_) => Cell::time(time),
         None => Cell::Marked(view.t("never", "chưa có").into(), "warn"),
@@ -67,6 +85,7 @@ fn backups(view: &View, status: &Value) -> [Block; 2] {
         let problem = ["dropped", "backup_failure", "drill_failure"].into_iter().find(|field| !it[field].is_null());
         vec![
             Cell::of(&it["name"]),
+            Cell::Word(it["shards"].as_str().unwrap_or(view.t("all", "tất cả")).into()),
             time(&it["last_backup"]),
             duration(view, &it["archive_lag_seconds"]),
             time(&it["last_drill"]),
@@ -75,6 +94,7 @@ fn backups(view: &View, status: &Value) -> [Block; 2] {
     };
     let heads = vec![
         view.t("Backup domain", "Miền sao lưu"),
+        view.t("Shards", "Phân mảnh"),
         view.t("Last backup", "Lần sao lưu gần nhất"),
         view.t("Not backed up for", "Thay đổi chưa được lưu trong"),
         view.t("Last drill", "Lần diễn tập gần nhất"),
@@ -89,7 +109,10 @@ fn backups(view: &View, status: &Value) -> [Block; 2] {
         false => view.t("Not known without a majority.", "Không xác định được khi thiếu đa số."),
     };
     let (name, none) = (view.t("Backups", "Sao lưu"), Block::Line(vec![Cell::Marked(none.into(), "warn")]));
-    [Block::Heading(name), if rows.is_empty() { none } else { Block::Table(name, heads, rows) }]
+    if rows.is_empty() {
+        return vec![Block::Heading(name), none];
+    }
+    vec![Block::Heading(name), coverage(view, &status["backup_coverage"]), Block::Table(name, heads, rows)]
 }
 
 /// Names the cluster and the time of the page, with the switch of its refresh.

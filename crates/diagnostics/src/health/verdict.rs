@@ -213,7 +213,8 @@ pub fn judge(collected: &Collected<'_>) -> Verdict {
     {
         found.warn(code, text, collected.command(&next));
     }
-    let backups = collected.backups.iter().flat_map(crate::backup::agents::Agent::warnings);
+    let gap = crate::backup::coverage::BackupCoverage::of(collected.backups).and_then(|it| it.warning());
+    let backups = collected.backups.iter().flat_map(crate::backup::agents::Agent::warnings).chain(gap);
     for (code, text, next) in backups.chain(collected.restores.iter().map(crate::backup::restores::warning)) {
         found.warn(code, text, next);
     }

@@ -121,6 +121,8 @@ pub struct StatusView {
     #[serde(serialize_with = "crate::backup::agents::serialize")]
     #[schemars(with = "Vec<crate::backup::agents::GrantView>")]
     pub backups: Vec<crate::backup::agents::Agent>,
+    /// What the backup agents have together. Null without a backup agent, or if the grants are not known.
+    pub backup_coverage: Option<crate::backup::coverage::BackupCoverage>,
     /// The KMS providers with which the metadata nodes that answer wrap new KEKs.
     pub kms: BTreeSet<String>,
     /// Whether one of them keeps its keys in files.
@@ -215,6 +217,7 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
         waiting: Vec::new(),
         scrub: None,
         backups: collected.backups.to_vec(),
+        backup_coverage: crate::backup::coverage::BackupCoverage::of(collected.backups),
         kms_for_trials: kms.iter().any(|name| Provider::is_for_trials(name)),
         kms,
         version: env!("CARGO_PKG_VERSION"),
@@ -354,6 +357,7 @@ impl StatusView {
         text.extend(self.waiting.iter().map(|wait| format!("WAITING    {wait}\n")));
         text.extend(self.scrub.iter().map(crate::repair::scrub::ScrubView::line));
         text.extend(self.backups.iter().map(crate::backup::agents::Agent::line));
+        text.extend(self.backup_coverage.iter().map(crate::backup::coverage::BackupCoverage::line));
         if !self.kms.is_empty() {
             let note =
                 if self.kms_for_trials { "   for trials: its keys are on the metadata nodes' disks" } else { "" };

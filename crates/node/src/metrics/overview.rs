@@ -245,6 +245,7 @@ impl Overview {
         .chain(self.narrow_families())
         .chain(plinth_diagnostics::events::backlog::families(&self.backlogs))
         .chain(plinth_diagnostics::backup::agents::families(&self.backups))
+        .chain([plinth_diagnostics::backup::coverage::family(&self.backups)])
         .chain(plinth_diagnostics::replication::backlog::families(&self.replication))
         .chain(plinth_diagnostics::site::families(self.site.as_ref()))
         .chain(self.garbage.families(&self.shards, &self.jobs))

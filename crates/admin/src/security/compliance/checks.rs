@@ -4,6 +4,8 @@ use super::observation::{NAMED_MAX, Observation, Observations, none_of};
 use crate::inspection::questions::INSPECTION_TIME_MAX;
 use crate::operator::Operator;
 use crate::operator::look::Look;
+use plinth_diagnostics::backup::agents::Agent;
+use plinth_diagnostics::backup::coverage::{BackupCoverage, is_drilled};
 use plinth_diagnostics::error::Error;
 use plinth_diagnostics::inspection::facts::{Breach, Machine};
 use plinth_diagnostics::wording::time_text;
@@ -124,6 +126,23 @@ fn of_standby(look: &Look) -> Observation {
     none_of(needed.collect(), "each node may stop")
 }
 
+/// Checks that every shard has a backup, and an agent that has passed a drill.
+fn of_backups(agents: &[Agent], seen: &mut Observations) {
+    let has_backup = agents.iter().any(|it| it.view().last_backup.is_some());
+    let backed_up = match BackupCoverage::of(agents).filter(|_| has_backup) {
+        None => (Some(false), "no backup is known".into()),
+        Some(coverage) if coverage.complete => (Some(true), "a backup is known".into()),
+        Some(coverage) => (Some(false), coverage.shards_text()),
+    };
+    seen.insert("backed-up", backed_up);
+    let drilled = match agents.iter().any(|it| it.view().last_drill.is_some()) {
+        false => (Some(false), "no restore drill is known"),
+        true if is_drilled(agents) => (Some(true), "a restore drill is known"),
+        true => (Some(false), "some shards have no agent that has passed a restore drill"),
+    };
+    seen.insert("drilled", (drilled.0, drilled.1.into()));
+}
+
 /// Runs all checks. One that can't be run is absent, or has no verdict.
 pub async fn observe(operator: &Operator) -> Result<Observations, Error> {
     let (mut seen, (look, status)) = (Observations::new(), crate::health::status::judge(operator).await?);
@@ -142,7 +161,7 @@ pub async fn observe(operator: &Operator) -> Result<Observations, Error> {
         ("intact", &["R303", "R306"]),
         ("margins", &["R301", "R302", "R305", "D201", "D202", "M102", "M105"]),
         ("layout", &["L401", "L402", "M112"]),
-        ("backups", &["B801", "B802", "B803"]),
+        ("backups", &["B801", "B802", "B803", "B808"]),
         ("drills", &["B804"]),
         ("archived", &["A905", "A909"]),
         ("replicas", &["R731", "R732"]),
@@ -166,12 +185,7 @@ pub async fn observe(operator: &Operator) -> Result<Observations, Error> {
         "voters",
         (Some(look.map.voters.len() >= 3), format!("the metadata has {} voters", look.map.voters.len())),
     );
-    let (has_backup, has_drill) = (
-        look.backups.iter().any(|it| it.view().last_backup.is_some()),
-        look.backups.iter().any(|it| it.view().last_drill.is_some()),
-    );
-    seen.insert("backed-up", (Some(has_backup), format!("{} backup is known", if has_backup { "a" } else { "no" })));
-    seen.insert("drilled", (Some(has_drill), format!("{} restore drill is known", if has_drill { "a" } else { "no" })));
+    of_backups(&look.backups, &mut seen);
     seen.insert(
         "trail",
         match crate::security::audit::verify::of_cluster(operator).await {

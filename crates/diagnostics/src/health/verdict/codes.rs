@@ -19,6 +19,8 @@ pub const CODES: &[(&str, &[&str])] = &[
     ("B805", &["WARN"]),
     ("B806", &["WARN"]),
     ("B807", &["WARN"]),
+    ("B808", &["WARN"]),
+    ("B809", &["WARN"]),
     ("D201", &["WARN"]),
     ("D202", &["CRITICAL"]),
     ("D203", &["WARN"]),
