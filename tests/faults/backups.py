@@ -13,7 +13,7 @@ COMMAND_SECONDS_MAX = 3600
 class Domain:
     """Backs one cluster up into a folder. Nothing of it lies in the cluster's folder, so it outlives that."""
 
-    def __init__(self, source, folder, init=None, grant=()):
+    def __init__(self, source, folder, init=None, grant=(), name="vault"):
         """`init`: the options of `plinth backup init` that name another repository; `grant`: more options of the grant."""
         self.plinth = source.plinth
         self.folder = pathlib.Path(folder)
@@ -22,7 +22,7 @@ class Domain:
         self.repository = self.folder / "repository"
         self.targets = {}
         self.numbers = itertools.count()
-        self.source = source.command("backup", "grant", "vault", "--dir", self.folder / "grant", *grant)["profile"]
+        self.source = source.command("backup", "grant", name, "--dir", self.folder / "grant", *grant)["profile"]
         self.run("init", *(init or ["--folder", self.repository]), "--source", self.source)
 
     def start(self, *words):

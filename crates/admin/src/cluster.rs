@@ -4,7 +4,7 @@ pub mod answers;
 pub mod certificates;
 pub mod disk_view;
 pub(crate) mod disks;
-pub(crate) mod feature;
+pub mod feature;
 pub(crate) mod layout;
 pub(crate) mod nodes;
 pub(crate) mod placement;

@@ -5,10 +5,12 @@ mod abandon;
 pub mod agent;
 pub mod answers;
 mod copies;
+mod coverage;
 mod create;
 mod drill;
 mod init;
 mod inspection;
+mod ranges;
 mod removal;
 mod restore;
 pub mod settings;
@@ -41,6 +43,11 @@ enum BackupCommand {
     ///
     /// Example: plinth backup grant vault --out vault-grant
     Grant(grants::GrantArgs),
+    /// Run by the cluster's operator: proposes a balanced range of shards for each of several backup agents, and prints
+    /// their commands.
+    ///
+    /// Example: plinth backup ranges 2
+    Ranges(ranges::RangesArgs),
     /// Run by the cluster's operator: revokes a grant and its certificates.
     Revoke(grants::RevokeArgs),
     /// Run by the cluster's operator: abandons a restore that was interrupted. What it has written stays.
@@ -80,10 +87,18 @@ enum BackupCommand {
     /// Restores a bucket, some of its keys, an account or the cluster, to any time that a backup covers.
     ///
     /// The backup is checked before the target is touched. After a failure the same command resumes. Exit 9: something was
-    /// left out, and the answer says what.
+    /// left out, and the answer says what. With several agents, run the same command with the same --at on each; all but
+    /// the last to finish exit with 9.
     ///
     /// Example: plinth backup restore bucket photos --to grant/profile.toml
     Restore(Box<restore::RestoreArgs>),
+    /// Shows which shards a repository restores at which times, and the latest time that several agents can restore.
+    ///
+    /// It does not need the cluster. Save its JSON output on each agent, and give it all the files. Exit 8: the files lack
+    /// shards.
+    ///
+    /// Example: plinth backup coverage vault-1.json vault-2.json
+    Coverage(coverage::CoverageArgs),
     /// Restores the metadata and a sample of the objects into a scratch cluster, and compares them. Exit 8: it has failed.
     ///
     /// The source is told, so that plinth status shows drills that have failed or are overdue.
@@ -121,6 +136,7 @@ pub async fn run(args: BackupArgs, global: Global, environment: &[(String, Strin
     };
     match &args.command {
         BackupCommand::Grant(grant) => grants::grant(&profile()?, grant).await,
+        BackupCommand::Ranges(ranges) => ranges::run(&profile()?, ranges).await,
         BackupCommand::Revoke(revoke) => grants::revoke(&profile()?, revoke).await,
         BackupCommand::Settle(settle) => settle::run(&profile()?, settle).await,
         BackupCommand::Abandon(abandon) => abandon::run(&profile()?, abandon).await,
@@ -131,6 +147,7 @@ pub async fn run(args: BackupArgs, global: Global, environment: &[(String, Strin
         BackupCommand::Show { id } => inspection::show(&agent()?, *id).await,
         BackupCommand::Verify(verify) => inspection::verify(&args.agent, verify, environment).await,
         BackupCommand::Restore(restore) => Box::pin(restore::run(&agent()?, restore)).await,
+        BackupCommand::Coverage(coverage) => coverage::run(&args.agent, coverage, environment).await,
         BackupCommand::Drill(drill) => Box::pin(drill::run(&agent()?, drill)).await,
         BackupCommand::Copy(copy) => copies::copy(&agent()?, copy).await,
         BackupCommand::Copies(copies) => copies::catalogue(&agent()?, copies).await,

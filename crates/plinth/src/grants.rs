@@ -8,7 +8,7 @@ use crate::profile::{PROFILE_FILE, Profile};
 use clap::Args;
 use plinth_admin::bucket::requests::Limit;
 use plinth_admin::bucket::requests::size;
-use plinth_admin::cluster::certificates;
+use plinth_admin::cluster::{certificates, feature};
 use plinth_admin::operator::Operator;
 use plinth_admin::report::Report;
 use plinth_client::{Client, ClientConfig};
@@ -16,7 +16,8 @@ use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_diagnostics::wording::bytes_text;
 use plinth_local::quantities::{Unit, duration};
 use plinth_node::certificates::membership::grant_id;
-use plinth_protocol::backup::archive::{ArchiveCommand, Grant, GrantLimits};
+use plinth_protocol::backup::archive::{ArchiveCommand, Grant, GrantLimits, GrantRow};
+use plinth_protocol::backup::span::{ShardSpan, SpanName};
 use plinth_protocol::cluster::map::{ClusterMap, Feature};
 use plinth_protocol::meta::ClusterCommand;
 use plinth_protocol::{FailureCause, GROUP_SYSTEM, Role};
@@ -34,7 +35,7 @@ const TELL_TIME_MAX: Duration = Duration::from_secs(3);
 pub struct GrantArgs {
     /// A name for the backup agent: letters, digits, dots, dashes, underlines and @.
     name: String,
-    /// A new folder for certificate, key and profile. Without it, only the limits of an existing grant change.
+    /// A new folder for certificate, key and profile. Without it, only the limits or the range of an existing grant change.
     #[arg(long)]
     dir: Option<PathBuf>,
     /// The grant is for a restore into this cluster: its holder can also write and delete everything.
@@ -43,6 +44,13 @@ pub struct GrantArgs {
     /// The recipient that `plinth backup init` has printed: only that backup key opens the KEKs [default: that of the first backup].
     #[arg(long, value_name = "HEX", value_parser = recipient, conflicts_with = "restore")]
     recipient: Option<[u8; 32]>,
+    /// The shards that the agent backs up, in the order of plinth shard list: g3..g7 is from g3 up to, but without, g7.
+    /// Also ..g3, g7.. or all. plinth backup ranges proposes them [default: all, or the range that the grant has].
+    #[arg(long, value_name = "RANGE", conflicts_with = "restore")]
+    shards: Option<SpanName>,
+    /// The agent gives up the shards outside its new range at once, even if no other agent has a backup of them.
+    #[arg(long, requires = "shards")]
+    no_handover: bool,
     /// How long the certificate is valid. It is renewed when it is used in the last third of that.
     #[arg(long, default_value_t = 90, value_parser = Unit::Days.within::<u64>(1..=400))]
     days: u64,
@@ -51,7 +59,7 @@ pub struct GrantArgs {
     #[arg(long, value_parser = duration, conflicts_with = "restore")]
     hold: Option<Duration>,
     /// The agent must start again with a full backup if this much deleted data waits for it in one shard [default: a
-    /// tenth of the disks, over all shards].
+    /// tenth of the disks, over all shards and agents].
     #[arg(long, value_parser = size, conflicts_with = "restore")]
     hold_bytes: Option<Limit>,
     /// The agent must start again with a full backup if this much of the archive waits for it in one group [default:
@@ -91,6 +99,31 @@ impl GrantArgs {
             is_hold_chosen: known.is_hold_chosen || self.hold_bytes.is_some(),
         }
     }
+
+    /// Returns the grant with what was named and the rest as it is, and the shards of its range.
+    fn grant(&self, known: Option<&Grant>, map: &ClusterMap) -> Result<(Grant, ShardSpan), Error> {
+        let mut limits = self.limits(known.map_or_else(|| default_limits(map), |grant| grant.limits));
+        limits.is_hold_chosen &= map.has(Feature::WatchedGrants);
+        let (range, skips_handover) = match known.filter(|_| self.shards.is_none() && !self.restore) {
+            Some(known) => (known.shards, known.skips_handover),
+            None => (self.shards, self.no_handover),
+        };
+        let span = range.unwrap_or_default().resolve(&map.shards).map_err(|why| Error::new(ErrorCode::Invalid, why))?;
+        let shards = (!span.is_whole()).then(|| span.name());
+        if shards.is_some() {
+            feature::require(map, Feature::BackupRanges)?;
+        }
+        let grant = Grant {
+            domain: grant_id(&self.name),
+            name: self.name.clone(),
+            role: if self.restore { Role::Restore } else { Role::Backup },
+            limits,
+            recipient: self.recipient,
+            shards,
+            skips_handover: skips_handover && shards.is_some(),
+        };
+        Ok((grant, span))
+    }
 }
 
 fn default_limits(map: &ClusterMap) -> GrantLimits {
@@ -108,23 +141,55 @@ pub async fn grant(file: &Path, args: &GrantArgs) -> Result<Report, Error> {
     done
 }
 
+/// Returns the shards that an agent with a changed grant goes on backing up beside its range.
+///
+/// Fails if it could not: a backup has consecutive shards, so the new range must overlap or adjoin the old one.
+fn handover(changed: &GrantRow, span: &ShardSpan, rows: &[GrantRow], map: &ClusterMap) -> Result<Vec<String>, Error> {
+    let pending = changed.handing_over(rows, &map.shards).unwrap_or_default();
+    let saved = changed.periods().pop().and_then(|period| period.shards.resolve(&map.shards).ok());
+    if let Some(saved) = saved.filter(|saved| !pending.is_empty() && ShardSpan::union([saved, span]).len() > 1) {
+        let text = format!(
+            "{} can't back up {span} while it hands {saved} over, because other shards lie between them. First let \
+             another agent back up {saved}, or add --no-handover. Nothing was changed",
+            changed.grant.name
+        );
+        return Err(Error::new(ErrorCode::Invalid, text));
+    }
+    Ok(pending.iter().map(ToString::to_string).collect())
+}
+
+fn range_text(grant: &Grant, handing_over: &[String]) -> String {
+    let Some(shards) = grant.shards else { return String::new() };
+    let mut text = format!("It backs up the shards {shards}. plinth status says whether every shard is covered.\n");
+    if !handing_over.is_empty() {
+        let ranges = handing_over.join(" and ");
+        text +=
+            &format!("It also keeps backing up {ranges}, until its backups overlap those of another agent there.\n");
+    }
+    text
+}
+
 async fn make(operator: &Operator, own: &Profile, args: &GrantArgs) -> Result<Report, Error> {
-    let (map, name, domain) = (operator.map().await?, &args.name, grant_id(&args.name));
-    let grants = operator.client.grants(GROUP_SYSTEM, plinth_admin::operator::deadline()).await?;
-    let known = grants.rows.into_iter().map(|row| row.grant).find(|grant| grant.domain == domain);
+    let name = &args.name;
+    let domain = grant_id(name);
+    let rows = operator.client.grants(GROUP_SYSTEM, plinth_admin::operator::deadline()).await?.rows;
+    let map = operator.map().await?;
+    let row = rows.iter().find(|row| row.grant.domain == domain);
+    let known = row.map(|row| &row.grant);
     match &args.dir {
         Some(folder) => crate::certificates::check_empty(folder)?,
         None if known.is_some() => {}
         None => return Err(Error::new(ErrorCode::CommandLine, "a new grant needs --dir, a folder for its credential")),
     }
-    let role = if args.restore { Role::Restore } else { Role::Backup };
-    let bound = args.recipient.or(known.as_ref().and_then(|grant| grant.recipient)).map(|key| plinth_sigv4::hex(&key));
-    let mut limits = args.limits(known.map_or_else(|| default_limits(&map), |grant| grant.limits));
-    limits.is_hold_chosen &= map.has(Feature::WatchedGrants);
-    let command = ArchiveCommand::Grant(Grant { domain, name: name.clone(), role, limits, recipient: args.recipient });
+    let (grant, span) = args.grant(known, &map)?;
+    let changed = row.map(|row| GrantRow { grant: grant.clone(), ..row.clone() });
+    let handing_over = changed.map(|row| handover(&row, &span, &rows, &map)).transpose()?.unwrap_or_default();
+    let bound = args.recipient.or(known.and_then(|grant| grant.recipient)).map(|key| plinth_sigv4::hex(&key));
+    let Grant { role, limits, .. } = grant;
+    let command = ArchiveCommand::Grant(grant.clone());
     let misnamed = "a grant's name is 1 to 40 letters, digits, dots, dashes, underlines and @";
     command.check().map_err(|_| Error::new(ErrorCode::CommandLine, misnamed))?;
-    operator.client.tell_all_groups(command).await?;
+    operator.client.tell_groups_in(&span, command).await?;
     let mut text = match role {
         Role::Restore => {
             format!("{name} may READ, WRITE AND DELETE ALL DATA. After the restore: plinth backup revoke {name}\n")
@@ -139,6 +204,7 @@ async fn make(operator: &Operator, own: &Profile, args: &GrantArgs) -> Result<Re
             bytes_text(limits.archive_bytes)
         ),
     };
+    text += &range_text(&grant, &handing_over);
     if !plinth_protocol::timers::warns_before_drop(&limits) {
         text += "NO WARNING comes before it is dropped: choose a --warn-lag below its --hold.\n";
     }
@@ -155,6 +221,8 @@ async fn make(operator: &Operator, own: &Profile, args: &GrantArgs) -> Result<Re
         hold_bytes: limits.hold_bytes,
         archive_bytes: limits.archive_bytes,
         recipient: bound,
+        shards: grant.shards.map(|shards| shards.to_string()),
+        handing_over,
         profile,
         ends: valid_until,
     };

@@ -3,7 +3,7 @@
 use plinth_backup::repository::Summary;
 use plinth_diagnostics::answer::{ERROR_CODE, SHA256, Time};
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
 /// The answer of `plinth backup abandon`.
@@ -19,6 +19,32 @@ pub struct RestoreSettled {
     pub id: String,
     /// The controls that the cluster does without.
     pub controls: Vec<String>,
+}
+
+/// The answer of `plinth backup ranges`.
+#[derive(Serialize, JsonSchema)]
+pub struct BackupRanges {
+    /// In the order of the shards' keys.
+    pub items: Vec<ProposedRange>,
+    /// The present agents that the proposal leaves as they are, and does not need.
+    pub unassigned: Vec<String>,
+}
+
+/// The range of shards that is proposed for one backup agent.
+#[derive(Serialize, JsonSchema)]
+pub struct ProposedRange {
+    pub name: String,
+    /// Whether the agent has no grant yet.
+    pub new: bool,
+    /// As --shards takes it.
+    pub shards: String,
+    pub shard_count: usize,
+    pub objects: u64,
+    pub bytes: u64,
+    /// What the cluster's operator runs.
+    pub cluster_commands: Vec<String>,
+    /// What is then run on the agent's machine.
+    pub agent_commands: Vec<String>,
 }
 
 /// The answer of `plinth backup init`.
@@ -60,6 +86,10 @@ pub struct BackupCreated {
     pub altered_stripes: u64,
     /// A disk that gave altered fragments.
     pub altered_on: Option<String>,
+    /// The range of shards that the backup has. Null for all shards.
+    pub shards: Option<String>,
+    /// How near the repository is to a limit.
+    pub repository_used_percent: Option<u8>,
     pub seconds: f64,
 }
 
@@ -76,6 +106,43 @@ pub struct BackupItem {
     pub blobs: u64,
     pub bytes: u64,
     pub locked_until: Option<Time>,
+    /// The range of shards that it has, such as g3..g7. Absent if it has all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shards: Option<String>,
+}
+
+/// The answer of `plinth backup coverage`.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct BackupCoverage {
+    /// The latest time at which the repositories together have all shards.
+    #[schemars(with = "Option<Time>")]
+    pub latest: Option<String>,
+    /// The ranges of shards that the newest backups of these repositories lack.
+    pub missing: Vec<String>,
+    pub repositories: Vec<CoveredRepository>,
+}
+
+/// What one repository can restore.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct CoveredRepository {
+    pub repository: String,
+    pub cluster: String,
+    pub cluster_name: String,
+    /// The cluster's agents and their ranges, as the newest backup has recorded them. Empty if that has all shards.
+    pub agents: Vec<String>,
+    pub windows: Vec<CoveredWindow>,
+}
+
+/// The times at which a repository can restore a range of shards.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct CoveredWindow {
+    pub shards: String,
+    #[schemars(with = "Time")]
+    pub from: String,
+    #[schemars(with = "Time")]
+    pub to: String,
+    /// The range in the form that this command compares. It contains the object keys at which shards begin.
+    pub bounds: String,
 }
 
 /// The answer of `plinth backup list`.
@@ -258,6 +325,31 @@ pub struct Restore {
     pub unrepaired: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unrepaired_names: Option<Vec<String>>,
+    /// The range of shards that the backup has, and that the counts are for. Absent if it has all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shards: Option<String>,
+    /// Present if several agents restore together.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub joint: Option<JointRestore>,
+}
+
+/// The state of a restore by several agents.
+#[derive(Serialize, JsonSchema)]
+pub struct JointRestore {
+    /// Every range is restored, and so are the rules and controls.
+    pub complete: bool,
+    /// It takes no more ranges. After --accept-missing it has ended, but is not complete.
+    pub ended: bool,
+    /// The ranges of shards that are not restored.
+    pub missing: Vec<String>,
+    /// The agents that have those ranges.
+    pub awaited: Vec<String>,
+    /// Clones that lack objects, because they were still being filled at the restored time.
+    pub incomplete_clones: Vec<String>,
+    /// Some agent was run with --accept-data-loss.
+    pub has_losses: bool,
+    /// Some agent may have restored versions of an erasure that only other agents know.
+    pub may_have_erased: bool,
 }
 
 /// A backup, and whether it has passed the check.
@@ -296,6 +388,7 @@ impl From<&Summary> for BackupItem {
             blobs: backup.blobs,
             bytes: backup.bytes,
             locked_until: backup.lock_ms.map(Time),
+            shards: backup.shards.map(|shards| shards.to_string()),
         }
     }
 }
@@ -329,6 +422,9 @@ pub enum DrillOutcome {
         rpo_seconds: f64,
         rto_seconds: f64,
         estimated_rto_seconds: f64,
+        /// The range of shards that was drilled. Absent if the backup has all.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        shards: Option<String>,
     },
     Failed {
         #[schemars(extend("const" = false))]
@@ -351,6 +447,10 @@ pub enum BackupGrant {
         hold_bytes: u64,
         archive_bytes: u64,
         recipient: Option<String>,
+        /// The range of shards that the agent backs up. Null for all shards.
+        shards: Option<String>,
+        /// Ranges outside its own that it still backs up, until other agents have taken them over.
+        handing_over: Vec<String>,
         #[serde(skip_serializing_if = "Option::is_none")]
         profile: Option<PathBuf>,
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -367,6 +467,7 @@ pub enum BackupGrant {
 plinth_diagnostics::kinds!(
     RestoreAbandoned,
     RestoreSettled,
+    BackupRanges,
     BackupInit,
     BackupCreated,
     BackupList,
@@ -376,6 +477,7 @@ plinth_diagnostics::kinds!(
     BackupCatalogue,
     BackupPrune,
     BackupForget,
+    BackupCoverage,
     Restore,
     Drill,
     BackupGrant
@@ -387,6 +489,7 @@ pub fn describe(schemas: &mut plinth_diagnostics::schema::Schemas) {
     use plinth_diagnostics::answer::Answer;
     RestoreAbandoned::describe(schemas);
     RestoreSettled::describe(schemas);
+    BackupRanges::describe(schemas);
     BackupInit::describe(schemas);
     BackupCreated::describe(schemas);
     BackupList::describe(schemas);
@@ -396,6 +499,7 @@ pub fn describe(schemas: &mut plinth_diagnostics::schema::Schemas) {
     BackupCatalogue::describe(schemas);
     BackupPrune::describe(schemas);
     BackupForget::describe(schemas);
+    BackupCoverage::describe(schemas);
     Restore::describe(schemas);
     Drill::describe(schemas);
     BackupGrant::describe(schemas);

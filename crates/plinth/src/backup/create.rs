@@ -8,7 +8,7 @@ use clap::Args;
 use plinth_admin::health::requests::bytes_a_second;
 use plinth_admin::report::Report;
 use plinth_backup::pull::{Progress, PullError, PullOptions, Pulled, pull_with_progress};
-use plinth_backup::repository::Repository;
+use plinth_backup::repository::{Fullness, Repository};
 use plinth_client::Client;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit, file_error};
 use plinth_diagnostics::wording::{bytes_text, time_text};
@@ -129,6 +129,11 @@ pub async fn create(agent: &Agent, args: &CreateArgs) -> Result<Report, Error> {
 }
 
 fn progress_text(done: &Progress) -> String {
+    if let Some(group) = done.trimming {
+        return format!(
+            "waiting until {group} has removed the rows of the other half of its split; see plinth shard list"
+        );
+    }
     let [rows, copied, kept] =
         [done.row_bytes, done.stripe_bytes, done.kept_bytes.saturating_add(done.kept_row_bytes)].map(bytes_text);
     format!("{} rows ({rows}) read, {} stripes ({copied}) copied, {kept} were there already", done.rows, done.stripes)
@@ -139,13 +144,33 @@ async fn back_up(client: &Client, repository: &Repository, options: PullOptions)
     let mut pull = std::pin::pin!(pull_with_progress(client, repository, options, &progress));
     loop {
         match tokio::time::timeout(PROGRESS_EVERY, &mut pull).await {
-            Ok(pulled) => return Ok(report(&pulled.map_err(pull_error)?, began.elapsed())),
+            Ok(pulled) => return Ok(report(&pulled.map_err(pull_error)?, repository.fullness(), began.elapsed())),
             Err(_) => eprintln!("backup: {}", progress_text(&progress.borrow())),
         }
     }
 }
 
-fn report(pulled: &Pulled, took: Duration) -> Report {
+/// Returns a line for each unusual thing that a backup has met.
+fn notes(done: &Progress) -> String {
+    let mut text = String::new();
+    if done.kept_row_bytes > 0 {
+        text.push_str(&format!(
+            "{} of unchanged rows were read from the repository.\n",
+            bytes_text(done.kept_row_bytes)
+        ));
+    }
+    if done.unchecked_stripes > 0 {
+        let count = done.unchecked_stripes;
+        text.push_str(&format!("{count} stripes had neither a key nor a spare fragment to check them by.\n"));
+    }
+    if let Some(altered) = done.alterations() {
+        let count = done.altered_stripes;
+        text.push_str(&format!("ALTERED: {altered}. Stripes that were rebuilt from the others: {count}.\n"));
+    }
+    text
+}
+
+fn report(pulled: &Pulled, fullness: Option<Fullness>, took: Duration) -> Report {
     let Pulled { manifest, why_full, progress: done } = pulled;
     let (contents, seconds) = (&manifest.contents, took.as_secs_f64());
     let (earliest, latest) = (contents.earliest.millis(), contents.latest.millis());
@@ -161,20 +186,9 @@ fn report(pulled: &Pulled, took: Duration) -> Report {
     text.push_str(&format!(
         "Moved {read} from the cluster and {written} into the repository. The backup holds {whole}.\n"
     ));
-    if done.kept_row_bytes > 0 {
-        text.push_str(&format!(
-            "{} of unchanged rows were read from the repository.\n",
-            bytes_text(done.kept_row_bytes)
-        ));
-    }
-    if done.unchecked_stripes > 0 {
-        let count = done.unchecked_stripes;
-        text.push_str(&format!("{count} stripes had neither a key nor a spare fragment to check them by.\n"));
-    }
-    if let Some(altered) = done.alterations() {
-        let count = done.altered_stripes;
-        text.push_str(&format!("ALTERED: {altered}. Stripes that were rebuilt from the others: {count}.\n"));
-    }
+    text.extend(contents.shards.iter().map(|span| format!("It has only the shards {span}.\n")));
+    text.push_str(&notes(done));
+    text.extend(fullness.and_then(|fullness| fullness.warning()).map(|warning| format!("{warning}\n")));
     let lost = contents.unreadable.len();
     if lost > 0 {
         text.push_str(&format!("It LACKS {lost} stripes that the cluster has lost: plinth repair queue --below 0\n"));
@@ -199,6 +213,8 @@ fn report(pulled: &Pulled, took: Duration) -> Report {
         unchecked_stripes: done.unchecked_stripes,
         altered_stripes: done.altered_stripes,
         altered_on: done.altered_on.map(|disk| disk.to_string()),
+        shards: contents.shards.as_ref().map(ToString::to_string),
+        repository_used_percent: fullness.map(|fullness| fullness.percent()),
         seconds,
     };
     Report { exit: if lost > 0 { Exit::Partial } else { Exit::Done }, ..Report::of(answer, text) }

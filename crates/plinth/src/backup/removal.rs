@@ -144,11 +144,14 @@ pub(super) async fn forget(agent: &Agent, command: &ForgetCommand) -> Result<Rep
     let (ForgetCommand::Bucket(args) | ForgetCommand::Account(args)) = command;
     check_confirmation(args.confirm.as_deref(), &args.name)?;
     let mut owners = BTreeMap::new();
+    let mut has_ranges = false;
     let mut opened: Vec<Result<Repository, Error>> = Vec::new();
     for section in &agent.settings.repositories {
         let open = async {
             let repository = agent.open(section).await?;
             owners.extend(repository.kek_owners().await.map_err(repository_error)?);
+            let state = repository.state().await.map_err(repository_error)?;
+            has_ranges |= state.backups.iter().any(|backup| backup.shards.is_some());
             Ok(repository)
         };
         opened.push(open.await);
@@ -160,6 +163,9 @@ pub(super) async fn forget(agent: &Agent, command: &ForgetCommand) -> Result<Rep
     }
     let row = |(id, owner): (&BucketId, &KekOwner)| vec![owner.bucket.clone(), owner.account.clone(), id.to_string()];
     let mut text = table(&["BUCKET", "ACCOUNT", "ID"], &buckets.iter().map(row).collect::<Vec<_>>());
+    if has_ranges {
+        text.push_str("\nEvery backup agent has these keys, whatever its range: run this command on each of them.\n");
+    }
     let named = buckets.iter().map(|(id, owner)| answers::ForgottenBucket {
         id: id.to_string(),
         bucket: owner.bucket.clone(),

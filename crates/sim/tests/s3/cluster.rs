@@ -164,9 +164,19 @@ impl Wire {
 
     /// Connects the holder of a grant over what `wrap` makes of its link.
     pub async fn granted(&self, role: Role, wrap: impl FnOnce(Arc<dyn Link>) -> Arc<dyn Link>) -> Client {
-        let (cluster, name) = (Arc::downgrade(&self.cluster), role.to_string());
+        self.granted_as(&role.to_string(), role, wrap).await
+    }
+
+    /// The same for a grant with a name of its own.
+    pub async fn granted_as(
+        &self,
+        name: &str,
+        role: Role,
+        wrap: impl FnOnce(Arc<dyn Link>) -> Arc<dyn Link>,
+    ) -> Client {
+        let cluster = Arc::downgrade(&self.cluster);
         let wire = |link| wrap(Arc::new(OperatorLink { cluster, link }));
-        self.cluster.running().1.granted_over(&name, role, Default::default(), wire).await
+        self.cluster.running().1.granted_over(name, role, Default::default(), wire).await
     }
 
     /// Connects an operator, whose calls are neither recorded nor failed.

@@ -1,9 +1,12 @@
 //! Tests of restores and drills: S3 clients see the restored data as they saw the original.
 
 mod again;
+mod joint;
 mod lost;
+mod ranges;
 mod repositories;
 mod rules;
+mod speed;
 mod splits;
 
 use crate::s3::callers::{ownership, with_md5};

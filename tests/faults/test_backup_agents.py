@@ -1,0 +1,81 @@
+"""An operator adds a second backup agent as docs/operations/backup-agents.md says, and no shard is ever without backups."""
+
+import os
+import pathlib
+
+import wire
+from polling import until
+from test_backup_page import follow, started
+from test_heal import codes
+
+PAGE = pathlib.Path(__file__).resolve().parents[2] / "docs/operations/backup-agents.md"
+FIRST_AGENT = [
+    "plinth backup grant vault --out vault-grant",
+    "plinth backup init --settings vault/backup.toml --folder backups --source vault-grant/profile.toml",
+    "plinth backup create --settings vault/backup.toml",
+]
+
+
+def commands_of(title):
+    section = PAGE.read_text().split(f"\n## {title}\n")[1].split("\n## ")[0]
+    return [line.removeprefix("$ ") for line in section.splitlines() if line.startswith("$ ")]
+
+
+def backup_control(cluster, folder):
+    _, report = cluster.offline("--profile", cluster.profile, "compliance", "report", "--out", folder)
+    return next(item for item in report["items"] if item["id"] == "C42")
+
+
+class TestSecondAgent:
+    client = "the page about several backup agents"
+
+    def test_five_commands_add_it_without_a_gap_and_its_loss_is_warned_of(self, new_cluster, tmp_path):
+        cluster = started(new_cluster(single=True))
+        s3 = wire.S3(cluster.endpoint, cluster.access_key, cluster.secret_key)
+        s3.make_bucket("photos")
+        for number in range(20):
+            s3.put("photos", f"k{number:02}", os.urandom(200_000))
+        follow(FIRST_AGENT, cluster, tmp_path)
+
+        def create(name):
+            code, answer = cluster.offline("backup", "--settings", tmp_path / name / "backup.toml", "create")
+            assert code == 0, answer
+            return answer
+
+        def covered():
+            status = cluster.command("status")
+            assert "B808" not in codes(status) and status["backup_coverage"]["complete"], status["backup_coverage"]
+            assert status["backup_coverage"]["restorable_to"]
+            return status
+
+        commands = commands_of("Add an agent")
+        assert len(commands) == 5
+        for command in commands:
+            follow([command], cluster, tmp_path)
+            covered()
+            if command == commands[0]:
+                items = cluster.command("backup", "ranges", "2")["items"]
+                printed = [line for field in ("cluster_commands", "agent_commands") for item in items for line in item[field]]
+                assert printed == commands[1:], "the page shows what the command prints"
+        follow(commands_of("Watch"), cluster, tmp_path)
+
+        assert covered()["backups"][0]["handing_over"] == ["g2.."]
+        assert create("vault")["shards"] is None, "its last whole backup reaches into the new agent's"
+        for number in range(20):
+            s3.put("photos", f"k{number:02}", os.urandom(200_000))
+        first, second = create("vault"), create("vault-2")
+        assert (first["shards"], second["shards"]) == ("..g2", "g2..")
+        assert not first["full"] and 0 < first["stripes"] == 20 - second["stripes"] < 20
+        assert covered()["backups"][0]["handing_over"] == []
+
+        # The shard keeps no archive for the agent that has left it.
+        s3.put("photos", "z", b"in the second range")
+        until(lambda: cluster.command("status")["backups"][0]["archive_bytes"] == 0, "the old grant has left g2", 30)
+        assert not any(item["cluster_commands"] for item in cluster.command("backup", "ranges", "2")["items"])
+
+        assert backup_control(cluster, tmp_path / "before")["result"] != "fail"
+        cluster.command("backup", "revoke", "vault-2")
+        status = cluster.command("status")
+        assert "B808" in codes(status) and status["backup_coverage"]["without_agent"] == ["g2.."]
+        control = backup_control(cluster, tmp_path / "after")
+        assert control["result"] == "fail" and "g2.." in str(control["evidence"])
