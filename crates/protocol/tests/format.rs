@@ -48,6 +48,7 @@ fn messages() -> Samples {
     samples::table_checks::samples(&mut samples);
     samples::racks::samples(&mut samples);
     samples::admin::causes(&mut samples);
+    samples::import::joint(&mut samples);
     samples
 }
 

@@ -488,8 +488,10 @@ fn check_import(command: &ImportCommand) -> Checked {
         ImportCommand::BeginRestore(row) | ImportCommand::ImportRestore(row) => {
             check_that(row.unsettled.len() <= plinth_protocol::meta::UNSETTLED_MAX, "controls")?;
             check_that(row.source_name.len().max(row.subject.len()) <= RESTORE_TEXT_BYTES_MAX, "subject")?;
+            check_that(row.joint.as_ref().is_none_or(|joint| joint.is_within_limits()), "joint restore")?;
             row.succeeds.map_or(Ok(()), |epoch| check_count(epoch.0, "epoch"))
         }
+        ImportCommand::ReportRange(report) => check_that(report.is_within_limits(), "range"),
         ImportCommand::EndRestore(_) => Ok(()),
     }
 }
