@@ -187,9 +187,10 @@ pub(crate) async fn stop_check(operator: &Operator, named: &[String]) -> Result<
     let is_safe = answer.stops.is_empty();
     let stops: BTreeSet<&str> = answer.stops.iter().map(|(what, _)| *what).collect();
     let list = named.join(", ");
+    let together = if named.len() > 1 { " together" } else { "" };
     let text = match is_safe {
-        true => format!("{list} may stop together: reads, writes and service go on\n"),
-        false => format!("{list} must not stop together: {}\n", view::reason_text(&answer)),
+        true => format!("{list} may stop{together}: reads, writes and service go on\n"),
+        false => format!("{list} must not stop{together}: {}\n", view::reason_text(&answer)),
     };
     let answer = StopCheck { nodes: named.to_vec(), safe_to_stop: is_safe, stops, reason: text.trim_end().into() };
     let exit = if is_safe { Exit::Done } else { Exit::Problem };

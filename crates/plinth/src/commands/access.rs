@@ -149,12 +149,15 @@ pub async fn add(session: &Session, args: &AddOperator) -> Result<Report, Error>
         plinth_diagnostics::wording::time_text(ends_ms),
         if *with_login { format!("login {name} --console URL --ca FILE") } else { "status".into() },
     );
-    let text = format!(
-        "{name} has the role {} until {ends}. Hand over the files in {}:\n  plinth --profile {} {first}",
-        role.name(),
-        dir.display(),
-        file.display()
-    );
+    // After `access request`, only that person has the key, so the profile in this folder does not work.
+    let usage = match files::exists(&key_file) {
+        true => format!(":\n  plinth --profile {} {first}", file.display()),
+        false => format!(
+            ". {name} puts them beside {KEY_FILE}, and runs in that folder:\n  plinth --profile {PROFILE_FILE} {first}"
+        ),
+    };
+    let text =
+        format!("{name} has the role {} until {ends}. Hand over the files in {}{usage}", role.name(), dir.display());
     Ok(Report::of(answers::OperatorAccess { operator: name.clone(), profile: file, ends }, text))
 }
 

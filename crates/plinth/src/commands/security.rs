@@ -52,7 +52,7 @@ commands! {
         Add(AddOperator),
         /// On a metadata node, while fewer than two persons can approve: appoints a security officer. It raises an alarm.
         ///
-        /// Example: plinth access recover mai --config /etc/plinth/m1/plinth.toml --out mai
+        /// Example: plinth access recover mai --config /var/lib/plinth/m1/plinth.toml --out mai
         Recover(RecoverOfficer),
         /// Revokes an operator and all their certificates, for ever.
         Revoke(RevokeOperator),
