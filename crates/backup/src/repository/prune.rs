@@ -47,12 +47,14 @@ pub struct Keep {
     pub monthly: usize,
     /// Packs that no backup has used yet are kept for so long: a writer may be at work, or resume.
     pub unfinished: Duration,
+    /// Rewrites every pack that has a blob which no kept backup uses, so that erased data leaves the repository.
+    pub purges: bool,
 }
 
 impl Default for Keep {
     fn default() -> Self {
         let unfinished = Duration::from_millis(7 * DAY_MS);
-        Keep { last: 1, within: Duration::ZERO, daily: 0, weekly: 0, monthly: 0, unfinished }
+        Keep { last: 1, within: Duration::ZERO, daily: 0, weekly: 0, monthly: 0, unfinished, purges: false }
     }
 }
 
@@ -133,7 +135,7 @@ impl Repository {
         let dropped = backups.iter().filter(|(_, reason)| reason.is_none()).map(|(backup, _)| backup.id).collect();
         let used = self.used(&chain.state, &dropped).await?;
         let packs = self.usable_packs(&chain.state).await?;
-        let wasteful = wasteful(&packs, &used.kept, self.pack_bytes().min(PACK_BYTES_DEFAULT) as u64)?;
+        let wasteful = wasteful(&packs, &used.kept, self.pack_bytes().min(PACK_BYTES_DEFAULT) as u64, keep.purges)?;
         let mut pruned = Pruned { backups, repacked: wasteful.len(), ..Pruned::default() };
         if dry_run {
             let mut all = used.dropped;
@@ -316,14 +318,22 @@ fn live_bytes(pack: &Pack, live: &Selection) -> Result<u64> {
     Ok(live.slots(pack)?.iter().map(|slot| u64::from(slot.stored_bytes)).sum())
 }
 
-/// Returns the packs that are used and less than half live, and the small ones if there are many.
-fn wasteful(packs: &[Arc<Pack>], live: &Selection, pack_bytes: u64) -> Result<BTreeMap<PackId, Arc<Pack>>> {
+/// Returns the packs that are used and less than half live, and the small ones if there are many. With `purges`, it
+/// returns every used pack that is not wholly live.
+fn wasteful(
+    packs: &[Arc<Pack>],
+    live: &Selection,
+    pack_bytes: u64,
+    purges: bool,
+) -> Result<BTreeMap<PackId, Arc<Pack>>> {
     let used = || packs.iter().filter(|pack| live.0.contains_key(&pack.id));
     let is_small = |pack: &Pack| pack.file.bytes * SMALL_SHARE < pack_bytes;
     let merges = used().filter(|pack| is_small(pack)).count() >= SMALL_PACKS_MAX;
     let mut wasteful = BTreeMap::new();
     for pack in used() {
-        if live_bytes(pack, live)? * 2 < pack.blobs_bytes || merges && is_small(pack) {
+        let live_bytes = live_bytes(pack, live)?;
+        let live_bytes_min = if purges { pack.blobs_bytes } else { pack.blobs_bytes.div_ceil(2) };
+        if live_bytes < live_bytes_min || merges && is_small(pack) {
             wasteful.insert(pack.id, pack.clone());
         }
     }

@@ -37,6 +37,10 @@ pub struct PruneArgs {
     /// Keeps the data that a running or interrupted backup has written within this time.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "7d")]
     keep_unfinished: Duration,
+    /// Also rewrites every pack that has any data of dropped backups, as after an erasure. Otherwise a pack stays while half of
+    /// it is in use.
+    #[arg(long)]
+    purge: bool,
     /// Says what would be dropped, and changes nothing.
     #[arg(long, group = "mode")]
     dry_run: bool,
@@ -83,6 +87,7 @@ pub(super) async fn prune(agent: &Agent, args: &PruneArgs) -> Result<Report, Err
         daily: args.keep_daily.unwrap_or(0),
         weekly: args.keep_weekly.unwrap_or(0),
         monthly: args.keep_monthly.unwrap_or(0),
+        purges: args.purge,
         unfinished: args.keep_unfinished,
     };
     let pruned = agent.repository().await?.prune(&keep, args.dry_run).await.map_err(repository_error)?;

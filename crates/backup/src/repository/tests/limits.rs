@@ -61,6 +61,22 @@ async fn a_writer_that_was_refused_a_pack_can_not_commit() {
 }
 
 #[tokio::test]
+async fn only_a_purge_removes_one_dropped_stripe_from_a_pack_that_is_mostly_live() {
+    let world = World::new(None).await;
+    let repository = world.open().await;
+    back_up(&repository, 1, 0..2 * PACK_STRIPES).await.unwrap();
+    let kept = back_up(&repository, 2, 1..2 * PACK_STRIPES).await.unwrap();
+    let has_first = async || world.open().await.writer(None).await.unwrap().has(stripe_id(0)).unwrap();
+    repository.prune(&keep_newest(), false).await.unwrap();
+    assert!(has_first().await);
+    let purge = Keep { purges: true, ..keep_newest() };
+    assert!(repository.prune(&purge, false).await.unwrap().repacked > 0);
+    assert!(!has_first().await);
+    restore(&repository, &kept, 1..2 * PACK_STRIPES).await.unwrap();
+    assert_eq!(repository.prune(&purge, false).await.unwrap().repacked, 0);
+}
+
+#[tokio::test]
 async fn a_prune_rewrites_packs_although_the_repository_is_full() {
     let world = World::new(None).await;
     let few = || (0..20 * PACK_STRIPES).step_by(4);
