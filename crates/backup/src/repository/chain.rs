@@ -120,6 +120,16 @@ record! {
     }
 }
 
+impl Step {
+    /// Returns whether it names a backup of a range of shards.
+    pub(super) fn has_ranges(&self) -> bool {
+        match self {
+            Step::Add(summary) => summary.shards.is_some(),
+            Step::Whole(state) => state.backups.iter().any(|summary| summary.shards.is_some()),
+        }
+    }
+}
+
 impl State {
     /// Adds a backup, or replaces the one with its id.
     pub(super) fn add(&mut self, summary: Summary) {

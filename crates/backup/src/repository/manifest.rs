@@ -85,7 +85,12 @@ impl Manifest {
         let frame = zstd::bulk::compress(&plain, zstd::DEFAULT_COMPRESSION_LEVEL).expect("the level exists");
         let Manifest { id, parent, root, created_ms, blobs, bytes, .. } = *self;
         let sealed = keys.of_file(name).sealed(0, &[], &frame).into();
-        signed::sign(keys, name, &ManifestFile { id, parent, root, created_ms, blobs, bytes, sealed })
+        signed::sign(
+            keys,
+            name,
+            &ManifestFile { id, parent, root, created_ms, blobs, bytes, sealed },
+            self.contents.shards.is_some(),
+        )
     }
 
     pub(super) fn open(keys: &Keys, name: &str, file: ManifestFile) -> Result<Manifest> {

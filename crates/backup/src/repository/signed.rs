@@ -3,7 +3,7 @@
 //! | bytes | content |
 //! | --- | --- |
 //! | 8 | `PLINTHBS` |
-//! | 2 | the format, 1 |
+//! | 2 | the format: 1, or 2 for a link or a manifest that has a backup of a range of shards |
 //! | 32 | the public key |
 //! | 32 | SHA-256 of the file's name |
 //! | 4 | length of the record |
@@ -19,8 +19,11 @@ const MAGIC: &[u8; 8] = b"PLINTHBS";
 const HEAD_BYTES: usize = 78;
 const SIGNATURE_BYTES: usize = 64;
 
-/// The format of all files of a repository.
+/// The format of a repository's files.
 pub(super) const FORMAT: u16 = 1;
+/// The format of the links and manifests that have a backup of a range. The layout is the same. Release 0.4.0 can't read
+/// their records, and without this number it would call them corrupt and advise the operator to skip them.
+const FORMAT_WITH_RANGES: u16 = 2;
 
 pub(super) const OTHER_KEY: Damage = Damage::Foreign("it was written with another backup key");
 pub(super) const NO_RECORD: Damage = Damage::Corrupt("its record can't be read");
@@ -34,11 +37,12 @@ pub(super) fn check_format(bytes: [u8; 2]) -> Result<(), Damage> {
     }
 }
 
-pub(super) fn sign(keys: &Keys, name: &str, record: &impl Wire) -> Vec<u8> {
+pub(super) fn sign(keys: &Keys, name: &str, record: &impl Wire, has_ranges: bool) -> Vec<u8> {
+    let format = if has_ranges { FORMAT_WITH_RANGES } else { FORMAT };
     let record = record.to_wire();
     let length = (record.len() as u32).to_le_bytes();
     let mut file =
-        [&MAGIC[..], &FORMAT.to_le_bytes(), &keys.public.0, &sha256(name.as_bytes()), &length, &record].concat();
+        [&MAGIC[..], &format.to_le_bytes(), &keys.public.0, &sha256(name.as_bytes()), &length, &record].concat();
     file.extend(keys.sign(&file));
     file
 }
@@ -52,7 +56,10 @@ fn check<'a>(key: &PublicKey, name: &str, file: &'a [u8]) -> Result<&'a [u8], Da
         return Err(Damage::Corrupt("it does not begin like a signed file"));
     }
     let head: &[u8; HEAD_BYTES] = file.first_chunk().ok_or(Damage::Truncated)?;
-    check_format([head[8], head[9]])?;
+    let format = [head[8], head[9]];
+    if format != FORMAT_WITH_RANGES.to_le_bytes() {
+        check_format(format)?;
+    }
     let length = u32::from_le_bytes([head[74], head[75], head[76], head[77]]) as usize;
     if file.len() != HEAD_BYTES + length + SIGNATURE_BYTES {
         return Err(Damage::Truncated);
