@@ -44,8 +44,8 @@ impl Limit {
     fn advice(self) -> &'static str {
         match self {
             Limit::Packs(_) => {
-                "Free space with plinth backup prune. If the backups that you keep need it all, add a repository with larger \
-                 packs (plinth backup init --pack-bytes 256MiB), or divide the shards among more agents"
+                "Free space with plinth backup prune. If the backups that you keep need it all, move to a repository with larger \
+                 packs (plinth explain E2068), or divide the shards among more agents"
             }
             Limit::ManifestBytes(_) => {
                 "A manifest grows with the objects and the packs of one backup, so pruning does not help. Divide the shards \

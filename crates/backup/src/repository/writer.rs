@@ -27,6 +27,8 @@ use tokio::task::JoinSet;
 /// counts with at most half of the budget, so it always fits beside the open pack.
 const BUDGET_PACKS: usize = 4;
 const BUDGET_BYTES_MIN: usize = 96 << 20;
+/// The last blob of a pack may take it past its size by one part in so many.
+const PACK_SLACK_PARTS: usize = 64;
 
 /// What a writer has done.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -286,7 +288,9 @@ impl Writer {
         if !held(&self.wanted).added.insert(&key)? {
             return Ok(());
         }
-        if work.open.bytes.len() + stored.len() > pack_bytes || work.open.slots.len() == SLOTS_MAX {
+        // A stripe is a little larger than its data. Without the slack, two stripes of 8 MiB would not share a pack of 16 MiB.
+        let bytes_max = pack_bytes + pack_bytes / PACK_SLACK_PARTS;
+        if work.open.bytes.len() + stored.len() > bytes_max || work.open.slots.len() == SLOTS_MAX {
             self.close_pack(&mut work);
         }
         if work.open.slots.is_empty() {

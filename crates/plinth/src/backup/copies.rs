@@ -56,9 +56,15 @@ pub(super) async fn copy(agent: &Agent, args: &CopyArgs) -> Result<Report, Error
         section.check_place(from.backup(backup.id).await.map_err(repository_error)?.contents.location.as_ref())?;
     }
     let (mut rows, mut items) = (Vec::new(), Vec::new());
+    let mut has_warned = false;
     // The newest first: it matters most if the rest fails.
     for backup in backups.iter().rev() {
         let copied = from.copy(backup.id, &to).await.map_err(repository_error)?;
+        // The cluster does not know this repository, so `plinth status` can't warn of it.
+        if !has_warned && let Some(warning) = to.fullness().and_then(|fullness| fullness.warning()) {
+            eprintln!("backup: {}: {warning}", args.to);
+            has_warned = true;
+        }
         let (root, bytes) = (plinth_sigv4::hex(&copied.manifest.root), copied.written.stored_bytes);
         items.push(answers::CopiedBackup {
             id: copied.manifest.id.to_string(),
@@ -66,10 +72,6 @@ pub(super) async fn copy(agent: &Agent, args: &CopyArgs) -> Result<Report, Error
             moved_bytes: bytes,
         });
         rows.push(vec![copied.manifest.id.to_string(), bytes_text(bytes), root]);
-    }
-    // The cluster does not know this repository, so `plinth status` can't warn of it.
-    if let Some(warning) = to.fullness().and_then(|fullness| fullness.warning()) {
-        eprintln!("backup: {}: {warning}", args.to);
     }
     let answer = answers::BackupCopy { from: agent.section.name.clone(), to: args.to.clone(), items };
     Ok(Report::of(answer, table(&["BACKUP", "MOVED", "ROOT"], &rows)))

@@ -94,7 +94,8 @@ pub(super) fn text(backup: &SizedBackup) -> String {
     );
     if backup.agents > backup.agents_max {
         text.push_str(&format!(
-            "TOO LARGE   a cluster has at most {} agents: raise --backup-rate or --backup-within, or plan several clusters\n",
+            "TOO LARGE   a cluster has at most {} agents: plan several clusters. --backup-rate and --backup-within help \
+             only if the first backup takes about as long as --backup-within\n",
             backup.agents_max
         ));
     }
