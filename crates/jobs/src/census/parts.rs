@@ -36,6 +36,8 @@ const DIVIDING_FRAGMENTS_MAX: u64 = 64 << 20;
 const INCOMPLETE_DISKS_MAX: usize = 32;
 /// Most disks that have not answered that one cursor holds.
 const SILENT_DISKS_MAX: usize = 128;
+/// Most disks for which one cursor says why they have not answered.
+const SILENT_REASONS_MAX: usize = 4;
 /// Bytes by which the lengths in an encoded cursor may grow when the report is put in.
 const LENGTH_BYTES_MAX: usize = 16;
 /// How long the last step looks for the orphans again. One gateway does that, and repeats it after a restart.
@@ -168,7 +170,9 @@ pub(super) async fn count(
 }
 
 /// Puts findings and their report into a cursor.
-fn with_findings(part: PartCursor, findings: Findings, report: CensusReport) -> PartCursor {
+fn with_findings(part: PartCursor, findings: Findings, mut report: CensusReport) -> PartCursor {
+    // The findings name the silent disks too. Their reasons must leave room for the names of lost objects.
+    report.disks_not_counted.truncate(SILENT_REASONS_MAX);
     let without_report = PartCursor { findings: Some(findings.clone()), ..part };
     let room = JOB_CURSOR_BYTES_MAX.saturating_sub(without_report.to_wire().len() + LENGTH_BYTES_MAX);
     PartCursor { findings: Some(Findings { report: report.into_json(room), ..findings }), ..without_report }
