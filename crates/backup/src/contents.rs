@@ -129,7 +129,7 @@ record! {
         /// The shards that the backup has, beside the system group. Absent if it has all of them. The field is required,
         /// so that an older program refuses the backup and does not take it for the whole cluster.
         11 => shards: Option<ShardSpan>,
-        /// In a backup of a range: all backup agents of the cluster at about `latest`, including the one that made it.
+        /// If any agent had a range: all backup agents of the cluster at about `latest`, including the one that made it.
         12 -> agents: Vec<AgentRange>,
     }
 }

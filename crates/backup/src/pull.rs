@@ -203,6 +203,7 @@ impl Pull<'_> {
     async fn run(&self, last: Option<&Manifest>) -> Result<Pulled, PullError> {
         let standings = self.standings(&self.span).await?;
         self.repository.admit(self.client.map().cluster).await?;
+        self.check_is_own_repository(last, &standings)?;
         self.bind(&standings).await?;
         self.report_level(&standings).await?;
         // Without a report, the cluster takes a confirmed backup for one of all shards.
@@ -220,8 +221,24 @@ impl Pull<'_> {
                 Start::Continue(kept) => self.go_on(Parent { manifest: last, kept: &kept }).await?,
             },
         };
-        self.confirm(&manifest.contents).await?;
+        self.confirm(&manifest.contents, &self.span).await?;
         Ok(Pulled { manifest, why_full, progress: *self.progress.borrow() })
+    }
+
+    /// Refuses the first backup of a grant if the repository's last backup has other shards. Another agent is probably using
+    /// that repository, and would be locked out of it.
+    fn check_is_own_repository(&self, last: Option<&Manifest>, standings: &[Standing]) -> Result<(), Failure> {
+        let is_first = standings.iter().all(|(_, row)| row.marked.is_none());
+        let Some(saved) = last.map(|last| last.contents.span()) else { return Ok(()) };
+        if !is_first || *saved == self.span || self.options.is_anew {
+            return Ok(());
+        }
+        let text = format!(
+            "this grant has the shards {}, and the repository's last backup has {saved}. Each agent needs its own \
+             repository. If no other agent uses this one any more: plinth backup create --anew",
+            self.span
+        );
+        Err(Failure::new(FailureKind::Conflict, text))
     }
 
     /// Has the cluster seal KEKs to this backup key, unless it does.
@@ -256,8 +273,8 @@ impl Pull<'_> {
     async fn go_on(&self, parent: Parent<'_>) -> Result<(Manifest, Option<String>), PullError> {
         let last = &parent.manifest.contents;
         // The run that made it may have been killed before it could.
-        self.confirm(last).await?;
-        let why = match self.why_full(last) {
+        self.confirm(last, parent.kept).await?;
+        let why = match self.why_full(parent) {
             Some(why) => why,
             None => match self.incremental(parent, &self.marks_after(last.latest).await?).await? {
                 Ok(manifest) => return Ok((manifest, None)),
@@ -267,11 +284,12 @@ impl Pull<'_> {
         Ok((self.full(Some(parent)).await?, Some(why.into())))
     }
 
-    fn why_full(&self, last: &Contents) -> Option<&'static str> {
+    fn why_full(&self, parent: Parent<'_>) -> Option<&'static str> {
+        let last = &parent.manifest.contents;
         let count = |of: fn(&GroupContents) -> usize| last.groups.iter().map(of).sum::<usize>();
         let distinct = BTreeSet::from_iter(last.groups.iter().flat_map(|group| &group.rows)).len();
         match count(|group| group.changes.len()) >= count(|group| group.rows.len()).max(CHANGE_BLOBS_MAX) {
-            _ if !last.span().includes(&self.span) => Some("the agent has more shards now"),
+            _ if !parent.kept.includes(&self.span) => Some("the agent has more shards now"),
             _ if self.options.is_full || self.options.is_anew => Some("that was asked for"),
             true => Some("there are many changes since the last full backup"),
             // A restore replays the rows of a parent once for each of its halves.
@@ -330,13 +348,13 @@ impl Pull<'_> {
         }
     }
 
-    async fn confirm(&self, contents: &Contents) -> Result<(), Failure> {
+    async fn confirm(&self, contents: &Contents, span: &ShardSpan) -> Result<(), Failure> {
         let confirm = |of: &GroupContents| {
             let mark = ArchiveMark { next_entry: of.next_entry, time: contents.latest };
             self.client
                 .change_archive(of.group, ArchiveCommand::ConfirmCopy(ConfirmCopy { domain: self.domain(), mark }))
         };
-        let own = groups::within(&self.client.map().shards, &self.span);
+        let own = groups::within(&self.client.map().shards, span);
         try_join_all(contents.groups.iter().filter(|of| own.contains(&of.group)).map(confirm)).await.map(drop)
     }
 
@@ -453,7 +471,7 @@ impl Pull<'_> {
     /// Copies the archive up to the marks, and makes all that was copied durable.
     async fn finish(&self, copier: &mut Copier<'_>, contents: &mut Contents, end: &Marks) -> Result<(), PullError> {
         contents.controls = self.controls().await?;
-        contents.agents = if contents.shards.is_some() { range::of_all_agents(self.client).await? } else { Vec::new() };
+        contents.agents = range::of_all_agents(self.client).await?;
         contents.groups = end.continued(&contents.groups, contents.span())?;
         for of in &mut contents.groups {
             let mark = end.marks.get(&of.group).ok_or_else(|| unexpected("Map, with a shard that was not marked"))?;

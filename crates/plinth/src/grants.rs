@@ -144,7 +144,12 @@ pub async fn grant(file: &Path, args: &GrantArgs) -> Result<Report, Error> {
 /// Returns the shards that an agent with a changed grant goes on backing up beside its range.
 ///
 /// Fails if it could not: a backup has consecutive shards, so the new range must overlap or adjoin the old one.
-fn handover(changed: &GrantRow, span: &ShardSpan, rows: &[GrantRow], map: &ClusterMap) -> Result<Vec<String>, Error> {
+fn handover(
+    changed: &GrantRow,
+    span: &ShardSpan,
+    rows: &[GrantRow],
+    map: &ClusterMap,
+) -> Result<Vec<ShardSpan>, Error> {
     let pending = changed.handing_over(rows, &map.shards).unwrap_or_default();
     let saved = changed.periods().pop().and_then(|period| period.shards.resolve(&map.shards).ok());
     if let Some(saved) = saved.filter(|saved| !pending.is_empty() && ShardSpan::union([saved, span]).len() > 1) {
@@ -155,12 +160,16 @@ fn handover(changed: &GrantRow, span: &ShardSpan, rows: &[GrantRow], map: &Clust
         );
         return Err(Error::new(ErrorCode::Invalid, text));
     }
-    Ok(pending.iter().map(ToString::to_string).collect())
+    Ok(pending)
 }
 
 fn range_text(grant: &Grant, handing_over: &[String]) -> String {
     let Some(shards) = grant.shards else { return String::new() };
-    let mut text = format!("It backs up the shards {shards}. plinth status says whether every shard is covered.\n");
+    let mut text = format!("It backs up the shards {shards}, and plinth status says whether every shard is covered.\n");
+    if grant.skips_handover {
+        text += "If that range begins or ends at a shard that is newer than its last backup, its next backup is a full one. \
+            The times between those two backups then can't be restored in ANY of its shards.\n";
+    }
     if !handing_over.is_empty() {
         let ranges = handing_over.join(" and ");
         text +=
@@ -179,17 +188,21 @@ async fn make(operator: &Operator, own: &Profile, args: &GrantArgs) -> Result<Re
     match &args.dir {
         Some(folder) => crate::certificates::check_empty(folder)?,
         None if known.is_some() => {}
-        None => return Err(Error::new(ErrorCode::CommandLine, "a new grant needs --dir, a folder for its credential")),
+        None => return Err(Error::new(ErrorCode::CommandLine, "a new grant needs --out, a folder for its credential")),
     }
     let (grant, span) = args.grant(known, &map)?;
     let changed = row.map(|row| GrantRow { grant: grant.clone(), ..row.clone() });
-    let handing_over = changed.map(|row| handover(&row, &span, &rows, &map)).transpose()?.unwrap_or_default();
+    let pending = changed.map(|row| handover(&row, &span, &rows, &map)).transpose()?.unwrap_or_default();
+    let handing_over = Vec::from_iter(pending.iter().map(ToString::to_string));
     let bound = args.recipient.or(known.and_then(|grant| grant.recipient)).map(|key| plinth_sigv4::hex(&key));
     let Grant { role, limits, .. } = grant;
     let command = ArchiveCommand::Grant(grant.clone());
     let misnamed = "a grant's name is 1 to 40 letters, digits, dots, dashes, underlines and @";
     command.check().map_err(|_| Error::new(ErrorCode::CommandLine, misnamed))?;
-    operator.client.tell_groups_in(&span, command).await?;
+    // The shards that are being handed over enforce the grant's limits too.
+    for span in ShardSpan::union(pending.iter().chain([&span])) {
+        operator.client.tell_groups_in(&span, command.clone()).await?;
+    }
     let mut text = match role {
         Role::Restore => {
             format!("{name} may READ, WRITE AND DELETE ALL DATA. After the restore: plinth backup revoke {name}\n")

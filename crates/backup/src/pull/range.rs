@@ -9,6 +9,7 @@ use plinth_client::Client;
 use plinth_protocol::backup::archive::GrantRow;
 use plinth_protocol::backup::joint::AgentRange;
 use plinth_protocol::backup::span::ShardSpan;
+use plinth_protocol::cluster::map::ShardRecord;
 use plinth_protocol::meta::{Query, Reply};
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId, Role};
 use std::time::Duration;
@@ -43,14 +44,35 @@ pub(super) async fn choose(client: &Client, saved: Option<&ShardSpan>) -> Result
     let is_handing_over = own.handing_over(&rows, &map.shards).is_some_and(|pending| !pending.is_empty());
     let Some(saved) = saved.filter(|_| is_handing_over) else { return Ok(granted) };
     let Ok([both]) = <[ShardSpan; 1]>::try_from(ShardSpan::union([saved, &granted])) else { return Ok(granted) };
-    let leaving = map.shards.iter().filter(|shard| saved.has_shard(shard) && !granted.has_shard(shard));
-    let copies = try_join_all(Vec::from_iter(leaving.map(|shard| own_row(client, shard.group)))).await?;
-    Ok(if copies.iter().all(Option::is_some) { both } else { granted })
+    // An earlier handover may have ended since the last backup. Its shards lack the grant, and the range stops at them.
+    let has_grant = async |shard: &ShardRecord| match both.has_shard(shard) && !granted.has_shard(shard) {
+        true => Ok::<_, Failure>(own_row(client, shard.group).await?.is_some()),
+        false => Ok(granted.has_shard(shard)),
+    };
+    let usable = try_join_all(Vec::from_iter(map.shards.iter().map(has_grant))).await?;
+    let around = runs(&map.shards, &usable).into_iter().map(|(span, _)| span).find(|span| span.includes(&granted));
+    Ok(around.unwrap_or(granted))
 }
 
-/// Returns the name and the range of every backup agent, so that a restore can say which agents have a bucket.
+/// Returns the longest possible ranges of chosen shards, each with its number of shards. `chosen` has a flag for each shard.
+pub(super) fn runs(shards: &[ShardRecord], chosen: &[bool]) -> Vec<(ShardSpan, usize)> {
+    let mut runs = Vec::new();
+    let mut start = 0;
+    for alike in chosen.chunk_by(|one, next| one == next) {
+        let end = start + alike.len();
+        runs.extend(alike[0].then(|| (ShardSpan::of_positions(shards, start..end), alike.len())));
+        start = end;
+    }
+    runs
+}
+
+/// Returns the name and the range of every backup agent, so that a restore can say which agents have a bucket. The list
+/// is empty if no agent has a range.
 pub(super) async fn of_all_agents(client: &Client) -> Result<Vec<AgentRange>, PullError> {
     let rows = client.grants(GROUP_SYSTEM, Instant::now() + QUERY_TIME_MAX).await?.rows;
+    if rows.iter().all(|row| row.grant.shards.is_none()) {
+        return Ok(Vec::new());
+    }
     client.refresh_map().await?;
     let map = client.map();
     let agents = rows.into_iter().filter(|row| row.grant.role == Role::Backup);

@@ -21,6 +21,17 @@ pub(super) enum Start {
     Refuse(String),
 }
 
+/// Leaves out the shards that the agent has handed over since its last backup, and has been given again. They have kept no
+/// archive for it, but that must not break the history of its other shards.
+fn without_regranted(span: ShardSpan, groups: &[&Standing], shards: &[ShardRecord]) -> ShardSpan {
+    let is_known = |shard: &ShardRecord| {
+        let row = groups.iter().find(|(group, _)| *group == shard.group);
+        span.has_shard(shard) && row.is_some_and(|(_, row)| row.marked.is_some())
+    };
+    let runs = super::range::runs(shards, &Vec::from_iter(shards.iter().map(is_known)));
+    runs.into_iter().max_by_key(|(_, count)| *count).map_or(span, |(longest, _)| longest)
+}
+
 /// Decides where a backup of a range starts. `groups` are the system group and the shards of that range.
 pub(super) fn decide(last: &Contents, span: &ShardSpan, groups: &[Standing], shards: &[ShardRecord]) -> Start {
     // Shards that are new to the agent know nothing of the last backup.
@@ -34,9 +45,11 @@ pub(super) fn decide(last: &Contents, span: &ShardSpan, groups: &[Standing], sha
              that backup was forged: plinth backup create --anew"
         ));
     }
-    let Some(kept) = last.span().intersection(span) else {
+    let Some(kept) = last.span().intersection(span).map(|both| without_regranted(both, &groups, shards)) else {
         return Start::Anew("the agent has other shards now".into());
     };
+    let within_kept = super::groups::within(shards, &kept);
+    let groups = Vec::from_iter(groups.into_iter().filter(|(group, _)| within_kept.contains(group)));
     // Before its split, such a shard has archived changes of keys outside the range, whose stripes nothing keeps.
     let is_new_shard = |bound: &SpanBound| {
         last.span().to.as_ref() != Some(bound) && last.groups.iter().all(|of| of.group != bound.group)

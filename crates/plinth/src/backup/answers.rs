@@ -128,7 +128,7 @@ pub struct CoveredRepository {
     pub repository: String,
     pub cluster: String,
     pub cluster_name: String,
-    /// The cluster's agents and their ranges, as the newest backup has recorded them. Empty if that has all shards.
+    /// The cluster's agents and their ranges, as the newest backup has recorded them. Empty if no agent had a range.
     pub agents: Vec<String>,
     pub windows: Vec<CoveredWindow>,
 }

@@ -186,7 +186,7 @@ fn report(pulled: &Pulled, fullness: Option<Fullness>, took: Duration) -> Report
     text.push_str(&format!(
         "Moved {read} from the cluster and {written} into the repository. The backup holds {whole}.\n"
     ));
-    text.extend(contents.shards.iter().map(|span| format!("It has only the shards {span}.\n")));
+    text.extend(contents.shards.iter().map(|span| format!("It has only these shards: {span}\n")));
     text.push_str(&notes(done));
     text.extend(fullness.and_then(|fullness| fullness.warning()).map(|warning| format!("{warning}\n")));
     let lost = contents.unreadable.len();

@@ -220,6 +220,7 @@ fn describe(BackupRanges { items, unassigned }: &BackupRanges) -> String {
         true => "\nThe agents have these ranges already.\n".into(),
         false => format!(
             "\nNo grant was changed. An agent keeps backing up the shards that it gives up until their new agent has them.\n\
+             Every agent must run release 0.5.0 or later.\n\
              Run here:\n{grants}"
         ),
     };
@@ -233,8 +234,8 @@ fn describe(BackupRanges { items, unassigned }: &BackupRanges) -> String {
     }
     if !unassigned.is_empty() {
         text += &format!(
-            "\nThese agents stay as they are: {}. Revoke one only after plinth status shows that the others have backed up \
-             their new ranges.\n",
+            "\nThese agents stay as they are: {}. To remove one, wait until the others have backed up their new ranges. Then \
+             run plinth backup create on it once more, and only then revoke it. Otherwise some times can't be restored.\n",
             unassigned.join(", ")
         );
     }

@@ -142,6 +142,57 @@ async fn narrowing_without_a_handover_warns_and_widening_loses_no_time() {
     assert!(coverage(s3).await.warning().is_none());
 }
 
+/// Hands the shards from `first` on to a new agent. The old agent's last backup still has them afterwards.
+async fn hand_over(s3: &Server, old: &Ranged, first: GroupId) {
+    old.set_range(s3, &format!("..{first}"), false).await;
+    Ranged::start(s3, "successor", &format!("{first}.."), |link| link).await.back_up().await;
+    assert!(old.back_up().await.manifest.contents.shards.is_none());
+    // The leader of the system group would do this within seconds.
+    s3.operator.change_archive(first, ArchiveCommand::RevokeGrant(old.client.config().node)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_second_handover_right_after_the_first_keeps_the_shards_that_nobody_has_taken() {
+    let s3 = &filled().await;
+    let middle = cut(s3, "m").await;
+    let last = cut(s3, "t").await;
+    let old = Ranged::start(s3, "old", "all", |link| link).await;
+    old.back_up().await;
+    hand_over(s3, &old, last).await;
+    old.set_range(s3, &format!("..{middle}"), false).await;
+    overwrite(s3).await;
+    let next = old.back_up().await;
+    assert_eq!(next.manifest.contents.span().to_string(), format!("..{last}"));
+    assert_eq!((next.progress.stripes, next.why_full), (3, None));
+}
+
+#[tokio::test]
+async fn shards_that_return_right_after_a_handover_break_no_history_of_the_others() {
+    let s3 = &filled().await;
+    let middle = cut(s3, "m").await;
+    let old = Ranged::start(s3, "old", "all", |link| link).await;
+    old.back_up().await;
+    hand_over(s3, &old, middle).await;
+    overwrite(s3).await;
+    old.set_range(s3, "all", false).await;
+    assert_eq!(old.back_up().await.why_full.as_deref(), Some("the agent has more shards now"));
+    let backups = old.repository.state().await.unwrap().backups;
+    let [first, .., extended, whole] = &backups[..] else { panic!("{backups:?}") };
+    assert!(extended.earliest == first.earliest && extended.latest >= whole.earliest, "{backups:?}");
+}
+
+#[tokio::test]
+async fn a_second_agent_is_refused_the_repository_of_the_first() {
+    let s3 = &filled().await;
+    let middle = cut(s3, "m").await;
+    let left = Ranged::start(s3, "left", &format!("..{middle}"), |link| link).await;
+    left.back_up().await;
+    let right = Ranged::start(s3, "right", &format!("{middle}.."), |link| link).await;
+    let refusal = pull(&right.client, &left.repository, PullOptions::default()).await.map(drop).unwrap_err();
+    assert!(refusal.to_string().contains("its own repository"), "{refusal}");
+    assert_eq!(left.back_up().await.why_full, None);
+}
+
 /// A link over which some shards do not answer, as if their set of metadata nodes were down.
 struct Silencing {
     link: Arc<dyn Link>,
