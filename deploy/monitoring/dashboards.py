@@ -236,6 +236,8 @@ STORAGE = {
     "Backups": [
         graph("Archive lag", "s", value("backup_archive_lag_seconds", "domain")),
         graph("Archive that waits", "bytes", value("backup_archive_bytes", "domain")),
+        graph("Age of the latest time that all agents can restore", "s", age("backup_restorable_timestamp_seconds")),
+        graph("Repository: share of its limit", "percentunit", value("backup_repository_used_ratio", "domain")),
     ],
 }
 

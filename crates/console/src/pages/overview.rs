@@ -67,7 +67,8 @@ fn coverage(view: &View, coverage: &Value) -> Block {
         false => Cell::Marked(format!("{} {gaps}", view.t("no; not backed up:", "không; chưa được sao lưu:")), "warn"),
     };
     let time = match coverage["restorable_to"].as_str() {
-        Some(_) => Cell::time(&coverage["restorable_to"]),
+        // Operators pass this time to a restore, so it is not rounded.
+        Some(time) => Cell::Word(time.into()),
         None => Cell::Marked(view.t("no time is known", "chưa có thời điểm nào").into(), "warn"),
     };
     Block::Facts(vec![

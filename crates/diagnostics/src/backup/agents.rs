@@ -173,6 +173,18 @@ impl Agent {
         self.span.iter().chain(&self.handing_over).filter_map(|span| span.intersection(saved.as_ref()?)).collect()
     }
 
+    /// Returns the shards of its range that its last passed drill has covered: those that its backups had at that time.
+    pub(super) fn drilled(&self) -> Option<ShardSpan> {
+        let at = self.row.drills.succeeded?;
+        match self.periods.iter().rfind(|period| *period.times.start() <= at) {
+            Some(period) => period.span.intersection(self.span.as_ref()?),
+            // Those backups were pruned, or the agent sends no reports.
+            None => {
+                (!self.is_partial() && self.periods.iter().all(|it| it.span.is_whole())).then_some(ShardSpan::WHOLE)
+            }
+        }
+    }
+
     /// Returns whether its grant or its newest backup lacks some shards.
     pub(super) fn is_partial(&self) -> bool {
         self.span().into_iter().chain(self.periods.last().map(|period| &period.span)).any(|span| !span.is_whole())
@@ -285,7 +297,7 @@ impl Agent {
             100.. => format!("the repository of backup agent {name} is full, and refuses further backups"),
             percent => format!("the repository of backup agent {name} has reached {percent} % of a limit"),
         };
-        let next = format!("on {name}: plinth backup prune --help; or add an agent: plinth backup ranges --help");
+        let next = format!("on {name}: prune, use larger packs, or add an agent; see plinth explain B809");
         Some(("B809", text, next))
     }
 }
@@ -380,6 +392,13 @@ pub(crate) mod tests {
             moving: None,
         });
         super::join(&Vec::from_iter((0..).map(GroupId).zip(groups.iter().cloned())), &shards, now)
+    }
+
+    impl Agent {
+        pub(crate) fn with_drill(mut self, second: u64) -> Agent {
+            self.row.drills.succeeded = Some(at(second));
+            self
+        }
     }
 
     /// An agent's range, the ranges and seconds that its backups have, and the shards that have its grant.

@@ -2,14 +2,14 @@
 //! cluster. Both rest on what the agents report: the cluster can't look into a repository.
 
 use super::agents::{Agent, Period};
+use super::restores::exact_text;
 use crate::answer::Time;
 use crate::metrics::gauge;
-use crate::wording::time_text;
 use plinth_protocol::HybridTime;
 use plinth_protocol::backup::span::ShardSpan;
 use prometheus::proto::MetricFamily;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use std::collections::BTreeSet;
 
 /// What all backup agents together have of the cluster.
@@ -21,7 +21,9 @@ pub struct BackupCoverage {
     pub without_agent: Vec<String>,
     /// The ranges of shards whose agents have not completed a backup of them yet.
     pub without_backup: Vec<String>,
-    /// The latest time to which all shards can be restored. Null if no such time is known.
+    /// The latest time to which all shards can be restored. Null if no such time is known. It has
+    /// milliseconds, because a repository may cover less than a second.
+    #[serde(serialize_with = "exactly")]
     pub restorable_to: Option<Time>,
     /// Whether some agent has only a range of the shards.
     #[serde(skip)]
@@ -29,6 +31,10 @@ pub struct BackupCoverage {
     /// The agents whose first backups would close a gap.
     #[serde(skip)]
     awaited: Vec<String>,
+}
+
+fn exactly<S: Serializer>(time: &Option<Time>, serializer: S) -> Result<S::Ok, S::Error> {
+    time.map(|Time(ms)| exact_text(HybridTime::from_millis(ms))).serialize(serializer)
 }
 
 /// Returns the latest time that all shards have in some period. Such a time is the end of one of them.
@@ -79,7 +85,9 @@ impl BackupCoverage {
     /// Returns its line of `plinth status`.
     pub fn line(&self) -> String {
         let time = match self.restorable_to {
-            Some(Time(ms)) => format!("the whole cluster can be restored to {}", time_text(ms)),
+            Some(Time(ms)) => {
+                format!("the whole cluster can be restored to {}", exact_text(HybridTime::from_millis(ms)))
+            }
             None => "no time is known to which the whole cluster can be restored".into(),
         };
         format!("COVERAGE   {}   {time}\n", self.shards_text())
@@ -102,10 +110,9 @@ impl BackupCoverage {
     }
 }
 
-/// Returns whether every shard has an agent that has passed a restore drill.
+/// Returns whether every shard was in a restore drill that its agent has passed.
 pub fn is_drilled(agents: &[Agent]) -> bool {
-    let drilled = agents.iter().filter(|agent| agent.view().last_drill.is_some());
-    ShardSpan::WHOLE.gaps(drilled.filter_map(Agent::span)).is_empty()
+    ShardSpan::WHOLE.gaps(&Vec::from_iter(agents.iter().filter_map(Agent::drilled))).is_empty()
 }
 
 /// Exports the latest time to which the whole cluster can be restored, if it has a backup agent.
@@ -137,6 +144,15 @@ mod tests {
         assert_eq!(judged(&right(&[("g2..", 20, 30), ("g2..", 60, 70)])), (None, Some(30)));
         let (warning, time) = judged(&right(&[("g2..", 60, 70)]));
         assert!(warning.unwrap().contains("no time in common") && time.is_none());
+    }
+
+    #[test]
+    fn a_drill_counts_only_for_the_shards_that_the_agent_had_then() {
+        let is_drilled_at = |second, agent| is_drilled(&[with_ranges(&[agent]).remove(0).with_drill(second)]);
+        assert!(!is_drilled_at(30, ("all", &[("..g2", 10, 50)], &[1, 2, 3])));
+        let widened = ("all", &[("..g2", 10, 50), ("all", 45, 50)][..], &[1, 2, 3][..]);
+        assert!(!is_drilled_at(30, widened) && is_drilled_at(60, widened));
+        assert!(is_drilled_at(30, ("all", &[("all", 45, 50)], &[1, 2, 3])), "the drilled backup was pruned");
     }
 
     #[test]

@@ -22,6 +22,7 @@ use plinth_node::clock::wall_clock_ms;
 use plinth_node::config::inheritance::Inheritance;
 use plinth_node::config::{MetaSection, RoleName, ScrubSection};
 use plinth_protocol::backup::archive::{ArchiveCommand, Grant};
+use plinth_protocol::backup::span::ShardSpan;
 use plinth_protocol::stripe::Code;
 use plinth_protocol::{GROUP_SYSTEM, NodeId, Role};
 use std::path::{Path, PathBuf};
@@ -112,7 +113,9 @@ async fn drill_in_scratch(agent: &Agent, args: &DrillArgs) -> Result<Drilled, Er
 /// Makes a drill, and tells the source how it has ended. A drill that fails is a report with exit 8.
 pub async fn run(agent: &Agent, args: &DrillArgs) -> Result<Report, Error> {
     let began_ms = wall_clock_ms();
-    let (mut report, failure) = match drill_in_scratch(agent, args).await {
+    let drilled = drill_in_scratch(agent, args).await;
+    let shards = drilled.as_ref().ok().and_then(|drilled| drilled.whole.shards.clone());
+    let (mut report, failure) = match drilled {
         Ok(drilled) => (passed(&drilled, began_ms), None),
         Err(error) if error.code == ErrorCode::Interrupted => return Err(error),
         Err(error) => {
@@ -124,11 +127,26 @@ pub async fn run(agent: &Agent, args: &DrillArgs) -> Result<Report, Error> {
             (Report { exit: Exit::Problem, ..report }, Some(told))
         }
     };
-    let tell = async { Ok::<_, Error>(source(agent).await?.report_drill(failure.as_deref()).await?) };
-    let told = tell.await;
+    let told = tell_source(agent, shards, failure.as_deref()).await;
     let reported = told.is_ok();
     report.text.extend(told.err().map(|error| format!("note: the source was not told: {error}\n")));
     Ok(report.map(|outcome| answers::Drill { outcome, reported }).untyped())
+}
+
+/// Reports a drill's result. The source counts a passed drill for the agent's whole range, so it is not told of one that had
+/// only some of those `shards`.
+async fn tell_source(agent: &Agent, shards: Option<ShardSpan>, failure: Option<&str>) -> Result<(), Error> {
+    let client = source(agent).await?;
+    if let Some(drilled) = shards {
+        let grants = client.grants(GROUP_SYSTEM, plinth_admin::operator::deadline()).await?;
+        client.refresh_map().await?;
+        let own = grants.rows.iter().find(|row| row.grant.domain == client.config().node);
+        if own.is_some_and(|row| !row.span(&client.map().shards).is_some_and(|granted| drilled.includes(&granted))) {
+            let text = "the agent has more shards now than this backup. Drill again after its next backup";
+            return Err(Error::new(ErrorCode::Conflict, text));
+        }
+    }
+    Ok(client.report_drill(failure).await?)
 }
 
 /// Returns whether so much time has gone by since the source has heard of a drill that passed, and there is a backup.
