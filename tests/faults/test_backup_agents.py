@@ -2,9 +2,11 @@
 
 import os
 import pathlib
+import re
 
 import wire
-from polling import until
+from backups import Domain
+from polling import let_pass, until
 from test_backup_page import follow, started
 from test_heal import codes
 
@@ -79,3 +81,57 @@ class TestSecondAgent:
         assert "B808" in codes(status) and status["backup_coverage"]["without_agent"] == ["g2.."]
         control = backup_control(cluster, tmp_path / "after")
         assert control["result"] == "fail" and "g2.." in str(control["evidence"])
+
+
+class TestDeletedKeys:
+    client = "restores of deleted keys with several backup agents"
+
+    def filled(self, new_cluster):
+        """Returns a cluster, its S3 client, and the shard that has the second half of the bucket `photos`."""
+        cluster = started(new_cluster(single=True))
+        s3 = wire.S3(cluster.endpoint, cluster.access_key, cluster.secret_key)
+        s3.make_bucket("photos")
+        second = cluster.command("shard", "split", "--bucket", "photos", "--key", "m", "--wait")["new_group"]
+        return cluster, s3, f"g{second}"
+
+    def test_the_times_that_the_agents_print_undo_the_deletions_in_all_ranges(self, new_cluster, tmp_path):
+        cluster, s3, second = self.filled(new_cluster)
+        ranges = {"left": f"..{second}", "right": f"{second}.."}
+        agents = [Domain(cluster, tmp_path / name, name=name, grant=["--shards", shards]) for name, shards in ranges.items()]
+        for agent in agents:
+            agent.create()
+        # The left agent sees the last write, and the right agent the first deletion.
+        for key in ["x", "a"]:
+            s3.put("photos", key, key.encode())
+        let_pass(0.01, "a restore names its time in milliseconds")
+        for key in ["x", "a"]:
+            s3.delete("photos", key)
+        for agent in agents:
+            agent.create()
+
+        to = agents[0].to(cluster)
+        words = ["restore", "bucket", "photos", "--as", "copy", *to]
+        messages = " ".join(agent.run(*words, wanted=2)["message"] for agent in agents)
+        before_deletions = min(re.findall(r"BEFORE DELETIONS here: (\S+)", messages))
+        last_write = max(re.findall(r"LAST WRITE here: (\S+)", messages))
+        at = ["--at", max(before_deletions, last_write)]
+        agents[0].run(*words, *at, wanted=9)
+        assert agents[1].run(*words, *at)["joint"]["complete"]
+        until(lambda: [s3.get_or_none("copy", key) for key in "ax"] == [b"a", b"x"], "both keys are back", 30)
+
+    def test_a_key_that_was_deleted_before_a_handover_is_found_by_the_advice(self, new_cluster, tmp_path):
+        cluster, s3, second = self.filled(new_cluster)
+        old = Domain(cluster, tmp_path / "old", name="old")
+        s3.put("photos", "x", b"x")
+        old.create()
+        s3.delete("photos", "x")
+        cluster.command("backup", "grant", "old", "--shards", f"..{second}")
+        new = Domain(cluster, tmp_path / "new", name="new", grant=["--shards", f"{second}.."])
+        new.create()
+        assert [old.create()["shards"] for _ in range(2)] == [None, f"..{second}"]
+
+        words = ["restore", "object", "photos/x", *old.to(cluster)]
+        assert "before a handover" in new.run(*words, wanted=5)["message"]
+        (backup,) = re.findall(r"--backup (\w+)", old.run(*words, wanted=5)["message"])
+        old.run(*words, "--backup", backup)
+        assert s3.get("photos", "x") == b"x"

@@ -3,7 +3,8 @@
 //! A bucket is empty when it is deleted, so the moment before its deletion is useless. The right moment is just before
 //! the first deletion that followed the last write.
 
-use crate::contents::Rows;
+use super::choice::backup_at;
+use crate::contents::{Contents, Rows};
 use crate::replay::{Keys, blobs, each_entry};
 use crate::repository::{Manifest, Reader, Repository, Summary};
 use crate::restore_error::{Result, damaged};
@@ -106,23 +107,42 @@ async fn last_bucket(
     Ok(found.filter(|(_, deleted)| deleted.is_none_or(|deleted| deleted > backup.contents.earliest)))
 }
 
-/// Returns the last time before the deletions that have followed the last write to some keys of a bucket; nothing if no
-/// backup knows the bucket.
+/// What the backups say about some keys of a bucket.
+#[derive(Clone, Copy)]
+pub(super) struct History {
+    bucket: BucketId,
+    /// The last time before the deletions that have followed the last write.
+    pub(super) time: HybridTime,
+    /// The last write in any shard.
+    pub(super) written: Option<HybridTime>,
+    /// The first deletion that has followed the last write of its own shard.
+    pub(super) deleted: Option<HybridTime>,
+}
+
+impl History {
+    /// Returns whether the keys were written or deleted in the times that the backups cover.
+    pub(super) fn was_used(&self) -> bool {
+        self.written.or(self.deleted).is_some()
+    }
+}
+
+/// Finds the last time before the deletions that have followed the last write to some keys of a bucket. Returns nothing if
+/// no backup knows the bucket.
 pub(super) async fn before_deletion(
     repository: &Repository,
     backups: &[Summary],
     name: &str,
     wanted: &Keys,
-) -> Result<Option<HybridTime>> {
+) -> Result<Option<History>> {
     // Whoever misses a bucket often makes it again first. So one in which nothing has happened gives way to the one before.
     let (mut skipped, mut newest) = (Vec::new(), None);
     while skipped.len() < NAMESAKES_MAX {
-        let Some((bucket, time, was_used)) = search(repository, backups, name, wanted, &skipped).await? else { break };
-        if was_used {
-            return Ok(Some(time));
+        let Some(history) = search(repository, backups, name, wanted, &skipped).await? else { break };
+        if history.was_used() {
+            return Ok(Some(history));
         }
-        newest.get_or_insert(time);
-        skipped.push(bucket);
+        newest.get_or_insert(history);
+        skipped.push(history.bucket);
     }
     Ok(newest)
 }
@@ -137,29 +157,38 @@ pub(super) async fn before_namesake(
         return Ok(None);
     }
     let found = search(repository, backups, &later.name, &Keys::default(), &[later.bucket]).await?;
-    Ok(found.filter(|(_, time, was_used)| *was_used && *time < later.created).map(|(_, time, _)| time))
+    Ok(found.filter(|it| it.was_used() && it.time < later.created).map(|it| it.time))
 }
 
-/// The same for the last bucket of the name that is not in `skipped`. Also returns that, and whether the keys were written or
-/// deleted in it.
+/// The same for the last bucket of the name that is not in `skipped`.
 async fn search(
     repository: &Repository,
     backups: &[Summary],
     name: &str,
     wanted: &Keys,
     skipped: &[BucketId],
-) -> Result<Option<(BucketId, HybridTime, bool)>> {
-    let (mut known, mut best, mut was_used, mut read_from) = (None, None, false, HybridTime(u64::MAX));
-    for &Summary { id, earliest, latest, .. } in backups.iter().rev() {
+) -> Result<Option<History>> {
+    let mut best: Option<History> = None;
+    let mut read_from = HybridTime(u64::MAX);
+    for summary in backups.iter().rev() {
         // A later backup has had the same changes.
-        if earliest >= read_from {
+        if summary.earliest >= read_from {
             continue;
         }
-        read_from = earliest;
-        let backup = &repository.backup(id).await?;
-        let reader = repository.reader(backup).await?;
-        let found = last_bucket(&reader, backup, name, skipped).await?;
-        let Some((bucket, removed)) = found.filter(|(id, _)| *known.get_or_insert(*id) == *id) else { continue };
+        read_from = summary.earliest;
+        let mut backup = repository.backup(summary.id).await?;
+        let mut reader = repository.reader(&backup).await?;
+        let found = last_bucket(&reader, &backup, name, skipped).await?;
+        let Some((bucket, removed)) = found.filter(|(id, _)| best.is_none_or(|best| best.bucket == *id)) else {
+            continue;
+        };
+        // The agent may have handed the bucket's shards over since its deletion. Then only an earlier backup has them.
+        if let Some(removed) = removed.filter(|_| summary.shards.is_some()) {
+            let same_start = Vec::from_iter(backups.iter().filter(|it| it.earliest == summary.earliest).cloned());
+            backup = backup_at(repository, &same_start, removed).await?;
+            reader = repository.reader(&backup).await?;
+        }
+        let Contents { earliest, latest, .. } = backup.contents;
         let mut fates = Vec::new();
         for shard in backup.contents.groups.iter().filter(|it| it.group != GROUP_SYSTEM) {
             let mut fate = Fate::default();
@@ -172,14 +201,16 @@ async fn search(
         }
         let written = fates.iter().filter_map(|fate| fate.written).max();
         let deleted = fates.iter().filter_map(|fate| fate.deleted).min();
-        if deleted.is_some() || !was_used {
-            let end = deleted.or(removed).map_or(latest, |time| HybridTime(time.0 - 1));
-            best = Some(end.max(written.unwrap_or(end)));
-        }
-        was_used |= deleted.or(written).is_some();
+        best = Some(match best.filter(|later| deleted.is_none() && later.was_used()) {
+            Some(later) => History { written, ..later },
+            None => {
+                let end = deleted.or(removed).map_or(latest, |time| HybridTime(time.0 - 1));
+                History { bucket, time: end.max(written.unwrap_or(end)), written, deleted }
+            }
+        });
         if written.is_some() {
             break;
         }
     }
-    Ok(known.zip(best).map(|(bucket, time)| (bucket, time, was_used)))
+    Ok(best)
 }

@@ -11,12 +11,14 @@
 //! No agent waits for another one, and each step may be repeated. So an agent that is killed blocks nobody, and the
 //! restore stays unfinished until its command is run again.
 
+use super::deletion::History;
 use super::prepared::{BucketPlan, Restore};
-use super::request::{JointOutcome, RestoreRequest, Scope, When};
+use super::request::{JointOutcome, RestoreRequest, Scope};
 use super::target_cluster::{accepted, commit, restores, unexpected};
 use crate::contents::Contents;
 use crate::coverage::last_whole_ms;
 use crate::replay::Replayed;
+use crate::repository::Summary;
 use crate::restore_error::{RestoreError, Result, failed};
 use plinth_protocol::backup::joint::{
     AgentRange, CLONES_MAX, HOMES_MAX, JointRestore, LastErasure, Places, RangeReport, agents_text,
@@ -74,25 +76,55 @@ fn held_elsewhere(own: &ShardSpan, holders: &[&AgentRange]) -> RestoreError {
     failed(FailureKind::NotFound, text)
 }
 
-/// Fails unless the request has a time that all agents understand alike. `at` is its meaning in this repository.
-pub(super) fn check_time_is_named(
-    request: &RestoreRequest,
+/// Returns the error for a joint restore without `--at TIME`: the other ways to name a time mean another time in each
+/// repository. `end` is the end of this repository, and `history` is what it knows about the keys of a bucket.
+pub(super) fn time_not_named(
     contents: &Contents,
     places: &Places,
-    at: HybridTime,
-) -> Result<()> {
-    if matches!(request.when, When::At(_)) || !request.is_joint_if_shared() {
-        return Ok(());
-    }
+    end: HybridTime,
+    history: Option<History>,
+) -> RestoreError {
     let holders = agents_text(contents.agents.iter().filter(|agent| places.meet(&agent.shards)));
-    let text = format!(
+    let mut text = format!(
         "this repository has only the shards {}, so several agents must restore together{holders}. Run the command on \
-         each of them, with the same --at TIME. In this repository, the time that you have asked for is {}: use the \
-         earliest time that the agents name, or see plinth backup coverage",
+         each of them to learn their times, and then on each with the same --at TIME.\n\
+         For the latest state, use the earliest END of all agents, or see plinth backup coverage. END here: {}",
         contents.span(),
-        date_text(last_whole_ms(at))
+        date_text(last_whole_ms(end))
     );
-    Err(failed(FailureKind::Invalid, text))
+    if let Some(history) = history {
+        let or_none = |time_ms: Option<u64>| time_ms.map_or("none".into(), date_text);
+        text += &format!(
+            "\nTo undo deletions, use the earliest BEFORE DELETIONS of all agents, or the latest LAST WRITE if that is \
+             later. Keys that were deleted before that time are left out. BEFORE DELETIONS here: {}   LAST WRITE here: {}",
+            or_none(history.deleted.map(|time| time.millis().saturating_sub(1))),
+            or_none(history.written.map(|time| time.millis()))
+        );
+    }
+    failed(FailureKind::Invalid, text)
+}
+
+/// Adds to a failure to find something that it may be in a backup from before a handover.
+pub(super) fn with_earlier_ranges(error: RestoreError, backups: &[Summary]) -> RestoreError {
+    let RestoreError::Failed(failure) = &error else { return error };
+    let Some(newest) = backups.last().filter(|_| failure.kind == FailureKind::NotFound && has_ranges(backups)) else {
+        return error;
+    };
+    let mut text = format!("{}. Times before a handover are with the agent that had the shards then", failure.text);
+    if let Some(earlier) = backups.iter().rfind(|backup| backup.shards != newest.shards) {
+        text += &format!(
+            ". This agent had the shards {} until {}: for keys that were deleted by then, add --backup {}",
+            earlier.shards.unwrap_or_default(),
+            date_text(last_whole_ms(earlier.latest)),
+            earlier.id
+        );
+    }
+    failed(FailureKind::NotFound, text)
+}
+
+/// Returns whether any of some backups lacks shards.
+pub(super) fn has_ranges(backups: &[Summary]) -> bool {
+    backups.iter().any(|backup| backup.shards.is_some())
 }
 
 /// Returns whether an agent that joins this restore has no objects to write, and can only finish it.

@@ -1,13 +1,14 @@
 //! Plans a restore: its point in time, its accounts and buckets, and the existing data that it overwrites.
 
 use super::choice::{backup_at, time_in};
-use super::deletion::{before_deletion, before_namesake};
-use super::joint::{check_time_is_named, homes, only_finishes, shared_places};
+use super::deletion::{History, before_deletion, before_namesake};
+use super::joint::{has_ranges, homes, only_finishes, shared_places, time_not_named, with_earlier_ranges};
 use super::left_out::deleted_before;
 use super::prepared::{BucketPlan, Restore, Rights};
 use super::request::{Forecast, Progress, RestoreRequest, Scope, When};
 use super::source::{Selection, Source};
 use super::target_cluster::restores;
+use crate::coverage::last_whole_ms;
 use crate::replay::{Keys, Replayed, Scratch};
 use crate::repository::{Manifest, Repository, Summary};
 use crate::restore_error::{RestoreError, Result, failed};
@@ -53,19 +54,13 @@ fn request_id(source: ClusterId, scope: &Scope, when: When) -> u128 {
     derived_id(&[&cluster, subject.as_bytes(), prefix.as_bytes(), &[is_exact.into()], name, owner])
 }
 
-async fn time_of(repository: &Repository, backups: &[Summary], request: &RestoreRequest) -> Result<Option<HybridTime>> {
-    let (name, keys) = match (request.when, &request.scope) {
-        (When::At(at), _) => return Ok(Some(at)),
-        (When::Unsaid | When::BeforeDeletes, Scope::Bucket { name, keys, .. }) => {
-            (name, keys.clone().unwrap_or_default())
-        }
-        (When::BeforeDeletes, _) => {
-            return Err(failed(FailureKind::Invalid, "before-deletes is for a bucket or its keys"));
-        }
-        (When::Unsaid | When::Latest, _) => return Ok(None),
+/// Returns what the backups say about the last write to a scope's keys, and the deletions after it.
+async fn history_of(repository: &Repository, backups: &[Summary], scope: &Scope) -> Result<History> {
+    let Scope::Bucket { name, keys, .. } = scope else {
+        return Err(failed(FailureKind::Invalid, "before-deletes is for a bucket or its keys"));
     };
-    let found = before_deletion(repository, backups, name, &keys).await?;
-    found.map(Some).ok_or_else(|| failed(FailureKind::NotFound, format!("no backup has a bucket {name}")))
+    let found = before_deletion(repository, backups, name, &keys.clone().unwrap_or_default()).await?;
+    found.ok_or_else(|| failed(FailureKind::NotFound, format!("no backup has a bucket {name}")))
 }
 
 /// Returns whether the rows lack the bucket that is asked for, or all the objects that are.
@@ -107,24 +102,45 @@ async fn replay(
     request: &RestoreRequest,
     needs_objects: bool,
 ) -> Result<Chosen> {
-    let mut asked = if request.when == When::Unsaid { None } else { time_of(repository, backups, request).await? };
+    let RestoreRequest { when, scope, .. } = request;
+    let mut history =
+        if *when == When::BeforeDeletes { Some(history_of(repository, backups, scope).await?) } else { None };
     loop {
+        let asked = if let When::At(at) = when { Some(*at) } else { history.map(|it| it.time) };
         let at = time_in(backups, asked)?;
         let backup = backup_at(repository, backups, at).await?;
         let reader = repository.reader(&backup).await?;
         // The system group tells whether other agents are needed. The shards take much longer to replay.
         let system = Replayed::of_system(&reader, &backup, at, scratch).await?;
-        let shared = shared_places(&backup.contents, &system, &request.scope)?;
-        if let Some(places) = &shared {
-            check_time_is_named(request, &backup.contents, places, at)?;
+        let shared = shared_places(&backup.contents, &system, scope)?;
+        if let Some(places) = shared.as_ref().filter(|_| request.is_joint_if_shared() && !matches!(when, When::At(_))) {
+            if history.is_none() && *when == When::Unsaid && matches!(scope, Scope::Bucket { .. }) {
+                history = Some(history_of(repository, backups, scope).await?);
+            }
+            return Err(time_not_named(&backup.contents, places, time_in(backups, None)?, history));
         }
-        let needed = |row: &BucketRow| needed_keys(&request.scope, row).filter(|_| needs_objects);
+        let needed = |row: &BucketRow| needed_keys(scope, row).filter(|_| needs_objects);
         let rows = system.with_shards(&reader, &backup, at, scratch, &needed).await?;
-        if asked.is_some() || request.when != When::Unsaid || !is_gone(&rows, &request.scope)? {
-            let source = Arc::new(Source::new(rows, reader, request.bytes_per_s));
-            return Ok(Chosen { backup, at, source, shared });
+        if *when == When::Unsaid && is_gone(&rows, scope)? {
+            match history {
+                None => {
+                    history = Some(history_of(repository, backups, scope).await?);
+                    continue;
+                }
+                // The keys may have been deleted while another agent had their shards.
+                Some(history) if !history.was_used() && has_ranges(backups) && !request.only_lost => {
+                    let text = format!(
+                        "these backups have no such objects, and no write or deletion of them. To restore the empty \
+                         state, add --at {}",
+                        date_text(last_whole_ms(at))
+                    );
+                    return Err(failed(FailureKind::NotFound, text));
+                }
+                Some(_) => {}
+            }
         }
-        asked = time_of(repository, backups, request).await?;
+        let source = Arc::new(Source::new(rows, reader, request.bytes_per_s));
+        return Ok(Chosen { backup, at, source, shared });
     }
 }
 
@@ -198,7 +214,8 @@ pub(super) async fn plan(
         _ => {}
     }
     let only_finishes = only_finishes(unfinished.as_ref(), &request);
-    let chosen = replay(repository, &backups, scratch, &request, !only_finishes).await?;
+    let chosen = replay(repository, &backups, scratch, &request, !only_finishes).await;
+    let chosen = chosen.map_err(|error| with_earlier_ranges(error, &backups))?;
     loop {
         let resumed = unfinished.as_ref().filter(|row| row.at == chosen.at);
         let record = record_of(id, &chosen, &request, resumed);
@@ -285,6 +302,10 @@ impl Restore {
         if self.record.joint.is_some() {
             return Ok(());
         }
+        if self.backup.contents.agents.len() > 1 && self.request.is_joint_if_shared() {
+            let text = "this repository has all of it at that time. Do not run the command on the other agents";
+            self.forecast.notes.push(text.into());
+        }
         self.note_other_times(backups).await?;
         self.note_left_out(backups, asked).await
     }
@@ -319,7 +340,7 @@ impl Restore {
             // Its first try may have named the time.
             When::Unsaid if self.forecast.resumes => {
                 self.at != self.backup.contents.latest
-                    && before_deletion(repository, backups, name, keys).await? == Some(self.at)
+                    && before_deletion(repository, backups, name, keys).await?.is_some_and(|it| it.time == self.at)
             }
             When::Unsaid => self.at != time_in(backups, None)?,
         };

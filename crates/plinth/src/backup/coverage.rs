@@ -30,7 +30,9 @@ pub async fn run(named: &AgentArgs, args: &CoverageArgs, environment: &[(String,
         repositories.push(describe(&Agent::load(named, environment)?).await?);
     }
     for file in &args.files {
-        repositories.extend(read(file)?);
+        // Most agents have the default name for their repository, so the file tells them apart.
+        let named = |it: CoveredRepository| CoveredRepository { repository: file.display().to_string(), ..it };
+        repositories.extend(read(file)?.into_iter().map(named));
     }
     compare(repositories, args.files.is_empty())
 }
@@ -94,8 +96,8 @@ fn compare(repositories: Vec<CoveredRepository>, is_own: bool) -> Result<Report,
     let mut text = table(&["REPOSITORY", "SHARDS", "RESTORES FROM", "TO"], &rows) + "\n";
     if !missing.is_empty() {
         let agents = Vec::from_iter(BTreeSet::from_iter(repositories.iter().flat_map(|it| it.agents.clone())));
-        text += &format!("The newest backups here lack the shards {}.\n", missing.join(", "));
-        text += &format!("The cluster's agents were: {}.\n", agents.join(", "));
+        text += &format!("The newest backups here lack these shards: {}\n", missing.join(", "));
+        text += &format!("The cluster's agents were: {}\n", agents.join(", "));
         text += "On each agent, run: plinth backup coverage --output json > NAME.json\n";
         text += "Then compare the files, on any machine: plinth backup coverage *.json\n";
     }

@@ -210,7 +210,7 @@ pub(super) async fn watched<T>(
 /// Restores, or says what that would do.
 pub async fn run(agent: &Agent, args: &RestoreArgs) -> Result<Report, Error> {
     let advice =
-        "name the cluster to write to: --to DIR/profile.toml, from plinth backup grant NAME --restore --dir DIR";
+        "name the cluster to write to: --to DIR/profile.toml, from plinth backup grant NAME --restore --out DIR";
     let profile = args.to.as_ref().ok_or_else(|| Error::new(ErrorCode::CommandLine, advice))?;
     let rule = LocationSection { allowed_places: agent.settings.allowed_places.clone(), ..LocationSection::default() };
     let refuse = |why| Error::new(ErrorCode::Denied, format!("the target is refused: {why}; see --place"));

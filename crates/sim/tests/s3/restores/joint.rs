@@ -96,7 +96,15 @@ impl Agent {
             // Its last commit has ended the restore.
             return true;
         }
-        self.try_restore(target, request).await.unwrap().is_none_or(|it| it.is_complete())
+        match self.try_restore(target, request).await {
+            Ok(outcome) => outcome.is_none_or(|it| it.is_complete()),
+            // The others have ended the restore meanwhile, with the range that this agent had reported before its kill.
+            Err(RestoreError::Failed(failure)) if failure.kind == plinth_protocol::FailureKind::Conflict => {
+                assert!(target.unfinished().await.is_empty(), "{failure}");
+                true
+            }
+            Err(error) => panic!("{error}"),
+        }
     }
 }
 
