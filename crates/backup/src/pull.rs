@@ -222,7 +222,15 @@ impl Pull<'_> {
             },
         };
         self.confirm(&manifest.contents, &self.span).await?;
-        Ok(Pulled { manifest, why_full, progress: *self.progress.borrow() })
+        let gap_from = if why_full.is_some() { self.gap_before(&manifest.contents).await? } else { None };
+        Ok(Pulled { manifest, why_full, gap_from, progress: *self.progress.borrow() })
+    }
+
+    /// Returns the end of the earlier backups, if they don't reach the start of this full one.
+    async fn gap_before(&self, full: &Contents) -> Result<Option<HybridTime>, PullError> {
+        let backups = self.repository.state().await?.backups;
+        let ends = backups.iter().filter(|backup| backup.earliest < full.earliest).map(|backup| backup.latest);
+        Ok(ends.max().filter(|end| *end < full.earliest))
     }
 
     /// Refuses the first backup of a grant if the repository's last backup has other shards. Another agent is probably using

@@ -1,7 +1,7 @@
 //! The progress, the result and the errors of a pull, the run that makes one backup.
 
 use crate::repository::{Manifest, RepositoryError};
-use plinth_protocol::{DiskId, Failure, FailureKind, GroupId};
+use plinth_protocol::{DiskId, Failure, FailureKind, GroupId, HybridTime};
 
 /// Why there is no new backup.
 #[derive(Debug, thiserror::Error)]
@@ -65,6 +65,8 @@ pub struct Pulled {
     pub manifest: Manifest,
     /// Why it is a full backup, if it is one.
     pub why_full: Option<String>,
+    /// The end of the earlier backups, if no backup has the times from then until this one begins.
+    pub gap_from: Option<HybridTime>,
     /// What it took.
     pub progress: Progress,
 }

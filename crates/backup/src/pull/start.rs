@@ -24,9 +24,10 @@ pub(super) enum Start {
 /// Leaves out the shards that the agent has handed over since its last backup, and has been given again. They have kept no
 /// archive for it, but that must not break the history of its other shards.
 fn without_regranted(span: ShardSpan, groups: &[&Standing], shards: &[ShardRecord]) -> ShardSpan {
+    // The map may have shards that were split off after `groups` were asked. They continue their parents.
     let is_known = |shard: &ShardRecord| {
         let row = groups.iter().find(|(group, _)| *group == shard.group);
-        span.has_shard(shard) && row.is_some_and(|(_, row)| row.marked.is_some())
+        span.has_shard(shard) && row.is_none_or(|(_, row)| row.marked.is_some())
     };
     let runs = super::range::runs(shards, &Vec::from_iter(shards.iter().map(is_known)));
     runs.into_iter().max_by_key(|(_, count)| *count).map_or(span, |(longest, _)| longest)

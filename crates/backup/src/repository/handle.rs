@@ -261,9 +261,8 @@ impl Repository {
         *held(&self.0.fullness)
     }
 
-    pub(super) fn note_fullness(&self, packs: u64, manifest_bytes: u64) {
-        let Limits { packs_max, manifest_bytes_max } = self.0.options.limits;
-        *held(&self.0.fullness) = Some(Fullness { packs, packs_max, manifest_bytes, manifest_bytes_max });
+    pub(super) fn note_fullness(&self, packs: u64, manifest_bytes: u64, list_bytes: u64) {
+        *held(&self.0.fullness) = Some(Fullness { packs, manifest_bytes, list_bytes, limits: self.0.options.limits });
     }
 
     /// Returns the size at which packs are closed.

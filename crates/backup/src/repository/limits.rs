@@ -1,8 +1,8 @@
 //! The limits of a repository, and how close it is to them.
 //!
-//! The agent keeps a listing of all packs and a whole manifest in memory, so both are bounded. Only the writers of backups
-//! and copies enforce the bounds. Restores, verifications and prunes ignore them: a full repository must still give its data
-//! back, and must be able to shrink.
+//! The agent keeps a listing of all packs, the list of backups and a whole manifest in memory, so these are bounded. Only the
+//! writers of backups and copies enforce the bounds. Restores, verifications and prunes ignore them: a full repository must
+//! still give its data back, and must be able to shrink.
 
 use plinth_protocol::backup::archive::REPOSITORY_WARNING_PERCENT;
 use std::fmt;
@@ -11,6 +11,8 @@ use std::fmt;
 pub const PACKS_MAX: u64 = 4_000_000;
 /// Largest manifest in bytes.
 pub const MANIFEST_BYTES_MAX: u64 = 64 << 20;
+/// Largest list of backups in bytes. A link of the chain has at most 64 MiB, and holds the rest of the state too.
+const LIST_BYTES_MAX: u64 = 63 << 20;
 /// The size at which a pack is closed by default, in bytes.
 pub const PACK_BYTES_DEFAULT: usize = 16 << 20;
 /// The largest size at which a pack can be closed, in bytes.
@@ -23,11 +25,13 @@ pub struct Limits {
     pub packs_max: u64,
     /// Largest manifest in bytes.
     pub manifest_bytes_max: u64,
+    /// Largest list of backups in bytes.
+    pub list_bytes_max: u64,
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Limits { packs_max: PACKS_MAX, manifest_bytes_max: MANIFEST_BYTES_MAX }
+        Limits { packs_max: PACKS_MAX, manifest_bytes_max: MANIFEST_BYTES_MAX, list_bytes_max: LIST_BYTES_MAX }
     }
 }
 
@@ -38,6 +42,8 @@ pub enum Limit {
     Packs(u64),
     /// The size of the manifest.
     ManifestBytes(u64),
+    /// The size of the list of backups.
+    ListBytes(u64),
 }
 
 impl Limit {
@@ -48,9 +54,10 @@ impl Limit {
                  packs (plinth explain E2068), or divide the shards among more agents"
             }
             Limit::ManifestBytes(_) => {
-                "A manifest grows with the objects and the packs of one backup, so pruning does not help. Divide the shards \
-                 among more agents"
+                "A manifest grows with the objects, the packs and the changes of one backup, so pruning does not help. If a \
+                 full backup (plinth backup create --full) is not much smaller, divide the shards among more agents"
             }
+            Limit::ListBytes(_) => "Keep fewer backups: plinth backup prune",
         }
     }
 }
@@ -60,6 +67,7 @@ impl fmt::Display for Limit {
         match self {
             Limit::Packs(max) => write!(f, "it has reached its limit of {max} packs")?,
             Limit::ManifestBytes(max) => write!(f, "the manifest of this backup would have more than {max} bytes")?,
+            Limit::ListBytes(max) => write!(f, "its list of backups has reached the limit of {max} bytes")?,
         }
         write!(f, ". Its backups can still be restored. {}", self.advice())
     }
@@ -70,12 +78,12 @@ impl fmt::Display for Limit {
 pub struct Fullness {
     /// The files in its folder of packs.
     pub packs: u64,
-    /// The limit on these.
-    pub packs_max: u64,
-    /// The size of the newest manifest. It is the limit if a manifest was refused, and 0 if a pack was refused.
+    /// The size of the newest manifest. It is the limit if a manifest was refused, and 0 if another limit was reached.
     pub manifest_bytes: u64,
-    /// The limit on that.
-    pub manifest_bytes_max: u64,
+    /// The size of the list of backups. It is 0 if a pack was refused.
+    pub list_bytes: u64,
+    /// The limits on these three.
+    pub limits: Limits,
 }
 
 impl Fullness {
@@ -85,13 +93,13 @@ impl Fullness {
     /// Returns the limit that is nearest, and the percentage of it that is used, at most 100.
     fn nearest(&self) -> (Limit, u8) {
         let percent = |used: u64, max: u64| (used.saturating_mul(100) / max.max(1)).min(100) as u8;
-        let packs = percent(self.packs, self.packs_max);
-        let manifest = percent(self.manifest_bytes, self.manifest_bytes_max);
-        if packs >= manifest {
-            (Limit::Packs(self.packs_max), packs)
-        } else {
-            (Limit::ManifestBytes(self.manifest_bytes_max), manifest)
-        }
+        let Limits { packs_max, manifest_bytes_max, list_bytes_max } = self.limits;
+        let shares = [
+            (Limit::ListBytes(list_bytes_max), percent(self.list_bytes, list_bytes_max)),
+            (Limit::ManifestBytes(manifest_bytes_max), percent(self.manifest_bytes, manifest_bytes_max)),
+            (Limit::Packs(packs_max), percent(self.packs, packs_max)),
+        ];
+        shares.into_iter().max_by_key(|(_, percent)| *percent).expect("there are limits")
     }
 
     /// Returns the percentage of the nearest limit that is used, at most 100.
@@ -107,6 +115,7 @@ impl Fullness {
             Limit::ManifestBytes(max) => {
                 format!("its newest manifest has {} of at most {max} bytes", self.manifest_bytes)
             }
+            Limit::ListBytes(max) => format!("its list of backups has {} of at most {max} bytes", self.list_bytes),
         };
         let text = format!("The repository is {percent} % full: {used}. Backups stop at 100 %. {}.", limit.advice());
         (percent >= Fullness::WARNING_PERCENT).then_some(text)

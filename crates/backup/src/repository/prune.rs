@@ -47,7 +47,8 @@ pub struct Keep {
     pub monthly: usize,
     /// Packs that no backup has used yet are kept for so long: a writer may be at work, or resume.
     pub unfinished: Duration,
-    /// Rewrites every pack that has a blob which no kept backup uses, so that erased data leaves the repository.
+    /// Rewrites or removes every pack that has a blob which no kept backup uses, so that erased data leaves the repository.
+    /// That includes the packs of unfinished backups.
     pub purges: bool,
 }
 
@@ -95,6 +96,8 @@ pub struct Pruned {
     pub freed_bytes: u64,
     /// Bytes of the files that nothing needs and that object lock keeps. A later prune removes them.
     pub locked_bytes: u64,
+    /// After a purge, the packs that may still have blobs which no backup uses. Locked ones are not counted.
+    pub unpurged: usize,
 }
 
 /// The blobs that backups use.
@@ -114,10 +117,26 @@ impl Repository {
             match self.prune_from(&chain, keep, dry_run).await {
                 // Another prune may have taken it.
                 Err(error) if error.is_missing() && self.has_moved(&chain).await? => {}
+                Ok(pruned) if keep.purges && !dry_run => {
+                    return Ok(Pruned { unpurged: self.unpurged().await?, ..pruned });
+                }
                 other => return other,
             }
         }
         Err(contended())
+    }
+
+    /// Counts the packs that a purge has missed: other processes may have used or written them meanwhile, a manifest may have
+    /// had no room for their copies, or they may be damaged.
+    async fn unpurged(&self) -> Result<usize> {
+        let state = self.chain().await?.state;
+        let used = self.used(&state, &BTreeSet::new()).await?;
+        let mut clean = BTreeSet::from_iter(state.condemned.iter().copied());
+        for pack in self.usable_packs(&state).await? {
+            clean.extend((live_bytes(&pack, &used.kept)? == pack.blobs_bytes).then_some(pack.id));
+        }
+        let listing = self.pack_listing().await?;
+        Ok(listing.keys().filter_map(|name| pack::id_of(name)).filter(|id| !clean.contains(id)).count())
     }
 
     async fn prune_from(&self, chain: &Chain, keep: &Keep, dry_run: bool) -> Result<Pruned> {
@@ -136,7 +155,8 @@ impl Repository {
         let used = self.used(&chain.state, &dropped).await?;
         let packs = self.usable_packs(&chain.state).await?;
         let wasteful = wasteful(&packs, &used.kept, self.pack_bytes().min(PACK_BYTES_DEFAULT) as u64, keep.purges)?;
-        let mut pruned = Pruned { backups, repacked: wasteful.len(), ..Pruned::default() };
+        let repacked = wasteful.keys().filter(|id| used.kept.0.contains_key(*id)).count();
+        let mut pruned = Pruned { backups, repacked, ..Pruned::default() };
         if dry_run {
             let mut all = used.dropped;
             all.unite(&used.kept);
@@ -319,7 +339,7 @@ fn live_bytes(pack: &Pack, live: &Selection) -> Result<u64> {
 }
 
 /// Returns the packs that are used and less than half live, and the small ones if there are many. With `purges`, it
-/// returns every used pack that is not wholly live.
+/// returns every pack that is not wholly live. Even an unused one counts then, or live blobs could be moved onto it.
 fn wasteful(
     packs: &[Arc<Pack>],
     live: &Selection,
@@ -330,7 +350,7 @@ fn wasteful(
     let is_small = |pack: &Pack| pack.file.bytes * SMALL_SHARE < pack_bytes;
     let merges = used().filter(|pack| is_small(pack)).count() >= SMALL_PACKS_MAX;
     let mut wasteful = BTreeMap::new();
-    for pack in used() {
+    for pack in packs.iter().filter(|pack| purges || live.0.contains_key(&pack.id)) {
         let live_bytes = live_bytes(pack, live)?;
         let live_bytes_min = if purges { pack.blobs_bytes } else { pack.blobs_bytes.div_ceil(2) };
         if live_bytes < live_bytes_min || merges && is_small(pack) {

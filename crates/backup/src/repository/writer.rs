@@ -18,6 +18,7 @@ use bytes::Bytes;
 use plinth_iam::kms::SecretKey;
 use plinth_iam::secret::{draw, sha256};
 use plinth_protocol::keys::encryption::KekScope;
+use plinth_protocol::wire::Wire;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -314,7 +315,7 @@ impl Writer {
     /// Counts a pack that is about to be begun, or refuses it if the repository is full.
     fn count_new_pack(&self, work: &mut Work) -> Result<()> {
         if work.packs >= self.packs_max {
-            self.repository.note_fullness(work.packs, 0);
+            self.repository.note_fullness(work.packs, 0, 0);
             // The blob is wanted and will not be stored, so this writer must never commit.
             work.failure = Some(RepositoryError::Full(Limit::Packs(self.packs_max)));
             return work.check();
@@ -488,21 +489,27 @@ impl Writer {
             }
             manifest.created_ms = original.created_ms;
         }
+        let list_bytes = chain.state.backups.to_wire().len() as u64;
         let mut lock_ms = repository.lock_ms();
         if let Ok(known) = chain.state.backup(manifest.id) {
             manifest.created_ms = known.created_ms;
             if let Ok((same, file)) = judged(repository.one_manifest(known).await)? {
                 manifest.parent = same.parent;
                 if same == manifest && known.lock_ms >= lock_ms && chain.problems.is_empty() {
-                    repository.note_fullness(packs, file.bytes);
+                    repository.note_fullness(packs, file.bytes, list_bytes);
                     return Ok(Some(manifest));
                 }
             }
             lock_ms = lock_ms.max(known.lock_ms.filter(|until_ms| *until_ms > repository.now_ms()));
         }
+        let list_bytes_max = repository.0.options.limits.list_bytes_max;
+        if list_bytes >= list_bytes_max {
+            repository.note_fullness(packs, 0, list_bytes);
+            return Err(RepositoryError::Full(Limit::ListBytes(list_bytes_max)));
+        }
         let written = repository.write_manifest(chain, &manifest, lock_ms).await;
         if let Ok((_, bytes)) | Err(RepositoryError::Full(Limit::ManifestBytes(bytes))) = &written {
-            repository.note_fullness(packs, *bytes);
+            repository.note_fullness(packs, *bytes, list_bytes);
         }
         let (summary, bytes) = written?;
         held(&self.work).written.stored_bytes += bytes;

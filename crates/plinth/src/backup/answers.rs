@@ -252,6 +252,8 @@ pub struct BackupPrune {
     pub dry_run: bool,
     pub items: Vec<PrunedBackup>,
     pub repacked_packs: usize,
+    /// After a purge, the packs that may still have data of dropped backups. Null without a purge.
+    pub unpurged_packs: Option<usize>,
     pub freed_bytes: u64,
     pub locked_bytes: u64,
 }

@@ -171,7 +171,7 @@ fn notes(done: &Progress) -> String {
 }
 
 fn report(pulled: &Pulled, fullness: Option<Fullness>, took: Duration) -> Report {
-    let Pulled { manifest, why_full, progress: done } = pulled;
+    let Pulled { manifest, why_full, gap_from, progress: done } = pulled;
     let (contents, seconds) = (&manifest.contents, took.as_secs_f64());
     let (earliest, latest) = (contents.earliest.millis(), contents.latest.millis());
     let kind = why_full.as_ref().map_or_else(|| "incremental".into(), |why| format!("full: {why}"));
@@ -187,6 +187,10 @@ fn report(pulled: &Pulled, fullness: Option<Fullness>, took: Duration) -> Report
         "Moved {read} from the cluster and {written} into the repository. The backup holds {whole}.\n"
     ));
     text.extend(contents.shards.iter().map(|span| format!("It has only these shards: {span}\n")));
+    if let Some(end) = gap_from {
+        let from = time_text(end.millis());
+        text.push_str(&format!("No backup in this repository has the times from {from} until this one begins.\n"));
+    }
     text.push_str(&notes(done));
     text.extend(fullness.and_then(|fullness| fullness.warning()).map(|warning| format!("{warning}\n")));
     let lost = contents.unreadable.len();

@@ -5,10 +5,10 @@ use super::answers;
 use clap::{ArgGroup, Args, Subcommand};
 use plinth_admin::columns::table;
 use plinth_admin::report::Report;
-use plinth_backup::repository::{Forgotten, Keep, KekOwner, Repository};
+use plinth_backup::repository::{Forgotten, Keep, KekOwner, Pruned, Repository};
 use plinth_diagnostics::answer::Time;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit};
-use plinth_diagnostics::wording::{bytes_text, time_text};
+use plinth_diagnostics::wording::{bytes_text, count_text, time_text};
 use plinth_local::quantities::duration;
 use plinth_protocol::BucketId;
 use plinth_protocol::keys::encryption::KekScope;
@@ -37,9 +37,9 @@ pub struct PruneArgs {
     /// Keeps the data that a running or interrupted backup has written within this time.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "7d")]
     keep_unfinished: Duration,
-    /// Also rewrites every pack that has any data of dropped backups, as after an erasure. Otherwise a pack stays while half of
-    /// it is in use.
-    #[arg(long)]
+    /// Leaves no data that only dropped or unfinished backups have, as after an erasure, or exits with 9. Otherwise a pack stays
+    /// while half of it is in use. A backup that is running meanwhile must be repeated.
+    #[arg(long, conflicts_with = "keep_unfinished")]
     purge: bool,
     /// Says what would be dropped, and changes nothing.
     #[arg(long, group = "mode")]
@@ -110,8 +110,33 @@ pub(super) async fn prune(agent: &Agent, args: &PruneArgs) -> Result<Report, Err
         repacked_packs: pruned.repacked,
         freed_bytes: pruned.freed_bytes,
         locked_bytes: pruned.locked_bytes,
+        unpurged_packs: (args.purge && !args.dry_run).then_some(pruned.unpurged),
     };
-    Ok(Report::of(answer, format!("{}{end}", table(&["BACKUP", "CREATED", "FATE"], &rows))))
+    let mut report = Report::of(answer, format!("{}{end}", table(&["BACKUP", "CREATED", "FATE"], &rows)));
+    if args.purge {
+        report.text += &purge_text(&pruned);
+        report.exit = if pruned.unpurged > 0 || pruned.locked_bytes > 0 { Exit::Partial } else { Exit::Done };
+    }
+    Ok(report)
+}
+
+/// Says what erased data a purge may have left. An incremental backup has all data of its full backup, however new it is.
+fn purge_text(pruned: &Pruned) -> String {
+    let kept = pruned.backups.iter().filter(|(_, reason)| reason.is_some());
+    let mut text = kept.map(|(backup, _)| backup.earliest).min().map_or_else(String::new, |earliest| {
+        format!(
+            "\nThe kept backups go back to the full backup of {}. They still have whatever was erased after that one began.",
+            time_text(earliest.millis())
+        )
+    });
+    if pruned.unpurged > 0 {
+        text += &format!(
+            "\nThe purge is INCOMPLETE: {} may still have data of dropped backups. Repeat it while no backup or prune \
+             runs. If that does not help, see plinth backup verify.",
+            count_text(pruned.unpurged as u64, "pack")
+        );
+    }
+    text
 }
 
 /// Returns the buckets that a command means.

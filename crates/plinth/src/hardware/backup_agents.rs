@@ -3,6 +3,7 @@
 //! Three things bound one agent: the packs of its repository, the size of its manifest, and the time for its first backup.
 //! The estimate takes the fewest agents that meet all three, and then the smallest packs that suffice for them.
 
+use super::size::SMALL_OBJECT_BYTES;
 use crate::answers::SizedBackup;
 use plinth_backup::repository::{MANIFEST_BYTES_MAX, PACK_BYTES_DEFAULT, PACK_BYTES_MAX, PACKS_MAX};
 use plinth_diagnostics::wording::{bytes_text, count_text, span_text};
@@ -29,6 +30,8 @@ pub(super) struct Load {
     /// The stripes of all objects, and the mean bytes of one.
     pub stripes: f64,
     pub stripe_bytes: f64,
+    /// The objects in the NVMe pool, each a stripe of [`SMALL_OBJECT_BYTES`]. `objects` includes them, and `stripes` does not.
+    pub small_stripes: f64,
     /// The bytes of all rows, with the objects that are stored in them.
     pub row_bytes: f64,
     /// Bytes a second that one agent moves, in either direction.
@@ -39,12 +42,17 @@ pub(super) struct Load {
 
 impl Load {
     fn blobs(&self) -> f64 {
-        self.stripes + self.row_bytes / ROW_BLOB_BYTES
+        self.stripes + self.small_stripes + self.row_bytes / ROW_BLOB_BYTES
+    }
+
+    /// Returns the bytes of the blobs that are so small that they fill packs without waste.
+    fn small_bytes(&self) -> f64 {
+        self.small_stripes * SMALL_OBJECT_BYTES as f64 + self.row_bytes
     }
 
     /// Returns the seconds that a single agent would need for all bytes, and for so much work on each object.
     fn seconds(&self, object_seconds: f64) -> f64 {
-        let bytes = self.stripes * self.stripe_bytes + self.row_bytes;
+        let bytes = self.stripes * self.stripe_bytes + self.small_bytes();
         bytes / self.bytes_per_second.max(1) as f64 + self.objects * object_seconds
     }
 
@@ -52,7 +60,7 @@ impl Load {
     fn repositories(&self, pack_bytes: usize) -> f64 {
         // A stripe is never divided among packs.
         let stripes_in_pack = (pack_bytes as f64 / self.stripe_bytes).floor().max(1.0);
-        let packs = self.stripes / stripes_in_pack + self.row_bytes / pack_bytes as f64;
+        let packs = self.stripes / stripes_in_pack + self.small_bytes() / pack_bytes as f64;
         let manifest_bytes = self.row_bytes / ROW_BLOB_BYTES * MANIFEST_ROW_BLOB_BYTES
             + packs * MANIFEST_PACK_BYTES
             + self.blobs() * MANIFEST_BLOB_BYTES;
@@ -111,6 +119,7 @@ mod tests {
             objects,
             stripes: objects,
             stripe_bytes: object_bytes,
+            small_stripes: 0.0,
             row_bytes: objects * 440.0,
             bytes_per_second: 500_000_000,
             within: Duration::from_secs(within_days * 24 * 3600),
@@ -134,6 +143,14 @@ mod tests {
     #[test]
     fn the_manifest_decides_for_small_objects_however_long_a_backup_may_take() {
         assert_eq!(load(1e9, 8192.0, 1_000).estimate().agents, 7);
+    }
+
+    #[test]
+    fn objects_in_the_nvme_pool_need_as_many_agents_as_those_on_the_main_disks() {
+        let on_disks = load(1e9, SMALL_OBJECT_BYTES as f64, 2);
+        let in_pool = Load { stripes: 0.0, small_stripes: 1e9, ..on_disks }.estimate();
+        let wanted = on_disks.estimate();
+        assert_eq!((in_pool.agents, in_pool.restore_seconds), (wanted.agents, wanted.restore_seconds));
     }
 
     #[test]

@@ -38,7 +38,7 @@ const STORAGE_MEMORY_BYTES: u64 = 300 << 20;
 /// Memory of a storage node's index for each fragment.
 const INDEX_BYTES: u64 = 32;
 /// The size by which small objects are counted, and what each of their copies takes on a disk.
-const SMALL_OBJECT_BYTES: u64 = 64 << 10;
+pub(super) const SMALL_OBJECT_BYTES: u64 = 64 << 10;
 const SMALL_COPY_BYTES: u64 = SMALL_OBJECT_BYTES + 4096;
 
 /// Options of `plinth size`.
@@ -208,6 +208,12 @@ fn nvme_pool(args: &SizeArgs) -> Option<(Code, u64)> {
     Some((code, full_bytes(size) / SMALL_COPY_BYTES * u64::from(disks * args.nodes) / (u64::from(code.m) + 1)))
 }
 
+/// Returns the line about an NVMe pool with this code and so many objects.
+fn pool_text((code, objects): (Code, u64)) -> String {
+    let rows = bytes_text(objects.saturating_mul(ROW_BYTES));
+    format!("NVME POOL   {objects} objects of 64 KiB, code {code}, with a further {rows} of rows\n")
+}
+
 /// Returns the memory of a storage node with so many fragments on its main disks, and that of a gateway with its
 /// cache.
 fn memory(args: &SizeArgs, fragments: u64) -> (u64, u64) {
@@ -232,15 +238,19 @@ fn rebuild_by_drives(args: &SizeArgs, code: Code) -> RebuildEstimate {
     estimate_rebuild(&drives, full_bytes(args.disk_size))
 }
 
-/// Estimates the backups of so many objects, which have so many stripes each, and these bytes of rows together.
+/// Estimates the backups of the NVMe pool and of the main disks. These hold so many objects, which have so many stripes each,
+/// and these bytes of rows together.
 fn backups(args: &SizeArgs, objects: u64, stripes: u64, row_bytes: u64) -> answers::SizedBackup {
     let objects = objects as f64;
     let is_inline = args.object_size <= INLINE_BYTES_MAX as u64;
+    let small = nvme_pool(args).map_or(0.0, |(_, objects)| objects as f64);
+    let inline_bytes = if is_inline { objects * args.object_size as f64 } else { 0.0 };
     let load = Load {
-        objects,
+        objects: objects + small,
+        small_stripes: small,
         stripes: if is_inline { 0.0 } else { objects * stripes as f64 },
         stripe_bytes: args.object_size as f64 / stripes as f64,
-        row_bytes: row_bytes as f64 + if is_inline { objects * args.object_size as f64 } else { 0.0 },
+        row_bytes: row_bytes as f64 + small * ROW_BYTES as f64 + inline_bytes,
         bytes_per_second: args.backup_rate,
         within: args.backup_within,
     };
@@ -271,7 +281,7 @@ pub fn run(args: &SizeArgs) -> Result<Report, Error> {
     let (objects, stripes) = (usable / args.object_size, args.object_size.div_ceil(k * FRAGMENT_BYTES));
     let fragments = objects.saturating_mul(stripes * (data + width - k)) / u64::from(args.nodes);
     let ((storage_memory, gateway_memory), nvme) = (memory(args, fragments), nvme_pool(args));
-    let small = nvme.map(|(code, objects)| format!("NVME POOL   {objects} objects of 64 KiB, code {code}\n"));
+    let small = nvme.map(pool_text);
     let rows = objects.saturating_mul(ROW_BYTES + (stripes - 1) * STRIPE_ROW_BYTES);
     let meta_memory = 2 * MetaSection::default().cache_bytes;
     let [raw_text, usable_text, full_text, rate, storage, meta, gateway, rows_text] =

@@ -73,7 +73,43 @@ async fn only_a_purge_removes_one_dropped_stripe_from_a_pack_that_is_mostly_live
     assert!(repository.prune(&purge, false).await.unwrap().repacked > 0);
     assert!(!has_first().await);
     restore(&repository, &kept, 1..2 * PACK_STRIPES).await.unwrap();
-    assert_eq!(repository.prune(&purge, false).await.unwrap().repacked, 0);
+    let again = repository.prune(&purge, false).await.unwrap();
+    assert_eq!((again.repacked, again.unpurged), (0, 0));
+}
+
+#[tokio::test]
+async fn a_purge_moves_no_live_blob_onto_an_unused_pack_that_has_dropped_ones() {
+    let world = World::new(None).await;
+    let repository = world.open().await;
+    // Like an interrupted prune, this writer leaves a second copy of the stripes.
+    let interrupted = repository.writer(None).await.unwrap();
+    back_up(&repository, 1, 0..4).await.unwrap();
+    let kept = back_up(&repository, 2, 1..4).await.unwrap();
+    fill(&interrupted, 3, 0..4).await.unwrap();
+    interrupted.flush().await.unwrap();
+    let pruned = repository.prune(&Keep { purges: true, ..Keep::default() }, false).await.unwrap();
+    assert!(!world.open().await.writer(None).await.unwrap().has(stripe_id(0)).unwrap());
+    assert_eq!(pruned.unpurged, 0);
+    restore(&repository, &kept, 1..4).await.unwrap();
+}
+
+#[tokio::test]
+async fn backups_warn_of_a_long_list_of_backups_and_a_prune_makes_room() {
+    let world = World::new(None).await;
+    let repository = world.limited(Limits { list_bytes_max: 2_000, ..Limits::default() }).await;
+    let mut warnings = Vec::new();
+    let refusal = loop {
+        match back_up(&repository, warnings.len() as u64 + 1, [1]).await {
+            Ok(_) => warnings.push(repository.fullness().unwrap().warning()),
+            Err(refusal) => break refusal,
+        }
+    };
+    assert_eq!(refusal, RepositoryError::Full(Limit::ListBytes(2_000)));
+    assert!(warnings[0].is_none() && warnings[warnings.len() - 2].as_ref().unwrap().contains("plinth backup prune"));
+    assert_eq!(repository.fullness().unwrap().percent(), 100);
+    repository.prune(&Keep::default(), false).await.unwrap();
+    back_up(&repository, 100, [1]).await.unwrap();
+    assert_eq!(repository.fullness().unwrap().warning(), None);
 }
 
 #[tokio::test]
@@ -145,6 +181,7 @@ async fn a_backup_whose_manifest_can_not_be_rewritten_keeps_its_packs_in_a_prune
     let kept = back_up(&world.open().await, 2, few()).await.unwrap();
     let repository = world.limited(Limits { manifest_bytes_max: 100, ..Limits::default() }).await;
     repository.prune(&keep_newest(), false).await.unwrap();
+    assert!(repository.prune(&Keep { purges: true, ..keep_newest() }, false).await.unwrap().unpurged > 0);
     assert_sound(&repository, 1).await;
     restore(&repository, &kept, few()).await.unwrap();
 }

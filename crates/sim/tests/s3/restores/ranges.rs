@@ -129,13 +129,13 @@ async fn narrowing_without_a_handover_warns_and_widening_loses_no_time() {
     agent.set_range(s3, &format!("{middle}.."), true).await;
     assert_eq!(coverage(s3).await.without_agent, [format!("..{middle}")]);
     let narrowed = agent.back_up().await;
-    assert!(narrowed.why_full.unwrap().contains("newer than the last backup"));
+    assert!(narrowed.why_full.unwrap().contains("newer than the last backup") && narrowed.gap_from.is_some());
 
     overwrite(s3).await;
     agent.set_range(s3, "all", false).await;
     assert_eq!(coverage(s3).await.without_backup, [format!("..{middle}")]);
     let widened = agent.back_up().await;
-    assert_eq!(widened.why_full.as_deref(), Some("the agent has more shards now"));
+    assert_eq!((widened.why_full.as_deref(), widened.gap_from), (Some("the agent has more shards now"), None));
     let backups = agent.repository.state().await.unwrap().backups;
     let [.., extended, whole] = &backups[..] else { panic!("{backups:?}") };
     assert!(extended.shards.is_some() && whole.shards.is_none() && extended.latest >= whole.earliest);
