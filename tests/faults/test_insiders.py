@@ -123,6 +123,18 @@ class TestFourEyes:
         mai.command("bucket", "show", "lake", wanted=5)
         assert mai.command("bucket", "create", "lake")["objects"] == 0
 
+    def test_one_of_two_officers_who_has_lost_the_key_can_be_replaced(self, cluster, tmp_path):
+        an = enforce_roles(cluster)["an"]
+        recover = ["access", "recover", "chi", "--dir", tmp_path / "chi", "--config", cluster.nodes[0].config]
+        assert "no approver is lacking" in an.command(*recover, wanted=4)["message"]
+        assert "A907" in an.command("access", "revoke", "binh", wanted=4)["message"]
+        (serial,) = [it["serial"] for it in an.command("cert", "list")["items"] if "binh" in it["owner"]]
+        an.command("cert", "revoke", serial)
+        chi = by(cluster, an.command(*recover)["profile"])
+        until(lambda: is_admitted(chi) and "A908" in reasons(chi), "the alarm", 5)
+        an.command("access", "revoke", "binh")
+        approved(an, chi, "access", "add", "kim", "--role", "security-officer", "--dir", tmp_path / "kim")
+
     @pytest.mark.parametrize("way", ["files", "emergency"])
     def test_without_approvers_a_new_officer_needs_more_than_an_officer_and_raises_an_alarm(self, new_cluster, tmp_path, monkeypatch, way):
         with monkeypatch.context() as past:

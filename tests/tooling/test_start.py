@@ -161,3 +161,9 @@ def test_the_limit_of_a_control_group_counts(system, file):
     system.write(f"sys/fs/cgroup/{file}", f"{1 << 30}\n")
     done = system.check(jobs=1)
     assert "1024 MiB are available" in done.stderr and "add memory or swap" in done.stderr
+
+
+def test_the_limit_of_a_control_group_of_version_1_counts(system):
+    system.write("proc/self/cgroup", "4:memory:/outer/inner\n0::/\n")
+    system.write("sys/fs/cgroup/memory/outer/memory.limit_in_bytes", f"{1 << 30}\n")
+    assert "1024 MiB are available" in system.check(jobs=1).stderr

@@ -56,7 +56,13 @@ impl<V: View> Apply<'_, V> {
     fn change_access(&mut self, command: &AccessCommand, person: &str) -> Result<Outcome, StateError> {
         let (mut header, mut security, now_ms) = (decided!(self.header()), self.security()?, self.now.millis());
         security.is_strict = self.has_feature(Feature::StrictAccess)?;
-        let lacks_approvers = security.has_roles && security.approvers(now_ms) < 2;
+        let approvers = match command {
+            AccessCommand::RecoverOfficer(_) if self.has_feature(Feature::LockedOutApprovers)? => {
+                self.certified_approvers(&security, &header.record.revoked)?
+            }
+            _ => security.approvers(now_ms),
+        };
+        let lacks_approvers = security.has_roles && approvers < 2;
         let changed = match command {
             AccessCommand::Approve(id) => return self.decide_proposal(*id, person, ProposalState::Approved),
             AccessCommand::Reject(id) => return self.decide_proposal(*id, person, ProposalState::Rejected),
@@ -66,7 +72,7 @@ impl<V: View> Apply<'_, V> {
                 Ok(())
             }
             AccessCommand::RecoverOfficer(_) if !lacks_approvers => {
-                Err(forbidden("no approver is lacking: use plinth access add"))
+                Err(forbidden("no approver is lacking: use plinth access add. If one has lost the key: plinth explain A907"))
             }
             AccessCommand::PutOperator(row) | AccessCommand::RecoverOfficer(row) => {
                 if security.is_strict && lacks_approvers && !security.unapproved.contains(&row.name) {
@@ -116,6 +122,21 @@ impl<V: View> Apply<'_, V> {
         header.record.security = Some(Box::new(security));
         self.bump_epoch(header);
         Ok(Outcome::Done)
+    }
+
+    /// Counts the approvers in office who have a valid certificate. One who has lost the key is in office too, but can't
+    /// approve a successor.
+    fn certified_approvers(&self, security: &Security, revoked: &[RevokedCertificate]) -> Result<usize, StateError> {
+        let now_ms = self.now.millis();
+        let mut valid: Vec<CertificateRow> = self.registered(registry::CERTIFICATE)?;
+        valid.retain(|it| it.valid_until_s >= now_ms / 1000 && revoked.iter().all(|other| other.serial != it.serial));
+        let is_certified = |row: &&OperatorRow| {
+            // The certificate of a recovered officer is not in the registry.
+            security.unapproved.contains(&row.name)
+                || valid.iter().any(|it| it.operator.as_ref() == Some(&row.name) && it.public_key == row.key)
+        };
+        let in_office = security.operators.iter().filter(|row| row.role.approves() && row.is_active(now_ms));
+        Ok(in_office.filter(is_certified).count())
     }
 
     fn keep_console(&mut self, row: &ConsoleRow, operator: &str) -> Result<Outcome, StateError> {
@@ -217,7 +238,8 @@ fn put_operator(security: &mut Security, row: OperatorRow, now_ms: u64) -> Resul
         Err(at) => security.operators.insert(at, row),
     }
     if security.has_roles && security.approvers(now_ms) < before.min(2) {
-        let text = "fewer than two persons could approve: add a successor first. Until then: plinth cert revoke SERIAL";
+        let text = "fewer than two persons could approve: add a successor first. Until then: plinth cert revoke SERIAL. \
+            If nobody can approve the successor: plinth explain A907";
         return Err(forbidden(text));
     }
     Ok(())

@@ -223,7 +223,9 @@ pub async fn run(agent: &Agent, args: &RestoreArgs) -> Result<Report, Error> {
     let restore = watched(prepare, || format!("checking the backup: {} versions", progress.checked.get())).await?;
     if let Some(source) = &restore.backup.contents.location {
         let cluster = format!("the cluster {}", target.map().name);
-        check_egress(source, &cluster, target.location().await?.place.as_deref())?;
+        let advice = "A cluster states its place with location.place in the settings of its nodes";
+        check_egress(source, &cluster, target.location().await?.place.as_deref())
+            .map_err(|error| Error::new(error.code, format!("{}. {advice}", error.text)))?;
     }
     if !args.dry_run {
         check_time_is_meant(args, &restore, target.map().cluster)?;

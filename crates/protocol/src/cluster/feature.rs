@@ -250,5 +250,7 @@ features! {
         CensusParts,
         /// A job's row says whether the job left something undone.
         PartialResults,
+        /// An officer can be recovered when approvers are in office but have no valid certificate.
+        LockedOutApprovers,
     }
 }
