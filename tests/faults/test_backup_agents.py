@@ -132,6 +132,6 @@ class TestDeletedKeys:
 
         words = ["restore", "object", "photos/x", *old.to(cluster)]
         assert "before a handover" in new.run(*words, wanted=5)["message"]
-        (backup,) = re.findall(r"--backup (\w+)", old.run(*words, wanted=5)["message"])
-        old.run(*words, "--backup", backup)
+        assert "--at before-deletes" in old.run(*words, wanted=5)["message"]
+        old.run(*words, "--at", "before-deletes")
         assert s3.get("photos", "x") == b"x"

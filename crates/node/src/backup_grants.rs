@@ -168,6 +168,7 @@ mod tests {
             drills: Default::default(),
             level: None,
             repository: Some(RepositoryReport { periods: saved.iter().map(period).collect(), used_percent: None }),
+            range_changed: None,
         }
     }
 

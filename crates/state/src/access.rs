@@ -71,9 +71,9 @@ impl<V: View> Apply<'_, V> {
                 security.flaws.iter_mut().for_each(|flaw| flaw.is_acknowledged = true);
                 Ok(())
             }
-            AccessCommand::RecoverOfficer(_) if !lacks_approvers => {
-                Err(forbidden("no approver is lacking: use plinth access add. If one has lost the key: plinth explain A907"))
-            }
+            AccessCommand::RecoverOfficer(_) if !lacks_approvers => Err(forbidden(
+                "no approver is lacking: use plinth access add. If one has lost the key: plinth explain A907",
+            )),
             AccessCommand::PutOperator(row) | AccessCommand::RecoverOfficer(row) => {
                 if security.is_strict && lacks_approvers && !security.unapproved.contains(&row.name) {
                     security.unapproved.push(row.name.clone());

@@ -117,6 +117,7 @@ mod tests {
             drills: Attempts::default(),
             level: None,
             repository: None,
+            range_changed: None,
         };
         decide(&last, &ShardSpan::WHOLE, &[(GroupId(0), row)], &[])
     }

@@ -120,6 +120,21 @@ record! {
     }
 }
 
+impl Summary {
+    /// Returns the last backup of each wider range that this one continues, newest first. Only they have the shards that the
+    /// agent has handed over since the full backup.
+    pub fn before_handovers<'a>(&self, backups: &'a [Summary]) -> Vec<&'a Summary> {
+        let mut wider: Vec<&Summary> = Vec::new();
+        for other in backups.iter().rev().filter(|other| other.earliest == self.earliest && other.latest < self.latest)
+        {
+            if other.shards != self.shards && wider.iter().all(|known| known.shards != other.shards) {
+                wider.push(other);
+            }
+        }
+        wider
+    }
+}
+
 impl Step {
     /// Returns whether it names a backup of a range of shards.
     pub(super) fn has_ranges(&self) -> bool {

@@ -12,6 +12,8 @@ use super::limits::PACK_BYTES_DEFAULT;
 use super::manifest::{self, MANIFESTS, MANIFESTS_AT_ONCE};
 use super::pack::{self, PACKS, Pack, PackId};
 use super::target::{DRAFTS, REQUESTS_MAX, Removal, Stored, gather};
+use plinth_protocol::HybridTime;
+use plinth_protocol::backup::span::SpanName;
 use plinth_protocol::object::lock::DAY_MS;
 use plinth_remote::date_text;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +32,8 @@ const ROUNDS_MAX: usize = 16 * TRIES_MAX;
 /// Names the day, week or month of a time.
 type Period = fn(u64) -> String;
 
-/// Which backups a prune keeps: those that any rule keeps, the newest one, and those that are locked.
+/// Which backups a prune keeps: those that any rule keeps, the newest one, and those that are locked. A kept backup also
+/// keeps [those from before its handovers](Summary::before_handovers), so that its times can be restored in all shards.
 ///
 /// Times are those of the backup agent's clock, in UTC. Periods without a backup don't count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,6 +73,8 @@ impl Keep {
         ];
         let mut seen: [BTreeSet<String>; 3] = Default::default();
         let mut reasons = Vec::new();
+        // The ranges of the kept backups, by the start of their full backup.
+        let mut ranges: BTreeMap<HybridTime, Vec<Option<SpanName>>> = BTreeMap::new();
         for (newer, backup) in backups.iter().rev().enumerate() {
             let age = Duration::from_millis(now_ms.saturating_sub(backup.created_ms));
             let mut reason = (newer < self.last.max(1)).then_some("last").or((age < self.within).then_some("within"));
@@ -78,7 +83,13 @@ impl Keep {
                     reason = reason.or(Some(name));
                 }
             }
-            reasons.push(reason.or((backup.lock_ms > Some(now_ms)).then_some("locked")));
+            reason = reason.or((backup.lock_ms > Some(now_ms)).then_some("locked"));
+            let later = ranges.entry(backup.earliest).or_default();
+            if !later.contains(&backup.shards) {
+                reason = reason.or((!later.is_empty()).then_some("handover"));
+                later.extend(reason.map(|_| backup.shards));
+            }
+            reasons.push(reason);
         }
         reasons.reverse();
         reasons

@@ -55,7 +55,6 @@ impl Restore {
         let source = self.source.clone();
         let last = later.as_ref().unwrap_or(&source.rows);
         self.plan_erasures(last).await?;
-        self.offer_last_erasure();
         self.forecast.not_restored = match self.request.scope {
             Scope::Cluster { .. } => not_restored(|kind| kind.cluster_restore),
             _ => not_restored(|kind| kind.bucket_restore),
@@ -75,6 +74,7 @@ impl Restore {
         let named = |row: ErasureRow| ((row.ordered.at, row.id), row);
         let then = BTreeMap::from_iter(self.source.rows.registered(registry::ERASURE)?.into_iter().map(named));
         let mut all = BTreeMap::from_iter(last.registered(registry::ERASURE)?.into_iter().map(named));
+        let last_saved = all.keys().last().map(|(at, _)| *at);
         // The target of a cluster's restore has only those that an earlier try has brought.
         if self.target.map().has(Feature::Erasures) && !matches!(self.request.scope, Scope::Cluster { .. }) {
             all.extend(self.target.erasures(false).await?.into_iter().map(named));
@@ -82,8 +82,12 @@ impl Restore {
         let known =
             |(name, row)| Arc::new(Known { row, then: then.get(&name).map(|it| it.place.clone()).unwrap_or_default() });
         self.erasures = all.into_iter().map(known).collect();
+        // The agents compare these times, and another cluster's erasures say nothing about what they know of the source's.
+        let is_foreign = self.record.joint.is_some() && self.target.map().cluster != self.record.source;
+        let last_known = if is_foreign { last_saved } else { self.erasures.last().map(|known| known.row.ordered.at) };
+        self.offer_last_erasure(last_known);
+        self.record.erased_until = last_known.filter(|_| !self.request.includes_erased);
         let honoured = if self.request.includes_erased { &[] } else { &self.erasures[..] };
-        self.record.erased_until = honoured.last().map(|known| known.row.ordered.at);
         let rows = BTreeMap::from_iter(self.source.rows.buckets()?.into_iter().map(|row| (row.bucket, row)));
         for plan in &mut self.buckets {
             let line = std::iter::successors(Some(&plan.source), |child| rows.get(&child.rules().origin?.parent));

@@ -3,7 +3,6 @@
 //! A bucket is empty when it is deleted, so the moment before its deletion is useless. The right moment is just before
 //! the first deletion that followed the last write.
 
-use super::choice::backup_at;
 use crate::contents::{Contents, Rows};
 use crate::replay::{Keys, blobs, each_entry};
 use crate::repository::{Manifest, Reader, Repository, Summary};
@@ -11,9 +10,10 @@ use crate::restore_error::{Result, damaged};
 use futures_util::TryStreamExt;
 use plinth_protocol::backup::archive::{ArchivedEntry, RowChange};
 use plinth_protocol::object::{BucketRow, ObjectRow};
-use plinth_protocol::{BucketId, GROUP_SYSTEM, HybridTime};
+use plinth_protocol::{BucketId, GROUP_SYSTEM, GroupId, HybridTime};
 use plinth_state::Family;
 use plinth_state::store::{row_keys, rows};
+use std::collections::btree_map::{BTreeMap, Entry};
 
 /// Most buckets of one name that are looked at.
 const NAMESAKES_MAX: usize = 8;
@@ -160,7 +160,28 @@ pub(super) async fn before_namesake(
     Ok(found.filter(|it| it.was_used() && it.time < later.created).map(|it| it.time))
 }
 
-/// The same for the last bucket of the name that is not in `skipped`.
+/// Adds what has happened to some keys in those shards of a backup that `fates` lacks.
+async fn read_fates(
+    reader: &Reader,
+    backup: &Manifest,
+    bucket: BucketId,
+    wanted: &Keys,
+    fates: &mut BTreeMap<GroupId, Fate>,
+) -> Result<()> {
+    let Contents { earliest, latest, .. } = backup.contents;
+    for shard in backup.contents.groups.iter().filter(|it| it.group != GROUP_SYSTEM) {
+        let Entry::Vacant(unread) = fates.entry(shard.group) else { continue };
+        let fate = unread.insert(Fate::default());
+        each_entry(reader, shard, latest, |entry| {
+            fate.handle_entry(&entry, bucket, wanted, earliest);
+            Ok(())
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+/// Returns the history of some keys in the last bucket of a name that is not in `skipped`.
 async fn search(
     repository: &Repository,
     backups: &[Summary],
@@ -176,35 +197,24 @@ async fn search(
             continue;
         }
         read_from = summary.earliest;
-        let mut backup = repository.backup(summary.id).await?;
-        let mut reader = repository.reader(&backup).await?;
+        let backup = repository.backup(summary.id).await?;
+        let reader = repository.reader(&backup).await?;
         let found = last_bucket(&reader, &backup, name, skipped).await?;
         let Some((bucket, removed)) = found.filter(|(id, _)| best.is_none_or(|best| best.bucket == *id)) else {
             continue;
         };
-        // The agent may have handed the bucket's shards over since its deletion. Then only an earlier backup has them.
-        if let Some(removed) = removed.filter(|_| summary.shards.is_some()) {
-            let same_start = Vec::from_iter(backups.iter().filter(|it| it.earliest == summary.earliest).cloned());
-            backup = backup_at(repository, &same_start, removed).await?;
-            reader = repository.reader(&backup).await?;
+        let mut fates = BTreeMap::new();
+        read_fates(&reader, &backup, bucket, wanted, &mut fates).await?;
+        for wider in summary.before_handovers(backups) {
+            let wider = repository.backup(wider.id).await?;
+            read_fates(&repository.reader(&wider).await?, &wider, bucket, wanted, &mut fates).await?;
         }
-        let Contents { earliest, latest, .. } = backup.contents;
-        let mut fates = Vec::new();
-        for shard in backup.contents.groups.iter().filter(|it| it.group != GROUP_SYSTEM) {
-            let mut fate = Fate::default();
-            each_entry(&reader, shard, latest, |entry| {
-                fate.handle_entry(&entry, bucket, wanted, earliest);
-                Ok(())
-            })
-            .await?;
-            fates.push(fate);
-        }
-        let written = fates.iter().filter_map(|fate| fate.written).max();
-        let deleted = fates.iter().filter_map(|fate| fate.deleted).min();
+        let written = fates.values().filter_map(|fate| fate.written).max();
+        let deleted = fates.values().filter_map(|fate| fate.deleted).min();
         best = Some(match best.filter(|later| deleted.is_none() && later.was_used()) {
             Some(later) => History { written, ..later },
             None => {
-                let end = deleted.or(removed).map_or(latest, |time| HybridTime(time.0 - 1));
+                let end = deleted.or(removed).map_or(summary.latest, |time| HybridTime(time.0 - 1));
                 History { bucket, time: end.max(written.unwrap_or(end)), written, deleted }
             }
         });

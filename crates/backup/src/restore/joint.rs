@@ -104,22 +104,21 @@ pub(super) fn time_not_named(
     failed(FailureKind::Invalid, text)
 }
 
-/// Adds to a failure to find something that it may be in a backup from before a handover.
-pub(super) fn with_earlier_ranges(error: RestoreError, backups: &[Summary]) -> RestoreError {
-    let RestoreError::Failed(failure) = &error else { return error };
-    let Some(newest) = backups.last().filter(|_| failure.kind == FailureKind::NotFound && has_ranges(backups)) else {
-        return error;
-    };
-    let mut text = format!("{}. Times before a handover are with the agent that had the shards then", failure.text);
-    if let Some(earlier) = backups.iter().rfind(|backup| backup.shards != newest.shards) {
-        text += &format!(
-            ". This agent had the shards {} until {}: for keys that were deleted by then, add --backup {}",
-            earlier.shards.unwrap_or_default(),
-            date_text(last_whole_ms(earlier.latest)),
-            earlier.id
-        );
+/// Adds to a failure to find something that another agent may have it.
+pub(super) fn with_other_agents(error: RestoreError, backups: &[Summary]) -> RestoreError {
+    let advice = "Another agent may have it from before a handover, or have an earlier bucket of that name: try the \
+        command on each agent";
+    if has_ranges(backups) { with_advice(error, advice) } else { error }
+}
+
+/// Adds advice to a failure to find something.
+pub(super) fn with_advice(error: RestoreError, advice: &str) -> RestoreError {
+    match error {
+        RestoreError::Failed(failure) if failure.kind == FailureKind::NotFound => {
+            failed(FailureKind::NotFound, format!("{}. {advice}", failure.text))
+        }
+        other => other,
     }
-    failed(FailureKind::NotFound, text)
 }
 
 /// Returns whether any of some backups lacks shards.
@@ -171,10 +170,10 @@ impl Restore {
         Ok(())
     }
 
-    /// Enters this repository's last erasure into the record with which the agent joins.
-    pub(super) fn offer_last_erasure(&mut self) {
+    /// Enters the time of the last erasure that this agent knows into the record with which it joins.
+    pub(super) fn offer_last_erasure(&mut self, ordered: Option<HybridTime>) {
         let known_by = self.backup.contents.span().name();
-        let last = self.erasures.last().map(|known| LastErasure { ordered: known.row.ordered.at, known_by });
+        let last = ordered.map(|ordered| LastErasure { ordered, known_by });
         if let Some(joint) = &mut self.record.joint {
             joint.last_erasure = last;
         }
@@ -208,6 +207,22 @@ impl Restore {
             self.copy_all(&opened, record.began, over).await?;
             (row, joint) = self.report(record, &opened, Some(self.backup.contents.span())).await?;
         }
+        self.conclude(&row, joint, &opened).await
+    }
+
+    /// Finishes a restore that this agent has begun alone, because it has all the keys. An agent with some of them may have
+    /// joined meanwhile.
+    pub(super) async fn finish_alone(&self, record: &RestoreRow, opened: &[(&BucketPlan, BucketRow)]) -> Result<()> {
+        let is_joined = |row: &RestoreRow| row.id == record.id && row.joint.is_some();
+        if self.backup.contents.agents.is_empty() || !restores(&self.target).await?.iter().any(is_joined) {
+            return self.finish(opened).await;
+        }
+        let (row, joint) = self.report(record, opened, Some(self.backup.contents.span())).await?;
+        self.conclude(&row, joint, opened).await
+    }
+
+    /// Ends the restore if this agent may, and records the outcome. `row` and `joint` are the answer to its last report.
+    async fn conclude(&self, row: &RestoreRow, joint: JointRestore, opened: &[(&BucketPlan, BucketRow)]) -> Result<()> {
         if row.ended.is_some() && !joint.missing().is_empty() {
             let text = "the joint restore was abandoned, or ended without some ranges, before this agent had finished";
             return Err(failed(FailureKind::Conflict, text));
@@ -222,7 +237,7 @@ impl Restore {
             false => joint.missing().is_empty() && !lacks_erasures,
         };
         if may_end && row.ended.is_none() {
-            self.finish_jointly(&opened).await?;
+            self.finish_jointly(opened).await?;
         }
         self.progress.joint.get_or_init(|| JointOutcome {
             has_ended: may_end || row.ended.is_some(),

@@ -2,7 +2,7 @@
 
 use super::choice::{backup_at, time_in};
 use super::deletion::{History, before_deletion, before_namesake};
-use super::joint::{has_ranges, homes, only_finishes, shared_places, time_not_named, with_earlier_ranges};
+use super::joint::{has_ranges, homes, only_finishes, shared_places, time_not_named, with_advice, with_other_agents};
 use super::left_out::deleted_before;
 use super::prepared::{BucketPlan, Restore, Rights};
 use super::request::{Forecast, Progress, RestoreRequest, Scope, When};
@@ -63,6 +63,25 @@ async fn history_of(repository: &Repository, backups: &[Summary], scope: &Scope)
     found.ok_or_else(|| failed(FailureKind::NotFound, format!("no backup has a bucket {name}")))
 }
 
+/// Extends the error which says that other agents have a scope's keys, if this repository has deletions of those keys.
+async fn with_own_deletions(
+    error: RestoreError,
+    repository: &Repository,
+    backups: &[Summary],
+    scope: &Scope,
+) -> RestoreError {
+    match history_of(repository, backups, scope).await {
+        Ok(History { deleted: Some(at), .. }) => {
+            let at = date_text(at.millis());
+            with_advice(
+                error,
+                &format!("This repository has deletions from {at}: to undo them, add --at before-deletes"),
+            )
+        }
+        _ => error,
+    }
+}
+
 /// Returns whether the rows lack the bucket that is asked for, or all the objects that are.
 fn is_gone(rows: &Replayed, scope: &Scope) -> Result<bool> {
     let Scope::Bucket { name, keys, .. } = scope else { return Ok(false) };
@@ -103,8 +122,11 @@ async fn replay(
     needs_objects: bool,
 ) -> Result<Chosen> {
     let RestoreRequest { when, scope, .. } = request;
-    let mut history =
-        if *when == When::BeforeDeletes { Some(history_of(repository, backups, scope).await?) } else { None };
+    let mut history = None;
+    // With ranges, the latest time is looked at first: other agents may have later writes to the same bucket.
+    if *when == When::BeforeDeletes && !has_ranges(backups) {
+        history = Some(history_of(repository, backups, scope).await?);
+    }
     loop {
         let asked = if let When::At(at) = when { Some(*at) } else { history.map(|it| it.time) };
         let at = time_in(backups, asked)?;
@@ -112,16 +134,27 @@ async fn replay(
         let reader = repository.reader(&backup).await?;
         // The system group tells whether other agents are needed. The shards take much longer to replay.
         let system = Replayed::of_system(&reader, &backup, at, scratch).await?;
-        let shared = shared_places(&backup.contents, &system, scope)?;
-        if let Some(places) = shared.as_ref().filter(|_| request.is_joint_if_shared() && !matches!(when, When::At(_))) {
-            if history.is_none() && *when == When::Unsaid && matches!(scope, Scope::Bucket { .. }) {
+        let shared = shared_places(&backup.contents, &system, scope);
+        let is_joint = matches!(shared, Ok(Some(_))) && request.is_joint_if_shared();
+        if *when == When::BeforeDeletes && history.is_none() && !is_joint {
+            history = Some(history_of(repository, backups, scope).await?);
+            continue;
+        }
+        let shared = match shared {
+            Err(elsewhere) if asked.is_none() && *when == When::Unsaid => {
+                return Err(with_own_deletions(elsewhere, repository, backups, scope).await);
+            }
+            shared => shared?,
+        };
+        if let Some(places) = shared.as_ref().filter(|_| is_joint && !matches!(when, When::At(_))) {
+            if history.is_none() && *when != When::Latest && matches!(scope, Scope::Bucket { .. }) {
                 history = Some(history_of(repository, backups, scope).await?);
             }
             return Err(time_not_named(&backup.contents, places, time_in(backups, None)?, history));
         }
         let needed = |row: &BucketRow| needed_keys(scope, row).filter(|_| needs_objects);
         let rows = system.with_shards(&reader, &backup, at, scratch, &needed).await?;
-        if *when == When::Unsaid && is_gone(&rows, scope)? {
+        if matches!(when, When::Unsaid | When::BeforeDeletes) && is_gone(&rows, scope)? {
             match history {
                 None => {
                     history = Some(history_of(repository, backups, scope).await?);
@@ -215,7 +248,7 @@ pub(super) async fn plan(
     }
     let only_finishes = only_finishes(unfinished.as_ref(), &request);
     let chosen = replay(repository, &backups, scratch, &request, !only_finishes).await;
-    let chosen = chosen.map_err(|error| with_earlier_ranges(error, &backups))?;
+    let chosen = chosen.map_err(|error| with_other_agents(error, &backups))?;
     loop {
         let resumed = unfinished.as_ref().filter(|row| row.at == chosen.at);
         let record = record_of(id, &chosen, &request, resumed);
@@ -305,6 +338,13 @@ impl Restore {
         if self.backup.contents.agents.len() > 1 && self.request.is_joint_if_shared() {
             let text = "this repository has all of it at that time. Do not run the command on the other agents";
             self.forecast.notes.push(text.into());
+            if self.target.map().cluster != self.record.source {
+                self.forecast.notes.push(format!(
+                    "this repository knows the source's erasures only until {}. If another agent has a later backup, later \
+                     erasures are NOT honoured: repeat them after the restore",
+                    date_text(time_in(backups, None)?.millis())
+                ));
+            }
         }
         self.note_other_times(backups).await?;
         self.note_left_out(backups, asked).await

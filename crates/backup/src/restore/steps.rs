@@ -90,7 +90,7 @@ impl Restore {
         }
         let opened = self.open(&record, false).await?;
         self.copy_all(&opened, record.began, over).await?;
-        self.finish(&opened).await
+        self.finish_alone(&record, &opened).await
     }
 
     /// Writes the accounts and opens the buckets. Returns each bucket's row in the target. With `is_opened`, another

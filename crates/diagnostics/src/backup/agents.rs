@@ -375,6 +375,7 @@ pub(crate) mod tests {
             drills: Attempts::default(),
             level: None,
             repository: None,
+            range_changed: None,
         };
         change(&mut row);
         Grants { rows: vec![row], archive: ArchiveState::default() }

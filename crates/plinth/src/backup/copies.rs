@@ -20,7 +20,7 @@ use std::time::Duration;
 /// What `plinth backup copy` is told.
 #[derive(Debug, Args)]
 pub struct CopyArgs {
-    /// The backup [default: the newest].
+    /// The backup [default: the newest]. If its agent has handed shards over, the last backup with those shards is copied too.
     id: Option<BackupId>,
     /// All backups.
     #[arg(long, conflicts_with = "id")]
@@ -51,8 +51,14 @@ pub(super) async fn copy(agent: &Agent, args: &CopyArgs) -> Result<Report, Error
     }
     let (from, to) = (agent.repository().await?, receiver.open(section).await?);
     let state = from.state().await.map_err(repository_error)?;
-    let backups = if args.all { &state.backups } else { std::slice::from_ref(chosen(&state, args.id)?) };
-    for backup in backups {
+    let backups = match args.all {
+        true => Vec::from_iter(&state.backups),
+        false => {
+            let backup = chosen(&state, args.id)?;
+            backup.before_handovers(&state.backups).into_iter().rev().chain([backup]).collect()
+        }
+    };
+    for backup in &backups {
         section.check_place(from.backup(backup.id).await.map_err(repository_error)?.contents.location.as_ref())?;
     }
     let (mut rows, mut items) = (Vec::new(), Vec::new());

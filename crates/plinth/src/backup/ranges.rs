@@ -282,6 +282,7 @@ mod tests {
             drills: Default::default(),
             level: None,
             repository: None,
+            range_changed: None,
         };
         plan(&shards, &loads(&[100; 6]), &Vec::from_iter((1..).zip(present).map(row)), agents)
     }

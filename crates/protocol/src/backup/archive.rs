@@ -285,6 +285,8 @@ record! {
         8 -> level: Option<u32>,
         /// The agent's last report about its repository. Only the system group stores it, from level 20 on.
         9 -> repository: Option<RepositoryReport>,
+        /// When the grant was last given another range.
+        10 -> range_changed: Option<HybridTime>,
     }
 }
 

@@ -37,7 +37,9 @@ impl GrantRow {
         if self.repository.is_some() && !taken[0].includes(&saved) {
             let others = rows.iter().filter(|row| row.grant.domain != self.grant.domain && row.following.is_some());
             taken.extend(others.filter_map(|other| {
-                let period = other.periods().pop().filter(|period| period.earliest <= newest.latest)?;
+                // A backup from before the other's range was changed may have shards that it has given up and got back since.
+                let is_current = |period: &SavedPeriod| Some(period.latest) >= other.range_changed;
+                let period = other.periods().pop().filter(|it| it.earliest <= newest.latest && is_current(it))?;
                 other.span(shards)?.intersection(&period.shards.resolve(shards).ok()?)
             }));
         }

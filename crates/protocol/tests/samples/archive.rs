@@ -91,6 +91,7 @@ fn grants(samples: &mut Samples) {
         drills: Attempts::default(),
         level: None,
         repository: None,
+        range_changed: None,
     };
     samples.grown("with the agent's level", GrantRow { level: Some(20), ..row.clone() });
     ranges(samples, &row);
@@ -147,5 +148,6 @@ fn ranges(samples: &mut Samples, row: &GrantRow) {
     samples.record([report.clone()]);
     samples.grown("with a range", Grant { shards: Some(shards), skips_handover: true, ..row.grant.clone() });
     samples.grown("with a report about the repository", GrantRow { repository: Some(report.clone()), ..row.clone() });
+    samples.grown("with a changed range", GrantRow { range_changed: Some(TIME), ..row.clone() });
     samples.families([Command::Archive(ArchiveCommand::ReportRepository((DOMAIN, report)))]);
 }

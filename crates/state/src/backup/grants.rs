@@ -109,7 +109,8 @@ impl<V: View> Apply<'_, V> {
             }
             Some(row) => {
                 let grant = Grant { recipient: grant.recipient.or(row.grant.recipient), ..grant.clone() };
-                self.put_grant(&GrantRow { grant, ..row.clone() })
+                let range_changed = if grant.shards == row.grant.shards { row.range_changed } else { Some(self.now) };
+                self.put_grant(&GrantRow { grant, range_changed, ..row.clone() })
             }
             None if rows.len() >= grants_max => {
                 Ok(refuse(RefusalKind::LimitExceeded, format!("there are {grants_max} grants already")))
@@ -124,6 +125,7 @@ impl<V: View> Apply<'_, V> {
                 drills: Attempts::default(),
                 level: None,
                 repository: None,
+                range_changed: None,
             }),
         }
     }

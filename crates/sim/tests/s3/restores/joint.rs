@@ -303,20 +303,40 @@ async fn ranges_count_no_longer_once_their_bucket_is_deleted_or_their_restore_ab
     assert!(prepared.run().await.is_err());
 }
 
-#[tokio::test]
-async fn an_erasure_that_only_one_repository_knows_is_brought_back_and_reported() {
-    let ((old, agents), new) = tokio::join!(three_agents(), Server::alone(ClusterId(2), NEW));
-    let request = saved(&old, &agents, whole()).await;
+/// Orders a cluster's first erasure, which is of the keys `a` and `z`.
+async fn erase(s3: &Server, bucket: &str) {
     let start = StartErasure {
-        buckets: vec![old.s3.row("bucket").await.bucket],
+        buckets: vec![s3.row(bucket).await.bucket],
         selectors: ["a", "z"].map(|key| Selector { key: key.into(), is_prefix: false }).into(),
         reason: "a request".into(),
         found: Vec::new(),
         until: None,
         tables: Vec::new(),
     };
-    let started = old.s3.operator.mutate(GroupId(0), ErasureCommand::StartErasure(start).into(), None, soon()).await;
+    let started = s3.operator.mutate(GroupId(0), ErasureCommand::StartErasure(start).into(), None, soon()).await;
     assert_eq!(started.unwrap(), Outcome::Changed(1));
+}
+
+#[tokio::test]
+async fn an_erasure_of_the_target_does_not_hide_one_that_only_some_repositories_know() {
+    let ((old, agents), new) = tokio::join!(three_agents(), Server::alone(ClusterId(2), NEW));
+    let request = saved(&old, &agents, old.bucket("bucket", None, None)).await;
+    erase(&old.s3, "bucket").await;
+    old.mark().await;
+    agents[0].back_up().await;
+    new.edit("account-1", vec![Edit::Put(Entity::Account(AccountRow::new(1)))]).await;
+    new.done(super::request("PUT", "/other")).await;
+    erase(&new, "other").await;
+    agents[0].restore(&new, &request).await;
+    agents[1].restore(&new, &request).await;
+    assert!(agents[2].restore(&new, &request).await.may_have_erased);
+}
+
+#[tokio::test]
+async fn an_erasure_that_only_one_repository_knows_is_brought_back_and_reported() {
+    let ((old, agents), new) = tokio::join!(three_agents(), Server::alone(ClusterId(2), NEW));
+    let request = saved(&old, &agents, whole()).await;
+    erase(&old.s3, "bucket").await;
     old.mark().await;
     agents[0].back_up().await;
 

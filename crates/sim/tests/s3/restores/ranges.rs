@@ -2,6 +2,7 @@
 
 use super::*;
 use plinth_backup::pull::Pulled;
+use plinth_backup::repository::Keep;
 use plinth_diagnostics::backup::agents;
 use plinth_diagnostics::backup::coverage::BackupCoverage;
 use plinth_protocol::backup::archive::{ArchiveCommand, Grant};
@@ -143,12 +144,14 @@ async fn narrowing_without_a_handover_warns_and_widening_loses_no_time() {
 }
 
 /// Hands the shards from `first` on to a new agent. The old agent's last backup still has them afterwards.
-async fn hand_over(s3: &Server, old: &Ranged, first: GroupId) {
+async fn hand_over(s3: &Server, old: &Ranged, first: GroupId) -> Ranged {
     old.set_range(s3, &format!("..{first}"), false).await;
-    Ranged::start(s3, "successor", &format!("{first}.."), |link| link).await.back_up().await;
+    let successor = Ranged::start(s3, "successor", &format!("{first}.."), |link| link).await;
+    successor.back_up().await;
     assert!(old.back_up().await.manifest.contents.shards.is_none());
     // The leader of the system group would do this within seconds.
     s3.operator.change_archive(first, ArchiveCommand::RevokeGrant(old.client.config().node)).await.unwrap();
+    successor
 }
 
 #[tokio::test]
@@ -179,6 +182,40 @@ async fn shards_that_return_right_after_a_handover_break_no_history_of_the_other
     let backups = old.repository.state().await.unwrap().backups;
     let [first, .., extended, whole] = &backups[..] else { panic!("{backups:?}") };
     assert!(extended.earliest == first.earliest && extended.latest >= whole.earliest, "{backups:?}");
+}
+
+#[tokio::test]
+async fn a_handover_that_is_undone_waits_for_a_new_backup_of_the_first_agent() {
+    let s3 = &filled().await;
+    let middle = cut(s3, "m").await;
+    let last = cut(s3, "t").await;
+    let old = Ranged::start(s3, "old", "all", |link| link).await;
+    old.back_up().await;
+    let successor = hand_over(s3, &old, middle).await;
+    old.set_range(s3, &format!("..{last}"), false).await;
+    successor.set_range(s3, &format!("{last}.."), false).await;
+    let next_span = async || successor.back_up().await.manifest.contents.span().to_string();
+    assert_eq!(next_span().await, format!("{middle}.."));
+    old.back_up().await;
+    next_span().await;
+    assert_eq!(next_span().await, format!("{last}.."));
+}
+
+#[tokio::test]
+async fn a_prune_keeps_the_shards_from_before_a_handover_until_it_drops_their_times() {
+    let s3 = &filled().await;
+    let middle = cut(s3, "m").await;
+    let old = Ranged::start(s3, "old", "all", |link| link).await;
+    old.back_up().await;
+    hand_over(s3, &old, middle).await;
+    old.back_up().await;
+    let kept = async || {
+        let pruned = old.repository.prune(&Keep::default(), false).await.unwrap();
+        Vec::from_iter(pruned.backups.into_iter().filter_map(|(backup, why)| Some((backup.shards.is_none(), why?))))
+    };
+    assert_eq!(kept().await, [(true, "handover"), (false, "last")]);
+    pull(&old.client, &old.repository, PullOptions { is_full: true, ..PullOptions::default() }).await.unwrap();
+    assert_eq!(kept().await, [(false, "last")]);
 }
 
 #[tokio::test]
