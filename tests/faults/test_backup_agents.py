@@ -133,5 +133,5 @@ class TestDeletedKeys:
         words = ["restore", "object", "photos/x", *old.to(cluster)]
         assert "before a handover" in new.run(*words, wanted=5)["message"]
         assert "--at before-deletes" in old.run(*words, wanted=5)["message"]
-        old.run(*words, "--at", "before-deletes")
+        old.run(*words, "--at", "before-deletes", "--confirm", "photos")
         assert s3.get("photos", "x") == b"x"
