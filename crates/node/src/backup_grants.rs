@@ -59,7 +59,7 @@ fn due(
 ) -> Vec<(GroupId, ArchiveCommand)> {
     let needs = BTreeMap::from_iter(system.rows.iter().map(|row| (row.grant.domain, needed(row, system, records))));
     let mut due = Vec::new();
-    let mut holdings: BTreeMap<NodeId, Holding> = BTreeMap::new();
+    let mut by_agent: BTreeMap<NodeId, Holding> = BTreeMap::new();
     for (group, grants) in shards {
         let Some(record) = records.iter().find(|record| record.group == *group) else { continue };
         for copy in &grants.rows {
@@ -68,17 +68,17 @@ fn due(
                 due.push((*group, ArchiveCommand::RevokeGrant(domain)));
             } else if let Some(following) = copy.following {
                 let bytes = grants.archive.totals.deleted_bytes.saturating_sub(following.totals.deleted_bytes);
-                holdings.entry(domain).or_default().insert(*group, bytes);
+                by_agent.entry(domain).or_default().insert(*group, bytes);
             }
         }
     }
     for Grant { domain, limits, .. } in system.rows.iter().map(|row| &row.grant) {
         // Older grants don't record that their limit was chosen, but no default is that large.
         if limits.is_hold_chosen || limits.hold_bytes > bytes_max {
-            holdings.remove(domain);
+            by_agent.remove(domain);
         }
     }
-    for (domain, holding) in excessive(holdings, bytes_max) {
+    for (domain, holding) in excessive(by_agent, bytes_max) {
         due.extend(holding.into_keys().map(|group| (group, ArchiveCommand::DropAgent((domain, bytes_max)))));
     }
     due
@@ -100,8 +100,8 @@ fn total_bytes(holding: &Holding) -> u64 {
 }
 
 /// Returns the agents for which the shared limit has no room. Those that hold the least get their room first.
-fn excessive(holdings: BTreeMap<NodeId, Holding>, bytes_max: u64) -> Vec<(NodeId, Holding)> {
-    let mut agents = Vec::from_iter(holdings);
+fn excessive(by_agent: BTreeMap<NodeId, Holding>, bytes_max: u64) -> Vec<(NodeId, Holding)> {
+    let mut agents = Vec::from_iter(by_agent);
     agents.sort_by_cached_key(|(_, holding)| total_bytes(holding));
     let mut admitted = Holding::new();
     let mut excessive = Vec::new();

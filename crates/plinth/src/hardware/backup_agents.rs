@@ -3,7 +3,6 @@
 //! Three things bound one agent: the packs of its repository, the size of its manifest, and the time for its first backup.
 //! The estimate takes the fewest agents that meet all three, and then the smallest packs that suffice for them.
 
-use super::size::SMALL_OBJECT_BYTES;
 use crate::answers::SizedBackup;
 use plinth_backup::repository::{MANIFEST_BYTES_MAX, PACK_BYTES_DEFAULT, PACK_BYTES_MAX, PACKS_MAX};
 use plinth_diagnostics::wording::{bytes_text, count_text, span_text};
@@ -12,6 +11,8 @@ use std::time::Duration;
 
 /// The share of a repository's limits that one backup of the full cluster may use. The rest is for older backups and changes.
 const PLANNED_SHARE: f64 = 0.5;
+/// The size by which the objects in the NVMe pool are counted.
+pub(super) const SMALL_OBJECT_BYTES: u64 = 64 << 10;
 /// The mean bytes of a blob of rows.
 const ROW_BLOB_BYTES: f64 = 131_072.0;
 /// What a manifest has for each blob of rows, for each pack, and for each blob in a pack.

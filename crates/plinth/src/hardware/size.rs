@@ -1,6 +1,6 @@
 //! `plinth size`: estimates a planned cluster's capacity, its time to heal, and the memory and backup agents that it needs.
 
-use super::backup_agents::{self, Load};
+use super::backup_agents::{self, Load, SMALL_OBJECT_BYTES};
 use crate::answers;
 use crate::init::codes::{self, Fit};
 use crate::init::spread;
@@ -37,8 +37,7 @@ const GATEWAY_MEMORY_BYTES_ROTATING: u64 = 4 << 30;
 const STORAGE_MEMORY_BYTES: u64 = 300 << 20;
 /// Memory of a storage node's index for each fragment.
 const INDEX_BYTES: u64 = 32;
-/// The size by which small objects are counted, and what each of their copies takes on a disk.
-pub(super) const SMALL_OBJECT_BYTES: u64 = 64 << 10;
+/// What each copy of a small object takes on a disk.
 const SMALL_COPY_BYTES: u64 = SMALL_OBJECT_BYTES + 4096;
 
 /// Options of `plinth size`.

@@ -277,9 +277,9 @@ async fn a_lost_repository_is_given_up_only_on_request_and_another_clusters_is_r
     agents[1].restore(&new, &request).await;
 
     let foreign = Server::alone(ClusterId(9), OLD).await;
-    let stranger = Agent::start(&foreign, "c", SpanName { from: Some(GroupId(2)), to: None }).await;
-    let when = When::At(stranger.back_up().await.contents.latest);
-    assert!(stranger.refusal(&new, &RestoreRequest { when, ..whole() }).await.contains("check the repository"));
+    let other = Agent::start(&foreign, "c", SpanName { from: Some(GroupId(2)), to: None }).await;
+    let when = When::At(other.back_up().await.contents.latest);
+    assert!(other.refusal(&new, &RestoreRequest { when, ..whole() }).await.contains("check the repository"));
 
     let ended = agents[0].restore(&new, &giving_up).await;
     assert_eq!((ended.has_ended, ended.is_complete(), awaited(&ended)), (true, false, vec!["c"]));
