@@ -135,3 +135,25 @@ class TestDeletedKeys:
         assert "--at before-deletes" in old.run(*words, wanted=5)["message"]
         old.run(*words, "--at", "before-deletes", "--confirm", "photos")
         assert s3.get("photos", "x") == b"x"
+
+    def test_the_former_agent_does_not_restore_a_bucket_that_has_lived_on_after_the_handover(self, new_cluster, tmp_path):
+        cluster, s3, second = self.filled(new_cluster)
+        old = Domain(cluster, tmp_path / "old", name="old")
+        s3.put("photos", "x", b"first")
+        old.create()
+        s3.delete("photos", "x")
+        cluster.command("backup", "grant", "old", "--shards", f"..{second}")
+        new = Domain(cluster, tmp_path / "new", name="new", grant=["--shards", f"{second}.."])
+        for agent in new, old, old:
+            agent.create()
+        s3.put("photos", "x", b"second")
+        s3.delete("photos", "x")
+        s3.request("DELETE", "/photos")
+        for agent in old, new:
+            agent.create()
+
+        words = ["restore", "object", "photos/x", *old.to(cluster)]
+        assert f"the agent new with {second}.." in old.run(*words, wanted=5)["message"]
+        new.run(*words)
+        until(lambda: "photos" in str(s3.request("GET", "/")), "the gateway knows the bucket", 30)
+        assert s3.get("photos", "x") == b"second"

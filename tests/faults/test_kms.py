@@ -86,7 +86,9 @@ class SoftHsm:
         words = ["--init-token", "--free", "--label", "plinth", "--so-pin", "87654321", "--pin", self.secret]
         subprocess.run(["softhsm2-util", *words], check=True, capture_output=True)
         write_secret(folder / "pin", self.secret)
-        self.table = 'module = "/usr/lib/softhsm/libsofthsm2.so"\ntoken = "plinth"\npin_file = "pin"'
+        places = ["/usr/lib/softhsm", "/usr/lib64/pkcs11", "/usr/local/lib/softhsm"]
+        module = next(filter(os.path.exists, (f"{place}/libsofthsm2.so" for place in places)))
+        self.table = f'module = "{module}"\ntoken = "plinth"\npin_file = "pin"'
 
     def go_down(self):
         self.tokens.rename(self.tokens.with_name("away"))
@@ -222,6 +224,9 @@ class TestKms(OutageTest):
         cluster.command("raft", "add", "m2")
         remembered = cluster.node("g1").folder / "data" / "voters"
         until(lambda: remembered.read_text().count("@") == 2, "the gateway remembers the new voter")
+        for words in ["backup", "grant", "vault"], ["access", "add", "mai", "--role", "operator"]:
+            profile = cluster.command(*words, "--out", cluster.folder / words[2])["profile"]
+            assert pathlib.Path(profile).read_text().count("@") == 2, "a new profile has the new voter too"
         cluster.command("raft", "remove", "m1")
         cluster.node("m1").kill()
         shutil.rmtree(cluster.node("m1").folder)

@@ -12,6 +12,7 @@ use plinth_node::certificates::identity::{self, Secrets, load_certificate, momen
 use plinth_node::certificates::peers::PeerCheck;
 use plinth_node::certificates::signers::Signers;
 use plinth_node::clock::wall_clock;
+use plinth_node::cluster::voters::Voters;
 use plinth_node::config::Config;
 use plinth_protocol::cluster::authorities::Authorities;
 use plinth_protocol::meta::CertifyOperator;
@@ -74,6 +75,7 @@ pub async fn issue(
     days: u64,
     wrapping_key: Option<&[u8]>,
 ) -> Result<(PathBuf, String, String), Error> {
+    let map = operator.map().await?;
     let key = NodeKey::generate().map_err(failed)?;
     let (key_file, chain_file) = (format!("{role}.key"), format!("{role}.crt"));
     let role = Some(role).filter(|role| role.is_granted());
@@ -93,7 +95,7 @@ pub async fn issue(
     }
     let profile = Profile {
         cluster: own.cluster.clone(),
-        meta: own.meta.clone(),
+        meta: Voters::for_new_profile(&map, &own.meta),
         certificate: chain_file.into(),
         private_key: key_file.into(),
         wrapping_key: wrapping_key.map(|_| "wrapping.key".into()),

@@ -107,7 +107,7 @@ pub struct Pruned {
     pub freed_bytes: u64,
     /// Bytes of the files that nothing needs and that object lock keeps. A later prune removes them.
     pub locked_bytes: u64,
-    /// After a purge, the packs that may still have blobs which no backup uses. Locked ones are not counted.
+    /// After a purge, the packs that may still have blobs which no backup uses.
     pub unpurged: usize,
 }
 
@@ -138,11 +138,11 @@ impl Repository {
     }
 
     /// Counts the packs that a purge has missed: other processes may have used or written them meanwhile, a manifest may have
-    /// had no room for their copies, or they may be damaged.
+    /// had no room for their copies, or they may be damaged or locked.
     async fn unpurged(&self) -> Result<usize> {
         let state = self.chain().await?.state;
         let used = self.used(&state, &BTreeSet::new()).await?;
-        let mut clean = BTreeSet::from_iter(state.condemned.iter().copied());
+        let mut clean = BTreeSet::new();
         for pack in self.usable_packs(&state).await? {
             clean.extend((live_bytes(&pack, &used.kept)? == pack.blobs_bytes).then_some(pack.id));
         }

@@ -8,6 +8,7 @@ use super::prepared::{BucketPlan, Restore, Rights};
 use super::request::{Forecast, Progress, RestoreRequest, Scope, When};
 use super::source::{Selection, Source};
 use super::target_cluster::restores;
+use crate::contents::Contents;
 use crate::coverage::last_whole_ms;
 use crate::replay::{Keys, Replayed, Scratch};
 use crate::repository::{Manifest, Repository, Summary};
@@ -123,6 +124,7 @@ async fn replay(
 ) -> Result<Chosen> {
     let RestoreRequest { when, scope, .. } = request;
     let mut history = None;
+    let mut latest: Option<Contents> = None;
     // With ranges, the latest time is looked at first: other agents may have later writes to the same bucket.
     if *when == When::BeforeDeletes && !has_ranges(backups) {
         history = Some(history_of(repository, backups, scope).await?);
@@ -134,14 +136,20 @@ async fn replay(
         let reader = repository.reader(&backup).await?;
         // The system group tells whether other agents are needed. The shards take much longer to replay.
         let system = Replayed::of_system(&reader, &backup, at, scratch).await?;
-        let shared = shared_places(&backup.contents, &system, scope);
+        // The agent that has the shards now may know later writes than those from which this time was found.
+        let present = latest.as_ref().filter(|_| *when == When::Unsaid && request.is_joint_if_shared());
+        let shared = match present.map(|contents| shared_places(contents, &system, scope)) {
+            None | Some(Ok(None)) => shared_places(&backup.contents, &system, scope),
+            Some(with_others) => with_others,
+        };
+        let contents = latest.get_or_insert_with(|| backup.contents.clone());
         let is_joint = matches!(shared, Ok(Some(_))) && request.is_joint_if_shared();
         if *when == When::BeforeDeletes && history.is_none() && !is_joint {
             history = Some(history_of(repository, backups, scope).await?);
             continue;
         }
         let shared = match shared {
-            Err(elsewhere) if asked.is_none() && *when == When::Unsaid => {
+            Err(elsewhere) if *when == When::Unsaid => {
                 return Err(with_own_deletions(elsewhere, repository, backups, scope).await);
             }
             shared => shared?,
@@ -150,7 +158,7 @@ async fn replay(
             if history.is_none() && *when != When::Latest && matches!(scope, Scope::Bucket { .. }) {
                 history = Some(history_of(repository, backups, scope).await?);
             }
-            return Err(time_not_named(&backup.contents, places, time_in(backups, None)?, history));
+            return Err(time_not_named(contents, places, time_in(backups, None)?, history));
         }
         let needed = |row: &BucketRow| needed_keys(scope, row).filter(|_| needs_objects);
         let rows = system.with_shards(&reader, &backup, at, scratch, &needed).await?;
@@ -335,8 +343,15 @@ impl Restore {
         if self.record.joint.is_some() {
             return Ok(());
         }
-        if self.backup.contents.agents.len() > 1 && self.request.is_joint_if_shared() {
-            let text = "this repository has all of it at that time. Do not run the command on the other agents";
+        if (self.backup.contents.agents.len() > 1 || has_ranges(backups)) && self.request.is_joint_if_shared() {
+            let is_found = !matches!(self.request.when, When::At(_)) && self.at != time_in(backups, None)?;
+            let text = match is_found {
+                true => {
+                    "this time was found in this repository alone. If the shards were handed over, another agent may have \
+                     earlier deletions or later writes: compare the times of a --dry-run on each agent"
+                }
+                false => "this repository has all of it at that time. Do not run the command on the other agents",
+            };
             self.forecast.notes.push(text.into());
             if self.target.map().cluster != self.record.source {
                 self.forecast.notes.push(format!(
@@ -359,7 +374,11 @@ impl Restore {
         if let Some(time) = before_namesake(&self.repository, backups, &plan.source).await? {
             // `--at` takes all of a millisecond, and the deletions may have begun in this one.
             let (name, at) = (&plan.source.name, date_text(time.millis() - 1));
-            self.forecast.notes.push(format!("an earlier bucket {name} was deleted: --at {at} restores that one"));
+            let mut text = format!("an earlier bucket {name} was deleted: --at {at} restores that one");
+            if has_ranges(backups) {
+                text += " in this agent's shards. Keys that were deleted earlier in other agents' shards need an earlier time";
+            }
+            self.forecast.notes.push(text);
         }
         let contents = &self.backup.contents;
         if (self.at, self.target.map().cluster) == (contents.latest, contents.cluster) {

@@ -173,16 +173,15 @@ impl Agent {
         self.span.iter().chain(&self.handing_over).filter_map(|span| span.intersection(saved.as_ref()?)).collect()
     }
 
-    /// Returns the shards of its range that its last passed drill has covered: those that its backups had at that time.
+    /// Returns the shards of its range that its last passed drill is known to have covered.
     pub(super) fn drilled(&self) -> Option<ShardSpan> {
         let at = self.row.drills.succeeded?;
-        match self.periods.iter().rfind(|period| *period.times.start() <= at) {
-            Some(period) => period.span.intersection(self.span.as_ref()?),
-            // Those backups were pruned, or the agent sends no reports.
-            None => {
-                (!self.is_partial() && self.periods.iter().all(|it| it.span.is_whole())).then_some(ShardSpan::WHOLE)
-            }
+        // An agent reports a passed drill only if it had the whole range of that time.
+        if self.row.range_changed < Some(at) {
+            return self.span.clone();
         }
+        let period = self.periods.iter().rfind(|period| *period.times.start() <= at)?;
+        period.span.intersection(self.span.as_ref()?)
     }
 
     /// Returns whether its grant or its newest backup lacks some shards.
@@ -396,7 +395,9 @@ pub(crate) mod tests {
     }
 
     impl Agent {
+        /// The agent has got its range in second 40, and has passed a drill in this second.
         pub(crate) fn with_drill(mut self, second: u64) -> Agent {
+            self.row.range_changed = Some(at(40));
             self.row.drills.succeeded = Some(at(second));
             self
         }

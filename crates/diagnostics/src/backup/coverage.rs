@@ -152,7 +152,8 @@ mod tests {
         assert!(!is_drilled_at(30, ("all", &[("..g2", 10, 50)], &[1, 2, 3])));
         let widened = ("all", &[("..g2", 10, 50), ("all", 45, 50)][..], &[1, 2, 3][..]);
         assert!(!is_drilled_at(30, widened) && is_drilled_at(60, widened));
-        assert!(is_drilled_at(30, ("all", &[("all", 45, 50)], &[1, 2, 3])), "the drilled backup was pruned");
+        let pruned = ("all", &[("all", 70, 80)][..], &[1, 2, 3][..]);
+        assert!(!is_drilled_at(30, pruned) && is_drilled_at(60, pruned));
     }
 
     #[test]

@@ -35,6 +35,11 @@ impl Voters {
         Voters::load(profile.with_extension(FILE))
     }
 
+    /// Returns the metadata nodes for a new profile: the voters of a map, and the configured ones beside them.
+    pub fn for_new_profile(map: &ClusterMap, configured: &[String]) -> Vec<String> {
+        Voters { file: PathBuf::new(), lines: lines_of(map) }.bootstrap(configured)
+    }
+
     fn load(file: PathBuf) -> Voters {
         let text = files::read_verbatim(&file).unwrap_or_default();
         let lines = text.lines().filter(|line| parse_meta_peer(line).is_some()).map(str::to_string).collect();

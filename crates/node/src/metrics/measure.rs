@@ -635,8 +635,8 @@ impl PartMeasures {
                 let votes = self.client().is_none_or(|client| client.map().set_of(self.node).is_some());
                 let remedy = match votes {
                     true => format!("plinth raft remove {name} && plinth cluster token create --roles meta"),
-                    // That has been done already.
-                    false => "stop this process: it votes no more, and its folder may go".to_owned(),
+                    // That has been done already. The next step depends on the node's other roles.
+                    false => "plinth explain S209".to_owned(),
                 };
                 add("S209", text, &remedy);
             }

@@ -2,6 +2,7 @@
 
 use super::agent::{Agent, repository_error};
 use super::answers;
+use super::work::WorkFolder;
 use clap::{ArgGroup, Args, Subcommand};
 use plinth_admin::columns::table;
 use plinth_admin::report::Report;
@@ -90,6 +91,10 @@ pub(super) async fn prune(agent: &Agent, args: &PruneArgs) -> Result<Report, Err
         purges: args.purge,
         unfinished: args.keep_unfinished,
     };
+    if args.purge && !args.dry_run {
+        // Making a work folder removes those of killed drills and restores, which have rows in plaintext.
+        WorkFolder::make(&agent.settings.state)?;
+    }
     let pruned = agent.repository().await?.prune(&keep, args.dry_run).await.map_err(repository_error)?;
     let (mut rows, mut items) = (Vec::new(), Vec::new());
     for (backup, reason) in &pruned.backups {
@@ -115,7 +120,7 @@ pub(super) async fn prune(agent: &Agent, args: &PruneArgs) -> Result<Report, Err
     let mut report = Report::of(answer, format!("{}{end}", table(&["BACKUP", "CREATED", "FATE"], &rows)));
     if args.purge {
         report.text += &purge_text(&pruned);
-        report.exit = if pruned.unpurged > 0 || pruned.locked_bytes > 0 { Exit::Partial } else { Exit::Done };
+        report.exit = if pruned.unpurged > 0 { Exit::Partial } else { Exit::Done };
     }
     Ok(report)
 }
@@ -125,14 +130,18 @@ fn purge_text(pruned: &Pruned) -> String {
     let kept = pruned.backups.iter().filter(|(_, reason)| reason.is_some());
     let mut text = kept.map(|(backup, _)| backup.earliest).min().map_or_else(String::new, |earliest| {
         format!(
-            "\nThe kept backups go back to the full backup of {}. They still have whatever was erased after that one began.",
+            "\nThe oldest kept full backup restores from {}. It began earlier, and has whatever was erased after it began.",
             time_text(earliest.millis())
         )
     });
+    if pruned.backups.iter().any(|(backup, _)| backup.shards.is_some()) {
+        text += "\nCheck with plinth backup coverage that the agents still have a time in common. plinth status hears of this \
+            prune only with the next backup.";
+    }
     if pruned.unpurged > 0 {
         text += &format!(
             "\nThe purge is INCOMPLETE: {} may still have data of dropped backups. Repeat it while no backup or prune \
-             runs. If that does not help, see plinth backup verify.",
+             runs, and after their locks have ended. If that does not help, see plinth backup verify.",
             count_text(pruned.unpurged as u64, "pack")
         );
     }

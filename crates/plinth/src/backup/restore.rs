@@ -291,7 +291,7 @@ fn report_joint(outcome: &JointOutcome, report: &mut Report<answers::Restore>) {
     }
     if outcome.may_have_erased {
         let text = "some agents did not know the latest erasures, and may have restored erased versions. After the \
-                    restore, erase those keys again (see plinth erasure list)";
+                    restore, erase those keys again (see plinth erasure list on the source or on a restored cluster)";
         warnings.push(text.into());
     }
     let informed = record.last_erasure.map(|last| last.known_by).unwrap_or_default();

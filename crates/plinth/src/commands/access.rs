@@ -11,6 +11,7 @@ use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_local::files;
 use plinth_local::quantities::Unit;
 use plinth_node::certificates::identity::moment_text;
+use plinth_node::cluster::voters::Voters;
 use plinth_protocol::access::{OperatorRole, OperatorRow, is_operator_name};
 use plinth_protocol::object::lock::DAY_MS;
 use plinth_remote::connection;
@@ -141,6 +142,7 @@ pub async fn add(session: &Session, args: &AddOperator) -> Result<Report, Error>
             certificate: CERTIFICATE_FILE.into(),
             private_key: KEY_FILE.into(),
             wrapping_key: None,
+            meta: Voters::for_new_profile(&session.operator.client.map(), &session.profile.meta),
             ..session.profile.clone()
         };
         write_public(&file, &toml::to_string_pretty(&profile).map_err(|error| unusable(&file, error))?)?;
