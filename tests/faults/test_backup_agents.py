@@ -157,3 +157,21 @@ class TestDeletedKeys:
         new.run(*words)
         until(lambda: "photos" in str(s3.request("GET", "/")), "the gateway knows the bucket", 30)
         assert s3.get("photos", "x") == b"second"
+
+    def test_the_steps_after_an_erasure_leave_a_time_that_all_agents_can_restore(self, new_cluster, tmp_path):
+        cluster, s3, second = self.filled(new_cluster)
+        ranges = {"left": f"..{second}", "right": f"{second}.."}
+        agents = [Domain(cluster, tmp_path / name, name=name, grant=["--shards", shards]) for name, shards in ranges.items()]
+        for key in "ax":
+            s3.put("photos", key, key.encode())
+        for options in [], ["--full"], []:
+            for agent in agents:
+                agent.create(*options)
+        for agent in agents:
+            assert agent.run("prune", "--keep-last", 1, "--purge", "--confirm", "local")["unpurged_packs"] == 0
+
+        at = cluster.command("status")["backup_coverage"]["restorable_to"]
+        words = ["restore", "bucket", "photos", "--as", "copy", "--at", at, *agents[0].to(cluster)]
+        agents[0].run(*words, wanted=9)
+        assert agents[1].run(*words)["joint"]["complete"]
+        until(lambda: [s3.get_or_none("copy", key) for key in "ax"] == [b"a", b"x"], "both keys are back", 30)
