@@ -6,6 +6,7 @@ fmt: ## Format the Rust code
 	$(CARGO) fmt --all
 
 fmt-check: ## Fail when the Rust code is not formatted
+	@$(CARGO) fmt --version >/dev/null 2>&1 || { echo "This needs rustfmt: run rustup component add rustfmt, or install the package rustfmt" >&2; exit 1; }
 	$(CARGO) fmt --all --check
 
 tidy: build-packages ## The house rules of tests/tidy.rs

@@ -5,7 +5,7 @@ import pathlib
 import re
 
 import wire
-from backups import Domain
+from backups import Domain, time_text
 from polling import let_pass, until
 from test_backup_page import follow, started
 from test_heal import codes
@@ -133,7 +133,7 @@ class TestDeletedKeys:
         words = ["restore", "object", "photos/x", *old.to(cluster)]
         assert "before a handover" in new.run(*words, wanted=5)["message"]
         assert "--at before-deletes" in old.run(*words, wanted=5)["message"]
-        old.run(*words, "--at", "before-deletes", "--confirm", "photos")
+        assert old.run(*words, "--at", "before-deletes", "--confirm", "photos", wanted=9)["time_in_doubt"]
         assert s3.get("photos", "x") == b"x"
 
     def test_the_former_agent_does_not_restore_a_bucket_that_has_lived_on_after_the_handover(self, new_cluster, tmp_path):
@@ -157,6 +157,68 @@ class TestDeletedKeys:
         new.run(*words)
         until(lambda: "photos" in str(s3.request("GET", "/")), "the gateway knows the bucket", 30)
         assert s3.get("photos", "x") == b"second"
+
+    def test_a_time_is_in_doubt_if_the_deletions_may_have_begun_before_a_handover(self, new_cluster, tmp_path):
+        cluster, s3, second = self.filled(new_cluster)
+        old = Domain(cluster, tmp_path / "old", name="old")
+        old.create()
+        for key in ["x/1", "x/2"]:
+            s3.put("photos", key, b"x")
+        s3.delete("photos", "x/1")
+        cluster.command("backup", "grant", "old", "--shards", f"..{second}")
+        new = Domain(cluster, tmp_path / "new", name="new", grant=["--shards", f"{second}.."])
+        new.create()
+        s3.delete("photos", "x/2")
+        new.create()
+        answer = new.restore(cluster, "prefix", "photos/x/", "--as", "copy", wanted=9)
+        assert (answer["versions"], answer["time_in_doubt"]) == (1, True)
+        assert not new.restore(cluster, "prefix", "photos/x/", "--as", "named", "--at", answer["at"])["time_in_doubt"]
+
+    def test_a_joint_restore_of_a_deleted_bucket_warns_of_a_time_in_the_midst_of_its_deletions(self, new_cluster, tmp_path):
+        cluster, s3, second = self.filled(new_cluster)
+        ranges = {"left": f"..{second}", "right": f"{second}.."}
+        left, right = (Domain(cluster, tmp_path / name, name=name, grant=["--shards", shards]) for name, shards in ranges.items())
+        for key in "ax":
+            s3.put("photos", key, key.encode())
+        for agent in left, right:
+            agent.create()
+        let_pass(0.01, "a restore names its time in milliseconds")
+        s3.delete("photos", "a")
+        midst = time_text(right.create()["latest_ms"] / 1000 + 0.002)
+        let_pass(0.01, "a restore names its time in milliseconds")
+        s3.delete("photos", "x")
+        s3.request("DELETE", "/photos")
+        for agent in left, right:
+            agent.create()
+
+        words = ["restore", "bucket", "photos", *left.to(cluster)]
+        assert right.run(*words, "--at", midst, wanted=9)["left_out"] == 0
+        late = left.run(*words, "--at", midst, wanted=9)
+        assert (late["joint"]["complete"], late["left_out"]) == (True, 1)
+        earlier = [*words, "--as", "copy", "--at", late["left_out_at"]]
+        assert [right.run(*earlier, wanted=9)["versions"], left.run(*earlier)["versions"]] == [1, 1]
+
+    def test_the_old_backup_of_a_stopped_agent_ends_no_handover(self, new_cluster, tmp_path):
+        cluster, _, second = self.filled(new_cluster)
+        old, stopped = (Domain(cluster, tmp_path / name, name=name) for name in ["old", "stopped"])
+        for agent in old, stopped, old:
+            agent.create()
+        cluster.command("backup", "grant", "old", "--shards", f"..{second}")
+        assert old.create()["shards"] is None
+        stopped.create()
+        assert old.create()["shards"] == f"..{second}"
+
+    def test_the_status_names_no_time_that_a_prune_has_dropped(self, new_cluster, tmp_path):
+        cluster, _, second = self.filled(new_cluster)
+        ranges = {"left": f"..{second}", "right": f"{second}.."}
+        left, right = (Domain(cluster, tmp_path / name, name=name, grant=["--shards", shards]) for name, shards in ranges.items())
+        for agent in left, right, left:
+            agent.create()
+        left.create("--full")
+        assert cluster.command("status")["backup_coverage"]["restorable_to"]
+        left.run("prune", "--keep-last", 1, "--confirm", "local")
+        status = cluster.command("status")
+        assert status["backup_coverage"]["restorable_to"] is None and "B808" in codes(status)
 
     def test_the_steps_after_an_erasure_leave_a_time_that_all_agents_can_restore(self, new_cluster, tmp_path):
         cluster, s3, second = self.filled(new_cluster)

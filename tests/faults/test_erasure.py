@@ -104,6 +104,39 @@ class TestErasure:
         domain.restore(cluster, "bucket", bucket, "--as", "again")
         assert keys_of(police.s3, "again") == ["other"]
 
+    def test_a_purge_removes_the_destroyed_kek_version(self, new_cluster, tmp_path):
+        cluster = new_cluster(meta=1, storage=3)
+        started(cluster)
+        police, domain = Agency(cluster, "police"), Domain(cluster, tmp_path)
+        bucket = police.bucket("residents", {"other": b"o" * 20_000, "person": b"p" * 20_000})
+        domain.create()
+        cluster.command(*start(bucket, "--key", "person"))
+        # The old version is destroyed only after a backup has fetched the new one.
+        until(lambda: domain.create() and cluster.command("erasure", "show", 1)["keys_destroyed"], "the keys are destroyed", 120)
+        domain.create("--full")
+        purged = domain.run("prune", "--keep-last", 1, "--purge", "--confirm", "local")
+        files = [file.name.split("-") for file in (domain.repository / "keks").iterdir()]
+        assert [number for scope, number, _ in files if scope != "secrets"] == ["2"]
+        assert purged["unpurged_keys"] == 0
+        assert domain.restore(cluster, "bucket", bucket, "--as", "again")["versions"] == 1
+
+    def test_a_restore_hides_the_versions_that_an_erasure_had_to_leave(self, new_cluster, tmp_path):
+        cluster = new_cluster(single=True)
+        cluster.start(cluster.nodes)
+        police, domain = Agency(cluster, "police"), Domain(cluster, tmp_path)
+        s3, bucket = police.s3, police.bucket("residents", {"other": b"o"}, ObjectLockEnabledForBucket=True)
+        keys = ["person/current", "person/overwritten"]
+        held = {key: s3.put_object(Bucket=bucket, Key=key, Body=b"h", ObjectLockLegalHoldStatus="ON")["VersionId"] for key in keys}
+        s3.put_object(Bucket=bucket, Key=keys[1], Body=b"not held")
+        before = ["--at", time_text(domain.create()["latest_ms"] / 1000)]
+        reached(cluster, cluster.command(*start(bucket, "--prefix", "person/")), "deleted")
+        domain.create()
+        for name, options in ("copy", ["--as", "copy"]), (bucket, []), ("copy", ["--as", "copy"]):
+            domain.restore(cluster, "bucket", bucket, *options, "--confirm", name, *before)
+            assert [it["Key"] for it in s3.list_objects_v2(Bucket=name)["Contents"]] == ["other"]
+            assert [status_of(s3.get_object, Bucket=name, Key=key, VersionId=version) for key, version in held.items()] == [200, 200]
+        assert keys_of(s3, "copy", "DeleteMarkers") == keys, "a repeated restore adds no further markers"
+
     def test_each_location_names_the_other_and_a_standby_is_erased_too(self, new_cluster):
         north, south = two_ways(new_cluster, single=True)
         north.replicate_to(south)

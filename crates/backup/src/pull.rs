@@ -138,15 +138,36 @@ async fn report_repository(client: &Client, repository: &Repository, is_full: bo
     if !client.map().has(Feature::BackupRanges) {
         return Ok(());
     }
-    let state = repository.state().await?;
-    let periods = periods::merged(state.backups.iter().map(|backup| SavedPeriod {
+    let periods = periods_of(repository).await?;
+    let used_percent = if is_full { Some(100) } else { repository.fullness().map(|fullness| fullness.percent()) };
+    send_report(client, RepositoryReport { periods, used_percent }).await
+}
+
+/// Tells the cluster which times a repository can still restore after a prune. Only a backup measures how full it is.
+///
+/// A repository that lacks the agent's newest reported backup is a copy, or another cluster's, and is not reported.
+pub async fn report_prune(client: &Client, repository: &Repository) -> Result<(), PullError> {
+    let Some(reported) = range::own_row(client, GROUP_SYSTEM).await?.and_then(|row| row.repository) else {
+        return Ok(());
+    };
+    let periods = periods_of(repository).await?;
+    let end = |periods: &[SavedPeriod]| periods.last().map(|period| period.latest);
+    if repository.state().await?.cluster != Some(client.map().cluster) || end(&periods) < end(&reported.periods) {
+        return Ok(());
+    }
+    send_report(client, RepositoryReport { periods, ..reported }).await
+}
+
+async fn periods_of(repository: &Repository) -> Result<Vec<SavedPeriod>, RepositoryError> {
+    Ok(periods::merged(repository.state().await?.backups.iter().map(|backup| SavedPeriod {
         shards: backup.shards.unwrap_or_default(),
         earliest: backup.earliest,
         latest: backup.latest,
-    }));
-    let used_percent = if is_full { Some(100) } else { repository.fullness().map(|fullness| fullness.percent()) };
-    let report = ArchiveCommand::ReportRepository((client.config().node, RepositoryReport { periods, used_percent }));
-    client.change_archive(GROUP_SYSTEM, report).await?;
+    })))
+}
+
+async fn send_report(client: &Client, report: RepositoryReport) -> Result<(), PullError> {
+    client.change_archive(GROUP_SYSTEM, ArchiveCommand::ReportRepository((client.config().node, report))).await?;
     Ok(())
 }
 

@@ -8,10 +8,11 @@
 //! | `plan`, `deletion` | the time, the buckets, and the confirmations that the operator must give |
 //! | `choice` | the backup that is used for a time |
 //! | `joint` | the steps of one agent among several, each of which has a range of shards |
+//! | `notes` | other times that the operator may have meant, and what other agents may have |
 //! | `left_out` | keys deleted shortly before a time that the operator has not named |
 //! | `check` | checks of the backup before the target is changed |
 //! | `accounts`, `buckets`, `objects` | the writing, in this order; bucket rules that act on objects come last |
-//! | `erased` | versions that stay out, because they were erased since |
+//! | `erased` | versions that stay out or are hidden, because they were erased since |
 //! | `controls` | a cluster's erasures and vetoes, and the controls that are only named |
 //! | `tables` | Iceberg tables that may be left unreadable |
 //! | `lost` | existing versions whose data cannot be read |
@@ -27,6 +28,7 @@ mod erased;
 mod joint;
 mod left_out;
 mod lost;
+mod notes;
 mod objects;
 mod plan;
 mod prepared;

@@ -21,7 +21,8 @@ const STATEMENT: &str = "Every version and open upload of these keys that the cl
     names, sizes, tags, user metadata and checksums of the objects, which can remain in the audit trail, in logs, in inventories \
     and in old files of the metadata; the least and greatest values that a table's manifests or log keep of a file, unless \
     that table is listed as a copy; unencrypted or replicated versions that were deleted before this erasure; copies \
-    that restores have made in other clusters, or before the last 256 restores into this one. Nothing is certified for an entry \
+    that restores have made in other clusters, or before the last 256 restores into this one; copies of the destroyed KEK \
+    versions in backup repositories, until those are purged of all backups from before the destruction. Nothing is certified for an entry \
     whose result is NOTHING FOUND.";
 
 /// The signed file that plinth erasure certificate writes.

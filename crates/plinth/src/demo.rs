@@ -188,6 +188,9 @@ fn present(
     print_line(&format!("  Metrics      {metrics}"));
     print_line(&format!("  Paste into a second terminal:\n    {exports}    export PATH='{folder}':\"$PATH\""));
     print_line(
+        "  An AWS CLI before 1.29 or 2.13, such as Debian 12's, also needs --endpoint-url \"$AWS_ENDPOINT_URL\".",
+    );
+    print_line(
         "  Connect:   plinth --demo connect duckdb   (or spark, trino, clickhouse, pyiceberg, boto3, aws, rclone)",
     );
     print_line(&format!("  Tables:    plinth --demo connect duckdb --warehouse {BUCKET}"));

@@ -97,6 +97,8 @@ record! {
         6 => successor: Option<Successor>,
         /// Names in the chain's folder that an operator has accepted not to be links.
         7 => dismissed: Vec<u64>,
+        /// Names of the KEK files that a purge removes. No later backup uses them.
+        8 -> condemned_keks: Vec<String>,
     }
 }
 

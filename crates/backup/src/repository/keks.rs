@@ -4,6 +4,7 @@
 //! `keks/SCOPE-VERSION-RANDOM` is a signed file that holds the 32 bytes of the key and a [`KekOwner`], sealed with the
 //! number 0. The scope is the id of a bucket, or `secrets`.
 
+use super::chain::State;
 use super::error::{RepositoryError, Result, judged};
 use super::handle::Repository;
 use super::keys::Keys;
@@ -17,8 +18,11 @@ use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, record};
 use plinth_sigv4::hex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use zeroize::Zeroizing;
+
+/// Most KEK files that one purge condemns, so that their names fit into a link.
+const CONDEMNED_KEKS_MAX: usize = 20_000;
 
 record! {
     /// Whose a KEK is: `forget` finds it by these names. Both are empty for the KEK of the secrets.
@@ -79,7 +83,7 @@ impl Repository {
             KekScope::Bucket(id) => Some((id, kek.owner)),
             KekScope::Secrets => None,
         };
-        Ok(self.keks().await?.into_iter().filter_map(owner).collect())
+        Ok(self.keks(&[]).await?.into_iter().filter_map(owner).collect())
     }
 
     /// Destroys every version of these KEKs, and never stores one again. A prune removes what locks keep for now.
@@ -114,6 +118,33 @@ impl Repository {
         Ok(done)
     }
 
+    /// Returns the names of the KEK files whose versions are not among `needed`.
+    pub(super) async fn unneeded_keks(&self, needed: &BTreeSet<KekName>) -> Result<Vec<String>> {
+        let files = self.target().listing(KEKS).await?.into_keys();
+        Ok(files.filter(|file| parse(file).is_some_and(|name| !needed.contains(&name))).collect())
+    }
+
+    /// Returns the condemned KEK files for the next link. Those of `state` stay condemned while they exist, because a
+    /// prune may be removing them. A purge adds the files of all versions that are not `needed`.
+    pub(super) async fn condemn_keks(&self, state: &State, needed: Option<&BTreeSet<KekName>>) -> Result<Vec<String>> {
+        let mut condemned = BTreeSet::from_iter(self.condemned_kek_files(state).await?.into_keys());
+        if let Some(needed) = needed {
+            let room = CONDEMNED_KEKS_MAX.saturating_sub(condemned.len());
+            let mut unneeded = self.unneeded_keks(needed).await?;
+            unneeded.retain(|file| !condemned.contains(file));
+            condemned.extend(unneeded.into_iter().take(room));
+        }
+        Ok(condemned.into_iter().collect())
+    }
+
+    /// Lists the condemned KEK files that still exist.
+    pub(super) async fn condemned_kek_files(&self, state: &State) -> Result<Listing> {
+        let condemned = BTreeSet::from_iter(state.condemned_keks.iter().map(String::as_str));
+        let mut listing = if condemned.is_empty() { Listing::new() } else { self.target().listing(KEKS).await? };
+        listing.retain(|file, _| condemned.contains(file.as_str()));
+        Ok(listing)
+    }
+
     pub(super) async fn write_kek(&self, name: KekName, owner: &KekOwner, key: &SecretKey) -> Result<()> {
         let file = format!("{}{}", prefix_of(name), hex(&draw::<16>()));
         self.target().create_small(&file, encode(&self.0.keys, &file, owner, key), self.lock_ms()).await.map(drop)
@@ -145,9 +176,13 @@ impl Repository {
         self.kek_in(&self.target().listing(&prefix).await?, name).await
     }
 
-    /// Opens every KEK version that has a sound file.
-    pub(super) async fn keks(&self) -> Result<BTreeMap<KekName, KekFile>> {
-        let listing = &self.target().listing(KEKS).await?;
+    /// Opens every KEK version that has a sound file, without the `condemned` files.
+    pub(super) async fn keks(&self, condemned: &[String]) -> Result<BTreeMap<KekName, KekFile>> {
+        let mut listing = self.target().listing(KEKS).await?;
+        for file in condemned {
+            listing.remove(file);
+        }
+        let listing = &listing;
         let mut names: Vec<KekName> = listing.keys().filter_map(|file| parse(file)).collect();
         names.dedup();
         let mut reads = Vec::new();

@@ -2,7 +2,7 @@
 //!
 //! A prune first copies the live blobs out of wasteful packs. Then one link of the chain drops backups, points the kept
 //! ones at the copies, and condemns the unused packs. Only condemned packs are removed, so a kill or a race at any step
-//! loses nothing.
+//! loses nothing. A purge condemns and removes the files of unused KEK versions in the same way.
 
 use super::blob_table::{Selection, Table};
 use super::chain::{self, BackupId, Chain, State, Step, Summary};
@@ -12,6 +12,7 @@ use super::limits::PACK_BYTES_DEFAULT;
 use super::manifest::{self, MANIFESTS, MANIFESTS_AT_ONCE};
 use super::pack::{self, PACKS, Pack, PackId};
 use super::target::{DRAFTS, REQUESTS_MAX, Removal, Stored, gather};
+use crate::contents::KekName;
 use plinth_protocol::HybridTime;
 use plinth_protocol::backup::span::SpanName;
 use plinth_protocol::object::lock::DAY_MS;
@@ -51,7 +52,7 @@ pub struct Keep {
     /// Packs that no backup has used yet are kept for so long: a writer may be at work, or resume.
     pub unfinished: Duration,
     /// Rewrites or removes every pack that has a blob which no kept backup uses, so that erased data leaves the repository.
-    /// That includes the packs of unfinished backups.
+    /// That includes the packs of unfinished backups. It also removes the KEK versions that no kept backup uses.
     pub purges: bool,
 }
 
@@ -109,12 +110,15 @@ pub struct Pruned {
     pub locked_bytes: u64,
     /// After a purge, the packs that may still have blobs which no backup uses.
     pub unpurged: usize,
+    /// After a purge, the remaining files of KEK versions that no backup uses.
+    pub unpurged_keks: usize,
 }
 
-/// The blobs that backups use.
+/// The blobs and KEK versions that backups use.
 #[derive(Default)]
 struct Use {
     kept: Selection,
+    kept_keks: BTreeSet<KekName>,
     dropped: Selection,
 }
 
@@ -128,18 +132,16 @@ impl Repository {
             match self.prune_from(&chain, keep, dry_run).await {
                 // Another prune may have taken it.
                 Err(error) if error.is_missing() && self.has_moved(&chain).await? => {}
-                Ok(pruned) if keep.purges && !dry_run => {
-                    return Ok(Pruned { unpurged: self.unpurged().await?, ..pruned });
-                }
+                Ok(pruned) if keep.purges && !dry_run => return self.with_unpurged(pruned).await,
                 other => return other,
             }
         }
         Err(contended())
     }
 
-    /// Counts the packs that a purge has missed: other processes may have used or written them meanwhile, a manifest may have
+    /// Counts the packs and KEK files that a purge has missed: other processes may have used or written them meanwhile, a manifest may have
     /// had no room for their copies, or they may be damaged or locked.
-    async fn unpurged(&self) -> Result<usize> {
+    async fn with_unpurged(&self, pruned: Pruned) -> Result<Pruned> {
         let state = self.chain().await?.state;
         let used = self.used(&state, &BTreeSet::new()).await?;
         let mut clean = BTreeSet::new();
@@ -147,7 +149,8 @@ impl Repository {
             clean.extend((live_bytes(&pack, &used.kept)? == pack.blobs_bytes).then_some(pack.id));
         }
         let listing = self.pack_listing().await?;
-        Ok(listing.keys().filter_map(|name| pack::id_of(name)).filter(|id| !clean.contains(id)).count())
+        let unpurged = listing.keys().filter_map(|name| pack::id_of(name)).filter(|id| !clean.contains(id)).count();
+        Ok(Pruned { unpurged, unpurged_keks: self.unneeded_keks(&used.kept_keks).await?.len(), ..pruned })
     }
 
     async fn prune_from(&self, chain: &Chain, keep: &Keep, dry_run: bool) -> Result<Pruned> {
@@ -180,7 +183,7 @@ impl Repository {
         // A round is repeated if another process has won the link, or if the link had no room for all unused packs.
         for _ in 0..ROUNDS_MAX {
             let chain = self.chain().await?;
-            let mut state = self.state_after(&chain, &dropped, &wasteful, keep.unfinished).await?;
+            let mut state = self.state_after(&chain, &dropped, &wasteful, keep).await?;
             let is_complete = limit_condemned(&mut state, &chain.state, self.0.options.limits.packs_max);
             let is_same = state == chain.state && chain.problems.is_empty();
             let after = if is_same { Some(chain) } else { self.append(&chain, Step::Whole(state)).await? };
@@ -221,7 +224,11 @@ impl Repository {
         for summaries in state.backups.chunks(MANIFESTS_AT_ONCE) {
             for (summary, read) in summaries.iter().zip(self.manifests(&listing, summaries).await?) {
                 match (dropped.contains(&summary.id), read) {
-                    (false, read) => used.kept.unite(&read?.selection),
+                    (false, read) => {
+                        let manifest = read?;
+                        used.kept.unite(&manifest.selection);
+                        used.kept_keks.extend(manifest.contents.keks);
+                    }
                     (true, Ok(manifest)) => used.dropped.unite(&manifest.selection),
                     (true, Err(_)) => {}
                 }
@@ -250,7 +257,7 @@ impl Repository {
         chain: &Chain,
         dropped: &BTreeSet<BackupId>,
         wasteful: &BTreeMap<PackId, Arc<Pack>>,
-        unfinished: Duration,
+        keep: &Keep,
     ) -> Result<State> {
         let mut state = chain.state.clone();
         let listing = self.pack_listing().await?;
@@ -258,6 +265,7 @@ impl Repository {
         let others = Table::new(self.usable_packs(&without(&state, wasteful)).await?, None, self.index_folder())?;
         let (mut before, mut needed) = (BTreeSet::new(), BTreeSet::new());
         let (mut copies, mut lock_ms) = (BTreeSet::new(), None);
+        let mut needed_keks = BTreeSet::new();
         state.backups.clear();
         for summaries in chain.state.backups.chunks(MANIFESTS_AT_ONCE) {
             for (summary, read) in summaries.iter().zip(self.manifests(&manifests, summaries).await?) {
@@ -281,17 +289,19 @@ impl Repository {
                     }
                 }
                 needed.extend(manifest.selection.0.keys().copied());
+                needed_keks.extend(manifest.contents.keks);
                 state.backups.push(summary);
             }
         }
         let copies = others.packs.iter().filter(|pack| copies.contains(&pack.id)).map(|pack| pack.file.clone());
         self.lock(copies.collect(), lock_ms.filter(|until_ms| *until_ms > self.now_ms())).await?;
         let age = |pack: &Pack| Duration::from_millis(self.now_ms().saturating_sub(pack.created_ms));
-        let young = others.packs.iter().filter(|pack| age(pack) < unfinished && !before.contains(&pack.id));
+        let young = others.packs.iter().filter(|pack| age(pack) < keep.unfinished && !before.contains(&pack.id));
         needed.extend(young.map(|pack| pack.id));
         state.condemned =
             listing.keys().filter_map(|name| pack::id_of(name)).filter(|id| !needed.contains(id)).collect();
         state.quarantined.retain(|id| needed.contains(id));
+        state.condemned_keks = self.condemn_keks(&chain.state, keep.purges.then_some(&needed_keks)).await?;
         Ok(state)
     }
 
@@ -308,6 +318,7 @@ impl Repository {
             target.list(MANIFESTS).await?.into_iter().filter(|file| is_past(file) && !named.contains(&file.name)),
         );
         files.extend(target.listing_of(PACKS, |name| condemned.contains(name)).await?.into_values().flatten());
+        files.extend(self.condemned_kek_files(state).await?.into_values().flatten());
         files.extend(chain.listing.values().flatten().filter(|file| is_early(file)).cloned());
         let mut removals = Vec::new();
         for file in &files {

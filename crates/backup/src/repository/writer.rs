@@ -124,7 +124,7 @@ impl Repository {
         let found = Table::new(usable, None, self.index_folder())?;
         let wanted = Mutex::new(Wanted { kept: vec![0; found.count.div_ceil(8) as usize], added: self.key_set() });
         let mut work = Work { packs, ..Work::default() };
-        for (name, kek) in self.keks().await? {
+        for (name, kek) in self.keks(&state.condemned_keks).await? {
             work.keks.insert(name, kek.key);
             work.owners.entry(name.scope).or_insert(kek.owner);
         }
@@ -454,9 +454,15 @@ impl Writer {
         let used = table.packs.iter().filter(|pack| selection.0.contains_key(&pack.id));
         let mut files: Vec<Stored> = used.map(|pack| pack.file.clone()).collect();
         files.extend(chain.links.iter().map(|link| link.file.clone()));
-        let keks = repository.keks().await?;
+        let keks = repository.keks(&chain.state.condemned_keks).await?;
         for name in contents.keks.iter().filter(|name| !chain.state.forgotten.contains(&name.scope)) {
-            let absent = || RepositoryError::NotFound(format!("there is no {}*", prefix_of(*name)));
+            let absent = || match self.has_kek(*name) {
+                true => RepositoryError::Conflict(format!(
+                    "{}* was purged or damaged during this backup; run it again",
+                    prefix_of(*name)
+                )),
+                false => RepositoryError::NotFound(format!("there is no {}*", prefix_of(*name))),
+            };
             files.push(keks.get(name).ok_or_else(absent)?.file.clone());
         }
         let after_ms = chain.state.backups.last().map_or(0, |newest| newest.created_ms + 1);

@@ -30,6 +30,8 @@ struct Tally {
     versions: Count,
     objects: Count,
     erased: Count,
+    /// Versions that an erasure had to leave.
+    hidden: Count,
     /// Versions of a storage class that the target has no pool for.
     unmapped: Count,
     bytes: Count,
@@ -95,6 +97,7 @@ impl Restore {
             self.forecast.erased += tally.erased.get();
             for (count, what) in [
                 (tally.erased.get(), "were erased since, and are left out; see --include-erased"),
+                (tally.hidden.get(), "were erased since but had to stay, and are hidden by a delete marker"),
                 (
                     tally.unmapped.get(),
                     "have a class that the target has no pool for: their bytes go to that of STANDARD",
@@ -106,7 +109,7 @@ impl Restore {
             }
             // A table's pointer and its erased files may be in the ranges of two agents, so that neither sees both.
             let spans_agents = self.forecast.joint.is_some() && !self.backup.contents.span().has_home(plan.home);
-            if spans_agents && tally.erased.get() > 0 {
+            if spans_agents && tally.erased.get() + tally.hidden.get() > 0 {
                 let advice = "has Iceberg tables, check them after the restore: plinth table check";
                 self.forecast.notes.push(format!("if {0} {advice} {0}", plan.name));
             }
@@ -135,7 +138,9 @@ impl Restore {
             let mut tables = tally.tables.lock().unwrap_or_else(PoisonError::into_inner);
             batch.retain(|version| {
                 let is_erased = selection.erased.contains(&version.key, &version.row);
-                tables.handle_version(version, is_erased);
+                let is_selected = selection.erased.selects(&version.key, &version.row);
+                tables.handle_version(version, is_selected);
+                tally.hidden.add((is_selected && !is_erased && !version.row.marker).into());
                 tally.erased.add(is_erased.into());
                 !is_erased
             });

@@ -17,7 +17,7 @@ use plinth_protocol::meta::{Control, ImportCommand, KeyCommand, Outcome, Refusal
 use plinth_protocol::{BucketId, GROUP_SYSTEM};
 use plinth_state::store::kinds::not_restored;
 use plinth_state::store::row_keys::registry;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 impl Restore {
@@ -55,6 +55,10 @@ impl Restore {
         let source = self.source.clone();
         let last = later.as_ref().unwrap_or(&source.rows);
         self.plan_erasures(last).await?;
+        let remaining = BTreeSet::from_iter(last.buckets()?.into_iter().map(|row| row.bucket));
+        for plan in &mut self.buckets {
+            plan.is_deleted_since = !remaining.contains(&plan.source.bucket);
+        }
         self.forecast.not_restored = match self.request.scope {
             Scope::Cluster { .. } => not_restored(|kind| kind.cluster_restore),
             _ => not_restored(|kind| kind.bucket_restore),

@@ -1,11 +1,14 @@
 //! Decides which versions a restore leaves out, because an erasure has deleted them since the restored time.
 //!
 //! The rows of that time already lack what an erasure had passed by then. So whatever they have of such a key is a later write,
-//! or a version that had to stay.
+//! or a version that had to stay. A version that had to stay is restored under a delete marker, as the erasure has left it.
 
+use crate::replay::Version;
+use plinth_protocol::backup::restored_ids::derived_id;
 use plinth_protocol::keys::erasure::{ErasurePlace, ErasureRow, Remnant, RemnantKind};
 use plinth_protocol::object::lock::LegalHold;
-use plinth_protocol::object::{BucketRow, ObjectRow};
+use plinth_protocol::object::{BucketRow, Etag, ObjectRow};
+use plinth_protocol::{HybridTime, RequestId, VersionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -46,22 +49,46 @@ impl Erased {
 
     /// Returns whether a version was erased.
     pub(super) fn contains(&self, key: &str, row: &ObjectRow) -> bool {
-        let mut turns =
-            self.lengths.range(..=key.len()).filter_map(|length| self.turns.get(key.get(..*length)?)).flatten();
-        turns.any(|(known, turn)| known.deletes(*turn, key, row))
+        self.selecting(key, row).any(|(known, turn)| known.deletes(*turn, key, row))
+    }
+
+    /// Returns whether an erasure has deleted a version, or would have if the version had not had to stay.
+    pub(super) fn selects(&self, key: &str, row: &ObjectRow) -> bool {
+        self.selecting(key, row).next().is_some()
+    }
+
+    /// Returns a delete marker that hides a version which had to stay. Every attempt of a restore gets the same marker.
+    pub(super) fn marker_over(&self, version: &Version) -> Option<Version> {
+        let (known, _) = self.selecting(&version.key, &version.row).next().filter(|_| !version.row.marker)?;
+        let modified = known.row.ordered.at.max(HybridTime(version.row.modified.0 + 1));
+        let id = derived_id(&[&modified.0.to_le_bytes(), version.key.as_bytes()]).max(1);
+        let row = ObjectRow::new(0, Etag { md5: [0; 16], parts: None }, modified, RequestId(id));
+        let mut marker = version.clone();
+        marker.row = ObjectRow { marker: true, version: Some(VersionId(id)), ..row };
+        marker.body = None;
+        marker.is_latest = true;
+        Some(marker)
+    }
+
+    /// Returns the erasures that have met a version after the restored time, each with the turn of its selector.
+    fn selecting<'a>(&'a self, key: &'a str, row: &'a ObjectRow) -> impl Iterator<Item = &'a (Arc<Known>, usize)> {
+        let turns = self.lengths.range(..=key.len()).filter_map(|length| self.turns.get(key.get(..*length)?)).flatten();
+        turns.filter(move |(known, turn)| known.selects(*turn, key, row))
     }
 }
 
 impl Known {
+    fn selects(&self, turn: usize, key: &str, row: &ObjectRow) -> bool {
+        let ErasureRow { selectors, deleted, .. } = &self.row;
+        let had_passed = turn == self.then.turn as usize && Some(key) <= self.then.after.as_deref();
+        selectors[turn % selectors.len()].selects(key)
+            && !had_passed
+            && deleted.is_none_or(|end| row.shown_from() <= end)
+    }
+
+    /// Returns whether the erasure deletes a version that it selects.
     fn deletes(&self, turn: usize, key: &str, row: &ObjectRow) -> bool {
         let ErasureRow { buckets, selectors, findings, ordered, deleted, .. } = &self.row;
-        let had_passed = turn == self.then.turn as usize && Some(key) <= self.then.after.as_deref();
-        if !selectors[turn % selectors.len()].selects(key)
-            || had_passed
-            || deleted.is_some_and(|end| row.shown_from() > end)
-        {
-            return false;
-        }
         // The markers over a version that stays hide it.
         let name = Remnant::version_name(&buckets[turn / selectors.len()].name, key, row.version);
         let of_key = name.trim_end_matches(|letter| letter != '=');

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 /// How far back deletions are looked for.
-const WINDOW_MS: u64 = 24 * 3600 * 1000;
+pub(super) const WINDOW_MS: u64 = 24 * 3600 * 1000;
 /// Longest pause within one run of deletions.
 const PAUSE_MS_MAX: u64 = 60_000;
 /// Most keys that are counted.
@@ -27,8 +27,9 @@ const KEYS_MAX: usize = 4_000_000;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct LeftOut {
     pub(super) keys: u64,
-    /// The first of these deletions.
+    /// The first and the last of these deletions.
     since_ms: u64,
+    until_ms: u64,
     /// The largest run of them: its keys, and its start.
     run_keys: u64,
     run_ms: u64,
@@ -38,7 +39,18 @@ impl LeftOut {
     fn of(mut times_ms: Vec<u64>) -> Option<LeftOut> {
         times_ms.sort_unstable();
         let run = times_ms.chunk_by(|one, next| next - one <= PAUSE_MS_MAX).max_by_key(|run| run.len())?;
-        Some(LeftOut { keys: times_ms.len() as u64, since_ms: times_ms[0], run_keys: run.len() as u64, run_ms: run[0] })
+        Some(LeftOut {
+            keys: times_ms.len() as u64,
+            since_ms: times_ms[0],
+            until_ms: *times_ms.last()?,
+            run_keys: run.len() as u64,
+            run_ms: run[0],
+        })
+    }
+
+    /// Returns whether a run of the deletions may still have been going on at a time.
+    pub(super) fn leads_up_to(&self, at: HybridTime) -> bool {
+        at.millis().saturating_sub(self.until_ms) <= PAUSE_MS_MAX
     }
 
     /// Returns the millisecond before the largest run: `--at` takes all of the one that it names.
@@ -138,7 +150,7 @@ mod tests {
     #[test]
     fn the_time_that_is_offered_is_before_the_largest_run_of_deletions() {
         let found = LeftOut::of(vec![900_000, 5, 500_000, 440_000, 500_000]);
-        assert_eq!(found, Some(LeftOut { keys: 5, since_ms: 5, run_keys: 3, run_ms: 440_000 }));
+        assert_eq!(found, Some(LeftOut { keys: 5, since_ms: 5, until_ms: 900_000, run_keys: 3, run_ms: 440_000 }));
         assert_eq!(LeftOut::of(Vec::new()), None);
     }
 }

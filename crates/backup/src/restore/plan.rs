@@ -1,9 +1,8 @@
 //! Plans a restore: its point in time, its accounts and buckets, and the existing data that it overwrites.
 
 use super::choice::{backup_at, time_in};
-use super::deletion::{History, before_deletion, before_namesake};
+use super::deletion::{History, before_deletion};
 use super::joint::{has_ranges, homes, only_finishes, shared_places, time_not_named, with_advice, with_other_agents};
-use super::left_out::deleted_before;
 use super::prepared::{BucketPlan, Restore, Rights};
 use super::request::{Forecast, Progress, RestoreRequest, Scope, When};
 use super::source::{Selection, Source};
@@ -15,7 +14,7 @@ use crate::repository::{Manifest, Repository, Summary};
 use crate::restore_error::{RestoreError, Result, failed};
 use plinth_client::Client;
 use plinth_protocol::audit::AUDIT_BUCKET;
-use plinth_protocol::backup::joint::{JointRestore, Places, agents_text};
+use plinth_protocol::backup::joint::{JointRestore, Places};
 use plinth_protocol::backup::restored_ids::{derived_id, has_made};
 use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::cluster::map::Feature;
@@ -112,6 +111,8 @@ struct Chosen {
     source: Arc<Source>,
     /// The places that the request needs, if the backup has only some of them.
     shared: Option<Places>,
+    /// The newest backup of the repository lacks some of those places.
+    is_handed_over: bool,
 }
 
 /// Replays the time that a request means. Without `needs_objects`, the rows of objects are left out.
@@ -160,6 +161,7 @@ async fn replay(
             }
             return Err(time_not_named(contents, places, time_in(backups, None)?, history));
         }
+        let is_handed_over = !matches!(shared_places(contents, &system, scope), Ok(None));
         let needed = |row: &BucketRow| needed_keys(scope, row).filter(|_| needs_objects);
         let rows = system.with_shards(&reader, &backup, at, scratch, &needed).await?;
         if matches!(when, When::Unsaid | When::BeforeDeletes) && is_gone(&rows, scope)? {
@@ -181,7 +183,7 @@ async fn replay(
             }
         }
         let source = Arc::new(Source::new(rows, reader, request.bytes_per_s));
-        return Ok(Chosen { backup, at, source, shared });
+        return Ok(Chosen { backup, at, source, shared, is_handed_over });
     }
 }
 
@@ -295,7 +297,8 @@ pub(super) async fn plan(
             restore.check_joint(&known)?;
         }
         planned?;
-        restore.note_times_and_shards(&backups, asked, chosen.shared.as_ref()).await?;
+        restore.note_other_repairs(chosen.shared.as_ref());
+        restore.note_times(&backups, asked, chosen.is_handed_over).await?;
         return Ok(restore);
     }
 }
@@ -326,88 +329,6 @@ impl Restore {
 
     pub(super) fn absent(&self, what: String) -> RestoreError {
         failed(FailureKind::NotFound, format!("there was no {what} at {}; see --at", date_text(self.at.millis())))
-    }
-
-    /// Notes the other times that the operator may have meant, and the other agents that a repair needs.
-    async fn note_times_and_shards(&mut self, backups: &[Summary], asked: When, shared: Option<&Places>) -> Result<()> {
-        if let Some(places) = shared.filter(|_| self.request.only_lost) {
-            let contents = &self.backup.contents;
-            let others = contents.agents.iter().filter(|it| it.shards != *contents.span() && places.meet(&it.shards));
-            self.forecast.notes.push(format!(
-                "only the shards {} are repaired here. Run the command on the other agents too{}",
-                contents.span(),
-                agents_text(others)
-            ));
-        }
-        // The time of a joint restore was named by the operator, also if this agent has taken it from the record.
-        if self.record.joint.is_some() {
-            return Ok(());
-        }
-        if (self.backup.contents.agents.len() > 1 || has_ranges(backups)) && self.request.is_joint_if_shared() {
-            let is_found = !matches!(self.request.when, When::At(_)) && self.at != time_in(backups, None)?;
-            let text = match is_found {
-                true => {
-                    "this time was found in this repository alone. If the shards were handed over, another agent may have \
-                     earlier deletions or later writes: compare the times of a --dry-run on each agent"
-                }
-                false => "this repository has all of it at that time. Do not run the command on the other agents",
-            };
-            self.forecast.notes.push(text.into());
-            if self.target.map().cluster != self.record.source {
-                self.forecast.notes.push(format!(
-                    "this repository knows the source's erasures only until {}. If another agent has a later backup, later \
-                     erasures are NOT honoured: repeat them after the restore",
-                    date_text(time_in(backups, None)?.millis())
-                ));
-            }
-        }
-        self.note_other_times(backups).await?;
-        self.note_left_out(backups, asked).await
-    }
-
-    /// Notes what an operator who has named no time may have meant instead.
-    async fn note_other_times(&mut self, backups: &[Summary]) -> Result<()> {
-        let (Scope::Bucket { .. }, [plan]) = (&self.request.scope, &self.buckets[..]) else { return Ok(()) };
-        if matches!(self.request.when, When::At(_)) || self.request.only_lost {
-            return Ok(());
-        }
-        if let Some(time) = before_namesake(&self.repository, backups, &plan.source).await? {
-            // `--at` takes all of a millisecond, and the deletions may have begun in this one.
-            let (name, at) = (&plan.source.name, date_text(time.millis() - 1));
-            let mut text = format!("an earlier bucket {name} was deleted: --at {at} restores that one");
-            if has_ranges(backups) {
-                text += " in this agent's shards. Keys that were deleted earlier in other agents' shards need an earlier time";
-            }
-            self.forecast.notes.push(text);
-        }
-        let contents = &self.backup.contents;
-        if (self.at, self.target.map().cluster) == (contents.latest, contents.cluster) {
-            let text = "this is the end of the newest backup; plinth backup create saves what has happened since";
-            self.forecast.notes.push(text.into());
-        }
-        Ok(())
-    }
-
-    /// Notes the deletions before a time that was found as `before-deletes`: a write in their midst makes it too late.
-    async fn note_left_out(&mut self, backups: &[Summary], asked: When) -> Result<()> {
-        let (Scope::Bucket { name, .. }, [plan]) = (&self.request.scope, &self.buckets[..]) else { return Ok(()) };
-        let (repository, keys) = (&self.repository, &plan.selection.keys);
-        let is_found = match asked {
-            _ if self.request.only_lost => false,
-            When::At(_) | When::Latest => false,
-            When::BeforeDeletes => true,
-            // Its first try may have named the time.
-            When::Unsaid if self.forecast.resumes => {
-                self.at != self.backup.contents.latest
-                    && before_deletion(repository, backups, name, keys).await?.is_some_and(|it| it.time == self.at)
-            }
-            When::Unsaid => self.at != time_in(backups, None)?,
-        };
-        if is_found && let Some(found) = deleted_before(repository, backups, plan.source.bucket, keys, self.at).await? {
-            self.forecast.notes.push(found.text(self.at));
-            self.forecast.left_out = Some((found.keys, found.time_before()));
-        }
-        Ok(())
     }
 
     async fn check_empty(&self, succession: Option<RestoreRow>) -> Result<()> {
@@ -475,6 +396,7 @@ impl Restore {
                 living: None,
                 is_over: false,
                 has_snapshots: false,
+                is_deleted_since: false,
                 lost: OnceLock::new(),
             };
             if self.request.only_lost {

@@ -67,6 +67,8 @@ pub(crate) struct BucketPlan {
     pub(super) home: BucketId,
     /// In a joint restore: a clone that had not been filled in this agent's range. Its keys there are left alone.
     pub(super) is_incomplete: bool,
+    /// The repository's newest backup no longer has the bucket.
+    pub(super) is_deleted_since: bool,
     /// Name and owner in the target.
     pub(crate) name: String,
     pub(super) owner: String,

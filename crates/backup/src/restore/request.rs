@@ -181,6 +181,8 @@ pub struct Forecast {
     /// Keys that were deleted shortly before a time that the restore has chosen itself, and the time before most of
     /// them.
     pub left_out: Option<(u64, HybridTime)>,
+    /// The restore has chosen its time itself, and another agent may have deletions or writes that would change that time.
+    pub is_time_in_doubt: bool,
     /// Versions and delete markers that are left out because they were erased.
     pub erased: u64,
     /// The kinds of state that no such restore brings back.

@@ -150,12 +150,21 @@ impl Source {
             task.map_err(|error| failed(FailureKind::Internal, error.to_string()))?
         };
         let mut numbers = 0..;
+        let mut is_newest = true;
         loop {
             let (mut batch, mut bytes) = (Vec::new(), 0u64);
             while batch.len() < BATCH_VERSIONS_MAX && bytes < BATCH_BYTES {
-                let Some(version) = versions.take()? else { break };
+                let Some(mut version) = versions.take()? else { break };
+                is_newest |= version.is_latest;
                 if selection.erased.contains(&version.key, &version.row) {
                     continue;
+                }
+                // The newest version that remains of a key would become current. Its marker is imported before it.
+                if std::mem::take(&mut is_newest)
+                    && let Some(marker) = selection.erased.marker_over(&version)
+                {
+                    version.is_latest = false;
+                    batch.extend(selection.sample.is_none().then_some(marker));
                 }
                 let mut is_in = |sample: Sample| !version.row.marker && numbers.next().is_some_and(|it| sample.has(it));
                 if selection.sample.is_none_or(&mut is_in) {

@@ -254,6 +254,8 @@ pub struct BackupPrune {
     pub repacked_packs: usize,
     /// After a purge, the packs that may still have data of dropped backups. Null without a purge.
     pub unpurged_packs: Option<usize>,
+    /// After a purge, the remaining files of KEK versions that no kept backup needs. Null without a purge.
+    pub unpurged_keys: Option<usize>,
     pub freed_bytes: u64,
     pub locked_bytes: u64,
 }
@@ -300,6 +302,8 @@ pub struct Restore {
     pub left_out: u64,
     #[schemars(with = "Option<Time>")]
     pub left_out_at: Option<String>,
+    /// The restore has chosen its time itself, and another agent may have deletions or writes that would change that time.
+    pub time_in_doubt: bool,
     pub lost: u64,
     pub lost_names: Vec<String>,
     /// Versions and delete markers that are left out because they were erased.

@@ -67,7 +67,7 @@ fn period(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| "expected a time from 1s to 366d".into())
 }
 
-fn pull_error(error: PullError) -> Error {
+pub(super) fn pull_error(error: PullError) -> Error {
     match error {
         PullError::Cluster(failure) => failure.into(),
         PullError::Repository(error) => repository_error(error),
@@ -75,7 +75,8 @@ fn pull_error(error: PullError) -> Error {
     }
 }
 
-async fn connect(agent: &Agent) -> Result<Client, Error> {
+/// Connects to the source with the agent's grant.
+pub(super) async fn connect(agent: &Agent) -> Result<Client, Error> {
     let absent = || invalid("the settings name no source: set it to the profile that plinth backup grant has written");
     crate::grants::connect(agent.settings.source.as_ref().ok_or_else(absent)?, Role::Backup).await
 }

@@ -117,7 +117,9 @@ impl InitArgs {
             let key_file = absolute(&self.key_file)?.unwrap_or_else(|| "backup.key".into());
             let source = absolute(&self.source)?;
             source.as_deref().map(crate::grants::check_profile).transpose()?;
-            let (state, repositories) = ("backup-state".into(), Vec::new());
+            // Two agents in one folder would take each other's notes of their repositories for signs of a rollback.
+            let state = format!("{}-state", file.file_stem().unwrap_or_default().to_string_lossy()).into();
+            let repositories = Vec::new();
             return toml_text(&Settings { key_file, source, state, allowed_places: None, repositories });
         }
         if self.source.is_some() || self.key_file.is_some() {

@@ -2,10 +2,12 @@
 
 use super::agent::{Agent, repository_error};
 use super::answers;
+use super::create::{connect, pull_error};
 use super::work::WorkFolder;
 use clap::{ArgGroup, Args, Subcommand};
 use plinth_admin::columns::table;
 use plinth_admin::report::Report;
+use plinth_backup::pull::report_prune;
 use plinth_backup::repository::{Forgotten, Keep, KekOwner, Pruned, Repository};
 use plinth_diagnostics::answer::Time;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit};
@@ -38,7 +40,7 @@ pub struct PruneArgs {
     /// Keeps the data that a running or interrupted backup has written within this time.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "7d")]
     keep_unfinished: Duration,
-    /// Leaves no data that only dropped or unfinished backups have, as after an erasure, or exits with 9. Otherwise a pack stays
+    /// Leaves no data and no KEK version that only dropped or unfinished backups have, as after an erasure, or exits with 9. Otherwise a pack stays
     /// while half of it is in use. A backup that is running meanwhile must be repeated.
     #[arg(long, conflicts_with = "keep_unfinished")]
     purge: bool,
@@ -95,7 +97,8 @@ pub(super) async fn prune(agent: &Agent, args: &PruneArgs) -> Result<Report, Err
         // Making a work folder removes those of killed drills and restores, which have rows in plaintext.
         WorkFolder::make(&agent.settings.state)?;
     }
-    let pruned = agent.repository().await?.prune(&keep, args.dry_run).await.map_err(repository_error)?;
+    let repository = agent.repository().await?;
+    let pruned = repository.prune(&keep, args.dry_run).await.map_err(repository_error)?;
     let (mut rows, mut items) = (Vec::new(), Vec::new());
     for (backup, reason) in &pruned.backups {
         let fate = reason.map_or("DROPPED".into(), |reason| format!("kept: {reason}"));
@@ -116,11 +119,23 @@ pub(super) async fn prune(agent: &Agent, args: &PruneArgs) -> Result<Report, Err
         freed_bytes: pruned.freed_bytes,
         locked_bytes: pruned.locked_bytes,
         unpurged_packs: (args.purge && !args.dry_run).then_some(pruned.unpurged),
+        unpurged_keys: (args.purge && !args.dry_run).then_some(pruned.unpurged_keks),
     };
     let mut report = Report::of(answer, format!("{}{end}", table(&["BACKUP", "CREATED", "FATE"], &rows)));
     if args.purge {
         report.text += &purge_text(&pruned);
-        report.exit = if pruned.unpurged > 0 { Exit::Partial } else { Exit::Done };
+        report.exit = if pruned.unpurged + pruned.unpurged_keks > 0 { Exit::Partial } else { Exit::Done };
+    }
+    // With ranges, the time to which the whole cluster can be restored may be in a backup that this prune has dropped.
+    if !args.dry_run && pruned.backups.iter().any(|(backup, _)| backup.shards.is_some()) {
+        let told = async { report_prune(&connect(agent).await?, &repository).await.map_err(pull_error) };
+        report.text += &match told.await {
+            Ok(()) => "\nplinth status shows whether the agents still have a time in common.".into(),
+            Err(error) => format!(
+                "\nWARNING: the cluster was not told of this prune ({error}). Until the next backup, plinth status may \
+                 name a time that is gone: use plinth backup coverage."
+            ),
+        };
     }
     Ok(report)
 }
@@ -134,15 +149,12 @@ fn purge_text(pruned: &Pruned) -> String {
             time_text(earliest.millis())
         )
     });
-    if pruned.backups.iter().any(|(backup, _)| backup.shards.is_some()) {
-        text += "\nCheck with plinth backup coverage that the agents still have a time in common. plinth status hears of this \
-            prune only with the next backup.";
-    }
-    if pruned.unpurged > 0 {
+    if pruned.unpurged + pruned.unpurged_keks > 0 {
         text += &format!(
-            "\nThe purge is INCOMPLETE: {} may still have data of dropped backups. Repeat it while no backup or prune \
-             runs, and after their locks have ended. If that does not help, see plinth backup verify.",
-            count_text(pruned.unpurged as u64, "pack")
+            "\nThe purge is INCOMPLETE: {} and {} may still have data of dropped backups. Repeat it while no backup or \
+             prune runs, and after their locks have ended. If that does not help, see plinth backup verify.",
+            count_text(pruned.unpurged as u64, "pack"),
+            count_text(pruned.unpurged_keks as u64, "key file")
         );
     }
     text

@@ -393,6 +393,7 @@ fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Pr
         dry_run: progress.is_none(),
         left_out,
         left_out_at: earlier.clone(),
+        time_in_doubt: restore.forecast.is_time_in_doubt,
         shards: restore.forecast.shards.as_ref().map(ToString::to_string),
         ..Default::default()
     };
@@ -414,7 +415,7 @@ fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Pr
     let unrepaired = progress.map_or(0, |progress| report_repairs(progress, &mut answer, &mut text));
     let in_doubt = report_tables(&restore.forecast, progress, &mut answer, &mut text);
     let exit = match (*lost + unrepaired + in_doubt, progress) {
-        (0, Some(_)) if left_out > 0 => Exit::Partial,
+        (0, Some(_)) if left_out > 0 || answer.time_in_doubt => Exit::Partial,
         (0, _) => Exit::Done,
         (_, Some(_)) => Exit::Partial,
         (_, None) => Exit::Problem,

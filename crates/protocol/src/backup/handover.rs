@@ -38,7 +38,9 @@ impl GrantRow {
             let others = rows.iter().filter(|row| row.grant.domain != self.grant.domain && row.following.is_some());
             taken.extend(others.filter_map(|other| {
                 // A backup from before the other's range was changed may have shards that it has given up and got back since.
-                let is_current = |period: &SavedPeriod| Some(period.latest) >= other.range_changed;
+                // One from before this range was changed may be the last of an agent that has stopped.
+                let is_current =
+                    |period: &SavedPeriod| Some(period.latest) >= other.range_changed.max(self.range_changed);
                 let period = other.periods().pop().filter(|it| it.earliest <= newest.latest && is_current(it))?;
                 other.span(shards)?.intersection(&period.shards.resolve(shards).ok()?)
             }));

@@ -58,6 +58,7 @@ fn state() -> State {
         forgotten: vec![KekScope::Bucket(BucketId(9))],
         successor: Some(Successor { cluster: ClusterId(2), name: "next".into(), backup: BackupId([4; 8]), time_ms: 5 }),
         dismissed: vec![77],
+        condemned_keks: Vec::new(),
     }
 }
 
@@ -101,6 +102,13 @@ async fn the_golden_repository_is_restored() {
     let node = |left: [u8; 32], right: [u8; 32]| sha256(&[&[1][..], &left, &right].concat());
     let left = node(leaf(manifest.contents.groups[0].rows[0], &rows(1)), leaf(stripe_id(1), b"one"));
     assert_eq!(manifest.root, node(left, leaf(stripe_id(2), b"two")));
+}
+
+#[test]
+fn a_state_with_condemned_keks_is_that_of_the_golden_file() {
+    let condemned_keks = vec![format!("{}{}", keks::prefix_of(KEK), hex(&[6; 16]))];
+    let bytes = plinth_protocol::wire::Wire::to_wire(&State { condemned_keks, ..state() });
+    golden::assert_golden("backup_condemned_keks.hex", &format!("state {}\n", hex(&bytes)));
 }
 
 #[test]

@@ -93,6 +93,50 @@ async fn a_purge_moves_no_live_blob_onto_an_unused_pack_that_has_dropped_ones() 
     restore(&repository, &kept, 1..4).await.unwrap();
 }
 
+const NEXT_KEK: KekName = KekName { number: 2, ..KEK };
+
+/// Makes a backup that needs only the second version of the KEK.
+async fn back_up_after_rotation(repository: &Repository, mark: u64) {
+    let writer = repository.writer(None).await.unwrap();
+    writer.put_kek(NEXT_KEK, &owner(), &key(101)).await.unwrap();
+    let rows = writer.put_content(rows(mark)).await.unwrap();
+    writer.commit(Contents { keks: vec![NEXT_KEK], ..contents(mark, rows) }).await.unwrap();
+}
+
+#[tokio::test]
+async fn only_a_purge_removes_the_kek_versions_that_no_kept_backup_needs() {
+    let world = World::new(None).await;
+    let repository = world.open().await;
+    back_up(&repository, 1, 0..4).await.unwrap();
+    back_up_after_rotation(&repository, 2).await;
+    let purge = Keep { purges: true, ..Keep::default() };
+    for keep in [Keep { last: 2, ..purge }, Keep::default()] {
+        repository.prune(&keep, false).await.unwrap();
+        assert_eq!(world.target.files("keks/").len(), 2);
+    }
+    assert_eq!(repository.prune(&purge, false).await.unwrap().unpurged_keks, 0);
+    assert_eq!(Vec::from_iter(repository.keks(&[]).await.unwrap().into_keys()), [NEXT_KEK]);
+    assert_sound(&repository, 1).await;
+}
+
+#[tokio::test]
+async fn no_backup_rests_on_a_kek_file_that_a_purge_has_condemned_and_a_lock_keeps() {
+    let world = World::new(Some(3)).await;
+    let repository = world.open().await;
+    back_up_after_rotation(&repository, 1).await;
+    let running = repository.writer(None).await.unwrap();
+    let contents = fill(&running, 2, []).await.unwrap();
+    let purge = Keep { purges: true, ..Keep::default() };
+    assert_eq!(repository.prune(&purge, false).await.unwrap().unpurged_keks, 1);
+    assert!(matches!(running.commit(contents).await, Err(RepositoryError::Conflict(_))));
+
+    let repeated = back_up(&repository, 2, []).await.unwrap();
+    world.pass_days(30);
+    assert_eq!(repository.prune(&purge, false).await.unwrap().unpurged_keks, 0);
+    assert_eq!(world.target.files("keks/").len(), 1);
+    restore(&repository, &repeated, []).await.unwrap();
+}
+
 #[tokio::test]
 async fn backups_warn_of_a_long_list_of_backups_and_a_prune_makes_room() {
     let world = World::new(None).await;
