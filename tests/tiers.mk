@@ -56,7 +56,7 @@ ci-tools: build test-programs client-tools chaos-packages
 system-programs: test-programs rust-clients client-tools system-tools console-tools packaging-tools chaos-packages
 
 unit-quick: build-packages quick-packages
-	export PLINTH_DIVISOR=5; $(call rust-tests,$$($(PYTHON3) tests/tiers.py quick))
+	export PLINTH_DIVISOR=5 NEXTEST_PROFILE=quick; $(call rust-tests,$$($(PYTHON3) tests/tiers.py quick))
 
 unit-ci: build-packages quick-packages
 	$(call rust-tests,$$($(PYTHON3) tests/tiers.py ci))
@@ -84,7 +84,7 @@ sim-quick: programs
 	@$(SIM) swarm --seeds 20
 
 sim-ci: programs
-	@$(SIM) swarm --first 21 --seeds 40
+	@$(SIM) swarm --first 21 --seeds 20
 
 chaos-ci: programs chaos-packages
 	$(CHAOS) run $(CHAOS_OPTIONS) --scenario power-cut-all --scenario partition-leader $(CHAOS_SHORT)

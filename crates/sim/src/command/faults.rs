@@ -11,23 +11,23 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Instant;
 
-/// Bugs of ours that the simulator must notice, each with the invariants that can; the suites of single crates notice the
-/// others.
-const FAULTS: [(InjectedFault, &[&str]); 14] = [
-    (InjectedFault::ReadWithoutConfirmation, &["V1", "V2", "V3", "V4"]),
-    (InjectedFault::CountFragmentsUnderWay, &["V6"]),
-    (InjectedFault::SkipSync, &["V6"]),
-    (InjectedFault::DeleteMovedStripe, &["V7"]),
-    (InjectedFault::ForgetOrphans, &["V8"]),
-    (InjectedFault::ForgetDamage, &["V18"]),
-    (InjectedFault::TrustWallClock, &["V11"]),
-    (InjectedFault::DeleteWithoutRetention, &["V11"]),
-    (InjectedFault::LeakBytesInFlight, &["V14"]),
-    (InjectedFault::ForgetRequests, &["V17"]),
-    (InjectedFault::IgnoreFence, &["V17"]),
-    (InjectedFault::FollowOvertakenChange, &["V17"]),
-    (InjectedFault::SplitBeforeSync, &["V1", "V2", "V3", "V4", "V9", "V10", "V13", "V17", "V19"]),
-    (InjectedFault::CacheKeysForEver, &["stale cache"]),
+/// Bugs of ours that the simulator must notice, each with a seed to try first and the invariants that can notice it. If a
+/// change makes that seed miss, other seeds are searched. The suites of single crates notice the other bugs.
+const FAULTS: [(InjectedFault, u64, &[&str]); 14] = [
+    (InjectedFault::ReadWithoutConfirmation, 16, &["V1", "V2", "V3", "V4"]),
+    (InjectedFault::CountFragmentsUnderWay, 8, &["V6"]),
+    (InjectedFault::SkipSync, 3, &["V6"]),
+    (InjectedFault::DeleteMovedStripe, 6, &["V7"]),
+    (InjectedFault::ForgetOrphans, 1, &["V8"]),
+    (InjectedFault::ForgetDamage, 1, &["V18"]),
+    (InjectedFault::TrustWallClock, 32, &["V11"]),
+    (InjectedFault::DeleteWithoutRetention, 1, &["V11"]),
+    (InjectedFault::LeakBytesInFlight, 2, &["V14"]),
+    (InjectedFault::ForgetRequests, 2, &["V17"]),
+    (InjectedFault::IgnoreFence, 2, &["V17"]),
+    (InjectedFault::FollowOvertakenChange, 2, &["V17"]),
+    (InjectedFault::SplitBeforeSync, 2, &["V1", "V2", "V3", "V4", "V9", "V10", "V13", "V17", "V19"]),
+    (InjectedFault::CacheKeysForEver, 1, &["stale cache"]),
 ];
 /// Runs within which one of them must show.
 const SEEDS_WITH_FAULT: u64 = 120;
@@ -37,12 +37,17 @@ pub(super) fn faults(last_seeds: Option<&Path>) -> ExitCode {
     // The file only orders the search, so one that is missing or damaged changes no verdict.
     let kept = last_seeds.and_then(|file| serde_json::from_slice(&std::fs::read(file).ok()?).ok());
     let mut seeds: BTreeMap<String, u64> = kept.unwrap_or_default();
+    let first_seeds = FAULTS.map(|(fault, usual, _)| seeds.get(&format!("{fault:?}")).copied().unwrap_or(usual));
     let mut missed = 0;
-    for (fault, invariants) in FAULTS {
-        let (name, began) = (format!("{fault:?}"), Instant::now());
-        match search(fault, invariants, seeds.get(&name).copied()) {
+    for (number, first) in run_each_once(&first_seeds) {
+        let (fault, _, invariants) = FAULTS[number];
+        let name = format!("{fault:?}");
+        let began = Instant::now();
+        let seed = first_seeds[number];
+        let caught = noticed(invariants, &first).filter(|_| searched_seeds(fault).contains(&seed));
+        match caught.map(|failure| (seed, failure)).or_else(|| search(fault, invariants)) {
             Some((seed, failure)) => {
-                let seconds = began.elapsed().as_secs_f64();
+                let seconds = first.cpu_ms as f64 / 1000.0 + began.elapsed().as_secs_f64();
                 println!("{name}: caught after {seconds:.0} s, seed {seed}: {failure}");
                 note_caught(fault, "make sim-faults", seconds);
                 seeds.insert(name, seed);
@@ -61,26 +66,48 @@ pub(super) fn faults(last_seeds: Option<&Path>) -> ExitCode {
     if missed == 0 { ExitCode::SUCCESS } else { ExitCode::from(EXIT_NOT_PROVED) }
 }
 
-/// Returns a seed under which one of the invariants notices the bug, and its failure. Tries `last` first.
-fn search(fault: InjectedFault, invariants: &[&str], last: Option<u64>) -> Option<(u64, String)> {
-    let variant = Variant { inject: Some(fault), ..Variant::default() };
-    let noticed = |seed: u64, summary: Summary| {
-        invariants.iter().find_map(|invariant| Some((seed, summary.failure_of(Some(invariant))?.to_string())))
-    };
-    let seeds = (1..=u64::MAX).filter(|seed| can_show(fault, &Plan::draw(*seed)));
-    let seeds: Vec<u64> = seeds.take(SEEDS_WITH_FAULT as usize).collect();
-    let mut caught = last.filter(|seed| seeds.contains(seed)).and_then(|seed| noticed(seed, run_alone(seed, &variant)));
-    if caught.is_none() {
-        run_seeds(
-            processors(),
-            |number| number < SEEDS_WITH_FAULT,
-            |number| run_alone(seeds[number as usize], &variant),
-            |number, summary| {
-                caught = caught.take().or_else(|| noticed(seeds[number as usize], summary));
-                caught.is_some()
-            },
-        );
-    }
+/// Runs each of [`FAULTS`] under its seed, on all processors. Returns the results by the position of the fault.
+fn run_each_once(seeds: &[u64]) -> BTreeMap<usize, Summary> {
+    let mut summaries = BTreeMap::new();
+    run_seeds(
+        processors(),
+        |number| number < FAULTS.len() as u64,
+        |number| run_with(FAULTS[number as usize].0, seeds[number as usize]),
+        |number, summary| {
+            summaries.insert(number as usize, summary);
+            false
+        },
+    );
+    summaries
+}
+
+fn run_with(fault: InjectedFault, seed: u64) -> Summary {
+    run_alone(seed, &Variant { inject: Some(fault), ..Variant::default() })
+}
+
+/// Returns the failure that one of the invariants has reported in a run.
+fn noticed(invariants: &[&str], summary: &Summary) -> Option<String> {
+    invariants.iter().find_map(|invariant| Some(summary.failure_of(Some(invariant))?.to_string()))
+}
+
+/// Returns the seeds within which a bug must show.
+fn searched_seeds(fault: InjectedFault) -> Vec<u64> {
+    (1..=u64::MAX).filter(|seed| can_show(fault, &Plan::draw(*seed))).take(SEEDS_WITH_FAULT as usize).collect()
+}
+
+/// Returns a seed under which one of the invariants notices the bug, and its failure.
+fn search(fault: InjectedFault, invariants: &[&str]) -> Option<(u64, String)> {
+    let seeds = searched_seeds(fault);
+    let mut caught = None;
+    run_seeds(
+        processors(),
+        |number| number < SEEDS_WITH_FAULT,
+        |number| run_with(fault, seeds[number as usize]),
+        |number, summary| {
+            caught = caught.take().or_else(|| Some((seeds[number as usize], noticed(invariants, &summary)?)));
+            caught.is_some()
+        },
+    );
     caught
 }
 

@@ -43,7 +43,7 @@ enum Command {
         #[arg(long, value_name = "FAULT")]
         inject: Option<InjectedFault>,
     },
-    /// Injects bugs of ours, one after the other, and fails where no run notices.
+    /// Injects bugs of ours, one in each run, and fails where no run notices.
     Faults {
         /// A file that keeps the seed which caught each bug last. That seed is tried first.
         #[arg(long, value_name = "FILE")]
