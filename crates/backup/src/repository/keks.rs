@@ -21,8 +21,8 @@ use plinth_sigv4::hex;
 use std::collections::{BTreeMap, BTreeSet};
 use zeroize::Zeroizing;
 
-/// Most KEK files that one purge condemns, so that their names fit into a link.
-const CONDEMNED_KEKS_MAX: usize = 20_000;
+/// Most KEK files that one link condemns, so that their names fit beside a full list of backups.
+pub(super) const CONDEMNED_KEKS_MAX: usize = 5_000;
 
 record! {
     /// Whose a KEK is: `forget` finds it by these names. Both are empty for the KEK of the secrets.

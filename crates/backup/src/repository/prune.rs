@@ -8,7 +8,8 @@ use super::blob_table::{Selection, Table};
 use super::chain::{self, BackupId, Chain, State, Step, Summary};
 use super::error::{Damage, RepositoryError, Result};
 use super::handle::{Repository, TRIES_MAX, contended};
-use super::limits::PACK_BYTES_DEFAULT;
+use super::keks::CONDEMNED_KEKS_MAX;
+use super::limits::{Limits, PACK_BYTES_DEFAULT};
 use super::manifest::{self, MANIFESTS, MANIFESTS_AT_ONCE};
 use super::pack::{self, PACKS, Pack, PackId};
 use super::target::{DRAFTS, REQUESTS_MAX, Removal, Stored, gather};
@@ -16,6 +17,7 @@ use crate::contents::KekName;
 use plinth_protocol::HybridTime;
 use plinth_protocol::backup::span::SpanName;
 use plinth_protocol::object::lock::DAY_MS;
+use plinth_protocol::wire::Wire;
 use plinth_remote::date_text;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,6 +31,11 @@ const SMALL_SHARE: u64 = 16;
 
 /// Most links that one prune tries to add. They suffice for the most packs that can be listed.
 const ROUNDS_MAX: usize = 16 * TRIES_MAX;
+
+/// The bytes that a condemned pack takes in a link.
+const CONDEMNED_ID_BYTES: u64 = size_of::<PackId>() as u64 + 1;
+/// A link has room for one part in so many beyond a full list of backups, so a prune can always condemn some packs.
+const LIST_SLACK_PARTS: u64 = 128;
 
 /// Names the day, week or month of a time.
 type Period = fn(u64) -> String;
@@ -180,11 +187,12 @@ impl Repository {
             return Ok(pruned);
         }
         self.repack(&chain.state, &wasteful, &used.kept).await?;
-        // A round is repeated if another process has won the link, or if the link had no room for all unused packs.
+        // A round is repeated if another process has won the link, or if the link had no room for all unused files.
         for _ in 0..ROUNDS_MAX {
             let chain = self.chain().await?;
             let mut state = self.state_after(&chain, &dropped, &wasteful, keep).await?;
-            let is_complete = limit_condemned(&mut state, &chain.state, self.0.options.limits.packs_max);
+            let is_complete = limit_condemned(&mut state, &chain.state, &self.0.options.limits)
+                && state.condemned_keks.len() < CONDEMNED_KEKS_MAX;
             let is_same = state == chain.state && chain.problems.is_empty();
             let after = if is_same { Some(chain) } else { self.append(&chain, Step::Whole(state)).await? };
             if let Some(after) = after {
@@ -335,13 +343,17 @@ impl Repository {
     }
 }
 
-/// Limits the condemned packs to three quarters of the limit on packs, so that their ids fit into a link. Returns whether all
-/// of them fit. Packs that were condemned before always stay condemned, because a prune may be removing them.
-fn limit_condemned(state: &mut State, before: &State, packs_max: u64) -> bool {
+/// Limits the condemned packs to half of the room that the list of backups leaves in a link, so that later backups fit too,
+/// and to three quarters of the limit on packs. Returns whether all of them fit. Packs that were condemned before always
+/// stay condemned, because a prune may be removing them.
+fn limit_condemned(state: &mut State, before: &State, limits: &Limits) -> bool {
     let earlier: BTreeSet<&PackId> = before.condemned.iter().collect();
     let count = state.condemned.len();
     let earlier_count = state.condemned.iter().filter(|id| earlier.contains(id)).count();
-    let mut room = (packs_max - packs_max / 4).saturating_sub(earlier_count as u64);
+    let link_bytes_max = limits.list_bytes_max + limits.list_bytes_max / LIST_SLACK_PARTS;
+    let free_bytes = link_bytes_max.saturating_sub(state.backups.to_wire().len() as u64);
+    let condemned_max = (free_bytes / 2 / CONDEMNED_ID_BYTES).min(limits.packs_max - limits.packs_max / 4);
+    let mut room = condemned_max.saturating_sub(earlier_count as u64);
     state.condemned.retain(|id| {
         let is_new = !earlier.contains(id);
         let fits = !is_new || room > 0;

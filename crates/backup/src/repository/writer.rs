@@ -495,7 +495,8 @@ impl Writer {
             }
             manifest.created_ms = original.created_ms;
         }
-        let list_bytes = chain.state.backups.to_wire().len() as u64;
+        // The list shares a link with the condemned packs, which the next prune forgets.
+        let list_bytes = (chain.state.backups.to_wire().len() + chain.state.condemned.to_wire().len()) as u64;
         let mut lock_ms = repository.lock_ms();
         if let Ok(known) = chain.state.backup(manifest.id) {
             manifest.created_ms = known.created_ms;

@@ -157,6 +157,25 @@ async fn backups_warn_of_a_long_list_of_backups_and_a_prune_makes_room() {
 }
 
 #[tokio::test]
+async fn the_packs_that_a_prune_condemns_leave_room_in_a_link_for_further_backups() {
+    use plinth_protocol::wire::Wire;
+    let world = World::new(None).await;
+    let repository = world.limited(Limits { list_bytes_max: 2_000, ..Limits::default() }).await;
+    back_up(&repository, 1, 0..200 * PACK_STRIPES).await.unwrap();
+    back_up(&repository, 2, [50_000]).await.unwrap();
+    repository.prune(&keep_newest(), false).await.unwrap();
+    assert_eq!(world.packs(), 1);
+    for mark in 3..100 {
+        if let Err(refusal) = back_up(&repository, mark, [50_000]).await {
+            assert!(mark > 3 && refusal == RepositoryError::Full(Limit::ListBytes(2_000)), "{refusal}");
+            break;
+        }
+    }
+    // The backup that reaches the limit may pass it by its own entry.
+    assert!(repository.state().await.unwrap().to_wire().len() < 2_300);
+}
+
+#[tokio::test]
 async fn a_prune_rewrites_packs_although_the_repository_is_full() {
     let world = World::new(None).await;
     let few = || (0..20 * PACK_STRIPES).step_by(4);
