@@ -30,6 +30,11 @@ def own_drive(cluster: Cluster) -> Iterator[Callable[[], None]]:
         fcntl.ioctl(folder, EXT4_IOC_SHUTDOWN, struct.pack("I", NO_FLUSH))
         os.close(folder)
         subprocess.run(["umount", nodes], check=True)
+        # A mount namespace that another test has made meanwhile keeps the stopped file system alive, and `mount` would
+        # return that one for the same image file.
+        copy = image.with_suffix(".copy")
+        subprocess.run(["cp", "--sparse=always", image, copy], check=True)
+        copy.replace(image)
         mount()
         assert not (nodes / "unsynced").exists() or not (nodes / "unsynced").read_text(), "the cut has lost nothing"
 

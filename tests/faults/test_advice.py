@@ -55,4 +55,4 @@ class TestAdvice:
 
         until(lambda: advice().startswith("plinth raft remove m3"), "the voter knows that it is refused")
         cluster.command("raft", "remove", "m3")
-        until(lambda: advice().startswith("stop this process"), "the voter knows that it is removed")
+        until(lambda: advice() == "plinth explain S209", "the voter knows that it is removed")

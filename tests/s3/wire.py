@@ -9,6 +9,7 @@ import hashlib
 import hmac
 import http.client
 import random
+import time
 import urllib.parse
 import xml.etree.ElementTree as xml
 
@@ -18,6 +19,8 @@ EMPTY_SHA256 = hashlib.sha256(b"").hexdigest()
 # As botocore's standard mode has it, a little longer: SDKs for data work raise it to 5 or more.
 ATTEMPTS_MAX = 6
 BACKOFF_SECONDS_MAX = 2.0
+# A gateway closes idle connections. As the pools of SDKs do, a client leaves them earlier, so that no request gets lost there.
+IDLE_SECONDS_MAX = 20
 REQUEST_SECONDS_MAX = 15
 RETRIED_STATUS = {408, 429, 502, 503, 504}
 
@@ -58,6 +61,7 @@ class S3:
         self.attempts = attempts
         self.reads_lost_data = reads_lost_data
         self.connection = None
+        self.used_at = time.monotonic()
         self.retries = 0
 
     def request(self, method, path, query=None, body=b"", headers=None):
@@ -100,12 +104,15 @@ class S3:
         signed.update({name.lower(): value for name, value in headers.items()})
         signed["authorization"] = self.authorization(method, path, query, signed, payload, now)
         signed.update(unsigned)
+        if time.monotonic() - self.used_at > IDLE_SECONDS_MAX:
+            self.close()
         if self.connection is None:
             self.connection = http.client.HTTPConnection(self.host, timeout=REQUEST_SECONDS_MAX)
         target = f"{path}?{query}" if query else path
         self.connection.request(method, target, body=body if body or method in ("PUT", "POST") else None, headers=signed)
         answer = self.connection.getresponse()
         content = answer.read()
+        self.used_at = time.monotonic()
         if answer.headers.get("connection", "").lower() == "close":
             self.close()
         if answer.status == 500 and not (self.reads_lost_data and method == "GET"):
