@@ -3,7 +3,7 @@
 use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_protocol::cluster::map::{ClusterMap, Feature};
 
-/// Fails with [`missing`] unless the cluster has a feature.
+/// Fails unless the cluster has a feature.
 pub fn require(map: &ClusterMap, feature: Feature) -> Result<(), Error> {
     if map.has(feature) { Ok(()) } else { Err(missing(feature)) }
 }
