@@ -110,7 +110,8 @@ impl Restore {
         }
         if let Some(time) = before_namesake(&self.repository, backups, &plan.source).await? {
             // `--at` takes all of a millisecond, and the deletions may have begun in this one.
-            let (name, at) = (&plan.source.name, date_text(time.millis() - 1));
+            let at = date_text(time.millis() - 1);
+            let name = &plan.source.name;
             let mut text = format!("an earlier bucket {name} was deleted: --at {at} restores that one");
             if has_ranges(backups) {
                 text += " in this agent's shards. Keys that were deleted earlier in other agents' shards need an earlier time";
