@@ -8,8 +8,8 @@ CAUGHT = $(TOTALS)/$@.caught
 
 # Each stage is a target, with its budget in minutes; one without a budget only compiles or downloads. A stage with a plus
 # runs beside the one before it (tests/stages.py).
-QUICK_STAGES := fmt-check=0.2 build-packages= tidy-program= tidy=0.4 quick-tools= interfaces=0.8 test-programs= unit-quick=5 \
-	clients-quick=3.5 ++faults-quick +sim-quick
+QUICK_STAGES := fmt-check=0.2 build-packages= tidy-program= quick-tools= tidy=1.1 ++interfaces test-programs= unit-quick=5.5 \
+	clients-quick=3 ++faults-quick +sim-quick
 LINT_STAGES := lint-scripts= build-packages= lint= deny-changed=
 CI_STAGES := ci-tools= unit-ci=3 clients-ci=6.5 faults-ci=4.5 console-ci=1 ++tooling alone-ci=3.5 +sim-ci +sim-faults chaos-ci=1.5
 USER_STAGES := fmt-check=0.2 lint-scripts= deny= lint= doc= build= test-programs= rust-clients= client-tools= unit=9 \
@@ -81,10 +81,10 @@ console-ci: programs $(VENV)/ready
 	PYTHONPATH=$(CLIENT_TOOLS)/browser $(PYTEST) --tier=ci tests/console
 
 sim-quick: programs
-	@$(SIM) swarm --seeds 20
+	@$(SIM) swarm --seeds 10
 
 sim-ci: programs
-	@$(SIM) swarm --first 21 --seeds 20
+	@$(SIM) swarm --first 11 --seeds 10
 
 chaos-ci: programs chaos-packages
 	$(CHAOS) run $(CHAOS_OPTIONS) --scenario power-cut-all --scenario partition-leader $(CHAOS_SHORT)

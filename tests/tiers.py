@@ -20,11 +20,16 @@ def of_file(file: str) -> set[str]:
     return {of_python(file)} | {tier for start, tier in PYTHON.items() if start.startswith(file)}
 
 
+def of_rust_file(file: str) -> str:
+    """The tier of those tests of a Rust file that have no entry of their own."""
+    modules = {name.removesuffix("::").replace("::", "/"): tier for name, tier in RUST.items() if name.endswith("::")}
+    return next((tier for module, tier in modules.items() if file.endswith(f"/{module}.rs")), "quick")
+
+
 def rust_arguments(tier: str) -> list[str]:
     """Without --exact, beside which cargo-nextest 0.9.143 ignores --skip."""
-    if tier == "quick":
-        return [word for name in RUST for word in ("--skip", name)]
-    return list(TABLE["rust"][tier])
+    later = [name for name, its_tier in RUST.items() if TIERS.index(its_tier) > TIERS.index(tier)]
+    return [*TABLE["rust"].get(tier, []), *(word for name in later for word in ("--skip", name))]
 
 
 if __name__ == "__main__":

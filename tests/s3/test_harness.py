@@ -152,7 +152,7 @@ def tiers_in(path):
     if path.suffix == ".rs":
         tests = [(marks, name) for marks, name in RUST_TEST.findall(path.read_text()) if re.search(r"#\[(tokio::)?test\b", marks)]
         slow = {name.rpartition("::")[2]: tier for name, tier in tiers.RUST.items()}
-        usual = {slow.get(name, "quick") for marks, name in tests if "#[ignore" not in marks}
+        usual = {slow.get(name, tiers.of_rust_file(str(path))) for marks, name in tests if "#[ignore" not in marks}
         return usual | {"full" for marks, _ in tests if "needs root" in marks}
     listed = tuple(start for tests in (skips.ON_REQUEST | skips.BY_MACHINE).values() for start in tests)
     is_collected = path.parent.name in FOLDERS_OF_TIERS and path.name.startswith("test_")

@@ -69,6 +69,11 @@ def test_each_python_entry_names_a_test():
     assert [start for start in tiers.PYTHON if not (TESTS / start).exists() and not any(it.startswith(start) for it in ids)] == []
 
 
-def test_each_rust_entry_names_one_test():
+def test_each_rust_entry_names_one_test_or_one_module():
     listed = output_of("cargo", "test", "--workspace", "--tests", "--quiet", "--", "--list").splitlines()
-    assert [name for name in tiers.RUST if [it for it in listed if name in it] != [f"{name}: test"]] == []
+    for name in tiers.RUST:
+        matched = [it for it in listed if name in it]
+        if name.endswith("::"):
+            assert matched and all(it.startswith(name) for it in matched), name
+        else:
+            assert matched == [f"{name}: test"], name
