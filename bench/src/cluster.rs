@@ -163,6 +163,16 @@ impl Cluster {
         Servers::of(self.nodes.iter().filter(|node| node.name.starts_with(prefix)).map(|node| node.process.id()))
     }
 
+    /// Returns the memory that Plinth's gateway says it may take on this machine.
+    pub fn stated_gateway_bytes(&self, plinth: &Path) -> Result<u64, String> {
+        let show = ["config", "show", "--effective", "--output", "json", "--config"];
+        let shown = printed(Command::new(plinth).args(show).arg(self.folder.join("g1/plinth.toml")))?;
+        let shown: Value = serde_json::from_str(&shown).map_err(|error| format!("plinth config show: {error}"))?;
+        shown["chosen"]["values"]["gateway_total_bytes"]
+            .as_u64()
+            .ok_or_else(|| "plinth config show states no memory".into())
+    }
+
     /// Drops the cluster's files from the page cache.
     pub fn drop_page_cache(&self) -> Result<(), String> {
         // The kernel drops only pages that are on the disk.

@@ -1,6 +1,7 @@
 //! A comparison of Plinth with other S3 servers, or with another build: the same rows on each, in turn, for several rounds.
 
 mod figures;
+mod floor;
 mod plot;
 mod rows;
 mod table;
@@ -38,7 +39,7 @@ pub struct ComparisonOptions {
     /// Another build of Plinth, which is measured instead of the peers.
     #[arg(long, value_name = "PROGRAM")]
     compare: Option<PathBuf>,
-    /// A Python with duckdb, duckdb-extension-httpfs and tests/requirements-bench.txt. Without it, DuckDB's rows are left out.
+    /// A Python with boto3, duckdb, duckdb-extension-httpfs and tests/requirements-bench.txt. Without it, their rows are left out.
     #[arg(long)]
     python: Option<PathBuf>,
     /// Measures only the row of this name; repeatable. Without "first" or "repeated", a name stands for both rows.
@@ -113,29 +114,20 @@ pub async fn compare(options: ComparisonOptions) -> Result<(), String> {
     let versions = versions.collect::<Result<Vec<_>, String>>()?.join("; ");
     let is_chosen =
         |row: &&Row| options.row.is_empty() || options.row.iter().any(|name| row.names().contains(&&**name));
-    let can_run = |row: &&Row| !matches!(row.work, Work::DuckDb(_)) || options.python.is_some();
+    let can_run = |row: &&Row| !row.needs_python() || options.python.is_some();
     let rows = Vec::from_iter(ROWS.iter().filter(is_chosen).filter(can_run));
     if rows.len() < ROWS.iter().filter(is_chosen).count() && !options.row.is_empty() {
-        return Err("the rows of DuckDB need --python".into());
+        return Err("the rows of DuckDB and boto3 need --python".into());
     }
 
     let yardstick = machine::yardstick().await.map_err(|error| format!("the yardstick: {error}"))?;
     let folder = absolute(options.dir.as_ref().unwrap_or(&beside))?;
-    let mut measured: Vec<Measured> = Vec::new();
-    // First reads need much disk space, so they get clusters of their own.
-    let schemes = [Scheme::Http, Scheme::Https, Scheme::AllInTls];
-    for (scheme, is_first) in schemes.into_iter().flat_map(|scheme| [(scheme, false), (scheme, true)]) {
-        let rows =
-            Vec::from_iter(rows.iter().copied().filter(|row| row.scheme() == scheme && row.is_first == is_first));
-        if !rows.is_empty() {
-            let mut clusters = Vec::new();
-            for (contender, number) in contenders.iter().zip(0..) {
-                let own = folder.join(format!("bench-{}-{number}", std::process::id()));
-                clusters.push(contender.start(&own, options.base_port + PORTS_APART * number, scheme).await?);
-            }
-            measured.extend(measure(&mut clusters, &rows, &options).await);
-        }
-    }
+    let outcomes = measure_all(&contenders, &rows, &folder, &options).await?;
+    let sum_up = |Outcome { row, cells }| {
+        let cells = cells.into_iter().map(|cell| Figures::of(row, &cell?)).collect();
+        Measured { row, cells, floor: floor::of(row, &yardstick) }
+    };
+    let mut measured = Vec::from_iter(outcomes.into_iter().map(sum_up));
     measured.sort_by_key(|done| ROWS.iter().position(|row| row.name == done.row.name));
 
     let is_headline = options.compare.is_none() && options.row.is_empty();
@@ -160,8 +152,67 @@ pub async fn compare(options: ComparisonOptions) -> Result<(), String> {
     }
 }
 
+/// The rounds of one row on each contender, or why a contender has failed.
+struct Outcome {
+    row: &'static Row,
+    cells: Vec<Result<Vec<Report>, String>>,
+}
+
+impl Outcome {
+    /// Adds further rounds of the same row.
+    fn extend(&mut self, later: Outcome) {
+        for (cell, later) in self.cells.iter_mut().zip(later.cells) {
+            match (cell.as_mut(), later) {
+                (Ok(reports), Ok(more)) => reports.extend(more),
+                (Ok(_), Err(error)) => *cell = Err(error),
+                (Err(_), _) => {}
+            }
+        }
+    }
+}
+
+/// Measures all rows, each on the clusters that it needs.
+async fn measure_all(
+    contenders: &[Contender<'_>],
+    rows: &[&'static Row],
+    folder: &Path,
+    options: &ComparisonOptions,
+) -> Result<Vec<Outcome>, String> {
+    let start = async |scheme| {
+        let mut clusters = Vec::new();
+        for (contender, number) in contenders.iter().zip(0..) {
+            let own = folder.join(format!("bench-{}-{number}", std::process::id()));
+            clusters.push(contender.start(&own, options.base_port + PORTS_APART * number, scheme).await?);
+        }
+        Ok::<_, String>(clusters)
+    };
+    let (alone, sharing): (Vec<&Row>, Vec<&Row>) = rows.iter().partition(|row| row.has_clusters_for_each_round());
+    let mut outcomes = Vec::new();
+    // First reads need much disk space, so they get clusters of their own.
+    let schemes = [Scheme::Http, Scheme::Https, Scheme::AllInTls];
+    for (scheme, is_first) in schemes.into_iter().flat_map(|scheme| [(scheme, false), (scheme, true)]) {
+        let rows =
+            Vec::from_iter(sharing.iter().copied().filter(|row| row.scheme() == scheme && row.is_first == is_first));
+        if !rows.is_empty() {
+            outcomes.extend(measure(&mut start(scheme).await?, &rows, options).await);
+        }
+    }
+    let one_round = ComparisonOptions { rounds: 1, ..options.clone() };
+    for row in alone {
+        let mut outcome = Outcome { row, cells: contenders.iter().map(|_| Ok(Vec::new())).collect() };
+        for _ in 0..options.rounds {
+            measure(&mut start(row.scheme()).await?, &[row], &one_round)
+                .await
+                .into_iter()
+                .for_each(|round| outcome.extend(round));
+        }
+        outcomes.push(outcome);
+    }
+    Ok(outcomes)
+}
+
 /// Measures rows that need the same scheme. Only the last one may have a killed node.
-async fn measure(clusters: &mut [Cluster], rows: &[&'static Row], options: &ComparisonOptions) -> Vec<Measured> {
+async fn measure(clusters: &mut [Cluster], rows: &[&'static Row], options: &ComparisonOptions) -> Vec<Outcome> {
     let (mut measured, mut filled) = (Vec::new(), BTreeSet::new());
     for &row in rows {
         let mut cells: Vec<Result<Vec<Report>, String>> = clusters.iter().map(|_| Ok(Vec::new())).collect();
@@ -196,9 +247,9 @@ async fn measure(clusters: &mut [Cluster], rows: &[&'static Row], options: &Comp
                 }
             }
         }
-        let cells = cells.into_iter().map(|cell| Figures::of(row, &cell?)).collect();
-        measured.push(Measured { row, cells });
-        eprint!("{}", table::line(measured.last().expect("just pushed")));
+        let figures = cells.iter().map(|cell| Figures::of(row, cell.as_ref().map_err(Clone::clone)?)).collect();
+        eprint!("{}", table::line(&Measured { row, cells: figures, floor: None }, None));
+        measured.push(Outcome { row, cells });
     }
     measured
 }
@@ -228,25 +279,38 @@ async fn round(cluster: &Cluster, row: &Row, number: u64, options: &ComparisonOp
         return query(if row.is_first { 0.0 } else { duration.as_secs_f64() });
     }
     let plan = row.plan(&cluster.endpoint, BUCKET, number);
+    if row.work == Work::Boto3 {
+        load::make_bucket(&plan).await?;
+        let prefix = format!("{}{number}-", plan.prefix);
+        let arguments =
+            [&*prefix, &row.size.to_string(), &row.clients.to_string(), &duration.as_secs_f64().to_string()];
+        let report = python(cluster, options, include_str!("../uploads.py"), &arguments)?;
+        return Ok(Report { bytes: report.operations * row.size, ..report });
+    }
     for _ in (0..warming_passes).filter(|_| plan.operation == Operation::Get) {
         let pass = Plan { operation: Operation::GetOnce, range_bytes: 0, ..plan.clone() };
         figures::without_errors(&load::run(pass, &cluster.servers("")).await?)?;
     }
     // With a count, the last requests are waited for: a round may be hardly longer than one of them.
-    load::run(Plan { duration, count_max: Some(u64::MAX), seed: 1 + number, ..plan }, &cluster.servers("")).await
+    let count = if plan.bytes_per_second > 0 { row.clients as u64 } else { u64::MAX };
+    load::run(Plan { duration, count_max: Some(count), seed: 1 + number, ..plan }, &cluster.servers("")).await
 }
 
-/// Runs `queries.py`, and measures the servers meanwhile.
 fn duckdb(cluster: &Cluster, options: &ComparisonOptions, arguments: &[&str]) -> Result<Report, String> {
+    python(cluster, options, include_str!("../queries.py"), arguments)
+}
+
+/// Runs a script that prints a count and its seconds, and measures the servers meanwhile.
+fn python(cluster: &Cluster, options: &ComparisonOptions, script: &str, arguments: &[&str]) -> Result<Report, String> {
     let (servers, endpoint) = (cluster.servers(""), &cluster.endpoint);
     let mut python = Command::new(options.python.as_ref().expect("without a Python the row is left out"));
-    python.args(["-c", include_str!("../queries.py")]).args(arguments);
+    python.args(["-c", script]).args(arguments).envs(endpoint.ca_pem.iter().map(|pem| ("CA_PEM", pem)));
     python.envs([("AWS_ACCESS_KEY_ID", &endpoint.access_key), ("AWS_SECRET_ACCESS_KEY", &endpoint.secret_key)]);
     let before = servers.read();
     let answer = printed(python.env("ENDPOINT", &endpoint.url).env("BUCKET", BUCKET))?;
     let server_cpu_seconds = servers.read().seconds_since(&before);
     let numbers =
         answer.split_once(' ').and_then(|(count, seconds)| Some((count.parse().ok()?, seconds.parse().ok()?)));
-    let (operations, seconds) = numbers.ok_or_else(|| format!("queries.py printed {answer}"))?;
+    let (operations, seconds) = numbers.ok_or_else(|| format!("the script printed {answer}"))?;
     Ok(Report { operations, seconds, server_cpu_seconds, ..Report::default() })
 }

@@ -6,6 +6,7 @@ use crate::meter::{Memory, Servers};
 use crate::payload::{Pool, Stretch};
 use crate::report::Report;
 use clap::ValueEnum;
+use futures_util::StreamExt;
 use plinth_remote::{Method, Remote, RemoteError, Request};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -80,6 +81,10 @@ pub struct Plan {
     pub verify: bool,
     /// Signs SHA-256 of every body.
     pub signed_payload: bool,
+    /// Each client sends its bodies at this rate; 0: as fast as it can.
+    pub bytes_per_second: u64,
+    /// Objects are written with SSE-KMS.
+    pub with_kms: bool,
     /// Decides keys, order and bytes.
     pub seed: u64,
 }
@@ -151,6 +156,8 @@ impl Plan {
             count_max: None,
             verify: false,
             signed_payload: false,
+            bytes_per_second: 0,
+            with_kms: false,
             seed: 1,
         }
     }
@@ -235,7 +242,8 @@ pub async fn run(plan: Plan, servers: &Servers) -> Result<Report, String> {
     })
 }
 
-async fn make_bucket(plan: &Plan) -> Result<(), String> {
+/// Makes the plan's bucket, unless it is there.
+pub async fn make_bucket(plan: &Plan) -> Result<(), String> {
     match plan.remote(0)?.call_once(Request::new(Method::PUT, &plan.bucket, "")).await.map_err(Failed::from) {
         Ok(_) => Ok(()),
         Err(Failed(code)) if code == "BucketAlreadyOwnedByYou" || code == "BucketAlreadyExists" => Ok(()),
@@ -342,9 +350,16 @@ impl Client {
         let request = self.request(Method::PUT, key);
         if self.run.plan.signed_payload {
             request.body(Vec::from_iter(body).concat())
+        } else if self.run.plan.bytes_per_second > 0 {
+            request.stream(body.left(), body.paced(self.run.plan.bytes_per_second).map(Ok::<_, Infallible>))
         } else {
             request.stream(body.left(), futures_util::stream::iter(body.map(Ok::<_, Infallible>)))
         }
+    }
+
+    /// Adds the plan's encryption to a request that makes an object.
+    fn encrypted(&self, request: Request) -> Request {
+        if self.run.plan.with_kms { request.header("x-amz-server-side-encryption", "aws:kms") } else { request }
     }
 
     async fn plain(&mut self, method: Method, number: u64) -> Result<Moved, Failed> {
@@ -393,14 +408,14 @@ impl Client {
         if part_bytes > 0 && size > part_bytes {
             self.put_parts(&key, number).await?;
         } else {
-            self.remote.call_once(self.upload(&key, self.run.pool.stretch(number, 0, size))).await?;
+            self.remote.call_once(self.encrypted(self.upload(&key, self.run.pool.stretch(number, 0, size)))).await?;
         }
         Ok(Moved { bytes: size, keys: 0 })
     }
 
     async fn put_parts(&mut self, key: &str, number: u64) -> Result<(), Failed> {
         let Plan { size, part_bytes, .. } = self.run.plan;
-        let begun = self.remote.call_once(self.request(Method::POST, key).query("uploads", "")).await?;
+        let begun = self.remote.call_once(self.encrypted(self.request(Method::POST, key).query("uploads", ""))).await?;
         let begun = begun.document("InitiateMultipartUploadResult")?;
         let upload = begun.text_of("UploadId").ok_or_else(|| Failed("no upload id".into()))?;
 

@@ -17,6 +17,7 @@ mod payload;
 mod peers;
 mod report;
 mod results_table;
+mod threads;
 
 use clap::{Parser, Subcommand};
 use endpoint::Endpoint;
@@ -100,6 +101,15 @@ struct RunOptions {
     /// Signs the SHA-256 of every body instead of UNSIGNED-PAYLOAD.
     #[arg(long)]
     signed_payload: bool,
+    /// Has each client send its bodies at so many bytes a second; 0: as fast as it can.
+    #[arg(long, default_value = "0", value_parser = parse_size, conflicts_with = "signed_payload")]
+    rate: u64,
+    /// Writes objects with SSE-KMS.
+    #[arg(long)]
+    sse_kms: bool,
+    /// Also prints the CPU time of the servers' busiest threads, and the rate at which each would be saturated. There is no warm-up.
+    #[arg(long, conflicts_with_all = ["json", "warm_up"])]
+    threads: bool,
     /// Decides keys, order and bytes.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -170,13 +180,20 @@ async fn run(options: RunOptions) -> Result<(), String> {
         count_max: options.count,
         verify: options.verify,
         signed_payload: options.signed_payload,
+        bytes_per_second: options.rate,
+        with_kms: options.sse_kms,
         seed: options.seed,
     };
-    let report = load::run(plan, &servers).await?;
+    let threads = options.threads.then(|| servers.read_threads());
+    let warm_up = if options.threads { Duration::ZERO } else { plan.warm_up };
+    let report = load::run(Plan { warm_up, ..plan }, &servers).await?;
     if json {
         println!("{}", report.json());
     } else {
         print!("{report}");
+    }
+    if let Some(before) = threads {
+        print!("{}", threads::table(&servers.read_threads().since(&before), &report));
     }
     match report.failed() {
         0 => Ok(()),

@@ -3,6 +3,7 @@
 // Reading /proc is this module's one purpose; nothing else in the bench meets a file through it.
 #![allow(clippy::disallowed_methods)]
 
+use crate::threads::ThreadTimes;
 use std::collections::BTreeMap;
 use std::fs;
 
@@ -61,6 +62,19 @@ impl Servers {
         let ticks = self.pids.iter().filter_map(|pid| Some((*pid, ticks_in(&proc_file(*pid, "stat")?)?)));
         let written = self.pids.iter().filter_map(|pid| Some((*pid, written_in(&proc_file(*pid, "io")?)?)));
         Reading { ticks: ticks.collect(), written: written.collect() }
+    }
+
+    /// Reads the processor time of each thread.
+    pub fn read_threads(&self) -> ThreadTimes {
+        let of_process = |pid: u32| {
+            fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten().filter_map(move |entry| {
+                let thread: u32 = entry.file_name().to_str()?.parse().ok()?;
+                let file = |name: &str| proc_file(pid, &format!("task/{thread}/{name}"));
+                let seconds = ticks_in(&file("stat")?)? as f64 / TICKS_PER_SECOND;
+                Some(((pid, thread), (file("comm")?.trim_end().to_owned(), seconds)))
+            })
+        };
+        ThreadTimes(self.pids.iter().copied().flat_map(of_process).collect())
     }
 
     /// Reads the memory of each process.

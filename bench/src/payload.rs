@@ -4,14 +4,20 @@
 //! Whoever knows the number can check every byte that comes back.
 
 use bytes::Bytes;
+use futures_util::{FutureExt, Stream, StreamExt, stream};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
 
 /// Bytes of the pool.
 const POOL_BYTES: usize = 16 << 20;
 
 /// The longest slice handed out at once, in bytes.
 const SLICE_BYTES_MAX: usize = 1 << 20;
+
+/// The bytes that a slow client sends at once.
+const PACED_BYTES: usize = 32 << 10;
 
 /// Random bytes, made once.
 #[derive(Clone)]
@@ -73,6 +79,19 @@ impl Stretch {
         true
     }
 
+    /// Hands the bytes out at a rate. Time that is lost to a waiting server is not made up, as on a slow link.
+    pub fn paced(self, bytes_per_second: u64) -> impl Stream<Item = Bytes> + Send + 'static {
+        let pieces = self.flat_map(|slice| {
+            (0..slice.len()).step_by(PACED_BYTES).map(move |at| slice.slice(at..slice.len().min(at + PACED_BYTES)))
+        });
+        let mut due = Instant::now();
+        stream::iter(pieces).then(move |piece| {
+            let takes = Duration::from_secs_f64(piece.len() as f64 / bytes_per_second as f64);
+            due = (due + takes).max(Instant::now());
+            sleep_until(due).map(|()| piece)
+        })
+    }
+
     /// Bytes not yet handed out or compared.
     pub fn left(&self) -> u64 {
         self.left
@@ -82,6 +101,15 @@ impl Stretch {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_paced_stretch_has_the_same_bytes_and_takes_its_time() {
+        let stretch = Pool::new(1).stretch(7, 0, 100_000);
+        let began = Instant::now();
+        let pieces: Vec<Bytes> = stretch.clone().paced(1_000_000).collect().await;
+        assert!(began.elapsed() >= Duration::from_millis(99));
+        assert_eq!(pieces.concat(), Vec::from_iter(stretch).concat());
+    }
 
     #[test]
     fn a_stretch_is_told_from_any_other() {

@@ -82,8 +82,7 @@ enum Target {
 /// How long 64 clients write large objects at least, in seconds.
 const CROWD_SECONDS_MIN: u64 = 30;
 
-/// A gateway's memory under load without its cache, and the cache that `plinth init` gives it. The GETs fill that cache.
-const GATEWAY_MIB_MAX: f64 = 768.0;
+/// The cache that `plinth init` gives a gateway. The GETs fill it.
 const CACHE_MIB: f64 = 512.0;
 
 /// How long a demo rests before its memory is read.
@@ -262,7 +261,7 @@ async fn memory_rows(cluster: &Cluster, options: &TableOptions, demo_bytes: u64)
         MemoryRow {
             name: format!("gateway with a cache of {CACHE_MIB} MiB, peak under {clients}"),
             found_mib: largest(gateway.memory()),
-            bar_mib: GATEWAY_MIB_MAX + CACHE_MIB,
+            bar_mib: mib(cluster.stated_gateway_bytes(&options.plinth)?),
         },
         MemoryRow {
             name: format!("largest storage process, peak under {clients}"),

@@ -117,6 +117,7 @@ S3 = {
         graph(
             "Buffers", "bytes", bodies=total("s3_in_flight_bytes", "instance"),
             writes=total("client_write_bytes_held", "instance") + " > 0", reads=total("client_read_bytes_held", "instance") + " > 0",
+            gathered=total("client_gathered_bytes_held", "instance") + " > 0",
         ),
         graph("Calls to other nodes, p99", "s", p99("client_call_duration_seconds", "kind")),
         graph("Fragments read", "ops", rate("fragment_reads_total", "kind")),
@@ -283,6 +284,7 @@ METADATA = {
         graph("Threads", "short", value("process_threads", "instance")),
         graph("Uptime", "s", age("process_start_time_seconds", "instance")),
         graph("Spans for the collector", "ops", rate("trace_spans_total", "result")),
+        graph("Dropped log lines", "ops", rate("log_lines_dropped_total", "instance")),
     ],
 }
 

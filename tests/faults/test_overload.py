@@ -15,6 +15,8 @@ from load import MIB, body
 CLIENTS = 200
 BODY = body("overload", 0, 5 * MIB)
 PEAK_MIB_MAX = {"gateway": 768, "storage": 300}
+# A gateway's budgets follow its memory. That bound is the one of a gateway on a small machine.
+SMALL_MACHINE = {"PLINTH__TEST__MEMORY_BYTES": "1536MiB"}
 NORMAL_SECONDS_MAX = 30
 
 
@@ -37,6 +39,7 @@ class TestOverload(FaultTest):
         return True
 
     def test_queues_are_bounded_and_drain(self):
+        restart_as(self.cluster, "g1", SMALL_MACHINE)
         s3 = self.connect(wire.ATTEMPTS_MAX)
         s3.make_bucket("flood")
         with ThreadPoolExecutor(CLIENTS) as pool:
@@ -48,6 +51,13 @@ class TestOverload(FaultTest):
         print(f"    {len(accepted)} of {CLIENTS} accepted; most MiB: {peaks}", flush=True)
         assert all(peaks[role] <= most for role, most in PEAK_MIB_MAX.items()), peaks
         assert accepted and all(s3.get("flood", str(number)) == BODY for number in accepted)
+
+
+def restart_as(cluster, name, settings):
+    node = cluster.node(name)
+    node.stop()
+    node.settings |= settings
+    cluster.start([node])
 
 
 def peak_mib(node):

@@ -22,6 +22,8 @@ pub struct Figures {
 pub struct Measured {
     pub row: &'static Row,
     pub cells: Vec<Result<Figures, String>>,
+    /// The least cost that Plinth's design allows, if the row has a floor.
+    pub floor: Option<f64>,
 }
 
 /// Fails with the first error of a report: refusals are cheap, so figures with errors in them prove nothing.
@@ -51,6 +53,11 @@ impl Figures {
 }
 
 impl Measured {
+    /// Returns the median cost in a column, if that server has figures.
+    pub fn cost(&self, column: usize) -> Option<f64> {
+        Some(self.cells[column].as_ref().ok()?.cost.median)
+    }
+
     /// Returns Plinth's median divided by the best of the other servers that have figures.
     pub fn ratio(&self, figure: fn(&Figures) -> Spread, better: fn(f64, f64) -> f64) -> Option<f64> {
         let best = self.cells[1..].iter().flatten().map(|other| figure(other).median).reduce(better)?;

@@ -16,6 +16,12 @@ pub enum Work {
     Put,
     /// Multipart uploads in parts of so many bytes.
     PutParts(u64),
+    /// Each client sends one object, at so many bytes a second.
+    PutSlowly(u64),
+    /// Uploads with SSE-KMS.
+    PutWithKms,
+    /// Uploads by boto3 itself, which sends chunks and a trailing checksum over HTTPS (`uploads.py`).
+    Boto3,
     Get,
     /// Reads of so many bytes from scattered places.
     GetRange(u64),
@@ -59,7 +65,7 @@ const fn first(name: &'static str, work: Work, size: u64, clients: usize) -> Row
 }
 
 /// All rows, in the order of the table. Those that share clusters are measured in this order too.
-pub static ROWS: [Row; 33] = [
+pub static ROWS: [Row; 36] = [
     row("PUT 4 KiB", Work::Put, 4 * KIB, 16),
     row("GET 4 KiB", Work::Get, 4 * KIB, 16),
     row("HEAD", Work::Head, 4 * KIB, 16),
@@ -71,6 +77,8 @@ pub static ROWS: [Row; 33] = [
     row("GET 1 MiB, repeated", Work::Get, MIB, 8),
     row("PUT 64 MiB", Work::Put, 64 * MIB, 4),
     row("PUT 64 MiB in parts of 8", Work::PutParts(8 * MIB), 64 * MIB, 4),
+    row("PUT 64 MiB, SSE-KMS", Work::PutWithKms, 64 * MIB, 4),
+    row("PUT 8 MiB at 0.25 MiB/s", Work::PutSlowly(256 * KIB), 8 * MIB, 200),
     first("GET 64 MiB, first", Work::Get, 64 * MIB, 4),
     row("GET 64 MiB, repeated", Work::Get, 64 * MIB, 4),
     first("GET 64 MiB, one reader, first", Work::Get, 64 * MIB, 1),
@@ -88,6 +96,7 @@ pub static ROWS: [Row; 33] = [
     Row { setting: Setting::NodeKilled, ..row("GET 64 MiB, a node killed, repeated", Work::Get, 64 * MIB, 4) },
     Row { setting: Setting::Https, ..row("GET 4 KiB, HTTPS", Work::Get, 4 * KIB, 16) },
     Row { setting: Setting::Https, ..row("PUT 64 MiB, HTTPS", Work::Put, 64 * MIB, 4) },
+    Row { setting: Setting::Https, ..row("PUT 64 MiB, HTTPS, boto3", Work::Boto3, 64 * MIB, 4) },
     Row { setting: Setting::Https, ..first("GET 64 MiB, HTTPS, first", Work::Get, 64 * MIB, 4) },
     Row { setting: Setting::Https, ..row("GET 64 MiB, HTTPS, repeated", Work::Get, 64 * MIB, 4) },
     Row { setting: Setting::AllInTls, ..row("PUT 64 MiB, as vn-l3", Work::Put, 64 * MIB, 4) },
@@ -112,7 +121,17 @@ impl Row {
 
     /// Returns whether it needs objects.
     pub fn reads(&self) -> bool {
-        !matches!(self.work, Work::Put | Work::PutParts(_))
+        !matches!(self.work, Work::Put | Work::PutParts(_) | Work::PutSlowly(_) | Work::PutWithKms | Work::Boto3)
+    }
+
+    /// Returns whether its client is a Python program.
+    pub fn needs_python(&self) -> bool {
+        matches!(self.work, Work::DuckDb(_) | Work::Boto3)
+    }
+
+    /// Returns whether each round has new clusters, because all rounds together would need too much disk space.
+    pub fn has_clusters_for_each_round(&self) -> bool {
+        matches!(self.work, Work::PutSlowly(_))
     }
 
     /// Returns what the keys of a round begin with. Rows with the same prefix share their objects.
@@ -128,7 +147,7 @@ impl Row {
     pub fn plan(&self, endpoint: &Endpoint, bucket: &str, round: u64) -> Plan {
         let get = if self.is_first { Operation::GetOnce } else { Operation::Get };
         let (operation, part_bytes, range_bytes) = match self.work {
-            Work::Put => (Operation::Put, 0, 0),
+            Work::Put | Work::PutSlowly(_) | Work::PutWithKms | Work::Boto3 => (Operation::Put, 0, 0),
             Work::PutParts(bytes) => (Operation::Put, bytes, 0),
             Work::Get | Work::DuckDb(_) => (get, 0, 0),
             Work::GetRange(bytes) => (get, 0, bytes),
@@ -139,7 +158,7 @@ impl Row {
         };
         let size = self.size.max(1);
         let keys = match self.work {
-            Work::Put | Work::PutParts(_) => 1_000_000,
+            _ if !self.reads() => 1_000_000,
             Work::Copy | Work::CopyToItself => 1,
             Work::Get if self.is_first => (FIRST_BYTES_MIN / size).max(self.clients as u64),
             _ if self.is_first => FIRST_BYTES_MIN / size,
@@ -149,6 +168,8 @@ impl Row {
             prefix: self.prefix(round),
             part_bytes,
             range_bytes,
+            bytes_per_second: if let Work::PutSlowly(rate) = self.work { rate } else { 0 },
+            with_kms: self.work == Work::PutWithKms,
             ..Plan::new(operation, endpoint, bucket, keys, self.size, self.clients)
         }
     }

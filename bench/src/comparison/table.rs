@@ -1,6 +1,7 @@
 //! The table of a comparison, in Markdown.
 
 use super::figures::{Figures, Measured, Spread};
+use crate::peers::Peer;
 use std::fmt::Write;
 
 /// Characters of a server's error that are shown.
@@ -8,13 +9,15 @@ const REASON_CHARACTERS_MAX: usize = 160;
 
 /// Returns the table, and below it why cells have no figures.
 pub fn of(names: &[&str], rows: &[Measured]) -> String {
+    let alike = names.iter().position(|name| *name == Peer::MinioEncrypted.name());
     let mut text = format!(
         "A cell has the median of the servers' CPU time with its spread, and below it the median rate. Ratios that Plinth loses are bold.\n\n\
-         | row | clients | units | {} | CPU ÷ cheapest other | rate ÷ fastest other |\n| --- | --: | --- |{}\n",
+         | row | clients | units | {} | CPU ÷ cheapest other | rate ÷ fastest other |{} CPU ÷ floor |\n| --- | --: | --- |{}\n",
         names.join(" | "),
-        " --: |".repeat(names.len() + 2)
+        if alike.is_some() { " CPU ÷ MinIO with SSE-S3 |" } else { "" },
+        " --: |".repeat(names.len() + 3 + usize::from(alike.is_some()))
     );
-    text.extend(rows.iter().map(line));
+    text.extend(rows.iter().map(|measured| line(measured, alike)));
     let mut failures = String::new();
     for measured in rows {
         for (why, name) in
@@ -28,8 +31,8 @@ pub fn of(names: &[&str], rows: &[Measured]) -> String {
     if failures.is_empty() { text } else { format!("{text}\nThese do not count:\n\n{failures}") }
 }
 
-/// Returns one row of the table.
-pub fn line(measured: &Measured) -> String {
+/// Returns one row of the table. `alike` is the column of the peer that does the same work as Plinth, if there is one.
+pub fn line(measured: &Measured, alike: Option<usize>) -> String {
     let (row, (cost_unit, rate_unit)) = (measured.row, measured.row.units());
     let cells = String::from_iter(measured.cells.iter().map(|cell| match cell {
         Ok(Figures { cost: Spread { least, median, greatest }, rate }) => {
@@ -40,7 +43,14 @@ pub fn line(measured: &Measured) -> String {
     }));
     let cost = ratio(measured.ratio(|it| it.cost, f64::min), |ratio| ratio > 1.0);
     let rate = ratio(measured.ratio(|it| it.rate, f64::max), |ratio| ratio < 1.0);
-    format!("| {} | {} | {cost_unit}<br>{rate_unit} |{cells} {cost} | {rate} |\n", row.name, row.clients)
+    let times = |other: Option<f64>| Some(measured.cost(0)? / other?);
+    let alike = alike
+        .map_or_else(String::new, |column| format!(" {} |", ratio(times(measured.cost(column)), |ratio| ratio > 1.0)));
+    let floor = ratio(times(measured.floor), |_| false);
+    format!(
+        "| {} | {} | {cost_unit}<br>{rate_unit} |{cells} {cost} | {rate} |{alike} {floor} |\n",
+        row.name, row.clients
+    )
 }
 
 fn ratio(ratio: Option<f64>, is_lost: fn(f64) -> bool) -> String {
@@ -72,7 +82,7 @@ mod tests {
     }
 
     fn text(cells: Vec<Result<Figures, String>>) -> String {
-        of(&["Plinth", "A", "B"], &[Measured { row: &ROWS[0], cells }])
+        of(&["Plinth", "A", "B"], &[Measured { row: &ROWS[0], cells, floor: None }])
     }
 
     #[test]
@@ -81,6 +91,17 @@ mod tests {
         let cells =
             "| 3.00 (2.00–9.00)<br>1000 | 2.00 (1.00–3.00)<br>1000 | 20.0 (20.0–20.0)<br>1000 | **1.50** | 1.00 |";
         assert!(text.contains(cells), "{text}");
+    }
+
+    #[test]
+    fn the_peer_that_encrypts_and_the_floor_have_ratios_of_their_own() {
+        let cells = vec![cell(&[6.0], None), cell(&[2.0], None), cell(&[4.0], None)];
+        let text = of(&["Plinth", "MinIO", "MinIO, SSE-S3"], &[Measured { row: &ROWS[0], cells, floor: Some(3.0) }]);
+        assert!(
+            text.contains("| CPU ÷ MinIO with SSE-S3 | CPU ÷ floor |")
+                && text.ends_with("| **3.00** | 1.00 | **1.50** | 2.00 |\n"),
+            "{text}"
+        );
     }
 
     #[test]

@@ -86,6 +86,7 @@ pub(crate) struct Inner {
     /// Until when the last answer holds, and whether every backup agent can read stripes that skip slots.
     pub(crate) agents_read_skips: tokio::sync::Mutex<Option<(Instant, bool)>>,
     pub(crate) write_budget: Shared,
+    pub(crate) gather_budget: Shared,
     pub(crate) read_budget: Shared,
     /// Bytes that are being fetched at a time.
     pub(crate) fetch_turns: Shared,
@@ -204,6 +205,7 @@ impl Client {
     pub fn counters(&self) -> CounterSnapshot {
         let mut snapshot = self.inner.counters.snapshot();
         snapshot.write_bytes_held = self.inner.write_budget.held_bytes();
+        snapshot.gathered_bytes_held = self.inner.gather_budget.held_bytes();
         snapshot.read_bytes_held = self.inner.read_budget.held_bytes();
         snapshot.cache_bytes_held = self.inner.cache.as_ref().map_or(0, FrameCache::bytes);
         snapshot
@@ -288,7 +290,7 @@ impl Inner {
             room_rounds: tokio::sync::Mutex::new(None),
             refreshing: tokio::sync::Mutex::new(None),
             times: GroupTimes::default(),
-            meta_calls: Shared::new(META_CALLS_MAX),
+            meta_calls: Shared::new(META_CALLS_MAX.max(config.meta_turns_max.saturating_mul(2))),
             meta_turns: Shared::new(config.meta_turns_max),
             buckets: BucketCache::default(),
             directory: DirectoryCopy::default(),
@@ -296,6 +298,7 @@ impl Inner {
             writer: WriterSlot::default(),
             agents_read_skips: Default::default(),
             write_budget: Shared::new(config.write_bytes_max),
+            gather_budget: Shared::new(config.gather_bytes_max),
             read_budget: Shared::new(config.read_bytes_max),
             fetch_turns: Shared::new(config.fetch_bytes_max),
             readers: Readers::default(),

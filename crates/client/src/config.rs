@@ -14,10 +14,12 @@ pub type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 /// Default of [`ClientConfig::write_bytes_max`].
 pub const WRITE_BYTES_MAX: usize = 288 << 20;
+/// Default of [`ClientConfig::gather_bytes_max`].
+pub const GATHER_BYTES_MAX: usize = 96 << 20;
 /// Default of [`ClientConfig::read_bytes_max`].
 pub const READ_BYTES_MAX: usize = 128 << 20;
 /// Default of [`ClientConfig::pool_bytes_max`].
-pub const POOL_BYTES_MAX: usize = WRITE_BYTES_MAX;
+pub const POOL_BYTES_MAX: usize = WRITE_BYTES_MAX + GATHER_BYTES_MAX;
 /// Bytes of fragments that all rebuilds of the client may hold as inputs; further ones wait.
 pub const REBUILD_BYTES_MAX: usize = 64 << 20;
 /// Most stripes of one object on their way to the disks, beside the one that is being filled.
@@ -28,10 +30,6 @@ pub const CHUNK_BYTES_MAX: usize = 1 << 20;
 pub const READ_AHEAD_BYTES_MAX: usize = 4 << 20;
 /// The same on rotating disks: a whole stripe of eight, so that one reader keeps as many disks busy.
 pub const READ_AHEAD_BYTES_ROTATING: usize = 32 << 20;
-/// With rotating disks, readers and writers each get this part of the machine's memory, within their bounds.
-const ROTATING_MEMORY_PARTS: u64 = 16;
-const ROTATING_READ_BYTES_MAX: usize = 1 << 30;
-const ROTATING_WRITE_BYTES_MAX: usize = 2 << 30;
 /// What a reader asks for at a time where the memory of all readers is taken: it goes on at once, beyond the budget.
 pub const READ_LEAN_BYTES_MAX: usize = 128 << 10;
 /// A reader holds at most this part of what is free, so that whoever comes later finds some.
@@ -45,9 +43,11 @@ pub const FETCH_BYTES_PER_PROCESSOR: usize = 8 << 20;
 pub const FETCH_BYTES_MIN: usize = 16 << 20;
 /// Bytes of an object that wait, outside the budget of stripes, until so many have come that a stripe is opened.
 pub const STAGED_BYTES_MAX: usize = 64 << 10;
-/// Most stripes of one object that are closed before they are full because its sender stalled.
+/// The time after which an open stripe may have to give way to an account that holds less.
+pub const SLOW_STRIPE: Duration = Duration::from_secs(2);
+/// Most stripes of one object that are closed before they are full because its sender stalled or was slow.
 pub const SHORT_STRIPES_MAX: usize = 256;
-/// Most calls to metadata groups at a time; further ones wait.
+/// Most calls to metadata groups at a time, or twice [`ClientConfig::meta_turns_max`] if that is more; further ones wait.
 pub const META_CALLS_MAX: usize = 4096;
 /// Calls of the metadata that are under way at a time, for each processor: enough for full batches, and no more, since
 /// whoever comes later waits for them.
@@ -86,6 +86,8 @@ pub struct ClientConfig {
     pub map_refresh_every: Duration,
     /// Bytes of stripe buffers that all writers of the client may hold; further ones wait.
     pub write_bytes_max: usize,
+    /// Bytes in which writers gather what their senders have sent so far, while over half of the stripe buffers are taken.
+    pub gather_bytes_max: usize,
     /// Bytes that all readers of the client may hold or have asked for; further ones wait.
     pub read_bytes_max: usize,
     /// Bytes of the cache of sealed frames; 0 for none.
@@ -111,7 +113,7 @@ pub struct ClientConfig {
 impl ClientConfig {
     /// Makes a configuration with the default limits.
     pub fn new(node: NodeId, peers: Vec<Peer>, clock: Clock, seed: [u8; 32]) -> Self {
-        let processors = std::thread::available_parallelism().map_or(1, |count| count.get());
+        let processors = plinth_env::processors();
         ClientConfig {
             node,
             peers,
@@ -120,6 +122,7 @@ impl ClientConfig {
             connect_timeout: Duration::from_secs(30),
             map_refresh_every: Duration::from_millis(500),
             write_bytes_max: WRITE_BYTES_MAX,
+            gather_bytes_max: GATHER_BYTES_MAX,
             read_bytes_max: READ_BYTES_MAX,
             cache_bytes: 0,
             meta_turns_max: processors.saturating_mul(META_TURNS_PER_PROCESSOR).max(META_TURNS_MIN),
@@ -131,15 +134,6 @@ impl ClientConfig {
             writes_in_clear: false,
         }
     }
-
-    /// Raises the budgets for a cluster with rotating disks, whose bytes are in flight for much longer.
-    pub fn fit_rotating_disks(&mut self, memory_bytes: u64) {
-        let part = (memory_bytes / ROTATING_MEMORY_PARTS) as usize;
-        self.read_bytes_max = part.clamp(READ_BYTES_MAX, ROTATING_READ_BYTES_MAX);
-        self.fetch_bytes_max = self.fetch_bytes_max.max(self.read_bytes_max);
-        self.write_bytes_max = part.clamp(WRITE_BYTES_MAX, ROTATING_WRITE_BYTES_MAX);
-        self.pool_bytes_max = self.write_bytes_max;
-    }
 }
 
 impl fmt::Debug for ClientConfig {
@@ -149,6 +143,7 @@ impl fmt::Debug for ClientConfig {
             .field("node", &self.node)
             .field("peers", &self.peers)
             .field("write_bytes_max", &self.write_bytes_max)
+            .field("gather_bytes_max", &self.gather_bytes_max)
             .field("read_bytes_max", &self.read_bytes_max)
             .field("fetch_bytes_max", &self.fetch_bytes_max)
             .field("pool_bytes_max", &self.pool_bytes_max)

@@ -15,6 +15,8 @@ macro_rules! counters {
             $($(#[$meta])* pub $name: u64,)*
             /// Bytes of stripe buffers that writers hold now (a gauge).
             pub write_bytes_held: u64,
+            /// Bytes in which writers gather what their senders have sent (a gauge).
+            pub gathered_bytes_held: u64,
             /// Bytes that readers hold or have asked for now (a gauge).
             pub read_bytes_held: u64,
             /// Bytes that the cache of frames holds now (a gauge).
@@ -34,6 +36,7 @@ macro_rules! counters {
                 CounterSnapshot {
                     $($name: self.$name.get(),)*
                     write_bytes_held: 0,
+                    gathered_bytes_held: 0,
                     read_bytes_held: 0,
                     cache_bytes_held: 0,
                     meta_calls: self.times[Timed::Meta as usize].get(),

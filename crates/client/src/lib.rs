@@ -59,7 +59,7 @@ pub use read::decode::decode_stripe;
 pub use repair::damage::MendedPage;
 pub use repair::examine::Examined;
 pub use repair::fill_in::{Filled, Unfilled, Worker};
-pub use share::Tenant;
+pub use share::{RESERVE_PART, Tenant};
 pub use site::follow::Standby;
 pub use site::read::{CopyReader, ReadCopy};
 pub use usage::{Grain, Month};

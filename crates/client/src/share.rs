@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 /// How long work keeps its turn at most: what waits for a disk or a voter that hangs keeps nobody else.
 const TURN_TIME_MAX: Duration = Duration::from_millis(500);
 /// The reserve is this part of a budget; one account may use half of it.
-const RESERVE_PART: usize = 6;
+pub const RESERVE_PART: usize = 6;
 
 /// Whose request it is that needs memory or a turn.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -70,7 +70,15 @@ struct Source {
 struct Waiter {
     ticket: u64,
     bytes: usize,
+    may_use_reserve: bool,
     answer: oneshot::Sender<Share>,
+}
+
+/// The bytes of a budget that are free, that are held, and that one account holds.
+pub(crate) struct Standing {
+    pub(crate) free: usize,
+    pub(crate) held: usize,
+    pub(crate) own: usize,
 }
 
 /// Bytes held; given back when dropped.
@@ -78,6 +86,12 @@ pub(crate) struct Share {
     inner: Arc<Inner>,
     tenant: Tenant,
     bytes: usize,
+}
+
+impl Share {
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
 }
 
 impl Drop for Share {
@@ -129,9 +143,24 @@ impl State {
         }
     }
 
-    /// Returns whose turn it is, and how many bytes the first of its queue wants; forgets those that gave up.
-    fn next(&mut self) -> Option<(Tenant, usize)> {
-        let mut best: Option<((usize, usize, u64), Tenant, usize)> = None;
+    fn held_by(&self, tenant: &Tenant) -> usize {
+        self.accounts.get(&tenant.account).map_or(0, |account| account.held)
+    }
+
+    /// Returns whether a tenant may take bytes from the reserve beyond a budget of `max`. An account that holds nothing gets one
+    /// share of any size, since the stripe of a wide code may be larger than the reserve.
+    fn has_reserve_for(&self, tenant: &Tenant, bytes: usize, max: usize) -> bool {
+        let own = self.held_by(tenant);
+        let reserve = max / RESERVE_PART;
+        own < self.held
+            && (own == 0 || own.saturating_add(bytes) <= reserve / 2)
+            && self.held + bytes <= max.saturating_add(reserve.max(bytes))
+    }
+
+    /// Returns whose turn it is, how many bytes the first of its queue wants, and whether it may use the reserve; forgets those
+    /// that gave up.
+    fn next(&mut self) -> Option<(Tenant, (usize, bool))> {
+        let mut best: Option<((usize, usize, u64), Tenant, _)> = None;
         self.accounts.retain(|name, account| {
             let held = account.held;
             account.sources.retain(|address, source| {
@@ -139,14 +168,18 @@ impl State {
                 if let Some(waiter) = source.queue.front() {
                     let order = (held, source.held, waiter.ticket);
                     if best.as_ref().is_none_or(|(first, ..)| order < *first) {
-                        best = Some((order, Tenant { account: name.clone(), source: *address }, waiter.bytes));
+                        best = Some((
+                            order,
+                            Tenant { account: name.clone(), source: *address },
+                            (waiter.bytes, waiter.may_use_reserve),
+                        ));
                     }
                 }
                 source.held > 0 || !source.queue.is_empty()
             });
             !account.sources.is_empty()
         });
-        best.map(|(_, tenant, bytes)| (tenant, bytes))
+        best.map(|(_, tenant, wish)| (tenant, wish))
     }
 
     fn pop(&mut self, tenant: &Tenant) -> Option<Waiter> {
@@ -164,9 +197,10 @@ impl Inner {
         if self.waiting.load(Relaxed) == 0 {
             return;
         }
-        while let Some((tenant, bytes)) = state.next() {
+        while let Some((tenant, (bytes, may_use_reserve))) = state.next() {
             // Whoever is next waits until it fits: smaller ones after it would keep it waiting for ever.
-            if bytes > self.max - state.held.min(self.max) {
+            let fits = bytes <= self.max - state.held.min(self.max);
+            if !(fits || may_use_reserve && state.has_reserve_for(&tenant, bytes, self.max)) {
                 return;
             }
             let Some(waiter) = state.pop(&tenant) else { return };
@@ -190,10 +224,14 @@ impl Shared {
     /// Waits until it is the tenant's turn for so many bytes, and takes them. What exceeds the whole budget can still go
     /// alone.
     pub(crate) async fn acquire(&self, tenant: &Tenant, bytes: usize) -> Share {
-        let bytes = bytes.clamp(1, self.inner.max);
-        if let Some(share) = self.try_acquire(tenant, bytes) {
-            return share;
+        match self.try_acquire(tenant, bytes) {
+            Some(share) => share,
+            None => self.wait_for(tenant, bytes, false).await,
         }
+    }
+
+    async fn wait_for(&self, tenant: &Tenant, bytes: usize, may_use_reserve: bool) -> Share {
+        let bytes = bytes.clamp(1, self.inner.max);
         // Counted before it is queued: a share that comes back in between looks for those that wait.
         let _waits = Waits::begin(&self.inner.waiting);
         let (answer, answered) = oneshot::channel();
@@ -203,28 +241,27 @@ impl Shared {
             let ticket = state.tickets;
             let account = state.accounts.entry(tenant.account.clone()).or_default();
             let source = account.sources.entry(tenant.source).or_default();
-            source.queue.push_back(Waiter { ticket, bytes, answer });
+            source.queue.push_back(Waiter { ticket, bytes, may_use_reserve, answer });
             self.inner.grant(&mut state);
         }
         answered.await.expect("queues are emptied by answering")
     }
 
     /// As [`Shared::acquire`], but an account that holds little does not wait for others that hold everything: it takes
-    /// from a reserve beyond the budget. For memory that the others may keep for long.
+    /// from a reserve beyond the budget, at once or when it has given enough back. For memory that the others may keep for long.
     pub(crate) async fn acquire_or_reserve(&self, tenant: &Tenant, bytes: usize) -> Share {
-        let (bytes, reserve) = (bytes.max(1), self.inner.max / RESERVE_PART);
+        let bytes = bytes.max(1);
         {
             let mut state = self.inner.lock();
-            let own = state.accounts.get(&tenant.account).map_or(0, |account| account.held);
-            if own < state.held
-                && own.saturating_add(bytes) <= reserve / 2
-                && state.held + bytes <= self.inner.max.saturating_add(reserve)
-            {
+            if state.has_reserve_for(tenant, bytes, self.inner.max) {
                 state.take(tenant, bytes);
                 return Share { inner: self.inner.clone(), tenant: tenant.clone(), bytes };
             }
         }
-        self.acquire(tenant, bytes).await
+        match self.try_acquire(tenant, bytes) {
+            Some(share) => share,
+            None => self.wait_for(tenant, bytes, true).await,
+        }
     }
 
     /// Does a tenant's work when it is its turn for so many bytes. Work that takes long goes on without its turn.
@@ -242,9 +279,20 @@ impl Shared {
 
     /// Takes bytes where they are free at once and nobody waits for them.
     pub(crate) fn try_acquire(&self, tenant: &Tenant, bytes: usize) -> Option<Share> {
-        let bytes = bytes.clamp(1, self.inner.max);
+        self.try_acquire_if(tenant, bytes.clamp(1, self.inner.max), |_| true)
+    }
+
+    /// As [`Shared::try_acquire`], if the caller also accepts how the budget would then stand.
+    pub(crate) fn try_acquire_if(
+        &self,
+        tenant: &Tenant,
+        bytes: usize,
+        accepts: impl Fn(Standing) -> bool,
+    ) -> Option<Share> {
         let mut state = self.inner.lock();
-        if self.is_wanted() || bytes > self.inner.max - state.held.min(self.inner.max) {
+        let free = self.inner.max.checked_sub(state.held.saturating_add(bytes))?;
+        let own = state.held_by(tenant) + bytes;
+        if self.is_wanted() || !accepts(Standing { free, held: state.held + bytes, own }) {
             return None;
         }
         state.take(tenant, bytes);
@@ -256,11 +304,17 @@ impl Shared {
         self.inner.waiting.load(Relaxed) > 0
     }
 
+    /// Returns whether an account waits that holds less than this tenant's would without `bytes`.
+    pub(crate) fn is_wanted_by_lighter(&self, tenant: &Tenant, bytes: usize) -> bool {
+        let mut state = self.inner.lock();
+        let next = state.next();
+        next.is_some_and(|(waiting, _)| state.held_by(&waiting) + bytes < state.held_by(tenant))
+    }
+
     /// Returns the bytes that nobody holds, and those that the account of a tenant holds.
     pub(crate) fn free_and_own(&self, tenant: &Tenant) -> (usize, usize) {
         let state = self.inner.lock();
-        let own = state.accounts.get(&tenant.account).map_or(0, |account| account.held);
-        (self.inner.max.saturating_sub(state.held), own)
+        (self.inner.max.saturating_sub(state.held), state.held_by(tenant))
     }
 
     /// Returns the bytes that are held now.
@@ -304,6 +358,26 @@ mod tests {
 
     fn granted(waiting: &mut BoxFuture<'static, Share>) -> Option<Share> {
         waiting.now_or_never()
+    }
+
+    #[tokio::test]
+    async fn an_account_that_holds_nothing_gets_one_stripe_that_is_larger_than_the_reserve() {
+        let shared = Shared::new(120);
+        let take = |account, bytes| shared.acquire_or_reserve(&tenant(account, 1), bytes).now_or_never();
+        let shares = [("a", 120), ("b", 44), ("b", 44), ("c", 44)].map(|(who, bytes)| take(who, bytes));
+        assert_eq!(shares.each_ref().map(Option::is_some), [true, true, false, false]);
+    }
+
+    #[tokio::test]
+    async fn a_waiting_account_gets_the_reserve_when_it_has_given_its_share_back() {
+        let shared = Shared::new(120);
+        let [heavy, light] = [tenant("a", 1), tenant("b", 1)];
+        let _all = shared.acquire_or_reserve(&heavy, 120).await;
+        let first = shared.acquire_or_reserve(&light, 10).await;
+        let mut second = shared.acquire_or_reserve(&light, 10).boxed();
+        assert!((&mut second).now_or_never().is_none());
+        drop(first);
+        assert!(second.now_or_never().is_some());
     }
 
     #[tokio::test]

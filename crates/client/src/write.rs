@@ -3,13 +3,14 @@
 pub(crate) mod compression;
 pub(crate) mod deliver;
 pub(crate) mod filling;
+mod gathering;
 pub(crate) mod send;
 pub(crate) mod skipping;
 pub(crate) mod writer_id;
 pub(crate) mod writer_lease;
 
 use crate::client::Client;
-use crate::config::{SHORT_STRIPES_MAX, STAGED_BYTES_MAX, STRIPES_IN_FLIGHT_MAX};
+use crate::config::{SHORT_STRIPES_MAX, SLOW_STRIPE, STAGED_BYTES_MAX, STRIPES_IN_FLIGHT_MAX};
 use crate::geometry::StripeShape;
 use crate::keys::sealing::{DataKey, FramePlace};
 use crate::share::Share;
@@ -17,16 +18,18 @@ use crate::task::Task;
 use bytes::Bytes;
 use compression::{Chunk, Compressing};
 use filling::{Filling, Seals};
+use gathering::Gathered;
 use plinth_memory::classes::Pool;
 use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::frame::SEAL_BYTES;
 use plinth_protocol::object::class::StorageClass;
 use plinth_protocol::object::{Body, COMPRESSED_CHUNK_BYTES, Content, INLINE_BYTES_MAX};
 use plinth_protocol::storage::IoClass;
-use plinth_protocol::stripe::{Owner, Sealing, StripeRef};
+use plinth_protocol::stripe::{Code, Owner, Sealing, StripeRef};
 use plinth_protocol::{Failure, FailureKind};
 use send::{Destination, Label, Sent};
 use std::collections::VecDeque;
+use tokio::time::Instant;
 
 /// What happens to an object's bytes before they are erasure-coded.
 #[derive(Clone, Default)]
@@ -60,8 +63,10 @@ impl Client {
             owner: Owner { ordinal: 0, offset: 0, ..owner },
             size_hint,
             staged: Vec::new(),
+            gathered: Gathered::default(),
             inline_bytes_max: INLINE_BYTES_MAX,
             open: None,
+            opened_at: Instant::now(),
             short_stripes: 0,
             done: Vec::new(),
             in_flight: VecDeque::new(),
@@ -93,15 +98,33 @@ pub struct ObjectWriter {
     /// Bytes that have come since the last stripe, while they are too few to open one for: all of them may yet go into
     /// the row, or their sender may be slow.
     staged: Vec<u8>,
+    /// The bytes after those, while stripe buffers are scarce and the bytes would not fill a stripe.
+    gathered: Gathered,
     /// Most bytes that go into the row.
     inline_bytes_max: usize,
     /// The stripe that is being filled, and its memory.
     open: Option<(Filling, Share)>,
+    /// When that stripe was opened.
+    opened_at: Instant,
     /// Stripes that were closed early.
     short_stripes: usize,
     done: Vec<StripeRef>,
     /// Stripes on their way; dropped, they are cancelled.
     in_flight: VecDeque<Task<Sent>>,
+}
+
+/// A stripe that is not open yet.
+#[derive(Clone, Copy)]
+struct NextStripe {
+    code: Code,
+    shape: StripeShape,
+}
+
+impl NextStripe {
+    /// Returns the bytes of its buffers when it is full.
+    fn memory_bytes(self) -> usize {
+        self.shape.fragment_sizes(self.code).map(Pool::capacity).sum()
+    }
 }
 
 impl ObjectWriter {
@@ -165,15 +188,55 @@ impl ObjectWriter {
 
     async fn store(&mut self, mut bytes: &[u8]) -> Result<(), Failure> {
         while !bytes.is_empty() {
-            if self.open.is_none() && self.staged.len() + bytes.len() < STAGED_BYTES_MAX {
+            if self.open.is_none() && self.waiting_bytes() + bytes.len() < STAGED_BYTES_MAX && self.gathered.len() == 0
+            {
                 // A seal is added without another copy.
                 self.staged.reserve(bytes.len() + SEAL_BYTES);
                 self.staged.extend_from_slice(bytes);
                 return Ok(());
             }
-            let staged = std::mem::take(&mut self.staged);
-            self.fill(&staged).await?;
+            if self.open.is_none() {
+                bytes = self.open_or_gather(bytes).await?;
+                if bytes.is_empty() {
+                    return Ok(());
+                }
+                self.fill_with_waiting().await?;
+            }
             bytes = self.fill_one(bytes).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns how many bytes wait for a stripe.
+    fn waiting_bytes(&self) -> usize {
+        self.staged.len() + self.gathered.len()
+    }
+
+    /// Decides where bytes go that would not fill the next stripe. They get the stripe if that leaves half of the stripe buffers
+    /// to writers whose bytes are at hand. Otherwise they are gathered. Returns the bytes that are not gathered.
+    async fn open_or_gather<'a>(&mut self, bytes: &'a [u8]) -> Result<&'a [u8], Failure> {
+        let next = self.next_stripe();
+        if self.waiting_bytes() + bytes.len() >= next.shape.payload_max {
+            return Ok(bytes);
+        }
+        let (budget, tenant) = (&self.client.inner.write_budget, &self.client.tenant);
+        if self.gathered.len() == 0
+            && let Some(held) = budget.try_acquire_if(tenant, next.memory_bytes(), |then| then.held <= then.free)
+        {
+            self.open_with(next, held).await?;
+            return Ok(bytes);
+        }
+        Ok(self.gathered.take(&self.client, bytes))
+    }
+
+    /// Moves the staged and the gathered bytes into stripes.
+    async fn fill_with_waiting(&mut self) -> Result<(), Failure> {
+        let staged = std::mem::take(&mut self.staged);
+        self.fill(&staged).await?;
+        for (chunk, _held) in std::mem::take(&mut self.gathered).into_chunks() {
+            self.fill(&chunk).await?;
+            // Sealing and coding a whole stripe at once would keep the thread from other requests for milliseconds.
+            tokio::task::yield_now().await;
         }
         Ok(())
     }
@@ -186,7 +249,7 @@ impl ObjectWriter {
             None => {
                 let map = self.client.map();
                 let pool = self.pool.unwrap_or(map.pools().mapping_or_standard(self.class).pool);
-                (self.staged.len(), StripeShape::choose(map.striping(pool), None).payload_max)
+                (self.waiting_bytes(), StripeShape::choose(map.striping(pool), None).payload_max)
             }
         };
         let start = self.compressing.as_ref().map_or(self.owner.offset + taken as u64, |(it, _)| it.taken_bytes());
@@ -199,6 +262,23 @@ impl ObjectWriter {
         if self.open.is_none() || !self.client.inner.write_budget.is_wanted() {
             return Ok(());
         }
+        self.send_short().await
+    }
+
+    /// Takes note that the sender of the object is slow, though not silent. A stripe that has long been open is sent as it is if an
+    /// account waits that holds less. Otherwise a few bytes a second would keep the memory for hours. Fails like a stall.
+    pub async fn handle_slowness(&mut self) -> Result<(), Failure> {
+        let Some((_, held)) = self.open.as_ref().filter(|_| self.opened_at.elapsed() >= SLOW_STRIPE) else {
+            return Ok(());
+        };
+        if !self.client.inner.write_budget.is_wanted_by_lighter(&self.client.tenant, held.bytes()) {
+            return Ok(());
+        }
+        self.send_short().await
+    }
+
+    /// Sends the open stripe before it is full.
+    async fn send_short(&mut self) -> Result<(), Failure> {
         if self.short_stripes >= SHORT_STRIPES_MAX {
             return Err(Failure::new(FailureKind::Busy, "others wait for the memory that a slow upload holds"));
         }
@@ -234,24 +314,36 @@ impl ObjectWriter {
     /// Returns the open stripe; opens one, when its memory is free, where there is none.
     async fn open_stripe(&mut self) -> Result<&mut Filling, Failure> {
         if self.open.is_none() {
-            let (view, inner) = (self.client.view(), &self.client.inner);
-            // A short part belongs to a large object.
-            let size = self.size_hint.filter(|_| self.owner.part.is_none());
-            let choose = || view.choose_pool(self.class, size, &inner.rng, inner.uptime.ms());
-            let striping = view.map.striping(*self.pool.get_or_insert_with(choose));
-            let left = self.size_hint.and_then(|size| size.checked_sub(self.owner.offset)).filter(|&left| left > 0);
-            let (code, shape) = (striping.code, StripeShape::choose(striping, left));
-            let bytes = shape.fragment_sizes(code).map(Pool::capacity).sum();
-            let held = self.client.inner.write_budget.acquire_or_reserve(&self.client.tenant, bytes).await;
-            let stripe = self.client.new_stripe_id().await?;
-            let mut filling = Filling::new(stripe, code, shape, &self.client.inner.pool)?;
-            if let Some((key, id)) = &self.key {
-                let Owner { part, offset, .. } = self.owner;
-                filling.seals = Seals::Key(key.clone(), FramePlace { sealing: key.sealing(*id), part, offset });
-            }
-            self.open = Some((filling, held));
+            let next = self.next_stripe();
+            let held =
+                self.client.inner.write_budget.acquire_or_reserve(&self.client.tenant, next.memory_bytes()).await;
+            self.open_with(next, held).await?;
         }
         Ok(&mut self.open.as_mut().expect("opened above").0)
+    }
+
+    /// Returns what the next stripe will look like. The first call chooses the pool.
+    fn next_stripe(&mut self) -> NextStripe {
+        let (view, inner) = (self.client.view(), &self.client.inner);
+        // A short part belongs to a large object.
+        let size = self.size_hint.filter(|_| self.owner.part.is_none());
+        let choose = || view.choose_pool(self.class, size, &inner.rng, inner.uptime.ms());
+        let striping = view.map.striping(*self.pool.get_or_insert_with(choose));
+        let left = self.size_hint.and_then(|size| size.checked_sub(self.owner.offset)).filter(|&left| left > 0);
+        NextStripe { code: striping.code, shape: StripeShape::choose(striping, left) }
+    }
+
+    /// Opens a stripe whose memory is reserved.
+    async fn open_with(&mut self, NextStripe { code, shape }: NextStripe, held: Share) -> Result<(), Failure> {
+        let stripe = self.client.new_stripe_id().await?;
+        let mut filling = Filling::new(stripe, code, shape, &self.client.inner.pool)?;
+        if let Some((key, id)) = &self.key {
+            let Owner { part, offset, .. } = self.owner;
+            filling.seals = Seals::Key(key.clone(), FramePlace { sealing: key.sealing(*id), part, offset });
+        }
+        self.open = Some((filling, held));
+        self.opened_at = Instant::now();
+        Ok(())
     }
 
     /// Sends the open stripe in a task of its own; waits while too many are on their way.
@@ -293,14 +385,14 @@ impl ObjectWriter {
     }
 
     async fn finish_body(&mut self) -> Result<Body, Failure> {
-        let staged = std::mem::take(&mut self.staged);
-        if self.open.is_none() && self.owner.ordinal == 0 && staged.len() <= self.inline_bytes_max {
+        if self.open.is_none() && self.owner.ordinal == 0 && self.waiting_bytes() <= self.inline_bytes_max {
+            let staged = std::mem::take(&mut self.staged);
             return Ok(match &self.key {
                 Some((key, _)) if !staged.is_empty() => Body::Sealed(key.seal_row(self.owner.part, staged)),
                 _ => Body::Inline(Bytes::from(staged)),
             });
         }
-        self.fill(&staged).await?;
+        self.fill_with_waiting().await?;
         let last = match self.open.take() {
             Some((filling, held)) => {
                 let label = self.next_label(filling.payload());

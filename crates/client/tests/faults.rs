@@ -402,6 +402,77 @@ async fn uploads_that_stall_do_not_stop_the_others() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn uploads_that_trickle_give_way_to_another_account_also_when_the_reserve_is_taken() {
+    let cluster = Cluster::new(Shape { nodes: 5, fragment_bytes_max: 16 << 16, ..Shape::default() });
+    let mut config = cluster.config();
+    config.write_bytes_max = 16 << 20;
+    config.gather_bytes_max = 0;
+    let client = cluster.client_with(config).await;
+    let of = |account: &str| client.on_behalf_of(Tenant { account: account.into(), ..Tenant::own() });
+    let bytes = noise(1, 3_000_000);
+    let mut trickling = JoinSet::new();
+    for account in ["heavy", "heavy", "heavy", "other", "heavy"] {
+        let mut writer = of(account).write(owner("slow"), Some(bytes.len() as u64), Default::default());
+        trickling.spawn(async move {
+            writer.write(&[0; 100_000]).await.unwrap();
+            loop {
+                tokio::time::sleep(Duration::from_millis(500)).await;
+                writer.write(&[0; 1000]).await.unwrap();
+                writer.handle_slowness().await.unwrap();
+            }
+        });
+    }
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    assert_eq!(client.counters().stripes_written, 0, "no stripe is cut short for an upload of the same account");
+    let started = Instant::now();
+    put(&of("light"), "key", &bytes).await.unwrap();
+    assert!(started.elapsed() < Duration::from_secs(1), "{:?}", started.elapsed());
+    assert!(trickling.try_join_next().is_none() && get(&client, "key").await.unwrap() == bytes);
+}
+
+/// Has clients send an object each, in 20 pieces that take 100 ms each. Returns how long that took.
+async fn slow_uploads(clients: u64, gather_bytes_max: usize, knows_size: bool) -> Duration {
+    const BYTES: usize = 1_000_000;
+    let cluster = Cluster::new(Shape { nodes: 5, ..Shape::default() });
+    let mut config = cluster.config();
+    config.write_bytes_max = 4 << 20;
+    config.gather_bytes_max = gather_bytes_max;
+    let client = cluster.client_with(config).await;
+    let started = Instant::now();
+    let upload = async |number: u64| {
+        let key = format!("slow{number}");
+        let mut writer = client.write(owner(&key), knows_size.then_some(BYTES as u64), Default::default());
+        for piece in noise(number, BYTES).chunks(BYTES / 20) {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            writer.write(piece).await.unwrap();
+            let held = client.counters();
+            assert!(held.write_bytes_held <= 4 << 20 && held.gathered_bytes_held <= gather_bytes_max as u64);
+        }
+        let body = writer.finish().await.unwrap().body;
+        let count = stripes(&body).len();
+        publish(&client, &key, BYTES, body).await.unwrap();
+        count
+    };
+    let counts = futures_util::future::join_all((0..clients).map(upload)).await;
+    let took = started.elapsed();
+    assert!(counts.iter().all(|count| *count == counts[0]), "no stripe is short: {counts:?}");
+    for number in 0..clients {
+        assert!(get(&client, &format!("slow{number}")).await.unwrap() == noise(number, BYTES));
+    }
+    assert_eq!((client.counters().write_bytes_held, client.counters().gathered_bytes_held), (0, 0));
+    took
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_uploads_advance_together_with_few_stripe_buffers_and_all_end_when_nothing_more_can_be_gathered() {
+    for knows_size in [true, false] {
+        let alone = slow_uploads(1, 0, knows_size).await;
+        assert!(slow_uploads(20, 32 << 20, knows_size).await < alone * 6 / 5);
+        assert!(slow_uploads(20, 3 << 20, knows_size).await > alone * 3 / 2);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_slow_upload_that_nobody_waits_for_fills_its_stripes() {
     let cluster = Cluster::new(Shape { nodes: 5, ..Shape::default() });
     let client = cluster.client().await;

@@ -8,11 +8,13 @@
 
 mod backoff;
 mod fault_injection;
+mod processors;
 mod rare_path;
 mod threads;
 
 pub use backoff::Backoff;
 pub use fault_injection::{InjectedFault, injected};
+pub use processors::{pretend_processors, processors};
 pub use rare_path::{RarePath, reached};
 pub use threads::Threads;
 

@@ -48,5 +48,6 @@ pub use fairness::body_budget::{
 };
 pub use gateway::{DRAIN_BYTES_MAX, Gateway};
 pub use granted_store::COMMIT_WAIT_MAX;
+pub use hashing::hashing_threads;
 pub use metrics::Metrics;
 pub use request_trace::KeyLogging;

@@ -6,11 +6,14 @@
 use bytes::Bytes;
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::ops::{Deref, DerefMut};
-use std::ptr::NonNull;
+use std::ptr::{NonNull, null_mut};
 use std::sync::Weak;
 
 /// The unit of device I/O in bytes: every buffer starts and ends at a multiple of it.
 pub const BLOCK_BYTES: usize = 4096;
+
+/// The size of a huge page on x86-64, and on ARM with pages of 4 KiB. Buffers from this size on are mapped by themselves.
+const HUGE_PAGE_BYTES: usize = 2 << 20;
 
 /// Rounds `length` up to whole blocks.
 pub const fn round_up_to_block(length: usize) -> usize {
@@ -41,8 +44,11 @@ impl AlignedBuf {
     /// Allocates `length` zero bytes; the capacity is rounded up to whole blocks (at least one).
     pub fn zeroed(length: usize) -> Self {
         let capacity = round_up_to_block(length).max(BLOCK_BYTES);
-        // SAFETY: the layout's size is never zero.
-        let start = unsafe { alloc_zeroed(Self::layout(capacity)) };
+        let start = match capacity >= HUGE_PAGE_BYTES {
+            true => map_huge_pages(capacity),
+            // SAFETY: the layout's size is never zero.
+            false => unsafe { alloc_zeroed(Self::layout(capacity)) },
+        };
         let start = NonNull::new(start).unwrap_or_else(|| handle_alloc_error(Self::layout(capacity)));
         AlignedBuf { start, capacity, length, home: None }
     }
@@ -82,8 +88,37 @@ impl Drop for AlignedBuf {
             home.give(AlignedBuf { start, capacity, length: capacity, home: None });
             return;
         }
-        // SAFETY: allocated in `zeroed` with this very layout, and given to no pool.
-        unsafe { dealloc(self.start.as_ptr(), Self::layout(self.capacity)) }
+        if self.capacity >= HUGE_PAGE_BYTES {
+            // SAFETY: mapped in `zeroed` with this length, and given to no pool.
+            unsafe { libc::munmap(self.start.as_ptr().cast(), self.capacity.next_multiple_of(HUGE_PAGE_BYTES)) };
+        } else {
+            // SAFETY: allocated in `zeroed` with this very layout, and given to no pool.
+            unsafe { dealloc(self.start.as_ptr(), Self::layout(self.capacity)) }
+        }
+    }
+}
+
+/// Maps `bytes` of zeros at the start of a huge page, and asks for transparent huge pages. One fault then brings 512 times as much,
+/// and a direct write pins fewer pages. The mapping is rounded up to whole huge pages, but a partly used one stays in small
+/// pages, which take no memory until they are touched. Returns null if the system refuses.
+fn map_huge_pages(bytes: usize) -> *mut u8 {
+    let length = bytes.next_multiple_of(HUGE_PAGE_BYTES);
+    let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
+    // SAFETY: a new anonymous mapping aliases nothing. It is one huge page too long, so that an aligned part lies within it, and
+    // only the ends around that part are unmapped. A kernel without huge pages refuses the advice, which is harmless.
+    unsafe {
+        let all = libc::mmap(null_mut(), length + HUGE_PAGE_BYTES, libc::PROT_READ | libc::PROT_WRITE, flags, -1, 0);
+        if all == libc::MAP_FAILED {
+            return null_mut();
+        }
+        let before = all.addr().next_multiple_of(HUGE_PAGE_BYTES) - all.addr();
+        let start = all.byte_add(before);
+        if before > 0 {
+            libc::munmap(all, before);
+        }
+        libc::munmap(start.byte_add(length), HUGE_PAGE_BYTES - before);
+        libc::madvise(start, bytes / HUGE_PAGE_BYTES * HUGE_PAGE_BYTES, libc::MADV_HUGEPAGE);
+        start.cast()
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 /// Smaller buffers come from the allocator: it keeps their memory itself.
 pub const POOLED_BYTES_MIN: usize = 64 << 10;
-/// Bytes that one pool keeps unused. Of one in use, up to four times the bytes that were asked for may be taken, where
+/// Bytes that one pool keeps unused, unless it is made for more. Of one in use, up to four times the bytes that were asked for may be taken, where
 /// they are few: bounds on bytes in flight count what was asked for.
 pub const POOL_BYTES_MAX: usize = 24 << 20;
 /// Time between two trims.
@@ -23,6 +23,7 @@ const GRAIN_BYTES: usize = 64 << 10;
 #[derive(Debug)]
 pub struct BufferPool {
     free: Mutex<Free>,
+    free_bytes_max: usize,
 }
 
 #[derive(Debug)]
@@ -61,8 +62,14 @@ impl Free {
 impl BufferPool {
     /// Makes an empty pool.
     pub fn new() -> Arc<Self> {
+        Self::for_bytes_in_flight(0)
+    }
+
+    /// Makes an empty pool for users that have up to `bytes` in flight. It keeps half of that unused, because the bytes in
+    /// flight rise and fall by about as much, and at least [`POOL_BYTES_MAX`].
+    pub fn for_bytes_in_flight(bytes: usize) -> Arc<Self> {
         let free = Free { buffers: BTreeMap::new(), bytes: 0, idle_bytes: 0, trimmed: None };
-        Arc::new(BufferPool { free: Mutex::new(free) })
+        Arc::new(BufferPool { free: Mutex::new(free), free_bytes_max: POOL_BYTES_MAX.max(bytes / 2) })
     }
 
     /// Returns a buffer of this length that comes back here when it is dropped. Its contents are zeros or what
@@ -119,7 +126,7 @@ impl Home for BufferPool {
         let mut free = self.lock();
         free.bytes += capacity;
         free.buffers.entry(capacity).or_default().push(buffer);
-        while free.bytes > POOL_BYTES_MAX {
+        while free.bytes > self.free_bytes_max {
             let Some(largest) = free.largest() else { break };
             evicted.extend(free.take_exact(largest));
         }
@@ -152,6 +159,22 @@ mod tests {
         drop(again);
         let small = pool.take(POOLED_BYTES_MIN);
         assert_eq!((pool.free_bytes(), small.len()), (1 << 20, POOLED_BYTES_MIN));
+    }
+
+    #[test]
+    fn large_buffers_are_zeros_and_begin_at_a_huge_page() {
+        for length in [2 << 20, (3 << 20) + 4096, 4 << 20] {
+            let mut buffer = AlignedBuf::zeroed(length);
+            assert!(buffer.as_ptr().addr().is_multiple_of(2 << 20) && buffer[..] == vec![0; length][..]);
+            buffer.fill(7);
+        }
+    }
+
+    #[test]
+    fn a_pool_for_many_bytes_in_flight_keeps_half_of_them() {
+        let pool = BufferPool::for_bytes_in_flight(80 << 20);
+        drop(Vec::from_iter((0..80).map(|_| pool.take(1 << 20))));
+        assert_eq!(pool.free_bytes(), 40 << 20);
     }
 
     #[test]

@@ -498,8 +498,10 @@ impl Config {
     }
 
     fn check_gateway(&self) -> Result<(), &'static str> {
-        if self.gateway.body_bytes_max < plinth_gateway::BODY_BYTES_IN_FLIGHT_MIN {
-            return Err("gateway.body_bytes_max must be at least 32 MiB: one body of any kind has to fit");
+        if (1..plinth_gateway::BODY_BYTES_IN_FLIGHT_MIN).contains(&self.gateway.body_bytes_max) {
+            return Err(
+                "gateway.body_bytes_max must be at least 32 MiB, so that one body of any kind fits, or 0 to follow the memory",
+            );
         }
         if [self.gateway.open_data_requests_per_second, self.gateway.open_data_bytes_per_second].contains(&Some(0)) {
             return Err("gateway.open_data_requests_per_second and open_data_bytes_per_second must be above 0");
@@ -754,7 +756,7 @@ pub fn default_text() -> String {
     let text = text.replacen("[gateway]\n", "[gateway]\ncache_bytes = 0\n", 1);
     let s3 = toml::to_string_pretty(&config.s3).expect("the section has a TOML form");
     let test = "clock_offset_ms = 0\nclock_file = \"\"\nlifecycle_day_seconds = 0\nkey_day_seconds = 0\n\
-                garbage_day_seconds = 0\nshort_log = false\ninject = \"\"";
+                garbage_day_seconds = 0\nshort_log = false\nprocessors = 0\nmemory_bytes = 0\ninject = \"\"";
     format!("{text}\n[s3]\n{s3}\n[test]\n{test}\n")
 }
 

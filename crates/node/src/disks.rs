@@ -24,6 +24,8 @@ pub use reporter::Reporter;
 pub use starts::Starts;
 pub use watch::Watch;
 
+use class::class_of;
+
 use crate::config::Config;
 use crate::service::ProcessControl;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit, file_error};
@@ -414,7 +416,7 @@ fn prepare_known(
     }
     folder::require_accepted(&path)?;
     // A disk is known by its id: disks that were swapped are used where they are.
-    Ok(DiskConfig { class: class::class_of(&config.storage, &path), path, expected: None })
+    Ok(DiskConfig { class: class_of(&config.storage, &path), path, expected: None })
 }
 
 /// Formats an empty disk folder; leaves one that carries a disk as it is.
@@ -442,7 +444,14 @@ fn prepare_new(host: &Host, config: &Config, identity: &Identity, path: PathBuf)
         plinth_storage::format_disk(host, &format).map_err(|error| Error::new(ErrorCode::Start, error.to_string()))?;
         tracing::info!(%disk, "empty disk folder formatted");
     }
-    Ok(DiskConfig { class: class::class_of(&config.storage, &path), path, expected: None })
+    Ok(DiskConfig { class: class_of(&config.storage, &path), path, expected: None })
+}
+
+/// Returns the classes of a node's disks: those in its settings, and those that were added by command. Blocks.
+pub(crate) fn classes(config: &Config) -> Result<Vec<plinth_protocol::storage::DeviceClass>, Error> {
+    let added = Memory::load(&config.node.data)?.added();
+    let folders = BTreeSet::from_iter(config.storage.disks.iter().chain(&added));
+    Ok(folders.into_iter().map(|folder| class_of(&config.storage, folder)).collect())
 }
 
 /// Opens the disks of a storage node and writes down which they are.

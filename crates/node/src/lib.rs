@@ -8,6 +8,7 @@
 
 pub mod audit;
 mod backup_grants;
+pub mod budgets;
 pub mod certificates;
 pub mod clock;
 pub mod cluster;

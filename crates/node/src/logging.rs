@@ -13,6 +13,8 @@ mod repeats;
 pub mod traces;
 pub mod traffic;
 
+pub use output::dropped_lines;
+
 use crate::config::{Config, LogFormat, RoleName};
 use filter::filter;
 use plinth_gateway::KeyLogging;

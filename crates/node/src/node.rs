@@ -5,6 +5,7 @@ use crate::audit::Audit;
 use crate::audit::archiver::Archiver;
 use crate::audit::keeper::Keeper;
 use crate::audit::syslog::Syslog;
+use crate::budgets::GatewayBudgets;
 use crate::certificates::https;
 use crate::certificates::identity::{Secrets, check_validity};
 use crate::certificates::membership::Admission;
@@ -389,16 +390,15 @@ impl Node {
             let meta = self.voters.bootstrap(&self.config.cluster.meta);
             let mut config = client_config(self.identity.node, &meta, deferred);
             config.writes_in_clear = self.config.gateway.unencrypted;
-            config.cache_bytes = self.config.gateway.cache_bytes as usize;
             // A retention period that is shorter than a round of background work would have no effect.
             if matches!(self.network, Network::Local(_)) || config.deferred_delete_after < config.maintenance_every {
                 (config.fill_in_after, config.maintenance_every) = (EMBEDDED_FILL_IN_AFTER, EMBEDDED_MAINTENANCE_EVERY);
             }
             // The gateway's client makes the node ready, so the node's other parts must serve before.
             self.peers.connected().await;
-            if self.peers.client().is_some_and(|client| client.map().has_rotating_disks()) {
-                config.fit_rotating_disks(crate::machine_facts::memory_bytes());
-            }
+            let budgets =
+                GatewayBudgets::choose(&self.config.gateway, crate::budgets::Server::own(&self.config).memory_bytes);
+            budgets.apply(&mut config, self.peers.client().is_some_and(|client| client.map().has_rotating_disks()));
             let Some(client) = connect(config, self.link.clone(), &self.measures, self.stop.subscribe()).await else {
                 return Ok(());
             };
@@ -408,6 +408,7 @@ impl Node {
             self.maintenance = Some(Maintenance::start(&client));
             self.runner = Some(Runner::start(&client, plinth_jobs::workers(self.config.test.lifecycle_day_ms())));
             let mut settings = self.gateway_settings(&client, wrapping_key.clone())?;
+            settings.in_flight_bytes_max = budgets.body;
             settings.trail = Some(self.start_archiver(&client));
             let usage = crate::usage::Reporter::open(&self.config.node.data, self.identity.node, client.clone());
             settings.counters = Some(usage.counters.clone());
@@ -447,7 +448,6 @@ impl Node {
         settings.trusted_proxies = section.proxies().map_err(failed)?;
         settings.default_object_ownership = self.config.s3.default_object_ownership.into();
         settings.default_block_public_access = self.config.s3.default_block_public_access;
-        settings.in_flight_bytes_max = section.body_bytes_max;
         settings.busy_keeps_percent = section.busy_keeps_percent;
         settings.open_data_requests_per_s =
             section.open_data_requests_per_second.unwrap_or(settings.open_data_requests_per_s);

@@ -308,6 +308,16 @@ pub struct RegistryCheck {
 #[derive(Serialize, JsonSchema)]
 pub struct ConfigSources {
     pub items: Vec<SettingSource>,
+    pub chosen: Chosen,
+}
+
+/// The memory budgets and threads that nodes choose on a server with this memory and these processors.
+#[derive(Serialize, JsonSchema)]
+pub struct Chosen {
+    pub memory_bytes: u64,
+    pub processors: u64,
+    /// Bytes or threads, by the names that `docs/operations/hardware.md` explains.
+    pub values: std::collections::BTreeMap<String, u64>,
 }
 
 /// A setting, and where its value comes from.
@@ -454,6 +464,7 @@ pub struct Size {
     /// With `--domains`: the chosen code, and the usual codes that survive the loss of a rack.
     pub codes: Vec<SizedCode>,
     pub backup: SizedBackup,
+    pub chosen: Chosen,
 }
 
 /// The backup agents of a planned cluster when it is full. All figures are computed, for equal ranges of shards.

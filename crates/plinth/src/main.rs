@@ -306,8 +306,10 @@ fn dispatch(cli: Cli, change: Option<String>) -> Result<Report, Error> {
 /// Runs a node. After a request to restart, the process becomes the program that is installed, and keeps its id.
 fn serve(file: &Path) -> Result<(), Error> {
     let (config, launch) = (load(file)?, Launch::own(file).map_err(|error| file_error(file, error))?);
+    config.test.apply_processors();
     process::keep_files_private();
     logging::start_node(&config).map_err(settings::unusable)?;
+    plinth_node::budgets::log_choices(&config);
     swap::keep_out(&config, process::lock_memory).map_err(|text| Error::new(ErrorCode::Start, text))?;
     let (env, program) = (env::system(&config), launch.program.clone());
     let runtime = runtime(workers_of(&config))?;

@@ -2,8 +2,10 @@
 //! in memory: forbidding core dumps, and locking memory against swapping.
 
 use plinth_diagnostics::error::{Error, ErrorCode};
-use plinth_node::config::{Config, RoleName};
+use plinth_node::config::Config;
 use std::io;
+
+pub use plinth_node::budgets::processors;
 
 /// Waits for SIGTERM or Ctrl-C.
 pub async fn wait_for_signal() -> Result<(), Error> {
@@ -65,15 +67,9 @@ pub fn allow_open_files() {
     }
 }
 
-/// Returns how many processors this process may use.
-pub fn processors() -> usize {
-    std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
-}
-
-/// Returns how many threads carry a node's tasks: one for each processor where the node is a gateway; else half as
-/// many, since disks, Raft log and databases have threads of their own, and each idle worker costs wake-ups.
+/// Returns how many threads carry a node's tasks.
 pub fn workers_of(config: &Config) -> usize {
-    if config.has_role(RoleName::Gateway) { processors() } else { (processors() / 2).max(1) }
+    plinth_node::budgets::worker_threads(&config.node.roles, processors())
 }
 
 /// Starts the async runtime.

@@ -10,7 +10,7 @@ use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use plinth_node::certificates::identity;
 use plinth_node::cluster::registry;
 use plinth_node::config::{self, Config};
-use plinth_node::{clock, machine_facts, node};
+use plinth_node::{budgets, clock, machine_facts, node};
 use plinth_protocol::cluster::inspection::Inspection;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +34,9 @@ pub enum ConfigCommand {
     /// Prints every setting with its default.
     Default,
     /// Prints the effective configuration. It names the files of secrets, but contains no secret.
+    ///
+    /// It ends with the memory budgets and threads that the node would choose if it ran as this command does. A node whose
+    /// control group has other limits chooses differently, and logs its choice when it starts.
     Show {
         /// The node's configuration file.
         #[arg(long)]
@@ -92,9 +95,13 @@ pub fn default() -> Report {
 /// Carries out `plinth config show`.
 pub fn show(file: &Path, effective: bool) -> Result<Report, Error> {
     let config = load(file)?;
+    config.test.apply_processors();
+    let server = budgets::Server::own(&config);
+    let (chosen_text, chosen) = chosen_table(&budgets::choices_of(&config, server), server);
     if !effective {
         let text = toml::to_string_pretty(&config).expect("the configuration's types all have a TOML form");
-        return Ok(Report::of(answers::Config::Settings(Box::new(config)), text));
+        let comment: String = chosen_text.lines().flat_map(|line| ["# ", line, "\n"]).collect();
+        return Ok(Report::of(answers::Config::Settings(Box::new(config)), format!("{text}\n{comment}")));
     }
     let mut sources = BTreeMap::new();
     for (source, layer) in config::layers(file, &environment()).map_err(unusable)? {
@@ -106,7 +113,16 @@ pub fn show(file: &Path, effective: bool) -> Result<Report, Error> {
         rows.push(vec![key.clone(), source.into(), value.to_string()]);
         items.push(answers::SettingSource { key, value, source: source.into() });
     }
-    Ok(Report::of(answers::ConfigSources { items }, table(&["KEY", "SOURCE", "VALUE"], &rows)))
+    let text = format!("{}\n{chosen_text}", table(&["KEY", "SOURCE", "VALUE"], &rows));
+    Ok(Report::of(answers::ConfigSources { items, chosen }, text))
+}
+
+/// Returns the budgets and threads for a server, as a table and for an answer.
+pub fn chosen_table(choices: &[budgets::Choice], server: budgets::Server) -> (String, answers::Chosen) {
+    let rows = Vec::from_iter(choices.iter().map(|it| vec![it.name.into(), it.text(), it.purpose.into()]));
+    let text = format!("Chosen for {server}:\n{}", table(&["NAME", "VALUE", "FOR"], &rows));
+    let values = choices.iter().map(|it| (it.name.into(), it.value)).collect();
+    (text, answers::Chosen { memory_bytes: server.memory_bytes, processors: server.processors as u64, values })
 }
 
 /// Returns whether one side of a comparison is a file.

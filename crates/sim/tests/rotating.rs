@@ -82,6 +82,23 @@ fn scrub_compaction_and_repair_together_at_most_double_the_slow_reads() {
     assert!(beside <= 2 * alone);
 }
 
+/// Returns the full fragments for each sync, the MB that are written in a second, and the 99th percentile of reads, while writers keep
+/// seven fragments waiting, which fill the disk's queue.
+fn busy_writes(class: DeviceClass) -> (f64, f64, Duration) {
+    let lasts = Duration::from_secs(35);
+    let mut rig = Rig::fill(Filling::of_frames(400, 64), class).restart(true);
+    let (mut reads, written) = rig.serve_with_writes(lasts, HALF_BUSY / 2.0, 7);
+    let syncs: u64 = rig.engine.stats().snapshot().sync.counts.iter().sum();
+    (written as f64 / syncs as f64, (written * 4 * MIB) as f64 / lasts.as_secs_f64() / 1e6, reads.p99())
+}
+
+#[test]
+fn a_busy_drive_syncs_three_full_fragments_at_once_and_reads_wait_at_most_twice_as_long() {
+    let [as_flash, found] = [Nvme, Hdd].map(busy_writes);
+    println!("full fragments for each sync, MB/s, and p99 of reads: {found:.1?}; as flash {as_flash:.1?}");
+    assert!(found.0 >= 3.0 && found.2 <= 2 * as_flash.2);
+}
+
 /// Returns the seeks of a PUT and of a GET, and the GET's MB a second.
 fn put_and_get(world: &mut World, size: usize) -> (u64, u64, f64) {
     let key = format!("o{size}");

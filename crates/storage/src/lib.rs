@@ -38,6 +38,6 @@ pub use error::StorageError;
 pub use index::{IndexEntry, Place, SEGMENT_BYTES_MAX};
 pub use node::{
     BYTES_IN_FLIGHT_MAX, BYTES_IN_FLIGHT_ROTATING, DiskConfig, DiskMetrics, FormatConfig, OpenedDisk, StorageConfig,
-    StorageNode, format_disk,
+    StorageNode, bytes_in_flight_for, format_disk,
 };
 pub use stats::{DiskStats, DiskStatsSnapshot, HistogramSnapshot};

@@ -14,6 +14,7 @@ use plinth_journal::event_loop::{QueueBounds, SendRefused, spawn};
 use plinth_journal::{DiskIdentity, Format, Handle, Host, JournalError, Recovery};
 use plinth_memory::budget::{Budget, Permit};
 use plinth_memory::buffer::into_aligned;
+use plinth_memory::pool::BufferPool;
 use plinth_wire::ids::{ClusterId, DiskId, Incarnation};
 use plinth_wire::storage::{DeviceClass, DiskStat, StorageAction, StorageReply, StorageRequest};
 use plinth_wire::{Failure, FailureKind};
@@ -29,6 +30,9 @@ use tokio::time::Instant;
 pub const BYTES_IN_FLIGHT_MAX: u64 = 128 << 20;
 /// What each rotating disk adds to that: a read and a write queue of a few whole fragments, for a tenth of a second.
 pub const BYTES_IN_FLIGHT_ROTATING: u64 = 32 << 20;
+/// What each flash drive adds, beyond the first [`FLASH_DRIVES_INCLUDED`].
+const BYTES_IN_FLIGHT_FLASH: u64 = 16 << 20;
+const FLASH_DRIVES_INCLUDED: u64 = 4;
 /// Bytes in flight take at most one part in so many of the machine's memory.
 const MEMORY_PARTS: u64 = 8;
 /// What a request counts beside its payload: its own structures and header.
@@ -73,12 +77,19 @@ impl StorageConfig {
         StorageConfig { cluster, disks, engine, bytes_in_flight_max: BYTES_IN_FLIGHT_MAX, host }
     }
 
-    /// Raises the bytes in flight for the rotating disks, as far as a machine with so much memory allows.
+    /// Raises the bytes in flight for the disks, as far as a machine with so much memory allows.
     pub fn fit_memory(&mut self, memory_bytes: u64) {
-        let rotating = self.disks.iter().filter(|disk| disk.class == DeviceClass::Hdd).count() as u64;
-        let wanted = BYTES_IN_FLIGHT_MAX + rotating * BYTES_IN_FLIGHT_ROTATING;
-        self.bytes_in_flight_max = wanted.min(memory_bytes / MEMORY_PARTS).max(BYTES_IN_FLIGHT_MAX);
+        self.bytes_in_flight_max = bytes_in_flight_for(self.disks.iter().map(|disk| disk.class), memory_bytes);
+        self.engine.journal.pool = BufferPool::for_bytes_in_flight(self.bytes_in_flight_max as usize);
     }
+}
+
+/// Returns the bytes in flight of a node with drives of these classes and so much memory.
+pub fn bytes_in_flight_for(drives: impl IntoIterator<Item = DeviceClass>, memory_bytes: u64) -> u64 {
+    let (rotating, flash): (Vec<_>, Vec<_>) = drives.into_iter().partition(|class| *class == DeviceClass::Hdd);
+    let for_rotating = rotating.len() as u64 * BYTES_IN_FLIGHT_ROTATING;
+    let for_flash = (flash.len() as u64).saturating_sub(FLASH_DRIVES_INCLUDED) * BYTES_IN_FLIGHT_FLASH;
+    (BYTES_IN_FLIGHT_MAX + for_rotating + for_flash).min(memory_bytes / MEMORY_PARTS).max(BYTES_IN_FLIGHT_MAX)
 }
 
 /// What a fresh disk shall be. Ids and stamp are drawn by the caller.

@@ -9,7 +9,7 @@
 
 use crate::bare::{BareKey, Tags, may_be_bare};
 use crate::error::TransportError;
-use crate::framing::{Bounds, Decoder, Frame, FrameHead, OutFrame, PREFIX_BYTES};
+use crate::framing::{Bounds, Decoder, Frame, FrameHead, Hello, OutFrame, PREFIX_BYTES};
 use crate::tls_session::{Output, Progress, RECORD_PLAINTEXT_MAX, Session};
 use bytes::{Buf, Bytes};
 use plinth_memory::pool::BufferPool;
@@ -54,6 +54,8 @@ pub(crate) struct Channel {
     pieces: VecDeque<Bytes>,
     /// Present if payloads may leave bare.
     tags: Option<Tags>,
+    /// Whether the callee takes requests to its disks without a CRC of their payload.
+    puts_without_crc: bool,
     leaving: Option<Leaving>,
     /// Whether the last read ended with a bare payload.
     is_after_bare: bool,
@@ -100,6 +102,7 @@ impl Channel {
             record: Vec::with_capacity(RECORD_PLAINTEXT_MAX),
             pieces: VecDeque::new(),
             tags: None,
+            puts_without_crc: false,
             leaving: None,
             is_after_bare: false,
             activity: Activity::default(),
@@ -125,10 +128,21 @@ impl Channel {
         }
     }
 
+    /// Lets requests to disks travel without a CRC of their payload, if the callee's hello allows that.
+    pub(crate) fn agree_on_crc(&mut self, callee: &Hello) {
+        self.puts_without_crc = callee.takes_puts_without_crc;
+        if self.puts_without_crc {
+            self.decoder.accept_puts_without_crc();
+        }
+    }
+
     /// Makes the frame of a call of `method`, or of its answer.
     pub(crate) fn frame(&self, method: Method, head: FrameHead, header: Bytes, payload: Vec<Bytes>) -> OutFrame {
         if self.tags.is_some() && may_be_bare(method, &header, &payload) {
             return OutFrame::bare(head, header, payload);
+        }
+        if self.puts_without_crc && head.method == Some(Method::Storage) && !payload.is_empty() {
+            return OutFrame::without_crc(head, header, payload);
         }
         OutFrame::new(head, header, payload)
     }

@@ -7,8 +7,9 @@
 
 use crate::authority::{NODE_VALIDITY_MAX, NodeCertificate};
 use crate::certificate::{CertificateFacts, Fingerprint, parse_certificates, refuse, verify_signed_by};
-use crate::cryptography::{SCHEMES, provider};
+use crate::cryptography::{SCHEMES, bulk_provider, provider};
 use crate::error::{LacksRole, TransportError};
+use crate::framing::Lane;
 use crate::name::NodeName;
 use crate::rpc::Identity;
 use plinth_wire::{ClusterId, Incarnation, NodeId, Role};
@@ -29,7 +30,8 @@ pub struct Credentials {
     identity: Identity,
     valid_until_s: u64,
     roots: Vec<CertificateDer<'static>>,
-    pub(crate) client: Arc<ClientConfig>,
+    client: Arc<ClientConfig>,
+    bulk_client: Arc<ClientConfig>,
     pub(crate) server: Arc<ServerConfig>,
 }
 
@@ -53,18 +55,23 @@ impl Credentials {
             PrivateKeyDer::from_pem_slice(certificate.key_pem().as_bytes())
                 .map_err(|error| TransportError::Certificate(format!("private key: {error}")))
         };
-        let verifier = NodeVerifier {
+        let verifier = Arc::new(NodeVerifier {
             trust: Trust::Roots(roots.clone()),
             cluster: Some(certificate.cluster()),
             any_node,
             role: None,
+        });
+        let client_with = |provider| {
+            let mut client = ClientConfig::builder_with_provider(provider)
+                .with_protocol_versions(&[&rustls::version::TLS13])?
+                .dangerous()
+                .with_custom_certificate_verifier(verifier.clone())
+                .with_client_auth_cert(chain.clone(), key()?)?;
+            harden_client(&mut client);
+            Ok::<_, TransportError>(Arc::new(client))
         };
-        let mut client = ClientConfig::builder_with_provider(provider.clone())
-            .with_protocol_versions(&[&rustls::version::TLS13])?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier))
-            .with_client_auth_cert(chain.clone(), key()?)?;
-        harden_client(&mut client);
+        let client = client_with(provider.clone())?;
+        let bulk_client = client_with(bulk_provider())?;
         let mut server = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_client_cert_verifier(caller_verifier(roots, &provider)?)
@@ -79,13 +86,15 @@ impl Credentials {
             incarnation,
         };
         let valid_until_s = certificate.facts().valid_until_s;
-        Ok(Credentials {
-            identity,
-            valid_until_s,
-            roots: authorities,
-            client: Arc::new(client),
-            server: Arc::new(server),
-        })
+        Ok(Credentials { identity, valid_until_s, roots: authorities, client, bulk_client, server: Arc::new(server) })
+    }
+
+    /// Returns the TLS configuration with which a connection of this lane is opened.
+    pub(crate) fn client_for(&self, lane: Lane) -> Arc<ClientConfig> {
+        match lane {
+            Lane::Small => self.client.clone(),
+            Lane::Bulk => self.bulk_client.clone(),
+        }
     }
 
     /// Returns who the node is.

@@ -14,3 +14,11 @@ pub fn provider() -> Arc<CryptoProvider> {
         vec![aws_lc_rs::cipher_suite::TLS13_AES_256_GCM_SHA384, aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256];
     Arc::new(provider)
 }
+
+/// Returns the same cryptography for a caller of the bulk lane, which prefers AES-128 for its fewer rounds. Callees follow the
+/// caller's order. The objects in the fragments stay encrypted with AES-256.
+pub(crate) fn bulk_provider() -> Arc<CryptoProvider> {
+    let mut provider = Arc::unwrap_or_clone(provider());
+    provider.cipher_suites.sort_by_key(|suite| *suite != aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256);
+    Arc::new(provider)
+}

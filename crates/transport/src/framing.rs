@@ -31,6 +31,9 @@
 //!
 //! Flag bit 2, in the responses to such requests: the payload is unchecked. Its CRC is 0, and a bare one has no tag.
 //!
+//! Flag bit 2, in requests to disks, if the callee's hello allows it: the payload's CRC is 0. TLS authenticates the payload, and the
+//! disk verifies the checksum of each of its frames, which the writer has computed before. Such a payload is never bare.
+//!
 //! The decoder allocates only what a checked length asks for: the header grows as its bytes arrive,
 //! the payload's buffer is made after the checksum of prefix and header has been verified.
 
@@ -63,7 +66,7 @@ const FLAGS_REQUIRED: u8 = 0x0f;
 const FLAG_TRACED: u8 = 0x01;
 /// The flag of a frame whose payload is bare.
 const FLAG_BARE: u8 = 0x02;
-/// The flag of a response whose payload has neither a CRC nor a tag.
+/// The flag of a frame whose payload has neither a CRC nor a tag.
 const FLAG_UNCHECKED: u8 = 0x04;
 /// The flag of a request that accepts such a response.
 const FLAG_ACCEPTS_UNCHECKED: u8 = 0x10;
@@ -116,6 +119,8 @@ record! {
         6 => peer_incarnation: Option<Incarnation>,
         /// The key of the sender's bare payloads, if it is willing to send and to receive such.
         7 -> bare_key: Option<BareKey>,
+        /// Whether the sender takes requests to its disks without a CRC of their payload.
+        8 -> takes_puts_without_crc: bool,
     }
 }
 
@@ -215,6 +220,11 @@ impl OutFrame {
         Self::with(head, if is_bare { FLAG_UNCHECKED | FLAG_BARE } else { FLAG_UNCHECKED }, 0, header, payload)
     }
 
+    /// Makes a request to a disk whose payload has no CRC.
+    pub(crate) fn without_crc(head: FrameHead, header: Bytes, payload: Vec<Bytes>) -> Self {
+        Self::with(head, FLAG_UNCHECKED, 0, header, payload)
+    }
+
     /// Makes a request accept an unchecked response.
     pub(crate) fn accepting_unchecked(mut self) -> Self {
         self.prefix[3] |= FLAG_ACCEPTS_UNCHECKED;
@@ -303,6 +313,13 @@ fn head_sum(prefix: &[u8; PREFIX_BYTES], header: &[u8]) -> u32 {
     sum.finalize()
 }
 
+/// What a decoder takes beyond plain frames, because the hellos have agreed on it.
+#[derive(Clone, Copy)]
+struct Agreed {
+    bare: bool,
+    puts_without_crc: bool,
+}
+
 /// A prefix whose fields and lengths have been checked.
 #[derive(Debug, Clone, Copy)]
 struct Prefix {
@@ -313,7 +330,7 @@ struct Prefix {
 }
 
 impl Prefix {
-    fn decode(raw: [u8; PREFIX_BYTES], bounds: Bounds, takes_bare: bool) -> Result<Self, FrameError> {
+    fn decode(raw: [u8; PREFIX_BYTES], bounds: Bounds, agreed: Agreed) -> Result<Self, FrameError> {
         let word = |at: usize| u32::from_le_bytes([raw[at], raw[at + 1], raw[at + 2], raw[at + 3]]);
         if raw[0] != FRAME_VERSION {
             return Err(FrameError::Version(raw[0]));
@@ -324,12 +341,15 @@ impl Prefix {
             (_, 0) => None,
             (_, method) => return Err(FrameError::Method(method)),
         };
+        // Outside TLS and without a tag, a forged fragment would be stored.
+        let may_lack_crc = agreed.puts_without_crc && method == Some(Method::Storage) && raw[3] & FLAG_BARE == 0;
         let known = match kind {
+            FrameKind::Request if may_lack_crc => FLAG_TRACED | FLAG_UNCHECKED,
             FrameKind::Request => FLAG_TRACED,
             FrameKind::Response => FLAG_UNCHECKED,
             _ => 0,
         };
-        let known = if takes_bare && word(20) > 0 { known | FLAG_BARE } else { known };
+        let known = if agreed.bare && word(20) > 0 { known | FLAG_BARE } else { known };
         if raw[3] & FLAGS_REQUIRED & !known != 0 {
             return Err(FrameError::Flags(raw[3]));
         }
@@ -415,12 +435,13 @@ pub struct Decoder {
     pool: Arc<BufferPool>,
     /// Present if bare payloads are accepted.
     tags: Option<Tags>,
+    takes_puts_without_crc: bool,
 }
 
 impl Decoder {
     /// Starts before a frame. Payloads come to lie in buffers of the pool.
     pub fn new(bounds: Bounds, pool: Arc<BufferPool>) -> Self {
-        Decoder { stage: Stage::START, bounds, pool, tags: None }
+        Decoder { stage: Stage::START, bounds, pool, tags: None, takes_puts_without_crc: false }
     }
 
     /// Changes what is accepted from the next frame on.
@@ -431,6 +452,11 @@ impl Decoder {
     /// Accepts bare payloads under the peer's key from the next frame on.
     pub(crate) fn accept_bare(&mut self, key: &BareKey) {
         self.tags = Some(Tags::new(key));
+    }
+
+    /// Accepts requests to disks without a CRC of their payload from the next frame on.
+    pub(crate) fn accept_puts_without_crc(&mut self) {
+        self.takes_puts_without_crc = true;
     }
 
     /// Returns the missing part of a bare payload, if the next bytes on the socket are that.
@@ -469,7 +495,8 @@ impl Decoder {
             let stage = std::mem::replace(&mut self.stage, Stage::START);
             let (next, frame) = match stage {
                 Stage::Prefix { raw, filled } => {
-                    (decode_prefix(raw, filled, input, self.bounds, self.tags.is_some())?, None)
+                    let agreed = Agreed { bare: self.tags.is_some(), puts_without_crc: self.takes_puts_without_crc };
+                    (decode_prefix(raw, filled, input, self.bounds, agreed)?, None)
                 }
                 Stage::Header { prefix, header } => decode_header(prefix, header, input, &self.pool)?,
                 Stage::Payload { prefix, header, payload, filled, sum } => {
@@ -504,7 +531,7 @@ fn decode_prefix(
     filled: usize,
     input: &mut &[u8],
     bounds: Bounds,
-    takes_bare: bool,
+    agreed: Agreed,
 ) -> Result<Stage, FrameError> {
     let piece = take(input, PREFIX_BYTES - filled);
     raw[filled..filled + piece.len()].copy_from_slice(piece);
@@ -512,7 +539,7 @@ fn decode_prefix(
     if filled < PREFIX_BYTES {
         return Ok(Stage::Prefix { raw, filled });
     }
-    let prefix = Prefix::decode(raw, bounds, takes_bare)?;
+    let prefix = Prefix::decode(raw, bounds, agreed)?;
     Ok(Stage::Header { prefix, header: Vec::with_capacity(prefix.bytes_before_payload().min(HEADER_BYTES_AT_ONCE)) })
 }
 

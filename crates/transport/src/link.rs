@@ -37,6 +37,8 @@ use tokio::time::Instant;
 
 /// Calls whose payload is larger than this go over the bulk connections, whatever their method.
 pub const SMALL_PAYLOAD_BYTES_MAX: usize = 64 << 10;
+/// The bytes of replies that a caller is expected to have in flight for each processor. It sizes the link's buffer pool.
+const REPLY_BYTES_PER_PROCESSOR: usize = 16 << 20;
 /// Longest time for connecting: TCP, TLS and hellos.
 pub const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// Pauses between failed attempts to connect.
@@ -104,7 +106,7 @@ impl TlsLink {
             own_address: None,
             sealed_once: false,
             counters: Arc::default(),
-            pool: BufferPool::new(),
+            pool: BufferPool::for_bytes_in_flight(plinth_env::processors() * REPLY_BYTES_PER_PROCESSOR),
             own_service: ShardedLock::default(),
         }
     }
@@ -534,8 +536,9 @@ async fn dial(peer: &Peer, dialler: Dialler) -> Result<(Connection, Driver), Tra
         lane,
         peer_incarnation: peer.incarnation,
         bare_key: (sealed_once && lane == Lane::Bulk).then(BareKey::random),
+        takes_puts_without_crc: false,
     };
-    let session = Session::client(credentials.client.clone(), name_of(peer.node))?;
+    let session = Session::client(credentials.client_for(lane), name_of(peer.node))?;
     let (channel, answer) = greet(&peer.address, session, &hello, pool).await?;
     // The certificate was checked against the dialled node; here the words must fit the certificate.
     let name = peer_name(channel.peer_certificates())?;
@@ -587,6 +590,7 @@ async fn greet(
         return Err(TransportError::Identity(format!("peer speaks version {}", answer.version)));
     }
     channel.agree_on_bare(hello.bare_key.as_ref(), answer.bare_key.as_ref());
+    channel.agree_on_crc(&answer);
     Ok((channel, answer))
 }
 
@@ -610,6 +614,7 @@ pub async fn call_joining(
         lane: Lane::Small,
         peer_incarnation: None,
         bare_key: None,
+        takes_puts_without_crc: false,
     };
     let session = Session::client(joining_config(authority, cluster)?, name_of(NodeId(0)))?;
     let greeted = tokio::time::timeout_at(deadline, greet(address, session, &hello, BufferPool::new())).await;

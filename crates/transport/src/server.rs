@@ -117,7 +117,7 @@ impl Server {
             bulk: Arc::new(Budget::new(config.bytes_in_flight_max)),
             unauthenticated_budget: Arc::new(Budget::new(UNAUTHENTICATED_BYTES_IN_FLIGHT_MAX)),
             counters: Arc::default(),
-            pool: BufferPool::new(),
+            pool: BufferPool::for_bytes_in_flight(config.bytes_in_flight_max),
             gate: HandshakeGate::new(),
             unauthenticated_gate: HandshakeGate::with_bounds(UNAUTHENTICATED_PER_SECOND_MAX, UNAUTHENTICATED_MAX),
             connections: Mutex::new(Some(Vec::new())),
@@ -341,7 +341,9 @@ impl Endpoint {
         let bare_key =
             (self.sealed_once && unauthenticated.is_none() && hello.bare_key.is_some()).then(BareKey::random);
         channel.agree_on_bare(bare_key.as_ref(), hello.bare_key.as_ref());
-        channel.send(OutFrame::hello(&answer_of(own, hello.lane, bare_key))).await?;
+        let answer = answer_of(own, hello.lane, bare_key);
+        channel.agree_on_crc(&answer);
+        channel.send(OutFrame::hello(&answer)).await?;
         let (certificate, expires) = (certificate.map(Arc::new), Instant::now() + life);
         Ok(Accepted { channel, caller, certificate, lane: hello.lane, expires, unauthenticated })
     }
@@ -356,6 +358,7 @@ fn answer_of(own: &Identity, lane: Lane, bare_key: Option<BareKey>) -> Hello {
         lane,
         peer_incarnation: None,
         bare_key,
+        takes_puts_without_crc: true,
     }
 }
 

@@ -230,3 +230,55 @@ async fn the_payload_of_an_unchecked_answer_is_left_to_its_caller() {
     assert!(join_all((0..8).map(ask)).await.contains(&false));
     assert_eq!(link.counters().connections_closed, 0);
 }
+
+/// Returns the cipher suite of the first ServerHello among TLS records.
+fn chosen_suite(mut records: &[u8]) -> [u8; 2] {
+    const SERVER_HELLO: u8 = 2;
+    const SESSION_ID_AT: usize = 43;
+    while records[5] != SERVER_HELLO {
+        records = &records[5 + usize::from(u16::from_be_bytes([records[3], records[4]]))..];
+    }
+    *records[SESSION_ID_AT + 1 + usize::from(records[SESSION_ID_AT])..].first_chunk().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fragments_in_tls_get_aes_128_and_small_calls_aes_256() {
+    for (method, bytes, suite) in [(Method::Storage, PAYLOAD_BYTES, [0x13, 1]), (Method::Raft, 100, [0x13, 2])] {
+        let (link, server) = pair(false, false, echo()).await;
+        let (peer, capture, _relay) = relay(&server, [None; 2]).await;
+        link.call(&peer, call(method, NAME, vec![sealed(1, bytes)])).await.unwrap();
+        assert_eq!(chosen_suite(&capture.lock().unwrap().records), suite, "{method:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_put_in_tls_with_a_flipped_byte_reaches_no_disk() {
+    for flipped in [10_000, 16_384, 70_001, PAYLOAD_BYTES] {
+        let served = Arc::new(Mutex::new(0));
+        let counted = served.clone();
+        let service = Run(move |_: Request| {
+            *counted.lock().unwrap() += 1;
+            std::future::ready(Ok(Response::default()))
+        });
+        let (link, server) = pair(false, false, Arc::new(service)).await;
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let peer = Peer { address: listener.local_addr().unwrap().to_string(), ..peer(1, &server) };
+        let relay = async {
+            let (mut from_caller, mut to_caller) = listener.accept().await?.0.into_split();
+            let (mut from_callee, mut to_callee) = TcpStream::connect(server.address()).await?.into_split();
+            let requests = async {
+                tokio::io::copy(&mut (&mut from_caller).take(flipped as u64), &mut to_callee).await?;
+                to_callee.write_u8(from_caller.read_u8().await? ^ 1).await?;
+                tokio::io::copy(&mut from_caller, &mut to_callee).await
+            };
+            tokio::select! {
+                copied = requests => copied,
+                copied = tokio::io::copy(&mut from_callee, &mut to_caller) => copied,
+            }
+        };
+        let (reply, _) =
+            tokio::join!(link.call(&peer, call(Method::Storage, NAME, vec![sealed(1, PAYLOAD_BYTES)])), relay);
+        assert_eq!(reply.unwrap_err().kind, FailureKind::Unknown, "byte {flipped}");
+        assert_eq!(*served.lock().unwrap(), 0, "byte {flipped}");
+    }
+}

@@ -23,6 +23,8 @@
 //! | seals the blocks of SSE-C  | the customer's | `blocks`       | the DEK          |
 //! | recognises the customer's  | the customer's | `check`        | salt             |
 //! | makes ETags                | the blocks'    | `etag`         | MD5              |
+//!
+//! From feature level 20 on, a gateway may pass the size and the CRC64NVME in place of that MD5, in 8 big-endian bytes each.
 
 use super::cipher::{Cipher, Kernel, Seal};
 use aws_lc_rs::{constant_time, hmac};

@@ -3,9 +3,9 @@
 //! they are sent.
 //!
 //! A streamed body is charged for the memory that it holds, not for its length: a fixed amount on admission, then the
-//! bytes that its client has sent recently. If the client stalls, the charge returns to the fixed amount, because the
-//! received bytes have been passed on; so many slow uploads hold little. The share of a source address or an account
-//! depends on the free budget, so that a later client always finds room.
+//! bytes that its client has sent recently. Whenever the gateway has waited half a second for the client, the charge returns
+//! to the fixed amount, because the received bytes have been passed on; so many slow uploads hold little. The share of a
+//! source address or an account depends on the free budget, so that a later client always finds room.
 
 use std::collections::HashMap;
 use std::hash::Hash;

@@ -35,6 +35,7 @@ const PATIENCE: Duration = Duration::from_millis(10);
 
 /// Threads at most; each takes as many bodies as there are lanes before the next one is used.
 const THREADS_MAX: usize = 32;
+const PROCESSORS_PER_THREAD: usize = 4;
 
 /// Hashes bodies, on threads that end with it and its last body.
 pub struct Hasher {
@@ -61,7 +62,7 @@ pub enum Running {
     Alone(Md5),
     /// Hashed by the thread.
     Together(Box<Together>),
-    /// Not hashed again: the body is a copy.
+    /// Not hashed: the body is a copy, or needs no MD5.
     Known(Digest),
 }
 
@@ -77,11 +78,15 @@ pub struct Together {
     _open: Arc<()>,
 }
 
+/// Returns how many threads compute MD5s on a machine with so many processors.
+pub fn hashing_threads(processors: usize) -> usize {
+    (processors / PROCESSORS_PER_THREAD).clamp(1, THREADS_MAX)
+}
+
 impl Hasher {
-    /// Starts the threads: one for every four processors.
+    /// Starts the threads.
     pub fn start() -> Self {
-        let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        let threads = (0..(processors / 4).clamp(1, THREADS_MAX)).map(|index| {
+        let threads = (0..hashing_threads(plinth_env::processors())).map(|index| {
             let (messages, inbox) = channel();
             let builder = std::thread::Builder::new().name(format!("md5-{index}"));
             builder.spawn(move || work(&inbox)).expect("a process can start a handful of threads");

@@ -96,6 +96,8 @@ pub struct Guarded<T> {
     shown: usize,
     /// How much of `held` has been judged and found to be no whole head.
     judged: usize,
+    /// An error that came after bytes which the parser gets first.
+    late_error: Option<io::Error>,
     read_timer: Pin<Box<Sleep>>,
     read_timer_runs: bool,
     is_first: bool,
@@ -117,6 +119,7 @@ impl<T> Guarded<T> {
             held: Vec::new(),
             shown: 0,
             judged: 0,
+            late_error: None,
             read_timer: Box::pin(tokio::time::sleep(HEAD_TIME_MAX)),
             read_timer_runs: true,
             is_first: true,
@@ -171,6 +174,18 @@ impl<T> Guarded<T> {
         true
     }
 
+    /// Returns whether the next bytes for the parser are those of a body, and none of a head before or after it.
+    fn awaits_body(&self) -> bool {
+        self.shown == 0 && matches!(self.mode, Mode::Body(1..) | Mode::Chunks(_))
+    }
+
+    fn end_chunks_if_done(&mut self) {
+        if matches!(&self.mode, Mode::Chunks(scanner) if scanner.is_done()) {
+            self.watch.in_body.store(false, Ordering::Relaxed);
+            self.mode = Mode::Head;
+        }
+    }
+
     /// Moves shown bytes over to the parser. Returns whether there were any.
     fn show(&mut self, buf: &mut ReadBuf<'_>) -> bool {
         let count = self.shown.min(buf.remaining());
@@ -221,60 +236,78 @@ impl<T: AsyncRead + Unpin> Guarded<T> {
             },
         }
     }
-}
 
-impl<T: AsyncRead + Unpin> AsyncRead for Guarded<T> {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let this = self.get_mut();
+    /// Gives the parser the next bytes that it may see, with at most one read of a body.
+    fn poll_once(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         loop {
-            if buf.remaining() == 0 || this.show(buf) {
+            if buf.remaining() == 0 || self.show(buf) {
                 return Poll::Ready(Ok(()));
             }
-            match &mut this.mode {
+            match &mut self.mode {
                 // No end of the stream: the parser would take it for a client that left, and drop
                 // the answer. The answer closes the connection.
                 Mode::Refused => return Poll::Pending,
                 Mode::Head => {
-                    if !this.held.is_empty() && this.judge() {
+                    if !self.held.is_empty() && self.judge() {
                         continue;
                     }
-                    if ready!(this.poll_fill(cx))? == 0 {
+                    if ready!(self.poll_fill(cx))? == 0 {
                         return Poll::Ready(Ok(()));
                     }
                 }
-                Mode::Body(0) => this.mode = Mode::Head,
-                Mode::Body(left) if !this.held.is_empty() => {
-                    let count = usize::try_from(*left).unwrap_or(usize::MAX).min(this.held.len());
+                Mode::Body(0) => self.mode = Mode::Head,
+                Mode::Body(left) if !self.held.is_empty() => {
+                    let count = usize::try_from(*left).unwrap_or(usize::MAX).min(self.held.len());
                     *left -= count as u64;
-                    this.shown = count;
-                    this.watch.in_body.store(*left > 0, Ordering::Relaxed);
+                    self.shown = count;
+                    self.watch.in_body.store(*left > 0, Ordering::Relaxed);
                 }
                 Mode::Body(left) => {
                     // Straight into the parser's buffer, and not a byte of the next head.
                     let before = buf.filled().len();
-                    ready!(Pin::new(&mut (&mut this.stream).take(*left)).poll_read(cx, buf))?;
+                    ready!(Pin::new(&mut (&mut self.stream).take(*left)).poll_read(cx, buf))?;
                     *left -= (buf.filled().len() - before) as u64;
-                    this.watch.in_body.store(*left > 0, Ordering::Relaxed);
+                    self.watch.in_body.store(*left > 0, Ordering::Relaxed);
                     return Poll::Ready(Ok(()));
                 }
+                Mode::Chunks(scanner) if !self.held.is_empty() => {
+                    self.shown = scanner.scan(&self.held);
+                    self.end_chunks_if_done();
+                }
                 Mode::Chunks(scanner) => {
-                    if this.held.is_empty() {
-                        let mut space = [0u8; READ_BYTES];
-                        let mut read = ReadBuf::new(&mut space);
-                        ready!(Pin::new(&mut this.stream).poll_read(cx, &mut read))?;
-                        if read.filled().is_empty() {
-                            return Poll::Ready(Ok(()));
-                        }
-                        this.held.extend_from_slice(read.filled());
-                    }
-                    this.shown = scanner.scan(&this.held);
-                    if scanner.is_done() {
-                        this.watch.in_body.store(false, Ordering::Relaxed);
-                        this.mode = Mode::Head;
-                    }
+                    // Straight into the parser's buffer too. What follows the body is taken back, so little of it may be read.
+                    let before = buf.filled().len();
+                    let wanted = scanner.data_left().saturating_add(READ_BYTES as u64);
+                    ready!(Pin::new(&mut (&mut self.stream).take(wanted)).poll_read(cx, buf))?;
+                    let end = before + scanner.scan(&buf.filled()[before..]);
+                    self.held.extend_from_slice(&buf.filled()[end..]);
+                    buf.set_filled(end);
+                    self.end_chunks_if_done();
+                    return Poll::Ready(Ok(()));
                 }
             }
         }
+    }
+}
+
+impl<T: AsyncRead + Unpin> AsyncRead for Guarded<T> {
+    /// Fills `buf` with as much of a body as has arrived. TLS yields one record of 16 KiB at a time, and each piece that the
+    /// parser gets costs a wake-up, two timers and a buffer on its way to the operation.
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        if let Some(error) = this.late_error.take() {
+            return Poll::Ready(Err(error));
+        }
+        let was_in_body = this.awaits_body();
+        let mut before = buf.filled().len();
+        ready!(this.poll_once(cx, buf))?;
+        while was_in_body && this.awaits_body() && buf.filled().len() > before {
+            before = buf.filled().len();
+            if let Poll::Ready(Err(error)) = this.poll_once(cx, buf) {
+                this.late_error = Some(error);
+            }
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -449,6 +482,11 @@ impl ChunkScanner {
         self.state == ChunkState::Done
     }
 
+    /// Returns how many bytes the current chunk still has.
+    fn data_left(&self) -> u64 {
+        if self.state == ChunkState::Data { self.size } else { 0 }
+    }
+
     /// Returns how many of the bytes belong to the body.
     fn scan(&mut self, bytes: &[u8]) -> usize {
         let mut at = 0;
@@ -571,6 +609,60 @@ mod tests {
             }
             assert!(scanner.is_done());
             assert_eq!(end, body.len(), "in pieces of {step}");
+        }
+    }
+
+    /// A stream that yields so many bytes at a time, as TLS does, and then an error.
+    struct Records(std::collections::VecDeque<u8>, usize);
+
+    impl AsyncRead for Records {
+        fn poll_read(mut self: Pin<&mut Self>, _: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+            if self.0.is_empty() {
+                return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+            }
+            let count = self.1.min(self.0.len()).min(buf.remaining());
+            buf.put_slice(&Vec::from_iter(self.0.drain(..count)));
+            Poll::Ready(Ok(()))
+        }
+    }
+
+    /// Returns what each read gives the parser, up to an error or a refused head.
+    async fn reads_of(bytes: &[u8], record_bytes: usize, room: usize) -> Vec<Vec<u8>> {
+        let stream = Records(bytes.iter().copied().collect(), record_bytes);
+        let mut guarded = Guarded::new(stream, Arc::default(), Patience::default());
+        let mut reads: Vec<Vec<u8>> = Vec::new();
+        let mut buffer = vec![0; room];
+        while reads.last().is_none_or(|last| last != SYNTHETIC)
+            && let Ok(count) = guarded.read(&mut buffer).await
+        {
+            reads.push(buffer[..count].to_vec());
+        }
+        reads
+    }
+
+    #[tokio::test]
+    async fn a_body_passes_in_large_reads_and_no_byte_of_the_next_head_passes_with_it() {
+        const ROOM: usize = 100_000;
+        let data = "d".repeat(150_000);
+        let chunked = format!("{0:x}\r\n{data}\r\n3;x\r\nabc\r\n{0:x}\r\n{data}\r\n0\r\nsum: 1\r\n\r\n", data.len());
+        let next = "PUT /b/k HTTP/1.1\r\ncontent-length: 1\r\ncontent-length: 2\r\n\r\n";
+        for (framing, body) in [("transfer-encoding: chunked", &chunked), ("content-length: 150000", &data)] {
+            let head = format!("PUT /b/k HTTP/1.1\r\n{framing}\r\n\r\n");
+            for record_bytes in [1, 7, 1000, 16 << 10, 1 << 20] {
+                let reads = reads_of([&head, body, next].concat().as_bytes(), record_bytes, ROOM).await;
+                let [first, pieces @ .., last] = &reads[..] else { panic!("{} reads", reads.len()) };
+                assert!(
+                    first == head.as_bytes() && pieces.concat() == body.as_bytes() && last == SYNTHETIC,
+                    "{record_bytes}"
+                );
+                assert!(
+                    pieces.len() <= body.len().div_ceil(ROOM) + 1,
+                    "{} reads with records of {record_bytes}",
+                    pieces.len()
+                );
+            }
+            let broken = &[head.as_bytes(), body.as_bytes()].concat()[..50_000];
+            assert!(reads_of(broken, 1000, ROOM).await.concat() == broken, "the bytes before an error pass");
         }
     }
 

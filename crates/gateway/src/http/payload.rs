@@ -45,6 +45,8 @@ pub struct Payload {
     received: u64,
     /// Of those, what has come since the sender last stalled.
     received_lately: u64,
+    /// For how long the gateway has waited for those bytes, in all.
+    waited_lately: Duration,
     pace: Pace,
     silent_max: Duration,
     waiting_since: Option<Instant>,
@@ -140,6 +142,7 @@ impl Payload {
             length,
             received: 0,
             received_lately: 0,
+            waited_lately: Duration::ZERO,
             pace: Pace::new(terms.patience),
             silent_max: terms.patience.silent_max,
             waiting_since: None,
@@ -161,7 +164,13 @@ impl Payload {
     /// Takes note that the sender is silent and that what came has moved on: the body holds little meanwhile.
     pub fn handle_stall(&mut self) {
         self.received_lately = 0;
+        self.waited_lately = Duration::ZERO;
         self.reservation.shrink(self.waiting_bytes());
+    }
+
+    /// Returns for how long the gateway has waited for the sender since it last stalled.
+    pub fn waited_lately(&self) -> Duration {
+        self.waited_lately
     }
 
     /// Returns the bytes that wait for a signature.
@@ -247,7 +256,9 @@ impl Payload {
             let Ok(bytes) = frame.into_data() else { continue };
             self.received += bytes.len() as u64;
             self.received_lately += bytes.len() as u64;
-            if !self.pace.handle_moved(started.elapsed(), bytes.len() as u64) {
+            let waited = started.elapsed();
+            self.waited_lately += waited;
+            if !self.pace.handle_moved(waited, bytes.len() as u64) {
                 return Err(S3Error::from(Code::RequestTimeout).closing());
             }
             self.reservation.grow_to(self.received_lately, self.waiting_bytes())?;

@@ -23,6 +23,10 @@ const CONFIRMED_AFTER: Duration = Duration::from_secs(60);
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 /// Pause when there is nothing to send, and before a new connection.
 const PAUSE: Duration = Duration::from_secs(1);
+/// Pause after a few records, so that more can gather.
+const SHORT_PAUSE: Duration = Duration::from_millis(10);
+/// Bytes in one round from which more records are likely to wait, so that the next round follows without a pause.
+const BACKLOG_BYTES: usize = 256 << 10;
 /// How often a mark is sent. Proxies close a connection that is idle for less than [`CONFIRMED_AFTER`].
 const MARK_EVERY: Duration = Duration::from_secs(5);
 /// The facility "log audit" with the severity "informational", and the version.
@@ -51,6 +55,15 @@ fn frame(host: &str, line: &[u8], out: &mut Vec<u8>) {
     let header = format!("{START} {time} {host} {application} - {kind} - ");
     let _ = write!(out, "{} {header}", header.len() + line.len());
     out.extend_from_slice(line);
+}
+
+/// Returns how long the sender waits after a round in which it has sent so many bytes.
+fn pause_after(sent_bytes: usize) -> Duration {
+    match sent_bytes {
+        0 => PAUSE,
+        1..BACKLOG_BYTES => SHORT_PAUSE,
+        _ => Duration::ZERO,
+    }
 }
 
 impl Syslog {
@@ -94,13 +107,14 @@ impl Syslog {
         let (mut history, began) = (VecDeque::<(Instant, Places)>::new(), Instant::now());
         let mut marked_at = began;
         loop {
-            let (mut has_sent, is_closing) = (false, audit.work().is_closing);
+            let is_closing = audit.work().is_closing;
+            let mut sent_bytes = 0;
             for writer in self.keeper.writers().into_iter().filter(|_| self.keeper.client.map().has(Feature::Audit)) {
                 let messages = self.next_messages(writer, &mut sent).await;
-                has_sent |= !messages.is_empty();
+                sent_bytes += messages.len();
                 timeout(SILENCE_MAX, async { server.write_all(&messages).await.and(server.flush().await) }).await??;
             }
-            if is_closing && !has_sent {
+            if is_closing && sent_bytes == 0 {
                 server.shutdown().await?;
                 // A socket that is closed with unread bytes is reset, and the server may then drop what it has not read.
                 while server.read(&mut [0; 256]).await? > 0 {}
@@ -116,7 +130,7 @@ impl Syslog {
             let mut ignored = [0; 256];
             let is_closed = tokio::select! {
                 read = server.read(&mut ignored) => read? == 0,
-                _ = timeout(if has_sent { PAUSE / 100 } else { PAUSE }, audit.wake_sender.notified()) => false,
+                _ = timeout(pause_after(sent_bytes), audit.wake_sender.notified()) => false,
             };
             if is_closed {
                 return Err("the server has closed the connection".into());

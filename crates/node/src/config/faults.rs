@@ -7,6 +7,9 @@ use plinth_protocol::object::lock::DAY_MS;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
+/// The most processors that a node may pretend to have.
+const PROCESSORS_MAX: u16 = 1024;
+
 /// Deliberate faults, for tests. Accepted only where every address in the configuration is one of the loopback: no
 /// cluster of several machines can be given them, and a node that has one says so at every start.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -29,6 +32,11 @@ pub struct TestSection {
     pub garbage_day_seconds: u32,
     /// Whether this metadata node keeps next to no Raft log, so that a voter that was away needs a snapshot.
     pub short_log: bool,
+    /// The number of processors for which the node sizes its threads and queues, at most 1,024; 0 = those that it has.
+    pub processors: u16,
+    /// The memory for which a gateway sizes its budgets; 0 = that which it may use.
+    #[serde(deserialize_with = "plinth_local::quantities::bytes")]
+    pub memory_bytes: u64,
     /// The name of a bug that is switched on. What ships has none, so this alone is also accepted beyond the loopback.
     pub inject: String,
 }
@@ -45,6 +53,9 @@ impl TestSection {
         if u64::from(self.garbage_day_seconds) * 1000 > DAY_MS {
             return Err("test.garbage_day_seconds is at most 86400".into());
         }
+        if self.processors > PROCESSORS_MAX {
+            return Err(format!("test.processors is at most {PROCESSORS_MAX}"));
+        }
         match self.inject.as_str() {
             "" => Ok(()),
             _ if !InjectedFault::ARE_BUILT => Err("test.inject needs a build with debug assertions".into()),
@@ -54,6 +65,11 @@ impl TestSection {
 
     fn has_clock_file(&self) -> bool {
         !self.clock_file.as_os_str().is_empty()
+    }
+
+    /// Gives the process its number of processors. It must be called before the process starts its threads.
+    pub fn apply_processors(&self) {
+        plinth_env::pretend_processors(self.processors.into());
     }
 
     /// Gives the process its wrong clock and its bug, and says so.

@@ -29,7 +29,7 @@ pub struct GatewaySection {
     /// Private key for HTTPS, PEM.
     pub tls_private_key: Option<PathBuf>,
     /// Body bytes in flight, all requests together, each counted with at most 4 MiB; beyond it `SlowDown`. At least
-    /// 32 MiB.
+    /// 32 MiB, or 0 for an amount that follows the machine's memory. `plinth init` and `plinth join` set 0.
     #[serde(deserialize_with = "quantities::bytes")]
     pub body_bytes_max: u64,
     /// Memory for the cache of encrypted object data; 0 for none. `plinth init` and `plinth join` set 512 MiB.
@@ -78,9 +78,19 @@ impl GatewaySection {
     /// The cache of a new gateway.
     pub const CACHE_BYTES_NEW: u64 = 512 << 20;
 
+    /// The value of `body_bytes_max` that leaves the amount to the node.
+    pub const BY_MEMORY: u64 = 0;
+
     /// Returns the settings of a new node.
     pub fn of_new_node(is_gateway: bool) -> Self {
-        GatewaySection { cache_bytes: if is_gateway { Self::CACHE_BYTES_NEW } else { 0 }, ..Self::default() }
+        match is_gateway {
+            true => GatewaySection {
+                cache_bytes: Self::CACHE_BYTES_NEW,
+                body_bytes_max: Self::BY_MEMORY,
+                ..Self::default()
+            },
+            false => Self::default(),
+        }
     }
 
     /// Returns the trusted proxies, or what is wrong with one.

@@ -1,36 +1,63 @@
-//! The log's way to standard error. The lines of S3 requests are gathered while many come, so that a busy gateway makes
-//! one system call for many requests, and its workers don't queue behind each other's.
+//! The log's way to standard error. On a gateway one thread writes it, so that a slow or blocked reader delays no request.
 //!
-//! Any other line is written at once, after those that were gathered. A process that is killed loses the lines of its
-//! last [`GATHER_TIME`] of requests.
+//! The lines of S3 requests are gathered while many come, so that a busy gateway makes one system call for many requests. A process
+//! that is killed loses those of its last [`GATHER_TIME`]. The author of any other line waits until it is written, but not for a
+//! reader that lags. When too many bytes wait, further lines are dropped and counted, those of requests first. Audit records don't
+//! pass through here.
+
+#![allow(clippy::disallowed_methods, reason = "the log's thread waits for a real reader, in real time")]
 
 use std::io::{self, Write};
 use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
 /// How long a request's line may wait for others.
 const GATHER_TIME: Duration = Duration::from_millis(10);
-/// Bytes of gathered lines from which a request writes them itself. So a slow reader of the log slows requests down.
-const GATHERED_BYTES_MAX: usize = 256 << 10;
+/// Bytes of gathered lines from which they are written before that time has passed.
+const BATCH_BYTES: usize = 256 << 10;
+/// Waiting bytes from which the lines of requests are dropped.
+const REQUEST_BYTES_MAX: usize = 8 << 20;
+/// Waiting bytes from which all lines are dropped.
+const WAITING_BYTES_MAX: usize = 9 << 20;
+/// The reader lags if one write takes longer than this.
+const LAG: Duration = Duration::from_millis(100);
+/// How long a process that ends waits for the reader.
+const FLUSH_TIME_MAX: Duration = Duration::from_secs(5);
 
 static STANDARD_ERROR: LazyLock<Output<io::Stderr>> = LazyLock::new(|| Output::new(io::stderr()));
 
 /// Lines on their way to a file.
 struct Output<W> {
-    /// Taken before `gathered`, which keeps the lines in order.
     file: Mutex<W>,
-    gathered: Mutex<Gathered>,
-    opened: Condvar,
+    queue: Mutex<Queue>,
+    has_work: Condvar,
+    has_written: Condvar,
 }
 
 #[derive(Default)]
-struct Gathered {
+struct Queue {
     lines: Vec<u8>,
-    /// Whether the thread is going to write `lines`. Until then, a request's line is written at once.
-    is_open: bool,
     has_thread: bool,
+    /// Whether the thread waits without a timer.
+    is_asleep: bool,
+    /// Whether `lines` must be written without waiting for more.
+    is_urgent: bool,
+    rounds_begun: u64,
+    rounds_ended: u64,
+    /// When the write that is under way began.
+    writing_since: Option<Instant>,
+    dropped_lines: u64,
+}
+
+impl Queue {
+    fn push(&mut self, line: &[u8], bytes_max: usize) {
+        match self.lines.len() < bytes_max {
+            true => self.lines.extend_from_slice(line),
+            false => self.dropped_lines += u64::from(!line.is_empty()),
+        }
+    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -39,62 +66,124 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl<W: Write> Output<W> {
     fn new(file: W) -> Self {
-        Output { file: Mutex::new(file), gathered: Mutex::default(), opened: Condvar::new() }
-    }
-
-    /// Writes the gathered lines, and then this one.
-    fn write(&self, line: &[u8]) {
-        let mut file = lock(&self.file);
-        let earlier = std::mem::take(&mut lock(&self.gathered).lines);
-        // There is nowhere to say that standard error is gone.
-        let _ = file.write_all(&earlier).and_then(|()| file.write_all(line));
-    }
-
-    /// Takes a request's line. The first after a pause is written at once, and those that follow it are gathered.
-    fn gather(&self, line: &[u8]) {
-        let mut gathered = lock(&self.gathered);
-        if gathered.is_open && gathered.lines.len() < GATHERED_BYTES_MAX {
-            return gathered.lines.extend_from_slice(line);
+        Output {
+            file: Mutex::new(file),
+            queue: Mutex::default(),
+            has_work: Condvar::new(),
+            has_written: Condvar::new(),
         }
-        gathered.is_open = gathered.has_thread;
-        drop(gathered);
-        self.opened.notify_one();
-        self.write(line);
     }
 
-    /// Writes the gathered lines. If there are none, the gathering ends.
-    fn end_round(&self) {
-        let mut gathered = lock(&self.gathered);
-        gathered.is_open = !gathered.lines.is_empty();
-        drop(gathered);
-        self.write(&[]);
+    fn write_now(&self, bytes: &[u8]) {
+        // There is nowhere to say that standard error is gone.
+        let _ = lock(&self.file).write_all(bytes);
     }
 
-    /// The thread's work. It has no timer running while no requests come.
-    #[allow(clippy::disallowed_methods, reason = "this thread exists to wait")]
+    /// Writes the gathered lines and then this one. Returns without that if the reader lags.
+    fn write(&self, line: &[u8]) {
+        let mut queue = lock(&self.queue);
+        if !queue.has_thread {
+            drop(queue);
+            return self.write_now(line);
+        }
+        queue.push(line, WAITING_BYTES_MAX);
+        let patience = LAG.saturating_sub(queue.writing_since.map_or(Duration::ZERO, |since| since.elapsed()));
+        self.await_round(queue, patience);
+    }
+
+    /// Has the thread write what waits, and waits for that up to `patience`.
+    fn await_round(&self, mut queue: MutexGuard<'_, Queue>, patience: Duration) {
+        queue.is_urgent = true;
+        let round = queue.rounds_begun + 1;
+        self.has_work.notify_one();
+        drop(self.has_written.wait_timeout_while(queue, patience, |queue| queue.rounds_ended < round));
+    }
+
+    /// Takes a request's line, without waiting. The first after a pause is written at once, and those that follow it are gathered.
+    fn gather(&self, line: &[u8]) {
+        let mut queue = lock(&self.queue);
+        if !queue.has_thread {
+            drop(queue);
+            return self.write_now(line);
+        }
+        queue.push(line, REQUEST_BYTES_MAX);
+        if !queue.is_urgent && (queue.is_asleep || queue.lines.len() >= BATCH_BYTES) {
+            queue.is_urgent = true;
+            drop(queue);
+            self.has_work.notify_one();
+        }
+    }
+
+    /// Writes what waits. Before, when there is room for a line again, `report` is told how many have been dropped in all.
+    fn write_round(&self, report: impl FnOnce(u64)) {
+        let mut queue = lock(&self.queue);
+        let lines = std::mem::take(&mut queue.lines);
+        queue.is_asleep = false;
+        queue.is_urgent = false;
+        queue.rounds_begun += 1;
+        queue.writing_since = Some(Instant::now());
+        let dropped = queue.dropped_lines;
+        drop(queue);
+        report(dropped);
+        self.write_now(&lines);
+        let mut queue = lock(&self.queue);
+        queue.rounds_ended += 1;
+        queue.writing_since = None;
+        self.has_written.notify_all();
+    }
+
+    /// Waits until the next round is due. No timer runs while no requests come.
+    fn await_lines(&self) {
+        let gathered = self.has_work.wait_timeout_while(lock(&self.queue), GATHER_TIME, |queue| !queue.is_urgent);
+        let (mut queue, _) = gathered.unwrap_or_else(PoisonError::into_inner);
+        if queue.lines.is_empty() {
+            queue.is_asleep = true;
+            drop(self.has_work.wait_while(queue, |queue| !queue.is_urgent));
+        }
+    }
+
+    /// The thread's work.
     fn run(&self) {
-        lock(&self.gathered).has_thread = true;
+        let mut reported = 0;
         loop {
-            drop(self.opened.wait_while(lock(&self.gathered), |gathered| !gathered.is_open));
-            std::thread::sleep(GATHER_TIME);
-            self.end_round();
+            self.await_lines();
+            self.write_round(|dropped| {
+                let lines = dropped - std::mem::replace(&mut reported, dropped);
+                if lines > 0 {
+                    tracing::warn!(
+                        event = "log_lines_dropped",
+                        lines,
+                        "the log's reader was too slow, so lines were dropped"
+                    );
+                }
+            });
         }
     }
 }
 
-/// Starts the thread that writes gathered lines. Without it, every line is written at once.
+/// Starts the thread that writes the log. Without it, each line is written by its author.
 pub(super) fn start_gathering() -> io::Result<()> {
-    std::thread::Builder::new().name("log".into()).spawn(|| STANDARD_ERROR.run()).map(drop)
+    std::thread::Builder::new().name("log".into()).spawn(|| STANDARD_ERROR.run())?;
+    lock(&STANDARD_ERROR.queue).has_thread = true;
+    Ok(())
 }
 
 /// Writes the gathered lines: before the process ends.
 pub(super) fn flush() {
-    write("");
+    let queue = lock(&STANDARD_ERROR.queue);
+    if queue.has_thread {
+        STANDARD_ERROR.await_round(queue, FLUSH_TIME_MAX);
+    }
 }
 
 /// Writes the gathered lines, and then this one.
 pub(super) fn write(line: &str) {
     STANDARD_ERROR.write(line.as_bytes());
+}
+
+/// Returns how many lines this process has dropped because the reader of its log was too slow.
+pub fn dropped_lines() -> u64 {
+    lock(&STANDARD_ERROR.queue).dropped_lines
 }
 
 /// Standard error, as `tracing` writes to it.
@@ -111,7 +200,9 @@ impl MakeWriter<'_> for StandardError {
     }
 
     fn make_writer_for(&self, line: &Metadata<'_>) -> Self {
-        StandardError { gathers: *line.level() == Level::INFO && line.target() == "plinth_gateway::request_trace" }
+        let is_request = *line.level() == Level::INFO && line.target() == "plinth_gateway::request_trace";
+        // The thread's own warning can't wait for the thread.
+        StandardError { gathers: is_request || line.target() == module_path!() }
     }
 }
 
@@ -131,8 +222,9 @@ impl Write for StandardError {
 
 #[cfg(test)]
 mod tests {
-    use super::{GATHERED_BYTES_MAX, Output, lock};
+    use super::{Output, REQUEST_BYTES_MAX, WAITING_BYTES_MAX, lock};
     use std::io::{self, Write};
+    use std::time::Duration;
 
     /// Keeps each system call's bytes.
     #[derive(Default)]
@@ -149,10 +241,10 @@ mod tests {
         }
     }
 
-    /// An output whose rounds the test ends.
+    /// An output whose rounds the test writes.
     fn output() -> Output<Calls> {
         let output = Output::new(Calls::default());
-        lock(&output.gathered).has_thread = true;
+        lock(&output.queue).has_thread = true;
         output
     }
 
@@ -160,24 +252,24 @@ mod tests {
     fn requests_share_a_call_and_no_line_overtakes_another() {
         let output = output();
         [b"1", b"2", b"3"].into_iter().for_each(|line| output.gather(line));
-        assert_eq!(lock(&output.file).0, ["1"]);
-        output.end_round();
+        output.write_round(drop);
         output.gather(b"4");
         output.write(b"error");
-        output.end_round();
         output.gather(b"5");
-        assert_eq!(lock(&output.file).0, ["1", "23", "4", "error", "5"]);
+        output.write_round(drop);
+        assert_eq!(lock(&output.file).0, ["123", "4error5"]);
     }
 
     #[test]
-    fn gathered_lines_are_bounded_and_none_is_dropped() {
-        let (output, line) = (output(), [b'x'; 1000]);
-        for _ in 0..1000 {
-            output.gather(&line);
-            assert!(lock(&output.gathered).lines.len() < GATHERED_BYTES_MAX + line.len());
-        }
-        output.end_round();
-        assert_eq!(lock(&output.file).0.concat().len(), 1_000_000);
+    fn a_blocked_reader_costs_the_lines_of_requests_first_and_each_is_counted() {
+        let output = output();
+        let line = [b'x'; 1 << 10];
+        lock(&output.queue).writing_since = Some(std::time::Instant::now() - Duration::from_secs(1));
+        (0..10_000).for_each(|_| output.gather(&line));
+        assert_eq!(lock(&output.queue).lines.len(), REQUEST_BYTES_MAX);
+        (0..2_000).for_each(|_| output.write(&line));
+        output.write_round(|dropped| assert_eq!(dropped as usize, 12_000 - WAITING_BYTES_MAX / line.len()));
+        assert_eq!(lock(&output.file).0.concat().len(), WAITING_BYTES_MAX);
     }
 
     #[test]

@@ -156,6 +156,12 @@ pub fn span_family() -> MetricFamily {
     counter("plinth_trace_spans_total", "Spans for the OTLP collector, by outcome.", lines.into())
 }
 
+/// Exports how many lines the log has lost.
+pub fn log_family() -> MetricFamily {
+    let help = "Lines that a gateway has dropped because the reader of its log was too slow.";
+    counter_of("plinth_log_lines_dropped_total", help, crate::logging::dropped_lines() as f64)
+}
+
 /// Exports a voter. While the metadata `is_silent`, no group counts as led: a leader without a majority keeps its name.
 pub fn meta_families(stats: &MetaStats, at_risk: usize, is_silent: bool) -> Vec<MetricFamily> {
     let count =
@@ -370,10 +376,25 @@ pub fn client_families(client: &Client) -> Vec<MetricFamily> {
         counter("plinth_fragments_corrupt_total", "Fragments whose frames did not verify.", one(now.fragments_corrupt)),
         counter("plinth_seals_broken_total", "Reads whose blocks failed to decrypt.", one(now.seals_broken)),
         counter("plinth_keks_borrowed_total", "Requests for a KEK; each is a call to the KMS.", one(now.keks_borrowed)),
+    ]
+    .into_iter()
+    .chain(budget_families(&now))
+    .chain(cache_families(&now))
+    .chain(repair_families(&now))
+    .collect()
+}
+
+fn budget_families(now: &CounterSnapshot) -> [MetricFamily; 3] {
+    [
         gauge(
             "plinth_client_write_bytes_held",
             "Bytes of stripe buffers held by writers.",
             vec![(vec![], now.write_bytes_held as f64)],
+        ),
+        gauge(
+            "plinth_client_gathered_bytes_held",
+            "Bytes in which uploads gather their data until they have enough for a stripe.",
+            vec![(vec![], now.gathered_bytes_held as f64)],
         ),
         gauge(
             "plinth_client_read_bytes_held",
@@ -381,10 +402,6 @@ pub fn client_families(client: &Client) -> Vec<MetricFamily> {
             vec![(vec![], now.read_bytes_held as f64)],
         ),
     ]
-    .into_iter()
-    .chain(cache_families(&now))
-    .chain(repair_families(&now))
-    .collect()
 }
 
 fn cache_families(now: &CounterSnapshot) -> [MetricFamily; 3] {

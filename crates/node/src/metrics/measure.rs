@@ -712,6 +712,7 @@ impl PartMeasures {
         families.extend(self.service.parts.audit.get().into_iter().flat_map(|audit| super::audit::families(audit)));
         families.extend(process::families());
         families.extend([lock(&self.busy).family(), crate::metrics::export::span_family()]);
+        families.push(crate::metrics::export::log_family());
         let map = self.client().map(|client| client.map());
         families.extend(plinth_diagnostics::repair::scrub::families(&self.service.parts.scrubs(), map.as_deref()));
         families.extend(certificate_families(&lock(&self.certificates), crate::clock::wall_clock()));

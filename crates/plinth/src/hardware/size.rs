@@ -15,11 +15,13 @@ use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_diagnostics::wording::{bytes_text, span_text};
 use plinth_local::files::SPACE_PERCENT;
 use plinth_local::quantities::{self, duration};
-use plinth_node::config::{GatewaySection, MetaSection};
+use plinth_node::budgets::{self, Server};
+use plinth_node::config::{GatewaySection, MetaSection, RoleName};
 use plinth_protocol::NodeId;
 use plinth_protocol::cluster::map::WRITE_STOP_PERCENT;
 use plinth_protocol::cluster::pools::SPLIT_BYTES;
 use plinth_protocol::object::INLINE_BYTES_MAX;
+use plinth_protocol::storage::DeviceClass;
 use plinth_protocol::stripe::{Code, WIDTH_MAX};
 use plinth_state::cluster::placement::MEMBERSHIPS;
 use std::time::Duration;
@@ -30,9 +32,9 @@ const FRAGMENT_BYTES: u64 = crate::init::FRAGMENT_BYTES_CLUSTER as u64;
 /// include an entry of the index of stripes.
 const ROW_BYTES: u64 = 440;
 const STRIPE_ROW_BYTES: u64 = 130;
-/// The memory that the bench holds a gateway and a storage node to.
+/// The memory that a gateway and a storage node need at least. With more, their budgets grow.
 const GATEWAY_MEMORY_BYTES: u64 = 768 << 20;
-/// With the largest budgets for readers and writers.
+/// Rotating disks keep bytes in flight for longer, so a gateway needs larger budgets.
 const GATEWAY_MEMORY_BYTES_ROTATING: u64 = 4 << 30;
 const STORAGE_MEMORY_BYTES: u64 = 300 << 20;
 /// Memory of a storage node's index for each fragment.
@@ -64,6 +66,12 @@ pub struct SizeArgs {
     /// The size of such a drive.
     #[arg(long, value_name = "SIZE", requires = "nvme_disks", value_parser = size)]
     nvme_size: Option<u64>,
+    /// The memory of each server, or the limit of a node's control group. Nodes choose their budgets by it.
+    #[arg(long, value_name = "SIZE", default_value = "64GiB", value_parser = memory_size)]
+    memory: u64,
+    /// The processors (hardware threads) of each server. Nodes choose their threads by them.
+    #[arg(long, default_value = "32", value_parser = clap::value_parser!(u16).range(1..=4096))]
+    processors: u16,
     /// The code as K+M; without it, what `init` would choose.
     #[arg(long)]
     code: Option<Code>,
@@ -92,6 +100,11 @@ pub struct SizeArgs {
 
 fn backup_time(text: &str) -> Result<Duration, String> {
     Some(duration(text)?).filter(|time| !time.is_zero()).ok_or_else(|| "expected a time of at least 1s".into())
+}
+
+fn memory_size(text: &str) -> Result<u64, String> {
+    let bytes = Some(quantities::size(text)?).filter(|bytes| (1 << 30..=1 << 50).contains(bytes));
+    bytes.ok_or_else(|| "expected a size from 1GiB to 1PiB".into())
 }
 
 fn size(text: &str) -> Result<u64, String> {
@@ -213,15 +226,31 @@ fn pool_text((code, objects): (Code, u64)) -> String {
     format!("NVME POOL   {objects} objects of 64 KiB, code {code}, with a further {rows} of rows\n")
 }
 
+/// Returns the classes of a node's drives.
+fn drives(args: &SizeArgs) -> Vec<DeviceClass> {
+    let class = if args.rotating { DeviceClass::Hdd } else { DeviceClass::Nvme };
+    [vec![class; args.disks as usize], vec![DeviceClass::Nvme; args.nvme_disks.unwrap_or(0) as usize]].concat()
+}
+
 /// Returns the memory of a storage node with so many fragments on its main disks, and that of a gateway with its
 /// cache.
 fn memory(args: &SizeArgs, fragments: u64) -> (u64, u64) {
     let small = nvme_pool(args).map_or(0, |(code, objects)| objects / u64::from(args.nodes) * (u64::from(code.m) + 1));
-    let in_flight = u64::from(args.rotating) * u64::from(args.disks) * plinth_storage::BYTES_IN_FLIGHT_ROTATING;
+    let in_flight = plinth_storage::bytes_in_flight_for(drives(args), u64::MAX) - plinth_storage::BYTES_IN_FLIGHT_MAX;
     let index = fragments.saturating_add(small).saturating_mul(INDEX_BYTES);
     let gateway = if args.rotating { GATEWAY_MEMORY_BYTES_ROTATING } else { GATEWAY_MEMORY_BYTES };
     // Rebuilds may hold half as much again as the bytes in flight.
     ((STORAGE_MEMORY_BYTES + in_flight * 3 / 2).saturating_add(index), gateway + GatewaySection::CACHE_BYTES_NEW)
+}
+
+/// Returns the budgets and threads that new nodes choose on the planned servers, as a table and for the answer.
+fn chosen(args: &SizeArgs) -> (String, answers::Chosen) {
+    let server = Server { memory_bytes: args.memory, processors: args.processors.into() };
+    let roles = [RoleName::Gateway, RoleName::Storage, RoleName::Meta];
+    crate::settings::chosen_table(
+        &budgets::choices(&roles, &GatewaySection::of_new_node(true), &drives(args), server),
+        server,
+    )
 }
 
 /// Estimates how long the drives need to rebuild a full one.
@@ -300,7 +329,8 @@ pub fn run(args: &SizeArgs) -> Result<Report, Error> {
         1.0 / found.losses_per_year,
     );
     let backup = backups(args, objects, stripes, rows);
-    let text = text + &small.unwrap_or_default() + &backup_agents::text(&backup) + &comparison;
+    let (chosen_text, chosen) = chosen(args);
+    let text = text + &small.unwrap_or_default() + &backup_agents::text(&backup) + &comparison + "\n" + &chosen_text;
     let answer = answers::Size {
         code: code.to_string(),
         raw_bytes: raw,
@@ -319,6 +349,7 @@ pub fn run(args: &SizeArgs) -> Result<Report, Error> {
         by_drives,
         codes,
         backup,
+        chosen,
     };
     Ok(Report::of(answer, text))
 }

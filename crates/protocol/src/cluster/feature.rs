@@ -252,5 +252,8 @@ features! {
         PartialResults,
         /// An officer can be recovered when approvers are in office but have no valid certificate.
         LockedOutApprovers,
+        /// The keyed ETags of SSE-KMS and SSE-C are made from size and CRC. All gateways must do so, or a repeated request would
+        /// look like a different one.
+        EtagsWithoutMd5,
     }
 }

@@ -268,13 +268,17 @@ impl Rig {
     /// Writes so many more fragments, one after the other.
     pub fn put(&mut self, fragments: u64) {
         for number in self.filling.fragments..self.filling.fragments + fragments {
-            let header = self.filling.header(number);
-            let mut frames = AlignedBuf::zeroed(fragment_bytes(self.filling.payload_bytes));
-            frames.chunks_mut(FRAME_BYTES).zip(0..).for_each(|(frame, at)| write_trailer(frame, header.fragment, at));
             let times = Rc::default();
-            self.ask(IoClass::Write, StorageAction::Put(header), frames.freeze(), &times);
+            self.write(number, &times);
             self.run_until(|_| !times.borrow().0.is_empty());
         }
+    }
+
+    fn write(&mut self, number: u64, times: &Rc<RefCell<Latencies>>) {
+        let header = self.filling.header(number);
+        let mut frames = AlignedBuf::zeroed(fragment_bytes(self.filling.payload_bytes));
+        frames.chunks_mut(FRAME_BYTES).zip(0..).for_each(|(frame, at)| write_trailer(frame, header.fragment, at));
+        self.ask(IoClass::Write, StorageAction::Put(header), frames.freeze(), times);
     }
 
     /// Deletes three of each four among the first so many fragments, which has their segments compacted.
@@ -291,21 +295,39 @@ impl Rig {
     /// Has clients read single frames at random moments, so many a second, and repair keep so many reads of whole
     /// fragments waiting. Returns the clients' latencies, and how many reads repair has got.
     pub fn serve(&mut self, lasts: Duration, per_second: f64, repairs: usize) -> (Latencies, usize) {
+        self.serve_beside(lasts, per_second, repairs, |rig, _, times| rig.read(IoClass::Repair, u16::MAX, times))
+    }
+
+    /// As [`Rig::serve`], with writes of new fragments in the place of repair.
+    pub fn serve_with_writes(&mut self, lasts: Duration, per_second: f64, writes: usize) -> (Latencies, usize) {
+        self.serve_beside(lasts, per_second, writes, |rig, number, times| {
+            rig.write(rig.filling.fragments + number, times)
+        })
+    }
+
+    /// Serves the clients' reads, and keeps `depth` other requests waiting, each of which `ask` makes.
+    fn serve_beside(
+        &mut self,
+        lasts: Duration,
+        per_second: f64,
+        depth: usize,
+        ask: impl Fn(&mut Rig, u64, &Rc<RefCell<Latencies>>),
+    ) -> (Latencies, usize) {
         let (end, mut next, mut asked) = (self.now() + lasts, self.now(), 0);
-        let (clients, repair) = <(Rc<RefCell<Latencies>>, Rc<RefCell<Latencies>>)>::default();
+        let (clients, others) = <(Rc<RefCell<Latencies>>, Rc<RefCell<Latencies>>)>::default();
         while self.now() < end {
             if self.now() >= next {
                 self.read(IoClass::Read, 1, &clients);
                 let share = (self.rng.below(1 << 20) + 1) as f64 / f64::from(1 << 20);
                 next += Duration::from_secs_f64(-share.ln() / per_second);
             }
-            while asked < repair.borrow().0.len() + repairs {
-                self.read(IoClass::Repair, u16::MAX, &repair);
+            while asked < others.borrow().0.len() + depth {
+                ask(self, asked as u64, &others);
                 asked += 1;
             }
             self.turn(next.min(end));
         }
-        (clients.take(), repair.take().0.len())
+        (clients.take(), others.take().0.len())
     }
 }
 

@@ -173,6 +173,38 @@ async fn every_mode_gives_its_bytes_back_and_only_sse_s3_tells_a_shard_their_dig
 }
 
 #[tokio::test]
+async fn a_keyed_etag_tells_other_bytes_from_repeated_ones_and_a_wrong_md5_is_refused() {
+    for mode in [Kms("key-1"), Customer(1)] {
+        let server = start().await;
+        let (_, upload) = server.create("parts", |ask| mode.write(ask)).await;
+        let bytes = vec![7; 200_000];
+        let other = [&bytes[1..], &[8]].concat();
+        let etag_of = async |bytes: &[u8]| {
+            let part = mode.key(request("PUT", &format!("{upload}&partNumber=1"))).body(bytes);
+            server.secure(part).await.expect_status(200).header("etag").unwrap().to_owned()
+        };
+        let first = etag_of(&bytes).await;
+        assert!(
+            first == etag_of(&bytes).await && first != etag_of(&other).await && first != etag_of(&bytes[1..]).await
+        );
+
+        let with_token = |bytes: &[u8]| mode.write(put("/bucket/k", bytes)).header("x-amz-client-token", "one");
+        server.secure(with_token(&bytes)).await.expect_status(200);
+        server.secure(with_token(&other)).await.expect_error(400, "IdempotencyParameterMismatch");
+        let claiming =
+            |of: &[u8]| mode.write(put("/bucket/k", &other)).header("content-md5", &BASE64.encode(Md5::digest(of)));
+        server.secure(claiming(&bytes)).await.expect_error(400, "BadDigest");
+        server.holds("/bucket/k", mode, &bytes).await;
+        server.secure(claiming(&other)).await.expect_status(200);
+        let copied = server.secure(S3.write(mode.copy("/bucket/k", "/bucket/plain"))).await.expect_status(200);
+        assert!(
+            copied.element("ETag").unwrap().contains(&hex(&Md5::digest(&other))),
+            "an ordinary copy has the true MD5"
+        );
+    }
+}
+
+#[tokio::test]
 async fn an_object_of_sse_c_tells_nothing_without_its_key() {
     let server = start().await;
     let etag = server.secure(Customer(1).write(put("/bucket/k", b""))).await.header("etag").unwrap().to_owned();

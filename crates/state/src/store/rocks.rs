@@ -8,7 +8,7 @@
 mod memory;
 mod tombstones;
 
-pub use memory::{CACHE_BYTES, RocksMemory, WRITE_BUFFERS_BYTES};
+pub use memory::{CACHE_BYTES, RocksMemory, WRITE_BUFFERS_BYTES, compaction_threads_for};
 
 use super::{Batch, Cursor, FAMILIES, Family, KeyRange, Store, View};
 use crate::StateError;

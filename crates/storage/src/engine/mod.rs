@@ -53,6 +53,8 @@ use std::time::{Duration, Instant};
 pub const READS_IN_FLIGHT_BYTES_MAX: u64 = 16 << 20;
 /// Reads that a rotating drive has at one time: enough for it to sort, and the rest stay in reach of the I/O classes.
 const ROTATING_READS_MAX: usize = 16;
+/// Bytes for one sync on a rotating drive: four full fragments with their heads. Each sync costs seeks, and reads wait for it.
+const ROTATING_BATCH_BYTES_MAX: usize = 20 << 20;
 /// Bytes of requests begun in one turn, so that the disk gets its first write while others are checked.
 const TURN_BYTES_MAX: u64 = 4 << 20;
 /// How often waiting requests are looked through for passed deadlines.
@@ -73,6 +75,19 @@ pub struct EngineOptions {
     pub scrub_every: Duration,
     /// The kind of drive.
     pub class: DeviceClass,
+}
+
+impl EngineOptions {
+    /// Returns the journal's options, adapted to the kind of drive.
+    fn journal_of_class(&self) -> JournalOptions {
+        let journal = self.journal.clone();
+        match self.class {
+            DeviceClass::Hdd => {
+                JournalOptions { leaves_table: true, batch_bytes_max: ROTATING_BATCH_BYTES_MAX, ..journal }
+            }
+            DeviceClass::Nvme => journal,
+        }
+    }
 }
 
 impl Default for EngineOptions {

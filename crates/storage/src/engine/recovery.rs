@@ -18,8 +18,8 @@ use crate::space::Space;
 use crate::stats::{DiskStats, add};
 use crate::tombstone::{KIND_FRAGMENT, KIND_TOMBSTONE, TombstoneBody};
 use plinth_journal::{
-    Cut, Damage, Disk, Generation, Journal, JournalError, JournalOptions, Position, Recovered, Recovery, SegmentIndex,
-    SegmentInfo, SegmentState,
+    Cut, Damage, Disk, Generation, Journal, JournalError, Position, Recovered, Recovery, SegmentIndex, SegmentInfo,
+    SegmentState,
 };
 use plinth_memory::buffer::BLOCK_BYTES;
 use plinth_wire::FragmentId;
@@ -93,8 +93,8 @@ impl<T: Responder> Engine<T> {
         let mut rebuild = Rebuild::default();
         rebuild.load_checkpoint(&mut recovery);
         rebuild.replay_all(&mut recovery);
-        let (log_end, leaves_table) = (recovery.kept().0, options.class == plinth_wire::storage::DeviceClass::Hdd);
-        let (journal, disk) = recovery.resume(now, JournalOptions { leaves_table, ..options.journal.clone() })?;
+        let log_end = recovery.kept().0;
+        let (journal, disk) = recovery.resume(now, options.journal_of_class())?;
         let boot = u64::from(journal.superblock().mount);
         rebuild.finish(|segment| journal.segment(segment));
         let report = std::mem::take(&mut rebuild.report);

@@ -44,6 +44,7 @@ fn samples() -> Vec<(&'static str, OutFrame)> {
         lane: Lane::Bulk,
         peer_incarnation: Some(Incarnation(2)),
         bare_key: None,
+        takes_puts_without_crc: false,
     };
     let response = FrameHead { kind: FrameKind::Response, method: None, deadline_ms: 0, id: 0x1_0000_0002 };
     let failure = Failure { retry_after_ms: Some(20), ..Failure::new(FailureKind::Busy, "queue is full") };
@@ -115,6 +116,27 @@ fn a_bare_frame_is_that_of_the_golden_file_and_needs_an_agreement() {
     }
     let with_more = decoder_after(&[&in_tls[..], b"s"].concat(), 100).err();
     assert_eq!(with_more, Some(FrameError::Unexpected("plaintext in place of a bare payload")));
+}
+
+#[test]
+fn a_put_without_a_crc_is_that_of_the_golden_file_and_is_taken_only_by_agreement_for_a_disk_and_in_tls() {
+    let hello = Hello { takes_puts_without_crc: true, ..Hello::decode(&samples()[0].1.header).unwrap() };
+    let head = |method| FrameHead { kind: FrameKind::Request, method: Some(method), deadline_ms: 1500, id: 2 };
+    let put = |method| bytes_of(&OutFrame::without_crc(head(method), "put".into(), vec!["frames".into()]));
+    let text =
+        format!("# hello\n{}# put\n{}", to_hex(&bytes_of(&OutFrame::hello(&hello))), to_hex(&put(Method::Storage)));
+    golden::assert_golden("transport_put_without_crc.hex", &text);
+    let agreed = |bytes: Vec<u8>| {
+        let mut decoder = Decoder::new(Bounds::NODE, BufferPool::new());
+        decoder.accept_puts_without_crc();
+        decoder.accept_bare(&BareKey::decode(&[7; 32]).unwrap());
+        decoder.decode(&mut &bytes[..])
+    };
+    assert_eq!(agreed(put(Method::Storage)).unwrap().unwrap().payload, "frames");
+    assert_eq!(decode_all(&put(Method::Storage), 5, Bounds::NODE), Err(FrameError::Flags(FLAG_UNCHECKED)));
+    assert_eq!(agreed(put(Method::Raft)), Err(FrameError::Flags(FLAG_UNCHECKED)));
+    let bare = OutFrame::unchecked(head(Method::Storage), true, "put".into(), vec!["frames".into()]);
+    assert_eq!(agreed(bytes_of(&bare)), Err(FrameError::Flags(FLAG_UNCHECKED | FLAG_BARE)));
 }
 
 #[test]

@@ -66,6 +66,7 @@ pub fn hello(node: u64) -> Hello {
         lane: Lane::Bulk,
         peer_incarnation: None,
         bare_key: None,
+        takes_puts_without_crc: false,
     }
 }
 

@@ -144,9 +144,9 @@ async fn first_part(
     algorithm: ChecksumAlgorithm,
 ) -> S3Result<PartRow> {
     let size_bytes = plain.view.row.size_bytes;
-    let sums = plain.sums(&call.inner.hasher, size_bytes, algorithm);
     let meter = call.trace.meter.as_ref().map(|meter| meter.for_copy(size_bytes));
     let key = sealed::next_key(call, named, envelope_of(&plain.view)).await?;
+    let sums = plain.sums(sealed::hasher_for(&call.inner.hasher, &call.store, key.as_ref()), size_bytes, algorithm);
     let piece = (Piece::Appended { home: None, upload, number: 1, class: plain.view.row.class }, key.clone());
     let (digest, content) = transfer(&call.store, plain, 0..size_bytes, call.grant()?, piece, sums, meter).await?;
     Ok(own_part(&digest, content, key.as_ref()))

@@ -45,9 +45,12 @@ pub(crate) async fn receive(
     call.store.check_quotas(call.grant()?, piece, content_length(call.head, call.verified.payload)?).await?;
     let mut payload = call.payload(OBJECT_BODY_BYTES_MAX)?;
     let stalled_after = call.inner.config.patience.stalled_after;
+    let mut sums = match sealed::needs_no_md5(&call.store, key.as_ref()) && !claims.have_md5() {
+        true => BodySums::without_md5(stored, claims.algorithm()),
+        false => BodySums::new(call.inner.hasher.body(payload.length()), Some(stored), claims.algorithm()),
+    };
     let mut writer = call.store.write(call.grant()?, piece, payload.length(), key).await?;
     let epoch = call.access.suspend();
-    let mut sums = BodySums::new(call.inner.hasher.body(payload.length()), Some(stored), claims.algorithm());
     let received: S3Result<()> = async {
         while let Some(piece) = next_piece(&mut payload, &mut writer, stalled_after).await? {
             sums.update(&piece).await;
@@ -99,6 +102,11 @@ async fn next_piece(
     writer: &mut ObjectWriter,
     stalled_after: Duration,
 ) -> S3Result<Option<Bytes>> {
+    // Many short pauses let the earlier bytes move on as one long pause does, so a slow body is not charged for them either.
+    if payload.waited_lately() >= stalled_after {
+        payload.handle_stall();
+        writer.handle_slowness().await?;
+    }
     loop {
         tokio::select! {
             biased;

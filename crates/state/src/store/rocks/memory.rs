@@ -19,8 +19,10 @@ const ENTRY_BYTES_UNKNOWN: usize = 0;
 const OVERHEAD_BYTES: usize = 1 << 20;
 /// The unflushed rows that each database may have on average, as far as the node's memory allows.
 const ROWS_BYTES: usize = 4 << 20;
-/// Databases for each thread that flushes, and for each that compacts.
+/// The most databases that share a thread that flushes, or one that compacts.
 const DATABASES_PER_THREAD: usize = 32;
+/// Compactions may keep one in so many processors busy.
+const PROCESSORS_PER_THREAD: usize = 4;
 /// Written bytes between two looks at the write buffers.
 const LOOK_EVERY_BYTES: usize = 256 << 10;
 
@@ -32,6 +34,16 @@ pub struct RocksMemory {
     rows_bytes_max: usize,
     open: Arc<Mutex<Vec<Arc<DB>>>>,
     written_bytes: Arc<AtomicUsize>,
+}
+
+/// Returns how many threads compact the databases of a process. As many flush them. A database uses one of each at a time.
+fn compaction_threads(databases: usize, processors: usize) -> usize {
+    compaction_threads_for(processors).min(databases).max(databases.div_ceil(DATABASES_PER_THREAD))
+}
+
+/// Returns how many threads the compactions get on a machine with so many processors, if it has as many databases.
+pub fn compaction_threads_for(processors: usize) -> usize {
+    (processors / PROCESSORS_PER_THREAD).max(1)
 }
 
 impl RocksMemory {
@@ -53,10 +65,10 @@ impl RocksMemory {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         open.push(db.clone());
         self.resize(open.len());
-        if open.len() > DATABASES_PER_THREAD
+        let threads = compaction_threads(open.len(), plinth_env::processors()) as i32;
+        if threads > 1
             && let Ok(mut of_process) = Env::new()
         {
-            let threads = open.len().div_ceil(DATABASES_PER_THREAD) as i32;
             of_process.set_high_priority_background_threads(threads);
             of_process.set_low_priority_background_threads(threads);
         }
@@ -126,6 +138,12 @@ fn begin_flush(db: &DB) {
 mod tests {
     use super::*;
     use crate::{Batch, RocksStore, Store, patiently};
+
+    #[test]
+    fn threads_follow_the_processors_as_far_as_there_are_databases() {
+        let machines = [(9, 2), (9, 32), (3, 64), (128, 2), (128, 64)];
+        assert_eq!(machines.map(|(databases, processors)| compaction_threads(databases, processors)), [1, 8, 3, 4, 16]);
+    }
 
     #[test]
     fn the_largest_database_is_flushed_and_not_the_one_that_is_written() {
