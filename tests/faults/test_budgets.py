@@ -8,13 +8,14 @@ import pathlib
 import subprocess
 import threading
 import tomllib
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 import wire
 from load import MIB
-from polling import until
+from polling import polls, until
 from test_overload import peak_mib
 
 CROWD = 500
@@ -48,6 +49,12 @@ def threads_of(node, name):
     """The CPU ticks of each thread whose name begins so."""
     stats = [task.joinpath("stat").read_text() for task in pathlib.Path(f"/proc/{node.pid}/task").iterdir()]
     return [sum(map(int, stat.rpartition(")")[2].split()[11:13])) for stat in stats if f"({name}" in stat]
+
+
+def queued_bytes(port):
+    """What the kernel holds in the sockets with this local port, in both directions."""
+    rows = [line.split() for line in pathlib.Path("/proc/net/tcp").read_text().splitlines()[1:]]
+    return sum(int(queue, 16) for row in rows if int(row[1].split(":")[1], 16) == port for queue in row[4].split(":"))
 
 
 async def crawl(s3, method, path, source):
@@ -97,17 +104,31 @@ class TestBudgets:
                 assert light.get("light", str(number)) == large[: 16 * MIB]
             before = gateway.metric("plinth_stripes_written_total")[0]
             until(lambda: gateway.metric("plinth_stripes_written_total")[0] >= before + 10, "the crowd has filled stripes", 120)
+            return queued_bytes(busy.socket_address[1])
 
         async def both():
             crowd = [crawl(busy, "PUT", f"/busy/new{number}", "127.0.0.2") for number in range(CROWD)]
             crowd += [crawl(busy, "GET", f"/busy/{number % 9}", "127.0.0.3") for number in range(CROWD)]
             tasks = [asyncio.create_task(one) for one in crowd]
-            await asyncio.to_thread(work_beside_the_crowd)
+            queued = await asyncio.to_thread(work_beside_the_crowd)
             assert not any(task.done() for task in tasks)
+            return queued
 
-        asyncio.run(both())
-        print(f"    the gateway's peak: {peak_mib(gateway)} MiB", flush=True)
+        queued_mib = asyncio.run(both()) // MIB
+        print(f"    the gateway's peak: {peak_mib(gateway)} MiB, and {queued_mib} MiB in its sockets", flush=True)
+        assert peak_mib(gateway) + queued_mib < 2048
         assert peak_mib(gateway) * MIB < stated["values"]["gateway_total_bytes"]
+
+    def test_a_download_that_stalls_holds_little_in_its_socket(self, new_cluster):
+        cluster = new_cluster(meta=1, storage=1, options=["--segment-mib", 16])
+        cluster.start(cluster.nodes)
+        s3 = connect(cluster)
+        s3.make_bucket("kept")
+        s3.put("kept", "large", bytes(48 * MIB))
+        with urllib.request.urlopen(cluster.endpoint + s3.presigned("GET", "/kept/large")) as download:
+            download.read(16 * MIB)
+            queued = [queued_bytes(s3.socket_address[1]) for _ in polls(2, 0.1)]
+        assert 0 < max(queued) < MIB
 
     def test_threads_follow_the_processors_as_config_show_says_and_sse_kms_needs_no_md5(self, new_cluster):
         cluster = new_cluster(meta=1, storage=1, options=["--segment-mib", 16])

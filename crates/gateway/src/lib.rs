@@ -44,7 +44,7 @@ pub use crate::http::server::serve;
 pub use config::{GatewayConfig, OPEN_DATA_BYTES_PER_S, OPEN_DATA_REQUESTS_PER_S};
 pub use error::{Code, S3Error};
 pub use fairness::body_budget::{
-    BODY_BYTES_IN_FLIGHT, BODY_BYTES_IN_FLIGHT_MIN, BODY_ENTRY_BYTES, BODY_RESERVE_BYTES_MAX,
+    BODY_BYTES_IN_FLIGHT, BODY_BYTES_IN_FLIGHT_MIN, BODY_ENTRY_BYTES, BODY_RESERVE_BYTES_MAX, BODY_RESERVE_PART,
 };
 pub use gateway::{DRAIN_BYTES_MAX, Gateway};
 pub use granted_store::COMMIT_WAIT_MAX;

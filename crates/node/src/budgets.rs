@@ -84,8 +84,9 @@ impl GatewayBudgets {
 
     /// Returns the memory of a gateway whose budgets are all spent, without the buffers of its connections.
     pub fn total(&self) -> u64 {
-        let reserve = self.stripes / plinth_client::RESERVE_PART as u64;
-        let parts = [self.body, self.stripes, reserve, self.gathering, self.reads, self.cache];
+        let reserves =
+            self.stripes / plinth_client::RESERVE_PART as u64 + self.body / plinth_gateway::BODY_RESERVE_PART;
+        let parts = [self.body, self.stripes, reserves, self.gathering, self.reads, self.cache];
         parts.into_iter().fold(GATEWAY_BASE_BYTES, u64::saturating_add)
     }
 

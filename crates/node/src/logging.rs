@@ -13,7 +13,7 @@ mod repeats;
 pub mod traces;
 pub mod traffic;
 
-pub use output::dropped_lines;
+pub use output::{dropped_lines, flush};
 
 use crate::config::{Config, LogFormat, RoleName};
 use filter::filter;

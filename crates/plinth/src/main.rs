@@ -187,7 +187,9 @@ fn main() -> ExitCode {
         return print_error(&Error::new(ErrorCode::CoreDumps, text), cli.output);
     }
     let output = cli.output;
-    match dispatch(cli, words_of_a_change(&matches, words())) {
+    let outcome = dispatch(cli, words_of_a_change(&matches, words()));
+    logging::flush();
+    match outcome {
         Ok(report) => print_report(&report, output),
         Err(error) => print_error(&error, output),
     }
@@ -319,6 +321,7 @@ fn serve(file: &Path) -> Result<(), Error> {
     match ending? {
         Ending::Signal => Ok(()),
         Ending::Restart => {
+            logging::flush();
             Err(file_error(&program, std::process::Command::new(&program).args(std::env::args_os().skip(1)).exec()))
         }
     }

@@ -23,8 +23,9 @@
 //! | seals the blocks of SSE-C  | the customer's | `blocks`       | the DEK          |
 //! | recognises the customer's  | the customer's | `check`        | salt             |
 //! | makes ETags                | the blocks'    | `etag`         | MD5              |
+//! | makes keyed digests        | the blocks'    | `digest`       |                  |
 //!
-//! From feature level 20 on, a gateway may pass the size and the CRC64NVME in place of that MD5, in 8 big-endian bytes each.
+//! From feature level 20 on, a gateway may use a keyed digest in place of that MD5 (`gateway/src/hashing/keyed.rs`).
 
 use super::cipher::{Cipher, Kernel, Seal};
 use aws_lc_rs::{constant_time, hmac};
@@ -278,6 +279,11 @@ impl DataKey {
             return md5;
         }
         *mac(self.0.blocks.key.expose(), "etag", &[&md5]).as_ref().first_chunk().expect("SHA-256 is longer")
+    }
+
+    /// Returns the key of a digest that may take the place of the MD5 in [`DataKey::etag`], if the envelope hides digests.
+    pub fn digest_key(&self) -> Option<SecretKey> {
+        self.0.envelope.hides_digests.then(|| derive(self.0.blocks.key.expose(), "digest", &[]))
     }
 
     /// Returns what a row keeps of a checksum's value: the value itself, unless the envelope hides digests.

@@ -36,6 +36,8 @@ pub const ANSWER_FREE_BYTES_MAX: usize = 16 << 10;
 const SOURCE_TIMES_FREE: u64 = 4;
 /// An account may hold so many times what is free: alone eight ninths of the budget.
 const ACCOUNT_TIMES_FREE: u64 = 8;
+/// Beyond the budget there is a reserve of this part of it, for accounts that hold little. Others may hold their share for long.
+pub const BODY_RESERVE_PART: u64 = 6;
 /// Bodies that were admitted may grow until their sender holds so many times more, compared with what is free.
 const GROWING_TIMES_SHARE: u64 = 4;
 
@@ -101,6 +103,16 @@ impl Usage {
             || of_account > free.saturating_mul(ACCOUNT_TIMES_FREE)
     }
 
+    /// Returns what the other accounts hold, if the sender's may take `bytes` from the reserve beyond a budget of `max`.
+    fn others_if_light(&self, sender: &Tenant, bytes: u64, max: u64) -> Option<u64> {
+        let own = self.accounts.get(&sender.account).copied().unwrap_or(0);
+        let reserve = max / BODY_RESERVE_PART;
+        let others = self.all - own;
+        let fits =
+            own.saturating_add(bytes) <= reserve && self.all.saturating_add(bytes) <= max.saturating_add(reserve);
+        (own < others && fits).then_some(others)
+    }
+
     fn take(&mut self, sender: &Tenant, bytes: u64) {
         self.all = self.all.saturating_add(bytes);
         add(&mut self.sources, sender.source, bytes);
@@ -127,10 +139,10 @@ impl Admission {
     pub fn admit(&self, length: u64, sender: &Tenant) -> S3Result<Reservation> {
         let bytes = length.min(BODY_ENTRY_BYTES);
         let mut held = self.inner.lock();
-        let Some(free) = self.inner.max.checked_sub(held.all).filter(|free| *free >= bytes) else {
-            return Err(slow_down());
-        };
-        if held.is_over_share(sender, free) {
+        let max = self.inner.max;
+        let has_share =
+            max.checked_sub(held.all).is_some_and(|free| free >= bytes && !held.is_over_share(sender, free));
+        if !has_share && held.others_if_light(sender, bytes, max).is_none_or(|others| others + bytes > max) {
             return Err(slow_down());
         }
         held.take(sender, bytes);
@@ -169,7 +181,8 @@ impl Reservation {
         let more = if bytes > BODY_ENTRY_BYTES { bytes.next_multiple_of(GROWTH_BYTES) } else { bytes } - self.bytes;
         let mut held = self.inner.lock();
         let free = self.inner.max.saturating_sub(held.all);
-        if more > free || held.is_over_share(&self.sender, free.saturating_mul(GROWING_TIMES_SHARE)) {
+        let has_share = more <= free && !held.is_over_share(&self.sender, free.saturating_mul(GROWING_TIMES_SHARE));
+        if !has_share && held.others_if_light(&self.sender, more, self.inner.max).is_none() {
             return Err(slow_down());
         }
         held.take(&self.sender, more);
@@ -246,6 +259,22 @@ mod tests {
         let mut flood: Vec<_> = (0..1_000).map(|_| admission.admit(5 << 30, &sender(1, "a")).expect("fits")).collect();
         assert!(flood.iter_mut().filter_map(|body| body.grow_to(4 * MIB, 0).err()).count() > 0);
         admission.admit(5 << 30, &sender(1, "b")).expect("admitted").grow_to(4 * MIB, 0).expect("and may grow");
+    }
+
+    #[test]
+    fn a_light_account_uploads_in_parallel_while_another_holds_all_that_it_can() {
+        let admission = Admission::new(320 * MIB);
+        let mut flood: Vec<_> = (0..400).map(|_| admission.admit(MIB, &sender(1, "a")).expect("fits")).collect();
+        assert!(flood.iter_mut().filter_map(|body| body.grow_to(0, 2 * MIB).err()).count() > 0);
+        let upload = |account| {
+            let mut body = admission.admit(8 * MIB, &sender(2, account))?;
+            (1..=32).try_for_each(|step| body.grow_to(step * MIB / 4, 0)).map(|()| body)
+        };
+        let parts: Vec<_> = (0..10).map(|_| upload("b").expect("as many as boto3 sends at once")).collect();
+        let more: Vec<_> =
+            ["a", "b", "c", "d"].repeat(10).into_iter().filter_map(|account| upload(account).ok()).collect();
+        assert!(admission.held_bytes() <= 320 * MIB + 320 * MIB / BODY_RESERVE_PART);
+        drop((parts, more));
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! receive and send. Smaller bodies are hashed in their own task.
 
 mod bodies;
+mod keyed;
 mod lanes;
 
 use bodies::{Bodies, BodyId};
@@ -62,7 +63,9 @@ pub enum Running {
     Alone(Md5),
     /// Hashed by the thread.
     Together(Box<Together>),
-    /// Not hashed: the body is a copy, or needs no MD5.
+    /// It gets a keyed digest instead.
+    Keyed(Box<keyed::Keyed>),
+    /// Not hashed again: the body is a copy.
     Known(Digest),
 }
 
@@ -122,11 +125,17 @@ impl Running {
         Running::Alone(Md5::new())
     }
 
+    /// Computes a keyed digest in place of the MD5.
+    pub fn keyed(key: &plinth_iam::kms::SecretKey) -> Self {
+        Running::Keyed(Box::new(keyed::Keyed::new(key)))
+    }
+
     /// Takes the next bytes; waits while the thread is behind.
     pub async fn update(&mut self, piece: &Bytes) {
         match self {
             Running::Alone(md5) => md5.update(piece),
             Running::Together(together) => together.update(piece).await,
+            Running::Keyed(keyed) => keyed.update(piece),
             Running::Known(_) => {}
         }
     }
@@ -142,6 +151,7 @@ impl Running {
         match self {
             Running::Alone(md5) => (md5.finalize().into(), other.await),
             Running::Together(together) => together.finish_beside(other).await,
+            Running::Keyed(keyed) => (keyed.finish(), other.await),
             Running::Known(digest) => (digest, other.await),
         }
     }

@@ -47,6 +47,8 @@ const LAST_DELIVERY_TIME_MAX: Duration = Duration::from_secs(4);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// hyper's read buffer of one connection: the memory of a body that nobody takes.
 const READ_BUFFER_BYTES_MAX: usize = 256 << 10;
+/// Bytes that the kernel keeps for a connection before it can send them. Otherwise each slow download would hold 4 MiB there.
+const UNSENT_BYTES_MAX: u32 = 512 << 10;
 
 /// Serves S3 on a listener until `shutdown` is ready; then takes no more connections, lets requests
 /// in flight finish within the configured time, delivers the access logs, and returns.
@@ -85,6 +87,10 @@ async fn serve_connections(
     gateway: Gateway,
     shutdown: impl Future<Output = ()> + Send,
 ) {
+    // Connections inherit it from their listener.
+    if let Err(error) = socket2::SockRef::from(&listener).set_tcp_notsent_lowat(UNSENT_BYTES_MAX) {
+        tracing::warn!(%error, "the kernel's buffers for slow downloads can't be bounded");
+    }
     let (stop, stopped) = watch::channel(false);
     let stopping = Arc::new(AtomicBool::new(false));
     let sources = Sources::default();

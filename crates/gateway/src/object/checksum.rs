@@ -231,23 +231,15 @@ impl Running {
 /// Everything that is computed over a body while it passes.
 pub struct BodySums {
     md5: hashing::Running,
-    /// Present if the body gets no MD5.
-    substitute: Option<Substitute>,
     checksum: Option<Running>,
     /// A second algorithm that is only verified, where the stored one is another.
     verified: Option<Running>,
     size_bytes: u64,
 }
 
-/// Where the CRC64NVME comes from that takes the place of an MD5.
-enum Substitute {
-    StoredChecksum,
-    Own(Running),
-}
-
 /// What was computed over a body.
 pub struct BodyDigest {
-    /// For the ETag: the MD5, or its substitute from [`BodySums::without_md5`].
+    /// For the ETag. Where that is keyed, this may be a keyed digest instead.
     pub md5: [u8; 16],
     /// The checksum to store.
     pub checksum: Option<Checksum>,
@@ -270,23 +262,9 @@ impl BodySums {
     pub fn new(md5: hashing::Running, stored: Option<ChecksumAlgorithm>, verified: Option<ChecksumAlgorithm>) -> Self {
         BodySums {
             md5,
-            substitute: None,
             checksum: stored.map(Running::new),
             verified: verified.filter(|verified| stored != Some(*verified)).map(Running::new),
             size_bytes: 0,
-        }
-    }
-
-    /// Starts for a body whose MD5 nobody would see, since its ETag is keyed. Its size and CRC64NVME take that place: they
-    /// too are the same for a repeated request, and differ for other bytes.
-    pub fn without_md5(stored: ChecksumAlgorithm, verified: Option<ChecksumAlgorithm>) -> Self {
-        let substitute = match stored {
-            ChecksumAlgorithm::Crc64Nvme => Substitute::StoredChecksum,
-            _ => Substitute::Own(Running::new(ChecksumAlgorithm::Crc64Nvme)),
-        };
-        BodySums {
-            substitute: Some(substitute),
-            ..BodySums::new(hashing::Running::Known([0; 16]), Some(stored), verified)
         }
     }
 
@@ -298,7 +276,7 @@ impl BodySums {
             }
             _ => Running::new(stored),
         };
-        BodySums { checksum: Some(checksum), ..BodySums::new(hashing::Running::Known(md5), None, None) }
+        BodySums { md5: hashing::Running::Known(md5), checksum: Some(checksum), verified: None, size_bytes: 0 }
     }
 
     /// Takes the next bytes; waits where the MD5 of a large body is behind.
@@ -308,9 +286,6 @@ impl BodySums {
         }
         if let Some(verified) = &mut self.verified {
             verified.update(bytes);
-        }
-        if let Some(Substitute::Own(crc)) = &mut self.substitute {
-            crc.update(bytes);
         }
         self.size_bytes += bytes.len() as u64;
         self.md5.update(bytes).await;
@@ -323,15 +298,7 @@ impl BodySums {
             verified: self.verified.map(Running::finish),
             size_bytes: self.size_bytes,
         };
-        let crc = match self.substitute {
-            None => return (digest, self.md5),
-            Some(Substitute::StoredChecksum) => digest.checksum.clone().expect("the body has a stored checksum"),
-            Some(Substitute::Own(crc)) => crc.finish(),
-        };
-        let mut substitute = [0; 16];
-        substitute[..8].copy_from_slice(&digest.size_bytes.to_be_bytes());
-        substitute[8..].copy_from_slice(&crc.value);
-        (digest, hashing::Running::Known(substitute))
+        (digest, self.md5)
     }
 }
 

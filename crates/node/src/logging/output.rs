@@ -1,15 +1,15 @@
 //! The log's way to standard error. On a gateway one thread writes it, so that a slow or blocked reader delays no request.
 //!
 //! The lines of S3 requests are gathered while many come, so that a busy gateway makes one system call for many requests. A process
-//! that is killed loses those of its last [`GATHER_TIME`]. The author of any other line waits until it is written, but not for a
-//! reader that lags. When too many bytes wait, further lines are dropped and counted, those of requests first. Audit records don't
+//! that is killed loses those of its last [`GATHER_TIME`]. The thread writes any other line at once, but its author does not wait for
+//! that. When too many bytes wait, further lines are dropped and counted, those of requests first. Audit records don't
 //! pass through here.
 
 #![allow(clippy::disallowed_methods, reason = "the log's thread waits for a real reader, in real time")]
 
 use std::io::{self, Write};
 use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
@@ -21,8 +21,6 @@ const BATCH_BYTES: usize = 256 << 10;
 const REQUEST_BYTES_MAX: usize = 8 << 20;
 /// Waiting bytes from which all lines are dropped.
 const WAITING_BYTES_MAX: usize = 9 << 20;
-/// The reader lags if one write takes longer than this.
-const LAG: Duration = Duration::from_millis(100);
 /// How long a process that ends waits for the reader.
 const FLUSH_TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -46,8 +44,6 @@ struct Queue {
     is_urgent: bool,
     rounds_begun: u64,
     rounds_ended: u64,
-    /// When the write that is under way began.
-    writing_since: Option<Instant>,
     dropped_lines: u64,
 }
 
@@ -79,7 +75,7 @@ impl<W: Write> Output<W> {
         let _ = lock(&self.file).write_all(bytes);
     }
 
-    /// Writes the gathered lines and then this one. Returns without that if the reader lags.
+    /// Has the gathered lines and then this one written at once, without waiting for that.
     fn write(&self, line: &[u8]) {
         let mut queue = lock(&self.queue);
         if !queue.has_thread {
@@ -87,16 +83,20 @@ impl<W: Write> Output<W> {
             return self.write_now(line);
         }
         queue.push(line, WAITING_BYTES_MAX);
-        let patience = LAG.saturating_sub(queue.writing_since.map_or(Duration::ZERO, |since| since.elapsed()));
-        self.await_round(queue, patience);
+        queue.is_urgent = true;
+        self.has_work.notify_one();
     }
 
-    /// Has the thread write what waits, and waits for that up to `patience`.
-    fn await_round(&self, mut queue: MutexGuard<'_, Queue>, patience: Duration) {
+    /// Waits until all lines so far are written, or the reader has taken too long.
+    fn flush(&self) {
+        let mut queue = lock(&self.queue);
         queue.is_urgent = true;
         let round = queue.rounds_begun + 1;
         self.has_work.notify_one();
-        drop(self.has_written.wait_timeout_while(queue, patience, |queue| queue.rounds_ended < round));
+        drop(
+            self.has_written
+                .wait_timeout_while(queue, FLUSH_TIME_MAX, |queue| queue.has_thread && queue.rounds_ended < round),
+        );
     }
 
     /// Takes a request's line, without waiting. The first after a pause is written at once, and those that follow it are gathered.
@@ -121,14 +121,12 @@ impl<W: Write> Output<W> {
         queue.is_asleep = false;
         queue.is_urgent = false;
         queue.rounds_begun += 1;
-        queue.writing_since = Some(Instant::now());
         let dropped = queue.dropped_lines;
         drop(queue);
         report(dropped);
         self.write_now(&lines);
         let mut queue = lock(&self.queue);
         queue.rounds_ended += 1;
-        queue.writing_since = None;
         self.has_written.notify_all();
     }
 
@@ -169,11 +167,8 @@ pub(super) fn start_gathering() -> io::Result<()> {
 }
 
 /// Writes the gathered lines: before the process ends.
-pub(super) fn flush() {
-    let queue = lock(&STANDARD_ERROR.queue);
-    if queue.has_thread {
-        STANDARD_ERROR.await_round(queue, FLUSH_TIME_MAX);
-    }
+pub fn flush() {
+    STANDARD_ERROR.flush();
 }
 
 /// Writes the gathered lines, and then this one.
@@ -200,9 +195,7 @@ impl MakeWriter<'_> for StandardError {
     }
 
     fn make_writer_for(&self, line: &Metadata<'_>) -> Self {
-        let is_request = *line.level() == Level::INFO && line.target() == "plinth_gateway::request_trace";
-        // The thread's own warning can't wait for the thread.
-        StandardError { gathers: is_request || line.target() == module_path!() }
+        StandardError { gathers: *line.level() > Level::ERROR && line.target() == "plinth_gateway::request_trace" }
     }
 }
 
@@ -224,7 +217,6 @@ impl Write for StandardError {
 mod tests {
     use super::{Output, REQUEST_BYTES_MAX, WAITING_BYTES_MAX, lock};
     use std::io::{self, Write};
-    use std::time::Duration;
 
     /// Keeps each system call's bytes.
     #[derive(Default)]
@@ -264,12 +256,20 @@ mod tests {
     fn a_blocked_reader_costs_the_lines_of_requests_first_and_each_is_counted() {
         let output = output();
         let line = [b'x'; 1 << 10];
-        lock(&output.queue).writing_since = Some(std::time::Instant::now() - Duration::from_secs(1));
         (0..10_000).for_each(|_| output.gather(&line));
         assert_eq!(lock(&output.queue).lines.len(), REQUEST_BYTES_MAX);
         (0..2_000).for_each(|_| output.write(&line));
         output.write_round(|dropped| assert_eq!(dropped as usize, 12_000 - WAITING_BYTES_MAX / line.len()));
         assert_eq!(lock(&output.file).0.concat().len(), WAITING_BYTES_MAX);
+    }
+
+    #[test]
+    fn no_author_waits_for_a_reader_that_takes_nothing() {
+        let output = output();
+        let _blocked = lock(&output.file);
+        let began = std::time::Instant::now();
+        (0..1_000).for_each(|_| output.write(b"a warning"));
+        assert!(began.elapsed() < super::FLUSH_TIME_MAX);
     }
 
     #[test]

@@ -116,6 +116,11 @@ fn sha(bytes: &[u8]) -> String {
     BASE64.encode(digest(&SHA256, bytes))
 }
 
+fn crc64_nvme(bytes: &[u8]) -> u64 {
+    let shift = |crc: u64, _| (crc >> 1) ^ ((crc & 1) * 0x9a6c_9329_ac4b_c9b5);
+    !bytes.iter().fold(!0, |crc, byte| (0..8).fold(crc ^ u64::from(*byte), shift))
+}
+
 fn put(path: &str, bytes: &[u8]) -> Request {
     request("PUT", path).header(SHA, &sha(bytes)).body(bytes)
 }
@@ -187,6 +192,15 @@ async fn a_keyed_etag_tells_other_bytes_from_repeated_ones_and_a_wrong_md5_is_re
         assert!(
             first == etag_of(&bytes).await && first != etag_of(&other).await && first != etag_of(&bytes[1..]).await
         );
+
+        // All records of one length that end in their own CRC have the same CRC.
+        let record = |text: &[u8]| [text, &crc64_nvme(text).to_le_bytes()].concat();
+        let [small, large] = [record(b"pay 100"), record(b"pay 999")];
+        assert!(crc64_nvme(&small) == crc64_nvme(&large) && etag_of(&small).await != etag_of(&large).await);
+        let repeated =
+            |bytes: &[u8]| mode.write(request("PUT", "/bucket/r")).header("x-amz-client-token", "r").body(bytes);
+        server.secure(repeated(&small)).await.expect_status(200);
+        server.secure(repeated(&large)).await.expect_error(400, "IdempotencyParameterMismatch");
 
         let with_token = |bytes: &[u8]| mode.write(put("/bucket/k", bytes)).header("x-amz-client-token", "one");
         server.secure(with_token(&bytes)).await.expect_status(200);

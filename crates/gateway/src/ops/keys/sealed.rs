@@ -4,14 +4,12 @@
 use bytes::Bytes;
 use plinth_client::{DataKey, Protection};
 use plinth_iam::Grant;
-use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::keys::encryption::{Encryption, Envelope};
 use plinth_protocol::object::{Checksum, UploadRow};
 
 use crate::call::Call;
 use crate::error::{Code, S3Error, S3Result};
 use crate::granted_store::Store;
-use crate::hashing::Hasher;
 use crate::object::checksum::BodyDigest;
 use crate::object::encryption::{Customer, RequestedEncryption, check_reader};
 use crate::object::token::{FieldHash, TokenScope, add_record};
@@ -126,16 +124,6 @@ pub(crate) async fn checksum_key(
 /// Returns whether rows may not have the digests of bytes with this DEK.
 pub(crate) fn hides(key: Option<&DataKey>) -> bool {
     key.is_some_and(|key| key.envelope().hides_digests)
-}
-
-/// Returns whether the ETag of bytes with this DEK can be made without their MD5.
-pub(crate) fn needs_no_md5(store: &Store, key: Option<&DataKey>) -> bool {
-    hides(key) && store.has_feature(Feature::EtagsWithoutMd5)
-}
-
-/// Returns the hasher, unless bytes with this DEK need no MD5.
-pub(crate) fn hasher_for<'a>(hasher: &'a Hasher, store: &Store, key: Option<&DataKey>) -> Option<&'a Hasher> {
-    (!needs_no_md5(store, key)).then_some(hasher)
 }
 
 /// Returns whether bytes with this envelope are protected as those with a new DEK would be.

@@ -71,7 +71,7 @@ pub(crate) async fn append(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         return Code::InvalidRequest.fail("An append cannot set the storage class.");
     }
     let piece = Piece::Appended { home, upload, number, class };
-    let (digest, content) = receive(call, piece, &claims, algorithm, data_key.clone()).await?;
+    let (digest, content) = receive(call, piece, &claims, algorithm, data_key.clone(), token.is_some()).await?;
     let head = match object.as_ref().filter(|object| object.view.row.upload.is_none() && offset > 0) {
         Some(plain) => Some(first_part(call, plain, &named, upload, algorithm).await?),
         None => None,
@@ -144,9 +144,9 @@ async fn first_part(
     algorithm: ChecksumAlgorithm,
 ) -> S3Result<PartRow> {
     let size_bytes = plain.view.row.size_bytes;
+    let sums = plain.sums(&call.inner.hasher, size_bytes, algorithm);
     let meter = call.trace.meter.as_ref().map(|meter| meter.for_copy(size_bytes));
     let key = sealed::next_key(call, named, envelope_of(&plain.view)).await?;
-    let sums = plain.sums(sealed::hasher_for(&call.inner.hasher, &call.store, key.as_ref()), size_bytes, algorithm);
     let piece = (Piece::Appended { home: None, upload, number: 1, class: plain.view.row.class }, key.clone());
     let (digest, content) = transfer(&call.store, plain, 0..size_bytes, call.grant()?, piece, sums, meter).await?;
     Ok(own_part(&digest, content, key.as_ref()))

@@ -60,16 +60,13 @@ pub(crate) struct Source {
 
 impl Source {
     /// Starts the digests of a copy of so many of its bytes. A whole plain object has them in its row, unless they are hidden.
-    /// `hasher` is absent if the copy needs no MD5.
-    pub fn sums(&self, hasher: Option<&Hasher>, length: u64, algorithm: ChecksumAlgorithm) -> BodySums {
+    pub fn sums(&self, hasher: &Hasher, length: u64, algorithm: ChecksumAlgorithm) -> BodySums {
         let row = &self.view.row;
         let is_hidden = envelope_of(&self.view).is_some_and(|envelope| envelope.hides_digests);
         if length == row.size_bytes && row.etag.parts.is_none() && !is_hidden {
             BodySums::known(row.etag.md5, row.checksum.as_ref(), algorithm)
-        } else if let Some(hasher) = hasher {
-            BodySums::new(hasher.body(length), Some(algorithm), None)
         } else {
-            BodySums::without_md5(algorithm, None)
+            BodySums::new(hasher.body(length), Some(algorithm), None)
         }
     }
 
@@ -177,11 +174,10 @@ pub(crate) async fn copy_object(call: &mut Call<'_>) -> S3Result<Response<Body>>
         (false, Some(body)) => stored::copied(&body.headers, given),
         (false, None) => StoredHeaders { standard: Vec::new(), user: Vec::new() },
     };
+    let sums = source.sums(&call.inner.hasher, row.size_bytes, algorithm);
     let meter = call.trace.meter.as_ref().map(|meter| meter.for_copy(row.size_bytes));
     let (version, copied) = (call.store.draw_version(), source.version_header());
     let (key, customer) = (sealed::new_key(call, &grant, &named).await?, named.customer.clone());
-    let sums =
-        source.sums(sealed::hasher_for(&call.inner.hasher, &call.store, key.as_ref()), row.size_bytes, algorithm);
     let is_edit = is_self && replaces && source.named.is_none() && call.store.has_feature(Feature::CopiesInPlace);
     let copy = Copy { outlook, grant, version, properties, headers, expectation, key: key.clone(), customer, is_edit };
     // A repetition answers with the version of the first try.
@@ -386,8 +382,7 @@ pub(crate) async fn upload_part_copy(call: &mut Call<'_>) -> S3Result<Response<B
             .fail("The specified copy source is larger than the maximum allowable size for a copy source: 5368709120");
     }
     let (store, grant) = (call.store.clone(), call.grant()?.clone());
-    let sums =
-        source.sums(sealed::hasher_for(&call.inner.hasher, &store, key.as_ref()), bytes.end - bytes.start, algorithm);
+    let sums = source.sums(&call.inner.hasher, bytes.end - bytes.start, algorithm);
     let meter = call.trace.meter.as_ref().map(|meter| meter.for_copy(bytes.end - bytes.start));
     let copied = source.version_header();
     let work = async move {

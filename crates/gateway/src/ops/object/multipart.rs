@@ -172,7 +172,8 @@ pub(crate) async fn upload_part(call: &mut Call<'_>) -> S3Result<Response<Body>>
     }
     let key = sealed::part_key(call, &open, &named).await?;
     let (digest, content) =
-        receive(call, Piece::Part(upload, number, open.class), &claims, algorithm, key.clone()).await?;
+        receive(call, Piece::Part(upload, number, open.class), &claims, algorithm, key.clone(), token.is_some())
+            .await?;
     let part = part_row(sealed::kept(&digest, key.as_ref()), content, Some(&open));
     let token = token.map(|token| {
         token.complete(|hash| {

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use http::{Response, StatusCode};
 use plinth_client::{DataKey, ObjectWriter};
 use plinth_iam::policy::Action;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{ObjectCommand, Outcome, PutObject, RefusalKind, WriteKind};
 use plinth_protocol::object::{ChecksumAlgorithm, Content, Etag, ObjectBody};
 
@@ -14,6 +15,7 @@ use crate::call::Call;
 use crate::error::S3Result;
 use crate::fairness::Meter;
 use crate::granted_store::{GRANTED_BUCKET, GRANTED_KEY, Piece};
+use crate::hashing;
 use crate::http::conditions;
 use crate::http::head::Entry;
 use crate::http::payload::{Claims, OBJECT_BODY_BYTES_MAX, Payload, content_length};
@@ -38,6 +40,7 @@ pub(crate) async fn receive(
     claims: &Claims,
     stored: ChecksumAlgorithm,
     key: Option<DataKey>,
+    has_token: bool,
 ) -> S3Result<(BodyDigest, Content)> {
     if let Piece::Object(_, class) | Piece::Part(.., class) | Piece::Appended { class, .. } = piece {
         call.trace.set_class(class);
@@ -45,10 +48,13 @@ pub(crate) async fn receive(
     call.store.check_quotas(call.grant()?, piece, content_length(call.head, call.verified.payload)?).await?;
     let mut payload = call.payload(OBJECT_BODY_BYTES_MAX)?;
     let stalled_after = call.inner.config.patience.stalled_after;
-    let mut sums = match sealed::needs_no_md5(&call.store, key.as_ref()) && !claims.have_md5() {
-        true => BodySums::without_md5(stored, claims.algorithm()),
-        false => BodySums::new(call.inner.hasher.body(payload.length()), Some(stored), claims.algorithm()),
+    // A token's parameters include the digest, which must be the same for each try, whatever its DEK and its gateway's version.
+    let needs_md5 = has_token || claims.have_md5() || !call.store.has_feature(Feature::EtagsWithoutMd5);
+    let digest = match key.as_ref().filter(|_| !needs_md5).and_then(DataKey::digest_key) {
+        Some(key) => hashing::Running::keyed(&key),
+        None => call.inner.hasher.body(payload.length()),
     };
+    let mut sums = BodySums::new(digest, Some(stored), claims.algorithm());
     let mut writer = call.store.write(call.grant()?, piece, payload.length(), key).await?;
     let epoch = call.access.suspend();
     let received: S3Result<()> = async {
@@ -134,7 +140,8 @@ pub(crate) async fn put_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     let named = RequestedEncryption::read(call.head)?;
     let key = sealed::new_key(call, call.grant()?, &named).await?;
     let (digest, content) =
-        receive(call, Piece::Object(version, properties.class), &claims, algorithm, key.clone()).await?;
+        receive(call, Piece::Object(version, properties.class), &claims, algorithm, key.clone(), token.is_some())
+            .await?;
     if call.access.directory().epoch() != epoch {
         properties = Properties::read(call)?;
     }

@@ -311,7 +311,7 @@ impl Plan {
             let GrantedStep { step: Step::Copy(copy), grant, .. } = &mut self.steps[*at] else { continue };
             let size_bytes = source.view.row.size_bytes;
             let algorithm = copy.checksum.as_ref().map_or(ChecksumAlgorithm::Crc64Nvme, |checksum| checksum.algorithm);
-            let sums = source.sums(sealed::hasher_for(hasher, store, key.as_ref()), size_bytes, algorithm);
+            let sums = source.sums(hasher, size_bytes, algorithm);
             inline_bytes += if size_bytes <= INLINE_BYTES_MAX as u64 { size_bytes } else { 0 };
             let has_room = inline_bytes <= INLINE_COPIES_BYTES_MAX;
             let piece = if has_room {
