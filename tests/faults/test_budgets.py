@@ -1,10 +1,13 @@
 """Nodes size their budgets and threads by their machine, keep within them, and are not held up by the reader of their log."""
 
 import asyncio
+import base64
 import contextlib
+import hashlib
 import json
 import os
 import pathlib
+import socket
 import subprocess
 import threading
 import tomllib
@@ -15,7 +18,7 @@ import pytest
 
 import wire
 from load import MIB
-from polling import polls, until
+from polling import let_pass, polls, until
 from test_overload import peak_mib
 
 CROWD = 500
@@ -27,6 +30,37 @@ def connect(cluster, key=None):
     """A client that never retries, so that each refusal shows."""
     key = key or {"access_key": cluster.access_key, "secret_key": cluster.secret_key}
     return wire.S3(cluster.endpoint, key["access_key"], key["secret_key"], attempts=1)
+
+
+def new_account(cluster, name):
+    """The client of a new account, which has a bucket of its own name."""
+    cluster.command("account", "create", name)
+    s3 = connect(cluster, cluster.command("key", "create", "--account", name))
+    s3.make_bucket(name)
+    return s3
+
+
+@contextlib.contextmanager
+def uploading(s3, path, first, piece, pause):
+    """An upload that never ends: `first`, and then `piece` again and again."""
+    head = f"PUT {s3.presigned('PUT', path, 600)} HTTP/1.1\r\nhost: {s3.host}\r\ncontent-length: {4096 * MIB}\r\n\r\n"
+
+    def send():
+        with contextlib.suppress(OSError):
+            connection.sendall(head.encode() + first)
+            while True:
+                connection.sendall(piece)
+                let_pass(pause, "the client is slow")
+
+    with socket.create_connection(s3.socket_address) as connection:
+        sender = threading.Thread(target=send)
+        sender.start()
+        try:
+            yield
+        finally:
+            with contextlib.suppress(OSError):
+                connection.shutdown(socket.SHUT_RDWR)
+            sender.join()
 
 
 def shown(node, *options):
@@ -86,10 +120,8 @@ class TestBudgets:
         cluster.start(cluster.nodes)
         stated = chosen(gateway)
         assert stated["memory_bytes"] == 2048 * MIB > stated["values"]["gateway_total_bytes"]
-        cluster.command("account", "create", "light")
-        light = connect(cluster, cluster.command("key", "create", "--account", "light"))
+        light = new_account(cluster, "light")
         busy = connect(cluster)
-        light.make_bucket("light")
         busy.make_bucket("busy")
         large = os.urandom(64 * MIB)
         for number in range(9):
@@ -119,6 +151,31 @@ class TestBudgets:
         assert peak_mib(gateway) + queued_mib < 2048
         assert peak_mib(gateway) * MIB < stated["values"]["gateway_total_bytes"]
 
+    def test_throttled_uploads_of_a_compressed_bucket_give_way_to_another_account(self, new_cluster):
+        cluster = new_cluster(meta=1)
+        gateway = cluster.node("g1")
+        gateway.settings = {"PLINTH__TEST__MEMORY_BYTES": "768MiB"}
+        cluster.start(cluster.nodes)
+        heavy, light = (new_account(cluster, name) for name in ("heavy", "light"))
+        tags = b"<Tagging><TagSet><Tag><Key>plinth:compression</Key><Value>zstd</Value></Tag></TagSet></Tagging>"
+        heavy.request("PUT", "/heavy", {"tagging": ""}, tags, {"content-md5": base64.b64encode(hashlib.md5(tags).digest()).decode()})
+        cluster.command("quota", "set", "--account", "heavy", "--bytes-per-second", "24MiB")
+        # The zeros take so little room that the stripe stays open.
+        text = base64.b64encode(os.urandom(8 * MIB))
+
+        def held():
+            return gateway.metric("plinth_client_write_bytes_held")[0]
+
+        with contextlib.ExitStack() as uploads:
+            for number in range(10):
+                uploads.enter_context(uploading(heavy, f"/heavy/{number}", text, bytes(MIB), 0))
+            until(lambda: held() >= 120 * MIB, "they hold all stripes")
+            uploads.enter_context(uploading(light, "/light/slow", bytes(5 * MIB), bytes(PIECE_BYTES), 0.1))
+            until(lambda: held() != 120 * MIB, "the other account's slow upload has its stripe")
+            for number in range(3):
+                light.put("light", str(number), text)
+                assert light.get("light", str(number)) == text
+
     def test_a_download_that_stalls_holds_little_in_its_socket(self, new_cluster):
         cluster = new_cluster(meta=1, storage=1, options=["--segment-mib", 16])
         cluster.start(cluster.nodes)
@@ -128,7 +185,8 @@ class TestBudgets:
         with urllib.request.urlopen(cluster.endpoint + s3.presigned("GET", "/kept/large")) as download:
             download.read(16 * MIB)
             queued = [queued_bytes(s3.socket_address[1]) for _ in polls(2, 0.1)]
-        assert 0 < max(queued) < MIB
+        # At first there are also bytes on their way to the client.
+        assert 0 < queued[-1] < MIB
 
     def test_threads_follow_the_processors_as_config_show_says_and_sse_kms_needs_no_md5(self, new_cluster):
         cluster = new_cluster(meta=1, storage=1, options=["--segment-mib", 16])

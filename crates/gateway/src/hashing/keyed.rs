@@ -73,7 +73,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     fn digest(key: u8, bytes: &[u8], step: usize) -> Digest {
-        let mut keyed = Keyed::new(&SecretKey::new(&[key; 32]).unwrap());
+        let mut keyed = Keyed::new(&SecretKey::new(&Vec::from_iter(key..key + 32)).unwrap());
         bytes.chunks(step).for_each(|piece| keyed.update(piece));
         keyed.finish()
     }

@@ -42,6 +42,8 @@ struct Queue {
     is_asleep: bool,
     /// Whether `lines` must be written without waiting for more.
     is_urgent: bool,
+    /// Whether a flush has waited in vain. Later ones don't wait again.
+    is_given_up: bool,
     rounds_begun: u64,
     rounds_ended: u64,
     dropped_lines: u64,
@@ -93,10 +95,12 @@ impl<W: Write> Output<W> {
         queue.is_urgent = true;
         let round = queue.rounds_begun + 1;
         self.has_work.notify_one();
-        drop(
-            self.has_written
-                .wait_timeout_while(queue, FLUSH_TIME_MAX, |queue| queue.has_thread && queue.rounds_ended < round),
-        );
+        let is_behind = |queue: &mut Queue| queue.has_thread && !queue.is_given_up && queue.rounds_ended < round;
+        let (mut queue, waited) = self
+            .has_written
+            .wait_timeout_while(queue, FLUSH_TIME_MAX, is_behind)
+            .unwrap_or_else(PoisonError::into_inner);
+        queue.is_given_up |= waited.timed_out();
     }
 
     /// Takes a request's line, without waiting. The first after a pause is written at once, and those that follow it are gathered.

@@ -30,6 +30,9 @@ use crate::ops::keys::sealed;
 use crate::ops::replication::replicas;
 use crate::request_trace::Stage;
 
+/// How often a write that waits for its account's rate looks whether another account needs its stripe's memory.
+const GIVE_WAY_EVERY: Duration = Duration::from_millis(500);
+
 /// Receives a body into the cluster: hashed and copied once, proved, then durable.
 ///
 /// # Errors
@@ -85,16 +88,20 @@ pub(crate) async fn receive(
 }
 
 /// Writes a piece of a body of `length` bytes. It waits for its account's rates before each stripe, never within one:
-/// throttled writes would hold all stripe buffers.
+/// throttled writes would hold all stripe buffers. The stripes of a compressed object end elsewhere, so one of them may be open
+/// during that wait. Like any stripe that fills slowly, it gives way to lighter accounts.
 pub(crate) async fn write_paced(
     writer: &mut ObjectWriter,
     meter: &mut Option<Meter>,
     mut piece: &[u8],
     length: u64,
 ) -> S3Result<()> {
+    writer.handle_slowness().await?;
     while let Some(meter) = meter.as_mut().filter(|meter| !piece.is_empty() && meter.counted_bytes() < length) {
         let rest = writer.rest_of_stripe();
-        meter.step(rest.end - 1, length).await;
+        while tokio::time::timeout(GIVE_WAY_EVERY, meter.step(rest.end - 1, length)).await.is_err() {
+            writer.handle_slowness().await?;
+        }
         let (now, later) = piece.split_at(piece.len().min((rest.end - rest.start) as usize));
         writer.write(now).await?;
         piece = later;
@@ -111,7 +118,6 @@ async fn next_piece(
     // Many short pauses let the earlier bytes move on as one long pause does, so a slow body is not charged for them either.
     if payload.waited_lately() >= stalled_after {
         payload.handle_stall();
-        writer.handle_slowness().await?;
     }
     loop {
         tokio::select! {
