@@ -8,10 +8,10 @@ CAUGHT = $(TOTALS)/$@.caught
 
 # Each stage is a target, with its budget in minutes; one without a budget only compiles or downloads. A stage with a plus
 # runs beside the one before it (tests/stages.py).
-QUICK_STAGES := fmt-check=0.2 build-packages= tidy-program= quick-tools= tidy=1.1 ++interfaces test-programs= unit-quick=5.5 \
-	clients-quick=3 ++faults-quick +sim-quick
+QUICK_STAGES := fmt-check=0.2 build-packages= tidy-program= quick-tools= tidy=1.1 ++interfaces test-programs= unit-quick=6 \
+	clients-quick=2.5 ++faults-quick +sim-quick
 LINT_STAGES := lint-scripts= build-packages= lint= deny-changed=
-CI_STAGES := ci-tools= unit-ci=3 clients-ci=6.5 faults-ci=4.5 console-ci=1 ++tooling alone-ci=3.5 +sim-ci +sim-faults chaos-ci=1.5
+CI_STAGES := ci-tools= unit-ci=4 clients-ci=6.5 faults-ci=4.5 console-ci=1 ++tooling alone-ci=2.5 +sim-ci +sim-faults chaos-ci=1.5
 USER_STAGES := fmt-check=0.2 lint-scripts= deny= lint= doc= build= test-programs= rust-clients= client-tools= unit=9 \
 	clients-shared=7 faults-shared=17 ++interfaces ++tooling alone=14 +sim +sim-faults
 SYSTEM_STAGES := system-programs= console=5 ++monitoring-scrape +packaging +monitoring-rules clients-system=1.5 ++minio \

@@ -163,8 +163,8 @@ pub fn choices_of(config: &Config, server: Server) -> Vec<Choice> {
     choices
 }
 
-/// Logs what a node that starts has chosen, and warns if its gateway's settings need more memory than it may use.
-pub fn log_choices(config: &Config) {
+/// Logs what a node has chosen at its start, and warns if its gateway's settings need more memory than it may use.
+pub(crate) fn log_choices(config: &Config) {
     let server = Server::own(config);
     let chosen = Vec::from_iter(choices_of(config, server).iter().map(|it| format!("{}={}", it.name, it.value)));
     tracing::info!(event = "budgets", chosen = chosen.join(" "), "budgets and threads are chosen for {server}");

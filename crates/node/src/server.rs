@@ -55,6 +55,7 @@ pub async fn run(config: Config, env: Env, launch: Launch) -> Result<Ending, Err
         }
     };
     launch.log_start(&node.config);
+    crate::budgets::log_choices(&node.config);
     let parts = node.service.parts.clone();
     let _ = parts.launch.set(launch);
     // A gateway does not wait for its cluster first: that may start after it.

@@ -311,7 +311,6 @@ fn serve(file: &Path) -> Result<(), Error> {
     config.test.apply_processors();
     process::keep_files_private();
     logging::start_node(&config).map_err(settings::unusable)?;
-    plinth_node::budgets::log_choices(&config);
     swap::keep_out(&config, process::lock_memory).map_err(|text| Error::new(ErrorCode::Start, text))?;
     let (env, program) = (env::system(&config), launch.program.clone());
     let runtime = runtime(workers_of(&config))?;

@@ -14,7 +14,7 @@ use std::time::Instant;
 /// Bugs of ours that the simulator must notice, each with a seed to try first and the invariants that can notice it. If a
 /// change makes that seed miss, other seeds are searched. The suites of single crates notice the other bugs.
 const FAULTS: [(InjectedFault, u64, &[&str]); 14] = [
-    (InjectedFault::ReadWithoutConfirmation, 16, &["V1", "V2", "V3", "V4"]),
+    (InjectedFault::ReadWithoutConfirmation, 28, &["V1", "V2", "V3", "V4"]),
     (InjectedFault::CountFragmentsUnderWay, 8, &["V6"]),
     (InjectedFault::SkipSync, 3, &["V6"]),
     (InjectedFault::DeleteMovedStripe, 6, &["V7"]),
