@@ -219,7 +219,8 @@ impl ObjectWriter {
         if self.waiting_bytes() + bytes.len() >= next.shape.payload_max {
             return Ok(bytes);
         }
-        let (budget, tenant) = (&self.client.inner.write_budget, &self.client.tenant);
+        let budget = &self.client.inner.write_budget;
+        let tenant = &self.client.tenant;
         if self.gathered.len() == 0
             && let Some(held) = budget.try_acquire_if(tenant, next.memory_bytes(), |then| then.held <= then.free)
         {
@@ -324,7 +325,8 @@ impl ObjectWriter {
 
     /// Returns what the next stripe will look like. The first call chooses the pool.
     fn next_stripe(&mut self) -> NextStripe {
-        let (view, inner) = (self.client.view(), &self.client.inner);
+        let view = self.client.view();
+        let inner = &self.client.inner;
         // A short part belongs to a large object.
         let size = self.size_hint.filter(|_| self.owner.part.is_none());
         let choose = || view.choose_pool(self.class, size, &inner.rng, inner.uptime.ms());

@@ -30,7 +30,8 @@ impl Gathered {
     /// Takes as many bytes as the budget allows, and returns the rest.
     pub(crate) fn take<'a>(&mut self, client: &Client, mut bytes: &'a [u8]) -> &'a [u8] {
         while !bytes.is_empty() {
-            let (index, at) = (self.length / CHUNK_BYTES, self.length % CHUNK_BYTES);
+            let index = self.length / CHUNK_BYTES;
+            let at = self.length % CHUNK_BYTES;
             if index == self.chunks.len() {
                 let budget = &client.inner.gather_budget;
                 let share = budget.try_acquire_if(&client.tenant, CHUNK_BYTES, |then| {
