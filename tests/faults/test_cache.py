@@ -49,7 +49,9 @@ def test_a_warm_cache_changes_no_answer(new_cluster):
     for node in gateways:
         node.settings["PLINTH__GATEWAY__TRUSTED_PROXIES"] = '["127.0.0.1"]'
     started(cluster)
-    advice = [it["nodes"] for it in cluster.command("doctor")["items"] if "gateway.cache_bytes" in it["fix"]]
+    # The exit code of `doctor` depends on the machine of the tests, such as on its free space.
+    _, doctor = cluster.offline("--profile", cluster.profile, "doctor")
+    advice = [it["nodes"] for it in doctor["items"] if "gateway.cache_bytes" in it["fix"]]
     assert advice == [[plain.name]]
     cluster.command("account", "create", "agency")
     keys = [cluster.command("key", "create", "--account", "agency") for _ in range(2)]

@@ -47,6 +47,12 @@ class TestUpgrade(HealTest):
             written.append((bucket, content))
             assert all(s3.get(bucket, "key") == content for bucket, content in written)
 
+        def put_with_token():
+            s3 = self.connect()
+            s3.attempts = 20
+            headers = {SSE: "aws:kms", "x-amz-client-token": "once"}
+            return s3.request("PUT", "/round-0/repeated", body=written[0][1], headers=headers)[1]["etag"]
+
         write_and_read()
         if old >= 10:
             # Such nodes tell their level, so there is nothing to refuse until one of them is newer.
@@ -66,6 +72,7 @@ class TestUpgrade(HealTest):
         write_and_read()
         self.restart(plinth, cluster.nodes)
         self.wait_for(lambda status: set(codes(status)) <= {"M113"}, HEALED_SECONDS_MAX, "all nodes are back")
+        etag = put_with_token()
         finalized = cluster.command(*confirm)
         assert all("needs_feature_level" in (node.folder / "data/disks.toml").read_text() for node in cluster.nodes), "at once"
         for node in map(cluster.node, ["m1", "s1", "g1"]):
@@ -79,6 +86,7 @@ class TestUpgrade(HealTest):
         cluster.plinth = plinth
         cluster.join("s7", "storage")
         write_and_read()
+        assert put_with_token() == etag, "a request that is repeated across the finalization is recognised"
         assert (finalized["feature_level"], finalized["changed"]) == (new, True)
 
     def test_it_opens_heals_and_keeps_every_object(self, plinth, tmp_path):

@@ -252,8 +252,8 @@ features! {
         PartialResults,
         /// An officer can be recovered when approvers are in office but have no valid certificate.
         LockedOutApprovers,
-        /// The keyed ETags of SSE-KMS and SSE-C are made from size and CRC. All gateways must do so, or a repeated request would
-        /// look like a different one.
+        /// The ETags of SSE-KMS and SSE-C are made from a keyed digest instead of the MD5. All gateways must do so, or a repeated
+        /// part would get a different ETag.
         EtagsWithoutMd5,
     }
 }
