@@ -230,8 +230,11 @@ class TestPlanning:
         assert (facts["warning"], facts["domain_warnings"]) == (None, [])
 
     def test_the_manual_has_the_figures_of_plinth_size(self, plinth):
-        line, printed = re.search(r"(?s)\$ plinth (size [^\n]*--domains.*?)\n(.*?)```", (PAGES / "sizing.md").read_text()).groups()
-        assert run(plinth, *line.split()).stdout == printed
+        examples = re.findall(r"(?s)\$ plinth (size .*?)\n(.*?)```", (PAGES / "sizing.md").read_text())
+        (plain, printed_whole), (with_racks, printed_short) = examples
+        assert run(plinth, *plain.split()).stdout == printed_whole
+        # The page shows the table of budgets only once.
+        assert run(plinth, *with_racks.split()).stdout.split("\nChosen for ")[0] == printed_short
         table = (PAGES / "first-cluster.md").read_text().split("## How many racks?")[1].split("\n## ")[0]
         rows = re.findall(r"(?m)^\| (\d+)[^|]*\| (\d+\+\d+)( \(default\))? \| (\d+) % \| (.*) \| (.*) \|$", table)
         assert len(rows) == table.count("\n|") - 2
