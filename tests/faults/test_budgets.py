@@ -72,10 +72,10 @@ def chosen(node):
     return json.loads(shown(node, "--effective", "--output", "json"))["chosen"]
 
 
-def seeing_memory_max(folder, limit):
+def seeing_memory_max(folder, limit, name="memory.max"):
     """A launcher whose process finds this limit on its control group. Nothing enforces it."""
     (folder / "groups").mkdir()
-    (folder / "groups" / "memory.max").write_text(f"{limit}\n")
+    (folder / "groups" / name).write_text(f"{limit}\n")
     return ["unshare", "--mount", "sh", "-c", f'mount --bind {folder}/groups /sys/fs/cgroup && exec "$@"', "sh"]
 
 
@@ -151,6 +151,18 @@ class TestBudgets:
         assert peak_mib(gateway) + queued_mib < 2048
         assert peak_mib(gateway) * MIB < stated["values"]["gateway_total_bytes"]
 
+    @pytest.mark.system
+    @pytest.mark.parametrize(("code", "warns"), [("3+2", False), ("5+2", True)])
+    def test_a_gateway_warns_if_the_stripes_of_its_code_dont_fit_its_memory(self, new_cluster, tmp_path, code, warns):
+        cluster = new_cluster(meta=1, storage=7, cache=True, options=["--segment-mib", 16, "--code", code])
+        gateway = cluster.node("g1")
+        gateway.launcher = seeing_memory_max(tmp_path, 1024 * MIB, "memory.high")
+        cluster.start(cluster.nodes)
+        assert chosen(gateway)["memory_bytes"] == 1024 * MIB
+        connect(cluster).make_bucket("served")
+        cluster.stop_all()
+        assert ("budgets_too_large" in gateway.log.read_text()) == warns
+
     def test_throttled_uploads_of_a_compressed_bucket_give_way_to_another_account(self, new_cluster):
         cluster = new_cluster(meta=1)
         gateway = cluster.node("g1")
@@ -169,9 +181,9 @@ class TestBudgets:
         with contextlib.ExitStack() as uploads:
             for number in range(10):
                 uploads.enter_context(uploading(heavy, f"/heavy/{number}", text, bytes(MIB), 0))
-            until(lambda: held() >= 120 * MIB, "they hold all stripes")
+            until(lambda: held() >= 80 * MIB, "they hold all stripes")
             uploads.enter_context(uploading(light, "/light/slow", bytes(5 * MIB), bytes(PIECE_BYTES), 0.1))
-            until(lambda: held() != 120 * MIB, "the other account's slow upload has its stripe")
+            until(lambda: held() != 80 * MIB, "the other account's slow upload has its stripe")
             for number in range(3):
                 light.put("light", str(number), text)
                 assert light.get("light", str(number)) == text

@@ -250,7 +250,7 @@ impl Shared {
     /// As [`Shared::acquire`], but an account that holds little does not wait for others that hold everything: it takes
     /// from a reserve beyond the budget, at once or when it has given enough back. For memory that the others may keep for long.
     pub(crate) async fn acquire_or_reserve(&self, tenant: &Tenant, bytes: usize) -> Share {
-        let bytes = bytes.max(1);
+        let bytes = bytes.clamp(1, self.inner.max);
         {
             let mut state = self.inner.lock();
             if state.has_reserve_for(tenant, bytes, self.inner.max) {
@@ -304,11 +304,13 @@ impl Shared {
         self.inner.waiting.load(Relaxed) > 0
     }
 
-    /// Returns whether an account waits that holds less than this tenant's would without `bytes`.
+    /// Returns whether an account waits that holds nothing, or less than this tenant's would without `bytes`. Accounts that hold
+    /// about as much as each other would only take turns.
     pub(crate) fn is_wanted_by_lighter(&self, tenant: &Tenant, bytes: usize) -> bool {
         let mut state = self.inner.lock();
         let next = state.next();
-        next.is_some_and(|(waiting, _)| state.held_by(&waiting) + bytes < state.held_by(tenant))
+        let theirs = next.map(|(waiting, _)| state.held_by(&waiting));
+        theirs.is_some_and(|theirs| theirs == 0 || theirs + bytes < state.held_by(tenant))
     }
 
     /// Returns the bytes that nobody holds, and those that the account of a tenant holds.
@@ -366,6 +368,25 @@ mod tests {
         let take = |account, bytes| shared.acquire_or_reserve(&tenant(account, 1), bytes).now_or_never();
         let shares = [("a", 120), ("b", 44), ("b", 44), ("c", 44)].map(|(who, bytes)| take(who, bytes));
         assert_eq!(shares.each_ref().map(Option::is_some), [true, true, false, false]);
+    }
+
+    #[tokio::test]
+    async fn a_stripe_that_is_larger_than_the_budget_leaves_the_reserve_to_others() {
+        let shared = Shared::new(120);
+        let _small = shared.acquire_or_reserve(&tenant("b", 1), 2).await;
+        let _wide = shared.acquire_or_reserve(&tenant("a", 1), 150).await;
+        assert!(shared.acquire_or_reserve(&tenant("c", 1), 1).now_or_never().is_some());
+    }
+
+    #[tokio::test]
+    async fn an_only_stripe_gives_way_to_an_account_that_holds_nothing_but_not_to_its_equal() {
+        let shared = Shared::new(60);
+        let [one, two, three] = ["a", "b", "c"].map(|account| tenant(account, 1));
+        let _held = [shared.acquire_or_reserve(&one, 44).await, shared.acquire_or_reserve(&two, 44).await];
+        let mut equal = shared.acquire_or_reserve(&two, 44).boxed();
+        assert!((&mut equal).now_or_never().is_none() && !shared.is_wanted_by_lighter(&one, 44));
+        let mut empty = shared.acquire_or_reserve(&three, 1).boxed();
+        assert!((&mut empty).now_or_never().is_none() && shared.is_wanted_by_lighter(&one, 44));
     }
 
     #[tokio::test]

@@ -1,12 +1,14 @@
 //! The memory budgets and threads that a node chooses for its machine.
 //!
-//! Several roles may share a server, so each takes only a part of the memory: a gateway about a quarter, and a storage node at
+//! Several roles may share a server, so each takes only a part of the memory: a gateway about a third, and a storage node at
 //! most an eighth for its bytes in flight. A gateway's budgets together also fit a small control group.
 
 use crate::config::{Config, GatewaySection, RoleName};
 use plinth_client::ClientConfig;
 use plinth_diagnostics::wording::bytes_text;
+use plinth_protocol::cluster::map::ClusterMap;
 use plinth_protocol::storage::DeviceClass;
+use plinth_protocol::stripe::{Code, FRAGMENT_BYTES_MAX};
 use std::fmt;
 
 pub use plinth_env::processors;
@@ -15,10 +17,12 @@ pub use plinth_env::processors;
 const GATEWAY_BASE_BYTES: u64 = 256 << 20;
 /// On a large server, each budget of a gateway is one in so many parts of the memory that remains.
 const GATEWAY_PARTS: u64 = 16;
-/// The least of any budget: one body of any kind fits.
+/// The least of the budgets for which requests wait: one body of any kind fits.
 const BUDGET_BYTES_MIN: u64 = plinth_gateway::BODY_BYTES_IN_FLIGHT_MIN;
 /// The most of any budget. It holds what a link of 100 Gbit/s brings in over half a second.
 const BUDGET_BYTES_MAX: u64 = 8 << 30;
+/// The erasure code that is assumed where the cluster's is not known.
+const USUAL_CODE: Code = Code::new(3, 2);
 
 /// What a process may use of its server.
 #[derive(Debug, Clone, Copy)]
@@ -75,18 +79,22 @@ impl GatewayBudgets {
                 GatewaySection::BY_MEMORY => budget(plinth_gateway::BODY_BYTES_IN_FLIGHT, 4),
                 bytes => bytes,
             },
-            stripes: budget(plinth_client::WRITE_BYTES_MAX as u64, 4),
-            gathering: budget(0, 1),
+            stripes: budget(plinth_client::WRITE_BYTES_MAX as u64, 6),
+            gathering: (left / GATEWAY_PARTS).min(BUDGET_BYTES_MAX),
             reads: budget(plinth_client::READ_BYTES_MAX as u64, 8),
             cache: settings.cache_bytes,
         }
     }
 
-    /// Returns the memory of a gateway whose budgets are all spent, without the buffers of its connections.
-    pub fn total(&self) -> u64 {
-        let reserves =
-            self.stripes / plinth_client::RESERVE_PART as u64 + self.body / plinth_gateway::BODY_RESERVE_PART;
-        let parts = [self.body, self.stripes, reserves, self.gathering, self.reads, self.cache];
+    /// Returns the memory of a gateway whose budgets are all spent on stripes of this code, without the buffers of its connections.
+    pub fn total(&self, code: Code) -> u64 {
+        // The budget of stripes and its reserve each admit one stripe, however large that is.
+        let stripe = (u64::from(code.k) + u64::from(code.m)) * FRAGMENT_BYTES_MAX as u64;
+        let stripes = self.stripes.max(stripe) + (self.stripes / plinth_client::RESERVE_PART as u64).max(stripe);
+        // While disks fail, a stripe is copied to be sent again or to be split.
+        let copies = stripes;
+        let body_reserve = self.body / plinth_gateway::BODY_RESERVE_PART;
+        let parts = [self.body, body_reserve, stripes, copies, self.gathering, self.reads, self.cache];
         parts.into_iter().fold(GATEWAY_BASE_BYTES, u64::saturating_add)
     }
 
@@ -127,8 +135,14 @@ impl Choice {
     }
 }
 
-/// Returns what the roles choose on a server, with these settings of the gateway and these drives.
-pub fn choices(roles: &[RoleName], gateway: &GatewaySection, drives: &[DeviceClass], server: Server) -> Vec<Choice> {
+/// Returns what the roles choose on a server, with these settings of the gateway, these drives and this erasure code.
+pub fn choices(
+    roles: &[RoleName],
+    gateway: &GatewaySection,
+    drives: &[DeviceClass],
+    code: Code,
+    server: Server,
+) -> Vec<Choice> {
     let mut choices = Vec::new();
     let mut add = |name, value, purpose| choices.push(Choice { name, value, purpose });
     if roles.contains(&RoleName::Gateway) {
@@ -137,7 +151,11 @@ pub fn choices(roles: &[RoleName], gateway: &GatewaySection, drives: &[DeviceCla
         add("gateway_stripe_bytes", budgets.stripes, "the stripes that uploads are writing");
         add("gateway_gathering_bytes", budgets.gathering, "uploads that gather data for their next stripe");
         add("gateway_read_bytes", budgets.reads, "downloads");
-        add("gateway_total_bytes", budgets.total(), "the gateway at most, with its cache and without its connections");
+        add(
+            "gateway_total_bytes",
+            budgets.total(code),
+            "the gateway's budgets, reserves and cache, without its connections",
+        );
         add("gateway_md5_threads", plinth_gateway::hashing_threads(server.processors) as u64, "the MD5s of uploads");
     }
     if roles.contains(&RoleName::Storage) {
@@ -158,22 +176,28 @@ pub fn choices_of(config: &Config, server: Server) -> Vec<Choice> {
     let roles =
         Vec::from_iter(config.node.roles.iter().copied().filter(|role| *role != RoleName::Storage || drives.is_ok()));
     let threads = worker_threads(&config.node.roles, server.processors) as u64;
-    let mut choices = choices(&roles, &config.gateway, &drives.unwrap_or_default(), server);
+    let mut choices = choices(&roles, &config.gateway, &drives.unwrap_or_default(), USUAL_CODE, server);
     choices.push(Choice { name: "worker_threads", value: threads, purpose: "requests and calls between nodes" });
     choices
 }
 
-/// Logs what a node has chosen at its start, and warns if its gateway's settings need more memory than it may use.
+/// Logs what a node has chosen at its start.
 pub(crate) fn log_choices(config: &Config) {
     let server = Server::own(config);
     let chosen = Vec::from_iter(choices_of(config, server).iter().map(|it| format!("{}={}", it.name, it.value)));
     tracing::info!(event = "budgets", chosen = chosen.join(" "), "budgets and threads are chosen for {server}");
-    let total = GatewayBudgets::choose(&config.gateway, server.memory_bytes).total();
-    if config.has_role(RoleName::Gateway) && total > server.memory_bytes {
+}
+
+/// Warns if a gateway's settings and the widest erasure code of its cluster need more memory than it may use.
+pub(crate) fn check_gateway(config: &Config, map: &ClusterMap) {
+    let memory_bytes = Server::own(config).memory_bytes;
+    let budgets = GatewayBudgets::choose(&config.gateway, memory_bytes);
+    let total = map.pools().ids().map(|pool| budgets.total(map.striping(pool).code)).max().unwrap_or_default();
+    if total > memory_bytes {
         tracing::warn!(
             event = "budgets_too_large",
-            "under load the gateway may need {}, which is more than it may use; lower gateway.cache_bytes, or set \
-             gateway.body_bytes_max = 0",
+            "under load the gateway may need {}, which is more than it may use; give it more memory, lower \
+             gateway.cache_bytes, or set gateway.body_bytes_max = 0",
             bytes_text(total)
         );
     }
@@ -193,13 +217,19 @@ mod tests {
     fn a_gateways_budgets_fit_its_memory_and_grow_with_it() {
         let mut before = 0;
         for memory_mib in (1024..600_000).step_by(64) {
-            let total = of_new_gateway(memory_mib).total();
+            let total = of_new_gateway(memory_mib).total(USUAL_CODE);
             assert!(before <= total && total <= memory_mib * MIB, "{total} of {memory_mib} MiB");
-            assert!(memory_mib < 16 << 10 || total <= memory_mib * MIB / 3, "other roles have no room");
+            assert!(memory_mib < 16 << 10 || total <= memory_mib * MIB * 2 / 5, "other roles have no room");
             before = total;
         }
-        assert_eq!(of_new_gateway(2 << 10).stripes, 288 * MIB);
+        assert_eq!(of_new_gateway(3 << 10).stripes, 288 * MIB);
         assert_eq!(of_new_gateway(1 << 20).stripes, BUDGET_BYTES_MAX);
+    }
+
+    #[test]
+    fn the_total_has_room_for_two_stripes_of_a_wide_code_and_their_copies() {
+        let budgets = of_new_gateway(1 << 10);
+        assert!(budgets.total(Code::new(28, 4)) > GATEWAY_BASE_BYTES + budgets.cache + 4 * 128 * MIB);
     }
 
     #[test]

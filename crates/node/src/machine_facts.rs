@@ -21,8 +21,11 @@ fn figure(file: &str, name: &str, column: usize) -> Option<u64> {
 pub fn memory_bytes() -> u64 {
     let groups = text("/proc/self/cgroup");
     let own = Path::new(groups.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or("/"));
-    let limits =
-        own.ancestors().filter_map(|group| figure(&format!("/sys/fs/cgroup{}/memory.max", group.display()), "", 0));
+    // Above `memory.high` the kernel slows a process down so much that it is a limit too.
+    let files = own
+        .ancestors()
+        .flat_map(|group| ["max", "high"].map(|limit| format!("/sys/fs/cgroup{}/memory.{limit}", group.display())));
+    let limits = files.filter_map(|file| figure(&file, "", 0));
     limits.fold(figure("/proc/meminfo", "MemTotal:", 0).unwrap_or(0) << 10, u64::min)
 }
 

@@ -403,6 +403,7 @@ impl Node {
                 return Ok(());
             };
             crate::compliance::check(&self.config, client.map().security().profile).map_err(failed)?;
+            crate::budgets::check_gateway(&self.config, &client.map());
             client.fail_fast_without_majority();
             self.measures.set_gateway_client(client.clone());
             self.maintenance = Some(Maintenance::start(&client));

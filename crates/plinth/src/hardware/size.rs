@@ -244,11 +244,11 @@ fn memory(args: &SizeArgs, fragments: u64) -> (u64, u64) {
 }
 
 /// Returns the budgets and threads that new nodes choose on the planned servers, as a table and for the answer.
-fn chosen(args: &SizeArgs) -> (String, answers::Chosen) {
+fn chosen(args: &SizeArgs, code: Code) -> (String, answers::Chosen) {
     let server = Server { memory_bytes: args.memory, processors: args.processors.into() };
     let roles = [RoleName::Gateway, RoleName::Storage, RoleName::Meta];
     crate::settings::chosen_table(
-        &budgets::choices(&roles, &GatewaySection::of_new_node(true), &drives(args), server),
+        &budgets::choices(&roles, &GatewaySection::of_new_node(true), &drives(args), code, server),
         server,
     )
 }
@@ -329,7 +329,7 @@ pub fn run(args: &SizeArgs) -> Result<Report, Error> {
         1.0 / found.losses_per_year,
     );
     let backup = backups(args, objects, stripes, rows);
-    let (chosen_text, chosen) = chosen(args);
+    let (chosen_text, chosen) = chosen(args, code);
     let text = text + &small.unwrap_or_default() + &backup_agents::text(&backup) + &comparison + "\n" + &chosen_text;
     let answer = answers::Size {
         code: code.to_string(),
