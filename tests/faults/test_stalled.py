@@ -18,7 +18,8 @@ from polling import until
 MIB = 1 << 20
 CONNECTIONS = 1000
 BODY_BUDGET = 128 * MIB
-# With the stripe buffers and the read buffers of docs/operations/limits.md.
+# With the stripe buffers, their reserve and the read buffers that a gateway chooses for this memory (docs/operations/hardware.md).
+MEMORY = "2GiB"
 BUDGETS = BODY_BUDGET + (288 + 48 + 128) * MIB
 
 
@@ -55,6 +56,7 @@ class TestStalled:
         cluster = new_cluster(meta=1, storage=3, options=["--segment-mib", 64, "--code", "1+2"])
         (gateway,) = cluster.of_role("gateway")
         gateway.settings["PLINTH__GATEWAY__BODY_BYTES_MAX"] = str(BODY_BUDGET)
+        gateway.settings["PLINTH__TEST__MEMORY_BYTES"] = MEMORY
         cluster.start(cluster.nodes)
         s3 = wire.S3(cluster.endpoint, cluster.access_key, cluster.secret_key)
         s3.make_bucket("stalled")
