@@ -93,9 +93,10 @@ fn md5(bytes: &[u8]) -> [u8; 16] {
     Md5::digest(bytes).into()
 }
 
-/// Nothing names an object before its commit: a failure before it has had no effect.
+/// Nothing names an object before its commit: a failure before it has had no effect. A fence keeps its kind, because the
+/// invariants expect it to fail one write of each client.
 fn without_effect(failure: Failure) -> Failure {
-    Failure { kind: FailureKind::Unavailable, ..failure }
+    if failure.kind == FailureKind::Fenced { failure } else { Failure { kind: FailureKind::Unavailable, ..failure } }
 }
 
 /// What a write with a condition is answered.
