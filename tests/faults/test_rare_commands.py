@@ -46,6 +46,15 @@ class TestRareCommands:
         cluster.start([gateway])
         assert contents(s3) == objects
 
+    def test_the_log_keeps_a_word_of_a_command_that_looks_like_the_id_of_a_node(self, new_cluster):
+        cluster = new_cluster(meta=1, storage=1)
+        cluster.start(cluster.nodes)
+        connect(cluster).make_bucket("kept")
+        cluster.command("shard", "split", "--bucket", "kept", "--key", "n002")
+        log = cluster.node("m1").log_tail
+        until(lambda: "plinth shard split" in log(200), "the command is logged")
+        assert "--key n002" in log(200)
+
     def test_one_voter_of_three_goes_on_alone(self, new_cluster):
         cluster = new_cluster(meta=3, storage=1)
         cluster.start(cluster.nodes)

@@ -140,8 +140,8 @@ const LINE_BYTES: usize = 512;
 /// Fields that say what a line is about.
 const SUBJECTS: [&str; 8] = ["peer", "of_node", "voter", "disk", "group", "path", "bucket", "source"];
 
-/// Fields that hold what clients chose.
-const OF_CLIENTS: [&str; 3] = ["key", "bucket", "access_key"];
+/// Fields that hold what clients or operators chose.
+const OF_CLIENTS: [&str; 4] = ["key", "bucket", "access_key", "command"];
 
 impl Fields {
     fn add(&mut self, field: &Field, value: Value) {
