@@ -231,6 +231,18 @@ const SCENARIOS: &[Scenario] = &[
         shape: images,
     },
     Scenario {
+        name: "power-cut-pack",
+        play: power::cut_pack,
+        does: "cuts the power of all nodes while small objects are packed, switched and rewritten",
+        proves: "packing that is cut short loses nothing, and leaves no pack unused",
+        needs: Needs::Own,
+        tags: &[Tag::Power],
+        shape: |shape| {
+            images(shape);
+            shape.retention_seconds = 3;
+        },
+    },
+    Scenario {
         name: "power-cut-move",
         play: power::cut_move,
         does: "cuts the power of all nodes but one while a shard moves between two sets of metadata nodes",

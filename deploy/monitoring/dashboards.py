@@ -207,6 +207,14 @@ STORAGE = {
         graph("Rebuilt by gateways instead of storage nodes", "ops", rate("fill_in_bypasses_total", "instance")),
         graph("Narrow objects and parts", "short", value("narrow_objects")),
         graph("Bytes that wait to be widened", "bytes", value("narrow_bytes")),
+        graph(
+            "Small objects and packs", "short", packed=value("packed_objects"), unpacked=value("unpacked_objects"),
+            packs=value("packs"), packs_not_yet_in_use=value("packs_unswitched"),
+        ),
+        graph(
+            "Space and packing", "bytes", saved=value("pack_saved_bytes"), can_be_freed=value("pack_freeable_bytes"),
+            deleted_in_packs=value("pack_released_bytes"),
+        ),
         graph("Jobs", "percentunit", done=value("job_progress_ratio", "kind"), paused=value("job_paused", "kind") + " == 1"),
     ],
     "Integrity": [

@@ -22,6 +22,8 @@ from site_writes import KEYS, WRITES, Clients
 
 CATCH_UP_SECONDS_MAX = 90
 LIFECYCLE_DAY_SECONDS = 2
+# A pack is switched only after this time.
+RETENTION_SECONDS = 5
 # The `--wait` of a failback that is interrupted, and how soon after that time a site must take writes.
 CLAIM_SECONDS, LAPSE_SECONDS_MAX = 3, 20
 # How long a gateway may go by a site's earlier role.
@@ -58,6 +60,8 @@ class Pair:
     def begin(self) -> None:
         for site in self.sites:
             site.cluster.nodes[0].settings["PLINTH__TEST__LIFECYCLE_DAY_SECONDS"] = str(LIFECYCLE_DAY_SECONDS)
+            for name in "PLINTH__META__RETENTION_SECONDS", "PLINTH__GATEWAY__DEFERRED_DELETE_SECONDS":
+                site.cluster.nodes[0].settings[name] = str(RETENTION_SECONDS)
             site.start()
         key = self.create_account()
         for kind in WRITES:
@@ -380,6 +384,16 @@ class Steps(Pair):
         self.damage(bucket)
         with self.work_on(bucket, "recover"):
             combined.run_job(self.active.cluster, "bucket", "recover", bucket.name, "--at", then)
+
+    def pack(self) -> None:
+        """Packs at both sites. The active one may not have sent its packed versions yet."""
+        bucket = self.any_bucket("files")
+        for key in self.draw.sample(KEYS, 3):
+            self.clients.put(self.active, (bucket, key), self.draw.randbytes(5000))
+        for site in (it for it in self.sites if it.is_running()):
+            self.log(f"pack at {site}")
+            combined.run_job(site.cluster, "job", "start", "pack")
+        require(self.active.command("pack", "status")["packing"]["packed_objects"] >= 3, "the new versions are packed")
 
     def move_in(self) -> None:
         if not self.old_store:

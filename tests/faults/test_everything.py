@@ -19,7 +19,10 @@ from combined import COLD, MIB, SMALL_DISKS, connect, contents, empty, keys_of, 
 from polling import until, watch
 from test_rekey import SETTINGS
 
-STEPS = "split split move snapshot snapshot clone recover touch transition rotate erase back_up restore fill stop_set kill tables tables"
+STEPS = """
+    split split move snapshot snapshot clone recover touch transition rotate erase back_up restore fill stop_set kill tables tables
+    pack pack
+"""
 STEPS = os.environ.get("PLINTH_STEPS", STEPS).replace(",", " ").split()
 FIRST, LAST = map(int, os.environ.get("PLINTH_SEEDS", "1-3").split("-"))
 VERSIONED, FOLDERS = ["lake", "people"], "abcdef"
@@ -163,6 +166,16 @@ class World:
     def transition(self):
         combined.set_rule(self.s3, self.draw.choice([*VERSIONED, "plain"]), Transitions=[COLD])
         run_job(self.cluster, "job", "start", "lifecycle")
+
+    def pack(self):
+        """Packs all small objects, and rewrites the packs that earlier steps have made sparse."""
+        # The job waits for a backup agent that holds back much deleted data.
+        self.back_up()
+        for key in "pack/0", "pack/1":
+            self.buckets["plain"][key] = self.draw.randbytes(5000)
+            self.s3.put_object(Bucket="plain", Key=key, Body=self.buckets["plain"][key])
+        run_job(self.cluster, "job", "start", "pack")
+        watch(lambda: self.cluster.command("pack", "status")["packing"], lambda it: it["packed_objects"] >= 2, "objects are packed", 30)
 
     def rotate(self):
         run_job(self.cluster, "rekey", "--bucket", self.draw.choice([*VERSIONED, "plain"]))

@@ -14,7 +14,7 @@ from test_tables import package
 STEPS = """
     new_bucket enable_versioning enable_versioning add_account undelete undelete delete_current delete_noncurrent restore recover move_in
     expire erase erase accept delete_bucket fill_quota lock_by_default lift_hold break_link break_link kill
-    fail_over fail_over fail_back interrupt_failback pair_again
+    fail_over fail_over fail_back interrupt_failback pair_again pack pack
 """
 STEPS = os.environ.get("PLINTH_STEPS", STEPS).replace(",", " ").split()
 SEEDS = [int(it) for it in os.environ.get("PLINTH_SEEDS", "1-3").split("-")]

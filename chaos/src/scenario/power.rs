@@ -2,7 +2,7 @@
 
 use super::storage::{exchange_if_failing, replace_disk};
 use crate::cluster::Role;
-use crate::cluster::operator::{Operator, each};
+use crate::cluster::operator::{Operator, each, text};
 use crate::disk::{self, Grade, Survivors};
 use crate::error::{Error, Result};
 use crate::fault::Fault;
@@ -158,6 +158,43 @@ fn sets_at_rest(run: &Run) -> Option<Vec<Option<u64>>> {
         shard["leader"].is_string() && ["splits_into", "trimmed_rows", "moves_to"].iter().all(|it| shard[it].is_null())
     };
     each(&shards["items"]).all(is_at_rest).then(|| sets_of(&shards))
+}
+
+/// Cuts the power of all nodes while a pack job works on the load's objects, which keep being replaced and deleted.
+pub(super) fn cut_pack(run: &mut Run) -> Result<()> {
+    run.watch = None;
+    let mut cut_short = 0;
+    let mut round = 0;
+    while (run.goes_on(round, CUT_SHORT_MIN) || cut_short < CUT_SHORT_MIN) && round < CUTS_MAX {
+        run.hold(1.0)?;
+        let job = text(&run.request(&["job", "start", "pack"])?["id"]);
+        let has_ended = |run: &Run| run.operator.ask(&["job", "show", &job]).is_ok_and(|it| it["state"] == "done");
+        // The first cut of three falls among the writes of packs, and the others among their switches.
+        run.hold([0.0, 2.0, 3.5][round % 3])?;
+        cut_short += usize::from(!has_ended(run));
+        let stalled = run.cluster.of_role([Role::Storage, Role::Meta][round % 2]);
+        let on = cut(run, run.cluster.names(), Grade::DriveCache(SURVIVORS[round % 3]), stalled)?;
+        run.writes_resume(on)?;
+        run.all_ready()?;
+        // The job would go on for as long as the load writes keys ahead of it.
+        run.pause_load();
+        run.expect("the pack job has ended", has_ended)?;
+        run.start_load()?;
+        round += 1;
+    }
+    run.pause_load();
+    run.settle()?;
+    run.request(&["job", "start", "pack"])?;
+    let packing = |run: &Run| run.operator.ask(&["pack", "status"]).ok().map(|it| it["packing"].clone());
+    run.expect("objects are packed, and every pack is in use", |run| {
+        packing(run).is_some_and(|it| it["packed_objects"].as_u64() > Some(0) && it["unswitched_packs"] == 0)
+    })?;
+    run.start_load()?;
+    run.note(format!("{cut_short} of {round} cuts followed the start of a pack job that had not ended"));
+    if cut_short < CUT_SHORT_MIN {
+        return Err(Error::Unproved("too few cuts fell into a pack job".into()));
+    }
+    Ok(())
 }
 
 pub(super) fn cut_one(run: &mut Run) -> Result<()> {

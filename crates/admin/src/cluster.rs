@@ -7,6 +7,7 @@ pub(crate) mod disks;
 pub mod feature;
 pub(crate) mod layout;
 pub(crate) mod nodes;
+pub(crate) mod packs;
 pub(crate) mod placement;
 pub(crate) mod pools;
 pub(crate) mod racks;

@@ -7,7 +7,8 @@
 use crate::bucket::{answers::*, list as buckets, quotas, requests::*, single, snapshots};
 use crate::cluster::feature::require;
 use crate::cluster::{
-    answers::*, certificates, disks, layout, nodes, placement, pools, racks, requests::*, shards, upgrade, voters,
+    answers::*, certificates, disks, layout, nodes, packs, placement, pools, racks, requests::*, shards, upgrade,
+    voters,
 };
 use crate::events::{answers::*, queues, requests::*};
 use crate::gc::{answers::*, condemned, requests::*, status as gc};
@@ -151,6 +152,8 @@ operations! { operator, it:
         RemovePool => PoolChange, pools::remove(operator, &it.name);
         MapClass => PoolChange, pools::map_class(operator, it);
         UnmapClass => PoolChange, pools::unmap_class(operator, it.class);
+        ShowPacks => PackStatus, packs::status(operator);
+        SetDailyPacking => PoolChange, packs::set_daily(operator, it.setting);
 
         ShowLayout => Either<Layout, LayoutPlan>, layout::show(operator, it.plan);
         PlanLayout => Either<LayoutPlan, LayoutChange>, layout::plan(operator, it);

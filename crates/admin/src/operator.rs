@@ -154,6 +154,7 @@ pub async fn bucket_names(operator: &Operator) -> Result<HashMap<BucketId, Strin
     while let Some(row) = buckets.next().await? {
         names.insert(row.bucket, row.name);
     }
+    names.insert(plinth_protocol::packs::PACKS, plinth_protocol::packs::PACKS_NAME.into());
     Ok(names)
 }
 

@@ -212,17 +212,17 @@ impl Copy<'_> {
     }
 
     async fn compare_stored(&self, old: &Body, new: &Body) -> Result<()> {
-        if old.stripes().is_empty() {
+        if old.stored_stripes().is_empty() {
             return demand(old == new, "its body");
         }
         let (mut had, mut has) = (Context::new(&digest::SHA256), Context::new(&digest::SHA256));
-        let _room = self.source.room_for(old.stripes()).await;
+        let _room = self.source.room_for(old.stored_stripes()).await;
         // Stripes end elsewhere under another code, but always between two blocks.
-        for stripe in old.stripes() {
+        for stripe in old.stored_stripes() {
             had.update(&self.source.stripe(stripe).await?);
         }
-        for stripe in new.stripes() {
-            has.update(&self.target.read_stripe(stripe).await?);
+        for stripe in new.stored_stripes() {
+            has.update(&self.target.read_stored(new, stripe).await?);
         }
         demand(had.finish().as_ref() == has.finish().as_ref(), "what is stored of it")
     }

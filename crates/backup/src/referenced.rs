@@ -12,6 +12,7 @@ use plinth_protocol::keys::destruction::ShredRow;
 use plinth_protocol::keys::encryption::{Envelope, KekRing, KekScope};
 use plinth_protocol::meta::AccessKeyRow;
 use plinth_protocol::object::{Body, ObjectBody, PartRow, UploadRow};
+use plinth_protocol::packs::Member;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{BucketId, Failure, FailureKind};
 use plinth_state::store::row_keys::{self, registry};
@@ -27,6 +28,8 @@ const SHARED_BYTES_MAX: usize = 64 << 20;
 pub(crate) struct Named {
     /// Each with the offset of its first byte in its object or part.
     pub(crate) stripes: Vec<(StripeRef, u64)>,
+    /// Present if the one stripe is the original of a member, whose blocks are in a pack.
+    pub(crate) member: Option<Box<Member>>,
     /// Absent if the stripes are in clear, are of SSE-C, or are those of a part whose upload has not been seen.
     pub(crate) dek: Option<WrappedDek>,
     /// The KEK without which the row can't be restored, also with SSE-C.
@@ -107,7 +110,7 @@ impl RowReader {
 
 fn of_body(bucket: BucketId, body: &Body, envelope: Option<Envelope>, part: Option<u16>) -> Named {
     let (mut stripes, mut offset) = (Vec::new(), 0u64);
-    for stripe in body.stripes() {
+    for stripe in body.stored_stripes() {
         stripes.push((stripe.clone(), offset));
         offset = offset.saturating_add(stripe.payload_bytes);
     }
@@ -117,7 +120,7 @@ fn of_body(bucket: BucketId, body: &Body, envelope: Option<Envelope>, part: Opti
         envelope,
         part,
     });
-    Named { stripes, dek, needs, ..Named::default() }
+    Named { stripes, member: body.member().cloned().map(Box::new), dek, needs, ..Named::default() }
 }
 
 fn of_registry(key: &[u8], value: &[u8]) -> Result<Named, StateError> {

@@ -16,6 +16,7 @@ use plinth_protocol::backup::span::ShardSpan;
 use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES, SEAL_BYTES};
 use plinth_protocol::keys::encryption::{KekQuery, KekScope};
 use plinth_protocol::meta::{Outcome, Query, REASON_BYTES_MAX, RefusalKind, Reply};
+use plinth_protocol::object::Body;
 use plinth_protocol::storage::IoClass;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId};
@@ -114,6 +115,14 @@ impl Client {
         let failure = failure.map(|text| text[..text.floor_char_boundary(REASON_BYTES_MAX)].to_owned());
         let report = BackupReport { domain: self.config().node, is_drill, failure };
         self.change_archive(GROUP_SYSTEM, ArchiveCommand::ReportBackup(report)).await.map(drop)
+    }
+
+    /// As [`Client::read_stripe`] for one of a body's [stored stripes](Body::stored_stripes), which may be in a pack.
+    pub async fn read_stored(&self, body: &Body, stripe: &StripeRef) -> Result<Bytes, Failure> {
+        match body.member() {
+            Some(member) => self.read_member(member).await,
+            None => self.read_stripe(stripe).await,
+        }
     }
 
     /// Returns the payload of a stripe without opening it: its blocks in order, each followed by its seal if it is sealed.

@@ -11,6 +11,7 @@
 //! Spreading an object of middling size evenly keeps the bytes written near (k+m)/k of the payload;
 //! with one data fragment they would be 1+m times the payload.
 
+use bytes::Bytes;
 use plinth_protocol::cluster::pools::Striping;
 use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES, fragment_bytes, frame_bytes, frame_count};
 use plinth_protocol::stripe::{Code, FRAGMENT_BYTES_MAX, StripeRef};
@@ -116,6 +117,19 @@ pub(crate) fn pieces(stripe: &StripeRef, range: Range<u64>, frames_max: usize) -
         at = index * each + end as u64;
     }
     pieces
+}
+
+/// Returns the wanted payload bytes of a run of frames: a slice of each frame, no copy.
+pub(crate) fn payload_slices(frames: &Bytes, wanted: Range<usize>) -> impl Iterator<Item = Bytes> {
+    let mut at = wanted.start;
+    std::iter::from_fn(move || {
+        let frame = at / FRAME_PAYLOAD_BYTES;
+        let in_frame = at % FRAME_PAYLOAD_BYTES;
+        let count = (FRAME_PAYLOAD_BYTES - in_frame).min(wanted.end - at);
+        let start = frame * FRAME_BYTES + in_frame;
+        at += count;
+        (count > 0).then(|| frames.slice(start..start + count))
+    })
 }
 
 /// Returns the striping of a default pool.

@@ -23,6 +23,7 @@ mod gc;
 mod geometry;
 mod iam;
 mod keys;
+mod packs;
 mod read;
 mod repair;
 mod replication;
@@ -53,6 +54,7 @@ pub use config::{
     WRITE_BYTES_MAX, WRITER_AGE_MAX, WRITER_ROTATION,
 };
 pub use counters::{CALL_TIME_BOUNDS_US, CallTimes, CounterSnapshot};
+pub use packs::{Copied, PackPlan, RowlessPack, stripe_disk_bytes};
 pub use plinth_iam::secret::WrappingKey;
 pub use read::ObjectReader;
 pub use read::decode::decode_stripe;

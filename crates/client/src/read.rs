@@ -12,7 +12,7 @@ use crate::config::{
     READ_ACCOUNT_TIMES_FREE, READ_AHEAD_BYTES_MAX, READ_AHEAD_BYTES_ROTATING, READ_LEAN_BYTES_MAX, READ_SHARE_OF_FREE,
     piece_frames,
 };
-use crate::geometry::{Piece, pieces};
+use crate::geometry::{Piece, payload_slices, pieces};
 use crate::keys::sealing::DataKey;
 use crate::share::{Share, with_held};
 use crate::task::Task;
@@ -23,9 +23,10 @@ use futures_util::stream::FuturesOrdered;
 use opening::SealedStripe;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::cluster::pools::Striping;
-use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES};
+use plinth_protocol::frame::FRAME_BYTES;
 use plinth_protocol::meta::{LIST_ENTRIES_MAX, ObjectView, PartsPage, PartsQuery, Query, Reply};
 use plinth_protocol::object::{Body, COMPRESSED_CHUNK_BYTES, Compression, ObjectBody, PartRow, PartSpan};
+use plinth_protocol::packs::Member;
 use plinth_protocol::storage::DeviceClass;
 use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::{BucketId, Failure, FailureKind, HybridTime, UploadId, VersionId};
@@ -296,7 +297,8 @@ impl Window {
 
     /// Has the damage of the stripe recorded whose fetch has just failed.
     fn note_unreadable(&self, failure: &Failure) {
-        let Some((stripe, _)) = self.fetching.front() else { return };
+        // The reader of a member has reported its pack.
+        let Some((stripe, _)) = self.fetching.front().filter(|(stripe, _)| stripe.member.is_none()) else { return };
         let ((bucket, key), part) = (self.whose.clone(), stripe.part);
         let version = self.body_id.filter(|id| *id != VersionId::NULL && part.is_none());
         let owner = Owner { bucket, key, upload: part.and(self.upload), part, ordinal: 0, offset: 0, version };
@@ -438,14 +440,7 @@ impl Window {
     fn cut(&mut self, chunk: Chunk) {
         self.fetching_bytes -= chunk.wanted.len();
         self.current = self.fetching.pop_front();
-        let (mut at, end) = (chunk.wanted.start, chunk.wanted.end);
-        while at < end {
-            let (frame, in_frame) = (at / FRAME_PAYLOAD_BYTES, at % FRAME_PAYLOAD_BYTES);
-            let count = (FRAME_PAYLOAD_BYTES - in_frame).min(end - at);
-            let start = frame * FRAME_BYTES + in_frame;
-            self.ready.push_back(chunk.frames.slice(start..start + count));
-            at += count;
-        }
+        self.ready.extend(payload_slices(&chunk.frames, chunk.wanted));
     }
 
     /// Queues a range of an object or part.
@@ -463,7 +458,9 @@ impl Window {
             (Body::Inline(bytes), _) => bytes.clone(),
             (Body::Sealed(sealed), Some(key)) => key.open_row(whole.part, sealed)?,
             (Body::Stripes(stripes), _) => return self.push_stripes(&whole, stripes, range),
-            _ => return corrupt("parts without an upload"),
+            (Body::Packed(member), Some(key)) => return self.push_member(member, key, range),
+            (Body::Sealed(_) | Body::Packed(_), None) => return corrupt("sealed bytes without a key"),
+            (Body::Parts(_), _) => return corrupt("parts without an upload"),
         };
         if range.end > bytes.len() as u64 {
             return corrupt("the body does not hold the range");
@@ -472,11 +469,30 @@ impl Window {
         Ok(())
     }
 
+    /// Queues a range of a member of a pack, as if it were a stripe with one data fragment in the pack's placement group.
+    fn push_member(&mut self, member: &Member, key: &DataKey, range: Range<u64>) -> Result<(), Failure> {
+        let original = &member.original;
+        let reference = StripeRef {
+            pg: member.hint.first().map_or(original.pg, |hint| hint.pg),
+            fragment_payload_bytes: original.payload_bytes.try_into().unwrap_or(0),
+            ..original.clone()
+        };
+        check_stripe(&reference)?;
+        if range.end > reference.payload_bytes {
+            return Err(Failure::new(FailureKind::Corrupt, "the entry of the pack is shorter than the object"));
+        }
+        let key = Some(key.clone());
+        let member = Some(Box::new(member.clone()));
+        let stripe = SealedStripe { reference, key, part: None, offset: 0, kept: Default::default(), member };
+        self.sources.push_back(Source::Stripe(Arc::new(stripe), range));
+        Ok(())
+    }
+
     fn push_stripes(&mut self, whole: &Whole<'_>, stripes: &[StripeRef], range: Range<u64>) -> Result<(), Failure> {
         let mut start = 0u64;
         for stripe in stripes {
             if stripe.plain_bytes.is_some() || stripe.pack_offset.is_some() {
-                let text = format!("{}: packs can't be read yet", stripe.stripe);
+                let text = format!("{}: no writer makes such a stripe", stripe.stripe);
                 return Err(Failure::new(FailureKind::Invalid, text));
             }
             check_stripe(stripe)?;
@@ -484,7 +500,8 @@ impl Window {
             let wanted = range.start.max(start)..range.end.min(end);
             if wanted.start < wanted.end {
                 let (reference, key, kept) = (stripe.clone(), whole.key.clone(), Default::default());
-                let stripe = Arc::new(SealedStripe { reference, key, part: whole.part, offset: start, kept });
+                let stripe =
+                    Arc::new(SealedStripe { reference, key, part: whole.part, offset: start, kept, member: None });
                 self.sources.push_back(Source::Stripe(stripe, wanted.start - start..wanted.end - start));
             }
             start = end;

@@ -16,6 +16,7 @@ use plinth_protocol::meta::{
     ClientToken, Command, GroupQuery, ImportCommand, MetaRequest, Mutation, ObjectCommand, Outcome, Query, RefusalKind,
     Reply, TimedReply,
 };
+use plinth_protocol::packs::PackCommand;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId, HybridTime, Method, NodeId, RequestId, WriterId};
 use plinth_transport::{Call, Peer};
@@ -498,6 +499,7 @@ fn writer_of(command: &Command) -> Option<WriterId> {
         Command::Object(ObjectCommand::PutPart(put)) => &put.part.body,
         Command::Job(plinth_protocol::meta::JobCommand::Repack(repack)) => &repack.body,
         Command::Job(plinth_protocol::meta::JobCommand::Reseal(reseal)) => &reseal.content.body,
+        Command::Job(plinth_protocol::meta::JobCommand::Pack(PackCommand::Create(create))) => &create.body,
         Command::Import(ImportCommand::ReplaceLost(repack)) => &repack.body,
         Command::Import(ImportCommand::ImportPart(import)) => &import.part.body,
         Command::Import(ImportCommand::Import(import)) => {

@@ -125,6 +125,8 @@ pub struct Capacity {
     pub daily_growth_bytes: Option<i64>,
     pub full_in_days: Option<u64>,
     pub samples: Vec<CapacitySample>,
+    /// As in the status.
+    pub packing: Option<plinth_diagnostics::packs::PackingView>,
 }
 
 /// The used capacity at a time.

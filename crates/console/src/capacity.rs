@@ -59,7 +59,14 @@ impl History {
             growth.filter(|growth| *growth >= 1.0).map(|growth| (usable.saturating_sub(used) as f64 / growth) as u64);
         let samples = self.0.iter().map(|&(at, used_bytes)| CapacitySample { at: Time(at), used_bytes }).collect();
         let daily_growth_bytes = growth.map(|it| it.round() as i64);
-        Capacity { used_bytes: used, usable_bytes: usable, daily_growth_bytes, full_in_days: days, samples }
+        Capacity {
+            used_bytes: used,
+            usable_bytes: usable,
+            daily_growth_bytes,
+            full_in_days: days,
+            samples,
+            packing: None,
+        }
     }
 }
 

@@ -184,7 +184,8 @@ impl Console {
             // A history that can't be read begins anew.
             let mut history: History = serde_json::from_str(text).unwrap_or_default();
             let is_new = status["authoritative"] == true && history.note(now_ms, used);
-            forecast = Document::of(&history.forecast(now_ms, used, usable)).0;
+            let packing = serde_json::from_value(status["packing"].clone()).ok();
+            forecast = Document::of(&crate::answers::Capacity { packing, ..history.forecast(now_ms, used, usable) }).0;
             serde_json::to_string(&history).ok().filter(|_| is_new)
         });
         in_file(&file, updated).map(|()| forecast).map_err(Refusal::unavailable)

@@ -20,6 +20,7 @@ pub mod inspection;
 pub mod jobs;
 mod keys;
 pub mod metrics;
+pub mod packs;
 pub mod repair;
 pub mod replication;
 pub mod schema;

@@ -113,6 +113,14 @@ faults! {
     MissNewShards,
     /// The new shard of a split counts before its rows are durable.
     SplitBeforeSync,
+    /// A repeated switch to a pack counts as lost.
+    RepeatedSwitchLoses,
+    /// A switch to a pack wins although its object was replaced.
+    SwitchAnyPlace,
+    /// The entry of a lost switch is never released.
+    KeepLostEntries,
+    /// A pack is deleted while one of its entries is not released.
+    DeletePackEarly,
 }
 
 impl std::str::FromStr for InjectedFault {

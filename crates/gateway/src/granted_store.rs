@@ -23,6 +23,7 @@ use plinth_protocol::meta::{
 use plinth_protocol::object::class::StorageClass;
 use plinth_protocol::object::versions::{VersionsPage, VersionsQuery};
 use plinth_protocol::object::{BucketRow, INLINE_BYTES_MAX, ObjectBody, ObjectRow, Tags, UploadRow};
+use plinth_protocol::packs::PackEntry;
 use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, Failure, FailureKind, HybridTime, UploadId, VersionId};
@@ -584,6 +585,15 @@ impl Store {
             self.client.resume_bucket(BucketRow::clone(&row)).await?;
         }
         Ok(row.rules().clone())
+    }
+
+    /// Returns [`Client::lost_entry`] for a replica under the granted key.
+    pub async fn lost_entry(&self, grant: &Grant, version: VersionId) -> S3Result<Option<PackEntry>> {
+        let (bucket, key) = object_of(grant, &[Action::ReplicateObject])?;
+        if !self.has_feature(Feature::Packs) {
+            return Ok(None);
+        }
+        Ok(Box::pin(self.client.lost_entry(bucket, key, version)).await?)
     }
 
     /// Queues a test event of the granted bucket for a target.

@@ -34,6 +34,7 @@ mod compare;
 mod fragment_list;
 pub mod offline;
 mod orphans;
+mod packs;
 mod parts;
 mod report;
 mod sample;
@@ -53,6 +54,7 @@ use orphans::{Orphans, Referred};
 use plinth_client::Client;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, Query, Reply, StripeHolder, StripesQuery, StripesRow};
+use plinth_protocol::packs::{PACKS, PACKS_NAME};
 use plinth_protocol::storage::{FragmentPage, LIST_FRAGMENTS_MAX};
 use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::{BucketId, DiskId, Failure, FailureKind, FragmentId, GroupId, StripeId, WriterId};
@@ -516,7 +518,7 @@ impl<'a> Census<'a> {
     /// Returns the names of the buckets of lost objects.
     async fn bucket_names(&self) -> Result<HashMap<BucketId, String>, Failure> {
         let client = self.client;
-        let mut names = HashMap::new();
+        let mut names = HashMap::from([(PACKS, PACKS_NAME.to_owned())]);
         let mut query = BucketsQuery { prefix: String::new(), after: None, limit: LIST_ENTRIES_MAX, account: None };
         while self.buckets_of_lost.iter().any(|bucket| !names.contains_key(bucket)) {
             let page = patiently(|| client.buckets(query.clone())).await?;

@@ -113,6 +113,7 @@ mod tests {
             incomplete_snapshots: Vec::new(),
             narrow: None,
             wrong_index: None,
+            packs: None,
         };
         let is_over = |stat: &ShardStat| [false, true].map(|has_copies| super::is_over(stat, 3, has_copies));
         assert_eq!(is_over(&rest), [true, true]);

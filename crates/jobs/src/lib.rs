@@ -32,6 +32,7 @@ mod lanes;
 mod lifecycle;
 mod maintenance;
 mod open_data;
+mod packs;
 mod repair;
 pub mod replication;
 mod runner;
@@ -44,6 +45,7 @@ pub use encrypt::EncryptWorker;
 pub use inventory::{INVENTORY_FILE_ROWS, InventoryWorker};
 pub use lifecycle::LifecycleWorker;
 pub use maintenance::Maintenance;
+pub use packs::PackWorker;
 pub use repair::repack::{RepackWorker, check_target as check_repack_target};
 pub use repair::widening::check_widening_target;
 pub use runner::{Daily, Next, Parts, Progress, Runner, Step, Worker};
@@ -58,13 +60,14 @@ pub fn first_gateway_work(client: plinth_client::Client) -> futures_util::future
 }
 
 /// Returns the workers with which every gateway starts its [`Runner`]: one for each kind of one-off job that it can do.
-/// `day_ms` is the length of a day for lifecycle rules and inventories.
+/// `day_ms` is the length of a day for lifecycle rules, inventories and packs.
 pub fn workers(day_ms: u64) -> Vec<Box<dyn Worker>> {
     vec![
         Box::new(census::CensusWorker::default()),
         Box::new(RepackWorker),
         Box::new(EncryptWorker),
         Box::new(replication::ResyncWorker),
+        Box::new(PackWorker { day_ms }),
         Box::new(CloneWorker),
         Box::new(RecoverWorker),
         Box::new(LifecycleWorker { day_ms }),

@@ -58,6 +58,11 @@ pub trait Worker: Send + Sync + 'static {
         None
     }
 
+    /// Does the continuous work that belongs to the kind of job, if there is any, for as long as the gateway runs.
+    fn accompany<'a>(&'a self, _client: &'a Client) -> BoxFuture<'a, ()> {
+        Box::pin(async {})
+    }
+
     /// Returns parts that together do what the job would do from this cursor. With fewer than two it is done as a whole.
     fn divide<'a>(&'a self, _client: &'a Client, _cursor: Option<Bytes>) -> BoxFuture<'a, Result<Parts, Failure>> {
         Box::pin(async { Ok(Vec::new()) })
@@ -167,7 +172,8 @@ impl Runner {
             let daily = workers.iter().filter_map(|worker| Some((worker.kind(), worker.daily()?)));
             let daily = daily.map(|(kind, daily)| crate::schedule::run_daily(&client, kind, daily.needs, daily.day_ms));
             let daily = futures_util::future::join_all(daily);
-            futures_util::future::join3(kinds, daily, crate::schedule::run(&client)).await;
+            let beside = futures_util::future::join_all(workers.iter().map(|worker| worker.accompany(&client)));
+            futures_util::future::join4(kinds, daily, beside, crate::schedule::run(&client)).await;
         });
         Runner { task }
     }

@@ -83,28 +83,38 @@ async fn request(client: &Client, kind: JobKind, reason: &str, idle_ms: u64) -> 
 
 /// Requests a job after each midnight while some bucket has a document that `needs` it.
 pub(crate) async fn run_daily(client: &Client, kind: JobKind, needs: DocumentKind, day_ms: u64) {
-    let pause_ms = (day_ms / DAILY_LOOKS).max(DAILY_IDLE_MS_MIN);
-    let look = || async move {
-        let query = Query::Jobs(JobsQuery::new(true));
-        let Reply::Jobs(list) = client.query(GROUP_SYSTEM, query, Instant::now() + META_TIMEOUT).await? else {
-            return Ok(());
-        };
-        let now = client.group_time(GROUP_SYSTEM).unwrap_or(HybridTime(0));
-        if is_due_today(&list.jobs, kind, now, day_ms)
-            && configured::next(client, Some(needs), None, None).await?.is_some()
-        {
-            return request(client, kind, DAILY_REASON, pause_ms).await;
-        }
-        Ok(())
-    };
     loop {
-        tokio::time::sleep(client.jitter(Duration::from_millis(pause_ms))).await;
+        tokio::time::sleep(client.jitter(daily_pause(day_ms))).await;
+        let is_needed = async { Ok(configured::next(client, Some(needs), None, None).await?.is_some()) };
         if client.map().has(Feature::DailyJobs)
-            && let Err(failure) = look().await
+            && let Err(failure) = request_if_due_today(client, kind, day_ms, is_needed).await
         {
             tracing::info!(%kind, %failure, "whether a daily job is due is not known; it is asked again");
         }
     }
+}
+
+/// Returns the pause between two looks for a daily job.
+pub(crate) fn daily_pause(day_ms: u64) -> Duration {
+    Duration::from_millis((day_ms / DAILY_LOOKS).max(DAILY_IDLE_MS_MIN))
+}
+
+/// Requests today's job of a kind, unless it was requested already. Only then is `is_needed` awaited.
+pub(crate) async fn request_if_due_today(
+    client: &Client,
+    kind: JobKind,
+    day_ms: u64,
+    is_needed: impl Future<Output = Result<bool, Failure>>,
+) -> Result<(), Failure> {
+    let query = Query::Jobs(JobsQuery::new(true));
+    let Reply::Jobs(list) = client.query(GROUP_SYSTEM, query, Instant::now() + META_TIMEOUT).await? else {
+        return Ok(());
+    };
+    let now = client.group_time(GROUP_SYSTEM).unwrap_or(HybridTime(0));
+    if is_due_today(&list.jobs, kind, now, day_ms) && is_needed.await? {
+        return request(client, kind, DAILY_REASON, daily_pause(day_ms).as_millis() as u64).await;
+    }
+    Ok(())
 }
 
 /// Returns whether a daily job is due. Those of operators don't count: they may have been for one bucket.

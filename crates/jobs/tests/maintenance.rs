@@ -350,6 +350,7 @@ async fn copies_are_deleted_from_the_disk_that_their_slot_has_left_and_from_no_o
         stripes: vec![moved.clone()],
         condemned: None,
         copies: Some(LeftCopies { disk, fragments: 1 }),
+        release: None,
     };
     let has = |disk: DiskId| cluster.disks[&disk].fragments().contains(&stripe.fragment(0));
     client.delete_page(GroupId(1), vec![row(from)]).await.unwrap();

@@ -22,7 +22,10 @@ const STATEMENT: &str = "Every version and open upload of these keys that the cl
     and in old files of the metadata; the least and greatest values that a table's manifests or log keep of a file, unless \
     that table is listed as a copy; unencrypted or replicated versions that were deleted before this erasure; copies \
     that restores have made in other clusters, or before the last 256 restores into this one; copies of the destroyed KEK \
-    versions in backup repositories, until those are purged of all backups from before the destruction. Nothing is certified for an entry \
+    versions in backup repositories, until those are purged of all backups from before the destruction. If a deleted version was stored in a \
+    pack, its name, its size and its encrypted bytes stay in that pack until the pack is rewritten. The daily pack job does \
+    that 90 days after the pack's first deletion at the latest, unless its result says that it has left a pack, and `plinth job \
+    start pack --rewrite` begins it at once. The cluster has not checked that. The destroyed KEK versions are needed to open those bytes, too. Nothing is certified for an entry \
     whose result is NOTHING FOUND.";
 
 /// The signed file that plinth erasure certificate writes.

@@ -17,7 +17,9 @@ const STATEMENT: &str = "The KMS has confirmed the destruction of the keys that 
     version of the KEKs of these buckets, and every loan of those versions has ended since. No version of an object was \
     locked or unencrypted then. Not covered: names, sizes, tags and user metadata; the MD5s and checksums of objects of \
     SSE-S3; data that was stored unencrypted at an earlier time; copies of the keys that were made outside the cluster. The \
-    backup domains that are listed could borrow these KEKs: each keeps its copies until it runs `plinth backup forget`.";
+    backup domains that are listed could borrow these KEKs: each keeps its copies until it runs `plinth backup forget`. \
+    The names and the encrypted bytes of packed objects stay in their packs until the objects are deleted and the packs are \
+    rewritten.";
 
 /// Gives a KEK a new version, and returns the number of its newest one.
 pub async fn add_version(

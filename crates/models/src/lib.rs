@@ -12,6 +12,7 @@
 //! | [`slot_move`] | slots move away from disks that are lost or emptied, while stripes are written | built; replayed in the simulator |
 //! | [`garbage`] | when a stripe may be destroyed | built, but with a safe point for each shard; replayed in the simulator |
 //! | [`shard_split`] | a shard splits between two keys | not built |
+//! | [`packs`] | small objects switch to packs, whose entries are released | built |
 //!
 //! Start with [`explorer`], which visits the states. DESIGN.md says what the models have found, and what they leave out.
 
@@ -22,6 +23,7 @@ pub mod explorer;
 pub mod garbage;
 pub mod late_retry;
 pub mod old_copies;
+pub mod packs;
 pub mod shard_split;
 pub mod slot_move;
 

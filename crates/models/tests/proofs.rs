@@ -8,6 +8,7 @@ use plinth_models::explorer::{Claim, Explored, Property, Protocol, explore};
 use plinth_models::garbage::{self, Garbage};
 use plinth_models::late_retry::{self, LateRetry};
 use plinth_models::old_copies::{self, OldCopies};
+use plinth_models::packs::{self, Packs};
 use plinth_models::shard_split::{self, ShardSplit};
 use plinth_models::slot_move::{self, SlotMove};
 use std::collections::BTreeSet;
@@ -69,6 +70,25 @@ fn late_retries_never_take_effect_twice() {
         (NoFuture, "the watermark never passes the group's time"),
     ];
     prove(|without| LateRetry { without }, &needed);
+}
+
+#[test]
+fn packs_keep_their_members_and_go_without_them() {
+    use packs::Guard::*;
+    let bytes = "a row finds its bytes";
+    let released = "no row names a released entry";
+    let goes = "no pack without members stays";
+    let needed = [
+        (RepeatIsNotLost, released),
+        (RepeatIsNotLost, bytes),
+        (ComparesPlaces, released),
+        (LostIsReleased, goes),
+        (RangeChecked, released),
+        (WaitsForReaders, "a reader finds its bytes"),
+        (BitBeforeFinish, goes),
+        (AllReleased, bytes),
+    ];
+    prove(|without| Packs { without }, &needed);
 }
 
 #[test]

@@ -465,6 +465,21 @@ pub struct Size {
     pub codes: Vec<SizedCode>,
     pub backup: SizedBackup,
     pub chosen: Chosen,
+    /// The same cluster with its objects in packs. Null if objects of this size are not packed.
+    pub packed: Option<SizedPacks>,
+}
+
+/// A planned cluster that is full of packed objects.
+#[derive(Serialize, JsonSchema)]
+pub struct SizedPacks {
+    pub usable_bytes: u64,
+    pub objects: u64,
+    /// Bytes on disks for each byte of an object, with parity, padding and headers.
+    pub bytes_per_byte: f64,
+    /// The same for an object that is not packed.
+    pub unpacked_bytes_per_byte: f64,
+    pub metadata_bytes: u64,
+    pub storage_memory_bytes: u64,
 }
 
 /// The backup agents of a planned cluster when it is full. All figures are computed, for equal ranges of shards.

@@ -51,6 +51,9 @@ commands! {
         /// Pools: sets of disks with a code of their own, and the storage classes that use them.
         #[command(subcommand)]
         Pool(cluster::PoolCommand),
+        /// Packs of small objects: what they save, and whether objects are packed every day.
+        #[command(subcommand)]
+        Pack(cluster::PackCommand),
         /// Object shards: the Raft groups that hold the metadata of objects.
         #[command(subcommand)]
         Shard(cluster::ShardCommand),

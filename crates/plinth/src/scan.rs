@@ -1,11 +1,12 @@
 //! `plinth recover scan`: recovers objects from the storage disks alone, without any metadata, and writes them into a
 //! folder.
 //!
-//! The disks are only read. `disks` finds the stripes, `versions` joins them into objects, and this file names the
-//! results. docs/operations/lost-metadata.md describes the procedure and its limits.
+//! The disks are only read. `disks` finds the stripes, `packs` the members of packs, `versions` joins them into objects,
+//! and this file names the results. docs/operations/lost-metadata.md describes the procedure and its limits.
 
 mod disks;
 mod keys;
+mod packs;
 mod versions;
 
 use crate::answers::RecoveryScan;
@@ -36,7 +37,8 @@ pub enum RecoverCommand {
     /// Reads the disks of stopped nodes, and writes the objects that they hold into a folder. Changes nothing on them.
     ///
     /// Objects of up to 4 KiB, names of buckets and headers of objects are not on the disks. Objects that were deleted
-    /// lately come back. Exits 9 where something is doubtful or can't be read.
+    /// lately come back, and so do those in packs that have not been rewritten since.
+    /// Exits 9 where something is doubtful or can't be read.
     ///
     /// Example: plinth recover scan --out /rescue --kms m1/plinth.toml /mnt/s*/d*
     Scan {
@@ -55,6 +57,7 @@ pub enum RecoverCommand {
 struct Export<'a> {
     to: &'a Path,
     disks: Disks,
+    packs: packs::Packs,
     counts: RecoveryScan,
     /// Files that were begun.
     files: u64,
@@ -75,10 +78,11 @@ pub fn run(paths: &[PathBuf], to: &Path, mut unlocker: Option<Unlocker>) -> Resu
     if !files::is_blank(&files::list(to).map_err(failed)?) {
         return occupied("is not empty");
     }
-    let (disks, keys) = Disks::scan(paths, unlocker.as_mut())?;
+    let (mut disks, mut keys) = Disks::scan(paths, unlocker.as_mut())?;
+    let packs = packs::Packs::take_from(&mut keys, &mut disks, unlocker.as_mut());
     let without_key = keys.values().flatten().filter(|found| found.lacks_key()).count() as u64;
     let counts = RecoveryScan { disk_problems: disks.problems(), without_key, ..RecoveryScan::default() };
-    let mut export = Export { to, disks, counts, files: 0 };
+    let mut export = Export { to, disks, packs, counts, files: 0 };
     let written = files::write_secret_by(&manifest, |out| {
         files::make_folder(&to.join(NUMBERED))?;
         keys.iter().try_for_each(|((bucket, key), found)| export.write_key(*bucket, key, found, out))?;
@@ -150,7 +154,9 @@ impl Export<'_> {
             let is_compressed = |at: &usize| found[*at].piece().is_compressed;
             for run in version.pieces.chunk_by(|one, next| is_compressed(one) == is_compressed(next)) {
                 let mut copy = |to: &mut dyn Write| {
-                    run.iter().try_for_each(|at| to.write_all(&self.disks.read(&found[*at]).map_err(io::Error::other)?))
+                    run.iter().try_for_each(|at| {
+                        to.write_all(&self.packs.read(&mut self.disks, &found[*at]).map_err(io::Error::other)?)
+                    })
                 };
                 let copied = if is_compressed(&run[0]) {
                     let mut frames = zstd::stream::zio::Writer::new(&mut out, zstd::stream::raw::Decoder::new()?);

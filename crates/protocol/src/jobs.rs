@@ -64,6 +64,8 @@ numbered! {
         Recover = 33,
         /// Restarts nodes with the program that is installed. An operator's program does it.
         Upgrade = 34,
+        /// Packs small objects, and rewrites packs that have become sparse.
+        Pack = 35,
     }
 }
 
@@ -75,7 +77,7 @@ impl JobKind {
 
     /// Returns whether gateways request one each day.
     pub fn is_daily(self) -> bool {
-        matches!(self, JobKind::Lifecycle | JobKind::Inventory)
+        matches!(self, JobKind::Lifecycle | JobKind::Inventory | JobKind::Pack)
     }
 
     /// Returns the id under which standing work is controlled.
@@ -102,6 +104,7 @@ impl JobKind {
             JobKind::Clone => "clone",
             JobKind::Recover => "recover",
             JobKind::Upgrade => "upgrade",
+            JobKind::Pack => "pack",
         }
     }
 }
@@ -292,6 +295,7 @@ impl JobsQuery {
             JobKind::Resync => self.level >= Some(Feature::Replication.level()),
             JobKind::Clone | JobKind::Recover => self.level >= Some(Feature::Snapshots.level()),
             JobKind::Upgrade => self.level >= Some(Feature::ManagedUpgrades.level()),
+            JobKind::Pack => self.level >= Some(Feature::Packs.level()),
         }
     }
 }

@@ -25,6 +25,7 @@ mod jobs;
 pub mod keys;
 pub mod meta;
 pub mod object;
+pub mod packs;
 pub mod repair;
 pub mod replication;
 pub mod sharing;

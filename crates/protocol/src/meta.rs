@@ -423,6 +423,9 @@ choice! {
         /// Of an object shard: the rows that have narrow stripes, after a row key. It is answered as `Stripes`, but without the
         /// stripes themselves.
         880 => NarrowRows(Option<StripesPlace>),
+        /// Of an object shard, as is the next one.
+        890 => Packs(crate::packs::PacksQuery),
+        891 => SmallObjects(crate::packs::SmallQuery),
     }
 }
 
@@ -587,6 +590,8 @@ choice! {
         810 => Erasures(Vec<crate::keys::erasure::ErasureRow>),
         821 => Matches(crate::keys::erasure::Matches),
         860 => Site(Box<crate::site::state::SiteView>),
+        890 => Packs(crate::packs::PacksPage),
+        891 => SmallObjects(crate::packs::SmallPage),
     }
 }
 
@@ -665,6 +670,8 @@ record! {
         4 => copies: Option<LeftCopies>,
         /// For a condemned stripe: the owner whose rows the shard has checked. The fragments must name the same owner.
         32 -> condemned: Option<Owner>,
+        /// An entry of a pack that must be released before the delete is finished. There are no stripes then.
+        80 => release: Option<crate::packs::Release>,
     }
 }
 

@@ -10,6 +10,7 @@ use crate::frame::SEAL_BYTES;
 use crate::iam::Acl;
 use crate::ids::{BucketId, HybridTime, RequestId, UploadId, VersionId};
 use crate::keys::encryption::{Encryption, Envelope};
+use crate::packs::Member;
 use crate::record;
 use crate::stripe::StripeRef;
 use crate::{choice, numbered, wire};
@@ -227,6 +228,8 @@ choice! {
         3 => Parts(Vec<PartSpan>),
         /// In the row itself, as one sealed block.
         4 => Sealed(SealedBytes),
+        /// In an entry of a pack. Only a switch creates it.
+        5 => Packed(Box<Member>),
     }
 }
 
@@ -269,12 +272,33 @@ record! {
 }
 
 impl Body {
-    /// Returns the stripes that the body refers to directly, not through parts.
+    /// Returns the stripes that the body owns: its row tracks them, and they are deleted with it. A member of a pack has
+    /// none, and neither has an object of parts.
     pub fn stripes(&self) -> &[StripeRef] {
         match self {
             Body::Stripes(stripes) => stripes,
-            Body::Inline(_) | Body::Sealed(_) | Body::Parts(_) => &[],
+            Body::Inline(_) | Body::Sealed(_) | Body::Parts(_) | Body::Packed(_) => &[],
         }
+    }
+
+    /// Returns the stripes that give the sizes, the sealing and the identity of the body's blocks. That of a member is its
+    /// original one, which can't be read any more.
+    pub fn stored_stripes(&self) -> &[StripeRef] {
+        self.member().map_or(self.stripes(), |member| std::slice::from_ref(&member.original))
+    }
+
+    /// Returns the member of a pack that the body is.
+    pub fn member(&self) -> Option<&Member> {
+        match self {
+            Body::Packed(member) => Some(member),
+            Body::Inline(_) | Body::Sealed(_) | Body::Parts(_) | Body::Stripes(_) => None,
+        }
+    }
+
+    /// Returns the most parity fragments that any of its blocks has. No rewrite lowers that.
+    pub fn parity(&self) -> u8 {
+        let stripes = self.member().map_or(self.stripes(), |member| &member.hint);
+        stripes.iter().map(|stripe| stripe.code.m).max().unwrap_or(0)
     }
 
     /// Returns whether all bytes that it holds are sealed with this DEK, or without one, whether none are sealed.
@@ -283,6 +307,7 @@ impl Body {
             Body::Inline(bytes) => key.is_none() || bytes.is_empty(),
             Body::Sealed(sealed) => key == Some(sealed.key),
             Body::Stripes(stripes) => stripes.iter().all(|stripe| stripe.sealing.as_ref().map(|it| it.key) == key),
+            Body::Packed(member) => member.original.sealing.map(|it| it.key) == key,
             Body::Parts(_) => true,
         }
     }
@@ -303,7 +328,7 @@ impl Body {
             Body::Sealed(sealed) if sealed.block.len() > INLINE_ROW_BYTES_MAX => return refuse("inline bytes"),
             Body::Sealed(sealed) if sealed.block.len() as u64 == size_bytes + SEAL_BYTES as u64 => return Ok(()),
             Body::Sealed(_) => return refuse("size_bytes"),
-            Body::Parts(_) => return refuse("body"),
+            Body::Parts(_) | Body::Packed(_) => return refuse("body"),
             Body::Stripes(stripes) => stripes,
         };
         stripes.iter().try_for_each(StripeRef::check)?;

@@ -17,6 +17,7 @@ use crate::bucket::filter_form::FilterForm;
 use crate::events::{QUEUE_TEXT_BYTES_MAX, QueueError, QueueLease, QueueName};
 use crate::ids::{BucketId, HybridTime, NodeId, VersionId};
 use crate::object::lock::ObjectLock;
+use crate::packs::PackEntry;
 use crate::wire::{Wire, WireError};
 use crate::{choice, numbered, record};
 use bytes::Bytes;
@@ -393,6 +394,8 @@ record! {
         1 => replica: Replica,
         2 => tags: Vec<(String, String)>,
         3 => lock: ObjectLock,
+        /// The receiving gateway has found the version in this entry of a pack that is lost. Its shard can't know that.
+        4 => lost_entry: Option<PackEntry>,
     }
 }
 

@@ -49,6 +49,7 @@ fn messages() -> Samples {
     samples::racks::samples(&mut samples);
     samples::admin::causes(&mut samples);
     samples::import::joint(&mut samples);
+    samples::packs::samples(&mut samples);
     samples
 }
 

@@ -104,7 +104,7 @@ impl SecondPool {
             false => ClassRecord { class: StorageClass::Standard, pool: PoolId::DEFAULT, small: Some(small) },
         };
         let record = PoolRecord { pool, name: "second".into(), device: None, striping };
-        map.pools = Some(Box::new(Pools { pools: vec![record], classes: vec![mapping] }));
+        map.pools = Some(Box::new(Pools { pools: vec![record], classes: vec![mapping], packs_daily: false }));
         map.disks.iter_mut().filter(|disk| self.has(shape, disk.node)).for_each(|disk| disk.pool = pool);
         map.pgs.clear();
         for pool in [PoolId::DEFAULT, pool] {

@@ -57,7 +57,7 @@ impl Place {
 fn stripes(body: Body) -> Vec<StripeRef> {
     match body {
         Body::Stripes(stripes) => stripes,
-        Body::Inline(_) | Body::Sealed(_) | Body::Parts(_) => Vec::new(),
+        Body::Inline(_) | Body::Sealed(_) | Body::Parts(_) | Body::Packed(_) => Vec::new(),
     }
 }
 

@@ -10,6 +10,7 @@ mod keks;
 mod links;
 mod moves;
 mod objects;
+mod packs;
 mod pull;
 mod rotating;
 mod s3;

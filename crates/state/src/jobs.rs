@@ -234,7 +234,9 @@ impl<V: View> Apply<'_, V> {
                 return Ok(refuse(RefusalKind::Invalid, text));
             }
             JobRequest::Cancel => JobState::Cancelled,
-            JobRequest::Throttle(_) if !(matches!(job.kind, JobKind::Repair | JobKind::Repack) || moves_versions) => {
+            JobRequest::Throttle(_)
+                if !(matches!(job.kind, JobKind::Repair | JobKind::Repack | JobKind::Pack) || moves_versions) =>
+            {
                 let text =
                     format!("{} has no rate of its own; repair has one, which holds for relocation, too", job.kind);
                 return Ok(refuse(RefusalKind::Invalid, text));

@@ -26,6 +26,7 @@ mod golden;
 mod keys;
 pub mod machine;
 mod object;
+mod packs;
 mod ranges;
 pub mod repair;
 mod replication;

@@ -41,6 +41,7 @@ plinth_diagnostics::kinds!(
     LayoutPlan,
     PoolList,
     PoolChange,
+    PackStatus,
     ShardList,
     ShardSplit,
     ShardReindex,
@@ -141,7 +142,13 @@ pub struct PoolList {
     pub authoritative: bool,
 }
 
-/// The answer of a command that changes pools or storage classes.
+/// The answer of `plinth pack status`.
+#[derive(Serialize, JsonSchema)]
+pub struct PackStatus {
+    pub packing: plinth_diagnostics::packs::PackingView,
+}
+
+/// The answer of a command that changes pools, storage classes or the daily packing.
 #[derive(Serialize, JsonSchema)]
 pub struct PoolChange {
     pub message: String,

@@ -87,8 +87,8 @@ async fn of_object(
     }
     if placed.is_empty() {
         let text = format!(
-            "no stripe is stored under {name}/{key}. A small object is in its row on the metadata nodes; one that was \
-             renamed, cloned or linked has its stripes under its first name"
+            "no stripe is stored under {name}/{key}. A small object is in its row on the metadata nodes, or in a pack; one \
+             that was renamed, cloned or linked has its stripes under its first name"
         );
         return Err(Error::new(ErrorCode::NotFound, text));
     }

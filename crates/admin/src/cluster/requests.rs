@@ -426,6 +426,26 @@ fn shard_number(text: &str) -> Result<u64, String> {
     number.map_err(|_| "expected a shard as plinth shard list names it, such as g1".into())
 }
 
+/// The request of `plinth pack status`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct ShowPacks;
+
+/// The request of `plinth pack daily`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct SetDailyPacking {
+    /// Whether the daily job packs small objects.
+    pub setting: OnOrOff,
+}
+
+/// The value of a switch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum OnOrOff {
+    /// It does.
+    On,
+    /// It does not.
+    Off,
+}
+
 /// The request of `plinth pool list`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ListPools;

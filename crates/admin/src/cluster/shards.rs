@@ -14,6 +14,7 @@ use plinth_protocol::cluster::ranges::SplitRequest;
 use plinth_protocol::cluster::sets::PlanMove;
 use plinth_protocol::meta::{AdminReply, AdminRequest, IndexState, JobCommand, Outcome, Query, Reply, ShardStat};
 use plinth_protocol::object::KEY_BYTES_MAX;
+use plinth_protocol::packs::{PACKS, PACKS_NAME};
 use plinth_protocol::{BucketId, GroupId, NodeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -92,7 +93,7 @@ fn sets(look: &Look, shards: &[Shard]) -> Vec<MetaSet> {
 
 async fn bucket_names(operator: &Operator) -> Result<BTreeMap<BucketId, String>, Error> {
     let rows = operator.client.all_buckets(None).filter(|_| true).await?;
-    Ok(rows.into_iter().map(|row| (row.bucket, row.name)).collect())
+    Ok(rows.into_iter().map(|row| (row.bucket, row.name)).chain([(PACKS, PACKS_NAME.into())]).collect())
 }
 
 /// A key is a user's text, and may have control characters.

@@ -13,6 +13,7 @@ use plinth_diagnostics::health::verdict::{self, Collected};
 use plinth_diagnostics::health::view;
 use plinth_diagnostics::inspection::facts::Programs;
 use plinth_diagnostics::inspection::facts::{Folder, Machine};
+use plinth_diagnostics::packs::PackingView;
 use plinth_diagnostics::wording::bytes_text;
 use plinth_protocol::NodeId;
 use plinth_protocol::cluster::inspection::Inspection;
@@ -107,8 +108,30 @@ pub async fn of_cluster(operator: &Operator, look: &Look) -> Report<answers::Doc
     judge_layout(&mut found, operator, look).await;
     if look.confirmed {
         super::exports::check(operator, &look.map, &mut found).await;
+        judge_packing(&mut found, operator, look).await;
     }
     found.report(|ok, items| answers::Doctor { ok, items })
+}
+
+/// Advises packing where it would free much of the used space.
+async fn judge_packing(found: &mut Findings, operator: &Operator, look: &Look) {
+    let Some(packing) = PackingView::of(&look.map, &operator.shard_stats(look).await) else { return };
+    if packing.complete {
+        found.ran("packs");
+    }
+    let used_bytes = look.map.disks.iter().filter_map(|disk| disk.used_bytes).fold(0, u64::saturating_add);
+    if packing.is_advised(used_bytes) {
+        let count = packing.unpacked_objects;
+        let freed = bytes_text(packing.freeable_bytes);
+        let used = bytes_text(used_bytes);
+        let text =
+            format!("packing {count} small objects would free about {freed} of the {used} that are used on disks");
+        let fix = match packing.daily {
+            true => "wait for the daily job, or pack them now: plinth job start pack",
+            false => "plinth job start pack; to pack new objects every day: plinth pack daily on",
+        };
+        found.add(Advice, "packs", "", text, fix);
+    }
 }
 
 async fn judge_layout(found: &mut Findings, operator: &Operator, look: &Look) {

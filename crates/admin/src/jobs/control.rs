@@ -26,6 +26,7 @@ use plinth_protocol::meta::{
     Outcome, Query, Reply, ShardStat,
 };
 use plinth_protocol::object::{BucketState, KEY_BYTES_MAX};
+use plinth_protocol::packs::PackCursor;
 use plinth_protocol::wire::Wire;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -39,7 +40,7 @@ const BAR_WIDTH: usize = 30;
 
 /// Requests a job that goes through buckets.
 pub(crate) async fn start(operator: &Operator, request: &StartJob) -> Result<Report<answers::JobChange>, Error> {
-    let StartJob { job, bucket: only, prefix, new_keys, reason } = request.clone();
+    let StartJob { job, bucket: only, prefix, new_keys, rewrite, reason } = request.clone();
     let options = EncryptCursor { prefix: prefix.unwrap_or_default(), is_for_all: new_keys, ..Default::default() };
     if job != StartedJob::Encrypt && options != EncryptCursor::default() {
         return Err(Error::new(ErrorCode::Invalid, "--prefix and --new-keys are for: plinth job start encrypt"));
@@ -47,15 +48,24 @@ pub(crate) async fn start(operator: &Operator, request: &StartJob) -> Result<Rep
     if options.prefix.len() > KEY_BYTES_MAX {
         return Err(Error::new(ErrorCode::Invalid, "--prefix is longer than any key"));
     }
-    look(operator).await?;
-    if let Some(name) = &only {
-        crate::bucket::list::find(operator, name).await?;
+    if rewrite && job != StartedJob::Pack {
+        return Err(Error::new(ErrorCode::Invalid, "--rewrite is for: plinth job start pack"));
     }
+    let map = look(operator).await?.map;
+    let only_id = match &only {
+        Some(name) => Some(crate::bucket::list::find(operator, name).await?.bucket),
+        None => None,
+    };
     let bucket_scan = BucketScanCursor { only, ..BucketScanCursor::default() };
     let (kind, cursor) = match job {
         StartedJob::Lifecycle => (JobKind::Lifecycle, LifecycleCursor { bucket_scan, ..Default::default() }.to_bytes()),
         StartedJob::Encrypt => (JobKind::Encrypt, EncryptCursor { bucket_scan, ..options }.to_bytes()),
         StartedJob::Inventory => (JobKind::Inventory, InventoryCursor { bucket_scan, ..Default::default() }.to_bytes()),
+        StartedJob::Pack => {
+            require(&map, Feature::Packs)?;
+            let cursor = PackCursor { is_requested: true, only: only_id, bucket_scan, ..Default::default() };
+            (JobKind::Pack, PackCursor { rewrites_all: rewrite, has_searched: rewrite, ..cursor }.to_bytes())
+        }
     };
     let create = CreateJob { kind, by: operator.name(), reason, idle_ms: None, cursor: Some(cursor) };
     begin(operator, create, false, "").await
@@ -137,6 +147,7 @@ impl Left {
             | JobKind::Rekey
             | JobKind::Shred
             | JobKind::Upgrade
+            | JobKind::Pack
             | JobKind::Repack
             | JobKind::Rebalance => None,
         }
@@ -426,7 +437,9 @@ pub(crate) async fn watch(operator: &Operator, name: JobName) -> Result<Report<a
             let has_failed = is_read && matches!(job.row.state, JobState::Failed | JobState::Cancelled);
             let exit = match () {
                 () if has_failed => Exit::Failed,
-                () if job.row.kind == JobKind::Recover && job.row.has_left_work() => Exit::Partial,
+                () if matches!(job.row.kind, JobKind::Recover | JobKind::Pack) && job.row.has_left_work() => {
+                    Exit::Partial
+                }
                 () => Exit::Done,
             };
             return Ok(Report { exit, is_shown: true, ..job.report(job.text()) });

@@ -28,6 +28,9 @@ pub struct StartJob {
     /// With encrypt: also rewrites encrypted objects, under new keys. Use it if keys have leaked.
     #[arg(long)]
     pub new_keys: bool,
+    /// With pack: rewrites every pack that holds a deleted object, and packs no further objects.
+    #[arg(long)]
+    pub rewrite: bool,
     /// The reason, which `job list` shows.
     #[arg(long, default_value = "", value_parser = reason::any)]
     pub reason: String,
@@ -98,6 +101,8 @@ pub enum StartedJob {
     Inventory,
     /// Encrypts the objects and uploads that are stored as plaintext.
     Encrypt,
+    /// Packs small objects of any age, and rewrites packs that have become sparse.
+    Pack,
 }
 
 /// How an operator names a job.

@@ -10,10 +10,11 @@ use crate::report::Report;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use plinth_diagnostics::health::verdict;
 use plinth_diagnostics::health::view;
-use plinth_diagnostics::repair::redundancy::{Question, Redundancy, Survey};
+use plinth_diagnostics::repair::redundancy::{HurtObject, Question, Redundancy, Survey};
 use plinth_protocol::DiskId;
 use plinth_protocol::cluster::map::{DiskRecord, State};
 use plinth_protocol::meta::ShardStat;
+use plinth_protocol::packs::PACKS;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::time::Duration;
@@ -35,6 +36,29 @@ pub(crate) async fn count(operator: &Operator, look: &Look, shards: &[ShardStat]
     }
 }
 
+/// Replaces the packs among the worst objects by their members, until `names_max` objects are worse than the next pack. A
+/// pack keeps its own line if it has no members, or if their shards do not answer.
+async fn with_members(operator: &Operator, mut survey: Survey, names_max: usize) -> Survey {
+    for pack in Vec::from_iter(survey.worst.iter().filter(|object| object.bucket == PACKS).cloned()) {
+        if !survey.worst.contains(&pack) {
+            continue;
+        }
+        let Ok(Some(view)) = operator.client.pack(&pack.key).await else { continue };
+        let members = operator.client.members_in_range(&view).await.unwrap_or_default();
+        if members.is_empty() {
+            continue;
+        }
+        survey.worst.remove(&pack);
+        survey.hurt += members.len() as u64 - 1;
+        let bucket = view.row.facts.bucket;
+        survey.worst.extend(members.into_iter().map(|member| HurtObject { bucket, key: member.key, ..pack.clone() }));
+        while survey.worst.len() > names_max {
+            survey.worst.pop_last();
+        }
+    }
+    survey
+}
+
 /// Returns `bucket/key` for each of the worst objects.
 async fn names(operator: &Operator, survey: &Survey) -> Result<Vec<String>, Error> {
     let buckets = if survey.worst.is_empty() { HashMap::new() } else { bucket_names(operator).await? };
@@ -54,7 +78,7 @@ pub(crate) async fn queue(
     let look = operator.look_confirmed().await?;
     let all = Question::new(&look.map, look.collected(None).gone_disks());
     let question = Question { below: below.map_or(all.below, i16::from), names_max: limit as usize, ..all };
-    let survey = question.ask(&operator.client, None).await;
+    let survey = with_members(operator, question.ask(&operator.client, None).await, question.names_max).await;
     let (mut rows, mut items) = (Vec::new(), Vec::new());
     for (object, name) in survey.worst.iter().zip(names(operator, &survey).await?) {
         let is_lost = object.remaining < 0;

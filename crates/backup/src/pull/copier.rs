@@ -11,6 +11,7 @@ use plinth_iam::recipient::RecipientKey;
 use plinth_iam::secret::sha256;
 use plinth_protocol::backup::archive::RowChange;
 use plinth_protocol::cluster::map::{ClusterMap, State};
+use plinth_protocol::packs::Member;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{Failure, FailureKind, HybridTime, StripeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,21 +65,52 @@ fn is_lost(map: &ClusterMap, stripe: &StripeRef, failure: &Failure) -> bool {
     matches!(failure.kind, FailureKind::NotFound | FailureKind::Corrupt) && disks.all(is_settled)
 }
 
-/// Returns the payload of a stripe; nothing if it is lost.
-async fn read(client: Client, stripe: StripeRef, key: Option<StripeKey>) -> Result<Option<CheckedStripe>, Failure> {
-    let (deadline, mut was_lost) = (Instant::now() + RETRY_TIME_MAX, false);
-    // The reference may be old: a fragment that was missing or away then may be in its place by now.
-    let healed = StripeRef { missing: None, away: None, ..stripe.clone() };
-    loop {
-        let failure = match client.read_stripe_checked(&stripe, key.as_ref()).await {
-            Ok(read) => return Ok(Some(read)),
-            Err(_) if stripe.has_work() => match client.read_stripe_checked(&healed, key.as_ref()).await {
-                Ok(read) => return Ok(Some(read)),
-                Err(failure) => failure,
+/// Where the payload of a stripe is read.
+enum Source {
+    /// In its own fragments, which this key checks.
+    Fragments(Option<StripeKey>),
+    /// In the pack of which its object has become a member.
+    Pack(Box<Member>),
+}
+
+impl Source {
+    async fn read(&self, client: &Client, stripe: &StripeRef) -> Result<CheckedStripe, Failure> {
+        match self {
+            Source::Fragments(key) => match client.read_stripe_checked(stripe, key.as_ref()).await {
+                // The reference may be old: a fragment that was missing or away then may be in its place by now.
+                Err(_) if stripe.has_work() => {
+                    let healed = StripeRef { missing: None, away: None, ..stripe.clone() };
+                    client.read_stripe_checked(&healed, key.as_ref()).await
+                }
+                read => read,
             },
+            Source::Pack(member) => {
+                let payload = client.read_member(member).await?;
+                let read_bytes = payload.len() as u64;
+                Ok(CheckedStripe { payload, is_checked: true, was_altered: false, altered_on: None, read_bytes })
+            }
+        }
+    }
+
+    /// Returns the stripes whose disks a read has asked.
+    async fn stripes(&self, client: &Client, stripe: &StripeRef) -> Result<Vec<StripeRef>, Failure> {
+        Ok(match self {
+            Source::Fragments(_) => vec![stripe.clone()],
+            Source::Pack(member) => client.pack(&member.at.pack).await?.map_or(member.hint.clone(), |it| it.stripes),
+        })
+    }
+}
+
+/// Returns the payload of a stripe; nothing if it is lost.
+async fn read(client: Client, stripe: StripeRef, source: Source) -> Result<Option<CheckedStripe>, Failure> {
+    let (deadline, mut was_lost) = (Instant::now() + RETRY_TIME_MAX, false);
+    loop {
+        let failure = match source.read(&client, &stripe).await {
+            Ok(read) => return Ok(Some(read)),
             Err(failure) => failure,
         };
-        let is_lost = client.refresh_map().await.is_ok() && is_lost(&client.map(), &stripe, &failure);
+        let are_lost = |asked: Vec<StripeRef>| asked.iter().all(|it| is_lost(&client.map(), it, &failure));
+        let is_lost = client.refresh_map().await.is_ok() && source.stripes(&client, &stripe).await.is_ok_and(are_lost);
         if is_lost && was_lost {
             return Ok(None);
         }
@@ -148,7 +180,7 @@ impl<'a> Copier<'a> {
 
     /// Copies the KEKs that a row names, and begins to copy its stripes.
     pub(super) async fn copy_named(&mut self, row: &RowChange, origin: Origin) -> Result<(), PullError> {
-        let Named { stripes, dek, keks, owner, .. } = self.rows.read(row)?;
+        let Named { stripes, mut member, dek, keks, owner, .. } = self.rows.read(row)?;
         self.progress.send_modify(|done| match origin {
             Origin::Cluster => {
                 done.rows += 1;
@@ -169,8 +201,8 @@ impl<'a> Copier<'a> {
                 if let (None, Some(dek)) = (&key, &dek) {
                     key = self.open_dek(dek).await?;
                 }
-                self.begin_read(stripe, name, dek.as_ref().zip(key.as_ref()).map(|(dek, key)| dek.at(key, offset)))
-                    .await?;
+                let key = dek.as_ref().zip(key.as_ref()).map(|(dek, key)| dek.at(key, offset));
+                self.begin_read(stripe, name, member.take().map_or(Source::Fragments(key), Source::Pack)).await?;
             }
         }
         Ok(())
@@ -249,12 +281,7 @@ impl<'a> Copier<'a> {
         Ok(is_in_doubt && self.compared.insert_id(id)?)
     }
 
-    async fn begin_read(
-        &mut self,
-        stripe: StripeRef,
-        name: StripeName,
-        key: Option<StripeKey>,
-    ) -> Result<(), PullError> {
+    async fn begin_read(&mut self, stripe: StripeRef, name: StripeName, source: Source) -> Result<(), PullError> {
         let budget_bytes = BUDGET_BYTES_MIN.max(self.writer.pack_bytes() as u64);
         let weight = stripe.payload_bytes.clamp(budget_bytes / READS_MAX, budget_bytes);
         // Under a rate limit, reads end long before the budget does. What waits here is lost by a kill.
@@ -269,7 +296,7 @@ impl<'a> Copier<'a> {
         self.under_way.insert(name, self.writer.found_hash(BlobId::Stripe(name))?.is_some());
         self.bytes_under_way += weight;
         let (client, id) = (self.client.clone(), stripe.stripe);
-        self.reads.spawn(async move { Read { id, name, weight, stripe: read(client, stripe, key).await } });
+        self.reads.spawn(async move { Read { id, name, weight, stripe: read(client, stripe, source).await } });
         Ok(())
     }
 

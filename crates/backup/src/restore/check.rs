@@ -66,8 +66,8 @@ impl Source {
             let unwrapped = kek.rewrap(&kek, envelope, None);
             unwrapped.map_err(|_| RestoreError::Damaged("its DEK is not under the KEK that the backup has".into()))?;
         }
-        let _room = if reads { Some(self.room_for(body.stripes()).await) } else { None };
-        for stripe in body.stripes() {
+        let _room = if reads { Some(self.room_for(body.stored_stripes()).await) } else { None };
+        for stripe in body.stored_stripes() {
             if !self.reader.has(BlobId::of_stripe(stripe))? {
                 return Err(RestoreError::Damaged(format!("the source could not read the stripe {}", stripe.stripe)));
             }

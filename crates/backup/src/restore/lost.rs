@@ -19,12 +19,15 @@ use plinth_protocol::keys::encryption::Envelope;
 use plinth_protocol::meta::{ImportCommand, ObjectQuery, ObjectView, Outcome, PartsQuery, Query, Repack, Reply};
 use plinth_protocol::object::{Body, Compression, ObjectBody, ObjectRow};
 use plinth_protocol::stripe::{Owner, StripeRef};
-use plinth_protocol::{BucketId, FailureKind, VersionId};
-use std::collections::BTreeSet;
+use plinth_protocol::{BucketId, Failure, FailureKind, VersionId};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, PoisonError};
+use tokio::sync::Mutex;
 
 /// Versions of one batch that are read at a time.
 const VERSIONS_AT_A_TIME: usize = 8;
+/// Packs of small objects whose state is remembered. A pack holds neighbouring keys.
+const KNOWN_PACKS_MAX: usize = 64;
 /// Most older backups that are tried. Each is replayed into the work folder.
 const OLDER_BACKUPS_MAX: usize = 4;
 
@@ -35,11 +38,14 @@ struct Repairer {
     progress: Arc<Progress>,
     bucket: BucketId,
     name: String,
+    /// The last packs that were read, each with whether that has succeeded.
+    packs: Mutex<VecDeque<(String, bool)>>,
 }
 
 /// The bytes of an object or of one part.
 #[derive(Clone, Copy)]
 struct Piece<'a> {
+    body: &'a Body,
     stripes: &'a [StripeRef],
     envelope: Option<&'a Envelope>,
     compression: Option<&'a Compression>,
@@ -47,7 +53,7 @@ struct Piece<'a> {
 
 impl<'a> Piece<'a> {
     fn of(body: &'a Body, envelope: Option<&'a Envelope>, compression: Option<&'a Compression>) -> Self {
-        Piece { stripes: body.stripes(), envelope, compression }
+        Piece { body, stripes: body.stored_stripes(), envelope, compression }
     }
 
     fn stored_bytes(&self) -> u64 {
@@ -109,7 +115,14 @@ impl Restore {
     pub(super) async fn repair_objects(&self, plan: &BucketPlan) -> Result<()> {
         let Some(living) = &plan.living else { return Ok(()) };
         let (source, target, progress) = (self.source.clone(), self.target.clone(), self.progress.clone());
-        let repairer = Arc::new(Repairer { source, target, progress, bucket: living.bucket, name: plan.name.clone() });
+        let repairer = Arc::new(Repairer {
+            source,
+            target,
+            progress,
+            bucket: living.bucket,
+            name: plan.name.clone(),
+            packs: Mutex::default(),
+        });
         self.source.each_batch(&plan.selection, |batch| repairer.clone().repair_batch(batch)).await
     }
 }
@@ -118,6 +131,14 @@ impl Restore {
 fn is_same_write(one: &ObjectRow, other: &ObjectRow) -> bool {
     (one.request == other.request || one.made == Some(other.made()))
         && (one.size_bytes, &one.etag) == (other.size_bytes, &other.etag)
+}
+
+/// Returns whether a read has succeeded. Fails if its failure says nothing about the data.
+fn has_succeeded<T>(read: std::result::Result<T, Failure>) -> Result<bool> {
+    match read {
+        Err(failure) if matches!(failure.kind, FailureKind::Busy | FailureKind::Denied) => Err(failure.into()),
+        read => Ok(read.is_ok()),
+    }
 }
 
 impl Repairer {
@@ -130,7 +151,7 @@ impl Repairer {
 
     /// Repairs a version, and the current object if an earlier restore has made that of it.
     async fn repair_copies(&self, version: &Version) -> Result<()> {
-        let has_stripes = |body: &&ObjectBody| matches!(body.body, Body::Stripes(_) | Body::Parts(_));
+        let has_stripes = |body: &&ObjectBody| matches!(body.body, Body::Stripes(_) | Body::Parts(_) | Body::Packed(_));
         let Some(body) = version.body.as_ref().filter(has_stripes) else { return Ok(()) };
         for id in [Some(version.row.version_id()), None].into_iter().take(1 + usize::from(version.is_latest)) {
             match as_loss(with_tries(&self.target, |_| self.repair(version, body, id)).await)? {
@@ -186,23 +207,39 @@ impl Repairer {
         Ok(is_repaired)
     }
 
-    async fn is_readable(&self, stripes: &[StripeRef]) -> Result<bool> {
-        let _room = self.source.room_for(stripes).await;
-        for stripe in stripes {
-            match self.target.read_stripe(stripe).await {
-                Ok(_) => {}
-                Err(failure) if matches!(failure.kind, FailureKind::Busy | FailureKind::Denied) => {
-                    return Err(failure.into());
-                }
-                Err(_) => return Ok(false),
+    async fn is_readable(&self, piece: &Piece<'_>) -> Result<bool> {
+        // A member in a surviving fragment of a lost pack can be read, but has no redundancy.
+        if let Some(member) = piece.body.member()
+            && !self.is_pack_readable(&member.at.pack).await?
+        {
+            return Ok(false);
+        }
+        let _room = self.source.room_for(piece.stripes).await;
+        for stripe in piece.stripes {
+            if !has_succeeded(self.target.read_stored(piece.body, stripe).await)? {
+                return Ok(false);
             }
         }
         Ok(true)
     }
 
+    async fn is_pack_readable(&self, key: &str) -> Result<bool> {
+        let mut known = self.packs.lock().await;
+        if let Some((_, is_readable)) = known.iter().find(|(pack, _)| pack == key) {
+            return Ok(*is_readable);
+        }
+        let mut is_readable = true;
+        for stripe in self.target.pack(key).await?.map_or(Vec::new(), |pack| pack.stripes) {
+            is_readable &= has_succeeded(self.target.read_stripe(&stripe).await)?;
+        }
+        known.push_front((key.into(), is_readable));
+        known.truncate(KNOWN_PACKS_MAX);
+        Ok(is_readable)
+    }
+
     /// Gives a row the backup's bytes unless its own can be read; returns whether it has.
     async fn replace(&self, owner: Owner, living: Piece<'_>, saved: Piece<'_>) -> Result<bool> {
-        if self.is_readable(living.stripes).await? {
+        if self.is_readable(&living).await? {
             return Ok(false);
         }
         if !living.is_stored_like(&saved) {
@@ -211,7 +248,7 @@ impl Repairer {
         }
         let (target, is_compressed) = (&self.target, saved.compression.is_some());
         let map = target.map();
-        let pool = map.pool_of(living.stripes);
+        let pool = map.pool_of_body(living.body);
         let class = map.pools().mappings().find(|mapping| Some(mapping.pool) == pool).map(|mapping| mapping.class);
         let place = (owner.clone(), class.unwrap_or_default());
         let body = self.source.store(target, &self.progress, place, saved.stripes, living.envelope, is_compressed);

@@ -203,7 +203,7 @@ impl Copier {
         Ok(Some(Box::new(new.rewrap(&old, envelope, envelope.kms.clone())?)))
     }
 
-    /// Makes new stripes of those of a body. Bytes in a row stay as they are.
+    /// Makes new stripes of those of a body, also for a member of a pack. Bytes in a row stay as they are.
     async fn store(
         &self,
         owner: (Owner, StorageClass),
@@ -211,7 +211,10 @@ impl Copier {
         envelope: Option<&Envelope>,
         is_compressed: bool,
     ) -> Result<Body> {
-        let Body::Stripes(stripes) = body else { return Ok(body.clone()) };
+        let stripes = match body {
+            Body::Stripes(_) | Body::Packed(_) => body.stored_stripes(),
+            Body::Inline(_) | Body::Sealed(_) | Body::Parts(_) => return Ok(body.clone()),
+        };
         self.source.store(&self.target, &self.progress, owner, stripes, envelope, is_compressed).await
     }
 

@@ -30,13 +30,19 @@ pub struct StripeKey {
 impl StripeKey {
     /// Returns whether a payload, as [`Client::read_stripe`] returns it, is whole and all its seals open.
     pub fn opens(&self, stripe: &StripeRef, payload: &[u8]) -> bool {
+        self.open(stripe, payload, |_| {})
+    }
+
+    /// As [`StripeKey::opens`], and shows each block in clear.
+    pub fn open(&self, stripe: &StripeRef, payload: &[u8], mut show: impl FnMut(&[u8])) -> bool {
         let Some(sealing) = stripe.sealing else { return false };
         let (mut plain, mut done) = (vec![0; payload.len().min(FRAME_PAYLOAD_BYTES)], 0);
         let are_open = payload.chunks(FRAME_PAYLOAD_BYTES + SEAL_BYTES).all(|sealed| {
             let Some((block, seal)) = sealed.split_last_chunk::<SEAL_BYTES>() else { return false };
             let place = FramePlace { sealing, part: self.part, offset: self.offset.saturating_add(done) };
             done += block.len() as u64;
-            self.key.open_frame(place, block, seal, &mut plain[..block.len()]).is_ok()
+            let plain = &mut plain[..block.len()];
+            self.key.open_frame(place, block, seal, plain).map(|()| show(plain)).is_ok()
         });
         are_open && done == stripe.payload_bytes
     }

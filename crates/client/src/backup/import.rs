@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 
 /// Takes the payloads of the stripes of one object or part, and makes new stripes of them.
 pub struct StoredWriter {
-    writer: ObjectWriter,
+    pub(crate) writer: ObjectWriter,
     /// Of each stripe that is yet to come: its seals, its bytes, and those up to the end of the next block that is not full.
     coming: VecDeque<(Option<Sealing>, u64, u64)>,
 }

@@ -46,7 +46,10 @@ impl Client {
     }
 
     /// Deletes the fragments of a page of rows. Returns how many rows have left their queue, done or parked.
-    pub async fn delete_page(&self, group: GroupId, rows: Vec<DueDelete>) -> Result<usize, Failure> {
+    pub async fn delete_page(&self, group: GroupId, mut rows: Vec<DueDelete>) -> Result<usize, Failure> {
+        // A row that names an entry of a pack is finished only after the pack's shard has released the entry.
+        let unconfirmed = self.release_entries(Vec::from_iter(rows.iter().filter_map(|row| row.release.clone()))).await;
+        rows.retain(|row| row.release.as_ref().is_none_or(|release| !unconfirmed.contains(&release.at.pack)));
         let view = self.view();
         let mut by_disk: BTreeMap<DiskId, (&Location, Vec<FragmentId>)> = BTreeMap::new();
         // Disks that are not sent the deletes of this page, or do not acknowledge them.

@@ -154,7 +154,7 @@ impl<P: Fn(u64) -> F, F: Future<Output = ()>> Resealing<'_, P> {
         let mut reader = self.client.open(self.bucket, key, view, 0..view.row.size_bytes, old);
         let label = Label { made: Some(view.row.made().0), ..Label::new(storing.key.as_ref(), storing.compresses) };
         let mut writer = self.client.write(owner, Some(view.row.size_bytes), storing);
-        (writer.label, writer.pool) = (Some(label), self.client.map().pool_of(stored.stripes()));
+        (writer.label, writer.pool) = (Some(label), self.client.map().pool_of_body(stored));
         writer.may_narrow = false;
         while let Some(bytes) = reader.next().await.transpose()? {
             writer.write(&bytes).await?;

@@ -63,7 +63,7 @@ impl<'a> Rows<'a> {
 
     /// Returns the bytes that the rows take in fragment `index` of the stripe: none where that
     /// fragment ends before them.
-    pub(super) fn bytes_in(&self, index: u8) -> usize {
+    pub(crate) fn bytes_in(&self, index: u8) -> usize {
         let payload = self.stripe.fragment_payload(index);
         if payload == 0 { 0 } else { run_bytes(payload, self.first, self.count) }
     }
@@ -79,6 +79,12 @@ impl Client {
     pub(crate) async fn fetch_in_turn(&self, rows: Rows<'_>) -> Result<Bytes, Failure> {
         let bytes = (rows.count * FRAME_BYTES).max(TURN_BYTES_MIN);
         self.inner.fetch_turns.in_turn(&self.tenant, bytes, self.fetch(rows)).await
+    }
+
+    /// As [`Client::fetch_in_turn`], without a second round: the caller has a better reference to try next.
+    pub(crate) async fn fetch_once_in_turn(&self, rows: Rows<'_>) -> Result<Bytes, Failure> {
+        let bytes = (rows.count * FRAME_BYTES).max(TURN_BYTES_MIN);
+        self.inner.fetch_turns.in_turn(&self.tenant, bytes, self.fetch_once(rows)).await
     }
 
     /// Returns the frames of the rows, each with its read or rebuilt payload at its place; the

@@ -16,6 +16,7 @@ use crate::read::shared::KeptReads;
 use bytes::Bytes;
 use plinth_protocol::Failure;
 use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES, SEAL_BYTES, TRAILER_BYTES};
+use plinth_protocol::packs::Member;
 use plinth_protocol::storage::IoClass;
 use plinth_protocol::stripe::StripeRef;
 
@@ -27,6 +28,8 @@ pub(crate) struct SealedStripe {
     /// Of its first byte, among the stored bytes of its object or part.
     pub(crate) offset: u64,
     pub(crate) kept: KeptReads,
+    /// Present if the blocks are in a pack. The reference then only says how they are cut into frames.
+    pub(crate) member: Option<Box<Member>>,
 }
 
 /// Returns payload and seal of each of the frames that were fetched for some rows of a data fragment.
@@ -93,11 +96,17 @@ impl Client {
         }
         if !missing.is_empty() {
             let rest = Rows { first: missing.start, count: missing.len(), ..rows };
-            let mut frames = self.fetch_in_turn(Rows { proof: Proof::Seals, ..rest }).await?;
-            let out = out.get_or_insert_with(take);
-            if opener.open(rest.first, &frames, out).is_err() {
-                frames = Box::pin(self.open_damaged(&opener, Rows { kept: None, ..rest }, out)).await?;
-            }
+            let frames = if let Some(member) = &stripe.member {
+                let opens = |frames: &[u8]| opener.open(rest.first, frames, out.get_or_insert_with(take)).is_ok();
+                Box::pin(self.fetch_member_frames(member, rest, opens)).await?
+            } else {
+                let frames = self.fetch_in_turn(Rows { proof: Proof::Seals, ..rest }).await?;
+                let out = out.get_or_insert_with(take);
+                match opener.open(rest.first, &frames, out) {
+                    Ok(()) => frames,
+                    Err(_) => Box::pin(self.open_damaged(&opener, Rows { kept: None, ..rest }, out)).await?,
+                }
+            };
             if let Some(cache) = cache {
                 cache.offer(fragment, rest.first, &frames);
             }

@@ -132,8 +132,18 @@ impl Client {
         Ok(self.view())
     }
 
+    /// Returns whether every fragment of a stripe is on a disk that answers. Damage that it finds is recorded.
+    pub(crate) async fn is_whole(&self, owner: &Owner, stripe: &StripeRef) -> Result<bool, Failure> {
+        let examined = self.examine(stripe).await?;
+        if !examined.bad.is_empty() {
+            self.record_examined(owner, stripe, &examined).await?;
+        }
+        let is_located = stripe.indexes().all(|index| self.view().fragment_location(stripe, index).is_some());
+        Ok(is_located && examined.bad.is_empty() && examined.unknown == 0)
+    }
+
     /// Asks for every fragment that the row counts on.
-    async fn examine(&self, stripe: &StripeRef) -> Result<Examined, Failure> {
+    pub(crate) async fn examine(&self, stripe: &StripeRef) -> Result<Examined, Failure> {
         let view = self.view_for(stripe).await?;
         let counted = stripe.indexes().filter(|index| !stripe.is_missing(*index));
         let located = counted.filter_map(|index| Some((index, view.fragment_location(stripe, index)?)));

@@ -86,6 +86,18 @@ impl Client {
                 }
             }
         }
+        self.commit_rewrite(group, (owner, stripes), writer, transition).await
+    }
+
+    /// Finishes a write of the bytes that some stripes have, and has the owner's row refer to the new stripes.
+    pub(crate) async fn commit_rewrite(
+        &self,
+        group: GroupId,
+        (owner, stripes): (Owner, &[StripeRef]),
+        writer: ObjectWriter,
+        transition: Option<&Transition>,
+    ) -> Result<(), Failure> {
+        let size_bytes = stripes.iter().map(StripeRef::object_bytes).fold(0, u64::saturating_add);
         let body = self.finish_whole(writer).await?.body;
         let old = stripes.iter().map(|stripe| stripe.stripe).collect();
         let command =
@@ -102,7 +114,7 @@ impl Client {
 
     /// Returns the label and the time that the fragments of the last stripe have. One that was rebuilt has the time of its
     /// repair, and may have no label.
-    async fn label_of(&self, stripes: &[StripeRef]) -> Option<Label> {
+    pub(crate) async fn label_of(&self, stripes: &[StripeRef]) -> Option<Label> {
         let (view, stripe, mut label) = (self.view(), stripes.last()?, Label::default());
         for index in stripe.indexes().filter(|index| !stripe.is_missing(*index)) {
             let Some(place) = view.fragment_location(stripe, index).filter(|place| place.readable) else { continue };

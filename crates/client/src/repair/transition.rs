@@ -46,7 +46,15 @@ impl Client {
             }
             self.rewrite_stripes(group, (owner, stripes), (pool, IoClass::Write), Some(transition), &pace).await
         };
-        move_stripes(Owner { version: row.body_id(), ..owner.clone() }, body.body.stripes()).await?;
+        let of_body = Owner { version: row.body_id(), ..owner.clone() };
+        match &body.body {
+            Body::Stripes(stripes) => move_stripes(of_body, stripes).await?,
+            Body::Packed(member) if member.pool != pool => {
+                self.unpack_into(group, (of_body, member), pool, transition).await?;
+                pace(member.original.payload_bytes).await;
+            }
+            Body::Packed(_) | Body::Inline(_) | Body::Sealed(_) | Body::Parts(_) => {}
+        }
         if let (Some(upload), Body::Parts(spans)) = (row.upload, &body.body) {
             for spans in spans.chunks(PARTS_AT_A_TIME as usize) {
                 let mut left = spans;

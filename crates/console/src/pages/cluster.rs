@@ -120,7 +120,7 @@ pub async fn capacity(view: &View) -> Content {
         (None, _) => view.t("it does not grow", "dữ liệu không tăng").into(),
         (Some(days), _) => format!("{days} {}", view.t("days", "ngày")),
     };
-    let facts = Block::Facts(vec![
+    let mut facts = vec![
         (view.t("Used", "Đã dùng"), Cell::bytes(&found.used_bytes.into())),
         (view.t("Usable capacity", "Dung lượng khả dụng"), Cell::bytes(&found.usable_bytes.into())),
         (
@@ -129,7 +129,17 @@ pub async fn capacity(view: &View) -> Content {
         ),
         (view.t("Growth per day", "Mức tăng mỗi ngày"), Cell::bytes(&found.daily_growth_bytes.into())),
         (view.t("Full in", "Sẽ đầy sau"), Cell::Text(full)),
-    ]);
+    ];
+    if let Some(it) = found.packing.as_ref().filter(|it| it.complete && it.packs + it.unpacked_objects > 0) {
+        facts.extend([
+            (view.t("Packed objects", "Đối tượng đã đóng gói"), Cell::of(&it.packed_objects.into())),
+            (view.t("Saved by packs", "Tiết kiệm nhờ đóng gói"), Cell::bytes(&it.saved_bytes.into())),
+            (view.t("Deleted, still in packs", "Đã xóa, còn trong gói"), Cell::bytes(&it.released_bytes.into())),
+            (view.t("Small objects to pack", "Đối tượng nhỏ chờ đóng gói"), Cell::of(&it.unpacked_objects.into())),
+            (view.t("Packing them would free", "Đóng gói sẽ giải phóng"), Cell::bytes(&it.freeable_bytes.into())),
+        ]);
+    }
+    let facts = Block::Facts(facts);
     let periods =
         [(7, view.t("7 days", "7 ngày")), (30, view.t("30 days", "30 ngày")), (90, view.t("90 days", "90 ngày"))];
     let days: u32 = periods.iter().map(|it| it.0).find(|days: &u32| days.to_string() == view.get("days")).unwrap_or(30);

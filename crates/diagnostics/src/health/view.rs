@@ -103,6 +103,8 @@ pub struct StatusView {
     pub used_bytes: u64,
     /// The pools, the default one first.
     pub pools: Vec<PoolView>,
+    /// What packs save, and what waits to be packed. Null below feature level 21, and if the shards were not asked.
+    pub packing: Option<crate::packs::PackingView>,
     /// Live objects.
     pub objects: Option<u64>,
     /// Their bytes.
@@ -169,7 +171,6 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
     let pools = pools::view(collected);
     let silent_shards = collected.shards.map_or(0, |shards| map.shards.len().saturating_sub(shards.len()));
     let needed = needed_domains(collected);
-    let joined = |parts: Vec<&str>| (!parts.is_empty()).then(|| parts.join("; "));
     StatusView {
         cluster: map.name.clone(),
         id: map.cluster.to_string(),
@@ -209,6 +210,7 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
         usable_bytes: sum(&mut pools.iter().map(|pool| pool.usable_bytes)),
         used_bytes: sum(&mut disks.iter().map(|disk| disk.used_bytes.unwrap_or(0))),
         pools,
+        packing: collected.shards.and_then(|shards| crate::packs::PackingView::of(map, shards)),
         objects: collected.shards.map(|shards| total_of(shards).objects),
         object_bytes: collected.shards.map(|shards| total_of(shards).bytes),
         deferred_deletes: total(|shard| shard.deferred_deletes),
@@ -224,6 +226,10 @@ pub fn status(collected: &Collected<'_>) -> StatusView {
         down_domains: verdict.down_domains,
         reasons: verdict.reasons,
     }
+}
+
+fn joined(parts: Vec<&str>) -> Option<String> {
+    (!parts.is_empty()).then(|| parts.join("; "))
 }
 
 /// Returns a count, or that it is not known.
@@ -352,6 +358,7 @@ impl StatusView {
             }
         ));
         text.extend(self.pools.iter().filter(|_| self.pools.len() > 1).map(PoolView::line));
+        text.extend(self.packing.iter().map(crate::packs::PackingView::lines));
         text.push_str(&format!("DELETED    {} deletes wait for the safe point\n", known(self.deferred_deletes)));
         text.extend(self.layout_notes.iter().map(|note| format!("LAYOUT     {note}\n")));
         text.extend(self.waiting.iter().map(|wait| format!("WAITING    {wait}\n")));

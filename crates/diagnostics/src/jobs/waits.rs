@@ -6,6 +6,7 @@ use crate::repair::redundancy::Redundancy;
 use crate::wording::{names_text, span_text};
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, PlacementGroup, State};
 use plinth_protocol::meta::{JobKind, JobRow, JobState, RepackCursor, ShardStat};
+use plinth_protocol::packs::PackCursor;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{DiskId, Role};
 use plinth_state::cluster::replacement;
@@ -51,9 +52,26 @@ impl Waits<'_> {
                 self.kms().into_iter().chain(self.queues()).collect()
             }
             JobKind::Lifecycle => Vec::from_iter(self.queues()),
+            JobKind::Pack => self.packing(job),
             JobKind::Census => Vec::new(),
         };
         self.gateway().into_iter().chain(self.shards()).chain(own).collect()
+    }
+
+    /// Returns what a pack job waits for. Its row names any other obstacle after a minute.
+    fn packing(&self, job: &JobRow) -> Vec<String> {
+        let cursor = PackCursor::decode(job.cursor.as_deref().unwrap_or_default()).unwrap_or_default();
+        if cursor.is_waiting {
+            return vec!["the retention period, after which it switches the objects to their new packs".into()];
+        }
+        if let Some((_, pool)) = cursor.postponed {
+            return vec![format!(
+                "room in the pool {}, on disks that accept writes",
+                self.collected.map.pools().name(pool)
+            )];
+        }
+        let writing = self.resumption(JobKind::Garbage).filter(|_| !cursor.has_searched);
+        self.confirmation().filter(|_| cursor.since.is_none()).into_iter().chain(writing).collect()
     }
 
     /// Returns what the moves of a plan will wait for, beyond the copying and the retention period.

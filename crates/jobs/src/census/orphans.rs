@@ -216,6 +216,7 @@ impl Orphans {
         for orphan in std::mem::take(&mut self.damaged_orphans) {
             described.entry(client.group_of(orphan.owner.bucket, &orphan.owner.key)).or_default().push(orphan);
         }
+        super::packs::keep_needed(client, &mut described, percent_max >= 100, found).await;
         for (group, orphans) in described {
             let count = self.of_shard(orphans.len());
             match has_shard_too_many(client, group, count, percent_max).await {

@@ -156,7 +156,22 @@ fn bytes_of(row: &StripesRow) -> u64 {
 
 /// Fails with `Unavailable` while no placement group of a pool can take a whole stripe.
 pub fn check_target(map: &ClusterMap, pool: PoolId) -> Result<(), Failure> {
-    check_group(map, pool, |disk| disk.write_stop().saturating_sub(disk.size_bytes / HEADROOM_PARTS))
+    check_group(map, pool, used_max)
+}
+
+fn used_max(disk: &DiskRecord) -> u64 {
+    disk.write_stop().saturating_sub(disk.size_bytes / HEADROOM_PARTS)
+}
+
+/// Returns how many bytes, without parity, a job could write to a pool before [`check_target`] fails.
+pub(crate) fn free_bytes(map: &ClusterMap, pool: PoolId) -> u64 {
+    let code = map.striping(pool).code;
+    let open = map.pgs.iter().filter(|pg| pg.pool == pool && map.is_open(pg));
+    let ids = BTreeSet::from_iter(open.flat_map(|pg| &pg.disks));
+    let disks = map.disks.iter().filter(|disk| disk.state == State::Up && ids.contains(&disk.disk));
+    let free =
+        disks.map(|disk| used_max(disk).saturating_sub(disk.used_bytes.unwrap_or(0))).fold(0, u64::saturating_add);
+    free / code.width() as u64 * u64::from(code.k)
 }
 
 /// Fails unless a pool has an open placement group whose disks are all up, and have used no more bytes than `used_max` allows.

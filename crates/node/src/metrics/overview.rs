@@ -7,6 +7,7 @@ use plinth_client::Client;
 use plinth_diagnostics::health::pools::PoolView;
 use plinth_diagnostics::health::verdict::{self, Answers, Collected, Verdict};
 use plinth_diagnostics::health::view;
+use plinth_diagnostics::packs::PackingView;
 use plinth_diagnostics::repair::redundancy::{Question, Redundancy};
 use plinth_diagnostics::wording;
 use plinth_meta::{GroupStats, MetaStats, ReplicaState};
@@ -243,6 +244,7 @@ impl Overview {
         ]
         .into_iter()
         .chain(self.narrow_families())
+        .chain(plinth_diagnostics::packs::families(PackingView::of(map, &self.shards).as_ref()))
         .chain(plinth_diagnostics::events::backlog::families(&self.backlogs))
         .chain(plinth_diagnostics::backup::agents::families(&self.backups))
         .chain([plinth_diagnostics::backup::coverage::family(&self.backups)])

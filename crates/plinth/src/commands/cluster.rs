@@ -8,8 +8,8 @@ use plinth_admin::cluster::requests::{
     CreatePool, CreateToken, DenyNode, Drain, FinalizeUpgrade, ListCertificates, ListDisks, ListNodes, ListPlans,
     ListPools, ListShards, ListTokens, LocateDisk, MapClass, MoveShard, PauseUpgrade, PlanLayout, ReindexShard,
     RemoveNode, RemovePool, RemoveVoter, ReplaceDisk, RetireDisk, ReturnDisk, RevokeCertificate, RevokeToken,
-    SetDomain, ShowDisk, ShowLayout, ShowNode, ShowPlacement, ShowRaft, ShowUpgrade, SplitShard, StartNode,
-    StartUpgrade, StopNode, UncordonNode, UndenyNode, UnmapClass, WipeDisk,
+    SetDailyPacking, SetDomain, ShowDisk, ShowLayout, ShowNode, ShowPacks, ShowPlacement, ShowRaft, ShowUpgrade,
+    SplitShard, StartNode, StartUpgrade, StopNode, UncordonNode, UndenyNode, UnmapClass, WipeDisk,
 };
 
 commands! {
@@ -152,6 +152,16 @@ commands! {
         Move(MoveShard),
         /// Rebuilds a shard's index of stripes from its rows, while it serves.
         Reindex(ReindexShard),
+    }
+
+    /// Pack commands. To pack now: plinth job start pack
+    pub enum PackCommand {
+        /// Shows what packs save, what waits to be packed, and how much of the packs is deleted.
+        Status(ShowPacks),
+        /// Sets whether the daily job packs the small objects that are older than a day. It is off by default.
+        ///
+        /// Example: plinth pack daily on
+        Daily(SetDailyPacking),
     }
 
     /// Pool commands.

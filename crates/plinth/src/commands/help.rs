@@ -17,7 +17,7 @@ const TASKS: &[(&str, &str)] = &[
     ("Sharing and privacy", "label, share, open-data, erasure"),
     ("Machines and disks", "node, disk, pool, layout, cluster, upgrade"),
     ("Metadata", "raft, shard, clock"),
-    ("Background work", "job, repair, census, gc"),
+    ("Background work", "job, repair, census, gc, pack"),
     ("Copies", "backup, replication, site"),
     ("Operators", "access, login, audit, compliance"),
     ("Certificates", "cert, ca"),

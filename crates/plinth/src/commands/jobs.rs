@@ -17,7 +17,7 @@ commands! {
         ///
         /// Example: plinth job list
         List(ListJobs),
-        /// Applies lifecycle rules or writes inventory reports now, as gateways do after each midnight UTC; or encrypts objects.
+        /// Applies lifecycle rules or writes inventory reports now, as gateways do after each midnight UTC; or encrypts or packs objects.
         ///
         /// Example: plinth job start inventory --bucket sales
         Start(StartJob),
@@ -25,7 +25,8 @@ commands! {
         Show(ShowJob),
         /// Follows a job until it ends, or continuous work until nothing is left to do.
         ///
-        /// With --output json it prints a line of JSON for each change. Exits 1 if the job has failed or is cancelled.
+        /// With --output json it prints a line of JSON for each change. Exits 1 if the job has failed or is cancelled, and 9 if
+        /// a recovery or a pack job has left something undone.
         Watch(Watch),
         /// Pauses a job within seconds. It stays paused when nodes restart.
         ///

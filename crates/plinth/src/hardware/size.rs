@@ -19,8 +19,9 @@ use plinth_node::budgets::{self, Server};
 use plinth_node::config::{GatewaySection, MetaSection, RoleName};
 use plinth_protocol::NodeId;
 use plinth_protocol::cluster::map::WRITE_STOP_PERCENT;
-use plinth_protocol::cluster::pools::SPLIT_BYTES;
+use plinth_protocol::cluster::pools::{SPLIT_BYTES, Striping};
 use plinth_protocol::object::INLINE_BYTES_MAX;
+use plinth_protocol::packs::{MEMBER_BYTES_MAX, entry_disk_bytes};
 use plinth_protocol::storage::DeviceClass;
 use plinth_protocol::stripe::{Code, WIDTH_MAX};
 use plinth_state::cluster::placement::MEMBERSHIPS;
@@ -32,6 +33,8 @@ const FRAGMENT_BYTES: u64 = crate::init::FRAGMENT_BYTES_CLUSTER as u64;
 /// include an entry of the index of stripes.
 const ROW_BYTES: u64 = 440;
 const STRIPE_ROW_BYTES: u64 = 130;
+/// What the rows of a packed object have more: its entry and its hint, less the entry of the index.
+const MEMBER_ROW_BYTES: u64 = 30;
 /// The memory that a gateway and a storage node need at least. With more, their budgets grow.
 const GATEWAY_MEMORY_BYTES: u64 = 768 << 20;
 /// Rotating disks keep bytes in flight for longer, so a gateway needs larger budgets.
@@ -285,6 +288,35 @@ fn backups(args: &SizeArgs, objects: u64, stripes: u64, row_bytes: u64) -> answe
     load.estimate()
 }
 
+/// Estimates the cluster with its objects in packs, as a line and for the answer. `usable` is what fits without packs.
+fn packed(args: &SizeArgs, code: Code, usable: u64) -> Option<(String, answers::SizedPacks)> {
+    let size = Some(args.object_size).filter(|size| (INLINE_BYTES_MAX as u64 + 1..=MEMBER_BYTES_MAX).contains(size))?;
+    let k = u64::from(code.k);
+    let m = u64::from(code.m);
+    let data = data_fragments(size, k);
+    let on_disks = u128::from(usable) * u128::from(data + m) / u128::from(data);
+    let each = entry_disk_bytes(size, code);
+    let objects = (on_disks / u128::from(each)) as u64;
+    let striping = Striping { code, fragment_bytes_max: FRAGMENT_BYTES as u32, split_bytes: SPLIT_BYTES };
+    let fragments = (on_disks / u128::from(FRAGMENT_BYTES)) as u64 / u64::from(args.nodes);
+    let answer = answers::SizedPacks {
+        usable_bytes: objects * size,
+        objects,
+        bytes_per_byte: each as f64 / size as f64,
+        unpacked_bytes_per_byte: plinth_client::stripe_disk_bytes(striping, size) as f64 / size as f64,
+        metadata_bytes: objects.saturating_mul(ROW_BYTES + MEMBER_ROW_BYTES),
+        storage_memory_bytes: memory(args, fragments).0,
+    };
+    let [usable, rows, storage] =
+        [answer.usable_bytes, answer.metadata_bytes, answer.storage_memory_bytes].map(bytes_text);
+    let text = format!(
+        "IF PACKED   usable {usable}, at {:.2} bytes on disks per byte instead of {:.2}; {objects} objects with {rows} of \
+         rows; storage node {storage}\n",
+        answer.bytes_per_byte, answer.unpacked_bytes_per_byte
+    );
+    Some((text, answer))
+}
+
 /// Carries out `plinth size`.
 pub fn run(args: &SizeArgs) -> Result<Report, Error> {
     let wrong = |text: String| Error::new(ErrorCode::Plan, text);
@@ -330,7 +362,14 @@ pub fn run(args: &SizeArgs) -> Result<Report, Error> {
     );
     let backup = backups(args, objects, stripes, rows);
     let (chosen_text, chosen) = chosen(args, code);
-    let text = text + &small.unwrap_or_default() + &backup_agents::text(&backup) + &comparison + "\n" + &chosen_text;
+    let (packed_text, packed) = packed(args, code, usable).unzip();
+    let text = text
+        + &packed_text.unwrap_or_default()
+        + &small.unwrap_or_default()
+        + &backup_agents::text(&backup)
+        + &comparison
+        + "\n"
+        + &chosen_text;
     let answer = answers::Size {
         code: code.to_string(),
         raw_bytes: raw,
@@ -350,6 +389,7 @@ pub fn run(args: &SizeArgs) -> Result<Report, Error> {
         codes,
         backup,
         chosen,
+        packed,
     };
     Ok(Report::of(answer, text))
 }

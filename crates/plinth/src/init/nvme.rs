@@ -29,5 +29,6 @@ pub fn pools(domains: usize, main: Striping) -> Result<Pools, Error> {
     Ok(Pools {
         pools: vec![PoolRecord { pool: POOL, name: device.name().into(), device: Some(device), striping }],
         classes: vec![ClassRecord { class: StorageClass::Standard, pool: PoolId::DEFAULT, small: Some(small) }],
+        packs_daily: false,
     })
 }

@@ -2,29 +2,74 @@
 
 use super::keys::{Unlocked, Unlocker};
 use super::versions::Piece;
-use plinth_client::decode_stripe;
+use plinth_client::{StripeKey, decode_stripe};
 use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_journal::Disk;
 use plinth_node::fsck::open_disk;
 use plinth_protocol::BucketId;
+use plinth_protocol::packs::{PACKS, TableEntry};
 use plinth_protocol::stripe::{FragmentHeader, StripeRef};
 use plinth_storage::{ScannedDisk, scan_disk};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::PathBuf;
 
-/// A stripe of which whole fragments were found.
+/// Where the blocks of a pack's member are.
+#[derive(Clone)]
+pub struct InPack {
+    /// The position of its pack among those that the scan has found.
+    pub pack: usize,
+    pub range: Range<usize>,
+}
+
+/// A stripe of which whole fragments were found, or whose blocks were found in a pack.
+#[derive(Clone)]
 pub struct Found {
     piece: Piece,
     stripe: StripeRef,
     /// The index of each fragment, and the position of its disk.
     copies: Vec<(u8, usize)>,
     unlocked: Option<Unlocked>,
+    pub in_pack: Option<InPack>,
 }
 
 /// The stripes of each key, in the order of their ids.
 pub type Keys = BTreeMap<(BucketId, String), Vec<Found>>;
 
 impl Found {
+    /// Returns the original stripe of a pack's member. Without a place, that part of the pack is lost.
+    pub fn of_member(entry: &TableEntry, in_pack: Option<InPack>, unlocked: Option<Unlocked>) -> Found {
+        let stripe = entry.original.clone();
+        let piece = Piece {
+            stripe: stripe.stripe,
+            part: None,
+            offset: 0,
+            bytes: stripe.payload_bytes,
+            // Only objects of one stripe are packed.
+            is_full: false,
+            is_readable: false,
+            is_compressed: entry.is_compressed,
+            made: entry.made.unwrap_or(0),
+        };
+        Found { piece, stripe, copies: Vec::new(), unlocked, in_pack }
+    }
+
+    /// Decrypts the blocks of a member, each of which is followed by its seal.
+    pub fn open(&self, blocks: &[u8]) -> Result<Vec<u8>, String> {
+        let key = self.unlocked.as_ref().and_then(Unlocked::key).ok_or("it is sealed")?;
+        let key = StripeKey { key, part: None, offset: 0 };
+        let mut bytes = Vec::new();
+        match key.open(&self.stripe, blocks, |block| bytes.extend_from_slice(block)) {
+            true => Ok(bytes),
+            false => Err("a sealed block does not open".into()),
+        }
+    }
+
+    /// Returns the same stripe without its fragments.
+    pub fn into_unreadable(self) -> Found {
+        Found { copies: Vec::new(), ..self }
+    }
+
     /// Returns whether the stripe is sealed, and none of its fragments has a key that opens.
     pub fn lacks_key(&self) -> bool {
         self.stripe.sealing.is_some() && self.unlocked.is_none()
@@ -36,7 +81,8 @@ impl Found {
         let stripe = &self.stripe;
         // This version writes no other stripes, and could not open them.
         let is_plain = stripe.plain_bytes.is_none() && stripe.pack_offset.is_none() && !self.lacks_key();
-        Piece { is_readable: is_plain && indexes.len() >= usize::from(stripe.data_count()), ..self.piece }
+        let is_there = self.in_pack.is_some() || indexes.len() >= usize::from(stripe.data_count());
+        Piece { is_readable: is_plain && is_there, ..self.piece }
     }
 }
 
@@ -63,7 +109,10 @@ impl Disks {
         for (at, (disk, path)) in opened.into_iter().zip(paths).enumerate() {
             let scanned = scan_disk(disk, &mut |header| note(&mut keys, at, header, unlocker.as_deref_mut()));
             disks.push(scanned.map_err(|error| refused(path, error.to_string()))?);
-            if unlocker.is_none() && keys.values().flatten().any(Found::lacks_key) {
+            let needs_key = |((bucket, _), found): (&(BucketId, String), &Vec<Found>)| {
+                *bucket == PACKS || found.iter().any(Found::lacks_key)
+            };
+            if unlocker.is_none() && keys.iter().any(needs_key) {
                 let text = "the disks hold encrypted objects: name the configuration of a metadata node with --kms";
                 return Err(Error::new(ErrorCode::Invalid, text));
             }
@@ -92,7 +141,7 @@ impl Disks {
 }
 
 fn note(keys: &mut Keys, disk: usize, header: FragmentHeader, unlocker: Option<&mut Unlocker>) {
-    let unlocked = unlocker.and_then(|unlocker| unlocker.unlock(&header));
+    let unlocked = unlocker.and_then(|unlocker| unlocker.unlock(header.envelope.as_deref(), header.kek.as_deref()));
     let FragmentHeader { fragment, stripe, owner: Some(owner), made, is_compressed, .. } = header else { return };
     let piece = Piece {
         stripe: stripe.stripe,
@@ -112,7 +161,7 @@ fn note(keys: &mut Keys, disk: usize, header: FragmentHeader, unlocker: Option<&
     let known = keys.entry((owner.bucket, owner.key)).or_insert_with(|| Vec::with_capacity(1));
     let at = known.binary_search_by_key(&order(&piece, &stripe), |found| order(&found.piece, &found.stripe));
     let at = at.unwrap_or_else(|at| {
-        known.insert(at, Found { piece, stripe, copies: Vec::new(), unlocked: None });
+        known.insert(at, Found { piece, stripe, copies: Vec::new(), unlocked: None, in_pack: None });
         at
     });
     known[at].copies.push((fragment.index, disk));

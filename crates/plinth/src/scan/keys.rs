@@ -6,8 +6,7 @@ use plinth_diagnostics::error::Error;
 use plinth_keys::service::KeyService;
 use plinth_node::config::Config;
 use plinth_protocol::ClusterId;
-use plinth_protocol::keys::encryption::Envelope;
-use plinth_protocol::stripe::FragmentHeader;
+use plinth_protocol::keys::encryption::{Envelope, KekVersion};
 use plinth_protocol::wire::Wire;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -24,6 +23,7 @@ pub struct Unlocker {
 }
 
 /// An envelope that is known to open.
+#[derive(Clone)]
 pub struct Unlocked(Rc<Kek>, Box<Envelope>);
 
 impl Unlocked {
@@ -45,9 +45,9 @@ impl Unlocker {
         Ok(Unlocker { runtime, service, keks: BTreeMap::new(), first_failure: None })
     }
 
-    /// Returns the envelope in the header of a fragment, if it opens.
-    pub fn unlock(&mut self, header: &FragmentHeader) -> Option<Unlocked> {
-        let (envelope, stored) = header.envelope.clone().zip(header.kek.as_deref())?;
+    /// Returns the envelope in the header of a fragment or in the table of a pack, if it opens.
+    pub fn unlock(&mut self, envelope: Option<&Envelope>, kek: Option<&KekVersion>) -> Option<Unlocked> {
+        let (envelope, stored) = envelope.cloned().map(Box::new).zip(kek)?;
         let kek = self.keks.entry(stored.to_wire()).or_insert_with(|| {
             let key = self.runtime.block_on(self.service.unwrap_kek(stored));
             let key = key.map_err(|error| self.first_failure.get_or_insert(error.to_string())).ok()?;

@@ -295,6 +295,11 @@ impl GrantRow {
     pub fn prevents_narrow_stripes(&self) -> bool {
         self.following.is_some() && self.level.unwrap_or(0) < Feature::NarrowStripes.level()
     }
+
+    /// Returns whether the agent makes backups, and may be too old to read packs. No object is packed then.
+    pub fn prevents_packs(&self) -> bool {
+        self.following.is_some() && self.level.unwrap_or(0) < Feature::Packs.level()
+    }
 }
 
 record! {

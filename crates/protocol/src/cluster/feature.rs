@@ -5,7 +5,7 @@
 //! of November 2026 (02a86df). All levels stay in the table, because old clusters must open.
 
 /// The highest feature level that this version supports.
-pub const FEATURE_LEVEL: u32 = 20;
+pub const FEATURE_LEVEL: u32 = 21;
 
 macro_rules! features {
     ($($level:literal => { $($(#[$doc:meta])* $name:ident,)* })*) => {
@@ -255,5 +255,9 @@ features! {
         /// The ETags of SSE-KMS and SSE-C are made from a keyed digest instead of the MD5. All gateways must do so, or a repeated
         /// part would get a different ETag.
         EtagsWithoutMd5,
+    }
+    21 => {
+        /// Packs of small objects.
+        Packs,
     }
 }

@@ -100,12 +100,14 @@ record! {
     pub struct Pools {
         1 => pools: Vec<PoolRecord>,
         2 => classes: Vec<ClassRecord>,
+        /// Whether the daily job packs the small objects of all pools.
+        3 => packs_daily: bool,
     }
 }
 
 impl Pools {
     /// Those of a cluster that has made none.
-    pub const NONE: Pools = Pools { pools: Vec::new(), classes: Vec::new() };
+    pub const NONE: Pools = Pools { pools: Vec::new(), classes: Vec::new(), packs_daily: false };
 
     /// Returns the ids of all pools, the default one first.
     pub fn ids(&self) -> impl Iterator<Item = PoolId> + '_ {
@@ -175,6 +177,9 @@ choice! {
         4 => Map(ClassRecord),
         /// The class is no longer offered. `STANDARD` returns to the default pool.
         5 => Unmap(StorageClass),
+        /// Switches the daily packing of small objects on or off.
+        6 => StartDailyPacking,
+        7 => StopDailyPacking,
     }
 }
 
@@ -197,6 +202,7 @@ impl PoolChange {
             PoolChange::Assign((_, disks)) => (disks.len() > ASSIGNED_DISKS_MAX).then_some("disks"),
             PoolChange::Remove(name) => (!is_pool_name(name)).then_some("name"),
             PoolChange::Map(_) | PoolChange::Unmap(_) => None,
+            PoolChange::StartDailyPacking | PoolChange::StopDailyPacking => None,
         };
         wrong.map_or(Ok(()), |field| Err(WireError::OutOfRange(field)))
     }

@@ -52,6 +52,8 @@ record! {
         47 -> incomplete_snapshots: Vec<BucketId>,
         /// What waits to be widened; absent if nothing does.
         48 -> narrow: Option<NarrowCount>,
+        /// Absent until the shard has begun to count its small objects.
+        49 -> packs: Option<crate::packs::PackCounts>,
     }
 }
 

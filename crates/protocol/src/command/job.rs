@@ -95,6 +95,7 @@ choice! {
         870 => SettleKeys(crate::site::keys::SettleKeys),
         /// As `FillIn`, for at most [`FILL_INS_MAX`] stripes.
         880 => FillInMany(Vec<FilledIn>),
+        890 => Pack(crate::packs::PackCommand),
     }
 }
 

@@ -4,6 +4,7 @@
 use super::{BucketCommand, Command, ErasureCommand, ImportCommand, JobCommand, ObjectCommand};
 use crate::ids::BucketId;
 use crate::meta::Query;
+use crate::packs::{PACKS, PackCommand};
 
 /// Keeps the items whose turn `keep` accepts.
 fn keep_some<T>(items: &mut Vec<T>, keep: impl Fn(usize) -> bool) {
@@ -46,6 +47,7 @@ impl Command {
             Command::Job(Expire(it)) => it.expiries.iter().for_each(|one| visit(it.bucket, &one.key)),
             Command::Job(QueueCopies(it)) => it.versions.iter().for_each(|(key, _)| visit(it.bucket, key)),
             Command::Job(SettleKeys(it)) => it.steps.iter().for_each(|step| visit(it.bucket, &step.key)),
+            Command::Job(Pack(it)) => it.each_key(visit),
             _ => {}
         }
     }
@@ -61,6 +63,8 @@ impl Command {
             Command::Job(JobCommand::Expire(it)) => keep_some(&mut it.expiries, keep),
             Command::Job(JobCommand::QueueCopies(it)) => keep_some(&mut it.versions, keep),
             Command::Job(JobCommand::SettleKeys(it)) => keep_some(&mut it.steps, keep),
+            Command::Job(JobCommand::Pack(PackCommand::Switch(it))) => keep_some(&mut it.members, keep),
+            Command::Job(JobCommand::Pack(PackCommand::Release(all))) => keep_some(all, keep),
             _ => {}
         }
         part
@@ -89,6 +93,8 @@ impl Query {
             Query::Upload(it) => Some((it.bucket, &it.key)),
             Query::Body(it) => Some((it.bucket, &it.key)),
             Query::Fit(it) => Some((it.bucket, &it.key)),
+            Query::Packs(it) => Some((PACKS, &it.from)),
+            Query::SmallObjects(it) => Some((it.home, &it.from.key)),
             _ => None,
         }
     }

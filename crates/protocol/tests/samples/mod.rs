@@ -19,6 +19,7 @@ pub mod layout;
 pub mod lifecycle;
 pub mod moves;
 pub mod object;
+pub mod packs;
 pub mod pools;
 pub mod queries;
 pub mod quota;

@@ -29,7 +29,7 @@ pub fn samples(samples: &mut Samples) {
     let record = PoolRecord { pool: POOL, name: "cold".into(), device: Some(DeviceClass::Hdd), striping };
     let small = SmallObjects { pool: PoolId(1), bytes_max: 256 << 10 };
     let mapping = ClassRecord { class: CLASS, pool: POOL, small: Some(small) };
-    let pools = Pools { pools: vec![record.clone()], classes: vec![mapping] };
+    let pools = Pools { pools: vec![record.clone()], classes: vec![mapping], packs_daily: false };
     samples.record([striping]);
     samples.record([record.clone()]);
     samples.record([small]);

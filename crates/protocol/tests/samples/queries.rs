@@ -170,6 +170,7 @@ fn due_delete() -> DueDelete {
         stripes: vec![bare_stripe(), stripe()],
         copies: None,
         condemned: None,
+        release: None,
     }
 }
 
@@ -220,6 +221,7 @@ pub fn shard_stat() -> ShardStat {
         incomplete_snapshots: Vec::new(),
         narrow: None,
         wrong_index: None,
+        packs: None,
     }
 }
 

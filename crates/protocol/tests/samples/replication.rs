@@ -89,8 +89,14 @@ fn replicas(samples: &mut Samples) {
         announces: false,
         is_from_outside: false,
     };
-    let state =
-        ReplicaState { replica: replica.clone(), tags: vec![("k".into(), "v".into())], lock: ObjectLock::default() };
+    let state = ReplicaState {
+        replica: replica.clone(),
+        tags: vec![("k".into(), "v".into())],
+        lock: ObjectLock::default(),
+        lost_entry: None,
+    };
+    let lost_entry = Some(plinth_protocol::packs::PackEntry { pack: "0".repeat(32), entry: 1 });
+    samples.grown("with a lost entry", ReplicaState { lost_entry, ..state.clone() });
     let copy = RemoteCopy { destination: destination(), lane: Lane::Done, since: TIME, stored: Some("id".into()) };
     let replicated = Replicated { origin: Some(origin.clone()), changed: CHANGED, copies: vec![copy.clone()] };
     let in_header = Replica { here: String::new(), bypass: false, ..replica.clone() };

@@ -103,6 +103,7 @@ async fn old_copies(client: &Client) -> Vec<DueDelete> {
             stripes: vec![stripe],
             copies,
             condemned: None,
+            release: None,
         })
     };
     let mut rows = Vec::new();

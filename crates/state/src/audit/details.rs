@@ -188,6 +188,8 @@ pub(super) fn pools(change: &PoolChange) -> String {
             clauses([Some(format!("{} to pool {}", it.class.name(), it.pool.0)), small])
         }
         PoolChange::Unmap(class) => format!("unmap {}", class.name()),
+        PoolChange::StartDailyPacking => "daily packing on".into(),
+        PoolChange::StopDailyPacking => "daily packing off".into(),
     }
 }
 

@@ -19,7 +19,6 @@ use bytes::Bytes;
 use plinth_protocol::backup::archive::{
     ArchivePage, ArchiveQuery, ArchivedEntry, Cutter, DigestsPage, RowChange, RowsPage, RowsQuery, RunDigest,
 };
-use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::wire::Wire;
 
 /// Bytes of an archived entry or of a page, unless it has only one row. A reply has room for 1 MiB. Few in unit tests.
@@ -80,10 +79,10 @@ impl<V: View> Apply<'_, V> {
         self.shard.record.archive = Some(archive);
     }
 
-    /// Counts stripes that are queued for deletion: a domain that holds the safe point back keeps them on the disks.
-    pub(crate) fn count_deleted_stripes(&mut self, stripes: &[StripeRef]) {
+    /// Counts bytes that are queued for deletion: a domain that holds the safe point back keeps them on the disks.
+    pub(crate) fn count_deleted_bytes(&mut self, bytes: u64) {
         if let Some(archive) = &mut self.shard.record.archive {
-            stripes.iter().for_each(|stripe| count_up(&mut archive.totals.deleted_bytes, stripe.payload_bytes));
+            count_up(&mut archive.totals.deleted_bytes, bytes);
         }
     }
 }
@@ -104,6 +103,8 @@ fn each_row<V: View>(
         while let Some((key, value)) = cursor.item() {
             if query.last.as_ref().is_some_and(|last| (family as u8, key) > (last.0, &last.1[..])) {
                 return Ok(false);
+            } else if let Some(behind_packs) = crate::packs::prefix_of(family, key).and_then(crate::store::successor) {
+                cursor.seek(&behind_packs)?;
             } else if !is_backed_up(family, key) {
                 // No kind has the last tag.
                 let next_tag = [key[0] + 1];

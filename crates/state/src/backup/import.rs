@@ -365,5 +365,8 @@ impl<V: View> Apply<'_, V> {
 
 /// Returns whether two bodies have a stripe of the same write.
 fn is_same_write(one: &Body, other: &Body) -> bool {
-    one.stripes().first().zip(other.stripes().first()).is_some_and(|(one, other)| one.stripe == other.stripe)
+    one.stored_stripes()
+        .first()
+        .zip(other.stored_stripes().first())
+        .is_some_and(|(one, other)| one.stripe == other.stripe)
 }

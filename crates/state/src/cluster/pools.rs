@@ -66,6 +66,10 @@ impl<V: View> Apply<'_, V> {
             },
             PoolChange::Remove(name) => self.remove_pool(&mut pools, &groups, name)?,
             PoolChange::Map(mapping) => map_class(&mut pools, &groups, *mapping),
+            PoolChange::StartDailyPacking | PoolChange::StopDailyPacking => {
+                pools.packs_daily = *change == PoolChange::StartDailyPacking;
+                Ok(())
+            }
             PoolChange::Unmap(class) => match Pools::NONE.mapping(*class) {
                 Some(first) => map_class(&mut pools, &groups, first),
                 None => {

@@ -45,6 +45,8 @@ impl<V: View> Apply<'_, V> {
         self.drop_followers()?;
         self.record_recovery()?;
         self.shard.record.recovered = Some(recovery.clone());
+        // The new counts get a later time, by which the pack job knows that it must repeat all switches.
+        self.shard.record.packing = None;
         Ok(Outcome::Done)
     }
 

@@ -109,6 +109,7 @@ impl<V: View> Apply<'_, V> {
             version: None,
             id: owner.version,
             lock: None,
+            release: None,
         };
         self.put(Family::Deletes, row_keys::condemned_delete(at, stripe.stripe), &row);
         self.put(Family::State, row_keys::condemned(stripe.stripe), &CondemnedStripe { at });
@@ -173,7 +174,7 @@ fn stripes_of(
     }
     let stripes = bodies.into_iter().flat_map(|body| match body {
         Body::Stripes(stripes) => stripes,
-        Body::Inline(_) | Body::Sealed(_) | Body::Parts(_) => Vec::new(),
+        Body::Inline(_) | Body::Sealed(_) | Body::Parts(_) | Body::Packed(_) => Vec::new(),
     });
     Ok(stripes.map(|stripe| stripe.stripe).collect())
 }

@@ -63,8 +63,16 @@ impl<V: View> Apply<'_, V> {
     pub(crate) fn count_pending(&mut self, row: &DeferredDelete, count: fn(&mut u64, u64)) {
         let Some(point) = &mut self.shard.record.safe_point else { return };
         if row.at > point.counted_after && row.copies.is_none() {
-            row.stripes.iter().for_each(|stripe| count(&mut point.pending_bytes, stripe.payload_bytes));
+            count(&mut point.pending_bytes, row.payload_bytes());
         }
+    }
+}
+
+impl DeferredDelete {
+    /// Returns the bytes of its stripes and of its entry of a pack, without parity.
+    pub(crate) fn payload_bytes(&self) -> u64 {
+        let released = self.release.as_ref().map_or(0, |release| release.bytes);
+        self.stripes.iter().map(|stripe| stripe.payload_bytes).fold(released, u64::saturating_add)
     }
 }
 
@@ -144,8 +152,8 @@ fn hand_out<V: View>(
     }
     let holder = Holder { bucket: row.bucket, key: &row.key, part: row.upload.zip(row.part), id: row.id };
     let condemned = is_condemned(place).then(|| owner(holder, 0, 0));
-    let DeferredDelete { at, stripes, copies, .. } = row;
-    page.push(DueDelete { row: Bytes::copy_from_slice(place), at, stripes, copies, condemned });
+    let DeferredDelete { at, stripes, copies, release, .. } = row;
+    page.push(DueDelete { row: Bytes::copy_from_slice(place), at, stripes, copies, condemned, release });
     Ok(Taken::Line)
 }
 

@@ -13,6 +13,7 @@ use plinth_protocol::DiskId;
 use plinth_protocol::cluster::map::{FragmentPlace, place_fragment};
 use plinth_protocol::meta::{FilledIn, FinishDeletes, LeftCopies, Outcome};
 use plinth_protocol::object::Body;
+use plinth_protocol::packs::Release;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::wire::{Fields, WireError, decode_varint, encode_varint, take};
 use std::collections::BTreeMap;
@@ -33,6 +34,7 @@ impl<V: View> Apply<'_, V> {
     /// Enters the stripes of a new body into the index, and writes a fill-in row for each that lacks fragments where they
     /// belong.
     pub(crate) fn track_stripes(&mut self, holder: Holder<'_>, body: &Body) {
+        self.count_body(holder, body, count_up);
         let Body::Stripes(stripes) = body else { return };
         self.index_stripes(holder, stripes);
         self.queue_narrow(holder, stripes);
@@ -49,15 +51,25 @@ impl<V: View> Apply<'_, V> {
         }
     }
 
-    /// Queues the stripes of a body that loses its row, and forgets their missing fragments.
+    /// Queues the stripes of a body that loses its row, and forgets their missing fragments. For a member of a pack, it
+    /// queues the release of the entry.
     pub(crate) fn free(&mut self, holder: Holder<'_>, body: &Body) -> Result<(), StateError> {
         let doomed = self.untrack_stripes(holder, body)?;
         self.doom(holder, doomed.into_iter());
+        if let Some(member) = body.member() {
+            self.defer_release(holder, member.release());
+        }
         Ok(())
+    }
+
+    /// Queues the release of an entry of a pack. Like a stripe, it waits for the safe point and for the holds of its key.
+    pub(crate) fn defer_release(&mut self, holder: Holder<'_>, release: Release) {
+        self.defer(DeferredDelete { release: Some(release), ..self.new_delete(holder, Vec::new()) });
     }
 
     /// Forgets the index entries and missing fragments of a body that loses its row, and returns the stripes that go with it.
     pub(crate) fn untrack_stripes(&mut self, holder: Holder<'_>, body: &Body) -> Result<Vec<StripeRef>, StateError> {
+        self.count_body(holder, body, count_down);
         let Body::Stripes(stripes) = body else { return Ok(Vec::new()) };
         self.unindex_stripes(holder, stripes);
         self.unqueue_narrow(holder, stripes);
@@ -84,18 +96,30 @@ impl<V: View> Apply<'_, V> {
         let mut doomed = doomed.peekable();
         while doomed.peek().is_some() {
             let stripes = doomed.by_ref().take(STRIPES_PER_DELETE_MAX).collect();
-            self.defer(holder, stripes, None);
+            self.defer(self.new_delete(holder, stripes));
         }
     }
 
-    fn defer(&mut self, holder: Holder<'_>, stripes: Vec<StripeRef>, copies: Option<LeftCopies>) {
-        let (at, bucket, key) = (self.now, holder.bucket, holder.key.to_owned());
-        let (version, lock) = (self.displaced, self.displaced_lock);
-        if copies.is_none() {
-            self.count_deleted_stripes(&stripes);
+    fn new_delete(&self, holder: Holder<'_>, stripes: Vec<StripeRef>) -> DeferredDelete {
+        DeferredDelete {
+            at: self.now,
+            bucket: holder.bucket,
+            key: holder.key.to_owned(),
+            stripes,
+            upload: None,
+            part: None,
+            copies: None,
+            version: self.displaced,
+            id: None,
+            lock: self.displaced_lock,
+            release: None,
         }
-        let row =
-            DeferredDelete { at, bucket, key, stripes, upload: None, part: None, copies, version, id: None, lock };
+    }
+
+    fn defer(&mut self, row: DeferredDelete) {
+        if row.copies.is_none() {
+            self.count_deleted_bytes(row.payload_bytes());
+        }
         self.count_pending(&row, count_up);
         self.put(Family::Deletes, row_keys::deferred(self.now, self.index, self.deferred), &row);
         self.deferred += 1;
@@ -123,7 +147,8 @@ impl<V: View> Apply<'_, V> {
             }
         }
         for (disk, fragments) in left {
-            self.defer(holder, vec![after.clone()], Some(LeftCopies { disk, fragments }));
+            let copies = Some(LeftCopies { disk, fragments });
+            self.defer(DeferredDelete { copies, ..self.new_delete(holder, vec![after.clone()]) });
             self.note_left();
         }
         Ok(())

@@ -394,4 +394,5 @@ pub(crate) const EMPTY_SHARD: ShardRow = ShardRow {
     trim: None,
     has_sealed: false,
     narrow: None,
+    packing: None,
 };

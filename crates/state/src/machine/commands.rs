@@ -265,6 +265,7 @@ commands! { apply, request, whole:
         ReportUpgrade(report) => System, OPERATORS, report_feature(report, ManagedUpgrades), apply.report_upgrade(report);
         ControlJob(control) => System, OPERATORS, Jobs, apply.control_job(control);
         Reseal(reseal) => Shards, GATEWAYS, Encryption, apply.reseal(reseal);
+        Pack(command) => Shards, GATEWAYS, Packs, apply.pack_command(command);
     }
     Key(KeyCommand) {
         AddKek(add) => System, NOBODY, Encryption, apply.add_kek(add);
@@ -430,6 +431,7 @@ fn move_feature(command: &MoveSite) -> Feature {
 fn pool_feature(change: &PoolChange) -> Feature {
     match change {
         PoolChange::Map(ClassRecord { class, .. }) | PoolChange::Unmap(class) => class.feature(),
+        PoolChange::StartDailyPacking | PoolChange::StopDailyPacking => Feature::Packs,
         _ => Feature::Pools,
     }
 }
@@ -497,6 +499,7 @@ fn job_feature(kind: JobKind) -> Feature {
         JobKind::Resync => Feature::Replication,
         JobKind::Clone | JobKind::Recover => Feature::Snapshots,
         JobKind::Upgrade => Feature::ManagedUpgrades,
+        JobKind::Pack => Feature::Packs,
         _ if kind.is_daily() => Feature::DailyJobs,
         _ => Feature::Jobs,
     }

@@ -126,7 +126,8 @@ fn of_system(query: &Query) -> bool {
         | DueDeletes(_) | ParkedDeletes(_) | KeptParts(_) | Fit(_) | Quotas(_) | Garbage | Grants | Rows(_)
         | RowDigests(_) | Archive(_) | Queues(_) | Events(_) | CopyQueues(_) | Copies(_) | FillIns(_) | Exposed(_)
         | Repairs(_) | Stripes(_) | DamagedStripes(_) | Envelopes(_) | Survey(_) | Derivation(_) | Snapshot(_)
-        | AuditRecords(_) | Home(_) | ClassBytes | Matches(_) | NarrowRows(_) | ShardStat => false,
+        | AuditRecords(_) | Home(_) | ClassBytes | Matches(_) | NarrowRows(_) | ShardStat | Packs(_)
+        | SmallObjects(_) => false,
     }
 }
 
@@ -208,6 +209,8 @@ fn answer_of_shard<V: View>(view: &V, group: GroupId, query: &Query) -> Answered
         Query::Stripes(query) => census::stripes(view, query).map(Reply::Stripes),
         Query::DamagedStripes(after) => crate::repair::damage::page(view, after.as_ref()).map(Reply::Stripes),
         Query::NarrowRows(after) => crate::repair::narrow::page(view, after.as_ref()).map(Reply::Stripes),
+        Query::Packs(query) => crate::packs::page(view, query).map(Reply::Packs),
+        Query::SmallObjects(query) => crate::packs::search::page(view, query).map(Reply::SmallObjects),
         Query::ShardStat => shard_stat(view, group),
         _ => Ok(Reply::Absent(RefusalKind::Invalid)),
     }
@@ -441,6 +444,7 @@ fn shard_stat<V: View>(view: &V, group: GroupId) -> Answered {
         index: shard.as_ref().and_then(|shard| shard.is_indexed).map(|is_complete| IndexState { is_complete, rows }),
         trimmed,
         narrow: shard.as_ref().and_then(|shard| shard.narrow),
+        packs: shard.as_ref().and_then(|shard| Some(shard.packing.as_ref()?.counts)),
         offsets,
         wrong_index: shard.as_ref().filter(|shard| shard.is_index_wrong).map(|_| group),
         incomplete_snapshots: snapshots::incomplete(view, shard.as_ref().and_then(|shard| shard.range.as_deref()))?,

@@ -39,6 +39,9 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::Stripes(_) | Query::FillIns(_) => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::Buckets(_) | Query::Jobs(_) => &[Role::Gateway, Role::Meta, Role::Admin],
         Query::ShardStat => &[Role::Gateway, Role::Meta, Role::Admin, Role::Backup],
+        // A backup agent reads members, and `repair queue` names those of a damaged pack.
+        Query::Packs(_) => &[Role::Gateway, Role::Admin, Role::Backup],
+        Query::SmallObjects(_) => &[Role::Gateway, Role::Admin],
         Query::Token(_) => &[Role::Storage],
         Query::Bucket(_) | Query::Derivation(_) | Query::Documents(_) => &[Role::Gateway, Role::Admin],
         Query::State(_) => &[Role::Admin],

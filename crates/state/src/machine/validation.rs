@@ -30,6 +30,7 @@ use plinth_protocol::object::{
     ACL_BYTES_MAX, ACL_GRANTS_MAX, Body, Compression, INITIATOR_BYTES_MAX, OBJECT_TAGS_MAX, PART_NUMBER_MAX, PartRow,
     TAG_BYTES_MAX, Tags, check_key,
 };
+use plinth_protocol::packs::{PACKS, PackCommand};
 use plinth_protocol::replication::{COPIES_MAX, ChangeCopies, CopyChange, Replica};
 use plinth_protocol::stripe::{Code, Owner, WIDTH_MAX};
 use plinth_protocol::usage::USAGE_LINES_MAX;
@@ -92,6 +93,7 @@ pub fn row_operations(command: &Command) -> usize {
         Command::Job(JobCommand::FillClone(_) | JobCommand::RecoverKeys(_)) => 2 * EACH * STEP_KEYS_MAX as usize,
         Command::Bucket(BucketCommand::ConfigureBucket(_) | BucketCommand::RemoveAttempt(_)) => EACH + DOCUMENTS_MAX,
         Command::Job(JobCommand::FillInMany(all)) => EACH * all.len().max(1),
+        Command::Job(JobCommand::Pack(command)) => pack_operations(command),
         Command::Job(JobCommand::FinishDeletes(finish)) => EACH + 2 * finish.rows.len(),
         Command::Job(JobCommand::ParkDeletes(park)) => EACH + 4 * park.rows.len(),
         Command::Job(JobCommand::AdvanceSafePoint(_)) => EACH + 4 * crate::KEPT_ROWS_MAX,
@@ -127,6 +129,16 @@ pub fn row_operations(command: &Command) -> usize {
             EACH + 6 * SHRED_BUCKETS_MAX
         }
         _ => EACH,
+    }
+}
+
+fn pack_operations(command: &PackCommand) -> usize {
+    EACH + match command {
+        PackCommand::Create(create) => create.body.stripes().len(),
+        PackCommand::Switch(switch) => EACH * switch.members.len(),
+        PackCommand::Release(all) => EACH * all.len(),
+        PackCommand::Count => 2 * crate::packs::counts::ROWS_MAX,
+        PackCommand::NoteSwitched(_) => 0,
     }
 }
 
@@ -341,6 +353,15 @@ fn check_keks(command: &KeyCommand) -> Checked {
 }
 
 fn check_bucket(command: &BucketCommand) -> Checked {
+    // No command for objects reaches the rows of packs, as long as their id is never open as a bucket.
+    let opened = match command {
+        BucketCommand::CreateBucket(create) => Some(create.bucket),
+        BucketCommand::OpenBucket(bucket) => Some(*bucket),
+        BucketCommand::OpenAttempt(change) => Some(change.bucket),
+        BucketCommand::OpenWithRules(open) => Some(open.change.bucket),
+        _ => None,
+    };
+    check_that(opened != Some(PACKS), "bucket")?;
     match command {
         BucketCommand::OpenAttempt(change)
         | BucketCommand::CloseAttempt(change)
@@ -530,6 +551,7 @@ fn check_acl(acl: Option<&Acl>) -> Checked {
 fn check_job(command: &JobCommand) -> Checked {
     match command {
         JobCommand::FillIn(filled) => check_filled(filled),
+        JobCommand::Pack(command) => command.check(),
         JobCommand::FillInMany(all) => {
             check_that((1..=FILL_INS_MAX).contains(&all.len()), "stripes")?;
             all.iter().try_for_each(check_filled)

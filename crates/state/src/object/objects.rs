@@ -324,6 +324,7 @@ impl<V: View> Apply<'_, V> {
             Body::Inline(_) => Ok(()),
             Body::Sealed(_) => body.check(size_bytes).or_else(|error| invalid(&error.to_string())),
             Body::Parts(_) => invalid("parts come from CompleteUpload alone"),
+            Body::Packed(_) => invalid("members of packs come from a switch alone"),
             Body::Stripes(stripes) => {
                 let sound = |stripe: &StripeRef| stripe.pack_offset.is_some() || stripe.fragment_payload_bytes > 0;
                 if !stripes.iter().all(sound) {

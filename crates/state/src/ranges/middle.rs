@@ -3,17 +3,20 @@
 use super::home;
 use crate::StateError;
 use crate::machine::paging::read;
-use crate::store::rows::{self, OpenBucketRow};
+use crate::store::rows::{self, OpenBucketRow, ShardRow};
 use crate::store::{Cursor, Family, KeyRange, View, row_keys};
 use plinth_protocol::BucketId;
 use plinth_protocol::bucket::BucketRules;
 use plinth_protocol::cluster::map::ShardStart;
 use plinth_protocol::cluster::ranges::ShardRange;
+use plinth_protocol::packs::PACKS;
 use plinth_protocol::replication::outside_commit_folder;
 use std::collections::BTreeMap;
 
 /// Bytes of the rows of an object of one stripe.
 const OBJECT_ROW_BYTES: u64 = 440;
+/// Bytes of the rows of a pack.
+const PACK_ROW_BYTES: u64 = 600;
 /// Objects up to this size are stored in their rows.
 const INLINE_BYTES_MAX: u64 = 4 << 10;
 /// Keys that are kept while a bucket is read.
@@ -34,6 +37,9 @@ pub(crate) fn weights<V: View>(view: &V, range: &ShardRange) -> Result<BTreeMap<
         }
         cursor.step()?;
     }
+    let counting = read::<V, ShardRow>(view, Family::State, row_keys::SHARD)?.and_then(|shard| shard.packing);
+    let packs = counting.map_or(0, |counting| counting.counts.packs.count);
+    weights.extend((packs > 0).then(|| (PACKS, packs.saturating_mul(PACK_ROW_BYTES))));
     weights.retain(|home, _| range.meets(*home));
     Ok(weights)
 }
@@ -78,7 +84,8 @@ fn sample_keys<V: View>(view: &V, bucket: BucketId) -> Result<Vec<String>, State
     let all = row_keys::prefix(bucket, "");
     let history = KeyRange::of_prefix(&row_keys::in_history(&all.start));
     let mut longest = (0, Vec::new());
-    for (family, range, head) in [(Family::Objects, all, 0), (Family::Versions, history, 1)] {
+    let packs = (bucket == PACKS).then(|| (Family::State, crate::packs::all_rows(), 1));
+    for (family, range, head) in [(Family::Objects, all, 0), (Family::Versions, history, 1)].into_iter().chain(packs) {
         let (mut cursor, mut samples, mut count, mut every) = (view.cursor(family, &range)?, Vec::new(), 0u64, 1);
         while let Some((place, _)) = cursor.item() {
             if count.is_multiple_of(every) {

@@ -12,6 +12,7 @@ use plinth_protocol::cluster::map::{Feature, ShardRecord, ShardStart};
 use plinth_protocol::cluster::ranges::{PlanSplit, SET_SHARDS_MAX, SHARDS_MAX, Split};
 use plinth_protocol::meta::{Outcome, RefusalKind};
 use plinth_protocol::object::BucketRow;
+use plinth_protocol::packs::PACKS;
 use plinth_protocol::{BucketId, GroupId};
 
 /// Returns the row of a bucket's home, in the system group; nothing if there is no such bucket.
@@ -30,14 +31,16 @@ pub(crate) fn home_row(rows: &impl Rows, mut bucket: BucketId) -> Result<Option<
 impl<V: View> Apply<'_, V> {
     pub(crate) fn plan_split(&mut self, plan: &PlanSplit) -> Result<Outcome, StateError> {
         let header = decided!(self.header());
-        let Some(home) = home_row(self, plan.at.bucket)? else {
-            return Ok(refuse(RefusalKind::NoSuchBucket, "there is no such bucket"));
+        let home = match home_row(self, plan.at.bucket)? {
+            Some(home) if home.rules().atomic && !plan.at.key.is_empty() => {
+                let text = format!("{} is atomic: its commits and renames need all its keys in one shard", home.name);
+                return Ok(refuse(RefusalKind::WrongBucketState, text));
+            }
+            Some(home) => home.bucket,
+            None if plan.at.bucket == PACKS && self.has_feature(Feature::Packs)? => PACKS,
+            None => return Ok(refuse(RefusalKind::NoSuchBucket, "there is no such bucket")),
         };
-        if home.rules().atomic && !plan.at.key.is_empty() {
-            let text = format!("{} is atomic: its commits and renames need all its keys in one shard", home.name);
-            return Ok(refuse(RefusalKind::WrongBucketState, text));
-        }
-        let at = ShardStart { bucket: home.bucket, key: plan.at.key.clone() };
+        let at = ShardStart { bucket: home, key: plan.at.key.clone() };
         let shards: Vec<ShardRecord> = self.registered(row_keys::registry::SHARD)?;
         let before = shards.iter().filter(|shard| shard.start.place() <= at.place());
         let Some(parent) = before.max_by_key(|shard| shard.start.place()) else {

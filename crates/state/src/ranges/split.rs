@@ -43,6 +43,7 @@ impl<V: View> Apply<'_, V> {
             self.leave_held_bytes()?;
             self.batch.delete(Family::State, row_keys::TRAIL.to_vec());
         }
+        self.forget_pack_counts();
         let shard = &mut self.shard.record;
         (shard.range, shard.trim) = (Some(Box::new(range)), Some(Box::default()));
         // Only a search counts lost stripes, and nothing says which half has those that are counted.

@@ -75,13 +75,15 @@ impl<V: View> Apply<'_, V> {
         let row: Option<Kept<T>> = self.read_kept(family, &holder.row())?;
         let Some(mut row) = row else { return self.discard_rewritten(holder, &repack.body) };
         let old = &*body_of(&mut row.record);
-        let held: BTreeSet<StripeId> = old.stripes().iter().map(|stripe| stripe.stripe).collect();
+        // A member of a pack still has the blocks of its original stripe, so a rewrite of that stripe may replace it.
+        let stored = old.stored_stripes();
+        let held: BTreeSet<StripeId> = stored.iter().map(|stripe| stripe.stripe).collect();
         if repack.body.stripes().iter().any(|stripe| held.contains(&stripe.stripe)) {
             return Ok(refuse(RefusalKind::AlreadyExists, "the row refers to the new stripes already"));
         }
-        let sealing = old.stripes().first().and_then(|stripe| stripe.sealing);
-        let is_same = old.stripes().iter().map(|stripe| &stripe.stripe).eq(&repack.old)
-            && old.stripes().iter().map(StripeRef::object_bytes).fold(0, u64::saturating_add) == repack.size_bytes
+        let sealing = stored.first().and_then(|stripe| stripe.sealing);
+        let is_same = stored.iter().map(|stripe| &stripe.stripe).eq(&repack.old)
+            && stored.iter().map(StripeRef::object_bytes).fold(0, u64::saturating_add) == repack.size_bytes
             && repack.body.stripes().iter().all(|stripe| stripe.sealing == sealing);
         let new = match is_lost {
             true => self.since_moves(&repack.body)?.ok().map(|moved| moved.unwrap_or_else(|| repack.body.clone())),
@@ -101,10 +103,11 @@ impl<V: View> Apply<'_, V> {
 
     /// Returns a body that is to replace another one as its row must have it; nothing if that would lower the redundancy.
     pub(crate) fn rewritten(&self, old: &Body, new: &Body) -> Result<Option<Body>, StateError> {
-        self.with_parity(old.stripes().iter().map(|stripe| stripe.code.m).max().unwrap_or(0), new)
+        self.with_parity(old.parity(), new)
     }
 
-    fn with_parity(&self, parity: u8, new: &Body) -> Result<Option<Body>, StateError> {
+    /// Returns a new body as its row must have it; nothing unless its stripes are whole, and have so much parity.
+    pub(crate) fn with_parity(&self, parity: u8, new: &Body) -> Result<Option<Body>, StateError> {
         let new = self.since_moves(new)?.ok().map(|moved| moved.unwrap_or_else(|| new.clone()));
         Ok(new.filter(|new| are_whole(new.stripes(), parity)))
     }

@@ -301,7 +301,7 @@ impl<V: View> Apply<'_, V> {
         state: &ReplicaState,
     ) -> Result<Outcome, StateError> {
         match decided!(self.known_replica(change.bucket, &change.key, &state.replica)) {
-            Some(known) if self.drop_lost_replica(change.bucket, &change.key, &known)? => {
+            Some(known) if self.drop_lost_replica(change.bucket, &change.key, &known, state)? => {
                 Ok(refuse(RefusalKind::NoSuchVersion, "the version was damaged here"))
             }
             Some(known) => self.merge(change.bucket, &change.key, known, &state.replica, (&state.tags, state.lock)),
@@ -311,8 +311,18 @@ impl<V: View> Apply<'_, V> {
 
     /// Deletes a standby's version that has lost stripes, so that the active site sends it again. Returns whether it has.
     /// A locked version stays.
-    fn drop_lost_replica(&mut self, bucket: BucketId, key: &str, version: &Version) -> Result<bool, StateError> {
-        let is_lost = self.is_following(bucket)? && self.has_lost_stripes(bucket, key, &version.row)?;
+    fn drop_lost_replica(
+        &mut self,
+        bucket: BucketId,
+        key: &str,
+        version: &Version,
+        state: &ReplicaState,
+    ) -> Result<bool, StateError> {
+        let is_lost = self.is_following(bucket)?
+            && match &state.lost_entry {
+                Some(entry) => self.is_in_entry(bucket, key, &version.row, entry)?,
+                None => self.has_lost_stripes(bucket, key, &version.row)?,
+            };
         if !is_lost || self.remove(bucket, key, version.clone(), false)?.is_err() {
             return Ok(false);
         }

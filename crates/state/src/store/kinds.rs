@@ -26,6 +26,7 @@ use plinth_protocol::meta::{
     AccessKeyRow, CertificateRow, DiskHistory, JobRow, JoinTokenRow, LayoutPlan, RestoreRow, StateNote, VoterRecord,
 };
 use plinth_protocol::object::{BucketRow, ObjectBody, ObjectRow, PartRow, UploadRow};
+use plinth_protocol::packs::PackRow;
 use plinth_protocol::repair::RepairToken;
 use plinth_protocol::replication::{CopyEntry, CopyQueue};
 use plinth_protocol::sharing::BucketLabel;
@@ -174,6 +175,7 @@ kinds! {
     State[PARKED_COUNT] "counts of parked deletes": read::<ParkedCount>, Both, Unsaved, Own, Own, Apart, Apart;
     State[DAMAGE] "damage records": read::<DamageRow>, Found(of_damage), Unsaved, Own, Own, Later, Later;
     State[NARROW] "the queue of narrow stripes": read::<NarrowRow>, After(2), Unsaved, Own, Own, Later, Later;
+    State[PACK] "packs": read::<PackRow>, Ordered(1), Unsaved, Own, Own, Later, Later;
     State[ACCOUNT_QUOTA] "a shard's copies of quotas": read::<AccountQuotaRow>, Both, Saved, Own, Own, Apart, Apart;
     State[BUCKET_RULES] "a shard's copies of rules": read::<BucketRules>, Both, Saved, Own, Own, Apart, Removed;
     State[BUCKET_KEYS] "gates and least KEK versions": read::<BucketKeysRow>, Both, Saved, Own, Own, Apart, Stays;
@@ -276,9 +278,10 @@ pub fn check_row(family: Family, key: &[u8], row: &[u8]) -> Checked {
     (of(family, key)?.check)(key, row)
 }
 
-/// Returns whether backups have the row under a key.
+/// Returns whether backups have the row under a key. They have the members of packs, but no packs.
 pub fn is_backed_up(family: Family, key: &[u8]) -> bool {
-    of(family, key).map_or_else(|_| has_backed_up_rows(family), |kind| kind.backup == Backup::Saved)
+    crate::packs::prefix_of(family, key).is_none()
+        && of(family, key).map_or_else(|_| has_backed_up_rows(family), |kind| kind.backup == Backup::Saved)
 }
 
 pub(crate) fn has_backed_up_rows(family: Family) -> bool {

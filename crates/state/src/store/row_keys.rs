@@ -345,6 +345,8 @@ pub const PARKED_COUNT: u8 = 45;
 pub const DAMAGE: u8 = 46;
 /// The tag of the queue of rows with narrow stripes (`repair/narrow.rs`).
 pub const NARROW: u8 = 47;
+/// What the keys of the rows of packs begin with in the state family (`packs.rs`).
+pub const PACK: u8 = 48;
 /// What the keys of parked deletes begin with. No time begins with it, so they follow all other deletes.
 pub const PARKED: u8 = 0xff;
 

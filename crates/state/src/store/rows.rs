@@ -60,6 +60,8 @@ record! {
         70 => id: Option<VersionId>,
         /// The lock that the object had, which must not protect it any more.
         73 => lock: Option<ObjectLock>,
+        /// The entry of a pack that the object had, or that was written for it in vain. There are no stripes then.
+        80 => release: Option<plinth_protocol::packs::Release>,
     }
 }
 
@@ -269,6 +271,17 @@ record! {
         160 => is_index_wrong: bool,
         /// Rows of [`NarrowRow`], and their bytes; absent while there are none.
         170 => narrow: Option<plinth_protocol::meta::NarrowCount>,
+        /// Absent until the first count of small objects, and again after a recovery.
+        180 => packing: Option<PackCounting>,
+    }
+}
+
+record! {
+    /// A shard's counts of small objects and packs.
+    pub struct PackCounting {
+        1 => counts: plinth_protocol::packs::PackCounts,
+        /// Until they are complete: the key of the last body that they include.
+        2 => after: Option<Bytes>,
     }
 }
 

@@ -142,7 +142,12 @@ fn a_replica_that_changes_tags_leaves_one_event_from_level_eleven_on() {
             announces,
             is_from_outside: false,
         };
-        let state = ReplicaState { replica, tags: vec![("k".into(), value.into())], lock: Default::default() };
+        let state = ReplicaState {
+            replica,
+            tags: vec![("k".into(), value.into())],
+            lock: Default::default(),
+            lost_entry: None,
+        };
         let change = ObjectChange::Replica(Box::new(state));
         let change = ChangeObject { bucket: BUCKET, key: "a".into(), version: None, request: None, change };
         assert_eq!(object_row(shard.run(ObjectCommand::ChangeObject(change).into())).tags[0].1, value);

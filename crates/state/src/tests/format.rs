@@ -151,6 +151,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         version: None,
         id: None,
         lock: None,
+        release: None,
     };
     let condemned = DeferredDelete { upload: Some(UploadId(6)), part: Some(2), ..deferred.clone() };
     let left = LeftCopies { disk: DiskId(7), fragments: 2 };
@@ -199,6 +200,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         has_sealed: false,
         narrow: None,
         is_index_wrong: false,
+        packing: None,
     };
     let ruled = ShardRow { rules: Some(RULES_STRICT), discards: Some(13), ..shard.clone() };
     let open = OpenBucketRow {
@@ -800,6 +802,7 @@ fn rows_of_garbage_collection_keep_their_bytes() {
         version: known,
         id: None,
         lock: None,
+        release: None,
     };
     assert_golden(
         "meta_garbage_rows.hex",
@@ -847,8 +850,19 @@ fn rows_of_versions_keep_their_bytes() {
     let body = row_keys::body(bucket, KEY, id);
     let lock = Some(ObjectLock { legal_hold: Some(LegalHold::Off), ..ObjectLock::default() });
     let (key, stripes) = ("k".into(), vec![stripe(1, 9)]);
-    let delete =
-        DeferredDelete { at, bucket, key, stripes, upload: None, part: None, copies: None, version: None, id, lock };
+    let delete = DeferredDelete {
+        at,
+        bucket,
+        key,
+        stripes,
+        upload: None,
+        part: None,
+        copies: None,
+        version: None,
+        id,
+        lock,
+        release: None,
+    };
     let open = OpenBucketRow {
         opened: at,
         objects: 1,

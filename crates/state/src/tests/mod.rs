@@ -29,6 +29,7 @@ mod map_changes;
 mod models;
 mod moves;
 mod objects;
+mod packs;
 mod plans;
 mod pools;
 mod quotas;

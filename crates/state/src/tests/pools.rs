@@ -14,7 +14,7 @@ const MAPPING: ClassRecord = ClassRecord { class: StorageClass::InfrequentAccess
 pub fn cold() -> Box<Pools> {
     let striping = Striping { code: Code::new(2, 1), fragment_bytes_max: 1 << 20, split_bytes: SPLIT_BYTES };
     let record = PoolRecord { pool: COLD, name: "cold".into(), device: Some(DeviceClass::Hdd), striping };
-    Box::new(Pools { pools: vec![record], classes: vec![MAPPING] })
+    Box::new(Pools { pools: vec![record], classes: vec![MAPPING], packs_daily: false })
 }
 
 fn change(system: &mut Replica<MemoryStore>, change: PoolChange) -> Outcome {

@@ -295,7 +295,7 @@ fn the_later_change_of_each_kind_wins_and_none_shortens_a_retention() {
     tag(&mut shard, "k", "here");
     let mut update = |changed, lock| {
         let (replica, tags) = (Replica { changed, ..replica(1, then, "a") }, vec![("k".into(), "there".into())]);
-        let change = ObjectChange::Replica(Box::new(ReplicaState { replica, tags, lock }));
+        let change = ObjectChange::Replica(Box::new(ReplicaState { replica, tags, lock, lost_entry: None }));
         let change = ChangeObject { bucket: BUCKET, key: "k".into(), version: None, request: None, change };
         shard.run(ObjectCommand::ChangeObject(change).into())
     };

@@ -133,6 +133,7 @@ fn scene(storage: u64, k: u8, m: u8) -> Scene {
         incomplete_snapshots: Vec::new(),
         narrow: None,
         wrong_index: None,
+        packs: None,
     };
     Scene { map, answers, shards: vec![stat], confirmed: true }
 }

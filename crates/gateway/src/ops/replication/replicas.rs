@@ -130,11 +130,23 @@ async fn check_changes(call: &Call<'_>, replica: &Replica, action: Action) -> S3
 pub(crate) async fn update(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     let replica = authorised(call, Action::ReplicateObject).await?;
     let (tags, lock) = (tags::from_header(call.head)?, lock::from_headers(call.head)?.unwrap_or_default());
-    let change = ObjectChange::Replica(Box::new(ReplicaState { replica, tags, lock }));
-    let change = ChangeObject { bucket: GRANTED_BUCKET, key: GRANTED_KEY, version: None, request: None, change };
-    decided(call.store.commit(call.grant()?, ObjectCommand::ChangeObject(change), None).await?)?;
+    let state = ReplicaState { replica, tags, lock, lost_entry: None };
+    commit_state(call, state.clone()).await?;
+    // A standby drops a version that it has lost, so that the sender sends it again.
+    if call.access.is_other_site() {
+        let lost_entry = call.store.lost_entry(call.grant()?, state.replica.version).await?;
+        if lost_entry.is_some() {
+            commit_state(call, ReplicaState { lost_entry, ..state }).await?;
+        }
+    }
     call.trace.end(Stage::Commit);
     Ok(reply::empty(StatusCode::OK))
+}
+
+async fn commit_state(call: &Call<'_>, state: ReplicaState) -> S3Result<()> {
+    let change = ObjectChange::Replica(Box::new(state));
+    let change = ChangeObject { bucket: GRANTED_BUCKET, key: GRANTED_KEY, version: None, request: None, change };
+    decided(call.store.commit(call.grant()?, ObjectCommand::ChangeObject(change), None).await?).map(drop)
 }
 
 /// Tells a sender that the bucket takes replicas, and where it stands.

@@ -112,8 +112,11 @@ fn a_cold_pool_that_takes_no_writes_is_critical_and_the_other_classes_go_on() {
     let striping = scene.map.striping(PoolId::DEFAULT);
     let class = plinth_protocol::object::class::StorageClass::InfrequentAccess;
     let record = PoolRecord { pool, name: "cold".into(), device: None, striping };
-    scene.map.pools =
-        Some(Box::new(Pools { pools: vec![record], classes: vec![ClassRecord { class, pool, small: None }] }));
+    scene.map.pools = Some(Box::new(Pools {
+        pools: vec![record],
+        classes: vec![ClassRecord { class, pool, small: None }],
+        packs_daily: false,
+    }));
     scene.map.disks[3..].iter_mut().for_each(|disk| disk.pool = pool);
     let last = scene.map.pgs.pop().unwrap();
     scene.map.pgs.splice(1.., [PlacementGroup { pool, ..last }]);

@@ -1,0 +1,184 @@
+//! Takes members out of their packs, and deals with packs that have lost their row or their fragments.
+
+use super::read::on_present_disks;
+use super::write::label_in;
+use super::{META_TIMEOUT, digest};
+use crate::client::Client;
+use crate::write::send::Label;
+use bytes::Bytes;
+use plinth_protocol::bucket::lifecycle::Transition;
+use plinth_protocol::cluster::pools::PoolId;
+use plinth_protocol::meta::{ObjectQuery, Orphan, Query, Reply};
+use plinth_protocol::packs::{
+    Member, PackEntry, PackTable, PackView, Release, SmallObject, SmallSelection, pack_owner,
+};
+use plinth_protocol::stripe::{Owner, StripeRef};
+use plinth_protocol::{BucketId, Failure, FailureKind, GroupId, HybridTime, VersionId};
+use std::collections::{BTreeMap, BTreeSet};
+use tokio::time::Instant;
+
+/// What the stripes of a pack are good for that no row refers to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RowlessPack {
+    /// No object needs them.
+    Unneeded,
+    /// So many objects needed it, and have stripes of their own now. Their reads may still be under way.
+    Rescued(usize),
+    /// The stripe with its table is not among them, so nothing tells who its members are.
+    WithoutTable,
+}
+
+impl Client {
+    /// Writes a member as a stripe of its own in a pool, for a transition.
+    pub(crate) async fn unpack_into(
+        &self,
+        group: GroupId,
+        (owner, member): (Owner, &Member),
+        pool: PoolId,
+        transition: &Transition,
+    ) -> Result<(), Failure> {
+        let label = match self.pack(&member.at.pack).await? {
+            Some(pack) => label_in(&self.read_table(&pack).await?, member.at.entry),
+            None => Label::default(),
+        };
+        let blocks = self.read_member(member).await?;
+        self.write_own_stripe(group, (owner, &member.original), &blocks, (pool, label), Some(transition)).await
+    }
+
+    /// Writes the blocks of an object's original stripe anew, and has its row refer to the new stripe.
+    async fn write_own_stripe(
+        &self,
+        group: GroupId,
+        (owner, original): (Owner, &StripeRef),
+        blocks: &[u8],
+        (pool, label): (PoolId, Label),
+        transition: Option<&Transition>,
+    ) -> Result<(), Failure> {
+        let original = std::slice::from_ref(original);
+        let mut stored = self.write_stored(owner.clone(), original, None, false)?;
+        stored.writer.pool = Some(pool);
+        stored.writer.label = Some(label);
+        stored.writer.may_narrow = false;
+        stored.write(blocks).await?;
+        self.commit_rewrite(group, (owner, original), stored.writer, transition).await
+    }
+
+    /// Finds out whether objects need the stripes of one pack that a census has found without a row, as they do if a
+    /// recovery has lost that row. Such objects get stripes of their own again. They are its members, and those whose
+    /// switch the recovery has lost too, so that their rows name a place that has been destroyed since.
+    pub async fn rescue_rowless(&self, key: &str, orphans: &[&Orphan]) -> Result<RowlessPack, Failure> {
+        // These are the stripes of a failed repack. Members that have hints to them find the pack by its row.
+        if self.pack(key).await?.is_some() {
+            return Ok(RowlessPack::Unneeded);
+        }
+        let bytes = self.read_rowless(orphans).await;
+        let Ok((table, table_bytes)) = PackTable::from_head(&bytes) else {
+            for orphan in orphans {
+                let moved = on_present_disks(&self.map(), &orphan.stripe);
+                if !(self.is_destroyed(&orphan.stripe).await? && self.is_destroyed(&moved).await?) {
+                    return Ok(RowlessPack::WithoutTable);
+                }
+            }
+            return Ok(RowlessPack::Unneeded);
+        };
+        let by_stripe = BTreeMap::from_iter(table.located(table_bytes).map(|it| (it.1.original.stripe, it)));
+        let mut rescued = 0;
+        for SmallObject { key: name, id, body } in self.find_in_table(&table, SmallSelection::Any).await? {
+            let original = &body.stored_stripes()[0];
+            let Some((number, entry, range)) = by_stripe.get(&original.stripe) else { continue };
+            let is_member = body.member().is_some_and(|member| member.at.pack == key);
+            if !is_member && self.read_stored(&body, original).await.is_ok() {
+                continue;
+            }
+            let found = bytes.get(range.start as usize..range.end as usize).filter(|it| digest(it) == entry.digest);
+            let blocks = match found {
+                Some(blocks) => Bytes::copy_from_slice(blocks),
+                None => self.read_stored(&body, original).await?,
+            };
+            let group = self.group_of(table.home, &name);
+            let owner = Owner { bucket: table.bucket, key: name, version: id, ..pack_owner(key) };
+            let target = (self.map().pool_of_body(&body).unwrap_or_default(), label_in(&table, *number));
+            self.write_own_stripe(group, (owner, original), &blocks, target, None).await?;
+            rescued += 1;
+        }
+        Ok(if rescued == 0 { RowlessPack::Unneeded } else { RowlessPack::Rescued(rescued) })
+    }
+
+    /// Returns the beginning of a pack, as far as some of its stripes hold it and can be read.
+    async fn read_rowless(&self, orphans: &[&Orphan]) -> Vec<u8> {
+        let mut in_order = orphans.to_vec();
+        in_order.sort_by_key(|orphan| orphan.owner.offset);
+        let mut bytes = Vec::new();
+        for Orphan { owner, stripe } in in_order {
+            if owner.offset != bytes.len() as u64 {
+                continue;
+            }
+            let mut read = self.read_against_parity(stripe).await;
+            if read.is_err() {
+                read = self.read_against_parity(&on_present_disks(&self.map(), stripe)).await;
+            }
+            bytes.extend_from_slice(&read.unwrap_or_default());
+        }
+        bytes
+    }
+
+    /// Returns the entry of a version, if that can't be read because its pack has lost too many fragments.
+    pub async fn lost_entry(
+        &self,
+        bucket: BucketId,
+        key: &str,
+        version: VersionId,
+    ) -> Result<Option<PackEntry>, Failure> {
+        let query = Query::Object(ObjectQuery { bucket, key: key.into(), body: true, version: Some(version) });
+        let group = self.group_of(self.home(bucket).await?, key);
+        let Reply::Object(view) = self.query(group, query, Instant::now() + META_TIMEOUT).await? else {
+            return Ok(None);
+        };
+        let Some(member) = view.body.as_ref().and_then(|body| body.body.member()) else { return Ok(None) };
+        let Some(pack) = self.pack(&member.at.pack).await? else { return Ok(None) };
+        let is_lost = self.read_member(member).await.is_err() && self.is_pack_lost(&pack).await?;
+        Ok(is_lost.then(|| member.at.clone()))
+    }
+
+    /// Returns whether a stripe of a pack has lost more fragments than its code tolerates.
+    pub async fn is_pack_lost(&self, pack: &PackView) -> Result<bool, Failure> {
+        for stripe in &pack.stripes {
+            if self.is_destroyed(stripe).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Releases the entries that no row names, if a pack has lost too many fragments for its table to be read. Otherwise a
+    /// pack that was lost before its switch would stay for ever. Returns whether the pack is lost.
+    pub async fn abandon_if_lost(&self, pack: &PackView, since: HybridTime) -> Result<bool, Failure> {
+        if !self.is_pack_lost(pack).await? {
+            return Ok(false);
+        }
+        let members = self.members_in_range(pack).await?;
+        let named = BTreeSet::from_iter(members.iter().filter_map(|object| Some(object.body.member()?.at.entry)));
+        let unnamed = (0..pack.row.facts.entries).filter(|entry| !named.contains(entry));
+        let releases = unnamed.map(|entry| Release { at: PackEntry { pack: pack.key.clone(), entry }, bytes: 0 });
+        if !self.release_entries(releases.collect()).await.is_empty() {
+            return Err(Failure::new(FailureKind::Unavailable, "the shard of a pack does not answer"));
+        }
+        self.note_switched(pack, since).await.map(|()| true)
+    }
+
+    /// Returns whether a stripe has lost more fragments than its code tolerates. A disk that does not answer counts as
+    /// having its fragment.
+    async fn is_destroyed(&self, stripe: &StripeRef) -> Result<bool, Failure> {
+        if self.map().has_removed(stripe.pg) {
+            return Ok(true);
+        }
+        let examined = self.examine(stripe).await?;
+        let view = self.view();
+        let is_gone = |index: &u8| {
+            stripe.is_missing(*index)
+                || examined.bad.iter().any(|bad| bad.index == *index)
+                || view.fragment_location(stripe, *index).is_none_or(|location| location.declared_lost)
+        };
+        Ok(stripe.indexes().filter(is_gone).count() > usize::from(stripe.code.m))
+    }
+}

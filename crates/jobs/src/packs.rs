@@ -1,0 +1,109 @@
+//! The pack job: it copies small objects into packs, switches them to those packs, and rewrites packs that have become
+//! sparse. docs/internals/packs.md explains the protocol.
+//!
+//! The keys of packs ascend with their time, and the job visits the packs in that order. So it first does what the packs of
+//! earlier jobs need, and then meets each of its own when that is a retention period old. While the next pack is too young,
+//! it searches the buckets for further objects. Every step may be repeated, and two workers at once only waste work.
+
+mod conditions;
+mod filling;
+mod room;
+mod run;
+mod schedule;
+mod visiting;
+
+use crate::bucket_scan::time_ms;
+use crate::runner::{Next, Progress, Step, Worker};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use plinth_client::Client;
+use plinth_protocol::meta::JobKind;
+use plinth_protocol::packs::PackCursor;
+use plinth_protocol::wire::Wire;
+use plinth_protocol::{Failure, GROUP_SYSTEM};
+use run::Run;
+use std::time::Duration;
+use visiting::Visit;
+
+/// Longest pause of a step that waits for room, or for a pack to become old enough.
+const WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Packs small objects.
+pub struct PackWorker {
+    /// The length of a day in milliseconds.
+    pub day_ms: u64,
+}
+
+impl Worker for PackWorker {
+    fn kind(&self) -> JobKind {
+        JobKind::Pack
+    }
+
+    fn accompany<'a>(&'a self, client: &'a Client) -> BoxFuture<'a, ()> {
+        Box::pin(schedule::run(client, self.day_ms))
+    }
+
+    fn step<'a>(
+        &'a self,
+        client: &'a Client,
+        cursor: Option<Bytes>,
+        progress: &'a Progress,
+    ) -> BoxFuture<'a, Result<Step, Failure>> {
+        Box::pin(async move {
+            let cursor = cursor.map_or(Ok(PackCursor::default()), |bytes| PackCursor::decode(&bytes))?;
+            let mut run = Run { client, progress, day_ms: self.day_ms, cursor, bytes: 0, retention_ms: 0 };
+            let next = if run.advance().await? { Next::GoOn(run.cursor.to_bytes()) } else { end(&run.cursor) };
+            Ok(Step { bytes: run.bytes, next })
+        })
+    }
+}
+
+impl Run<'_> {
+    /// Does the step. Returns whether another one follows.
+    async fn advance(&mut self) -> Result<bool, Failure> {
+        if self.cursor.since.is_none() {
+            self.cursor.since = Some(conditions::latest_count(self.client).await?);
+            self.cursor.began_ms = time_ms(self.client, GROUP_SYSTEM)?;
+        }
+        self.cursor.has_searched |= !self.cursor.is_requested && !self.client.map().pools().packs_daily;
+        self.cursor.is_waiting = false;
+        let visit = self.visit_packs().await?;
+        // Objects whose earlier pack waits for its switch would be packed a second time.
+        self.cursor.has_caught_up |= visit == Visit::AllDone;
+        if let Some((key, pool)) = self.cursor.postponed.clone().filter(|_| visit == Visit::AllDone) {
+            if self.ends_wait_for_room(pool)? {
+                self.cursor.postponed = None;
+                self.cursor.packs_from = key;
+            } else {
+                tokio::time::sleep(WAIT_MAX).await;
+            }
+            return Ok(true);
+        }
+        let may_search = self.cursor.has_caught_up && self.cursor.postponed.is_none();
+        match visit {
+            Visit::Worked => {}
+            _ if may_search && !self.cursor.has_searched => self.search_buckets().await?,
+            Visit::TooYoung(time) => {
+                self.cursor.is_waiting = true;
+                tokio::time::sleep(time.min(WAIT_MAX)).await;
+            }
+            Visit::AllDone => {}
+        }
+        let PackCursor { has_searched, has_caught_up, copied, switched, .. } = self.cursor;
+        if has_searched || !has_caught_up {
+            self.progress.tell(switched, Some(copied.max(switched)), "objects switched to their packs");
+        }
+        // The last search may have written a pack since the visit.
+        Ok(visit != Visit::AllDone || !has_searched || self.bytes > 0)
+    }
+}
+
+fn end(cursor: &PackCursor) -> Next {
+    let text = format!("{} objects moved into packs; {} packs rewritten", cursor.switched, cursor.rewritten);
+    match &cursor.obstacle {
+        None => Next::Done(text),
+        Some(last) => {
+            Next::Partial(format!("{text}; {} objects or packs were left as they are, such as {last}", cursor.left))
+        }
+    }
+}
