@@ -123,6 +123,24 @@ def condemn_orphans(cluster):
     until(has_condemned, "the pack is condemned", 150, every=2)
 
 
+def paired(new_cluster, folder):
+    retention = dict.fromkeys(["PLINTH__META__RETENTION_SECONDS", "PLINTH__GATEWAY__DEFERRED_DELETE_SECONDS"], "1")
+    objects = {f"o/{number}": random.randbytes(10_000) for number in range(4)}
+    return objects, *paired_sites.Pair(new_cluster, folder, retention).begin(objects)
+
+
+def pack_and_lose(site, objects):
+    assert pack(site.cluster)["packed_objects"] == len(objects)
+    site.cluster.stop_all()
+    for file in (it for folder in site.cluster.disk_folders() for it in folder.glob("*.seg")):
+        with file.open("r+b") as segment:
+            if (at := segment.read().find(b"PLNTPACK")) >= 0:
+                segment.seek(at)
+                segment.write(b"damaged!")
+    site.start()
+    assert site.get("o/0") in (500, 503)
+
+
 def described(s3):
     versions = s3.list_object_versions(Bucket=BUCKET)["Versions"]
     heads = [s3.head_object(Bucket=BUCKET, Key=it["Key"], VersionId=it["VersionId"], ChecksumMode="ENABLED") for it in versions]
@@ -410,17 +428,17 @@ class TestPacks:
         assert_has(s3, objects)
 
     def test_a_resync_replaces_the_members_of_a_pack_that_a_standby_has_lost(self, new_cluster, tmp_path):
-        retention = dict.fromkeys(["PLINTH__META__RETENTION_SECONDS", "PLINTH__GATEWAY__DEFERRED_DELETE_SECONDS"], "1")
-        objects = {f"o/{number}": random.randbytes(10_000) for number in range(4)}
-        hanoi, saigon = paired_sites.Pair(new_cluster, tmp_path, retention).begin(objects)
-        assert pack(saigon.cluster)["packed_objects"] == len(objects)
-        saigon.cluster.stop_all()
-        for file in (it for folder in saigon.cluster.disk_folders() for it in folder.glob("*.seg")):
-            with file.open("r+b") as segment:
-                if (at := segment.read().find(b"PLNTPACK")) >= 0:
-                    segment.seek(at)
-                    segment.write(b"damaged!")
-        saigon.start()
-        assert saigon.get("o/0") in (500, 503)
+        objects, hanoi, saigon = paired(new_cluster, tmp_path)
+        pack_and_lose(saigon, objects)
         hanoi.command("replication", "resync", paired_sites.BUCKET)
         saigon.comes_to_serve(objects)
+
+    def test_a_resync_from_a_lost_pack_leaves_the_standby_its_damaged_replicas(self, new_cluster, tmp_path):
+        objects, hanoi, saigon = paired(new_cluster, tmp_path)
+        for site in hanoi, saigon:
+            pack_and_lose(site, objects)
+        hanoi.command("replication", "resync", paired_sites.BUCKET)
+        hanoi.put("later", b"later")
+        until(lambda: saigon.get("later") == b"later", "the sites talk to each other again")
+        saigon.catch_up()
+        assert combined.keys_of(saigon.s3, paired_sites.BUCKET) == ["later", *objects]

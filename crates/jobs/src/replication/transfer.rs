@@ -247,6 +247,20 @@ impl Transfer<'_> {
         self.is_replica && self.lane == Lane::New && !self.route.queue.name.destination.is_site()
     }
 
+    /// Returns whether a resync offers it to the other site again, although it is in a pack that is lost.
+    ///
+    /// The standby would drop a damaged replica, which may be the only copy that can still be saved. A shard keeps lost stripes
+    /// out of a resync, but it does not know the state of a pack.
+    async fn is_resync_of_lost_member(&self) -> Result<bool, Failure> {
+        let name = &self.route.queue.name;
+        let is_packed = self.view.body.as_ref().is_some_and(|body| body.body.member().is_some());
+        let is_unchanged = self.replica.changed == ChangeTimes::default();
+        if !(is_packed && is_unchanged && self.lane == Lane::Old && name.destination.is_site()) {
+            return Ok(false);
+        }
+        Ok(self.route.client.lost_entry(name.bucket, self.key, self.view.row.version_id()).await?.is_some())
+    }
+
     /// Sends it to a cluster that keeps its id and its time.
     async fn as_replica(&self, is_stored: bool) -> Result<String, Miss> {
         let (remote, named) = (&self.route.target.remote, self.replica.to_string());
@@ -257,6 +271,9 @@ impl Transfer<'_> {
         };
         if self.view.row.marker {
             return ended(remote.call_once(self.request(Method::DELETE).header(REPLICA_HEADER, named)).await.map(drop));
+        }
+        if is_stored && self.is_resync_of_lost_member().await? {
+            return Ok(String::new());
         }
         // Asking costs less than sending bytes that may be there.
         let is_dear = self.view.row.size_bytes > SMALL_BYTES_MAX || self.view.row.upload.is_some();
