@@ -11,6 +11,7 @@ import pyarrow
 import pytest
 
 import combined
+import test_packs
 from backups import Domain
 from cluster import answer_of
 from polling import until
@@ -142,3 +143,35 @@ class TestJointRestore:
         assert versions(restored) == wanted
         table = deltalake.DeltaTable(TABLE, storage_options=table_options(new, old))
         assert sorted(column(table, "number")) == [0, 1, 2]
+
+    def test_packs_that_span_the_ranges_of_two_agents_come_back_as_objects(self, new_cluster, tmp_path):
+        old, s3 = test_packs.started(new_cluster)
+        combined.make_bucket(s3, BUCKET, {f"load/{number:02}": random.randbytes(20_000) for number in range(40)})
+        assert test_packs.pack(old)["packs"] == 1
+        second = split(old, "load/2")
+        ranges = {"a": f"..g{second}", "b": f"g{second}.."}
+        agents = [Domain(old, tmp_path / name, name=name, grant=["--shards", shards]) for name, shards in ranges.items()]
+        back_up(agents)
+        # The next backups meet a rewrite, and objects that were written and packed since the first ones.
+        for item in s3.list_object_versions(Bucket=BUCKET)["Versions"][::2]:
+            s3.delete_object(Bucket=BUCKET, Key=item["Key"], VersionId=item["VersionId"])
+            s3.put_object(Bucket=BUCKET, Key=item["Key"], Body=random.randbytes(70_000))
+        combined.run_job(old, "job", "start", "pack", "--rewrite")
+        combined.run_job(old, "job", "start", "pack")
+        assert test_packs.packing(old)["packed_objects"] == 40
+        wanted = versions(s3)
+        back_up(agents)
+        old.kill_all()
+
+        files = [agent.folder / "coverage.json" for agent in agents]
+        for agent, file in zip(agents, files, strict=True):
+            agent.run("verify")
+            file.write_text(json.dumps(agent.run("coverage")))
+        new = new_cluster(single=True)
+        new.start(new.nodes)
+        words = ["cluster", "--at", agents[0].run("coverage", *files)["latest"], *agents[0].to(new)]
+        agents[0].run("restore", *words, wanted=9)
+        assert agents[1].run("restore", *words)["joint"]["complete"]
+        restored = connect(new, old)
+        until(lambda: combined.outcome(restored.list_buckets) == 200, "the gateway knows the restored key")
+        assert versions(restored) == wanted
