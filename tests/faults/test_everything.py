@@ -211,8 +211,10 @@ class World:
         self.delete(name)
 
     def fill(self):
-        # The agent is dropped over the filler, and begins anew.
+        # The agent is dropped over the filler, and begins anew. It must hold nothing back in other shards, and a pack whose
+        # last object one backup has let go waits for another one.
         self.back_up()
+        until(lambda: self.domain.create() and not self.cluster.command("status")["deferred_deletes"], "no delete waits", 90, every=2)
         self.s3.create_bucket(Bucket="filler")
         combined.fill_disks(connect(self.cluster), "filler")
         self.check()
