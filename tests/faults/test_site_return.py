@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from agencies import status_of
 from paired_sites import BUCKET, assert_equal_once_caught_up
 from people import attempt
 from polling import until
@@ -113,6 +114,25 @@ class TestTwoWriters:
         assert_still_stored(hanoi, acknowledged)
         assert listed_as_unsent(hanoi, "commit") == {(commit, beaten)}
         assert hanoi.drill()[0] == 0
+
+    def test_a_second_failover_hides_its_commits_before_it_takes_writes(self, new_pair):
+        pair = new_pair()
+        hanoi, saigon = pair.begin({})
+        hanoi.delta().write(0)
+        self.part(pair)
+        for number in 5, 6:
+            hanoi.delta().write(number)
+        pair.heal()
+        hanoi.follow()
+        # Saigon's commit still arrives, but Hanoi can't call Saigon, and so hides nothing while it is the standby.
+        saigon.link.is_cut = True
+        saigon.delta().write(10)
+        until(lambda: 10 in hanoi.delta().numbers(), "Saigon's commit has arrived")
+        hanoi.fail_over("--incomplete")
+        assert status_of(hanoi.s3.head_object, Bucket=BUCKET, Key=f"delta/_delta_log/{2:020}.json") == 404
+        hanoi.comes_to_take_writes()
+        hanoi.delta().write(20)
+        assert hanoi.delta().numbers() == [0, 10, 20]
 
     def test_the_active_sites_catalog_and_pointer_win_and_its_own_stay_stored(self, new_pair):
         pair = new_pair()

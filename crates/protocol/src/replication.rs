@@ -525,6 +525,16 @@ impl CopyEntry {
         self.reason.as_deref() == Some(FENCED)
     }
 
+    /// Returns whether the peer refuses it, or has refused it, because it is from before the failover with this fence.
+    pub fn is_stale(&self, fence: u64) -> bool {
+        self.generation < fence || self.is_fenced()
+    }
+
+    /// Returns the folder of a commit, or the key of the catalog.
+    pub fn table_scope(&self) -> Option<&str> {
+        commit_folder(&self.key).or((self.key == CATALOG_KEY).then_some(CATALOG_KEY))
+    }
+
     /// Returns whether the commits of its table wait while it is deferred or has failed. No commit needs a delete marker,
     /// an empty object, or what a failover has left behind.
     pub fn holds_commits(&self) -> bool {

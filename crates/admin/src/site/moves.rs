@@ -8,6 +8,7 @@ use crate::report::Report;
 use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_diagnostics::site::SitePair;
 use plinth_diagnostics::wording::count_text;
+use plinth_protocol::Failure;
 use plinth_protocol::meta::IamCommand;
 use plinth_protocol::site::gaps::GapKind;
 use plinth_protocol::site::{MoveSite, Position, SiteRole, SiteRow};
@@ -42,6 +43,35 @@ async fn open_buckets(operator: &Operator, site: &SiteRow) -> Result<u64, Error>
     }
 }
 
+/// Returns a bucket whose unsent commits a gateway has yet to compare with those of the other site.
+async fn contested_bucket(operator: &Operator, site: &SiteRow) -> Result<Option<String>, Failure> {
+    for (group, queue) in operator.client.site_queues().await? {
+        if !operator.client.contested_commits(site, group, &queue).await?.is_empty() {
+            return Ok(Some(queue.bucket));
+        }
+    }
+    Ok(None)
+}
+
+/// Waits until no unsent commit can be hidden any more, because a client that built on one would break its table.
+async fn await_comparison(operator: &Operator, site: &SiteRow) -> Result<(), Error> {
+    let end = deadline();
+    loop {
+        match contested_bucket(operator, site).await {
+            Ok(None) => return Ok(()),
+            _ if Instant::now() < end => tokio::time::sleep(POLL_EVERY).await,
+            Ok(Some(bucket)) => {
+                return Err(conflict(format!(
+                    "this site is active, but takes writes only once a gateway has compared the unsent commits in {bucket} \
+                     with those of {}. Check that a gateway runs, and repeat this command",
+                    site.peer
+                )));
+            }
+            Err(failure) => return Err(failure.into()),
+        }
+    }
+}
+
 /// Makes this site the one that takes writes, without asking the other.
 pub(crate) async fn failover(operator: &Operator, incomplete: bool) -> Result<Report<SiteFailover>, Error> {
     let (mut site, before) = paired(operator).await?;
@@ -64,6 +94,7 @@ pub(crate) async fn failover(operator: &Operator, incomplete: bool) -> Result<Re
         let to = site.position.after_failover(operator.cluster_ms() / 1000);
         move_to(operator, &mut site, to).await?;
     }
+    await_comparison(operator, &site).await?;
     let buckets = open_buckets(operator, &site).await?;
     let generation = site.position.generation;
     let text =

@@ -30,7 +30,7 @@ impl Queue<'_> {
 
     /// Returns whether the peer refuses an entry, or has refused it, because it is from before the last failover.
     pub fn is_stale(&self, entry: &CopyEntry) -> bool {
-        entry.generation < self.peer.site.position.fence || entry.is_fenced()
+        entry.is_stale(self.peer.site.position.fence)
     }
 
     /// Moves the notes that can't be checked now from the lane of unchecked keys to the lane of doubted keys. There

@@ -9,7 +9,7 @@
 use super::following::Follower;
 use super::leading::Leader;
 use super::peer::Peer;
-use super::unsent::Reviewed;
+use super::unsent::{self, Reviewed};
 use plinth_client::Client;
 use plinth_protocol::meta::IamCommand;
 use plinth_protocol::site::calls::{Greeting, SiteCall};
@@ -116,7 +116,7 @@ impl Rounds<'_> {
         let was_drained = self.leader.take_drained();
         // First do the steps that need no peer. Aligning the buckets also finishes a failover whose command was
         // interrupted.
-        client.align_buckets(site).await?;
+        unsent::align_buckets(self.peer).await?;
         if own.role.leads() && !self.has_stopped_emptying {
             for row in client.all_buckets(None).filter(|row| site.has(&row.owner)).await? {
                 client.stop_emptying(&row).await?;

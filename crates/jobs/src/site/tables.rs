@@ -20,9 +20,7 @@ mod versions;
 use super::queue::Queue;
 use crate::bucket_scan::META_TIMEOUT;
 use plinth_protocol::meta::{Command, DeleteObject, ErasureCommand, ObjectCommand, Outcome, RefusalKind};
-use plinth_protocol::replication::{
-    CATALOG_KEY, CopiesPage, CopyEnd, CopyEntry, CopyResult, Lane, Origin, Replica, commit_folder,
-};
+use plinth_protocol::replication::{CATALOG_KEY, CopiesPage, CopyEnd, CopyEntry, CopyResult, Lane, Origin, Replica};
 use plinth_protocol::site::keys::{HIDING_LOCATION, KeyAction, KeyResult, KeyStep};
 use plinth_protocol::site::state::{SiteReport, unsent_name};
 use plinth_protocol::{Failure, FailureKind, HybridTime, VersionId};
@@ -93,7 +91,7 @@ pub(super) async fn settle(queue: Queue<'_>, is_last: bool) -> Result<Settled, F
         let mut after = None;
         while let CopiesPage { entries, last: Some(last) } = queue.page(lane, after).await? {
             for entry in &entries {
-                let versions = match table_scope(entry) {
+                let versions = match entry.table_scope() {
                     // Each folder of commits, and the catalog, is handled as a whole, at its first entry.
                     Some(scope) if handled.insert(scope.to_owned()) => {
                         let versions = list(queue, scope, scope != CATALOG_KEY).await?;
@@ -120,33 +118,17 @@ pub(super) async fn settle(queue: Queue<'_>, is_last: bool) -> Result<Settled, F
 }
 
 /// Hides losing commits at a site that has failed over before it finished [`settle`] as a standby. The site can no
-/// longer ask its peer which commits have arrived. But a standby queues a commit again only after the peer has said
-/// that it lacks the commit. So those commits are known to be unsent, and only they are hidden.
+/// longer ask its peer which commits have arrived, so it hides only those that it knows to be unsent.
 pub(super) async fn settle_alone(queue: Queue<'_>) -> Result<(), Failure> {
-    let mut scopes = BTreeSet::new();
-    let mut asked = BTreeSet::new();
-    for lane in [Lane::Commits, Lane::Trailing].into_iter().filter(|_| queue.peer.client.checks_site_keys()) {
-        let mut after = None;
-        while let CopiesPage { entries, last: Some(last) } = queue.page(lane, after).await? {
-            for entry in entries.iter().filter(|entry| queue.is_stale(entry) && entry.from == Some(Lane::Old)) {
-                scopes.extend(table_scope(entry).map(str::to_owned));
-                asked.insert((entry.key.clone(), entry.version));
-            }
-            after = Some(last);
-        }
-    }
-    for scope in scopes {
-        let versions = list(queue, &scope, scope != CATALOG_KEY).await?;
-        let mut losers = losers(&versions, clashes::exists(queue, &scope, &versions).await?);
-        losers.retain(|loser| asked.contains(&(loser.version.key.clone(), loser.version.id)));
+    let contested = queue.peer.client.contested_commits(queue.peer.site, queue.group, queue.row).await?;
+    let asked = BTreeSet::from_iter(contested.iter().map(|entry| (entry.key.as_str(), entry.version)));
+    for scope in BTreeSet::from_iter(contested.iter().filter_map(CopyEntry::table_scope)) {
+        let versions = list(queue, scope, scope != CATALOG_KEY).await?;
+        let mut losers = losers(&versions, clashes::exists(queue, scope, &versions).await?);
+        losers.retain(|loser| asked.contains(&(loser.version.key.as_str(), loser.version.id)));
         hide(queue, &losers, &mut Settled::default()).await?;
     }
     Ok(())
-}
-
-/// Returns the folder of a commit, or the key of the catalog.
-fn table_scope(entry: &CopyEntry) -> Option<&str> {
-    commit_folder(&entry.key).or((entry.key == CATALOG_KEY).then_some(CATALOG_KEY))
 }
 
 /// Adds versions to the list that `plinth site status --keys` shows.

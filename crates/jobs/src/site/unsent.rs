@@ -10,6 +10,7 @@ use super::queue::Queue;
 use super::tables;
 use futures_util::future::try_join_all;
 use plinth_protocol::replication::{ChangeTimes, CopiesPage, CopyEnd, CopyEntry, CopyQueueName, CopyResult, Lane};
+use plinth_protocol::site::SiteRole;
 use plinth_protocol::site::calls::{Likeness, VersionFacts};
 use plinth_protocol::{Failure, GroupId, HybridTime};
 use std::collections::BTreeMap;
@@ -57,6 +58,18 @@ pub(super) async fn review(peer: &Peer<'_>, reviewed: &mut Reviewed) -> Result<b
     outcome
 }
 
+/// Makes the pair's buckets match the site's position. Before a bucket begins to take writes, its losing commits are
+/// hidden: a client could otherwise commit on top of one.
+pub(super) async fn align_buckets(peer: &Peer<'_>) -> Result<(), Failure> {
+    let (_, rows) = peer.client.unaligned_buckets(peer.site).await?;
+    if peer.site.position.role == SiteRole::Active && rows.iter().any(|row| row.rules().standing().is_standby) {
+        for (group, row) in peer.client.site_queues().await? {
+            tables::settle_alone(Queue { peer, group, row: &row }).await?;
+        }
+    }
+    peer.client.join_buckets(peer.site, &rows).await
+}
+
 /// Waits until an active site's queues have no stale entries. They have some if the site has failed over while it was a
 /// standby with unsent versions. No gateway sends replicas before this returns, because commits could overtake their
 /// files.
@@ -85,7 +98,7 @@ async fn renew_all(peer: &Peer<'_>) -> Result<bool, Failure> {
         if peer.is_first_gateway() {
             // New entries get the generation that their shard knows, so the shards must learn the current one first.
             if !has_found {
-                peer.client.align_buckets(peer.site).await?;
+                align_buckets(peer).await?;
             }
             tables::settle_alone(queue).await?;
             queue.renew().await?;
