@@ -471,6 +471,14 @@ impl World {
         self.client_as(identity(&self.map, record), work);
     }
 
+    /// As [`World::client`], with the rights of an operator.
+    pub fn operator_client<W>(&mut self, work: impl FnOnce(Client) -> W + 'static)
+    where
+        W: Future<Output = ()> + 'static,
+    {
+        self.client_as(self.operator(), work);
+    }
+
     /// Returns the link of a gateway.
     pub fn gateway_link(&self) -> Arc<dyn Link> {
         let record = self.map.node(CLIENT_NODE).expect("the founding map has the client's node");

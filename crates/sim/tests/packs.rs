@@ -1,5 +1,7 @@
 //! Tests of packs in whole simulated clusters: no row names a released entry, and no pack without members stays.
 
+mod features;
+
 use crate::objects::{bucket, content, deadline, get, put};
 use bytes::Bytes;
 use plinth_client::Client;
@@ -105,13 +107,17 @@ async fn counted(client: &Client, of: fn(PackCounts) -> u64) -> u64 {
     sum
 }
 
-/// Deletes all objects, and waits until no pack is left and nothing is counted.
 async fn delete_all(client: &Client, bucket: BucketId, objects: &RefCell<Objects>) {
     let keys = Vec::from_iter(objects.borrow().keys().cloned());
     for key in keys {
         delete(client, bucket, objects, &key).await;
     }
-    let end = Instant::now() + 2 * SETTLE;
+    await_no_packs(client, 2 * SETTLE).await;
+}
+
+/// Waits until no pack is left, and checks that nothing is counted.
+async fn await_no_packs(client: &Client, patience: Duration) {
+    let end = Instant::now() + patience;
     while !all_packs(client).await.is_empty() {
         assert!(Instant::now() < end, "a pack without members stays");
         sleep(Duration::from_secs(1)).await;
@@ -203,6 +209,21 @@ fn any_range_of_a_member_is_read_and_a_slow_read_outlives_its_pack() {
     assert!(world.run(Duration::from_secs(300)));
 }
 
+/// Has two clients run one pack job after the other, until the returned flag is set.
+fn start_rival_jobs(world: &mut World) -> Rc<Cell<bool>> {
+    let is_over = Rc::new(Cell::new(false));
+    for rewrites_all in [false, true] {
+        let ends = is_over.clone();
+        world.client(async move |client| {
+            while !ends.get() {
+                run_job(&client, requested(rewrites_all)).await;
+                sleep(Duration::from_secs(1)).await;
+            }
+        });
+    }
+    is_over
+}
+
 /// Has two jobs at once pack objects that a client keeps replacing, while nodes lose their power and shards split.
 fn pack_among_faults(seed: u64) {
     let mut world = world(seed, 3);
@@ -212,7 +233,7 @@ fn pack_among_faults(seed: u64) {
     world.client(async move |client| made.set((bucket(&client).await, client.now().millis())));
     assert!(world.run(Duration::from_secs(60)));
     let (bucket, started_ms) = id.get();
-    let is_over = Rc::new(Cell::new(false));
+    let is_over = start_rival_jobs(&mut world);
     let written = objects.clone();
     let ends = is_over.clone();
     world.client(async move |client| {
@@ -227,15 +248,6 @@ fn pack_among_faults(seed: u64) {
             sleep(Duration::from_millis(if is_filled { 1_500 } else { 50 })).await;
         }
     });
-    for rewrites_all in [false, true] {
-        let ends = is_over.clone();
-        world.client(async move |client| {
-            while !ends.get() {
-                run_job(&client, requested(rewrites_all)).await;
-                sleep(Duration::from_secs(1)).await;
-            }
-        });
-    }
     world.run(Duration::from_secs(5));
     for round in 0..5 {
         let nodes = world.nodes();

@@ -4,10 +4,10 @@
 
 use bytes::Bytes;
 use plinth_client::Client;
-use plinth_protocol::BucketId;
 use plinth_protocol::meta::{Command, ObjectCommand, ObjectQuery, Outcome, PutObject, Query, Reply};
 use plinth_protocol::object::{Content, Etag, ObjectBody, StoredHeaders};
 use plinth_protocol::stripe::Owner;
+use plinth_protocol::{BucketId, Failure, VersionId};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -42,33 +42,55 @@ pub fn owner(bucket: BucketId, key: &str) -> Owner {
 }
 
 pub async fn put(client: &Client, bucket: BucketId, key: &str, bytes: &[u8]) {
-    let owner = owner(bucket, key);
+    put_version(client, bucket, key, bytes, None).await.unwrap();
+}
+
+/// Writes an object with an id, which a bucket with versioning needs.
+pub async fn put_version(
+    client: &Client,
+    bucket: BucketId,
+    key: &str,
+    bytes: &[u8],
+    version: Option<VersionId>,
+) -> Result<(), Failure> {
+    let owner = Owner { version, ..owner(bucket, key) };
     let mut writer = client.write(owner, Some(bytes.len() as u64), client.default_key(bucket).await.unwrap().into());
     for piece in bytes.chunks(100_000) {
-        writer.write(piece).await.unwrap();
+        writer.write(piece).await?;
     }
-    commit(client, bucket, key, bytes.len() as u64, writer.finish().await.unwrap()).await;
+    commit_version(client, bucket, key, bytes.len() as u64, writer.finish().await?.into(), version).await
 }
 
 pub async fn commit(client: &Client, bucket: BucketId, key: &str, size_bytes: u64, stored: impl Into<Content>) {
+    commit_version(client, bucket, key, size_bytes, stored.into(), None).await.unwrap();
+}
+
+async fn commit_version(
+    client: &Client,
+    bucket: BucketId,
+    key: &str,
+    size_bytes: u64,
+    stored: Content,
+    version: Option<VersionId>,
+) -> Result<(), Failure> {
     let command = Command::Object(ObjectCommand::PutObject(PutObject {
         bucket,
         key: key.into(),
         size_bytes,
         etag: Etag { md5: [7; 16], parts: None },
         checksum: None,
-        body: ObjectBody::new(StoredHeaders { standard: vec![], user: vec![] }, stored.into()),
+        body: ObjectBody::new(StoredHeaders { standard: vec![], user: vec![] }, stored),
         expectation: None,
         acl: None,
         lock: None,
         tags: Vec::new(),
-        version: None,
+        version,
         via: None,
         replica: None,
         class: Default::default(),
     }));
-    match client.mutate(client.group_of(bucket, key), command, None, deadline()).await.unwrap() {
-        Outcome::Object(_) => {}
+    match client.mutate(client.group_of(bucket, key), command, None, deadline()).await? {
+        Outcome::Object(_) => Ok(()),
         other => panic!("{other:?}"),
     }
 }
