@@ -311,6 +311,10 @@ class TestPacks:
         cluster, s3 = started(new_cluster)
         objects = fill(s3, [30_000] * 10)
         pack(cluster)
+        objects |= {f"l{number}": random.randbytes(30_000) for number in range(5)}
+        for key in sorted(objects)[10:]:
+            s3.put_object(Bucket=BUCKET, Key=key, Body=objects[key])
+        assert pack(cluster)["packs"] == 2
         domain = Domain(cluster, tmp_path)
         domain.create()
         nodes = cluster.of_role("storage")
@@ -327,6 +331,8 @@ class TestPacks:
         cluster.command("layout", "plan", "--skip-down", "--apply")
         named = str(cluster.offline("--profile", cluster.profile, "repair", "queue", "--below", 0)[1])
         assert [key for key in objects if f"{BUCKET}/{key}" not in named] == []
+        first = cluster.command("repair", "queue", "--below", 0, "--limit", 1, wanted=8)
+        assert (first["more"], first["more_packs"]) == (10, 1)
 
         done = domain.restore(cluster, "cluster", "--only-lost")
         assert (done["repaired"], done["unrepaired"]) == (len(objects), 0)
@@ -371,14 +377,20 @@ class TestPacks:
         s3.put_object(Bucket=BUCKET, Key="k0001", Body=objects["k0001"])
         assert_has(s3, objects)
 
-    def test_the_job_is_throttled_leaves_half_of_the_room_and_gives_a_full_pool_up(self, new_cluster, tmp_path):
+    @pytest.mark.parametrize("has_grown", [False, True], ids=["equal disks", "one large disk"])
+    def test_the_job_is_throttled_leaves_half_of_the_room_and_gives_a_full_pool_up(self, new_cluster, tmp_path, has_grown):
         cluster, s3 = started(new_cluster, options=["--segment-mib", 16, "--capacity-mib", 320])
         objects = fill(s3, [100_000] * 1400)
+        small = cluster.of_role("storage")
+        if has_grown:
+            cluster.join("s4", "storage")
+            until(lambda: [disk["state"] for disk in cluster.command("disk", "list")["items"]] == ["UP"] * 4, "the new disk")
+            cluster.command("layout", "plan", "--code", "1+2", "--apply")
         # The agent holds the old stripes back, so packing frees nothing.
         Domain(cluster, tmp_path, grant=["--hold-bytes", "10GiB"]).create()
 
         def room():
-            return on_disks(cluster, "plinth_disk_write_stop_bytes") - on_disks(cluster, "plinth_disk_used_bytes")
+            return sum(sum(node.metric("plinth_disk_write_stop_bytes")) - sum(node.metric("plinth_disk_used_bytes")) for node in small)
 
         before = room()
         job = cluster.command("job", "start", "pack")["id"]
@@ -413,6 +425,15 @@ class TestPacks:
             job = cluster.command("job", "start", "pack", "--rewrite")["id"]
             ended = watch(lambda: cluster.command("job", "show", job), lambda it: it["state"] == "done", "the job ends", 180, every=1)
             assert int(ended["result"].split()[0]) >= 10, ended
+
+    def test_doctor_points_to_the_job_that_has_left_objects_with_more_parity(self, new_cluster):
+        cluster, s3 = started(new_cluster)
+        fill(s3, [5000] * 20)
+        cluster.command("layout", "plan", "--code", "2+1", "--less-redundancy", "--apply")
+        job = cluster.command("job", "start", "pack")["id"]
+        ended = watch(lambda: cluster.command("job", "show", job), lambda it: it["state"] == "done", "the job ends", 60)
+        assert "more parity" in ended["result"] and packing(cluster)["unpacked_objects"] == 20
+        until(lambda: f"plinth job show {job}" in str(cluster.offline("--profile", cluster.profile, "doctor")[1]), "doctor names the job")
 
     def test_an_ordered_rewrite_does_not_wait_for_garbage_collection_and_may_lower_the_parity(self, new_cluster):
         cluster, s3 = started(new_cluster)

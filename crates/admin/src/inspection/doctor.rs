@@ -18,6 +18,7 @@ use plinth_diagnostics::wording::bytes_text;
 use plinth_protocol::NodeId;
 use plinth_protocol::cluster::inspection::Inspection;
 use plinth_protocol::cluster::map::{ClusterMap, Feature};
+use plinth_protocol::meta::JobKind;
 use plinth_protocol::storage::DeviceClass;
 use plinth_state::cluster::exposure::{self, Loss};
 use plinth_state::cluster::racks;
@@ -126,9 +127,12 @@ async fn judge_packing(found: &mut Findings, operator: &Operator, look: &Look) {
         let used = bytes_text(used_bytes);
         let text =
             format!("packing {count} small objects would free about {freed} of the {used} that are used on disks");
-        let fix = match packing.daily {
-            true => "wait for the daily job, or pack them now: plinth job start pack",
-            false => "plinth job start pack; to pack new objects every day: plinth pack daily on",
+        let jobs = crate::jobs::control::known(operator, look).await;
+        let last = jobs.iter().rfind(|job| job.kind == JobKind::Pack && job.state.is_finished());
+        let fix = match last.filter(|job| job.has_left_work()) {
+            Some(job) => &format!("see why the last pack job has left some: plinth job show {}", job.id),
+            None if packing.daily => "wait for the daily job, or pack them now: plinth job start pack",
+            None => "plinth job start pack; to pack new objects every day: plinth pack daily on",
         };
         found.add(Advice, "packs", "", text, fix);
     }

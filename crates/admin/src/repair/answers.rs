@@ -18,6 +18,8 @@ pub struct RepairQueue {
     pub items: Vec<Endangered>,
     /// How many are left out.
     pub more: u64,
+    /// How many of those are packs. Each counts once, although it holds many objects.
+    pub more_packs: u64,
 }
 
 /// An object or a part that lacks fragments.

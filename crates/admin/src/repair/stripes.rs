@@ -11,6 +11,7 @@ use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use plinth_diagnostics::health::verdict;
 use plinth_diagnostics::health::view;
 use plinth_diagnostics::repair::redundancy::{HurtObject, Question, Redundancy, Survey};
+use plinth_diagnostics::wording::count_text;
 use plinth_protocol::DiskId;
 use plinth_protocol::cluster::map::{DiskRecord, State};
 use plinth_protocol::meta::ShardStat;
@@ -49,6 +50,7 @@ async fn with_members(operator: &Operator, mut survey: Survey, names_max: usize)
             continue;
         }
         survey.worst.remove(&pack);
+        survey.hurt_packs -= 1;
         survey.hurt += members.len() as u64 - 1;
         let bucket = view.row.facts.bucket;
         survey.worst.extend(members.into_iter().map(|member| HurtObject { bucket, key: member.key, ..pack.clone() }));
@@ -92,16 +94,21 @@ pub(crate) async fn queue(
         rows.push(vec![remaining, object.part.map_or("-".into(), |part| part.to_string()), name]);
     }
     let more = survey.hurt - rows.len() as u64;
+    let more_packs = survey.hurt_packs - survey.worst.iter().filter(|object| object.bucket == PACKS).count() as u64;
     let figures = Redundancy { complete: true, ..survey.counts.clone() }.text();
     let mut text = format!("STRIPES  {figures}\n{}", table(&["REMAINING", "PART", "OBJECT"], &rows));
     if more > 0 {
-        text.push_str(&format!("and {more} more: raise --limit\n"));
+        let packs = match more_packs {
+            0 => String::new(),
+            count => format!(", including {} of many objects", count_text(count, "pack")),
+        };
+        text.push_str(&format!("and {more} more{packs}: raise --limit\n"));
     }
     if !survey.counts.complete {
         text.push_str("NOT COMPLETE: a shard did not answer, or slots moved meanwhile. Try again\n");
     }
     let exit = if survey.counts.lost > 0 || !survey.counts.complete { Exit::Problem } else { Exit::Done };
-    Ok(Report { exit, ..Report::done(answers::RepairQueue { stripes: survey.counts, items, more }, text) })
+    Ok(Report { exit, ..Report::done(answers::RepairQueue { stripes: survey.counts, items, more, more_packs }, text) })
 }
 
 /// Counts the stripes that have fragments on these disks, as they would be without them; all stripes if there are none.

@@ -7,6 +7,7 @@
 use plinth_client::Client;
 use plinth_protocol::cluster::map::{ClusterMap, FragmentPlace, PlacementGroup, place_fragment};
 use plinth_protocol::meta::{Query, Reply, ShardStat, StripeHolder, StripesQuery, StripesRow};
+use plinth_protocol::packs::PACKS;
 use plinth_protocol::repair::damage::BadFragment;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{BucketId, DiskId, GroupId, PgId, StripeId};
@@ -103,6 +104,8 @@ pub struct Survey {
     pub counts: Redundancy,
     /// Objects and parts that are worse off than was asked for.
     pub hurt: u64,
+    /// How many of them are packs, each of which holds many objects.
+    pub hurt_packs: u64,
     /// The worst of them.
     pub worst: BTreeSet<HurtObject>,
 }
@@ -161,6 +164,7 @@ impl<'a> Question<'a> {
         }
         if least < self.below {
             survey.hurt += 1;
+            survey.hurt_packs += u64::from(row.bucket == PACKS);
             survey.worst.insert(HurtObject { remaining: least, bucket: row.bucket, key: row.key, part: row.part });
             if survey.worst.len() > self.names_max {
                 survey.worst.pop_last();

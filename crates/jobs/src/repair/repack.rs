@@ -23,7 +23,7 @@ use plinth_protocol::meta::{
 use plinth_protocol::stripe::{Code, StripeRef};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{DiskId, Failure, FailureKind, GroupId, StripeId};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -163,15 +163,23 @@ fn used_max(disk: &DiskRecord) -> u64 {
     disk.write_stop().saturating_sub(disk.size_bytes / HEADROOM_PARTS)
 }
 
-/// Returns how many bytes, without parity, a job could write to a pool before [`check_target`] fails.
+/// Returns how many bytes, without parity, a job could write to a pool at least before [`check_target`] fails.
+///
+/// Each disk's room is divided among its open placement groups, and a group takes as much as its smallest share allows. So
+/// one large empty disk adds nothing if every stripe also needs a full one.
 pub(crate) fn free_bytes(map: &ClusterMap, pool: PoolId) -> u64 {
-    let code = map.striping(pool).code;
-    let open = map.pgs.iter().filter(|pg| pg.pool == pool && map.is_open(pg));
-    let ids = BTreeSet::from_iter(open.flat_map(|pg| &pg.disks));
-    let disks = map.disks.iter().filter(|disk| disk.state == State::Up && ids.contains(&disk.disk));
-    let free =
-        disks.map(|disk| used_max(disk).saturating_sub(disk.used_bytes.unwrap_or(0))).fold(0, u64::saturating_add);
-    free / code.width() as u64 * u64::from(code.k)
+    let open = || map.pgs.iter().filter(|pg| pg.pool == pool && map.is_open(pg));
+    let mut groups = BTreeMap::<DiskId, u64>::new();
+    for disk in open().flat_map(|pg| &pg.disks) {
+        *groups.entry(*disk).or_default() += 1;
+    }
+    let share = |disk: &DiskRecord| {
+        let free = used_max(disk).saturating_sub(disk.used_bytes.unwrap_or(0));
+        Some((disk.disk, free / groups.get(&disk.disk)?))
+    };
+    let shares = BTreeMap::from_iter(map.disks.iter().filter(|disk| disk.state == State::Up).filter_map(share));
+    let smallest = open().filter_map(|pg| pg.disks.iter().filter_map(|disk| shares.get(disk).copied()).min());
+    smallest.fold(0, u64::saturating_add).saturating_mul(map.striping(pool).code.k.into())
 }
 
 /// Fails unless a pool has an open placement group whose disks are all up, and have used no more bytes than `used_max` allows.
