@@ -58,7 +58,7 @@ pub async fn put_version(
     for piece in bytes.chunks(100_000) {
         writer.write(piece).await?;
     }
-    commit_version(client, bucket, key, bytes.len() as u64, writer.finish().await?.into(), version).await
+    commit_version(client, bucket, key, bytes.len() as u64, writer.finish().await?, version).await
 }
 
 pub async fn commit(client: &Client, bucket: BucketId, key: &str, size_bytes: u64, stored: impl Into<Content>) {
