@@ -11,6 +11,7 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+pub mod backup;
 pub mod bucket;
 pub mod cluster;
 pub mod columns;

@@ -78,6 +78,11 @@ macro_rules! operations {
             }
         )*)*
 
+        /// Returns the type names of all requests, with their modules.
+        pub fn names() -> Vec<&'static str> {
+            vec![$($(std::any::type_name::<$request>(),)*)*]
+        }
+
         /// Adds the schemas of all answers.
         pub fn describe(schemas: &mut Schemas) {
             $($(<$answer>::describe(schemas);)*)*

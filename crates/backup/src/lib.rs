@@ -15,4 +15,5 @@ pub mod replay;
 pub mod repository;
 pub mod restore;
 mod restore_error;
+pub mod schedule;
 pub mod seals;

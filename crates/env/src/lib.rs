@@ -10,12 +10,14 @@ mod backoff;
 mod fault_injection;
 mod processors;
 mod rare_path;
+mod seeded_secrets;
 mod threads;
 
 pub use backoff::Backoff;
 pub use fault_injection::{InjectedFault, injected};
 pub use processors::{pretend_processors, processors};
 pub use rare_path::{RarePath, reached};
+pub use seeded_secrets::{fill_seeded, seed_secrets};
 pub use threads::Threads;
 
 use std::io;

@@ -66,6 +66,8 @@ pub struct GatewayConfig {
     pub trail: Option<Arc<crate::audit::Trail>>,
     /// Runs the work that would stall the tasks of requests.
     pub executor: Arc<dyn Executor>,
+    /// Threads that compute the MD5s of large bodies. With none, each request computes its own.
+    pub hashing_threads: usize,
     /// Where usage is counted. Absent: nowhere.
     pub counters: Option<Arc<crate::usage::Counters>>,
     /// Requests a second of all anonymous readers of open data together.
@@ -116,6 +118,7 @@ impl GatewayConfig {
             drain: Duration::from_secs(25),
             trail: None,
             executor: Arc::new(Threads),
+            hashing_threads: crate::hashing::hashing_threads(plinth_env::processors()),
             counters: None,
             open_data_requests_per_s: OPEN_DATA_REQUESTS_PER_S,
             open_data_bytes_per_s: OPEN_DATA_BYTES_PER_S,

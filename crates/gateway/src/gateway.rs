@@ -109,7 +109,7 @@ impl Gateway {
         let shares = Arc::clone(&fairness);
         client.meter_documents(move |tenant, bytes| shares.handle_fetch(tenant, bytes));
         let access_log = AccessLog::new(client.clone(), metrics.clone(), config.region.clone());
-        let hasher = Arc::new(Hasher::start());
+        let hasher = Arc::new(Hasher::start(config.hashing_threads));
         let forms = Default::default();
         let throttle = Throttle::new(config.failures_free);
         Gateway {

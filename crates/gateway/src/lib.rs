@@ -40,7 +40,7 @@ pub use crate::audit::Trail;
 pub use crate::auth::signature::{Credential, KeyRing, StaticKeys};
 pub use crate::http::pace::{BODY_RATE_MIN, Patience};
 pub use crate::http::proxies::Proxy;
-pub use crate::http::server::serve;
+pub use crate::http::server::{serve, serve_pipe};
 pub use config::{GatewayConfig, OPEN_DATA_BYTES_PER_S, OPEN_DATA_REQUESTS_PER_S};
 pub use error::{Code, S3Error};
 pub use fairness::body_budget::{

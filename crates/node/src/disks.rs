@@ -147,6 +147,11 @@ impl Memory {
         Ok(Memory { level: level.into(), ..Memory::new(file, content.disk) })
     }
 
+    /// Returns the memory of a simulated node, which has no file and knows of no earlier disk.
+    pub fn blank() -> Memory {
+        Memory::new(PathBuf::new(), Vec::new())
+    }
+
     fn new(file: PathBuf, disks: Vec<KnownDisk>) -> Memory {
         let (obstacles, released, declared_lost) = Default::default();
         Memory {
@@ -598,7 +603,7 @@ impl ProcessControl for OwnControl {
 }
 
 /// Has all disks reported by the newest map; returns those that the system group has taken, if it answers.
-async fn report_now(reports: &mpsc::Sender<ReportRequest>) -> Option<BTreeSet<DiskId>> {
+pub async fn report_now(reports: &mpsc::Sender<ReportRequest>) -> Option<BTreeSet<DiskId>> {
     let (request, reported) = oneshot::channel();
     reports.try_send(ReportRequest::Report(request)).ok()?;
     tokio::time::timeout(REPORT_TIME_MAX, reported).await.ok()?.ok()

@@ -7,6 +7,7 @@
 //! readiness.
 
 pub mod audit;
+pub mod background;
 mod backup_grants;
 pub mod budgets;
 pub mod certificates;

@@ -5,6 +5,7 @@ use crate::audit::Audit;
 use crate::audit::archiver::Archiver;
 use crate::audit::keeper::Keeper;
 use crate::audit::syslog::Syslog;
+use crate::background::{DiskWork, GatewayWork, NodeWork, RunningWork};
 use crate::budgets::GatewayBudgets;
 use crate::certificates::https;
 use crate::certificates::identity::{Secrets, check_validity};
@@ -19,7 +20,7 @@ use crate::cluster::founding;
 use crate::cluster::voters::Voters;
 use crate::config::inheritance::Inheritance;
 use crate::config::{Config, RoleName, parse_meta_peer};
-use crate::disks::{self, Memory, OwnControl, ReportRequest, Reporter};
+use crate::disks::{self, Memory, OwnControl, ReportRequest};
 use crate::iam::issuers::PinnedIssuers;
 use crate::iam::keyring::ClusterKeys;
 use crate::metrics::measure::Measures;
@@ -31,7 +32,6 @@ use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_gateway::{Gateway, GatewayConfig, Trail};
 use plinth_iam::secret::{WrappingKey, draw};
 use plinth_jobs::{Maintenance, Runner};
-use plinth_keys::manager::KeyManager;
 use plinth_meta::{Env, MetaConfig, MetaLimits, MetaNode};
 use plinth_protocol::cluster::map::{FEATURE_LEVEL, Feature, State};
 use plinth_protocol::meta::{ClusterCommand, Command, DiskDetails, SetNodeState};
@@ -359,20 +359,12 @@ impl Node {
             let announcing = announce(client.clone(), node, address, service.parts.clone(), stop.clone());
             let keeping = voters.keep(client.clone(), stop.clone());
             let denying = peers.keep(client.clone(), stop.clone());
-            let rotating = keep_keys(client.clone(), service.parts.clone(), key_speed, stop.clone());
             let leveling = keep_level(client.clone(), memory.clone(), stop.clone());
             let keeper = Keeper { audit, client: client.clone(), meta: service.parts.meta.get().cloned() };
             let auditing = Box::pin(keep_trail(keeper, own, service.parts.clone(), stop.clone()));
-            let remembering = async { tokio::join!(keeping, denying, announcing, rotating, leveling, auditing) };
-            match service.parts.storage.get().cloned() {
-                Some(storage) => {
-                    let watching =
-                        disks::Watch { client: client.clone(), storage: storage.clone(), node }.run(stop.clone());
-                    let reporter = Reporter { client, storage, memory, node, name };
-                    tokio::join!(remembering, watching, reporter.run(requests, stop));
-                }
-                None => drop(remembering.await),
-            }
+            let disks = Some(DiskWork { name, memory, requests, has_folders: true });
+            let working = NodeWork { client, parts: service.parts.clone(), key_speed, disks }.run(stop);
+            tokio::join!(keeping, denying, announcing, leveling, auditing, working);
         }));
     }
 
@@ -406,8 +398,6 @@ impl Node {
             crate::budgets::check_gateway(&self.config, &client.map());
             client.fail_fast_without_majority();
             self.measures.set_gateway_client(client.clone());
-            self.maintenance = Some(Maintenance::start(&client));
-            self.runner = Some(Runner::start(&client, plinth_jobs::workers(self.config.test.lifecycle_day_ms())));
             let mut settings = self.gateway_settings(&client, wrapping_key.clone())?;
             settings.in_flight_bytes_max = budgets.body;
             settings.trail = Some(self.start_archiver(&client));
@@ -419,7 +409,7 @@ impl Node {
             if let Some(https) = tls {
                 self.tasks.push(tokio::spawn(https.watch(self.measures.clone(), self.stop.subscribe())));
             }
-            self.start_delivery(&client, wrapping_key)?;
+            self.start_work(&client, wrapping_key)?;
             let gateway = Gateway::new(settings, client.clone(), metrics);
             let mut stop = self.stop.subscribe();
             let stopped = async move {
@@ -504,31 +494,27 @@ impl Node {
         }
     }
 
-    /// Starts the delivery of events and replicas, and the work of the first gateway. Another one repeats what a stop cuts off.
-    fn start_delivery(&mut self, client: &Client, wrapping_key: Option<WrappingKey>) -> Result<(), Error> {
-        let (section, mut stop) = (&self.config.gateway, self.stop.subscribe());
-        let targets = crate::events::open(&section.event_targets)?;
-        let delivery = plinth_jobs::events::deliver(client.clone(), targets, section.region.clone());
-        let targets = crate::config::replication_targets::open(&section.replication_targets, &self.config.location)?;
-        let location = self.config.location.name.clone();
-        let own = plinth_jobs::site::SiteSettings {
-            location: location.clone().unwrap_or_else(|| "other-site".into()),
-            allowed_places: self.config.location.allowed_places.clone(),
-            wrapping_key,
-            clock: Arc::new(crate::clock::wall_clock_ms),
+    /// Starts the background work of the gateway.
+    fn start_work(&mut self, client: &Client, wrapping_key: Option<WrappingKey>) -> Result<(), Error> {
+        let (section, location) = (&self.config.gateway, &self.config.location);
+        let work = GatewayWork {
+            client: client.clone(),
+            day_ms: self.config.test.lifecycle_day_ms(),
+            region: section.region.clone(),
+            event_targets: crate::events::open(&section.event_targets)?,
+            replication_targets: crate::config::replication_targets::open(&section.replication_targets, location)?,
+            location: location.name.clone().unwrap_or_default(),
+            site: plinth_jobs::site::SiteSettings {
+                location: location.name.clone().unwrap_or_else(|| "other-site".into()),
+                allowed_places: location.allowed_places.clone(),
+                wrapping_key,
+                clock: Arc::new(crate::clock::wall_clock_ms),
+            },
         };
-        let site = plinth_jobs::site::serve(client.clone(), own);
-        let replication = plinth_jobs::replication::replicate(client.clone(), targets, location.unwrap_or_default());
-        let first = plinth_jobs::first_gateway_work(client.clone());
-        self.tasks.push(tokio::spawn(async move {
-            tokio::select! {
-                () = delivery => {}
-                () = replication => {}
-                () = site => {}
-                () = first => {}
-                _ = stop.wait_for(|stop| *stop) => {}
-            }
-        }));
+        let RunningWork { maintenance, runner, delivery } = work.start(self.stop.subscribe());
+        self.maintenance = Some(maintenance);
+        self.runner = Some(runner);
+        self.tasks.push(delivery);
         Ok(())
     }
 
@@ -709,17 +695,6 @@ async fn keep_level(client: Client, memory: Arc<Memory>, mut stop: watch::Receiv
         if is_last {
             return;
         }
-    }
-}
-
-/// Has a metadata node probe its KMS, and look after keys and backup grants while it leads.
-async fn keep_keys(client: Client, parts: Arc<Parts>, speed: u64, mut stop: watch::Receiver<bool>) {
-    let Some((meta, keys)) = parts.meta.get().zip(parts.keys.get()) else { return };
-    tokio::select! {
-        () = KeyManager { meta: meta.clone(), keys: keys.clone(), client: client.clone(), speed }.run() => {}
-        () = parts.kms_probe.watch(keys, meta, &client) => {}
-        () = crate::backup_grants::watch(meta, &client) => {}
-        _ = stop.wait_for(|stop| *stop) => {}
     }
 }
 

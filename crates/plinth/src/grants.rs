@@ -6,9 +6,9 @@ use crate::operate::Session;
 use crate::output::OutputFormat;
 use crate::profile::{PROFILE_FILE, Profile};
 use clap::Args;
+use plinth_admin::backup::grants::{self, GrantRequest, Granted};
 use plinth_admin::bucket::requests::Limit;
 use plinth_admin::bucket::requests::size;
-use plinth_admin::cluster::{certificates, feature};
 use plinth_admin::operator::Operator;
 use plinth_admin::report::Report;
 use plinth_client::{Client, ClientConfig};
@@ -16,19 +16,14 @@ use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_diagnostics::wording::bytes_text;
 use plinth_local::quantities::{Unit, duration};
 use plinth_node::certificates::membership::grant_id;
-use plinth_protocol::backup::archive::{ArchiveCommand, Grant, GrantLimits, GrantRow};
-use plinth_protocol::backup::span::{ShardSpan, SpanName};
-use plinth_protocol::cluster::map::{ClusterMap, Feature};
-use plinth_protocol::meta::ClusterCommand;
-use plinth_protocol::{FailureCause, GROUP_SYSTEM, Role};
+use plinth_protocol::backup::archive::Grant;
+use plinth_protocol::backup::span::SpanName;
+use plinth_protocol::{FailureCause, Role};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// How long the holder of a grant looks for the cluster: longer than an election.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
-
-/// How long a revocation waits for the shards.
-const TELL_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// What `plinth backup grant` is told.
 #[derive(Debug, Clone, Args)]
@@ -86,50 +81,24 @@ fn recipient(text: &str) -> Result<[u8; 32], String> {
 }
 
 impl GrantArgs {
-    /// Returns the limits that were named, and the others as they are.
-    fn limits(&self, known: GrantLimits) -> GrantLimits {
+    fn request(&self) -> GrantRequest {
         let ms = |span: Option<Duration>| span.map(|span| u64::try_from(span.as_millis()).unwrap_or(u64::MAX));
         let bytes = |limit: Option<Limit>| limit.map(|limit| limit.0.unwrap_or(u64::MAX));
-        GrantLimits {
-            hold_ms: ms(self.hold).unwrap_or(known.hold_ms),
-            hold_bytes: bytes(self.hold_bytes).unwrap_or(known.hold_bytes),
-            archive_bytes: bytes(self.archive_bytes).unwrap_or(known.archive_bytes),
-            lag_ms: ms(self.warn_lag).unwrap_or(known.lag_ms),
-            drill_ms: ms(self.warn_drill).unwrap_or(known.drill_ms),
-            is_hold_chosen: known.is_hold_chosen || self.hold_bytes.is_some(),
-        }
-    }
-
-    /// Returns the grant with what was named and the rest as it is, and the shards of its range.
-    fn grant(&self, known: Option<&Grant>, map: &ClusterMap) -> Result<(Grant, ShardSpan), Error> {
-        let mut limits = self.limits(known.map_or_else(|| default_limits(map), |grant| grant.limits));
-        limits.is_hold_chosen &= map.has(Feature::WatchedGrants);
-        let (range, skips_handover) = match known.filter(|_| self.shards.is_none() && !self.restore) {
-            Some(known) => (known.shards, known.skips_handover),
-            None => (self.shards, self.no_handover),
-        };
-        let span = range.unwrap_or_default().resolve(&map.shards).map_err(|why| Error::new(ErrorCode::Invalid, why))?;
-        let shards = (!span.is_whole()).then(|| span.name());
-        if shards.is_some() {
-            feature::require(map, Feature::BackupRanges)?;
-        }
-        let grant = Grant {
-            domain: grant_id(&self.name),
-            name: self.name.clone(),
-            role: if self.restore { Role::Restore } else { Role::Backup },
-            limits,
+        GrantRequest {
             recipient: self.recipient,
-            shards,
-            skips_handover: skips_handover && shards.is_some(),
-        };
-        Ok((grant, span))
-    }
-}
-
-fn default_limits(map: &ClusterMap) -> GrantLimits {
-    GrantLimits {
-        hold_bytes: GrantLimits::default_hold_bytes(map) / map.shards.len().max(1) as u64,
-        ..GrantLimits::default()
+            shards: self.shards,
+            skips_handover: self.no_handover,
+            hold_ms: ms(self.hold),
+            hold_bytes: bytes(self.hold_bytes),
+            archive_bytes: bytes(self.archive_bytes),
+            lag_ms: ms(self.warn_lag),
+            drill_ms: ms(self.warn_drill),
+            ..GrantRequest::new(
+                &self.name,
+                grant_id(&self.name),
+                if self.restore { Role::Restore } else { Role::Backup },
+            )
+        }
     }
 }
 
@@ -139,28 +108,6 @@ pub async fn grant(file: &Path, args: &GrantArgs) -> Result<Report, Error> {
     let done = make(&session.operator, &session.profile, args).await;
     session.close().await;
     done
-}
-
-/// Returns the shards that an agent with a changed grant goes on backing up beside its range.
-///
-/// Fails if it could not: a backup has consecutive shards, so the new range must overlap or adjoin the old one.
-fn handover(
-    changed: &GrantRow,
-    span: &ShardSpan,
-    rows: &[GrantRow],
-    map: &ClusterMap,
-) -> Result<Vec<ShardSpan>, Error> {
-    let pending = changed.handing_over(rows, &map.shards).unwrap_or_default();
-    let saved = changed.periods().pop().and_then(|period| period.shards.resolve(&map.shards).ok());
-    if let Some(saved) = saved.filter(|saved| !pending.is_empty() && ShardSpan::union([saved, span]).len() > 1) {
-        let text = format!(
-            "{} can't back up {span} while it hands {saved} over, because other shards lie between them. First let \
-             another agent back up {saved}, or add --no-handover. Nothing was changed",
-            changed.grant.name
-        );
-        return Err(Error::new(ErrorCode::Invalid, text));
-    }
-    Ok(pending)
 }
 
 fn range_text(grant: &Grant, handing_over: &[String]) -> String {
@@ -180,29 +127,15 @@ fn range_text(grant: &Grant, handing_over: &[String]) -> String {
 
 async fn make(operator: &Operator, own: &Profile, args: &GrantArgs) -> Result<Report, Error> {
     let name = &args.name;
-    let domain = grant_id(name);
-    let rows = operator.client.grants(GROUP_SYSTEM, plinth_admin::operator::deadline()).await?.rows;
-    let map = operator.map().await?;
-    let row = rows.iter().find(|row| row.grant.domain == domain);
-    let known = row.map(|row| &row.grant);
-    match &args.dir {
-        Some(folder) => crate::certificates::check_empty(folder)?,
-        None if known.is_some() => {}
-        None => return Err(Error::new(ErrorCode::CommandLine, "a new grant needs --out, a folder for its credential")),
-    }
-    let (grant, span) = args.grant(known, &map)?;
-    let changed = row.map(|row| GrantRow { grant: grant.clone(), ..row.clone() });
-    let pending = changed.map(|row| handover(&row, &span, &rows, &map)).transpose()?.unwrap_or_default();
-    let handing_over = Vec::from_iter(pending.iter().map(ToString::to_string));
-    let bound = args.recipient.or(known.and_then(|grant| grant.recipient)).map(|key| plinth_sigv4::hex(&key));
+    let check = |is_known| match &args.dir {
+        Some(folder) => crate::certificates::check_empty(folder),
+        None if is_known => Ok(()),
+        None => Err(Error::new(ErrorCode::CommandLine, "a new grant needs --out, a folder for its credential")),
+    };
+    let Granted { grant, recipient, handing_over } = grants::grant(operator, &args.request(), check).await?;
+    let handing_over = Vec::from_iter(handing_over.iter().map(ToString::to_string));
+    let bound = recipient.map(|key| plinth_sigv4::hex(&key));
     let Grant { role, limits, .. } = grant;
-    let command = ArchiveCommand::Grant(grant.clone());
-    let misnamed = "a grant's name is 1 to 40 letters, digits, dots, dashes, underlines and @";
-    command.check().map_err(|_| Error::new(ErrorCode::CommandLine, misnamed))?;
-    // The shards that are being handed over enforce the grant's limits too.
-    for span in ShardSpan::union(pending.iter().chain([&span])) {
-        operator.client.tell_groups_in(&span, command.clone()).await?;
-    }
     let mut text = match role {
         Role::Restore => {
             format!("{name} may READ, WRITE AND DELETE ALL DATA. After the restore: plinth backup revoke {name}\n")
@@ -251,25 +184,7 @@ pub async fn revoke(file: &Path, args: &RevokeArgs) -> Result<Report, Error> {
 }
 
 async fn end(operator: &Operator, name: &str) -> Result<Report, Error> {
-    operator.look_confirmed().await?;
-    let (client, domain) = (&operator.client, grant_id(name));
-    let grants = client.grants(GROUP_SYSTEM, plinth_admin::operator::deadline()).await?;
-    // First, so that no certificate is renewed after the list below.
-    client.change_archive(GROUP_SYSTEM, ArchiveCommand::RevokeGrant(domain)).await?;
-    let mut list = certificates::listed(operator).await?;
-    list.certificates.retain(|row| row.node == domain);
-    for row in &list.certificates {
-        operator.change(ClusterCommand::RevokeCertificate(row.serial).into()).await?;
-    }
-    let told = client.tell_all_groups(ArchiveCommand::RevokeGrant(domain));
-    match client.map().has(Feature::WatchedGrants) {
-        // The leader of the system group tells the shards that this misses.
-        true => drop(tokio::time::timeout(TELL_TIME_MAX, told).await),
-        false => told.await?,
-    }
-    if list.certificates.is_empty() && grants.rows.iter().all(|row| row.grant.domain != domain) {
-        return Err(Error::new(ErrorCode::NotFound, format!("there is no grant {name}; see plinth status")));
-    }
+    grants::revoke(operator, name, grant_id(name)).await?;
     let text = format!(
         "{name} is revoked: nodes refuse it within seconds. What it has copied, keys included, stays with it.\n\
          If it was stolen with its backup key, or before its first backup, the thief can still sign as any account: run plinth \

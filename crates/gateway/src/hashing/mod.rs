@@ -87,9 +87,9 @@ pub fn hashing_threads(processors: usize) -> usize {
 }
 
 impl Hasher {
-    /// Starts the threads.
-    pub fn start() -> Self {
-        let threads = (0..hashing_threads(plinth_env::processors())).map(|index| {
+    /// Starts so many threads. With none, every body is hashed in its own task.
+    pub fn start(threads: usize) -> Self {
+        let threads = (0..threads).map(|index| {
             let (messages, inbox) = channel();
             let builder = std::thread::Builder::new().name(format!("md5-{index}"));
             builder.spawn(move || work(&inbox)).expect("a process can start a handful of threads");
@@ -100,7 +100,7 @@ impl Hasher {
 
     /// Begins a body of about `length` bytes.
     pub fn body(&self, length: u64) -> Running {
-        if length < TOGETHER_BYTES_MIN {
+        if length < TOGETHER_BYTES_MIN || self.threads.is_empty() {
             return Running::Alone(Md5::new());
         }
         let open = |thread: &&Thread| Arc::strong_count(&thread.open) - 1;
@@ -302,7 +302,7 @@ mod tests {
         // What else a connection does with a piece of 200 kB, so that two workers bring 200 MB/s.
         const OTHER_WORK: Duration = Duration::from_millis(2);
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).build().expect("a runtime");
-        let hasher = Arc::new(Hasher::start());
+        let hasher = Arc::new(Hasher::start(hashing_threads(plinth_env::processors())));
         for clients in [1, 2, 4, 8, 4] {
             for hurry in [true, false] {
                 HURRY.store(hurry, Ordering::Relaxed);
@@ -342,7 +342,7 @@ mod tests {
 
     #[tokio::test]
     async fn bodies_that_come_together_get_their_own_digests() {
-        let hasher = Arc::new(Hasher::start());
+        let hasher = Arc::new(Hasher::start(1));
         let bodies = (0..20u8).map(|seed| {
             let hasher = Arc::clone(&hasher);
             tokio::spawn(async move {
@@ -371,7 +371,7 @@ mod tests {
     #[tokio::test]
     async fn a_piece_larger_than_the_room_is_hashed() {
         let bytes = Bytes::from(vec![7; 3 * WAITING_BYTES_MAX + 5]);
-        let mut running = Hasher::start().body(bytes.len() as u64);
+        let mut running = Hasher::start(1).body(bytes.len() as u64);
         running.update(&bytes).await;
         assert_eq!(running.finish().await, Digest::from(Md5::digest(&bytes)));
     }

@@ -200,6 +200,17 @@ fn plain_http_error() -> Vec<u8> {
     xml.into_vec()
 }
 
+/// Serves S3 on one connection within this process, until the client closes it. The simulator has no sockets.
+pub fn serve_pipe(pipe: tokio::io::DuplexStream, gateway: Gateway) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let address = std::net::Ipv4Addr::LOCALHOST.into();
+        let origin =
+            Origin { watch: Arc::default(), encrypted: true, tls_version: None, address, stopping: Arc::default() };
+        let (_running, stopped) = watch::channel(false);
+        serve_stream(pipe, Arc::new(origin), None, gateway, stopped).await;
+    })
+}
+
 /// Serves one connection over any stream. One from a trusted proxy has `clients`, where its requests count.
 async fn serve_stream(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,

@@ -76,6 +76,8 @@ pub struct Watch {
     pub storage: StorageNode,
     /// Its id.
     pub node: NodeId,
+    /// Whether the disks are folders of this machine, whose files can vanish.
+    pub has_folders: bool,
 }
 
 impl Watch {
@@ -98,7 +100,9 @@ impl Watch {
     }
 
     async fn look(&self, open: &DiskMetrics, watched: &mut Watched) -> Result<(), Failure> {
-        watched.look_at_folder(open).await;
+        if self.has_folders {
+            watched.look_at_folder(open).await;
+        }
         let (map, stats) = (self.client.map(), &open.stats);
         let known = map.disk(open.disk).filter(|disk| disk.state == State::Up);
         let Some(disk) = known.filter(|_| map.has(Feature::DamageRecords)) else { return Ok(()) };

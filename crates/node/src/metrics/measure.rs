@@ -1,6 +1,6 @@
 //! A node's metrics and readiness, computed from snapshots of each component's counters when a scrape arrives.
 
-use crate::config::{Config, RoleName};
+use crate::config::Config;
 use crate::disks::Memory;
 use crate::metrics::ending_keys::EndingKeys;
 use crate::metrics::export::{
@@ -111,14 +111,26 @@ struct PartMeasures {
 impl Measures {
     /// Makes the registry of a node.
     pub fn new(config: &Config, node: NodeId, service: NodeService) -> Result<Measures, prometheus::Error> {
-        let mut roles: Vec<String> = config.node.roles.iter().map(|&role| Role::from(role).to_string()).collect();
+        let roles = Vec::from_iter(config.node.roles.iter().map(|&role| Role::from(role)));
+        Measures::of_roles(&roles, &config.node.name, node, service)
+    }
+
+    /// The same for a node without a configuration, as in the simulator.
+    pub fn of_roles(
+        roles: &[Role],
+        name: &str,
+        node: NodeId,
+        service: NodeService,
+    ) -> Result<Measures, prometheus::Error> {
+        let is_gateway = roles.contains(&Role::Gateway);
+        let mut roles: Vec<String> = roles.iter().map(Role::to_string).collect();
         roles.sort();
         let parts = Arc::new(PartMeasures {
             service,
             roles: roles.join("+"),
-            is_gateway: config.has_role(RoleName::Gateway),
+            is_gateway,
             node,
-            name: config.node.name.clone(),
+            name: name.into(),
             disks: OnceLock::new(),
             certificates: Mutex::default(),
             unusable_certificate: Mutex::default(),
@@ -267,7 +279,7 @@ impl Measures {
     }
 
     /// Takes the voter's counters, and now and then counts the cluster where this node leads.
-    async fn look_at_groups(&self, whole: bool) {
+    pub async fn look_at_groups(&self, whole: bool) {
         let Some(node) = self.parts.service.parts.meta.get() else { return };
         let stats = node.stats().await;
         lock(&self.parts.lags).look(Instant::now(), &stats.groups);

@@ -4,11 +4,9 @@ use super::answers;
 use crate::operate::Session;
 use crate::output::OutputFormat;
 use clap::Args;
-use plinth_admin::operator::{Operator, deadline};
+use plinth_admin::operator::Operator;
 use plinth_admin::report::Report;
-use plinth_diagnostics::backup::restores::{id_text, unfinished};
-use plinth_diagnostics::error::{Error, ErrorCode};
-use plinth_protocol::meta::ImportCommand;
+use plinth_diagnostics::error::Error;
 use std::path::Path;
 
 /// What `plinth backup abandon` is told.
@@ -27,14 +25,10 @@ pub async fn run(file: &Path, args: &AbandonArgs) -> Result<Report, Error> {
 }
 
 async fn abandon(operator: &Operator, id: &str) -> Result<Report, Error> {
-    operator.look_confirmed().await?;
-    let found = unfinished(&operator.client, deadline()).await?.into_iter().find(|row| id_text(row) == id);
-    let absent = || Error::new(ErrorCode::NotFound, format!("there is no unfinished restore {id}; see plinth status"));
-    let restore = found.ok_or_else(absent)?;
-    operator.change(ImportCommand::EndRestore(restore.id).into()).await?;
+    let subject = plinth_admin::backup::restores::abandon(operator, id).await?;
     let text = format!(
         "The restore of {} is abandoned, and can't be resumed. What it has written stays, also its open uploads.\n",
-        restore.subject.escape_debug()
+        subject.escape_debug()
     );
-    Ok(Report::of(answers::RestoreAbandoned { id: id.into(), subject: restore.subject }, text))
+    Ok(Report::of(answers::RestoreAbandoned { id: id.into(), subject }, text))
 }

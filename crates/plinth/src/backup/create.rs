@@ -9,22 +9,20 @@ use plinth_admin::health::requests::bytes_a_second;
 use plinth_admin::report::Report;
 use plinth_backup::pull::{Progress, PullError, PullOptions, Pulled, pull_with_progress};
 use plinth_backup::repository::{Fullness, Repository};
+use plinth_backup::schedule::{Schedule, Turn};
 use plinth_client::Client;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit, file_error};
 use plinth_diagnostics::wording::{bytes_text, time_text};
 use plinth_local::quantities::duration;
-use plinth_node::clock::wall_clock_ms;
 use plinth_protocol::Role;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 
 /// Pause between two lines of progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 /// Pause between two looks at the lock of another backup.
 const LOCK_PAUSE: Duration = Duration::from_millis(100);
-/// Longest pause of a schedule after a backup that has failed.
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// What `plinth backup create` is told.
 #[derive(Debug, Args)]
@@ -246,18 +244,16 @@ pub async fn schedule(agent: &Agent, args: &ScheduleArgs, output: OutputFormat) 
 }
 
 async fn keep_backing_up(agent: &Agent, args: &ScheduleArgs, output: OutputFormat) -> Error {
-    let (mut turns, mut repository) = (tokio::time::interval(args.every), None);
-    turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        turns.tick().await;
-        let outcome = take_turn(agent, args, &mut repository).await;
-        match outcome {
-            Err(error) if is_final(&error) => return error,
-            Err(_) => turns.reset_after(args.every.min(RETRY_PAUSE_MAX)),
-            Ok(_) => {}
+    let schedule = Schedule { every: args.every, full_every: args.full_every, bytes_per_s: args.rate };
+    let mut repository = None;
+    let turn = async || match take_turn(agent, &schedule, &mut repository).await {
+        Err(error) if is_final(&error) => Turn::Final(error),
+        outcome => {
+            print(&outcome, output);
+            if outcome.is_ok() { Turn::Done } else { Turn::Failed }
         }
-        print(&outcome, output);
-    }
+    };
+    schedule.run(turn).await
 }
 
 fn is_final(error: &Error) -> bool {
@@ -265,7 +261,7 @@ fn is_final(error: &Error) -> bool {
 }
 
 /// It connects anew each time, and so uses a certificate that was renewed. The repository stays open: it remembers its packs.
-async fn take_turn(agent: &Agent, args: &ScheduleArgs, repository: &mut Option<Repository>) -> Result<Report, Error> {
+async fn take_turn(agent: &Agent, schedule: &Schedule, repository: &mut Option<Repository>) -> Result<Report, Error> {
     let _alone = alone(agent).await?;
     let client = connect(agent).await?;
     check_place(agent, &client).await?;
@@ -273,9 +269,5 @@ async fn take_turn(agent: &Agent, args: &ScheduleArgs, repository: &mut Option<R
         Some(open) => open,
         None => repository.insert(open(agent, &client).await?),
     };
-    // If this fails, so does the pull, which tells the source.
-    let backups = repository.state().await.map(|state| state.backups).unwrap_or_default();
-    let age_ms = backups.last().map_or(0, |newest| wall_clock_ms().saturating_sub(newest.earliest.millis()));
-    let is_full = u128::from(age_ms) >= args.full_every.as_millis();
-    back_up(&client, repository, PullOptions { is_full, is_anew: false, bytes_per_s: args.rate }).await
+    back_up(&client, repository, schedule.next_backup(repository).await).await
 }
