@@ -1,7 +1,7 @@
 ---
 namespace: plinth
 name: deploy
-version: 0.5.0
+version: 0.6.0
 description: Installs, grows and upgrades a Plinth cluster on Debian
 readme: README.md
 authors: [Plinth maintainers]
