@@ -12,10 +12,14 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+import agents
 import archives
+import cleaned
 import controls
 import loopback
 import moved
+import outage
+import packs
 import pairs
 import trails
 import warehouses
@@ -36,6 +40,8 @@ from test_sets import add_second_set
 # The clock of the test begins so long after the archive was made.
 LATER_SECONDS = 60
 SPLITS = 4
+# Objects on both sides of the border between the backup agents.
+NEW_IN_EACH_RANGE = ["/tables/a-new", "/tables/z-new"]
 # By subresource, elements that only 02a86df has shown: a checksum that the upload has not asked for, and an empty prefix.
 SHOWN_BY_LEVEL_ONE = {"uploadId": ["ChecksumAlgorithm", "ChecksumType", "Part/ChecksumCRC64NVME"], "uploads": ["Prefix"]}
 
@@ -86,6 +92,18 @@ def assert_all_is_there(cluster, callers, recorded):
         assert narrowed(cluster.by(AUDITOR).command(*command["words"]), command["answer"]) == command["answer"], command["words"]
     assert_tables_load(callers, recorded)
     assert_moved_versions_are_as_at_their_source(callers, recorded)
+    assert_cleaned_table_is_whole(cluster, callers, recorded)
+    if "narrow" in recorded:
+        watch(lambda: outage.describe(cluster), recorded["narrow"].__eq__, "the stripes are still narrow", 30)
+    if "packs" in recorded:
+        watch(lambda: packs.figures(cluster), recorded["packs"]["figures"].__eq__, "the packs are as the release has left them", 30)
+    if "agents" in recorded:
+        assert agents.ranges(cluster) == recorded["agents"]["ranges"]
+
+
+def assert_cleaned_table_is_whole(cluster, callers, recorded):
+    if "cleaned" in recorded:
+        assert narrowed(cleaned.describe(cluster, callers), recorded["cleaned"]) == recorded["cleaned"]
 
 
 def assert_tables_load(callers, recorded):
@@ -255,6 +273,91 @@ def assert_standby_catches_up(cluster, callers, recorded):
         watch(losses, [(pairs.SEALED, "abandoned", len(pairs.GIVEN_UP))].__eq__, "only what was given up is a loss", 60)
 
 
+def reads_of(recorded, *buckets):
+    return [read for read in recorded["reads"] if read["request"]["path"].split("/")[1] in buckets]
+
+
+def object_reads_of(recorded, *buckets):
+    return [read for read in reads_of(recorded, *buckets) if read["request"]["path"].count("/") > 1]
+
+
+def agents_in(plinth, root):
+    return [ArchivedDomain(plinth, root / folder) for folder in agents.FOLDERS.values()]
+
+
+def assert_stripes_are_widened(cluster, callers, recorded):
+    assert outage.describe(cluster) == recorded["narrow"]
+    cluster.command("job", "resume", "relocation")
+    watch(lambda: outage.describe(cluster), lambda it: it["objects"] == 0, "the queue for widening is empty", 120, every=0.5)
+    assert outage.widths(cluster, outage.NARROW) == [3 + 2]
+    assert_answers(callers, object_reads_of(recorded, outage.BUCKET))
+
+
+def assert_packs_are_rewritten(cluster, callers, recorded):
+    """The release's job switches its pack, its queued releases are carried out, and a rewrite drops the deleted members."""
+    old, reads = recorded["packs"]["figures"], reads_of(recorded, packs.BUCKET, packs.LATE_BUCKET)
+
+    def after_backups():
+        """Garbage collection waits for them."""
+        for agent in agents_in(cluster.plinth, cluster.folder):
+            agent.create()
+        return packs.figures(cluster)
+
+    packs.restart_with(cluster, packs.SHORT_RETENTION)
+    packs.await_job(cluster, recorded["packs"]["job"])
+    released_bytes = old["released_bytes"] + len(packs.DELETED) * packs.SIZES["d-deleted"]
+    switched = watch(after_backups, lambda it: it["released_bytes"] >= released_bytes, "the deleted members are released", 90, every=1)
+    assert (switched["unswitched_packs"], switched["packed_objects"]) == (0, old["packed_objects"] + len(packs.LATE_KEYS))
+    assert_answers(callers, reads)
+    rewrite = ["job", "start", "pack", "--rewrite", "--bucket", packs.BUCKET]
+    _, job = watch(lambda: attempt(cluster, *rewrite), lambda it: it[0] == 0, "the daily pack job is not in the way", 60, every=0.3)
+    packs.await_job(cluster, job["id"])
+    watch(after_backups, (switched | {"released_bytes": 0}).__eq__, "the old packs are gone", 90, every=1)
+    assert_answers(callers, reads)
+
+
+def restore_jointly(domains, target, at):
+    """Both repositories are sound. The first agent alone can't complete the restore."""
+    assert [domain.run("verify")["ok"] for domain in domains] == [True, True]
+    words = ["restore", "cluster", "--at", at, *domains[0].to(target)]
+    assert [domain.run(*words, wanted=code)["joint"]["complete"] for domain, code in zip(domains, [9, 0], strict=True)] == [False, True]
+
+
+def assert_backups_go_on(cluster, callers, recorded):
+    """Each agent continues the release's backups with a new object."""
+    for key in NEW_IN_EACH_RANGE:
+        callers.send("PUT", key, body=body(key, 5000))
+    made = [agent.create() for agent in agents_in(cluster.plinth, cluster.folder)]
+    assert [it["shards"] for it in made] == list(recorded["agents"]["ranges"].values()) and all(it["stripes"] for it in made)
+    assert [it["why_full"] for it in made if it["full"]] == []
+    assert agents.ranges(cluster) == recorded["agents"]["ranges"]
+
+
+def assert_later_backups_restore(cluster, new, callers, recorded, at):
+    restore_jointly(agents_in(cluster.plinth, cluster.folder), new, at)
+    restored = Callers(new.endpoint, callers.credentials, callers.offset_seconds)
+    assert_answers(restored, object_reads_of(recorded, outage.BUCKET, packs.BUCKET, packs.LATE_BUCKET))
+    assert [restored.send("GET", key)[2] == body(key, 5000) for key in NEW_IN_EACH_RANGE] == [True, True]
+
+
+def restore(name, plinth, root, new, recorded):
+    """Restores what the release has backed up."""
+    if "agents" not in recorded:
+        domain = ArchivedDomain(plinth, root / "backup")
+        domain.run("verify")
+        domain.restore(new, "cluster")
+        return
+    # The repositories in `root` have later backups by now, and with them a later erasure.
+    archives.unpack(name, untouched := root.with_name("untouched"))
+    domains = agents_in(plinth, untouched)
+    assert [agents.backups_of(domain) for domain in domains] == recorded["agents"]["backups"]
+    files = [untouched / f"{folder}.json" for folder in agents.FOLDERS.values()]
+    for domain, file in zip(domains, files, strict=True):
+        file.write_text(json.dumps(domain.run("coverage")))
+    assert domains[0].run("coverage", *files)["latest"] == recorded["agents"]["latest"]
+    restore_jointly(domains, new, recorded["agents"]["latest"])
+
+
 class TestReleased:
     client = "data of a release"
 
@@ -313,20 +416,30 @@ class TestReleased:
             if recorded["level"] >= 19:
                 assert_tables_take_commits(callers)
                 assert_standby_catches_up(cluster, callers, recorded)
+            if recorded["level"] >= 20:
+                assert_backups_go_on(cluster, callers, recorded)
+                assert_stripes_are_widened(cluster, callers, recorded)
+            if recorded["level"] >= 21:
+                assert_packs_are_rewritten(cluster, callers, recorded)
+            latest = recorded["level"] >= 20 and cluster.command("status")["backup_coverage"]["restorable_to"]
             cluster.kill_all()
 
-            if (root / "backup").exists():
-                domain, new = ArchivedDomain(plinth, root / "backup"), new_cluster(single=True)
+            if recorded["level"] >= 10:
+                new = new_cluster(single=True)
                 new.start(new.nodes)
-                domain.run("verify")
-                domain.restore(new, "cluster")
+                restore(name, plinth, root, new, recorded)
                 restored = Callers(new.endpoint, credentials, offset)
                 assert_answers(restored, [read for read in recorded["reads"] if read["restored"]])
                 assert_tables_load(restored, recorded)
                 assert_moved_versions_are_as_at_their_source(restored, recorded)
+                assert_cleaned_table_is_whole(new, restored, recorded)
+            if latest:
+                new = new_cluster(single=True)
+                new.start(new.nodes)
+                assert_later_backups_restore(cluster, new, callers, recorded, latest)
 
     def test_no_key_is_in_an_archive_and_none_is_packaged(self):
-        assert {"02a86df", "8861f64b", "cffff54d", "81e98c62"} <= set(archives.names())
+        assert {"02a86df", "8861f64b", "cffff54d", "81e98c62", "2dff9f30"} <= set(archives.names())
         for name in archives.names():
             with tarfile.open(archives.FOLDER / f"{name}.tar.xz") as archive:
                 assert not [file for file in archive.getnames() if file.endswith((".key", ".token", archives.CREDENTIALS))]

@@ -14,10 +14,14 @@ import time
 
 sys.path[1:1] = [str(pathlib.Path(__file__).parents[1] / folder) for folder in [".", "s3", "faults"]]
 
+import agents  # noqa: E402
 import archives  # noqa: E402
+import cleaned  # noqa: E402
 import controls  # noqa: E402
 import metering  # noqa: E402
 import moved  # noqa: E402
+import outage  # noqa: E402
+import packs  # noqa: E402
 import pairs  # noqa: E402
 import spread  # noqa: E402
 import trails  # noqa: E402
@@ -48,13 +52,18 @@ def found(program: str, root: pathlib.Path, level: int, port: int) -> Json:
     return json.loads(subprocess.run([program, *map(str, words)], stdout=subprocess.PIPE, check=True).stdout)
 
 
-def fill(contents: Contents, level: int, standby: pairs.Standby | None) -> Domain | None:
-    """Writes all that a feature level can store. Returns the backup domain, if the level has backups."""
+def fill(contents: Contents, level: int, standby: pairs.Standby | None) -> list[Domain]:
+    """Writes all that a feature level can store. Returns the backup domains, if the level has backups."""
     cluster = contents.cluster
     domain = Domain(cluster, cluster.folder / "backup") if level >= 10 else None
+    domains = [domain] if domain else []
     if level >= 18:
         spread.add_pools(contents)
         controls.add_complete_erasure(contents)
+    if level >= 20:
+        outage.add_pool(contents)
+    if level >= 21:
+        packs.add_packs(contents)
     contents.add_objects(level)
     if domain:
         # Once as rows of a full backup, the rest as changes.
@@ -71,6 +80,10 @@ def fill(contents: Contents, level: int, standby: pairs.Standby | None) -> Domai
         warehouses.add_warehouse(contents)
         contents.moved = moved.move_in(contents, moved.MOVED, "root")
         pairs.add_pair(contents, standby)
+    if level >= 20:
+        domains.append(agents.hand_over(cluster, domain))
+        cleaned.add_cleaned_table(contents)
+        outage.add_narrow_stripes(contents)
     if level >= 18:
         controls.add_roles(contents)
         controls.add_open_data(contents)
@@ -83,7 +96,7 @@ def fill(contents: Contents, level: int, standby: pairs.Standby | None) -> Domai
     if standby:
         pairs.add_tail(contents)
     contents.add_tail()
-    return domain
+    return domains
 
 
 def make(program: str, root: pathlib.Path, port: int) -> Json:
@@ -100,15 +113,21 @@ def make(program: str, root: pathlib.Path, port: int) -> Json:
     standby = pairs.Standby(program, root, more["standby"]) if more else None
     try:
         cluster.start(cluster.nodes)
-        domain = fill(contents, level, standby)
+        domains = fill(contents, level, standby)
         reads = [{**read, "answer": callers.answer(read["request"])} for read in contents.reads]
         ask = cluster.by(AUDITOR).command
         commands = [{"words": words, "answer": stripped(ask(*words), without)} for words, without in contents.commands]
         if level >= 19:
             catalog = warehouses.catalog_of(callers, warehouses.WAREHOUSE, warehouses.OWNER)
             more |= {"warehouse": warehouses.loaded(catalog), "moved": contents.moved}
-        if domain:
+        if level >= 21:
+            more["packs"] = packs.add_unswitched_pack(cluster)
+        for domain in domains:
             domain.create()
+        if level >= 20:
+            more |= {"cleaned": cleaned.describe(cluster, callers), "agents": agents.describe(cluster, domains)}
+            more["narrow"] = outage.describe(cluster)
+            outage.assert_narrow(more["narrow"])
         if level >= 18:
             more |= {"trail": trails.describe(cluster), "usage": metering.add_unreported_read(contents)}
     finally:

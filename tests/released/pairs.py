@@ -31,6 +31,10 @@ class Standby(Cluster):
         self.nodes = [Node(plinth, root, {**facts["node"], "config": str(root / "standby/n1/plinth.toml")})]
         self.endpoint, self.profile = facts["node"]["s3"], str(root / facts["profile"])
 
+    def close(self, failed: bool = False) -> None:
+        """Leaves the folder, which is the whole archive's."""
+        self.kill_all()
+
 
 def found_standby(program: str, root: pathlib.Path, port: int) -> Json:
     words = ["init", "single", "--data", root / "standby/n1", "--port", port + PORT_OFFSET, "--kms-folder", root / "standby/kms"]
