@@ -26,7 +26,7 @@ PLINTH := $(CARGO_TARGET_DIR)/release/plinth
 # The tests with real processes run these: built with debug assertions, as the Rust tests are, and together with them.
 # With RELEASE=1 their clusters run the program that ships instead.
 TESTED := $(if $(RELEASE),$(PLINTH),$(CARGO_TARGET_DIR)/debug/plinth)
-PROGRAMS := --bin plinth --bin plinth-chaos --bin plinth-history --bin plinth-sim
+PROGRAMS := --bin plinth --bin plinth-chaos --bin plinth-history --bin plinth-sim --bin plinth-swarm
 
 # The targets that `make help` shows first. The others follow under the "##@" heading above their rule.
 EVERYDAY := demo test unit clients faults sim fmt lint test-full plinth

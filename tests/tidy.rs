@@ -9,7 +9,7 @@ use plinth_tests::tree::{File, Tree, manifest_keys};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The layers of the crates: an import points to a lower layer, never up or sideways.
-const LAYERS: [(&str, u8); 29] = [
+const LAYERS: [(&str, u8); 30] = [
     ("env", 1),
     ("memory", 1),
     ("wire", 1),
@@ -39,6 +39,7 @@ const LAYERS: [(&str, u8); 29] = [
     ("console", 10),
     ("sim", 10),
     ("plinth", 11),
+    ("swarm", 11),
 ];
 
 /// The system itself: what the simulator replaces. The crates that it runs get it as an argument.

@@ -3,6 +3,7 @@
 ##@ Simulator
 
 SIM := $(CARGO_TARGET_DIR)/debug/plinth-sim
+SWARM := $(CARGO_TARGET_DIR)/debug/plinth-swarm
 SEEDS ?= 300
 HOURS ?= 1
 
@@ -18,6 +19,12 @@ sim-shrink: programs ## Find the smallest part of a failing run that still fails
 
 sim-soak: programs ## Simulate clusters with new seeds for HOURS=n, and add the totals to those of earlier runs
 	@$(SIM) swarm --first $$(date +%s%N) --hours $(HOURS) --results $(CARGO_TARGET_DIR)/soak.jsonl
+
+swarm: programs ## Simulate 300 clusters with a few features each, operators and backups (SEEDS=n), or replay one (SEED=7, ARGS=--trace)
+	@$(SWARM) $(if $(SEED),run $(SEED) $(ARGS),seeds $(SEEDS) $(ARGS))
+
+swarm-shrink: programs ## Find the fewest features, steps and troubles with which such a run still fails (SEED=7)
+	@$(SWARM) shrink $(or $(SEED),$(error say which run: make swarm-shrink SEED=7))
 
 rotating: programs ## Measure the engine and the read path on the model of a rotating drive (docs/operations/hardware.md)
 	@$(CARGO) test --workspace --test integration -j $(JOBS) -- rotating:: --include-ignored --nocapture --test-threads 1

@@ -17,7 +17,7 @@ use plinth_state::cluster::placement;
 use plinth_storage::FormatConfig;
 use plinth_transport::{Identity, Link, LocalNetwork};
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -28,8 +28,8 @@ const SEGMENT_BYTES: u32 = 16 << 20;
 const DISK_BYTES: u64 = 512 << 20;
 /// Bytes that each metadata node's databases may cache.
 const DATABASE_CACHE_BYTES: usize = 8 << 20;
-/// Id of the node on which the client runs.
-pub(crate) const CLIENT_NODE: NodeId = NodeId(100);
+/// Id of the gateway, under which clients run too.
+pub const CLIENT_NODE: NodeId = NodeId(100);
 /// The bucket of simulated clients. The shards of a [`Shape`] divide it.
 pub(crate) const WAREHOUSE: BucketId = BucketId(1 << 63);
 /// Keys of the workload between the beginnings of two shards.
@@ -37,7 +37,7 @@ const KEYS_PER_SHARD: u64 = 3;
 /// Metadata nodes that found a cluster. Further ones wait for an operator.
 pub(crate) const SET_NODES: u64 = 3;
 /// The cluster's id.
-const CLUSTER: ClusterId = ClusterId(0x51a7);
+pub(crate) const CLUSTER: ClusterId = ClusterId(0x51a7);
 
 /// Returns the name of a key.
 pub(crate) fn key_name(key: u64) -> String {
@@ -69,6 +69,38 @@ pub(crate) fn rack_name(rack: u64) -> String {
 impl Default for Shape {
     fn default() -> Self {
         Shape { metas: 3, storages: 6, code: Code::new(3, 2), fragment_bytes_max: 1 << 20, shards: 1, racks: 0 }
+    }
+}
+
+/// How large the disks of a cluster are.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Sizes {
+    /// Bytes of a segment.
+    pub segment_bytes: u32,
+    /// Bytes of each disk. The storage nodes take them in turn.
+    pub disk_bytes: Vec<u64>,
+}
+
+impl Default for Sizes {
+    fn default() -> Self {
+        Sizes { segment_bytes: SEGMENT_BYTES, disk_bytes: vec![DISK_BYTES] }
+    }
+}
+
+impl Sizes {
+    /// Returns how a disk of a node is formatted.
+    pub(crate) fn format(&self, cluster: ClusterId, node: NodeId, disk: DiskId, path: PathBuf) -> FormatConfig {
+        let size_bytes = self.disk_bytes[node.0 as usize % self.disk_bytes.len()];
+        let segment_bytes = self.segment_bytes;
+        FormatConfig {
+            path,
+            cluster,
+            disk,
+            incarnation: Incarnation(1),
+            segment_bytes,
+            size_bytes,
+            stamp: disk.0 as u64 ^ node.0,
+        }
     }
 }
 
@@ -140,7 +172,7 @@ impl Cluster {
     /// The same under another id.
     pub async fn start_as(id: ClusterId, shape: Shape) -> Cluster {
         let folder = tempfile::tempdir().expect("the temporary folder takes a cluster");
-        let map = found_as(id, &shape, None, folder.path(), |_| Host::system());
+        let map = found(id, &shape, &Sizes::default(), None, folder.path(), |_| Host::system());
         let mut cluster = Cluster {
             network: LocalNetwork::new(),
             map,
@@ -172,11 +204,15 @@ impl Cluster {
             link: self.link(identity.clone()),
             seed: node.0 ^ wall_clock_ms(),
             limits: MetaLimits { log_segment_bytes: 4 << 20, retention_ms: self.retention_ms, ..MetaLimits::default() },
-            map_refresh_every: None,
+            disks: vec![disk_folder(self.folder.path(), node)],
             bytes_in_flight_max: plinth_storage::BYTES_IN_FLIGHT_MAX,
             kms: (self.kms.clone(), self.kek_keep),
         };
-        let running = Node::start(record, place).await.expect("the node starts");
+        let (config, link) = (client_config(&self.map, node, &place.env, place.seed), place.link.clone());
+        let mut running = Node::start(record, place).await.expect("the node starts");
+        if record.roles.contains(&Role::Storage) {
+            running.learn_map(config, link);
+        }
         self.network.attach(identity, Arc::new(running.service.clone()));
         self.nodes.insert(node, running);
     }
@@ -276,13 +312,10 @@ fn env() -> Env {
 }
 
 /// Formats the disks, each on its node's host, and makes the founding map.
-pub(crate) fn found(shape: &Shape, new: Option<NodeId>, folder: &Path, host: impl Fn(NodeId) -> Host) -> ClusterMap {
-    found_as(CLUSTER, shape, new, folder, host)
-}
-
-fn found_as(
+pub(crate) fn found(
     cluster: ClusterId,
     shape: &Shape,
+    sizes: &Sizes,
     new: Option<NodeId>,
     folder: &Path,
     host: impl Fn(NodeId) -> Host,
@@ -303,7 +336,8 @@ fn found_as(
     let gateway = node(CLIENT_NODE.0, Role::Gateway);
     let nodes: Vec<NodeRecord> = metas.chain(storages).chain([gateway]).collect();
     let storages = nodes.iter().filter(|node| node.roles.contains(&Role::Storage));
-    let disks: Vec<DiskRecord> = storages.map(|node| format_disk(cluster, &host(node.node), folder, node)).collect();
+    let disks: Vec<DiskRecord> =
+        storages.map(|node| format_disk(cluster, sizes, &host(node.node), folder, node)).collect();
     let voters: Vec<NodeId> = (1..=shape.metas.min(SET_NODES)).map(NodeId).collect();
     let shards = (0..shape.shards).map(|number| {
         let (bucket, key) = match number {
@@ -347,17 +381,9 @@ fn found_as(
     map
 }
 
-fn format_disk(cluster: ClusterId, host: &Host, folder: &Path, node: &NodeRecord) -> DiskRecord {
+fn format_disk(cluster: ClusterId, sizes: &Sizes, host: &Host, folder: &Path, node: &NodeRecord) -> DiskRecord {
     let disk = DiskId(u128::from(node.node.0) << 64 | 0xd15c);
-    let format = FormatConfig {
-        path: disk_folder(folder, node.node),
-        cluster,
-        disk,
-        incarnation: Incarnation(1),
-        segment_bytes: SEGMENT_BYTES,
-        size_bytes: DISK_BYTES,
-        stamp: node.node.0,
-    };
+    let format = sizes.format(cluster, node.node, disk, disk_folder(folder, node.node));
     plinth_storage::format_disk(host, &format).expect("an absent folder can be formatted");
     DiskRecord {
         disk,
@@ -365,7 +391,7 @@ fn format_disk(cluster: ClusterId, host: &Host, folder: &Path, node: &NodeRecord
         incarnation: Incarnation(1),
         state: State::Up,
         name: format!("{}/d0", node.name),
-        size_bytes: DISK_BYTES,
+        size_bytes: format.size_bytes,
         used_bytes: None,
         quarantined: None,
         write_stop_bytes: None,

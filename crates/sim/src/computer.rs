@@ -1,6 +1,6 @@
 //! A simulated machine: the disks, files and clock that outlast a node's process and a power failure.
 
-use crate::disk::{SimDisks, Speed};
+use crate::disk::{FOLDER, SimDisks, Speed};
 use crate::executor::Inline;
 use crate::run_log::Trace;
 use plinth_journal::Host;
@@ -11,9 +11,6 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-/// Where each machine has its files.
-pub(crate) const FOLDER: &str = "/plinth";
 
 /// A wall clock that can be wrong, over one that is right.
 #[derive(Default)]

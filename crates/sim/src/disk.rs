@@ -15,6 +15,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+/// Where each machine has its files.
+pub const FOLDER: &str = "/plinth";
+
 /// Most segments of a simulated disk.
 const SEGMENTS_MAX: u32 = 64;
 
@@ -162,6 +165,17 @@ impl SimDisks {
     /// Ends the process that uses the disks: they keep what they have taken.
     pub fn kill(&self) {
         self.each(|medium| medium.disk.kill());
+    }
+
+    /// Returns the folders of the storage disks, which lie directly in the machine's folder.
+    pub(crate) fn folders(&self) -> Vec<PathBuf> {
+        let is_storage = |folder: &&PathBuf| folder.parent() == Some(Path::new(FOLDER));
+        lock(&self.media).keys().filter(is_storage).cloned().collect()
+    }
+
+    /// Destroys all disks.
+    pub(crate) fn destroy(&self) {
+        lock(&self.media).clear();
     }
 
     /// Whether a disk has taken a write that has not completed yet.

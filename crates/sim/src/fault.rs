@@ -134,7 +134,7 @@ const DRIFT_PPM_MAX: u64 = 50_000;
 
 impl Fault {
     /// Draws a fault of a cluster of this shape.
-    pub(crate) fn draw(rng: &mut SeededRng, shape: &Shape) -> Fault {
+    pub fn draw(rng: &mut SeededRng, shape: &Shape) -> Fault {
         let mut below = |bound| rng.below(bound);
         let node = NodeId(1 + below(shape.metas + shape.storages));
         match below(20) {
@@ -188,7 +188,7 @@ impl Fault {
 
 impl World {
     /// Begins a fault that will last for so long.
-    pub(crate) fn begin(&mut self, fault: Fault, lasts: Duration) {
+    pub fn begin(&mut self, fault: Fault, lasts: Duration) {
         self.trace.note(format_args!("begins: {fault:?}"));
         match fault {
             Fault::PowerCut(node) => {
@@ -228,7 +228,7 @@ impl World {
     }
 
     /// Ends a fault.
-    pub(crate) fn end(&mut self, fault: Fault) {
+    pub fn end(&mut self, fault: Fault) {
         self.trace.note(format_args!("ends: {fault:?}"));
         match fault {
             Fault::PowerCut(node) | Fault::Kill(node) => self.restart(node),
@@ -252,7 +252,8 @@ impl World {
         }
     }
 
-    fn nodes_of_rack(&self, rack: u64) -> Vec<NodeId> {
+    /// Returns the metadata and storage nodes of a rack.
+    pub fn nodes_of_rack(&self, rack: u64) -> Vec<NodeId> {
         let name = crate::cluster::rack_name(rack);
         self.nodes().into_iter().filter(|node| self.map.node(*node).is_some_and(|it| it.domain == name)).collect()
     }

@@ -21,6 +21,11 @@ impl MemoryKms {
         self.is_down.store(is_down, Ordering::Relaxed);
     }
 
+    /// Returns whether every call fails.
+    pub fn is_down(&self) -> bool {
+        self.is_down.load(Ordering::Relaxed)
+    }
+
     /// Returns how often it has been called.
     pub fn calls(&self) -> u64 {
         self.calls.load(Ordering::Relaxed)

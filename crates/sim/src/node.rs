@@ -1,5 +1,8 @@
 //! Starts and stops one node of an in-process cluster, on the real system or on a simulated machine.
 
+pub(crate) mod drives;
+pub(crate) mod work;
+
 use crate::kms::MemoryKms;
 use plinth_client::{Client, ClientConfig};
 use plinth_iam::kms::Kms;
@@ -33,8 +36,8 @@ pub(crate) struct Place {
     pub(crate) seed: u64,
     /// Bounds of metadata nodes.
     pub(crate) limits: MetaLimits,
-    /// How often a storage node asks for the cluster map, if not as usual.
-    pub(crate) map_refresh_every: Option<Duration>,
+    /// The folders of a storage node's disks.
+    pub(crate) disks: Vec<PathBuf>,
     /// Bound of storage nodes.
     pub(crate) bytes_in_flight_max: u64,
     /// The KMS of metadata nodes, and for how long they lend a KEK.
@@ -52,20 +55,17 @@ impl Node {
     /// Starts a node on what it left behind. Fails where its disk does.
     pub(crate) async fn start(record: &NodeRecord, place: Place) -> Result<Node, String> {
         let service = NodeService::default();
+        let _ = service.parts.peers.set(PeerCheck::of_node(&place.folder.join(record.node.to_string())));
         if record.roles.contains(&Role::Storage) {
-            let class = place.map.disks.iter().find(|disk| disk.node == record.node).and_then(|disk| disk.class);
-            let (path, class) = (disk_folder(&place.folder, record.node), class.unwrap_or(DeviceClass::Nvme));
-            let disk = DiskConfig { path, expected: None, class };
-            let config = StorageConfig::new(place.map.cluster, vec![disk], place.env.host.clone());
+            let class = class_of(&place.map, record.node);
+            let disks = place.disks.into_iter().map(|path| DiskConfig { path, expected: None, class }).collect();
+            let config = StorageConfig::new(place.map.cluster, disks, place.env.host.clone());
             let config = StorageConfig { bytes_in_flight_max: place.bytes_in_flight_max, ..config };
             let storage = StorageNode::open(config).await.map_err(|error| error.to_string())?;
-            let peers = PeerCheck::of_node(&place.folder.join(record.node.to_string()));
             let _ = service.parts.storage.set(storage);
-            let _ = service.parts.peers.set(peers.clone());
-            let mut config = client_config(&place.map, record.node, &place.env, place.seed);
-            config.map_refresh_every = place.map_refresh_every.unwrap_or(config.map_refresh_every);
-            let learning = tokio::spawn(learn_map(config, place.link, peers));
-            return Ok(Node { service, learning: Some(learning) });
+        }
+        if !record.roles.contains(&Role::Meta) {
+            return Ok(Node { service, learning: None });
         }
         let (kms, keep): (Arc<dyn Kms>, _) = (place.kms.0, place.kms.1);
         let (cluster, provider) = (place.map.cluster, String::from("memory"));
@@ -78,19 +78,16 @@ impl Node {
             keep,
             feature_level: Default::default(),
         });
-        let config = MetaConfig {
-            cluster: place.map.cluster,
-            node: record.node,
-            folder: place.folder.join(record.node.to_string()),
-            found: Some(Founding { map: place.map, keys: Vec::new() }),
-            peers: Vec::new(),
-            env: place.env,
-            seed: place.seed,
-            limits: place.limits,
-        };
+        let config = meta_config(record.node, place.map, place.env, &place.folder, place.seed, place.limits);
         let meta = MetaNode::start(config, place.link).await.map_err(|error| error.to_string())?;
         let _ = service.parts.meta.set(meta);
         Ok(Node { service, learning: None })
+    }
+
+    /// Has a node without background work know the cluster's map from when on there is one.
+    pub(crate) fn learn_map(&mut self, config: ClientConfig, link: Arc<dyn Link>) {
+        let peers = self.service.parts.peers.get().expect("every node judges its peers").clone();
+        self.learning = Some(tokio::spawn(async move { peers.set_client(connect(config, link).await) }));
     }
 
     /// Stops the node as an operator does.
@@ -133,11 +130,37 @@ pub(crate) fn client_config(map: &ClusterMap, node: NodeId, env: &Env, seed: u64
     config
 }
 
-/// Has a node know the cluster's map from when on there is one.
-async fn learn_map(config: ClientConfig, link: Arc<dyn Link>, peers: PeerCheck) {
+/// Connects a client, however long the cluster takes to answer.
+pub(crate) async fn connect(config: ClientConfig, link: Arc<dyn Link>) -> Client {
     loop {
         if let Ok(client) = Client::connect(config.clone(), link.clone()).await {
-            return peers.set_client(client);
+            return client;
         }
+    }
+}
+
+/// Returns what a storage node takes its drives for.
+pub(crate) fn class_of(map: &ClusterMap, node: NodeId) -> DeviceClass {
+    map.disks.iter().find(|disk| disk.node == node).and_then(|disk| disk.class).unwrap_or(DeviceClass::Nvme)
+}
+
+/// Returns how a voter of a cluster with this founding map is opened. `folder` is the cluster's.
+pub(crate) fn meta_config(
+    node: NodeId,
+    map: ClusterMap,
+    env: Env,
+    folder: &Path,
+    seed: u64,
+    limits: MetaLimits,
+) -> MetaConfig {
+    MetaConfig {
+        cluster: map.cluster,
+        node,
+        folder: folder.join(node.to_string()),
+        found: Some(Founding { map, keys: Vec::new() }),
+        peers: Vec::new(),
+        env,
+        seed,
+        limits,
     }
 }

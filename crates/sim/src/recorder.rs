@@ -80,7 +80,7 @@ fn status(status: u16) -> Output {
 }
 
 /// The bytes of a write: they tell their writer and its serial number, and no two writes have the same.
-pub(crate) fn content(client: u32, serial: u64, size: usize) -> Vec<u8> {
+pub fn content(client: u32, serial: u64, size: usize) -> Vec<u8> {
     let mut rng = SeededRng::new(u64::from(client) << 32 | serial);
     let mut bytes = format!("{client}.{serial};").into_bytes();
     while bytes.len() < size {

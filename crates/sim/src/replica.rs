@@ -5,7 +5,7 @@ use plinth_protocol::cluster::map::{DiskRecord, PlacementGroup, ShardRecord};
 use plinth_protocol::cluster::ranges::ShardRange;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{GROUP_SYSTEM, GroupId, NodeId, StripeId, WriterId};
+use plinth_protocol::{DiskId, FragmentId, GROUP_SYSTEM, GroupId, NodeId, Role, StripeId, WriterId};
 use plinth_state::store::row_keys;
 use plinth_state::store::rows::{AppliedRow, DeferredDelete, MissingFragments, ShardRow};
 use plinth_state::store::{DumpedRow, dump};
@@ -74,6 +74,11 @@ impl Replica {
         rows::records(&self.rows, family, &KeyRange::default())
     }
 
+    /// Returns those whose keys begin with a prefix.
+    pub(crate) fn rows_from<T: Wire>(&self, family: Family, prefix: &[u8]) -> Vec<(Vec<u8>, T)> {
+        rows::records(&self.rows, family, &KeyRange::of_prefix(prefix))
+    }
+
     /// Returns the jobs, of a replica of the system group.
     pub(crate) fn jobs(&self) -> Vec<plinth_protocol::meta::JobRow> {
         let range = KeyRange::of_prefix(&[row_keys::registry::JOB]);
@@ -140,6 +145,23 @@ impl World {
             fence: fences.min().flatten().unwrap_or(WriterId(0)),
             stripes: stripes.map(|stripe| stripe.stripe).collect(),
         }
+    }
+
+    /// Returns the fragments on all drives, damaged ones apart, as a power cut at this moment would leave them.
+    pub fn stored_fragments(&self) -> BTreeSet<(DiskId, FragmentId)> {
+        let mut stored = BTreeSet::new();
+        for disk in
+            self.nodes_with(Role::Storage).into_iter().flat_map(|node| self.disks_after_power_cut(node)).flatten()
+        {
+            let (id, sound) = (disk.engine.stat().disk, disk.engine.entries().filter(|entry| !entry.quarantined));
+            stored.extend(sound.map(|entry| (id, entry.fragment)));
+        }
+        stored
+    }
+
+    /// Returns the stripes that objects, parts and packs refer to.
+    pub fn live_stripes(&self) -> Vec<StripeRef> {
+        self.foremost().values().flat_map(Replica::live_stripes).collect()
     }
 
     /// Returns all running replicas.

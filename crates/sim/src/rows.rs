@@ -1,9 +1,9 @@
 //! Functions that read and decode the metadata rows of a replica, such as the stripes to which objects and parts refer.
 
+use plinth_protocol::BucketId;
 use plinth_protocol::object::{Body, ObjectBody, PartRow, UploadRow};
 use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{BucketId, UploadId};
 use plinth_state::store::row_keys;
 use plinth_state::store::rows::decode;
 use plinth_state::{Cursor, Family, KeyRange, MemoryStore, Store, View};
@@ -31,26 +31,26 @@ pub(crate) fn records<T: Wire>(rows: &MemoryStore, family: Family, range: &KeyRa
     records
 }
 
-/// Where the body of an object or of a part is.
-pub(crate) enum Place {
-    Object(Vec<u8>),
-    Part(Vec<u8>),
+/// Returns whether a shard has a version, a delete marker or a snapshot of a bucket.
+pub(crate) fn has_bucket(rows: &MemoryStore, bucket: BucketId) -> bool {
+    let kinds =
+        [(Family::Objects, &[][..]), (Family::Versions, &[row_keys::HISTORY]), (Family::State, &[row_keys::SNAPSHOT])];
+    kinds.into_iter().any(|(family, tag)| {
+        let (view, range) = (own(rows), KeyRange::of_prefix(&[tag, &bucket.0.to_be_bytes()].concat()));
+        view.cursor(family, &range).expect("rows in memory can be read").item().is_some()
+    })
 }
+
+/// The rows of one object key: the bodies of its versions, and the parts of its uploads.
+pub(crate) struct Place(KeyRange);
 
 impl Place {
     pub(crate) fn of(owner: &Owner) -> Place {
-        match owner.upload.zip(owner.part) {
-            Some((upload, part)) => Place::part(owner.bucket, &owner.key, upload, part),
-            None => Place::object(owner.bucket, &owner.key),
-        }
+        Place::object(owner.bucket, &owner.key)
     }
 
     pub(crate) fn object(bucket: BucketId, key: &str) -> Place {
-        Place::Object(row_keys::object(bucket, key))
-    }
-
-    pub(crate) fn part(bucket: BucketId, key: &str, upload: UploadId, number: u16) -> Place {
-        Place::Part(row_keys::part(bucket, key, upload, number))
+        Place(KeyRange::of_prefix(&row_keys::object(bucket, key)))
     }
 }
 
@@ -61,21 +61,16 @@ fn stripes(body: Body) -> Vec<StripeRef> {
     }
 }
 
-/// Returns the stripes that one object or part refers to; none where it is gone.
-pub(crate) fn stripes_at(rows: &MemoryStore, place: &Place) -> Vec<StripeRef> {
-    let body = match place {
-        Place::Object(key) => row::<ObjectBody>(rows, Family::Bodies, key).map(|body| body.body),
-        Place::Part(key) => row::<PartRow>(rows, Family::Parts, key).map(|part| part.body),
-    };
-    body.map(stripes).unwrap_or_default()
+/// Returns the stripes that the versions and parts of one key refer to.
+pub(crate) fn stripes_at(rows: &MemoryStore, Place(range): &Place) -> Vec<StripeRef> {
+    let bodies = records::<ObjectBody>(rows, Family::Bodies, range).into_iter().map(|(_, body)| body.body);
+    let parts = records::<PartRow>(rows, Family::Parts, range).into_iter().map(|(_, part)| part.body);
+    bodies.chain(parts).flat_map(stripes).collect()
 }
 
 /// Returns the stripes that objects and parts refer to.
 pub(crate) fn live_stripes(rows: &MemoryStore) -> Vec<StripeRef> {
-    let all = KeyRange::default();
-    let bodies = records::<ObjectBody>(rows, Family::Bodies, &all).into_iter().map(|(_, body)| body.body);
-    let parts = records::<PartRow>(rows, Family::Parts, &all).into_iter().map(|(_, part)| part.body);
-    bodies.chain(parts).flat_map(stripes).collect()
+    stripes_at(rows, &Place(KeyRange::default()))
 }
 
 /// Returns the stripes of objects, without those of uploads that are still open.

@@ -1,8 +1,10 @@
 //! The trace of a simulated run, with one line for each event. Its hash tells whether two runs were identical.
 
 use crate::follow::Follower;
-use plinth_protocol::NodeId;
+use plinth_protocol::meta::{Command, JobCommand};
+use plinth_protocol::{GroupId, NodeId};
 use plinth_state::AppliedBatch;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -30,8 +32,16 @@ struct State {
 #[derive(Default)]
 struct Logs {
     follower: Follower,
+    /// Whether the logs are no longer one history, so that the models can't follow them.
+    has_stopped: bool,
+    listener: Option<Listener>,
+    /// The last entry of each group that has taken condemned stripes back.
+    restorations: BTreeMap<GroupId, u64>,
     broken: Vec<String>,
 }
+
+/// Is told of every entry that a replica applies, so of each entry several times.
+type Listener = Box<dyn FnMut(&AppliedBatch) + Send>;
 
 /// Most findings in the logs that are kept: the first ones say what is wrong.
 const FINDINGS_MAX: usize = 20;
@@ -44,7 +54,7 @@ impl Trace {
 
     /// Returns the same trace for the events of one machine.
     pub(crate) fn about(&self, node: NodeId) -> Trace {
-        Trace { subject: format!("{node} "), ..self.clone() }
+        Trace { subject: format!("{}{node} ", self.subject), ..self.clone() }
     }
 
     /// Lets the time of later events be this.
@@ -64,14 +74,14 @@ impl Trace {
     }
 
     /// Prints what explains events, but is none.
-    pub(crate) fn explain(&self, text: fmt::Arguments) {
+    pub fn explain(&self, text: fmt::Arguments) {
         if self.prints() {
             println!("{}", self.line(text));
         }
     }
 
     /// Writes down an event.
-    pub(crate) fn note(&self, event: fmt::Arguments) {
+    pub fn note(&self, event: fmt::Arguments) {
         self.note_about(event, String::new);
     }
 
@@ -91,12 +101,40 @@ impl Trace {
     pub(crate) fn follow(&self, applied: &AppliedBatch) {
         let mut logs = self.logs.lock().unwrap_or_else(PoisonError::into_inner);
         let at = self.now_ms.load(Ordering::Relaxed) as f64 / 1e3;
+        logs.listener.iter_mut().for_each(|listener| listener(applied));
+        if applied.mutations.iter().any(|it| matches!(it.command, Command::Job(JobCommand::Restore(_)))) {
+            let last = logs.restorations.entry(applied.group).or_default();
+            *last = applied.index.max(*last);
+        }
+        if logs.has_stopped {
+            return;
+        }
         for text in logs.follower.follow(applied) {
             self.note(format_args!("BROKEN V17: {text}"));
             if logs.broken.len() < FINDINGS_MAX {
                 logs.broken.push(format!("{text} (at {at:.1} s)"));
             }
         }
+    }
+
+    /// Has a function told of every log entry that a replica applies.
+    pub fn listen(&self, listener: impl FnMut(&AppliedBatch) + Send + 'static) {
+        self.logs.lock().unwrap_or_else(PoisonError::into_inner).listener = Some(Box::new(listener));
+    }
+
+    /// Returns a number that changes whenever a group takes condemned stripes back.
+    pub(crate) fn restorations(&self, group: GroupId) -> u64 {
+        self.logs.lock().unwrap_or_else(PoisonError::into_inner).restorations.get(&group).copied().unwrap_or(0)
+    }
+
+    /// Ends the comparison of the logs with the models.
+    pub(crate) fn stop_following(&self) {
+        self.logs.lock().unwrap_or_else(PoisonError::into_inner).has_stopped = true;
+    }
+
+    /// Returns the same trace for a further cluster, which has its own logs. Its events begin with its name.
+    pub fn of_cluster(&self, name: &str) -> Trace {
+        Trace { logs: Arc::default(), subject: format!("{name} "), ..self.clone() }
     }
 
     /// Returns what the models did not allow.

@@ -4,14 +4,14 @@
 use crate::census::Censuses;
 use crate::coverage::Coverage;
 use crate::fault::{Event, Fault};
+use crate::invariant;
 use crate::invariant::evidence::Evidence;
 use crate::invariant::stale_caches::Caches;
 use crate::invariant::v06_write_quorum::Durability;
-use crate::invariant::{self, Watch};
 use crate::recorder::Records;
 use crate::replica::Replica;
 use crate::run_log::Trace;
-use crate::{SecondPool, Shape, Speed, Weather, Workload, World};
+use crate::{SecondPool, Setup, Shape, Speed, Weather, Workload, World};
 use plinth_history::{Bounds, History, Report, check};
 use plinth_journal::sim::SeededRng;
 use plinth_protocol::cluster::sets::PlanMove;
@@ -71,7 +71,7 @@ const SPLIT_LEAD: Duration = Duration::from_millis(400);
 const BEFORE_FAULT: Duration = Duration::from_millis(250);
 /// Longest pause before each of the censuses that run while faults come and go.
 const CENSUS_PAUSES_MS_MAX: [u64; 2] = [35_000, 20_000];
-/// How often the invariants look at the running cluster.
+/// How often a run looks whether the background work has ended.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Answered requests below which a run proves nothing.
 const ANSWERED_MIN: u64 = 50;
@@ -279,11 +279,11 @@ impl Plan {
     }
 
     fn run_heard(&self, trace: Trace) -> Run {
-        let mut world = match self.cold {
-            Some(pool) => World::start_pooled(pool, self.seed, self.shape, self.speed, trace),
-            None => World::start_grown(self.new_disk(), self.seed, self.shape, self.speed, trace),
-        };
-        let (mut watch, mut broken) = (Watch::default(), Vec::new());
+        let mut setup =
+            Setup { second_pool: self.cold, unplaced: self.new_disk(), ..Setup::new(self.shape, self.speed) };
+        setup.day_ms = self.cold.map_or(setup.day_ms, |_| crate::transitions::DAY_MS);
+        let mut world = World::start_as(self.seed, setup, trace);
+        let mut broken = Vec::new();
         let (records, caches) = (Records::default(), Caches::default());
         let durability = Durability::new(world.machines.clone(), world.map.clone());
         world.set_weather(self.weather);
@@ -292,37 +292,40 @@ impl Plan {
         let censuses = Censuses::default();
         let pauses = CENSUS_PAUSES_MS_MAX.map(|ms_max| Duration::from_millis(world.draw() % ms_max));
         world.start_censuses(pauses.to_vec(), &censuses);
+        if self.cold.is_some() {
+            world.start_transitions();
+        }
         world.start_splits(&self.splits);
         world.start_moves(&self.moves);
         for event in &self.events {
-            watch.until(&mut world, event.begins);
+            world.until(event.begins);
             world.begin(event.fault, event.lasts);
-            watch.until(&mut world, event.begins + event.lasts);
+            world.until(event.begins + event.lasts);
             world.end(event.fault);
         }
         world.set_weather(Weather::default());
-        watch.until(&mut world, self.workload.lasts);
-        broken.extend(watch.until_done(&mut world, "clients").err());
+        world.until(self.workload.lasts);
+        broken.extend(world.until_done("clients").err());
         // The reads at the end also overwrite every key, which would leave nothing to widen.
         if self.shape.racks > 0 {
-            broken.extend(self.settle(&mut world, &mut watch).err());
+            broken.extend(self.settle(&mut world).err());
         }
         let healed_ns = world.clock()();
         world.read_back(self.workload, &records, &durability);
-        broken.extend(watch.until_done(&mut world, "reads").err());
-        broken.extend(self.settle(&mut world, &mut watch).err());
+        broken.extend(world.until_done("reads").err());
+        broken.extend(self.settle(&mut world).err());
         let before_census = world.claims();
         world.start_censuses(vec![Duration::ZERO], &censuses);
-        broken.extend(watch.until_done(&mut world, "censuses").err());
+        broken.extend(world.until_done("censuses").err());
         // Replicas are compared where they are equally far.
-        broken.extend(self.settle(&mut world, &mut watch).err());
+        broken.extend(self.settle(&mut world).err());
         let history = records.history();
         // The clients' clock is the trace's, so that a request is found there by its time.
         let bounds = Bounds { answered_min: ANSWERED_MIN, start_ns: Some(0), ..Bounds::default() };
         let report = check(&history, &bounds);
         broken.extend(durability.broken().into_iter().map(|text| format!("V6: {text}")));
         broken.extend(caches.broken().into_iter().map(|text| format!("stale cache: {text}")));
-        broken.extend(watch.broken());
+        broken.extend(world.take_broken());
         let disks = world.nodes_with(Role::Storage).into_iter().map(|node| (node, world.disk_after_power_cut(node)));
         broken.extend(invariant::judge(&Evidence {
             events: &self.events,
@@ -342,7 +345,7 @@ impl Plan {
     }
 
     /// Lets the background work come to its end. Fails with what is left.
-    fn settle(&self, world: &mut World, watch: &mut Watch) -> Result<(), String> {
+    fn settle(&self, world: &mut World) -> Result<(), String> {
         let gone: Vec<NodeId> = self.events.iter().filter_map(|event| event.fault.removes()).collect();
         let is_lost = |node: &NodeId| self.has(Fault::LostDisk(*node));
         let has_narrow = world.foremost().values().flat_map(Replica::live_stripes).any(|stripe| stripe.is_narrow);
@@ -351,7 +354,7 @@ impl Plan {
             false if has_narrow => WIDENING_MAX,
             false => SETTLING_MAX,
         };
-        let unfinished = watch.until_settled(world, &gone, at_most);
+        let unfinished = world.until_settled(&gone, at_most);
         if let Some(node) = world.missing_nodes().into_iter().find(|node| !is_lost(node)) {
             return Err(format!("V13: {node} does not start again"));
         }
@@ -367,33 +370,27 @@ impl Plan {
     }
 }
 
-impl Watch {
-    /// Lets time pass, at most until `end`, and looks at the cluster meanwhile. Returns whether all clients are done.
-    fn until(&mut self, world: &mut World, end: Duration) -> bool {
-        let mut is_done = false;
-        while !is_done && world.elapsed() < end {
-            is_done = world.run(LOOK_EVERY.min(end - world.elapsed()));
-            self.look(world);
-        }
-        is_done
+impl World {
+    /// Lets time pass, at most until `end`. Returns whether all clients are done.
+    fn until(&mut self, end: Duration) -> bool {
+        self.run(end.saturating_sub(self.elapsed()))
     }
 
     /// Lets the clients of a healed cluster finish. `who` names them if they don't.
-    fn until_done(&mut self, world: &mut World, who: &str) -> Result<(), String> {
-        match self.until(world, world.elapsed() + HEALING_MAX) {
+    fn until_done(&mut self, who: &str) -> Result<(), String> {
+        match self.run(HEALING_MAX) {
             true => Ok(()),
             false => Err(format!("V13: nothing is broken any more, but {who} still wait")),
         }
     }
 
     /// Lets the background work come to its end. Returns what it has left to do after `at_most`.
-    fn until_settled(&mut self, world: &mut World, lost: &[NodeId], at_most: Duration) -> Option<String> {
-        let end = world.elapsed() + at_most;
-        while world.elapsed() < end && invariant::unfinished(world, lost).is_some() {
-            world.wait(LOOK_EVERY);
-            self.look(world);
+    fn until_settled(&mut self, lost: &[NodeId], at_most: Duration) -> Option<String> {
+        let end = self.elapsed() + at_most;
+        while self.elapsed() < end && invariant::unfinished(self, lost).is_some() {
+            self.wait(LOOK_EVERY);
         }
-        invariant::unfinished(world, lost)
+        invariant::unfinished(self, lost)
     }
 }
 

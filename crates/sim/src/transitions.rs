@@ -1,8 +1,6 @@
-//! Transitions in a simulated run with a cold pool: a rule that moves every object at once, and the job that applies it.
+//! Transitions in a simulated run with a cold pool: a rule that has the daily job move every object.
 
-use crate::SecondPool;
-use plinth_client::Client;
-use plinth_jobs::{LifecycleWorker, Next, Progress, Worker};
+use crate::{SecondPool, World};
 use plinth_protocol::bucket::lifecycle::*;
 use plinth_protocol::bucket::{BucketChange, BucketDocument, DocumentKind, DocumentName};
 use plinth_protocol::cluster::map::ClusterMap;
@@ -13,11 +11,13 @@ use plinth_protocol::wire::Wire;
 use std::time::Duration;
 
 const CLASS: StorageClass = StorageClass::InfrequentAccess;
-/// Pause after each step of the job.
+/// The length of a day in such a run, in milliseconds.
+pub(crate) const DAY_MS: u64 = 2_000;
+/// Pause before the client tries again to set the rule.
 const PAUSE: Duration = Duration::from_millis(300);
 
 /// Returns whether a cluster has a cold pool.
-pub(crate) fn are_wanted(map: &ClusterMap) -> bool {
+fn are_wanted(map: &ClusterMap) -> bool {
     map.pools().mapping(CLASS).is_some()
 }
 
@@ -42,25 +42,19 @@ fn rule() -> BucketChange {
     })
 }
 
-/// Gives the workload's bucket the rule, then does one lifecycle job after the other, for ever.
-pub(crate) async fn run(client: &Client) {
-    loop {
-        if let Ok(Some(row)) = client.bucket_now(crate::recorder::BUCKET).await
-            && client.configure_bucket(&row, rule()).await.is_ok_and(|it| !matches!(it, Outcome::Refused(_)))
-        {
-            break;
-        }
-        tokio::time::sleep(PAUSE).await;
-    }
-    let mut cursor = None;
-    loop {
-        if let Ok(step) = (LifecycleWorker { day_ms: 1 }).step(client, cursor.clone(), &Progress::default()).await {
-            cursor = match step.next {
-                Next::GoOn(next) => Some(next),
-                Next::Done(_) | Next::Partial(_) => None,
-            };
-        }
-        tokio::time::sleep(PAUSE).await;
+impl World {
+    /// Has a client give the workload's bucket the rule.
+    pub(crate) fn start_transitions(&mut self) {
+        self.client(async |client| {
+            loop {
+                if let Ok(Some(row)) = client.bucket_now(crate::recorder::BUCKET).await
+                    && client.configure_bucket(&row, rule()).await.is_ok_and(|it| !matches!(it, Outcome::Refused(_)))
+                {
+                    return;
+                }
+                tokio::time::sleep(PAUSE).await;
+            }
+        });
     }
 }
 

@@ -4,25 +4,29 @@
 //! tasks have nothing else to do. All hosts advance together, 8 ms at a time. A crash ends the runtime with
 //! everything in it; the machine's disks and files keep what was durable, and any part of the rest.
 
-use crate::cluster::{CLIENT_NODE, SecondPool, Shape, found};
-use crate::computer::{FOLDER, Machine};
-use crate::disk::{Recovered, Speed};
+mod disasters;
+pub(crate) mod setup;
+
+use crate::cluster::{CLIENT_NODE, found};
+use crate::computer::Machine;
+use crate::disk::{FOLDER, Recovered, Speed};
 use crate::mailbox::Mailbox;
-use crate::node::{Node, Place, client_config, disk_folder, identity};
+use crate::node::drives::Bays;
+use crate::node::work::Work;
+use crate::node::{Node, Place, class_of, client_config, connect, disk_folder, identity};
 use crate::run_log::Trace;
 use crate::subject::subject;
 use plinth_client::{Client, ClientConfig};
-use plinth_jobs::{Maintenance, RepackWorker, Runner};
 use plinth_journal::JournalError;
 use plinth_journal::sim::SeededRng;
-use plinth_meta::MetaLimits;
 use plinth_node::service::NodeService;
 use plinth_protocol::cluster::map::ClusterMap;
 use plinth_protocol::meta::{AdminReply, AdminRequest, PlanApproval, RaftGroupStatus};
 use plinth_protocol::storage::{StorageAction, StorageRequest};
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{FragmentId, GroupId, Incarnation, Method, NodeId, Role};
+use plinth_protocol::{DiskId, FragmentId, GroupId, Incarnation, Method, NodeId, Role};
 use plinth_transport::{Call, Fault, Identity, Link, LocalNetwork, Passage, Peer};
+use setup::{STALE_MAP, Setup};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -36,8 +40,6 @@ use std::time::Duration;
 const STEP: Duration = Duration::from_millis(8);
 /// After what time a node whose start has failed is started again, as a supervisor does.
 const START_AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// The wall clock at the start of each run, in milliseconds since 1970.
-const START_MS: u64 = 1_800_000_000_000;
 /// Longest time that one run may take; none comes near it.
 const RUN_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The operator who sends requests.
@@ -46,50 +48,12 @@ const OPERATOR_NODE: NodeId = NodeId(101);
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(20);
 /// Pause before the next metadata node is asked.
 const REQUEST_PAUSE: Duration = Duration::from_millis(200);
-/// The host that does the background work, as gateways do.
-const JOBS_HOST: &str = "jobs";
-/// How often most clients ask for the cluster map: so seldom that they work with old ones.
-const STALE_MAP: Duration = Duration::from_secs(6);
-/// For how long a KEK is lent: short, so that faults meet its renewal.
-const KEK_KEEP: Duration = Duration::from_secs(20);
+/// How often the invariants look at the running cluster.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// One client in so many asks as often as a real gateway.
 const FRESH_MAP_ONE_IN: u64 = 4;
-/// How long deleted data is kept in a run: longer than any read takes.
-pub(crate) const RETENTION: Duration = Duration::from_secs(25);
 /// Most bytes in flight of a storage node: so few that requests to a slow disk reach it.
-pub(crate) const BYTES_IN_FLIGHT_MAX: u64 = 1 << 20;
-
-/// Returns the bounds of metadata nodes: so low that a run sees many flushes, a log that begins anew, snapshots,
-/// fenced writers and handovers of shards.
-fn limits() -> MetaLimits {
-    MetaLimits {
-        log_segment_bytes: 4 << 20,
-        log_keep_bytes: 512,
-        log_lag_bytes: 1 << 10,
-        flush_entries: 100,
-        flush_ms: 2_000,
-        snapshot_lag_entries: 20,
-        snapshot_chunk_bytes: 4 << 10,
-        suspect_ms: 1_500,
-        down_ms: 4_000,
-        lost_after_ms: 60_000,
-        writer_age_ms: 25_000,
-        balance_after_ms: 3_000,
-        balance_bytes: 1,
-        closed_ms: 8_000,
-        retention_ms: RETENTION.as_millis() as u64,
-        ..MetaLimits::default()
-    }
-}
-
-/// Connects a client, however long the cluster takes to answer.
-async fn connect(config: ClientConfig, link: Arc<dyn Link>) -> Client {
-    loop {
-        if let Ok(client) = Client::connect(config.clone(), link.clone()).await {
-            return client;
-        }
-    }
-}
+const BYTES_IN_FLIGHT_MAX: u64 = 1 << 20;
 
 /// Sends a request to one node, and applies the plan that comes of it.
 async fn carry_out(link: &dyn Link, peer: &Peer, request: &AdminRequest) -> Result<(), plinth_protocol::Failure> {
@@ -141,12 +105,30 @@ struct Sky {
     /// Nodes whose messages wait, each until when.
     held: BTreeMap<NodeId, u64>,
     lines: crate::bandwidth::Lines,
-    /// What nodes were told to delete since somebody last asked.
-    deletes: Vec<(NodeId, FragmentId)>,
+    /// What disks were told to delete since somebody last asked.
+    deletes: Vec<(DiskId, FragmentId)>,
+}
+
+/// Judges a cluster while it runs.
+pub(crate) trait Judge {
+    /// Looks at the cluster as it is now.
+    fn look(&mut self, world: &World);
+
+    /// Returns what it has found so far, and what is wrong with the cluster as it is.
+    fn verdict(self: Box<Self>, world: &World) -> Vec<String>;
 }
 
 /// A cluster of simulated machines.
 pub struct World {
+    /// How it was set up.
+    pub setup: Rc<Setup>,
+    /// The invariants, until their verdict is taken, and when they look next.
+    judge: Option<Box<dyn Judge>>,
+    next_look: Duration,
+    /// The machines that never start again.
+    lost_machines: Vec<NodeId>,
+    /// Whether the metadata was recovered from one voter.
+    pub(crate) has_recovered: bool,
     sim: turmoil::Sim<'static>,
     /// The cluster as it was founded.
     pub map: Arc<ClusterMap>,
@@ -167,7 +149,7 @@ pub struct World {
     /// What clients will do from the next step on.
     clients: Vec<LocalFuture>,
     /// The KMS of all metadata nodes.
-    pub(crate) kms: Arc<crate::MemoryKms>,
+    pub kms: Arc<crate::MemoryKms>,
     /// Nodes whose start has failed, and when they are started again.
     failed: Rc<RefCell<BTreeMap<NodeId, Duration>>>,
 }
@@ -179,41 +161,17 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl World {
-    /// Founds a cluster on machines with disks of this speed, and starts all its nodes and the background work.
-    pub fn start(seed: u64, shape: Shape, speed: Speed, trace: Trace) -> World {
-        World::start_with(seed, shape, speed, trace, |_| {})
-    }
-
-    /// As [`World::start`], with other limits of the metadata nodes.
-    pub fn start_with(seed: u64, shape: Shape, speed: Speed, trace: Trace, change: fn(&mut MetaLimits)) -> World {
-        World::begin_with(None, None, seed, shape, speed, trace, change)
-    }
-
-    /// As [`World::start`], with a node whose disk is in no placement group yet.
-    pub fn start_grown(new: Option<NodeId>, seed: u64, shape: Shape, speed: Speed, trace: Trace) -> World {
-        World::begin_with(new, None, seed, shape, speed, trace, |_| {})
-    }
-
-    /// As [`World::start`], with a second pool. If that is cold, the lifecycle job runs without pause.
-    pub fn start_pooled(second: SecondPool, seed: u64, shape: Shape, speed: Speed, trace: Trace) -> World {
-        World::begin_with(None, Some(second), seed, shape, speed, trace, |_| {})
-    }
-
-    fn begin_with(
-        new: Option<NodeId>,
-        second: Option<SecondPool>,
-        seed: u64,
-        shape: Shape,
-        speed: Speed,
-        trace: Trace,
-        change: fn(&mut MetaLimits),
-    ) -> World {
+    /// Founds a cluster, and starts all its nodes.
+    pub(crate) fn found(seed: u64, setup: Setup, trace: Trace, judge: Box<dyn Judge>) -> World {
+        let Setup { shape, speed, second_pool: second, .. } = setup;
         let mut rng = SeededRng::new(seed);
         let nodes = (1..=shape.metas + shape.storages).map(NodeId).chain([CLIENT_NODE]);
         let speed_of = |node| second.filter(|pool| pool.has(&shape, node)).map_or(speed, |pool| pool.speed);
         let machines: BTreeMap<NodeId, Machine> =
             nodes.map(|node| (node, Machine::new(rng.draw(), speed_of(node), trace.about(node)))).collect();
-        let mut map = found(&shape, new, Path::new(FOLDER), |node| machines[&node].host());
+        let mut map = found(setup.cluster, &shape, &setup.sizes, setup.unplaced, Path::new(FOLDER), |node| {
+            machines[&node].host()
+        });
         map.disks.iter_mut().for_each(|disk| disk.class = Some(speed_of(disk.node).class));
         second.inspect(|pool| pool.add_to(&mut map, &shape));
         let mut builder = turmoil::Builder::new();
@@ -227,26 +185,35 @@ impl World {
         };
         let mut world = World {
             sim: builder.build(),
+            judge: Some(judge),
+            next_look: LOOK_EVERY,
+            lost_machines: Vec::new(),
+            has_recovered: false,
             map: Arc::new(map),
             network: LocalNetwork::new(),
             trace,
             machines: Rc::new(machines),
             services: Rc::default(),
             sky: Arc::new(Mutex::new(sky)),
-            wall_ms: Arc::new(AtomicU64::new(START_MS)),
+            wall_ms: Arc::new(AtomicU64::new(setup.start_ms)),
             last_ns: Rc::default(),
             rotten_fragments: 0,
             rng,
             clients: Vec::new(),
             failed: Rc::default(),
             kms: Arc::default(),
+            setup: Rc::new(setup),
         };
         world.judge_messages();
-        for node in world.nodes() {
-            world.add(node, change);
+        for node in world.nodes().into_iter().chain([CLIENT_NODE]) {
+            world.add(node);
         }
-        world.add_jobs();
         world
+    }
+
+    /// Ends the watch of the invariants, and returns what they have found: a line for each, with the invariant's name.
+    pub fn take_broken(&mut self) -> Vec<String> {
+        self.judge.take().map(|judge| judge.verdict(self)).unwrap_or_default()
     }
 
     /// Returns the ids of all metadata and storage nodes.
@@ -265,15 +232,18 @@ impl World {
         self.map.nodes.iter().filter(|node| node.roles.contains(&role)).map(|node| node.node).collect()
     }
 
-    /// Returns the name of a node's host.
-    pub(crate) fn name(&self, node: NodeId) -> String {
-        match node {
-            CLIENT_NODE => JOBS_HOST.into(),
-            node => self.map.node(node).expect("the node is in the founding map").name.clone(),
-        }
+    /// Returns the name of a node, and of its host.
+    pub fn name(&self, node: NodeId) -> String {
+        self.map.node(node).expect("the node is in the founding map").name.clone()
     }
 
-    /// Returns a storage node's disk as a power cut at this moment would leave it at worst.
+    /// Returns all disks of a storage node as a power cut at this moment would leave them at worst.
+    pub(crate) fn disks_after_power_cut(&self, node: NodeId) -> Vec<Result<Recovered, JournalError>> {
+        let disks = &self.machines[&node].disks;
+        disks.folders().iter().map(|folder| disks.engine_after_power_cut(folder)).collect()
+    }
+
+    /// Returns a storage node's first disk as a power cut at this moment would leave it at worst.
     pub(crate) fn disk_after_power_cut(&self, node: NodeId) -> Result<Recovered, JournalError> {
         self.machines[&node].disks.engine_after_power_cut(&disk_folder(Path::new(FOLDER), node))
     }
@@ -284,8 +254,8 @@ impl World {
         counts.fold((0, 0), |sum, counts| (sum.0 + counts.read_seeks, sum.1 + counts.write_seeks))
     }
 
-    /// Returns the fragments that nodes were told to delete since the last call.
-    pub(crate) fn take_deletes(&self) -> Vec<(NodeId, FragmentId)> {
+    /// Returns the fragments that disks were told to delete since the last call.
+    pub(crate) fn take_deletes(&self) -> Vec<(DiskId, FragmentId)> {
         std::mem::take(&mut lock(&self.sky).deletes)
     }
 
@@ -303,48 +273,30 @@ impl World {
     }
 
     /// Makes a node's machine a host; turmoil runs this again at each restart.
-    fn add(&mut self, node: NodeId, change: fn(&mut MetaLimits)) {
-        let (machines, services, map) = (self.machines.clone(), self.services.clone(), self.map.clone());
-        let (wall_ms, network, seed) = (self.wall_ms.clone(), self.network.clone(), self.rng.draw());
-        let (failed, kms) = (self.failed.clone(), self.kms.clone());
-        self.sim.host(self.name(node), move || {
-            let (machines, services, map) = (machines.clone(), services.clone(), map.clone());
-            let (wall_ms, network, failed, kms) = (wall_ms.clone(), network.clone(), failed.clone(), kms.clone());
-            async move {
-                let record = map.node(node).expect("the node is in the founding map");
-                let (identity, machine) = (identity(&map, record), &machines[&node]);
-                let mut place = Place {
-                    map: (*map).clone(),
-                    env: machine.env(&wall_ms),
-                    folder: FOLDER.into(),
-                    link: Arc::new(network.link(identity.clone())),
-                    seed: SeededRng::new(seed ^ machine.count_start()).draw(),
-                    limits: limits(),
-                    map_refresh_every: Some(STALE_MAP),
-                    // What spins is measured, so it gets a real node's budget.
-                    bytes_in_flight_max: if machine.disks.speed.spins {
-                        plinth_storage::BYTES_IN_FLIGHT_MAX
-                    } else {
-                        BYTES_IN_FLIGHT_MAX
-                    },
-                    kms: (kms, KEK_KEEP),
-                };
-                change(&mut place.limits);
-                let started = Node::start(record, place).await;
-                match &started {
-                    Ok(running) => {
-                        network.attach(identity, Arc::new(Mailbox::open(Arc::new(running.service.clone()))));
-                        services.borrow_mut().insert(node, running.service.clone());
-                    }
-                    Err(error) => {
-                        machine.trace.note(format_args!("does not start: {error}"));
-                        let elapsed = Duration::from_millis(wall_ms.load(Ordering::Relaxed) - START_MS);
-                        failed.borrow_mut().insert(node, elapsed + START_AGAIN_AFTER);
-                    }
-                }
-                std::future::pending().await
+    fn add(&mut self, node: NodeId) {
+        let machines = self.machines.clone();
+        let mut config = self.client_config(&machines[&node]);
+        match node {
+            CLIENT_NODE => (self.setup.configure_gateway)(&mut config),
+            _ => {
+                config =
+                    ClientConfig { node, map_refresh_every: self.setup.map_refresh_every, cache_bytes: 0, ..config }
             }
-        });
+        }
+        let process = Process {
+            node,
+            config,
+            seed: self.rng.draw(),
+            setup: self.setup.clone(),
+            map: self.map.clone(),
+            machines,
+            services: self.services.clone(),
+            network: self.network.clone(),
+            wall_ms: self.wall_ms.clone(),
+            kms: self.kms.clone(),
+            failed: self.failed.clone(),
+        };
+        self.sim.host(self.name(node), move || process.clone().run());
     }
 
     /// Returns how a client reaches the cluster from a machine.
@@ -358,30 +310,8 @@ impl World {
         config.fill_in_after = Duration::from_secs(1);
         config.maintenance_every = Duration::from_secs(2);
         // Shorter than the shards allow: it must not count.
-        config.deferred_delete_after = RETENTION / 2;
+        config.deferred_delete_after = self.setup.retention() / 2;
         config
-    }
-
-    /// Adds the host that does the background work.
-    fn add_jobs(&mut self) {
-        let machines = self.machines.clone();
-        let config = self.client_config(&machines[&CLIENT_NODE]);
-        let (map, network) = (self.map.clone(), self.network.clone());
-        self.sim.host(JOBS_HOST, move || {
-            let (machines, map, network, mut config) = (machines.clone(), map.clone(), network.clone(), config.clone());
-            async move {
-                let record = map.node(CLIENT_NODE).expect("the founding map has the client's node");
-                config.seed[0] ^= machines[&CLIENT_NODE].count_start() as u8;
-                let link = Arc::new(network.link(identity(&map, record)));
-                let client = connect(config, link).await;
-                let _jobs = Maintenance::start(&client);
-                let _runner = Runner::start(&client, vec![Box::new(RepackWorker)]);
-                if crate::transitions::are_wanted(&map) {
-                    crate::transitions::run(&client).await;
-                }
-                std::future::pending().await
-            }
-        });
     }
 
     /// Cuts the power of a node: it stops in the middle of everything.
@@ -406,18 +336,21 @@ impl World {
 
     /// Starts a node that has stopped.
     pub fn restart(&mut self, node: NodeId) {
+        if self.lost_machines.contains(&node) {
+            return;
+        }
         self.trace.note(format_args!("{} starts", self.name(node)));
         self.sim.bounce(self.name(node));
     }
 
     /// Returns the true time in milliseconds since 1970.
-    pub(crate) fn now_ms(&self) -> u64 {
+    pub fn now_ms(&self) -> u64 {
         self.wall_ms.load(Ordering::Relaxed)
     }
 
     /// Returns the time since the start of the run.
     pub fn elapsed(&self) -> Duration {
-        Duration::from_millis(self.now_ms() - START_MS)
+        Duration::from_millis(self.now_ms() - self.setup.start_ms)
     }
 
     /// Has the messages from and to a node arrive only after so long.
@@ -455,11 +388,26 @@ impl World {
     /// two the later one is larger, whichever host read it.
     pub fn clock(&self) -> Rc<dyn Fn() -> u64> {
         let (wall_ms, last_ns) = (self.wall_ms.clone(), self.last_ns.clone());
+        let start_ms = self.setup.start_ms;
         Rc::new(move || {
-            let step_ns = (wall_ms.load(Ordering::Relaxed) - START_MS) * 1_000_000;
+            let step_ns = (wall_ms.load(Ordering::Relaxed) - start_ms) * 1_000_000;
             last_ns.set(step_ns.max(last_ns.get() + 1));
             last_ns.get()
         })
+    }
+
+    /// Returns the true wall clock, for machines outside the cluster.
+    pub fn wall_clock(&self) -> plinth_env::WallClock {
+        let wall_ms = self.wall_ms.clone();
+        Arc::new(move || wall_ms.load(Ordering::Relaxed))
+    }
+
+    /// Has some work done on a machine that never fails. [`World::run`] tells when it is done.
+    pub fn spawn(&mut self, work: impl Future<Output = ()> + 'static) {
+        self.clients.push(Box::pin(async move {
+            work.await;
+            Ok(())
+        }));
     }
 
     /// Has a client of its own do some work on a machine that never fails. [`World::run`] tells when it is done.
@@ -502,10 +450,7 @@ impl World {
     {
         let config = self.client_config(&Machine::new(0, Speed::FLASH, self.trace.clone()));
         let link = Arc::new(self.network.link(caller));
-        self.clients.push(Box::pin(async move {
-            work(connect(config, link).await).await;
-            Ok(())
-        }));
+        self.spawn(async move { work(connect(config, link).await).await });
     }
 
     /// Has an operator request something of the cluster, again and again until a leader has done it. A plan that is
@@ -580,17 +525,97 @@ impl World {
     fn step(&mut self) -> bool {
         self.supervise();
         self.wall_ms.fetch_add(STEP.as_millis() as u64, Ordering::Relaxed);
-        self.trace.set_time(self.now_ms() - START_MS);
-        self.sim.step().expect("no host fails by itself")
+        self.trace.set_time(self.now_ms() - self.setup.start_ms);
+        let is_done = self.sim.step().expect("no host fails by itself");
+        if self.elapsed() >= self.next_look
+            && let Some(mut judge) = self.judge.take()
+        {
+            self.next_look += LOOK_EVERY;
+            judge.look(self);
+            self.judge = Some(judge);
+        }
+        is_done
+    }
+}
+
+impl Drop for World {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            let broken = self.take_broken();
+            assert!(broken.is_empty(), "the cluster has broken invariants:\n{}", broken.join("\n"));
+        }
+    }
+}
+
+/// The process of a node, which starts anew with each start of its machine.
+#[derive(Clone)]
+struct Process {
+    node: NodeId,
+    /// The configuration of its client.
+    config: ClientConfig,
+    seed: u64,
+    setup: Rc<Setup>,
+    map: Arc<ClusterMap>,
+    machines: Rc<BTreeMap<NodeId, Machine>>,
+    services: Rc<RefCell<BTreeMap<NodeId, NodeService>>>,
+    network: LocalNetwork,
+    wall_ms: Arc<AtomicU64>,
+    kms: Arc<crate::MemoryKms>,
+    failed: Rc<RefCell<BTreeMap<NodeId, Duration>>>,
+}
+
+impl Process {
+    async fn run(mut self) -> turmoil::Result {
+        let (node, setup) = (self.node, &*self.setup);
+        let record = self.map.node(node).expect("the node is in the founding map");
+        let (identity, machine) = (identity(&self.map, record), &self.machines[&node]);
+        let link: Arc<dyn Link> = Arc::new(self.network.link(identity.clone()));
+        let mut rng = SeededRng::new(self.seed ^ machine.count_start());
+        let place = Place {
+            map: (*self.map).clone(),
+            env: machine.env(&self.wall_ms),
+            folder: FOLDER.into(),
+            link: link.clone(),
+            seed: rng.draw(),
+            limits: setup.limits.clone(),
+            disks: machine.disks.folders(),
+            // What spins is measured, so it gets a real node's budget.
+            bytes_in_flight_max: match machine.disks.speed.spins || setup.has_real_budget {
+                true => plinth_storage::BYTES_IN_FLIGHT_MAX,
+                false => BYTES_IN_FLIGHT_MAX,
+            },
+            kms: (self.kms.clone(), setup.kek_keep),
+        };
+        let service = match Node::start(record, place).await {
+            Ok(running) => running.service,
+            Err(error) => {
+                machine.trace.note(format_args!("does not start: {error}"));
+                let elapsed = Duration::from_millis(self.wall_ms.load(Ordering::Relaxed) - setup.start_ms);
+                self.failed.borrow_mut().insert(node, elapsed + START_AGAIN_AFTER);
+                return std::future::pending().await;
+            }
+        };
+        let (reports, requests) = plinth_node::disks::report_requests();
+        if let Some(storage) = service.parts.storage.get().cloned() {
+            let (cluster, class, sizes) = (setup.cluster, class_of(&self.map, node), setup.sizes.clone());
+            let _ = service.parts.control.set(Arc::new(Bays { cluster, node, storage, class, sizes, reports }));
+        }
+        self.network.attach(identity, Arc::new(Mailbox::open(Arc::new(service.clone()))));
+        self.services.borrow_mut().insert(node, service.clone());
+        self.config.seed = std::array::from_fn(|_| rng.draw() as u8);
+        let work = Work { setup, record, service: &service, clock: self.config.clock.clone(), requests };
+        work.run(connect(self.config.clone(), link)).await;
+        Ok(())
     }
 }
 
 impl Sky {
     fn judge(&mut self, passage: &Passage, now_ms: u64) -> Fault {
         if (passage.method, passage.reply) == (Method::Storage, false)
-            && let Ok(StorageRequest { action: StorageAction::Delete(delete), .. }) = Wire::decode(&passage.header)
+            && let Ok(StorageRequest { disk, action: StorageAction::Delete(delete), .. }) =
+                Wire::decode(&passage.header)
         {
-            self.deletes.extend(delete.fragments.into_iter().map(|fragment| (passage.to, fragment)));
+            self.deletes.extend(delete.fragments.into_iter().map(|fragment| (disk, fragment)));
         }
         let until = [passage.from, passage.to].iter().filter_map(|node| self.held.get(node)).max();
         let held = Duration::from_millis(until.map_or(0, |until| until.saturating_sub(now_ms)));

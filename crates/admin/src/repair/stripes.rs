@@ -219,8 +219,15 @@ pub(crate) async fn stop_check(operator: &Operator, named: &[String]) -> Result<
     let stops: BTreeSet<&str> = answer.stops.iter().map(|(what, _)| *what).collect();
     let list = named.join(", ");
     let together = if named.len() > 1 { " together" } else { "" };
+    let now = verdict::judge(&collected);
     let text = match is_safe {
-        true => format!("{list} may stop{together}: reads, writes and service go on\n"),
+        true if now.reads() && now.writes() => format!("{list} may stop{together}: reads, writes and service go on\n"),
+        true => {
+            let stopped = if now.reads() { "writes" } else { "reads" };
+            format!(
+                "{list} may stop{together}: nothing more stops, but {stopped} have stopped already; see plinth status\n"
+            )
+        }
         false => format!("{list} must not stop{together}: {}\n", view::reason_text(&answer)),
     };
     let answer = StopCheck { nodes: named.to_vec(), safe_to_stop: is_safe, stops, reason: text.trim_end().into() };

@@ -12,7 +12,7 @@ use plinth_env::{InjectedFault, RarePath, injected, reached};
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{Command, DueDelete, FinishDeletes, JobCommand, Outcome, ParkDeletes};
 use plinth_protocol::storage::DELETE_FRAGMENTS_MAX;
-use plinth_protocol::stripe::Owner;
+use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::{DiskId, Failure, FailureKind, FragmentId, GroupId, PgId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard, PoisonError};
@@ -169,6 +169,13 @@ impl Client {
     }
 }
 
+/// Returns whether a fragment's slot has gone to another disk since its stripe was written. Nothing moves an orphan along, and
+/// the map forgets the slot's earlier disk, as it forgets a group that has only orphans.
+fn has_moved(view: &ClusterView, stripe: &StripeRef, index: u8) -> bool {
+    let moves = view.map.pg(stripe.pg).map_or(&[][..], |group| &group.moved);
+    moves.iter().any(|moved| moved.slot as usize == stripe.slot(index) && moved.since > stripe.generation)
+}
+
 /// Returns the fragments that a row has deleted, each with its disk, and whether these are all of them.
 fn doomed<'a>(view: &'a ClusterView, row: &DueDelete) -> (Vec<(&'a Arc<Location>, FragmentId)>, bool) {
     if let Some(failure) = row.stripes.iter().find_map(|stripe| check_stripe(stripe).err()) {
@@ -184,9 +191,10 @@ fn doomed<'a>(view: &'a ClusterView, row: &DueDelete) -> (Vec<(&'a Arc<Location>
             continue;
         }
         for index in stripe.indexes() {
-            // Only an orphan can be in a group that has left the map, and nothing says any more which disks that had.
-            let anywhere = || view.map.has_removed(stripe.pg).then(|| view.all_places());
-            let Some(places) = view.fragment_places(stripe, index).or_else(anywhere) else {
+            let is_anywhere =
+                view.map.has_removed(stripe.pg) || row.condemned.is_some() && has_moved(view, stripe, index);
+            let places = if is_anywhere { Some(view.all_places()) } else { view.fragment_places(stripe, index) };
+            let Some(places) = places else {
                 tracing::warn!(stripe = %stripe.stripe, pg = %stripe.pg, "delete names no known disk: kept");
                 is_all = false;
                 continue;

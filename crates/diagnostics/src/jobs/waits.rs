@@ -129,7 +129,10 @@ impl Waits<'_> {
             .filter(is_full)
             .filter(|disk| self.collected.disk_serves(disk) && map.groups_of(disk.disk) > 0);
         let names = names_text(full.map(|disk| &*disk.name));
-        (!names.is_empty()).then(|| format!("room on full disks, for the fragments that belong there: {names}"))
+        // A rebalance waits for repair, so a new disk alone makes no room.
+        let remedy = "Delete objects, or add disks and drain the full ones: plinth disk drain NAME";
+        (!names.is_empty())
+            .then(|| format!("room on full disks, for the fragments that belong there: {names}. {remedy}"))
     }
 
     fn has_repairs(&self) -> bool {

@@ -10,6 +10,7 @@ use plinth_protocol::bucket::BucketRules;
 use plinth_protocol::cluster::authorities::RootRow;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::Actor;
+use plinth_protocol::iam::secrets::{VERSION_IN_TRANSIT, split_version};
 use plinth_protocol::keys::erasure::StartErasure;
 use plinth_protocol::meta::*;
 use plinth_protocol::wire::Wire;
@@ -160,10 +161,11 @@ impl Parts {
         if request.certificate.is_some() && details.is_operator {
             sender.sign_command(&mut mutation.command);
         }
-        if let (Command::Iam(command), Some(client)) =
-            (&mut mutation.command, self.peers.get().and_then(|it| it.client()))
+        // A node can lead before its own client is connected. It must not store a secret as it was handed over.
+        if let Command::Iam(command) = &mut mutation.command
+            && command.secrets_mut().iter().any(|secret| split_version(secret).0 == VERSION_IN_TRANSIT)
         {
-            client.wrap_handed_secrets(command).await?;
+            self.peers.get().and_then(|it| it.client()).ok_or_else(starting)?.wrap_handed_secrets(command).await?;
         }
         if let Command::Bucket(command) = &mutation.command
             && details.is_operator

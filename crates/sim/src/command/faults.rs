@@ -1,9 +1,10 @@
 //! The simulator's own test: it must notice bugs of ours that are injected.
 
-use super::summary::{EXIT_NOT_PROVED, Summary};
-use super::swarm::{processors, run_alone, run_seeds};
+use super::summary::Summary;
+use super::swarm::run_alone;
 use super::variant::Variant;
 use plinth_env::InjectedFault;
+use plinth_sim::processes::{EXIT_NOT_PROVED, processors, run_seeds};
 use plinth_sim::{FaultKind, Plan};
 use plinth_tests::note_caught;
 use std::collections::BTreeMap;

@@ -9,20 +9,12 @@ mod variant;
 
 use clap::{Args, Parser, Subcommand};
 use plinth_env::InjectedFault;
+use plinth_sim::processes::{EXIT_NOT_PROVED, limit_time};
 use plinth_sim::{Plan, Trace};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
-use std::time::{Duration, Instant};
-use summary::{EXIT_NOT_PROVED, Summary, cpu_ms};
+use summary::Summary;
 use variant::Variant;
-
-/// After how much processor time a run of a swarm counts as one that never ends: most take three seconds.
-const RUN_ENDS_WITHIN: Duration = Duration::from_secs(180);
-/// After what time it does in any case: a run that waits for ever uses no processor. A busy machine must not get there.
-const RUN_WAITS_AT_MOST: Duration = Duration::from_secs(1_800);
-/// How often the processor time is read.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Parser)]
 #[command(name = "plinth-sim", version, about = "Runs simulated clusters under faults that a seed draws")]
@@ -82,32 +74,10 @@ impl Arguments {
     }
 }
 
-/// Ends this process, and tells why, unless the returned value goes in time.
-fn limit_time() -> Sender<()> {
-    let (running, ended) = channel::<()>();
-    let began = Instant::now();
-    std::thread::spawn(move || {
-        while ended.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
-            let (used, waited) = (Duration::from_millis(cpu_ms()), began.elapsed());
-            if used < RUN_ENDS_WITHIN && waited < RUN_WAITS_AT_MOST {
-                continue;
-            }
-            let summary = Summary::of_failure(format!(
-                "V15: the run did not end within {} s of processor time, {} s in all",
-                used.as_secs(),
-                waited.as_secs()
-            ));
-            println!("{}", summary.to_json());
-            std::process::exit(summary.exit_code().into());
-        }
-    });
-    running
-}
-
 fn run(arguments: &RunArguments) -> ExitCode {
     // A panic in a task would else be an answer that does not come.
     plinth_node::logging::abort_on_panic();
-    let _running = arguments.json.then(limit_time);
+    let _running = arguments.json.then(|| limit_time(|why| Summary::of_failure(format!("V15: {why}")).to_json()));
     let mut plan = Plan::draw(arguments.seed);
     if let Some(number) = arguments.variant.unknown_fault(&plan) {
         let (seed, count) = (arguments.seed, plan.events.len());

@@ -1,10 +1,10 @@
 //! Shrinks the plan of a failing run: removes its parts one by one, as long as the rest still fails.
 
-use super::summary::EXIT_BROKEN;
 use super::swarm::run_alone;
 use super::variant::Variant;
 use plinth_env::InjectedFault;
 use plinth_sim::Plan;
+use plinth_sim::processes::EXIT_BROKEN;
 use std::process::ExitCode;
 
 /// Makes a plan smaller in one way.

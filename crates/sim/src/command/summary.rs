@@ -3,14 +3,10 @@
 use plinth_env::RarePath;
 use plinth_history::Verdict;
 use plinth_sim::Run;
+use plinth_sim::processes::{EXIT_BROKEN, EXIT_NOT_PROVED, cpu_ms};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
-
-/// Exit code: a promise is broken.
-pub(super) const EXIT_BROKEN: u8 = 1;
-/// Exit code: too little was tried.
-pub(super) const EXIT_NOT_PROVED: u8 = 2;
 
 /// What one run, or several together, did and found.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -28,13 +24,6 @@ pub(crate) struct Summary {
     pub(crate) broken: Vec<String>,
     pub(crate) coverage: BTreeMap<String, u64>,
     pub(crate) rare_paths: BTreeMap<String, u64>,
-}
-
-/// Returns the processor time that this process's first thread has used, which does all the work of a run; 0 where the
-/// system does not tell.
-pub(super) fn cpu_ms() -> u64 {
-    let told = std::fs::read_to_string("/proc/self/schedstat").unwrap_or_default();
-    told.split(' ').next().and_then(|ns| ns.parse::<u64>().ok()).unwrap_or(0) / 1_000_000
 }
 
 /// Returns the name of the promise that a line of a report is about: what stands before the first colon.

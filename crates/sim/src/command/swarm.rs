@@ -1,17 +1,16 @@
 //! A swarm: simulated runs with many seeds. Each has its own process, so that no run inherits state from an earlier
 //! one.
 
-use super::summary::{EXIT_BROKEN, EXIT_NOT_PROVED, Summary};
+use super::summary::Summary;
 use super::variant::Variant;
 use clap::Args;
 use plinth_env::InjectedFault;
 use plinth_sim::Coverage;
+use plinth_sim::processes::{self, EXIT_BROKEN, EXIT_NOT_PROVED, processors, run_seeds};
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc;
+use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 /// Runs from which on every pair of request and fault, and every rare path, must have been reached.
@@ -65,26 +64,7 @@ fn hours(text: &str) -> Result<Duration, String> {
 
 /// Runs a plan in a process of its own; how that process ended is part of the result.
 pub(super) fn run_alone(seed: u64, variant: &Variant) -> Summary {
-    let run = || {
-        let program = std::env::current_exe()?;
-        Command::new(program).args(["run", "--json", &seed.to_string()]).args(variant.options()).output()
-    };
-    let output = match run() {
-        Ok(output) => output,
-        Err(error) => return Summary::of_failure(format!("the run did not start: {error}")),
-    };
-    let told = String::from_utf8_lossy(&output.stdout);
-    told.lines().last().and_then(|line| serde_json::from_str(line).ok()).unwrap_or_else(|| {
-        let errors = String::from_utf8_lossy(&output.stderr);
-        let panic = errors.lines().find(|line| line.contains("panicked")).map(|line| {
-            let text = errors.lines().skip_while(|other| *other != line).nth(1).unwrap_or_default();
-            format!("{line} {text}")
-        });
-        Summary::of_failure(format!(
-            "V15: {}",
-            panic.unwrap_or_else(|| format!("the run ended with {}", output.status))
-        ))
-    })
+    processes::run_alone(seed, &variant.options()).unwrap_or_else(|why| Summary::of_failure(format!("V15: {why}")))
 }
 
 /// Runs a seed, twice where asked, and compares.
@@ -94,41 +74,6 @@ fn run_seed(seed: u64, variant: &Variant, twice: bool) -> Summary {
         summary.broken.push("two runs of the same seed differ".to_string());
     }
     summary
-}
-
-/// Runs seeds, as many at a time as `jobs` says, while `goes_on` says so of the next one's number. Tells `hear` of each;
-/// it returns whether that is enough.
-pub(super) fn run_seeds(
-    jobs: usize,
-    goes_on: impl Fn(u64) -> bool + Sync,
-    run: impl Fn(u64) -> Summary + Sync,
-    mut hear: impl FnMut(u64, Summary) -> bool,
-) {
-    let (next, is_enough) = (AtomicU64::new(0), AtomicBool::new(false));
-    let (sender, results) = mpsc::channel();
-    std::thread::scope(|scope| {
-        for _ in 0..jobs {
-            let (sender, next, is_enough, goes_on, run) = (sender.clone(), &next, &is_enough, &goes_on, &run);
-            scope.spawn(move || {
-                while !is_enough.load(Ordering::Relaxed) {
-                    let number = next.fetch_add(1, Ordering::Relaxed);
-                    if !goes_on(number) || sender.send((number, run(number))).is_err() {
-                        return;
-                    }
-                }
-            });
-        }
-        drop(sender);
-        for (number, result) in results {
-            if hear(number, result) {
-                is_enough.store(true, Ordering::Relaxed);
-            }
-        }
-    });
-}
-
-pub(super) fn processors() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 pub(super) fn swarm(arguments: &SwarmArguments) -> ExitCode {

@@ -3,6 +3,7 @@
 //! The model has one bucket name and two shards. So each name in a run gets one model state for each real shard, in
 //! which both of the model's shards mirror that shard. The steps of the system group are taken in all these states.
 
+use crate::rows;
 use plinth_models::Protocol;
 use plinth_models::bucket_saga::{Action, Answer, BucketSaga, Row, SHARDS, Stage, State};
 use plinth_protocol::meta::{
@@ -10,6 +11,7 @@ use plinth_protocol::meta::{
 };
 use plinth_protocol::object::BucketState;
 use plinth_protocol::{BucketId, GroupId};
+use plinth_state::MemoryStore;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The code's rules, all of them.
@@ -63,10 +65,23 @@ impl Buckets {
     }
 
     /// Takes the step of a command that a group has decided now.
-    pub(super) fn follow(&mut self, group: GroupId, command: &Command, outcome: &Outcome) -> Result<(), String> {
+    pub(super) fn follow(
+        &mut self,
+        group: GroupId,
+        command: &Command,
+        outcome: &Outcome,
+        rows: &MemoryStore,
+    ) -> Result<(), String> {
+        if let Command::Bucket(BucketCommand::CloseAttempt(step)) = command {
+            self.names.values_mut().for_each(|name| name.look_at_rows(group, step.bucket, outcome, rows));
+        }
         match command {
             Command::Cluster(ClusterCommand::Found(founding)) => {
                 self.shards = founding.map.shards.iter().map(|shard| shard.group).collect();
+                Ok(())
+            }
+            // The model has no limits of accounts, and no rules about what may be cloned.
+            Command::Bucket(BucketCommand::CreateBucket(_)) if matches!(outcome, Outcome::Refused(refusal) if refusal.kind != RefusalKind::BucketOwnedByYou) => {
                 Ok(())
             }
             Command::Bucket(BucketCommand::CreateBucket(create)) => {
@@ -100,12 +115,29 @@ impl Name {
             BucketCommand::OpenAttempt(step) if let Some(change) = self.change(step) => {
                 return self.in_shard(group, |shard| Action::Open { change, shard }, outcome);
             }
+            BucketCommand::OpenWithRules(open) if let Some(change) = self.change(&open.change) => {
+                return self.in_shard(group, |shard| Action::Open { change, shard }, outcome);
+            }
             BucketCommand::CloseAttempt(step) if let Some(change) = self.change(step) => {
                 return self.in_shard(group, |shard| Action::Close { change, shard }, outcome);
             }
             _ => None,
         };
         action.map_or(Ok(()), |action| self.in_system_group(action, outcome))
+    }
+
+    /// Tells the model what a shard has of a bucket that it is asked to close. Jobs, restores and versions add and remove rows
+    /// by commands that the model does not have.
+    fn look_at_rows(&mut self, group: GroupId, id: BucketId, outcome: &Outcome, rows: &MemoryStore) {
+        let Some((bucket, state)) = self.bucket(id).zip(self.states.get_mut(&group)) else { return };
+        for shard in 0..SHARDS {
+            let action = match rows::has_bucket(rows, id) {
+                true => Action::Put { bucket, shard },
+                false if *outcome == Outcome::Done => Action::DeleteObject { bucket, shard },
+                false => return,
+            };
+            MODEL.decide(state, action);
+        }
     }
 
     /// Follows the first object that a bucket of this name gets in a shard, and the last one that it loses.

@@ -128,6 +128,10 @@ impl Stripes {
     /// Follows stripes from their rows to deferred deletes, and from there to their end.
     fn compare_rows(&mut self, rows: &MemoryStore, collects: bool) -> Result<(), String> {
         let live: BTreeSet<StripeId> = rows::live_stripes(rows).iter().map(|stripe| stripe.stripe).collect();
+        // Appends, packs, restores and others commit stripes too. The fence holds for them all.
+        for stripe in Vec::from_iter(live.iter().filter(|stripe| !self.states.contains_key(stripe))) {
+            take(*stripe, self.state(*stripe), &[Action::Commit { stripe: STRIPE }])?;
+        }
         if let Some(stripe) = live.iter().find(|stripe| !self.state(**stripe).is_referenced(STRIPE)) {
             return Err(format!("a row refers to {stripe}; by the model of garbage none does"));
         }

@@ -76,7 +76,7 @@ impl Follower {
         self.moves.follow(applied.group, &decided, rows, &mut broken);
         broken.extend(self.stripes.entry(applied.group).or_default().follow(&decided, rows).err());
         for (command, outcome) in decided {
-            broken.extend(self.buckets.follow(applied.group, command, outcome).err());
+            broken.extend(self.buckets.follow(applied.group, command, outcome, rows).err());
         }
         let place = |text| format!("{}, entry {}: {text}", applied.group, applied.index);
         broken.into_iter().map(place).collect()

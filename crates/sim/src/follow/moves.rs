@@ -226,7 +226,8 @@ impl Shard {
         for stripe in &live {
             let allowed = step.allowed.get(&stripe.stripe).cloned().unwrap_or_else(|| self.rows_of(stripe.stripe));
             let row = row_of(stripe);
-            if !allowed.contains(&row) {
+            // A stripe that the model has not heard of was committed by a command that it does not have.
+            if !allowed.is_empty() && !allowed.contains(&row) {
                 broken.push(format!("{} is referred to by {row:?}; its model allows {allowed:?}", stripe.stripe));
             }
         }
@@ -260,7 +261,7 @@ impl Shard {
                     self.commit(&put.body.body, place, &mut step, broken);
                 }
                 Command::Object(ObjectCommand::PutPart(put)) => {
-                    let place = Place::part(put.bucket, &put.key, put.upload, put.number);
+                    let place = Place::object(put.bucket, &put.key);
                     self.commit(&put.part.body, place, &mut step, broken);
                 }
                 Command::Job(JobCommand::Repack(repack)) => {
@@ -349,8 +350,11 @@ impl Shard {
         let (known, placed) = (self.known(stripe.pg), generation(filled.generation.unwrap_or(1)));
         let allowed = step.allowed.entry(filled.stripe).or_insert_with(|| vec![row_of(stripe)]);
         // A stripe that is whole again is left alone.
+        let before = allowed.clone();
         let degraded = allowed.iter_mut().filter(|row| row.missing | row.away != 0);
         degraded.for_each(|row| *row = MODEL.fill_in(&known, *row, parity(stripe), fragments, placed));
+        // A fragment's header names a version even where its row has none. The command then finds no row, and repair repeats it.
+        allowed.extend(before.into_iter().filter(|_| filled.owner.version.is_some()));
         step.places.push(Place::of(&filled.owner));
     }
 

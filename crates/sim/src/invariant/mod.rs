@@ -43,25 +43,20 @@ use evidence::Evidence;
 use plinth_protocol::meta::{JobKind, JobState};
 use plinth_protocol::{DiskId, GROUP_SYSTEM, NodeId};
 
-pub(crate) use v15_errors::listening;
+pub use v15_errors::{explains, listening, take_logged_errors};
 
 /// Judges an ended run by one invariant: returns what is broken.
 type Judge = fn(&Evidence) -> Vec<String>;
 
-/// Returns what an ended run has broken.
+/// Returns what an ended run has broken, of the invariants that need its plan or its requests.
 pub(crate) fn judge(evidence: &Evidence) -> Vec<String> {
-    let judges: [(&str, Judge); 11] = [
+    let judges: [(&str, Judge); 6] = [
         ("", answers::judge),
         ("V6: ", v06_write_quorum::judge),
         ("V8: ", v08_orphans::judge),
-        ("V9: ", v09_replicas_agree::judge),
         ("V12: ", v12_recovery::judge),
         ("V13: ", v13_availability::judge),
         ("V15: ", v15_errors::judge),
-        ("V16: ", v16_usage::judge),
-        ("V11: ", v11_retention::judge),
-        ("V17: ", v17_models::judge),
-        ("V19: ", v19_ranges::judge),
     ];
     judges
         .iter()
@@ -69,7 +64,7 @@ pub(crate) fn judge(evidence: &Evidence) -> Vec<String> {
         .collect()
 }
 
-/// Looks at the cluster again and again while it runs.
+/// The invariants that hold for every simulated cluster, whatever its clients and operators do.
 #[derive(Default)]
 pub(crate) struct Watch {
     raft: v10_raft::Raft,
@@ -81,12 +76,14 @@ pub(crate) struct Watch {
 /// Most findings of a run that are kept: the first ones say what is wrong.
 const FINDINGS_MAX: usize = 20;
 
-impl Watch {
-    pub(crate) fn look(&mut self, world: &World) {
+impl crate::world::Judge for Watch {
+    fn look(&mut self, world: &World) {
+        // A recovery from one voter takes back log entries, and deletions with them.
+        let is_one_history = !world.has_recovered;
         let found = [
             v07_redundancy::look(world).err().map(|text| format!("V7: {text}")),
-            self.raft.look(world).err().map(|text| format!("V10: {text}")),
-            self.retention.look(world).err().map(|text| format!("V11: {text}")),
+            is_one_history.then(|| self.raft.look(world).err()).flatten().map(|text| format!("V10: {text}")),
+            is_one_history.then(|| self.retention.look(world).err()).flatten().map(|text| format!("V11: {text}")),
             self.bounds.look(world).err().map(|text| format!("V14: {text}")),
         ];
         let at = world.elapsed().as_secs_f64();
@@ -97,8 +94,17 @@ impl Watch {
         self.broken.extend(found.take(FINDINGS_MAX.saturating_sub(self.broken.len())));
     }
 
-    pub(crate) fn broken(self) -> Vec<String> {
-        self.broken
+    fn verdict(self: Box<Self>, world: &World) -> Vec<String> {
+        let found = [
+            ("V9", v09_replicas_agree::judge(world)),
+            ("V16", v16_usage::judge(world)),
+            ("V11", v11_retention::judge(world)),
+            ("V17", v17_models::judge(world)),
+            ("V19", v19_ranges::judge(world)),
+        ];
+        let named =
+            found.into_iter().flat_map(|(name, all)| all.into_iter().map(move |text| format!("{name}: {text}")));
+        self.broken.into_iter().chain(named).collect()
     }
 }
 

@@ -1,7 +1,8 @@
 //! Invariant V6: data is durable at the moment when its write is acknowledged, and after repair every fragment is.
 
 use super::evidence::Evidence;
-use crate::computer::{FOLDER, Machine};
+use crate::computer::Machine;
+use crate::disk::FOLDER;
 use crate::node::disk_folder;
 use crate::replica::Replica;
 use plinth_protocol::cluster::map::{ClusterMap, PlacementGroup};

@@ -17,17 +17,19 @@ pub(super) fn look(world: &World) -> Result<(), String> {
     deletes.retain(|(_, fragment)| needed.contains(&fragment.stripe));
     let sent = deletes.clone();
     for other in world.nodes_with(Role::Storage) {
-        if !deletes.is_empty()
-            && let Ok(disk) = world.disk_after_power_cut(other)
-        {
-            deletes
-                .retain(|(_, fragment)| sent.contains(&(other, *fragment)) || disk.engine.entry(*fragment).is_none());
+        if deletes.is_empty() {
+            break;
+        }
+        for disk in world.disks_after_power_cut(other).into_iter().flatten() {
+            deletes.retain(|(_, fragment)| {
+                sent.contains(&(disk.engine.stat().disk, *fragment)) || disk.engine.entry(*fragment).is_none()
+            });
         }
     }
     match deletes.first() {
         None => Ok(()),
-        Some((node, fragment)) => {
-            Err(format!("{node} is told to delete the only copy of {fragment}, which a row needs"))
+        Some((disk, fragment)) => {
+            Err(format!("disk {disk} is told to delete the only copy of {fragment}, which a row needs"))
         }
     }
 }

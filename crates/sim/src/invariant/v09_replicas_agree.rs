@@ -1,6 +1,5 @@
 //! Invariant V9: replicas that have applied the same log entries have the same rows.
 
-use super::evidence::Evidence;
 use crate::World;
 use std::collections::BTreeMap;
 
@@ -14,10 +13,10 @@ pub(super) fn unequally_far(world: &World) -> Option<String> {
     Some(format!("replicas of {group} are not equally far: {positions:?}"))
 }
 
-pub(super) fn judge(evidence: &Evidence) -> Vec<String> {
+pub(super) fn judge(world: &World) -> Vec<String> {
     let mut seen = BTreeMap::new();
     let mut broken = Vec::new();
-    for replica in evidence.world.replicas() {
+    for replica in world.replicas() {
         let Some(applied) = replica.applied() else { continue };
         let rows = replica.dump();
         let (node, known) =

@@ -1,14 +1,12 @@
 //! Invariant V11: deleted data stays readable for the whole retention period in true time, however wrong the clocks
 //! are; and no row refers to a stripe that is queued for deletion.
 
-use super::evidence::Evidence;
 use crate::World;
 use crate::replica::Replica;
-use crate::world::RETENTION;
 use plinth_protocol::GroupId;
 use plinth_state::Family;
-use plinth_state::store::row_keys::parse_parked;
-use plinth_state::store::rows::DeferredDelete;
+use plinth_state::store::row_keys::{condemned, parse_parked};
+use plinth_state::store::rows::{CondemnedStripe, DeferredDelete};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -30,6 +28,9 @@ pub(super) struct Retention {
 struct Seen {
     applied: u64,
     child: Option<GroupId>,
+    restorations: u64,
+    /// The deletes that were those of condemned stripes.
+    condemned: BTreeSet<Vec<u8>>,
     since: BTreeMap<Vec<u8>, Duration>,
 }
 
@@ -68,15 +69,25 @@ impl Seen {
         if std::mem::replace(&mut self.child, child) != child {
             self.since.retain(|key, _| keys.contains(key));
         }
+        // `gc condemned restore` removes the deletes of condemned stripes, and destroys nothing.
+        let restorations = world.trace.restorations(replica.group);
+        let has_restored = std::mem::replace(&mut self.restorations, restorations) != restorations;
+        let is_taken_back = |key: &Vec<u8>| has_restored && self.condemned.contains(key);
         let mut early = None;
         self.since.retain(|key, since| {
             let stays = keys.contains(key);
             let kept = now.saturating_sub(*since);
-            if !stays && kept + TOLERANCE < RETENTION {
+            if !stays && kept + TOLERANCE < world.setup.retention() && !is_taken_back(key) {
                 early = Some(kept);
             }
             stays
         });
+        let is_condemned = |key: &&Vec<u8>| {
+            let stripes =
+                replica.row::<DeferredDelete>(Family::Deletes, key).map(|row| row.stripes).unwrap_or_default();
+            stripes.iter().any(|it| replica.row::<CondemnedStripe>(Family::State, &condemned(it.stripe)).is_some())
+        };
+        self.condemned.extend(keys.iter().filter(|key| !self.since.contains_key(*key)).filter(is_condemned).cloned());
         for key in keys {
             self.since.entry(key).or_insert_with_key(|key| {
                 let ordered = replica.row::<DeferredDelete>(Family::Deletes, key).map_or(0, |row| row.at.millis());
@@ -88,9 +99,9 @@ impl Seen {
     }
 }
 
-pub(super) fn judge(evidence: &Evidence) -> Vec<String> {
+pub(super) fn judge(world: &World) -> Vec<String> {
     let mut broken = Vec::new();
-    for replica in evidence.world.foremost().values() {
+    for replica in world.foremost().values() {
         // Copies that a slot has left behind go without their stripe.
         let deletes = replica.deletes().into_values().filter(|row| row.copies.is_none());
         let doomed: BTreeSet<_> = deletes.flat_map(|row| row.stripes).map(|stripe| stripe.stripe).collect();

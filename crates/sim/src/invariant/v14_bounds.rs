@@ -1,7 +1,6 @@
 //! Invariant V14: a storage node's bytes in flight stay within their bound, and fall to zero at least every 30 seconds.
 
 use crate::World;
-use crate::world::BYTES_IN_FLIGHT_MAX;
 use plinth_protocol::NodeId;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,11 +16,12 @@ impl Bounds {
     pub(super) fn look(&mut self, world: &World) -> Result<(), String> {
         let (before, now) = (std::mem::take(&mut self.0), world.elapsed());
         for (node, service) in world.services.borrow().iter() {
-            let Some(bytes @ 1..) = service.parts.storage.get().map(|storage| storage.bytes_in_flight()) else {
+            let Some(storage) = service.parts.storage.get().filter(|storage| storage.bytes_in_flight() > 0) else {
                 continue;
             };
+            let bytes = storage.bytes_in_flight();
             let since = before.get(node).copied().unwrap_or(now);
-            if bytes > BYTES_IN_FLIGHT_MAX || now - since > BUSY_MAX {
+            if bytes > storage.bytes_in_flight_max() || now - since > BUSY_MAX {
                 return Err(format!("{bytes} bytes are in flight on {node}, which was last idle at {since:.1?}"));
             }
             self.0.insert(*node, since);

@@ -48,14 +48,19 @@ impl<S: Subscriber> Layer<S> for Errors {
 }
 
 /// Runs a world on this thread and keeps the errors that its nodes log.
-pub(crate) fn listening<R>(trace: &Trace, run: impl FnOnce() -> R) -> R {
+pub fn listening<R>(trace: &Trace, run: impl FnOnce() -> R) -> R {
     ERRORS.take();
     let level = if trace.prints() { LevelFilter::INFO } else { LevelFilter::ERROR };
     tracing::subscriber::with_default(Registry::default().with(Errors(trace.clone())).with(level), run)
 }
 
+/// Returns the errors that nodes have logged on this thread since the last call.
+pub fn take_logged_errors() -> Vec<String> {
+    ERRORS.take()
+}
+
 /// Whether a fault explains an error that a node logs.
-fn explains(fault: Fault, line: &str) -> bool {
+pub fn explains(fault: Fault, line: &str) -> bool {
     let expected: &[&str] = match fault {
         Fault::SickDisk(_, Ailment::WriteErrors) => &["journal fenced", "disk fenced", "replica stopped", "openraft"],
         Fault::SickDisk(_, Ailment::ReadErrors) => &["can't be read back", "replica stopped", "openraft"],

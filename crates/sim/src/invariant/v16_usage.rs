@@ -1,28 +1,31 @@
 //! Invariant V16: the usage counters of a shard equal the sums over its rows, and its index has the stripes of its rows.
 
-use super::evidence::Evidence;
+use crate::World;
 use plinth_protocol::GROUP_SYSTEM;
 use plinth_protocol::object::{ObjectRow, UploadRow};
 use plinth_state::Family;
 use plinth_state::store::row_keys;
-use plinth_state::store::rows::{OpenBucketRow, ShardRow};
+use plinth_state::store::rows::{MissingFragments, OpenBucketRow, ShardRow};
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) fn judge(evidence: &Evidence) -> Vec<String> {
+pub(super) fn judge(world: &World) -> Vec<String> {
     let mut broken = Vec::new();
-    for (group, replica) in evidence.world.foremost().into_iter().filter(|(group, _)| *group != GROUP_SYSTEM) {
+    for (group, replica) in world.foremost().into_iter().filter(|(group, _)| *group != GROUP_SYSTEM) {
         let Some(shard) = replica.row::<ShardRow>(Family::State, row_keys::SHARD) else { continue };
-        let objects = replica.family::<ObjectRow>(Family::Objects);
+        let mut objects = replica.family::<ObjectRow>(Family::Objects);
+        let history = replica.rows_from::<ObjectRow>(Family::Versions, &[row_keys::HISTORY]).into_iter();
+        objects.extend(history.filter(|(_, row)| !row.marker).map(|(key, row)| (key[1..].to_vec(), row)));
         let bytes = objects.iter().map(|(_, row)| row.size_bytes).sum();
         let uploads = replica.family::<UploadRow>(Family::Uploads).len() as u64;
         let narrow = replica.keys(Family::State).iter().filter(|key| key[0] == row_keys::NARROW).count() as u64;
+        let owes = |row: &&MissingFragments| row.stripe.missing.is_some_and(|missing| missing != 0);
         let counted = [
             ("rows with narrow stripes", shard.narrow.map_or(0, |count| count.rows), narrow),
             ("objects", shard.objects, objects.len() as u64),
             ("bytes", shard.object_bytes, bytes),
             ("uploads", shard.uploads, uploads),
             ("deferred deletes", shard.deferred_deletes, replica.deletes().len() as u64),
-            ("stripes that owe fragments", shard.fill_ins, replica.degraded().len() as u64),
+            ("stripes that owe fragments", shard.fill_ins, replica.degraded().iter().filter(owes).count() as u64),
         ];
         let wrong = counted.iter().filter(|(_, says, is)| says != is);
         broken.extend(wrong.map(|(what, says, is)| format!("{group} counts {says} {what} and has {is}")));

@@ -1,8 +1,8 @@
 //! Invariant V17: each entry of the groups' logs is a step that the protocol models allow. `crate::follow` compares
 //! them while the cluster runs.
 
-use super::evidence::Evidence;
+use crate::World;
 
-pub(super) fn judge(evidence: &Evidence) -> Vec<String> {
-    evidence.world.trace.against_models()
+pub(super) fn judge(world: &World) -> Vec<String> {
+    world.trace.against_models()
 }

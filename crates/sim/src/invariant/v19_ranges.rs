@@ -1,7 +1,6 @@
 //! Invariant V19: once all splits and moves have ended, the map and the shards agree on the ranges, and no shard has rows of
 //! another. Only its voters have a replica of a shard.
 
-use super::evidence::Evidence;
 use crate::World;
 use plinth_protocol::GROUP_SYSTEM;
 use plinth_protocol::cluster::ranges::range_of;
@@ -25,8 +24,11 @@ pub(super) fn unfinished(world: &World) -> Option<String> {
     trimming.next().map(|(group, _)| format!("{group} is not trimmed yet"))
 }
 
-pub(super) fn judge(evidence: &Evidence) -> Vec<String> {
-    let mut foremost = evidence.world.foremost();
+pub(super) fn judge(world: &World) -> Vec<String> {
+    if unfinished(world).is_some() {
+        return Vec::new();
+    }
+    let mut foremost = world.foremost();
     let shards = foremost.remove(&GROUP_SYSTEM).map(|system| system.shards()).unwrap_or_default();
     let mut broken = Vec::new();
     for (group, replica) in foremost {

@@ -91,7 +91,7 @@ impl<T: Responder> Engine<T> {
             }
         }
         self.step_compaction(now);
-        if self.writes_blocked && self.is_pressed() && !self.may_gain_room() {
+        if self.waits_for_room && self.is_pressed() && !self.may_gain_room() {
             // Nothing comes free: the puts that wait for room are told so in the next turn.
             self.turn_again = Some(now);
         }

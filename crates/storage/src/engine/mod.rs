@@ -138,6 +138,8 @@ pub struct Engine<T> {
     read_bytes: u64,
     reads_blocked: bool,
     writes_blocked: bool,
+    /// A put of this turn waits for a free segment. One that waits for the journal's queue is woken by the disk.
+    waits_for_room: bool,
     compaction: Option<Compaction>,
     /// A copy found no room: nothing is compacted until a record dies or a segment comes free.
     compaction_stuck: bool,
@@ -540,7 +542,7 @@ impl<T: Responder> Engine<T> {
             return;
         }
         self.expire_waiting(now);
-        (self.writes_blocked, self.reads_blocked) = (false, false);
+        (self.writes_blocked, self.waits_for_room, self.reads_blocked) = (false, false, false);
         self.background.rests_until.take_if(|until| now >= *until);
         let works = self.fenced.is_none() && self.phase != Phase::Stopping;
         self.turn_again = None;

@@ -110,7 +110,7 @@ impl<T: Responder> Engine<T> {
                 self.put_back(bytes, admitted);
             }
             Err(Refused::Full) if self.may_gain_room() => {
-                self.writes_blocked = true;
+                (self.writes_blocked, self.waits_for_room) = (true, true);
                 self.put_back(bytes, admitted);
             }
             Err(Refused::Full) => self.refuse_full(admitted),

@@ -401,6 +401,7 @@ impl Rebuild {
             read_bytes: 0,
             reads_blocked: false,
             writes_blocked: false,
+            waits_for_room: false,
             compaction: None,
             compaction_stuck: false,
             reclaim_due: true,

@@ -1,0 +1,163 @@
+//! The steps on buckets: bulk loads, quotas, snapshots, clones, recoveries to a time, and transitions.
+
+use super::actor::{Actor, Told};
+use crate::clients::buckets::{self, KEPT, LARGE_BYTES, PLAIN, SMALL_BYTES};
+use crate::commands::text;
+use crate::s3::date_text;
+use crate::shadow::key::{Change, Ending, Stack, current};
+use crate::shadow::{Bucket, Entry, Kind, Standing};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+/// The share of the cluster's room that one bulk load takes, in percent.
+const LOAD_PERCENT: u64 = 6;
+
+pub(super) async fn load(actor: &Actor) {
+    let bytes = actor.scene.plan.room_bytes() * LOAD_PERCENT / 100;
+    buckets::load(&actor.scene, &actor.dice, bytes, actor.dice.pick([SMALL_BYTES, LARGE_BYTES])).await;
+}
+
+/// Deletes a tenth or a third of the ballast.
+pub(super) async fn unload(actor: &Actor) {
+    buckets::delete_ballast(&actor.scene, &actor.dice, actor.dice.pick([3, 10])).await;
+}
+
+/// Sets a quota that clients are likely to reach, and clears it later.
+pub(super) async fn set_quota(actor: &Actor) {
+    let Some(bucket) = actor.dice.choose(&actor.scene.shadow.open()) else { return };
+    let whose = if actor.dice.one_in(4) { "--account root".into() } else { format!("--bucket {}", bucket.name) };
+    let limit = match actor.dice.one_in(2) {
+        true => format!("--objects {}", bucket.entries("").len() as u64 + actor.dice.below(3)),
+        false => format!("--bytes {}KiB", actor.dice.pick([60, 200, 20_000])),
+    };
+    actor.give(&format!("quota set {whose} {limit}")).await;
+    tokio::time::sleep(actor.dice.seconds(5..30)).await;
+    actor.give(&format!("quota clear {whose}")).await;
+}
+
+/// Returns the states of a key as a bucket has them that shows only its current object.
+pub(super) fn only_current(stacks: BTreeSet<Stack>) -> BTreeSet<Stack> {
+    let top = |stack: Stack| Vec::from_iter(stack.last().filter(|_| current(&stack).is_some()).map(|it| it.unlocked()));
+    stacks.into_iter().map(top).collect()
+}
+
+/// Opens a new bucket that has the objects of another one, as `stacks_of` says.
+fn derive(actor: &Actor, new: &Bucket, source: &Bucket, stacks_of: impl Fn(&Entry) -> BTreeSet<Stack>) {
+    for old in source.entries("") {
+        let entry = new.add(&old.key, None, only_current(stacks_of(&old)));
+        entry.inherit(&old);
+    }
+    new.made_ms.set((new.made_ms.get().0, actor.scene.now_ms()));
+    // A recovery of the metadata may have forgotten it already.
+    if actor.scene.forgotten_ms.get().is_none_or(|(_, until_ms)| until_ms < new.made_ms.get().0) {
+        new.standing.set(Standing::Open);
+    }
+}
+
+pub(super) async fn snapshot(actor: &Actor) {
+    let scene = &actor.scene;
+    let (name, began_ms) = (format!("snapshot-{}", actor.number), scene.now_ms());
+    let Some(source) = scene.shadow.get(KEPT) else { return };
+    let snapshot = scene.shadow.add(&name, Kind::Snapshot, began_ms);
+    if let Told::Done(_) = actor.give(&format!("bucket snapshot create {KEPT} {name}")).await {
+        let now_ms = scene.now_ms();
+        derive(actor, &snapshot, &source, |entry| entry.history.borrow_mut().stacks_between(began_ms, now_ms, now_ms));
+    }
+}
+
+pub(super) async fn clone(actor: &Actor) {
+    let scene = &actor.scene;
+    let Some(snapshot) = actor.dice.choose(&scene.shadow.open_of(Kind::Snapshot)) else { return };
+    let name = format!("clone-{}", actor.number);
+    let clone = scene.shadow.add(&name, Kind::Clone, scene.now_ms());
+    let Told::Done(job) = actor.give(&format!("bucket clone {} {name}", snapshot.name)).await else { return };
+    if actor.await_job(text(&job.json, "id")).await {
+        derive(actor, &clone, &snapshot, |entry| entry.history.borrow_mut().stacks(scene.now_ms()));
+        // An erasure that began while the clone was filled covers it too.
+        let erased = scene
+            .shadow
+            .get(KEPT)
+            .iter()
+            .flat_map(|it| it.entries(""))
+            .filter(|it| it.erased_ms.get().is_some())
+            .collect::<Vec<_>>();
+        for entry in erased.iter().flat_map(|erased| clone.entries(&erased.key)) {
+            entry.begin_erasure(scene.now_ms());
+        }
+    }
+}
+
+/// Deletes a snapshot. If it has clones, that must be refused, and change nothing.
+pub(super) async fn delete_snapshot(actor: &Actor) {
+    let Some(snapshot) = actor.dice.choose(&actor.scene.shadow.open_of(Kind::Snapshot)) else { return };
+    snapshot.standing.set(Standing::Uncertain);
+    let forgotten = actor.scene.forgotten_ms.get();
+    if let Told::Refused = actor.give(&format!("bucket snapshot delete {}", snapshot.name)).await
+        && forgotten == actor.scene.forgotten_ms.get()
+    {
+        snapshot.standing.set(Standing::Open);
+    }
+}
+
+/// A roll-back of some keys that is under way.
+pub(super) struct RollBack(Vec<(Rc<Entry>, u64)>);
+
+impl RollBack {
+    /// Notes that keys may go back to their states between two times, from now on.
+    pub(super) fn begin(actor: &Actor, entries: &[Rc<Entry>], (from_ms, to_ms): (u64, u64)) -> RollBack {
+        let now_ms = actor.scene.now_ms();
+        let begin = |entry: &Rc<Entry>| {
+            let mut history = entry.history.borrow_mut();
+            let earlier = history.stacks_between(from_ms, to_ms, now_ms);
+            (entry.clone(), history.begin(Change::RollBack(earlier), now_ms))
+        };
+        RollBack(entries.iter().map(begin).collect())
+    }
+
+    pub(super) fn end(self, actor: &Actor, ending: impl Fn() -> Ending) {
+        for (entry, number) in self.0 {
+            entry.history.borrow_mut().end(number, ending(), actor.scene.now_ms());
+        }
+    }
+}
+
+/// Recovers some keys of the versioned bucket to a time or to a snapshot.
+pub(super) async fn recover(actor: &Actor) {
+    let Actor { scene, dice, .. } = actor;
+    let Ok(_alone) = scene.roll_back.try_lock() else { return };
+    let Some(bucket) = scene.shadow.get(KEPT) else { return };
+    let at_ms = (scene.now_ms() - dice.within(3_000..30_000)).max(bucket.made_ms.get().1);
+    let (option, times) = match dice.choose(&scene.shadow.open_of(Kind::Snapshot)).filter(|_| dice.one_in(2)) {
+        Some(snapshot) => (format!("--snapshot {}", snapshot.name), snapshot.made_ms.get()),
+        None => (format!("--at {}", date_text(at_ms)), crate::shadow::key::around(at_ms)),
+    };
+    let prefix = dice.pick(["k/", "k/1", "people/"]);
+    let (entries, forgotten) = (bucket.entries(prefix), scene.forgotten_ms.get());
+    let line = format!("bucket recover {KEPT} {option} --prefix {prefix}");
+    let roll_back = RollBack::begin(actor, &entries, times);
+    let told = actor.interruptible(scene.site.plinth(&line)).await;
+    let is_done = match &told {
+        Some(Ok(job)) => {
+            roll_back
+                .0
+                .iter()
+                .for_each(|(entry, number)| entry.history.borrow_mut().yield_to_writes(*number, scene.now_ms()));
+            actor.await_job(text(&job.json, "id")).await
+        }
+        Some(Err(error)) if !crate::commands::is_unanswered(error) => return roll_back.end(actor, || Ending::Refused),
+        _ => {
+            tokio::time::sleep(crate::plan::WRITER_AGE).await;
+            actor.await_job("recover").await;
+            false
+        }
+    };
+    let is_done = is_done && forgotten == scene.forgotten_ms.get();
+    roll_back.end(actor, || if is_done { Ending::Done(None) } else { Ending::Unknown });
+}
+
+/// Adds the lifecycle rule that moves objects to the cold pool.
+pub(super) async fn transition(actor: &Actor) {
+    for bucket in [PLAIN, KEPT].into_iter().filter(|name| actor.scene.shadow.get(name).is_some()) {
+        actor.scene.site.s3_insisting(&buckets::lifecycle_request(&actor.scene, bucket, true)).await;
+    }
+}

@@ -1,0 +1,286 @@
+//! The operator who follows what `plinth status` and the manual advise.
+
+use crate::agents::{Agents, Coverage};
+use crate::clients::buckets::{KEPT, delete_ballast};
+use crate::commands::{Printed, operation, text};
+use crate::dice::Dice;
+use crate::findings::{Exemption, KnownFailure, Oracle};
+use crate::oracle::restores::{self, RESTORER};
+use crate::s3::Request;
+use crate::scene::Scene;
+use crate::shadow::{Entry, Kind, Standing};
+use plinth_admin::backup::{grants, restores::abandon};
+use plinth_backup::pull::PullOptions;
+use plinth_backup::restore::{RestoreError, RestoreRequest, Scope, When};
+use plinth_node::certificates::membership::grant_id;
+use serde_json::Value;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+/// An operator acts on a warning about disks only once it has lasted for so many looks, and again after as many.
+const PATIENCE_LOOKS: u64 = 3;
+/// From this share of its write stop on, a disk counts as nearly full.
+const FULL_SHARE: f64 = 0.7;
+
+/// Puts a new drive into a node.
+pub(crate) async fn add_disk(scene: &Scene, node: &str, bay: &str) {
+    let _ = scene.site.insist(&format!("disk add {node} {}/{node}-{bay}", plinth_sim::FOLDER)).await;
+}
+
+/// Returns what `repair queue --below 0` names; none if it can't tell.
+pub(crate) async fn lost_objects(scene: &Scene) -> Option<BTreeSet<String>> {
+    let queue = scene.site.insist("repair queue --below 0").await.ok()?;
+    let names = queue.list("items").iter().map(|item| text(item, "object").to_owned());
+    (queue.json["stripes"]["complete"] == true).then(|| names.collect())
+}
+
+/// Returns the keys with one of these paths, and those of snapshots and clones that may share their stripes.
+fn entries_of(scene: &Scene, paths: &BTreeSet<String>) -> Vec<Rc<Entry>> {
+    let is_named = |kind: Kind, entry: &Entry| {
+        let is_derived = matches!(kind, Kind::Snapshot | Kind::Clone);
+        paths.contains(&entry.path()) || is_derived && paths.contains(&format!("{KEPT}/{}", entry.key))
+    };
+    let buckets = scene.shadow.all().into_iter();
+    buckets
+        .flat_map(|bucket| bucket.entries("").into_iter().filter(move |entry| is_named(bucket.kind, entry)))
+        .collect()
+}
+
+/// Notes the keys that the cluster names as lost, after drives have died.
+pub(crate) async fn note_lost(scene: &Scene) -> Option<BTreeSet<String>> {
+    let lost = lost_objects(scene).await?;
+    entries_of(scene, &lost).iter().for_each(|entry| entry.was_lost.set(true));
+    Some(lost)
+}
+
+/// Restores the lost data that the backups have, and deletes the objects that are still lost.
+pub(crate) async fn restore_or_delete_lost(scene: &Scene, agents: &Agents) {
+    note_lost(scene).await;
+    let request = RestoreRequest {
+        only_lost: true,
+        when: When::Latest,
+        ..RestoreRequest::new(Scope::Cluster { is_beside: false })
+    };
+    for repository in agents.fork(0).await {
+        if Coverage::of(vec![repository.clone()]).await.earliest_ms().is_some() {
+            let restored = restores::restore(&scene.site, &[repository], &request).await;
+            scene.site.trace.note(format_args!("the restore of lost data ends with {restored:?}"));
+            if let Err(error @ (RestoreError::Damaged(_) | RestoreError::Repository(_))) = restored {
+                scene.find(Oracle::Restores, format!("the restore of lost data fails: {error}"));
+            }
+        }
+    }
+    let Some(lost) = note_lost(scene).await else { return };
+    for entry in entries_of(scene, &lost) {
+        entry.is_given_up.set(true);
+        scene.count_freed(entry.history.borrow_mut().bytes_max(scene.now_ms()));
+    }
+    // Snapshots keep versions from being deleted.
+    if lost.iter().any(|path| path.starts_with(KEPT)) {
+        give_up_buckets(scene, is_derived).await;
+    }
+    for bucket in BTreeSet::from_iter(lost.iter().filter_map(|path| Some(path.split_once('/')?.0))) {
+        let _ = scene.site.wipe(bucket, |key| lost.contains(&format!("{bucket}/{key}"))).await;
+    }
+}
+
+/// Returns whether a bucket is a snapshot or a clone.
+fn is_derived(name: &str) -> bool {
+    name.starts_with("snapshot-") || name.starts_with("clone-")
+}
+
+/// Deletes some buckets that clients have used so far.
+async fn give_up_buckets(scene: &Scene, is_meant: impl Fn(&str) -> bool) {
+    for bucket in scene.shadow.open().iter().filter(|bucket| is_meant(&bucket.name)) {
+        bucket.standing.set(Standing::Uncertain);
+        bucket
+            .entries("")
+            .iter()
+            .for_each(|entry| scene.count_freed(entry.history.borrow_mut().bytes_max(scene.now_ms())));
+    }
+    let _ = remove_buckets(scene, is_meant).await;
+}
+
+/// Tries once to delete some buckets with all that they have. Returns what has refused.
+pub(crate) async fn remove_buckets(scene: &Scene, is_meant: impl Fn(&str) -> bool) -> Result<(), String> {
+    let list = scene.site.plinth("bucket list").await.map_err(|error| error.to_string())?;
+    let mut names =
+        Vec::from_iter(list.list("items").iter().map(|bucket| text(bucket, "name")).filter(|name| is_meant(name)));
+    // Clones go before their snapshots, and these before their source.
+    names.sort_by_key(|name| (!name.starts_with("clone-"), !name.starts_with("snapshot-")));
+    let mut outcome = Ok(());
+    for name in names {
+        let refusal = if name.starts_with("snapshot-") {
+            scene.site.plinth(&format!("bucket snapshot delete {name}")).await.err().map(|error| error.to_string())
+        } else {
+            let wiped = scene.site.wipe(name, |_| true).await;
+            let deleted = scene.site.s3(&Request::new("DELETE", format!("/{name}"))).await;
+            (!deleted.is_done()).then(|| wiped.err().unwrap_or(deleted).summary())
+        };
+        outcome = outcome.and(refusal.map_or(Ok(()), |refusal| Err(format!("{name} can't be deleted: {refusal}"))));
+    }
+    outcome
+}
+
+/// Follows the advice of one status after the other.
+pub(crate) struct Advisor<'a> {
+    scene: &'a Scene,
+    agents: &'a Agents,
+    /// How many statuses have had each code.
+    looks: RefCell<BTreeMap<String, u64>>,
+    added_disks: Cell<u64>,
+}
+
+impl<'a> Advisor<'a> {
+    pub(crate) fn new(scene: &'a Scene, agents: &'a Agents) -> Advisor<'a> {
+        Advisor { scene, agents, looks: RefCell::default(), added_disks: Cell::new(0) }
+    }
+
+    pub(crate) async fn follow(&self, status: &Printed) {
+        let codes = BTreeSet::from_iter(status.list("reasons").iter().map(|reason| text(reason, "code")));
+        for code in codes {
+            let looks = *self.looks.borrow_mut().entry(code.into()).and_modify(|looks| *looks += 1).or_insert(1);
+            let reasons = Vec::from_iter(status.list("reasons").iter().filter(|reason| reason["code"] == code));
+            let is_due = looks % PATIENCE_LOOKS == 0;
+            match code {
+                "D201" | "D208" | "D209" | "R302" | "R301" if is_due => self.mend_disks().await,
+                "D203" | "D204" if looks % (4 * PATIENCE_LOOKS) == 0 => {
+                    delete_ballast(self.scene, &Dice::new(looks, 0), 2).await
+                }
+                "D203" | "D204" if is_due => self.add_room(status).await,
+                "R303" if is_due => restore_or_delete_lost(self.scene, self.agents).await,
+                "B801" | "B802" | "B803" | "B808" if is_due => {
+                    let is_full = reasons.iter().any(|reason| text(reason, "next").contains("--full"));
+                    for agent in self.agents.all() {
+                        agent.back_up(self.scene, PullOptions { is_full, ..PullOptions::default() }).await;
+                    }
+                }
+                "J602" if looks % (2 * PATIENCE_LOOKS) == 0 => self.stop_rewrites_without_room(&reasons).await,
+                "J602" if is_due => self.repeat_jobs(&reasons).await,
+                "K703" => self.remove_buckets_without_kek(&reasons).await,
+                "B805" | "B806" | "B807" => self.end_restores(&reasons).await,
+                _ if is_due || code.starts_with('J') => self.paste(&reasons).await,
+                _ => {}
+            }
+        }
+    }
+
+    /// Gives the commands that the advice names, as far as they can be typed as they stand.
+    async fn paste(&self, reasons: &[&Value]) {
+        for advice in reasons.iter().flat_map(|reason| text(reason, "next").split("plinth ").skip(1)) {
+            let line = advice.split([';', ',', '(', ')']).next().unwrap_or_default().trim();
+            let words = Vec::from_iter(line.split(' '));
+            let longest =
+                (1..=words.len()).rev().map(|count| words[..count].join(" ")).find(|line| operation(line).is_ok());
+            if let Some(line) = longest {
+                let _ = self.scene.site.plinth(line.trim_end_matches('.')).await;
+            }
+        }
+    }
+
+    /// Takes back the disks that work again, replaces those that don't, and retires those that nothing needs.
+    async fn mend_disks(&self) {
+        let Ok(disks) = self.scene.site.plinth("disk list").await else { return };
+        for disk in disks.list("items").iter().filter(|disk| !["UP", "RETIRED"].contains(&text(disk, "state"))) {
+            let (name, node) = (text(disk, "name"), text(disk, "node"));
+            let has_other = disks.list("items").iter().any(|other| other["node"] == node && other["state"] == "UP");
+            if !has_other {
+                self.add_disk(node, text(disk, "pool")).await;
+            }
+            for line in [format!("disk replace {name}"), format!("disk retire {name} --confirm {name}")] {
+                let _ = self.scene.site.plinth(&line).await;
+            }
+        }
+    }
+
+    async fn add_disk(&self, node: &str, pool: &str) {
+        self.added_disks.update(|count| count + 1);
+        add_disk(self.scene, node, &format!("added-{}", self.added_disks.get())).await;
+        if pool != "default" {
+            let _ = self.scene.site.plinth(&format!("pool add {pool} {node}")).await;
+        }
+    }
+
+    /// Adds a disk to each node whose disks are all nearly full, and spreads the data.
+    async fn add_room(&self, status: &Printed) {
+        // The weekly census, which finds what failed writes have left.
+        let _ = self.scene.site.plinth("census run --any-orphans").await;
+        let Ok(all) = self.scene.site.plinth("disk list").await else { return };
+        let disks = Vec::from_iter(all.list("items").iter().filter(|disk| disk["state"] == "UP"));
+        let is_full = |disk: &Value| {
+            disk["used_bytes"].as_f64() > disk["write_stop_bytes"].as_f64().map(|stop| stop * FULL_SHARE)
+        };
+        for pool in BTreeSet::from_iter(disks.iter().filter(|disk| is_full(disk)).map(|disk| text(disk, "pool"))) {
+            let nodes =
+                BTreeSet::from_iter(disks.iter().filter(|disk| disk["pool"] == pool).map(|disk| text(disk, "node")));
+            let needs_disk = |node: &&str| disks.iter().filter(|disk| disk["node"] == *node).all(|disk| is_full(disk));
+            for node in nodes.into_iter().filter(needs_disk) {
+                self.add_disk(node, pool).await;
+            }
+            let _ = self.scene.site.plinth(&format!("layout plan --pool {pool} --rebalance --apply")).await;
+        }
+        let awaited = status
+            .list("waiting")
+            .iter()
+            .filter_map(|wait| wait.as_str()?.split_once("that belong there: ")?.1.split_once(". "));
+        for disk in awaited.flat_map(|(names, _)| names.split(", ")).take(1) {
+            if let Some(disk) = disks.iter().find(|it| it["name"] == disk) {
+                self.add_disk(text(disk, "node"), text(disk, "pool")).await;
+                let _ = self.scene.site.plinth(&format!("disk drain {}", text(disk, "name"))).await;
+            }
+        }
+    }
+
+    /// Starts the jobs again that have failed, as `plinth explain J602` says.
+    async fn repeat_jobs(&self, reasons: &[&Value]) {
+        for reason in reasons {
+            let line = match text(reason, "text").split(' ').next().unwrap_or_default() {
+                "rekey" => "rekey --all".into(),
+                "census" => "census run --any-orphans".into(),
+                kind @ ("encrypt" | "pack" | "lifecycle") => format!("job start {kind}"),
+                _ => continue,
+            };
+            let _ = self.scene.site.plinth(&line).await;
+        }
+    }
+
+    /// Reports and cancels a rewrite that goes on failing although disks were added. A census finds what its tries have left.
+    async fn stop_rewrites_without_room(&self, reasons: &[&Value]) {
+        if reasons.iter().any(|reason| text(reason, "text").starts_with("encrypt keeps failing: the disk is full")) {
+            let text = "the job encrypt goes on writing to full disks, and each try leaves fragments behind";
+            self.scene.find_caused(Oracle::WayOut, Some(KnownFailure::RewriteTakesAllRoom), text.into());
+            for line in ["job cancel encrypt --reason full", "census run --any-orphans"] {
+                let _ = self.scene.site.plinth(line).await;
+            }
+        }
+    }
+
+    /// Deletes the buckets whose KEK was destroyed while the voter was down that the cluster has been recovered from.
+    async fn remove_buckets_without_kek(&self, reasons: &[&Value]) {
+        let names =
+            reasons.iter().filter_map(|reason| text(reason, "text").split_once("of the bucket ")?.1.split(' ').next());
+        for bucket in BTreeSet::from_iter(names).into_iter().filter_map(|name| self.scene.shadow.get(name)) {
+            let was_destroyed = |times| self.scene.ledger.applied().was_kek_condemned(&bucket.name, times);
+            if self
+                .scene
+                .forgotten_ms
+                .get()
+                .is_some_and(|times| was_destroyed(times) || bucket.standing.get() == Standing::Shredding)
+            {
+                self.scene.excuse(Exemption::KekDestroyedBeforeRecovery, &bucket.name);
+                let is_meant = |name: &str| name == bucket.name || bucket.name == KEPT && is_derived(name);
+                give_up_buckets(self.scene, is_meant).await;
+            }
+        }
+    }
+
+    /// Abandons the restores that nobody resumes, and revokes the grant for restores.
+    async fn end_restores(&self, reasons: &[&Value]) {
+        let operator = self.scene.site.operator();
+        for (_, rest) in reasons.iter().filter_map(|reason| text(reason, "next").split_once("backup abandon ")) {
+            let _ = abandon(&operator, rest.split([' ', ';', ',']).next().unwrap_or_default()).await;
+        }
+        let _ = grants::revoke(&operator, RESTORER, grant_id(RESTORER)).await;
+    }
+}

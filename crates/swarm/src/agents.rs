@@ -1,0 +1,259 @@
+//! The backup agents of a run. Each has its own key, two repositories in memory, and the real schedule.
+
+mod upkeep;
+
+use crate::findings::{Exemption, Oracle};
+use crate::oracle::room;
+use crate::scene::Scene;
+use plinth_admin::backup::grants::{self, GrantRequest};
+use plinth_backup::coverage::{Window, latest_common_ms, windows};
+use plinth_backup::pull::{PullError, PullOptions, Pulled, pull};
+use plinth_backup::repository::{Memory, Options, Repository, RepositoryError};
+use plinth_backup::schedule::{Schedule, Turn};
+use plinth_diagnostics::error::Error;
+use plinth_iam::kms::SecretKey;
+use plinth_node::certificates::membership::grant_id;
+use plinth_protocol::Role;
+use plinth_protocol::backup::span::{ShardSpan, SpanName};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The size of a repository's packs: small, so that a prune has some to rewrite.
+const PACK_BYTES: usize = 1 << 20;
+/// How often a scheduled backup is a full one.
+const FULL_EVERY: Duration = Duration::from_secs(70);
+/// How much later than its schedule a backup may begin, and still count as punctual.
+const LATENESS_MAX: Duration = Duration::from_secs(3);
+
+/// A repository with its files.
+pub(crate) struct Store {
+    files: Arc<Memory>,
+    pub(crate) repository: Repository,
+}
+
+/// One backup agent.
+pub(crate) struct Agent {
+    pub(crate) name: String,
+    key: SecretKey,
+    options: Options,
+    /// The repository that it pulls into, and the one for copies.
+    pub(crate) stores: [Store; 2],
+    /// One pull of an agent runs at a time.
+    turn: tokio::sync::Mutex<()>,
+    /// When its last backup began, unless one has failed since.
+    last_began_ms: Cell<Option<u64>>,
+    first_ended_ms: Cell<Option<u64>>,
+    /// Whether something has happened that may leave a gap before its next full backup.
+    may_have_gap: Cell<bool>,
+    hold_bytes: Cell<u64>,
+}
+
+/// All agents of a run.
+#[derive(Default)]
+pub(crate) struct Agents {
+    all: RefCell<Vec<Rc<Agent>>>,
+    /// Whether the schedules have ended.
+    pub(crate) are_stopped: Cell<bool>,
+    /// How many prunes have begun, and how many of them the cluster was told of.
+    pub(crate) prunes: Cell<(u64, u64)>,
+    /// A time that the status has called restorable, and how many prunes had begun then.
+    pub(crate) noted: Cell<Option<(u64, u64)>>,
+}
+
+impl Agent {
+    async fn new(scene: &Scene, name: &str) -> Agent {
+        let key = SecretKey::draw();
+        let options = Options { clock: scene.site.clock.clone(), pack_bytes: PACK_BYTES, ..Options::default() };
+        let store = async || {
+            let files = Arc::<Memory>::default();
+            let repository = Repository::create_with(files.clone(), &key, options.clone()).await;
+            Store { files, repository: repository.expect("a repository in memory can be made") }
+        };
+        let stores = [store().await, store().await];
+        Agent {
+            name: name.into(),
+            key,
+            options,
+            stores,
+            turn: tokio::sync::Mutex::new(()),
+            last_began_ms: Cell::new(None),
+            first_ended_ms: Cell::new(None),
+            may_have_gap: Cell::new(false),
+            hold_bytes: Cell::new(0),
+        }
+    }
+
+    /// Makes or changes its grant, with the default limits.
+    pub(crate) async fn grant(&self, scene: &Scene, shards: Option<SpanName>) -> Result<(), Error> {
+        let request = GrantRequest { shards, ..GrantRequest::new(&self.name, grant_id(&self.name), Role::Backup) };
+        let granted = grants::grant(&scene.site.operator(), &request, |_| Ok(())).await;
+        scene.site.trace.note(format_args!(
+            "grant {} {shards:?} → {:?}",
+            self.name,
+            granted.as_ref().map(|it| &it.handing_over)
+        ));
+        self.may_have_gap.set(self.may_have_gap.get() || shards.is_some());
+        self.hold_bytes.set(granted?.grant.limits.hold_bytes);
+        Ok(())
+    }
+
+    /// Keeps it from backing up for a while.
+    pub(crate) async fn delay(&self, time: Duration) {
+        let _turn = self.turn.lock().await;
+        tokio::time::sleep(time).await;
+    }
+
+    /// Makes one backup. Returns whether that has succeeded.
+    pub(crate) async fn back_up(&self, scene: &Scene, options: PullOptions) -> bool {
+        let _turn = self.turn.lock().await;
+        let began_ms = scene.now_ms();
+        let pulled = self.pull(scene, options).await;
+        let told = pulled.as_ref().map(|it| (scene.seconds(it.manifest.contents.latest.millis()), &it.why_full));
+        scene.site.trace.note(format_args!("backup by {} → {told:?}", self.name));
+        let why = match &pulled {
+            Ok(pulled) => pulled.why_full.clone().unwrap_or_default(),
+            Err(error) => error.to_string(),
+        };
+        if why.contains("has dropped this agent") {
+            self.judge_drop(scene, &why, began_ms);
+        }
+        match &pulled {
+            Ok(pulled) => {
+                self.first_ended_ms.set(self.first_ended_ms.get().or(Some(scene.now_ms())));
+                let is_excused = self.may_have_gap.get() || scene.forgotten_ms.get().is_some();
+                if let Some(end) = pulled.gap_from.filter(|_| !is_excused).map(|end| scene.seconds(end.millis())) {
+                    scene.find(
+                        Oracle::Restores,
+                        format!("{} was not dropped, but can't restore the times after {end:.3} s: {why}", self.name),
+                    );
+                }
+            }
+            Err(PullError::Cluster(_) | PullError::Repository(RepositoryError::Conflict(_))) => {}
+            Err(error) => scene.find(Oracle::Restores, format!("the backup by {} fails: {error}", self.name)),
+        }
+        self.last_began_ms.set(pulled.is_ok().then_some(began_ms));
+        pulled.is_ok()
+    }
+
+    async fn pull(&self, scene: &Scene, options: PullOptions) -> Result<Pulled, PullError> {
+        let client = scene.site.connect(grant_id(&self.name), Role::Backup).await?;
+        match pull(&client, &self.stores[0].repository, options).await {
+            // The manual's step after `raft recover`.
+            Err(PullError::Refused(_)) if scene.forgotten_ms.get().is_some() => {
+                pull(&client, &self.stores[0].repository, PullOptions { is_anew: true, ..options }).await
+            }
+            pulled => pulled,
+        }
+    }
+
+    /// Judges a drop of which a backup has heard that began at this time.
+    fn judge_drop(&self, scene: &Scene, reason: &str, began_ms: u64) {
+        self.may_have_gap.set(true);
+        if reason.contains("recovered") && scene.forgotten_ms.get().is_some() {
+            return scene.excuse(Exemption::ForgottenByRecovery, &self.name);
+        }
+        let due_ms = (scene.plan.backup_every + LATENESS_MAX).as_millis() as u64;
+        let punctual_since_ms = self.last_began_ms.get().filter(|last_ms| last_ms + due_ms >= began_ms);
+        room::judge_drop(
+            scene,
+            room::Drop { name: &self.name, reason, punctual_since_ms, hold_bytes: self.hold_bytes.get() },
+        );
+    }
+}
+
+impl Agents {
+    pub(crate) fn all(&self) -> Vec<Rc<Agent>> {
+        self.all.borrow().clone()
+    }
+
+    /// Adds an agent, and starts its schedule. Its backups fail until it has a grant.
+    pub(crate) async fn add(self: &Rc<Agents>, scene: &Rc<Scene>) -> Rc<Agent> {
+        let name = format!("vault-{}", self.all.borrow().len() + 1);
+        let agent = Rc::new(Agent::new(scene, &name).await);
+        self.all.borrow_mut().push(agent.clone());
+        let (agents, scene, scheduled) = (self.clone(), scene.clone(), agent.clone());
+        tokio::task::spawn_local(async move {
+            let schedule = Schedule { every: scene.plan.backup_every, full_every: FULL_EVERY, bytes_per_s: None };
+            let take_turn = async || match agents.are_stopped.get() {
+                true => Turn::Final(()),
+                false
+                    if scheduled.back_up(&scene, schedule.next_backup(&scheduled.stores[0].repository).await).await =>
+                {
+                    Turn::Done
+                }
+                false => Turn::Failed,
+            };
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            schedule.run(take_turn).await;
+        });
+        agent
+    }
+
+    /// Returns whether some agent had made a backup by a time.
+    pub(crate) fn had_backup_before(&self, time_ms: u64) -> bool {
+        self.all().iter().any(|agent| agent.first_ended_ms.get().is_some_and(|ended_ms| ended_ms < time_ms))
+    }
+
+    /// Returns the names of the files that begin with a prefix, in all repositories.
+    pub(crate) fn files(&self, prefix: &str) -> Vec<String> {
+        let of_agent =
+            |agent: &Rc<Agent>| Vec::from_iter(agent.stores.iter().flat_map(|store| store.files.files(prefix)));
+        self.all().iter().flat_map(of_agent).map(|(name, _)| name).collect()
+    }
+
+    /// Returns the time that the status calls restorable.
+    pub(crate) async fn restorable_ms(&self, scene: &Scene) -> Option<u64> {
+        let status = scene.site.insist("status").await.ok()?;
+        plinth_admin::bucket::requests::milliseconds(status.json["backup_coverage"]["restorable_to"].as_str()?).ok()
+    }
+
+    /// Returns the first or the second repositories of all agents as they are now. Later changes don't reach them.
+    pub(crate) async fn fork(&self, which: usize) -> Vec<Repository> {
+        let mut forks = Vec::new();
+        for agent in self.all() {
+            let fork =
+                Repository::open_with(Arc::new(agent.stores[which].files.fork()), &agent.key, agent.options.clone());
+            forks.push(fork.await.expect("a copy of a repository opens"));
+        }
+        forks
+    }
+}
+
+/// What some repositories say that they can restore.
+pub(crate) struct Coverage(Vec<(Repository, Vec<Window>)>);
+
+impl Coverage {
+    pub(crate) async fn of(repositories: Vec<Repository>) -> Coverage {
+        let mut all = Vec::new();
+        for repository in repositories {
+            let windows = windows(&repository).await.unwrap_or_default();
+            all.push((repository, windows));
+        }
+        Coverage(all)
+    }
+
+    /// Returns the latest time with all shards that is not after a time, as `plinth backup coverage` finds it.
+    pub(crate) fn latest_ms(&self, until_ms: u64) -> Option<u64> {
+        let cut = |window: &Window| Window { to_ms: window.to_ms.min(until_ms), ..window.clone() };
+        let of_one = |windows: &[Window]| windows.iter().map(cut).filter(|it| it.from_ms <= it.to_ms).collect();
+        latest_common_ms(&Vec::from_iter(self.0.iter().map(|(_, windows)| of_one(windows))))
+    }
+
+    /// Returns the first time of any backup.
+    pub(crate) fn earliest_ms(&self) -> Option<u64> {
+        self.0.iter().flat_map(|(_, windows)| windows).map(|window| window.from_ms).min()
+    }
+
+    /// Returns the repositories that have a time, and those of their shards that `is_needed` names.
+    pub(crate) fn at(&self, time_ms: u64, is_needed: impl Fn(&ShardSpan) -> bool) -> Vec<Repository> {
+        let has_time =
+            |window: &Window| (window.from_ms..=window.to_ms).contains(&time_ms) && is_needed(&window.shards);
+        self.0
+            .iter()
+            .filter(|(_, windows)| windows.iter().any(has_time))
+            .map(|(repository, _)| repository.clone())
+            .collect()
+    }
+}

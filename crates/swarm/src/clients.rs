@@ -1,0 +1,60 @@
+//! The S3 clients of a run. Each change goes through the key's shadow history, which judges the answer.
+
+pub(crate) mod buckets;
+mod requests;
+
+pub(crate) use requests::Writer;
+
+use crate::dice::Dice;
+use crate::oracle::data;
+use crate::scene::Scene;
+use crate::shadow::{Bucket, Entry, Kind};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// A key with so many unanswered changes is only read, which bounds the states that it can be in.
+const OPEN_CHANGES_MAX: usize = 2;
+/// A key with so many versions loses one before it gets another.
+const VERSIONS_MAX: usize = 4;
+
+/// Sends one request after the other, until the run's active part ends.
+pub(crate) async fn work(scene: &Scene, dice: Dice) {
+    while scene.is_active.get() {
+        tokio::time::sleep(Duration::from_millis(dice.within(100..900))).await;
+        let Some(bucket) = dice.choose(&scene.shadow.open()) else { continue };
+        // Most requests go to the few keys that change.
+        let is_busy = |entry: &Rc<Entry>| !buckets::is_ballast(&entry.key);
+        let entries = Vec::from_iter(bucket.entries("").into_iter().filter(|entry| is_busy(entry) || dice.one_in(30)));
+        let Some(entry) = dice.choose(&entries).filter(|entry| !entry.is_given_up.get()) else { continue };
+        let Ok(_turn) = entry.turn.try_lock() else { continue };
+        let is_settled = entry.history.borrow().open_changes() < OPEN_CHANGES_MAX;
+        let may_change =
+            bucket.kind != Kind::Snapshot && is_busy(&entry) && entry.erased_ms.get().is_none() && is_settled;
+        if may_change && !dice.one_in(3) {
+            change(&Writer { scene, dice: &dice, entry: &entry }, &bucket).await;
+        } else {
+            // While troubles last, only a wrong answer is a fault, and none is not.
+            let _ = data::read(scene, &entry, dice.one_in(2)).await;
+        }
+    }
+}
+
+async fn change(writer: &Writer<'_>, bucket: &Bucket) {
+    let Writer { scene, dice, entry } = *writer;
+    let versions = entry.history.borrow_mut().stacks(scene.now_ms()).iter().map(Vec::len).max().unwrap_or(0);
+    let other = dice.choose(&bucket.entries("k/")).filter(|other| !other.is_given_up.get());
+    match (bucket.kind, dice.below(12), other) {
+        (Kind::Versioned, ..) if versions >= VERSIONS_MAX && dice.one_in(3) => writer.hold(false).await,
+        (Kind::Versioned, ..) if versions >= VERSIONS_MAX => writer.destroy_version().await,
+        (Kind::Versioned, 0, _) => writer.destroy_version().await,
+        (Kind::Versioned, 1, _) => writer.hold(dice.one_in(2)).await,
+        (Kind::Versioned, 2, _) => writer.tag().await,
+        (Kind::Atomic, 0..5, _) => writer.append().await,
+        (Kind::Atomic, 5..7, Some(other)) => writer.rename(&other).await,
+        (Kind::Plain, 0, _) => writer.set_acl().await,
+        (_, 7, Some(other)) => writer.copy(&other).await,
+        (_, 8, _) => writer.upload().await,
+        (_, 9 | 10, _) => writer.delete().await,
+        _ => drop(writer.put(writer.draw_size()).await),
+    }
+}

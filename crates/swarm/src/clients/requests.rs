@@ -1,0 +1,195 @@
+//! The requests that change one key, each with what it means for the key's shadow history.
+
+use crate::dice::Dice;
+use crate::findings::Oracle;
+use crate::objects::hold_request;
+use crate::oracle::room;
+use crate::s3::{Answer, Request, date_text, element};
+use crate::scene::Scene;
+use crate::shadow::Entry;
+use crate::shadow::key::{Change, Content, Ending, Version, current};
+use std::collections::BTreeSet;
+
+/// An object grows by appends up to this size.
+const APPENDED_BYTES_MAX: u64 = 60_000;
+
+/// Changes one key. Whoever uses it has the key's turn.
+#[derive(Clone, Copy)]
+pub(crate) struct Writer<'a> {
+    pub(crate) scene: &'a Scene,
+    pub(crate) dice: &'a Dice,
+    pub(crate) entry: &'a Entry,
+}
+
+impl Writer<'_> {
+    fn request(&self, method: &'static str, query: &str) -> Request {
+        Request::new(method, format!("/{}{query}", self.entry.path()))
+    }
+
+    /// Draws the size of an object: one that lies in its row, a small one, or one of several fragments.
+    pub(crate) fn draw_size(&self) -> usize {
+        let sizes = self.dice.pick([16..4_000, 16..4_000, 4_100..12_000, 4_100..12_000, 4_100..12_000, 12_000..40_000]);
+        self.dice.within(if self.dice.one_in(40) { 262_200..300_000 } else { sizes }) as usize
+    }
+
+    fn begin(&self, change: Change) -> u64 {
+        let (mut history, now_ms) = (self.entry.history.borrow_mut(), self.scene.now_ms());
+        self.scene.count_freed(history.bytes_max(now_ms));
+        history.begin(change, now_ms)
+    }
+
+    fn end(&self, number: u64, request: &Request, answer: &Answer) {
+        let ending = match () {
+            () if answer.is_done() => Ending::Done(answer.header("x-amz-version-id").map(Into::into)),
+            () if answer.is_refused() => Ending::Refused,
+            () => Ending::Unknown,
+        };
+        let is_allowed = self.entry.history.borrow_mut().end(number, ending, self.scene.now_ms());
+        if !is_allowed && !self.entry.is_given_up.replace(true) {
+            let states = self.entry.history.borrow_mut().stacks(self.scene.now_ms());
+            let text = format!(
+                "{} {} got {}, but the key is one of {states:?}",
+                request.method,
+                request.target,
+                answer.summary()
+            );
+            self.scene.find(Oracle::Data, text);
+        }
+        room::judge_write(self.scene, request, answer);
+    }
+
+    async fn send(&self, change: Change, request: &Request) -> Answer {
+        let number = self.begin(change);
+        let answer = self.scene.site.s3(request).await;
+        self.end(number, request, &answer);
+        answer
+    }
+
+    /// Returns the content of the current object, if the history leaves no doubt about it.
+    fn certain_content(&self, entry: &Entry) -> Option<Content> {
+        let mut history = entry.history.borrow_mut();
+        let contents = BTreeSet::from_iter(history.stacks(self.scene.now_ms()).iter().map(|stack| current(stack)));
+        let is_certain = contents.len() == 1 && history.open_changes() == 0 && entry.erased_ms.get().is_none();
+        contents.first().copied().flatten().filter(|_| is_certain)
+    }
+
+    /// Draws a version whose id is known.
+    fn known_version(&self, is_meant: impl Fn(&Version) -> bool) -> Option<String> {
+        let stacks = self.entry.history.borrow_mut().stacks(self.scene.now_ms());
+        let ids = stacks.iter().flatten().filter(|version| is_meant(version)).filter_map(|version| version.id.clone());
+        self.dice.choose(&Vec::from_iter(ids))
+    }
+
+    /// Writes an object. In a bucket with object lock, some are retained for a while.
+    pub(crate) async fn put(&self, size: usize) -> Answer {
+        let body = self.dice.bytes(size);
+        let mut version = Version { content: Some(Content::of(&body)), ..Version::default() };
+        let mut request = self.request("PUT", "").body(body);
+        if self.entry.is_versioned && self.dice.one_in(5) {
+            version.retained_until_ms = (self.scene.now_ms() / 1000 + self.dice.within(5..40)) * 1000;
+            request = request.with_md5().header("x-amz-object-lock-mode", "COMPLIANCE");
+            request = request.header("x-amz-object-lock-retain-until-date", date_text(version.retained_until_ms));
+        }
+        if self.dice.one_in(8) {
+            request = request.header("x-amz-server-side-encryption", self.dice.pick(["AES256", "aws:kms"]));
+        }
+        self.scene.count_write(size as u64);
+        self.send(Change::Write(version), &request).await
+    }
+
+    /// Writes an object by a multipart upload, or leaves the upload open, or aborts it.
+    pub(crate) async fn upload(&self) {
+        let site = &self.scene.site;
+        let created = site.s3(&self.request("POST", "?uploads")).await;
+        let Some(id) = element(created.text(), "UploadId") else { return };
+        let body = self.dice.bytes(self.draw_size());
+        let version = Version { content: Some(Content::of(&body)), ..Version::default() };
+        self.scene.count_write(body.len() as u64);
+        let part = site.s3(&self.request("PUT", &format!("?partNumber=1&uploadId={id}")).body(body)).await;
+        let Some(etag) = part.header("etag") else { return };
+        tokio::time::sleep(self.dice.seconds(0..3)).await;
+        let parts = format!(
+            "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
+        );
+        match self.dice.below(8) {
+            0 => {}
+            1 => drop(site.s3(&self.request("DELETE", &format!("?uploadId={id}"))).await),
+            _ => drop(
+                self.send(Change::Write(version), &self.request("POST", &format!("?uploadId={id}")).body(parts)).await,
+            ),
+        }
+    }
+
+    /// Copies an object of the same bucket to this key, which may be its own.
+    pub(crate) async fn copy(&self, source: &Entry) {
+        let is_own = source.key == self.entry.key;
+        let turn = source.turn.try_lock();
+        let Some(content) = self.certain_content(source).filter(|_| is_own || turn.is_ok()) else { return };
+        let request = self.request("PUT", "").header("x-amz-copy-source", source.path());
+        let request =
+            request.header("x-amz-metadata-directive", "REPLACE").header("x-amz-meta-drawn", self.dice.draw());
+        self.scene.count_write(content.bytes);
+        let number = self.begin(Change::Write(Version { content: Some(content), ..Version::default() }));
+        let answer = self.scene.site.s3(&request).await;
+        // A recovery or a restore may have begun to change the source meanwhile.
+        let later = source.history.borrow_mut().stacks(self.scene.now_ms());
+        if source.history.borrow().open_changes() > usize::from(is_own) && later.len() > 1 {
+            self.entry.is_given_up.set(true);
+        }
+        self.end(number, &request, &answer);
+    }
+
+    /// Deletes the current object.
+    pub(crate) async fn delete(&self) {
+        self.send(Change::Write(Version::default()), &self.request("DELETE", "")).await;
+    }
+
+    /// Deletes a version for good, which its lock must prevent.
+    pub(crate) async fn destroy_version(&self) {
+        let Some(id) = self.known_version(|_| true) else { return };
+        self.send(Change::Destroy(id.clone()), &self.request("DELETE", &format!("?versionId={id}"))).await;
+    }
+
+    /// Places or ends a legal hold.
+    pub(crate) async fn hold(&self, is_held: bool) {
+        let Some(id) = self.known_version(|it| it.content.is_some() && it.is_held != is_held) else { return };
+        let request = hold_request(&self.entry.bucket, &self.entry.key, &id, is_held);
+        self.send(Change::Hold(id, is_held), &request).await;
+    }
+
+    /// Changes the tags, which must not change the object.
+    pub(crate) async fn tag(&self) {
+        let tags = format!(
+            "<Tagging><TagSet><Tag><Key>drawn</Key><Value>{}</Value></Tag></TagSet></Tagging>",
+            self.dice.draw()
+        );
+        self.scene.site.s3(&self.request("PUT", "?tagging").body(tags).with_md5()).await;
+    }
+
+    /// Changes the ACL, which must not change the object.
+    pub(crate) async fn set_acl(&self) {
+        self.scene.site.s3(&self.request("PUT", "?acl").header("x-amz-acl", "private")).await;
+    }
+
+    /// Appends at the end that the history knows of.
+    pub(crate) async fn append(&self) {
+        let Some(before) = self.certain_content(self.entry).filter(|it| it.bytes < APPENDED_BYTES_MAX) else {
+            return drop(self.put(self.draw_size()).await);
+        };
+        let more = self.dice.bytes(self.draw_size());
+        self.scene.count_write(before.bytes + more.len() as u64);
+        let change = Change::Append(before.bytes, Content::of(&more));
+        self.send(change, &self.request("PUT", "").header("x-amz-write-offset-bytes", before.bytes).body(more)).await;
+    }
+
+    /// Renames another object to this key.
+    pub(crate) async fn rename(&self, source: &Entry) {
+        let Ok(_turn) = source.turn.try_lock() else { return };
+        let Some(content) = self.certain_content(source) else { return };
+        let request = self.request("PUT", "?renameObject").header("x-amz-rename-source", source.path());
+        let of_source = Writer { entry: source, ..*self };
+        let removal = of_source.begin(Change::Write(Version::default()));
+        let answer = self.send(Change::Write(Version { content: Some(content), ..Version::default() }), &request).await;
+        of_source.end(removal, &request, &answer);
+    }
+}

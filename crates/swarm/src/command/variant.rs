@@ -1,0 +1,49 @@
+//! `Variant`: what is left out of a seed's plan.
+
+use clap::Args;
+use plinth_swarm::{Feature, Plan};
+
+/// What is left out of a plan.
+#[derive(Args, Clone, Debug, Default)]
+pub(super) struct Variant {
+    /// Leaves out these steps and troubles, by their numbers.
+    #[arg(long, value_delimiter = ',', value_name = "NUMBERS")]
+    pub(super) without: Vec<usize>,
+    /// Switches these features off.
+    #[arg(long, value_delimiter = ',', value_name = "FEATURES")]
+    pub(super) off: Vec<Feature>,
+    /// Runs no S3 clients after the set-up.
+    #[arg(long)]
+    pub(super) no_clients: bool,
+    /// Delays and loses no messages.
+    #[arg(long)]
+    pub(super) no_weather: bool,
+}
+
+impl Variant {
+    pub(super) fn plan(&self, seed: u64) -> Plan {
+        let mut plan = Plan::draw(seed);
+        self.off.iter().for_each(|feature| plan.drop_feature(*feature));
+        plan.steps.retain(|step| !self.without.contains(&step.number));
+        plan.troubles.retain(|trouble| !self.without.contains(&trouble.number));
+        if self.no_clients {
+            plan.clients = 0;
+        }
+        if self.no_weather {
+            plan.weather = Default::default();
+        }
+        plan
+    }
+
+    /// Returns the options that give this variant.
+    pub(super) fn options(&self) -> Vec<String> {
+        let list = |name: &str, all: Vec<String>| (!all.is_empty()).then(|| format!("--{name}={}", all.join(",")));
+        let options = [
+            list("off", self.off.iter().map(Feature::to_string).collect()),
+            list("without", self.without.iter().map(usize::to_string).collect()),
+            self.no_clients.then(|| "--no-clients".into()),
+            self.no_weather.then(|| "--no-weather".into()),
+        ];
+        options.into_iter().flatten().collect()
+    }
+}

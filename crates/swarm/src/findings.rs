@@ -1,0 +1,87 @@
+//! What the oracles find, the one table of what they excuse, and the list of known failures.
+
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// What judges a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Oracle {
+    /// Every acknowledged version reads as the shadow history says.
+    Data,
+    /// Every time that is called restorable restores to that history.
+    Restores,
+    /// What `status` and `stop-check` say is true.
+    Claims,
+    /// After an erasure or a shred, no restore and no surviving key yields the bytes.
+    Erasure,
+    /// Following the product's advice leads to a healthy cluster, and background work harms neither clients nor backups.
+    WayOut,
+    /// The invariants that hold for every simulated cluster.
+    Invariants,
+}
+
+/// A broken promise.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finding {
+    /// The oracle that has found it.
+    pub oracle: Oracle,
+    /// When, in seconds since the start of the run.
+    pub at_s: u64,
+    /// What is wrong.
+    pub text: String,
+    /// The known failure whose cause was present.
+    pub known: Option<KnownFailure>,
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, out: &mut fmt::Formatter) -> fmt::Result {
+        let verdict = self.known.map_or("BROKEN".into(), |known| format!("KNOWN {known:?}"));
+        write!(out, "{verdict} {:?} at {} s: {}", self.oracle, self.at_s, self.text)
+    }
+}
+
+/// Declares an enum whose variants each have a sentence.
+macro_rules! table {
+    ($(#[$about:meta])* $name:ident { $($variant:ident => $text:literal,)* }) => {
+        $(#[$about])*
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        pub enum $name {
+            $(#[doc = $text] $variant,)*
+        }
+
+        impl $name {
+            /// All lines of the table.
+            pub const ALL: &[$name] = &[$($name::$variant,)*];
+
+            /// Returns its sentence.
+            pub fn text(self) -> &'static str {
+                match self {
+                    $($name::$variant => $text,)*
+                }
+            }
+        }
+    };
+}
+
+table! {
+    /// Everything that an oracle excuses. Each line names a limit that the manual states, and holds for one key or one time.
+    Exemption {
+        LostWithDisks => "A key that `repair queue --below 0` has named after more disks died than the code tolerates may be unreadable, and missing from backups (backup-restore.md, Lost disks).",
+        ForgottenByRecovery => "After `raft recover`, a key may be as it was at any time since the surviving voter went down, and agents begin anew (repair.md).",
+        RevivedByRecovery => "A version that `raft recover` has brought back may be unreadable, because its data was collected after its deletion (repair.md).",
+        KekDestroyedBeforeRecovery => "A key may be unreadable if the KMS destroyed a KEK of its bucket while the surviving voter was down (repair.md).",
+        ErasedSince => "A restore leaves out the versions of a key that was erased since (backup-restore.md, Erased versions).",
+        DisksFull => "A PUT may get 507 when what clients have written comes near the write stop, or while a disk is out of service (capacity.md).",
+        AgentBehind => "An agent may be dropped when it is late, or when clients have deleted half of its limit since its last backup (backup-restore.md).",
+    }
+}
+
+table! {
+    /// Faults of the product that wait for their fix. A finding is one of them only if the log shows its cause.
+    KnownFailure {
+        RewriteTakesAllRoom => "A job that rewrites stored data fills the disks with replaced stripes, so that PUTs get 507.",
+        RewriteDropsAgent => "The stripes that a rewrite replaces count against a backup agent's limit, so that a punctual agent is dropped.",
+        UnusedPackBlocksRepair => "A pack that is lost before any object uses it counts as lost data, and nothing removes it.",
+        RecoveryMissedRewrite => "A key is unreadable after `raft recover` from a voter that has missed a rewrite of its stripes.",
+    }
+}

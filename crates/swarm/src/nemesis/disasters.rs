@@ -1,0 +1,151 @@
+//! Accidents that need the operator, each with the remedy that the manual gives.
+
+use super::in_good_weather;
+use crate::advice::{self, add_disk};
+use crate::agents::Agents;
+use crate::dice::Dice;
+use crate::findings::{Exemption, Oracle};
+use crate::oracle::claims::{self, NOTICE_TIME};
+use crate::oracle::data;
+use crate::plan::{RETENTION, VOTERS};
+use crate::scene::Scene;
+use crate::shadow::Standing;
+use crate::shadow::key::CLOCK_SLACK_MS;
+use plinth_protocol::NodeId;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// How long a voter may take to catch up.
+const CATCH_UP_TIME: Duration = Duration::from_secs(6);
+/// How often the operator looks whether a repair is done, and the pause between two looks.
+const LOOKS_MAX: usize = 30;
+const LOOK_PAUSE: Duration = Duration::from_secs(2);
+
+/// Waits until no stripe lacks a fragment, so that the next accident is one that the code tolerates.
+async fn await_redundancy(scene: &Scene) -> bool {
+    for _ in 0..LOOKS_MAX {
+        let queue = scene.site.plinth("repair queue").await;
+        if queue.is_ok_and(|queue| queue.json["stripes"]["complete"] == true && queue.list("items").is_empty()) {
+            return true;
+        }
+        sleep(LOOK_PAUSE).await;
+    }
+    false
+}
+
+/// Destroys the drives of a node, and replaces them.
+pub(super) async fn lose_drive(scene: &Scene, dice: &Dice, node: NodeId, lasts: Duration) {
+    if !await_redundancy(scene).await {
+        return;
+    }
+    scene.take_disk();
+    scene.site.with_world(move |world| world.destroy_drives(node)).await;
+    sleep(lasts).await;
+    if lasts >= NOTICE_TIME {
+        in_good_weather(scene, claims::try_status(scene, dice)).await;
+    }
+    // With one parity fragment, a write that was acknowledged without it has no other copy.
+    advice::note_lost(scene).await;
+    let name = scene.site.name(node);
+    add_disk(scene, name, "replacement").await;
+    let _ = scene.site.insist(&format!("disk replace {name}")).await;
+    await_redundancy(scene).await;
+}
+
+/// Loses a voter for good, and puts a spare node in its place.
+pub(super) async fn lose_voter(scene: &Scene, node: NodeId, lasts: Duration) {
+    scene.site.with_world(move |world| world.lose(node)).await;
+    sleep(lasts).await;
+    let _ = scene.site.insist(&format!("raft add {}", scene.site.name(scene.plan.spares[0]))).await;
+    remove_voter(scene, node).await;
+}
+
+async fn remove_voter(scene: &Scene, node: NodeId) {
+    for command in ["raft remove", "node remove"] {
+        let _ = scene.site.insist(&format!("{command} {}", scene.site.name(node))).await;
+    }
+}
+
+/// Destroys the drives of more nodes than the code tolerates. Whatever is unreadable then must be named as lost.
+pub(super) async fn lose_drives(scene: &Scene, agents: &Agents, dice: &Dice, lasts: Duration) {
+    let (all, mut nodes) = (scene.plan.storage_nodes(), BTreeSet::new());
+    while nodes.len() <= usize::from(scene.plan.shape.code.m) {
+        nodes.extend(dice.choose(&all));
+    }
+    scene.take_disk();
+    let struck = nodes.clone();
+    scene.site.with_world(move |world| struck.into_iter().for_each(|node| world.destroy_drives(node))).await;
+    sleep(lasts.max(NOTICE_TIME)).await;
+    let check = async {
+        claims::try_status(scene, dice).await;
+        if advice::note_lost(scene).await.is_some() {
+            let sound = Vec::from_iter(
+                scene.shadow.open_entries().into_iter().filter(|it| !it.was_lost.get() && dice.one_in(3)),
+            );
+            data::demand(scene, sound, Oracle::Data, "repair queue --below 0 does not name it").await;
+        }
+    };
+    in_good_weather(scene, check).await;
+    for node in &nodes {
+        add_disk(scene, scene.site.name(*node), "replacement").await;
+    }
+    let _ = scene.site.insist("layout plan --skip-down --apply").await;
+    advice::restore_or_delete_lost(scene, agents).await;
+    for node in &nodes {
+        let _ = scene.site.insist(&format!("disk replace {}", scene.site.name(*node))).await;
+    }
+    await_redundancy(scene).await;
+}
+
+/// Stops a voter for a while, loses the others of its set, and recovers from it.
+pub(super) async fn lose_majority(scene: &Scene, survivor: NodeId, lasts: Duration) {
+    let site = &scene.site;
+    // The survivor catches up after an earlier trouble, so that it is known what it can have missed.
+    sleep(CATCH_UP_TIME).await;
+    let is_second = scene.plan.second_set.contains(&survivor);
+    let set = if is_second { scene.plan.second_set.clone() } else { (1..=VOTERS).map(NodeId).collect() };
+    let others = Vec::from_iter(set.into_iter().filter(|node| *node != survivor));
+    let since_ms = scene.now_ms() - CLOCK_SLACK_MS;
+    site.with_world(move |world| world.crash(survivor)).await;
+    sleep(lasts).await;
+    let lost = others.clone();
+    site.with_world(move |world| lost.into_iter().for_each(|node| world.lose(node))).await;
+    sleep(Duration::from_secs(3)).await;
+    if let Err(error) = site.with_world(move |world| world.recover_from(survivor)).await {
+        scene.find(Oracle::WayOut, format!("raft recover fails: {error}"));
+    }
+    forget_since(scene, since_ms);
+    site.with_world(move |world| world.restart(survivor)).await;
+    for spare in &scene.plan.spares {
+        let _ = site.insist(&format!("raft add {} --set {}", site.name(*spare), if is_second { 2 } else { 1 })).await;
+    }
+    let _ = site.insist("clock confirm").await;
+    // A set without a shard has nothing to recover, and keeps its lost nodes until they are removed.
+    for node in others.into_iter().filter(|_| is_second) {
+        remove_voter(scene, node).await;
+    }
+}
+
+/// Tells the shadow history that the cluster may have forgotten all that has happened since a time.
+fn forget_since(scene: &Scene, since_ms: u64) {
+    let now_ms = scene.now_ms();
+    scene.forgotten_ms.set(Some((since_ms, now_ms)));
+    for bucket in scene.shadow.all() {
+        if bucket.made_ms.get().1 >= since_ms && bucket.standing.get() == Standing::Open {
+            bucket.standing.set(Standing::Uncertain);
+        }
+        for entry in bucket.entries("") {
+            let mut history = entry.history.borrow_mut();
+            if history.stacks_between(since_ms, now_ms, now_ms) != history.stacks(now_ms) {
+                scene.excuse(Exemption::ForgottenByRecovery, &entry.path());
+            }
+            // Only a version that was deleted longer ago than the retention can have lost its data.
+            let collected_ms = now_ms - RETENTION.as_millis() as u64;
+            entry
+                .may_be_revived
+                .set(collected_ms > since_ms && history.may_have_deleted(since_ms, collected_ms, now_ms));
+            history.forget_since(since_ms, now_ms);
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! The oracle of claims: what `status` and `stop-check` say of reads, writes and redundancy is tried.
+
+use super::data;
+use crate::clients::Writer;
+use crate::clients::buckets::{BALLAST, LARGE_BYTES, PLAIN};
+use crate::commands::Printed;
+use crate::dice::Dice;
+use crate::findings::Oracle;
+use crate::scene::Scene;
+use plinth_protocol::stripe::StripeRef;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How long after a stop the cluster may still be noticing it.
+pub(crate) const NOTICE_TIME: Duration = Duration::from_secs(12);
+/// How many keys a trial of reads takes.
+const SAMPLE_KEYS: usize = 16;
+/// How often a write is tried.
+const WRITE_TRIES: usize = 3;
+
+/// Returns what fails of a sample of reads.
+async fn try_reads(scene: &Scene, dice: &Dice) -> Option<String> {
+    let entries =
+        Vec::from_iter(scene.shadow.open_entries().into_iter().filter(|it| data::cause_of_loss(scene, it).is_none()));
+    let sample = Vec::from_iter((0..SAMPLE_KEYS).filter_map(|_| dice.choose(&entries)));
+    let reads = sample.iter().map(async |entry| Some((entry.path(), data::insist(scene, entry).await.err()?)));
+    let (path, answer) = futures_util::future::join_all(reads).await.into_iter().flatten().next()?;
+    Some(format!("GET {path} gets {}", answer.summary()))
+}
+
+/// Returns how the write of an object of several fragments fails. A quota or full disks have their own oracle.
+pub(crate) async fn try_write(scene: &Scene, dice: &Dice) -> Option<String> {
+    let entry = scene
+        .shadow
+        .open()
+        .into_iter()
+        .find(|it| it.name == PLAIN)?
+        .add_empty(&format!("{BALLAST}{:08x}", dice.draw() as u32), None);
+    let _turn = entry.turn.lock().await;
+    let mut failure = None;
+    for _ in 0..WRITE_TRIES {
+        let answer = Writer { scene, dice, entry: &entry }.put(LARGE_BYTES.start as usize).await;
+        if answer.is_done() || answer.status == 507 || answer.text().contains("Quota") {
+            return None;
+        }
+        failure = Some(format!("PUT {} gets {}", entry.path(), answer.summary()));
+    }
+    failure
+}
+
+/// Tries reads and writes without nodes of which `stop-check` has said that they may stop. `layout_changes` is of that time.
+pub(crate) async fn try_stop(scene: &Scene, dice: &Dice, verdict: &str, layout_changes: u64) {
+    if verdict.contains("have stopped already") {
+        return;
+    }
+    let (reads, write) = tokio::join!(try_reads(scene, dice), try_write(scene, dice));
+    // A cordon, a drain or another code since then is the operator's own doing.
+    for failure in reads.into_iter().chain(write.filter(|_| scene.layout_changes.get() == layout_changes)) {
+        scene.find(Oracle::Claims, format!("stop-check said {verdict:?}, but {failure}"));
+    }
+}
+
+/// Tries what `plinth status` says in the middle of an outage. It must say the same before and after a trial that fails.
+pub(crate) async fn try_status(scene: &Scene, dice: &Dice) {
+    let claims = async || {
+        let status = scene.site.plinth("status").await.ok().filter(|status| status.json["authoritative"] == true)?.json;
+        let reads = status["reads"] == true && status["reads_partly"] == false;
+        Some((reads, status["writes"] == true && status["silent_shards"] == 0))
+    };
+    let Some((reads, writes)) = claims().await else { return };
+    let read_failure = if reads { try_reads(scene, dice).await } else { None };
+    let write_failure = if writes { try_write(scene, dice).await } else { None };
+    if read_failure.is_none() && write_failure.is_none() {
+        return;
+    }
+    let Some((reads, writes)) = claims().await else { return };
+    for failure in read_failure.filter(|_| reads).into_iter().chain(write_failure.filter(|_| writes)) {
+        scene.find(Oracle::Claims, format!("the status says that reads and writes go on, but {failure}"));
+    }
+}
+
+/// Looks at the drives of a cluster whose status says that no stripe lacks a fragment.
+pub(crate) async fn check_redundancy(scene: &Scene, status: &Printed) {
+    if status.json["health"] != "OK" || status.json["owed_stripes"] != 0 {
+        return;
+    }
+    // A stripe without any fragment is that of a version which a recovery has brought back. The oracle of data judges its key.
+    let has_recovered = scene.forgotten_ms.get().is_some();
+    let lacking = scene.site.with_world(move |world| {
+        let stored = BTreeSet::from_iter(world.stored_fragments().into_iter().map(|(_, fragment)| fragment));
+        let lacks = |stripe: &StripeRef| {
+            let count = stripe.indexes().filter(|index| stored.contains(&stripe.fragment(*index))).count();
+            count < stripe.indexes().count() && !stripe.has_work() && (count > 0 || !has_recovered)
+        };
+        Vec::from_iter(world.live_stripes().into_iter().filter(lacks).map(|stripe| stripe.stripe))
+    });
+    if let lacking @ [_, ..] = &lacking.await[..] {
+        let text = format!("the status is OK, but {} stripes lack fragments, such as {}", lacking.len(), lacking[0]);
+        scene.find(Oracle::Claims, text);
+    }
+}

@@ -1,0 +1,120 @@
+//! The oracle of data: every acknowledged version reads as the shadow history says, and nothing is unreadable unless the
+//! cluster has reported it as lost.
+
+use crate::clients::buckets::KEPT;
+use crate::findings::{Exemption, KnownFailure, Oracle};
+use crate::objects::{REQUESTS_AT_ONCE, Seen};
+use crate::s3::Answer;
+use crate::scene::Scene;
+use crate::shadow::key::{Stack, current};
+use crate::shadow::{Entry, Kind};
+use futures_util::{StreamExt, stream};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How often a key is read before it counts as unreadable, and the pause between two tries.
+const TRIES: usize = 3;
+const TRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// Returns whether all versions that were read are those of a stack, and gives the stack their ids.
+fn has_versions(stack: &mut Stack, seen: &[Seen]) -> bool {
+    let mut pairs = stack.iter().zip(seen);
+    let is_same = pairs.all(|(known, seen)| {
+        known.content == seen.content && known.is_held == seen.is_held && (known.id.is_none() || known.id == seen.id)
+    });
+    stack.iter_mut().zip(seen).for_each(|(known, seen)| known.id.clone_from(&seen.id));
+    is_same && stack.len() == seen.len()
+}
+
+/// Reads a key, and judges what it gets. The caller has the key's turn. Fails with an answer that has no data.
+pub(crate) async fn read(scene: &Scene, entry: &Entry, all_versions: bool) -> Result<(), Answer> {
+    let (began_ms, all_versions) = (scene.now_ms(), all_versions && entry.is_versioned);
+    let seen = scene.site.fetch(&entry.bucket, &entry.key, all_versions).await?;
+    let content = seen.last().and_then(|seen| seen.content);
+    let agrees = |stack: &mut Stack| if all_versions { has_versions(stack, &seen) } else { current(stack) == content };
+    let mut history = entry.history.borrow_mut();
+    if !history.observe(began_ms, scene.now_ms(), agrees) && !entry.is_given_up.replace(true) {
+        let states = history.stacks(scene.now_ms());
+        scene.find(Oracle::Data, format!("{} reads as {seen:?}, but is one of {states:?}", entry.path()));
+    }
+    Ok(())
+}
+
+/// Reads all versions of a key, a few times if need be. Fails with the last answer if nothing excuses it.
+pub(crate) async fn insist(scene: &Scene, entry: &Entry) -> Result<(), Answer> {
+    let _turn = entry.turn.lock().await;
+    let mut tries = 1;
+    loop {
+        let Err(answer) = read(scene, entry, true).await else { return Ok(()) };
+        let is_open = scene.shadow.open().iter().any(|bucket| bucket.name == entry.bucket);
+        if !is_open || entry.is_given_up.get() {
+            return Ok(());
+        }
+        if tries == TRIES {
+            return excuse_loss(scene, entry).then_some(()).ok_or(answer);
+        }
+        tries += 1;
+        tokio::time::sleep(TRY_PAUSE).await;
+    }
+}
+
+/// Returns the buckets whose stripes and KEKs a key may use: its own and, in a snapshot or a clone, those of the source.
+fn homes<'a>(scene: &Scene, entry: &'a Entry) -> Vec<&'a str> {
+    let is_derived = scene.shadow.get(&entry.bucket).is_some_and(|it| matches!(it.kind, Kind::Snapshot | Kind::Clone));
+    [&*entry.bucket].into_iter().chain(is_derived.then_some(KEPT)).collect()
+}
+
+/// Returns whether a disaster excuses that a key's data is gone, and counts that.
+pub(crate) fn excuse_loss(scene: &Scene, entry: &Entry) -> bool {
+    let has_lost_kek =
+        |forgotten_ms| homes(scene, entry).iter().any(|it| scene.ledger.applied().was_kek_condemned(it, forgotten_ms));
+    let exemption = match () {
+        () if entry.was_lost.get() => Exemption::LostWithDisks,
+        () if entry.may_be_revived.get() => Exemption::RevivedByRecovery,
+        () if scene.forgotten_ms.get().is_some_and(has_lost_kek) => Exemption::KekDestroyedBeforeRecovery,
+        () => return false,
+    };
+    scene.excuse(exemption, &entry.path());
+    true
+}
+
+/// Returns the known failure that explains why a key's data is gone, if the log shows its cause.
+pub(crate) fn cause_of_loss(scene: &Scene, entry: &Entry) -> Option<KnownFailure> {
+    let was_rewritten =
+        scene.ledger.applied().was_rewritten(&homes(scene, entry), &entry.key, scene.forgotten_ms.get()?);
+    was_rewritten.then_some(KnownFailure::RecoveryMissedRewrite)
+}
+
+/// Reads keys while nothing keeps the cluster from answering. `oracle` has demanded it, for a `reason`.
+pub(crate) async fn demand(scene: &Scene, entries: Vec<Rc<Entry>>, oracle: Oracle, reason: &str) {
+    let check = async |entry: Rc<Entry>| {
+        if let Err(answer) = insist(scene, &entry).await {
+            entry.is_given_up.set(true);
+            let text = format!("{} is unreadable ({}), although {reason}", entry.path(), answer.summary());
+            scene.find_caused(oracle, cause_of_loss(scene, &entry), text);
+        }
+    };
+    stream::iter(entries).for_each_concurrent(REQUESTS_AT_ONCE, check).await;
+}
+
+/// Reads every version of every key, and looks for keys that nobody has written.
+pub(crate) async fn check_all(scene: &Scene) {
+    demand(
+        scene,
+        scene.shadow.open_entries(),
+        Oracle::Data,
+        "all faults are healed and the cluster has not named it as lost",
+    )
+    .await;
+    for bucket in scene.shadow.open() {
+        let known = BTreeSet::from_iter(bucket.entries("").iter().map(|entry| entry.key.clone()));
+        match scene.site.list_keys(&bucket.name).await {
+            Ok(keys) if keys.iter().all(|key| known.contains(key)) => {}
+            Ok(keys) => {
+                scene.find(Oracle::Data, format!("{} lists keys that nobody has written: {keys:?}", bucket.name))
+            }
+            Err(answer) => scene.find(Oracle::Data, format!("{} can't be listed: {}", bucket.name, answer.summary())),
+        }
+    }
+}

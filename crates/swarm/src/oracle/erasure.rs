@@ -1,0 +1,191 @@
+//! The oracle of erasure: after an erasure or a shred, and the purge that it asks for, neither the cluster, nor a restore, nor
+//! a surviving key yields the bytes. It also demands that no key is destroyed under a lock or a veto.
+
+use crate::agents::Agents;
+use crate::commands::text;
+use crate::findings::Oracle;
+use crate::scene::Scene;
+use crate::shadow::key::Content;
+use crate::shadow::{Entry, Standing};
+use crate::site::Site;
+use plinth_iam::kms::Kms;
+use plinth_protocol::keys::encryption::{KekRing, KekScope, KekVersion};
+use plinth_protocol::keys::rotation::KeyTarget;
+use serde_json::Value;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+/// An erasure or a shred that the cluster has accepted.
+pub(crate) struct Order {
+    /// Its id, as the commands print it.
+    pub(crate) id: Value,
+    pub(crate) bucket: String,
+    /// The objects that must go, each with its key.
+    pub(crate) contents: Vec<(Rc<Entry>, BTreeSet<Content>)>,
+    /// The bucket's KEKs before the order, as a thief of the metadata has them.
+    pub(crate) stolen: Option<KekRing>,
+    pub(crate) ordered_ms: u64,
+}
+
+/// All orders of a run.
+#[derive(Default)]
+pub(crate) struct Orders {
+    pub(crate) erasures: RefCell<Vec<Order>>,
+    pub(crate) shreds: RefCell<Vec<Order>>,
+}
+
+/// The objects that no restore may yield.
+pub(crate) type Forbidden = Vec<(Rc<Entry>, BTreeSet<Content>)>;
+
+/// Returns the objects that a key has in every state that it can be in.
+pub(crate) fn certain_contents(entry: &Entry, now_ms: u64) -> BTreeSet<Content> {
+    let stacks = entry.history.borrow_mut().stacks(now_ms);
+    let contents = stacks.iter().map(|stack| BTreeSet::from_iter(stack.iter().filter_map(|version| version.content)));
+    contents.reduce(|one, other| &one & &other).unwrap_or_default()
+}
+
+/// Returns the KEKs of all buckets, as somebody has them who reads the metadata.
+pub(crate) async fn steal_rings(scene: &Scene) -> Option<Vec<KekRing>> {
+    plinth_keys::queries::rings(&scene.site.operator_client().await.ok()?, &KeyTarget::All).await.ok()
+}
+
+/// Returns whether the KMS still opens a KEK version.
+pub(crate) async fn opens(scene: &Scene, version: &KekVersion) -> bool {
+    let kms = scene.site.with_world(|world| world.kms.clone()).await;
+    kms.unwrap_key(&version.kms_key.name, &version.wrapped).await.is_ok()
+}
+
+/// Returns whether a site yields one of these objects under a key.
+pub(crate) async fn yields(site: &Site, entry: &Entry, contents: &BTreeSet<Content>) -> bool {
+    let seen = site.fetch(&entry.bucket, &entry.key, entry.is_versioned).await.unwrap_or_default();
+    seen.iter().any(|seen| seen.content.is_some_and(|content| contents.contains(&content)))
+}
+
+async fn demand_destroyed(scene: &Scene, order: &Order, what: &str) {
+    for version in order.stolen.iter().flat_map(|ring| &ring.versions) {
+        if opens(scene, version).await {
+            let text = format!(
+                "{what} says that its keys are destroyed, but the KMS opens version {} of {}",
+                version.number, order.bucket
+            );
+            scene.find(Oracle::Erasure, text);
+        }
+    }
+}
+
+/// Returns the item of a list that an order has made. A recovery may have forgotten it, and given its id to another one.
+fn item_of<'a>(scene: &Scene, items: &'a [Value], order: &Order) -> Option<&'a Value> {
+    let is_forgotten =
+        scene.forgotten_ms.get().is_some_and(|(from_ms, to_ms)| (from_ms..=to_ms).contains(&order.ordered_ms));
+    items.iter().find(|item| item["id"] == order.id).filter(|_| !is_forgotten)
+}
+
+impl Orders {
+    /// Opens the buckets again whose shreds were cancelled or refused, so that their data is judged.
+    pub(crate) async fn reopen(&self, scene: &Scene) {
+        let Ok(list) = scene.site.insist("shred list").await else { return };
+        for bucket in scene.shadow.all().iter().filter(|bucket| bucket.standing.get() == Standing::Shredding) {
+            let is_done = |shred: &Value| {
+                text(&shred["buckets"][0], "name") == bucket.name
+                    && !["cancelled", "refused"].contains(&text(shred, "state"))
+            };
+            if !list.list("items").iter().any(is_done) && scene.forgotten_ms.get().is_none() {
+                bucket.standing.set(Standing::Open);
+            }
+        }
+    }
+
+    /// Judges the erasures that have ended. Returns the objects that they have deleted.
+    pub(crate) async fn check_erasures(&self, scene: &Scene, agents: &Agents) -> Forbidden {
+        let Ok(list) = scene.site.insist("erasure list").await else { return Vec::new() };
+        let (orders, mut forbidden) = (self.erasures.take(), Vec::new());
+        for order in &orders {
+            let Some(erasure) = item_of(scene, list.list("items"), order).filter(|it| !it["keys_destroyed"].is_null())
+            else {
+                continue;
+            };
+            let what = format!("erasure {}", order.id);
+            let copies =
+                Vec::from_iter(erasure["copies"].as_array().into_iter().flatten().map(|copy| text(copy, "name")));
+            demand_destroyed(scene, order, &what).await;
+            if agents.had_backup_before(order.ordered_ms)
+                && erasure["versions"] != 0
+                && !copies.iter().any(|it| it.starts_with("backup:"))
+            {
+                scene.find(
+                    Oracle::Erasure,
+                    format!("{what} does not name the backups that have its objects: {copies:?}"),
+                );
+            }
+            for (entry, contents) in &order.contents {
+                let is_named = copies.iter().any(|copy| copy.starts_with("version:") && copy.contains(&entry.key));
+                let is_shared = copies.iter().any(|copy| copy.starts_with("snapshot:") || copy.starts_with("source:"));
+                match yields(&scene.site, entry, contents).await {
+                    true if is_named || is_shared => {}
+                    true => scene.find(
+                        Oracle::Erasure,
+                        format!("{} is readable after {what}, whose copies are {copies:?}", entry.path()),
+                    ),
+                    false if is_named || is_shared => {}
+                    false => forbidden.push((entry.clone(), contents.clone())),
+                }
+            }
+        }
+        self.erasures.replace(orders);
+        forbidden
+    }
+
+    /// Judges the shreds that are done. Returns their objects, and the KEKs that repositories must forget.
+    pub(crate) async fn check_shreds(&self, scene: &Scene) -> (Forbidden, Vec<KekScope>) {
+        let (mut forbidden, mut scopes) = (Vec::new(), Vec::new());
+        let Ok(list) = scene.site.insist("shred list").await else { return (forbidden, scopes) };
+        for order in self.shreds.take() {
+            if item_of(scene, list.list("items"), &order).is_none_or(|shred| shred["state"] != "done") {
+                continue;
+            }
+            let what = format!("shred {}", order.id);
+            demand_destroyed(scene, &order, &what).await;
+            for (entry, contents) in &order.contents {
+                let stacks = entry.history.borrow_mut().stacks(scene.now_ms());
+                if stacks.iter().all(|stack| stack.iter().any(|version| version.is_held)) && !entry.is_given_up.get() {
+                    scene.find(
+                        Oracle::Erasure,
+                        format!("{what} has destroyed the keys of {}, which has a legal hold", entry.path()),
+                    );
+                }
+                if yields(&scene.site, entry, contents).await {
+                    scene.find(Oracle::Erasure, format!("{} is readable after {what}", entry.path()));
+                }
+            }
+            scopes.extend(order.stolen.map(|ring| ring.scope));
+            forbidden.extend(order.contents);
+        }
+        (forbidden, scopes)
+    }
+
+    /// Demands that purged repositories have no KEK version that an erasure has destroyed, and confirms their copies.
+    pub(crate) async fn confirm_purge(&self, scene: &Scene, agents: &Agents) {
+        let Ok(list) = scene.site.insist("erasure list").await else { return };
+        for order in self.erasures.take() {
+            let Some(erasure) = item_of(scene, list.list("items"), &order).filter(|it| !it["keys_destroyed"].is_null())
+            else {
+                continue;
+            };
+            if let Some(KekRing { scope: KekScope::Bucket(id), versions, .. }) = &order.stolen {
+                let files = versions.iter().flat_map(|version| agents.files(&format!("keks/{id}-{}-", version.number)));
+                for file in files.take(1) {
+                    scene.find(
+                        Oracle::Erasure,
+                        format!("a purged repository has {file}, which erasure {} has destroyed", order.id),
+                    );
+                }
+            }
+            let copies = erasure["copies"].as_array().into_iter().flatten().map(|copy| text(copy, "name"));
+            for copy in copies.filter(|copy| copy.starts_with("backup:")) {
+                let _ = scene.site.insist(&format!("erasure confirm {} {copy} --reason purged", order.id)).await;
+            }
+            let _ = scene.site.plinth(&format!("erasure verify {}", order.id)).await;
+        }
+    }
+}

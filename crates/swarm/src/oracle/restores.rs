@@ -1,0 +1,146 @@
+//! The oracle of restores: every time that the status or the repositories call restorable restores to the shadow history.
+
+use super::{data, erasure};
+use crate::findings::{Exemption, Oracle};
+use crate::objects::{REQUESTS_AT_ONCE, Seen};
+use crate::s3::Answer;
+use crate::scene::Scene;
+use crate::shadow::key::{CLOCK_SLACK_MS, Stack, current};
+use crate::shadow::{Bucket, Entry, Kind};
+use crate::site::Site;
+use futures_util::{StreamExt, stream};
+use plinth_admin::backup::grants::{self, GrantRequest};
+use plinth_backup::repository::Repository;
+use plinth_backup::restore::{Restore, RestoreError, RestoreRequest, Scope, When};
+use plinth_node::certificates::membership::grant_id;
+use plinth_protocol::{GroupId, HybridTime, Role};
+use plinth_state::{Database, MemoryStore};
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// The name of the grant for restores.
+pub(crate) const RESTORER: &str = "restorer";
+
+/// Returns what `--at` makes of a millisecond.
+pub(crate) fn at(time_ms: u64) -> When {
+    When::At(HybridTime(HybridTime::from_millis(time_ms + 1).0 - 1))
+}
+
+/// Runs a restore on each agent, as the manual says for several. Returns the names of what the backups have lost.
+pub(crate) async fn restore(
+    target: &Site,
+    repositories: &[Repository],
+    request: &RestoreRequest,
+) -> Result<Vec<String>, RestoreError> {
+    let grant = GrantRequest::new(RESTORER, grant_id(RESTORER), Role::Restore);
+    let refused = |error: plinth_diagnostics::error::Error| {
+        plinth_protocol::Failure::new(plinth_protocol::FailureKind::Unavailable, error.text)
+    };
+    grants::grant(&target.operator(), &grant, |_| Ok(())).await.map_err(refused)?;
+    let scratch = |_: GroupId| Ok(Database::Memory(MemoryStore::new()));
+    let (mut lost, mut is_unfinished) = (Vec::new(), false);
+    // The agent that knows the latest erasures may have to come again, to finish.
+    for repository in repositories.iter().chain(repositories) {
+        let client = target.connect(grant.domain, Role::Restore).await?;
+        let (mut request, progress) = (request.clone(), Arc::<plinth_backup::restore::Progress>::default());
+        target.trace.note(format_args!("restore {:?} at {:?}", request.scope, request.when));
+        let mut restore = Restore::prepare(repository, &client, &scratch, request.clone(), progress.clone()).await?;
+        if restore.forecast.lost > 0 {
+            lost.extend(restore.forecast.lost_names.clone());
+            request.accepted_loss = restore.forecast.lost;
+            restore = Restore::prepare(repository, &client, &scratch, request, progress.clone()).await?;
+        }
+        restore.check_consent()?;
+        restore.run().await?;
+        is_unfinished = progress.joint.get().is_some_and(|joint| !joint.has_ended);
+        if !is_unfinished {
+            break;
+        }
+    }
+    match is_unfinished {
+        true => {
+            Err(RestoreError::Damaged("the joint restore is not complete after each agent has run it twice".into()))
+        }
+        false => Ok(lost),
+    }
+}
+
+fn is_restored(stack: &Stack, seen: &[Seen], all_versions: bool) -> bool {
+    match all_versions {
+        true => stack.iter().map(|it| (it.content, it.is_held)).eq(seen.iter().map(|it| (it.content, it.is_held))),
+        false => current(stack) == seen.last().and_then(|seen| seen.content),
+    }
+}
+
+/// Judges what a restore to a time has made of a key.
+pub(crate) fn judge_key(scene: &Scene, seen: Result<Vec<Seen>, Answer>, entry: &Entry, at_ms: u64) {
+    let stacks = entry.history.borrow_mut().stacks_at(at_ms, scene.now_ms());
+    if let Ok(seen) = &seen {
+        let is_part = |stack: &Stack| {
+            seen.iter().all(|it| it.content.is_none() || stack.iter().any(|known| known.content == it.content))
+        };
+        if stacks.iter().any(|stack| is_restored(stack, seen, entry.is_versioned)) {
+            return;
+        } else if entry.erased_ms.get().is_some() && stacks.iter().any(is_part) {
+            return scene.excuse(Exemption::ErasedSince, &entry.path());
+        } else if stacks.iter().any(is_part) && data::excuse_loss(scene, entry) {
+            return;
+        }
+    }
+    if !entry.is_given_up.get() {
+        let seen = seen.map_err(|answer| answer.summary());
+        let text = format!(
+            "restored to {:.3} s, {} is {seen:?}, but was one of {stacks:?}",
+            scene.seconds(at_ms),
+            entry.path()
+        );
+        scene.find_caused(Oracle::Restores, data::cause_of_loss(scene, entry), text);
+    }
+}
+
+/// A restore into a new cluster.
+pub(crate) struct Trial {
+    /// Who has called the time restorable.
+    pub(crate) claim: &'static str,
+    pub(crate) repositories: Vec<Repository>,
+    pub(crate) at_ms: u64,
+    /// Whether it asks for erased versions too.
+    pub(crate) includes_erased: bool,
+    /// The objects that it must not yield.
+    pub(crate) forbidden: erasure::Forbidden,
+}
+
+impl Trial {
+    /// Restores the whole cluster into an empty one, and compares.
+    pub(crate) async fn run(self, scene: &Scene, target: &Site) {
+        let Trial { claim, repositories, at_ms, includes_erased, forbidden } = self;
+        let request = RestoreRequest {
+            when: at(at_ms),
+            includes_erased,
+            ..RestoreRequest::new(Scope::Cluster { is_beside: true })
+        };
+        if let Err(error) = restore(target, &repositories, &request).await {
+            let text = format!("{claim} says that {:.3} s can be restored, but: {error}", scene.seconds(at_ms));
+            return scene.find(Oracle::Restores, text);
+        }
+        target.await_access().await;
+        // Snapshots are not restored, and the keys of a shredded bucket may be gone.
+        let is_whole =
+            |it: &Rc<Bucket>| it.kind != Kind::Snapshot && it.made_ms.get().1.saturating_add(CLOCK_SLACK_MS) <= at_ms;
+        let entries = scene.shadow.open().into_iter().filter(is_whole).flat_map(|bucket| bucket.entries(""));
+        let judge = async |entry: Rc<Entry>| {
+            judge_key(scene, target.fetch(&entry.bucket, &entry.key, entry.is_versioned).await, &entry, at_ms);
+        };
+        stream::iter(entries).for_each_concurrent(REQUESTS_AT_ONCE, judge).await;
+        for (entry, contents) in forbidden {
+            if erasure::yields(target, &entry, &contents).await {
+                let text = format!(
+                    "a restore to {:.3} s from {claim} yields the erased {}",
+                    scene.seconds(at_ms),
+                    entry.path()
+                );
+                scene.find(Oracle::Erasure, text);
+            }
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Draws the features and the cluster of a plan from its seed.
+
+use super::{FRAGMENT_BYTES, Plan, SEGMENT_BYTES, VOTERS, steps, troubles};
+use crate::dice::Dice;
+use crate::feature::Feature;
+use plinth_protocol::NodeId;
+use plinth_protocol::stripe::Code;
+use plinth_sim::{SecondPool, Shape, Sizes, Speed, Weather};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Of the runs without `raft recover`, one in so many loses more disks than its code tolerates.
+const DISASTER_ONE_IN: u64 = 6;
+
+impl Plan {
+    /// Draws a run.
+    pub fn draw(seed: u64) -> Plan {
+        let dice = Dice::new(seed, 0);
+        let mut features = draw_features(seed, &dice);
+        let has_disaster = dice.one_in(DISASTER_ONE_IN) && !features.contains(&Feature::RaftRecover);
+        features.extend(has_disaster.then_some(Feature::Replacements));
+        let mut plan = Plan::draw_cluster(seed, features, &dice);
+        plan.troubles = troubles::draw(&mut plan, has_disaster, &dice);
+        plan.steps = steps::draw(&plan, &dice);
+        plan
+    }
+
+    fn draw_cluster(seed: u64, features: BTreeSet<Feature>, dice: &Dice) -> Plan {
+        let has = |feature| features.contains(&feature);
+        let racks = if has(Feature::NarrowStripes) { 3 } else { 0 };
+        let (storages, code, other_code) = match racks {
+            0 => dice.pick([
+                (4, Code::new(2, 1), Code::new(3, 1)),
+                (5, Code::new(2, 1), Code::new(2, 2)),
+                (5, Code::new(2, 2), Code::new(3, 2)),
+                (6, Code::new(3, 2), Code::new(2, 2)),
+            ]),
+            _ => (6, Code::new(4, 2), Code::new(3, 3)),
+        };
+        let cold = SecondPool { storages: 3, speed: Speed::HARD_DISK, code: Code::new(2, 1), is_cold: true };
+        let cold = has(Feature::Transitions).then_some(cold);
+        let set_nodes = if has(Feature::Splits) && dice.one_in(2) { VOTERS } else { 0 };
+        let storages = storages + cold.map_or(0, |pool| pool.storages);
+        let sizes = dice.pick([&[10][..], &[10], &[10, 12, 11], &[10, 10, 16]]).iter().map(|mib| mib << 20);
+        let destroys_keys = has(Feature::Shreds) || has(Feature::Erasures);
+        Plan {
+            seed,
+            shape: Shape {
+                metas: VOTERS + set_nodes,
+                storages,
+                code,
+                fragment_bytes_max: FRAGMENT_BYTES,
+                shards: 1,
+                racks,
+            },
+            other_code,
+            sizes: Sizes { segment_bytes: SEGMENT_BYTES, disk_bytes: sizes.collect() },
+            speed: dice.pick([Speed::FLASH, Speed::FLASH, Speed::FLASH, Speed::HARD_DISK]),
+            cold,
+            second_set: (1..=set_nodes).map(|number| NodeId(VOTERS + number)).collect(),
+            spares: Vec::new(),
+            fill_percent: dice.within(dice.pick([10..30, 10..30, 30..55, 55..70, 55..70, 70..96])),
+            gives_disks_up: dice.one_in(3),
+            writes_plaintext: has(Feature::Reencryption) && !destroys_keys && dice.one_in(3),
+            backup_every: dice.seconds(8..20),
+            clients: 2,
+            weather: Weather {
+                delay_max: Duration::from_micros(dice.below(12_000)),
+                lost: dice.pick([0, 0, 0, 1_000]),
+            },
+            steps: Vec::new(),
+            troubles: Vec::new(),
+            features,
+        }
+    }
+}
+
+/// Draws three to five features, and adds those that they need. Consecutive seeds begin with consecutive pairs, so that a few
+/// hundred have all of them.
+fn draw_features(seed: u64, dice: &Dice) -> BTreeSet<Feature> {
+    /// It has no factor in common with the number of pairs, so that a short range of seeds has many different features.
+    const STRIDE: u64 = 101;
+    let pairs = Feature::pairs();
+    let count = pairs.len() as u64;
+    let mut features = BTreeSet::from(<[Feature; 2]>::from(pairs[(seed % count * STRIDE % count) as usize]));
+    let wanted = dice.pick([3, 4, 4, 5, 5]);
+    while features.len() < wanted {
+        features.extend(dice.choose(Feature::all()));
+    }
+    features.extend(Vec::from_iter(features.iter().filter_map(|feature| feature.needs())));
+    // Backups meet every other feature in a real cluster, and only they let the oracle of restores judge.
+    features.extend(dice.one_in(3).then_some(Feature::Backups));
+    features
+}

@@ -1,0 +1,78 @@
+//! Draws what goes wrong in a run. One trouble lasts at a time, so that only a disaster goes beyond what Plinth survives.
+
+use super::{ACTIVE, Plan, Trouble, VOTERS, Woe};
+use crate::dice::Dice;
+use crate::feature::Feature;
+use plinth_journal::sim::SeededRng;
+use plinth_protocol::NodeId;
+use plinth_sim::{Ailment, Fault};
+use std::time::Duration;
+
+/// Of the nodes' outages, one in so many lasts for up to two minutes.
+const LONG_ONE_IN: u64 = 6;
+
+/// Draws the troubles, and adds the spare metadata nodes that their remedies need.
+pub(super) fn draw(plan: &mut Plan, has_disaster: bool, dice: &Dice) -> Vec<Trouble> {
+    let loses_voter =
+        plan.has(Feature::Replacements) && !plan.has(Feature::RaftRecover) && !has_disaster && dice.one_in(2);
+    let spares = if plan.has(Feature::RaftRecover) { VOTERS - 1 } else { u64::from(loses_voter) };
+    plan.spares = (1..=spares).map(|number| NodeId(plan.shape.metas + number)).collect();
+    plan.shape.metas += spares;
+    let voter = NodeId(1 + dice.below(VOTERS));
+    let mut wanted = Vec::new();
+    if plan.has(Feature::NarrowStripes) {
+        wanted.push((Woe::RackOutage(dice.below(3)), dice.seconds(15..35)));
+    }
+    if has_disaster {
+        wanted.push((Woe::LostDisks, dice.seconds(1..15)));
+    } else if plan.has(Feature::Replacements) {
+        wanted.extend(dice.choose(&plan.storage_nodes()).map(|node| (Woe::DeadDisk(node), dice.seconds(1..20))));
+    }
+    if loses_voter {
+        wanted.push((Woe::LostVoter(voter), dice.seconds(1..10)));
+    }
+    if plan.has(Feature::RaftRecover) {
+        let voter = dice.choose(&plan.second_set).filter(|_| dice.one_in(2)).unwrap_or(voter);
+        wanted.push((Woe::LostMajority(voter), dice.seconds(5..50)));
+    }
+    arrange(plan, wanted, dice)
+}
+
+/// Spreads the troubles of the features over the run, with ordinary faults between them.
+fn arrange(plan: &Plan, mut wanted: Vec<(Woe, Duration)>, dice: &Dice) -> Vec<Trouble> {
+    let mut troubles = Vec::new();
+    let mut begins = dice.seconds(2..15);
+    while begins < ACTIVE || !wanted.is_empty() {
+        let left: Duration = wanted.iter().map(|(_, lasts)| *lasts + Duration::from_secs(20)).sum();
+        let is_due = !wanted.is_empty() && (begins + left >= ACTIVE || dice.one_in(3));
+        let (woe, lasts) = if is_due { wanted.remove(0) } else { draw_ordinary(plan, &troubles, dice) };
+        let awaits = dice.choose(&Vec::from_iter(plan.features.iter().copied())).filter(|_| is_due || dice.one_in(2));
+        troubles.push(Trouble { number: troubles.len(), begins, awaits, lasts, woe });
+        begins += lasts + dice.seconds(2..20);
+    }
+    troubles
+}
+
+fn draw_ordinary(plan: &Plan, earlier: &[Trouble], dice: &Dice) -> (Woe, Duration) {
+    // Damaged fragments and a failed disk outlast their fault, so a run has only one thing that costs fragments.
+    let costs_fragments = |woe| matches!(woe, Woe::Fault(Fault::BitRot(_) | Fault::SickDisk(_, Ailment::WriteErrors)));
+    let may_cost = !plan.has(Feature::Replacements) && !earlier.iter().any(|trouble| costs_fragments(trouble.woe));
+    let woe = loop {
+        let woe = match dice.below(12) {
+            0..2 => Woe::CheckedStop,
+            2 => Woe::KmsOutage,
+            3 => Woe::Fault(Fault::PowerCutOfJobs),
+            4 => Woe::Fault(Fault::BitRot(dice.choose(&plan.storage_nodes()).expect("a cluster has storage nodes"))),
+            _ => Woe::Fault(Fault::draw(&mut SeededRng::new(dice.draw()), &plan.shape)),
+        };
+        if may_cost || !costs_fragments(woe) {
+            break woe;
+        }
+    };
+    let lasts = match woe {
+        Woe::Fault(Fault::PowerCut(_) | Fault::Kill(_)) if dice.one_in(LONG_ONE_IN) => dice.seconds(15..120),
+        Woe::CheckedStop => dice.seconds(12..16),
+        _ => dice.seconds(0..8),
+    };
+    (woe, lasts)
+}

@@ -1,0 +1,139 @@
+//! What a run has reached, measured from the log entries that its groups have applied. A refused command does not count.
+
+mod commands;
+mod operations;
+
+pub use commands::{Mark, command_kinds};
+pub use operations::{EXEMPT_OPERATIONS, EXEMPT_PAIRS, ExemptOperations};
+
+use crate::feature::Feature;
+use plinth_protocol::keys::encryption::KekScope;
+use plinth_protocol::meta::{Command, ImportCommand, JobCommand, KeyCommand, Outcome};
+use plinth_protocol::packs::PackCommand;
+use plinth_protocol::{BucketId, StripeId};
+use plinth_sim::Trace;
+use plinth_state::AppliedBatch;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// A job has given a key other stripes for the same bytes.
+#[derive(Debug, Clone)]
+pub(crate) struct Rewrite {
+    pub(crate) at_ms: u64,
+    pub(crate) by: Feature,
+    bucket: BucketId,
+    key: String,
+    pub(crate) bytes: u64,
+}
+
+/// What the logs of one run have applied.
+#[derive(Default)]
+pub(crate) struct Applied {
+    /// The entries that some replica has applied already, by group, index and time.
+    entries: BTreeSet<(u64, u64, u64)>,
+    pub(crate) kinds: BTreeSet<&'static str>,
+    /// The times of the first and the last entry of each feature, until the clean-up begins.
+    spans: BTreeMap<Feature, (u64, u64)>,
+    pub(crate) is_cleaning_up: bool,
+    buckets: BTreeMap<String, BucketId>,
+    narrow_stripes: BTreeSet<StripeId>,
+    rewrites: Vec<Rewrite>,
+    /// The packs that were stored, and that no object was switched to.
+    pub(crate) unused_packs: BTreeSet<String>,
+    /// When KEK versions were condemned.
+    condemned_keks: Vec<(u64, KekScope)>,
+}
+
+/// Follows the logs. Clones are the same.
+#[derive(Clone, Default)]
+pub(crate) struct Ledger(Arc<Mutex<Applied>>);
+
+impl Ledger {
+    /// Follows the logs of a cluster from now on.
+    pub(crate) fn follow(&self, trace: &Trace, clock: plinth_env::WallClock) {
+        let ledger = self.clone();
+        trace.listen(move |batch| ledger.applied().note(batch, clock()));
+    }
+
+    pub(crate) fn applied(&self) -> MutexGuard<'_, Applied> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Applied {
+    fn note(&mut self, batch: &AppliedBatch, now_ms: u64) {
+        if !self.entries.insert((batch.group.0, batch.index, batch.time.0)) {
+            return;
+        }
+        for (mutation, outcome) in batch.mutations.iter().zip(batch.outcomes) {
+            match outcome {
+                Outcome::Refused(_) | Outcome::Replayed(_) => continue,
+                Outcome::Bucket(row) if !self.is_cleaning_up => _ = self.buckets.insert(row.name.clone(), row.bucket),
+                _ => {}
+            }
+            self.kinds.insert(commands::kind(&mutation.command));
+            if self.is_cleaning_up {
+                continue;
+            }
+            if let Some(feature) = commands::feature(&mutation.command, &self.narrow_stripes) {
+                self.spans.entry(feature).or_insert((now_ms, now_ms)).1 = now_ms;
+                self.note_effects(&mutation.command, feature, now_ms);
+            }
+        }
+    }
+
+    fn note_effects(&mut self, command: &Command, by: Feature, at_ms: u64) {
+        let mut rewrite =
+            |bucket, key: &String, bytes| self.rewrites.push(Rewrite { at_ms, by, bucket, key: key.clone(), bytes });
+        match command {
+            Command::Job(JobCommand::Repack(it)) | Command::Import(ImportCommand::ReplaceLost(it)) => {
+                rewrite(it.owner.bucket, &it.owner.key, it.size_bytes)
+            }
+            Command::Job(JobCommand::Reseal(it)) => rewrite(it.bucket, &it.key, it.size_bytes),
+            Command::Job(JobCommand::Pack(PackCommand::Switch(it))) => {
+                it.members.iter().for_each(|member| rewrite(it.bucket, &member.key, member.bytes));
+                self.unused_packs.remove(&it.pack);
+            }
+            Command::Job(JobCommand::Pack(PackCommand::Create(it))) => _ = self.unused_packs.insert(it.key.clone()),
+            Command::Key(KeyCommand::CondemnKeks(it)) => self.condemned_keks.push((at_ms, it.scope)),
+            _ => self.narrow_stripes.extend(commands::narrow_stripes(command)),
+        }
+    }
+
+    /// Returns the time of a feature's last log entry.
+    pub(crate) fn last_ms(&self, feature: Feature) -> Option<u64> {
+        self.spans.get(&feature).map(|(_, last_ms)| *last_ms)
+    }
+
+    /// Returns the pairs of features that have overlapped: each had an entry before the other's last one.
+    pub(crate) fn pairs(&self) -> BTreeSet<(Feature, Feature)> {
+        let overlap = |(one, other): &(Feature, Feature)| {
+            let spans = self.spans.get(one).zip(self.spans.get(other));
+            spans.is_some_and(|(one, other)| one.0 <= other.1 && other.0 <= one.1)
+        };
+        Feature::pairs().into_iter().filter(overlap).collect()
+    }
+
+    /// Returns the id that a bucket got last.
+    pub(crate) fn bucket_id(&self, name: &str) -> Option<BucketId> {
+        self.buckets.get(name).copied()
+    }
+
+    /// Returns the rewrites since a time.
+    pub(crate) fn rewrites_since(&self, since_ms: u64) -> impl Iterator<Item = &Rewrite> {
+        self.rewrites.iter().filter(move |rewrite| rewrite.at_ms >= since_ms)
+    }
+
+    /// Returns whether a key was rewritten within some time. Snapshots and clones share the stripes of their source's key.
+    pub(crate) fn was_rewritten(&self, buckets: &[&str], key: &str, (from_ms, to_ms): (u64, u64)) -> bool {
+        let is_meant =
+            |it: &Rewrite| buckets.iter().any(|name| self.bucket_id(name) == Some(it.bucket)) && it.key == key;
+        self.rewrites_since(from_ms).any(|rewrite| rewrite.at_ms <= to_ms && is_meant(rewrite))
+    }
+
+    /// Returns whether a KEK version of a bucket was condemned within some time.
+    pub(crate) fn was_kek_condemned(&self, bucket: &str, (from_ms, to_ms): (u64, u64)) -> bool {
+        let scope = self.bucket_id(bucket).map(KekScope::Bucket);
+        self.condemned_keks.iter().any(|(at_ms, of)| Some(*of) == scope && (from_ms..=to_ms).contains(at_ms))
+    }
+}

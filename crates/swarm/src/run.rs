@@ -1,0 +1,265 @@
+//! Runs a plan: the set-up, the active part, the healing, the oracles' last judgements, and the restores into new clusters.
+
+use crate::acts::{Actor, perform};
+use crate::agents::{Agents, Coverage};
+use crate::commands::text;
+use crate::dice::Dice;
+use crate::feature::Feature;
+use crate::findings::{Exemption, Finding, Oracle};
+use crate::oracle::erasure::Orders;
+use crate::oracle::restores::Trial;
+use crate::oracle::{claims, data, way_out};
+use crate::plan::{ACTIVE, Plan, Woe};
+use crate::reached::Ledger;
+use crate::scene::Scene;
+use crate::site::Site;
+use crate::{clients, nemesis};
+use futures_util::future::join_all;
+use plinth_backup::pull::PullOptions;
+use plinth_protocol::ClusterId;
+use plinth_protocol::stripe::Code;
+use plinth_sigv4::Signer;
+use plinth_sim::{Fault, Setup, Shape, Speed, Trace, Weather};
+use serde::{Deserialize, Serialize};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+/// How long a run may take in simulated time, and a restore into a new cluster.
+const RUN_TIME_MAX: Duration = Duration::from_secs(1_800);
+const RESTORE_TIME_MAX: Duration = Duration::from_secs(300);
+/// How long the steps may go on after the last trouble, before the operator begins to follow the advice.
+const STEPS_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// The errors in a node's log that tell of something which an oracle judges, or which a client has caused.
+const JUDGED_EVENTS: [&str; 3] = ["backup_dropped", "shred_refused", "the bucket is to be shredded"];
+
+/// What a run has found and reached.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Outcome {
+    /// The broken promises, known failures among them.
+    pub findings: Vec<Finding>,
+    /// How often each exemption was used.
+    pub exemptions: BTreeMap<Exemption, u64>,
+    /// The kinds of metadata command that were applied.
+    pub kinds: BTreeSet<String>,
+    /// The pairs of features that overlapped in time.
+    pub pairs: BTreeSet<(Feature, Feature)>,
+    /// The restores into new clusters.
+    pub restores: u64,
+    /// Simulated seconds.
+    pub seconds: u64,
+    /// The hash of the trace.
+    pub trace: u64,
+}
+
+/// The parts of a run that the steps change.
+#[derive(Clone)]
+struct Run {
+    scene: Rc<Scene>,
+    agents: Rc<Agents>,
+    orders: Rc<Orders>,
+    /// The restores that are done after this cluster has ended.
+    trials: Rc<RefCell<Vec<Trial>>>,
+}
+
+impl Plan {
+    /// Runs the plan. The same plan gives the same trace, in a new process.
+    pub fn run(&self, trace: Trace) -> Outcome {
+        let dice = Dice::new(self.seed, 1);
+        plinth_env::seed_secrets(move |bytes| bytes.fill_with(|| dice.draw() as u8));
+        plinth_sim::listening(&trace.clone(), || self.run_on(trace))
+    }
+
+    fn run_on(&self, trace: Trace) -> Outcome {
+        let (mut world, site) = Site::start(self.seed, self.setup(), self.writes_plaintext, trace.clone());
+        let ledger = Ledger::default();
+        ledger.follow(&trace, site.clock.clone());
+        let scene = Rc::new(Scene::new(self.clone(), site.clone(), ledger));
+        let run = Run { scene: scene.clone(), agents: Rc::default(), orders: Rc::default(), trials: Rc::default() };
+        if !site.drive(&mut world, run.clone().go(), RUN_TIME_MAX) {
+            scene.find(Oracle::WayOut, format!("the run has not ended after {RUN_TIME_MAX:?}"));
+        }
+        world.take_broken().into_iter().for_each(|text| scene.find(Oracle::Invariants, text));
+        let is_explained = |line: &String| {
+            JUDGED_EVENTS.iter().any(|event| line.contains(event))
+                || self.troubles.iter().any(|it| explains(it.woe, self, line))
+        };
+        for line in plinth_sim::take_logged_errors().into_iter().filter(|line| !is_explained(line)) {
+            scene.find(Oracle::Invariants, format!("V15: {line}"));
+        }
+        let (mut seconds, now_ms) = (world.elapsed().as_secs(), world.now_ms());
+        drop(world);
+        let trials = run.trials.take();
+        let restores = trials.len() as u64;
+        for (trial, number) in trials.into_iter().zip(1..) {
+            seconds += restore_into_new_cluster(&scene, trial, number, now_ms);
+        }
+        let applied = scene.ledger.applied();
+        Outcome {
+            findings: scene.findings.take(),
+            exemptions: scene.exemptions.take(),
+            kinds: applied.kinds.iter().map(ToString::to_string).collect(),
+            pairs: applied.pairs(),
+            restores,
+            seconds,
+            trace: trace.hash().0,
+        }
+    }
+}
+
+/// Returns whether a trouble explains an error that a node logs.
+fn explains(woe: Woe, plan: &Plan, line: &str) -> bool {
+    let expected: &[&str] = match woe {
+        Woe::Fault(fault) if plinth_sim::explains(fault, line) => return true,
+        Woe::Fault(Fault::BitRot(_) | Fault::SickDisk(..)) => &["disk_failing", "disk_given_up"],
+        Woe::KmsOutage => &["kms_failed"],
+        Woe::DeadDisk(_) | Woe::LostDisks => {
+            &["disk_given_up", "disk is missing", "backup_lacks_stripe", "object cannot be read"]
+        }
+        Woe::LostMajority(_) => &["the KMS has no key", "backup_lacks_stripe", "object cannot be read"],
+        Woe::Fault(_) | Woe::RackOutage(_) | Woe::CheckedStop if plan.gives_disks_up => &["disk_given_up"],
+        _ => &[],
+    };
+    expected.iter().any(|text| line.contains(text))
+}
+
+/// Does a trial in a small new cluster. Returns its simulated seconds.
+fn restore_into_new_cluster(scene: &Rc<Scene>, trial: Trial, number: u64, now_ms: u64) -> u64 {
+    let mut setup =
+        Setup::new(Shape { metas: 1, storages: 3, code: Code::new(2, 1), ..Shape::default() }, Speed::FLASH);
+    setup.cluster = ClusterId(setup.cluster.0 + u128::from(number));
+    setup.start_ms = now_ms;
+    let trace = scene.site.trace.of_cluster(&format!("restore-{number}"));
+    let (mut world, target) = Site::start(scene.plan.seed ^ number, setup, false, trace.clone());
+    scene.ledger.follow(&trace, target.clock.clone());
+    target.signer.replace(scene.site.signer.borrow().clone());
+    let (judged, site) = (scene.clone(), target.clone());
+    if !target.drive(&mut world, async move { trial.run(&judged, &site).await }, RESTORE_TIME_MAX) {
+        scene.find(Oracle::Restores, format!("restore {number} has not ended after {RESTORE_TIME_MAX:?}"));
+    }
+    world
+        .take_broken()
+        .into_iter()
+        .for_each(|text| scene.find(Oracle::Invariants, format!("restore {number}: {text}")));
+    world.elapsed().as_secs()
+}
+
+impl Run {
+    async fn go(self) {
+        let scene = &self.scene;
+        let dice = Dice::new(scene.plan.seed, 2);
+        if let Err(failure) = self.set_up(&dice).await {
+            return scene.find(Oracle::WayOut, format!("the set-up fails: {failure}"));
+        }
+        self.be_active().await;
+        let status = way_out::settle(scene, &self.agents).await;
+        scene.ledger.applied().is_cleaning_up = true;
+        self.agents.are_stopped.set(true);
+        self.orders.reopen(scene).await;
+        data::check_all(scene).await;
+        let Some(status) = status else { return };
+        claims::check_redundancy(scene, &status).await;
+        if let Some(failure) = claims::try_write(scene, &dice).await {
+            scene.find(Oracle::WayOut, format!("the status is OK, but {failure}"));
+        }
+        self.plan_restores(&dice).await;
+        self.agents.revoke(scene).await;
+        way_out::empty(scene).await;
+    }
+
+    async fn set_up(&self, dice: &Dice) -> Result<(), String> {
+        let (scene, site) = (&self.scene, &self.scene.site);
+        let key = site.insist("key create --yes").await.map_err(|error| error.to_string())?;
+        site.signer.replace(Signer::new(text(&key.json, "access_key"), text(&key.json, "secret_key"), "us-east-1"));
+        for node in &scene.plan.second_set {
+            site.insist(&format!("raft add {} --set 2", site.name(*node))).await.map_err(|error| error.to_string())?;
+        }
+        site.await_access().await;
+        clients::buckets::set_up(scene, dice).await?;
+        if scene.plan.has(Feature::Backups) {
+            self.agents.add(scene).await.grant(scene, None).await.map_err(|error| error.to_string())?;
+        }
+        Ok(())
+    }
+
+    /// Has clients, steps and troubles go on side by side.
+    async fn be_active(&self) {
+        let Run { scene, agents, orders, .. } = self;
+        let (start, weather) = (Instant::now(), scene.plan.weather);
+        scene.site.trace.note(format_args!("the active part begins"));
+        scene.site.with_world(move |world| world.set_weather(weather)).await;
+        let steps = scene.plan.steps.iter().map(|step| {
+            let (actor, step) = (Actor::new(scene, agents, orders, step), *step);
+            tokio::task::spawn_local(async move {
+                sleep_until(start + step.begins).await;
+                perform(&actor, step.act).await;
+            })
+        });
+        let steps = join_all(Vec::from_iter(steps));
+        let troubles = async {
+            tokio::join!(nemesis::strike(scene, agents, start), sleep_until(start + ACTIVE));
+            scene.site.with_world(|world| world.set_weather(Weather::default())).await;
+            scene.is_active.set(false);
+        };
+        let clients =
+            (0..scene.plan.clients).map(|client| clients::work(scene, Dice::new(scene.plan.seed, 100 + client)));
+        tokio::join!(troubles, join_all(clients));
+        // A step that still waits for a paused job or for room goes on beside the operator's remedies.
+        let _ = tokio::time::timeout(STEPS_TIME_MAX, steps).await;
+        scene.site.trace.note(format_args!("the active part has ended"));
+    }
+
+    /// Judges erasures and shreds, and chooses up to three restores: of a drawn time, of a time that the status has named,
+    /// and of what is left after a purge.
+    async fn plan_restores(&self, dice: &Dice) {
+        let Run { scene, agents, orders, trials } = self;
+        let erased = orders.check_erasures(scene, agents).await;
+        let (shredded, scopes) = orders.check_shreds(scene).await;
+        if agents.all().is_empty() {
+            return;
+        }
+        agents.back_up_all(scene, PullOptions::default()).await;
+        let coverage = Coverage::of(agents.fork(0).await).await;
+        let trial = |claim, coverage: &Coverage, at_ms, forbidden| Trial {
+            claim,
+            repositories: coverage.at(at_ms, |_| true),
+            at_ms,
+            includes_erased: false,
+            forbidden,
+        };
+        let copies = Coverage::of(agents.fork(1).await).await;
+        let drawn_ms =
+            coverage.earliest_ms().and_then(|from_ms| coverage.latest_ms(dice.within(from_ms..scene.now_ms())));
+        match (copies.latest_ms(u64::MAX).filter(|_| dice.one_in(2)), drawn_ms) {
+            (Some(at_ms), _) => trials.borrow_mut().push(trial("the copies", &copies, at_ms, Vec::new())),
+            (None, Some(at_ms)) => {
+                trials.borrow_mut().push(trial("the repositories", &coverage, at_ms, erased.clone()))
+            }
+            (None, None) => {}
+        }
+        let noted_ms =
+            agents.noted.get().filter(|(_, prunes)| *prunes == agents.prunes.get().0).map(|(at_ms, _)| at_ms);
+        match noted_ms.or(agents.restorable_ms(scene).await) {
+            Some(at_ms) => trials.borrow_mut().push(trial("the status", &coverage, at_ms, erased.clone())),
+            None => scene.find(
+                Oracle::WayOut,
+                "the status names no restorable time, although each agent has just backed up".into(),
+            ),
+        }
+        if erased.is_empty() && shredded.is_empty() {
+            return;
+        }
+        match agents.purge(scene, &scopes).await {
+            Ok(true) => orders.confirm_purge(scene, agents).await,
+            failed => return scene.find(Oracle::WayOut, format!("the purge is not complete: {failed:?}")),
+        }
+        let purged = Coverage::of(agents.fork(dice.below(2) as usize).await).await;
+        if let Some(at_ms) = purged.latest_ms(u64::MAX) {
+            let trial = trial("purged repositories", &purged, at_ms, [erased, shredded].concat());
+            trials.borrow_mut().push(Trial { includes_erased: true, ..trial });
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! `Scene`: everything that the clients, the operator, the backup agents and the oracles of one run share.
+
+use crate::findings::{Exemption, Finding, KnownFailure, Oracle};
+use crate::plan::Plan;
+use crate::reached::Ledger;
+use crate::shadow::Shadow;
+use crate::site::Site;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Most findings of a run that are kept, of each oracle and known failure. The first ones say what is wrong.
+const FINDINGS_MAX: usize = 4;
+
+/// One run.
+pub(crate) struct Scene {
+    pub(crate) plan: Plan,
+    pub(crate) site: Rc<Site>,
+    pub(crate) shadow: Shadow,
+    /// What the logs have applied.
+    pub(crate) ledger: Ledger,
+    pub(crate) findings: RefCell<Vec<Finding>>,
+    pub(crate) exemptions: RefCell<BTreeMap<Exemption, u64>>,
+    /// Whether clients, steps and troubles still go on.
+    pub(crate) is_active: Cell<bool>,
+    /// When the last trouble ended; `u64::MAX` while one lasts.
+    pub(crate) calm_since_ms: Cell<u64>,
+    /// How often a disk or a node was taken out of service for long, by the operator or by an accident.
+    pub(crate) disks_taken: Cell<u64>,
+    /// How often the operator has begun or ended a change of the code or of the disks.
+    pub(crate) layout_changes: Cell<u64>,
+    /// An upper bound of the bytes that clients and restores have ever put on the disks, parity included.
+    pub(crate) written_bytes: Cell<u64>,
+    /// When clients may have deleted or overwritten how many bytes.
+    pub(crate) freed: RefCell<Vec<(u64, u64)>>,
+    /// The time that `raft recover` may have forgotten: from the stop of the surviving voter to the recovery.
+    pub(crate) forgotten_ms: Cell<Option<(u64, u64)>>,
+    /// One recovery to a time, or one restore over a bucket, runs at a time.
+    pub(crate) roll_back: tokio::sync::Mutex<()>,
+    /// A folder for the files that commands write.
+    pub(crate) folder: tempfile::TempDir,
+    start_ms: u64,
+}
+
+impl Scene {
+    pub(crate) fn new(plan: Plan, site: Rc<Site>, ledger: Ledger) -> Scene {
+        Scene {
+            plan,
+            start_ms: site.now_ms(),
+            site,
+            shadow: Shadow::default(),
+            ledger,
+            findings: RefCell::default(),
+            exemptions: RefCell::default(),
+            is_active: Cell::new(true),
+            calm_since_ms: Cell::new(0),
+            disks_taken: Cell::new(0),
+            layout_changes: Cell::new(0),
+            written_bytes: Cell::new(0),
+            freed: RefCell::default(),
+            forgotten_ms: Cell::new(None),
+            roll_back: tokio::sync::Mutex::new(()),
+            folder: tempfile::tempdir().expect("a temporary folder can be made"),
+        }
+    }
+
+    /// Returns the true time in milliseconds since 1970.
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.site.now_ms()
+    }
+
+    /// Returns a time as the trace shows it, in seconds.
+    pub(crate) fn seconds(&self, time_ms: u64) -> f64 {
+        (time_ms as f64 - self.start_ms as f64) / 1e3
+    }
+
+    /// Records a broken promise.
+    pub(crate) fn find(&self, oracle: Oracle, text: String) {
+        self.find_caused(oracle, None, text);
+    }
+
+    /// Records a broken promise, with the known failure whose cause the caller has seen, if any.
+    pub(crate) fn find_caused(&self, oracle: Oracle, known: Option<KnownFailure>, text: String) {
+        let finding = Finding { oracle, at_s: (self.now_ms() - self.start_ms) / 1000, text, known };
+        self.site.trace.note(format_args!("{finding}"));
+        let mut findings = self.findings.borrow_mut();
+        if findings.iter().filter(|other| (other.oracle, other.known) == (oracle, known)).count() < FINDINGS_MAX {
+            findings.push(finding);
+        }
+    }
+
+    /// Counts the use of an exemption.
+    pub(crate) fn excuse(&self, exemption: Exemption, subject: &str) {
+        self.site.trace.note(format_args!("excused as {exemption:?}: {subject}"));
+        *self.exemptions.borrow_mut().entry(exemption).or_default() += 1;
+    }
+
+    /// Returns whether no trouble has lasted within so much time.
+    pub(crate) fn is_calm_for(&self, time: Duration) -> bool {
+        self.calm_since_ms.get().saturating_add(time.as_millis() as u64) <= self.now_ms()
+    }
+
+    /// Notes that a disk or a node is taken out of service for long.
+    pub(crate) fn take_disk(&self) {
+        self.disks_taken.set(self.disks_taken.get() + 1);
+    }
+
+    /// Notes that an object of this size is being written.
+    pub(crate) fn count_write(&self, bytes: u64) {
+        self.written_bytes.set(self.written_bytes.get() + self.plan.stored_bytes_max(bytes));
+    }
+
+    /// Notes that so many bytes of objects may be deleted now.
+    pub(crate) fn count_freed(&self, bytes: u64) {
+        self.freed.borrow_mut().push((self.now_ms(), bytes));
+    }
+}
