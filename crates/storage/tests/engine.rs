@@ -2,6 +2,7 @@
 
 use crate::sim::{Content, IDENTITY, Sim, Slip, format_sim, small_options, start_of_time};
 use bytes::Bytes;
+use plinth_journal::disk::Disk;
 use plinth_journal::sim::{SimFaults, SimOp};
 use plinth_journal::{Append, Area, JournalError, JournalOptions, Position, Recovery, SegmentIndex, SimDisk, Stream};
 use plinth_storage::tombstone::KIND_FRAGMENT;
@@ -474,6 +475,27 @@ fn lost_and_misdirected_writes_never_show_as_wrong_bytes() {
             }
         }
         assert_eq!(sim.engine.stat().quarantined, damaged);
+    }
+}
+
+#[test]
+fn a_put_that_waits_for_the_disk_does_not_keep_a_nearly_full_disks_thread_busy() {
+    let mut options = small_options();
+    options.journal.queue_bytes_max = 1;
+    let mut sim = Sim::new(1, 64 << 10, 60, options);
+    let mut stripes = 0..;
+    let mut next = || Content::new(stripes.next().unwrap(), 9_000);
+    while sim.put_now(&next()).is_ok() {
+        // The second put finds the journal's queue full, and only a completion of the disk can change that.
+        let puts = [sim.put(&next()), sim.put(&next())];
+        let now = sim.now;
+        (0..3).for_each(|_| sim.engine.handle_turn(now));
+        while let Some(operation) = sim.engine.poll_disk(now) {
+            sim.disk.submit(operation);
+        }
+        sim.engine.handle_turn(now);
+        assert!(sim.engine.deadline().is_none_or(|at| at > now), "a turn is due although nothing has changed");
+        puts.into_iter().for_each(|put| drop(sim.wait(put)));
     }
 }
 

@@ -1,14 +1,14 @@
 //! The operator who follows what `plinth status` and the manual advise.
 
 use crate::agents::{Agents, Coverage};
-use crate::clients::buckets::{KEPT, delete_ballast};
+use crate::clients::buckets::{KEPT, MIXED, delete_ballast};
 use crate::commands::{Printed, operation, text};
 use crate::dice::Dice;
 use crate::findings::{Exemption, KnownFailure, Oracle};
 use crate::oracle::restores::{self, RESTORER};
 use crate::s3::Request;
 use crate::scene::Scene;
-use crate::shadow::{Entry, Kind, Standing};
+use crate::shadow::{Bucket, Entry, Standing};
 use plinth_admin::backup::{grants, restores::abandon};
 use plinth_backup::pull::PullOptions;
 use plinth_backup::restore::{RestoreError, RestoreRequest, Scope, When};
@@ -20,6 +20,8 @@ use std::rc::Rc;
 
 /// An operator acts on a warning about disks only once it has lasted for so many looks, and again after as many.
 const PATIENCE_LOOKS: u64 = 3;
+/// The most disks that the operator adds. The model of moves numbers 32.
+const ADDED_DISKS_MAX: u64 = 17;
 /// From this share of its write stop on, a disk counts as nearly full.
 const FULL_SHARE: f64 = 0.7;
 
@@ -37,14 +39,12 @@ pub(crate) async fn lost_objects(scene: &Scene) -> Option<BTreeSet<String>> {
 
 /// Returns the keys with one of these paths, and those of snapshots and clones that may share their stripes.
 fn entries_of(scene: &Scene, paths: &BTreeSet<String>) -> Vec<Rc<Entry>> {
-    let is_named = |kind: Kind, entry: &Entry| {
-        let is_derived = matches!(kind, Kind::Snapshot | Kind::Clone);
-        paths.contains(&entry.path()) || is_derived && paths.contains(&format!("{KEPT}/{}", entry.key))
+    let is_named = |bucket: &Bucket, entry: &Entry| {
+        paths.contains(&entry.path())
+            || bucket.source.as_ref().is_some_and(|it| paths.contains(&format!("{it}/{}", entry.key)))
     };
     let buckets = scene.shadow.all().into_iter();
-    buckets
-        .flat_map(|bucket| bucket.entries("").into_iter().filter(move |entry| is_named(bucket.kind, entry)))
-        .collect()
+    buckets.flat_map(|bucket| bucket.entries("").into_iter().filter(move |entry| is_named(&bucket, entry))).collect()
 }
 
 /// Notes the keys that the cluster names as lost, after drives have died.
@@ -77,7 +77,7 @@ pub(crate) async fn restore_or_delete_lost(scene: &Scene, agents: &Agents) {
         scene.count_freed(entry.history.borrow_mut().bytes_max(scene.now_ms()));
     }
     // Snapshots keep versions from being deleted.
-    if lost.iter().any(|path| path.starts_with(KEPT)) {
+    if lost.iter().any(|path| path.starts_with(KEPT) || path.starts_with(MIXED)) {
         give_up_buckets(scene, is_derived).await;
     }
     for bucket in BTreeSet::from_iter(lost.iter().filter_map(|path| Some(path.split_once('/')?.0))) {
@@ -153,11 +153,15 @@ impl<'a> Advisor<'a> {
                 "B801" | "B802" | "B803" | "B808" if is_due => {
                     let is_full = reasons.iter().any(|reason| text(reason, "next").contains("--full"));
                     for agent in self.agents.all() {
-                        agent.back_up(self.scene, PullOptions { is_full, ..PullOptions::default() }).await;
+                        let is_anew = reasons
+                            .iter()
+                            .any(|it| text(it, "text").contains(&agent.name) && text(it, "text").contains("--anew"));
+                        agent.back_up(self.scene, PullOptions { is_full, is_anew, bytes_per_s: None }).await;
                     }
                 }
                 "J602" if looks % (2 * PATIENCE_LOOKS) == 0 => self.stop_rewrites_without_room(&reasons).await,
                 "J602" if is_due => self.repeat_jobs(&reasons).await,
+                "J603" => self.delete_incomplete_snapshots().await,
                 "K703" => self.remove_buckets_without_kek(&reasons).await,
                 "B805" | "B806" | "B807" => self.end_restores(&reasons).await,
                 _ if is_due || code.starts_with('J') => self.paste(&reasons).await,
@@ -195,6 +199,9 @@ impl<'a> Advisor<'a> {
     }
 
     async fn add_disk(&self, node: &str, pool: &str) {
+        if self.added_disks.get() == ADDED_DISKS_MAX {
+            return;
+        }
         self.added_disks.update(|count| count + 1);
         add_disk(self.scene, node, &format!("added-{}", self.added_disks.get())).await;
         if pool != "default" {
@@ -229,6 +236,13 @@ impl<'a> Advisor<'a> {
                 self.add_disk(text(disk, "node"), text(disk, "pool")).await;
                 let _ = self.scene.site.plinth(&format!("disk drain {}", text(disk, "name"))).await;
             }
+        }
+    }
+
+    async fn delete_incomplete_snapshots(&self) {
+        let Ok(list) = self.scene.site.plinth("bucket snapshot list").await else { return };
+        for snapshot in list.list("items").iter().filter(|snapshot| snapshot["taken"].is_null()) {
+            let _ = self.scene.site.plinth(&format!("bucket snapshot delete {}", text(snapshot, "name"))).await;
         }
     }
 
@@ -269,7 +283,8 @@ impl<'a> Advisor<'a> {
                 .is_some_and(|times| was_destroyed(times) || bucket.standing.get() == Standing::Shredding)
             {
                 self.scene.excuse(Exemption::KekDestroyedBeforeRecovery, &bucket.name);
-                let is_meant = |name: &str| name == bucket.name || bucket.name == KEPT && is_derived(name);
+                let is_meant =
+                    |name: &str| name == bucket.name || [KEPT, MIXED].contains(&&*bucket.name) && is_derived(name);
                 give_up_buckets(self.scene, is_meant).await;
             }
         }

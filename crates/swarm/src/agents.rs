@@ -139,6 +139,7 @@ impl Agent {
 
     async fn pull(&self, scene: &Scene, options: PullOptions) -> Result<Pulled, PullError> {
         let client = scene.site.connect(grant_id(&self.name), Role::Backup).await?;
+        let options = PullOptions { bytes_per_s: options.bytes_per_s.filter(|_| scene.is_active.get()), ..options };
         match pull(&client, &self.stores[0].repository, options).await {
             // The manual's step after `raft recover`.
             Err(PullError::Refused(_)) if scene.forgotten_ms.get().is_some() => {
@@ -175,7 +176,11 @@ impl Agents {
         self.all.borrow_mut().push(agent.clone());
         let (agents, scene, scheduled) = (self.clone(), scene.clone(), agent.clone());
         tokio::task::spawn_local(async move {
-            let schedule = Schedule { every: scene.plan.backup_every, full_every: FULL_EVERY, bytes_per_s: None };
+            let schedule = Schedule {
+                every: scene.plan.backup_every,
+                full_every: FULL_EVERY,
+                bytes_per_s: scene.plan.backup_rate,
+            };
             let take_turn = async || match agents.are_stopped.get() {
                 true => Turn::Final(()),
                 false

@@ -6,8 +6,9 @@ mod requests;
 pub(crate) use requests::Writer;
 
 use crate::dice::Dice;
+use crate::findings::Oracle;
 use crate::oracle::data;
-use crate::scene::Scene;
+use crate::scene::{Scene, Upload};
 use crate::shadow::{Bucket, Entry, Kind};
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,6 +17,55 @@ use std::time::Duration;
 const OPEN_CHANGES_MAX: usize = 2;
 /// A key with so many versions loses one before it gets another.
 const VERSIONS_MAX: usize = 4;
+
+/// How often the racer overwrites its keys in a run, and with what size.
+const RACE_ROUNDS: usize = 30;
+const RACE_BYTES: usize = 5_000;
+/// A rewrite is under way if its last commit is no older, in milliseconds.
+const REWRITE_GAP_MS: u64 = 150;
+
+/// Overwrites some keys with objects of one size, without a pause while a job rewrites stripes.
+pub(crate) async fn race(scene: &Scene, dice: Dice) {
+    let entries = scene.shadow.get(buckets::PLAIN).map(|bucket| bucket.entries("k/")).unwrap_or_default();
+    for _ in 0..RACE_ROUNDS {
+        while scene.ledger.applied().rewrites_since(scene.now_ms() - REWRITE_GAP_MS).next().is_none() {
+            if !scene.is_active.get() {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(REWRITE_GAP_MS / 3)).await;
+        }
+        let overwrite = async |entry: &Rc<Entry>| {
+            let Ok(_turn) = entry.turn.try_lock() else { return };
+            tokio::time::sleep(Duration::from_millis(dice.below(100))).await;
+            if entry.history.borrow().open_changes() < OPEN_CHANGES_MAX && data::read(scene, entry, false).await.is_ok()
+            {
+                Writer { scene, dice: &dice, entry }.put(RACE_BYTES).await;
+            }
+        };
+        futures_util::future::join_all(entries.iter().map(overwrite)).await;
+    }
+}
+
+/// Completes the uploads that were left open. Returns those that have succeeded.
+pub(crate) async fn complete_uploads(scene: &Scene, dice: &Dice) -> Vec<Upload> {
+    let (entries, mut completed) = (scene.shadow.open_entries(), Vec::new());
+    // A recovery may have forgotten their parts.
+    let has_recovered = scene.forgotten_ms.get().is_some();
+    for upload in scene.open_uploads.take().into_iter().filter(|_| !has_recovered) {
+        let Some(entry) = entries.iter().find(|it| it.bucket == upload.bucket && it.key == upload.key) else {
+            continue;
+        };
+        let _turn = entry.turn.lock().await;
+        let answer = Writer { scene, dice, entry }.complete(&upload).await;
+        if answer.is_done() {
+            completed.push(upload);
+        } else if !answer.is_refused() {
+            scene
+                .find(Oracle::Data, format!("the upload of {} can't be completed: {}", entry.path(), answer.summary()));
+        }
+    }
+    completed
+}
 
 /// Sends one request after the other, until the run's active part ends.
 pub(crate) async fn work(scene: &Scene, dice: Dice) {

@@ -71,8 +71,8 @@ table! {
         RevivedByRecovery => "A version that `raft recover` has brought back may be unreadable, because its data was collected after its deletion (repair.md).",
         KekDestroyedBeforeRecovery => "A key may be unreadable if the KMS destroyed a KEK of its bucket while the surviving voter was down (repair.md).",
         ErasedSince => "A restore leaves out the versions of a key that was erased since (backup-restore.md, Erased versions).",
-        DisksFull => "A PUT may get 507 when what clients have written comes near the write stop, or while a disk is out of service (capacity.md).",
-        AgentBehind => "An agent may be dropped when it is late, or when clients have deleted half of its limit since its last backup (backup-restore.md).",
+        DisksFull => "A PUT may get 507 when what clients have written comes near the write stop, or while a disk is out of service (limits.md).",
+        AgentBehind => "An agent may be dropped when it is late, or when clients have deleted half of its limit since its last backup (backup-source.md).",
     }
 }
 
@@ -82,6 +82,7 @@ table! {
         RewriteTakesAllRoom => "A job that rewrites stored data fills the disks with replaced stripes, so that PUTs get 507.",
         RewriteDropsAgent => "The stripes that a rewrite replaces count against a backup agent's limit, so that a punctual agent is dropped.",
         UnusedPackBlocksRepair => "A pack that is lost before any object uses it counts as lost data, and nothing removes it.",
+        FullDiskBlocksMoves => "Old copies are deleted only when all moves have ended, so a move that waits for room on a disk that is full of them waits for ever.",
         RecoveryMissedRewrite => "A key is unreadable after `raft recover` from a voter that has missed a rewrite of its stripes.",
     }
 }

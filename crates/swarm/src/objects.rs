@@ -73,12 +73,18 @@ impl Site {
         Ok(keys)
     }
 
+    async fn get(&self, target: String) -> Answer {
+        self.s3(&Request::new("GET", target).header("x-amz-checksum-mode", "ENABLED")).await
+    }
+
     /// Reads the current object of a key, or all its versions, the oldest first. Fails with the answer that was no data.
     pub(crate) async fn fetch(&self, bucket: &str, key: &str, all_versions: bool) -> Result<Vec<Seen>, Answer> {
         if !all_versions {
-            let answer = self.s3(&Request::new("GET", format!("/{bucket}/{key}"))).await;
+            let answer = self.get(format!("/{bucket}/{key}")).await;
             return match answer.status {
-                200 => Ok(vec![Seen { id: None, content: Some(Content::of(&answer.body)), is_held: false }]),
+                200 if answer.has_object() => {
+                    Ok(vec![Seen { id: None, content: Some(Content::of(&answer.body)), is_held: false }])
+                }
                 404 if answer.text().contains("NoSuchKey") => Ok(Vec::new()),
                 _ => Err(answer),
             };
@@ -89,8 +95,8 @@ impl Site {
         {
             let mut seen = Seen { id: Some(id.clone()), content: None, is_held: false };
             if !is_marker {
-                let answer = self.s3(&Request::new("GET", format!("/{bucket}/{key}?versionId={id}"))).await;
-                if answer.status != 200 {
+                let answer = self.get(format!("/{bucket}/{key}?versionId={id}")).await;
+                if !answer.has_object() {
                     return Err(answer);
                 }
                 seen.content = Some(Content::of(&answer.body));

@@ -68,6 +68,10 @@ pub struct Plan {
     pub writes_plaintext: bool,
     /// How often each backup agent backs up.
     pub backup_every: Duration,
+    /// Most bytes a second that an agent reads while troubles last. A slow backup meets more of the other work.
+    pub backup_rate: Option<u64>,
+    /// Whether a client overwrites keys as fast as it can while a job rewrites stripes.
+    pub has_racer: bool,
     /// How many S3 clients work.
     pub clients: u64,
     /// Delays and losses of messages while troubles last.

@@ -125,7 +125,7 @@ impl Applied {
     }
 
     /// Returns whether a key was rewritten within some time. Snapshots and clones share the stripes of their source's key.
-    pub(crate) fn was_rewritten(&self, buckets: &[&str], key: &str, (from_ms, to_ms): (u64, u64)) -> bool {
+    pub(crate) fn was_rewritten(&self, buckets: &[String], key: &str, (from_ms, to_ms): (u64, u64)) -> bool {
         let is_meant =
             |it: &Rewrite| buckets.iter().any(|name| self.bucket_id(name) == Some(it.bucket)) && it.key == key;
         self.rewrites_since(from_ms).any(|rewrite| rewrite.at_ms <= to_ms && is_meant(rewrite))

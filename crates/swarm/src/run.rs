@@ -159,6 +159,9 @@ impl Run {
         scene.ledger.applied().is_cleaning_up = true;
         self.agents.are_stopped.set(true);
         self.orders.reopen(scene).await;
+        if status.is_some() {
+            self.orders.check_uploads(scene, &clients::complete_uploads(scene, &dice).await);
+        }
         data::check_all(scene).await;
         let Some(status) = status else { return };
         claims::check_redundancy(scene, &status).await;
@@ -206,7 +209,9 @@ impl Run {
         };
         let clients =
             (0..scene.plan.clients).map(|client| clients::work(scene, Dice::new(scene.plan.seed, 100 + client)));
-        tokio::join!(troubles, join_all(clients));
+        let racer = (scene.plan.has_racer && scene.plan.clients > 0)
+            .then(|| clients::race(scene, Dice::new(scene.plan.seed, 99)));
+        tokio::join!(troubles, join_all(clients), join_all(racer));
         // A step that still waits for a paused job or for room goes on beside the operator's remedies.
         let _ = tokio::time::timeout(STEPS_TIME_MAX, steps).await;
         scene.site.trace.note(format_args!("the active part has ended"));

@@ -96,6 +96,12 @@ impl Request {
         self.header("content-md5", digest)
     }
 
+    /// Adds a checksum, which the object keeps.
+    pub(crate) fn with_crc32(self) -> Request {
+        let checksum = crc32_text(&self.body);
+        self.header("x-amz-checksum-crc32", checksum)
+    }
+
     pub(crate) fn sign(&self, signer: &mut Signer, now_ms: u64) -> http::Request<Full<Bytes>> {
         let timestamp = format!("{}Z", &date_text(now_ms).replace(['-', ':'], "")[..15]);
         let mut headers = Vec::from_iter(self.headers.iter().map(|(name, value)| (*name, value.as_str())));
@@ -117,6 +123,10 @@ impl Request {
             if matches!(self.method, "PUT" | "POST") { head.header("content-length", self.body.len()) } else { head };
         head.body(Full::new(self.body.clone())).expect("the simulator's requests are well-formed")
     }
+}
+
+fn crc32_text(bytes: &[u8]) -> String {
+    BASE64_STANDARD.encode(crc32fast::hash(bytes).to_be_bytes())
 }
 
 /// Returns a time as S3 and the commands take it.
@@ -149,6 +159,11 @@ impl Answer {
     /// Returns whether a write has succeeded. A slow one gets 200 first, and may have an error in its body.
     pub(crate) fn is_done(&self) -> bool {
         (200..300).contains(&self.status) && !self.text().contains("<Error>")
+    }
+
+    /// Returns whether a GET has brought a whole object that fits its checksum. A client treats any other as an error.
+    pub(crate) fn has_object(&self) -> bool {
+        self.status == 200 && self.header("x-amz-checksum-crc32").is_none_or(|it| it == crc32_text(&self.body))
     }
 
     /// Returns whether a write is known to have had no effect.

@@ -4,6 +4,7 @@ use crate::findings::{Exemption, Finding, KnownFailure, Oracle};
 use crate::plan::Plan;
 use crate::reached::Ledger;
 use crate::shadow::Shadow;
+use crate::shadow::key::Content;
 use crate::site::Site;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -13,11 +14,24 @@ use std::time::Duration;
 /// Most findings of a run that are kept, of each oracle and known failure. The first ones say what is wrong.
 const FINDINGS_MAX: usize = 4;
 
+/// A multipart upload with one part.
+pub(crate) struct Upload {
+    pub(crate) bucket: String,
+    pub(crate) key: String,
+    pub(crate) id: String,
+    pub(crate) etag: String,
+    pub(crate) content: Content,
+    /// When its part had been stored.
+    pub(crate) sent_ms: u64,
+}
+
 /// One run.
 pub(crate) struct Scene {
     pub(crate) plan: Plan,
     pub(crate) site: Rc<Site>,
     pub(crate) shadow: Shadow,
+    /// The uploads that are completed only when all other work has ended.
+    pub(crate) open_uploads: RefCell<Vec<Upload>>,
     /// What the logs have applied.
     pub(crate) ledger: Ledger,
     pub(crate) findings: RefCell<Vec<Finding>>,
@@ -51,6 +65,7 @@ impl Scene {
             site,
             shadow: Shadow::default(),
             ledger,
+            open_uploads: RefCell::default(),
             findings: RefCell::default(),
             exemptions: RefCell::default(),
             is_active: Cell::new(true),

@@ -16,6 +16,7 @@ pub(crate) enum Kind {
     /// It takes appends and renames.
     Atomic,
     Snapshot,
+    /// A clone, or what a restore has made beside its source.
     Clone,
 }
 
@@ -72,6 +73,8 @@ impl Entry {
 pub(crate) struct Bucket {
     pub(crate) name: String,
     pub(crate) kind: Kind,
+    /// For a snapshot or a clone: the bucket whose stripes and KEKs it shares.
+    pub(crate) source: Option<String>,
     pub(crate) standing: Cell<Standing>,
     /// When its creation was ordered, and when it had ended.
     pub(crate) made_ms: Cell<(u64, u64)>,
@@ -113,10 +116,11 @@ pub(crate) struct Shadow(RefCell<Vec<Rc<Bucket>>>);
 
 impl Shadow {
     /// Adds a bucket whose creation begins now.
-    pub(crate) fn add(&self, name: &str, kind: Kind, now_ms: u64) -> Rc<Bucket> {
+    pub(crate) fn add(&self, name: &str, kind: Kind, source: Option<&str>, now_ms: u64) -> Rc<Bucket> {
         let bucket = Rc::new(Bucket {
             name: name.into(),
             kind,
+            source: source.map(Into::into),
             standing: Cell::new(Standing::Uncertain),
             made_ms: Cell::new((now_ms, u64::MAX)),
             entries: RefCell::default(),

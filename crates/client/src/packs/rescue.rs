@@ -66,12 +66,19 @@ impl Client {
     /// Finds out whether objects need the stripes of one pack that a census has found without a row, as they do if a
     /// recovery has lost that row. Such objects get stripes of their own again. They are its members, and those whose
     /// switch the recovery has lost too, so that their rows name a place that has been destroyed since.
-    pub async fn rescue_rowless(&self, key: &str, orphans: &[&Orphan]) -> Result<RowlessPack, Failure> {
+    ///
+    /// With `is_vouched_for`, a stripe is read although no spare fragment confirms it, as after a write that has failed.
+    pub async fn rescue_rowless(
+        &self,
+        key: &str,
+        orphans: &[&Orphan],
+        is_vouched_for: bool,
+    ) -> Result<RowlessPack, Failure> {
         // These are the stripes of a failed repack. Members that have hints to them find the pack by its row.
         if self.pack(key).await?.is_some() {
             return Ok(RowlessPack::Unneeded);
         }
-        let bytes = self.read_rowless(orphans).await;
+        let bytes = self.read_rowless(orphans, is_vouched_for).await;
         let Ok((table, table_bytes)) = PackTable::from_head(&bytes) else {
             for orphan in orphans {
                 let moved = on_present_disks(&self.map(), &orphan.stripe);
@@ -105,7 +112,7 @@ impl Client {
     }
 
     /// Returns the beginning of a pack, as far as some of its stripes hold it and can be read.
-    async fn read_rowless(&self, orphans: &[&Orphan]) -> Vec<u8> {
+    async fn read_rowless(&self, orphans: &[&Orphan], is_vouched_for: bool) -> Vec<u8> {
         let mut in_order = orphans.to_vec();
         in_order.sort_by_key(|orphan| orphan.owner.offset);
         let mut bytes = Vec::new();
@@ -113,9 +120,13 @@ impl Client {
             if owner.offset != bytes.len() as u64 {
                 continue;
             }
+            let moved = on_present_disks(&self.map(), stripe);
             let mut read = self.read_against_parity(stripe).await;
             if read.is_err() {
-                read = self.read_against_parity(&on_present_disks(&self.map(), stripe)).await;
+                read = self.read_against_parity(&moved).await;
+            }
+            if read.is_err() && is_vouched_for {
+                read = self.read_stripe(&moved).await;
             }
             bytes.extend_from_slice(&read.unwrap_or_default());
         }

@@ -24,7 +24,7 @@ pub(super) async fn keep_needed(
     }
     let mut kept = BTreeSet::new();
     for (pack, stripes) in by_pack {
-        let why = match client.rescue_rowless(pack, &stripes).await {
+        let why = match client.rescue_rowless(pack, &stripes, takes_any).await {
             Ok(RowlessPack::Unneeded) => continue,
             Ok(RowlessPack::WithoutTable) if takes_any && stripes.iter().all(|it| it.owner.offset > 0) => continue,
             Ok(RowlessPack::WithoutTable) => "its table can't be read, so objects may need it".into(),

@@ -22,8 +22,13 @@ const TRY_PAUSE: Duration = Duration::from_secs(4);
 
 pub(super) async fn prune(actor: &Actor) {
     let Some(agent) = actor.dice.choose(&actor.agents.all()) else { return };
-    let keep = Keep { last: actor.dice.within(1..4) as usize, purges: actor.dice.one_in(4), ..Keep::default() };
+    let keep = Keep { last: actor.dice.within(1..4) as usize, purges: actor.dice.one_in(2), ..Keep::default() };
+    let (before, prunes) = (Coverage::of(actor.agents.fork(0).await).await, actor.agents.prunes.get());
     agent.prune(&actor.scene, &actor.agents, &keep).await;
+    if prunes.0 == prunes.1 && actor.agents.prunes.get().0 == prunes.0 + 1 {
+        let own = Coverage::of(vec![agent.stores[0].repository.clone()]).await;
+        restores::judge_prune(&actor.scene, &before, &Coverage::of(actor.agents.fork(0).await).await, &own);
+    }
 }
 
 pub(super) async fn copy(actor: &Actor) {
@@ -45,7 +50,7 @@ pub(super) async fn verify(actor: &Actor) {
 
 pub(super) async fn delay(actor: &Actor) {
     if let Some(agent) = actor.dice.choose(&actor.agents.all()) {
-        agent.delay(actor.dice.seconds(10..40)).await;
+        agent.delay(actor.dice.seconds(10..70)).await;
     }
 }
 
@@ -90,11 +95,14 @@ pub(super) async fn divide(actor: &Actor, count: usize) {
 /// Draws one of these buckets, and a time to which the agents can restore it. Returns those agents' repositories too.
 async fn draw_source(actor: &Actor, names: &[&str]) -> Option<(Rc<Bucket>, u64, Vec<Repository>)> {
     let Actor { scene, agents, dice, .. } = actor;
-    let bucket = dice.choose(&Vec::from_iter(names.iter().filter_map(|name| scene.shadow.get(name))))?;
+    let bucket = dice.choose(&Vec::from_iter(
+        names.iter().filter_map(|name| scene.shadow.get(name)).filter(|it| it.standing.get() == Standing::Open),
+    ))?;
     // A fork, so that no prune drops the backup in the middle of the restore.
     let coverage = Coverage::of(agents.fork(0).await).await;
-    let at_ms = coverage.latest_ms(dice.within(coverage.earliest_ms()?..scene.now_ms()))?;
-    let id = scene.ledger.applied().bucket_id(&bucket.name)?;
+    let at_ms =
+        coverage.latest_ms(dice.within(coverage.earliest_ms()?.max(bucket.made_ms.get().1)..scene.now_ms() + 1))?;
+    let id = scene.ledger.applied().bucket_id(bucket.source.as_ref().unwrap_or(&bucket.name))?;
     let repositories = coverage.at(at_ms, |shards| shards.meets(id));
     (bucket.made_ms.get().1 + CLOCK_SLACK_MS <= at_ms).then_some((bucket, at_ms, repositories))
 }
@@ -140,10 +148,13 @@ fn count_writes(actor: &Actor, bucket: &Bucket, prefix: &str, at_ms: u64) {
 /// Restores some keys into a new bucket, and compares them.
 pub(super) async fn restore_beside(actor: &Actor) {
     let scene = &actor.scene;
-    let Some((source, at_ms, repositories)) = draw_source(actor, &[PLAIN, KEPT, LAKE]).await else { return };
+    let clones = scene.shadow.open_of(Kind::Clone);
+    let clones = clones.iter().filter(|it| it.source.is_some()).map(|it| &*it.name);
+    let names = Vec::from_iter([PLAIN, KEPT, LAKE].into_iter().chain(clones.clone()).chain(clones));
+    let Some((source, at_ms, repositories)) = draw_source(actor, &names).await else { return };
     let prefix = if source.entries("people/").is_empty() { "k/" } else { actor.dice.pick(["k/", "people/"]) };
     let (name, forgotten) = (format!("beside-{}", actor.number), scene.forgotten_ms.get());
-    let bucket = scene.shadow.add(&name, Kind::Clone, scene.now_ms());
+    let bucket = scene.shadow.add(&name, Kind::Clone, None, scene.now_ms());
     let request = request(&source, prefix, at_ms, Some(name.clone()));
     count_writes(actor, &source, prefix, at_ms);
     loop {

@@ -1,9 +1,9 @@
 //! The steps on buckets: bulk loads, quotas, snapshots, clones, recoveries to a time, and transitions.
 
 use super::actor::{Actor, Told};
-use crate::clients::buckets::{self, KEPT, LARGE_BYTES, PLAIN, SMALL_BYTES};
+use crate::clients::buckets::{self, KEPT, LARGE_BYTES, MIXED, PLAIN, SMALL_BYTES};
 use crate::commands::text;
-use crate::s3::date_text;
+use crate::s3::{Request, date_text};
 use crate::shadow::key::{Change, Ending, Stack, current};
 use crate::shadow::{Bucket, Entry, Kind, Standing};
 use std::collections::BTreeSet;
@@ -54,14 +54,25 @@ fn derive(actor: &Actor, new: &Bucket, source: &Bucket, stacks_of: impl Fn(&Entr
     }
 }
 
+async fn set_versioning(actor: &Actor, status: &str) {
+    let body = format!("<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>");
+    actor.scene.site.s3_insisting(&Request::new("PUT", format!("/{MIXED}?versioning")).body(body).with_md5()).await;
+}
+
 pub(super) async fn snapshot(actor: &Actor) {
     let scene = &actor.scene;
+    let Some(source) = scene.shadow.get(actor.dice.pick([KEPT, KEPT, MIXED])) else { return };
+    if source.name == MIXED {
+        set_versioning(actor, "Enabled").await;
+    }
     let (name, began_ms) = (format!("snapshot-{}", actor.number), scene.now_ms());
-    let Some(source) = scene.shadow.get(KEPT) else { return };
-    let snapshot = scene.shadow.add(&name, Kind::Snapshot, began_ms);
-    if let Told::Done(_) = actor.give(&format!("bucket snapshot create {KEPT} {name}")).await {
+    let snapshot = scene.shadow.add(&name, Kind::Snapshot, Some(&source.name), began_ms);
+    if let Told::Done(_) = actor.give(&format!("bucket snapshot create {} {name}", source.name)).await {
         let now_ms = scene.now_ms();
         derive(actor, &snapshot, &source, |entry| entry.history.borrow_mut().stacks_between(began_ms, now_ms, now_ms));
+    }
+    if source.name == MIXED {
+        set_versioning(actor, "Suspended").await;
     }
 }
 
@@ -69,7 +80,7 @@ pub(super) async fn clone(actor: &Actor) {
     let scene = &actor.scene;
     let Some(snapshot) = actor.dice.choose(&scene.shadow.open_of(Kind::Snapshot)) else { return };
     let name = format!("clone-{}", actor.number);
-    let clone = scene.shadow.add(&name, Kind::Clone, scene.now_ms());
+    let clone = scene.shadow.add(&name, Kind::Clone, snapshot.source.as_deref(), scene.now_ms());
     let Told::Done(job) = actor.give(&format!("bucket clone {} {name}", snapshot.name)).await else { return };
     if actor.await_job(text(&job.json, "id")).await {
         derive(actor, &clone, &snapshot, |entry| entry.history.borrow_mut().stacks(scene.now_ms()));
@@ -127,7 +138,10 @@ pub(super) async fn recover(actor: &Actor) {
     let Ok(_alone) = scene.roll_back.try_lock() else { return };
     let Some(bucket) = scene.shadow.get(KEPT) else { return };
     let at_ms = (scene.now_ms() - dice.within(3_000..30_000)).max(bucket.made_ms.get().1);
-    let (option, times) = match dice.choose(&scene.shadow.open_of(Kind::Snapshot)).filter(|_| dice.one_in(2)) {
+    let (option, times) = match dice
+        .choose(&scene.shadow.open_of(Kind::Snapshot))
+        .filter(|it| it.source.as_deref() == Some(KEPT) && dice.one_in(2))
+    {
         Some(snapshot) => (format!("--snapshot {}", snapshot.name), snapshot.made_ms.get()),
         None => (format!("--at {}", date_text(at_ms)), crate::shadow::key::around(at_ms)),
     };

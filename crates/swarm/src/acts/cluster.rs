@@ -20,7 +20,7 @@ pub(super) async fn steer(actor: &Actor, job: &str) {
 /// Splits a shard where a bucket begins, or at one of its keys.
 pub(super) async fn split(actor: &Actor) {
     let Some(bucket) = actor.dice.choose(&actor.scene.shadow.open()) else { return };
-    let key = actor.dice.choose(&bucket.entries("")).filter(|_| !actor.dice.one_in(5));
+    let key = actor.dice.choose(&bucket.entries(actor.dice.pick(["", "k/"]))).filter(|_| !actor.dice.one_in(5));
     let key = key.map(|entry| format!(" --key {}", entry.key)).unwrap_or_default();
     actor.give(&format!("shard split --bucket {}{key}", bucket.name)).await;
 }

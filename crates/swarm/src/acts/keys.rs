@@ -2,7 +2,7 @@
 
 use super::actor::{Actor, Told};
 use crate::clients::Writer;
-use crate::clients::buckets::KEPT;
+
 use crate::commands::text;
 use crate::findings::Oracle;
 use crate::oracle::erasure::{Order, certain_contents, opens, steal_rings};
@@ -64,7 +64,15 @@ async fn order(actor: &Actor, bucket: &Bucket, entries: Vec<Rc<Entry>>) -> Order
         contents.push((entry.clone(), certain_contents(&entry, actor.scene.now_ms())));
     }
     let stolen = rings.into_iter().find(|ring| ring.bucket == bucket.name);
-    Order { id: Default::default(), bucket: bucket.name.clone(), contents, stolen, ordered_ms: actor.scene.now_ms() }
+    let now_ms = actor.scene.now_ms();
+    Order {
+        id: Default::default(),
+        bucket: bucket.name.clone(),
+        contents,
+        stolen,
+        ordered_ms: now_ms,
+        accepted_ms: now_ms,
+    }
 }
 
 /// Shreds a bucket. Sometimes the shred is cancelled, or a client places a legal hold while it waits.
@@ -98,8 +106,7 @@ pub(super) async fn erase(actor: &Actor) {
     let is_source =
         |it: &Rc<Bucket>| !matches!(it.kind, Kind::Snapshot | Kind::Clone) && !it.entries(prefix).is_empty();
     let Some(bucket) = dice.choose(&Vec::from_iter(scene.shadow.open().into_iter().filter(is_source))) else { return };
-    let clones =
-        scene.shadow.open_of(Kind::Clone).into_iter().filter(|it| bucket.name == KEPT && it.name.starts_with("clone"));
+    let clones = scene.shadow.open_of(Kind::Clone).into_iter().filter(|it| it.source.as_ref() == Some(&bucket.name));
     let entries = Vec::from_iter(clones.chain([bucket.clone()]).flat_map(|it| it.entries(prefix)));
     entries.iter().for_each(|entry| entry.erased_ms.set(entry.erased_ms.get().or(Some(scene.now_ms()))));
     let order = order(actor, &bucket, entries.clone()).await;
@@ -111,6 +118,10 @@ pub(super) async fn erase(actor: &Actor) {
     if let Told::Done(erasure) =
         actor.give(&format!("erasure start {name} {option} {prefix} --confirm {name} --reason drawn")).await
     {
-        actor.orders.erasures.borrow_mut().push(Order { id: erasure.json["id"].clone(), ..order });
+        actor.orders.erasures.borrow_mut().push(Order {
+            id: erasure.json["id"].clone(),
+            accepted_ms: scene.now_ms(),
+            ..order
+        });
     }
 }

@@ -16,6 +16,8 @@ use std::rc::Rc;
 pub(crate) const PLAIN: &str = "plain";
 /// The bucket with versions and locks.
 pub(crate) const KEPT: &str = "kept";
+/// The bucket whose versioning is switched on for each snapshot, and suspended again. Only its current objects are followed.
+pub(crate) const MIXED: &str = "mixed";
 /// The bucket for appends and renames.
 pub(crate) const LAKE: &str = "lake";
 /// What the keys of the ballast begin with. Only bulk loads change them.
@@ -55,6 +57,7 @@ pub(crate) async fn set_up(scene: &Scene, dice: &Dice) -> Result<(), String> {
     let mut wanted = vec![(PLAIN, Kind::Plain)];
     wanted.extend(has(Feature::Versions).then_some((KEPT, Kind::Versioned)));
     wanted.extend(has(Feature::Appends).then_some((LAKE, Kind::Atomic)));
+    wanted.extend(has(Feature::Snapshots).then_some((MIXED, Kind::Plain)));
     if has(Feature::Shreds) {
         wanted.extend([("doomed-1", Kind::Plain), ("doomed-2", dice.pick([Kind::Plain, Kind::Versioned]))]);
     }
@@ -63,6 +66,10 @@ pub(crate) async fn set_up(scene: &Scene, dice: &Dice) -> Result<(), String> {
         for entry in bucket.entries("") {
             let writer = Writer { scene, dice, entry: &entry };
             writer.put(writer.draw_size()).await;
+            if dice.one_in(3) {
+                let upload = writer.open_upload().await;
+                scene.open_uploads.borrow_mut().extend(upload);
+            }
         }
     }
     let room_bytes = scene.plan.room_bytes() * scene.plan.fill_percent / 100;
@@ -74,7 +81,7 @@ pub(crate) async fn set_up(scene: &Scene, dice: &Dice) -> Result<(), String> {
 }
 
 async fn create(scene: &Scene, name: &str, kind: Kind) -> Result<Rc<Bucket>, String> {
-    let bucket = scene.shadow.add(name, kind, scene.now_ms());
+    let bucket = scene.shadow.add(name, kind, None, scene.now_ms());
     let request = Request::new("PUT", format!("/{name}"));
     let mut requests = vec![match kind {
         Kind::Versioned => request.header("x-amz-bucket-object-lock-enabled", true),

@@ -5,7 +5,7 @@ use crate::findings::Oracle;
 use crate::objects::hold_request;
 use crate::oracle::room;
 use crate::s3::{Answer, Request, date_text, element};
-use crate::scene::Scene;
+use crate::scene::{Scene, Upload};
 use crate::shadow::Entry;
 use crate::shadow::key::{Change, Content, Ending, Version, current};
 use std::collections::BTreeSet;
@@ -85,38 +85,50 @@ impl Writer<'_> {
         let body = self.dice.bytes(size);
         let mut version = Version { content: Some(Content::of(&body)), ..Version::default() };
         let mut request = self.request("PUT", "").body(body);
+        if self.dice.one_in(2) {
+            request = request.with_crc32();
+        }
         if self.entry.is_versioned && self.dice.one_in(5) {
             version.retained_until_ms = (self.scene.now_ms() / 1000 + self.dice.within(5..40)) * 1000;
             request = request.with_md5().header("x-amz-object-lock-mode", "COMPLIANCE");
             request = request.header("x-amz-object-lock-retain-until-date", date_text(version.retained_until_ms));
         }
-        if self.dice.one_in(8) {
+        if self.dice.one_in(4) {
             request = request.header("x-amz-server-side-encryption", self.dice.pick(["AES256", "aws:kms"]));
         }
         self.scene.count_write(size as u64);
         self.send(Change::Write(version), &request).await
     }
 
-    /// Writes an object by a multipart upload, or leaves the upload open, or aborts it.
-    pub(crate) async fn upload(&self) {
+    /// Begins a multipart upload, and sends its only part.
+    pub(crate) async fn open_upload(&self) -> Option<Upload> {
         let site = &self.scene.site;
         let created = site.s3(&self.request("POST", "?uploads")).await;
-        let Some(id) = element(created.text(), "UploadId") else { return };
+        let id = element(created.text(), "UploadId")?.to_owned();
         let body = self.dice.bytes(self.draw_size());
-        let version = Version { content: Some(Content::of(&body)), ..Version::default() };
-        self.scene.count_write(body.len() as u64);
+        let content = Content::of(&body);
+        self.scene.count_write(content.bytes);
         let part = site.s3(&self.request("PUT", &format!("?partNumber=1&uploadId={id}")).body(body)).await;
-        let Some(etag) = part.header("etag") else { return };
+        let (bucket, key) = (self.entry.bucket.clone(), self.entry.key.clone());
+        Some(Upload { bucket, key, id, etag: part.header("etag")?.into(), content, sent_ms: self.scene.now_ms() })
+    }
+
+    /// Completes an upload of this key.
+    pub(crate) async fn complete(&self, Upload { id, etag, content, .. }: &Upload) -> Answer {
+        let part = format!("<Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part>");
+        let request = self.request("POST", &format!("?uploadId={id}"));
+        let request = request.body(format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>"));
+        self.send(Change::Write(Version { content: Some(*content), ..Version::default() }), &request).await
+    }
+
+    /// Writes an object by a multipart upload, or aborts that, or leaves it open until the run's end.
+    pub(crate) async fn upload(&self) {
+        let Some(upload) = self.open_upload().await else { return };
         tokio::time::sleep(self.dice.seconds(0..3)).await;
-        let parts = format!(
-            "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
-        );
         match self.dice.below(8) {
-            0 => {}
-            1 => drop(site.s3(&self.request("DELETE", &format!("?uploadId={id}"))).await),
-            _ => drop(
-                self.send(Change::Write(version), &self.request("POST", &format!("?uploadId={id}")).body(parts)).await,
-            ),
+            0 => self.scene.open_uploads.borrow_mut().push(upload),
+            1 => drop(self.scene.site.s3(&self.request("DELETE", &format!("?uploadId={}", upload.id))).await),
+            _ => drop(self.complete(&upload).await),
         }
     }
 
@@ -129,14 +141,23 @@ impl Writer<'_> {
         let request =
             request.header("x-amz-metadata-directive", "REPLACE").header("x-amz-meta-drawn", self.dice.draw());
         self.scene.count_write(content.bytes);
+        self.send_from(source, content, &request).await;
+    }
+
+    /// Sends a request that gives this key the content of another one.
+    async fn send_from(&self, source: &Entry, content: Content, request: &Request) -> Answer {
+        let (began_ms, forgotten_ms) = (self.scene.now_ms(), self.scene.forgotten_ms.get());
         let number = self.begin(Change::Write(Version { content: Some(content), ..Version::default() }));
-        let answer = self.scene.site.s3(&request).await;
-        // A recovery or a restore may have begun to change the source meanwhile.
-        let later = source.history.borrow_mut().stacks(self.scene.now_ms());
-        if source.history.borrow().open_changes() > usize::from(is_own) && later.len() > 1 {
+        let answer = self.scene.site.s3(request).await;
+        // If a recovery or a restore has changed the source meanwhile, the history does not know what was taken.
+        let states = source.history.borrow_mut().stacks_between(began_ms + 1, self.scene.now_ms(), self.scene.now_ms());
+        let has_changed = states.iter().any(|stack| current(stack).is_some_and(|other| other != content));
+        let is_rolled_back = self.scene.roll_back.try_lock().is_err() || forgotten_ms != self.scene.forgotten_ms.get();
+        if has_changed && is_rolled_back {
             self.entry.is_given_up.set(true);
         }
-        self.end(number, &request, &answer);
+        self.end(number, request, &answer);
+        answer
     }
 
     /// Deletes the current object.
@@ -189,7 +210,7 @@ impl Writer<'_> {
         let request = self.request("PUT", "?renameObject").header("x-amz-rename-source", source.path());
         let of_source = Writer { entry: source, ..*self };
         let removal = of_source.begin(Change::Write(Version::default()));
-        let answer = self.send(Change::Write(Version { content: Some(content), ..Version::default() }), &request).await;
+        let answer = self.send_from(source, content, &request).await;
         of_source.end(removal, &request, &answer);
     }
 }

@@ -1,6 +1,6 @@
 //! The oracle of claims: what `status` and `stop-check` say of reads, writes and redundancy is tried.
 
-use super::data;
+use super::{data, room};
 use crate::clients::Writer;
 use crate::clients::buckets::{BALLAST, LARGE_BYTES, PLAIN};
 use crate::commands::Printed;
@@ -44,6 +44,12 @@ pub(crate) async fn try_write(scene: &Scene, dice: &Dice) -> Option<String> {
             return None;
         }
         failure = Some(format!("PUT {} gets {}", entry.path(), answer.summary()));
+    }
+    // Where some groups are full and the others lack a disk, the answer is 503.
+    let status = scene.site.plinth("status").await;
+    if status.is_ok_and(|status| status.list("reasons").iter().any(|reason| reason["code"] == "D204")) {
+        room::judge_lack_of_room(scene, &entry.path());
+        return None;
     }
     failure
 }

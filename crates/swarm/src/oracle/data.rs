@@ -1,13 +1,12 @@
 //! The oracle of data: every acknowledged version reads as the shadow history says, and nothing is unreadable unless the
 //! cluster has reported it as lost.
 
-use crate::clients::buckets::KEPT;
 use crate::findings::{Exemption, KnownFailure, Oracle};
 use crate::objects::{REQUESTS_AT_ONCE, Seen};
 use crate::s3::Answer;
 use crate::scene::Scene;
+use crate::shadow::Entry;
 use crate::shadow::key::{Stack, current};
-use crate::shadow::{Entry, Kind};
 use futures_util::{StreamExt, stream};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -60,9 +59,8 @@ pub(crate) async fn insist(scene: &Scene, entry: &Entry) -> Result<(), Answer> {
 }
 
 /// Returns the buckets whose stripes and KEKs a key may use: its own and, in a snapshot or a clone, those of the source.
-fn homes<'a>(scene: &Scene, entry: &'a Entry) -> Vec<&'a str> {
-    let is_derived = scene.shadow.get(&entry.bucket).is_some_and(|it| matches!(it.kind, Kind::Snapshot | Kind::Clone));
-    [&*entry.bucket].into_iter().chain(is_derived.then_some(KEPT)).collect()
+fn homes(scene: &Scene, entry: &Entry) -> Vec<String> {
+    [entry.bucket.clone()].into_iter().chain(scene.shadow.get(&entry.bucket).and_then(|it| it.source.clone())).collect()
 }
 
 /// Returns whether a disaster excuses that a key's data is gone, and counts that.

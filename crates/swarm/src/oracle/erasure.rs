@@ -4,9 +4,9 @@
 use crate::agents::Agents;
 use crate::commands::text;
 use crate::findings::Oracle;
-use crate::scene::Scene;
+use crate::scene::{Scene, Upload};
 use crate::shadow::key::Content;
-use crate::shadow::{Entry, Standing};
+use crate::shadow::{Entry, Kind, Standing};
 use crate::site::Site;
 use plinth_iam::kms::Kms;
 use plinth_protocol::keys::encryption::{KekRing, KekScope, KekVersion};
@@ -25,7 +25,9 @@ pub(crate) struct Order {
     pub(crate) contents: Vec<(Rc<Entry>, BTreeSet<Content>)>,
     /// The bucket's KEKs before the order, as a thief of the metadata has them.
     pub(crate) stolen: Option<KekRing>,
+    /// When its command was given, and when that had answered.
     pub(crate) ordered_ms: u64,
+    pub(crate) accepted_ms: u64,
 }
 
 /// All orders of a run.
@@ -74,6 +76,23 @@ async fn demand_destroyed(scene: &Scene, order: &Order, what: &str) {
     }
 }
 
+/// Demands that no bucket has the erased objects which was cloned after the erasure's start.
+async fn demand_no_later_clone(scene: &Scene, order: &Order, what: &str) {
+    let clones = scene.shadow.open_of(Kind::Clone).into_iter().filter(|it| it.source.as_ref() == Some(&order.bucket));
+    for clone in clones.filter(|it| it.made_ms.get().0 > order.accepted_ms) {
+        for (erased, contents) in &order.contents {
+            for entry in clone.entries(&erased.key) {
+                if yields(&scene.site, &entry, contents).await {
+                    scene.find(
+                        Oracle::Erasure,
+                        format!("{} was cloned after {what}, and has what that has erased", entry.path()),
+                    );
+                }
+            }
+        }
+    }
+}
+
 /// Returns the item of a list that an order has made. A recovery may have forgotten it, and given its id to another one.
 fn item_of<'a>(scene: &Scene, items: &'a [Value], order: &Order) -> Option<&'a Value> {
     let is_forgotten =
@@ -92,6 +111,20 @@ impl Orders {
             };
             if !list.list("items").iter().any(is_done) && scene.forgotten_ms.get().is_none() {
                 bucket.standing.set(Standing::Open);
+            }
+        }
+    }
+
+    /// Demands that no upload could be completed whose part was sent before an erasure of its key.
+    pub(crate) fn check_uploads(&self, scene: &Scene, completed: &[Upload]) {
+        for order in self.erasures.borrow().iter() {
+            let is_erased = |upload: &&Upload| {
+                let has_key =
+                    order.contents.iter().any(|(entry, _)| entry.bucket == upload.bucket && entry.key == upload.key);
+                has_key && upload.sent_ms < order.ordered_ms
+            };
+            for Upload { bucket, key, .. } in completed.iter().filter(is_erased) {
+                scene.find(Oracle::Erasure, format!("an upload of {bucket}/{key} has survived erasure {}", order.id));
             }
         }
     }
@@ -118,6 +151,7 @@ impl Orders {
                     format!("{what} does not name the backups that have its objects: {copies:?}"),
                 );
             }
+            demand_no_later_clone(scene, order, &what).await;
             for (entry, contents) in &order.contents {
                 let is_named = copies.iter().any(|copy| copy.starts_with("version:") && copy.contains(&entry.key));
                 let is_shared = copies.iter().any(|copy| copy.starts_with("snapshot:") || copy.starts_with("source:"));

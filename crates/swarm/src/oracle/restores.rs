@@ -1,6 +1,7 @@
 //! The oracle of restores: every time that the status or the repositories call restorable restores to the shadow history.
 
 use super::{data, erasure};
+use crate::agents::Coverage;
 use crate::findings::{Exemption, Oracle};
 use crate::objects::{REQUESTS_AT_ONCE, Seen};
 use crate::s3::Answer;
@@ -95,6 +96,20 @@ pub(crate) fn judge_key(scene: &Scene, seen: Result<Vec<Seen>, Answer>, entry: &
             entry.path()
         );
         scene.find_caused(Oracle::Restores, data::cause_of_loss(scene, entry), text);
+    }
+}
+
+/// Demands that a prune has left no time in part: what its repository (`own`) still has must still be there in all shards.
+pub(crate) fn judge_prune(scene: &Scene, before: &Coverage, after: &Coverage, own: &Coverage) {
+    let has = |coverage: &Coverage, time_ms| coverage.latest_ms(time_ms) == Some(time_ms);
+    let mut kept = (own.earliest_ms().unwrap_or(u64::MAX)..scene.now_ms())
+        .step_by(1_000)
+        .filter(|it| !own.at(*it, |_| true).is_empty());
+    if let Some(time_ms) = kept.find(|time_ms| has(before, *time_ms) && !has(after, *time_ms)) {
+        scene.find(
+            Oracle::Restores,
+            format!("a prune has kept {:.3} s, but only for some shards", scene.seconds(time_ms)),
+        );
     }
 }
 

@@ -12,29 +12,34 @@ use std::time::Duration;
 const FULL_PERCENT: u64 = 85;
 /// How long after a trouble a disk may still count as down.
 const RETURN_TIME: Duration = Duration::from_secs(10);
+/// For how long after its last commit a job may go on trying, and leave fragments behind each time, in milliseconds.
+const RETRY_MS: u64 = 45_000;
 /// The jobs that write new bytes before the old ones are freed, but for the widening of narrow stripes.
 const REWRITERS: [Feature; 4] = [Feature::Reencryption, Feature::Repacks, Feature::Transitions, Feature::Packs];
 
 /// Judges the answer to a write.
 pub(crate) fn judge_write(scene: &Scene, request: &Request, answer: &Answer) {
-    if answer.status != 507 {
-        return;
+    if answer.status == 507 {
+        judge_lack_of_room(scene, &request.target);
     }
+}
+
+/// Judges that a PUT has failed because disks are full.
+pub(crate) fn judge_lack_of_room(scene: &Scene, target: &str) {
     let (written, room) = (scene.written_bytes.get(), scene.plan.room_bytes());
     if written > room * FULL_PERCENT / 100 || scene.disks_taken.get() > 0 || !scene.is_calm_for(RETURN_TIME) {
-        return scene.excuse(Exemption::DisksFull, &request.target);
+        return scene.excuse(Exemption::DisksFull, target);
     }
     // The cause is present if the rewrites account for the missing room, or one is under way and has more that is not committed.
     let rewrites =
         Vec::from_iter(scene.ledger.applied().rewrites_since(0).filter(|it| REWRITERS.contains(&it.by)).cloned());
     let rewritten: u64 = rewrites.iter().map(|rewrite| scene.plan.stored_bytes_max(rewrite.bytes)).sum();
-    let is_under_way = rewrites.last().is_some_and(|last| last.at_ms + RETENTION.as_millis() as u64 >= scene.now_ms());
+    let is_under_way = rewrites.last().is_some_and(|last| last.at_ms + RETRY_MS >= scene.now_ms());
     let known =
         (is_under_way || written + rewritten > room * FULL_PERCENT / 100).then_some(KnownFailure::RewriteTakesAllRoom);
     let jobs = std::collections::BTreeSet::from_iter(rewrites.iter().map(|rewrite| rewrite.by));
     let text = format!(
-        "PUT {} got 507, although all that clients have ever written takes {} % of the room. {jobs:?} have rewritten {} %",
-        request.target,
+        "PUT {target} found no room, although all that clients have ever written takes {} % of the room. {jobs:?} have rewritten {} %",
         written * 100 / room,
         rewritten * 100 / room
     );

@@ -75,9 +75,10 @@ pub(crate) async fn settle(scene: &Scene, agents: &Agents) -> Option<Printed> {
 
 /// Returns the known failure that keeps a cluster from becoming healthy, if its cause is present.
 async fn cause(scene: &Scene, left: &[String]) -> Option<KnownFailure> {
-    // Stripes that are gone can be neither widened nor repaired.
+    // Stripes that are gone can be neither rewritten nor repaired.
     let is_about_stripes = |reason: &String| {
         ["narrow_objects", "owed_stripes", "lost_stripes", "R30"].iter().any(|it| reason.starts_with(it))
+            || reason.contains(r#""job":"repack""#)
     };
     if left.iter().all(is_about_stripes) {
         for entry in scene.shadow.open_entries() {
@@ -86,6 +87,13 @@ async fn cause(scene: &Scene, left: &[String]) -> Option<KnownFailure> {
                 return cause;
             }
         }
+    }
+    let status = scene.site.plinth("status").await.ok()?;
+    let waits_for_room = |wait: &serde_json::Value| {
+        wait.as_str().is_some_and(|it| it.starts_with("repair j1 waits for room on full disks"))
+    };
+    if status.list("waiting").iter().any(waits_for_room) && status.json["deferred_deletes"] != 0 {
+        return Some(KnownFailure::FullDiskBlocksMoves);
     }
     let lost = crate::advice::lost_objects(scene).await?;
     let is_unused_pack =

@@ -63,6 +63,8 @@ impl Plan {
             gives_disks_up: dice.one_in(3),
             writes_plaintext: has(Feature::Reencryption) && !destroys_keys && dice.one_in(3),
             backup_every: dice.seconds(8..20),
+            backup_rate: Dice::new(seed, 3).pick([None, None, Some(500_000)]),
+            has_racer: Dice::new(seed, 4).one_in(2),
             clients: 2,
             weather: Weather {
                 delay_max: Duration::from_micros(dice.below(12_000)),

@@ -31,7 +31,7 @@ fn acts(feature: Feature) -> (&'static [Act], &'static [Act]) {
         Feature::Erasures => (&[Erase, Erase], &[Veto]),
         Feature::Drains => (&[Drain, Rebalance], &[Cordon, Steer("relocation")]),
         Feature::Backups => (&[], &[Prune, Copy, Copy, Verify, DelayAgent, NoteCoverage]),
-        Feature::SeveralAgents => (&[Ranges(2), Ranges(3)], &[Ranges(2), NoteCoverage]),
+        Feature::SeveralAgents => (&[Ranges(2), Ranges(3)], &[Ranges(2), NoteCoverage, Prune, Prune]),
         Feature::Restores => (&[RestoreBeside, RestoreOver], &[RestoreBeside, RestoreOver]),
         Feature::Census => (
             &[Command("census run --any-orphans"), Command("census run --wait --any-orphans")],
