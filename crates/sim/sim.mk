@@ -23,7 +23,7 @@ sim-soak: programs ## Simulate clusters with new seeds for HOURS=n, and add the 
 swarm: programs ## Simulate 300 clusters with a few features each, operators and backups (SEEDS=n), or replay one (SEED=7, ARGS=--trace)
 	@$(SWARM) $(if $(SEED),run $(SEED) $(ARGS),seeds $(SEEDS) $(ARGS))
 
-swarm-shrink: programs ## Find the fewest features, steps and troubles with which such a run still fails (SEED=7)
+swarm-shrink: programs ## Find the fewest features, steps and incidents with which such a run still fails (SEED=7)
 	@$(SWARM) shrink $(or $(SEED),$(error say which run: make swarm-shrink SEED=7))
 
 rotating: programs ## Measure the engine and the read path on the model of a rotating drive (docs/operations/hardware.md)

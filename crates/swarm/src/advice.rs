@@ -142,10 +142,10 @@ impl<'a> Advisor<'a> {
         for code in codes {
             let looks = *self.looks.borrow_mut().entry(code.into()).and_modify(|looks| *looks += 1).or_insert(1);
             let reasons = Vec::from_iter(status.list("reasons").iter().filter(|reason| reason["code"] == code));
-            let is_due = looks % PATIENCE_LOOKS == 0;
+            let is_due = looks.is_multiple_of(PATIENCE_LOOKS);
             match code {
                 "D201" | "D208" | "D209" | "R302" | "R301" if is_due => self.mend_disks().await,
-                "D203" | "D204" if looks % (4 * PATIENCE_LOOKS) == 0 => {
+                "D203" | "D204" if looks.is_multiple_of(4 * PATIENCE_LOOKS) => {
                     delete_ballast(self.scene, &Dice::new(looks, 0), 2).await
                 }
                 "D203" | "D204" if is_due => self.add_room(status).await,
@@ -159,7 +159,7 @@ impl<'a> Advisor<'a> {
                         agent.back_up(self.scene, PullOptions { is_full, is_anew, bytes_per_s: None }).await;
                     }
                 }
-                "J602" if looks % (2 * PATIENCE_LOOKS) == 0 => self.stop_rewrites_without_room(&reasons).await,
+                "J602" if looks.is_multiple_of(2 * PATIENCE_LOOKS) => self.stop_rewrites_without_room(&reasons).await,
                 "J602" if is_due => self.repeat_jobs(&reasons).await,
                 "J603" => self.delete_incomplete_snapshots().await,
                 "K703" => self.remove_buckets_without_kek(&reasons).await,
@@ -275,7 +275,7 @@ impl<'a> Advisor<'a> {
         let names =
             reasons.iter().filter_map(|reason| text(reason, "text").split_once("of the bucket ")?.1.split(' ').next());
         for bucket in BTreeSet::from_iter(names).into_iter().filter_map(|name| self.scene.shadow.get(name)) {
-            let was_destroyed = |times| self.scene.ledger.applied().was_kek_condemned(&bucket.name, times);
+            let was_destroyed = |times| self.scene.logs.applied().was_kek_condemned(&bucket.name, times);
             if self
                 .scene
                 .forgotten_ms

@@ -28,7 +28,7 @@ const REWRITE_GAP_MS: u64 = 150;
 pub(crate) async fn race(scene: &Scene, dice: Dice) {
     let entries = scene.shadow.get(buckets::PLAIN).map(|bucket| bucket.entries("k/")).unwrap_or_default();
     for _ in 0..RACE_ROUNDS {
-        while scene.ledger.applied().rewrites_since(scene.now_ms() - REWRITE_GAP_MS).next().is_none() {
+        while scene.logs.applied().rewrites_since(scene.now_ms() - REWRITE_GAP_MS).next().is_none() {
             if !scene.is_active.get() {
                 return;
             }
@@ -83,7 +83,7 @@ pub(crate) async fn work(scene: &Scene, dice: Dice) {
         if may_change && !dice.one_in(3) {
             change(&Writer { scene, dice: &dice, entry: &entry }, &bucket).await;
         } else {
-            // While troubles last, only a wrong answer is a fault, and none is not.
+            // While incidents last, only a wrong answer is a fault, and none is not.
             let _ = data::read(scene, &entry, dice.one_in(2)).await;
         }
     }

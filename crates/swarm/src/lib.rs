@@ -28,5 +28,5 @@ mod site;
 pub use commands::drawn_operations;
 pub use feature::Feature;
 pub use findings::{Exemption, Finding, KnownFailure, Oracle};
-pub use plan::{Act, Plan, Step, Trouble, Woe};
+pub use plan::{Act, Incident, Plan, Step, Woe};
 pub use run::Outcome;

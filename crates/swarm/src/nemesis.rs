@@ -1,31 +1,31 @@
-//! Carries out the troubles of a plan, one after the other, and has the oracle of claims try the longer ones.
+//! Carries out the incidents of a plan, one after the other, and has the oracle of claims try the longer ones.
 
 mod disasters;
 
 use crate::agents::Agents;
 use crate::commands::text;
 use crate::dice::Dice;
-use crate::oracle::claims::{self, NOTICE_TIME};
-use crate::plan::{Trouble, Woe};
+use crate::oracle::claims::{self, NOTICE_TIME, in_good_weather};
+use crate::plan::{Incident, Woe};
 use crate::scene::Scene;
-use plinth_sim::{Ailment, Fault, Weather};
+use plinth_sim::{Ailment, Fault};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// How long a trouble waits for a log entry of its feature, and how often it looks.
+/// How long an incident waits for a log entry of its feature, and how often it looks.
 const AWAIT_MAX: Duration = Duration::from_secs(20);
 const AWAIT_LOOK_EVERY: Duration = Duration::from_millis(8);
 
-/// Does all troubles. Their times count from `start`.
+/// Does all incidents. Their times count from `start`.
 pub(crate) async fn strike(scene: &Scene, agents: &Agents, start: Instant) {
-    for trouble in &scene.plan.troubles {
-        let dice = Dice::new(scene.plan.seed, 1_000 + trouble.number as u64);
-        sleep_until(start + trouble.begins).await;
-        await_feature(scene, trouble).await;
-        scene.site.trace.note(format_args!("trouble {}: {:?}", trouble.number, trouble.woe));
+    for incident in &scene.plan.incidents {
+        let dice = Dice::new(scene.plan.seed, 1_000 + incident.number as u64);
+        sleep_until(start + incident.begins).await;
+        await_feature(scene, incident).await;
+        scene.site.trace.note(format_args!("incident {}: {:?}", incident.number, incident.woe));
         scene.calm_since_ms.set(u64::MAX);
-        let Trouble { lasts, woe, .. } = *trouble;
+        let Incident { lasts, woe, .. } = *incident;
         match woe {
             Woe::Fault(fault) => suffer(scene, &dice, fault, lasts).await,
             Woe::RackOutage(rack) => {
@@ -52,21 +52,13 @@ pub(crate) async fn strike(scene: &Scene, agents: &Agents, start: Instant) {
     }
 }
 
-async fn await_feature(scene: &Scene, trouble: &Trouble) {
-    let Some(feature) = trouble.awaits.filter(|feature| scene.plan.has(*feature)) else { return };
-    let last_ms = || scene.ledger.applied().last_ms(feature);
+async fn await_feature(scene: &Scene, incident: &Incident) {
+    let Some(feature) = incident.awaits.filter(|feature| scene.plan.has(*feature)) else { return };
+    let last_ms = || scene.logs.applied().last_ms(feature);
     let (before, end) = (last_ms(), Instant::now() + AWAIT_MAX);
     while last_ms() == before && Instant::now() < end {
         sleep(AWAIT_LOOK_EVERY).await;
     }
-}
-
-/// Does some work while no message is lost or delayed, so that a failure can only be the outage's.
-async fn in_good_weather(scene: &Scene, work: impl Future<Output = ()>) {
-    let weather = scene.plan.weather;
-    scene.site.with_world(|world| world.set_weather(Weather::default())).await;
-    work.await;
-    scene.site.with_world(move |world| world.set_weather(weather)).await;
 }
 
 async fn suffer(scene: &Scene, dice: &Dice, fault: Fault, lasts: Duration) {

@@ -1,11 +1,11 @@
-//! The plan of a run, which a seed draws: a few features, a cluster that suits them, the operator's steps, and troubles.
+//! The plan of a run, which a seed draws: a few features, a cluster that suits them, the operator's steps, and incidents.
 
 mod draw;
 mod events;
+mod incidents;
 mod steps;
-mod troubles;
 
-pub use events::{Act, Step, Trouble, Woe};
+pub use events::{Act, Incident, Step, Woe};
 
 use crate::feature::Feature;
 use plinth_protocol::stripe::Code;
@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-/// How long clients, the operator's steps and troubles go on, after the cluster is set up.
+/// How long clients, the operator's steps and incidents go on, after the cluster is set up.
 pub const ACTIVE: Duration = Duration::from_secs(90);
 /// The length of a day for lifecycle rules and packs.
 pub(crate) const DAY: Duration = Duration::from_secs(10);
@@ -68,18 +68,18 @@ pub struct Plan {
     pub writes_plaintext: bool,
     /// How often each backup agent backs up.
     pub backup_every: Duration,
-    /// Most bytes a second that an agent reads while troubles last. A slow backup meets more of the other work.
+    /// Most bytes a second that an agent reads while incidents last. A slow backup meets more of the other work.
     pub backup_rate: Option<u64>,
     /// Whether a client overwrites keys as fast as it can while a job rewrites stripes.
     pub has_racer: bool,
     /// How many S3 clients work.
     pub clients: u64,
-    /// Delays and losses of messages while troubles last.
+    /// Delays and losses of messages while incidents last.
     pub weather: Weather,
     /// What the operator and the bulk loader do. Steps run side by side.
     pub steps: Vec<Step>,
     /// What goes wrong, one thing after the other.
-    pub troubles: Vec<Trouble>,
+    pub incidents: Vec<Incident>,
 }
 
 impl Plan {
@@ -92,7 +92,7 @@ impl Plan {
     pub fn drop_feature(&mut self, dropped: Feature) {
         self.features.retain(|feature| *feature != dropped && feature.needs() != Some(dropped));
         self.steps.retain(|step| self.features.contains(&step.feature));
-        self.troubles.retain(|trouble| trouble.woe.feature().is_none_or(|feature| self.features.contains(&feature)));
+        self.incidents.retain(|incident| incident.woe.feature().is_none_or(|feature| self.features.contains(&feature)));
     }
 
     /// Returns the bytes that the default pool takes while its disks fill evenly, parity included.
@@ -157,10 +157,10 @@ impl fmt::Display for Plan {
                 cut_off_after.map(|time| format!(", interrupted after {time:?} and repeated")).unwrap_or_default();
             writeln!(out, "  step {number}: at {:.1} s: {act:?}{cut}", begins.as_secs_f64())?;
         }
-        for Trouble { number, begins, awaits, lasts, woe } in &self.troubles {
+        for Incident { number, begins, awaits, lasts, woe } in &self.incidents {
             let (begins, lasts) = (begins.as_secs_f64(), lasts.as_secs_f64());
             let aim = awaits.map(|feature| format!(", or from the next log entry of {feature},")).unwrap_or_default();
-            writeln!(out, "  trouble {number}: from {begins:.1} s{aim} for {lasts:.1} s: {woe:?}")?;
+            writeln!(out, "  incident {number}: from {begins:.1} s{aim} for {lasts:.1} s: {woe:?}")?;
         }
         Ok(())
     }

@@ -46,13 +46,13 @@ pub(crate) struct Applied {
 
 /// Follows the logs. Clones are the same.
 #[derive(Clone, Default)]
-pub(crate) struct Ledger(Arc<Mutex<Applied>>);
+pub(crate) struct Logs(Arc<Mutex<Applied>>);
 
-impl Ledger {
+impl Logs {
     /// Follows the logs of a cluster from now on.
     pub(crate) fn follow(&self, trace: &Trace, clock: plinth_env::WallClock) {
-        let ledger = self.clone();
-        trace.listen(move |batch| ledger.applied().note(batch, clock()));
+        let logs = self.clone();
+        trace.listen(move |batch| logs.applied().note(batch, clock()));
     }
 
     pub(crate) fn applied(&self) -> MutexGuard<'_, Applied> {

@@ -10,7 +10,7 @@ use crate::oracle::erasure::Orders;
 use crate::oracle::restores::Trial;
 use crate::oracle::{claims, data, way_out};
 use crate::plan::{ACTIVE, Plan, Woe};
-use crate::reached::Ledger;
+use crate::reached::Logs;
 use crate::scene::Scene;
 use crate::site::Site;
 use crate::{clients, nemesis};
@@ -30,7 +30,7 @@ use tokio::time::{Instant, sleep_until};
 /// How long a run may take in simulated time, and a restore into a new cluster.
 const RUN_TIME_MAX: Duration = Duration::from_secs(1_800);
 const RESTORE_TIME_MAX: Duration = Duration::from_secs(300);
-/// How long the steps may go on after the last trouble, before the operator begins to follow the advice.
+/// How long the steps may go on after the last incident, before the operator begins to follow the advice.
 const STEPS_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The errors in a node's log that tell of something which an oracle judges, or which a client has caused.
@@ -75,9 +75,9 @@ impl Plan {
 
     fn run_on(&self, trace: Trace) -> Outcome {
         let (mut world, site) = Site::start(self.seed, self.setup(), self.writes_plaintext, trace.clone());
-        let ledger = Ledger::default();
-        ledger.follow(&trace, site.clock.clone());
-        let scene = Rc::new(Scene::new(self.clone(), site.clone(), ledger));
+        let logs = Logs::default();
+        logs.follow(&trace, site.clock.clone());
+        let scene = Rc::new(Scene::new(self.clone(), site.clone(), logs));
         let run = Run { scene: scene.clone(), agents: Rc::default(), orders: Rc::default(), trials: Rc::default() };
         if !site.drive(&mut world, run.clone().go(), RUN_TIME_MAX) {
             scene.find(Oracle::WayOut, format!("the run has not ended after {RUN_TIME_MAX:?}"));
@@ -85,7 +85,7 @@ impl Plan {
         world.take_broken().into_iter().for_each(|text| scene.find(Oracle::Invariants, text));
         let is_explained = |line: &String| {
             JUDGED_EVENTS.iter().any(|event| line.contains(event))
-                || self.troubles.iter().any(|it| explains(it.woe, self, line))
+                || self.incidents.iter().any(|it| explains(it.woe, self, line))
         };
         for line in plinth_sim::take_logged_errors().into_iter().filter(|line| !is_explained(line)) {
             scene.find(Oracle::Invariants, format!("V15: {line}"));
@@ -97,7 +97,7 @@ impl Plan {
         for (trial, number) in trials.into_iter().zip(1..) {
             seconds += restore_into_new_cluster(&scene, trial, number, now_ms);
         }
-        let applied = scene.ledger.applied();
+        let applied = scene.logs.applied();
         Outcome {
             findings: scene.findings.take(),
             exemptions: scene.exemptions.take(),
@@ -110,7 +110,7 @@ impl Plan {
     }
 }
 
-/// Returns whether a trouble explains an error that a node logs.
+/// Returns whether an incident explains an error that a node logs.
 fn explains(woe: Woe, plan: &Plan, line: &str) -> bool {
     let expected: &[&str] = match woe {
         Woe::Fault(fault) if plinth_sim::explains(fault, line) => return true,
@@ -134,7 +134,7 @@ fn restore_into_new_cluster(scene: &Rc<Scene>, trial: Trial, number: u64, now_ms
     setup.start_ms = now_ms;
     let trace = scene.site.trace.of_cluster(&format!("restore-{number}"));
     let (mut world, target) = Site::start(scene.plan.seed ^ number, setup, false, trace.clone());
-    scene.ledger.follow(&trace, target.clock.clone());
+    scene.logs.follow(&trace, target.clock.clone());
     target.signer.replace(scene.site.signer.borrow().clone());
     let (judged, site) = (scene.clone(), target.clone());
     if !target.drive(&mut world, async move { trial.run(&judged, &site).await }, RESTORE_TIME_MAX) {
@@ -156,7 +156,7 @@ impl Run {
         }
         self.be_active().await;
         let status = way_out::settle(scene, &self.agents).await;
-        scene.ledger.applied().is_cleaning_up = true;
+        scene.logs.applied().is_cleaning_up = true;
         self.agents.are_stopped.set(true);
         self.orders.reopen(scene).await;
         if status.is_some() {
@@ -188,7 +188,7 @@ impl Run {
         Ok(())
     }
 
-    /// Has clients, steps and troubles go on side by side.
+    /// Has clients, steps and incidents go on side by side.
     async fn be_active(&self) {
         let Run { scene, agents, orders, .. } = self;
         let (start, weather) = (Instant::now(), scene.plan.weather);
@@ -202,7 +202,7 @@ impl Run {
             })
         });
         let steps = join_all(Vec::from_iter(steps));
-        let troubles = async {
+        let incidents = async {
             tokio::join!(nemesis::strike(scene, agents, start), sleep_until(start + ACTIVE));
             scene.site.with_world(|world| world.set_weather(Weather::default())).await;
             scene.is_active.set(false);
@@ -211,7 +211,7 @@ impl Run {
             (0..scene.plan.clients).map(|client| clients::work(scene, Dice::new(scene.plan.seed, 100 + client)));
         let racer = (scene.plan.has_racer && scene.plan.clients > 0)
             .then(|| clients::race(scene, Dice::new(scene.plan.seed, 99)));
-        tokio::join!(troubles, join_all(clients), join_all(racer));
+        tokio::join!(incidents, join_all(clients), join_all(racer));
         // A step that still waits for a paused job or for room goes on beside the operator's remedies.
         let _ = tokio::time::timeout(STEPS_TIME_MAX, steps).await;
         scene.site.trace.note(format_args!("the active part has ended"));

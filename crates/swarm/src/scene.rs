@@ -2,7 +2,7 @@
 
 use crate::findings::{Exemption, Finding, KnownFailure, Oracle};
 use crate::plan::Plan;
-use crate::reached::Ledger;
+use crate::reached::Logs;
 use crate::shadow::Shadow;
 use crate::shadow::key::Content;
 use crate::site::Site;
@@ -33,12 +33,12 @@ pub(crate) struct Scene {
     /// The uploads that are completed only when all other work has ended.
     pub(crate) open_uploads: RefCell<Vec<Upload>>,
     /// What the logs have applied.
-    pub(crate) ledger: Ledger,
+    pub(crate) logs: Logs,
     pub(crate) findings: RefCell<Vec<Finding>>,
     pub(crate) exemptions: RefCell<BTreeMap<Exemption, u64>>,
-    /// Whether clients, steps and troubles still go on.
+    /// Whether clients, steps and incidents still go on.
     pub(crate) is_active: Cell<bool>,
-    /// When the last trouble ended; `u64::MAX` while one lasts.
+    /// When the last incident ended; `u64::MAX` while one lasts.
     pub(crate) calm_since_ms: Cell<u64>,
     /// How often a disk or a node was taken out of service for long, by the operator or by an accident.
     pub(crate) disks_taken: Cell<u64>,
@@ -58,13 +58,13 @@ pub(crate) struct Scene {
 }
 
 impl Scene {
-    pub(crate) fn new(plan: Plan, site: Rc<Site>, ledger: Ledger) -> Scene {
+    pub(crate) fn new(plan: Plan, site: Rc<Site>, logs: Logs) -> Scene {
         Scene {
             plan,
             start_ms: site.now_ms(),
             site,
             shadow: Shadow::default(),
-            ledger,
+            logs,
             open_uploads: RefCell::default(),
             findings: RefCell::default(),
             exemptions: RefCell::default(),
@@ -111,7 +111,7 @@ impl Scene {
         *self.exemptions.borrow_mut().entry(exemption).or_default() += 1;
     }
 
-    /// Returns whether no trouble has lasted within so much time.
+    /// Returns whether no incident has lasted within so much time.
     pub(crate) fn is_calm_for(&self, time: Duration) -> bool {
         self.calm_since_ms.get().saturating_add(time.as_millis() as u64) <= self.now_ms()
     }

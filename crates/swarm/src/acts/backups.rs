@@ -102,7 +102,7 @@ async fn draw_source(actor: &Actor, names: &[&str]) -> Option<(Rc<Bucket>, u64, 
     let coverage = Coverage::of(agents.fork(0).await).await;
     let at_ms =
         coverage.latest_ms(dice.within(coverage.earliest_ms()?.max(bucket.made_ms.get().1)..scene.now_ms() + 1))?;
-    let id = scene.ledger.applied().bucket_id(bucket.source.as_ref().unwrap_or(&bucket.name))?;
+    let id = scene.logs.applied().bucket_id(bucket.source.as_ref().unwrap_or(&bucket.name))?;
     let repositories = coverage.at(at_ms, |shards| shards.meets(id));
     (bucket.made_ms.get().1 + CLOCK_SLACK_MS <= at_ms).then_some((bucket, at_ms, repositories))
 }

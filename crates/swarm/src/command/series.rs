@@ -119,7 +119,7 @@ pub(super) fn run(arguments: &SeriesArguments) -> ExitCode {
         run,
         |number, report| {
             totals.add(first + number, report);
-            if totals.runs % PROGRESS_EVERY == 0 {
+            if totals.runs.is_multiple_of(PROGRESS_EVERY) {
                 eprintln!("{} of {count} seeds", totals.runs);
             }
             !keep_going && !totals.broken.is_empty()

@@ -10,15 +10,15 @@ use std::process::ExitCode;
 fn smaller(seed: u64, variant: &Variant) -> Vec<Variant> {
     let plan = variant.plan(seed);
     let without = |numbers: &[usize]| Variant { without: [&variant.without, numbers].concat(), ..variant.clone() };
-    let troubles = Vec::from_iter(plan.troubles.iter().map(|trouble| trouble.number));
-    let mut all = Vec::from_iter((troubles.len() > 1).then(|| without(&troubles)));
+    let incidents = Vec::from_iter(plan.incidents.iter().map(|incident| incident.number));
+    let mut all = Vec::from_iter((incidents.len() > 1).then(|| without(&incidents)));
     all.extend(
         plan.features
             .iter()
             .map(|feature| Variant { off: [&variant.off[..], &[*feature]].concat(), ..variant.clone() }),
     );
     all.extend((!variant.no_weather).then(|| Variant { no_weather: true, ..variant.clone() }));
-    all.extend(troubles.into_iter().chain(plan.steps.iter().map(|step| step.number)).map(|number| without(&[number])));
+    all.extend(incidents.into_iter().chain(plan.steps.iter().map(|step| step.number)).map(|number| without(&[number])));
     all.extend((!variant.no_clients).then(|| Variant { no_clients: true, ..variant.clone() }));
     all
 }

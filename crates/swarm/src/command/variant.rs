@@ -6,7 +6,7 @@ use plinth_swarm::{Feature, Plan};
 /// What is left out of a plan.
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct Variant {
-    /// Leaves out these steps and troubles, by their numbers.
+    /// Leaves out these steps and incidents, by their numbers.
     #[arg(long, value_delimiter = ',', value_name = "NUMBERS")]
     pub(super) without: Vec<usize>,
     /// Switches these features off.
@@ -25,7 +25,7 @@ impl Variant {
         let mut plan = Plan::draw(seed);
         self.off.iter().for_each(|feature| plan.drop_feature(*feature));
         plan.steps.retain(|step| !self.without.contains(&step.number));
-        plan.troubles.retain(|trouble| !self.without.contains(&trouble.number));
+        plan.incidents.retain(|incident| !self.without.contains(&incident.number));
         if self.no_clients {
             plan.clients = 0;
         }

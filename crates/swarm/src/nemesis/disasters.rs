@@ -1,11 +1,10 @@
 //! Accidents that need the operator, each with the remedy that the manual gives.
 
-use super::in_good_weather;
 use crate::advice::{self, add_disk};
 use crate::agents::Agents;
 use crate::dice::Dice;
 use crate::findings::{Exemption, Oracle};
-use crate::oracle::claims::{self, NOTICE_TIME};
+use crate::oracle::claims::{self, NOTICE_TIME, in_good_weather};
 use crate::oracle::data;
 use crate::plan::{RETENTION, VOTERS};
 use crate::scene::Scene;
@@ -101,7 +100,7 @@ pub(super) async fn lose_drives(scene: &Scene, agents: &Agents, dice: &Dice, las
 /// Stops a voter for a while, loses the others of its set, and recovers from it.
 pub(super) async fn lose_majority(scene: &Scene, survivor: NodeId, lasts: Duration) {
     let site = &scene.site;
-    // The survivor catches up after an earlier trouble, so that it is known what it can have missed.
+    // The survivor catches up after an earlier incident, so that it is known what it can have missed.
     sleep(CATCH_UP_TIME).await;
     let is_second = scene.plan.second_set.contains(&survivor);
     let set = if is_second { scene.plan.second_set.clone() } else { (1..=VOTERS).map(NodeId).collect() };

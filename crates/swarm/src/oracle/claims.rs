@@ -8,6 +8,7 @@ use crate::dice::Dice;
 use crate::findings::Oracle;
 use crate::scene::Scene;
 use plinth_protocol::stripe::StripeRef;
+use plinth_sim::Weather;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -17,6 +18,14 @@ pub(crate) const NOTICE_TIME: Duration = Duration::from_secs(12);
 const SAMPLE_KEYS: usize = 16;
 /// How often a write is tried.
 const WRITE_TRIES: usize = 3;
+
+/// Does some work while no message is lost or delayed, so that a failure can only be the outage's.
+pub(crate) async fn in_good_weather(scene: &Scene, work: impl Future<Output = ()>) {
+    let weather = scene.plan.weather;
+    scene.site.with_world(|world| world.set_weather(Weather::default())).await;
+    work.await;
+    scene.site.with_world(move |world| world.set_weather(weather)).await;
+}
 
 /// Returns what fails of a sample of reads.
 async fn try_reads(scene: &Scene, dice: &Dice) -> Option<String> {

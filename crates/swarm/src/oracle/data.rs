@@ -66,7 +66,7 @@ fn homes(scene: &Scene, entry: &Entry) -> Vec<String> {
 /// Returns whether a disaster excuses that a key's data is gone, and counts that.
 pub(crate) fn excuse_loss(scene: &Scene, entry: &Entry) -> bool {
     let has_lost_kek =
-        |forgotten_ms| homes(scene, entry).iter().any(|it| scene.ledger.applied().was_kek_condemned(it, forgotten_ms));
+        |forgotten_ms| homes(scene, entry).iter().any(|it| scene.logs.applied().was_kek_condemned(it, forgotten_ms));
     let exemption = match () {
         () if entry.was_lost.get() => Exemption::LostWithDisks,
         () if entry.may_be_revived.get() => Exemption::RevivedByRecovery,
@@ -79,8 +79,7 @@ pub(crate) fn excuse_loss(scene: &Scene, entry: &Entry) -> bool {
 
 /// Returns the known failure that explains why a key's data is gone, if the log shows its cause.
 pub(crate) fn cause_of_loss(scene: &Scene, entry: &Entry) -> Option<KnownFailure> {
-    let was_rewritten =
-        scene.ledger.applied().was_rewritten(&homes(scene, entry), &entry.key, scene.forgotten_ms.get()?);
+    let was_rewritten = scene.logs.applied().was_rewritten(&homes(scene, entry), &entry.key, scene.forgotten_ms.get()?);
     was_rewritten.then_some(KnownFailure::RecoveryMissedRewrite)
 }
 

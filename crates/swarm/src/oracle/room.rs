@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// Disks fill unevenly, so a cluster may refuse writes from this share of its room on, in percent.
 const FULL_PERCENT: u64 = 85;
-/// How long after a trouble a disk may still count as down.
+/// How long after an incident a disk may still count as down.
 const RETURN_TIME: Duration = Duration::from_secs(10);
 /// For how long after its last commit a job may go on trying, and leave fragments behind each time, in milliseconds.
 const RETRY_MS: u64 = 45_000;
@@ -32,7 +32,7 @@ pub(crate) fn judge_lack_of_room(scene: &Scene, target: &str) {
     }
     // The cause is present if the rewrites account for the missing room, or one is under way and has more that is not committed.
     let rewrites =
-        Vec::from_iter(scene.ledger.applied().rewrites_since(0).filter(|it| REWRITERS.contains(&it.by)).cloned());
+        Vec::from_iter(scene.logs.applied().rewrites_since(0).filter(|it| REWRITERS.contains(&it.by)).cloned());
     let rewritten: u64 = rewrites.iter().map(|rewrite| scene.plan.stored_bytes_max(rewrite.bytes)).sum();
     let is_under_way = rewrites.last().is_some_and(|last| last.at_ms + RETRY_MS >= scene.now_ms());
     let known =
@@ -66,7 +66,7 @@ pub(crate) fn judge_drop(scene: &Scene, Drop { name, reason, punctual_since_ms, 
     if freed > hold_bytes / 2 {
         return scene.excuse(Exemption::AgentBehind, name);
     }
-    let rewrites = Vec::from_iter(scene.ledger.applied().rewrites_since(since_ms).cloned());
+    let rewrites = Vec::from_iter(scene.logs.applied().rewrites_since(since_ms).cloned());
     let rewritten: u64 = rewrites.iter().map(|rewrite| rewrite.bytes).sum();
     let known = (freed + rewritten > hold_bytes / 2).then_some(KnownFailure::RewriteDropsAgent);
     let jobs = std::collections::BTreeSet::from_iter(rewrites.iter().map(|rewrite| rewrite.by));

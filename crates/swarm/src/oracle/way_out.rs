@@ -97,7 +97,7 @@ async fn cause(scene: &Scene, left: &[String]) -> Option<KnownFailure> {
     }
     let lost = crate::advice::lost_objects(scene).await?;
     let is_unused_pack =
-        |path: &String| path.split_once('/').is_some_and(|(_, key)| scene.ledger.applied().unused_packs.contains(key));
+        |path: &String| path.split_once('/').is_some_and(|(_, key)| scene.logs.applied().unused_packs.contains(key));
     (!lost.is_empty() && lost.iter().all(is_unused_pack)).then_some(KnownFailure::UnusedPackBlocksRepair)
 }
 

@@ -1,6 +1,6 @@
 //! Draws the features and the cluster of a plan from its seed.
 
-use super::{FRAGMENT_BYTES, Plan, SEGMENT_BYTES, VOTERS, steps, troubles};
+use super::{FRAGMENT_BYTES, Plan, SEGMENT_BYTES, VOTERS, incidents, steps};
 use crate::dice::Dice;
 use crate::feature::Feature;
 use plinth_protocol::NodeId;
@@ -20,7 +20,7 @@ impl Plan {
         let has_disaster = dice.one_in(DISASTER_ONE_IN) && !features.contains(&Feature::RaftRecover);
         features.extend(has_disaster.then_some(Feature::Replacements));
         let mut plan = Plan::draw_cluster(seed, features, &dice);
-        plan.troubles = troubles::draw(&mut plan, has_disaster, &dice);
+        plan.incidents = incidents::draw(&mut plan, has_disaster, &dice);
         plan.steps = steps::draw(&plan, &dice);
         plan
     }
@@ -71,7 +71,7 @@ impl Plan {
                 lost: dice.pick([0, 0, 0, 1_000]),
             },
             steps: Vec::new(),
-            troubles: Vec::new(),
+            incidents: Vec::new(),
             features,
         }
     }

@@ -1,4 +1,4 @@
-//! What can happen in a run: the steps of its operator, and its troubles.
+//! What can happen in a run: the steps of its operator, and its incidents.
 
 use crate::feature::Feature;
 use plinth_protocol::NodeId;
@@ -73,7 +73,7 @@ pub enum Act {
 /// An act at its time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Step {
-    /// Its place among the steps and troubles that the seed draws. It stays the same where others are left out.
+    /// Its place among the steps and incidents that the seed draws. It stays the same where others are left out.
     pub number: usize,
     /// The feature that it belongs to.
     pub feature: Feature,
@@ -120,8 +120,8 @@ impl Woe {
 
 /// A woe at its time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Trouble {
-    /// Its place among the steps and troubles that the seed draws.
+pub struct Incident {
+    /// Its place among the steps and incidents that the seed draws.
     pub number: usize,
     /// When it begins, unless the one before it has not ended by then.
     pub begins: Duration,

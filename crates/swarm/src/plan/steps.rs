@@ -40,7 +40,7 @@ fn acts(feature: Feature) -> (&'static [Act], &'static [Act]) {
     }
 }
 
-/// Draws the steps. They are numbered after the troubles.
+/// Draws the steps. They are numbered after the incidents.
 pub(super) fn draw(plan: &Plan, dice: &Dice) -> Vec<Step> {
     let mut steps = Vec::new();
     for &feature in &plan.features {
@@ -55,7 +55,7 @@ pub(super) fn draw(plan: &Plan, dice: &Dice) -> Vec<Step> {
         }
     }
     steps.sort_by_key(|step| step.begins);
-    for (step, number) in steps.iter_mut().zip(plan.troubles.len()..) {
+    for (step, number) in steps.iter_mut().zip(plan.incidents.len()..) {
         step.number = number;
     }
     steps

@@ -1,6 +1,6 @@
-//! Draws what goes wrong in a run. One trouble lasts at a time, so that only a disaster goes beyond what Plinth survives.
+//! Draws what goes wrong in a run. One incident lasts at a time, so that only a disaster goes beyond what Plinth survives.
 
-use super::{ACTIVE, Plan, Trouble, VOTERS, Woe};
+use super::{ACTIVE, Incident, Plan, VOTERS, Woe};
 use crate::dice::Dice;
 use crate::feature::Feature;
 use plinth_journal::sim::SeededRng;
@@ -11,8 +11,8 @@ use std::time::Duration;
 /// Of the nodes' outages, one in so many lasts for up to two minutes.
 const LONG_ONE_IN: u64 = 6;
 
-/// Draws the troubles, and adds the spare metadata nodes that their remedies need.
-pub(super) fn draw(plan: &mut Plan, has_disaster: bool, dice: &Dice) -> Vec<Trouble> {
+/// Draws the incidents, and adds the spare metadata nodes that their remedies need.
+pub(super) fn draw(plan: &mut Plan, has_disaster: bool, dice: &Dice) -> Vec<Incident> {
     let loses_voter =
         plan.has(Feature::Replacements) && !plan.has(Feature::RaftRecover) && !has_disaster && dice.one_in(2);
     let spares = if plan.has(Feature::RaftRecover) { VOTERS - 1 } else { u64::from(loses_voter) };
@@ -38,25 +38,25 @@ pub(super) fn draw(plan: &mut Plan, has_disaster: bool, dice: &Dice) -> Vec<Trou
     arrange(plan, wanted, dice)
 }
 
-/// Spreads the troubles of the features over the run, with ordinary faults between them.
-fn arrange(plan: &Plan, mut wanted: Vec<(Woe, Duration)>, dice: &Dice) -> Vec<Trouble> {
-    let mut troubles = Vec::new();
+/// Spreads the incidents of the features over the run, with ordinary faults between them.
+fn arrange(plan: &Plan, mut wanted: Vec<(Woe, Duration)>, dice: &Dice) -> Vec<Incident> {
+    let mut incidents = Vec::new();
     let mut begins = dice.seconds(2..15);
     while begins < ACTIVE || !wanted.is_empty() {
         let left: Duration = wanted.iter().map(|(_, lasts)| *lasts + Duration::from_secs(20)).sum();
         let is_due = !wanted.is_empty() && (begins + left >= ACTIVE || dice.one_in(3));
-        let (woe, lasts) = if is_due { wanted.remove(0) } else { draw_ordinary(plan, &troubles, dice) };
+        let (woe, lasts) = if is_due { wanted.remove(0) } else { draw_ordinary(plan, &incidents, dice) };
         let awaits = dice.choose(&Vec::from_iter(plan.features.iter().copied())).filter(|_| is_due || dice.one_in(2));
-        troubles.push(Trouble { number: troubles.len(), begins, awaits, lasts, woe });
+        incidents.push(Incident { number: incidents.len(), begins, awaits, lasts, woe });
         begins += lasts + dice.seconds(2..20);
     }
-    troubles
+    incidents
 }
 
-fn draw_ordinary(plan: &Plan, earlier: &[Trouble], dice: &Dice) -> (Woe, Duration) {
+fn draw_ordinary(plan: &Plan, earlier: &[Incident], dice: &Dice) -> (Woe, Duration) {
     // Damaged fragments and a failed disk outlast their fault, so a run has only one thing that costs fragments.
     let costs_fragments = |woe| matches!(woe, Woe::Fault(Fault::BitRot(_) | Fault::SickDisk(_, Ailment::WriteErrors)));
-    let may_cost = !plan.has(Feature::Replacements) && !earlier.iter().any(|trouble| costs_fragments(trouble.woe));
+    let may_cost = !plan.has(Feature::Replacements) && !earlier.iter().any(|incident| costs_fragments(incident.woe));
     let woe = loop {
         let woe = match dice.below(12) {
             0..2 => Woe::CheckedStop,
