@@ -297,6 +297,13 @@ fn failed_uploads_leave_nothing_and_cost_no_object() {
         });
         assert!(world.run(Duration::from_secs(400)));
     }
+    let broken = world.take_broken();
+    let is_forgery =
+        |text: &String| text.starts_with("V17") && text.contains("is condemned; the model of garbage keeps it");
+    assert!(
+        broken.len() as u64 == volume(1, 10) && broken.iter().all(is_forgery),
+        "only the forgeries are noticed: {broken:?}"
+    );
 }
 
 /// Makes so many of the one parked delete in the database of a voter that has stopped.

@@ -29,10 +29,26 @@ type Objects = BTreeMap<String, Vec<u8>>;
 /// Starts a cluster whose packs hold up to 384 KiB.
 fn world(seed: u64, metas: u64) -> World {
     let shape = Shape { metas, fragment_bytes_max: 128 << 10, ..Shape::default() };
-    World::start_with(seed, shape, Speed::FLASH, Trace::default(), |limits| {
+    let mut world = World::start_with(seed, shape, Speed::FLASH, Trace::default(), |limits| {
         limits.retention_ms = 6_000;
         limits.writer_age_ms = 3_600_000;
-    })
+    });
+    world.operator_client(hold_daily_job_off);
+    assert!(world.run(Duration::from_secs(30)));
+    world
+}
+
+/// These tests take the job's steps themselves. A paused job keeps the gateway from ordering the daily one.
+async fn hold_daily_job_off(operator: Client) {
+    use plinth_protocol::meta::{ControlJob, CreateJob, JobCommand, JobKind, JobRequest, Outcome};
+    let send = async |command: JobCommand| {
+        operator.mutate(plinth_protocol::GROUP_SYSTEM, command.into(), None, deadline()).await
+    };
+    let (by, reason) = (String::from("test"), String::from("by hand"));
+    let create = CreateJob { kind: JobKind::Pack, by: by.clone(), reason: reason.clone(), idle_ms: None, cursor: None };
+    let Ok(Outcome::Job(job)) = send(JobCommand::CreateJob(create)).await else { panic!("no job is made") };
+    let paused = send(JobCommand::ControlJob(ControlJob { job: job.id, request: JobRequest::Pause, by, reason })).await;
+    assert!(matches!(paused, Ok(Outcome::Job(_))), "{paused:?}");
 }
 
 fn requested(rewrites_all: bool) -> Option<Bytes> {

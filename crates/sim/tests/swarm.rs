@@ -40,7 +40,7 @@ fn writes_go_on_while_racks_flap_and_their_stripes_are_widened() {
         plan.add_splits();
         // Enough keys that some narrow stripes outlive the clients.
         plan.workload.clients = 4;
-        plan.workload.keys = 40;
+        plan.workload.keys = 120;
         plan.workload.pause_max = std::time::Duration::from_millis(500);
         assert_eq!(plan.run(Trace::default()).broken, [""; 0], "seed {seed}");
     });

@@ -5,7 +5,7 @@ use plinth_swarm::reached::{EXEMPT_OPERATIONS, ExemptOperations};
 /// Returns the group and the name of a request, from its type's name.
 fn group_and_name(type_name: &str) -> (&str, &str) {
     let mut path = type_name.split("::").skip(1);
-    (path.next().unwrap(), path.last().unwrap())
+    path.next().zip(path.last()).expect("a request is in a module of its crate")
 }
 
 fn names(exempt: &ExemptOperations, type_name: &str) -> bool {

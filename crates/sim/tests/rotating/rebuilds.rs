@@ -188,4 +188,6 @@ fn a_shared_commit_reaches_both_halves_of_a_shard_that_has_split() {
         assert!(owed(&client, first).await.iter().all(|record| record.owner.key.as_str() > "m"));
         assert!(owed(&client, second).await.iter().all(|record| record.owner.key.as_str() < "m"));
     });
+    // The invariants judge the halves once each has removed the other's rows.
+    world.wait(Duration::from_secs(10));
 }
