@@ -6,6 +6,7 @@ use crate::commands::{Printed, operation, text};
 use crate::dice::Dice;
 use crate::findings::{Exemption, KnownFailure, Oracle};
 use crate::oracle::restores::{self, RESTORER};
+use crate::plan::Act;
 use crate::s3::Request;
 use crate::scene::Scene;
 use crate::shadow::{Bucket, Entry, Standing};
@@ -162,6 +163,8 @@ impl<'a> Advisor<'a> {
                 "J602" if looks.is_multiple_of(2 * PATIENCE_LOOKS) => self.stop_rewrites_without_room(&reasons).await,
                 "J602" if is_due => self.repeat_jobs(&reasons).await,
                 "J603" => self.delete_incomplete_snapshots().await,
+                "K702" if is_due => self.lift_vetoes().await,
+                "R306" if looks.is_multiple_of(3 * PATIENCE_LOOKS) => self.drain_damaged_disks().await,
                 "K703" => self.remove_buckets_without_kek(&reasons).await,
                 "B805" | "B806" | "B807" => self.end_restores(&reasons).await,
                 _ if is_due || code.starts_with('J') => self.paste(&reasons).await,
@@ -236,6 +239,29 @@ impl<'a> Advisor<'a> {
                 self.add_disk(text(disk, "node"), text(disk, "pool")).await;
                 let _ = self.scene.site.plinth(&format!("disk drain {}", text(disk, "name"))).await;
             }
+        }
+    }
+
+    /// Lifts the vetoes again that a recovery may have brought back.
+    async fn lift_vetoes(&self) {
+        for step in self.scene.plan.steps.iter().filter(|step| step.act == Act::Veto) {
+            let file = self.scene.folder.path().join(format!("veto-{}", step.number));
+            let _ = self
+                .scene
+                .site
+                .plinth(&format!("kms lift veto-{} --secret-file {}", step.number, file.display()))
+                .await;
+        }
+    }
+
+    /// Replaces the drives whose damage repair has not been able to mend.
+    async fn drain_damaged_disks(&self) {
+        let Ok(disks) = self.scene.site.plinth("disk list").await else { return };
+        for disk in
+            disks.list("items").iter().filter(|disk| disk["state"] == "UP" && disk["quarantined"].as_u64() > Some(0))
+        {
+            self.add_disk(text(disk, "node"), text(disk, "pool")).await;
+            let _ = self.scene.site.plinth(&format!("disk drain {}", text(disk, "name"))).await;
         }
     }
 

@@ -86,8 +86,17 @@ impl Agent {
     }
 
     /// Makes or changes its grant, with the default limits.
-    pub(crate) async fn grant(&self, scene: &Scene, shards: Option<SpanName>) -> Result<(), Error> {
-        let request = GrantRequest { shards, ..GrantRequest::new(&self.name, grant_id(&self.name), Role::Backup) };
+    pub(crate) async fn grant(
+        &self,
+        scene: &Scene,
+        shards: Option<SpanName>,
+        skips_handover: bool,
+    ) -> Result<(), Error> {
+        let request = GrantRequest {
+            shards,
+            skips_handover,
+            ..GrantRequest::new(&self.name, grant_id(&self.name), Role::Backup)
+        };
         let granted = grants::grant(&scene.site.operator(), &request, |_| Ok(())).await;
         scene.site.trace.note(format_args!(
             "grant {} {shards:?} → {:?}",
@@ -116,7 +125,7 @@ impl Agent {
             Ok(pulled) => pulled.why_full.clone().unwrap_or_default(),
             Err(error) => error.to_string(),
         };
-        if why.contains("has dropped this agent") {
+        if why.contains("has dropped") {
             self.judge_drop(scene, &why, began_ms);
         }
         match &pulled {

@@ -133,6 +133,8 @@ impl Site {
     /// Gives a command once.
     pub(crate) async fn plinth(&self, line: &str) -> Result<Printed, Error> {
         let operation = operation(line).expect("runs give only commands of the table");
+        // The name of a temporary folder differs from run to run, and must not reach the trace.
+        let line = line.split(" --secret-file").next().unwrap_or(line);
         self.trace.note(format_args!("$ plinth {line}"));
         let report = operation.run_untyped(&self.operator()).await;
         match &report {
@@ -140,7 +142,10 @@ impl Site {
                 self.trace.note(format_args!("plinth {line} → exit {}", report.exit as u8));
                 self.trace.explain(format_args!("    {}", report.text.trim_end().replace('\n', "\n             ")));
             }
-            Err(error) => self.trace.note(format_args!("plinth {line} → {error}")),
+            Err(error) => {
+                self.trace.note(format_args!("plinth {line} → {}", error.code.text()));
+                self.trace.explain(format_args!("    {}", error.text));
+            }
         }
         report.map(|report| Printed { json: report.answer.0 })
     }

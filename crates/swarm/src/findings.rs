@@ -83,6 +83,6 @@ table! {
         RewriteDropsAgent => "The stripes that a rewrite replaces count against a backup agent's limit, so that a punctual agent is dropped.",
         UnusedPackBlocksRepair => "A pack that is lost before any object uses it counts as lost data, and nothing removes it.",
         FullDiskBlocksMoves => "Old copies are deleted only when all moves have ended, so a move that waits for room on a disk that is full of them waits for ever.",
-        RecoveryMissedRewrite => "A key is unreadable after `raft recover` from a voter that has missed a rewrite of its stripes.",
+        RecoveryMissedRewrite => "A key is unreadable after `raft recover` from a voter that has missed a rewrite of its stripes, or loses a fragment whose move that voter has missed.",
     }
 }

@@ -40,6 +40,8 @@ pub(crate) struct Applied {
     rewrites: Vec<Rewrite>,
     /// The packs that were stored, and that no object was switched to.
     pub(crate) unused_packs: BTreeSet<String>,
+    /// When shards have learned that slots have moved.
+    moves_ms: Vec<u64>,
     /// When KEK versions were condemned.
     condemned_keks: Vec<(u64, KekScope)>,
 }
@@ -75,6 +77,7 @@ impl Applied {
             if self.is_cleaning_up {
                 continue;
             }
+            self.moves_ms.extend(matches!(mutation.command, Command::Job(JobCommand::LearnMoves(_))).then_some(now_ms));
             if let Some(feature) = commands::feature(&mutation.command, &self.narrow_stripes) {
                 self.spans.entry(feature).or_insert((now_ms, now_ms)).1 = now_ms;
                 self.note_effects(&mutation.command, feature, now_ms);
@@ -129,6 +132,11 @@ impl Applied {
         let is_meant =
             |it: &Rewrite| buckets.iter().any(|name| self.bucket_id(name) == Some(it.bucket)) && it.key == key;
         self.rewrites_since(from_ms).any(|rewrite| rewrite.at_ms <= to_ms && is_meant(rewrite))
+    }
+
+    /// Returns whether slots of placement groups have moved within some time.
+    pub(crate) fn have_slots_moved(&self, (from_ms, to_ms): (u64, u64)) -> bool {
+        self.moves_ms.iter().any(|at_ms| (from_ms..=to_ms).contains(at_ms))
     }
 
     /// Returns whether a KEK version of a bucket was condemned within some time.

@@ -5,7 +5,7 @@ use crate::agents::{Agents, Coverage};
 use crate::commands::text;
 use crate::dice::Dice;
 use crate::feature::Feature;
-use crate::findings::{Exemption, Finding, Oracle};
+use crate::findings::{Exemption, Finding, KnownFailure, Oracle};
 use crate::oracle::erasure::Orders;
 use crate::oracle::restores::Trial;
 use crate::oracle::{claims, data, way_out};
@@ -82,12 +82,23 @@ impl Plan {
         if !site.drive(&mut world, run.clone().go(), RUN_TIME_MAX) {
             scene.find(Oracle::WayOut, format!("the run has not ended after {RUN_TIME_MAX:?}"));
         }
-        world.take_broken().into_iter().for_each(|text| scene.find(Oracle::Invariants, text));
+        let has_missed_moves =
+            scene.forgotten_ms.get().is_some_and(|times| scene.logs.applied().have_slots_moved(times));
+        for text in world.take_broken() {
+            let known = (text.starts_with("V7") && has_missed_moves).then_some(KnownFailure::RecoveryMissedRewrite);
+            scene.find_caused(Oracle::Invariants, known, text);
+        }
+        let errors = plinth_sim::take_logged_errors();
+        // An agent that is dropped in the middle of a backup finds stripes gone, and then fails that backup.
+        let has_dropped = errors.iter().any(|line| line.contains("backup_dropped"));
         let is_explained = |line: &String| {
             JUDGED_EVENTS.iter().any(|event| line.contains(event))
                 || self.incidents.iter().any(|it| explains(it.woe, self, line))
         };
-        for line in plinth_sim::take_logged_errors().into_iter().filter(|line| !is_explained(line)) {
+        for line in errors
+            .into_iter()
+            .filter(|line| !(is_explained(line) || has_dropped && line.contains("backup_lacks_stripe")))
+        {
             scene.find(Oracle::Invariants, format!("V15: {line}"));
         }
         let (mut seconds, now_ms) = (world.elapsed().as_secs(), world.now_ms());
@@ -183,7 +194,7 @@ impl Run {
         site.await_access().await;
         clients::buckets::set_up(scene, dice).await?;
         if scene.plan.has(Feature::Backups) {
-            self.agents.add(scene).await.grant(scene, None).await.map_err(|error| error.to_string())?;
+            self.agents.add(scene).await.grant(scene, None, false).await.map_err(|error| error.to_string())?;
         }
         Ok(())
     }

@@ -170,10 +170,10 @@ impl Client {
 }
 
 /// Returns whether a fragment's slot has gone to another disk since its stripe was written. Nothing moves an orphan along, and
-/// the map forgets the slot's earlier disk, as it forgets a group that has only orphans.
+/// the map forgets the slot's earlier disk, as it forgets a group that has only orphans, or that a recovery has missed.
 fn has_moved(view: &ClusterView, stripe: &StripeRef, index: u8) -> bool {
-    let moves = view.map.pg(stripe.pg).map_or(&[][..], |group| &group.moved);
-    moves.iter().any(|moved| moved.slot as usize == stripe.slot(index) && moved.since > stripe.generation)
+    let Some(group) = view.map.pg(stripe.pg) else { return true };
+    group.moved.iter().any(|moved| moved.slot as usize == stripe.slot(index) && moved.since > stripe.generation)
 }
 
 /// Returns the fragments that a row has deleted, each with its disk, and whether these are all of them.

@@ -217,17 +217,20 @@ impl Rotation<'_> {
             reads.push(queries::envelopes(client, *shard, query));
         }
         for (shard, page) in shards.into_iter().zip(try_join_all(reads).await?) {
-            if let Some((place, _)) = page.rows.first().filter(|_| turn.verifies) {
+            let first = page.rows.first().filter(|_| turn.verifies).map(|(place, _)| place.clone());
+            let rows = self.rewrap(ring, version, page.rows).await?;
+            if let Some(place) = first.as_ref().filter(|_| rows.is_empty()) {
                 let key = plinth_state::store::row_keys::parse(&place.row).map(|row| row.key).unwrap_or_default();
                 return Err(Stop::Failed(format!("the envelope of {key} does not open: delete that object or upload")));
             }
-            let rows = self.rewrap(ring, version, page.rows).await?;
             if !rows.is_empty() {
                 let command = KeyCommand::Rewrap(Rewrap { bucket, version, rows });
                 commits.push(client.mutate(shard, command.into(), None, deadline()));
             }
             self.cursor.objects = self.cursor.objects.saturating_add(if turn.verifies { 0 } else { page.bodies });
             match page.next {
+                // An upload that was completed during the first pass has kept its old envelope. The page is checked again.
+                _ if first.is_some() => {}
                 Some(place) => drop(self.pass.places.insert(shard, place)),
                 None => drop(self.pass.done.insert(shard)),
             }

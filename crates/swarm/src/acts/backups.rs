@@ -20,6 +20,9 @@ use std::time::Duration;
 const TRIES_MAX: usize = 12;
 const TRY_PAUSE: Duration = Duration::from_secs(4);
 
+/// How often a restore over a bucket is tried. Each try that fails multiplies the states that its keys can be in.
+const ROLL_BACKS_MAX: usize = 3;
+
 pub(super) async fn prune(actor: &Actor) {
     let Some(agent) = actor.dice.choose(&actor.agents.all()) else { return };
     let keep = Keep { last: actor.dice.within(1..4) as usize, purges: actor.dice.one_in(2), ..Keep::default() };
@@ -84,7 +87,11 @@ pub(super) async fn divide(actor: &Actor, count: usize) {
                 None => agents.add(scene).await,
             };
             let range = ShardSpan::of_positions(&shards, pair[0]..pair[1]).name();
-            while agent.grant(scene, Some(range)).await.is_err_and(|error| is_unanswered(&error)) {
+            let mut skips_handover = false;
+            while let Err(error) = agent.grant(scene, Some(range), skips_handover).await {
+                if !is_unanswered(&error) && std::mem::replace(&mut skips_handover, true) {
+                    break;
+                }
                 tokio::time::sleep(TRY_PAUSE).await;
             }
         }
@@ -188,12 +195,13 @@ pub(super) async fn restore_over(actor: &Actor) {
     let Ok(_alone) = scene.roll_back.try_lock() else { return };
     let Some((bucket, at_ms, repositories)) = draw_source(actor, &[PLAIN, LAKE]).await else { return };
     let request = request(&bucket, "k/", at_ms, None);
-    loop {
+    for earlier_tries in 0..ROLL_BACKS_MAX {
         count_writes(actor, &bucket, "k/", at_ms);
         let (roll_back, forgotten) =
             (RollBack::begin(actor, &bucket.entries("k/"), around(at_ms)), scene.forgotten_ms.get());
         let ended = try_restore(actor, &repositories, &request).await;
-        let is_done = ended == Some(true) && forgotten == scene.forgotten_ms.get();
+        // A resumed restore does not go back to the keys that it has done, so what clients wrote in between may stay.
+        let is_done = ended == Some(true) && earlier_tries == 0 && forgotten == scene.forgotten_ms.get();
         roll_back.end(actor, || if is_done { Ending::Done(None) } else { Ending::Unknown });
         if ended.is_some() {
             return;

@@ -120,6 +120,8 @@ pub(super) async fn lose_majority(scene: &Scene, survivor: NodeId, lasts: Durati
         let _ = site.insist(&format!("raft add {} --set {}", site.name(*spare), if is_second { 2 } else { 1 })).await;
     }
     let _ = site.insist("clock confirm").await;
+    // The manual's check of the data. It finds damage again whose records were forgotten.
+    let _ = site.insist("census run").await;
     // A set without a shard has nothing to recover, and keeps its lost nodes until they are removed.
     for node in others.into_iter().filter(|_| is_second) {
         remove_voter(scene, node).await;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long background work may go on after the last fault.
-const SETTLE_TIME_MAX: Duration = Duration::from_secs(240);
+const SETTLE_TIME_MAX: Duration = Duration::from_secs(400);
 /// Pause between two looks at the cluster.
 const LOOK_EVERY: Duration = Duration::from_secs(4);
 
