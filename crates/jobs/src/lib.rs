@@ -61,9 +61,9 @@ pub fn first_gateway_work(client: plinth_client::Client) -> futures_util::future
 
 /// Returns the workers with which every gateway starts its [`Runner`]: one for each kind of one-off job that it can do.
 /// `day_ms` is the length of a day for lifecycle rules, inventories and packs.
-pub fn workers(day_ms: u64) -> Vec<Box<dyn Worker>> {
+pub fn workers(day_ms: u64, census: census::CensusLimits) -> Vec<Box<dyn Worker>> {
     vec![
-        Box::new(census::CensusWorker::default()),
+        Box::new(census::CensusWorker { limits: census }),
         Box::new(RepackWorker),
         Box::new(EncryptWorker),
         Box::new(replication::ResyncWorker),

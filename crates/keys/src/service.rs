@@ -77,7 +77,24 @@ impl KeyService {
         let found = ring.versions.iter().rfind(|version| query.version.is_none_or(|wanted| wanted == version.number));
         let found = found.filter(|version| Some(version.number) >= ring.condemned);
         let found = found.ok_or(KekError::Refused(RefusalKind::NoSuchKek))?;
-        Ok((found.clone(), self.unwrap_kek(found).await?))
+        match self.unwrap_kek(found).await {
+            Err(KmsError::NoSuchKey(_)) if self.is_retired_and_gone(&ring, found).await => {
+                Err(KekError::Refused(RefusalKind::NoSuchKek))
+            }
+            key => Ok((found.clone(), key?)),
+        }
+    }
+
+    /// Returns whether a version that the KMS lacks counts as destroyed, as after a recovery that has missed its destruction.
+    /// No row may need it, and the newest version must open, which shows that this is the right KMS.
+    async fn is_retired_and_gone(&self, ring: &KekRing, version: &KekVersion) -> bool {
+        let is_retired = ring.retired.iter().any(|retired| version.number < retired.below);
+        match ring.versions.last() {
+            Some(newest) if is_retired && newest.kms_key.provider == version.kms_key.provider => {
+                self.unwrap_kek(newest).await.is_ok()
+            }
+            _ => false,
+        }
     }
 
     /// Has the KMS unwrap a version of a KEK.

@@ -75,6 +75,8 @@ pub struct GatewayWork {
     pub client: Client,
     /// The length of a day for the daily jobs, in milliseconds.
     pub day_ms: u64,
+    /// The limits of a census.
+    pub census: plinth_jobs::census::CensusLimits,
     /// The region that events name.
     pub region: String,
     /// Where events go.
@@ -100,9 +102,9 @@ pub struct RunningWork {
 impl GatewayWork {
     /// Starts the work.
     pub fn start(self, mut stop: watch::Receiver<bool>) -> RunningWork {
-        let GatewayWork { client, day_ms, region, event_targets, replication_targets, location, site } = self;
+        let GatewayWork { client, day_ms, census, region, event_targets, replication_targets, location, site } = self;
         let maintenance = Maintenance::start(&client);
-        let runner = Runner::start(&client, plinth_jobs::workers(day_ms));
+        let runner = Runner::start(&client, plinth_jobs::workers(day_ms, census));
         let events = plinth_jobs::events::deliver(client.clone(), event_targets, region);
         let replication = plinth_jobs::replication::replicate(client.clone(), replication_targets, location);
         let site = plinth_jobs::site::serve(client.clone(), site);

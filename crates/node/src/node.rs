@@ -498,6 +498,7 @@ impl Node {
     fn start_work(&mut self, client: &Client, wrapping_key: Option<WrappingKey>) -> Result<(), Error> {
         let (section, location) = (&self.config.gateway, &self.config.location);
         let work = GatewayWork {
+            census: Default::default(),
             client: client.clone(),
             day_ms: self.config.test.lifecycle_day_ms(),
             region: section.region.clone(),

@@ -144,7 +144,7 @@ pub struct World {
     /// What the last reading of [`World::clock`] was.
     last_ns: Rc<Cell<u64>>,
     /// How many fragments have had a bit flipped.
-    pub(crate) rotten_fragments: u64,
+    pub rotten_fragments: u64,
     rng: SeededRng,
     /// What clients will do from the next step on.
     clients: Vec<LocalFuture>,
@@ -222,7 +222,7 @@ impl World {
     }
 
     /// Returns the nodes that do not run.
-    pub(crate) fn missing_nodes(&self) -> Vec<NodeId> {
+    pub fn missing_nodes(&self) -> Vec<NodeId> {
         let running = self.services.borrow();
         self.nodes().into_iter().filter(|node| !running.contains_key(node)).collect()
     }
@@ -367,6 +367,13 @@ impl World {
     pub fn raft_status(&self, node: NodeId, group: GroupId) -> Option<RaftGroupStatus> {
         let report = self.services.borrow().get(&node)?.parts.meta.get()?.report();
         report.raft.groups.into_iter().find(|status| status.group == group)
+    }
+
+    /// Returns the newest map that a running metadata node has.
+    pub fn current_map(&self) -> Option<ClusterMap> {
+        let services = self.services.borrow();
+        let maps = services.values().filter_map(|service| service.parts.meta.get()?.own_map(plinth_protocol::Epoch(0)));
+        maps.max_by_key(|map| map.epoch)
     }
 
     /// Sets a node's wall clock ahead by so many milliseconds, or behind.

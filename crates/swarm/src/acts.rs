@@ -7,6 +7,7 @@ mod cluster;
 mod keys;
 
 pub(crate) use actor::Actor;
+pub(crate) use cluster::give_up_hastily;
 
 use crate::plan::Act;
 
@@ -34,6 +35,9 @@ pub(crate) async fn perform(actor: &Actor, act: Act) {
         Act::Rebalance => cluster::rebalance(actor).await,
         Act::Drain => cluster::drain(actor).await,
         Act::Cordon => cluster::cordon(actor).await,
+        Act::Haste => cluster::be_hasty(actor).await,
+        Act::KillBackup => backups::kill(actor),
+        Act::CutRepository => backups::cut_off(actor).await,
         Act::Reencrypt => keys::reencrypt(actor).await,
         Act::Rotate => keys::rotate(actor).await,
         Act::Veto => keys::veto(actor).await,

@@ -48,6 +48,11 @@ fn entries_of(scene: &Scene, paths: &BTreeSet<String>) -> Vec<Rc<Entry>> {
     buckets.flat_map(|bucket| bucket.entries("").into_iter().filter(move |entry| is_named(&bucket, entry))).collect()
 }
 
+/// Returns whether a key, or one whose stripes it may share, has one of these paths.
+pub(crate) fn is_named(scene: &Scene, paths: &BTreeSet<String>, path: &str) -> bool {
+    entries_of(scene, paths).iter().any(|entry| entry.path() == path)
+}
+
 /// Notes the keys that the cluster names as lost, after drives have died.
 pub(crate) async fn note_lost(scene: &Scene) -> Option<BTreeSet<String>> {
     let lost = lost_objects(scene).await?;
@@ -163,7 +168,7 @@ impl<'a> Advisor<'a> {
                 "J602" if looks.is_multiple_of(2 * PATIENCE_LOOKS) => self.stop_rewrites_without_room(&reasons).await,
                 "J602" if is_due => self.repeat_jobs(&reasons).await,
                 "J603" => self.delete_incomplete_snapshots().await,
-                "K702" if is_due => self.lift_vetoes().await,
+                "K702" => {}
                 "R306" if looks.is_multiple_of(3 * PATIENCE_LOOKS) => self.drain_damaged_disks().await,
                 "K703" => self.remove_buckets_without_kek(&reasons).await,
                 "B805" | "B806" | "B807" => self.end_restores(&reasons).await,
@@ -242,7 +247,16 @@ impl<'a> Advisor<'a> {
         }
     }
 
-    /// Lifts the vetoes again that a recovery may have brought back.
+    /// Ends the pauses and vetoes again whose end a recovery may have forgotten.
+    pub(crate) async fn repeat_forgotten(&self) {
+        self.lift_vetoes().await;
+        let Ok(jobs) = self.scene.site.insist("job list").await else { return };
+        for job in jobs.list("items").iter().filter(|job| job["state"] == "paused") {
+            let _ = self.scene.site.insist(&format!("job resume {}", text(job, "id"))).await;
+        }
+    }
+
+    /// Lifts the vetoes again that their steps have lifted.
     async fn lift_vetoes(&self) {
         for step in self.scene.plan.steps.iter().filter(|step| step.act == Act::Veto) {
             let file = self.scene.folder.path().join(format!("veto-{}", step.number));

@@ -1,5 +1,6 @@
 //! The backup agents of a run. Each has its own key, two repositories in memory, and the real schedule.
 
+mod target;
 mod upkeep;
 
 use crate::findings::{Exemption, Oracle};
@@ -48,6 +49,10 @@ pub(crate) struct Agent {
     /// Whether something has happened that may leave a gap before its next full backup.
     may_have_gap: Cell<bool>,
     hold_bytes: Cell<u64>,
+    /// The range of its last grant.
+    range: Cell<Option<SpanName>>,
+    /// After what time its next backup is killed.
+    pub(crate) killed_after: Cell<Option<Duration>>,
 }
 
 /// All agents of a run.
@@ -68,7 +73,8 @@ impl Agent {
         let options = Options { clock: scene.site.clock.clone(), pack_bytes: PACK_BYTES, ..Options::default() };
         let store = async || {
             let files = Arc::<Memory>::default();
-            let repository = Repository::create_with(files.clone(), &key, options.clone()).await;
+            let repository =
+                Repository::create_with(Arc::new(target::Distant::new(files.clone())), &key, options.clone()).await;
             Store { files, repository: repository.expect("a repository in memory can be made") }
         };
         let stores = [store().await, store().await];
@@ -82,6 +88,8 @@ impl Agent {
             first_ended_ms: Cell::new(None),
             may_have_gap: Cell::new(false),
             hold_bytes: Cell::new(0),
+            range: Cell::new(None),
+            killed_after: Cell::new(None),
         }
     }
 
@@ -105,6 +113,7 @@ impl Agent {
         ));
         self.may_have_gap.set(self.may_have_gap.get() || shards.is_some());
         self.hold_bytes.set(granted?.grant.limits.hold_bytes);
+        self.range.set(shards);
         Ok(())
     }
 
@@ -114,11 +123,27 @@ impl Agent {
         tokio::time::sleep(time).await;
     }
 
+    /// Waits until a backup is under way.
+    pub(crate) async fn await_backup(&self, scene: &Scene) {
+        while self.turn.try_lock().is_ok() && scene.is_active.get() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// Has a repository fail after a few more changes, until so much time has passed.
+    pub(crate) async fn cut_off(&self, which: usize, changes: u64, time: Duration) {
+        self.stores[which].files.fail_after(Some(changes));
+        tokio::time::sleep(time).await;
+        self.stores[which].files.fail_after(None);
+    }
+
     /// Makes one backup. Returns whether that has succeeded.
     pub(crate) async fn back_up(&self, scene: &Scene, options: PullOptions) -> bool {
         let _turn = self.turn.lock().await;
         let began_ms = scene.now_ms();
-        let pulled = self.pull(scene, options).await;
+        let lifetime = self.killed_after.take().filter(|_| scene.is_active.get()).unwrap_or(Duration::MAX);
+        let killed = |_| Err(RepositoryError::Unavailable("the agent is killed".into()).into());
+        let pulled = tokio::time::timeout(lifetime, self.pull(scene, options)).await.unwrap_or_else(killed);
         let told = pulled.as_ref().map(|it| (scene.seconds(it.manifest.contents.latest.millis()), &it.why_full));
         scene.site.trace.note(format_args!("backup by {} → {told:?}", self.name));
         let why = match &pulled {
@@ -139,7 +164,8 @@ impl Agent {
                     );
                 }
             }
-            Err(PullError::Cluster(_) | PullError::Repository(RepositoryError::Conflict(_))) => {}
+            Err(PullError::Cluster(_)) => {}
+            Err(PullError::Repository(RepositoryError::Conflict(_) | RepositoryError::Unavailable(_))) => {}
             Err(error) => scene.find(Oracle::Restores, format!("the backup by {} fails: {error}", self.name)),
         }
         self.last_began_ms.set(pulled.is_ok().then_some(began_ms));
@@ -153,6 +179,13 @@ impl Agent {
             // The manual's step after `raft recover`.
             Err(PullError::Refused(_)) if scene.forgotten_ms.get().is_some() => {
                 pull(&client, &self.stores[0].repository, PullOptions { is_anew: true, ..options }).await
+            }
+            // The recovery has lost its grant, and the message says to make that again.
+            Err(PullError::Cluster(failure))
+                if failure.text.contains("no such grant") && scene.forgotten_ms.get().is_some() =>
+            {
+                let _ = self.grant(scene, self.range.get(), true).await;
+                Err(failure.into())
             }
             pulled => pulled,
         }
@@ -227,8 +260,9 @@ impl Agents {
     pub(crate) async fn fork(&self, which: usize) -> Vec<Repository> {
         let mut forks = Vec::new();
         for agent in self.all() {
-            let fork =
-                Repository::open_with(Arc::new(agent.stores[which].files.fork()), &agent.key, agent.options.clone());
+            let files = agent.stores[which].files.fork();
+            files.fail_after(None);
+            let fork = Repository::open_with(Arc::new(files), &agent.key, agent.options.clone());
             forks.push(fork.await.expect("a copy of a repository opens"));
         }
         forks

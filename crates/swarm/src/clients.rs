@@ -39,7 +39,8 @@ pub(crate) async fn race(scene: &Scene, dice: Dice) {
             tokio::time::sleep(Duration::from_millis(dice.below(100))).await;
             if entry.history.borrow().open_changes() < OPEN_CHANGES_MAX && data::read(scene, entry, false).await.is_ok()
             {
-                Writer { scene, dice: &dice, entry }.put(RACE_BYTES).await;
+                let writer = Writer { scene, dice: &dice, entry };
+                if dice.one_in(8) { writer.delete().await } else { drop(writer.put(RACE_BYTES).await) }
             }
         };
         futures_util::future::join_all(entries.iter().map(overwrite)).await;
@@ -82,6 +83,8 @@ pub(crate) async fn work(scene: &Scene, dice: Dice) {
             bucket.kind != Kind::Snapshot && is_busy(&entry) && entry.erased_ms.get().is_none() && is_settled;
         if may_change && !dice.one_in(3) {
             change(&Writer { scene, dice: &dice, entry: &entry }, &bucket).await;
+        } else if bucket.kind == Kind::Snapshot && dice.one_in(4) {
+            Writer { scene, dice: &dice, entry: &entry }.change_snapshot().await;
         } else {
             // While incidents last, only a wrong answer is a fault, and none is not.
             let _ = data::read(scene, &entry, dice.one_in(2)).await;
@@ -99,6 +102,8 @@ async fn change(writer: &Writer<'_>, bucket: &Bucket) {
         (Kind::Versioned, 0, _) => writer.destroy_version().await,
         (Kind::Versioned, 1, _) => writer.hold(dice.one_in(2)).await,
         (Kind::Versioned, 2, _) => writer.tag().await,
+        (Kind::Versioned, 3, _) => writer.defy_retention().await,
+        (Kind::Plain, 1, _) if dice.one_in(12) => writer.abort_long_upload().await,
         (Kind::Atomic, 0..5, _) => writer.append().await,
         (Kind::Atomic, 5..7, Some(other)) => writer.rename(&other).await,
         (Kind::Plain, 0, _) => writer.set_acl().await,

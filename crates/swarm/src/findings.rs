@@ -71,6 +71,7 @@ table! {
         RevivedByRecovery => "A version that `raft recover` has brought back may be unreadable, because its data was collected after its deletion (repair.md).",
         KekDestroyedBeforeRecovery => "A key may be unreadable if the KMS destroyed a KEK of its bucket while the surviving voter was down (repair.md).",
         ErasedSince => "A restore leaves out the versions of a key that was erased since (backup-restore.md, Erased versions).",
+        UndetectedDamage => "After a stop that `stop-check` has allowed, a key may be unreadable whose damage nothing had found by then (repair.md, Data on a disk is damaged).",
         DisksFull => "A PUT may get 507 when what clients have written comes near the write stop, or while a disk is out of service (limits.md).",
         AgentBehind => "An agent may be dropped when it is late, or when clients have deleted half of its limit since its last backup (backup-source.md).",
     }

@@ -9,6 +9,7 @@
 mod acts;
 mod advice;
 mod agents;
+mod attributes;
 mod clients;
 mod commands;
 mod dice;

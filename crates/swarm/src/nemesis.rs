@@ -5,24 +5,25 @@ mod disasters;
 use crate::agents::Agents;
 use crate::commands::text;
 use crate::dice::Dice;
+use crate::findings::Oracle;
 use crate::oracle::claims::{self, NOTICE_TIME, in_good_weather};
+use crate::oracle::drives::Drives;
 use crate::plan::{Incident, Woe};
 use crate::scene::Scene;
+use plinth_protocol::NodeId;
 use plinth_sim::{Ailment, Fault};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
-
-/// How long an incident waits for a log entry of its feature, and how often it looks.
-const AWAIT_MAX: Duration = Duration::from_secs(20);
-const AWAIT_LOOK_EVERY: Duration = Duration::from_millis(8);
 
 /// Does all incidents. Their times count from `start`.
 pub(crate) async fn strike(scene: &Scene, agents: &Agents, start: Instant) {
     for incident in &scene.plan.incidents {
         let dice = Dice::new(scene.plan.seed, 1_000 + incident.number as u64);
         sleep_until(start + incident.begins).await;
-        await_feature(scene, incident).await;
+        if let Some(feature) = incident.awaits.filter(|feature| scene.plan.has(*feature)) {
+            scene.await_entry(feature).await;
+        }
         scene.site.trace.note(format_args!("incident {}: {:?}", incident.number, incident.woe));
         scene.calm_since_ms.set(u64::MAX);
         let Incident { lasts, woe, .. } = *incident;
@@ -45,19 +46,11 @@ pub(crate) async fn strike(scene: &Scene, agents: &Agents, start: Instant) {
             Woe::CheckedStop => stop_if_allowed(scene, &dice, lasts).await,
             Woe::DeadDisk(node) => disasters::lose_drive(scene, &dice, node, lasts).await,
             Woe::LostVoter(node) => disasters::lose_voter(scene, node, lasts).await,
+            Woe::WideOutage => disasters::outlast_haste(scene, &dice, lasts).await,
             Woe::LostDisks => disasters::lose_drives(scene, agents, &dice, lasts).await,
             Woe::LostMajority(node) => disasters::lose_majority(scene, node, lasts).await,
         }
         scene.calm_since_ms.set(scene.now_ms());
-    }
-}
-
-async fn await_feature(scene: &Scene, incident: &Incident) {
-    let Some(feature) = incident.awaits.filter(|feature| scene.plan.has(*feature)) else { return };
-    let last_ms = || scene.logs.applied().last_ms(feature);
-    let (before, end) = (last_ms(), Instant::now() + AWAIT_MAX);
-    while last_ms() == before && Instant::now() < end {
-        sleep(AWAIT_LOOK_EVERY).await;
     }
 }
 
@@ -87,10 +80,33 @@ async fn stop_if_allowed(scene: &Scene, dice: &Dice, lasts: Duration) {
         let layout_changes = scene.layout_changes.get();
         let checked = scene.site.plinth(&format!("node stop-check {}", names.join(" "))).await;
         let Some(checked) = checked.ok().filter(|checked| checked.json["safe_to_stop"] == true) else { continue };
+        let hides_damage = hides_damage(scene, &nodes).await;
         let stopped = nodes.clone();
         scene.site.with_world(move |world| stopped.into_iter().for_each(|node| world.kill(node))).await;
         sleep(lasts).await;
-        in_good_weather(scene, claims::try_stop(scene, dice, text(&checked.json, "reason"), layout_changes)).await;
+        remove_voter_hastily(scene, dice, &nodes).await;
+        let verdict = text(&checked.json, "reason");
+        in_good_weather(scene, claims::try_stop(scene, dice, verdict, layout_changes, hides_damage)).await;
         return scene.site.with_world(|world| nodes.into_iter().for_each(|node| world.restart(node))).await;
     }
+}
+
+/// Tries to remove one of three voters while another one is stopped. That would leave no majority.
+async fn remove_voter_hastily(scene: &Scene, dice: &Dice, stopped: &BTreeSet<NodeId>) {
+    let Ok(map) = scene.site.operator().map().await else { return };
+    for set in map.all_sets().iter().filter(|set| set.nodes.len() == 3) {
+        let running = Vec::from_iter(set.nodes.iter().filter(|node| !stopped.contains(node)));
+        let has_groups = set.number == 1 || map.shards.iter().any(|shard| shard.set() == set.number);
+        let Some(name) = dice.choose(&running).map(|node| scene.site.name(*node)) else { continue };
+        if running.len() == 2 && has_groups && scene.site.plinth(&format!("raft remove {name}")).await.is_ok() {
+            scene.find(Oracle::Claims, format!("raft remove takes {name}, which the majority needs"));
+        }
+    }
+}
+
+/// Returns whether bits have flipped, and no stripe needs these nodes because of damage that has been found.
+async fn hides_damage(scene: &Scene, nodes: &BTreeSet<NodeId>) -> bool {
+    let map = scene.site.with_world(|world| world.current_map().filter(|_| world.rotten_fragments > 0)).await;
+    let Some(map) = map else { return false };
+    Drives::of(scene, &map).await.needing(|_| true, |disk| nodes.contains(&disk.node)).is_none()
 }

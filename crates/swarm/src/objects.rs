@@ -4,6 +4,7 @@ use crate::s3::{Answer, Request, element, in_query};
 use crate::shadow::key::Content;
 use crate::site::Site;
 use futures_util::{StreamExt, stream};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How many requests a bulk reader or writer has in flight.
@@ -11,6 +12,9 @@ pub(crate) const REQUESTS_AT_ONCE: usize = 12;
 /// How often a request is sent while the cluster does not answer, and the pause between two tries.
 const TRIES_MAX: usize = 30;
 const TRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// One GET in so many is followed by one of a range.
+const RANGE_ONE_IN: u64 = 6;
 
 /// A version or a delete marker as a client has read it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,14 +77,40 @@ impl Site {
         Ok(keys)
     }
 
-    async fn get(&self, target: String) -> Answer {
-        self.s3(&Request::new("GET", target).header("x-amz-checksum-mode", "ENABLED")).await
+    /// Returns the keys that have a current object, each with its size.
+    pub(crate) async fn list_objects(&self, bucket: &str) -> Result<BTreeMap<String, u64>, Answer> {
+        let answer = self.s3(&Request::new("GET", format!("/{bucket}?list-type=2"))).await;
+        let object = |entry| Some((element(entry, "Key")?.to_owned(), element(entry, "Size")?.parse().ok()?));
+        let objects = answer.text().split("<Contents>").skip(1).filter_map(object).collect();
+        if answer.status == 200 { Ok(objects) } else { Err(answer) }
+    }
+
+    /// Gets an object, and checks its attributes. Sometimes it also gets a range, which must have the same bytes.
+    async fn get(&self, bucket: &str, key: &str, query: &str) -> Answer {
+        let target = format!("/{bucket}/{key}{query}");
+        let answer = self.s3(&Request::new("GET", &target).header("x-amz-checksum-mode", "ENABLED")).await;
+        if !answer.has_object() {
+            return answer;
+        }
+        if let Some(flaw) = self.attributes.borrow().flaw(key, &answer, Content::of(&answer.body)) {
+            return Answer::flawed(&flaw);
+        }
+        if self.dice.one_in(RANGE_ONE_IN) && !answer.body.is_empty() {
+            let first = self.dice.below(answer.body.len() as u64);
+            let last = self.dice.within(first..answer.body.len() as u64);
+            let request = Request::new("GET", target).header("range", format!("bytes={first}-{last}"));
+            let part = self.s3(&request.header("if-match", answer.header("etag").unwrap_or_default())).await;
+            if part.status == 206 && part.body != answer.body[first as usize..=last as usize] {
+                return Answer::flawed(&format!("the range {first}-{last} has other bytes than the object"));
+            }
+        }
+        answer
     }
 
     /// Reads the current object of a key, or all its versions, the oldest first. Fails with the answer that was no data.
     pub(crate) async fn fetch(&self, bucket: &str, key: &str, all_versions: bool) -> Result<Vec<Seen>, Answer> {
         if !all_versions {
-            let answer = self.get(format!("/{bucket}/{key}")).await;
+            let answer = self.get(bucket, key, "").await;
             return match answer.status {
                 200 if answer.has_object() => {
                     Ok(vec![Seen { id: None, content: Some(Content::of(&answer.body)), is_held: false }])
@@ -95,7 +125,7 @@ impl Site {
         {
             let mut seen = Seen { id: Some(id.clone()), content: None, is_held: false };
             if !is_marker {
-                let answer = self.get(format!("/{bucket}/{key}?versionId={id}")).await;
+                let answer = self.get(bucket, key, &format!("?versionId={id}")).await;
                 if !answer.has_object() {
                     return Err(answer);
                 }

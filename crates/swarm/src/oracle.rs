@@ -2,7 +2,9 @@
 
 pub(crate) mod claims;
 pub(crate) mod data;
+pub(crate) mod drives;
 pub(crate) mod erasure;
+pub(crate) mod in_place;
 pub(crate) mod restores;
 pub(crate) mod room;
 pub(crate) mod way_out;

@@ -24,9 +24,11 @@ pub(crate) const RETENTION: Duration = Duration::from_secs(10);
 /// After what time a writer is fenced, so that a census may condemn what it has left.
 pub(crate) const WRITER_AGE: Duration = Duration::from_secs(25);
 /// The length of a day for the waiting times of keys, in runs that destroy any.
-const KEY_DAY_MS: u64 = 4_000;
+pub(crate) const KEY_DAY_MS: u64 = 4_000;
 /// The 14 days for which a condemned stripe is kept.
 pub(crate) const CONDEMNED: Duration = Duration::from_secs(14);
+/// The fragments of one part of a census that is divided.
+const CENSUS_FRAGMENTS: usize = 150;
 /// The start of a run. It lies in the past, because commands refuse times that are ahead of the real clock.
 const START_MS: u64 = 1_700_000_000_000;
 /// The largest fragment, and the segments that hold four of them, as the smallest real ones do.
@@ -126,6 +128,10 @@ impl Plan {
         setup.kek_keep = Duration::from_secs(5);
         if [Feature::KeyRotation, Feature::Shreds, Feature::Erasures].into_iter().any(|feature| self.has(feature)) {
             setup.key_speed = DAY_MS / KEY_DAY_MS;
+        }
+        // Every other run divides its censuses into parts.
+        if self.seed.is_multiple_of(2) {
+            setup.census.fragments_max = CENSUS_FRAGMENTS;
         }
         let limits = &mut setup.limits;
         limits.retention_ms = RETENTION.as_millis() as u64;

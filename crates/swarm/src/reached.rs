@@ -8,8 +8,9 @@ pub use operations::{EXEMPT_OPERATIONS, EXEMPT_PAIRS, ExemptOperations};
 
 use crate::feature::Feature;
 use plinth_protocol::keys::encryption::KekScope;
-use plinth_protocol::meta::{Command, ImportCommand, JobCommand, KeyCommand, Outcome};
+use plinth_protocol::meta::{Command, ImportCommand, JobCommand, KeyCommand, ObjectCommand, Outcome};
 use plinth_protocol::packs::PackCommand;
+use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{BucketId, StripeId};
 use plinth_sim::Trace;
 use plinth_state::AppliedBatch;
@@ -40,6 +41,14 @@ pub(crate) struct Applied {
     rewrites: Vec<Rewrite>,
     /// The packs that were stored, and that no object was switched to.
     pub(crate) unused_packs: BTreeSet<String>,
+    /// When a pack was last stored. It takes room before any key is switched to it.
+    pub(crate) last_pack_ms: Option<u64>,
+    /// The parity of each key's stripes, by the stripe.
+    parities: BTreeMap<StripeId, u8>,
+    /// The rewrites that have left a key with less redundancy.
+    pub(crate) weaker_rewrites: Vec<String>,
+    /// How many restores have begun.
+    pub(crate) restores: u64,
     /// When shards have learned that slots have moved.
     moves_ms: Vec<u64>,
     /// When KEK versions were condemned.
@@ -74,13 +83,34 @@ impl Applied {
                 _ => {}
             }
             self.kinds.insert(commands::kind(&mutation.command));
+            self.restores += u64::from(matches!(mutation.command, Command::Import(ImportCommand::BeginRestore(_))));
             if self.is_cleaning_up {
                 continue;
             }
+            self.judge_parity(&mutation.command, outcome);
             self.moves_ms.extend(matches!(mutation.command, Command::Job(JobCommand::LearnMoves(_))).then_some(now_ms));
             if let Some(feature) = commands::feature(&mutation.command, &self.narrow_stripes) {
                 self.spans.entry(feature).or_insert((now_ms, now_ms)).1 = now_ms;
                 self.note_effects(&mutation.command, feature, now_ms);
+            }
+        }
+    }
+
+    /// Demands that a rewrite commits only whole stripes, with no less parity than those that it replaces.
+    fn judge_parity(&mut self, command: &Command, outcome: &Outcome) {
+        let (new, old): (&[StripeRef], &[StripeId]) = match command {
+            Command::Object(ObjectCommand::PutObject(put)) => (put.body.body.stripes(), &[]),
+            Command::Job(JobCommand::Repack(it)) if it.transition.is_none() => (it.body.stripes(), &it.old),
+            Command::Job(JobCommand::Repack(it)) => (it.body.stripes(), &[]),
+            Command::Job(JobCommand::Reseal(it)) => (it.content.body.stripes(), &[]),
+            _ => return,
+        };
+        let parity = old.iter().filter_map(|stripe| self.parities.get(stripe)).copied().min().unwrap_or(0);
+        let is_rewrite = matches!((command, outcome), (Command::Job(_), Outcome::Changed(1)));
+        for stripe in new {
+            self.parities.insert(stripe.stripe, stripe.code.m);
+            if is_rewrite && (stripe.code.m < parity || stripe.missing.is_some_and(|missing| missing != 0)) {
+                self.weaker_rewrites.push(format!("a rewrite has replaced {old:?}, of parity {parity}, by {stripe:?}"));
             }
         }
     }
@@ -97,7 +127,10 @@ impl Applied {
                 it.members.iter().for_each(|member| rewrite(it.bucket, &member.key, member.bytes));
                 self.unused_packs.remove(&it.pack);
             }
-            Command::Job(JobCommand::Pack(PackCommand::Create(it))) => _ = self.unused_packs.insert(it.key.clone()),
+            Command::Job(JobCommand::Pack(PackCommand::Create(it))) => {
+                self.unused_packs.insert(it.key.clone());
+                self.last_pack_ms = Some(at_ms);
+            }
             Command::Key(KeyCommand::CondemnKeks(it)) => self.condemned_keks.push((at_ms, it.scope)),
             _ => self.narrow_stripes.extend(commands::narrow_stripes(command)),
         }

@@ -6,9 +6,9 @@ use crate::commands::text;
 use crate::dice::Dice;
 use crate::feature::Feature;
 use crate::findings::{Exemption, Finding, KnownFailure, Oracle};
-use crate::oracle::erasure::Orders;
+use crate::oracle::erasure::{Forbidden, Orders};
 use crate::oracle::restores::Trial;
-use crate::oracle::{claims, data, way_out};
+use crate::oracle::{claims, data, drives, in_place, way_out};
 use crate::plan::{ACTIVE, Plan, Woe};
 use crate::reached::Logs;
 use crate::scene::Scene;
@@ -88,6 +88,8 @@ impl Plan {
             let known = (text.starts_with("V7") && has_missed_moves).then_some(KnownFailure::RecoveryMissedRewrite);
             scene.find_caused(Oracle::Invariants, known, text);
         }
+        let weaker_rewrites = std::mem::take(&mut scene.logs.applied().weaker_rewrites);
+        weaker_rewrites.into_iter().for_each(|text| scene.find(Oracle::Invariants, format!("V7: {text}")));
         let errors = plinth_sim::take_logged_errors();
         // An agent that is dropped in the middle of a backup finds stripes gone, and then fails that backup.
         let has_dropped = errors.iter().any(|line| line.contains("backup_dropped"));
@@ -130,6 +132,7 @@ fn explains(woe: Woe, plan: &Plan, line: &str) -> bool {
         Woe::DeadDisk(_) | Woe::LostDisks => {
             &["disk_given_up", "disk is missing", "backup_lacks_stripe", "object cannot be read"]
         }
+        Woe::WideOutage => &["disk_given_up"],
         Woe::LostMajority(_) => &["the KMS has no key", "backup_lacks_stripe", "object cannot be read"],
         Woe::Fault(_) | Woe::RackOutage(_) | Woe::CheckedStop if plan.gives_disks_up => &["disk_given_up"],
         _ => &[],
@@ -147,6 +150,7 @@ fn restore_into_new_cluster(scene: &Rc<Scene>, trial: Trial, number: u64, now_ms
     let (mut world, target) = Site::start(scene.plan.seed ^ number, setup, false, trace.clone());
     scene.logs.follow(&trace, target.clock.clone());
     target.signer.replace(scene.site.signer.borrow().clone());
+    target.attributes.replace(scene.site.attributes.borrow().clone());
     let (judged, site) = (scene.clone(), target.clone());
     if !target.drive(&mut world, async move { trial.run(&judged, &site).await }, RESTORE_TIME_MAX) {
         scene.find(Oracle::Restores, format!("restore {number} has not ended after {RESTORE_TIME_MAX:?}"));
@@ -165,6 +169,8 @@ impl Run {
         if let Err(failure) = self.set_up(&dice).await {
             return scene.find(Oracle::WayOut, format!("the set-up fails: {failure}"));
         }
+        let watched = scene.clone();
+        tokio::task::spawn_local(async move { drives::watch(&watched, Dice::new(watched.plan.seed, 5)).await });
         self.be_active().await;
         let status = way_out::settle(scene, &self.agents).await;
         scene.logs.applied().is_cleaning_up = true;
@@ -179,7 +185,14 @@ impl Run {
         if let Some(failure) = claims::try_write(scene, &dice).await {
             scene.find(Oracle::WayOut, format!("the status is OK, but {failure}"));
         }
-        self.plan_restores(&dice).await;
+        let erased = self.plan_restores(&dice).await;
+        if let Some((agent, (coverage, erased))) = dice.choose(&self.agents.all()).zip(erased) {
+            agent.verify(scene).await;
+            in_place::restore(scene, &self.agents, &dice, &coverage, &erased).await;
+            if let Err(error) = agent.suffer_damage(scene, &dice).await {
+                scene.find(Oracle::Restores, format!("a damaged pack keeps {} from its work: {error}", agent.name));
+            }
+        }
         self.agents.revoke(scene).await;
         way_out::empty(scene).await;
     }
@@ -229,13 +242,13 @@ impl Run {
     }
 
     /// Judges erasures and shreds, and chooses up to three restores: of a drawn time, of a time that the status has named,
-    /// and of what is left after a purge.
-    async fn plan_restores(&self, dice: &Dice) {
+    /// and of what is left after a purge. Returns the backups from before the purge, and what no restore may yield.
+    async fn plan_restores(&self, dice: &Dice) -> Option<(Coverage, Forbidden)> {
         let Run { scene, agents, orders, trials } = self;
         let erased = orders.check_erasures(scene, agents).await;
         let (shredded, scopes) = orders.check_shreds(scene).await;
         if agents.all().is_empty() {
-            return;
+            return None;
         }
         agents.back_up_all(scene, PullOptions::default()).await;
         let coverage = Coverage::of(agents.fork(0).await).await;
@@ -266,16 +279,20 @@ impl Run {
             ),
         }
         if erased.is_empty() && shredded.is_empty() {
-            return;
+            return Some((coverage, erased));
         }
         match agents.purge(scene, &scopes).await {
             Ok(true) => orders.confirm_purge(scene, agents).await,
-            failed => return scene.find(Oracle::WayOut, format!("the purge is not complete: {failed:?}")),
+            failed => {
+                scene.find(Oracle::WayOut, format!("the purge is not complete: {failed:?}"));
+                return None;
+            }
         }
         let purged = Coverage::of(agents.fork(dice.below(2) as usize).await).await;
         if let Some(at_ms) = purged.latest_ms(u64::MAX) {
-            let trial = trial("purged repositories", &purged, at_ms, [erased, shredded].concat());
+            let trial = trial("purged repositories", &purged, at_ms, [erased.clone(), shredded].concat());
             trials.borrow_mut().push(Trial { includes_erased: true, ..trial });
         }
+        Some((coverage, erased))
     }
 }

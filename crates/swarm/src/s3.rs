@@ -156,6 +156,12 @@ impl Answer {
         Answer { status, headers: http::HeaderMap::new(), body: Bytes::new() }
     }
 
+    /// Returns what stands for a response that had an object, but a wrong one.
+    pub(crate) fn flawed(flaw: &str) -> Answer {
+        let body = format!("<Code>WrongObject</Code><Message>{flaw}</Message>").into();
+        Answer { body, ..Answer::without_response(Answer::BROKEN) }
+    }
+
     /// Returns whether a write has succeeded. A slow one gets 200 first, and may have an error in its body.
     pub(crate) fn is_done(&self) -> bool {
         (200..300).contains(&self.status) && !self.text().contains("<Error>")

@@ -1,6 +1,8 @@
 //! `Scene`: everything that the clients, the operator, the backup agents and the oracles of one run share.
 
+use crate::feature::Feature;
 use crate::findings::{Exemption, Finding, KnownFailure, Oracle};
+use crate::oracle::claims::NOTICE_TIME;
 use crate::plan::Plan;
 use crate::reached::Logs;
 use crate::shadow::Shadow;
@@ -13,6 +15,10 @@ use std::time::Duration;
 
 /// Most findings of a run that are kept, of each oracle and known failure. The first ones say what is wrong.
 const FINDINGS_MAX: usize = 4;
+
+/// How long a step or an incident waits for a log entry of a feature, and how often it looks.
+const AWAIT_MAX: Duration = Duration::from_secs(20);
+const AWAIT_LOOK_EVERY: Duration = Duration::from_millis(8);
 
 /// A multipart upload with one part.
 pub(crate) struct Upload {
@@ -40,6 +46,8 @@ pub(crate) struct Scene {
     pub(crate) is_active: Cell<bool>,
     /// When the last incident ended; `u64::MAX` while one lasts.
     pub(crate) calm_since_ms: Cell<u64>,
+    /// When drives were last destroyed or damaged. The cluster takes a while to notice that.
+    pub(crate) drives_died_ms: Cell<u64>,
     /// How often a disk or a node was taken out of service for long, by the operator or by an accident.
     pub(crate) disks_taken: Cell<u64>,
     /// How often the operator has begun or ended a change of the code or of the disks.
@@ -70,6 +78,7 @@ impl Scene {
             exemptions: RefCell::default(),
             is_active: Cell::new(true),
             calm_since_ms: Cell::new(0),
+            drives_died_ms: Cell::new(0),
             disks_taken: Cell::new(0),
             layout_changes: Cell::new(0),
             written_bytes: Cell::new(0),
@@ -114,6 +123,27 @@ impl Scene {
     /// Returns whether no incident has lasted within so much time.
     pub(crate) fn is_calm_for(&self, time: Duration) -> bool {
         self.calm_since_ms.get().saturating_add(time.as_millis() as u64) <= self.now_ms()
+    }
+
+    /// Waits a while for the next log entry of a feature.
+    pub(crate) async fn await_entry(&self, feature: Feature) {
+        let last_ms = || self.logs.applied().last_ms(feature);
+        let (before, end) = (last_ms(), tokio::time::Instant::now() + AWAIT_MAX);
+        while last_ms() == before && tokio::time::Instant::now() < end {
+            tokio::time::sleep(AWAIT_LOOK_EVERY).await;
+        }
+    }
+
+    /// Waits until the active part has ended.
+    pub(crate) async fn until_healing(&self) {
+        while self.is_active.get() {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    /// Returns whether drives have died so recently that the cluster may not know.
+    pub(crate) fn has_dead_drives(&self) -> bool {
+        self.drives_died_ms.get() + NOTICE_TIME.as_millis() as u64 > self.now_ms()
     }
 
     /// Notes that a disk or a node is taken out of service for long.

@@ -104,6 +104,10 @@ impl Bucket {
         self.add(key, expires_after_ms, BTreeSet::from([Stack::new()]))
     }
 
+    pub(crate) fn entry(&self, key: &str) -> Option<Rc<Entry>> {
+        self.entries.borrow().get(key).cloned()
+    }
+
     /// Returns its keys that begin with a prefix.
     pub(crate) fn entries(&self, prefix: &str) -> Vec<Rc<Entry>> {
         self.entries.borrow().values().filter(|entry| entry.key.starts_with(prefix)).cloned().collect()

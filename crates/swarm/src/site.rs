@@ -3,6 +3,7 @@
 //! They are all tasks on one machine that never fails. The machines of the cluster can only be stopped between two steps of
 //! the simulation, so a task hands such work to the loop in [`Site::drive`].
 
+use crate::attributes::Attributes;
 use crate::dice::Dice;
 use crate::s3::{Answer, Door, Request};
 use plinth_admin::operator::Operator;
@@ -35,9 +36,11 @@ pub(crate) struct Site {
     pub(crate) clock: WallClock,
     /// The access key of all S3 clients.
     pub(crate) signer: RefCell<Signer>,
+    /// What the objects must have beside their bytes. A cluster that is restored shares it with its source.
+    pub(crate) attributes: RefCell<Rc<Attributes>>,
+    pub(crate) dice: Dice,
     network: LocalNetwork,
     door: Door,
-    dice: Dice,
     errands: RefCell<VecDeque<Errand>>,
 }
 
@@ -60,6 +63,7 @@ impl Site {
             trace,
             clock: world.wall_clock(),
             signer: RefCell::new(Signer::new("", "", "")),
+            attributes: RefCell::default(),
             network: world.network.clone(),
             door,
             dice: Dice::new(seed, u64::MAX),

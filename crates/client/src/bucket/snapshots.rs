@@ -103,7 +103,12 @@ impl Client {
         if self.derivation(row.bucket).await?.is_some_and(|known| known.is_ready) {
             return taken();
         }
-        Ok(self.attach(row.bucket, kind).await?.map(|derived| (row.bucket, derived)))
+        let attached = self.attach(row.bucket, kind).await?;
+        if attached.is_err() && kind == OriginKind::Clone {
+            // Its snapshot may have been released meanwhile. The empty clone would keep that from being deleted.
+            self.delete_checked_bucket(name, row.bucket).await?;
+        }
+        Ok(attached.map(|derived| (row.bucket, derived)))
     }
 
     /// Attaches a bucket in all its shards. A snapshot in several of them takes two steps (`state/bucket/cut_snapshots.rs`).
@@ -153,7 +158,12 @@ impl Client {
             _ => {}
         }
         Ok(match self.delete_checked_bucket(&snapshot.name, snapshot.bucket).await? {
-            Outcome::Refused(refusal) => Err(refusal),
+            Outcome::Refused(Refusal { kind, text }) => {
+                let text = format!(
+                    "the snapshot shows nothing any more, but keeps its name until you delete it again. {text}"
+                );
+                Err(Refusal { kind, text })
+            }
             _ => Ok(()),
         })
     }

@@ -147,10 +147,7 @@ impl Client {
             }
             match self.fragment_header(location, *fragment).await {
                 Ok(Some(header)) => {
-                    if header
-                        .owner
-                        .is_none_or(|own| Owner { ordinal: owner.ordinal, offset: owner.offset, ..own } != *owner)
-                    {
+                    if !header.owner.is_some_and(|own| is_covered_by(own, owner)) {
                         let (event, stripe) = ("condemned_stripe_needed", fragment.stripe);
                         tracing::error!(event, %stripe, "a stripe was condemned under a wrong owner: it is kept");
                         return true;
@@ -167,6 +164,15 @@ impl Client {
         }
         false
     }
+}
+
+/// Returns whether the shard has looked at the row of a fragment's owner when it condemned the stripe under `condemned`.
+///
+/// A gateway gives every object a version id, but a fragment that repair has written has none if its row has none. The shard
+/// always looks at the key's row without an id, and also at the version that is named.
+fn is_covered_by(own: Owner, condemned: &Owner) -> bool {
+    let version = own.version.or(condemned.version);
+    Owner { ordinal: condemned.ordinal, offset: condemned.offset, version, ..own } == *condemned
 }
 
 /// Returns whether a fragment's slot has gone to another disk since its stripe was written. Nothing moves an orphan along, and
@@ -203,4 +209,28 @@ fn doomed<'a>(view: &'a ClusterView, row: &DueDelete) -> (Vec<(&'a Arc<Location>
         }
     }
     (doomed, is_all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use plinth_protocol::{BucketId, VersionId};
+
+    #[test]
+    fn a_fragment_without_a_version_id_is_covered_by_any_version_of_its_key() {
+        let owner = |key: &str, version: Option<u128>| Owner {
+            bucket: BucketId(1),
+            key: key.into(),
+            upload: None,
+            part: None,
+            ordinal: 0,
+            offset: 0,
+            version: version.map(VersionId),
+        };
+        assert!(is_covered_by(owner("a", None), &owner("a", Some(1))));
+        assert!(is_covered_by(owner("a", Some(1)), &owner("a", Some(1))));
+        assert!(!is_covered_by(owner("a", Some(1)), &owner("a", None)));
+        assert!(!is_covered_by(owner("a", Some(1)), &owner("a", Some(2))));
+        assert!(!is_covered_by(owner("b", None), &owner("a", Some(1))));
+    }
 }

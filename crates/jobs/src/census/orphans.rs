@@ -328,15 +328,19 @@ fn too_many(of: &str, percent_max: u64) -> String {
 
 /// Asks the disks of an orphan's fragments, one after the other, whose it is. One that none of them tells of is left to
 /// the next census.
+///
+/// A fragment that repair has written may lack the version id that the others have. Garbage collection keeps a stripe that was
+/// condemned without that id, so such a fragment is believed last.
 async fn describe(client: &Client, fragments: &[(DiskId, FragmentId)]) -> Option<Orphan> {
+    let mut without_id = None;
     for (disk, fragment) in fragments {
         match client.describe_orphan(*disk, *fragment).await {
-            Ok(Some(orphan)) => return Some(orphan),
-            Ok(None) => {}
+            Ok(Some(orphan)) if orphan.owner.version.is_some() || orphan.owner.upload.is_some() => return Some(orphan),
+            Ok(described) => without_id = without_id.or(described),
             Err(failure) => tracing::debug!(%fragment, %failure, "a fragment does not tell whose it is"),
         }
     }
-    None
+    without_id
 }
 
 #[cfg(test)]

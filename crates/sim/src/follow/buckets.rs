@@ -84,6 +84,10 @@ impl Buckets {
             Command::Bucket(BucketCommand::CreateBucket(_)) if matches!(outcome, Outcome::Refused(refusal) if refusal.kind != RefusalKind::BucketOwnedByYou) => {
                 Ok(())
             }
+            // Nor does it have snapshots and clones, which keep a bucket from being deleted.
+            Command::Bucket(BucketCommand::BeginDeleteAttempt(_)) if matches!(outcome, Outcome::Refused(refusal) if refusal.kind == RefusalKind::WrongBucketState) => {
+                Ok(())
+            }
             Command::Bucket(BucketCommand::CreateBucket(create)) => {
                 let states = self.shards.iter().map(|shard| (*shard, MODEL.start())).collect();
                 let name = self.names.entry(create.name.clone()).or_insert(Name { states, ..Name::default() });

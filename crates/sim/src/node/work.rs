@@ -60,6 +60,7 @@ fn gateway_work(setup: &Setup, client: &Client, clock: WallClock) -> GatewayWork
     GatewayWork {
         client: client.clone(),
         day_ms: setup.day_ms,
+        census: setup.census,
         region: String::new(),
         event_targets: Vec::new(),
         replication_targets: Vec::new(),

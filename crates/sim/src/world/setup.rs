@@ -50,6 +50,8 @@ pub struct Setup {
     pub map_refresh_every: Duration,
     /// The length of a day for the daily jobs, in milliseconds.
     pub day_ms: u64,
+    /// The limits of a census.
+    pub census: plinth_jobs::census::CensusLimits,
     /// How many times as fast as usual the waiting times of keys pass.
     pub key_speed: u64,
     /// For how long a KEK is lent.
@@ -76,6 +78,7 @@ impl Setup {
             has_real_budget: false,
             map_refresh_every: STALE_MAP,
             day_ms: plinth_protocol::object::lock::DAY_MS,
+            census: Default::default(),
             key_speed: 1,
             kek_keep: KEK_KEEP,
             configure_gateway: Rc::new(|_| {}),

@@ -28,8 +28,8 @@ pub(crate) struct Actor {
 /// How a command has ended.
 pub(super) enum Told {
     Done(Printed),
-    /// It has had no effect.
-    Refused,
+    /// It has had no effect, unless its message says so.
+    Refused(String),
     /// It may have had its effect.
     Doubt,
 }
@@ -60,7 +60,7 @@ impl Actor {
     pub(super) async fn give(&self, line: &str) -> Told {
         match self.interruptible(self.scene.site.plinth(line)).await {
             Some(Ok(printed)) => Told::Done(printed),
-            Some(Err(error)) if !is_unanswered(&error) => Told::Refused,
+            Some(Err(error)) if !is_unanswered(&error) => Told::Refused(error.text),
             _ => self.scene.site.insist(line).await.map_or(Told::Doubt, Told::Done),
         }
     }

@@ -9,7 +9,7 @@ use crate::findings::Oracle;
 use crate::oracle::restores::{self, judge_key};
 use crate::shadow::key::{CLOCK_SLACK_MS, Ending, Version, around};
 use crate::shadow::{Bucket, Kind, Standing};
-use plinth_backup::repository::{Keep, Repository};
+use plinth_backup::repository::{Keep, Repository, RepositoryError};
 use plinth_backup::restore::{RestoreError, RestoreRequest, Scope};
 use plinth_protocol::backup::span::ShardSpan;
 use std::collections::BTreeSet;
@@ -26,8 +26,11 @@ const ROLL_BACKS_MAX: usize = 3;
 pub(super) async fn prune(actor: &Actor) {
     let Some(agent) = actor.dice.choose(&actor.agents.all()) else { return };
     let keep = Keep { last: actor.dice.within(1..4) as usize, purges: actor.dice.one_in(2), ..Keep::default() };
+    if actor.dice.one_in(2) {
+        agent.await_backup(&actor.scene).await;
+    }
     let (before, prunes) = (Coverage::of(actor.agents.fork(0).await).await, actor.agents.prunes.get());
-    agent.prune(&actor.scene, &actor.agents, &keep).await;
+    actor.interruptible(agent.prune(&actor.scene, &actor.agents, &keep)).await;
     if prunes.0 == prunes.1 && actor.agents.prunes.get().0 == prunes.0 + 1 {
         let own = Coverage::of(vec![agent.stores[0].repository.clone()]).await;
         restores::judge_prune(&actor.scene, &before, &Coverage::of(actor.agents.fork(0).await).await, &own);
@@ -39,6 +42,7 @@ pub(super) async fn copy(actor: &Actor) {
         let prunes = actor.agents.prunes.get();
         if let Some(Err(error)) = actor.interruptible(agent.copy(&actor.scene)).await
             && (prunes.0, prunes.0) == actor.agents.prunes.get()
+            && !matches!(error, RepositoryError::Unavailable(_))
         {
             actor.scene.find(Oracle::Restores, format!("the copy by {} fails: {error}", agent.name));
         }
@@ -48,6 +52,19 @@ pub(super) async fn copy(actor: &Actor) {
 pub(super) async fn verify(actor: &Actor) {
     if let Some(agent) = actor.dice.choose(&actor.agents.all()) {
         agent.verify(&actor.scene).await;
+    }
+}
+
+pub(super) fn kill(actor: &Actor) {
+    if let Some(agent) = actor.dice.choose(&actor.agents.all()) {
+        agent.killed_after.set(Some(Duration::from_millis(actor.dice.within(100..1_500))));
+    }
+}
+
+pub(super) async fn cut_off(actor: &Actor) {
+    let Actor { agents, dice, .. } = actor;
+    if let Some(agent) = dice.choose(&agents.all()) {
+        agent.cut_off(dice.pick([0, 0, 1]), dice.within(1..8), dice.seconds(10..25)).await;
     }
 }
 

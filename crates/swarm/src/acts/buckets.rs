@@ -1,8 +1,10 @@
 //! The steps on buckets: bulk loads, quotas, snapshots, clones, recoveries to a time, and transitions.
 
 use super::actor::{Actor, Told};
+use crate::clients::Writer;
 use crate::clients::buckets::{self, KEPT, LARGE_BYTES, MIXED, PLAIN, SMALL_BYTES};
 use crate::commands::text;
+use crate::oracle::data;
 use crate::s3::{Request, date_text};
 use crate::shadow::key::{Change, Ending, Stack, current};
 use crate::shadow::{Bucket, Entry, Kind, Standing};
@@ -41,12 +43,15 @@ pub(super) fn only_current(stacks: BTreeSet<Stack>) -> BTreeSet<Stack> {
     stacks.into_iter().map(top).collect()
 }
 
-/// Opens a new bucket that has the objects of another one, as `stacks_of` says.
-fn derive(actor: &Actor, new: &Bucket, source: &Bucket, stacks_of: impl Fn(&Entry) -> BTreeSet<Stack>) {
+/// Gives a new bucket the objects of another one, as `stacks_of` says.
+fn derive(new: &Bucket, source: &Bucket, stacks_of: impl Fn(&Entry) -> BTreeSet<Stack>) {
     for old in source.entries("") {
         let entry = new.add(&old.key, None, only_current(stacks_of(&old)));
         entry.inherit(&old);
     }
+}
+
+fn open(actor: &Actor, new: &Bucket) {
     new.made_ms.set((new.made_ms.get().0, actor.scene.now_ms()));
     // A recovery of the metadata may have forgotten it already.
     if actor.scene.forgotten_ms.get().is_none_or(|(_, until_ms)| until_ms < new.made_ms.get().0) {
@@ -69,7 +74,8 @@ pub(super) async fn snapshot(actor: &Actor) {
     let snapshot = scene.shadow.add(&name, Kind::Snapshot, Some(&source.name), began_ms);
     if let Told::Done(_) = actor.give(&format!("bucket snapshot create {} {name}", source.name)).await {
         let now_ms = scene.now_ms();
-        derive(actor, &snapshot, &source, |entry| entry.history.borrow_mut().stacks_between(began_ms, now_ms, now_ms));
+        derive(&snapshot, &source, |entry| entry.history.borrow_mut().stacks_between(began_ms, now_ms, now_ms));
+        open(actor, &snapshot);
     }
     if source.name == MIXED {
         set_versioning(actor, "Suspended").await;
@@ -82,8 +88,15 @@ pub(super) async fn clone(actor: &Actor) {
     let name = format!("clone-{}", actor.number);
     let clone = scene.shadow.add(&name, Kind::Clone, snapshot.source.as_deref(), scene.now_ms());
     let Told::Done(job) = actor.give(&format!("bucket clone {} {name}", snapshot.name)).await else { return };
+    derive(&clone, &snapshot, |entry| entry.history.borrow_mut().stacks(scene.now_ms()));
+    // Until the clone is filled, it must refuse requests, and not answer them wrongly.
+    for entry in actor.dice.choose(&clone.entries("k/")).iter().filter(|entry| !entry.is_given_up.get()) {
+        let _ = data::read(scene, entry, false).await;
+        let writer = Writer { scene, dice: &actor.dice, entry };
+        if actor.dice.one_in(2) { writer.delete().await } else { drop(writer.put(writer.draw_size()).await) }
+    }
     if actor.await_job(text(&job.json, "id")).await {
-        derive(actor, &clone, &snapshot, |entry| entry.history.borrow_mut().stacks(scene.now_ms()));
+        open(actor, &clone);
         // An erasure that began while the clone was filled covers it too.
         let erased = scene
             .shadow
@@ -92,7 +105,7 @@ pub(super) async fn clone(actor: &Actor) {
             .flat_map(|it| it.entries(""))
             .filter(|it| it.erased_ms.get().is_some())
             .collect::<Vec<_>>();
-        for entry in erased.iter().flat_map(|erased| clone.entries(&erased.key)) {
+        for entry in erased.iter().filter_map(|erased| clone.entry(&erased.key)) {
             entry.begin_erasure(scene.now_ms());
         }
     }
@@ -103,7 +116,8 @@ pub(super) async fn delete_snapshot(actor: &Actor) {
     let Some(snapshot) = actor.dice.choose(&actor.scene.shadow.open_of(Kind::Snapshot)) else { return };
     snapshot.standing.set(Standing::Uncertain);
     let forgotten = actor.scene.forgotten_ms.get();
-    if let Told::Refused = actor.give(&format!("bucket snapshot delete {}", snapshot.name)).await
+    if let Told::Refused(why) = actor.give(&format!("bucket snapshot delete {}", snapshot.name)).await
+        && !why.contains("shows nothing any more")
         && forgotten == actor.scene.forgotten_ms.get()
     {
         snapshot.standing.set(Standing::Open);
@@ -145,9 +159,13 @@ pub(super) async fn recover(actor: &Actor) {
         Some(snapshot) => (format!("--snapshot {}", snapshot.name), snapshot.made_ms.get()),
         None => (format!("--at {}", date_text(at_ms)), crate::shadow::key::around(at_ms)),
     };
-    let prefix = dice.pick(["k/", "k/1", "people/"]);
+    let prefix = dice.pick(["", "", "k/", "k/1", "people/"]);
     let (entries, forgotten) = (bucket.entries(prefix), scene.forgotten_ms.get());
-    let line = format!("bucket recover {KEPT} {option} --prefix {prefix}");
+    let line = format!("bucket recover {KEPT} {option} --prefix={prefix}");
+    if dice.one_in(4) {
+        // It must change nothing.
+        return drop(actor.give(&format!("{line} --dry-run")).await);
+    }
     let roll_back = RollBack::begin(actor, &entries, times);
     let told = actor.interruptible(scene.site.plinth(&line)).await;
     let is_done = match &told {
@@ -156,6 +174,10 @@ pub(super) async fn recover(actor: &Actor) {
                 .0
                 .iter()
                 .for_each(|(entry, number)| entry.history.borrow_mut().yield_to_writes(*number, scene.now_ms()));
+            if let Some(entry) = dice.choose(&entries).filter(|it| it.erased_ms.get().is_none()) {
+                let (_turn, writer) = (entry.turn.lock().await, Writer { scene, dice, entry: &entry });
+                writer.put(writer.draw_size()).await;
+            }
             actor.await_job(text(&job.json, "id")).await
         }
         Some(Err(error)) if !crate::commands::is_unanswered(error) => return roll_back.end(actor, || Ending::Refused),

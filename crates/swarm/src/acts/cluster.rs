@@ -2,7 +2,14 @@
 
 use super::actor::{Actor, Told};
 use crate::advice::add_disk;
-use plinth_protocol::GroupId;
+use crate::dice::Dice;
+use crate::findings::Oracle;
+use crate::oracle::claims;
+use crate::oracle::drives::Drives;
+use crate::scene::Scene;
+use plinth_protocol::cluster::map::{DiskRecord, State};
+use plinth_protocol::stripe::Code;
+use plinth_protocol::{GroupId, NodeId};
 
 /// Pauses a kind of job for a while, or throttles or cancels it.
 pub(super) async fn steer(actor: &Actor, job: &str) {
@@ -12,8 +19,18 @@ pub(super) async fn steer(actor: &Actor, job: &str) {
         (_, 1) => (format!("job throttle {job} 256KiB"), format!("job throttle {job} none")),
         _ => (format!("job pause {job} --reason drawn"), format!("job resume {job}")),
     };
-    actor.give(&before).await;
-    tokio::time::sleep(actor.dice.seconds(2..25)).await;
+    let lasts = actor.dice.seconds(2..35);
+    match actor.give(&before).await {
+        Told::Done(_) if job == "gc" => {
+            tokio::select! {
+                biased;
+                // The status advises to resume it.
+                () = actor.scene.until_healing() => {}
+                () = claims::demand_no_destruction(&actor.scene, lasts, "garbage collection is paused") => {}
+            }
+        }
+        _ => tokio::time::sleep(lasts).await,
+    }
     actor.give(&after).await;
 }
 
@@ -83,5 +100,49 @@ pub(super) async fn cordon(actor: &Actor) {
     if !expires {
         tokio::time::sleep(std::time::Duration::from_secs(seconds)).await;
         actor.give(&format!("node uncordon {node}")).await;
+    }
+}
+
+/// Tries a command that would cost redundancy.
+pub(super) async fn be_hasty(actor: &Actor) {
+    let Actor { scene, dice, .. } = actor;
+    let Some(node) = dice.choose(&scene.plan.storage_nodes()) else { return };
+    let Ok(map) = scene.site.operator().map().await else { return };
+    let Code { k, m, .. } = map.code;
+    if m > 1 && dice.one_in(3) {
+        // Only a plan, because another step may have lowered the parity meanwhile.
+        let (line, changes) = (format!("layout plan --code {}", Code::new(k, m - 1)), scene.layout_changes.get());
+        let is_alone = changes.is_multiple_of(2);
+        if scene.site.plinth(&line).await.is_ok() && is_alone && changes == scene.layout_changes.get() {
+            scene.find(Oracle::Claims, format!("{line} lowers the parity without --less-redundancy"));
+        }
+    } else {
+        give_up_hastily(scene, dice, node).await;
+    }
+}
+
+/// Tries to retire a disk of a node, or to remove the node. What the cluster lets go must not be needed.
+pub(crate) async fn give_up_hastily(scene: &Scene, dice: &Dice, node: NodeId) {
+    let Ok(map) = scene.site.operator().map().await else { return };
+    let mut disks = Vec::from_iter(map.disks.iter().filter(|disk| disk.node == node && disk.state != State::Retired));
+    // A step that has added a disk is about to use it.
+    let is_used = |disk: &&DiskRecord| map.groups_of(disk.disk) > 0 || disk.state == State::Failed;
+    let Some(disk) = dice.choose(&Vec::from_iter(disks.iter().copied().filter(is_used))) else { return };
+    let line = if disk.state == State::Up && dice.one_in(2) {
+        format!("node remove {}", scene.site.name(node))
+    } else {
+        disks = vec![disk];
+        format!("disk retire {0} --confirm {0}", disk.name)
+    };
+    if scene.site.plinth(&line).await.is_err() || scene.forgotten_ms.get().is_some() {
+        return;
+    }
+    scene.take_disk();
+    let drives = Drives::of(scene, &map).await;
+    let needing =
+        drives.needing(|disk| disk.state != State::Retired, |it| disks.iter().any(|disk| disk.disk == it.disk));
+    let in_service = disks.iter().filter(|disk| disk.state == State::Up);
+    if let Some(stripe) = in_service.filter_map(|disk| drives.only_on(disk.disk)).chain(needing).next() {
+        scene.find(Oracle::Claims, format!("{line} succeeds, although {} needs that", stripe.stripe));
     }
 }

@@ -2,24 +2,79 @@
 
 use super::actor::{Actor, Told};
 use crate::clients::Writer;
-
+use crate::clients::buckets::{BALLAST, MIXED, PLAIN};
 use crate::commands::text;
+use crate::feature::Feature;
 use crate::findings::Oracle;
 use crate::oracle::erasure::{Order, certain_contents, opens, steal_rings};
+use crate::plan::KEY_DAY_MS;
+use crate::s3::Request;
+use crate::scene::Scene;
+use crate::shadow::key::CLOCK_SLACK_MS;
 use crate::shadow::{Bucket, Entry, Kind, Standing};
 use plinth_protocol::keys::encryption::KekRing;
 use std::rc::Rc;
+use std::time::Duration;
 
 pub(super) async fn reencrypt(actor: &Actor) {
     let bucket = actor.dice.choose(&actor.scene.shadow.open()).filter(|_| actor.dice.one_in(4));
     let bucket = bucket.map(|bucket| format!("--bucket {}", bucket.name)).unwrap_or_default();
     let new_keys = if actor.scene.plan.writes_plaintext && actor.dice.one_in(2) { "" } else { "--new-keys" };
-    actor.give(&format!("job start encrypt {new_keys} {bucket}")).await;
+    let scene = &actor.scene;
+    let ballast = scene.shadow.get(PLAIN).map(|plain| plain.entries(BALLAST)).unwrap_or_default();
+    let has_object = |entry: &Rc<Entry>| !certain_contents(entry, scene.now_ms()).is_empty();
+    let ballast = Vec::from_iter(ballast.into_iter().filter(has_object));
+    let Told::Done(job) = actor.give(&format!("job start encrypt {new_keys} {bucket}")).await else { return };
+    if !scene.plan.writes_plaintext || !bucket.is_empty() || !actor.await_job(text(&job.json, "id")).await {
+        return;
+    }
+    for entry in ballast.iter().filter(|entry| !entry.was_lost.get()) {
+        let head = scene.site.s3(&Request::new("HEAD", format!("/{}", entry.path()))).await;
+        let is_in_clear = head.status == 200 && head.header("x-amz-server-side-encryption").is_none();
+        if is_in_clear && scene.forgotten_ms.get().is_none() {
+            return scene.find(Oracle::Claims, format!("the job encrypt is done, but {} is in clear", entry.path()));
+        }
+    }
+}
+
+/// Returns the KEKs with those of their versions that open now. A recovery may have missed the destruction of others.
+async fn steal_whole_rings(scene: &Scene) -> Vec<KekRing> {
+    let mut rings = steal_rings(scene).await.unwrap_or_default();
+    for ring in &mut rings {
+        for version in std::mem::take(&mut ring.versions) {
+            if opens(scene, &version).await {
+                ring.versions.push(version);
+            }
+        }
+    }
+    rings
+}
+
+/// Demands that the newest version of each of these KEKs still opens after so many days since now.
+async fn demand_kept(actor: &Actor, rings: &[KekRing], days: f64, why: &str) {
+    let scene = &actor.scene;
+    tokio::time::sleep(Duration::from_millis((days * KEY_DAY_MS as f64) as u64 - CLOCK_SLACK_MS)).await;
+    // An erasure or a shred of the bucket has a shorter wait, which may have begun earlier.
+    let has_other_order = |ring: &KekRing| {
+        let is_erased = |it: &Rc<Entry>| it.erased_ms.get().is_some();
+        let bucket = scene.shadow.get(&ring.bucket);
+        bucket
+            .is_none_or(|it| it.entries("").iter().any(is_erased) || days > 3.0 && it.standing.get() != Standing::Open)
+    };
+    for ring in rings.iter().filter(|ring| !has_other_order(ring)) {
+        let Some(version) = ring.versions.last() else { continue };
+        if !opens(scene, version).await && scene.site.with_world(|world| !world.kms.is_down()).await {
+            let text = format!("version {} of the KEK of {} is gone before {why}", version.number, ring.bucket);
+            scene.find(Oracle::Erasure, text);
+        }
+    }
 }
 
 pub(super) async fn rotate(actor: &Actor) {
     let bucket = actor.dice.choose(&actor.scene.shadow.open()).filter(|_| actor.dice.one_in(3));
-    actor.give(&format!("rekey {}", bucket.map_or("--all".into(), |bucket| format!("--bucket {}", bucket.name)))).await;
+    let line = format!("rekey {}", bucket.map_or("--all".into(), |bucket| format!("--bucket {}", bucket.name)));
+    let rings = steal_whole_rings(&actor.scene).await;
+    tokio::join!(actor.give(&line), demand_kept(actor, &rings, 7.0, "its 7 days are over"));
 }
 
 /// Holds the destruction of all keys for a while, and demands that none is destroyed that was not being destroyed before.
@@ -28,9 +83,10 @@ pub(super) async fn veto(actor: &Actor) {
     let (name, forgotten) = (format!("veto-{}", actor.number), scene.forgotten_ms.get());
     let file = format!("--secret-file {}", scene.folder.path().join(&name).display());
     if let Told::Done(_) = actor.give(&format!("kms veto {name} --all --reason drawn {file}")).await {
-        let rings = steal_rings(scene).await.unwrap_or_default();
+        let rings = steal_whole_rings(scene).await;
         let shreds = scene.site.plinth("shred list").await.ok();
-        tokio::time::sleep(actor.dice.seconds(10..40)).await;
+        // Afterwards the operator may lift it.
+        let _ = tokio::time::timeout(actor.dice.seconds(10..40), scene.until_healing()).await;
         let is_past = |shred: &serde_json::Value| ["destroying", "evicting", "done"].contains(&text(shred, "state"));
         let is_held = |ring: &&KekRing| {
             let is_its = |shred: &&serde_json::Value| text(&shred["buckets"][0], "name") == ring.bucket;
@@ -75,27 +131,35 @@ async fn order(actor: &Actor, bucket: &Bucket, entries: Vec<Rc<Entry>>) -> Order
     }
 }
 
-/// Shreds a bucket. Sometimes the shred is cancelled, or a client places a legal hold while it waits.
+/// Shreds a bucket, which may have snapshots or be a clone. Sometimes the shred is cancelled, or a client places a legal hold
+/// while it waits, or at the moment of its next step.
 pub(super) async fn shred(actor: &Actor) {
     let Actor { scene, dice, .. } = actor;
-    let doomed = Vec::from_iter(scene.shadow.open().into_iter().filter(|bucket| bucket.name.starts_with("doomed")));
-    let Some(bucket) = dice.choose(&doomed) else { return };
+    let is_doomed = |it: &Rc<Bucket>| it.name.starts_with("doomed") || it.name == MIXED || it.kind == Kind::Clone;
+    let Some(bucket) = dice.choose(&Vec::from_iter(scene.shadow.open().into_iter().filter(is_doomed))) else { return };
     bucket.standing.set(Standing::Shredding);
     let order = order(actor, &bucket, bucket.entries("")).await;
-    let name = &bucket.name;
-    let Told::Done(shred) =
-        actor.give(&format!("shred bucket {name} --confirm {name} --erasure-request --reason drawn")).await
-    else {
-        return;
+    let (name, mut rings) = (&bucket.name, steal_whole_rings(scene).await);
+    rings.retain(|ring| ring.bucket == *name);
+    let order_and_meddle = async {
+        let line = format!("shred bucket {name} --confirm {name} --erasure-request --reason drawn");
+        let Told::Done(shred) = actor.give(&line).await else { return };
+        actor.orders.shreds.borrow_mut().push(Order { id: shred.json["id"].clone(), ..order });
+        tokio::time::sleep(dice.seconds(0..14)).await;
+        for _ in 0..dice.below(3) {
+            scene.await_entry(Feature::Shreds).await;
+        }
+        if dice.one_in(3) {
+            let line = format!("shred cancel {} --reason drawn", text(&shred.json, "id"));
+            if matches!(actor.give(&line).await, Told::Done(_)) && !scene.plan.has(Feature::RaftRecover) {
+                bucket.standing.set(Standing::Open);
+            }
+        } else if let Some(entry) = dice.choose(&bucket.entries("")).filter(|entry| entry.is_versioned) {
+            let _turn = entry.turn.lock().await;
+            Writer { scene, dice, entry: &entry }.hold(true).await;
+        }
     };
-    actor.orders.shreds.borrow_mut().push(Order { id: shred.json["id"].clone(), ..order });
-    tokio::time::sleep(dice.seconds(0..14)).await;
-    if dice.one_in(4) {
-        actor.give(&format!("shred cancel {} --reason drawn", text(&shred.json, "id"))).await;
-    } else if let Some(entry) = dice.choose(&bucket.entries("")).filter(|entry| entry.is_versioned) {
-        let _turn = entry.turn.lock().await;
-        Writer { scene, dice, entry: &entry }.hold(true).await;
-    }
+    tokio::join!(order_and_meddle, demand_kept(actor, &rings, 3.0, "the 72 hours of its shred are over"));
 }
 
 /// Erases a key or a prefix. Clients don't write those keys any more.
@@ -107,7 +171,8 @@ pub(super) async fn erase(actor: &Actor) {
         |it: &Rc<Bucket>| !matches!(it.kind, Kind::Snapshot | Kind::Clone) && !it.entries(prefix).is_empty();
     let Some(bucket) = dice.choose(&Vec::from_iter(scene.shadow.open().into_iter().filter(is_source))) else { return };
     let clones = scene.shadow.open_of(Kind::Clone).into_iter().filter(|it| it.source.as_ref() == Some(&bucket.name));
-    let entries = Vec::from_iter(clones.chain([bucket.clone()]).flat_map(|it| it.entries(prefix)));
+    let entries = clones.chain([bucket.clone()]).flat_map(|it| it.entries(prefix));
+    let entries = Vec::from_iter(entries.filter(|entry| option == "--prefix" || entry.key == prefix));
     entries.iter().for_each(|entry| entry.erased_ms.set(entry.erased_ms.get().or(Some(scene.now_ms()))));
     let order = order(actor, &bucket, entries.clone()).await;
     for entry in &entries {

@@ -1,6 +1,7 @@
 //! What a backup agent does beside its backups: prunes, copies, verifications, and the purge after an erasure.
 
-use super::{Agent, Agents};
+use super::{Agent, Agents, Store};
+use crate::dice::Dice;
 use crate::findings::Oracle;
 use crate::scene::Scene;
 use plinth_admin::backup::grants;
@@ -9,9 +10,14 @@ use plinth_backup::repository::{Keep, RepositoryError};
 use plinth_node::certificates::membership::grant_id;
 use plinth_protocol::Role;
 use plinth_protocol::keys::encryption::KekScope;
+use std::time::Duration;
 
 /// How often a last backup is tried.
 const BACKUP_TRIES: usize = 3;
+
+/// What the manual's purge keeps.
+const PURGE: Keep =
+    Keep { last: 1, within: Duration::ZERO, daily: 0, weekly: 0, monthly: 0, unfinished: Duration::ZERO, purges: true };
 
 impl Agent {
     /// Prunes its first repository, and tells the cluster.
@@ -19,7 +25,16 @@ impl Agent {
         agents.prunes.update(|(begun, told)| (begun + 1, told));
         self.may_have_gap.set(true);
         let repository = &self.stores[0].repository;
+        let count = async || repository.state().await.ok().map(|state| state.backups.len());
+        let (before, others) = (count().await, agents.prunes.get());
         let pruned = repository.prune(keep, false).await;
+        if let Some((before, after)) =
+            before.zip(count().await).filter(|(before, after)| *after < keep.last.min(*before))
+            && others == (others.1 + 1, others.1)
+            && others == agents.prunes.get()
+        {
+            scene.find(Oracle::Restores, format!("a prune has kept {after} of {before} backups, not {}", keep.last));
+        }
         scene.site.trace.note(format_args!("prune by {} → {:?}", self.name, pruned.as_ref().map(|it| it.freed_bytes)));
         let Ok(client) = scene.site.connect(grant_id(&self.name), Role::Backup).await else { return };
         // A backup that runs meanwhile may report the periods that it has read before the prune.
@@ -41,7 +56,32 @@ impl Agent {
         Ok(())
     }
 
-    /// Reads every byte of its repositories. Nothing in a run damages them.
+    /// Damages a pack of its first repository. A verification must find that, and the next backup must be sound again.
+    pub(crate) async fn suffer_damage(&self, scene: &Scene, dice: &Dice) -> Result<(), RepositoryError> {
+        let Store { files, repository } = &self.stores[0];
+        // Afterwards the only backup needs every pack.
+        repository.prune(&PURGE, false).await?;
+        let Some((name, bytes)) = dice.choose(&files.files("packs/")) else { return Ok(()) };
+        let mut flipped = bytes.to_vec();
+        flipped[dice.below(bytes.len() as u64) as usize] ^= 1;
+        files.damage(&name, (!dice.one_in(3)).then(|| flipped.into()));
+        let problems = repository.verify(None).await?.problems;
+        if problems.is_empty() {
+            scene.find(Oracle::Restores, format!("verify does not find the damage of {name}"));
+        }
+        repository.quarantine(&problems).await?;
+        self.may_have_gap.set(true);
+        if !self.back_up(scene, PullOptions::default()).await {
+            scene.find(Oracle::WayOut, format!("{} can't back up after {name} was damaged", self.name));
+        }
+        let newest = repository.state().await?.backups.last().map(|backup| backup.id);
+        if let Some(problem) = repository.verify(newest).await?.problems.first() {
+            scene.find(Oracle::Restores, format!("the first backup after a damage is not sound: {problem}"));
+        }
+        Ok(())
+    }
+
+    /// Reads every byte of its repositories, before anything has damaged them.
     pub(crate) async fn verify(&self, scene: &Scene) {
         for store in &self.stores {
             if let Some(problem) =
@@ -71,14 +111,24 @@ impl Agents {
         self.back_up_all(scene, PullOptions { is_full: true, ..PullOptions::default() }).await;
         // Full backups of several agents have no time in common.
         self.back_up_all(scene, PullOptions::default()).await;
-        let keep = Keep { purges: true, unfinished: std::time::Duration::ZERO, ..Keep::default() };
         let mut is_complete = true;
         for agent in self.all() {
             agent.copy(scene).await?;
             for store in &agent.stores {
                 store.repository.forget(shredded).await?;
-                let pruned = store.repository.prune(&keep, false).await?;
+                let pruned = store.repository.prune(&PURGE, false).await?;
                 is_complete &= pruned.unpurged + pruned.unpurged_keks == 0;
+            }
+        }
+        if !shredded.is_empty() {
+            self.back_up_all(scene, PullOptions { is_full: true, ..PullOptions::default() }).await;
+            self.back_up_all(scene, PullOptions::default()).await;
+        }
+        for scope in shredded {
+            if let KekScope::Bucket(id) = scope
+                && let Some(file) = self.files(&format!("keks/{id}-")).first()
+            {
+                scene.find(Oracle::Erasure, format!("a repository has {file} of a bucket that it was to forget"));
             }
         }
         Ok(is_complete)

@@ -59,7 +59,7 @@ pub(crate) async fn set_up(scene: &Scene, dice: &Dice) -> Result<(), String> {
     wanted.extend(has(Feature::Appends).then_some((LAKE, Kind::Atomic)));
     wanted.extend(has(Feature::Snapshots).then_some((MIXED, Kind::Plain)));
     if has(Feature::Shreds) {
-        wanted.extend([("doomed-1", Kind::Plain), ("doomed-2", dice.pick([Kind::Plain, Kind::Versioned]))]);
+        wanted.extend([("doomed-1", Kind::Plain), ("doomed-2", Kind::Versioned)]);
     }
     for (name, kind) in wanted {
         let bucket = create(scene, name, kind).await?;
@@ -98,7 +98,9 @@ async fn create(scene: &Scene, name: &str, kind: Kind) -> Result<Rc<Bucket>, Str
     }
     let mut keys = Vec::from_iter((0..5).map(|number| format!("k/{number}")));
     if scene.plan.has(Feature::Erasures) && [PLAIN, KEPT, LAKE].contains(&name) {
-        keys.extend(["people/an/1", "people/an/2", "people/binh/1", "people/chi/1"].map(String::from));
+        // The last two are never erased, but their names begin like those that are.
+        let people = ["an/1", "an/2", "binh/1", "chi/1", "anh/1", "binh/10"];
+        keys.extend(people.map(|name| format!("people/{name}")));
     }
     keys.iter().for_each(|key| drop(bucket.add_empty(key, None)));
     for key in ["tmp/1", "tmp/2", "tmp/3"].into_iter().filter(|_| has_expiry) {

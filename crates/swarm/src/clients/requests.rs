@@ -1,17 +1,22 @@
 //! The requests that change one key, each with what it means for the key's shadow history.
 
+use crate::attributes::{Asked, MARK};
 use crate::dice::Dice;
 use crate::findings::Oracle;
-use crate::objects::hold_request;
+use crate::objects::{REQUESTS_AT_ONCE, hold_request};
 use crate::oracle::room;
 use crate::s3::{Answer, Request, date_text, element};
 use crate::scene::{Scene, Upload};
 use crate::shadow::Entry;
-use crate::shadow::key::{Change, Content, Ending, Version, current};
+use crate::shadow::key::{CLOCK_SLACK_MS, Change, Content, Ending, Version, current};
+use futures_util::{StreamExt, stream};
 use std::collections::BTreeSet;
 
 /// An object grows by appends up to this size.
 const APPENDED_BYTES_MAX: u64 = 60_000;
+
+/// More parts than a shard removes with the command that aborts their upload.
+const LONG_UPLOAD_PARTS: u64 = 70;
 
 /// Changes one key. Whoever uses it has the key's turn.
 #[derive(Clone, Copy)]
@@ -83,27 +88,37 @@ impl Writer<'_> {
     /// Writes an object. In a bucket with object lock, some are retained for a while.
     pub(crate) async fn put(&self, size: usize) -> Answer {
         let body = self.dice.bytes(size);
-        let mut version = Version { content: Some(Content::of(&body)), ..Version::default() };
-        let mut request = self.request("PUT", "").body(body);
-        if self.dice.one_in(2) {
+        let (content, mark) = (Content::of(&body), self.dice.draw());
+        let mut version = Version { content: Some(content), ..Version::default() };
+        let mut request = self.request("PUT", "").header(MARK, mark).body(body);
+        let asked =
+            Asked { has_tags: self.dice.one_in(3), has_checksum: self.dice.one_in(2), uses_kms: self.dice.one_in(8) };
+        if asked.has_checksum {
             request = request.with_crc32();
+        }
+        if asked.has_tags {
+            request = request.header("x-amz-tagging", "drawn=first");
         }
         if self.entry.is_versioned && self.dice.one_in(5) {
             version.retained_until_ms = (self.scene.now_ms() / 1000 + self.dice.within(5..40)) * 1000;
             request = request.with_md5().header("x-amz-object-lock-mode", "COMPLIANCE");
             request = request.header("x-amz-object-lock-retain-until-date", date_text(version.retained_until_ms));
         }
-        if self.dice.one_in(4) {
-            request = request.header("x-amz-server-side-encryption", self.dice.pick(["AES256", "aws:kms"]));
+        if asked.uses_kms || self.dice.one_in(8) {
+            request = request.header("x-amz-server-side-encryption", if asked.uses_kms { "aws:kms" } else { "AES256" });
         }
         self.scene.count_write(size as u64);
-        self.send(Change::Write(version), &request).await
+        let attributes = self.scene.site.attributes.borrow().clone();
+        attributes.ask(mark, content, asked);
+        let answer = self.send(Change::Write(version), &request).await;
+        attributes.note_etag(mark, content, answer.header("etag"));
+        answer
     }
 
     /// Begins a multipart upload, and sends its only part.
     pub(crate) async fn open_upload(&self) -> Option<Upload> {
         let site = &self.scene.site;
-        let created = site.s3(&self.request("POST", "?uploads")).await;
+        let created = site.s3(&self.request("POST", "?uploads").header(MARK, self.dice.draw())).await;
         let id = element(created.text(), "UploadId")?.to_owned();
         let body = self.dice.bytes(self.draw_size());
         let content = Content::of(&body);
@@ -132,14 +147,56 @@ impl Writer<'_> {
         }
     }
 
+    /// Aborts an upload with so many parts that its shard takes it apart in the background.
+    pub(crate) async fn abort_long_upload(&self) {
+        let Some(Upload { id, .. }) = self.open_upload().await else { return };
+        let put = async |number| {
+            let part = self.request("PUT", &format!("?partNumber={number}&uploadId={id}"));
+            let bytes = if number % 16 == 0 { self.draw_size() } else { 1 };
+            self.scene.count_write(bytes as u64);
+            self.scene.count_freed(bytes as u64);
+            self.scene.site.s3(&part.body(self.dice.bytes(bytes))).await;
+        };
+        stream::iter(2..=LONG_UPLOAD_PARTS).for_each_concurrent(REQUESTS_AT_ONCE, put).await;
+        self.scene.site.s3(&self.request("DELETE", &format!("?uploadId={id}"))).await;
+    }
+
+    /// Sends a request that the manual says is refused.
+    async fn trespass(&self, request: &Request, why: &str) {
+        if self.scene.site.s3(request).await.is_done() {
+            self.scene.find(Oracle::Data, format!("{} {} succeeds, although {why}", request.method, request.target));
+        }
+    }
+
+    /// Tries to change a snapshot.
+    pub(crate) async fn change_snapshot(&self) {
+        let request = match self.dice.below(3) {
+            0 => self.request("PUT", "").body(self.dice.bytes(self.draw_size())),
+            1 => self.request("DELETE", ""),
+            _ => Request::new("DELETE", format!("/{}", self.entry.bucket)),
+        };
+        self.trespass(&request, "the bucket is a snapshot").await;
+    }
+
+    /// Tries to shorten a retention, or to delete the bucket of a version that has one.
+    pub(crate) async fn defy_retention(&self) {
+        let until_ms = self.scene.now_ms() + 2 * CLOCK_SLACK_MS;
+        let Some(id) = self.known_version(|it| it.retained_until_ms > until_ms + CLOCK_SLACK_MS) else { return };
+        let date = format!("<RetainUntilDate>{}</RetainUntilDate>", date_text(until_ms));
+        let shorten = self.request("PUT", &format!("?retention&versionId={id}"));
+        let shorten = shorten.body(format!("<Retention><Mode>COMPLIANCE</Mode>{date}</Retention>")).with_md5();
+        let delete = Request::new("DELETE", format!("/{}", self.entry.bucket));
+        let request = self.dice.pick([shorten.header("x-amz-bypass-governance-retention", true), delete]);
+        self.trespass(&request, "a version has a retention").await;
+    }
+
     /// Copies an object of the same bucket to this key, which may be its own.
     pub(crate) async fn copy(&self, source: &Entry) {
         let is_own = source.key == self.entry.key;
         let turn = source.turn.try_lock();
         let Some(content) = self.certain_content(source).filter(|_| is_own || turn.is_ok()) else { return };
         let request = self.request("PUT", "").header("x-amz-copy-source", source.path());
-        let request =
-            request.header("x-amz-metadata-directive", "REPLACE").header("x-amz-meta-drawn", self.dice.draw());
+        let request = request.header("x-amz-metadata-directive", "REPLACE").header(MARK, self.dice.draw());
         self.scene.count_write(content.bytes);
         self.send_from(source, content, &request).await;
     }

@@ -33,13 +33,49 @@ async fn await_redundancy(scene: &Scene) -> bool {
     false
 }
 
+async fn destroy_drives(scene: &Scene, node: NodeId) {
+    scene.drives_died_ms.set(scene.now_ms());
+    scene.site.with_world(move |world| world.destroy_drives(node)).await;
+}
+
+/// Draws one storage node more than the code tolerates.
+fn draw_too_many(scene: &Scene, dice: &Dice) -> BTreeSet<NodeId> {
+    let (all, mut nodes) = (scene.plan.storage_nodes(), BTreeSet::new());
+    while nodes.len() <= usize::from(scene.plan.shape.code.m) {
+        nodes.extend(dice.choose(&all));
+    }
+    nodes
+}
+
+/// Stops more nodes than the code tolerates. A hasty operator tries to give their disks up, and then the nodes return.
+pub(super) async fn outlast_haste(scene: &Scene, dice: &Dice, lasts: Duration) {
+    let nodes = draw_too_many(scene, dice);
+    scene.take_disk();
+    for node in nodes.clone() {
+        scene.site.with_world(move |world| world.crash(node)).await;
+    }
+    sleep(lasts).await;
+    in_good_weather(scene, claims::try_status(scene, dice)).await;
+    for node in &nodes {
+        let _ = scene.site.plinth(&format!("disk replace {}", scene.site.name(*node))).await;
+        crate::acts::give_up_hastily(scene, dice, *node).await;
+    }
+    for node in nodes.clone() {
+        scene.site.with_world(move |world| world.restart(node)).await;
+    }
+    for node in &nodes {
+        let _ = scene.site.insist(&format!("disk return {}", scene.site.name(*node))).await;
+    }
+    await_redundancy(scene).await;
+}
+
 /// Destroys the drives of a node, and replaces them.
 pub(super) async fn lose_drive(scene: &Scene, dice: &Dice, node: NodeId, lasts: Duration) {
     if !await_redundancy(scene).await {
         return;
     }
     scene.take_disk();
-    scene.site.with_world(move |world| world.destroy_drives(node)).await;
+    destroy_drives(scene, node).await;
     sleep(lasts).await;
     if lasts >= NOTICE_TIME {
         in_good_weather(scene, claims::try_status(scene, dice)).await;
@@ -68,13 +104,11 @@ async fn remove_voter(scene: &Scene, node: NodeId) {
 
 /// Destroys the drives of more nodes than the code tolerates. Whatever is unreadable then must be named as lost.
 pub(super) async fn lose_drives(scene: &Scene, agents: &Agents, dice: &Dice, lasts: Duration) {
-    let (all, mut nodes) = (scene.plan.storage_nodes(), BTreeSet::new());
-    while nodes.len() <= usize::from(scene.plan.shape.code.m) {
-        nodes.extend(dice.choose(&all));
-    }
+    let nodes = draw_too_many(scene, dice);
     scene.take_disk();
-    let struck = nodes.clone();
-    scene.site.with_world(move |world| struck.into_iter().for_each(|node| world.destroy_drives(node))).await;
+    for node in &nodes {
+        destroy_drives(scene, *node).await;
+    }
     sleep(lasts.max(NOTICE_TIME)).await;
     let check = async {
         claims::try_status(scene, dice).await;
@@ -119,9 +153,12 @@ pub(super) async fn lose_majority(scene: &Scene, survivor: NodeId, lasts: Durati
     for spare in &scene.plan.spares {
         let _ = site.insist(&format!("raft add {} --set {}", site.name(*spare), if is_second { 2 } else { 1 })).await;
     }
-    let _ = site.insist("clock confirm").await;
     // The manual's check of the data. It finds damage again whose records were forgotten.
     let _ = site.insist("census run").await;
+    if scene.plan.second_set.is_empty() {
+        claims::demand_no_destruction(scene, lasts / 2, "the recovery is not confirmed").await;
+    }
+    let _ = site.insist("clock confirm").await;
     // A set without a shard has nothing to recover, and keeps its lost nodes until they are removed.
     for node in others.into_iter().filter(|_| is_second) {
         remove_voter(scene, node).await;

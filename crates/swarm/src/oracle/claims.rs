@@ -1,12 +1,14 @@
 //! The oracle of claims: what `status` and `stop-check` say of reads, writes and redundancy is tried.
 
+use super::drives::Drives;
 use super::{data, room};
 use crate::clients::Writer;
 use crate::clients::buckets::{BALLAST, LARGE_BYTES, PLAIN};
-use crate::commands::Printed;
+use crate::commands::{Printed, text};
 use crate::dice::Dice;
-use crate::findings::Oracle;
+use crate::findings::{Exemption, Oracle};
 use crate::scene::Scene;
+use plinth_protocol::cluster::map::{DiskRecord, State};
 use plinth_protocol::stripe::StripeRef;
 use plinth_sim::Weather;
 use std::collections::BTreeSet;
@@ -14,6 +16,8 @@ use std::time::Duration;
 
 /// How long after a stop the cluster may still be noticing it.
 pub(crate) const NOTICE_TIME: Duration = Duration::from_secs(12);
+/// How long after a pause the gateways may still work.
+const LEARN_TIME: Duration = Duration::from_secs(3);
 /// How many keys a trial of reads takes.
 const SAMPLE_KEYS: usize = 16;
 /// How often a write is tried.
@@ -27,14 +31,14 @@ pub(crate) async fn in_good_weather(scene: &Scene, work: impl Future<Output = ()
     scene.site.with_world(move |world| world.set_weather(weather)).await;
 }
 
-/// Returns what fails of a sample of reads.
-async fn try_reads(scene: &Scene, dice: &Dice) -> Option<String> {
+/// Returns a path of a sample that can't be read, and its answer.
+async fn try_reads(scene: &Scene, dice: &Dice) -> Option<(String, String)> {
     let entries =
         Vec::from_iter(scene.shadow.open_entries().into_iter().filter(|it| data::cause_of_loss(scene, it).is_none()));
     let sample = Vec::from_iter((0..SAMPLE_KEYS).filter_map(|_| dice.choose(&entries)));
     let reads = sample.iter().map(async |entry| Some((entry.path(), data::insist(scene, entry).await.err()?)));
     let (path, answer) = futures_util::future::join_all(reads).await.into_iter().flatten().next()?;
-    Some(format!("GET {path} gets {}", answer.summary()))
+    Some((path, answer.summary()))
 }
 
 /// Returns how the write of an object of several fragments fails. A quota or full disks have their own oracle.
@@ -56,7 +60,9 @@ pub(crate) async fn try_write(scene: &Scene, dice: &Dice) -> Option<String> {
     }
     // Where some groups are full and the others lack a disk, the answer is 503.
     let status = scene.site.plinth("status").await;
-    if status.is_ok_and(|status| status.list("reasons").iter().any(|reason| reason["code"] == "D204")) {
+    if status.is_ok_and(|status| {
+        status.list("reasons").iter().any(|reason| ["D203", "D204"].contains(&text(reason, "code")))
+    }) {
         room::judge_lack_of_room(scene, &entry.path());
         return None;
     }
@@ -64,11 +70,20 @@ pub(crate) async fn try_write(scene: &Scene, dice: &Dice) -> Option<String> {
 }
 
 /// Tries reads and writes without nodes of which `stop-check` has said that they may stop. `layout_changes` is of that time.
-pub(crate) async fn try_stop(scene: &Scene, dice: &Dice, verdict: &str, layout_changes: u64) {
+/// `hides_damage` says that bits have flipped, and that the verdict was true of all damage that had been found.
+pub(crate) async fn try_stop(scene: &Scene, dice: &Dice, verdict: &str, layout_changes: u64, hides_damage: bool) {
     if verdict.contains("have stopped already") {
         return;
     }
     let (reads, write) = tokio::join!(try_reads(scene, dice), try_write(scene, dice));
+    let lost = if hides_damage && reads.is_some() { crate::advice::lost_objects(scene).await } else { None };
+    let reads = match reads {
+        Some((path, _)) if lost.is_some_and(|lost| crate::advice::is_named(scene, &lost, &path)) => {
+            scene.excuse(Exemption::UndetectedDamage, &path);
+            None
+        }
+        reads => reads.map(|(path, answer)| format!("GET {path} gets {answer}")),
+    };
     // A cordon, a drain or another code since then is the operator's own doing.
     for failure in reads.into_iter().chain(write.filter(|_| scene.layout_changes.get() == layout_changes)) {
         scene.find(Oracle::Claims, format!("stop-check said {verdict:?}, but {failure}"));
@@ -84,6 +99,7 @@ pub(crate) async fn try_status(scene: &Scene, dice: &Dice) {
     };
     let Some((reads, writes)) = claims().await else { return };
     let read_failure = if reads { try_reads(scene, dice).await } else { None };
+    let read_failure = read_failure.map(|(path, answer)| format!("GET {path} gets {answer}"));
     let write_failure = if writes { try_write(scene, dice).await } else { None };
     if read_failure.is_none() && write_failure.is_none() {
         return;
@@ -99,18 +115,41 @@ pub(crate) async fn check_redundancy(scene: &Scene, status: &Printed) {
     if status.json["health"] != "OK" || status.json["owed_stripes"] != 0 {
         return;
     }
+    let Some(map) = scene.site.with_world(|world| world.current_map()).await else { return };
+    let drives = Drives::of(scene, &map).await;
+    let serves = |disk: &DiskRecord| ![State::Failed, State::Retired].contains(&disk.state);
     // A stripe without any fragment is that of a version which a recovery has brought back. The oracle of data judges its key.
-    let has_recovered = scene.forgotten_ms.get().is_some();
-    let lacking = scene.site.with_world(move |world| {
-        let stored = BTreeSet::from_iter(world.stored_fragments().into_iter().map(|(_, fragment)| fragment));
-        let lacks = |stripe: &StripeRef| {
-            let count = stripe.indexes().filter(|index| stored.contains(&stripe.fragment(*index))).count();
-            count < stripe.indexes().count() && !stripe.has_work() && (count > 0 || !has_recovered)
-        };
-        Vec::from_iter(world.live_stripes().into_iter().filter(lacks).map(|stripe| stripe.stripe))
-    });
-    if let lacking @ [_, ..] = &lacking.await[..] {
-        let text = format!("the status is OK, but {} stripes lack fragments, such as {}", lacking.len(), lacking[0]);
-        scene.find(Oracle::Claims, text);
+    let is_revived =
+        |it: &StripeRef| scene.forgotten_ms.get().is_some() && drives.lacking(it, serves) == it.indexes().count();
+    let lacks = |stripe: &&StripeRef| drives.lacking(stripe, serves) > 0 && !stripe.has_work() && !is_revived(stripe);
+    if let lacking @ [first, ..] = &Vec::from_iter(drives.stripes.iter().filter(lacks))[..] {
+        let text = format!("the status is OK, but {} stripes lack fragments, such as {}", lacking.len(), first.stripe);
+        return scene.find(Oracle::Claims, text);
+    }
+    let domain_of = |disk: &DiskRecord| map.node(disk.node).map(|node| &node.domain);
+    for domain in BTreeSet::from_iter(map.disks.iter().filter_map(domain_of)) {
+        let needing = drives.needing(serves, |disk| domain_of(disk) == Some(domain));
+        if let Some(stripe) = needing.filter(|it| !it.has_work() && status.json["needed_domain"].is_null()) {
+            scene.find(Oracle::Claims, format!("the status is OK, but {} needs the domain {domain}", stripe.stripe));
+        }
+    }
+}
+
+/// Waits for a time in which the cluster has promised to destroy nothing. Demands that every stripe keeps a fragment.
+pub(crate) async fn demand_no_destruction(scene: &Scene, time: Duration, why: &str) {
+    // Gateways learn of a pause within this time.
+    tokio::time::sleep(time.min(LEARN_TIME)).await;
+    let incidents = || (scene.drives_died_ms.get(), scene.forgotten_ms.get());
+    let (before, live) = (incidents(), scene.site.with_world(|world| world.live_stripes()).await);
+    let stored = async || {
+        let fragments = scene.site.with_world(|world| world.stored_fragments()).await;
+        BTreeSet::from_iter(fragments.into_iter().map(|(_, fragment)| fragment.stripe))
+    };
+    let had = stored().await;
+    tokio::time::sleep(time.saturating_sub(LEARN_TIME)).await;
+    let has = stored().await;
+    let gone = live.iter().find(|it| had.contains(&it.stripe) && !has.contains(&it.stripe));
+    if let Some(gone) = gone.filter(|_| before == incidents()) {
+        scene.find(Oracle::Claims, format!("{} was destroyed, although {why}", gone.stripe));
     }
 }

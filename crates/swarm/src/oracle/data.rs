@@ -5,8 +5,8 @@ use crate::findings::{Exemption, KnownFailure, Oracle};
 use crate::objects::{REQUESTS_AT_ONCE, Seen};
 use crate::s3::Answer;
 use crate::scene::Scene;
-use crate::shadow::Entry;
 use crate::shadow::key::{Stack, current};
+use crate::shadow::{Bucket, Entry};
 use futures_util::{StreamExt, stream};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -112,6 +112,20 @@ pub(crate) async fn check_all(scene: &Scene) {
                 scene.find(Oracle::Data, format!("{} lists keys that nobody has written: {keys:?}", bucket.name))
             }
             Err(answer) => scene.find(Oracle::Data, format!("{} can't be listed: {}", bucket.name, answer.summary())),
+        }
+        check_listing(scene, &bucket).await;
+    }
+}
+
+/// Demands that a listing has each current object with its size, and nothing else.
+async fn check_listing(scene: &Scene, bucket: &Bucket) {
+    let began_ms = scene.now_ms();
+    let Ok(listed) = scene.site.list_objects(&bucket.name).await else { return };
+    for entry in bucket.entries("").iter().filter(|entry| !entry.is_given_up.get()) {
+        let (size, now_ms) = (listed.get(&entry.key).copied(), scene.now_ms());
+        let stacks = entry.history.borrow_mut().stacks_between(began_ms, now_ms, now_ms);
+        if !stacks.iter().any(|stack| current(stack).map(|content| content.bytes) == size) {
+            scene.find(Oracle::Data, format!("{} is listed as {size:?}, but is one of {stacks:?}", entry.path()));
         }
     }
 }

@@ -81,13 +81,27 @@ async fn demand_no_later_clone(scene: &Scene, order: &Order, what: &str) {
     let clones = scene.shadow.open_of(Kind::Clone).into_iter().filter(|it| it.source.as_ref() == Some(&order.bucket));
     for clone in clones.filter(|it| it.made_ms.get().0 > order.accepted_ms) {
         for (erased, contents) in &order.contents {
-            for entry in clone.entries(&erased.key) {
-                if yields(&scene.site, &entry, contents).await {
-                    scene.find(
-                        Oracle::Erasure,
-                        format!("{} was cloned after {what}, and has what that has erased", entry.path()),
-                    );
-                }
+            let Some(entry) = clone.entry(&erased.key) else { continue };
+            if yields(&scene.site, &entry, contents).await {
+                let text = format!("{} was cloned after {what}, and has what that has erased", entry.path());
+                scene.find(Oracle::Erasure, text);
+            }
+        }
+    }
+}
+
+/// Demands that an erasure names each bucket in which a plain GET still gets what it was to erase, and that it has hidden what it
+/// has had to leave in its own buckets.
+async fn demand_copies_named(scene: &Scene, order: &Order, what: &str, copies: &[&str]) {
+    for (erased, contents) in order.contents.iter().filter(|(entry, _)| entry.bucket == order.bucket) {
+        for bucket in scene.shadow.all() {
+            let seen = scene.site.fetch(&bucket.name, &erased.key, false).await.unwrap_or_default();
+            let is_named =
+                ["snapshot:", "restored:"].iter().any(|kind| copies.contains(&&*format!("{kind}{}", bucket.name)));
+            if !is_named && seen.iter().any(|it| it.content.is_some_and(|content| contents.contains(&content))) {
+                let text =
+                    format!("{}/{} is readable after {what}, whose copies are {copies:?}", bucket.name, erased.key);
+                scene.find(Oracle::Erasure, text);
             }
         }
     }
@@ -152,11 +166,15 @@ impl Orders {
                 );
             }
             demand_no_later_clone(scene, order, &what).await;
+            demand_copies_named(scene, order, &what, &copies).await;
+            if erasure["state"] == "COMPLETE" && !copies.is_empty() {
+                scene.find(Oracle::Erasure, format!("{what} is complete, although it has the copies {copies:?}"));
+            }
             for (entry, contents) in &order.contents {
                 let is_named = copies.iter().any(|copy| copy.starts_with("version:") && copy.contains(&entry.key));
                 let is_shared = copies.iter().any(|copy| copy.starts_with("snapshot:") || copy.starts_with("source:"));
                 match yields(&scene.site, entry, contents).await {
-                    true if is_named || is_shared => {}
+                    true if is_named => {}
                     true => scene.find(
                         Oracle::Erasure,
                         format!("{} is readable after {what}, whose copies are {copies:?}", entry.path()),

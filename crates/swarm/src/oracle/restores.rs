@@ -41,11 +41,17 @@ pub(crate) async fn restore(
     let scratch = |_: GroupId| Ok(Database::Memory(MemoryStore::new()));
     let (mut lost, mut is_unfinished) = (Vec::new(), false);
     // The agent that knows the latest erasures may have to come again, to finish.
-    for repository in repositories.iter().chain(repositories) {
+    for (place, repository) in repositories.iter().chain(repositories).enumerate() {
         let client = target.connect(grant.domain, Role::Restore).await?;
         let (mut request, progress) = (request.clone(), Arc::<plinth_backup::restore::Progress>::default());
         target.trace.note(format_args!("restore {:?} at {:?}", request.scope, request.when));
-        let mut restore = Restore::prepare(repository, &client, &scratch, request.clone(), progress.clone()).await?;
+        let mut restore = match Restore::prepare(repository, &client, &scratch, request.clone(), progress.clone()).await
+        {
+            // The message sends the operator to the other agents.
+            Err(error) if place + 1 < repositories.len() && is_elsewhere(&error) => continue,
+            Err(error) if is_unfinished && is_elsewhere(&error) => continue,
+            prepared => prepared?,
+        };
         if restore.forecast.lost > 0 {
             lost.extend(restore.forecast.lost_names.clone());
             request.accepted_loss = restore.forecast.lost;
@@ -64,6 +70,10 @@ pub(crate) async fn restore(
         }
         false => Ok(lost),
     }
+}
+
+fn is_elsewhere(error: &RestoreError) -> bool {
+    error.to_string().contains("nothing of what you have named is in them")
 }
 
 fn is_restored(stack: &Stack, seen: &[Seen], all_versions: bool) -> bool {

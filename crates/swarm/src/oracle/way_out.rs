@@ -51,6 +51,9 @@ async fn unfinished(scene: &Scene, since_ms: u64) -> Vec<String> {
 pub(crate) async fn settle(scene: &Scene, agents: &Agents) -> Option<Printed> {
     let (end, began_ms) = (Instant::now() + SETTLE_TIME_MAX, scene.now_ms());
     let advisor = Advisor::new(scene, agents);
+    if scene.forgotten_ms.get().is_some() {
+        advisor.repeat_forgotten().await;
+    }
     let mut left = Vec::new();
     while Instant::now() < end {
         match scene.site.plinth("status").await {

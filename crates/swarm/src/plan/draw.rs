@@ -12,6 +12,10 @@ use std::time::Duration;
 /// Of the runs without `raft recover`, one in so many loses more disks than its code tolerates.
 const DISASTER_ONE_IN: u64 = 6;
 
+/// How many features a run draws. With three to five, a given pair met in one run of 30, and most guards between two
+/// features were never tried in a short series.
+const FEATURES: std::ops::Range<u64> = 4..9;
+
 impl Plan {
     /// Draws a run.
     pub fn draw(seed: u64) -> Plan {
@@ -42,7 +46,6 @@ impl Plan {
         let set_nodes = if has(Feature::Splits) && dice.one_in(2) { VOTERS } else { 0 };
         let storages = storages + cold.map_or(0, |pool| pool.storages);
         let sizes = dice.pick([&[10][..], &[10], &[10, 12, 11], &[10, 10, 16]]).iter().map(|mib| mib << 20);
-        let destroys_keys = has(Feature::Shreds) || has(Feature::Erasures);
         Plan {
             seed,
             shape: Shape {
@@ -61,7 +64,7 @@ impl Plan {
             spares: Vec::new(),
             fill_percent: dice.within(dice.pick([10..30, 10..30, 30..55, 55..70, 55..70, 70..96])),
             gives_disks_up: dice.one_in(3),
-            writes_plaintext: has(Feature::Reencryption) && !destroys_keys && dice.one_in(3),
+            writes_plaintext: has(Feature::Reencryption) && dice.one_in(3),
             backup_every: dice.seconds(8..20),
             backup_rate: Dice::new(seed, 3).pick([None, None, Some(500_000)]),
             has_racer: Dice::new(seed, 4).one_in(2),
@@ -77,7 +80,7 @@ impl Plan {
     }
 }
 
-/// Draws three to five features, and adds those that they need. Consecutive seeds begin with consecutive pairs, so that a few
+/// Draws a few features, and adds those that they need. Consecutive seeds begin with consecutive pairs, so that a few
 /// hundred have all of them.
 fn draw_features(seed: u64, dice: &Dice) -> BTreeSet<Feature> {
     /// It has no factor in common with the number of pairs, so that a short range of seeds has many different features.
@@ -85,7 +88,7 @@ fn draw_features(seed: u64, dice: &Dice) -> BTreeSet<Feature> {
     let pairs = Feature::pairs();
     let count = pairs.len() as u64;
     let mut features = BTreeSet::from(<[Feature; 2]>::from(pairs[(seed % count * STRIDE % count) as usize]));
-    let wanted = dice.pick([3, 4, 4, 5, 5]);
+    let wanted = dice.within(FEATURES) as usize;
     while features.len() < wanted {
         features.extend(dice.choose(Feature::all()));
     }

@@ -52,6 +52,12 @@ pub enum Act {
     Drain,
     /// Cordons a node for a while.
     Cordon,
+    /// Tries a command that would cost redundancy: gives up a disk or a node that is in use, or lowers the parity.
+    Haste,
+    /// Kills an agent in the middle of its next backup.
+    KillBackup,
+    /// Cuts a repository off for a while, in the middle of its next changes.
+    CutRepository,
     /// Has an agent prune its repository.
     Prune,
     /// Has an agent copy its backups to a second repository.
@@ -100,6 +106,8 @@ pub enum Woe {
     DeadDisk(NodeId),
     /// A voter is lost for good, and is replaced.
     LostVoter(NodeId),
+    /// More storage nodes are down than the code tolerates. They return after the operator has tried to give them up.
+    WideOutage,
     /// More drives die at once than the code tolerates.
     LostDisks,
     /// A voter is down for a while. Then the other two are lost, and the cluster is recovered from it.
@@ -112,7 +120,7 @@ impl Woe {
         match self {
             Woe::Fault(_) | Woe::KmsOutage | Woe::CheckedStop => None,
             Woe::RackOutage(_) => Some(Feature::NarrowStripes),
-            Woe::DeadDisk(_) | Woe::LostVoter(_) | Woe::LostDisks => Some(Feature::Replacements),
+            Woe::DeadDisk(_) | Woe::LostVoter(_) | Woe::LostDisks | Woe::WideOutage => Some(Feature::Replacements),
             Woe::LostMajority(_) => Some(Feature::RaftRecover),
         }
     }

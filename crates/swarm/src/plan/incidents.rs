@@ -25,6 +25,8 @@ pub(super) fn draw(plan: &mut Plan, has_disaster: bool, dice: &Dice) -> Vec<Inci
     }
     if has_disaster {
         wanted.push((Woe::LostDisks, dice.seconds(1..15)));
+    } else if plan.has(Feature::Replacements) && dice.one_in(3) {
+        wanted.push((Woe::WideOutage, dice.seconds(12..20)));
     } else if plan.has(Feature::Replacements) {
         wanted.extend(dice.choose(&plan.storage_nodes()).map(|node| (Woe::DeadDisk(node), dice.seconds(1..20))));
     }

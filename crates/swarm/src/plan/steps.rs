@@ -13,24 +13,28 @@ fn acts(feature: Feature) -> (&'static [Act], &'static [Act]) {
     use Act::*;
     match feature {
         Feature::Versions | Feature::Appends | Feature::NarrowStripes | Feature::RaftRecover => (&[], &[]),
-        Feature::Replacements => (&[], &[Steer("repair"), Command("repair queue")]),
+        Feature::Replacements => (&[Haste], &[Haste, Steer("repair"), Command("repair queue")]),
         Feature::Expiry => (&[], &[Command("job start lifecycle"), Steer("lifecycle")]),
         Feature::Quotas => (&[Quota, Quota], &[]),
         Feature::Packs => (
             &[Command("job start pack"), Unload, Command("job start pack --rewrite")],
             &[Command("pack daily on"), Command("job start pack"), Steer("pack"), Load, Command("pack status")],
         ),
-        Feature::Snapshots => (&[Snapshot, Clone, Snapshot], &[DeleteSnapshot, DeleteSnapshot, Unload]),
+        Feature::Snapshots => {
+            (&[Snapshot, Clone, Snapshot, Clone], &[Snapshot, DeleteSnapshot, DeleteSnapshot, Unload])
+        }
         Feature::RecoveryToTime => (&[Recover, Recover], &[Recover, Steer("recover")]),
         Feature::Splits => (&[Split, Move, Split, Split], &[Move, Split, Reindex]),
         Feature::Transitions => (&[Transition], &[Load, Steer("lifecycle")]),
-        Feature::Repacks => (&[Repack], &[Repack, Steer("repack")]),
+        Feature::Repacks => (&[Repack], &[Haste, Repack, Steer("repack")]),
         Feature::Reencryption => (&[Reencrypt, Reencrypt], &[Steer("encrypt")]),
         Feature::KeyRotation => (&[Rotate, Rotate], &[Command("kms rekey-secrets"), Veto, Steer("rekey")]),
-        Feature::Shreds => (&[Shred, Shred], &[Veto]),
-        Feature::Erasures => (&[Erase, Erase], &[Veto]),
-        Feature::Drains => (&[Drain, Rebalance], &[Cordon, Steer("relocation")]),
-        Feature::Backups => (&[], &[Prune, Copy, Copy, Verify, DelayAgent, NoteCoverage]),
+        Feature::Shreds => (&[Shred, Shred], &[Shred, Veto]),
+        Feature::Erasures => (&[Erase, Erase], &[Erase, Veto]),
+        Feature::Drains => (&[Drain, Rebalance], &[Haste, Haste, Cordon, Steer("relocation")]),
+        Feature::Backups => {
+            (&[], &[Prune, Prune, Copy, Copy, Verify, DelayAgent, NoteCoverage, KillBackup, CutRepository])
+        }
         Feature::SeveralAgents => (&[Ranges(2), Ranges(3)], &[Ranges(2), NoteCoverage, Prune, Prune]),
         Feature::Restores => (&[RestoreBeside, RestoreOver], &[RestoreBeside, RestoreOver]),
         Feature::Census => (

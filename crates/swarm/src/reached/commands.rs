@@ -62,12 +62,13 @@ kinds! {
         PrepareSnapshot | TakeSnapshot | ReturnRoom | GrantRoom | PauseAttempt => Drawn,
     }
     Cluster(ClusterCommand) {
-        RaiseFence | ConfirmTime | Recover | RegisterWriter | Found | RegisterNode | RegisterDisk | SetNodeState |
+        RaiseFence | ConfirmTime | Recover | RegisterWriter | Found | RegisterDisk |
         SetDiskState | ChangePlacement | CreatePlan | CommitPlan | SetVoters | RecordVoter | SetLeaving | EndMoves |
         RecordDisk | SettleRebuilt | DecideState | HintDisk | EndEjection | Cordon | Restrict | EndRestrictions |
         MarkDisk | ChangePools => Drawn,
         RaiseRules | RaiseFeatureLevel => UPGRADES,
-        AnnounceAddress | CreateJoinToken | ConsumeJoinToken | AdmitNode | RevokeJoinToken | RecordCertificate |
+        SetNodeState => Exempt("a node sends it when it stops in order, but simulated nodes are only killed"),
+        RegisterNode | AnnounceAddress | CreateJoinToken | ConsumeJoinToken | AdmitNode | RevokeJoinToken | RecordCertificate |
         RevokeCertificate | DenyNode | SetDomain => MEMBERSHIP,
     }
     Iam(IamCommand) {
@@ -81,15 +82,16 @@ kinds! {
         DropAgent | ReportLevel | ReportRepository => Drawn,
     }
     Import(ImportCommand) {
-        Import | ImportPart | BeginRestore | EndRestore | ReplaceLost | ImportErasure | ImportRestore | SettleRestore |
-        ReportRange => Drawn,
+        Import | ImportPart | BeginRestore | EndRestore | ReplaceLost | ImportErasure | ImportRestore | ReportRange => Drawn,
+        SettleRestore => NO_DATA,
         ImportTombstones => SITES,
     }
     Job(JobCommand) {
         FillIn | FinishDeletes | TakeApart | Repack | LearnMoves | ScanMoved | Condemn | SettleMoves | Restore |
         CreateJob | LeaseJob | ReportJob | ControlJob | IssueToken | MarkMissing | RecordDamage | AdvanceSafePoint |
         HoldRead | ReleaseRead | ParkDeletes | LearnQuotas | Expire | Transition | Reseal | FillClone | RecoverKeys |
-        IndexStripes | DivideJob | DistrustIndex | RebuildIndex | FillInMany | Pack => Drawn,
+        IndexStripes | DivideJob | RebuildIndex | FillInMany | Pack => Drawn,
+        DistrustIndex => Exempt("only a bug makes an index differ from its rows, and invariant V16 looks for that"),
         ChangeQueue => NO_DATA,
         ChangeCopies | QueueCopies | SettleKeys => SITES,
         ReportUpgrade => UPGRADES,

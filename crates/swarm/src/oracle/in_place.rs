@@ -1,0 +1,192 @@
+//! The part of the oracle of restores that restores over a living bucket. It runs last, when nothing else changes the
+//! bucket, so it compares what it reads before and after.
+
+use super::erasure::{self, Forbidden};
+use super::{data, restores};
+use crate::agents::{Agents, Coverage};
+use crate::clients::Writer;
+use crate::clients::buckets::{PLAIN, is_ballast};
+use crate::dice::Dice;
+use crate::findings::Oracle;
+use crate::objects::Seen;
+use crate::s3::Request;
+use crate::scene::Scene;
+use crate::shadow::key::{CLOCK_SLACK_MS, Content, current};
+use crate::shadow::{Bucket, Entry, Kind};
+use plinth_backup::pull::PullOptions;
+use plinth_backup::replay::Keys;
+use plinth_backup::repository::Repository;
+use plinth_backup::restore::{RestoreError, RestoreRequest, Scope};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How often it looks whether a restore has begun.
+const LOOK_EVERY: Duration = Duration::from_millis(1);
+
+/// A key, and its versions before the restore.
+struct Before {
+    entry: Rc<Entry>,
+    seen: Vec<Seen>,
+    /// Whether the restore must leave it alone.
+    must_stay: bool,
+}
+
+fn top(seen: &[Seen]) -> Option<Content> {
+    seen.last()?.content
+}
+
+/// Reads the keys of a bucket that nothing but a restore can change.
+async fn read(scene: &Scene, bucket: &Bucket, prefix: &str) -> Vec<Before> {
+    let is_steady = |it: &Rc<Entry>| !is_ballast(&it.key) && !it.key.starts_with("tmp/") && !it.is_given_up.get();
+    let mut all = Vec::new();
+    for entry in bucket.entries("").into_iter().filter(is_steady) {
+        if let Ok(seen) = scene.site.fetch(&entry.bucket, &entry.key, entry.is_versioned).await {
+            all.push(Before { must_stay: !entry.key.starts_with(prefix), entry, seen });
+        }
+    }
+    all
+}
+
+fn request(bucket: &Bucket, prefix: &str) -> RestoreRequest {
+    let keys = (!prefix.is_empty()).then(|| Keys { prefix: prefix.into(), is_exact: false });
+    let scope = Scope::Bucket { name: bucket.name.clone(), keys, new_name: None, new_owner: None };
+    RestoreRequest { confirm: Some(bucket.name.clone()), ..RestoreRequest::new(scope) }
+}
+
+/// Runs a restore to its end. Returns whether that has succeeded.
+async fn finish(scene: &Scene, repositories: &[Repository], request: &RestoreRequest) -> bool {
+    match restores::restore(&scene.site, repositories, request).await {
+        Ok(lost) => return lost.is_empty(),
+        // The status has warned of that, if the disks were fuller than the advice leaves them.
+        Err(RestoreError::Failed(failure)) if failure.kind == plinth_protocol::FailureKind::Full => {}
+        Err(error) => scene.find(Oracle::Restores, format!("the restore of {:?} fails: {error}", request.scope)),
+    }
+    false
+}
+
+/// Restores a drawn time over a drawn bucket, and then undoes deletions.
+pub(crate) async fn restore(scene: &Scene, agents: &Agents, dice: &Dice, coverage: &Coverage, erased: &Forbidden) {
+    let is_source = |it: &Rc<Bucket>| it.kind != Kind::Snapshot && (it.kind != Kind::Clone || it.source.is_some());
+    let Some(bucket) = dice.choose(&Vec::from_iter(scene.shadow.open().into_iter().filter(is_source))) else { return };
+    let has_people = !bucket.entries("people/").is_empty();
+    let prefix = dice.pick(if bucket.name == PLAIN { ["k/", "people/"] } else { ["", "k/"] });
+    let prefix = if prefix == "people/" && !has_people { "k/" } else { prefix };
+    let from_ms = coverage.earliest_ms().unwrap_or(0).max(bucket.made_ms.get().1) + CLOCK_SLACK_MS;
+    let at_ms = coverage.latest_ms(dice.within(from_ms..scene.now_ms().max(from_ms + 1))).filter(|it| *it >= from_ms);
+    let id = scene.logs.applied().bucket_id(bucket.source.as_ref().unwrap_or(&bucket.name));
+    if let Some((at_ms, id)) = at_ms.zip(id) {
+        let request =
+            RestoreRequest { when: restores::at(at_ms), keeps_new: dice.one_in(3), ..request(&bucket, prefix) };
+        let keys = read(scene, &bucket, prefix).await;
+        roll_back(scene, dice, &coverage.at(at_ms, |shards| shards.meets(id)), &request, at_ms, keys).await;
+        for (entry, contents) in erased.iter().filter(|(entry, _)| entry.bucket == bucket.name) {
+            if erasure::yields(&scene.site, entry, contents).await {
+                scene.find(Oracle::Erasure, format!("a restore over its bucket yields the erased {}", entry.path()));
+            }
+        }
+        let derived = scene.shadow.open().into_iter().filter(|it| it.source.as_ref() == Some(&bucket.name));
+        let entries = derived.flat_map(|it| it.entries("")).filter(|entry| !entry.is_given_up.get());
+        data::demand(scene, entries.collect(), Oracle::Restores, "only its source was restored").await;
+    }
+    if agents.all().len() == 1 && dice.one_in(2) {
+        undelete(scene, agents, &bucket).await;
+    }
+}
+
+async fn roll_back(
+    scene: &Scene,
+    dice: &Dice,
+    repositories: &[Repository],
+    request: &RestoreRequest,
+    at_ms: u64,
+    mut keys: Vec<Before>,
+) {
+    let unconfirmed = RestoreRequest { confirm: None, ..request.clone() };
+    if dice.one_in(3) && restores::restore(&scene.site, repositories, &unconfirmed).await.is_ok() {
+        return scene.find(Oracle::Restores, format!("{:?} is restored over without a confirmation", request.scope));
+    }
+    if repositories.len() == 1 && dice.one_in(2) && is_interrupted(scene, dice, repositories, request).await {
+        // What clients write before it is resumed must stay.
+        for key in keys.iter_mut().filter(|it| it.entry.erased_ms.get().is_none() && dice.one_in(2)) {
+            let (entry, writer) = (&key.entry, Writer { scene, dice, entry: &key.entry });
+            if writer.put(writer.draw_size()).await.is_done() {
+                let seen = scene.site.fetch(&entry.bucket, &entry.key, entry.is_versioned).await;
+                (key.seen, key.must_stay) = (seen.unwrap_or_default(), true);
+            }
+        }
+    }
+    if !finish(scene, repositories, request).await {
+        return;
+    }
+    for key in keys {
+        let entry = &key.entry;
+        let flaw = match scene.site.fetch(&entry.bucket, &entry.key, entry.is_versioned).await {
+            Ok(after) => flaw(scene, &key, &after, request, at_ms).map(|flaw| format!("{flaw}: {after:?}")),
+            Err(answer) => Some(format!("gets {}", answer.summary())),
+        };
+        if let Some(flaw) = flaw.filter(|_| !data::excuse_loss(scene, entry)) {
+            let text = format!("restored in place to {:.3} s, {} {flaw}", scene.seconds(at_ms), entry.path());
+            scene.find_caused(Oracle::Restores, data::cause_of_loss(scene, entry), text);
+        }
+    }
+}
+
+/// Begins a restore, and kills it soon after the cluster has recorded it. Returns whether it was unfinished then.
+async fn is_interrupted(scene: &Scene, dice: &Dice, repositories: &[Repository], request: &RestoreRequest) -> bool {
+    let before = scene.logs.applied().restores;
+    let begun = async {
+        while scene.logs.applied().restores == before {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        tokio::time::sleep(Duration::from_millis(dice.below(40))).await;
+    };
+    tokio::select! {
+        biased;
+        () = begun => true,
+        _ = restores::restore(&scene.site, repositories, request) => false,
+    }
+}
+
+/// Says what is wrong with the versions that a key has after a restore.
+fn flaw(scene: &Scene, key: &Before, after: &[Seen], request: &RestoreRequest, at_ms: u64) -> Option<&'static str> {
+    let Before { entry, seen, must_stay } = key;
+    if entry.is_versioned && !seen.iter().all(|version| after.contains(version)) {
+        return Some("has lost a version");
+    }
+    if *must_stay {
+        return (top(after) != top(seen)).then_some("has changed, although it was to stay");
+    }
+    let stacks = entry.history.borrow_mut().stacks_at(at_ms, scene.now_ms());
+    let wanted = |then: Option<Content>| if request.keeps_new { then.or(top(seen)) } else { then };
+    let is_restored = stacks.iter().any(|stack| wanted(current(stack)) == top(after));
+    let is_erased = !is_restored && entry.erased_ms.get().is_some();
+    if is_erased {
+        scene.excuse(crate::findings::Exemption::ErasedSince, &entry.path());
+    }
+    (!is_restored && !is_erased).then_some("is not what it was then")
+}
+
+/// Deletes some keys, backs up, and restores without a time. That must bring each of them back.
+async fn undelete(scene: &Scene, agents: &Agents, bucket: &Bucket) {
+    let mut keys = read(scene, bucket, "k/").await;
+    keys.retain(|key| !key.must_stay);
+    let is_readable = keys.len() == bucket.entries("k/").len();
+    keys.retain(|key| top(&key.seen).is_some());
+    if keys.is_empty() || !is_readable {
+        return;
+    }
+    agents.back_up_all(scene, PullOptions::default()).await;
+    for Before { entry, .. } in &keys {
+        scene.site.s3_insisting(&Request::new("DELETE", format!("/{}", entry.path()))).await;
+    }
+    agents.back_up_all(scene, PullOptions::default()).await;
+    if !finish(scene, &agents.fork(0).await, &request(bucket, "k/")).await {
+        return;
+    }
+    for Before { entry, seen, .. } in keys {
+        let after = scene.site.fetch(&entry.bucket, &entry.key, false).await.unwrap_or_default();
+        if top(&after) != top(&seen) {
+            scene.find(Oracle::Restores, format!("a restore has not undone the deletion of {}", entry.path()));
+        }
+    }
+}
