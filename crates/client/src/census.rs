@@ -27,6 +27,9 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest wait for a page of rows.
 const META_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// A placement group that no map has. A condemned stripe of an unknown group is deleted on every disk.
+const NO_GROUP: plinth_protocol::PgId = plinth_protocol::PgId(u32::MAX);
+
 impl Client {
     /// Returns the fragments of a disk from `first` on, in the order of their ids, `limit` at most. Damaged ones that the
     /// disk keeps aside are not among them.
@@ -167,6 +170,19 @@ impl Client {
             return Err(unexpected("Stat, which names an impossible part"));
         }
         Ok(Some(Orphan { owner, stripe: header.stripe }))
+    }
+
+    /// Makes garbage collection look on all disks for an orphan of which a disk has a fragment that the map does not expect there.
+    /// A recovery of the metadata that has missed a move leaves such fragments.
+    pub fn widen_search(&self, orphan: &mut Orphan, found: &[(DiskId, FragmentId)]) {
+        let view = self.view();
+        let is_expected = |(disk, fragment): &(DiskId, FragmentId)| {
+            let places = view.fragment_places(&orphan.stripe, fragment.index);
+            places.is_none_or(|places| places.iter().any(|place| place.disk == *disk))
+        };
+        if !found.iter().all(is_expected) {
+            orphan.stripe.pg = NO_GROUP;
+        }
     }
 
     /// Has a shard condemn stripes of its keys, at most [`CONDEMNED_AT_A_TIME_MAX`]; returns how many it has.

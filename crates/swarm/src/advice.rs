@@ -1,7 +1,7 @@
 //! The operator who follows what `plinth status` and the manual advise.
 
 use crate::agents::{Agents, Coverage};
-use crate::clients::buckets::{KEPT, MIXED, delete_ballast};
+use crate::clients::buckets::{KEPT, MIXED, PLAIN, delete_ballast};
 use crate::commands::{Printed, operation, text};
 use crate::dice::Dice;
 use crate::findings::{Exemption, KnownFailure, Oracle};
@@ -83,7 +83,7 @@ pub(crate) async fn restore_or_delete_lost(scene: &Scene, agents: &Agents) {
         scene.count_freed(entry.history.borrow_mut().bytes_max(scene.now_ms()));
     }
     // Snapshots keep versions from being deleted.
-    if lost.iter().any(|path| path.starts_with(KEPT) || path.starts_with(MIXED)) {
+    if lost.iter().any(|path| [KEPT, MIXED, "doomed"].iter().any(|it| path.starts_with(it))) {
         give_up_buckets(scene, is_derived).await;
     }
     for bucket in BTreeSet::from_iter(lost.iter().filter_map(|path| Some(path.split_once('/')?.0))) {
@@ -323,8 +323,7 @@ impl<'a> Advisor<'a> {
                 .is_some_and(|times| was_destroyed(times) || bucket.standing.get() == Standing::Shredding)
             {
                 self.scene.excuse(Exemption::KekDestroyedBeforeRecovery, &bucket.name);
-                let is_meant =
-                    |name: &str| name == bucket.name || [KEPT, MIXED].contains(&&*bucket.name) && is_derived(name);
+                let is_meant = |name: &str| name == bucket.name || bucket.name != PLAIN && is_derived(name);
                 give_up_buckets(self.scene, is_meant).await;
             }
         }

@@ -29,9 +29,19 @@ const FULL_EVERY: Duration = Duration::from_secs(70);
 const LATENESS_MAX: Duration = Duration::from_secs(3);
 
 /// A repository with its files.
+#[derive(Clone)]
 pub(crate) struct Store {
     files: Arc<Memory>,
     pub(crate) repository: Repository,
+}
+
+impl Store {
+    async fn new(key: &SecretKey, options: &Options) -> Store {
+        let files = Arc::<Memory>::default();
+        let target = Arc::new(target::Distant::new(files.clone()));
+        let repository = Repository::create_with(target, key, options.clone()).await;
+        Store { files, repository: repository.expect("a repository in memory can be made") }
+    }
 }
 
 /// One backup agent.
@@ -40,7 +50,7 @@ pub(crate) struct Agent {
     key: SecretKey,
     options: Options,
     /// The repository that it pulls into, and the one for copies.
-    pub(crate) stores: [Store; 2],
+    stores: RefCell<[Store; 2]>,
     /// One pull of an agent runs at a time.
     turn: tokio::sync::Mutex<()>,
     /// When its last backup began, unless one has failed since.
@@ -49,6 +59,8 @@ pub(crate) struct Agent {
     /// Whether something has happened that may leave a gap before its next full backup.
     may_have_gap: Cell<bool>,
     hold_bytes: Cell<u64>,
+    /// Whether it has left its first repositories, and their times with them.
+    pub(crate) has_new_stores: Cell<bool>,
     /// The range of its last grant.
     range: Cell<Option<SpanName>>,
     /// After what time its next backup is killed.
@@ -71,13 +83,7 @@ impl Agent {
     async fn new(scene: &Scene, name: &str) -> Agent {
         let key = SecretKey::draw();
         let options = Options { clock: scene.site.clock.clone(), pack_bytes: PACK_BYTES, ..Options::default() };
-        let store = async || {
-            let files = Arc::<Memory>::default();
-            let repository =
-                Repository::create_with(Arc::new(target::Distant::new(files.clone())), &key, options.clone()).await;
-            Store { files, repository: repository.expect("a repository in memory can be made") }
-        };
-        let stores = [store().await, store().await];
+        let stores = RefCell::new([Store::new(&key, &options).await, Store::new(&key, &options).await]);
         Agent {
             name: name.into(),
             key,
@@ -89,11 +95,16 @@ impl Agent {
             may_have_gap: Cell::new(false),
             hold_bytes: Cell::new(0),
             range: Cell::new(None),
+            has_new_stores: Cell::new(false),
             killed_after: Cell::new(None),
         }
     }
 
-    /// Makes or changes its grant, with the default limits.
+    pub(crate) fn store(&self, which: usize) -> Store {
+        self.stores.borrow()[which].clone()
+    }
+
+    /// Makes or changes its grant.
     pub(crate) async fn grant(
         &self,
         scene: &Scene,
@@ -103,6 +114,7 @@ impl Agent {
         let request = GrantRequest {
             shards,
             skips_handover,
+            hold_bytes: scene.plan.hold_bytes,
             ..GrantRequest::new(&self.name, grant_id(&self.name), Role::Backup)
         };
         let granted = grants::grant(&scene.site.operator(), &request, |_| Ok(())).await;
@@ -132,9 +144,9 @@ impl Agent {
 
     /// Has a repository fail after a few more changes, until so much time has passed.
     pub(crate) async fn cut_off(&self, which: usize, changes: u64, time: Duration) {
-        self.stores[which].files.fail_after(Some(changes));
+        self.store(which).files.fail_after(Some(changes));
         tokio::time::sleep(time).await;
-        self.stores[which].files.fail_after(None);
+        self.store(which).files.fail_after(None);
     }
 
     /// Makes one backup. Returns whether that has succeeded.
@@ -150,7 +162,8 @@ impl Agent {
             Ok(pulled) => pulled.why_full.clone().unwrap_or_default(),
             Err(error) => error.to_string(),
         };
-        if why.contains("has dropped") {
+        // A backup that has failed may have heard of a drop, and the cluster tells that only once.
+        if why.contains("has dropped") || why.contains("has not kept") && self.last_began_ms.get().is_none() {
             self.judge_drop(scene, &why, began_ms);
         }
         match &pulled {
@@ -175,10 +188,19 @@ impl Agent {
     async fn pull(&self, scene: &Scene, options: PullOptions) -> Result<Pulled, PullError> {
         let client = scene.site.connect(grant_id(&self.name), Role::Backup).await?;
         let options = PullOptions { bytes_per_s: options.bytes_per_s.filter(|_| scene.is_active.get()), ..options };
-        match pull(&client, &self.stores[0].repository, options).await {
+        match pull(&client, &self.store(0).repository, options).await {
             // The manual's step after `raft recover`.
             Err(PullError::Refused(_)) if scene.forgotten_ms.get().is_some() => {
-                pull(&client, &self.stores[0].repository, PullOptions { is_anew: true, ..options }).await
+                pull(&client, &self.store(0).repository, PullOptions { is_anew: true, ..options }).await
+            }
+            // The recovery has lost a rotation, and the next one has reused its number. The message says what to do.
+            Err(PullError::Repository(RepositoryError::Conflict(text)))
+                if text.contains("holds another key") && scene.forgotten_ms.get().is_some() =>
+            {
+                let stores = [Store::new(&self.key, &self.options).await, Store::new(&self.key, &self.options).await];
+                self.stores.replace(stores);
+                self.has_new_stores.set(true);
+                pull(&client, &self.store(0).repository, PullOptions { is_anew: true, ..options }).await
             }
             // The recovery has lost its grant, and the message says to make that again.
             Err(PullError::Cluster(failure))
@@ -226,7 +248,7 @@ impl Agents {
             let take_turn = async || match agents.are_stopped.get() {
                 true => Turn::Final(()),
                 false
-                    if scheduled.back_up(&scene, schedule.next_backup(&scheduled.stores[0].repository).await).await =>
+                    if scheduled.back_up(&scene, schedule.next_backup(&scheduled.store(0).repository).await).await =>
                 {
                     Turn::Done
                 }
@@ -245,8 +267,9 @@ impl Agents {
 
     /// Returns the names of the files that begin with a prefix, in all repositories.
     pub(crate) fn files(&self, prefix: &str) -> Vec<String> {
-        let of_agent =
-            |agent: &Rc<Agent>| Vec::from_iter(agent.stores.iter().flat_map(|store| store.files.files(prefix)));
+        let of_agent = |agent: &Rc<Agent>| {
+            Vec::from_iter(agent.stores.borrow().iter().flat_map(|store| store.files.files(prefix)))
+        };
         self.all().iter().flat_map(of_agent).map(|(name, _)| name).collect()
     }
 
@@ -260,7 +283,7 @@ impl Agents {
     pub(crate) async fn fork(&self, which: usize) -> Vec<Repository> {
         let mut forks = Vec::new();
         for agent in self.all() {
-            let files = agent.stores[which].files.fork();
+            let files = agent.store(which).files.fork();
             files.fail_after(None);
             let fork = Repository::open_with(Arc::new(files), &agent.key, agent.options.clone());
             forks.push(fork.await.expect("a copy of a repository opens"));

@@ -95,16 +95,17 @@ pub(crate) async fn work(scene: &Scene, dice: Dice) {
 async fn change(writer: &Writer<'_>, bucket: &Bucket) {
     let Writer { scene, dice, entry } = *writer;
     let versions = entry.history.borrow_mut().stacks(scene.now_ms()).iter().map(Vec::len).max().unwrap_or(0);
-    let other = dice.choose(&bucket.entries("k/")).filter(|other| !other.is_given_up.get());
+    let is_own = entry.key == buckets::CUSTOMER_KEY;
+    let other = dice.choose(&bucket.entries("k/")).filter(|other| !other.is_given_up.get() && !is_own);
     match (bucket.kind, dice.below(12), other) {
         (Kind::Versioned, ..) if versions >= VERSIONS_MAX && dice.one_in(3) => writer.hold(false).await,
         (Kind::Versioned, ..) if versions >= VERSIONS_MAX => writer.destroy_version().await,
         (Kind::Versioned, 0, _) => writer.destroy_version().await,
-        (Kind::Versioned, 1, _) => writer.hold(dice.one_in(2)).await,
+        (Kind::Versioned, 1, _) => writer.hold(bucket.name == buckets::KEPT && dice.one_in(2)).await,
         (Kind::Versioned, 2, _) => writer.tag().await,
         (Kind::Versioned, 3, _) => writer.defy_retention().await,
         (Kind::Plain, 1, _) if dice.one_in(12) => writer.abort_long_upload().await,
-        (Kind::Atomic, 0..5, _) => writer.append().await,
+        (Kind::Atomic, 0..5, _) if !is_own => writer.append().await,
         (Kind::Atomic, 5..7, Some(other)) => writer.rename(&other).await,
         (Kind::Plain, 0, _) => writer.set_acl().await,
         (_, 7, Some(other)) => writer.copy(&other).await,

@@ -65,6 +65,22 @@ impl Feature {
         Feature::all().iter().flat_map(|first| later(*first).map(move |second| (*first, *second))).collect()
     }
 
+    /// Returns the features that work on the same keys, rows or stripes as this one, so that it has rules about them.
+    pub(crate) fn neighbours(self) -> &'static [Feature] {
+        use Feature::*;
+        match self {
+            Erasures => &[Snapshots, RecoveryToTime, Restores, Versions],
+            Shreds => &[Snapshots, Backups, Reencryption],
+            KeyRotation => &[Backups, Snapshots, Packs],
+            Packs => &[Repacks, Reencryption, Transitions, Splits, Replacements, Census],
+            Snapshots => &[RecoveryToTime, Splits, Expiry, Transitions, Reencryption, Restores],
+            RecoveryToTime => &[Expiry, Splits, Transitions],
+            SeveralAgents => &[Restores, Snapshots],
+            Replacements => &[Backups, Packs, Drains],
+            _ => &[],
+        }
+    }
+
     /// Returns the feature without which this one can do nothing.
     pub fn needs(self) -> Option<Feature> {
         match self {

@@ -69,6 +69,12 @@ async fn suffer(scene: &Scene, dice: &Dice, fault: Fault, lasts: Duration) {
         in_good_weather(scene, claims::try_status(scene, dice)).await;
     }
     scene.site.with_world(move |world| world.end(fault)).await;
+    if let Fault::PowerCut(node) | Fault::Kill(node) = fault
+        && is_outage
+        && dice.one_in(2)
+    {
+        let _ = scene.site.plinth(&format!("disk return {}", scene.site.name(node))).await;
+    }
 }
 
 /// Asks `stop-check` about a few nodes until it allows some, and stops those.

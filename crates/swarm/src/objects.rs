@@ -87,8 +87,8 @@ impl Site {
 
     /// Gets an object, and checks its attributes. Sometimes it also gets a range, which must have the same bytes.
     async fn get(&self, bucket: &str, key: &str, query: &str) -> Answer {
-        let target = format!("/{bucket}/{key}{query}");
-        let answer = self.s3(&Request::new("GET", &target).header("x-amz-checksum-mode", "ENABLED")).await;
+        let request = Request::new("GET", format!("/{bucket}/{key}{query}")).with_customer_key(key);
+        let answer = self.s3(&request.clone().header("x-amz-checksum-mode", "ENABLED")).await;
         if !answer.has_object() {
             return answer;
         }
@@ -98,7 +98,7 @@ impl Site {
         if self.dice.one_in(RANGE_ONE_IN) && !answer.body.is_empty() {
             let first = self.dice.below(answer.body.len() as u64);
             let last = self.dice.within(first..answer.body.len() as u64);
-            let request = Request::new("GET", target).header("range", format!("bytes={first}-{last}"));
+            let request = request.header("range", format!("bytes={first}-{last}"));
             let part = self.s3(&request.header("if-match", answer.header("etag").unwrap_or_default())).await;
             if part.status == 206 && part.body != answer.body[first as usize..=last as usize] {
                 return Answer::flawed(&format!("the range {first}-{last} has other bytes than the object"));

@@ -68,10 +68,14 @@ pub struct Plan {
     pub gives_disks_up: bool,
     /// Whether the gateway stores objects as plaintext, unless a client asks for encryption.
     pub writes_plaintext: bool,
+    /// Whether buckets compress their objects.
+    pub compresses: bool,
     /// How often each backup agent backs up.
     pub backup_every: Duration,
     /// Most bytes a second that an agent reads while incidents last. A slow backup meets more of the other work.
     pub backup_rate: Option<u64>,
+    /// The deleted data that may wait for an agent. With the default limit, most rewrites get it dropped.
+    pub hold_bytes: Option<u64>,
     /// Whether a client overwrites keys as fast as it can while a job rewrites stripes.
     pub has_racer: bool,
     /// How many S3 clients work.
@@ -158,15 +162,16 @@ impl fmt::Display for Plan {
         writeln!(out, "  {metas} metadata and {storages} storage nodes in {racks} racks, code {code}")?;
         let sizes = Vec::from_iter(self.sizes.disk_bytes.iter().map(|bytes| bytes >> 20));
         writeln!(out, "  disks of {sizes:?} MiB, {} % full; {:?}", self.fill_percent, self.weather)?;
-        for Step { number, begins, cut_off_after, act, .. } in &self.steps {
+        let aim =
+            |awaits: &Option<Feature>| awaits.map(|it| format!(" (or the next log entry of {it})")).unwrap_or_default();
+        for Step { number, begins, awaits, cut_off_after, act, .. } in &self.steps {
             let cut =
                 cut_off_after.map(|time| format!(", interrupted after {time:?} and repeated")).unwrap_or_default();
-            writeln!(out, "  step {number}: at {:.1} s: {act:?}{cut}", begins.as_secs_f64())?;
+            writeln!(out, "  step {number}: at {:.1} s{}: {act:?}{cut}", begins.as_secs_f64(), aim(awaits))?;
         }
         for Incident { number, begins, awaits, lasts, woe } in &self.incidents {
             let (begins, lasts) = (begins.as_secs_f64(), lasts.as_secs_f64());
-            let aim = awaits.map(|feature| format!(", or from the next log entry of {feature},")).unwrap_or_default();
-            writeln!(out, "  incident {number}: from {begins:.1} s{aim} for {lasts:.1} s: {woe:?}")?;
+            writeln!(out, "  incident {number}: from {begins:.1} s{} for {lasts:.1} s: {woe:?}", aim(awaits))?;
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use crate::commands::text;
 use crate::dice::Dice;
 use crate::feature::Feature;
 use crate::findings::{Exemption, Finding, KnownFailure, Oracle};
-use crate::oracle::erasure::{Forbidden, Orders};
+use crate::oracle::erasure::{Forbidden, Orders, without_kept};
 use crate::oracle::restores::Trial;
 use crate::oracle::{claims, data, drives, in_place, way_out};
 use crate::plan::{ACTIVE, Plan, Woe};
@@ -222,6 +222,7 @@ impl Run {
             let (actor, step) = (Actor::new(scene, agents, orders, step), *step);
             tokio::task::spawn_local(async move {
                 sleep_until(start + step.begins).await;
+                actor.await_entry(step.awaits).await;
                 perform(&actor, step.act).await;
             })
         });
@@ -271,6 +272,7 @@ impl Run {
         }
         let noted_ms =
             agents.noted.get().filter(|(_, prunes)| *prunes == agents.prunes.get().0).map(|(at_ms, _)| at_ms);
+        let noted_ms = noted_ms.filter(|_| agents.all().iter().all(|agent| !agent.has_new_stores.get()));
         match noted_ms.or(agents.restorable_ms(scene).await) {
             Some(at_ms) => trials.borrow_mut().push(trial("the status", &coverage, at_ms, erased.clone())),
             None => scene.find(
@@ -290,7 +292,7 @@ impl Run {
         }
         let purged = Coverage::of(agents.fork(dice.below(2) as usize).await).await;
         if let Some(at_ms) = purged.latest_ms(u64::MAX) {
-            let trial = trial("purged repositories", &purged, at_ms, [erased.clone(), shredded].concat());
+            let trial = trial("purged repositories", &purged, at_ms, [without_kept(&erased), shredded].concat());
             trials.borrow_mut().push(Trial { includes_erased: true, ..trial });
         }
         Some((coverage, erased))

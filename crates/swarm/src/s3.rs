@@ -1,5 +1,6 @@
 //! The simulated gateway's S3 service, and a client that reaches it over pipes in memory.
 
+use crate::clients::buckets::CUSTOMER_KEY;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -94,6 +95,17 @@ impl Request {
     pub(crate) fn with_md5(self) -> Request {
         let digest = BASE64_STANDARD.encode(Md5::digest(&self.body));
         self.header("content-md5", digest)
+    }
+
+    /// Adds the client's own encryption key, if the request is for the object that has one.
+    pub(crate) fn with_customer_key(self, key: &str) -> Request {
+        const SECRET: [u8; 32] = [7; 32];
+        if key != CUSTOMER_KEY {
+            return self;
+        }
+        self.header("x-amz-server-side-encryption-customer-algorithm", "AES256")
+            .header("x-amz-server-side-encryption-customer-key", BASE64_STANDARD.encode(SECRET))
+            .header("x-amz-server-side-encryption-customer-key-md5", BASE64_STANDARD.encode(Md5::digest(SECRET)))
     }
 
     /// Adds a checksum, which the object keeps.

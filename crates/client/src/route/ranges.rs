@@ -122,6 +122,11 @@ impl Client {
         self.inner.homes.read().unwrap_or_else(PoisonError::into_inner).get(&bucket).copied()
     }
 
+    /// Forgets a home that a shard does not accept. A recovery of the metadata may have lost the clone that had it.
+    fn forget_home(&self, bucket: BucketId) {
+        self.inner.homes.write().unwrap_or_else(PoisonError::into_inner).remove(&bucket);
+    }
+
     fn ask_home(
         &self,
         group: GroupId,
@@ -185,7 +190,8 @@ impl Client {
         deadline: Instant,
     ) -> Result<GroupId, Failure> {
         self.ask_home(refuser, bucket, deadline).await?;
-        self.await_map(|| self.group_of(bucket, key) != refuser, deadline).await?;
+        let moved = self.await_map(|| self.group_of(bucket, key) != refuser, deadline).await;
+        moved.inspect_err(|_| self.forget_home(bucket))?;
         Ok(self.group_of(bucket, key))
     }
 
@@ -239,7 +245,8 @@ impl Client {
             self.ask_home(mutation.group, bucket, deadline).await?;
         }
         let owners = || keys.iter().map(|(bucket, key)| self.group_of(*bucket, key));
-        self.await_map(|| keys.is_empty() || owners().any(|group| group != mutation.group), deadline).await?;
+        let moved = self.await_map(|| keys.is_empty() || owners().any(|group| group != mutation.group), deadline).await;
+        moved.inspect_err(|_| keys.iter().for_each(|(bucket, _)| self.forget_home(*bucket)))?;
         Ok(owners().collect())
     }
 

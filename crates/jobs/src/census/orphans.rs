@@ -250,7 +250,9 @@ impl Orphans {
         let stripes: Vec<&Vec<(DiskId, FragmentId)>> = self.stripes.values().collect();
         for some in stripes.chunks(DESCRIBED_AT_A_TIME) {
             let described = join_all(some.iter().map(|fragments| describe(client, fragments))).await;
-            for orphan in described.into_iter().flatten() {
+            for (orphan, fragments) in described.into_iter().zip(some) {
+                let Some(mut orphan) = orphan else { continue };
+                client.widen_search(&mut orphan, fragments);
                 let group = client.group_of(orphan.owner.bucket, &orphan.owner.key);
                 of_shards.entry(group).or_default().push(orphan);
             }

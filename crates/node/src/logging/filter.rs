@@ -26,7 +26,8 @@ pub fn filter(level: &str) -> Result<EnvFilter, String> {
     let level = with_covered_crates(level);
     // openraft tells at info what only its developers read; who wants it names it. Its `management` logs an error when
     // the leader changes during a change of voters, which the next leader ends. Its callers get every error, and tell the others.
-    let quiet = "openraft=warn,openraft::raft::api::management=off";
+    // Its `heartbeat` logs an error when a replica is closed in the middle of a round.
+    let quiet = "openraft=warn,openraft::raft::api::management=off,openraft::core::heartbeat=off";
     let level = if level.contains("openraft") { level } else { format!("{level},{quiet}") };
     // What rustls tells is in our own lines; anybody who reaches a socket could make it speak.
     let level = if level.contains("rustls") { level } else { format!("{level},rustls=off") };

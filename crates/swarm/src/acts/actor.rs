@@ -3,6 +3,7 @@
 use crate::agents::Agents;
 use crate::commands::{Printed, is_unanswered, text};
 use crate::dice::Dice;
+use crate::feature::Feature;
 use crate::oracle::erasure::Orders;
 use crate::plan::Step;
 use crate::scene::Scene;
@@ -43,6 +44,16 @@ impl Actor {
             dice: Dice::new(scene.plan.seed, 1_000 + step.number as u64),
             number: step.number,
             cut_off_after: Cell::new(step.cut_off_after),
+        }
+    }
+
+    /// Waits a while for the next log entry of a feature, but not beyond the active part.
+    pub(crate) async fn await_entry(&self, feature: Option<Feature>) {
+        let Some(feature) = feature.filter(|feature| self.scene.plan.has(*feature)) else { return };
+        tokio::select! {
+            biased;
+            () = self.scene.until_healing() => {}
+            () = self.scene.await_entry(feature) => {}
         }
     }
 

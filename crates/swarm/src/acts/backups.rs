@@ -32,7 +32,7 @@ pub(super) async fn prune(actor: &Actor) {
     let (before, prunes) = (Coverage::of(actor.agents.fork(0).await).await, actor.agents.prunes.get());
     actor.interruptible(agent.prune(&actor.scene, &actor.agents, &keep)).await;
     if prunes.0 == prunes.1 && actor.agents.prunes.get().0 == prunes.0 + 1 {
-        let own = Coverage::of(vec![agent.stores[0].repository.clone()]).await;
+        let own = Coverage::of(vec![agent.store(0).repository]).await;
         restores::judge_prune(&actor.scene, &before, &Coverage::of(actor.agents.fork(0).await).await, &own);
     }
 }
@@ -174,7 +174,7 @@ pub(super) async fn restore_beside(actor: &Actor) {
     let scene = &actor.scene;
     let clones = scene.shadow.open_of(Kind::Clone);
     let clones = clones.iter().filter(|it| it.source.is_some()).map(|it| &*it.name);
-    let names = Vec::from_iter([PLAIN, KEPT, LAKE].into_iter().chain(clones.clone()).chain(clones));
+    let names = Vec::from_iter([PLAIN, KEPT, KEPT, LAKE].into_iter().chain(clones.clone()).chain(clones));
     let Some((source, at_ms, repositories)) = draw_source(actor, &names).await else { return };
     let prefix = if source.entries("people/").is_empty() { "k/" } else { actor.dice.pick(["k/", "people/"]) };
     let (name, forgotten) = (format!("beside-{}", actor.number), scene.forgotten_ms.get());

@@ -2,7 +2,7 @@
 
 use super::actor::{Actor, Told};
 use crate::clients::Writer;
-use crate::clients::buckets::{self, KEPT, LARGE_BYTES, MIXED, PLAIN, SMALL_BYTES};
+use crate::clients::buckets::{self, KEPT, LAKE, LARGE_BYTES, MIXED, PLAIN, SMALL_BYTES};
 use crate::commands::text;
 use crate::oracle::data;
 use crate::s3::{Request, date_text};
@@ -70,15 +70,20 @@ pub(super) async fn snapshot(actor: &Actor) {
     if source.name == MIXED {
         set_versioning(actor, "Enabled").await;
     }
+    snapshot_of(actor, &source).await;
+    if source.name == MIXED {
+        set_versioning(actor, "Suspended").await;
+    }
+}
+
+pub(super) async fn snapshot_of(actor: &Actor, source: &Bucket) {
+    let scene = &actor.scene;
     let (name, began_ms) = (format!("snapshot-{}", actor.number), scene.now_ms());
     let snapshot = scene.shadow.add(&name, Kind::Snapshot, Some(&source.name), began_ms);
     if let Told::Done(_) = actor.give(&format!("bucket snapshot create {} {name}", source.name)).await {
         let now_ms = scene.now_ms();
-        derive(&snapshot, &source, |entry| entry.history.borrow_mut().stacks_between(began_ms, now_ms, now_ms));
+        derive(&snapshot, source, |entry| entry.history.borrow_mut().stacks_between(began_ms, now_ms, now_ms));
         open(actor, &snapshot);
-    }
-    if source.name == MIXED {
-        set_versioning(actor, "Suspended").await;
     }
 }
 
@@ -193,7 +198,7 @@ pub(super) async fn recover(actor: &Actor) {
 
 /// Adds the lifecycle rule that moves objects to the cold pool.
 pub(super) async fn transition(actor: &Actor) {
-    for bucket in [PLAIN, KEPT].into_iter().filter(|name| actor.scene.shadow.get(name).is_some()) {
+    for bucket in [PLAIN, KEPT, LAKE, MIXED].into_iter().filter(|name| actor.scene.shadow.get(name).is_some()) {
         actor.scene.site.s3_insisting(&buckets::lifecycle_request(&actor.scene, bucket, true)).await;
     }
 }

@@ -16,6 +16,9 @@ use plinth_protocol::keys::encryption::KekRing;
 use std::rc::Rc;
 use std::time::Duration;
 
+/// A retention that ends after any run.
+const RUN_OUTLASTING_MS: u64 = 3_600_000;
+
 pub(super) async fn reencrypt(actor: &Actor) {
     let bucket = actor.dice.choose(&actor.scene.shadow.open()).filter(|_| actor.dice.one_in(4));
     let bucket = bucket.map(|bucket| format!("--bucket {}", bucket.name)).unwrap_or_default();
@@ -131,35 +134,63 @@ async fn order(actor: &Actor, bucket: &Bucket, entries: Vec<Rc<Entry>>) -> Order
     }
 }
 
-/// Shreds a bucket, which may have snapshots or be a clone. Sometimes the shred is cancelled, or a client places a legal hold
-/// while it waits, or at the moment of its next step.
+/// Shreds a bucket, which may have snapshots or be a clone. Meanwhile somebody does something that must stop the shred.
 pub(super) async fn shred(actor: &Actor) {
     let Actor { scene, dice, .. } = actor;
-    let is_doomed = |it: &Rc<Bucket>| it.name.starts_with("doomed") || it.name == MIXED || it.kind == Kind::Clone;
+    let is_doomed = |it: &Rc<Bucket>| match it.name.starts_with("doomed") {
+        true => it.kind == Kind::Versioned || dice.one_in(2),
+        false => (it.name == MIXED || it.kind == Kind::Clone) && dice.one_in(2),
+    };
     let Some(bucket) = dice.choose(&Vec::from_iter(scene.shadow.open().into_iter().filter(is_doomed))) else { return };
     bucket.standing.set(Standing::Shredding);
     let order = order(actor, &bucket, bucket.entries("")).await;
     let (name, mut rings) = (&bucket.name, steal_whole_rings(scene).await);
     rings.retain(|ring| ring.bucket == *name);
-    let order_and_meddle = async {
+    let shred = async {
         let line = format!("shred bucket {name} --confirm {name} --erasure-request --reason drawn");
-        let Told::Done(shred) = actor.give(&line).await else { return };
-        actor.orders.shreds.borrow_mut().push(Order { id: shred.json["id"].clone(), ..order });
-        tokio::time::sleep(dice.seconds(0..14)).await;
-        for _ in 0..dice.below(3) {
-            scene.await_entry(Feature::Shreds).await;
+        let id = match actor.give(&line).await {
+            Told::Done(shred) => shred.json["id"].clone(),
+            Told::Refused(_) => return true,
+            Told::Doubt => return false,
+        };
+        actor.orders.shreds.borrow_mut().push(Order { id: id.clone(), ..order });
+        meddle(actor, &bucket, id.as_str().unwrap_or_default()).await
+    };
+    let (is_off, ()) = tokio::join!(shred, demand_kept(actor, &rings, 3.0, "the 72 hours of its shred are over"));
+    // A recovery may forget a cancellation.
+    if is_off && !scene.plan.has(Feature::RaftRecover) {
+        bucket.standing.set(Standing::Open);
+    }
+}
+
+/// Cancels a shred, locks a version or makes a snapshot: while the shred waits, or at the moment of one of its steps. Returns
+/// whether it is cancelled.
+async fn meddle(actor: &Actor, bucket: &Rc<Bucket>, id: &str) -> bool {
+    let Actor { scene, dice, .. } = actor;
+    tokio::time::sleep(dice.seconds(0..10)).await;
+    for _ in 0..dice.pick([0, 0, 1, 2]) {
+        scene.await_entry(Feature::Shreds).await;
+    }
+    let has_object = |entry: &Rc<Entry>| entry.is_versioned && !certain_contents(entry, scene.now_ms()).is_empty();
+    let entry = dice.choose(&Vec::from_iter(bucket.entries("k/").into_iter().filter(has_object)));
+    match (dice.below(6), entry) {
+        (0, _) => {
+            let line = format!("shred cancel {id} --reason drawn");
+            return matches!(actor.give(&line).await, Told::Done(_));
         }
-        if dice.one_in(3) {
-            let line = format!("shred cancel {} --reason drawn", text(&shred.json, "id"));
-            if matches!(actor.give(&line).await, Told::Done(_)) && !scene.plan.has(Feature::RaftRecover) {
-                bucket.standing.set(Standing::Open);
-            }
-        } else if let Some(entry) = dice.choose(&bucket.entries("")).filter(|entry| entry.is_versioned) {
+        (1 | 2, Some(entry)) => {
             let _turn = entry.turn.lock().await;
             Writer { scene, dice, entry: &entry }.hold(true).await;
         }
-    };
-    tokio::join!(order_and_meddle, demand_kept(actor, &rings, 3.0, "the 72 hours of its shred are over"));
+        (3, Some(entry)) => {
+            if (Writer { scene, dice, entry: &entry }).retain(RUN_OUTLASTING_MS).await {
+                actor.orders.retained.borrow_mut().push(bucket.name.clone());
+            }
+        }
+        (4, Some(_)) => super::buckets::snapshot_of(actor, bucket).await,
+        _ => {}
+    }
+    false
 }
 
 /// Erases a key or a prefix. Clients don't write those keys any more.
@@ -169,7 +200,15 @@ pub(super) async fn erase(actor: &Actor) {
         dice.pick([("--prefix", "people/an/"), ("--key", "people/binh/1"), ("--key", "people/chi/1")]);
     let is_source =
         |it: &Rc<Bucket>| !matches!(it.kind, Kind::Snapshot | Kind::Clone) && !it.entries(prefix).is_empty();
-    let Some(bucket) = dice.choose(&Vec::from_iter(scene.shadow.open().into_iter().filter(is_source))) else { return };
+    let sources = Vec::from_iter(scene.shadow.open().into_iter().filter(is_source));
+    // Most rules of erasures are about versions, locks and snapshots.
+    let kept = sources.iter().find(|it| it.kind == Kind::Versioned && !dice.one_in(3)).cloned();
+    let Some(bucket) = kept.or_else(|| dice.choose(&sources)) else { return };
+    let is_fresh = |it: &Rc<Entry>| it.is_versioned && it.erased_ms.get().is_none() && dice.one_in(3);
+    if let Some(entry) = dice.choose(&bucket.entries(prefix)).filter(is_fresh) {
+        let _turn = entry.turn.lock().await;
+        Writer { scene, dice, entry: &entry }.hold(true).await;
+    }
     let clones = scene.shadow.open_of(Kind::Clone).into_iter().filter(|it| it.source.as_ref() == Some(&bucket.name));
     let entries = clones.chain([bucket.clone()]).flat_map(|it| it.entries(prefix));
     let entries = Vec::from_iter(entries.filter(|entry| option == "--prefix" || entry.key == prefix));

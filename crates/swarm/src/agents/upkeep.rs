@@ -6,10 +6,11 @@ use crate::findings::Oracle;
 use crate::scene::Scene;
 use plinth_admin::backup::grants;
 use plinth_backup::pull::{PullOptions, report_prune};
-use plinth_backup::repository::{Keep, RepositoryError};
+use plinth_backup::repository::{Keep, Memory, Repository, RepositoryError};
 use plinth_node::certificates::membership::grant_id;
 use plinth_protocol::Role;
 use plinth_protocol::keys::encryption::KekScope;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How often a last backup is tried.
@@ -19,12 +20,23 @@ const BACKUP_TRIES: usize = 3;
 const PURGE: Keep =
     Keep { last: 1, within: Duration::ZERO, daily: 0, weekly: 0, monthly: 0, unfinished: Duration::ZERO, purges: true };
 
+/// Flips a bit in a file of a folder, or removes the file. Returns its name.
+fn damage(files: &Memory, folder: &str, removes: bool, dice: &Dice) -> Option<String> {
+    // Of the chain, only the newest link is needed.
+    let mut all = files.files(folder);
+    let (name, bytes) = if folder == "chain/" { all.pop() } else { dice.choose(&all) }?;
+    let mut flipped = bytes.to_vec();
+    flipped[dice.below(bytes.len() as u64) as usize] ^= 1;
+    files.damage(&name, (!removes).then(|| flipped.into()));
+    Some(name)
+}
+
 impl Agent {
     /// Prunes its first repository, and tells the cluster.
     pub(crate) async fn prune(&self, scene: &Scene, agents: &Agents, keep: &Keep) {
         agents.prunes.update(|(begun, told)| (begun + 1, told));
         self.may_have_gap.set(true);
-        let repository = &self.stores[0].repository;
+        let repository = &self.store(0).repository;
         let count = async || repository.state().await.ok().map(|state| state.backups.len());
         let (before, others) = (count().await, agents.prunes.get());
         let pruned = repository.prune(keep, false).await;
@@ -46,11 +58,11 @@ impl Agent {
 
     /// Copies its newest backup to its second repository, with those from before its handovers.
     pub(crate) async fn copy(&self, scene: &Scene) -> Result<(), RepositoryError> {
-        let [from, to] = [0, 1].map(|which| &self.stores[which].repository);
+        let [from, to] = [0, 1].map(|which| self.store(which).repository);
         let backups = from.state().await?.backups;
         let Some(newest) = backups.last() else { return Ok(()) };
         for backup in [newest].into_iter().chain(newest.before_handovers(&backups)) {
-            from.copy(backup.id, to).await?;
+            from.copy(backup.id, &to).await?;
         }
         scene.site.trace.note(format_args!("copy by {}", self.name));
         Ok(())
@@ -58,13 +70,18 @@ impl Agent {
 
     /// Damages a pack of its first repository. A verification must find that, and the next backup must be sound again.
     pub(crate) async fn suffer_damage(&self, scene: &Scene, dice: &Dice) -> Result<(), RepositoryError> {
-        let Store { files, repository } = &self.stores[0];
+        let Store { files, repository } = &self.store(0);
         // Afterwards the only backup needs every pack.
         repository.prune(&PURGE, false).await?;
-        let Some((name, bytes)) = dice.choose(&files.files("packs/")) else { return Ok(()) };
-        let mut flipped = bytes.to_vec();
-        flipped[dice.below(bytes.len() as u64) as usize] ^= 1;
-        files.damage(&name, (!dice.one_in(3)).then(|| flipped.into()));
+        // The first repository has to go on, so a copy of it takes the damage that only another repository could mend.
+        let copy = Arc::new(files.fork());
+        if let Some(name) = damage(&copy, dice.pick(["manifests/", "keks/", "chain/"]), false, dice)
+            && let Ok(opened) = Repository::open_with(copy, &self.key, self.options.clone()).await
+            && opened.verify(None).await.is_ok_and(|verified| verified.problems.is_empty())
+        {
+            scene.find(Oracle::Restores, format!("verify does not find the damage of {name}"));
+        }
+        let Some(name) = damage(files, "packs/", dice.one_in(3), dice) else { return Ok(()) };
         let problems = repository.verify(None).await?.problems;
         if problems.is_empty() {
             scene.find(Oracle::Restores, format!("verify does not find the damage of {name}"));
@@ -83,10 +100,15 @@ impl Agent {
 
     /// Reads every byte of its repositories, before anything has damaged them.
     pub(crate) async fn verify(&self, scene: &Scene) {
-        for store in &self.stores {
-            if let Some(problem) =
-                store.repository.verify(None).await.ok().and_then(|it| it.problems.into_iter().next())
-            {
+        for store in [0, 1].map(|which| self.store(which)) {
+            let Ok(mut verified) = store.repository.verify(None).await else { continue };
+            // The seals are opened for the newest backup only, since that takes long.
+            verified.backups.drain(..verified.backups.len().saturating_sub(1));
+            let has_lost = scene.shadow.all().iter().flat_map(|it| it.entries("")).any(|it| it.was_lost.get());
+            if !has_lost && !scene.is_active.get() && scene.forgotten_ms.get().is_none() {
+                let _ = plinth_backup::seals::verify_seals(&store.repository, &mut verified).await;
+            }
+            if let Some(problem) = verified.problems.first() {
                 scene.find(Oracle::Restores, format!("a repository of {} is damaged: {problem}", self.name));
             }
         }
@@ -114,7 +136,7 @@ impl Agents {
         let mut is_complete = true;
         for agent in self.all() {
             agent.copy(scene).await?;
-            for store in &agent.stores {
+            for store in [0, 1].map(|which| agent.store(which)) {
                 store.repository.forget(shredded).await?;
                 let pruned = store.repository.prune(&PURGE, false).await?;
                 is_complete &= pruned.unpurged + pruned.unpurged_keks == 0;

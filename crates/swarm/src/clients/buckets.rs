@@ -20,6 +20,8 @@ pub(crate) const KEPT: &str = "kept";
 pub(crate) const MIXED: &str = "mixed";
 /// The bucket for appends and renames.
 pub(crate) const LAKE: &str = "lake";
+/// The key whose objects are encrypted with the client's own key (SSE-C).
+pub(crate) const CUSTOMER_KEY: &str = "own";
 /// What the keys of the ballast begin with. Only bulk loads change them.
 pub(crate) const BALLAST: &str = "ballast/";
 /// The sizes of ballast that packs take, and of the rest.
@@ -90,6 +92,9 @@ async fn create(scene: &Scene, name: &str, kind: Kind) -> Result<Rc<Bucket>, Str
     }];
     let has_expiry = scene.plan.has(Feature::Expiry) && [PLAIN, KEPT].contains(&name);
     requests.extend(has_expiry.then(|| lifecycle_request(scene, name, false)));
+    let tags = "<Tagging><TagSet><Tag><Key>plinth:compression</Key><Value>zstd</Value></Tag></TagSet></Tagging>";
+    requests
+        .extend(scene.plan.compresses.then(|| Request::new("PUT", format!("/{name}?tagging")).body(tags).with_md5()));
     for request in requests {
         let answer = scene.site.s3_insisting(&request).await;
         if !answer.is_done() && !answer.text().contains("BucketAlreadyOwnedByYou") {
@@ -102,6 +107,7 @@ async fn create(scene: &Scene, name: &str, kind: Kind) -> Result<Rc<Bucket>, Str
         let people = ["an/1", "an/2", "binh/1", "chi/1", "anh/1", "binh/10"];
         keys.extend(people.map(|name| format!("people/{name}")));
     }
+    keys.push(CUSTOMER_KEY.into());
     keys.iter().for_each(|key| drop(bucket.add_empty(key, None)));
     for key in ["tmp/1", "tmp/2", "tmp/3"].into_iter().filter(|_| has_expiry) {
         bucket.add_empty(key, Some(DAY.as_millis() as u64));

@@ -1,5 +1,6 @@
 //! The requests that change one key, each with what it means for the key's shadow history.
 
+use super::buckets::{CUSTOMER_KEY, KEPT, is_ballast};
 use crate::attributes::{Asked, MARK};
 use crate::dice::Dice;
 use crate::findings::Oracle;
@@ -87,24 +88,32 @@ impl Writer<'_> {
 
     /// Writes an object. In a bucket with object lock, some are retained for a while.
     pub(crate) async fn put(&self, size: usize) -> Answer {
-        let body = self.dice.bytes(size);
+        let mut body = self.dice.bytes(size);
+        if !is_ballast(&self.entry.key) && self.dice.one_in(2) {
+            // So that it can be compressed.
+            body.iter_mut().skip(16).for_each(|byte| *byte &= 0x0f);
+        }
+        let is_own = self.entry.key == CUSTOMER_KEY;
         let (content, mark) = (Content::of(&body), self.dice.draw());
         let mut version = Version { content: Some(content), ..Version::default() };
-        let mut request = self.request("PUT", "").header(MARK, mark).body(body);
-        let asked =
-            Asked { has_tags: self.dice.one_in(3), has_checksum: self.dice.one_in(2), uses_kms: self.dice.one_in(8) };
+        let mut request = self.request("PUT", "").header(MARK, mark).with_customer_key(&self.entry.key).body(body);
+        let asked = Asked {
+            has_tags: self.dice.one_in(3),
+            has_checksum: self.dice.one_in(2),
+            uses_kms: !is_own && self.dice.one_in(8),
+        };
         if asked.has_checksum {
             request = request.with_crc32();
         }
         if asked.has_tags {
             request = request.header("x-amz-tagging", "drawn=first");
         }
-        if self.entry.is_versioned && self.dice.one_in(5) {
+        if self.entry.is_versioned && self.dice.one_in(if self.entry.bucket == KEPT { 5 } else { 40 }) {
             version.retained_until_ms = (self.scene.now_ms() / 1000 + self.dice.within(5..40)) * 1000;
             request = request.with_md5().header("x-amz-object-lock-mode", "COMPLIANCE");
             request = request.header("x-amz-object-lock-retain-until-date", date_text(version.retained_until_ms));
         }
-        if asked.uses_kms || self.dice.one_in(8) {
+        if asked.uses_kms || !is_own && self.dice.one_in(8) {
             request = request.header("x-amz-server-side-encryption", if asked.uses_kms { "aws:kms" } else { "AES256" });
         }
         self.scene.count_write(size as u64);
@@ -117,6 +126,9 @@ impl Writer<'_> {
 
     /// Begins a multipart upload, and sends its only part.
     pub(crate) async fn open_upload(&self) -> Option<Upload> {
+        if self.entry.key == CUSTOMER_KEY {
+            return None;
+        }
         let site = &self.scene.site;
         let created = site.s3(&self.request("POST", "?uploads").header(MARK, self.dice.draw())).await;
         let id = element(created.text(), "UploadId")?.to_owned();
@@ -233,6 +245,17 @@ impl Writer<'_> {
         let Some(id) = self.known_version(|it| it.content.is_some() && it.is_held != is_held) else { return };
         let request = hold_request(&self.entry.bucket, &self.entry.key, &id, is_held);
         self.send(Change::Hold(id, is_held), &request).await;
+    }
+
+    /// Gives a version a retention, unless it has one.
+    pub(crate) async fn retain(&self, time_ms: u64) -> bool {
+        let Some(id) = self.known_version(|it| it.content.is_some() && it.retained_until_ms == 0) else { return false };
+        let date = format!("<RetainUntilDate>{}</RetainUntilDate>", date_text(self.scene.now_ms() + time_ms));
+        let request = self.request("PUT", &format!("?retention&versionId={id}"));
+        let request = request.body(format!("<Retention><Mode>GOVERNANCE</Mode>{date}</Retention>")).with_md5();
+        // Nothing else expects it.
+        self.entry.is_given_up.set(true);
+        self.scene.site.s3(&request).await.is_done()
     }
 
     /// Changes the tags, which must not change the object.

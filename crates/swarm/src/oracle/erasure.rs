@@ -35,10 +35,35 @@ pub(crate) struct Order {
 pub(crate) struct Orders {
     pub(crate) erasures: RefCell<Vec<Order>>,
     pub(crate) shreds: RefCell<Vec<Order>>,
+    /// The buckets in which a version has got a retention that outlasts the run.
+    pub(crate) retained: RefCell<Vec<String>>,
 }
 
-/// The objects that no restore may yield.
-pub(crate) type Forbidden = Vec<(Rc<Entry>, BTreeSet<Content>)>;
+/// Objects of a key that no restore may yield.
+#[derive(Clone)]
+pub(crate) struct Banned {
+    pub(crate) entry: Rc<Entry>,
+    contents: BTreeSet<Content>,
+    /// Whether a lock or a snapshot has kept them, so that they may come back under a delete marker.
+    may_be_hidden: bool,
+}
+
+pub(crate) type Forbidden = Vec<Banned>;
+
+impl Banned {
+    /// Returns whether a site yields one of them.
+    pub(crate) async fn is_yielded(&self, site: &Site) -> bool {
+        let Banned { entry, contents, may_be_hidden } = self;
+        let seen =
+            site.fetch(&entry.bucket, &entry.key, entry.is_versioned && !may_be_hidden).await.unwrap_or_default();
+        seen.iter().any(|seen| seen.content.is_some_and(|content| contents.contains(&content)))
+    }
+}
+
+/// Returns those that a restore must not yield even if it asks for erased versions.
+pub(crate) fn without_kept(forbidden: &Forbidden) -> Forbidden {
+    forbidden.iter().filter(|banned| !banned.may_be_hidden).cloned().collect()
+}
 
 /// Returns the objects that a key has in every state that it can be in.
 pub(crate) fn certain_contents(entry: &Entry, now_ms: u64) -> BTreeSet<Content> {
@@ -59,9 +84,8 @@ pub(crate) async fn opens(scene: &Scene, version: &KekVersion) -> bool {
 }
 
 /// Returns whether a site yields one of these objects under a key.
-pub(crate) async fn yields(site: &Site, entry: &Entry, contents: &BTreeSet<Content>) -> bool {
-    let seen = site.fetch(&entry.bucket, &entry.key, entry.is_versioned).await.unwrap_or_default();
-    seen.iter().any(|seen| seen.content.is_some_and(|content| contents.contains(&content)))
+async fn yields(site: &Site, entry: &Rc<Entry>, contents: &BTreeSet<Content>) -> bool {
+    Banned { entry: entry.clone(), contents: contents.clone(), may_be_hidden: false }.is_yielded(site).await
 }
 
 async fn demand_destroyed(scene: &Scene, order: &Order, what: &str) {
@@ -173,14 +197,12 @@ impl Orders {
             for (entry, contents) in &order.contents {
                 let is_named = copies.iter().any(|copy| copy.starts_with("version:") && copy.contains(&entry.key));
                 let is_shared = copies.iter().any(|copy| copy.starts_with("snapshot:") || copy.starts_with("source:"));
-                match yields(&scene.site, entry, contents).await {
-                    true if is_named => {}
-                    true => scene.find(
-                        Oracle::Erasure,
-                        format!("{} is readable after {what}, whose copies are {copies:?}", entry.path()),
-                    ),
-                    false if is_named || is_shared => {}
-                    false => forbidden.push((entry.clone(), contents.clone())),
+                if !is_named && yields(&scene.site, entry, contents).await {
+                    let text = format!("{} is readable after {what}, whose copies are {copies:?}", entry.path());
+                    scene.find(Oracle::Erasure, text);
+                } else {
+                    let may_be_hidden = is_named || is_shared;
+                    forbidden.push(Banned { entry: entry.clone(), contents: contents.clone(), may_be_hidden });
                 }
             }
         }
@@ -198,6 +220,9 @@ impl Orders {
             }
             let what = format!("shred {}", order.id);
             demand_destroyed(scene, &order, &what).await;
+            if self.retained.borrow().contains(&order.bucket) && scene.forgotten_ms.get().is_none() {
+                scene.find(Oracle::Erasure, format!("{what} has destroyed the keys of a version with a retention"));
+            }
             for (entry, contents) in &order.contents {
                 let stacks = entry.history.borrow_mut().stacks(scene.now_ms());
                 if stacks.iter().all(|stack| stack.iter().any(|version| version.is_held)) && !entry.is_given_up.get() {
@@ -211,7 +236,8 @@ impl Orders {
                 }
             }
             scopes.extend(order.stolen.map(|ring| ring.scope));
-            forbidden.extend(order.contents);
+            let ban = |(entry, contents)| Banned { entry, contents, may_be_hidden: false };
+            forbidden.extend(order.contents.into_iter().map(ban));
         }
         (forbidden, scopes)
     }

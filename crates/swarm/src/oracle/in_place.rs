@@ -1,17 +1,17 @@
 //! The part of the oracle of restores that restores over a living bucket. It runs last, when nothing else changes the
 //! bucket, so it compares what it reads before and after.
 
-use super::erasure::{self, Forbidden};
+use super::erasure::Forbidden;
 use super::{data, restores};
 use crate::agents::{Agents, Coverage};
 use crate::clients::Writer;
-use crate::clients::buckets::{PLAIN, is_ballast};
+use crate::clients::buckets::{KEPT, PLAIN, is_ballast};
 use crate::dice::Dice;
 use crate::findings::Oracle;
 use crate::objects::Seen;
 use crate::s3::Request;
 use crate::scene::Scene;
-use crate::shadow::key::{CLOCK_SLACK_MS, Content, current};
+use crate::shadow::key::{CLOCK_SLACK_MS, Content, Stack, current};
 use crate::shadow::{Bucket, Entry, Kind};
 use plinth_backup::pull::PullOptions;
 use plinth_backup::replay::Keys;
@@ -67,7 +67,10 @@ async fn finish(scene: &Scene, repositories: &[Repository], request: &RestoreReq
 /// Restores a drawn time over a drawn bucket, and then undoes deletions.
 pub(crate) async fn restore(scene: &Scene, agents: &Agents, dice: &Dice, coverage: &Coverage, erased: &Forbidden) {
     let is_source = |it: &Rc<Bucket>| it.kind != Kind::Snapshot && (it.kind != Kind::Clone || it.source.is_some());
-    let Some(bucket) = dice.choose(&Vec::from_iter(scene.shadow.open().into_iter().filter(is_source))) else { return };
+    let sources = Vec::from_iter(scene.shadow.open().into_iter().filter(is_source));
+    let kept = sources.iter().find(|it| it.name == KEPT && dice.one_in(2)).cloned();
+    let Some(bucket) = kept.or_else(|| dice.choose(&sources)) else { return };
+    trespass(scene, dice, coverage).await;
     let has_people = !bucket.entries("people/").is_empty();
     let prefix = dice.pick(if bucket.name == PLAIN { ["k/", "people/"] } else { ["", "k/"] });
     let prefix = if prefix == "people/" && !has_people { "k/" } else { prefix };
@@ -79,9 +82,12 @@ pub(crate) async fn restore(scene: &Scene, agents: &Agents, dice: &Dice, coverag
             RestoreRequest { when: restores::at(at_ms), keeps_new: dice.one_in(3), ..request(&bucket, prefix) };
         let keys = read(scene, &bucket, prefix).await;
         roll_back(scene, dice, &coverage.at(at_ms, |shards| shards.meets(id)), &request, at_ms, keys).await;
-        for (entry, contents) in erased.iter().filter(|(entry, _)| entry.bucket == bucket.name) {
-            if erasure::yields(&scene.site, entry, contents).await {
-                scene.find(Oracle::Erasure, format!("a restore over its bucket yields the erased {}", entry.path()));
+        for banned in erased.iter().filter(|banned| banned.entry.bucket == bucket.name) {
+            if banned.is_yielded(&scene.site).await {
+                scene.find(
+                    Oracle::Erasure,
+                    format!("a restore over its bucket yields the erased {}", banned.entry.path()),
+                );
             }
         }
         let derived = scene.shadow.open().into_iter().filter(|it| it.source.as_ref() == Some(&bucket.name));
@@ -90,6 +96,25 @@ pub(crate) async fn restore(scene: &Scene, agents: &Agents, dice: &Dice, coverag
     }
     if agents.all().len() == 1 && dice.one_in(2) {
         undelete(scene, agents, &bucket).await;
+    }
+}
+
+/// Tries restores that must be refused: of a cluster into one that is in use, and of a time that no backup has.
+async fn trespass(scene: &Scene, dice: &Dice, coverage: &Coverage) {
+    let Some((from_ms, to_ms)) = coverage.earliest_ms().zip(coverage.latest_ms(u64::MAX)) else { return };
+    let at_ms = dice.within(from_ms - 2 * CLOCK_SLACK_MS..scene.now_ms());
+    let has_time = |time_ms| !coverage.at(time_ms, |_| true).is_empty();
+    let scope = match (at_ms - 1..=at_ms + 1).any(has_time) {
+        true => Scope::Cluster { is_beside: true },
+        false => {
+            let keys = Some(Keys { prefix: "k/".into(), is_exact: false });
+            Scope::Bucket { name: PLAIN.into(), keys, new_name: Some("uncovered".into()), new_owner: None }
+        }
+    };
+    let request = RestoreRequest { when: restores::at(at_ms), ..RestoreRequest::new(scope) };
+    let repositories = coverage.at(if has_time(at_ms) { at_ms } else { to_ms }, |_| true);
+    if restores::restore(&scene.site, &repositories, &request).await.is_ok() {
+        scene.find(Oracle::Restores, format!("{:?} is restored to {:.3} s", request.scope, scene.seconds(at_ms)));
     }
 }
 
@@ -159,6 +184,11 @@ fn flaw(scene: &Scene, key: &Before, after: &[Seen], request: &RestoreRequest, a
     let stacks = entry.history.borrow_mut().stacks_at(at_ms, scene.now_ms());
     let wanted = |then: Option<Content>| if request.keeps_new { then.or(top(seen)) } else { then };
     let is_restored = stacks.iter().any(|stack| wanted(current(stack)) == top(after));
+    let has_all = |stack: &Stack| {
+        stack.iter().all(|old| old.content.is_none() || after.iter().any(|it| it.content == old.content))
+    };
+    let has_snapshots = scene.shadow.all().iter().any(|it| it.source.as_ref() == Some(&entry.bucket));
+    let is_restored = is_restored && (!entry.is_versioned || has_snapshots || stacks.iter().any(has_all));
     let is_erased = !is_restored && entry.erased_ms.get().is_some();
     if is_erased {
         scene.excuse(crate::findings::Exemption::ErasedSince, &entry.path());

@@ -157,12 +157,12 @@ impl Trial {
             judge_key(scene, target.fetch(&entry.bucket, &entry.key, entry.is_versioned).await, &entry, at_ms);
         };
         stream::iter(entries).for_each_concurrent(REQUESTS_AT_ONCE, judge).await;
-        for (entry, contents) in forbidden {
-            if erasure::yields(target, &entry, &contents).await {
+        for banned in forbidden {
+            if banned.is_yielded(target).await {
                 let text = format!(
                     "a restore to {:.3} s from {claim} yields the erased {}",
                     scene.seconds(at_ms),
-                    entry.path()
+                    banned.entry.path()
                 );
                 scene.find(Oracle::Erasure, text);
             }

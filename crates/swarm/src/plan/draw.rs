@@ -12,9 +12,10 @@ use std::time::Duration;
 /// Of the runs without `raft recover`, one in so many loses more disks than its code tolerates.
 const DISASTER_ONE_IN: u64 = 6;
 
-/// How many features a run draws. With three to five, a given pair met in one run of 30, and most guards between two
-/// features were never tried in a short series.
-const FEATURES: std::ops::Range<u64> = 4..9;
+/// A limit of agents that is beyond what the disks of any run hold.
+const HOLD_BYTES: u64 = 256 << 20;
+/// How many features a run draws, before their neighbours and those that they need.
+const FEATURES: std::ops::Range<u64> = 3..7;
 
 impl Plan {
     /// Draws a run.
@@ -65,8 +66,10 @@ impl Plan {
             fill_percent: dice.within(dice.pick([10..30, 10..30, 30..55, 55..70, 55..70, 70..96])),
             gives_disks_up: dice.one_in(3),
             writes_plaintext: has(Feature::Reencryption) && dice.one_in(3),
+            compresses: dice.one_in(3),
             backup_every: dice.seconds(8..20),
             backup_rate: Dice::new(seed, 3).pick([None, None, Some(500_000)]),
+            hold_bytes: Dice::new(seed, 6).pick([None, Some(HOLD_BYTES), Some(HOLD_BYTES)]),
             has_racer: Dice::new(seed, 4).one_in(2),
             clients: 2,
             weather: Weather {
@@ -80,7 +83,7 @@ impl Plan {
     }
 }
 
-/// Draws a few features, and adds those that they need. Consecutive seeds begin with consecutive pairs, so that a few
+/// Draws a few features, and adds some of their neighbours, and those that they need. Consecutive seeds begin with consecutive pairs, so that a few
 /// hundred have all of them.
 fn draw_features(seed: u64, dice: &Dice) -> BTreeSet<Feature> {
     /// It has no factor in common with the number of pairs, so that a short range of seeds has many different features.
@@ -92,6 +95,9 @@ fn draw_features(seed: u64, dice: &Dice) -> BTreeSet<Feature> {
     while features.len() < wanted {
         features.extend(dice.choose(Feature::all()));
     }
+    let neighbours =
+        features.iter().filter(|_| !dice.one_in(4)).filter_map(|feature| dice.choose(feature.neighbours()));
+    features.extend(Vec::from_iter(neighbours));
     features.extend(Vec::from_iter(features.iter().filter_map(|feature| feature.needs())));
     // Backups meet every other feature in a real cluster, and only they let the oracle of restores judge.
     features.extend(dice.one_in(3).then_some(Feature::Backups));

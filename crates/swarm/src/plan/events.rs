@@ -85,6 +85,8 @@ pub struct Step {
     pub feature: Feature,
     /// When it begins, counted from the end of the set-up.
     pub begins: Duration,
+    /// It waits a while longer for the next log entry of this feature, to begin in the middle of its work.
+    pub awaits: Option<Feature>,
     /// After what time its first command is interrupted, as by Ctrl-C, and given again.
     pub cut_off_after: Option<Duration>,
     /// What is done.

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 /// One step in so many is interrupted and repeated.
 const CUT_OFF_ONE_IN: u64 = 5;
+/// One step in so many waits for a log entry of a feature.
+const AWAITS_ONE_IN: u64 = 4;
 
 /// Returns a feature's acts. The first list is done in its order. Each of the second is done in every other run.
 fn acts(feature: Feature) -> (&'static [Act], &'static [Act]) {
@@ -21,22 +23,22 @@ fn acts(feature: Feature) -> (&'static [Act], &'static [Act]) {
             &[Command("pack daily on"), Command("job start pack"), Steer("pack"), Load, Command("pack status")],
         ),
         Feature::Snapshots => {
-            (&[Snapshot, Clone, Snapshot, Clone], &[Snapshot, DeleteSnapshot, DeleteSnapshot, Unload])
+            (&[Snapshot, Clone, Snapshot, Clone], &[Snapshot, Clone, DeleteSnapshot, DeleteSnapshot, Unload])
         }
-        Feature::RecoveryToTime => (&[Recover, Recover], &[Recover, Steer("recover")]),
+        Feature::RecoveryToTime => (&[Recover, Recover, Recover], &[Recover, Recover, Steer("recover")]),
         Feature::Splits => (&[Split, Move, Split, Split], &[Move, Split, Reindex]),
         Feature::Transitions => (&[Transition], &[Load, Steer("lifecycle")]),
         Feature::Repacks => (&[Repack], &[Haste, Repack, Steer("repack")]),
         Feature::Reencryption => (&[Reencrypt, Reencrypt], &[Steer("encrypt")]),
         Feature::KeyRotation => (&[Rotate, Rotate], &[Command("kms rekey-secrets"), Veto, Steer("rekey")]),
         Feature::Shreds => (&[Shred, Shred], &[Shred, Veto]),
-        Feature::Erasures => (&[Erase, Erase], &[Erase, Veto]),
+        Feature::Erasures => (&[Erase, Erase, Erase], &[Erase, Veto]),
         Feature::Drains => (&[Drain, Rebalance], &[Haste, Haste, Cordon, Steer("relocation")]),
         Feature::Backups => {
             (&[], &[Prune, Prune, Copy, Copy, Verify, DelayAgent, NoteCoverage, KillBackup, CutRepository])
         }
         Feature::SeveralAgents => (&[Ranges(2), Ranges(3)], &[Ranges(2), NoteCoverage, Prune, Prune]),
-        Feature::Restores => (&[RestoreBeside, RestoreOver], &[RestoreBeside, RestoreOver]),
+        Feature::Restores => (&[RestoreBeside, RestoreOver, RestoreBeside], &[RestoreBeside, RestoreOver]),
         Feature::Census => (
             &[Command("census run --any-orphans"), Command("census run --wait --any-orphans")],
             &[Steer("gc"), Command("gc condemned restore --all"), Steer("census"), Command("gc status")],
@@ -55,7 +57,9 @@ pub(super) fn draw(plan: &Plan, dice: &Dice) -> Vec<Step> {
         let optional = optional.iter().filter(|_| dice.one_in(2)).map(|act| (*act, 0..ACTIVE.as_secs()));
         for (act, seconds) in ordered.chain(optional) {
             let cut_off_after = dice.one_in(CUT_OFF_ONE_IN).then(|| Duration::from_millis(dice.within(20..600)));
-            steps.push(Step { number: 0, feature, begins: dice.seconds(seconds), cut_off_after, act });
+            let awaits =
+                dice.choose(&Vec::from_iter(plan.features.iter().copied())).filter(|_| dice.one_in(AWAITS_ONE_IN));
+            steps.push(Step { number: 0, feature, awaits, begins: dice.seconds(seconds), cut_off_after, act });
         }
     }
     steps.sort_by_key(|step| step.begins);

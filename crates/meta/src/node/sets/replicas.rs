@@ -5,6 +5,7 @@
 //! takes no part in Raft until a copy of its rows has reached that entry. Its vote stays in the log.
 
 use crate::MetaError;
+use crate::log::LogId;
 use crate::mutex::lock;
 use crate::node::questions::{self, Members, Question};
 use crate::node::repair::damaged;
@@ -12,6 +13,7 @@ use crate::node::voter::{Inner, OpenGroup, Transit};
 use crate::node::{groups, voter_file};
 use crate::raft::fetch::{Progress, Taker};
 use crate::raft::machine::Shard;
+use crate::raft::words::to_raft;
 use plinth_env::{RarePath, reached};
 use plinth_protocol::cluster::sets::set_of;
 use plinth_protocol::{Failure, GroupId, NodeId};
@@ -67,7 +69,12 @@ async fn copy(inner: &Arc<Inner>, group: GroupId, leader: NodeId, progress: Arc<
     let address = inner.voter_registry.address(leader).unwrap_or_default();
     let fetched = taker.fetch(leader, address).await;
     let (meta, received) = fetched.map_err(|failure| MetaError::Stopped(failure.text))?;
-    if meta.last_log_id.map(|id| id.index) < Some(floor).max(purged.map(|purged| purged.index)) {
+    // After a recovery that has missed a move, this log may end with another entry at the copy's index. No replica opens on that.
+    let contradicts =
+        |purged: LogId| meta.last_log_id.is_some_and(|id| id.index == purged.index && id != to_raft(purged));
+    if meta.last_log_id.map(|id| id.index) < Some(floor).max(purged.map(|purged| purged.index))
+        || purged.is_some_and(contradicts)
+    {
         env.drop_away(received).await?;
         return Err(MetaError::Stopped("its rows are older than those that this node has had".into()));
     }
