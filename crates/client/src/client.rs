@@ -7,7 +7,7 @@ use crate::cluster::view::ClusterView;
 use crate::config::{ClientConfig, META_CALLS_MAX, REBUILD_BYTES_MAX};
 use crate::counters::{CounterSnapshot, Counters};
 use crate::iam::directory_copy::DirectoryCopy;
-use crate::keys::kek_cache::Keks;
+use crate::keys::kek_cache::{Entry, Keks};
 use crate::read::cache::FrameCache;
 use crate::read::readers::Readers;
 use crate::read::shared::SharedReads;
@@ -261,6 +261,10 @@ impl Client {
         let mut view = self.inner.view.write().unwrap_or_else(PoisonError::into_inner);
         if (map.epoch, revision) > (view.map.epoch, view.revision) {
             self.inner.counters.maps_taken.add(1);
+            // A recovery may have lost a borrowed KEK, and nothing that is written under such a one could ever be read.
+            if map.epoch.0 - view.map.epoch.0 > plinth_protocol::meta::Recovery::EPOCHS_SKIPPED / 2 {
+                self.inner.keks.lock().retain(|_, entry| matches!(entry, Entry::Asking(_)));
+            }
             let mut next = ClusterView::new(map, Some(&view));
             next.revision = revision;
             *view = Arc::new(next);

@@ -21,7 +21,7 @@ use plinth_journal::JournalError;
 use plinth_journal::sim::SeededRng;
 use plinth_node::service::NodeService;
 use plinth_protocol::cluster::map::ClusterMap;
-use plinth_protocol::meta::{AdminReply, AdminRequest, PlanApproval, RaftGroupStatus};
+use plinth_protocol::meta::{AdminReply, AdminRequest, MetaRequest, PlanApproval, RaftGroupStatus};
 use plinth_protocol::storage::{StorageAction, StorageRequest};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{DiskId, FragmentId, GroupId, Incarnation, Method, NodeId, Role};
@@ -107,7 +107,11 @@ struct Sky {
     lines: crate::bandwidth::Lines,
     /// What disks were told to delete since somebody last asked.
     deletes: Vec<(DiskId, FragmentId)>,
+    /// Says for how long a request to a metadata node is held back.
+    holder: Option<Box<Holder>>,
 }
+
+type Holder = dyn FnMut(NodeId, &MetaRequest) -> Duration + Send;
 
 /// Judges a cluster while it runs.
 pub(crate) trait Judge {
@@ -182,6 +186,7 @@ impl World {
             held: BTreeMap::new(),
             lines: Default::default(),
             deletes: Vec::new(),
+            holder: None,
         };
         let mut world = World {
             sim: builder.build(),
@@ -356,6 +361,11 @@ impl World {
     /// Has the messages from and to a node arrive only after so long.
     pub fn hold(&self, node: NodeId, for_so_long: Duration) {
         lock(&self.sky).held.insert(node, self.now_ms() + for_so_long.as_millis() as u64);
+    }
+
+    /// Has a function say for how long each request to a metadata node is held back. It gets the sender too.
+    pub fn hold_requests(&self, holder: Option<Box<Holder>>) {
+        lock(&self.sky).holder = holder;
     }
 
     /// Puts a node behind a link of limited bandwidth; none takes the limit away.
@@ -617,6 +627,11 @@ impl Process {
 }
 
 impl Sky {
+    fn hold_request(&mut self, passage: &Passage) -> Option<Duration> {
+        let holder = self.holder.as_mut().filter(|_| (passage.method, passage.reply) == (Method::Meta, false))?;
+        Some(holder(passage.from, &Wire::decode(&passage.header).ok()?))
+    }
+
     fn judge(&mut self, passage: &Passage, now_ms: u64) -> Fault {
         if (passage.method, passage.reply) == (Method::Storage, false)
             && let Ok(StorageRequest { disk, action: StorageAction::Delete(delete), .. }) =
@@ -626,6 +641,7 @@ impl Sky {
         }
         let until = [passage.from, passage.to].iter().filter_map(|node| self.held.get(node)).max();
         let held = Duration::from_millis(until.map_or(0, |until| until.saturating_sub(now_ms)));
+        let held = held + self.hold_request(passage).unwrap_or_default();
         let held = held + self.lines.pass(passage, Duration::from_millis(now_ms) + held);
         let delay_us = self.rng.below(self.weather.delay_max.as_micros() as u64 + 1);
         match self.rng.below(1_000_000) < self.weather.lost {

@@ -18,33 +18,11 @@ const OPEN_CHANGES_MAX: usize = 2;
 /// A key with so many versions loses one before it gets another.
 const VERSIONS_MAX: usize = 4;
 
-/// How often the racer overwrites its keys in a run, and with what size.
-const RACE_ROUNDS: usize = 30;
-const RACE_BYTES: usize = 5_000;
-/// A rewrite is under way if its last commit is no older, in milliseconds.
-const REWRITE_GAP_MS: u64 = 150;
-
-/// Overwrites some keys with objects of one size, without a pause while a job rewrites stripes.
-pub(crate) async fn race(scene: &Scene, dice: Dice) {
-    let entries = scene.shadow.get(buckets::PLAIN).map(|bucket| bucket.entries("k/")).unwrap_or_default();
-    for _ in 0..RACE_ROUNDS {
-        while scene.logs.applied().rewrites_since(scene.now_ms() - REWRITE_GAP_MS).next().is_none() {
-            if !scene.is_active.get() {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(REWRITE_GAP_MS / 3)).await;
-        }
-        let overwrite = async |entry: &Rc<Entry>| {
-            let Ok(_turn) = entry.turn.try_lock() else { return };
-            tokio::time::sleep(Duration::from_millis(dice.below(100))).await;
-            if entry.history.borrow().open_changes() < OPEN_CHANGES_MAX && data::read(scene, entry, false).await.is_ok()
-            {
-                let writer = Writer { scene, dice: &dice, entry };
-                if dice.one_in(8) { writer.delete().await } else { drop(writer.put(RACE_BYTES).await) }
-            }
-        };
-        futures_util::future::join_all(entries.iter().map(overwrite)).await;
-    }
+/// Returns whether clients may change a key.
+pub(crate) fn may_change(entry: &Entry) -> bool {
+    entry.history.borrow().open_changes() < OPEN_CHANGES_MAX
+        && entry.erased_ms.get().is_none()
+        && !entry.is_given_up.get()
 }
 
 /// Completes the uploads that were left open. Returns those that have succeeded.
@@ -77,22 +55,20 @@ pub(crate) async fn work(scene: &Scene, dice: Dice) {
         let is_busy = |entry: &Rc<Entry>| !buckets::is_ballast(&entry.key);
         let entries = Vec::from_iter(bucket.entries("").into_iter().filter(|entry| is_busy(entry) || dice.one_in(30)));
         let Some(entry) = dice.choose(&entries).filter(|entry| !entry.is_given_up.get()) else { continue };
-        let Ok(_turn) = entry.turn.try_lock() else { continue };
-        let is_settled = entry.history.borrow().open_changes() < OPEN_CHANGES_MAX;
-        let may_change =
-            bucket.kind != Kind::Snapshot && is_busy(&entry) && entry.erased_ms.get().is_none() && is_settled;
-        if may_change && !dice.one_in(3) {
+        let Ok(turn) = entry.turn.try_lock() else { continue };
+        if bucket.kind != Kind::Snapshot && is_busy(&entry) && may_change(&entry) && !dice.one_in(3) {
             change(&Writer { scene, dice: &dice, entry: &entry }, &bucket).await;
         } else if bucket.kind == Kind::Snapshot && dice.one_in(4) {
             Writer { scene, dice: &dice, entry: &entry }.change_snapshot().await;
-        } else {
-            // While incidents last, only a wrong answer is a fault, and none is not.
-            let _ = data::read(scene, &entry, dice.one_in(2)).await;
+        } else if data::read(scene, &entry, dice.one_in(2)).await.is_err() {
+            drop(turn);
+            data::demand_if_calm(scene, &entry).await;
         }
     }
 }
 
-async fn change(writer: &Writer<'_>, bucket: &Bucket) {
+/// Sends a drawn request that changes a key.
+pub(crate) async fn change(writer: &Writer<'_>, bucket: &Bucket) {
     let Writer { scene, dice, entry } = *writer;
     let versions = entry.history.borrow_mut().stacks(scene.now_ms()).iter().map(Vec::len).max().unwrap_or(0);
     let is_own = entry.key == buckets::CUSTOMER_KEY;

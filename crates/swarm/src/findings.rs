@@ -82,8 +82,7 @@ table! {
     KnownFailure {
         RewriteTakesAllRoom => "A job that rewrites stored data fills the disks with replaced stripes, so that PUTs get 507.",
         RewriteDropsAgent => "The stripes that a rewrite replaces count against a backup agent's limit, so that a punctual agent is dropped.",
-        UnusedPackBlocksRepair => "A pack that is lost before any object uses it counts as lost data, and nothing removes it.",
-        FullDiskBlocksMoves => "Old copies are deleted only when all moves have ended, so a move that waits for room on a disk that is full of them waits for ever.",
+        UnusedPackBlocksRepair => "A lost pack that no object uses counts as lost data, and nothing removes it.",
         RecoveryMissedRewrite => "A key is unreadable after `raft recover` from a voter that has missed a rewrite of its stripes, or loses a fragment whose move that voter has missed.",
     }
 }

@@ -9,6 +9,7 @@
 mod acts;
 mod advice;
 mod agents;
+mod ambush;
 mod attributes;
 mod clients;
 mod commands;

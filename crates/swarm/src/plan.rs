@@ -76,8 +76,8 @@ pub struct Plan {
     pub backup_rate: Option<u64>,
     /// The deleted data that may wait for an agent. With the default limit, most rewrites get it dropped.
     pub hold_bytes: Option<u64>,
-    /// Whether a client overwrites keys as fast as it can while a job rewrites stripes.
-    pub has_racer: bool,
+    /// Whether requests of background work are held back, while a client changes their keys.
+    pub has_ambush: bool,
     /// How many S3 clients work.
     pub clients: u64,
     /// Delays and losses of messages while incidents last.

@@ -3,6 +3,7 @@
 mod commands;
 mod operations;
 
+pub(crate) use commands::kind;
 pub use commands::{Mark, command_kinds};
 pub use operations::{EXEMPT_OPERATIONS, EXEMPT_PAIRS, ExemptOperations};
 
@@ -35,12 +36,13 @@ pub(crate) struct Applied {
     pub(crate) kinds: BTreeSet<&'static str>,
     /// The times of the first and the last entry of each feature, until the clean-up begins.
     spans: BTreeMap<Feature, (u64, u64)>,
+    stirs: BTreeMap<Feature, u64>,
     pub(crate) is_cleaning_up: bool,
     buckets: BTreeMap<String, BucketId>,
     narrow_stripes: BTreeSet<StripeId>,
     rewrites: Vec<Rewrite>,
-    /// The packs that were stored, and that no object was switched to.
-    pub(crate) unused_packs: BTreeSet<String>,
+    /// When KEK versions were added.
+    added_keks_ms: Vec<u64>,
     /// When a pack was last stored. It takes room before any key is switched to it.
     pub(crate) last_pack_ms: Option<u64>,
     /// The parity of each key's stripes, by the stripe.
@@ -87,9 +89,12 @@ impl Applied {
             if self.is_cleaning_up {
                 continue;
             }
+            self.added_keks_ms
+                .extend(matches!(mutation.command, Command::Key(KeyCommand::AddKek(_))).then_some(now_ms));
             self.judge_parity(&mutation.command, outcome);
             self.moves_ms.extend(matches!(mutation.command, Command::Job(JobCommand::LearnMoves(_))).then_some(now_ms));
-            if let Some(feature) = commands::feature(&mutation.command, &self.narrow_stripes) {
+            if let Some(feature) = self.feature_of(&mutation.command) {
+                self.note_stir(feature);
                 self.spans.entry(feature).or_insert((now_ms, now_ms)).1 = now_ms;
                 self.note_effects(&mutation.command, feature, now_ms);
             }
@@ -125,20 +130,26 @@ impl Applied {
             Command::Job(JobCommand::Reseal(it)) => rewrite(it.bucket, &it.key, it.size_bytes),
             Command::Job(JobCommand::Pack(PackCommand::Switch(it))) => {
                 it.members.iter().for_each(|member| rewrite(it.bucket, &member.key, member.bytes));
-                self.unused_packs.remove(&it.pack);
             }
-            Command::Job(JobCommand::Pack(PackCommand::Create(it))) => {
-                self.unused_packs.insert(it.key.clone());
-                self.last_pack_ms = Some(at_ms);
-            }
+            Command::Job(JobCommand::Pack(PackCommand::Create(_))) => self.last_pack_ms = Some(at_ms),
             Command::Key(KeyCommand::CondemnKeks(it)) => self.condemned_keks.push((at_ms, it.scope)),
             _ => self.narrow_stripes.extend(commands::narrow_stripes(command)),
         }
     }
 
-    /// Returns the time of a feature's last log entry.
-    pub(crate) fn last_ms(&self, feature: Feature) -> Option<u64> {
-        self.spans.get(&feature).map(|(_, last_ms)| *last_ms)
+    /// Returns the feature that a command belongs to.
+    pub(crate) fn feature_of(&self, command: &Command) -> Option<Feature> {
+        commands::feature(command, &self.narrow_stripes)
+    }
+
+    /// Notes that a feature is at work.
+    pub(crate) fn note_stir(&mut self, feature: Feature) {
+        *self.stirs.entry(feature).or_default() += 1;
+    }
+
+    /// Returns how often a feature has had a log entry or a held request.
+    pub(crate) fn stirs(&self, feature: Feature) -> u64 {
+        self.stirs.get(&feature).copied().unwrap_or(0)
     }
 
     /// Returns the pairs of features that have overlapped: each had an entry before the other's last one.
@@ -165,6 +176,11 @@ impl Applied {
         let is_meant =
             |it: &Rewrite| buckets.iter().any(|name| self.bucket_id(name) == Some(it.bucket)) && it.key == key;
         self.rewrites_since(from_ms).any(|rewrite| rewrite.at_ms <= to_ms && is_meant(rewrite))
+    }
+
+    /// Returns whether a KEK has got a new version since a time.
+    pub(crate) fn was_kek_added(&self, since_ms: u64) -> bool {
+        self.added_keks_ms.last().is_some_and(|at_ms| *at_ms >= since_ms)
     }
 
     /// Returns whether slots of placement groups have moved within some time.

@@ -13,7 +13,7 @@ use crate::plan::{ACTIVE, Plan, Woe};
 use crate::reached::Logs;
 use crate::scene::Scene;
 use crate::site::Site;
-use crate::{clients, nemesis};
+use crate::{ambush, clients, nemesis};
 use futures_util::future::join_all;
 use plinth_backup::pull::PullOptions;
 use plinth_protocol::ClusterId;
@@ -234,9 +234,9 @@ impl Run {
         };
         let clients =
             (0..scene.plan.clients).map(|client| clients::work(scene, Dice::new(scene.plan.seed, 100 + client)));
-        let racer = (scene.plan.has_racer && scene.plan.clients > 0)
-            .then(|| clients::race(scene, Dice::new(scene.plan.seed, 99)));
-        tokio::join!(incidents, join_all(clients), join_all(racer));
+        let ambush = (scene.plan.has_ambush && scene.plan.clients > 0)
+            .then(|| ambush::lie_in_wait(scene, Dice::new(scene.plan.seed, 99)));
+        tokio::join!(incidents, join_all(clients), join_all(ambush));
         // A step that still waits for a paused job or for room goes on beside the operator's remedies.
         let _ = tokio::time::timeout(STEPS_TIME_MAX, steps).await;
         scene.site.trace.note(format_args!("the active part has ended"));

@@ -125,11 +125,11 @@ impl Scene {
         self.calm_since_ms.get().saturating_add(time.as_millis() as u64) <= self.now_ms()
     }
 
-    /// Waits a while for the next log entry of a feature.
+    /// Waits a while for the next log entry or held request of a feature.
     pub(crate) async fn await_entry(&self, feature: Feature) {
-        let last_ms = || self.logs.applied().last_ms(feature);
-        let (before, end) = (last_ms(), tokio::time::Instant::now() + AWAIT_MAX);
-        while last_ms() == before && tokio::time::Instant::now() < end {
+        let stirs = || self.logs.applied().stirs(feature);
+        let (before, end) = (stirs(), tokio::time::Instant::now() + AWAIT_MAX);
+        while stirs() == before && tokio::time::Instant::now() < end {
             tokio::time::sleep(AWAIT_LOOK_EVERY).await;
         }
     }
@@ -139,6 +139,12 @@ impl Scene {
         while self.is_active.get() {
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
+    }
+
+    /// Returns whether data was lost with disks, or the metadata was recovered.
+    pub(crate) fn has_had_disaster(&self) -> bool {
+        let has_lost = self.shadow.all().iter().flat_map(|it| it.entries("")).any(|it| it.was_lost.get());
+        has_lost || self.forgotten_ms.get().is_some()
     }
 
     /// Returns whether drives have died so recently that the cluster may not know.

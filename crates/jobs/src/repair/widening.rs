@@ -17,7 +17,7 @@ use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::meta::{JobKind, REPACK_RATE_BYTES, StripesPlace, StripesRow};
 use plinth_protocol::storage::IoClass;
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{Failure, GroupId};
+use plinth_protocol::{Failure, FailureKind, GroupId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -120,7 +120,9 @@ impl Widening {
             let results = join_all(work).await;
             count += results.iter().filter(|result| **result == Ok(true)).count();
             // The rack may be down again before the map says so. A single row may fail for reasons of its own.
-            if results.iter().all(Result::is_err) && !is_tight {
+            let blames_disks =
+                |result: &Result<_, Failure>| result.as_ref().is_err_and(|it| it.kind != FailureKind::Fenced);
+            if results.iter().all(blames_disks) && !is_tight {
                 self.steady_since.clear();
             }
         }

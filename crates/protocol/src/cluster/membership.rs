@@ -153,3 +153,8 @@ record! {
         4 -> groups: Vec<GroupId>,
     }
 }
+
+impl Recovery {
+    /// Epochs of the map that the lost voters may have reached: nodes that saw one take the new map in its place.
+    pub const EPOCHS_SKIPPED: u64 = 1_000_000_000;
+}

@@ -15,8 +15,6 @@ use plinth_protocol::meta::{LOST_LOG, Outcome, Recovery, VoterRecord};
 use plinth_protocol::{Epoch, GROUP_SYSTEM, NodeId, PgId, Role, WriterId};
 use std::collections::BTreeSet;
 
-/// Epochs of the map that the lost voters may have reached: nodes that saw one take the new map in its place.
-const EPOCHS_SKIPPED: u64 = 1_000_000_000;
 /// Nodes that they may have admitted.
 const NODES_SKIPPED: u64 = 1_000;
 /// Placement groups that they may have added: stripes of the object shards may name them.
@@ -65,7 +63,7 @@ impl<V: View> Apply<'_, V> {
             groups.iter().map(|group| group.pg.0).chain(header.record.next_pg.map(|next| next.0)).max().unwrap_or(0);
         let map = &mut header.record;
         map.next_pg = Some(PgId(last.saturating_add(GROUPS_SKIPPED)));
-        map.epoch = Epoch(map.epoch.0.saturating_add(EPOCHS_SKIPPED));
+        map.epoch = Epoch(map.epoch.0.saturating_add(Recovery::EPOCHS_SKIPPED));
         map.next_node = NodeId(map.next_node.0.saturating_add(NODES_SKIPPED));
         map.next_writer = WriterId(map.next_writer.0.saturating_add(WRITERS_SKIPPED));
         // Who reads this command knows the level, and there is no other voter.

@@ -175,8 +175,15 @@ pub(super) async fn restore_beside(actor: &Actor) {
     let clones = scene.shadow.open_of(Kind::Clone);
     let clones = clones.iter().filter(|it| it.source.is_some()).map(|it| &*it.name);
     let names = Vec::from_iter([PLAIN, KEPT, KEPT, LAKE].into_iter().chain(clones.clone()).chain(clones));
-    let Some((source, at_ms, repositories)) = draw_source(actor, &names).await else { return };
-    let prefix = if source.entries("people/").is_empty() { "k/" } else { actor.dice.pick(["k/", "people/"]) };
+    restore_one_of(actor, &names).await;
+}
+
+/// The same for one of these buckets.
+pub(super) async fn restore_one_of(actor: &Actor, names: &[&str]) {
+    let scene = &actor.scene;
+    let Some((source, at_ms, repositories)) = draw_source(actor, names).await else { return };
+    let prefix =
+        if source.entries("people/").is_empty() { "k/" } else { actor.dice.pick(["k/", "people/", "people/"]) };
     let (name, forgotten) = (format!("beside-{}", actor.number), scene.forgotten_ms.get());
     let bucket = scene.shadow.add(&name, Kind::Clone, None, scene.now_ms());
     let request = request(&source, prefix, at_ms, Some(name.clone()));

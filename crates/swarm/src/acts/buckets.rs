@@ -87,9 +87,12 @@ pub(super) async fn snapshot_of(actor: &Actor, source: &Bucket) {
     }
 }
 
-pub(super) async fn clone(actor: &Actor) {
+/// Clones a snapshot of one bucket, or of any.
+pub(super) async fn clone_of(actor: &Actor, source: Option<&str>) {
     let scene = &actor.scene;
-    let Some(snapshot) = actor.dice.choose(&scene.shadow.open_of(Kind::Snapshot)) else { return };
+    let mut snapshots = scene.shadow.open_of(Kind::Snapshot);
+    snapshots.retain(|it| source.is_none() || it.source.as_deref() == source);
+    let Some(snapshot) = actor.dice.choose(&snapshots) else { return };
     let name = format!("clone-{}", actor.number);
     let clone = scene.shadow.add(&name, Kind::Clone, snapshot.source.as_deref(), scene.now_ms());
     let Told::Done(job) = actor.give(&format!("bucket clone {} {name}", snapshot.name)).await else { return };
@@ -152,7 +155,7 @@ impl RollBack {
 }
 
 /// Recovers some keys of the versioned bucket to a time or to a snapshot.
-pub(super) async fn recover(actor: &Actor) {
+pub(super) async fn recover_prefix(actor: &Actor, prefix: &str) {
     let Actor { scene, dice, .. } = actor;
     let Ok(_alone) = scene.roll_back.try_lock() else { return };
     let Some(bucket) = scene.shadow.get(KEPT) else { return };
@@ -164,7 +167,6 @@ pub(super) async fn recover(actor: &Actor) {
         Some(snapshot) => (format!("--snapshot {}", snapshot.name), snapshot.made_ms.get()),
         None => (format!("--at {}", date_text(at_ms)), crate::shadow::key::around(at_ms)),
     };
-    let prefix = dice.pick(["", "", "k/", "k/1", "people/"]);
     let (entries, forgotten) = (bucket.entries(prefix), scene.forgotten_ms.get());
     let line = format!("bucket recover {KEPT} {option} --prefix={prefix}");
     if dice.one_in(4) {

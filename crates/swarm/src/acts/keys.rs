@@ -25,16 +25,16 @@ pub(super) async fn reencrypt(actor: &Actor) {
     let new_keys = if actor.scene.plan.writes_plaintext && actor.dice.one_in(2) { "" } else { "--new-keys" };
     let scene = &actor.scene;
     let ballast = scene.shadow.get(PLAIN).map(|plain| plain.entries(BALLAST)).unwrap_or_default();
-    let has_object = |entry: &Rc<Entry>| !certain_contents(entry, scene.now_ms()).is_empty();
-    let ballast = Vec::from_iter(ballast.into_iter().filter(has_object));
+    let contents = |entry: &Entry| certain_contents(entry, scene.now_ms());
+    let ballast = Vec::from_iter(ballast.into_iter().map(|entry| (contents(&entry), entry)));
     let Told::Done(job) = actor.give(&format!("job start encrypt {new_keys} {bucket}")).await else { return };
     if !scene.plan.writes_plaintext || !bucket.is_empty() || !actor.await_job(text(&job.json, "id")).await {
         return;
     }
-    for entry in ballast.iter().filter(|entry| !entry.was_lost.get()) {
+    for (before, entry) in ballast.iter().filter(|(before, entry)| !before.is_empty() && !entry.was_lost.get()) {
         let head = scene.site.s3(&Request::new("HEAD", format!("/{}", entry.path()))).await;
         let is_in_clear = head.status == 200 && head.header("x-amz-server-side-encryption").is_none();
-        if is_in_clear && scene.forgotten_ms.get().is_none() {
+        if is_in_clear && *before == contents(entry) && scene.forgotten_ms.get().is_none() {
             return scene.find(Oracle::Claims, format!("the job encrypt is done, but {} is in clear", entry.path()));
         }
     }
@@ -77,7 +77,14 @@ pub(super) async fn rotate(actor: &Actor) {
     let bucket = actor.dice.choose(&actor.scene.shadow.open()).filter(|_| actor.dice.one_in(3));
     let line = format!("rekey {}", bucket.map_or("--all".into(), |bucket| format!("--bucket {}", bucket.name)));
     let rings = steal_whole_rings(&actor.scene).await;
-    tokio::join!(actor.give(&line), demand_kept(actor, &rings, 7.0, "its 7 days are over"));
+    let rotate = async {
+        actor.give(&line).await;
+        // A version that lives only for a moment may be gone before an agent has fetched it.
+        if actor.dice.one_in(3) && actor.await_job("rekey").await {
+            actor.give(&line).await;
+        }
+    };
+    tokio::join!(rotate, demand_kept(actor, &rings, 7.0, "its 7 days are over"));
 }
 
 /// Holds the destruction of all keys for a while, and demands that none is destroyed that was not being destroyed before.
@@ -209,7 +216,8 @@ pub(super) async fn erase(actor: &Actor) {
         let _turn = entry.turn.lock().await;
         Writer { scene, dice, entry: &entry }.hold(true).await;
     }
-    let clones = scene.shadow.open_of(Kind::Clone).into_iter().filter(|it| it.source.as_ref() == Some(&bucket.name));
+    let is_clone = |it: &Rc<Bucket>| it.kind == Kind::Clone && it.source.as_ref() == Some(&bucket.name);
+    let clones = scene.shadow.all().into_iter().filter(is_clone);
     let entries = clones.chain([bucket.clone()]).flat_map(|it| it.entries(prefix));
     let entries = Vec::from_iter(entries.filter(|entry| option == "--prefix" || entry.key == prefix));
     entries.iter().for_each(|entry| entry.erased_ms.set(entry.erased_ms.get().or(Some(scene.now_ms()))));
@@ -227,5 +235,19 @@ pub(super) async fn erase(actor: &Actor) {
             accepted_ms: scene.now_ms(),
             ..order
         });
+        try_to_revive(actor, &bucket).await;
+    }
+}
+
+/// Tries one of the ways by which erased objects could come back.
+async fn try_to_revive(actor: &Actor, bucket: &Bucket) {
+    let Actor { scene, dice, .. } = actor;
+    tokio::time::sleep(dice.seconds(0..10)).await;
+    let ways = [Feature::Snapshots, Feature::RecoveryToTime, Feature::Restores];
+    match dice.choose(&Vec::from_iter(ways.into_iter().filter(|it| scene.plan.has(*it) && scene.is_active.get()))) {
+        Some(Feature::Snapshots) => super::buckets::clone_of(actor, Some(&bucket.name)).await,
+        Some(Feature::RecoveryToTime) => super::buckets::recover_prefix(actor, "people/").await,
+        Some(_) => super::backups::restore_one_of(actor, &[&bucket.name]).await,
+        None => {}
     }
 }

@@ -102,10 +102,7 @@ impl Agent {
     pub(crate) async fn verify(&self, scene: &Scene) {
         for store in [0, 1].map(|which| self.store(which)) {
             let Ok(mut verified) = store.repository.verify(None).await else { continue };
-            // The seals are opened for the newest backup only, since that takes long.
-            verified.backups.drain(..verified.backups.len().saturating_sub(1));
-            let has_lost = scene.shadow.all().iter().flat_map(|it| it.entries("")).any(|it| it.was_lost.get());
-            if !has_lost && !scene.is_active.get() && scene.forgotten_ms.get().is_none() {
+            if !scene.has_had_disaster() && !scene.is_active.get() {
                 let _ = plinth_backup::seals::verify_seals(&store.repository, &mut verified).await;
             }
             if let Some(problem) = verified.problems.first() {

@@ -72,7 +72,7 @@ impl Writer<'_> {
     }
 
     /// Returns the content of the current object, if the history leaves no doubt about it.
-    fn certain_content(&self, entry: &Entry) -> Option<Content> {
+    pub(crate) fn certain_content(&self, entry: &Entry) -> Option<Content> {
         let mut history = entry.history.borrow_mut();
         let contents = BTreeSet::from_iter(history.stacks(self.scene.now_ms()).iter().map(|stack| current(stack)));
         let is_certain = contents.len() == 1 && history.open_changes() == 0 && entry.erased_ms.get().is_none();

@@ -11,6 +11,7 @@ use crate::scene::Scene;
 use crate::shadow::Standing;
 use crate::shadow::key::CLOCK_SLACK_MS;
 use plinth_protocol::NodeId;
+use plinth_sim::Fault;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -104,12 +105,19 @@ async fn remove_voter(scene: &Scene, node: NodeId) {
 
 /// Destroys the drives of more nodes than the code tolerates. Whatever is unreadable then must be named as lost.
 pub(super) async fn lose_drives(scene: &Scene, agents: &Agents, dice: &Dice, lasts: Duration) {
-    let nodes = draw_too_many(scene, dice);
+    let mut nodes = draw_too_many(scene, dice);
     scene.take_disk();
+    let returning = if dice.one_in(3) { nodes.pop_first() } else { None };
+    if let Some(node) = returning {
+        give_up_unrepaired(scene, node).await;
+    }
     for node in &nodes {
         destroy_drives(scene, *node).await;
     }
     sleep(lasts.max(NOTICE_TIME)).await;
+    if let Some(node) = returning {
+        take_last_fragments_back(scene, dice, node).await;
+    }
     let check = async {
         claims::try_status(scene, dice).await;
         if advice::note_lost(scene).await.is_some() {
@@ -131,6 +139,24 @@ pub(super) async fn lose_drives(scene: &Scene, agents: &Agents, dice: &Dice, las
     await_redundancy(scene).await;
 }
 
+/// Stops a node, and declares its disks lost while repair is paused.
+async fn give_up_unrepaired(scene: &Scene, node: NodeId) {
+    let _ = scene.site.insist("job pause repair --reason drawn").await;
+    scene.site.with_world(move |world| world.crash(node)).await;
+    sleep(NOTICE_TIME).await;
+    let _ = scene.site.insist(&format!("disk replace {}", scene.site.name(node))).await;
+}
+
+/// Brings such a node back, after a hasty operator has tried to retire its disks. They have the last fragments of some stripes.
+async fn take_last_fragments_back(scene: &Scene, dice: &Dice, node: NodeId) {
+    crate::acts::give_up_hastily(scene, dice, node).await;
+    scene.site.with_world(move |world| world.restart(node)).await;
+    let _ = scene.site.insist(&format!("disk return {}", scene.site.name(node))).await;
+    let _ = scene.site.insist("job resume repair").await;
+    sleep(NOTICE_TIME).await;
+    let _ = scene.site.insist("census run").await;
+}
+
 /// Stops a voter for a while, loses the others of its set, and recovers from it.
 pub(super) async fn lose_majority(scene: &Scene, survivor: NodeId, lasts: Duration) {
     let site = &scene.site;
@@ -149,6 +175,11 @@ pub(super) async fn lose_majority(scene: &Scene, survivor: NodeId, lasts: Durati
         scene.find(Oracle::WayOut, format!("raft recover fails: {error}"));
     }
     forget_since(scene, since_ms);
+    // The manual restarts the gateways in any case. Where no key is at stake, they keep whatever else they have learned.
+    if scene.logs.applied().was_kek_added(since_ms) {
+        site.with_world(|world| world.begin(Fault::PowerCutOfJobs, Duration::ZERO)).await;
+        site.with_world(|world| world.end(Fault::PowerCutOfJobs)).await;
+    }
     site.with_world(move |world| world.restart(survivor)).await;
     for spare in &scene.plan.spares {
         let _ = site.insist(&format!("raft add {} --set {}", site.name(*spare), if is_second { 2 } else { 1 })).await;

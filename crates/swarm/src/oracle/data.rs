@@ -1,6 +1,7 @@
 //! The oracle of data: every acknowledged version reads as the shadow history says, and nothing is unreadable unless the
 //! cluster has reported it as lost.
 
+use super::claims::NOTICE_TIME;
 use crate::findings::{Exemption, KnownFailure, Oracle};
 use crate::objects::{REQUESTS_AT_ONCE, Seen};
 use crate::s3::Answer;
@@ -93,6 +94,19 @@ pub(crate) async fn demand(scene: &Scene, entries: Vec<Rc<Entry>>, oracle: Oracl
         }
     };
     stream::iter(entries).for_each_concurrent(REQUESTS_AT_ONCE, check).await;
+}
+
+/// Reads a key again whose read has failed. While incidents last, only a wrong answer is a fault, and none is not.
+pub(crate) async fn demand_if_calm(scene: &Scene, entry: &Entry) {
+    let is_calm = || scene.is_calm_for(NOTICE_TIME) && scene.plan.weather.lost == 0;
+    if is_calm()
+        && let Err(answer) = insist(scene, entry).await
+        && is_calm()
+    {
+        entry.is_given_up.set(true);
+        let text = format!("{} is unreadable ({}) between two incidents", entry.path(), answer.summary());
+        scene.find_caused(Oracle::Data, cause_of_loss(scene, entry), text);
+    }
 }
 
 /// Reads every version of every key, and looks for keys that nobody has written.

@@ -1,5 +1,5 @@
-//! The part of the oracle of restores that restores over a living bucket. It runs last, when nothing else changes the
-//! bucket, so it compares what it reads before and after.
+//! The part of the oracle of restores that restores into the running cluster. It runs last, when nothing else changes the
+//! buckets, so it compares what it reads before and after.
 
 use super::erasure::Forbidden;
 use super::{data, restores};
@@ -9,6 +9,7 @@ use crate::clients::buckets::{KEPT, PLAIN, is_ballast};
 use crate::dice::Dice;
 use crate::findings::Oracle;
 use crate::objects::Seen;
+use crate::plan::ACTIVE;
 use crate::s3::Request;
 use crate::scene::Scene;
 use crate::shadow::key::{CLOCK_SLACK_MS, Content, Stack, current};
@@ -22,6 +23,9 @@ use std::time::Duration;
 
 /// How often it looks whether a restore has begun.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
+
+/// Most buckets that are restored beside themselves.
+const BESIDE_MAX: usize = 4;
 
 /// A key, and its versions before the restore.
 struct Before {
@@ -56,7 +60,8 @@ fn request(bucket: &Bucket, prefix: &str) -> RestoreRequest {
 /// Runs a restore to its end. Returns whether that has succeeded.
 async fn finish(scene: &Scene, repositories: &[Repository], request: &RestoreRequest) -> bool {
     match restores::restore(&scene.site, repositories, request).await {
-        Ok(lost) => return lost.is_empty(),
+        Ok(lost) if lost.is_empty() || scene.has_had_disaster() => return lost.is_empty(),
+        Ok(lost) => scene.find(Oracle::Restores, format!("the backups have lost {lost:?}")),
         // The status has warned of that, if the disks were fuller than the advice leaves them.
         Err(RestoreError::Failed(failure)) if failure.kind == plinth_protocol::FailureKind::Full => {}
         Err(error) => scene.find(Oracle::Restores, format!("the restore of {:?} fails: {error}", request.scope)),
@@ -71,17 +76,18 @@ pub(crate) async fn restore(scene: &Scene, agents: &Agents, dice: &Dice, coverag
     let kept = sources.iter().find(|it| it.name == KEPT && dice.one_in(2)).cloned();
     let Some(bucket) = kept.or_else(|| dice.choose(&sources)) else { return };
     trespass(scene, dice, coverage).await;
+    let others = sources.iter().filter(|it| it.source.is_some() || dice.one_in(2));
+    for (source, number) in others.zip(0..BESIDE_MAX) {
+        restore_beside(scene, dice, coverage, source, &format!("last-{number}")).await;
+    }
     let has_people = !bucket.entries("people/").is_empty();
     let prefix = dice.pick(if bucket.name == PLAIN { ["k/", "people/"] } else { ["", "k/"] });
     let prefix = if prefix == "people/" && !has_people { "k/" } else { prefix };
-    let from_ms = coverage.earliest_ms().unwrap_or(0).max(bucket.made_ms.get().1) + CLOCK_SLACK_MS;
-    let at_ms = coverage.latest_ms(dice.within(from_ms..scene.now_ms().max(from_ms + 1))).filter(|it| *it >= from_ms);
-    let id = scene.logs.applied().bucket_id(bucket.source.as_ref().unwrap_or(&bucket.name));
-    if let Some((at_ms, id)) = at_ms.zip(id) {
+    if let Some((at_ms, repositories)) = draw_time(scene, dice, coverage, &bucket) {
         let request =
             RestoreRequest { when: restores::at(at_ms), keeps_new: dice.one_in(3), ..request(&bucket, prefix) };
         let keys = read(scene, &bucket, prefix).await;
-        roll_back(scene, dice, &coverage.at(at_ms, |shards| shards.meets(id)), &request, at_ms, keys).await;
+        roll_back(scene, dice, &repositories, &request, at_ms, keys).await;
         for banned in erased.iter().filter(|banned| banned.entry.bucket == bucket.name) {
             if banned.is_yielded(&scene.site).await {
                 scene.find(
@@ -96,6 +102,27 @@ pub(crate) async fn restore(scene: &Scene, agents: &Agents, dice: &Dice, coverag
     }
     if agents.all().len() == 1 && dice.one_in(2) {
         undelete(scene, agents, &bucket).await;
+    }
+}
+
+/// Draws a time to which a bucket can be restored, and returns the repositories for it too.
+fn draw_time(scene: &Scene, dice: &Dice, coverage: &Coverage, bucket: &Bucket) -> Option<(u64, Vec<Repository>)> {
+    let from_ms = coverage.earliest_ms()?.max(bucket.made_ms.get().1) + CLOCK_SLACK_MS;
+    let until_ms = dice.pick([from_ms + ACTIVE.as_millis() as u64, scene.now_ms()]).max(from_ms + 1);
+    let at_ms = coverage.latest_ms(dice.within(from_ms..until_ms)).filter(|it| *it >= from_ms)?;
+    let id = scene.logs.applied().bucket_id(bucket.source.as_ref().unwrap_or(&bucket.name))?;
+    Some((at_ms, coverage.at(at_ms, |shards| shards.meets(id))))
+}
+
+/// Restores the keys that clients change into a new bucket. That is cheap, so it samples more times than new clusters can.
+async fn restore_beside(scene: &Scene, dice: &Dice, coverage: &Coverage, source: &Bucket, name: &str) {
+    let Some((at_ms, repositories)) = draw_time(scene, dice, coverage, source) else { return };
+    let keys = Some(Keys { prefix: "k/".into(), is_exact: false });
+    let scope = Scope::Bucket { name: source.name.clone(), keys, new_name: Some(name.into()), new_owner: None };
+    if finish(scene, &repositories, &RestoreRequest { when: restores::at(at_ms), ..RestoreRequest::new(scope) }).await {
+        for entry in source.entries("k/") {
+            restores::judge_key(scene, scene.site.fetch(name, &entry.key, entry.is_versioned).await, &entry, at_ms);
+        }
     }
 }
 

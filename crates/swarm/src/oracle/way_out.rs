@@ -91,16 +91,9 @@ async fn cause(scene: &Scene, left: &[String]) -> Option<KnownFailure> {
             }
         }
     }
-    let status = scene.site.plinth("status").await.ok()?;
-    let waits_for_room = |wait: &serde_json::Value| {
-        wait.as_str().is_some_and(|it| it.starts_with("repair j1 waits for room on full disks"))
-    };
-    if status.list("waiting").iter().any(waits_for_room) && status.json["deferred_deletes"] != 0 {
-        return Some(KnownFailure::FullDiskBlocksMoves);
-    }
     let lost = crate::advice::lost_objects(scene).await?;
-    let is_unused_pack =
-        |path: &String| path.split_once('/').is_some_and(|(_, key)| scene.logs.applied().unused_packs.contains(key));
+    // The queue names a pack only if no object is in it.
+    let is_unused_pack = |path: &String| path.starts_with("_packs/");
     (!lost.is_empty() && lost.iter().all(is_unused_pack)).then_some(KnownFailure::UnusedPackBlocksRepair)
 }
 

@@ -67,10 +67,10 @@ impl Plan {
             gives_disks_up: dice.one_in(3),
             writes_plaintext: has(Feature::Reencryption) && dice.one_in(3),
             compresses: dice.one_in(3),
-            backup_every: dice.seconds(8..20),
+            backup_every: dice.seconds(dice.pick([8..20, 8..20, 20..45])),
             backup_rate: Dice::new(seed, 3).pick([None, None, Some(500_000)]),
             hold_bytes: Dice::new(seed, 6).pick([None, Some(HOLD_BYTES), Some(HOLD_BYTES)]),
-            has_racer: Dice::new(seed, 4).one_in(2),
+            has_ambush: !Dice::new(seed, 4).one_in(4),
             clients: 2,
             weather: Weather {
                 delay_max: Duration::from_micros(dice.below(12_000)),

@@ -37,7 +37,7 @@ const NO_DATA: Mark = Exempt("it does not touch stored objects");
 macro_rules! kinds {
     ($($family:ident($commands:ident) { $($($kind:ident)|+ => $mark:expr,)* })*) => {
         /// Returns the name of a command's kind.
-        pub(super) fn kind(command: &Command) -> &'static str {
+        pub(crate) fn kind(command: &Command) -> &'static str {
             match command {
                 $($($(Command::$family($commands::$kind { .. }) => stringify!($kind),)+)*)*
             }
