@@ -159,6 +159,13 @@ impl World {
         stored
     }
 
+    /// Returns whether some drive is within so many bytes of its write stop.
+    pub fn has_full_drive(&self, margin_bytes: u64) -> bool {
+        let disks = self.nodes_with(Role::Storage).into_iter().flat_map(|node| self.disks_after_power_cut(node));
+        let mut stats = disks.flatten().map(|disk| disk.engine.stat());
+        stats.any(|stat| stat.write_stop_bytes.is_some_and(|stop| stat.used_bytes + margin_bytes >= stop))
+    }
+
     /// Returns the stripes that objects, parts and packs refer to.
     pub fn live_stripes(&self) -> Vec<StripeRef> {
         self.foremost().values().flat_map(Replica::live_stripes).collect()

@@ -216,7 +216,7 @@ impl Agent {
     /// Judges a drop of which a backup has heard that began at this time.
     fn judge_drop(&self, scene: &Scene, reason: &str, began_ms: u64) {
         self.may_have_gap.set(true);
-        if reason.contains("recovered") && scene.forgotten_ms.get().is_some() {
+        if ["recovered", "meanwhile"].iter().any(|word| reason.contains(word)) && scene.forgotten_ms.get().is_some() {
             return scene.excuse(Exemption::ForgottenByRecovery, &self.name);
         }
         let due_ms = (scene.plan.backup_every + LATENESS_MAX).as_millis() as u64;

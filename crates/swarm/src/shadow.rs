@@ -2,7 +2,7 @@
 
 pub(crate) mod key;
 
-use key::{Change, Key, Stack};
+use key::{Key, Stack};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -60,7 +60,7 @@ impl Entry {
     /// Notes that an erasure may delete its versions from now on. The oracle of erasure judges whether it has.
     pub(crate) fn begin_erasure(&self, now_ms: u64) {
         self.erased_ms.set(self.erased_ms.get().or(Some(now_ms)));
-        self.history.borrow_mut().begin(Change::Erase, now_ms);
+        self.history.borrow_mut().begin_erasure(now_ms);
     }
 
     /// Returns `bucket/key`.

@@ -3,6 +3,7 @@
 
 use crate::World;
 use crate::replica::Replica;
+use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{Role, StripeId};
 use std::collections::BTreeSet;
 
@@ -25,6 +26,16 @@ pub(super) fn look(world: &World) -> Result<(), String> {
                 sent.contains(&(disk.engine.stat().disk, *fragment)) || disk.engine.entry(*fragment).is_none()
             });
         }
+    }
+    if world.has_recovered && !deletes.is_empty() {
+        // A recovery brings back rows whose stripes were destroyed. An old copy of one fragment does not save those.
+        let stored = BTreeSet::from_iter(world.stored_fragments().into_iter().map(|(_, fragment)| fragment));
+        let is_lost = |stripe: &&StripeRef| {
+            let is_there = |fragment| stored.contains(&fragment) || sent.iter().any(|(_, it)| *it == fragment);
+            stripe.indexes().filter(|index| !is_there(stripe.fragment(*index))).count() > usize::from(stripe.code.m)
+        };
+        let lost = BTreeSet::from_iter(world.live_stripes().iter().filter(is_lost).map(|stripe| stripe.stripe));
+        deletes.retain(|(_, fragment)| !lost.contains(&fragment.stripe));
     }
     match deletes.first() {
         None => Ok(()),

@@ -168,6 +168,9 @@ pub(super) async fn recover_prefix(actor: &Actor, prefix: &str) {
         None => (format!("--at {}", date_text(at_ms)), crate::shadow::key::around(at_ms)),
     };
     let (entries, forgotten) = (bucket.entries(prefix), scene.forgotten_ms.get());
+    if !data::narrow_down(scene, &entries).await {
+        return;
+    }
     let line = format!("bucket recover {KEPT} {option} --prefix={prefix}");
     if dice.one_in(4) {
         // It must change nothing.

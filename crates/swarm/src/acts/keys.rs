@@ -6,7 +6,8 @@ use crate::clients::buckets::{BALLAST, MIXED, PLAIN};
 use crate::commands::text;
 use crate::feature::Feature;
 use crate::findings::Oracle;
-use crate::oracle::erasure::{Order, certain_contents, opens, steal_rings};
+use crate::oracle::data;
+use crate::oracle::erasure::{Order, certain_contents, opens, steal_rings, watch_erasure, watch_shred};
 use crate::plan::KEY_DAY_MS;
 use crate::s3::Request;
 use crate::scene::Scene;
@@ -95,6 +96,7 @@ pub(super) async fn veto(actor: &Actor) {
     if let Told::Done(_) = actor.give(&format!("kms veto {name} --all --reason drawn {file}")).await {
         let rings = steal_whole_rings(scene).await;
         let shreds = scene.site.plinth("shred list").await.ok();
+        try_wrong_secret(scene, &name).await;
         // Afterwards the operator may lift it.
         let _ = tokio::time::timeout(actor.dice.seconds(10..40), scene.until_healing()).await;
         let is_past = |shred: &serde_json::Value| ["destroying", "evicting", "done"].contains(&text(shred, "state"));
@@ -121,6 +123,17 @@ pub(super) async fn veto(actor: &Actor) {
     actor.give(&format!("kms lift {name} {file}")).await;
 }
 
+/// Tries to lift a veto with a secret that differs in its first character.
+async fn try_wrong_secret(scene: &Scene, veto: &str) {
+    let (right, wrong) = (scene.folder.path().join(veto), scene.folder.path().join(format!("{veto}-wrong")));
+    let mut secret = std::fs::read(&right).expect("the command has written its secret");
+    secret[0] = if secret[0] == b'a' { b'b' } else { b'a' };
+    std::fs::copy(&right, &wrong).and_then(|_| std::fs::write(&wrong, secret)).expect("the run's folder takes a file");
+    if scene.site.plinth(&format!("kms lift {veto} --secret-file {}", wrong.display())).await.is_ok() {
+        scene.find(Oracle::Erasure, format!("{veto} is lifted with a wrong secret"));
+    }
+}
+
 /// Returns the order that a command is about to give, once no request for its keys is under way.
 async fn order(actor: &Actor, bucket: &Bucket, entries: Vec<Rc<Entry>>) -> Order {
     let rings = steal_rings(&actor.scene).await.unwrap_or_default();
@@ -129,13 +142,17 @@ async fn order(actor: &Actor, bucket: &Bucket, entries: Vec<Rc<Entry>>) -> Order
         drop(entry.turn.lock().await);
         contents.push((entry.clone(), certain_contents(&entry, actor.scene.now_ms())));
     }
-    let stolen = rings.into_iter().find(|ring| ring.bucket == bucket.name);
+    let stolen = rings.iter().find(|ring| ring.bucket == bucket.name).cloned();
+    let is_of_clone =
+        |ring: &KekRing| ring.bucket != bucket.name && contents.iter().any(|(it, _)| it.bucket == ring.bucket);
+    let stolen_of_clones = rings.into_iter().filter(is_of_clone).collect();
     let now_ms = actor.scene.now_ms();
     Order {
         id: Default::default(),
         bucket: bucket.name.clone(),
         contents,
         stolen,
+        stolen_of_clones,
         ordered_ms: now_ms,
         accepted_ms: now_ms,
     }
@@ -160,7 +177,9 @@ pub(super) async fn shred(actor: &Actor) {
             Told::Refused(_) => return true,
             Told::Doubt => return false,
         };
-        actor.orders.shreds.borrow_mut().push(Order { id: id.clone(), ..order });
+        let (order, watched) = (Order { id: id.clone(), ..order }, scene.clone());
+        actor.orders.shreds.borrow_mut().push(order.clone());
+        tokio::task::spawn_local(async move { watch_shred(&watched, &order).await });
         meddle(actor, &bucket, id.as_str().unwrap_or_default()).await
     };
     let (is_off, ()) = tokio::join!(shred, demand_kept(actor, &rings, 3.0, "the 72 hours of its shred are over"));
@@ -220,7 +239,11 @@ pub(super) async fn erase(actor: &Actor) {
     let clones = scene.shadow.all().into_iter().filter(is_clone);
     let entries = clones.chain([bucket.clone()]).flat_map(|it| it.entries(prefix));
     let entries = Vec::from_iter(entries.filter(|entry| option == "--prefix" || entry.key == prefix));
+    if !data::narrow_down(scene, &entries).await {
+        return;
+    }
     entries.iter().for_each(|entry| entry.erased_ms.set(entry.erased_ms.get().or(Some(scene.now_ms()))));
+    actor.orders.erasures_begun.update(|count| count + 1);
     let order = order(actor, &bucket, entries.clone()).await;
     for entry in &entries {
         scene.count_freed(entry.history.borrow_mut().bytes_max(scene.now_ms()));
@@ -230,11 +253,10 @@ pub(super) async fn erase(actor: &Actor) {
     if let Told::Done(erasure) =
         actor.give(&format!("erasure start {name} {option} {prefix} --confirm {name} --reason drawn")).await
     {
-        actor.orders.erasures.borrow_mut().push(Order {
-            id: erasure.json["id"].clone(),
-            accepted_ms: scene.now_ms(),
-            ..order
-        });
+        let order = Order { id: erasure.json["id"].clone(), accepted_ms: scene.now_ms(), ..order };
+        actor.orders.erasures.borrow_mut().push(order.clone());
+        let (watched, orders) = (scene.clone(), actor.orders.clone());
+        tokio::task::spawn_local(async move { watch_erasure(&watched, &orders, &order).await });
         try_to_revive(actor, &bucket).await;
     }
 }

@@ -4,7 +4,7 @@ use super::drives::Drives;
 use super::{data, room};
 use crate::clients::Writer;
 use crate::clients::buckets::{BALLAST, LARGE_BYTES, PLAIN};
-use crate::commands::{Printed, text};
+use crate::commands::Printed;
 use crate::dice::Dice;
 use crate::findings::{Exemption, Oracle};
 use crate::scene::Scene;
@@ -59,10 +59,7 @@ pub(crate) async fn try_write(scene: &Scene, dice: &Dice) -> Option<String> {
         failure = Some(format!("PUT {} gets {}", entry.path(), answer.summary()));
     }
     // Where some groups are full and the others lack a disk, the answer is 503.
-    let status = scene.site.plinth("status").await;
-    if status.is_ok_and(|status| {
-        status.list("reasons").iter().any(|reason| ["D203", "D204"].contains(&text(reason, "code")))
-    }) {
+    if scene.site.with_world(|world| world.has_full_drive(LARGE_BYTES.start)).await {
         room::judge_lack_of_room(scene, &entry.path());
         return None;
     }

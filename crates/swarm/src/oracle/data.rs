@@ -17,6 +17,10 @@ use std::time::Duration;
 const TRIES: usize = 3;
 const TRY_PAUSE: Duration = Duration::from_secs(2);
 
+/// A key with more states than the first number is read before a step, and with more than the second the step is left out.
+const FEW_STATES: usize = 2;
+const MANY_STATES: usize = 40;
+
 /// Returns whether all versions that were read are those of a stack, and gives the stack their ids.
 fn has_versions(stack: &mut Stack, seen: &[Seen]) -> bool {
     let mut pairs = stack.iter().zip(seen);
@@ -94,6 +98,17 @@ pub(crate) async fn demand(scene: &Scene, entries: Vec<Rc<Entry>>, oracle: Oracl
         }
     };
     stream::iter(entries).for_each_concurrent(REQUESTS_AT_ONCE, check).await;
+}
+
+/// Reads those keys that can be in many states. Returns whether all can bear a roll-back or an erasure then, each of which
+/// multiplies their states.
+pub(crate) async fn narrow_down(scene: &Scene, entries: &[Rc<Entry>]) -> bool {
+    let states = |entry: &Entry| entry.history.borrow_mut().stacks(scene.now_ms()).len();
+    for entry in entries.iter().filter(|entry| states(entry) > FEW_STATES && !entry.is_given_up.get()) {
+        let _turn = entry.turn.lock().await;
+        let _ = read(scene, entry, true).await;
+    }
+    entries.iter().all(|entry| states(entry) <= MANY_STATES && entry.history.borrow().open_changes() <= 2)
 }
 
 /// Reads a key again whose read has failed. While incidents last, only a wrong answer is a fault, and none is not.

@@ -3,7 +3,9 @@
 
 use crate::agents::Agents;
 use crate::commands::text;
+use crate::feature::Feature;
 use crate::findings::Oracle;
+use crate::s3::Request;
 use crate::scene::{Scene, Upload};
 use crate::shadow::key::Content;
 use crate::shadow::{Entry, Kind, Standing};
@@ -12,11 +14,16 @@ use plinth_iam::kms::Kms;
 use plinth_protocol::keys::encryption::{KekRing, KekScope, KekVersion};
 use plinth_protocol::keys::rotation::KeyTarget;
 use serde_json::Value;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
+
+/// Pause between two looks at an erasure or a shred.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// An erasure or a shred that the cluster has accepted.
+#[derive(Clone)]
 pub(crate) struct Order {
     /// Its id, as the commands print it.
     pub(crate) id: Value,
@@ -25,6 +32,8 @@ pub(crate) struct Order {
     pub(crate) contents: Vec<(Rc<Entry>, BTreeSet<Content>)>,
     /// The bucket's KEKs before the order, as a thief of the metadata has them.
     pub(crate) stolen: Option<KekRing>,
+    /// Those of the clones that it covers.
+    pub(crate) stolen_of_clones: Vec<KekRing>,
     /// When its command was given, and when that had answered.
     pub(crate) ordered_ms: u64,
     pub(crate) accepted_ms: u64,
@@ -34,6 +43,8 @@ pub(crate) struct Order {
 #[derive(Default)]
 pub(crate) struct Orders {
     pub(crate) erasures: RefCell<Vec<Order>>,
+    /// How many erasures were ordered, including those without an answer.
+    pub(crate) erasures_begun: Cell<usize>,
     pub(crate) shreds: RefCell<Vec<Order>>,
     /// The buckets in which a version has got a retention that outlasts the run.
     pub(crate) retained: RefCell<Vec<String>>,
@@ -89,7 +100,7 @@ async fn yields(site: &Site, entry: &Rc<Entry>, contents: &BTreeSet<Content>) ->
 }
 
 async fn demand_destroyed(scene: &Scene, order: &Order, what: &str) {
-    for version in order.stolen.iter().flat_map(|ring| &ring.versions) {
+    for version in order.stolen.iter().chain(&order.stolen_of_clones).flat_map(|ring| &ring.versions) {
         if opens(scene, version).await {
             let text = format!(
                 "{what} says that its keys are destroyed, but the KMS opens version {} of {}",
@@ -136,6 +147,51 @@ fn item_of<'a>(scene: &Scene, items: &'a [Value], order: &Order) -> Option<&'a V
     let is_forgotten =
         scene.forgotten_ms.get().is_some_and(|(from_ms, to_ms)| (from_ms..=to_ms).contains(&order.ordered_ms));
     items.iter().find(|item| item["id"] == order.id).filter(|_| !is_forgotten)
+}
+
+/// Returns how a list shows an order after a pause, and whether any erasure may be deleting. The item is `Null` while the
+/// cluster does not answer. Returns none once the run has no more to say about it.
+async fn look_at(scene: &Scene, list: &str, order: &Order) -> Option<(Value, bool)> {
+    tokio::time::sleep(LOOK_EVERY).await;
+    let listed = scene.site.plinth(list).await;
+    if scene.logs.applied().is_cleaning_up || scene.forgotten_ms.get().is_some() {
+        return None;
+    }
+    let Ok(listed) = listed else { return Some((Value::Null, true)) };
+    let is_deleting = listed.list("items").iter().any(|item| item["state"] == "DELETING");
+    Some((item_of(scene, listed.list("items"), order)?.clone(), is_deleting))
+}
+
+/// Follows an erasure, and judges its claim that the keys are destroyed as soon as it is made.
+pub(crate) async fn watch_erasure(scene: &Scene, orders: &Orders, order: &Order) {
+    let (mut has_ended, begun) = (scene.plan.has(Feature::RaftRecover), orders.erasures_begun.get());
+    while let Some((erasure, is_deleting)) = look_at(scene, "erasure list", order).await {
+        let is_last = begun == orders.erasures_begun.get() && begun == orders.erasures.borrow().len();
+        if is_last && !is_deleting && !std::mem::replace(&mut has_ended, true) {
+            order.contents.iter().for_each(|(entry, _)| entry.history.borrow_mut().end_erasure(scene.now_ms()));
+        }
+        if !erasure["keys_destroyed"].is_null() {
+            return demand_destroyed(scene, order, &format!("erasure {}", order.id)).await;
+        }
+    }
+}
+
+/// Reads an object for as long as a shred runs, so that the gateway keeps its KEK. Once the shred is done, the bucket must
+/// neither be read nor written.
+pub(crate) async fn watch_shred(scene: &Scene, order: &Order) {
+    let Some((entry, contents)) = order.contents.iter().find(|(_, contents)| !contents.is_empty()) else { return };
+    while let Some((shred, _)) = look_at(scene, "shred list", order).await {
+        let (state, is_readable) = (text(&shred, "state"), yields(&scene.site, entry, contents).await);
+        if state == "done" {
+            let write = Request::new("PUT", format!("/{}/late", entry.bucket)).body("late");
+            if is_readable || scene.site.s3(&write).await.is_done() {
+                scene.find(Oracle::Erasure, format!("shred {} is done, but {} still serves", order.id, entry.bucket));
+            }
+        }
+        if ["done", "cancelled", "refused"].contains(&state) {
+            return;
+        }
+    }
 }
 
 impl Orders {

@@ -124,7 +124,10 @@ pub(crate) async fn empty(scene: &Scene) {
             },
         };
         if Instant::now() >= next_census {
-            let _ = site.plinth("job start pack --rewrite").await;
+            // A pack goes with its last object, unless a recovery has lost the word of that.
+            if scene.forgotten_ms.get().is_some() {
+                let _ = site.plinth("job start pack --rewrite").await;
+            }
             let _ = site.plinth("census run --wait --any-orphans").await;
             next_census = Instant::now() + CONDEMNED + WRITER_AGE;
         }

@@ -10,6 +10,9 @@ pub(crate) const CLOCK_SLACK_MS: u64 = 1_500;
 /// A request without an answer has had its effect or never will, once a request that began so much later has succeeded.
 const DOUBT_MS: u64 = 15_000;
 
+/// More states of one key are a fault of the workload: each further change would take minutes to follow.
+const STATES_MAX: usize = 5_000;
+
 /// Returns the true times that a time of the cluster's clock may stand for.
 pub(crate) fn around(at_ms: u64) -> (u64, u64) {
     (at_ms - CLOCK_SLACK_MS, at_ms + CLOCK_SLACK_MS)
@@ -120,6 +123,8 @@ pub(crate) struct Key {
     possible: BTreeSet<Possible>,
     changes: BTreeMap<u64, Pending>,
     next_serial: u64,
+    /// Whether an erasure has been ordered. A roll-back then leaves the key alone, unless it was written since.
+    is_erased: bool,
     /// Each entry has the states that the key can have been in between the time of the entry before it and its own.
     past: Vec<(u64, BTreeSet<Stack>)>,
 }
@@ -129,7 +134,15 @@ impl Key {
     pub(crate) fn new(is_versioned: bool, expires_after_ms: Option<u64>, stacks: BTreeSet<Stack>) -> Key {
         let next_serial = 1 + stacks.iter().flatten().map(|version| version.serial).max().unwrap_or(0);
         let possible = stacks.into_iter().map(|stack| Possible { stack, pending: BTreeSet::new() }).collect();
-        Key { is_versioned, expires_after_ms, possible, changes: BTreeMap::new(), next_serial, past: Vec::new() }
+        Key {
+            is_versioned,
+            expires_after_ms,
+            possible,
+            changes: BTreeMap::new(),
+            next_serial,
+            is_erased: false,
+            past: Vec::new(),
+        }
     }
 
     /// Returns the states that it can be in now.
@@ -176,12 +189,28 @@ impl Key {
     /// Notes that a change may have its effect from now on. Returns its number.
     pub(crate) fn begin(&mut self, change: Change, now_ms: u64) -> u64 {
         self.advance(now_ms);
+        self.is_erased |= matches!(change, Change::Erase);
         let number = self.next_serial;
         self.next_serial += 1;
         self.changes
             .insert(number, Pending { change, began_ms: now_ms, unknown_since_ms: None, yields_after_ms: None });
         self.keep(|state| state.pending.insert(number));
         number
+    }
+
+    /// Notes that an erasure may delete versions from now on. Two at once can do no more than one.
+    pub(crate) fn begin_erasure(&mut self, now_ms: u64) {
+        let mut erasures = self.changes.values_mut().filter(|it| matches!(it.change, Change::Erase));
+        match erasures.next() {
+            Some(pending) => pending.unknown_since_ms = None,
+            None => _ = self.begin(Change::Erase, now_ms),
+        }
+    }
+
+    /// Notes that no erasure is deleting any more.
+    pub(crate) fn end_erasure(&mut self, now_ms: u64) {
+        let erasures = self.changes.values_mut().filter(|it| matches!(it.change, Change::Erase));
+        erasures.for_each(|pending| pending.unknown_since_ms = Some(now_ms));
     }
 
     /// Notes that a roll-back keeps whatever clients write from now on.
@@ -263,6 +292,7 @@ impl Key {
                 self.expire(&state.stack, now_ms).into_iter().map(|stack| Possible { stack, ..state.clone() });
             let next = Vec::from_iter(changed.chain(expired));
             open.extend(next.into_iter().filter(|state| self.possible.insert(state.clone())));
+            assert!(self.possible.len() < STATES_MAX, "a key has too many states, such as {:?}", state.stack);
         }
         let stacks = BTreeSet::from_iter(self.possible.iter().map(|state| state.stack.clone()));
         match self.past.last_mut() {
@@ -277,8 +307,10 @@ impl Key {
         let mut pending = state.pending.clone();
         pending.remove(&number);
         let mut outlooks = vec![pending.clone()];
-        // An erasure deletes one version after the other.
-        outlooks.extend(matches!(change, Change::Erase).then(|| state.pending.clone()));
+        if matches!(change, Change::Erase) {
+            // An erasure deletes one version after the other, so it stays pending.
+            outlooks = vec![state.pending.clone()];
+        }
         if let Change::Write(version) = change {
             // A roll-back leaves a key alone that was written since its start. A DELETE without versioning leaves no trace.
             let leaves_trace = self.is_versioned || version.content.is_some();
@@ -316,16 +348,15 @@ impl Key {
                 Vec::from_iter((before.bytes == *offset).then(|| with(Some(before.followed_by(*more)))))
             }
             Change::RollBack(earlier) => {
-                let mut stacks = Vec::new();
+                let (mut all_wanted, mut may_stay) = (BTreeSet::new(), self.is_erased);
                 for then in earlier {
                     // A recovery knows only the versions that still exist. It leaves a key alone whose version was erased.
                     let exists = |old: &&Version| !self.is_versioned || stack.iter().any(|it| it.serial == old.serial);
                     let wanted = then.iter().rfind(exists).and_then(|version| version.content);
-                    let may_stay = wanted == current(stack) || then.last().is_some_and(|last| !exists(&last));
-                    stacks.extend(may_stay.then(|| stack.clone()));
-                    stacks.push(with(wanted));
+                    may_stay |= wanted == current(stack) || then.last().is_some_and(|last| !exists(&last));
+                    all_wanted.insert(wanted);
                 }
-                stacks
+                all_wanted.into_iter().map(with).chain(may_stay.then(|| stack.clone())).collect()
             }
             Change::Erase => {
                 let mut stacks = vec![Stack::new()];
@@ -334,9 +365,10 @@ impl Key {
                         Vec::from_iter(stacks.iter().map(|it| [&it[..], std::slice::from_ref(version)].concat()));
                     stacks = if version.is_locked(now_ms) { kept } else { [stacks, kept].concat() };
                 }
-                let hidden = Vec::from_iter(
-                    stacks.iter().filter(|it| current(it).is_some()).map(|it| self.written(it, new.clone())),
-                );
+                // Only a change that races it can make it hide the key a second time.
+                let may_hide =
+                    |it: &&Stack| current(it).is_some() && it.iter().filter(|it| it.serial == new.serial).count() < 2;
+                let hidden = Vec::from_iter(stacks.iter().filter(may_hide).map(|it| self.written(it, new.clone())));
                 [stacks, hidden].concat()
             }
         }
