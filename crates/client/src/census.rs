@@ -173,7 +173,7 @@ impl Client {
     }
 
     /// Makes garbage collection look on all disks for an orphan of which a disk has a fragment that the map does not expect there.
-    /// A recovery of the metadata that has missed a move leaves such fragments.
+    /// A recovery of the metadata that has missed a move leaves such fragments. The orphan can't be read afterwards.
     pub fn widen_search(&self, orphan: &mut Orphan, found: &[(DiskId, FragmentId)]) {
         let view = self.view();
         let is_expected = |(disk, fragment): &(DiskId, FragmentId)| {

@@ -171,6 +171,15 @@ impl World {
         self.foremost().values().flat_map(Replica::live_stripes).collect()
     }
 
+    /// Returns the stripes of deleted data that wait for garbage collection.
+    pub fn doomed_stripes(&self) -> Vec<StripeRef> {
+        self.foremost()
+            .values()
+            .flat_map(|replica| replica.deletes().into_values())
+            .flat_map(|row| row.stripes)
+            .collect()
+    }
+
     /// Returns all running replicas.
     pub(crate) fn replicas(&self) -> Vec<Replica> {
         let of_machine = self.machines.iter().flat_map(|(node, machine)| {

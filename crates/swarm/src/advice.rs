@@ -247,12 +247,19 @@ impl<'a> Advisor<'a> {
         }
     }
 
-    /// Ends the pauses and vetoes again whose end a recovery may have forgotten.
+    /// Ends the pauses and vetoes again, and fills the clones again, of which a recovery may have forgotten that.
     pub(crate) async fn repeat_forgotten(&self) {
         self.lift_vetoes().await;
         let Ok(jobs) = self.scene.site.insist("job list").await else { return };
         for job in jobs.list("items").iter().filter(|job| job["state"] == "paused") {
             let _ = self.scene.site.insist(&format!("job resume {}", text(job, "id"))).await;
+        }
+        let Ok(snapshots) = self.scene.site.insist("bucket snapshot list").await else { return };
+        for snapshot in snapshots.list("items") {
+            for clone in snapshot["clones"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+                let _ =
+                    self.scene.site.insist(&format!("bucket clone {} {clone} --wait", text(snapshot, "name"))).await;
+            }
         }
     }
 

@@ -77,6 +77,7 @@ impl Feature {
             RecoveryToTime => &[Expiry, Splits, Transitions],
             SeveralAgents => &[Restores, Snapshots],
             Replacements => &[Backups, Packs, Drains],
+            RaftRecover => &[Packs, Splits],
             _ => &[],
         }
     }

@@ -41,6 +41,8 @@ pub(crate) struct Entry {
     pub(crate) history: RefCell<Key>,
     /// When an erasure of it was first ordered.
     pub(crate) erased_ms: Cell<Option<u64>>,
+    /// Whether an erasure has said that it has deleted or hidden all its versions.
+    pub(crate) is_erased: Cell<bool>,
     /// Whether the cluster has reported it as lost after a disaster.
     pub(crate) was_lost: Cell<bool>,
     /// Whether a recovery of the metadata may have brought back a version whose data was destroyed.
@@ -91,6 +93,7 @@ impl Bucket {
             turn: tokio::sync::Mutex::new(()),
             history: RefCell::new(Key::new(self.kind == Kind::Versioned, expires_after_ms, stacks)),
             erased_ms: Cell::new(None),
+            is_erased: Cell::new(false),
             was_lost: Cell::new(false),
             may_be_revived: Cell::new(false),
             is_given_up: Cell::new(false),

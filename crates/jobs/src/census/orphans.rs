@@ -217,7 +217,11 @@ impl Orphans {
             described.entry(client.group_of(orphan.owner.bucket, &orphan.owner.key)).or_default().push(orphan);
         }
         super::packs::keep_needed(client, &mut described, percent_max >= 100, found).await;
-        for (group, orphans) in described {
+        for (group, mut orphans) in described {
+            for orphan in &mut orphans {
+                let found = self.stripes.get(&orphan.stripe.stripe).map_or(&[][..], Vec::as_slice);
+                client.widen_search(orphan, found);
+            }
             let count = self.of_shard(orphans.len());
             match has_shard_too_many(client, group, count, percent_max).await {
                 Ok(false) => {}
@@ -250,9 +254,7 @@ impl Orphans {
         let stripes: Vec<&Vec<(DiskId, FragmentId)>> = self.stripes.values().collect();
         for some in stripes.chunks(DESCRIBED_AT_A_TIME) {
             let described = join_all(some.iter().map(|fragments| describe(client, fragments))).await;
-            for (orphan, fragments) in described.into_iter().zip(some) {
-                let Some(mut orphan) = orphan else { continue };
-                client.widen_search(&mut orphan, fragments);
+            for orphan in described.into_iter().flatten() {
                 let group = client.group_of(orphan.owner.bucket, &orphan.owner.key);
                 of_shards.entry(group).or_default().push(orphan);
             }

@@ -4,7 +4,7 @@ use super::actor::{Actor, Told};
 use crate::clients::Writer;
 use crate::clients::buckets::{self, KEPT, LAKE, LARGE_BYTES, MIXED, PLAIN, SMALL_BYTES};
 use crate::commands::text;
-use crate::oracle::data;
+use crate::oracle::{data, erasure};
 use crate::s3::{Request, date_text};
 use crate::shadow::key::{Change, Ending, Stack, current};
 use crate::shadow::{Bucket, Entry, Kind, Standing};
@@ -176,6 +176,7 @@ pub(super) async fn recover_prefix(actor: &Actor, prefix: &str) {
         // It must change nothing.
         return drop(actor.give(&format!("{line} --dry-run")).await);
     }
+    let erased = Vec::from_iter(entries.iter().filter(|entry| entry.is_erased.get()).cloned());
     let roll_back = RollBack::begin(actor, &entries, times);
     let told = actor.interruptible(scene.site.plinth(&line)).await;
     let is_done = match &told {
@@ -199,6 +200,7 @@ pub(super) async fn recover_prefix(actor: &Actor, prefix: &str) {
     };
     let is_done = is_done && forgotten == scene.forgotten_ms.get();
     roll_back.end(actor, || if is_done { Ending::Done(None) } else { Ending::Unknown });
+    erasure::demand_hidden(scene, &erased).await;
 }
 
 /// Adds the lifecycle rule that moves objects to the cold pool.

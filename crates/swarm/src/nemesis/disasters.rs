@@ -6,11 +6,13 @@ use crate::dice::Dice;
 use crate::findings::{Exemption, Oracle};
 use crate::oracle::claims::{self, NOTICE_TIME, in_good_weather};
 use crate::oracle::data;
+use crate::oracle::drives::Drives;
 use crate::plan::{RETENTION, VOTERS};
 use crate::scene::Scene;
 use crate::shadow::Standing;
 use crate::shadow::key::CLOCK_SLACK_MS;
 use plinth_protocol::NodeId;
+use plinth_protocol::cluster::map::{DiskRecord, State};
 use plinth_sim::Fault;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -58,7 +60,7 @@ pub(super) async fn outlast_haste(scene: &Scene, dice: &Dice, lasts: Duration) {
     sleep(lasts).await;
     in_good_weather(scene, claims::try_status(scene, dice)).await;
     for node in &nodes {
-        let _ = scene.site.plinth(&format!("disk replace {}", scene.site.name(*node))).await;
+        replace_hastily(scene, *node, &nodes).await;
         crate::acts::give_up_hastily(scene, dice, *node).await;
     }
     for node in nodes.clone() {
@@ -68,6 +70,22 @@ pub(super) async fn outlast_haste(scene: &Scene, dice: &Dice, lasts: Duration) {
         let _ = scene.site.insist(&format!("disk return {}", scene.site.name(*node))).await;
     }
     await_redundancy(scene).await;
+}
+
+/// Tries to declare the disks of a node lost. That must be refused if a stripe that can't be read now has a fragment there.
+async fn replace_hastily(scene: &Scene, node: NodeId, down: &BTreeSet<NodeId>) {
+    let line = format!("disk replace {}", scene.site.name(node));
+    let Ok(map) = scene.site.operator().map().await else { return };
+    let drives = Drives::of(scene, &map).await;
+    let is_up = |disk: &DiskRecord| disk.state != State::Retired && !down.contains(&disk.node);
+    let is_own = |disk: &DiskRecord| disk.node == node && ![State::Failed, State::Retired].contains(&disk.state);
+    let needing = drives.needing(|disk| is_up(disk) || is_own(disk), is_own).map(|stripe| stripe.stripe);
+    if scene.site.plinth(&line).await.is_ok()
+        && let Some(stripe) = needing
+        && scene.site.with_world(move |world| world.live_stripes().iter().any(|it| it.stripe == stripe)).await
+    {
+        scene.find(Oracle::Claims, format!("{line} succeeds, although {stripe} needs that"));
+    }
 }
 
 /// Destroys the drives of a node, and replaces them.
@@ -93,8 +111,19 @@ pub(super) async fn lose_drive(scene: &Scene, dice: &Dice, node: NodeId, lasts: 
 pub(super) async fn lose_voter(scene: &Scene, node: NodeId, lasts: Duration) {
     scene.site.with_world(move |world| world.lose(node)).await;
     sleep(lasts).await;
-    let _ = scene.site.insist(&format!("raft add {}", scene.site.name(scene.plan.spares[0]))).await;
+    add_voter(scene, scene.plan.spares[0], 1).await;
     remove_voter(scene, node).await;
+}
+
+/// Adds a voter. That is refused while a shard is being split, or while the set's recovery is being recorded.
+async fn add_voter(scene: &Scene, node: NodeId, set: u32) {
+    let line = format!("raft add {} --set {set}", scene.site.name(node));
+    for _ in 0..LOOKS_MAX {
+        if scene.site.insist(&line).await.is_ok() {
+            return;
+        }
+        sleep(LOOK_PAUSE).await;
+    }
 }
 
 async fn remove_voter(scene: &Scene, node: NodeId) {
@@ -182,7 +211,7 @@ pub(super) async fn lose_majority(scene: &Scene, survivor: NodeId, lasts: Durati
     }
     site.with_world(move |world| world.restart(survivor)).await;
     for spare in &scene.plan.spares {
-        let _ = site.insist(&format!("raft add {} --set {}", site.name(*spare), if is_second { 2 } else { 1 })).await;
+        add_voter(scene, *spare, if is_second { 2 } else { 1 }).await;
     }
     // The manual's check of the data. It finds damage again whose records were forgotten.
     let _ = site.insist("census run").await;

@@ -137,7 +137,8 @@ pub(crate) async fn demand_no_destruction(scene: &Scene, time: Duration, why: &s
     // Gateways learn of a pause within this time.
     tokio::time::sleep(time.min(LEARN_TIME)).await;
     let incidents = || (scene.drives_died_ms.get(), scene.forgotten_ms.get());
-    let (before, live) = (incidents(), scene.site.with_world(|world| world.live_stripes()).await);
+    let before = incidents();
+    let known = scene.site.with_world(|world| [world.live_stripes(), world.doomed_stripes()].concat()).await;
     let stored = async || {
         let fragments = scene.site.with_world(|world| world.stored_fragments()).await;
         BTreeSet::from_iter(fragments.into_iter().map(|(_, fragment)| fragment.stripe))
@@ -145,7 +146,7 @@ pub(crate) async fn demand_no_destruction(scene: &Scene, time: Duration, why: &s
     let had = stored().await;
     tokio::time::sleep(time.saturating_sub(LEARN_TIME)).await;
     let has = stored().await;
-    let gone = live.iter().find(|it| had.contains(&it.stripe) && !has.contains(&it.stripe));
+    let gone = known.iter().find(|it| had.contains(&it.stripe) && !has.contains(&it.stripe));
     if let Some(gone) = gone.filter(|_| before == incidents()) {
         scene.find(Oracle::Claims, format!("{} was destroyed, although {why}", gone.stripe));
     }

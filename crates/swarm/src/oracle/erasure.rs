@@ -170,8 +170,21 @@ pub(crate) async fn watch_erasure(scene: &Scene, orders: &Orders, order: &Order)
         if is_last && !is_deleting && !std::mem::replace(&mut has_ended, true) {
             order.contents.iter().for_each(|(entry, _)| entry.history.borrow_mut().end_erasure(scene.now_ms()));
         }
+        if !erasure["deleted"].is_null() {
+            order.contents.iter().for_each(|(entry, _)| entry.is_erased.set(true));
+        }
         if !erasure["keys_destroyed"].is_null() {
             return demand_destroyed(scene, order, &format!("erasure {}", order.id)).await;
+        }
+    }
+}
+
+/// Demands that these keys have no current object. They were erased before a recovery to a time.
+pub(crate) async fn demand_hidden(scene: &Scene, erased: &[Rc<Entry>]) {
+    for entry in erased {
+        let seen = scene.site.fetch(&entry.bucket, &entry.key, false).await.unwrap_or_default();
+        if !seen.is_empty() && scene.forgotten_ms.get().is_none() {
+            scene.find(Oracle::Erasure, format!("{} was erased, and is readable after a recovery", entry.path()));
         }
     }
 }

@@ -27,6 +27,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(1);
 /// Most buckets that are restored beside themselves.
 const BESIDE_MAX: usize = 4;
 
+/// The rate of a restore that lifecycle jobs shall meet.
+const SLOW_BYTES_PER_S: u64 = 10_000;
+
 /// A key, and its versions before the restore.
 struct Before {
     entry: Rc<Entry>,
@@ -87,7 +90,11 @@ pub(crate) async fn restore(scene: &Scene, agents: &Agents, dice: &Dice, coverag
         let request =
             RestoreRequest { when: restores::at(at_ms), keeps_new: dice.one_in(3), ..request(&bucket, prefix) };
         let keys = read(scene, &bucket, prefix).await;
-        roll_back(scene, dice, &repositories, &request, at_ms, keys).await;
+        if prefix.is_empty() && !request.keeps_new && dice.one_in(2) {
+            undo_wrong_rule(scene, &bucket, &repositories, request, at_ms, keys).await;
+        } else {
+            roll_back(scene, dice, &repositories, &request, at_ms, keys).await;
+        }
         for banned in erased.iter().filter(|banned| banned.entry.bucket == bucket.name) {
             if banned.is_yielded(&scene.site).await {
                 scene.find(
@@ -167,9 +174,43 @@ async fn roll_back(
             }
         }
     }
-    if !finish(scene, repositories, request).await {
-        return;
+    if finish(scene, repositories, request).await {
+        compare(scene, request, at_ms, keys).await;
     }
+}
+
+/// Gives a bucket a rule that expires its objects, and restores it slowly to a time before that, while lifecycle jobs run.
+async fn undo_wrong_rule(
+    scene: &Scene,
+    bucket: &Bucket,
+    repositories: &[Repository],
+    request: RestoreRequest,
+    at_ms: u64,
+    keys: Vec<Before>,
+) {
+    let rule = "<Status>Enabled</Status><Filter><Prefix>k/</Prefix></Filter><Expiration><Days>1</Days></Expiration>";
+    let rules = format!("<LifecycleConfiguration><Rule><ID>wrong</ID>{rule}</Rule></LifecycleConfiguration>");
+    scene.site.s3(&Request::new("PUT", format!("/{}?lifecycle", bucket.name)).body(rules).with_md5()).await;
+    let request = RestoreRequest { bytes_per_s: Some(SLOW_BYTES_PER_S), reads_first: false, ..request };
+    let expire = async {
+        loop {
+            let _ = scene.site.plinth("job start lifecycle").await;
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    };
+    let is_done = tokio::select! {
+        biased;
+        is_done = finish(scene, repositories, &request) => is_done,
+        _ = expire => false,
+    };
+    match is_done {
+        true => compare(scene, &request, at_ms, keys).await,
+        false => drop(scene.site.s3(&Request::new("DELETE", format!("/{}?lifecycle", bucket.name))).await),
+    }
+}
+
+/// Judges what a restore has made of some keys.
+async fn compare(scene: &Scene, request: &RestoreRequest, at_ms: u64, keys: Vec<Before>) {
     for key in keys {
         let entry = &key.entry;
         let flaw = match scene.site.fetch(&entry.bucket, &entry.key, entry.is_versioned).await {

@@ -44,7 +44,7 @@ impl Plan {
         };
         let cold = SecondPool { storages: 3, speed: Speed::HARD_DISK, code: Code::new(2, 1), is_cold: true };
         let cold = has(Feature::Transitions).then_some(cold);
-        let set_nodes = if has(Feature::Splits) && dice.one_in(2) { VOTERS } else { 0 };
+        let set_nodes = if has(Feature::Splits) && (dice.one_in(2) || has(Feature::RaftRecover)) { VOTERS } else { 0 };
         let storages = storages + cold.map_or(0, |pool| pool.storages);
         let sizes = dice.pick([&[10][..], &[10], &[10, 12, 11], &[10, 10, 16]]).iter().map(|mib| mib << 20);
         Plan {

@@ -40,8 +40,8 @@ fn acts(feature: Feature) -> (&'static [Act], &'static [Act]) {
         Feature::SeveralAgents => (&[Ranges(2), Ranges(3)], &[Ranges(2), NoteCoverage, Prune, Prune]),
         Feature::Restores => (&[RestoreBeside, RestoreOver, RestoreBeside], &[RestoreBeside, RestoreOver]),
         Feature::Census => (
-            &[Command("census run --any-orphans"), Command("census run --wait --any-orphans")],
-            &[Steer("gc"), Command("gc condemned restore --all"), Steer("census"), Command("gc status")],
+            &[Command("census run --any-orphans"), Steer("gc"), Command("census run --wait --any-orphans")],
+            &[Command("gc condemned restore --all"), Steer("census"), Command("gc status")],
         ),
     }
 }
