@@ -96,16 +96,47 @@ fn is_derived(name: &str) -> bool {
     name.starts_with("snapshot-") || name.starts_with("clone-")
 }
 
+/// Expects nothing more of some buckets that clients have used so far.
+fn distrust(scene: &Scene, is_meant: impl Fn(&str) -> bool) {
+    for bucket in scene.shadow.all().iter().filter(|bucket| is_meant(&bucket.name)) {
+        bucket.standing.set(Standing::Uncertain);
+        for entry in bucket.entries("") {
+            entry.is_given_up.set(true);
+            scene.count_freed(entry.history.borrow_mut().bytes_max(scene.now_ms()));
+        }
+    }
+}
+
 /// Deletes some buckets that clients have used so far.
 async fn give_up_buckets(scene: &Scene, is_meant: impl Fn(&str) -> bool) {
-    for bucket in scene.shadow.open().iter().filter(|bucket| is_meant(&bucket.name)) {
-        bucket.standing.set(Standing::Uncertain);
-        bucket
-            .entries("")
-            .iter()
-            .for_each(|entry| scene.count_freed(entry.history.borrow_mut().bytes_max(scene.now_ms())));
-    }
+    distrust(scene, &is_meant);
     let _ = remove_buckets(scene, is_meant).await;
+}
+
+/// Returns whether a bucket may need the KEK of another one, or is that one.
+fn shares_kek(name: &str, owner: &str) -> bool {
+    name == owner || owner != PLAIN && is_derived(name)
+}
+
+/// Expects nothing more of a bucket whose KEK a recovery has lost.
+pub(crate) fn distrust_bucket(scene: &Scene, owner: &str) {
+    distrust(scene, |name| shares_kek(name, owner));
+}
+
+/// Deletes such a bucket, with the snapshots and clones that keep it.
+pub(crate) async fn remove_without_kek(scene: &Scene, owner: &str) {
+    scene.excuse(Exemption::KekLostByRecovery, owner);
+    give_up_buckets(scene, |name| shares_kek(name, owner)).await;
+}
+
+/// Fills the clones again of which a recovery has lost a part.
+pub(crate) async fn refill_clones(scene: &Scene) {
+    let Ok(snapshots) = scene.site.insist("bucket snapshot list").await else { return };
+    for snapshot in snapshots.list("items") {
+        for clone in snapshot["clones"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+            let _ = scene.site.insist(&format!("bucket clone {} {clone} --wait", text(snapshot, "name"))).await;
+        }
+    }
 }
 
 /// Tries once to delete some buckets with all that they have. Returns what has refused.
@@ -115,6 +146,9 @@ pub(crate) async fn remove_buckets(scene: &Scene, is_meant: impl Fn(&str) -> boo
         Vec::from_iter(list.list("items").iter().map(|bucket| text(bucket, "name")).filter(|name| is_meant(name)));
     // Clones go before their snapshots, and these before their source.
     names.sort_by_key(|name| (!name.starts_with("clone-"), !name.starts_with("snapshot-")));
+    if scene.forgotten_ms.get().is_some() && names.first().is_some_and(|name| name.starts_with("clone-")) {
+        refill_clones(scene).await;
+    }
     let mut outcome = Ok(());
     for name in names {
         let refusal = if name.starts_with("snapshot-") {
@@ -254,13 +288,7 @@ impl<'a> Advisor<'a> {
         for job in jobs.list("items").iter().filter(|job| job["state"] == "paused") {
             let _ = self.scene.site.insist(&format!("job resume {}", text(job, "id"))).await;
         }
-        let Ok(snapshots) = self.scene.site.insist("bucket snapshot list").await else { return };
-        for snapshot in snapshots.list("items") {
-            for clone in snapshot["clones"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-                let _ =
-                    self.scene.site.insist(&format!("bucket clone {} {clone} --wait", text(snapshot, "name"))).await;
-            }
-        }
+        refill_clones(self.scene).await;
     }
 
     /// Lifts the vetoes again that their steps have lifted.
@@ -329,9 +357,7 @@ impl<'a> Advisor<'a> {
                 .get()
                 .is_some_and(|times| was_destroyed(times) || bucket.standing.get() == Standing::Shredding)
             {
-                self.scene.excuse(Exemption::KekDestroyedBeforeRecovery, &bucket.name);
-                let is_meant = |name: &str| name == bucket.name || bucket.name != PLAIN && is_derived(name);
-                give_up_buckets(self.scene, is_meant).await;
+                remove_without_kek(self.scene, &bucket.name).await;
             }
         }
     }

@@ -42,7 +42,7 @@ pub(crate) struct Applied {
     narrow_stripes: BTreeSet<StripeId>,
     rewrites: Vec<Rewrite>,
     /// When KEK versions were added.
-    added_keks_ms: Vec<u64>,
+    added_keks: Vec<(u64, KekScope)>,
     /// When a pack was last stored. It takes room before any key is switched to it.
     pub(crate) last_pack_ms: Option<u64>,
     /// The parity of each key's stripes, by the stripe.
@@ -89,8 +89,9 @@ impl Applied {
             if self.is_cleaning_up {
                 continue;
             }
-            self.added_keks_ms
-                .extend(matches!(mutation.command, Command::Key(KeyCommand::AddKek(_))).then_some(now_ms));
+            if let Command::Key(KeyCommand::AddKek(add)) = &mutation.command {
+                self.added_keks.push((now_ms, add.scope));
+            }
             self.judge_parity(&mutation.command, outcome);
             self.moves_ms.extend(matches!(mutation.command, Command::Job(JobCommand::LearnMoves(_))).then_some(now_ms));
             if let Some(feature) = self.feature_of(&mutation.command) {
@@ -178,9 +179,10 @@ impl Applied {
         self.rewrites_since(from_ms).any(|rewrite| rewrite.at_ms <= to_ms && is_meant(rewrite))
     }
 
-    /// Returns whether a KEK has got a new version since a time.
-    pub(crate) fn was_kek_added(&self, since_ms: u64) -> bool {
-        self.added_keks_ms.last().is_some_and(|at_ms| *at_ms >= since_ms)
+    /// Returns whether the KEK of a bucket, or any KEK, has got a new version since a time.
+    pub(crate) fn was_kek_added(&self, bucket: Option<&str>, since_ms: u64) -> bool {
+        let is_meant = |scope| bucket.is_none_or(|name| self.bucket_id(name).map(KekScope::Bucket) == Some(scope));
+        self.added_keks.iter().any(|(at_ms, scope)| *at_ms >= since_ms && is_meant(*scope))
     }
 
     /// Returns whether slots of placement groups have moved within some time.

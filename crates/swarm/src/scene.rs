@@ -48,6 +48,8 @@ pub(crate) struct Scene {
     pub(crate) calm_since_ms: Cell<u64>,
     /// When drives were last destroyed or damaged. The cluster takes a while to notice that.
     pub(crate) drives_died_ms: Cell<u64>,
+    /// Whether a disk that was taken back has fragments which the cluster has not found yet.
+    pub(crate) has_uncounted_fragments: Cell<bool>,
     /// How often a disk or a node was taken out of service for long, by the operator or by an accident.
     pub(crate) disks_taken: Cell<u64>,
     /// How often the operator has begun or ended a change of the code or of the disks.
@@ -79,6 +81,7 @@ impl Scene {
             is_active: Cell::new(true),
             calm_since_ms: Cell::new(0),
             drives_died_ms: Cell::new(0),
+            has_uncounted_fragments: Cell::new(false),
             disks_taken: Cell::new(0),
             layout_changes: Cell::new(0),
             written_bytes: Cell::new(0),

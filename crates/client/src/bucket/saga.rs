@@ -156,7 +156,7 @@ fn attempt(row: &BucketRow) -> BucketAttempt {
 }
 
 /// Opens the bucket in every shard, then shows it.
-async fn open(groups: &impl Groups, row: BucketRow) -> Result<Outcome, Failure> {
+pub(super) async fn open(groups: &impl Groups, row: BucketRow) -> Result<Outcome, Failure> {
     for group in each_shard(groups, Vec::new()) {
         let open = match row.rules.as_deref().cloned() {
             Some(rules) => BucketCommand::OpenWithRules(OpenWithRules { change: attempt(&row), rules }),

@@ -100,6 +100,10 @@ impl Client {
         };
         let taken = || Ok(Err(Refusal { kind: RefusalKind::BucketExists, text: format!("the name {name} is taken") }));
         let Some(row) = row.filter(|row| row.rules().origin == Some(origin)) else { return taken() };
+        if kind == OriginKind::Clone && self.derivation_parts(row.bucket).await?.contains(&None) {
+            // The recovery of a further set has lost it in that set's shards.
+            saga::open(&self.groups(), row.clone()).await?;
+        }
         if self.derivation(row.bucket).await?.is_some_and(|known| known.is_ready) {
             return taken();
         }
@@ -170,16 +174,21 @@ impl Client {
 
     /// Returns what its shards know of a snapshot or a clone.
     pub async fn derivation(&self, bucket: BucketId) -> Result<Option<Derivation>, Failure> {
+        Ok(self.derivation_parts(bucket).await?.into_iter().flatten().reduce(joined))
+    }
+
+    /// Returns the same for each shard that has keys of it.
+    async fn derivation_parts(&self, bucket: BucketId) -> Result<Vec<Option<Derivation>>, Failure> {
         let (mut parts, mut last) = (Vec::new(), None);
         while let Some(group) = self.next_shard_of(bucket, last).await? {
             match self.query(group, Query::Derivation(bucket), Instant::now() + META_TIMEOUT).await? {
-                Reply::Derivation(part) => parts.push(part),
-                Reply::Absent(_) => {}
+                Reply::Derivation(part) => parts.push(Some(part)),
+                Reply::Absent(_) => parts.push(None),
                 _ => return Err(unexpected("Derivation")),
             }
             last = Some(group);
         }
-        Ok(parts.into_iter().reduce(joined))
+        Ok(parts)
     }
 
     /// Gives a clone its next rows in each shard, and returns where it stands then.

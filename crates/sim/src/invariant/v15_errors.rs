@@ -38,10 +38,12 @@ impl<S: Subscriber> Layer<S> for Errors {
         if event.metadata().target().starts_with("plinth") {
             self.0.explain(format_args!("log {} {}", event.metadata().level(), line.0));
         }
-        // A node's log leaves out a change of voters that meets a change of leader, and a heartbeat of a replica that was
+        // A node's log leaves out a change of voters that meets another one or a change of leader, and a heartbeat of a replica that was
         // closed meanwhile (`node/logging/filter.rs`).
         let is_left_out = line.0.starts_with("openraft::raft::api::management")
-            && line.0.contains("has to forward request")
+            && ["has to forward request", "already undergoing a configuration change"]
+                .iter()
+                .any(|it| line.0.contains(it))
             || line.0.starts_with("openraft::core::heartbeat") && line.0.contains("to RaftCore");
         if *event.metadata().level() == Level::ERROR && !is_left_out {
             ERRORS.with_borrow_mut(|errors| errors.push(line.0));

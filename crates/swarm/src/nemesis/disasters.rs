@@ -9,12 +9,13 @@ use crate::oracle::data;
 use crate::oracle::drives::Drives;
 use crate::plan::{RETENTION, VOTERS};
 use crate::scene::Scene;
-use crate::shadow::Standing;
 use crate::shadow::key::CLOCK_SLACK_MS;
+use crate::shadow::{Bucket, Standing};
 use plinth_protocol::NodeId;
 use plinth_protocol::cluster::map::{DiskRecord, State};
 use plinth_sim::Fault;
 use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -165,7 +166,9 @@ pub(super) async fn lose_drives(scene: &Scene, agents: &Agents, dice: &Dice, las
     for node in &nodes {
         let _ = scene.site.insist(&format!("disk replace {}", scene.site.name(*node))).await;
     }
-    await_redundancy(scene).await;
+    if await_redundancy(scene).await {
+        scene.has_uncounted_fragments.set(false);
+    }
 }
 
 /// Stops a node, and declares its disks lost while repair is paused.
@@ -178,6 +181,8 @@ async fn give_up_unrepaired(scene: &Scene, node: NodeId) {
 
 /// Brings such a node back, after a hasty operator has tried to retire its disks. They have the last fragments of some stripes.
 async fn take_last_fragments_back(scene: &Scene, dice: &Dice, node: NodeId) {
+    // The cluster counts those fragments only once a census has found them.
+    scene.has_uncounted_fragments.set(true);
     crate::acts::give_up_hastily(scene, dice, node).await;
     scene.site.with_world(move |world| world.restart(node)).await;
     let _ = scene.site.insist(&format!("disk return {}", scene.site.name(node))).await;
@@ -205,13 +210,20 @@ pub(super) async fn lose_majority(scene: &Scene, survivor: NodeId, lasts: Durati
     }
     forget_since(scene, since_ms);
     // The manual restarts the gateways in any case. Where no key is at stake, they keep whatever else they have learned.
-    if scene.logs.applied().was_kek_added(since_ms) {
+    let is_rotated = |bucket: &Rc<Bucket>| scene.logs.applied().was_kek_added(Some(&bucket.name), since_ms);
+    let has_other_set = !is_second && !scene.plan.second_set.is_empty();
+    let without_kek = Vec::from_iter(scene.shadow.all().into_iter().filter(|it| has_other_set && is_rotated(it)));
+    without_kek.iter().for_each(|bucket| advice::distrust_bucket(scene, &bucket.name));
+    if scene.logs.applied().was_kek_added(None, since_ms) {
         site.with_world(|world| world.begin(Fault::PowerCutOfJobs, Duration::ZERO)).await;
         site.with_world(|world| world.end(Fault::PowerCutOfJobs)).await;
     }
     site.with_world(move |world| world.restart(survivor)).await;
     for spare in &scene.plan.spares {
         add_voter(scene, *spare, if is_second { 2 } else { 1 }).await;
+    }
+    for bucket in without_kek {
+        advice::remove_without_kek(scene, &bucket.name).await;
     }
     // The manual's check of the data. It finds damage again whose records were forgotten.
     let _ = site.insist("census run").await;

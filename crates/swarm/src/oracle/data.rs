@@ -75,7 +75,7 @@ pub(crate) fn excuse_loss(scene: &Scene, entry: &Entry) -> bool {
     let exemption = match () {
         () if entry.was_lost.get() => Exemption::LostWithDisks,
         () if entry.may_be_revived.get() => Exemption::RevivedByRecovery,
-        () if scene.forgotten_ms.get().is_some_and(has_lost_kek) => Exemption::KekDestroyedBeforeRecovery,
+        () if scene.forgotten_ms.get().is_some_and(has_lost_kek) => Exemption::KekLostByRecovery,
         () => return false,
     };
     scene.excuse(exemption, &entry.path());

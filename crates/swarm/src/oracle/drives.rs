@@ -79,9 +79,12 @@ pub(crate) async fn watch(scene: &Scene, dice: Dice) {
     let may_judge = || !scene.logs.applied().is_cleaning_up && scene.forgotten_ms.get().is_none();
     while may_judge() {
         sleep(LOOK_EVERY).await;
-        let Some(map) = watcher.look(scene).await else { continue };
-        watcher.judge_drains(scene, &map).await;
-        if !dice.one_in(ASK_ONE_IN) || !scene.is_active.get() {
+        watcher.look(scene).await;
+        if !dice.one_in(ASK_ONE_IN) {
+            continue;
+        }
+        watcher.judge_drains(scene).await;
+        if !scene.is_active.get() || scene.has_uncounted_fragments.get() {
             continue;
         }
         let all = Vec::from_iter(scene.site.map.nodes.iter().map(|node| node.node));
@@ -96,12 +99,11 @@ pub(crate) async fn watch(scene: &Scene, dice: Dice) {
 }
 
 impl Watcher {
-    /// Notes which nodes run, and returns the newest map that a metadata node has.
-    async fn look(&mut self, scene: &Scene) -> Option<ClusterMap> {
-        let (missing, map) = scene.site.with_world(|world| (world.missing_nodes(), world.current_map())).await;
+    /// Notes which nodes run.
+    async fn look(&mut self, scene: &Scene) {
+        let missing = scene.site.with_world(|world| world.missing_nodes()).await;
         self.stopped.retain(|node, _| missing.contains(node));
         missing.into_iter().for_each(|node| _ = self.stopped.entry(node).or_insert_with(Instant::now));
-        map
     }
 
     /// Returns whether a node has been down for so long that the cluster must know.
@@ -110,7 +112,8 @@ impl Watcher {
     }
 
     /// Demands that a disk which a drain has retired has nothing that the others lack.
-    async fn judge_drains(&mut self, scene: &Scene, map: &ClusterMap) {
+    async fn judge_drains(&mut self, scene: &Scene) {
+        let Some(map) = &scene.site.with_world(|world| world.current_map()).await else { return };
         for disk in map.disks.iter().filter(|disk| disk.state == State::Retired && self.draining.contains(&disk.disk)) {
             if let Some(stripe) = Drives::of(scene, map).await.only_on(disk.disk).filter(|_| !scene.has_dead_drives()) {
                 let text =
@@ -131,7 +134,8 @@ impl Watcher {
         if answer["safe_to_stop"] == false || answer["authoritative"] == false || scene.has_dead_drives() {
             return None;
         }
-        let map = self.look(scene).await?;
+        self.look(scene).await;
+        let map = scene.site.with_world(|world| world.current_map()).await?;
         let is_up = |node: NodeId| !(down.contains(&node) && self.is_down(node));
         let counts = |disk: &DiskRecord| is_up(disk.node) && disk.state != State::Retired;
         let spare_voters = map.all_sets().into_iter().filter_map(|set| {
