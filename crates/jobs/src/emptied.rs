@@ -9,7 +9,7 @@
 //! because from then on the disk may get the slot back, and deletes of objects skip the disk.
 
 use plinth_client::Client;
-use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, State};
+use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, Feature, State};
 use plinth_protocol::meta::{ClusterCommand, Command, JobCommand, Outcome, Query, Reply, ShardStat};
 use plinth_protocol::{Failure, GROUP_SYSTEM, GroupId};
 use std::collections::BTreeSet;
@@ -35,9 +35,18 @@ fn is_over(stat: &ShardStat, moves: u64, has_copies: bool) -> bool {
         && !(has_copies && stat.leftovers == Some(true))
 }
 
+/// Whether a disk is being emptied that may have deleted data which a backup agent has yet to copy. Nothing moves such data.
+async fn keeps_data_for_backups(client: &Client, deadline: Instant) -> Result<bool, Failure> {
+    let map = client.map();
+    if !map.has(Feature::Backups) || !map.disks.iter().any(|disk| disk.leaving && disk.state == State::Up) {
+        return Ok(false);
+    }
+    Ok(client.grants(GROUP_SYSTEM, deadline).await?.rows.iter().any(|row| row.following.is_some()))
+}
+
 /// Asks all shards whether these moves are over for them.
 async fn are_over(client: &Client, shards: &BTreeSet<GroupId>, moves: u64, deadline: Instant) -> Result<bool, Failure> {
-    let has_copies = client.map().has_copies_to_delete();
+    let has_copies = client.map().has_copies_to_delete() || keeps_data_for_backups(client, deadline).await?;
     for &shard in shards {
         match client.query(shard, Query::ShardStat, deadline).await? {
             Reply::ShardStat(stat) if is_over(&stat, moves, has_copies) => {}

@@ -441,6 +441,47 @@ async fn a_forged_envelope_keeps_no_other_under_the_old_version() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retired_version_that_the_kms_lacks_counts_as_destroyed_only_while_the_newest_opens() {
+    let test = Test::start(1).await;
+    let bucket = test.bucket("bucket", Vec::new()).await;
+    test.put(bucket, "a").await;
+    assert_eq!(test.ended(test.rekey(KeyTarget::Bucket(bucket)).await).await.state, JobState::Done);
+    let versions = test.ring(bucket).await.unwrap().versions;
+    assert_eq!(versions.len(), 2);
+    for (gone, kind) in versions.iter().zip([FailureKind::Denied, FailureKind::Unavailable]) {
+        plinth_iam::kms::Kms::destroy(&*test.cluster.kms, &gone.kms_key.name).await.unwrap();
+        let lent = test.cluster.client().await.kek(KekScope::Bucket(bucket), Some(1)).await;
+        assert_eq!(lent.err().map(|failure| failure.kind), Some(kind));
+    }
+    test.stop().await;
+}
+
+#[test]
+fn a_client_drops_a_borrowed_kek_that_a_recovery_has_lost() {
+    use plinth_sim::{Setup, Speed, Trace, World};
+    let mut setup = Setup::new(Shape { metas: 3, ..Shape::default() }, Speed::FLASH);
+    setup.kek_keep = Duration::from_secs(300);
+    let mut world = World::start_as(1, setup, Trace::default());
+    world.client(async |client| {
+        let scope = KekScope::Bucket(crate::objects::bucket(&client).await);
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let lost = client.kek(scope, None).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        client.refresh_map().await.unwrap();
+        assert_ne!(client.kek(scope, None).await.unwrap().key.expose(), lost.key.expose());
+    });
+    let survivor = NodeId(3);
+    world.wait(Duration::from_secs(5));
+    world.crash(survivor);
+    world.wait(Duration::from_secs(15));
+    world.lose(NodeId(1));
+    world.lose(NodeId(2));
+    world.recover_from(survivor).unwrap();
+    world.restart(survivor);
+    assert!(world.run(Duration::from_secs(60)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_kms_that_lacks_the_key_certifies_nothing() {
     let test = Test::start(SPEED).await;
     let bucket = test.bucket("bucket", Vec::new()).await;

@@ -1,15 +1,17 @@
 //! The operator who follows what `plinth status` and the manual advise.
 
 use crate::agents::{Agents, Coverage};
-use crate::clients::buckets::{KEPT, MIXED, PLAIN, delete_ballast};
+use crate::clients::buckets::delete_ballast;
 use crate::commands::{Printed, operation, text};
 use crate::dice::Dice;
 use crate::findings::{Exemption, KnownFailure, Oracle};
+use crate::lost::{entries_of, lost_objects};
+use crate::names::{KEPT, MIXED, PLAIN};
 use crate::oracle::restores::{self, RESTORER};
 use crate::plan::Act;
 use crate::s3::Request;
 use crate::scene::Scene;
-use crate::shadow::{Bucket, Entry, Standing};
+use crate::shadow::Standing;
 use plinth_admin::backup::{grants, restores::abandon};
 use plinth_backup::pull::PullOptions;
 use plinth_backup::restore::{RestoreError, RestoreRequest, Scope, When};
@@ -17,7 +19,6 @@ use plinth_node::certificates::membership::grant_id;
 use serde_json::Value;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 
 /// An operator acts on a warning about disks only once it has lasted for so many looks, and again after as many.
 const PATIENCE_LOOKS: u64 = 3;
@@ -29,28 +30,6 @@ const FULL_SHARE: f64 = 0.7;
 /// Puts a new drive into a node.
 pub(crate) async fn add_disk(scene: &Scene, node: &str, bay: &str) {
     let _ = scene.site.insist(&format!("disk add {node} {}/{node}-{bay}", plinth_sim::FOLDER)).await;
-}
-
-/// Returns what `repair queue --below 0` names; none if it can't tell.
-pub(crate) async fn lost_objects(scene: &Scene) -> Option<BTreeSet<String>> {
-    let queue = scene.site.insist("repair queue --below 0").await.ok()?;
-    let names = queue.list("items").iter().map(|item| text(item, "object").to_owned());
-    (queue.json["stripes"]["complete"] == true).then(|| names.collect())
-}
-
-/// Returns the keys with one of these paths, and those of snapshots and clones that may share their stripes.
-fn entries_of(scene: &Scene, paths: &BTreeSet<String>) -> Vec<Rc<Entry>> {
-    let is_named = |bucket: &Bucket, entry: &Entry| {
-        paths.contains(&entry.path())
-            || bucket.source.as_ref().is_some_and(|it| paths.contains(&format!("{it}/{}", entry.key)))
-    };
-    let buckets = scene.shadow.all().into_iter();
-    buckets.flat_map(|bucket| bucket.entries("").into_iter().filter(move |entry| is_named(&bucket, entry))).collect()
-}
-
-/// Returns whether a key, or one whose stripes it may share, has one of these paths.
-pub(crate) fn is_named(scene: &Scene, paths: &BTreeSet<String>, path: &str) -> bool {
-    entries_of(scene, paths).iter().any(|entry| entry.path() == path)
 }
 
 /// Notes the keys that the cluster names as lost, after drives have died.

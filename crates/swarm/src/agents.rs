@@ -206,7 +206,10 @@ impl Agent {
             Err(PullError::Cluster(failure))
                 if failure.text.contains("no such grant") && scene.forgotten_ms.get().is_some() =>
             {
-                let _ = self.grant(scene, self.range.get(), true).await;
+                // It may have lost the shards of the range too.
+                if self.grant(scene, self.range.get(), true).await.is_err() {
+                    let _ = self.grant(scene, None, true).await;
+                }
                 Err(failure.into())
             }
             pulled => pulled,

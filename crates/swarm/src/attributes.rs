@@ -14,6 +14,8 @@ pub(crate) const MARK: &str = "x-amz-meta-mark";
 const OF_VERSION: [&str; 4] = [MARK, "last-modified", "x-amz-object-lock-mode", "x-amz-object-lock-retain-until-date"];
 
 type Headers = Vec<Option<String>>;
+/// What an object's write has asked for, and its ETag once an answer has told it.
+type Known = (Asked, Option<String>);
 
 /// What a write has asked for.
 #[derive(Default, Clone, Copy)]
@@ -27,7 +29,7 @@ pub(crate) struct Asked {
 #[derive(Default)]
 pub(crate) struct Attributes {
     /// By mark and content, since an append keeps the mark. The ETag is that of the first answer.
-    objects: RefCell<BTreeMap<(String, Content), (Asked, Option<String>)>>,
+    objects: RefCell<BTreeMap<(String, Content), Known>>,
     /// By key and version id.
     versions: RefCell<BTreeMap<(String, String), Headers>>,
 }

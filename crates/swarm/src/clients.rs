@@ -52,7 +52,7 @@ pub(crate) async fn work(scene: &Scene, dice: Dice) {
         tokio::time::sleep(Duration::from_millis(dice.within(100..900))).await;
         let Some(bucket) = dice.choose(&scene.shadow.open()) else { continue };
         // Most requests go to the few keys that change.
-        let is_busy = |entry: &Rc<Entry>| !buckets::is_ballast(&entry.key);
+        let is_busy = |entry: &Rc<Entry>| !crate::names::is_ballast(&entry.key);
         let entries = Vec::from_iter(bucket.entries("").into_iter().filter(|entry| is_busy(entry) || dice.one_in(30)));
         let Some(entry) = dice.choose(&entries).filter(|entry| !entry.is_given_up.get()) else { continue };
         let Ok(turn) = entry.turn.try_lock() else { continue };
@@ -71,13 +71,13 @@ pub(crate) async fn work(scene: &Scene, dice: Dice) {
 pub(crate) async fn change(writer: &Writer<'_>, bucket: &Bucket) {
     let Writer { scene, dice, entry } = *writer;
     let versions = entry.history.borrow_mut().stacks(scene.now_ms()).iter().map(Vec::len).max().unwrap_or(0);
-    let is_own = entry.key == buckets::CUSTOMER_KEY;
+    let is_own = entry.key == crate::names::CUSTOMER_KEY;
     let other = dice.choose(&bucket.entries("k/")).filter(|other| !other.is_given_up.get() && !is_own);
     match (bucket.kind, dice.below(12), other) {
         (Kind::Versioned, ..) if versions >= VERSIONS_MAX && dice.one_in(3) => writer.hold(false).await,
         (Kind::Versioned, ..) if versions >= VERSIONS_MAX => writer.destroy_version().await,
         (Kind::Versioned, 0, _) => writer.destroy_version().await,
-        (Kind::Versioned, 1, _) => writer.hold(bucket.name == buckets::KEPT && dice.one_in(2)).await,
+        (Kind::Versioned, 1, _) => writer.hold(bucket.name == crate::names::KEPT && dice.one_in(2)).await,
         (Kind::Versioned, 2, _) => writer.tag().await,
         (Kind::Versioned, 3, _) => writer.defy_retention().await,
         (Kind::Plain, 1, _) if dice.one_in(12) => writer.abort_long_upload().await,

@@ -83,6 +83,6 @@ table! {
         RewriteTakesAllRoom => "A job that rewrites stored data fills the disks with replaced stripes, so that PUTs get 507.",
         RewriteDropsAgent => "The stripes that a rewrite replaces count against a backup agent's limit, so that a punctual agent is dropped.",
         UnusedPackBlocksRepair => "A lost pack that no object uses counts as lost data, and nothing removes it.",
-        RecoveryMissedRewrite => "A key is unreadable after `raft recover` from a voter that has missed a rewrite of its stripes, or loses a fragment whose move that voter has missed.",
+        RecoveryMissedRewrite => "After `raft recover`, a key is unreadable if the voter has missed a rewrite of its stripes. If it has missed moves of fragments, one is deleted, or a rebalance never ends.",
     }
 }

@@ -16,6 +16,8 @@ mod commands;
 mod dice;
 mod feature;
 mod findings;
+mod lost;
+mod names;
 mod nemesis;
 mod objects;
 mod oracle;

@@ -45,6 +45,8 @@ pub(crate) struct Applied {
     added_keks: Vec<(u64, KekScope)>,
     /// When a pack was last stored. It takes room before any key is switched to it.
     pub(crate) last_pack_ms: Option<u64>,
+    /// The bytes of each pack, and when it has last released an entry.
+    packs: BTreeMap<String, (u64, u64)>,
     /// The parity of each key's stripes, by the stripe.
     parities: BTreeMap<StripeId, u8>,
     /// The rewrites that have left a key with less redundancy.
@@ -132,7 +134,13 @@ impl Applied {
             Command::Job(JobCommand::Pack(PackCommand::Switch(it))) => {
                 it.members.iter().for_each(|member| rewrite(it.bucket, &member.key, member.bytes));
             }
-            Command::Job(JobCommand::Pack(PackCommand::Create(_))) => self.last_pack_ms = Some(at_ms),
+            Command::Job(JobCommand::Pack(PackCommand::Create(it))) => {
+                self.last_pack_ms = Some(at_ms);
+                self.packs.insert(it.key.clone(), (it.body.stripes().iter().map(|it| it.payload_bytes).sum(), 0));
+            }
+            Command::Job(JobCommand::Pack(PackCommand::Release(all))) => {
+                all.iter().for_each(|it| _ = self.packs.entry(it.at.pack.clone()).and_modify(|pack| pack.1 = at_ms));
+            }
             Command::Key(KeyCommand::CondemnKeks(it)) => self.condemned_keks.push((at_ms, it.scope)),
             _ => self.narrow_stripes.extend(commands::narrow_stripes(command)),
         }
@@ -170,6 +178,11 @@ impl Applied {
     /// Returns the rewrites since a time.
     pub(crate) fn rewrites_since(&self, since_ms: u64) -> impl Iterator<Item = &Rewrite> {
         self.rewrites.iter().filter(move |rewrite| rewrite.at_ms >= since_ms)
+    }
+
+    /// Returns the bytes of the packs that have released an entry since a time. A pack is deleted with its last entry.
+    pub(crate) fn pack_bytes_released(&self, since_ms: u64) -> u64 {
+        self.packs.values().filter(|(_, at_ms)| *at_ms >= since_ms).map(|(bytes, _)| bytes).sum()
     }
 
     /// Returns whether a key was rewritten within some time. Snapshots and clones share the stripes of their source's key.

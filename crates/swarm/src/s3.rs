@@ -1,6 +1,6 @@
 //! The simulated gateway's S3 service, and a client that reaches it over pipes in memory.
 
-use crate::clients::buckets::CUSTOMER_KEY;
+use crate::names::CUSTOMER_KEY;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};

@@ -2,7 +2,6 @@
 
 use crate::feature::Feature;
 use crate::findings::{Exemption, Finding, KnownFailure, Oracle};
-use crate::oracle::claims::NOTICE_TIME;
 use crate::plan::Plan;
 use crate::reached::Logs;
 use crate::shadow::Shadow;
@@ -12,6 +11,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
+
+/// How long after a stop the cluster may still be noticing it.
+pub(crate) const NOTICE_TIME: Duration = Duration::from_secs(12);
 
 /// Most findings of a run that are kept, of each oracle and known failure. The first ones say what is wrong.
 const FINDINGS_MAX: usize = 4;

@@ -1,4 +1,4 @@
-//! The runs that have found faults. They must pass now.
+//! The runs that have found faults. They must pass now. Faults that are easy to set up have direct tests in `sim` instead.
 
 use std::process::Command;
 
@@ -14,16 +14,11 @@ fn an_access_key_works_that_is_created_while_the_leader_starts() {
 }
 
 #[test]
-fn stop_check_does_not_promise_writes_that_have_stopped_already() {
-    passes("29");
+fn a_snapshot_that_the_recovery_of_a_set_has_lost_can_be_deleted() {
+    passes("5100");
 }
 
 #[test]
-fn a_census_frees_the_stripes_of_a_pack_whose_write_has_failed() {
-    passes("1053");
-}
-
-#[test]
-fn a_key_rotation_gets_past_an_upload_that_is_completed_meanwhile() {
-    passes("2017");
+fn a_drain_keeps_deleted_data_until_it_is_backed_up() {
+    passes("5221");
 }

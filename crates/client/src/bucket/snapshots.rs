@@ -100,9 +100,8 @@ impl Client {
         };
         let taken = || Ok(Err(Refusal { kind: RefusalKind::BucketExists, text: format!("the name {name} is taken") }));
         let Some(row) = row.filter(|row| row.rules().origin == Some(origin)) else { return taken() };
-        if kind == OriginKind::Clone && self.derivation_parts(row.bucket).await?.contains(&None) {
-            // The recovery of a further set has lost it in that set's shards.
-            saga::open(&self.groups(), row.clone()).await?;
+        if kind == OriginKind::Clone {
+            self.open_where_lost(&row).await?;
         }
         if self.derivation(row.bucket).await?.is_some_and(|known| known.is_ready) {
             return taken();
@@ -113,6 +112,14 @@ impl Client {
             self.delete_checked_bucket(name, row.bucket).await?;
         }
         Ok(attached.map(|derived| (row.bucket, derived)))
+    }
+
+    /// Opens a snapshot or a clone again if the recovery of a further set has lost it in some of its shards.
+    async fn open_where_lost(&self, row: &BucketRow) -> Result<(), Failure> {
+        if row.state == BucketState::Active && self.derivation_parts(row.bucket).await?.contains(&None) {
+            saga::open(&self.groups(), row.clone()).await?;
+        }
+        Ok(())
     }
 
     /// Attaches a bucket in all its shards. A snapshot in several of them takes two steps (`state/bucket/cut_snapshots.rs`).
@@ -152,6 +159,7 @@ impl Client {
         if snapshot.state == BucketState::Opening || snapshot.reopening {
             saga::finish(&self.groups(), snapshot.clone()).await?;
         }
+        self.open_where_lost(snapshot).await?;
         // One shard must not release it while another refuses to.
         if self.derivation(snapshot.bucket).await?.is_some_and(|known| known.clones > 0) {
             let text = "only a snapshot without clones can be deleted".into();

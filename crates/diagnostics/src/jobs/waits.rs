@@ -267,6 +267,13 @@ impl Waits<'_> {
         let is_copied = self.stats().iter().all(|it| it.moves.unwrap_or(0) >= moves && it.away.unwrap_or(0) == 0);
         if !is_copied || !self.collected.map.has_copies_to_delete() {
             let mut waits = self.targets();
+            // A drained disk keeps its deleted data until the backup agents have copied that.
+            let keeps_deleted = self.stats().iter().any(|it| it.leftovers == Some(true));
+            if is_copied && waits.is_empty() && keeps_deleted && !self.collected.backups.is_empty() {
+                waits = self.deletion();
+                waits.extend(self.resumption(JobKind::Garbage));
+                waits.push("the end of the retention period of data that was deleted during the drain".into());
+            }
             waits.extend(self.lost_objects());
             return waits;
         }

@@ -49,7 +49,7 @@ fn take(stripe: StripeId, state: &mut State, actions: &[Action]) -> Result<(), S
 impl Stripes {
     /// Takes the step of an entry, by the commands that it has decided.
     pub(super) fn follow(&mut self, decided: &[(&Command, &Outcome)], rows: &MemoryStore) -> Result<(), String> {
-        let (mut orphans, mut collects) = (Vec::new(), false);
+        let (mut orphans, mut collects, earlier_fence) = (Vec::new(), false, self.fence);
         for (command, outcome) in decided {
             match command {
                 Command::Object(ObjectCommand::PutObject(put)) => self.commit(&put.body.body, outcome)?,
@@ -65,7 +65,7 @@ impl Stripes {
                 _ => {}
             }
         }
-        self.compare_rows(rows, collects)?;
+        self.compare_rows(rows, collects, earlier_fence)?;
         let is_condemned = |stripe: &StripeId| {
             rows::row::<CondemnedStripe>(rows, Family::State, &row_keys::condemned(*stripe)).is_some()
         };
@@ -126,12 +126,23 @@ impl Stripes {
     }
 
     /// Follows stripes from their rows to deferred deletes, and from there to their end.
-    fn compare_rows(&mut self, rows: &MemoryStore, collects: bool) -> Result<(), String> {
+    fn compare_rows(
+        &mut self,
+        rows: &MemoryStore,
+        collects: bool,
+        earlier_fence: Option<WriterId>,
+    ) -> Result<(), String> {
         let live: BTreeSet<StripeId> = rows::live_stripes(rows).iter().map(|stripe| stripe.stripe).collect();
-        // Appends, packs, restores and others commit stripes too. The fence holds for them all.
+        // Appends, packs, restores and others commit stripes too. The fence holds for them all, but this entry may have raised it
+        // only after their commits.
+        let fence = std::mem::replace(&mut self.fence, earlier_fence);
         for stripe in Vec::from_iter(live.iter().filter(|stripe| !self.states.contains_key(stripe))) {
             take(*stripe, self.state(*stripe), &[Action::Commit { stripe: STRIPE }])?;
+            if (earlier_fence..fence).contains(&Some(stripe.writer())) {
+                take(*stripe, self.state(*stripe), &FENCE)?;
+            }
         }
+        self.fence = fence;
         if let Some(stripe) = live.iter().find(|stripe| !self.state(**stripe).is_referenced(STRIPE)) {
             return Err(format!("a row refers to {stripe}; by the model of garbage none does"));
         }

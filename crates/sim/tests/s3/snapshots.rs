@@ -138,6 +138,19 @@ async fn what_a_snapshot_shows_stays_until_it_is_deleted() {
 }
 
 #[tokio::test]
+async fn a_clone_of_a_snapshot_that_is_being_deleted_leaves_no_bucket() {
+    let (server, _) = with_snapshot().await;
+    let (operator, snapshot, name) = (&server.operator, row(&server, "snap").await, server.own("clone"));
+    for shard in operator.shards_of(snapshot.bucket).await.unwrap() {
+        let release = plinth_protocol::meta::BucketCommand::ReleaseSnapshot(snapshot.bucket);
+        operator.mutate(shard, release.into(), None, crate::objects::deadline()).await.unwrap();
+    }
+    assert!(operator.derive_bucket(&snapshot, OriginKind::Clone, &name).await.unwrap().is_err());
+    assert!(operator.bucket_now(&name).await.unwrap().is_none());
+    operator.delete_snapshot(&snapshot).await.unwrap().unwrap();
+}
+
+#[tokio::test]
 async fn a_clone_begins_as_its_snapshot_and_goes_its_own_way() {
     let (server, _) = with_snapshot().await;
     derive(&server, "snap", OriginKind::Clone, "clone").await;

@@ -140,6 +140,8 @@ pub struct Engine<T> {
     writes_blocked: bool,
     /// A put of this turn waits for a free segment. One that waits for the journal's queue is woken by the disk.
     waits_for_room: bool,
+    /// The live bytes at which a put was refused for lack of segments, unless one has been taken since.
+    exhausted_at_bytes: Option<u64>,
     compaction: Option<Compaction>,
     /// A copy found no room: nothing is compacted until a record dies or a segment comes free.
     compaction_stuck: bool,
@@ -187,8 +189,17 @@ impl<T: Responder> Engine<T> {
         self.options.class == DeviceClass::Hdd
     }
 
+    /// Returns the live bytes at which puts stop. That is less than planned while the segments have run out before, as they do
+    /// where large fragments leave much of each small segment unused.
     fn write_stop_bytes(&self) -> u64 {
-        stop_bytes(self.journal.size_bytes(), self.segment_bytes, false)
+        let planned = stop_bytes(self.journal.size_bytes(), self.segment_bytes, false);
+        let still_holds = |bytes: &u64| self.space.live_bytes() + self.segment_bytes > *bytes && self.lacks_segments();
+        self.exhausted_at_bytes.filter(still_holds).map_or(planned, |bytes| bytes.min(planned))
+    }
+
+    /// Returns whether only the segments are free that puts never fill. A full file system refuses puts with more.
+    fn lacks_segments(&self) -> bool {
+        self.journal.free_bytes() <= crate::space::SEGMENTS_APART * self.segment_bytes
     }
 
     /// Returns what is known of a fragment: for the tests and the simulator's invariants.

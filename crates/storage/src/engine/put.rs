@@ -94,6 +94,7 @@ impl<T: Responder> Engine<T> {
             Append { stream: Stream::Main, kind: KIND_FRAGMENT, body, payload: payload.clone(), reserve: false };
         match self.journal.append_summed(append, *payload_crc) {
             Ok(placed) => {
+                self.exhausted_at_bytes = None;
                 let place = Place::of_record(placed.position, body.len(), payload.len());
                 self.space.add(place.segment, place.record_bytes());
                 self.pending.entry(fragment).or_default().put = Some(placed.sequence);
@@ -113,7 +114,10 @@ impl<T: Responder> Engine<T> {
                 (self.writes_blocked, self.waits_for_room) = (true, true);
                 self.put_back(bytes, admitted);
             }
-            Err(Refused::Full) => self.refuse_full(admitted),
+            Err(Refused::Full) => {
+                self.exhausted_at_bytes = Some(self.space.live_bytes());
+                self.refuse_full(admitted);
+            }
             Err(Refused::Fenced(reason)) => self.refuse(admitted.request, fenced_failure(&reason)),
             Err(Refused::Invalid(text)) => self.refuse(admitted.request, Failure::new(FailureKind::Invalid, text)),
         }

@@ -402,6 +402,7 @@ impl Rebuild {
             reads_blocked: false,
             writes_blocked: false,
             waits_for_room: false,
+            exhausted_at_bytes: None,
             compaction: None,
             compaction_stuck: false,
             reclaim_due: true,

@@ -3,9 +3,9 @@
 use super::actor::Actor;
 use super::buckets::RollBack;
 use crate::agents::Coverage;
-use crate::clients::buckets::{KEPT, LAKE, PLAIN};
 use crate::commands::is_unanswered;
 use crate::findings::Oracle;
+use crate::names::{KEPT, LAKE, PLAIN};
 use crate::oracle::restores::{self, judge_key};
 use crate::shadow::key::{CLOCK_SLACK_MS, Ending, Version, around};
 use crate::shadow::{Bucket, Kind, Standing};

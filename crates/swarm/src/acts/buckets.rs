@@ -2,8 +2,9 @@
 
 use super::actor::{Actor, Told};
 use crate::clients::Writer;
-use crate::clients::buckets::{self, KEPT, LAKE, LARGE_BYTES, MIXED, PLAIN, SMALL_BYTES};
+use crate::clients::buckets::{self, LARGE_BYTES, SMALL_BYTES};
 use crate::commands::text;
+use crate::names::{KEPT, LAKE, MIXED, PLAIN};
 use crate::oracle::{data, erasure};
 use crate::s3::{Request, date_text};
 use crate::shadow::key::{Change, Ending, Stack, current};

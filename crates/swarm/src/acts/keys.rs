@@ -2,10 +2,10 @@
 
 use super::actor::{Actor, Told};
 use crate::clients::Writer;
-use crate::clients::buckets::{BALLAST, MIXED, PLAIN};
 use crate::commands::text;
 use crate::feature::Feature;
 use crate::findings::Oracle;
+use crate::names::{BALLAST, MIXED, PLAIN};
 use crate::oracle::data;
 use crate::oracle::erasure::{Order, certain_contents, opens, steal_rings, watch_erasure, watch_shred};
 use crate::plan::KEY_DAY_MS;
@@ -124,6 +124,7 @@ pub(super) async fn veto(actor: &Actor) {
 }
 
 /// Tries to lift a veto with a secret that differs in its first character.
+#[allow(clippy::disallowed_methods, reason = "the operator's secret is a real file in the run's folder")]
 async fn try_wrong_secret(scene: &Scene, veto: &str) {
     let (right, wrong) = (scene.folder.path().join(veto), scene.folder.path().join(format!("{veto}-wrong")));
     let mut secret = std::fs::read(&right).expect("the command has written its secret");
@@ -209,7 +210,8 @@ async fn meddle(actor: &Actor, bucket: &Rc<Bucket>, id: &str) -> bool {
             Writer { scene, dice, entry: &entry }.hold(true).await;
         }
         (3, Some(entry)) => {
-            if (Writer { scene, dice, entry: &entry }).retain(RUN_OUTLASTING_MS).await {
+            let is_retained = Writer { scene, dice, entry: &entry }.retain(RUN_OUTLASTING_MS).await;
+            if is_retained {
                 actor.orders.retained.borrow_mut().push(bucket.name.clone());
             }
         }

@@ -3,6 +3,7 @@
 use super::requests::Writer;
 use crate::dice::Dice;
 use crate::feature::Feature;
+use crate::names::{BALLAST, CUSTOMER_KEY, KEPT, LAKE, MIXED, PLAIN};
 use crate::objects::REQUESTS_AT_ONCE;
 use crate::plan::DAY;
 use crate::s3::Request;
@@ -12,27 +13,11 @@ use futures_util::{StreamExt, stream};
 use std::ops::Range;
 use std::rc::Rc;
 
-/// The bucket that every run has. It holds the ballast.
-pub(crate) const PLAIN: &str = "plain";
-/// The bucket with versions and locks.
-pub(crate) const KEPT: &str = "kept";
-/// The bucket whose versioning is switched on for each snapshot, and suspended again. Only its current objects are followed.
-pub(crate) const MIXED: &str = "mixed";
-/// The bucket for appends and renames.
-pub(crate) const LAKE: &str = "lake";
-/// The key whose objects are encrypted with the client's own key (SSE-C).
-pub(crate) const CUSTOMER_KEY: &str = "own";
-/// What the keys of the ballast begin with. Only bulk loads change them.
-pub(crate) const BALLAST: &str = "ballast/";
 /// The sizes of ballast that packs take, and of the rest.
 pub(crate) const SMALL_BYTES: Range<u64> = 5_000..60_000;
 pub(crate) const LARGE_BYTES: Range<u64> = 270_000..520_000;
 /// The part of the ballast that is small objects, in percent: in runs with packs, and in the others.
 const SMALL_PERCENT: (u64, u64) = (40, 4);
-
-pub(crate) fn is_ballast(key: &str) -> bool {
-    key.starts_with(BALLAST)
-}
 
 /// Returns the request that sets a bucket's lifecycle rules: expiry if the plan has it, and perhaps a transition.
 pub(crate) fn lifecycle_request(scene: &Scene, bucket: &str, has_transition: bool) -> Request {

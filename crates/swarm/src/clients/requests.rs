@@ -1,9 +1,9 @@
 //! The requests that change one key, each with what it means for the key's shadow history.
 
-use super::buckets::{CUSTOMER_KEY, KEPT, is_ballast};
 use crate::attributes::{Asked, MARK};
 use crate::dice::Dice;
 use crate::findings::Oracle;
+use crate::names::{CUSTOMER_KEY, KEPT, is_ballast};
 use crate::objects::{REQUESTS_AT_ONCE, hold_request};
 use crate::oracle::room;
 use crate::s3::{Answer, Request, date_text, element};

@@ -3,10 +3,11 @@
 use super::drives::Drives;
 use super::{data, room};
 use crate::clients::Writer;
-use crate::clients::buckets::{BALLAST, LARGE_BYTES, PLAIN};
+use crate::clients::buckets::LARGE_BYTES;
 use crate::commands::Printed;
 use crate::dice::Dice;
 use crate::findings::{Exemption, Oracle};
+use crate::names::{BALLAST, PLAIN};
 use crate::scene::Scene;
 use plinth_protocol::cluster::map::{DiskRecord, State};
 use plinth_protocol::stripe::StripeRef;
@@ -14,8 +15,6 @@ use plinth_sim::Weather;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long after a stop the cluster may still be noticing it.
-pub(crate) const NOTICE_TIME: Duration = Duration::from_secs(12);
 /// How long after a pause the gateways may still work.
 const LEARN_TIME: Duration = Duration::from_secs(3);
 /// How many keys a trial of reads takes.
@@ -58,6 +57,9 @@ pub(crate) async fn try_write(scene: &Scene, dice: &Dice) -> Option<String> {
         }
         failure = Some(format!("PUT {} gets {}", entry.path(), answer.summary()));
     }
+    if scene.forgotten_ms.get().is_some() && data::excuse_loss(scene, &entry) {
+        return None;
+    }
     // Where some groups are full and the others lack a disk, the answer is 503.
     if scene.site.with_world(|world| world.has_full_drive(LARGE_BYTES.start)).await {
         room::judge_lack_of_room(scene, &entry.path());
@@ -73,9 +75,9 @@ pub(crate) async fn try_stop(scene: &Scene, dice: &Dice, verdict: &str, layout_c
         return;
     }
     let (reads, write) = tokio::join!(try_reads(scene, dice), try_write(scene, dice));
-    let lost = if hides_damage && reads.is_some() { crate::advice::lost_objects(scene).await } else { None };
+    let lost = if hides_damage && reads.is_some() { crate::lost::lost_objects(scene).await } else { None };
     let reads = match reads {
-        Some((path, _)) if lost.is_some_and(|lost| crate::advice::is_named(scene, &lost, &path)) => {
+        Some((path, _)) if lost.is_some_and(|lost| crate::lost::is_named(scene, &lost, &path)) => {
             scene.excuse(Exemption::UndetectedDamage, &path);
             None
         }

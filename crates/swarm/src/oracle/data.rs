@@ -1,11 +1,10 @@
 //! The oracle of data: every acknowledged version reads as the shadow history says, and nothing is unreadable unless the
 //! cluster has reported it as lost.
 
-use super::claims::NOTICE_TIME;
 use crate::findings::{Exemption, KnownFailure, Oracle};
 use crate::objects::{REQUESTS_AT_ONCE, Seen};
 use crate::s3::Answer;
-use crate::scene::Scene;
+use crate::scene::{NOTICE_TIME, Scene};
 use crate::shadow::key::{Stack, current};
 use crate::shadow::{Bucket, Entry};
 use futures_util::{StreamExt, stream};

@@ -1,11 +1,10 @@
 //! The part of the oracle of claims that looks into the drives. It stops nothing, so it can judge every few seconds, also in
 //! the middle of incidents and jobs.
 
-use super::claims::NOTICE_TIME;
 use crate::commands::text;
 use crate::dice::Dice;
 use crate::findings::Oracle;
-use crate::scene::Scene;
+use crate::scene::{NOTICE_TIME, Scene};
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, State};
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{DiskId, FragmentId, NodeId};

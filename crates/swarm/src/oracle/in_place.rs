@@ -5,9 +5,9 @@ use super::erasure::Forbidden;
 use super::{data, restores};
 use crate::agents::{Agents, Coverage};
 use crate::clients::Writer;
-use crate::clients::buckets::{KEPT, PLAIN, is_ballast};
 use crate::dice::Dice;
 use crate::findings::Oracle;
+use crate::names::{KEPT, PLAIN, is_ballast};
 use crate::objects::Seen;
 use crate::plan::ACTIVE;
 use crate::s3::Request;
@@ -18,6 +18,7 @@ use plinth_backup::pull::PullOptions;
 use plinth_backup::replay::Keys;
 use plinth_backup::repository::Repository;
 use plinth_backup::restore::{RestoreError, RestoreRequest, Scope};
+use plinth_protocol::FailureKind;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -29,6 +30,9 @@ const BESIDE_MAX: usize = 4;
 
 /// The rate of a restore that lifecycle jobs shall meet.
 const SLOW_BYTES_PER_S: u64 = 10_000;
+
+/// How often a restore is resumed whose writer was fenced.
+const RESUMPTIONS_MAX: usize = 4;
 
 /// A key, and its versions before the restore.
 struct Before {
@@ -62,11 +66,18 @@ fn request(bucket: &Bucket, prefix: &str) -> RestoreRequest {
 
 /// Runs a restore to its end. Returns whether that has succeeded.
 async fn finish(scene: &Scene, repositories: &[Repository], request: &RestoreRequest) -> bool {
-    match restores::restore(&scene.site, repositories, request).await {
+    let mut restored = restores::restore(&scene.site, repositories, request).await;
+    for _ in 0..RESUMPTIONS_MAX {
+        // A run fences writers after seconds, so a slow restore outlives its writer id. A real one renews that in time.
+        if matches!(&restored, Err(RestoreError::Failed(failure)) if failure.kind == FailureKind::Fenced) {
+            restored = restores::restore(&scene.site, repositories, request).await;
+        }
+    }
+    match restored {
         Ok(lost) if lost.is_empty() || scene.has_had_disaster() => return lost.is_empty(),
         Ok(lost) => scene.find(Oracle::Restores, format!("the backups have lost {lost:?}")),
         // The status has warned of that, if the disks were fuller than the advice leaves them.
-        Err(RestoreError::Failed(failure)) if failure.kind == plinth_protocol::FailureKind::Full => {}
+        Err(RestoreError::Failed(failure)) if failure.kind == FailureKind::Full => {}
         Err(error) => scene.find(Oracle::Restores, format!("the restore of {:?} fails: {error}", request.scope)),
     }
     false

@@ -69,6 +69,7 @@ pub(crate) fn judge_drop(scene: &Scene, Drop { name, reason, punctual_since_ms, 
     }
     let rewrites = Vec::from_iter(scene.logs.applied().rewrites_since(since_ms).cloned());
     let rewritten: u64 = rewrites.iter().map(|rewrite| rewrite.bytes).sum();
+    let rewritten = rewritten + scene.logs.applied().pack_bytes_released(since_ms);
     let known = (freed + rewritten > hold_bytes / 2).then_some(KnownFailure::RewriteDropsAgent);
     let jobs = std::collections::BTreeSet::from_iter(rewrites.iter().map(|rewrite| rewrite.by));
     let text = format!(

@@ -91,7 +91,13 @@ async fn cause(scene: &Scene, left: &[String]) -> Option<KnownFailure> {
             }
         }
     }
-    let lost = crate::advice::lost_objects(scene).await?;
+    // The shards of another set have counted more moves than the recovered map has, so no move ends any more.
+    let has_missed_moves = scene.forgotten_ms.get().is_some_and(|times| scene.logs.applied().have_slots_moved(times));
+    let is_move = |reason: &String| reason.contains(r#""job":"rebalance""#);
+    if has_missed_moves && !scene.plan.second_set.is_empty() && left.iter().all(is_move) {
+        return Some(KnownFailure::RecoveryMissedRewrite);
+    }
+    let lost = crate::lost::lost_objects(scene).await?;
     // The queue names a pack only if no object is in it.
     let is_unused_pack = |path: &String| path.starts_with("_packs/");
     (!lost.is_empty() && lost.iter().all(is_unused_pack)).then_some(KnownFailure::UnusedPackBlocksRepair)
