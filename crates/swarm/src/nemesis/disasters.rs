@@ -209,12 +209,13 @@ pub(super) async fn lose_majority(scene: &Scene, survivor: NodeId, lasts: Durati
         scene.find(Oracle::WayOut, format!("raft recover fails: {error}"));
     }
     forget_since(scene, since_ms);
-    // The manual restarts the gateways in any case. Where no key is at stake, they keep whatever else they have learned.
+    // The manual restarts the gateways in any case. They keep what they have learned only where the manual's reasons don't hold:
+    // no KEK is at stake, and no other set can go on serving a shard whose move the recovery has missed.
     let is_rotated = |bucket: &Rc<Bucket>| scene.logs.applied().was_kek_added(Some(&bucket.name), since_ms);
     let has_other_set = !is_second && !scene.plan.second_set.is_empty();
     let without_kek = Vec::from_iter(scene.shadow.all().into_iter().filter(|it| has_other_set && is_rotated(it)));
     without_kek.iter().for_each(|bucket| advice::distrust_bucket(scene, &bucket.name));
-    if scene.logs.applied().was_kek_added(None, since_ms) {
+    if has_other_set || scene.logs.applied().was_kek_added(None, since_ms) {
         site.with_world(|world| world.begin(Fault::PowerCutOfJobs, Duration::ZERO)).await;
         site.with_world(|world| world.end(Fault::PowerCutOfJobs)).await;
     }
