@@ -49,7 +49,8 @@ fn take(stripe: StripeId, state: &mut State, actions: &[Action]) -> Result<(), S
 impl Stripes {
     /// Takes the step of an entry, by the commands that it has decided.
     pub(super) fn follow(&mut self, decided: &[(&Command, &Outcome)], rows: &MemoryStore) -> Result<(), String> {
-        let (mut orphans, mut collects, earlier_fence) = (Vec::new(), false, self.fence);
+        let (mut orphans, mut collects) = (Vec::new(), false);
+        let earlier_fence = self.fence;
         for (command, outcome) in decided {
             match command {
                 Command::Object(ObjectCommand::PutObject(put)) => self.commit(&put.body.body, outcome)?,

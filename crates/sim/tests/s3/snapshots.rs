@@ -140,7 +140,9 @@ async fn what_a_snapshot_shows_stays_until_it_is_deleted() {
 #[tokio::test]
 async fn a_clone_of_a_snapshot_that_is_being_deleted_leaves_no_bucket() {
     let (server, _) = with_snapshot().await;
-    let (operator, snapshot, name) = (&server.operator, row(&server, "snap").await, server.own("clone"));
+    let operator = &server.operator;
+    let snapshot = row(&server, "snap").await;
+    let name = server.own("clone");
     for shard in operator.shards_of(snapshot.bucket).await.unwrap() {
         let release = plinth_protocol::meta::BucketCommand::ReleaseSnapshot(snapshot.bucket);
         operator.mutate(shard, release.into(), None, crate::objects::deadline()).await.unwrap();

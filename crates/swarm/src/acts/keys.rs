@@ -169,7 +169,8 @@ pub(super) async fn shred(actor: &Actor) {
     let Some(bucket) = dice.choose(&Vec::from_iter(scene.shadow.open().into_iter().filter(is_doomed))) else { return };
     bucket.standing.set(Standing::Shredding);
     let order = order(actor, &bucket, bucket.entries("")).await;
-    let (name, mut rings) = (&bucket.name, steal_whole_rings(scene).await);
+    let name = &bucket.name;
+    let mut rings = steal_whole_rings(scene).await;
     rings.retain(|ring| ring.bucket == *name);
     let shred = async {
         let line = format!("shred bucket {name} --confirm {name} --erasure-request --reason drawn");

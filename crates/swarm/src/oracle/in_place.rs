@@ -178,7 +178,8 @@ async fn roll_back(
     if repositories.len() == 1 && dice.one_in(2) && is_interrupted(scene, dice, repositories, request).await {
         // What clients write before it is resumed must stay.
         for key in keys.iter_mut().filter(|it| it.entry.erased_ms.get().is_none() && dice.one_in(2)) {
-            let (entry, writer) = (&key.entry, Writer { scene, dice, entry: &key.entry });
+            let entry = &key.entry;
+            let writer = Writer { scene, dice, entry };
             if writer.put(writer.draw_size()).await.is_done() {
                 let seen = scene.site.fetch(&entry.bucket, &entry.key, entry.is_versioned).await;
                 (key.seen, key.must_stay) = (seen.unwrap_or_default(), true);
