@@ -521,6 +521,25 @@ fn records_that_fill_segments_badly_end_in_full_not_in_endless_compaction() {
 }
 
 #[test]
+fn puts_do_not_use_up_the_segments_that_deletes_need() {
+    // Room runs out long before the write stop, and each delete frees too little to make a segment worth compacting.
+    let mut sim = Sim::new(1, 256 << 10, 40, small_options());
+    let small = |number: u64| Content::new(1_000_000 + number, 100);
+    let (mut stripes, mut smalls) = (0.., 0);
+    while sim.put_now(&Content::new(stripes.next().unwrap(), 80_000)).is_ok() {
+        if stripes.start % 2 == 0 {
+            sim.put_now(&small(smalls)).unwrap();
+            smalls += 1;
+        }
+    }
+    for number in 0..smalls {
+        while sim.put_now(&Content::new(stripes.next().unwrap(), 100)).is_ok() {}
+        assert_eq!(sim.delete_now(&[small(number).id()]), Ok(1));
+    }
+    assert_eq!(sim.engine.stats().snapshot().refused_full, 1 + smalls);
+}
+
+#[test]
 fn segments_are_not_looked_through_in_every_turn() {
     let mut options = small_options();
     options.reclaim_interval = Duration::from_millis(200);

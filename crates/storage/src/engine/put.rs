@@ -92,7 +92,12 @@ impl<T: Responder> Engine<T> {
         }
         let append =
             Append { stream: Stream::Main, kind: KIND_FRAGMENT, body, payload: payload.clone(), reserve: false };
-        match self.journal.append_summed(append, *payload_crc) {
+        // The open segment may be one of the reserve. If puts filled it, the next tombstone would take another, until none is left.
+        let placed = match self.journal.is_reserve_in_use() {
+            true => Err(Refused::Full),
+            false => self.journal.append_summed(append, *payload_crc),
+        };
+        match placed {
             Ok(placed) => {
                 self.exhausted_at_bytes = None;
                 let place = Place::of_record(placed.position, body.len(), payload.len());
