@@ -349,6 +349,7 @@ async fn copies_are_deleted_from_the_disk_that_their_slot_has_left_and_from_no_o
         at: HybridTime(0),
         stripes: vec![moved.clone()],
         condemned: None,
+        is_in_use: true,
         copies: Some(LeftCopies { disk, fragments: 1 }),
         release: None,
     };

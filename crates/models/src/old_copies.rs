@@ -3,7 +3,8 @@
 //!
 //! The model has one fragment and one disk. [`slot_move`](crate::slot_move) has the other disks and the shard's marks. A delete
 //! may take any time to arrive and to be carried out, and the disk's node may start again in between. The model proves that
-//! the disk has the fragment whenever the row counts on it there.
+//! the disk has the fragment whenever the row counts on it there. The slot's next disk may also die with the new copy, and no
+//! delete is sent while the old copy is then the only one. A disk that dies after it has answered is not covered.
 
 use crate::explorer::{Property, Protocol};
 
@@ -21,6 +22,8 @@ pub enum Guard {
     HiddenMeanwhile,
     /// A copy that an earlier move has left is not deleted while the disk is the source of a later one.
     LaterSourceKept,
+    /// A gateway sends a delete only after the slot's next disk has answered that it has the fragment.
+    NextDiskConfirms,
 }
 
 /// The protocol, whole or without one of its rules.
@@ -50,6 +53,8 @@ pub struct State {
     has_fragment: bool,
     /// The row counts on the disk, as the slot's present one or as its source.
     is_needed: bool,
+    /// The slot's next disk has died with its copy, and no repair has written another.
+    is_next_lost: bool,
     /// The generations in which a deferred delete of the copy was written, a bit for each.
     left: u32,
     delete: Delete,
@@ -64,6 +69,10 @@ pub enum Action {
     Move,
     /// The shard records that the fragment is on the next disk, and defers the delete of the old copy.
     Copied,
+    /// The next disk dies.
+    LoseNext,
+    /// A repair writes the fragment on the disk that has taken the next one's place.
+    RebuildNext,
     /// A repair finds the fragment on the disk, or writes it there.
     Repair,
     /// Its report arrives at the shard.
@@ -122,12 +131,15 @@ impl Protocol for OldCopies {
         let is_hidden =
             matches!(state.delete, Delete::Arrived(_) | Delete::Queued(_)) && self.has(Guard::HiddenMeanwhile);
         let left = if self.has(Guard::LaterSourceKept) { state.left >> state.generation } else { state.left };
+        let is_confirmed = !state.is_next_lost || !self.has(Guard::NextDiskConfirms);
         let may = [
             (Action::Move, state.generation < GENERATION_MAX && (state.is_needed || !state.has_slot)),
             (Action::Copied, !state.has_slot && state.is_needed),
+            (Action::LoseNext, !state.has_slot && !state.is_needed && state.delete == Delete::None),
+            (Action::RebuildNext, state.is_next_lost),
             (Action::Repair, state.has_slot && !is_hidden),
             (Action::CommitRepair, state.repaired.is_some()),
-            (Action::Send, state.delete == Delete::None && !state.has_slot && left != 0),
+            (Action::Send, state.delete == Delete::None && !state.has_slot && left != 0 && is_confirmed),
             (Action::Advance, state.delete != Delete::None),
             (Action::Restart, true),
         ];
@@ -138,6 +150,8 @@ impl Protocol for OldCopies {
         match action {
             Action::Move => (state.generation, state.has_slot) = (state.generation + 1, !state.has_slot),
             Action::Copied => (state.is_needed, state.left) = (false, state.left | 1 << state.generation),
+            Action::LoseNext => state.is_next_lost = true,
+            Action::RebuildNext => state.is_next_lost = false,
             Action::Repair => (state.has_fragment, state.repaired) = (true, Some(state.generation)),
             Action::CommitRepair => state.is_needed |= state.repaired.take() == Some(state.generation),
             Action::Send => state.delete = Delete::Sent(state.generation),
@@ -155,6 +169,9 @@ impl Protocol for OldCopies {
         vec![
             Property::always("a disk has the fragment that a row counts on", |state| {
                 state.has_fragment || !state.is_needed
+            }),
+            Property::always("no delete is under way for the only copy", |state| {
+                state.delete == Delete::None || !state.is_next_lost
             }),
             Property::sometimes("an old copy is deleted", |state| !state.has_fragment),
         ]

@@ -113,7 +113,9 @@ fn buckets_come_and_go_whole() {
 fn old_copies_are_not_deleted_after_their_slot_has_returned() {
     use old_copies::Guard::*;
     let rules = [MinGeneration, MinGenerationIsCurrent, HiddenMeanwhile, LaterSourceKept];
-    prove(|without| OldCopies { without }, &rules.map(|rule| (rule, "a disk has the fragment that a row counts on")));
+    let mut needed = Vec::from(rules.map(|rule| (rule, "a disk has the fragment that a row counts on")));
+    needed.push((NextDiskConfirms, "no delete is under way for the only copy"));
+    prove(|without| OldCopies { without }, &needed);
 }
 
 #[test]

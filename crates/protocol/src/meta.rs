@@ -670,13 +670,15 @@ record! {
         4 => copies: Option<LeftCopies>,
         /// For a condemned stripe: the owner whose rows the shard has checked. The fragments must name the same owner.
         32 -> condemned: Option<Owner>,
+        /// For old copies: a row still refers to the stripe, so a copy goes only once the disk of its slot has the fragment.
+        33 -> is_in_use: bool,
         /// An entry of a pack that must be released before the delete is finished. There are no stripes then.
         80 => release: Option<crate::packs::Release>,
     }
 }
 
 record! {
-    /// Old copies of a stripe's fragments, on a disk that their slots have left. The new disks have them too.
+    /// Old copies of a stripe's fragments, on a disk that their slots have left. The new disks have received them.
     pub struct LeftCopies {
         1 => disk: DiskId,
         /// Bit i: fragment i.

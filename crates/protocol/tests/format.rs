@@ -50,6 +50,7 @@ fn messages() -> Samples {
     samples::admin::causes(&mut samples);
     samples::import::joint(&mut samples);
     samples::packs::samples(&mut samples);
+    samples::moves::copies_in_use(&mut samples);
     samples
 }
 

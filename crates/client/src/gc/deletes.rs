@@ -3,6 +3,7 @@
 //! A delete's row is removed once all its disks have acknowledged. Otherwise it is parked in the queue of a disk that
 //! has not. Every step is idempotent.
 
+use super::old_copies::NewCopies;
 use crate::client::Client;
 use crate::cluster::view::{ClusterView, Location};
 use crate::read::check_stripe;
@@ -23,7 +24,7 @@ use tokio::time::Instant;
 const META_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Client {
-    fn silent_disks(&self) -> MutexGuard<'_, BTreeSet<DiskId>> {
+    pub(super) fn silent_disks(&self) -> MutexGuard<'_, BTreeSet<DiskId>> {
         self.inner.silent_disks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -55,7 +56,14 @@ impl Client {
         // Disks that are not sent the deletes of this page, or do not acknowledge them.
         let mut silent = BTreeSet::new();
         let mut awaited: Vec<(Bytes, BTreeSet<DiskId>)> = Vec::new();
-        for row in &rows {
+        for (row, new_copies) in rows.iter().zip(self.find_new_copies(&view, &rows).await) {
+            if let NewCopies::Unknown(disk) = new_copies {
+                silent.insert(disk);
+                awaited.push((row.row.clone(), BTreeSet::from([disk])));
+            }
+            if new_copies != NewCopies::Confirmed {
+                continue;
+            }
             let (mut doomed, is_all) = doomed(&view, row);
             // Disks that were declared lost are gone for good, and their fragments with them.
             doomed.retain(|(location, _)| !location.declared_lost);

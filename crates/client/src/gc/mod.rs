@@ -2,3 +2,4 @@
 
 pub(crate) mod deletes;
 pub(crate) mod holds;
+mod old_copies;

@@ -1,11 +1,12 @@
 //! Samples for the golden files: changes of the map, and slots that are rebuilt.
 
 use super::Samples;
+use super::queries::{due_delete, left_copies};
 use super::registry::map;
 use bytes::Bytes;
 use plinth_protocol::PgId;
 use plinth_protocol::cluster::map_changes::{MapCursor, MapPage};
-use plinth_protocol::meta::{Query, RebuiltSlots, Reply};
+use plinth_protocol::meta::{DueDelete, Query, RebuiltSlots, Reply};
 
 pub fn rebuilt() -> RebuiltSlots {
     RebuiltSlots { pg: PgId(300), generation: 3, slots: 0b101 }
@@ -19,4 +20,8 @@ pub fn samples(samples: &mut Samples) {
     samples.choice([Query::MapChanges(cursor)]);
     samples.choice([Reply::MapChanges(Box::new(page))]);
     samples.record([rebuilt()]);
+}
+
+pub fn copies_in_use(samples: &mut Samples) {
+    samples.grown("in use", DueDelete { copies: Some(left_copies()), is_in_use: true, ..due_delete() });
 }

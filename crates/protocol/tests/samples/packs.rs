@@ -82,7 +82,10 @@ pub fn samples(samples: &mut Samples) {
     samples.record([view.clone()]);
     let row = Bytes::from_static(b"row");
     let stripes = Vec::new();
-    samples.grown(WHEN, DueDelete { row, at: TIME, stripes, copies: None, condemned: None, release: Some(release) });
+    samples.grown(
+        WHEN,
+        DueDelete { row, at: TIME, stripes, copies: None, condemned: None, is_in_use: false, release: Some(release) },
+    );
     table(samples);
     commands(samples, switched);
     queries(samples, view);

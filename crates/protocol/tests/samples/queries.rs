@@ -163,18 +163,19 @@ fn uploads_page() -> UploadsPage {
     UploadsPage { uploads: vec![upload_entry()], prefixes: vec!["b/".into()], more: true }
 }
 
-fn due_delete() -> DueDelete {
+pub fn due_delete() -> DueDelete {
     DueDelete {
         row: Bytes::from_static(b"\x00row 1"),
         at: TIME,
         stripes: vec![bare_stripe(), stripe()],
         copies: None,
         condemned: None,
+        is_in_use: false,
         release: None,
     }
 }
 
-fn left_copies() -> LeftCopies {
+pub fn left_copies() -> LeftCopies {
     LeftCopies { disk: DISK, fragments: 0b10 }
 }
 

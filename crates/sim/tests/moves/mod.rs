@@ -103,6 +103,7 @@ async fn old_copies(client: &Client) -> Vec<DueDelete> {
             stripes: vec![stripe],
             copies,
             condemned: None,
+            is_in_use: false,
             release: None,
         })
     };
@@ -163,6 +164,19 @@ fn a_late_delete_leaves_fragments_alone_whose_slots_have_returned() {
     world.wait(Duration::from_secs(5));
     is_stalled.set(false);
     assert!(world.run(STEP_MAX), "the delete is answered");
+}
+
+#[test]
+fn old_copies_stay_while_the_new_ones_are_lost() {
+    let (mut world, map) = rebalanced(6);
+    let new = map.disks.iter().find(|disk| disk.node == NEW).unwrap().disk;
+    let old_copies = |world: &mut World| world.stored_fragments().iter().filter(|(disk, _)| *disk != new).count();
+    assert_eq!(old_copies(&mut world) as u64, 3 * OBJECTS, "one data and two parity fragments each");
+    world.destroy_drives(NEW);
+    world.wait(STEP_MAX);
+    assert_eq!(old_copies(&mut world) as u64, 3 * OBJECTS);
+    lose(&mut world, &map, new);
+    await_end_without(&mut world, new);
 }
 
 #[test]

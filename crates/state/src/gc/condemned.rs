@@ -146,7 +146,7 @@ impl<V: View> Apply<'_, V> {
     }
 }
 
-/// Returns whether a row refers to a condemned stripe after all.
+/// Returns whether a row of its owner still refers to the stripe of a delete: a condemned stripe, or one with old copies.
 pub(crate) fn is_needed<V: View>(view: &V, row: &DeferredDelete) -> Result<bool, StateError> {
     let holder = Holder { bucket: row.bucket, key: &row.key, part: row.upload.zip(row.part), id: row.id };
     let referred = stripes_of(|family, key| view.get(family, key), holder)?;

@@ -152,8 +152,9 @@ fn hand_out<V: View>(
     }
     let holder = Holder { bucket: row.bucket, key: &row.key, part: row.upload.zip(row.part), id: row.id };
     let condemned = is_condemned(place).then(|| owner(holder, 0, 0));
+    let is_in_use = row.copies.is_some() && condemned::is_needed(view, &row)?;
     let DeferredDelete { at, stripes, copies, release, .. } = row;
-    page.push(DueDelete { row: Bytes::copy_from_slice(place), at, stripes, copies, condemned, release });
+    page.push(DueDelete { row: Bytes::copy_from_slice(place), at, stripes, copies, condemned, is_in_use, release });
     Ok(Taken::Line)
 }
 
