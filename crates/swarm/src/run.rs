@@ -91,16 +91,11 @@ impl Plan {
         let weaker_rewrites = std::mem::take(&mut scene.logs.applied().weaker_rewrites);
         weaker_rewrites.into_iter().for_each(|text| scene.find(Oracle::Invariants, format!("V7: {text}")));
         let errors = plinth_sim::take_logged_errors();
-        // An agent that is dropped in the middle of a backup finds stripes gone, and then fails that backup.
-        let has_dropped = errors.iter().any(|line| line.contains("backup_dropped"));
         let is_explained = |line: &String| {
             JUDGED_EVENTS.iter().any(|event| line.contains(event))
                 || self.incidents.iter().any(|it| explains(it.woe, self, line))
         };
-        for line in errors
-            .into_iter()
-            .filter(|line| !(is_explained(line) || has_dropped && line.contains("backup_lacks_stripe")))
-        {
+        for line in errors.into_iter().filter(|line| !is_explained(line)) {
             scene.find(Oracle::Invariants, format!("V15: {line}"));
         }
         let (mut seconds, now_ms) = (world.elapsed().as_secs(), world.now_ms());

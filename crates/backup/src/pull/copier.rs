@@ -144,6 +144,8 @@ pub(super) struct Copier<'a> {
     /// The KEKs that this run has asked the cluster for; nothing for one that was destroyed.
     fetched: BTreeMap<KekName, Option<SecretKey>>,
     unreadable: BTreeSet<StripeId>,
+    /// Those of them that this run has tried to read.
+    found_unreadable: BTreeSet<StripeId>,
     bytes_per_s: Option<u64>,
     /// When the rate limit has paid for all that was read.
     paid: Instant,
@@ -173,6 +175,7 @@ impl<'a> Copier<'a> {
             bytes_under_way: 0,
             keks: parent.iter().flat_map(|parent| &parent.contents.keks).copied().collect(),
             unreadable: parent.iter().flat_map(|parent| &parent.contents.unreadable).copied().collect(),
+            found_unreadable: BTreeSet::new(),
             bytes_per_s,
             paid: Instant::now(),
         }
@@ -321,8 +324,8 @@ impl<'a> Copier<'a> {
             Some(stripe) => self.store(id, name, stripe).await?,
             None if self.writer.has(BlobId::Stripe(name))? => {}
             None if self.unreadable.len() < UNREADABLE_MAX => {
-                tracing::error!(event = "backup_lacks_stripe", stripe = %id, "the cluster has lost a stripe that a row names");
                 self.unreadable.insert(id);
+                self.found_unreadable.insert(id);
             }
             None => {
                 let text = format!("the cluster has lost more than {UNREADABLE_MAX} stripes; see plinth status");
@@ -370,6 +373,10 @@ impl<'a> Copier<'a> {
     /// Commits the backup, with its KEKs and the stripes that it lacks.
     pub(super) async fn commit(mut self, contents: Contents) -> Result<Manifest, PullError> {
         self.drain().await?;
+        // Only now is it certain that the cluster was keeping them for this agent, which may have been dropped or narrowed.
+        for id in self.found_unreadable.intersection(&self.unreadable) {
+            tracing::error!(event = "backup_lacks_stripe", stripe = %id, "the cluster has lost a stripe that a row names");
+        }
         let (keks, unreadable) = (self.keks.into_iter().collect(), self.unreadable.into_iter().collect());
         let manifest = self.writer.commit(Contents { keks, unreadable, ..contents }).await?;
         self.progress.send_modify(|done| done.written_bytes += self.writer.written().stored_bytes);
