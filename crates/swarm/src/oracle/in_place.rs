@@ -17,7 +17,7 @@ use crate::shadow::{Bucket, Entry, Kind};
 use plinth_backup::pull::PullOptions;
 use plinth_backup::replay::Keys;
 use plinth_backup::repository::Repository;
-use plinth_backup::restore::{RestoreError, RestoreRequest, Scope};
+use plinth_backup::restore::{RestoreError, RestoreRequest, Scope, When};
 use plinth_protocol::FailureKind;
 use std::rc::Rc;
 use std::time::Duration;
@@ -28,8 +28,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(1);
 /// Most buckets that are restored beside themselves.
 const BESIDE_MAX: usize = 4;
 
-/// The rate of a restore that lifecycle jobs shall meet.
-const SLOW_BYTES_PER_S: u64 = 10_000;
+/// About how many seconds a restore takes that lifecycle jobs shall meet, and its lowest rate.
+const SLOW_RESTORE_S: u64 = 6;
+const BYTES_PER_S_MIN: u64 = 1_000;
 
 /// How often a restore is resumed whose writer was fenced.
 const RESUMPTIONS_MAX: usize = 4;
@@ -83,7 +84,7 @@ async fn finish(scene: &Scene, repositories: &[Repository], request: &RestoreReq
     false
 }
 
-/// Restores a drawn time over a drawn bucket, and then undoes deletions.
+/// Restores a drawn time over a drawn bucket, and then undoes deletions or a wrong lifecycle rule.
 pub(crate) async fn restore(scene: &Scene, agents: &Agents, dice: &Dice, coverage: &Coverage, erased: &Forbidden) {
     let is_source = |it: &Rc<Bucket>| it.kind != Kind::Snapshot && (it.kind != Kind::Clone || it.source.is_some());
     let sources = Vec::from_iter(scene.shadow.open().into_iter().filter(is_source));
@@ -101,11 +102,7 @@ pub(crate) async fn restore(scene: &Scene, agents: &Agents, dice: &Dice, coverag
         let request =
             RestoreRequest { when: restores::at(at_ms), keeps_new: dice.one_in(3), ..request(&bucket, prefix) };
         let keys = read(scene, &bucket, prefix).await;
-        if prefix.is_empty() && !request.keeps_new && dice.one_in(2) {
-            undo_wrong_rule(scene, &bucket, &repositories, request, at_ms, keys).await;
-        } else {
-            roll_back(scene, dice, &repositories, &request, at_ms, keys).await;
-        }
+        roll_back(scene, dice, &repositories, &request, at_ms, keys).await;
         for banned in erased.iter().filter(|banned| banned.entry.bucket == bucket.name) {
             if banned.is_yielded(&scene.site).await {
                 scene.find(
@@ -118,8 +115,10 @@ pub(crate) async fn restore(scene: &Scene, agents: &Agents, dice: &Dice, coverag
         let entries = derived.flat_map(|it| it.entries("")).filter(|entry| !entry.is_given_up.get());
         data::demand(scene, entries.collect(), Oracle::Restores, "only its source was restored").await;
     }
-    if agents.all().len() == 1 && dice.one_in(2) {
-        undelete(scene, agents, &bucket).await;
+    match (agents.all().len(), dice.one_in(2)) {
+        (1, true) => undelete(scene, agents, &bucket).await,
+        (1, false) => undo_wrong_rule(scene, agents, &bucket).await,
+        _ => {}
     }
 }
 
@@ -191,36 +190,6 @@ async fn roll_back(
     }
 }
 
-/// Gives a bucket a rule that expires its objects, and restores it slowly to a time before that, while lifecycle jobs run.
-async fn undo_wrong_rule(
-    scene: &Scene,
-    bucket: &Bucket,
-    repositories: &[Repository],
-    request: RestoreRequest,
-    at_ms: u64,
-    keys: Vec<Before>,
-) {
-    let rule = "<Status>Enabled</Status><Filter><Prefix>k/</Prefix></Filter><Expiration><Days>1</Days></Expiration>";
-    let rules = format!("<LifecycleConfiguration><Rule><ID>wrong</ID>{rule}</Rule></LifecycleConfiguration>");
-    scene.site.s3(&Request::new("PUT", format!("/{}?lifecycle", bucket.name)).body(rules).with_md5()).await;
-    let request = RestoreRequest { bytes_per_s: Some(SLOW_BYTES_PER_S), reads_first: false, ..request };
-    let expire = async {
-        loop {
-            let _ = scene.site.plinth("job start lifecycle").await;
-            tokio::time::sleep(Duration::from_secs(1)).await;
-        }
-    };
-    let is_done = tokio::select! {
-        biased;
-        is_done = finish(scene, repositories, &request) => is_done,
-        _ = expire => false,
-    };
-    match is_done {
-        true => compare(scene, &request, at_ms, keys).await,
-        false => drop(scene.site.s3(&Request::new("DELETE", format!("/{}?lifecycle", bucket.name))).await),
-    }
-}
-
 /// Judges what a restore has made of some keys.
 async fn compare(scene: &Scene, request: &RestoreRequest, at_ms: u64, keys: Vec<Before>) {
     for key in keys {
@@ -236,13 +205,18 @@ async fn compare(scene: &Scene, request: &RestoreRequest, at_ms: u64, keys: Vec<
     }
 }
 
+/// Returns once the cluster has recorded more restores than so many.
+async fn await_restore(scene: &Scene, before: u64) {
+    while scene.logs.applied().restores == before {
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
 /// Begins a restore, and kills it soon after the cluster has recorded it. Returns whether it was unfinished then.
 async fn is_interrupted(scene: &Scene, dice: &Dice, repositories: &[Repository], request: &RestoreRequest) -> bool {
     let before = scene.logs.applied().restores;
     let begun = async {
-        while scene.logs.applied().restores == before {
-            tokio::time::sleep(LOOK_EVERY).await;
-        }
+        await_restore(scene, before).await;
         tokio::time::sleep(Duration::from_millis(dice.below(40))).await;
     };
     tokio::select! {
@@ -276,27 +250,68 @@ fn flaw(scene: &Scene, key: &Before, after: &[Seen], request: &RestoreRequest, a
     (!is_restored && !is_erased).then_some("is not what it was then")
 }
 
-/// Deletes some keys, backs up, and restores without a time. That must bring each of them back.
-async fn undelete(scene: &Scene, agents: &Agents, bucket: &Bucket) {
+/// Returns the keys that clients change and that have an object, unless some key can't be read.
+async fn present_keys(scene: &Scene, bucket: &Bucket) -> Option<Vec<Before>> {
     let mut keys = read(scene, bucket, "k/").await;
     keys.retain(|key| !key.must_stay);
     let is_readable = keys.len() == bucket.entries("k/").len();
     keys.retain(|key| top(&key.seen).is_some());
-    if keys.is_empty() || !is_readable {
-        return;
+    (is_readable && !keys.is_empty()).then_some(keys)
+}
+
+/// Demands that each key has the object again that it had before.
+async fn demand_back(scene: &Scene, keys: Vec<Before>, undone: &str) {
+    for Before { entry, seen, .. } in keys {
+        let after = scene.site.fetch(&entry.bucket, &entry.key, false).await.unwrap_or_default();
+        if top(&after) != top(&seen) {
+            scene.find(Oracle::Restores, format!("a restore has not undone {undone} of {}", entry.path()));
+        }
     }
+}
+
+/// Deletes some keys, backs up, and restores without a time. That must bring each of them back.
+async fn undelete(scene: &Scene, agents: &Agents, bucket: &Bucket) {
+    let Some(keys) = present_keys(scene, bucket).await else { return };
     agents.back_up_all(scene, PullOptions::default()).await;
     for Before { entry, .. } in &keys {
         scene.site.s3_insisting(&Request::new("DELETE", format!("/{}", entry.path()))).await;
     }
     agents.back_up_all(scene, PullOptions::default()).await;
-    if !finish(scene, &agents.fork(0).await, &request(bucket, "k/")).await {
-        return;
+    if finish(scene, &agents.fork(0).await, &request(bucket, "k/")).await {
+        demand_back(scene, keys, "the deletion").await;
     }
-    for Before { entry, seen, .. } in keys {
-        let after = scene.site.fetch(&entry.bucket, &entry.key, false).await.unwrap_or_default();
-        if top(&after) != top(&seen) {
-            scene.find(Oracle::Restores, format!("a restore has not undone the deletion of {}", entry.path()));
+}
+
+/// Backs up, deletes all keys but one, and gives the bucket a rule that expires that too. Lifecycle jobs run while a slow restore
+/// brings the deleted keys back, and afterwards all must be there.
+async fn undo_wrong_rule(scene: &Scene, agents: &Agents, bucket: &Bucket) {
+    let Some(keys) = present_keys(scene, bucket).await else { return };
+    agents.back_up_all(scene, PullOptions::default()).await;
+    let repositories = agents.fork(0).await;
+    let mut deleted_bytes = 0;
+    for Before { entry, seen, .. } in &keys[1..] {
+        scene.site.s3_insisting(&Request::new("DELETE", format!("/{}", entry.path()))).await;
+        deleted_bytes += top(seen).map_or(0, |content| content.bytes as u64);
+    }
+    let rule = "<Status>Enabled</Status><Filter><Prefix>k/</Prefix></Filter><Expiration><Days>1</Days></Expiration>";
+    let rules = format!("<LifecycleConfiguration><Rule><ID>wrong</ID>{rule}</Rule></LifecycleConfiguration>");
+    scene.site.s3(&Request::new("PUT", format!("/{}?lifecycle", bucket.name)).body(rules).with_md5()).await;
+    let bytes_per_s = Some((deleted_bytes / SLOW_RESTORE_S).max(BYTES_PER_S_MIN));
+    let request = RestoreRequest { when: When::Latest, bytes_per_s, reads_first: false, ..request(bucket, "") };
+    let before = scene.logs.applied().restores;
+    let expire = async {
+        await_restore(scene, before).await;
+        loop {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            let _ = scene.site.plinth("job start lifecycle").await;
         }
+    };
+    let is_done = tokio::select! {
+        biased;
+        is_done = finish(scene, &repositories, &request) => is_done,
+        _ = expire => false,
+    };
+    if is_done {
+        demand_back(scene, keys, "the expiry").await;
     }
 }
