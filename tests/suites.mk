@@ -106,6 +106,17 @@ splitting: programs client-tools rust-clients ## The S3 clients and the kill tes
 interfaces: programs $(VENV)/quick ## Released commands, settings, metrics and JSON fields are still there (PLINTH_BLESS=1 lists new ones)
 	$(PYTEST) tests/interfaces
 
+# The sources are unpacked beside the build, so that only the workspace's own crates compile again.
+RELEASED = $(CARGO_TARGET_DIR)/released/$(COMMIT)
+
+released-program: build-packages ## Build and keep the test build of a release, for comparisons and for PLINTH_OLD (COMMIT=2dff9f30)
+	$(if $(COMMIT),,$(error say which release: make released-program COMMIT=2dff9f30))
+	@set -eo pipefail; [ -e $(RELEASED)/plinth ] || { \
+		mkdir -p $(RELEASED)/source; git archive $(COMMIT) | tar -x -C $(RELEASED)/source; \
+		$(CARGO) build --manifest-path $(RELEASED)/source/Cargo.toml --workspace --bin plinth -j $(JOBS); \
+		mv $(CARGO_TARGET_DIR)/debug/plinth $(RELEASED)/plinth; rm -r $(RELEASED)/source; }
+	@echo $(RELEASED)/plinth
+
 tooling: build test-programs $(VENV)/ready ## The tests of the build, the tiers and the release's files
 	$(PYTEST) tests/tooling
 

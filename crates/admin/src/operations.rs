@@ -245,6 +245,7 @@ operations! { operator, it:
         CreateSnapshot => Snapshot, snapshots::create(operator, &it.bucket, &it.name);
         ListSnapshots => SnapshotList, snapshots::list(operator, it.bucket.as_deref());
         DeleteSnapshot => Snapshot, snapshots::delete(operator, &it.name);
+        RediscoverSnapshots => RediscoveredList, snapshots::rediscover(operator);
         CloneSnapshot => JobChange, snapshots::clone(operator, it);
         CreateBucket => Bucket, single::create(operator, it);
         DeleteBucket => Bucket, single::delete(operator, &it.bucket);

@@ -3,6 +3,7 @@
 
 pub(crate) mod cache;
 pub(crate) mod configuration;
+pub(crate) mod forgotten;
 pub(crate) mod free_room;
 pub(crate) mod list;
 pub(crate) mod quota_room;

@@ -43,6 +43,7 @@ pub use crate::keys::sealing::{CustomerKey, DataKey, Kek, Protection};
 pub use backup::checking::{CheckedStripe, StripeKey};
 pub use backup::import::StoredWriter;
 pub use bucket::BucketWalk;
+pub use bucket::forgotten::Forgotten;
 pub use bucket::list::BUCKET_NOT_READY;
 #[doc(hidden)]
 pub use bucket::saga;
@@ -54,7 +55,7 @@ pub use config::{
     WRITE_BYTES_MAX, WRITER_AGE_MAX, WRITER_ROTATION,
 };
 pub use counters::{CALL_TIME_BOUNDS_US, CallTimes, CounterSnapshot};
-pub use packs::{Copied, PackPlan, RowlessPack, stripe_disk_bytes};
+pub use packs::{Copied, Listed, PackPlan, RowlessPack, stripe_disk_bytes};
 pub use plinth_iam::secret::WrappingKey;
 pub use read::ObjectReader;
 pub use read::decode::decode_stripe;

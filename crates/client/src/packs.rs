@@ -5,7 +5,7 @@ mod read;
 mod rescue;
 mod write;
 
-pub use rescue::RowlessPack;
+pub use rescue::{Listed, RowlessPack};
 pub use write::{Copied, PackPlan, stripe_disk_bytes};
 
 use crate::client::{Client, unexpected};

@@ -148,7 +148,7 @@ impl Client {
     }
 
     /// Reads a whole fragment from a disk; none where that does not give it.
-    async fn copy_fragment(&self, location: &Location, stripe: &StripeRef, index: u8) -> Option<Bytes> {
+    pub(crate) async fn copy_fragment(&self, location: &Location, stripe: &StripeRef, index: u8) -> Option<Bytes> {
         let payload = stripe.fragment_payload(index);
         let frames = frame_count(payload);
         let bytes = frame_range(payload, frames - 1).end;

@@ -12,6 +12,7 @@ mod moves;
 mod objects;
 mod packs;
 mod pull;
+mod recoveries;
 mod rotating;
 mod s3;
 mod scale;

@@ -1,6 +1,7 @@
 //! Tests of packs in whole simulated clusters: no row names a released entry, and no pack without members stays.
 
 mod features;
+mod rowless;
 
 use crate::objects::{bucket, content, deadline, get, put};
 use bytes::Bytes;

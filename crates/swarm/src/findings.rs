@@ -68,8 +68,8 @@ table! {
     Exemption {
         LostWithDisks => "A key that `repair queue --below 0` has named after more disks died than the code tolerates may be unreadable, and missing from backups (backup-restore.md, Lost disks).",
         ForgottenByRecovery => "After `raft recover`, a key may be as it was at any time since the surviving voter went down, and agents begin anew (repair.md).",
-        RevivedByRecovery => "A version that `raft recover` has brought back may be unreadable, because its data was collected after its deletion (repair.md).",
-        KekLostByRecovery => "A bucket may be unusable if its KEK was destroyed while the surviving voter was down or, with several sets, rotated (repair.md).",
+        RevivedByRecovery => "A version that `raft recover` has brought back may be unreadable, because its data was collected after its deletion (limits.md, After a recovery).",
+        KekLostByRecovery => "A bucket may be unusable if its KEK was destroyed while the surviving voter was down or, with several sets, rotated (limits.md, After a recovery).",
         ErasedSince => "A restore leaves out the versions of a key that was erased since (backup-restore.md, Erased versions).",
         UndetectedDamage => "After a stop that `stop-check` has allowed, a key may be unreadable whose damage nothing had found by then (repair.md, Data on a disk is damaged).",
         DisksFull => "A PUT may get 507 when what clients have written comes near the write stop, or while a disk is out of service (limits.md).",

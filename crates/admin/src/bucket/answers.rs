@@ -8,7 +8,7 @@ use plinth_diagnostics::answer::Time;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-plinth_diagnostics::kinds!(Bucket, BucketList, SnapshotList, QuotaList, Quota, Snapshot);
+plinth_diagnostics::kinds!(Bucket, BucketList, SnapshotList, QuotaList, Quota, Snapshot, RediscoveredList);
 
 /// The answer of `plinth bucket list`.
 #[derive(Serialize, JsonSchema)]
@@ -48,6 +48,20 @@ pub struct SnapshotItem {
     /// Null if it is incomplete.
     pub taken: Option<Time>,
     pub clones: Vec<String>,
+}
+
+/// The answer of `plinth bucket snapshot rediscover`.
+#[derive(Serialize, JsonSchema)]
+pub struct RediscoveredList {
+    pub items: Vec<RediscoveredItem>,
+}
+
+/// A snapshot or a clone that has got a name again.
+#[derive(Serialize, JsonSchema)]
+pub struct RediscoveredItem {
+    pub name: String,
+    /// The bucket or snapshot that it was made from.
+    pub source: String,
 }
 
 /// The limits and the usage of an account or a bucket.

@@ -36,6 +36,10 @@ pub struct DeleteSnapshot {
     pub name: String,
 }
 
+/// The request of `plinth bucket snapshot rediscover`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct RediscoverSnapshots;
+
 /// A new clone.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct CloneSnapshot {

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES, SEAL_BYTES, TRAILER_BYTES, frame_bytes, frame_count};
 use plinth_protocol::stripe::StripeRef;
-use plinth_protocol::{DiskId, Failure, FailureKind};
+use plinth_protocol::{DiskId, Failure, FailureKind, FragmentId};
 
 /// What opens the blocks of one stripe.
 #[derive(Clone)]
@@ -157,6 +157,31 @@ impl Client {
         tracing::error!(event = "seal_broken", stripe = %stripe.stripe, index, "frames with a right checksum were altered");
         let altered_on = index.and_then(|index| Some(self.view().fragment_location(stripe, index)?.disk));
         Ok(CheckedStripe { payload: payload.into(), is_checked: true, was_altered: true, altered_on, read_bytes })
+    }
+
+    /// Reads a stripe from the disks that have listed its fragments, wherever the map expects them. With `needs_spare`,
+    /// returns nothing unless the parity confirms the bytes.
+    pub(crate) async fn read_listed(
+        &self,
+        stripe: &StripeRef,
+        listed: &[(DiskId, FragmentId)],
+        needs_spare: bool,
+    ) -> Option<Vec<u8>> {
+        let (view, mut fragments) = (self.view(), Fragments::new());
+        for index in stripe.indexes() {
+            let holders = listed.iter().filter(|(_, fragment)| *fragment == stripe.fragment(index));
+            for location in holders.filter_map(|(disk, _)| view.location(*disk)).filter(|it| it.readable) {
+                if let Some(frames) = self.copy_fragment(location, stripe, index).await {
+                    fragments.push((index, frames));
+                    break;
+                }
+            }
+        }
+        let confirmed = join_without_altered(stripe, &fragments, None).map(|(payload, _)| payload);
+        if confirmed.is_some() || needs_spare {
+            return confirmed;
+        }
+        join(stripe, &Vec::from_iter(fragments.iter().take(stripe.data_count().into())))
     }
 
     /// Reads further fragments, each from its own disk, until there are so many or no more. Returns their bytes.

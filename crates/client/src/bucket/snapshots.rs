@@ -42,6 +42,19 @@ pub fn for_root_alone(bucket: BucketId, name: &str, owner: &str) -> BucketAccess
     BucketAccess { policy: Some(ResourcePolicy { document, ..Default::default() }), ..BucketAccess::private(bucket) }
 }
 
+/// Returns the command that creates a snapshot or a clone.
+pub(super) fn creation(parent: &BucketRow, kind: OriginKind, bucket: BucketId, name: &str) -> CreateBucket {
+    CreateBucket {
+        bucket,
+        name: name.into(),
+        owner: parent.owner.clone(),
+        location: parent.location.clone(),
+        numbered: true,
+        access: Some(for_root_alone(bucket, name, &parent.owner)),
+        changes: vec![BucketChange::Origin(Origin { kind, parent: parent.bucket })],
+    }
+}
+
 /// Joins what two shards know of a snapshot or a clone. It is ready only if both are, with the same time.
 fn joined(one: Derivation, other: Derivation) -> Derivation {
     let at = |part: &Derivation| part.moment.map(|moment| moment.at);
@@ -81,16 +94,7 @@ impl Client {
         let mut drawn = std::iter::repeat_with(|| BucketId(self.inner.rng.u64()));
         let bucket = drawn.find(|id| founded(*id) == founded(parent.bucket)).expect("the draws do not end");
         let origin = Origin { kind, parent: parent.bucket };
-        let create = CreateBucket {
-            bucket,
-            name: name.into(),
-            owner: parent.owner.clone(),
-            location: parent.location.clone(),
-            numbered: true,
-            access: Some(for_root_alone(bucket, name, &parent.owner)),
-            changes: vec![BucketChange::Origin(origin)],
-        };
-        let row = match saga::create(&self.groups(), create).await? {
+        let row = match saga::create(&self.groups(), creation(parent, kind, bucket, name)).await? {
             Outcome::Bucket(row) => Some(row),
             Outcome::Refused(refusal) if refusal.kind == RefusalKind::BucketOwnedByYou => {
                 self.bucket_now(name).await?.map(|row| BucketRow::clone(&row))

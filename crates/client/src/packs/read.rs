@@ -67,7 +67,7 @@ fn corrupt(text: &str) -> Failure {
 }
 
 /// Returns a reference that leads to the disks which the stripe's slots have now.
-pub(super) fn on_present_disks(map: &ClusterMap, stripe: &StripeRef) -> StripeRef {
+fn on_present_disks(map: &ClusterMap, stripe: &StripeRef) -> StripeRef {
     let generation = map.pg(stripe.pg).map_or(stripe.generation, |pg| pg.generation.max(stripe.generation));
     StripeRef { generation, missing: None, away: None, ..stripe.clone() }
 }

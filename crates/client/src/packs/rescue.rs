@@ -1,6 +1,5 @@
 //! Takes members out of their packs, and deals with packs that have lost their row or their fragments.
 
-use super::read::on_present_disks;
 use super::write::label_in;
 use super::{META_TIMEOUT, digest};
 use crate::client::Client;
@@ -13,7 +12,7 @@ use plinth_protocol::packs::{
     Member, PackEntry, PackTable, PackView, Release, SmallObject, SmallSelection, pack_owner,
 };
 use plinth_protocol::stripe::{Owner, StripeRef};
-use plinth_protocol::{BucketId, Failure, FailureKind, GroupId, HybridTime, VersionId};
+use plinth_protocol::{BucketId, DiskId, Failure, FailureKind, FragmentId, GroupId, HybridTime, StripeId, VersionId};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
@@ -26,6 +25,13 @@ pub enum RowlessPack {
     Rescued(usize),
     /// The stripe with its table is not among them, so nothing tells who its members are.
     WithoutTable,
+}
+
+/// The fragments that disks have listed for a census, by stripe.
+pub type Listed = BTreeMap<StripeId, Vec<(DiskId, FragmentId)>>;
+
+fn listed_of<'a>(listed: &'a Listed, stripe: &StripeRef) -> &'a [(DiskId, FragmentId)] {
+    listed.get(&stripe.stripe).map_or(&[], Vec::as_slice)
 }
 
 impl Client {
@@ -72,17 +78,18 @@ impl Client {
         &self,
         key: &str,
         orphans: &[&Orphan],
+        listed: &Listed,
         is_vouched_for: bool,
     ) -> Result<RowlessPack, Failure> {
         // These are the stripes of a failed repack. Members that have hints to them find the pack by its row.
         if self.pack(key).await?.is_some() {
             return Ok(RowlessPack::Unneeded);
         }
-        let bytes = self.read_rowless(orphans, is_vouched_for).await;
+        self.refresh_map().await?;
+        let bytes = self.read_rowless(orphans, listed, is_vouched_for).await;
         let Ok((table, table_bytes)) = PackTable::from_head(&bytes) else {
-            for orphan in orphans {
-                let moved = on_present_disks(&self.map(), &orphan.stripe);
-                if !(self.is_destroyed(&orphan.stripe).await? && self.is_destroyed(&moved).await?) {
+            for Orphan { stripe, .. } in orphans {
+                if !self.is_rowless_destroyed(stripe, listed_of(listed, stripe), is_vouched_for).await? {
                     return Ok(RowlessPack::WithoutTable);
                 }
             }
@@ -111,8 +118,16 @@ impl Client {
         Ok(if rescued == 0 { RowlessPack::Unneeded } else { RowlessPack::Rescued(rescued) })
     }
 
+    /// Returns references to where the map expects a stripe that a fragment's header describes: the disks that it was written to,
+    /// and those that have its slots now. After a recovery, the header may name a generation or a group that the map lacks.
+    fn references_to(&self, stripe: &StripeRef) -> Vec<StripeRef> {
+        let Some(generation) = self.map().pg(stripe.pg).map(|pg| pg.generation) else { return Vec::new() };
+        let written = StripeRef { generation: generation.min(stripe.generation), ..stripe.clone() };
+        vec![written, StripeRef { generation, missing: None, away: None, ..stripe.clone() }]
+    }
+
     /// Returns the beginning of a pack, as far as some of its stripes hold it and can be read.
-    async fn read_rowless(&self, orphans: &[&Orphan], is_vouched_for: bool) -> Vec<u8> {
+    async fn read_rowless(&self, orphans: &[&Orphan], listed: &Listed, is_vouched_for: bool) -> Vec<u8> {
         let mut in_order = orphans.to_vec();
         in_order.sort_by_key(|orphan| orphan.owner.offset);
         let mut bytes = Vec::new();
@@ -120,17 +135,38 @@ impl Client {
             if owner.offset != bytes.len() as u64 {
                 continue;
             }
-            let moved = on_present_disks(&self.map(), stripe);
-            let mut read = self.read_against_parity(stripe).await;
-            if read.is_err() {
-                read = self.read_against_parity(&moved).await;
+            // No move takes a stripe without a row along, so the map may not lead to its fragments.
+            let mut places = listed_of(listed, stripe).to_vec();
+            let view = self.view();
+            for known in self.references_to(stripe) {
+                let place = |index| Some((view.fragment_location(&known, index)?.disk, stripe.fragment(index)));
+                places.extend(stripe.indexes().filter_map(place));
             }
-            if read.is_err() && is_vouched_for {
-                read = self.read_stripe(&moved).await;
-            }
-            bytes.extend_from_slice(&read.unwrap_or_default());
+            let needs_spare = stripe.code.m > 0 && !is_vouched_for;
+            bytes.extend(self.read_listed(stripe, &places, needs_spare).await.unwrap_or_default());
         }
         bytes
+    }
+
+    /// Returns whether too few fragments of a stripe without a row exist, both by the disks' lists and where the map expects them.
+    /// If the map has never had its placement group, a disk that has listed nothing may have them, so an operator must vouch.
+    async fn is_rowless_destroyed(
+        &self,
+        stripe: &StripeRef,
+        listed: &[(DiskId, FragmentId)],
+        is_vouched_for: bool,
+    ) -> Result<bool, Failure> {
+        let indexes = BTreeSet::from_iter(listed.iter().map(|(_, fragment)| fragment.index));
+        if indexes.len() >= usize::from(stripe.data_count()) {
+            return Ok(false);
+        }
+        let references = self.references_to(stripe);
+        for known in &references {
+            if !self.is_destroyed(known).await? {
+                return Ok(false);
+            }
+        }
+        Ok(!references.is_empty() || is_vouched_for || self.map().has_removed(stripe.pg))
     }
 
     /// Returns the entry of a version, if that can't be read because its pack has lost too many fragments.

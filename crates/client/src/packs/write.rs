@@ -125,7 +125,7 @@ impl Client {
     }
 
     /// Reads a stripe, and fails unless its parity confirms the bytes. A forged fragment must not get fresh parity.
-    pub(super) async fn read_against_parity(&self, stripe: &StripeRef) -> Result<Bytes, Failure> {
+    async fn read_against_parity(&self, stripe: &StripeRef) -> Result<Bytes, Failure> {
         let read = self.read_stripe_checked(stripe, None).await?;
         if !read.is_checked && stripe.code.m > 0 {
             return Err(Failure::new(FailureKind::Unavailable, "no spare fragment is left to check its bytes"));

@@ -216,7 +216,7 @@ impl Orphans {
         for orphan in std::mem::take(&mut self.damaged_orphans) {
             described.entry(client.group_of(orphan.owner.bucket, &orphan.owner.key)).or_default().push(orphan);
         }
-        super::packs::keep_needed(client, &mut described, percent_max >= 100, found).await;
+        super::packs::keep_needed(client, &mut described, &self.stripes, percent_max >= 100, found).await;
         for (group, mut orphans) in described {
             for orphan in &mut orphans {
                 let found = self.stripes.get(&orphan.stripe.stripe).map_or(&[][..], Vec::as_slice);

@@ -4,17 +4,18 @@
 //! members that name the pack remain.
 
 use super::report::CensusReport;
-use plinth_client::{Client, RowlessPack};
+use plinth_client::{Client, Listed, RowlessPack};
 use plinth_protocol::GroupId;
 use plinth_protocol::meta::Orphan;
 use plinth_protocol::packs::PACKS;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Removes the stripes of such packs from the orphans, and gives their members stripes of their own. `takes_any` says that
-/// an operator vouches for the stripes whose members can't be looked up.
+/// Removes the stripes of such packs from the orphans, and gives their members stripes of their own. `listed` has the
+/// fragments of each orphan. `takes_any` says that an operator vouches for the stripes whose members can't be looked up.
 pub(super) async fn keep_needed(
     client: &Client,
     orphans: &mut BTreeMap<GroupId, Vec<Orphan>>,
+    listed: &Listed,
     takes_any: bool,
     found: &mut CensusReport,
 ) {
@@ -24,7 +25,7 @@ pub(super) async fn keep_needed(
     }
     let mut kept = BTreeSet::new();
     for (pack, stripes) in by_pack {
-        let why = match client.rescue_rowless(pack, &stripes, takes_any).await {
+        let why = match client.rescue_rowless(pack, &stripes, listed, takes_any).await {
             Ok(RowlessPack::Unneeded) => continue,
             Ok(RowlessPack::WithoutTable) if takes_any && stripes.iter().all(|it| it.owner.offset > 0) => continue,
             Ok(RowlessPack::WithoutTable) => "its table can't be read, so objects may need it".into(),

@@ -4,7 +4,7 @@ use super::invocation::commands;
 use super::tables::RecoverBucketWithTables;
 use plinth_admin::bucket::requests::{
     ClearQuota, CloneSnapshot, CreateBucket, CreateSnapshot, DeleteBucket, DeleteSnapshot, ListBuckets, ListQuotas,
-    ListSnapshots, SetQuota, ShowBucket, ShowQuota,
+    ListSnapshots, RediscoverSnapshots, SetQuota, ShowBucket, ShowQuota,
 };
 
 commands! {
@@ -54,6 +54,12 @@ commands! {
         ///
         /// Example: plinth bucket snapshot delete sales-2026-03
         Delete(DeleteSnapshot),
+        /// After `raft recover`: lists the snapshots and clones again that the recovery has lost, although shards still have them.
+        ///
+        /// Until then they keep versions from being deleted. Their new names are made from their ids.
+        ///
+        /// Example: plinth bucket snapshot rediscover
+        Rediscover(RediscoverSnapshots),
     }
 
     /// Quota commands.

@@ -223,6 +223,7 @@ pub(super) async fn lose_majority(scene: &Scene, survivor: NodeId, lasts: Durati
     for spare in &scene.plan.spares {
         add_voter(scene, *spare, if is_second { 2 } else { 1 }).await;
     }
+    let _ = site.insist("bucket snapshot rediscover").await;
     for bucket in without_kek {
         advice::remove_without_kek(scene, &bucket.name).await;
     }
