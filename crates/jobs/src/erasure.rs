@@ -57,7 +57,11 @@ async fn advance(client: &Client, mut row: ErasureRow) -> Result<(), Failure> {
         // In any state: the deletion of a bucket can be taken back.
         let query = BucketsQuery { prefix: of.name.clone(), after: None, limit: 1, account: None };
         let (findings, after) = match client.buckets(query).await?.buckets.pop().filter(|it| it.bucket == of.bucket) {
-            Some(bucket) => Turn { client, erasure: &row, bucket: &bucket, selector }.step().await?,
+            Some(bucket) => match fill_if_clone(client, &bucket).await? {
+                Filling::Done => Turn { client, erasure: &row, bucket: &bucket, selector }.step().await?,
+                Filling::GoesOn => continue,
+                Filling::NotBegun => Default::default(),
+            },
             None => Default::default(),
         };
         let to = ErasurePlace { turn: row.place.turn + u32::from(after.is_none()), after };
@@ -66,6 +70,28 @@ async fn advance(client: &Client, mut row: ErasureRow) -> Result<(), Failure> {
         row.place = to;
     }
     Ok(())
+}
+
+/// Whether a bucket has all the rows that it takes from a snapshot.
+enum Filling {
+    Done,
+    GoesOn,
+    /// It is not bound to its snapshot, and has no object. The erasure of its source names that snapshot.
+    NotBegun,
+}
+
+/// Gives an incomplete clone its next rows. It can't be listed before it has all, and its job may be cancelled or never made.
+async fn fill_if_clone(client: &Client, bucket: &BucketRow) -> Result<Filling, Failure> {
+    if bucket.rules().origin.is_none_or(|origin| origin.kind != OriginKind::Clone) {
+        return Ok(Filling::Done);
+    }
+    match client.derivation(bucket.bucket).await? {
+        Some(clone) if clone.moment.is_none() && clone.linked == 0 => Ok(Filling::NotBegun),
+        Some(clone) if !clone.is_ready => {
+            client.fill_clone(bucket.bucket).await?.map(|_| Filling::GoesOn).map_err(later)
+        }
+        _ => Ok(Filling::Done),
+    }
 }
 
 async fn report(client: &Client, row: &ErasureRow, to: ErasurePlace, findings: Findings) -> Result<(), Failure> {
