@@ -59,7 +59,7 @@ class TestSnapshots(FaultTest):
 
         (listed,) = command("bucket", "snapshot", "list", "sales")["items"]
         assert (listed["name"], listed["clones"]) == ("sales-march", ["sales-test"])
-        assert command("bucket", "snapshot", "rediscover")["items"] == []
+        assert command("bucket", "rediscover")["items"] == []
         command("bucket", "snapshot", "delete", "sales-march", wanted=6)
         s3.delete_objects(Bucket="sales-test", Delete={"Objects": [{"Key": key} for key in first]})
         s3.delete_bucket(Bucket="sales-test")

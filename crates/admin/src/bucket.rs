@@ -1,6 +1,7 @@
 //! The operators' view of buckets, their snapshots and their quotas, and the operations on them.
 
 pub mod answers;
+pub(crate) mod forgotten;
 pub(crate) mod list;
 pub(crate) mod quotas;
 pub mod requests;

@@ -4,7 +4,7 @@
 //! A new operation is a type in its feature's `requests`, one in its `answers`, a function, and a row here. To offer it, add
 //! a variant to the command line's tree in `plinth/commands`, or a route to `console/operations.rs`.
 
-use crate::bucket::{answers::*, list as buckets, quotas, requests::*, single, snapshots};
+use crate::bucket::{answers::*, forgotten, list as buckets, quotas, requests::*, single, snapshots};
 use crate::cluster::feature::require;
 use crate::cluster::{
     answers::*, certificates, disks, layout, nodes, packs, placement, pools, racks, requests::*, shards, upgrade,
@@ -245,7 +245,7 @@ operations! { operator, it:
         CreateSnapshot => Snapshot, snapshots::create(operator, &it.bucket, &it.name);
         ListSnapshots => SnapshotList, snapshots::list(operator, it.bucket.as_deref());
         DeleteSnapshot => Snapshot, snapshots::delete(operator, &it.name);
-        RediscoverSnapshots => RediscoveredList, snapshots::rediscover(operator);
+        RediscoverBuckets => RediscoveredList, forgotten::rediscover(operator);
         CloneSnapshot => JobChange, snapshots::clone(operator, it);
         CreateBucket => Bucket, single::create(operator, it);
         DeleteBucket => Bucket, single::delete(operator, &it.bucket);

@@ -397,6 +397,8 @@ choice! {
         400 => Derivation(BucketId),
         /// Of an object shard: as `List`, for a snapshot.
         401 => Snapshot(ListQuery),
+        /// Of an object shard, from feature level 22 on: the rules that it follows for an open bucket.
+        402 => Rules(BucketId),
         /// Of any group: its own audit records after this number.
         600 => AuditRecords(u64),
         601 => AuditStreams,
@@ -578,6 +580,7 @@ choice! {
         381 => Copies(crate::replication::CopiesPage),
         400 => Derivation(crate::bucket::snapshots::Derivation),
         401 => Snapshot(crate::object::versions::SnapshotPage),
+        402 => Rules(Box<crate::bucket::BucketRules>),
         600 => AuditRecords(crate::audit::RecordsPage),
         601 => AuditStreams(Vec<crate::audit::StreamRow>),
         602 => Checkpoints(Vec<crate::audit::Checkpoint>),

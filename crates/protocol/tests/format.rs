@@ -51,6 +51,7 @@ fn messages() -> Samples {
     samples::import::joint(&mut samples);
     samples::packs::samples(&mut samples);
     samples::moves::copies_in_use(&mut samples);
+    samples::snapshots::rediscovery(&mut samples);
     samples
 }
 

@@ -213,6 +213,13 @@ impl World {
                 foremost.insert(replica.group, replica);
             }
         }
+        // A further set keeps the replicas of shards whose split a recovery has missed. Nothing reads those.
+        if let Some(shards) = foremost.get(&GROUP_SYSTEM).filter(|_| self.has_recovered).map(Replica::shards) {
+            let is_known = |group: GroupId| {
+                shards.iter().any(|it| it.group == group || it.split.as_ref().is_some_and(|split| split.child == group))
+            };
+            foremost.retain(|group, _| *group == GROUP_SYSTEM || is_known(*group));
+        }
         foremost
     }
 }

@@ -1,7 +1,7 @@
 //! The operator who follows what `plinth status` and the manual advise.
 
 use crate::agents::{Agents, Coverage};
-use crate::clients::buckets::delete_ballast;
+use crate::clients::buckets::{delete_ballast, set_versioning};
 use crate::commands::{Printed, operation, text};
 use crate::dice::Dice;
 use crate::findings::{Exemption, KnownFailure, Oracle};
@@ -106,6 +106,13 @@ pub(crate) fn distrust_bucket(scene: &Scene, owner: &str) {
 pub(crate) async fn remove_without_kek(scene: &Scene, owner: &str) {
     scene.excuse(Exemption::KekLostByRecovery, owner);
     give_up_buckets(scene, |name| shares_kek(name, owner)).await;
+}
+
+/// Repeats the change of versioning that snapshots have made, which a recovery of one set may have missed.
+pub(crate) async fn repeat_versioning(scene: &Scene) {
+    if scene.shadow.all().iter().any(|bucket| bucket.source.as_deref() == Some(MIXED)) {
+        set_versioning(scene, "Suspended").await;
+    }
 }
 
 /// Fills the clones again of which a recovery has lost a part.

@@ -71,6 +71,8 @@ pub(crate) struct Agent {
 #[derive(Default)]
 pub(crate) struct Agents {
     all: RefCell<Vec<Rc<Agent>>>,
+    /// Held while an agent is added, so that two steps don't add one name twice.
+    adding: tokio::sync::Mutex<()>,
     /// Whether the schedules have ended.
     pub(crate) are_stopped: Cell<bool>,
     /// How many prunes have begun, and how many of them the cluster was told of.
@@ -236,8 +238,12 @@ impl Agents {
         self.all.borrow().clone()
     }
 
-    /// Adds an agent, and starts its schedule. Its backups fail until it has a grant.
-    pub(crate) async fn add(self: &Rc<Agents>, scene: &Rc<Scene>) -> Rc<Agent> {
+    /// Returns the agent at a place. If there is none yet, adds one and starts its schedule. Its backups fail until it has a grant.
+    pub(crate) async fn get_or_add(self: &Rc<Agents>, scene: &Rc<Scene>, place: usize) -> Rc<Agent> {
+        let _alone = self.adding.lock().await;
+        if let Some(agent) = self.all().get(place) {
+            return agent.clone();
+        }
         let name = format!("vault-{}", self.all.borrow().len() + 1);
         let agent = Rc::new(Agent::new(scene, &name).await);
         self.all.borrow_mut().push(agent.clone());

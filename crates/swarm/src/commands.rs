@@ -79,7 +79,7 @@ commands! {
     "bucket snapshot create" => CreateSnapshot,
     "bucket snapshot list" => ListSnapshots,
     "bucket snapshot delete" => DeleteSnapshot,
-    "bucket snapshot rediscover" => RediscoverSnapshots,
+    "bucket rediscover" => RediscoverBuckets,
     "bucket clone" => CloneSnapshot,
     "bucket recover" => RecoverBucket,
     "quota set" => SetQuota,

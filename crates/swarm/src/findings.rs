@@ -67,6 +67,7 @@ table! {
     /// Everything that an oracle excuses. Each line names a limit that the manual states, and holds for one key or one time.
     Exemption {
         LostWithDisks => "A key that `repair queue --below 0` has named after more disks died than the code tolerates may be unreadable, and missing from backups (backup-restore.md, Lost disks).",
+        DeletedAndLost => "A backup may lack a stripe that had a fragment on the drives that died in such a disaster, although its version was deleted and so was never named (backup-restore.md, Lost disks).",
         ForgottenByRecovery => "After `raft recover`, a key may be as it was at any time since the surviving voter went down, and agents begin anew (repair.md).",
         RevivedByRecovery => "A version that `raft recover` has brought back may be unreadable, because its data was collected after its deletion (limits.md, After a recovery).",
         KekLostByRecovery => "A bucket may be unusable if its KEK was destroyed while the surviving voter was down or, with several sets, rotated (limits.md, After a recovery).",
@@ -83,6 +84,6 @@ table! {
         RewriteTakesAllRoom => "A job that rewrites stored data fills the disks with replaced stripes, so that PUTs get 507.",
         RewriteDropsAgent => "The stripes that a rewrite replaces count against a backup agent's limit, so that a punctual agent is dropped.",
         UnusedPackBlocksRepair => "A lost pack that no object uses counts as lost data, and nothing removes it.",
-        RecoveryMissedRewrite => "After `raft recover`, a key is unreadable if the voter has missed a rewrite of its stripes. If it has missed moves of fragments, one is deleted, or a rebalance never ends.",
+        RecoveryMissedRewrite => "After `raft recover`, a key is unreadable if the voter has missed a rewrite of its stripes.",
     }
 }

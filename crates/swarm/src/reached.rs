@@ -9,7 +9,9 @@ pub use operations::{EXEMPT_OPERATIONS, EXEMPT_PAIRS, ExemptOperations};
 
 use crate::feature::Feature;
 use plinth_protocol::keys::encryption::KekScope;
-use plinth_protocol::meta::{Command, ImportCommand, JobCommand, KeyCommand, ObjectCommand, Outcome};
+use plinth_protocol::meta::{
+    Command, ImportCommand, JobCommand, JobKind, JobState, KeyCommand, ObjectCommand, Outcome,
+};
 use plinth_protocol::packs::PackCommand;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{BucketId, StripeId};
@@ -43,8 +45,9 @@ pub(crate) struct Applied {
     rewrites: Vec<Rewrite>,
     /// When KEK versions were added.
     added_keks: Vec<(u64, KekScope)>,
-    /// When a pack was last stored. It takes room before any key is switched to it.
-    pub(crate) last_pack_ms: Option<u64>,
+    /// When a job last may have taken room without a rewrite to show for it: it stored a pack, or was re-encrypting, whose failed tries
+    /// leave fragments behind.
+    pub(crate) last_uncommitted_ms: Option<u64>,
     /// The bytes of each pack, and when it has last released an entry.
     packs: BTreeMap<String, (u64, u64)>,
     /// The parity of each key's stripes, by the stripe.
@@ -53,8 +56,6 @@ pub(crate) struct Applied {
     pub(crate) weaker_rewrites: Vec<String>,
     /// How many restores have begun.
     pub(crate) restores: u64,
-    /// When shards have learned that slots have moved.
-    moves_ms: Vec<u64>,
     /// When KEK versions were condemned.
     condemned_keks: Vec<(u64, KekScope)>,
 }
@@ -95,7 +96,9 @@ impl Applied {
                 self.added_keks.push((now_ms, add.scope));
             }
             self.judge_parity(&mutation.command, outcome);
-            self.moves_ms.extend(matches!(mutation.command, Command::Job(JobCommand::LearnMoves(_))).then_some(now_ms));
+            if matches!(outcome, Outcome::Job(job) if job.kind == JobKind::Encrypt && job.state == JobState::Running) {
+                self.last_uncommitted_ms = Some(now_ms);
+            }
             if let Some(feature) = self.feature_of(&mutation.command) {
                 self.note_stir(feature);
                 self.spans.entry(feature).or_insert((now_ms, now_ms)).1 = now_ms;
@@ -135,7 +138,7 @@ impl Applied {
                 it.members.iter().for_each(|member| rewrite(it.bucket, &member.key, member.bytes));
             }
             Command::Job(JobCommand::Pack(PackCommand::Create(it))) => {
-                self.last_pack_ms = Some(at_ms);
+                self.last_uncommitted_ms = Some(at_ms);
                 self.packs.insert(it.key.clone(), (it.body.stripes().iter().map(|it| it.payload_bytes).sum(), 0));
             }
             Command::Job(JobCommand::Pack(PackCommand::Release(all))) => {
@@ -196,11 +199,6 @@ impl Applied {
     pub(crate) fn was_kek_added(&self, bucket: Option<&str>, since_ms: u64) -> bool {
         let is_meant = |scope| bucket.is_none_or(|name| self.bucket_id(name).map(KekScope::Bucket) == Some(scope));
         self.added_keks.iter().any(|(at_ms, scope)| *at_ms >= since_ms && is_meant(*scope))
-    }
-
-    /// Returns whether slots of placement groups have moved within some time.
-    pub(crate) fn have_slots_moved(&self, (from_ms, to_ms): (u64, u64)) -> bool {
-        self.moves_ms.iter().any(|at_ms| (from_ms..=to_ms).contains(at_ms))
     }
 
     /// Returns whether a KEK version of a bucket was condemned within some time.

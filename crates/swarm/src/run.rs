@@ -5,7 +5,7 @@ use crate::agents::{Agents, Coverage};
 use crate::commands::text;
 use crate::dice::Dice;
 use crate::feature::Feature;
-use crate::findings::{Exemption, Finding, KnownFailure, Oracle};
+use crate::findings::{Exemption, Finding, Oracle};
 use crate::oracle::erasure::{Forbidden, Orders, without_kept};
 use crate::oracle::restores::Trial;
 use crate::oracle::{claims, data, drives, in_place, way_out};
@@ -82,12 +82,7 @@ impl Plan {
         if !site.drive(&mut world, run.clone().go(), RUN_TIME_MAX) {
             scene.find(Oracle::WayOut, format!("the run has not ended after {RUN_TIME_MAX:?}"));
         }
-        let has_missed_moves =
-            scene.forgotten_ms.get().is_some_and(|times| scene.logs.applied().have_slots_moved(times));
-        for text in world.take_broken() {
-            let known = (text.starts_with("V7") && has_missed_moves).then_some(KnownFailure::RecoveryMissedRewrite);
-            scene.find_caused(Oracle::Invariants, known, text);
-        }
+        world.take_broken().into_iter().for_each(|text| scene.find(Oracle::Invariants, text));
         let weaker_rewrites = std::mem::take(&mut scene.logs.applied().weaker_rewrites);
         weaker_rewrites.into_iter().for_each(|text| scene.find(Oracle::Invariants, format!("V7: {text}")));
         let errors = plinth_sim::take_logged_errors();
@@ -202,7 +197,12 @@ impl Run {
         site.await_access().await;
         clients::buckets::set_up(scene, dice).await?;
         if scene.plan.has(Feature::Backups) {
-            self.agents.add(scene).await.grant(scene, None, false).await.map_err(|error| error.to_string())?;
+            self.agents
+                .get_or_add(scene, 0)
+                .await
+                .grant(scene, None, false)
+                .await
+                .map_err(|error| error.to_string())?;
         }
         Ok(())
     }

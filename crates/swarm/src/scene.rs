@@ -7,8 +7,9 @@ use crate::reached::Logs;
 use crate::shadow::Shadow;
 use crate::shadow::key::Content;
 use crate::site::Site;
+use plinth_protocol::StripeId;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -50,6 +51,8 @@ pub(crate) struct Scene {
     pub(crate) calm_since_ms: Cell<u64>,
     /// When drives were last destroyed or damaged. The cluster takes a while to notice that.
     pub(crate) drives_died_ms: Cell<u64>,
+    /// The stripes of deleted versions that had a fragment on the drives that a disaster has taken.
+    pub(crate) struck_stripes: RefCell<BTreeSet<StripeId>>,
     /// Whether a disk that was taken back has fragments which the cluster has not found yet.
     pub(crate) has_uncounted_fragments: Cell<bool>,
     /// How often a disk or a node was taken out of service for long, by the operator or by an accident.
@@ -83,6 +86,7 @@ impl Scene {
             is_active: Cell::new(true),
             calm_since_ms: Cell::new(0),
             drives_died_ms: Cell::new(0),
+            struck_stripes: RefCell::default(),
             has_uncounted_fragments: Cell::new(false),
             disks_taken: Cell::new(0),
             layout_changes: Cell::new(0),
@@ -150,6 +154,12 @@ impl Scene {
     pub(crate) fn has_had_disaster(&self) -> bool {
         let has_lost = self.shadow.all().iter().flat_map(|it| it.entries("")).any(|it| it.was_lost.get());
         has_lost || self.forgotten_ms.get().is_some()
+    }
+
+    /// Returns whether a complaint about a backup names one of `struck_stripes`, and counts that.
+    pub(crate) fn excuse_struck_stripe(&self, complaint: &str) -> bool {
+        let named = self.struck_stripes.borrow().iter().map(StripeId::to_string).find(|id| complaint.contains(id));
+        named.inspect(|id| self.excuse(Exemption::DeletedAndLost, id)).is_some()
     }
 
     /// Returns whether drives have died so recently that the cluster may not know.

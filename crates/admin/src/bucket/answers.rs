@@ -50,18 +50,18 @@ pub struct SnapshotItem {
     pub clones: Vec<String>,
 }
 
-/// The answer of `plinth bucket snapshot rediscover`.
+/// The answer of `plinth bucket rediscover`.
 #[derive(Serialize, JsonSchema)]
 pub struct RediscoveredList {
     pub items: Vec<RediscoveredItem>,
 }
 
-/// A snapshot or a clone that has got a name again.
+/// A bucket, a snapshot or a clone that was brought back.
 #[derive(Serialize, JsonSchema)]
 pub struct RediscoveredItem {
     pub name: String,
-    /// The bucket or snapshot that it was made from.
-    pub source: String,
+    /// The bucket or snapshot that it was made from; null for an ordinary bucket.
+    pub source: Option<String>,
 }
 
 /// The limits and the usage of an account or a bucket.

@@ -36,9 +36,9 @@ pub struct DeleteSnapshot {
     pub name: String,
 }
 
-/// The request of `plinth bucket snapshot rediscover`.
+/// The request of `plinth bucket rediscover`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
-pub struct RediscoverSnapshots;
+pub struct RediscoverBuckets;
 
 /// A new clone.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]

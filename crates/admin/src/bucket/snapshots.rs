@@ -11,7 +11,6 @@ use crate::jobs::control::begin;
 use crate::operator::{Operator, refused};
 use crate::report::Report;
 use bytes::Bytes;
-use plinth_client::Forgotten;
 use plinth_diagnostics::answer::Time;
 use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_diagnostics::wording::time_text;
@@ -169,28 +168,6 @@ pub(crate) async fn delete(operator: &Operator, name: &str) -> Result<Report<ans
     operator.client.delete_snapshot(&row).await?.map_err(|refusal| refused(&refusal))?;
     let text = format!("{name} is deleted. The versions that it has kept can be deleted now.");
     Ok(Report::done(answers::Snapshot::Deleted { name: name.into(), deleted: true }, text))
-}
-
-/// Names the snapshots and clones again that a recovery of the metadata has lost, although shards still have them.
-pub(crate) async fn rediscover(operator: &Operator) -> Result<Report<answers::RediscoveredList>, Error> {
-    let (mut items, mut refusals) = (Vec::new(), Vec::new());
-    for Forgotten { name, parent, refusal } in operator.client.rediscover_derived().await? {
-        match refusal {
-            None => items.push(answers::RediscoveredItem { name, source: parent }),
-            Some(why) => refusals.push(format!("{name} of {parent}: {why}")),
-        }
-    }
-    if !refusals.is_empty() {
-        let text = format!("these are still without a name; remove the cause, and repeat: {}", refusals.join("; "));
-        return Err(Error::new(ErrorCode::Conflict, text));
-    }
-    let rows = Vec::from_iter(items.iter().map(|item| vec![item.name.clone(), item.source.clone()]));
-    let text = if rows.is_empty() {
-        "No shard has a snapshot or a clone that is not listed.".into()
-    } else {
-        format!("{}\nThese are listed again. Delete those that you don't need.", table(&["NAME", "SOURCE"], &rows))
-    };
-    Ok(Report::done(answers::RediscoveredList { items }, text))
 }
 
 async fn request(

@@ -17,7 +17,7 @@ use plinth_protocol::meta::{
 };
 use plinth_protocol::object::versions::{VersionEntry, VersionsPage, VersionsQuery};
 use plinth_protocol::object::{BucketRow, BucketState};
-use plinth_protocol::{BucketId, Failure};
+use plinth_protocol::{BucketId, Failure, GroupId};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -119,8 +119,10 @@ impl Client {
     }
 
     /// Opens a snapshot or a clone again if the recovery of a further set has lost it in some of its shards.
-    async fn open_where_lost(&self, row: &BucketRow) -> Result<(), Failure> {
-        if row.state == BucketState::Active && self.derivation_parts(row.bucket).await?.contains(&None) {
+    pub(super) async fn open_where_lost(&self, row: &BucketRow) -> Result<(), Failure> {
+        if row.state == BucketState::Active
+            && self.derivation_parts(row.bucket).await?.iter().any(|(_, part)| part.is_none())
+        {
             saga::open(&self.groups(), row.clone()).await?;
         }
         Ok(())
@@ -186,16 +188,19 @@ impl Client {
 
     /// Returns what its shards know of a snapshot or a clone.
     pub async fn derivation(&self, bucket: BucketId) -> Result<Option<Derivation>, Failure> {
-        Ok(self.derivation_parts(bucket).await?.into_iter().flatten().reduce(joined))
+        Ok(self.derivation_parts(bucket).await?.into_iter().filter_map(|(_, part)| part).reduce(joined))
     }
 
     /// Returns the same for each shard that has keys of it.
-    async fn derivation_parts(&self, bucket: BucketId) -> Result<Vec<Option<Derivation>>, Failure> {
+    pub(super) async fn derivation_parts(
+        &self,
+        bucket: BucketId,
+    ) -> Result<Vec<(GroupId, Option<Derivation>)>, Failure> {
         let (mut parts, mut last) = (Vec::new(), None);
         while let Some(group) = self.next_shard_of(bucket, last).await? {
             match self.query(group, Query::Derivation(bucket), Instant::now() + META_TIMEOUT).await? {
-                Reply::Derivation(part) => parts.push(Some(part)),
-                Reply::Absent(_) => parts.push(None),
+                Reply::Derivation(part) => parts.push((group, Some(part))),
+                Reply::Absent(_) => parts.push((group, None)),
                 _ => return Err(unexpected("Derivation")),
             }
             last = Some(group);

@@ -130,7 +130,8 @@ fn own_map(inner: &Inner, known: Option<Epoch>) -> Option<ClusterMap> {
 /// Tells a shard which slots have moved: the last part tells it that it knows all.
 async fn tell_moves(inner: &Arc<Inner>, group: GroupId) -> Result<(), Failure> {
     let Some(map) = own_map(inner, None) else { return Ok(()) };
-    let moved = map.pgs.iter().filter(|pg| !pg.moved.is_empty());
+    // After a recovery, a group without moves has a later generation too. The shard then forgets the moves that the map has lost.
+    let moved = map.pgs.iter().filter(|pg| !pg.moved.is_empty() || pg.generation > 1);
     let moved: Vec<MovedGroup> =
         moved.map(|pg| MovedGroup { pg: pg.pg, slots: pg.moved.clone(), generation: pg.generation }).collect();
     // The groups that have moved may all have left the map.

@@ -4,7 +4,7 @@ use super::invocation::commands;
 use super::tables::RecoverBucketWithTables;
 use plinth_admin::bucket::requests::{
     ClearQuota, CloneSnapshot, CreateBucket, CreateSnapshot, DeleteBucket, DeleteSnapshot, ListBuckets, ListQuotas,
-    ListSnapshots, RediscoverSnapshots, SetQuota, ShowBucket, ShowQuota,
+    ListSnapshots, RediscoverBuckets, SetQuota, ShowBucket, ShowQuota,
 };
 
 commands! {
@@ -38,6 +38,12 @@ commands! {
         ///
         /// Example: plinth bucket recover sales --at 2026-03-01T12:00:00Z --dry-run
         Recover(RecoverBucketWithTables),
+        /// After `raft recover`: brings back the buckets, snapshots and clones that only some shards remember.
+        ///
+        /// Until then they keep their space. Those that have lost their names get new ones, made from their ids.
+        ///
+        /// Example: plinth bucket rediscover
+        Rediscover(RediscoverBuckets),
     }
 
     /// Snapshot commands.
@@ -54,12 +60,6 @@ commands! {
         ///
         /// Example: plinth bucket snapshot delete sales-2026-03
         Delete(DeleteSnapshot),
-        /// After `raft recover`: lists the snapshots and clones again that the recovery has lost, although shards still have them.
-        ///
-        /// Until then they keep versions from being deleted. Their new names are made from their ids.
-        ///
-        /// Example: plinth bucket snapshot rediscover
-        Rediscover(RediscoverSnapshots),
     }
 
     /// Quota commands.

@@ -5,7 +5,7 @@
 //! of November 2026 (02a86df). All levels stay in the table, because old clusters must open.
 
 /// The highest feature level that this version supports.
-pub const FEATURE_LEVEL: u32 = 21;
+pub const FEATURE_LEVEL: u32 = 22;
 
 macro_rules! features {
     ($($level:literal => { $($(#[$doc:meta])* $name:ident,)* })*) => {
@@ -259,5 +259,11 @@ features! {
     21 => {
         /// Packs of small objects.
         Packs,
+    }
+    22 => {
+        /// A recovery from one voter skips generations of placement groups, and revisions of buckets' rules.
+        SkippedCounters,
+        /// Shards tell the rules of their buckets, so that an operator can bring back those that a recovery has lost.
+        Rediscovery,
     }
 }

@@ -204,7 +204,7 @@ record! {
     /// A placement group: an explicit list of k+m disks, in distinct failure domains where there are enough.
     pub struct PlacementGroup {
         1 => pg: PgId,
-        /// Counts up whenever a slot moves.
+        /// Counts up whenever a slot moves, and skips ahead in a recovery from one voter.
         2 => generation: u32,
         3 => code: Code,
         /// One disk a slot, k+m of them.

@@ -60,3 +60,8 @@ pub fn samples(samples: &mut Samples) {
     samples.choice([Query::Derivation(CLONE), Query::Snapshot(list)]);
     samples.choice([Reply::Derivation(derived), Reply::Snapshot(page)]);
 }
+
+pub fn rediscovery(samples: &mut Samples) {
+    samples.choice([Query::Rules(BucketId(7))]);
+    samples.choice([Reply::Rules(Box::new(BucketRules { revision: 3, atomic: true, ..BucketRules::default() }))]);
+}

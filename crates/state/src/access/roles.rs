@@ -58,7 +58,7 @@ fn of_query(query: &Query) -> Permitted {
         FillIns(_) | ShardStat | Map(_) | Bucket(_) | Buckets(_) | Voters | JoinTokens | Certificates | Jobs(_)
         | Disk(_) | MapChanges(_) | Plans(_) | Garbage | State(_) | Quotas(_) | Queues(_) | KekRing(_)
         | KekRings(_) | Destructions | Shreds(_) | Survey(_) | Grants | Restores | CopyQueues(_) | Derivation(_)
-        | AuditStreams | Access | Home(_) => ANYBODY,
+        | AuditStreams | Access | Home(_) | Rules(_) => ANYBODY,
         // `machine::rights` refuses these to every operator. Choose their roles before you allow one there.
         Object(_) | UnsharedObject(_) | Parts(_) | Upload(_) | List(_) | Uploads(_) | DueDeletes(_) | Exposed(_)
         | AccessKey(_) | JoinToken(_) | Token(_) | Repairs(_) | DamagedStripes(_) | ParkedDeletes(_) | KeptParts(_)

@@ -14,6 +14,7 @@ use plinth_protocol::bucket::{
     BucketChange, BucketRules, DOCUMENT_BYTES_MAX, DOCUMENTS_MAX, DocumentKind, DocumentsPage, DocumentsQuery,
     Versioning,
 };
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{ConfigureBucket, Outcome, Refusal, RefusalKind, Reply, SettleRules};
 use plinth_protocol::object::{BucketRow, BucketState};
 
@@ -69,6 +70,10 @@ impl<V: View> Apply<'_, V> {
         let mut rules = row.record.rules().clone();
         if configure.revision.is_some_and(|revision| revision != rules.revision) {
             return Ok(refuse(RefusalKind::PreconditionFailed, "the bucket's configuration has changed"));
+        }
+        // Shards of other sets may know revisions that a recovery has lost, and would ignore a change with the same number.
+        if self.has_feature(Feature::SkippedCounters)? {
+            rules.revision = rules.revision.max(self.shard.record.indexes_skipped.unwrap_or(0));
         }
         if let Err(refusal) = change_rules(&mut rules, &configure.change) {
             return Ok(Outcome::Refused(refusal));

@@ -83,7 +83,7 @@ impl<V: View> Apply<'_, V> {
         Ok(Outcome::Done)
     }
 
-    fn registered_rows<T: Record>(&self, tag: u8) -> Result<Vec<KeptRow<T>>, StateError> {
+    pub(super) fn registered_rows<T: Record>(&self, tag: u8) -> Result<Vec<KeptRow<T>>, StateError> {
         let found = self.scan(Family::Registry, &KeyRange::of_prefix(&[tag]), usize::MAX)?;
         found.into_iter().map(|(key, row)| Ok((key.to_vec(), Kept::decode(Family::Registry, &row)?))).collect()
     }

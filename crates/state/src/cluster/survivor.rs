@@ -1,7 +1,7 @@
 //! Applies the recovery of a cluster from one voter, after the majority was lost for good (`plinth_meta::node::survivor`).
 //!
 //! Entries that only the lost voters had acknowledged are gone, and their contents are unknown. So all counters skip
-//! ahead, and no epoch, id or log index is used twice. Lost rows could make live data look deleted, so nothing is
+//! ahead, and no epoch, id, generation or log index is used twice. Lost rows could make live data look deleted, so nothing is
 //! destroyed until an operator confirms.
 
 use crate::StateError;
@@ -19,6 +19,9 @@ use std::collections::BTreeSet;
 const NODES_SKIPPED: u64 = 1_000;
 /// Placement groups that they may have added: stripes of the object shards may name them.
 const GROUPS_SKIPPED: u32 = 1_000_000;
+/// Generations that they may have given a placement group. Rows and shards of other sets may have those, and would ignore the
+/// map's later moves.
+const GENERATIONS_SKIPPED: u32 = 10_000;
 /// Writers that they may have handed out. There are 2^48.
 const WRITERS_SKIPPED: u64 = 1 << 20;
 /// Entries that they may have had beyond this log.
@@ -61,6 +64,11 @@ impl<V: View> Apply<'_, V> {
         let groups: Vec<PlacementGroup> = self.registered(row_keys::registry::PG)?;
         let last =
             groups.iter().map(|group| group.pg.0).chain(header.record.next_pg.map(|next| next.0)).max().unwrap_or(0);
+        if header.record.feature_level >= Feature::SkippedCounters.level() {
+            self.skip_generations()?;
+            // The skipped groups then count as removed, so the deletes of their stripes go to all disks.
+            header.record.removed_moves.get_or_insert(0);
+        }
         let map = &mut header.record;
         map.next_pg = Some(PgId(last.saturating_add(GROUPS_SKIPPED)));
         map.epoch = Epoch(map.epoch.0.saturating_add(Recovery::EPOCHS_SKIPPED));
@@ -69,6 +77,14 @@ impl<V: View> Apply<'_, V> {
         // Who reads this command knows the level, and there is no other voter.
         map.feature_level = map.feature_level.max(Feature::SurvivorRecovery.level());
         self.bump_epoch(header);
+        Ok(())
+    }
+
+    fn skip_generations(&mut self) -> Result<(), StateError> {
+        for (key, mut group) in self.registered_rows::<PlacementGroup>(row_keys::registry::PG)? {
+            group.record.generation = group.record.generation.saturating_add(GENERATIONS_SKIPPED);
+            self.rewrite(key, &group);
+        }
         Ok(())
     }
 

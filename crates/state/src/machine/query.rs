@@ -127,7 +127,7 @@ fn of_system(query: &Query) -> bool {
         | RowDigests(_) | Archive(_) | Queues(_) | Events(_) | CopyQueues(_) | Copies(_) | FillIns(_) | Exposed(_)
         | Repairs(_) | Stripes(_) | DamagedStripes(_) | Envelopes(_) | Survey(_) | Derivation(_) | Snapshot(_)
         | AuditRecords(_) | Home(_) | ClassBytes | Matches(_) | NarrowRows(_) | ShardStat | Packs(_)
-        | SmallObjects(_) => false,
+        | SmallObjects(_) | Rules(_) => false,
     }
 }
 
@@ -179,6 +179,10 @@ fn answer_of_shard<V: View>(view: &V, group: GroupId, query: &Query) -> Answered
         Query::Object(query) | Query::UnsharedObject(query) => object(view, query),
         Query::Snapshot(query) => point_in_time::list(view, query),
         Query::Derivation(bucket) => point_in_time::describe(view, *bucket),
+        Query::Rules(bucket) => {
+            let rules = read(view, Family::State, &row_keys::bucket_rules(*bucket))?;
+            Ok(Reply::Rules(Box::new(rules.unwrap_or_default())))
+        }
         Query::Versions(query) => version_listing::list(view, query).map(Reply::Versions),
         Query::Body(owner) => body(view, owner),
         Query::Matches((bucket, selector)) => matches(view, *bucket, selector).map(Reply::Matches),
@@ -253,6 +257,7 @@ fn bucket_of(query: &Query) -> Option<BucketId> {
         Query::Upload(query) => Some(query.bucket),
         Query::List(query) | Query::Snapshot(query) => Some(query.bucket),
         Query::Uploads(query) => Some(query.bucket),
+        Query::Rules(bucket) => Some(*bucket),
         _ => None,
     }
 }

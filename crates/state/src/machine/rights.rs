@@ -44,7 +44,7 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::SmallObjects(_) => &[Role::Gateway, Role::Admin],
         Query::Token(_) => &[Role::Storage],
         Query::Bucket(_) | Query::Derivation(_) | Query::Documents(_) => &[Role::Gateway, Role::Admin],
-        Query::State(_) => &[Role::Admin],
+        Query::State(_) | Query::Rules(_) => &[Role::Admin],
         Query::AccessKeys | Query::Voters | Query::JoinTokens | Query::Certificates => &[Role::Admin],
         Query::Disk(_) | Query::Directory(_) => &[Role::Gateway, Role::Admin],
         Query::JoinToken(_) => &[Role::Meta],

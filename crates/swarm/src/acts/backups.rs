@@ -99,10 +99,7 @@ pub(super) async fn divide(actor: &Actor, count: usize) {
             bounds.insert(dice.below(shards.len() as u64) as usize);
         }
         for (place, pair) in Vec::from_iter(bounds).windows(2).enumerate() {
-            let agent = match agents.all().get(place) {
-                Some(agent) => agent.clone(),
-                None => agents.add(scene).await,
-            };
+            let agent = agents.get_or_add(scene, place).await;
             let range = ShardSpan::of_positions(&shards, pair[0]..pair[1]).name();
             let mut skips_handover = false;
             while let Err(error) = agent.grant(scene, Some(range), skips_handover).await {

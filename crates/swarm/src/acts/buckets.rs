@@ -6,7 +6,7 @@ use crate::clients::buckets::{self, LARGE_BYTES, SMALL_BYTES};
 use crate::commands::text;
 use crate::names::{KEPT, LAKE, MIXED, PLAIN};
 use crate::oracle::{data, erasure};
-use crate::s3::{Request, date_text};
+use crate::s3::date_text;
 use crate::shadow::key::{Change, Ending, Stack, current};
 use crate::shadow::{Bucket, Entry, Kind, Standing};
 use std::collections::BTreeSet;
@@ -60,20 +60,15 @@ fn open(actor: &Actor, new: &Bucket) {
     }
 }
 
-async fn set_versioning(actor: &Actor, status: &str) {
-    let body = format!("<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>");
-    actor.scene.site.s3_insisting(&Request::new("PUT", format!("/{MIXED}?versioning")).body(body).with_md5()).await;
-}
-
 pub(super) async fn snapshot(actor: &Actor) {
     let scene = &actor.scene;
     let Some(source) = scene.shadow.get(actor.dice.pick([KEPT, KEPT, MIXED])) else { return };
     if source.name == MIXED {
-        set_versioning(actor, "Enabled").await;
+        buckets::set_versioning(scene, "Enabled").await;
     }
     snapshot_of(actor, &source).await;
     if source.name == MIXED {
-        set_versioning(actor, "Suspended").await;
+        buckets::set_versioning(scene, "Suspended").await;
     }
 }
 

@@ -105,7 +105,7 @@ impl Agent {
             if !scene.has_had_disaster() && !scene.is_active.get() {
                 let _ = plinth_backup::seals::verify_seals(&store.repository, &mut verified).await;
             }
-            if let Some(problem) = verified.problems.first() {
+            if let Some(problem) = verified.problems.iter().find(|it| !scene.excuse_struck_stripe(&it.to_string())) {
                 scene.find(Oracle::Restores, format!("a repository of {} is damaged: {problem}", self.name));
             }
         }

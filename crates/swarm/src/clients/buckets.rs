@@ -38,6 +38,12 @@ pub(crate) fn lifecycle_request(scene: &Scene, bucket: &str, has_transition: boo
     request.body(format!("<LifecycleConfiguration>{rules}</LifecycleConfiguration>")).with_md5()
 }
 
+/// Enables or suspends the versioning of the one bucket that changes it.
+pub(crate) async fn set_versioning(scene: &Scene, status: &str) {
+    let body = format!("<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>");
+    scene.site.s3_insisting(&Request::new("PUT", format!("/{MIXED}?versioning")).body(body).with_md5()).await;
+}
+
 /// Creates the buckets that the plan's features need, and fills the disks.
 pub(crate) async fn set_up(scene: &Scene, dice: &Dice) -> Result<(), String> {
     let has = |feature| scene.plan.has(feature);

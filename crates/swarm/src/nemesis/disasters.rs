@@ -11,8 +11,8 @@ use crate::plan::{RETENTION, VOTERS};
 use crate::scene::{NOTICE_TIME, Scene};
 use crate::shadow::key::CLOCK_SLACK_MS;
 use crate::shadow::{Bucket, Standing};
-use plinth_protocol::NodeId;
 use plinth_protocol::cluster::map::{DiskRecord, State};
+use plinth_protocol::{NodeId, StripeId};
 use plinth_sim::Fault;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -137,10 +137,12 @@ async fn remove_voter(scene: &Scene, node: NodeId) {
 pub(super) async fn lose_drives(scene: &Scene, agents: &Agents, dice: &Dice, lasts: Duration) {
     let mut nodes = draw_too_many(scene, dice);
     scene.take_disk();
+    let all = nodes.clone();
     let returning = if dice.one_in(3) { nodes.pop_first() } else { None };
     if let Some(node) = returning {
         give_up_unrepaired(scene, node).await;
     }
+    let struck = stripes_on(scene, all).await;
     for node in &nodes {
         destroy_drives(scene, *node).await;
     }
@@ -150,6 +152,8 @@ pub(super) async fn lose_drives(scene: &Scene, agents: &Agents, dice: &Dice, las
     }
     let check = async {
         claims::try_status(scene, dice).await;
+        let live = scene.site.with_world(|world| world.live_stripes()).await;
+        scene.struck_stripes.borrow_mut().extend(struck.iter().filter(|id| live.iter().all(|it| it.stripe != **id)));
         if advice::note_lost(scene).await.is_some() {
             let sound = Vec::from_iter(
                 scene.shadow.open_entries().into_iter().filter(|it| !it.was_lost.get() && dice.one_in(3)),
@@ -169,6 +173,13 @@ pub(super) async fn lose_drives(scene: &Scene, agents: &Agents, dice: &Dice, las
     if await_redundancy(scene).await {
         scene.has_uncounted_fragments.set(false);
     }
+}
+
+/// Returns the stripes that have a fragment on these nodes.
+async fn stripes_on(scene: &Scene, nodes: BTreeSet<NodeId>) -> BTreeSet<StripeId> {
+    let (map, stored) = scene.site.with_world(|world| (world.current_map(), world.stored_fragments())).await;
+    let is_there = |disk| map.as_ref().and_then(|map| map.disk(disk)).is_some_and(|disk| nodes.contains(&disk.node));
+    stored.into_iter().filter(|(disk, _)| is_there(*disk)).map(|(_, fragment)| fragment.stripe).collect()
 }
 
 /// Stops a node, and declares its disks lost while repair is paused.
@@ -223,7 +234,10 @@ pub(super) async fn lose_majority(scene: &Scene, survivor: NodeId, lasts: Durati
     for spare in &scene.plan.spares {
         add_voter(scene, *spare, if is_second { 2 } else { 1 }).await;
     }
-    let _ = site.insist("bucket snapshot rediscover").await;
+    if !scene.plan.second_set.is_empty() {
+        advice::repeat_versioning(scene).await;
+    }
+    let _ = site.insist("bucket rediscover").await;
     for bucket in without_kek {
         advice::remove_without_kek(scene, &bucket.name).await;
     }

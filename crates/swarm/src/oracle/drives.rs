@@ -145,7 +145,9 @@ impl Watcher {
         });
         let (spare_voters, drives) = (spare_voters.min().unwrap_or(0), Drives::of(scene, &map).await);
         if !nodes.is_empty() {
-            let needing = drives.needing(counts, |disk| nodes.contains(&disk.node)).map(|it| it.stripe.to_string());
+            // A node that has stopped already takes nothing more with it.
+            let is_taken = |disk: &DiskRecord| nodes.contains(&disk.node) && !self.stopped.contains_key(&disk.node);
+            let needing = drives.needing(counts, is_taken).map(|it| it.stripe.to_string());
             let harm = needing.or((spare_voters < 0).then(|| "a majority of voters".into()))?;
             return Some(format!("stop-check allows {names} ({}), but {harm} needs them", text(&answer, "reason")));
         }

@@ -76,6 +76,7 @@ async fn finish(scene: &Scene, repositories: &[Repository], request: &RestoreReq
     }
     match restored {
         Ok(lost) if lost.is_empty() || scene.has_had_disaster() => return lost.is_empty(),
+        Ok(lost) if lost.iter().all(|line| line.contains("--backup") || scene.excuse_struck_stripe(line)) => {}
         Ok(lost) => scene.find(Oracle::Restores, format!("the backups have lost {lost:?}")),
         // The status has warned of that, if the disks were fuller than the advice leaves them.
         Err(RestoreError::Failed(failure)) if failure.kind == FailureKind::Full => {}

@@ -34,7 +34,7 @@ pub(crate) fn judge_lack_of_room(scene: &Scene, target: &str) {
     let rewrites =
         Vec::from_iter(scene.logs.applied().rewrites_since(0).filter(|it| REWRITERS.contains(&it.by)).cloned());
     let rewritten: u64 = rewrites.iter().map(|rewrite| scene.plan.stored_bytes_max(rewrite.bytes)).sum();
-    let last_ms = rewrites.last().map(|last| last.at_ms).max(scene.logs.applied().last_pack_ms);
+    let last_ms = rewrites.last().map(|last| last.at_ms).max(scene.logs.applied().last_uncommitted_ms);
     let is_under_way = last_ms.is_some_and(|last_ms| last_ms + RETRY_MS >= scene.now_ms());
     let known =
         (is_under_way || written + rewritten > room * FULL_PERCENT / 100).then_some(KnownFailure::RewriteTakesAllRoom);

@@ -91,12 +91,6 @@ async fn cause(scene: &Scene, left: &[String]) -> Option<KnownFailure> {
             }
         }
     }
-    // The shards of another set have counted more moves than the recovered map has, so no move ends any more.
-    let has_missed_moves = scene.forgotten_ms.get().is_some_and(|times| scene.logs.applied().have_slots_moved(times));
-    let is_move = |reason: &String| reason.contains(r#""job":"rebalance""#);
-    if has_missed_moves && !scene.plan.second_set.is_empty() && left.iter().all(is_move) {
-        return Some(KnownFailure::RecoveryMissedRewrite);
-    }
     let lost = crate::lost::lost_objects(scene).await?;
     // The queue names a pack only if no object is in it.
     let is_unused_pack = |path: &String| path.starts_with("_packs/");
@@ -133,6 +127,8 @@ pub(crate) async fn empty(scene: &Scene) {
             // A pack goes with its last object, unless a recovery has lost the word of that.
             if scene.forgotten_ms.get().is_some() {
                 let _ = site.plinth("job start pack --rewrite").await;
+                // A deleted bucket's id is free again only once its KEK is destroyed.
+                let _ = site.plinth("bucket rediscover").await;
             }
             let _ = site.plinth("census run --wait --any-orphans").await;
             next_census = Instant::now() + CONDEMNED + WRITER_AGE;

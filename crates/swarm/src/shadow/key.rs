@@ -254,7 +254,12 @@ impl Key {
     pub(crate) fn forget_since(&mut self, since_ms: u64, now_ms: u64) {
         let pending = BTreeSet::from_iter(self.changes.keys().copied());
         let earlier = self.stacks_between(since_ms, now_ms, now_ms);
-        self.possible.extend(earlier.into_iter().map(|stack| Possible { stack, pending: pending.clone() }));
+        // A version that comes back has the id that was only learned later, unless its job makes it anew.
+        let ids = BTreeMap::from_iter(earlier.iter().flatten().filter_map(|it| Some((it.serial, it.id.clone()?))));
+        let named = |it: &Version| Version { id: it.id.clone().or(ids.get(&it.serial).cloned()), ..it.clone() };
+        let with_ids = Vec::from_iter(earlier.iter().map(|stack| stack.iter().map(named).collect()));
+        let stacks = earlier.into_iter().chain(with_ids);
+        self.possible.extend(stacks.map(|stack| Possible { stack, pending: pending.clone() }));
     }
 
     /// Changes all states, and keeps those for which `change` says so. If there is none, all stay as they were.
