@@ -156,11 +156,13 @@ pub(crate) struct Advisor<'a> {
     /// How many statuses have had each code.
     looks: RefCell<BTreeMap<String, u64>>,
     added_disks: Cell<u64>,
+    /// The buckets whose KEK a recovery has lost. A shred may freeze one, so its deletion is repeated.
+    without_kek: RefCell<BTreeSet<String>>,
 }
 
 impl<'a> Advisor<'a> {
     pub(crate) fn new(scene: &'a Scene, agents: &'a Agents) -> Advisor<'a> {
-        Advisor { scene, agents, looks: RefCell::default(), added_disks: Cell::new(0) }
+        Advisor { scene, agents, looks: RefCell::default(), added_disks: Cell::new(0), without_kek: RefCell::default() }
     }
 
     pub(crate) async fn follow(&self, status: &Printed) {
@@ -343,6 +345,9 @@ impl<'a> Advisor<'a> {
                 .get()
                 .is_some_and(|times| was_destroyed(times) || bucket.standing.get() == Standing::Shredding)
             {
+                self.without_kek.borrow_mut().insert(bucket.name.clone());
+            }
+            if self.without_kek.borrow().contains(&bucket.name) {
                 remove_without_kek(self.scene, &bucket.name).await;
             }
         }

@@ -22,3 +22,13 @@ fn a_snapshot_that_the_recovery_of_a_set_has_lost_can_be_deleted() {
 fn a_drain_keeps_deleted_data_until_it_is_backed_up() {
     passes("5221");
 }
+
+#[test]
+fn a_put_does_not_wait_for_a_compaction_that_nothing_starts() {
+    passes("9074 --without=8");
+}
+
+#[test]
+fn an_agent_that_loses_shards_during_its_first_backup_reports_no_lost_stripe() {
+    passes("7003");
+}

@@ -91,6 +91,10 @@ impl<T: Responder> Engine<T> {
             }
         }
         self.step_compaction(now);
+        if self.waits_for_room && self.compaction.is_none() && !self.choose_victims().is_empty() {
+            // A segment may have become worth compacting since the last look, although nothing has died.
+            self.reclaim_due = true;
+        }
         if self.waits_for_room && self.is_pressed() && !self.may_gain_room() {
             // Nothing comes free: the puts that wait for room are told so in the next turn.
             self.turn_again = Some(now);
