@@ -292,7 +292,7 @@ async fn undo_wrong_rule(scene: &Scene, agents: &Agents, bucket: &Bucket) {
     let mut deleted_bytes = 0;
     for Before { entry, seen, .. } in &keys[1..] {
         scene.site.s3_insisting(&Request::new("DELETE", format!("/{}", entry.path()))).await;
-        deleted_bytes += top(seen).map_or(0, |content| content.bytes as u64);
+        deleted_bytes += top(seen).map_or(0, |content| content.bytes);
     }
     let rule = "<Status>Enabled</Status><Filter><Prefix>k/</Prefix></Filter><Expiration><Days>1</Days></Expiration>";
     let rules = format!("<LifecycleConfiguration><Rule><ID>wrong</ID>{rule}</Rule></LifecycleConfiguration>");
