@@ -298,7 +298,7 @@ pub(crate) fn move_slot(cluster: &Cluster, stripe: &StripeRef, index: u8) -> (Di
     let to = *cluster.disks.keys().find(|disk| !pg.disks.contains(disk)).unwrap();
     let from = std::mem::replace(&mut pg.disks[slot], to);
     (pg.generation, pg.moved) = (2, vec![MovedSlot { slot: slot as u32, since: 2, from: Some(from), settled: false }]);
-    let groups = vec![MovedGroup { pg: pg.pg, slots: pg.moved.clone(), generation: 2 }];
+    let groups = vec![MovedGroup { is_open: false, pg: pg.pg, slots: pg.moved.clone(), generation: 2 }];
     state.run_in_shards(JobCommand::LearnMoves(SlotMoves { moves: 1, groups, complete: true }).into());
     state.run_in_shards(JobCommand::ScanMoved.into());
     (from, to)

@@ -141,7 +141,7 @@ fn peak_memory() -> Result<String, Box<dyn Error>> {
 fn lose_disk(shard: &mut Machine<RocksStore>, disk: u32, how: &str) -> Result<(), Box<dyn Error>> {
     let slots = vec![MovedSlot { slot: 0, since: 2, from: None, settled: false }];
     let groups = (0..(disk + 1) * GROUPS_OF_DISK).map(|number| PgId(number * GROUPS_APART));
-    let groups = groups.map(|pg| MovedGroup { pg, slots: slots.clone(), generation: 2 });
+    let groups = groups.map(|pg| MovedGroup { is_open: false, pg, slots: slots.clone(), generation: 2 });
     let moves = SlotMoves { moves: u64::from(disk) + 1, groups: groups.collect(), complete: true };
     apply(shard, [JobCommand::LearnMoves(moves).into()])?;
     let (began, mut commands) = (Instant::now(), 0);

@@ -52,6 +52,7 @@ fn messages() -> Samples {
     samples::packs::samples(&mut samples);
     samples::moves::copies_in_use(&mut samples);
     samples::snapshots::rediscovery(&mut samples);
+    samples::moves::open_groups(&mut samples);
     samples
 }
 

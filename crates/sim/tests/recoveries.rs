@@ -130,12 +130,13 @@ fn a_further_set_follows_a_change_of_rules_after_a_recovery_that_has_missed_one(
 }
 
 #[test]
-fn an_erasure_completes_a_clone_that_has_no_job() {
+fn an_erasure_covers_a_late_clone_and_completes_it_without_its_job() {
     let mut world = World::start(1, Shape::default(), Speed::FLASH, Trace::default());
     make_source(&mut world);
     operate(&mut world, async |operator| {
         derive_both(&operator).await;
-        let buckets = vec![row(&operator, "source").await.bucket, row(&operator, "clone").await.bucket];
+        // The clone is not named, as if it had been made after the operator's look.
+        let buckets = vec![row(&operator, "source").await.bucket];
         let selectors = vec![Selector { key: "a".into(), is_prefix: false }];
         let reason = "a request".into();
         let start = StartErasure { buckets, selectors, reason, found: Vec::new(), until: None, tables: Vec::new() };

@@ -66,13 +66,13 @@ macro_rules! table {
 table! {
     /// Everything that an oracle excuses. Each line names a limit that the manual states, and holds for one key or one time.
     Exemption {
-        LostWithDisks => "A key that `repair queue --below 0` has named after more disks died than the code tolerates may be unreadable, and missing from backups (backup-restore.md, Lost disks).",
+        LostWithDisks => "A key that `repair queue --below 0` has named after more disks died than the code tolerates, or after a recovery, may be unreadable, and missing from backups (backup-restore.md, Lost disks).",
         DeletedAndLost => "A backup may lack a stripe that had a fragment on the drives that died in such a disaster, although its version was deleted and so was never named (backup-restore.md, Lost disks).",
         ForgottenByRecovery => "After `raft recover`, a key may be as it was at any time since the surviving voter went down, and agents begin anew (repair.md).",
         RevivedByRecovery => "A version that `raft recover` has brought back may be unreadable, because its data was collected after its deletion (limits.md, After a recovery).",
         KekLostByRecovery => "A bucket may be unusable if its KEK was destroyed while the surviving voter was down or, with several sets, rotated (limits.md, After a recovery).",
         ErasedSince => "A restore leaves out the versions of a key that was erased since (backup-restore.md, Erased versions).",
-        UndetectedDamage => "After a stop that `stop-check` has allowed, a key may be unreadable whose damage nothing had found by then (repair.md, Data on a disk is damaged).",
+        UndetectedDamage => "After a stop that `stop-check` has allowed, a key may be unreadable whose damage nothing had found by then, and writes may stop if that damage makes a disk fail (repair.md, Data on a disk is damaged).",
         DisksFull => "A PUT may get 507 when what clients have written comes near the write stop, or while a disk is out of service (limits.md).",
         AgentBehind => "An agent may be dropped when it is late, or when clients have deleted half of its limit since its last backup (backup-source.md).",
     }

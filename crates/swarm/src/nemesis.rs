@@ -86,13 +86,13 @@ async fn stop_if_allowed(scene: &Scene, dice: &Dice, lasts: Duration) {
         let layout_changes = scene.layout_changes.get();
         let checked = scene.site.plinth(&format!("node stop-check {}", names.join(" "))).await;
         let Some(checked) = checked.ok().filter(|checked| checked.json["safe_to_stop"] == true) else { continue };
-        let hides_damage = hides_damage(scene, &nodes).await;
+        let damage = (hides_damage(scene, &nodes).await, claims::failing_disks(scene).await);
         let stopped = nodes.clone();
         scene.site.with_world(move |world| stopped.into_iter().for_each(|node| world.kill(node))).await;
         sleep(lasts).await;
         remove_voter_hastily(scene, dice, &nodes).await;
         let verdict = text(&checked.json, "reason");
-        in_good_weather(scene, claims::try_stop(scene, dice, verdict, layout_changes, hides_damage)).await;
+        in_good_weather(scene, claims::try_stop(scene, dice, verdict, layout_changes, damage)).await;
         return scene.site.with_world(|world| nodes.into_iter().for_each(|node| world.restart(node))).await;
     }
 }

@@ -12,7 +12,7 @@ use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::meta::{
     Command, ImportCommand, JobCommand, JobKind, JobState, KeyCommand, ObjectCommand, Outcome,
 };
-use plinth_protocol::packs::PackCommand;
+use plinth_protocol::packs::{PACKS, PackCommand};
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{BucketId, StripeId};
 use plinth_sim::Trace;
@@ -50,6 +50,8 @@ pub(crate) struct Applied {
     pub(crate) last_uncommitted_ms: Option<u64>,
     /// The bytes of each pack, and when it has last released an entry.
     packs: BTreeMap<String, (u64, u64)>,
+    /// The keys that were switched to each pack. A repack of the pack rewrites them all.
+    members: BTreeMap<String, Vec<(BucketId, String)>>,
     /// The parity of each key's stripes, by the stripe.
     parities: BTreeMap<StripeId, u8>,
     /// The rewrites that have left a key with less redundancy.
@@ -131,11 +133,15 @@ impl Applied {
             |bucket, key: &String, bytes| self.rewrites.push(Rewrite { at_ms, by, bucket, key: key.clone(), bytes });
         match command {
             Command::Job(JobCommand::Repack(it)) | Command::Import(ImportCommand::ReplaceLost(it)) => {
-                rewrite(it.owner.bucket, &it.owner.key, it.size_bytes)
+                rewrite(it.owner.bucket, &it.owner.key, it.size_bytes);
+                let members = self.members.get(&it.owner.key).filter(|_| it.owner.bucket == PACKS);
+                members.into_iter().flatten().for_each(|(bucket, key)| rewrite(*bucket, key, 0));
             }
             Command::Job(JobCommand::Reseal(it)) => rewrite(it.bucket, &it.key, it.size_bytes),
             Command::Job(JobCommand::Pack(PackCommand::Switch(it))) => {
                 it.members.iter().for_each(|member| rewrite(it.bucket, &member.key, member.bytes));
+                let members = it.members.iter().map(|member| (it.bucket, member.key.clone()));
+                self.members.entry(it.pack.clone()).or_default().extend(members);
             }
             Command::Job(JobCommand::Pack(PackCommand::Create(it))) => {
                 self.last_uncommitted_ms = Some(at_ms);

@@ -117,6 +117,8 @@ impl Plan {
 fn explains(woe: Woe, plan: &Plan, line: &str) -> bool {
     let expected: &[&str] = match woe {
         Woe::Fault(fault) if plinth_sim::explains(fault, line) => return true,
+        // A failing disk keeps its damage until another takes its place, so an outage on top of it can fail a read.
+        Woe::Fault(Fault::BitRot(_)) if line.contains("object cannot be read") => &["quarantined"],
         Woe::Fault(Fault::BitRot(_) | Fault::SickDisk(..)) => &["disk_failing", "disk_given_up"],
         Woe::KmsOutage => &["kms_failed"],
         Woe::DeadDisk(_) | Woe::LostDisks => {

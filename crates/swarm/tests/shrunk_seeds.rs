@@ -32,3 +32,18 @@ fn a_put_does_not_wait_for_a_compaction_that_nothing_starts() {
 fn an_agent_that_loses_shards_during_its_first_backup_reports_no_lost_stripe() {
     passes("7003");
 }
+
+#[test]
+fn a_shred_ends_whose_last_gate_only_a_further_set_remembers() {
+    passes("95");
+}
+
+#[test]
+fn the_abandoned_copy_of_a_moved_shard_does_not_come_back() {
+    passes("104");
+}
+
+#[test]
+fn writes_go_on_and_losses_are_named_after_a_recovery_that_has_missed_new_placement_groups() {
+    passes("166");
+}

@@ -144,6 +144,11 @@ impl Client {
 
     /// Asks for every fragment that the row counts on.
     pub(crate) async fn examine(&self, stripe: &StripeRef) -> Result<Examined, Failure> {
+        if self.map().has_removed(stripe.pg) {
+            // Only a row that has outlived a recovery names such a group. No disk has a slot in it.
+            let bad = stripe.indexes().map(|index| BadFragment { index, disk: DiskId(0) });
+            return Ok(Examined { bad: bad.collect(), ..Examined::default() });
+        }
         let view = self.view_for(stripe).await?;
         let counted = stripe.indexes().filter(|index| !stripe.is_missing(*index));
         let located = counted.filter_map(|index| Some((index, view.fragment_location(stripe, index)?)));

@@ -144,8 +144,9 @@ impl<'a> Question<'a> {
     pub(crate) fn take(&self, row: StripesRow, survey: &mut Survey) {
         let mut least = i16::MAX;
         for stripe in row.stripes.iter().filter(|_| row.holder != StripeHolder::Deleted) {
-            if self.map.pg(stripe.pg).is_none_or(|pg| pg.generation < stripe.generation) {
-                // The row is newer than the map.
+            let is_newer = self.map.pg(stripe.pg).is_none_or(|pg| pg.generation < stripe.generation);
+            // The rows are read after the map, so a stripe in a group that has left it is lost.
+            if is_newer && !self.map.has_removed(stripe.pg) {
                 survey.counts.complete = false;
                 continue;
             }

@@ -107,6 +107,8 @@ pub(super) fn judge(map: &ClusterMap, stripe: &StripeRef, seen: impl Fn(DiskId, 
     let mut judged = Judged { needed: u32::from(stripe.data_count()), ..Judged::default() };
     for index in stripe.indexes() {
         let bits = match place_of(map, stripe, index) {
+            // A recovery has missed its placement group, so nothing can ever read it.
+            _ if map.has_removed(stripe.pg) => &mut judged.missing,
             Place::Lacking(_) => &mut judged.owed,
             Place::Unknown => &mut judged.unknown,
             Place::On(_) if injected(InjectedFault::CensusFromRows) => &mut judged.there,

@@ -79,7 +79,10 @@ async fn check(steps: &Steps, shred: &ShredRow) -> Result<ShredStep, KekError> {
 
 async fn set_gates(steps: &Steps, shred: &ShredRow, gate: Option<Gate>) -> Result<(), KekError> {
     for bucket in shred.buckets.iter().map(|of| of.bucket) {
-        steps.tell_shards(bucket, KeyCommand::SetGate(SetGate { bucket, gate, step: shred.step })).await?;
+        let set = |gate| KeyCommand::SetGate(SetGate { bucket, gate, step: shred.step });
+        // A shard of another set may have closed the gate for good, in a step that a recovery has lost. The second command
+        // tells whether that is the reason of a refusal. It changes nothing in a shard that has refused the first one as stale.
+        steps.tell_shards_or(bucket, set(gate), Some(set(Some(Gate::Shredded)))).await?;
     }
     Ok(())
 }

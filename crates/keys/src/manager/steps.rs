@@ -8,7 +8,9 @@ use plinth_meta::MetaNode;
 use plinth_protocol::cluster::map::{Feature, State};
 use plinth_protocol::keys::destruction::OldKeks;
 use plinth_protocol::keys::encryption::{KekRing, KekScope};
-use plinth_protocol::meta::{JobKind, JobRow, JobsQuery, KeyCommand, Outcome, Query, RaftGroupStatus, Reply};
+use plinth_protocol::meta::{
+    JobKind, JobRow, JobsQuery, KeyCommand, Outcome, Query, RaftGroupStatus, RefusalKind, Reply,
+};
 use plinth_protocol::object::lock::DAY_MS;
 use plinth_protocol::{BucketId, Failure, FailureKind, GROUP_SYSTEM, NodeId};
 use std::time::Duration;
@@ -91,12 +93,26 @@ impl Steps {
 
     /// Has each shard of a bucket decide a command.
     pub(super) async fn tell_shards(&self, bucket: BucketId, command: KeyCommand) -> Result<(), Failure> {
+        self.tell_shards_or(bucket, command, None).await
+    }
+
+    /// The same, but a shard that refuses the command as stale may take another instead.
+    pub(super) async fn tell_shards_or(
+        &self,
+        bucket: BucketId,
+        command: KeyCommand,
+        if_stale: Option<KeyCommand>,
+    ) -> Result<(), Failure> {
         let mut last = None;
         while let Some(shard) = self.client.next_shard_of(bucket, last).await? {
             last = Some(shard);
-            if let Outcome::Refused(refusal) =
-                self.client.mutate(shard, command.clone().into(), None, deadline()).await?
+            let mut outcome = self.client.mutate(shard, command.clone().into(), None, deadline()).await?;
+            if let (Outcome::Refused(refusal), Some(other)) = (&outcome, &if_stale)
+                && refusal.kind == RefusalKind::StaleAttempt
             {
+                outcome = self.client.mutate(shard, other.clone().into(), None, deadline()).await?;
+            }
+            if let Outcome::Refused(refusal) = outcome {
                 return Err(Failure::new(FailureKind::Conflict, refusal.text));
             }
         }

@@ -11,7 +11,7 @@ use crate::raft::group::RaftGroup;
 use crate::room::Sizes;
 use plinth_env::{RarePath, reached};
 use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL, Feature, NodeRecord};
-use plinth_protocol::cluster::map::{MetaSet, ShardRecord};
+use plinth_protocol::cluster::map::{MetaSet, PlacementGroup, ShardRecord};
 use plinth_protocol::meta::{
     ClusterCommand, Command, JobCommand, MOVED_GROUPS_MAX, Member, MovedGroup, Outcome, Query, RULES_STRICT,
     RefusalKind, Reply, SlotMoves,
@@ -132,8 +132,13 @@ async fn tell_moves(inner: &Arc<Inner>, group: GroupId) -> Result<(), Failure> {
     let Some(map) = own_map(inner, None) else { return Ok(()) };
     // After a recovery, a group without moves has a later generation too. The shard then forgets the moves that the map has lost.
     let moved = map.pgs.iter().filter(|pg| !pg.moved.is_empty() || pg.generation > 1);
-    let moved: Vec<MovedGroup> =
-        moved.map(|pg| MovedGroup { pg: pg.pg, slots: pg.moved.clone(), generation: pg.generation }).collect();
+    let told = |pg: &PlacementGroup| MovedGroup {
+        pg: pg.pg,
+        slots: pg.moved.clone(),
+        generation: pg.generation,
+        is_open: !pg.closed && map.has(Feature::SkippedCounters),
+    };
+    let moved: Vec<MovedGroup> = moved.map(told).collect();
     // The groups that have moved may all have left the map.
     let last = moved.len().saturating_sub(1) / MOVED_GROUPS_MAX;
     for number in 0..=last {

@@ -265,5 +265,7 @@ features! {
         SkippedCounters,
         /// Shards tell the rules of their buckets, so that an operator can bring back those that a recovery has lost.
         Rediscovery,
+        /// An erasure also covers the clones that were made after its operator had listed the buckets.
+        LateClones,
     }
 }

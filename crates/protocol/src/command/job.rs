@@ -139,6 +139,8 @@ record! {
         2 => slots: Vec<MovedSlot>,
         /// The generation of the group that the slots are of.
         3 => generation: u32,
+        /// From feature level 22 on: it takes new stripes. A shard may have sealed it after a plan that a recovery has lost.
+        9 => is_open: bool,
     }
 }
 

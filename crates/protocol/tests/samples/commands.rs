@@ -114,7 +114,7 @@ fn slot_moves() -> SlotMoves {
 }
 
 fn moved_group() -> MovedGroup {
-    MovedGroup { pg: pg().pg, slots: vec![moved_slot()], generation: 300 }
+    MovedGroup { is_open: false, pg: pg().pg, slots: vec![moved_slot()], generation: 300 }
 }
 
 fn set_leaving() -> SetLeaving {

@@ -6,7 +6,7 @@ use super::registry::map;
 use bytes::Bytes;
 use plinth_protocol::PgId;
 use plinth_protocol::cluster::map_changes::{MapCursor, MapPage};
-use plinth_protocol::meta::{DueDelete, Query, RebuiltSlots, Reply};
+use plinth_protocol::meta::{DueDelete, MovedGroup, Query, RebuiltSlots, Reply};
 
 pub fn rebuilt() -> RebuiltSlots {
     RebuiltSlots { pg: PgId(300), generation: 3, slots: 0b101 }
@@ -24,4 +24,8 @@ pub fn samples(samples: &mut Samples) {
 
 pub fn copies_in_use(samples: &mut Samples) {
     samples.grown("in use", DueDelete { copies: Some(left_copies()), is_in_use: true, ..due_delete() });
+}
+
+pub fn open_groups(samples: &mut Samples) {
+    samples.grown("open", MovedGroup { pg: PgId(300), slots: Vec::new(), generation: 10_001, is_open: true });
 }

@@ -133,7 +133,7 @@ fn late_requests_are_decided_as_their_model_says() {
 
 fn moves() -> Command {
     let slots = vec![MovedSlot { slot: 0, since: 2, from: Some(DiskId(5)), settled: false }];
-    let groups = vec![MovedGroup { pg: PgId(3), slots, generation: 2 }];
+    let groups = vec![MovedGroup { is_open: false, pg: PgId(3), slots, generation: 2 }];
     Command::Job(JobCommand::LearnMoves(SlotMoves { moves: 1, groups, complete: true }))
 }
 

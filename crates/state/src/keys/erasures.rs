@@ -10,7 +10,7 @@ use crate::StateError;
 use crate::backup::restores::History;
 use crate::machine::apply::{Apply, Decided, count_up, decided, refusal, refuse};
 use crate::machine::paging::{Taken, each_row, read};
-use crate::store::row_keys::registry;
+use crate::store::row_keys::{self, registry};
 use crate::store::{Family, KeyRange, View, rows};
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::{Edit, EntityKind};
@@ -22,7 +22,7 @@ use plinth_protocol::meta::{CreateJob, JobChange, JobKind, LIST_ENTRIES_MAX, Out
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::usage::HOUR_MS;
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{HybridTime, record};
+use plinth_protocol::{BucketId, HybridTime, record};
 
 /// Pause between two rotations of a bucket for erasures, by the key clock. Each adds a version to the KEK, which has room for few.
 const ROTATION_EVERY_MS: u64 = 6 * HOUR_MS;
@@ -149,13 +149,39 @@ impl<V: View> Apply<'_, V> {
         JobChange { by: self.person.as_deref().unwrap_or_default().into(), at: self.now, reason: reason.into() }
     }
 
+    /// Returns some buckets, and after them their further clones. Those were made since the operator has listed the buckets,
+    /// which may have been long before an approval.
+    fn with_clones(&self, named: &[BucketId]) -> Decided<Vec<BucketId>> {
+        let mut all = named.to_vec();
+        if !self.has_feature(Feature::LateClones)? {
+            return Ok(Ok(all));
+        }
+        let mut parents = named.to_vec();
+        while let Some(parent) = parents.pop() {
+            for (_, child) in self.scan(Family::Registry, &row_keys::children(parent), usize::MAX)? {
+                let rows::BucketName { name } = rows::decode(Family::Registry, &child)?;
+                let child: Option<BucketRow> = self.read(Family::Registry, &row_keys::bucket_name(&name))?;
+                let Some(child) = child.filter(|child| !named.contains(&child.bucket)) else { continue };
+                parents.push(child.bucket);
+                all.extend((!child.rules().is_snapshot()).then_some(child.bucket));
+            }
+        }
+        Ok(match all.len() > ERASURE_BUCKETS_MAX {
+            true => Err(refusal(
+                RefusalKind::LimitExceeded,
+                format!("an erasure covers at most {ERASURE_BUCKETS_MAX} buckets"),
+            )),
+            false => Ok(all),
+        })
+    }
+
     pub(crate) fn start_erasure(&mut self, start: &StartErasure) -> Result<Outcome, StateError> {
         let mut ids = self.erasure_ids()?;
         if ids.open.len() >= ERASURES_OPEN_MAX {
             return Ok(refuse(RefusalKind::LimitExceeded, format!("{ERASURES_OPEN_MAX} erasures are not done yet")));
         }
         let (mut account, mut buckets, mut findings) = (None, Vec::new(), Findings::default());
-        for &bucket in &start.buckets {
+        for bucket in decided!(self.with_clones(&start.buckets)) {
             let row = self.bucket_with_id(bucket)?.filter(|row| !row.rules().is_snapshot());
             let Some(row) = row.filter(|row| *account.get_or_insert_with(|| row.owner.clone()) == row.owner) else {
                 return Ok(refuse(RefusalKind::NoSuchBucket, "a bucket is gone, a snapshot, or of another account"));

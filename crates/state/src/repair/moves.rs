@@ -99,7 +99,7 @@ impl<V: View> Apply<'_, V> {
             let mut slots = group.slots.clone();
             match &known {
                 // A leader that was told late must not take back what a later one has told.
-                Some(known) if known.generation > group.generation || known.is_sealed => continue,
+                Some(known) if known.generation > group.generation || known.is_sealed && !group.is_open => continue,
                 Some(known) if known.generation == group.generation => forget_ended(&mut slots, &known.slots),
                 _ => {}
             }

@@ -152,7 +152,7 @@ fn any_command() -> impl Strategy<Value = Command> {
         1 => (1u64..9, 0u32..5, 1u32..4, any::<bool>()).prop_map(|(moves, slot, since, complete)| {
             let from = (since % 2 == 0).then_some(DiskId(77));
             let slots = vec![MovedSlot { slot, since, from, settled: false }];
-            let groups = vec![MovedGroup { pg: PgId(3), slots, generation: since }];
+            let groups = vec![MovedGroup { is_open: false, pg: PgId(3), slots, generation: since }];
             Command::Job(JobCommand::LearnMoves(SlotMoves { moves, groups, complete }))
         }),
         1 => (0u64..6).prop_map(|id| Command::Cluster(ClusterCommand::RaiseFence(WriterId(id)))),

@@ -568,6 +568,7 @@ fn object_commands_are_those_of_the_golden_file() {
     let filled =
         FilledIn { owner: full_owner(), stripe: StripeId::new(WriterId(5), 9, 0), fragments: 5, generation: None };
     let groups = vec![MovedGroup {
+        is_open: false,
         pg: PgId(1),
         slots: vec![MovedSlot { slot: 1, since: 2, from: None, settled: false }],
         generation: 2,

@@ -16,7 +16,7 @@ pub fn learn(shard: &mut Replica<MemoryStore>, moves: u64, slots: &[(u32, u32)])
 }
 
 pub fn learn_from(shard: &mut Replica<MemoryStore>, moves: u64, slots: Vec<MovedSlot>) {
-    let groups = vec![MovedGroup { pg: PgId(3), slots, generation: 1 + moves as u32 }];
+    let groups = vec![MovedGroup { is_open: false, pg: PgId(3), slots, generation: 1 + moves as u32 }];
     let learned = SlotMoves { moves, groups, complete: true };
     assert_eq!(shard.run(Command::Job(JobCommand::LearnMoves(learned))), Outcome::Done);
 }

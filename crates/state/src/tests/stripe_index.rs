@@ -94,7 +94,7 @@ fn a_lost_disk_has_only_its_groups_searched_and_a_later_one_does_not_repeat_them
     let mut shard = filled(shard());
     let mut groups = Vec::new();
     for (moves, pg) in [(1, 7), (2, 3), (3, 40)] {
-        groups.push(MovedGroup { pg: PgId(pg), slots: vec![lost_slot(1, 2)], generation: 2 });
+        groups.push(MovedGroup { is_open: false, pg: PgId(pg), slots: vec![lost_slot(1, 2)], generation: 2 });
         shard.run(JobCommand::LearnMoves(SlotMoves { moves, groups: groups.clone(), complete: true }).into());
         let commands = search(&mut shard);
         assert!(commands <= 5, "{commands} commands of three rows for ten stripes");
@@ -206,6 +206,7 @@ fn any_step() -> impl Strategy<Value = Step> {
 
 fn learn(shard: &mut Replica<MemoryStore>, moved: &BTreeMap<u32, Vec<MovedSlot>>, complete: bool) {
     let group = |(pg, slots): (&u32, &Vec<MovedSlot>)| MovedGroup {
+        is_open: false,
         pg: PgId(*pg),
         slots: slots.clone(),
         generation: 1 + slots.len() as u32,

@@ -12,7 +12,7 @@ use crate::scene::{NOTICE_TIME, Scene};
 use crate::shadow::key::CLOCK_SLACK_MS;
 use crate::shadow::{Bucket, Standing};
 use plinth_protocol::cluster::map::{DiskRecord, State};
-use plinth_protocol::{NodeId, StripeId};
+use plinth_protocol::{NodeId, PgId, StripeId};
 use plinth_sim::Fault;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -211,8 +211,10 @@ pub(super) async fn lose_majority(scene: &Scene, survivor: NodeId, lasts: Durati
     let set = if is_second { scene.plan.second_set.clone() } else { (1..=VOTERS).map(NodeId).collect() };
     let others = Vec::from_iter(set.into_iter().filter(|node| *node != survivor));
     let since_ms = scene.now_ms() - CLOCK_SLACK_MS;
+    let groups_before = placement_groups(scene).await;
     site.with_world(move |world| world.crash(survivor)).await;
     sleep(lasts).await;
+    let has_new_groups = !placement_groups(scene).await.is_subset(&groups_before);
     let lost = others.clone();
     site.with_world(move |world| lost.into_iter().for_each(|node| world.lose(node))).await;
     sleep(Duration::from_secs(3)).await;
@@ -242,7 +244,12 @@ pub(super) async fn lose_majority(scene: &Scene, survivor: NodeId, lasts: Durati
         advice::remove_without_kek(scene, &bucket.name).await;
     }
     // The manual's check of the data. It finds damage again whose records were forgotten.
-    let _ = site.insist("census run").await;
+    if has_other_set && has_new_groups {
+        let _ = site.insist("census run --wait").await;
+        advice::note_lost(scene).await;
+    } else {
+        let _ = site.insist("census run").await;
+    }
     if scene.plan.second_set.is_empty() {
         claims::demand_no_destruction(scene, lasts / 2, "the recovery is not confirmed").await;
     }
@@ -251,6 +258,11 @@ pub(super) async fn lose_majority(scene: &Scene, survivor: NodeId, lasts: Durati
     for node in others.into_iter().filter(|_| is_second) {
         remove_voter(scene, node).await;
     }
+}
+
+async fn placement_groups(scene: &Scene) -> BTreeSet<PgId> {
+    let map = scene.site.with_world(|world| world.current_map()).await;
+    map.iter().flat_map(|map| &map.pgs).map(|group| group.pg).collect()
 }
 
 /// Tells the shadow history that the cluster may have forgotten all that has happened since a time.

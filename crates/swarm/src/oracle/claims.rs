@@ -68,13 +68,29 @@ pub(crate) async fn try_write(scene: &Scene, dice: &Dice) -> Option<String> {
     failure
 }
 
+/// Returns how many disks take no writes because of their damage.
+pub(crate) async fn failing_disks(scene: &Scene) -> usize {
+    let map = scene.site.with_world(|world| world.current_map()).await;
+    map.iter().flat_map(|map| &map.disks).filter(|disk| disk.is_failing()).count()
+}
+
 /// Tries reads and writes without nodes of which `stop-check` has said that they may stop. `layout_changes` is of that time.
-/// `hides_damage` says that bits have flipped, and that the verdict was true of all damage that had been found.
-pub(crate) async fn try_stop(scene: &Scene, dice: &Dice, verdict: &str, layout_changes: u64, hides_damage: bool) {
+/// `hides_damage` says that bits have flipped, and that the verdict was true of all damage that had been found. `failing` is
+/// the number of failing disks then.
+pub(crate) async fn try_stop(
+    scene: &Scene,
+    dice: &Dice,
+    verdict: &str,
+    layout_changes: u64,
+    (hides_damage, failing): (bool, usize),
+) {
     if verdict.contains("have stopped already") {
         return;
     }
-    let (reads, write) = tokio::join!(try_reads(scene, dice), try_write(scene, dice));
+    let (reads, mut write) = tokio::join!(try_reads(scene, dice), try_write(scene, dice));
+    if write.is_some() && hides_damage && failing_disks(scene).await > failing {
+        scene.excuse(Exemption::UndetectedDamage, &write.take().unwrap_or_default());
+    }
     let lost = if hides_damage && reads.is_some() { crate::lost::lost_objects(scene).await } else { None };
     let reads = match reads {
         Some((path, _)) if lost.is_some_and(|lost| crate::lost::is_named(scene, &lost, &path)) => {

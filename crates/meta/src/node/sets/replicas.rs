@@ -38,6 +38,11 @@ pub(crate) fn needs_copy(inner: &Inner, group: GroupId) -> bool {
 
 /// Begins to copy a shard from the leader that has called, unless the replica is in transit already.
 pub(crate) fn begin_copy(inner: &Arc<Inner>, group: GroupId, leader: NodeId) {
+    // After a recovery that has missed a move, the leader of the abandoned copy goes on calling until its own replica is dropped.
+    let own = set_of(&inner.own_sets(), inner.config.node);
+    if own.is_some_and(|own| inner.own_shards().iter().any(|shard| shard.group == group && !shard.concerns(own))) {
+        return;
+    }
     let progress = Arc::new(Progress::new(inner.config.limits.move_bytes_per_s));
     if !inner.begin_transit(group, Transit::Arriving(progress.clone())) {
         return;
