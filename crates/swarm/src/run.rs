@@ -125,7 +125,7 @@ fn explains(woe: Woe, plan: &Plan, line: &str) -> bool {
             &["disk_given_up", "disk is missing", "backup_lacks_stripe", "object cannot be read"]
         }
         Woe::WideOutage => &["disk_given_up"],
-        Woe::LostMajority(_) => &["the KMS has no key", "backup_lacks_stripe", "object cannot be read"],
+        Woe::LostMajority(_) => &["the KMS has no key", "kek_needed", "backup_lacks_stripe", "object cannot be read"],
         Woe::Fault(_) | Woe::RackOutage(_) | Woe::CheckedStop if plan.gives_disks_up => &["disk_given_up"],
         _ => &[],
     };

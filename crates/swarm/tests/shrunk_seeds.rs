@@ -47,3 +47,8 @@ fn the_abandoned_copy_of_a_moved_shard_does_not_come_back() {
 fn writes_go_on_and_losses_are_named_after_a_recovery_that_has_missed_new_placement_groups() {
     passes("166");
 }
+
+#[test]
+fn an_old_copy_stays_although_its_version_has_moved_to_another_row() {
+    passes("10031");
+}

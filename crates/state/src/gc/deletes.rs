@@ -10,6 +10,7 @@ use crate::StateError;
 use crate::machine::apply::{Apply, count_down, count_up};
 use crate::machine::paging::{Taken, after, each_row, read};
 use crate::object::stripe_holder::{Holder, owner};
+use crate::repair::stripe_index;
 use crate::store::row_keys;
 use crate::store::rows::{self, DeferredDelete, ParkedCount, ShardRow};
 use crate::store::{Cursor, Family, KeyRange, View, successor};
@@ -133,6 +134,17 @@ fn collecting<V: View>(view: &V) -> Result<Option<ShardRow>, StateError> {
     Ok(read::<V, ShardRow>(view, Family::State, row_keys::SHARD)?.filter(|shard| shard.recovered.is_none()))
 }
 
+/// Returns whether any row refers to the stripe of a delete. The index also finds one that has changed its key or its version id.
+fn is_referred_to<V: View>(view: &V, row: &DeferredDelete) -> Result<bool, StateError> {
+    for stripe in &row.stripes {
+        let entries = KeyRange::of_prefix(&stripe_index::start(stripe.pg, stripe.stripe));
+        if view.cursor(Family::Registry, &entries)?.item().is_some() {
+            return Ok(true);
+        }
+    }
+    condemned::is_needed(view, row)
+}
+
 fn hand_out<V: View>(
     view: &V,
     place: &[u8],
@@ -152,7 +164,7 @@ fn hand_out<V: View>(
     }
     let holder = Holder { bucket: row.bucket, key: &row.key, part: row.upload.zip(row.part), id: row.id };
     let condemned = is_condemned(place).then(|| owner(holder, 0, 0));
-    let is_in_use = row.copies.is_some() && condemned::is_needed(view, &row)?;
+    let is_in_use = row.copies.is_some() && is_referred_to(view, &row)?;
     let DeferredDelete { at, stripes, copies, release, .. } = row;
     page.push(DueDelete { row: Bytes::copy_from_slice(place), at, stripes, copies, condemned, is_in_use, release });
     Ok(Taken::Line)
