@@ -21,6 +21,11 @@ const SURVIVOR: NodeId = NodeId(3);
 
 /// Stops a voter of the first set, lets something happen without it, and then recovers that set from it.
 pub fn miss(world: &mut World, happen: impl FnOnce(&mut World)) {
+    recover_without_confirming(world, happen);
+    confirm(world);
+}
+
+fn recover_without_confirming(world: &mut World, happen: impl FnOnce(&mut World)) {
     world.wait(Duration::from_secs(5));
     world.crash(SURVIVOR);
     happen(world);
@@ -28,6 +33,9 @@ pub fn miss(world: &mut World, happen: impl FnOnce(&mut World)) {
     world.lose(NodeId(2));
     world.recover_from(SURVIVOR).unwrap();
     world.restart(SURVIVOR);
+}
+
+fn confirm(world: &mut World) {
     operate(world, async |operator| {
         for group in std::iter::once(GROUP_SYSTEM).chain(operator.each_shard()) {
             operator.mutate(group, ClusterCommand::ConfirmTime.into(), None, deadline()).await.unwrap();
@@ -205,4 +213,22 @@ fn a_bucket_that_only_a_further_set_knows_can_be_emptied_and_deleted() {
         delete_version(&client, &found.name, "a").await;
         assert_eq!(client.delete_bucket(&found.name, found.bucket).await, Ok(Outcome::Done));
     });
+}
+
+#[test]
+fn no_split_takes_an_id_before_a_recovery_is_confirmed() {
+    let mut world = on_two_sets();
+    let bucket = ask(&mut world, "a bucket is made", async |client| bucket(&client).await);
+    let split_at = |key: &str| AdminRequest::SplitShard(SplitRequest::At(ShardStart { bucket, key: key.into() }));
+    recover_without_confirming(&mut world, |world| {
+        world.request(split_at("m"));
+        world.wait(Duration::from_secs(5));
+    });
+    world.request(split_at("c"));
+    let starts = |world: &World| Vec::from_iter(world.current_map().unwrap().shards.into_iter().map(|it| it.start.key));
+    world.wait(Duration::from_secs(10));
+    assert_eq!(starts(&world), ["", "m"]);
+    confirm(&mut world);
+    world.wait(Duration::from_secs(10));
+    assert_eq!(starts(&world), ["", "c", "m"]);
 }

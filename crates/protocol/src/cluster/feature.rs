@@ -261,7 +261,8 @@ features! {
         Packs,
     }
     22 => {
-        /// A recovery from one voter skips generations of placement groups, and revisions of buckets' rules.
+        /// A recovery from one voter skips generations of placement groups, and revisions of buckets' rules. With several sets,
+        /// no split takes a shard's id until it is confirmed.
         SkippedCounters,
         /// Shards tell the rules of their buckets, so that an operator can bring back those that a recovery has lost.
         Rediscovery,

@@ -63,6 +63,12 @@ impl<V: View> Apply<'_, V> {
             }
             None => decided!(self.check_room_in_set(parent.set())),
         }
+        // A further set may have a shard whose split the recovery has missed. Until that enters itself, its id looks free.
+        let is_unsure = self.shard.record.recovered.is_some() && !header.record.sets.is_empty();
+        if is_unsure && self.has_feature(Feature::SkippedCounters)? {
+            let text = "no shard is split until the recovery of the metadata is confirmed: plinth clock confirm";
+            return Ok(refuse(RefusalKind::JobConflict, text));
+        }
         let child = GroupId(groups.iter().map(|group| group.0).max().unwrap_or(0).saturating_add(1));
         let split = Box::new(Split { parent: group, child, at });
         self.edit_shard(group, |shard| shard.split = Some(split.clone()))?;
