@@ -107,15 +107,15 @@ interfaces: programs $(VENV)/quick ## Released commands, settings, metrics and J
 	$(PYTEST) tests/interfaces
 
 # The sources are unpacked beside the build, so that only the workspace's own crates compile again.
-RELEASED = $(CARGO_TARGET_DIR)/released/$(COMMIT)
+KEPT_RELEASE = $(CARGO_TARGET_DIR)/released/$(COMMIT)
 
 released-program: build-packages ## Build and keep the test build of a release, for comparisons and for PLINTH_OLD (COMMIT=2dff9f30)
 	$(if $(COMMIT),,$(error say which release: make released-program COMMIT=2dff9f30))
-	@set -eo pipefail; [ -e $(RELEASED)/plinth ] || { \
-		mkdir -p $(RELEASED)/source; git archive $(COMMIT) | tar -x -C $(RELEASED)/source; \
-		$(CARGO) build --manifest-path $(RELEASED)/source/Cargo.toml --workspace --bin plinth -j $(JOBS); \
-		mv $(CARGO_TARGET_DIR)/debug/plinth $(RELEASED)/plinth; rm -r $(RELEASED)/source; }
-	@echo $(RELEASED)/plinth
+	@set -eo pipefail; [ -e $(KEPT_RELEASE)/plinth ] || { \
+		mkdir -p $(KEPT_RELEASE)/source; git archive $(COMMIT) | tar -x -C $(KEPT_RELEASE)/source; \
+		$(CARGO) build --manifest-path $(KEPT_RELEASE)/source/Cargo.toml --workspace --bin plinth -j $(JOBS); \
+		mv $(CARGO_TARGET_DIR)/debug/plinth $(KEPT_RELEASE)/plinth; rm -r $(KEPT_RELEASE)/source; }
+	@echo $(KEPT_RELEASE)/plinth
 
 tooling: build test-programs $(VENV)/ready ## The tests of the build, the tiers and the release's files
 	$(PYTEST) tests/tooling
