@@ -525,7 +525,8 @@ fn puts_do_not_use_up_the_segments_that_deletes_need() {
     // Room runs out long before the write stop, and each delete frees too little to make a segment worth compacting.
     let mut sim = Sim::new(1, 256 << 10, 40, small_options());
     let small = |number: u64| Content::new(1_000_000 + number, 100);
-    let (mut stripes, mut smalls) = (0.., 0);
+    let mut stripes = 0..;
+    let mut smalls = 0;
     while sim.put_now(&Content::new(stripes.next().unwrap(), 80_000)).is_ok() {
         if stripes.start % 2 == 0 {
             sim.put_now(&small(smalls)).unwrap();

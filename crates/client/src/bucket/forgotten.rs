@@ -83,7 +83,8 @@ impl Client {
     ) -> Result<Vec<(HybridTime, &'a BucketRow, Vec<GroupId>)>, Failure> {
         let mut found = Vec::new();
         for row in rows.values().filter(|row| row.rules().is_snapshot()) {
-            let (mut cloned_at, mut lacking) = (None, Vec::new());
+            let mut cloned_at = None;
+            let mut lacking = Vec::new();
             for (group, part) in self.derivation_parts(row.bucket).await? {
                 match part.and_then(|part| Some((part.moment?.at, part.clones))) {
                     None => lacking.push(group),
