@@ -12,7 +12,7 @@ use plinth_protocol::meta::{
 };
 use plinth_protocol::object::{Body, PART_NUMBER_MAX, check_key};
 use plinth_protocol::storage::{
-    DAMAGED_FRAGMENTS_MAX, FragmentPage, IoClass, ListFragments, StorageAction, StorageReply, StorageRequest,
+    DAMAGED_FRAGMENTS_MAX, DiskStat, FragmentPage, IoClass, ListFragments, StorageAction, StorageReply, StorageRequest,
 };
 use plinth_protocol::stripe::Owner;
 use plinth_protocol::stripe::{FragmentHeader, StripeRef};
@@ -52,8 +52,13 @@ impl Client {
 
     /// Returns how many fragments a disk says it has.
     pub async fn count_fragments(&self, disk: DiskId) -> Result<u64, Failure> {
+        Ok(self.disk_stat(disk).await?.fragments)
+    }
+
+    /// Asks a disk for its sizes and counters. Those in the map are as old as its node's last report.
+    pub async fn disk_stat(&self, disk: DiskId) -> Result<DiskStat, Failure> {
         match self.inquire(disk, StorageAction::Disk).await? {
-            StorageReply::Disk(stat) => Ok(stat.fragments),
+            StorageReply::Disk(stat) => Ok(stat),
             _ => Err(unexpected("Disk")),
         }
     }

@@ -65,10 +65,12 @@ impl<'a> Run<'a> {
         let before = self.cursor.clone();
         let Found { home, mut batches, next } = self.find(bucket.bucket).await?;
         batches.retain(|pool, batch| batch.plan.saves_space() && !self.has_given_up(*pool));
-        if !batches.keys().all(|pool| self.has_room(*pool)) {
-            let rooms = std::mem::take(&mut self.cursor.rooms);
-            self.cursor = PackCursor { postponed: self.cursor.postponed.take(), rooms, ..before };
-            return Ok(Some(self.cursor.position.clone()));
+        for pool in batches.keys() {
+            if !self.has_room(*pool).await {
+                let rooms = std::mem::take(&mut self.cursor.rooms);
+                self.cursor = PackCursor { postponed: self.cursor.postponed.take(), rooms, ..before };
+                return Ok(Some(self.cursor.position.clone()));
+            }
         }
         let client = self.client;
         for (pool, batch) in batches {

@@ -151,7 +151,7 @@ impl Run<'_> {
         if survivors.as_ref().is_some_and(|known| members.iter().try_fold(known.batch.plan, PackPlan::with).is_none()) {
             return Ok(false);
         }
-        if survivors.is_none() && !self.has_room(facts.pool) {
+        if survivors.is_none() && !self.has_room(facts.pool).await {
             return Ok(true);
         }
         let new = || Survivors {
