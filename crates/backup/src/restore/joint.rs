@@ -179,7 +179,8 @@ impl Restore {
         }
     }
 
-    /// Fails if the restore has ended while this agent checked its backup. To join now would begin another restore.
+    /// Fails if the restore has ended while this agent checked its backup. To join now would begin another restore
+    /// below feature level 22. From then on the target refuses that itself.
     pub(super) async fn check_still_open(&self) -> Result<()> {
         if self.record.joint.is_some() && self.ended_at().await? > self.last_ended {
             let text =

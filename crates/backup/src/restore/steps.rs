@@ -68,7 +68,10 @@ impl Restore {
         }
         // Before the record, whose time is then no earlier than that of any shard.
         let now = self.target_time().await?;
-        let begun = accepted(commit(target, GROUP_SYSTEM, ImportCommand::BeginRestore(self.record.clone())).await?)?;
+        // This value lets the target refuse a joint restore that has ended since the plan was made.
+        let began = self.last_ended.unwrap_or(HybridTime(0)).next();
+        let begin = ImportCommand::BeginRestore(RestoreRow { began, ..self.record.clone() });
+        let begun = accepted(commit(target, GROUP_SYSTEM, begin).await?)?;
         let record = match begun {
             Outcome::Restore(record) if record.at == self.at => record,
             _ => {

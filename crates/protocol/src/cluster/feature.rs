@@ -268,5 +268,7 @@ features! {
         Rediscovery,
         /// An erasure also covers the clones that were made after its operator had listed the buckets.
         LateClones,
+        /// An agent that comes too late to join a joint restore does not begin another one.
+        LateJoins,
     }
 }

@@ -25,7 +25,7 @@ choice! {
         360 => Import(Import),
         361 => ImportPart(Box<ImportPart>),
         /// Records a restore, unless one with the same id is unfinished. The outcome is `Restore`, with the record in
-        /// effect.
+        /// effect. A joint restore is refused if one with its id has ended at `began` or later, unless that is zero.
         362 => BeginRestore(RestoreRow),
         363 => EndRestore(u128),
         /// Replaces the lost stripes of a row with the same bytes from a backup. Unlike a repack, it accepts any

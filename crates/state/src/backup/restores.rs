@@ -154,6 +154,12 @@ impl<V: View> Apply<'_, V> {
             }
             return Ok(Outcome::Restore(Box::new(row)));
         }
+        // The other agents are done, and would never join the restore that this one began.
+        let is_late = new.joint.is_some() && new.began.0 > 0 && same.is_some_and(|row| row.ended >= Some(new.began));
+        if is_late && self.has_feature(Feature::LateJoins)? {
+            let text = "the joint restore has ended before this agent could join it. This agent has written nothing";
+            return Ok(refuse(RefusalKind::JobConflict, text));
+        }
         if known.iter().any(|row| row.excludes(new)) {
             return Ok(refuse(RefusalKind::AlreadyExists, "a joint restore from other backups is unfinished"));
         }

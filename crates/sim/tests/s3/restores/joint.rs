@@ -8,7 +8,7 @@ use plinth_backup::restore::JointOutcome;
 use plinth_protocol::backup::archive::{ArchiveCommand, Grant};
 use plinth_protocol::backup::span::SpanName;
 use plinth_protocol::keys::erasure::{Selector, StartErasure};
-use plinth_protocol::meta::{ErasureCommand, ImportCommand, Outcome, RestoreRow};
+use plinth_protocol::meta::{Command, ErasureCommand, ImportCommand, Outcome, RestoreRow};
 
 /// The three agents divide the bucket at `h` and `p`.
 const KEYS: [&str; 9] = ["a", "d/1", "g", "h", "k/1", "k/2", "p", "t/1", "z"];
@@ -108,6 +108,27 @@ impl Agent {
     }
 }
 
+/// The link of an agent whose request to begin a restore is delayed until the test lets it pass.
+struct Delayed {
+    link: Arc<dyn Link>,
+    sent: Arc<Notify>,
+    passes: Arc<Notify>,
+}
+
+impl Link for Delayed {
+    fn call<'a>(&'a self, peer: &'a Peer, call: Call) -> BoxFuture<'a, Result<plinth_transport::Reply, Failure>> {
+        Box::pin(async move {
+            if let (Method::Meta, Ok(MetaRequest::Mutate(mutation))) = (call.method, MetaRequest::decode(&call.header))
+                && matches!(mutation.command, Command::Import(ImportCommand::BeginRestore(_)))
+            {
+                self.sent.notify_one();
+                self.passes.notified().await;
+            }
+            self.link.call(peer, call).await
+        })
+    }
+}
+
 impl Server {
     async fn restorer(&self) -> Client {
         self.wire.granted(Role::Restore, |link| link).await
@@ -204,6 +225,37 @@ async fn agents_that_start_together_agree_and_a_late_one_with_the_same_shards_ch
     assert!(late.run().await.unwrap_err().to_string().contains("has written nothing"));
     assert!(new.unfinished().await.is_empty());
     assert_same(&new.all_of("bucket").await, &old.s3.all_of("bucket").await);
+}
+
+#[tokio::test]
+async fn an_agent_whose_request_arrives_after_the_end_begins_no_second_restore() {
+    let (old, agents) = three_agents().await;
+    let s3 = &old.s3;
+    for (copy, resumes) in [("resumed", true), ("begun", false)] {
+        let request = saved(&old, &agents, old.bucket("bucket", Some(copy), None)).await;
+        if resumes {
+            agents[0].restore(s3, &request).await;
+        }
+        let sent = Arc::new(Notify::new());
+        let passes = Arc::new(Notify::new());
+        let delayed = |link| Arc::new(Delayed { link, sent: sent.clone(), passes: passes.clone() }) as Arc<dyn Link>;
+        let client = s3.wire.granted(Role::Restore, delayed).await;
+        let others = async {
+            sent.notified().await;
+            for agent in &agents {
+                agent.restore(s3, &request).await;
+            }
+            passes.notify_one();
+        };
+        let (late, ()) = tokio::join!(agents[0].restore_by(&client, &request), others);
+        assert!(s3.unfinished().await.is_empty(), "{copy}");
+        assert!(late.unwrap_err().to_string().contains("has written nothing"));
+
+        // The same restore can still be ordered again.
+        s3.destroy(copy).await;
+        let outcomes = join_all(agents.iter().map(|agent| agent.restore(s3, &request))).await;
+        assert!(outcomes.iter().any(JointOutcome::is_complete));
+    }
 }
 
 #[tokio::test]
