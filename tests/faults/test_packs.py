@@ -380,7 +380,7 @@ class TestPacks:
     @pytest.mark.parametrize("has_grown", [False, True], ids=["equal disks", "one large disk"])
     def test_the_job_is_throttled_leaves_half_of_the_room_and_gives_a_full_pool_up(self, new_cluster, tmp_path, has_grown):
         cluster, s3 = started(new_cluster, options=["--segment-mib", 16, "--capacity-mib", 320])
-        objects = fill(s3, [100_000] * 1400)
+        objects = fill(s3, [100_000] * 1000)
         small = cluster.of_role("storage")
         if has_grown:
             cluster.join("s4", "storage")
@@ -392,6 +392,13 @@ class TestPacks:
         def room():
             return sum(sum(node.metric("plinth_disk_write_stop_bytes")) - sum(node.metric("plinth_disk_used_bytes")) for node in small)
 
+        def unreported():
+            reported = sum(disk["used_bytes"] for disk in cluster.command("disk", "list")["items"][: len(small)])
+            return sum(sum(node.metric("plinth_disk_used_bytes")) for node in small) - reported
+
+        # The job begins between two reports of the disks, and the last one lacks a large object.
+        until(lambda: unreported() < 10_000_000, "the disks report")
+        s3.put_object(Bucket=BUCKET, Key="large", Body=random.randbytes(40_000_000))
         before = room()
         job = cluster.command("job", "start", "pack")["id"]
         cluster.command("job", "throttle", "pack", "50MiB")
