@@ -4,6 +4,7 @@ use crate::moves::ask;
 use crate::objects::{bucket, content, deadline, get, put, put_version};
 use crate::world::shard_stat;
 use plinth_client::Client;
+use plinth_env::RarePath;
 use plinth_jobs::census::{self, CensusLimits};
 use plinth_protocol::bucket::snapshots::OriginKind;
 use plinth_protocol::bucket::{BucketChange, Versioning};
@@ -79,17 +80,52 @@ async fn delete_version(client: &Client, name: &str, key: &str) -> Outcome {
     client.mutate(group, ObjectCommand::DeleteObject(delete).into(), None, deadline()).await.unwrap()
 }
 
-/// Starts a cluster whose only shard is on a second set.
-fn on_two_sets() -> World {
+/// Starts a cluster whose second set is empty.
+fn with_two_sets() -> World {
     let mut world =
         World::start(1, Shape { metas: 6, storages: 7, ..Shape::default() }, Speed::FLASH, Trace::default());
     for node in world.nodes_with(Role::Meta).split_off(3) {
         world.request(AdminRequest::AddToSet(SetMember { node, set: 2 }));
     }
+    world
+}
+
+fn move_to_second_set(world: &mut World) {
     world.request(AdminRequest::MoveShard(PlanMove { group: GroupId(1), set: 2, reason: String::new() }));
     assert!(world.run(Duration::from_secs(120)));
     world.wait(Duration::from_secs(10));
+}
+
+/// Starts a cluster whose only shard is on a second set.
+fn on_two_sets() -> World {
+    let mut world = with_two_sets();
+    move_to_second_set(&mut world);
     world
+}
+
+#[test]
+fn the_abandoned_copy_of_a_moved_shard_does_not_come_back() {
+    let mut world = with_two_sets();
+    assert!(world.run(Duration::from_secs(120)));
+    let second_set = world.nodes_with(Role::Meta).split_off(3);
+    let mut copies = 0;
+    miss(&mut world, |world| {
+        move_to_second_set(world);
+        // The abandoned copy gets the longer log, so the other nodes would accept its rows.
+        ask(world, "objects are written", async |client| {
+            let bucket = bucket(&client).await;
+            for number in 0..100 {
+                put(&client, bucket, &format!("o{number}"), b"rows").await;
+            }
+        });
+        // Its leader learns of the recovery last, and calls nodes that have dropped their replicas.
+        let leader = world.raft_status(second_set[0], GroupId(1)).unwrap().leader.unwrap();
+        world.hold(leader, Duration::from_secs(30));
+        copies = RarePath::ShardCopied.visits();
+    });
+    world.wait(Duration::from_secs(60));
+    assert_eq!(RarePath::ShardCopied.visits(), copies);
+    assert!(second_set.iter().all(|node| world.raft_status(*node, GroupId(1)).is_none()));
 }
 
 #[test]

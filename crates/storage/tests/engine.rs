@@ -1,6 +1,6 @@
 //! Tests of the storage engine's guarantees, one guarantee per test.
 
-use crate::sim::{Content, IDENTITY, Sim, Slip, format_sim, small_options, start_of_time};
+use crate::sim::{Content, IDENTITY, Sim, Slip, format_sim, options_of, small_options, start_of_time};
 use bytes::Bytes;
 use plinth_journal::disk::Disk;
 use plinth_journal::sim::{SimFaults, SimOp};
@@ -538,6 +538,24 @@ fn puts_do_not_use_up_the_segments_that_deletes_need() {
         assert_eq!(sim.delete_now(&[small(number).id()]), Ok(1));
     }
     assert_eq!(sim.engine.stats().snapshot().refused_full, 1 + smalls);
+}
+
+#[test]
+fn a_put_does_not_wait_for_a_compaction_that_nothing_starts() {
+    // Only recent fragments are deleted, so a segment becomes worth compacting when it is finished, and not by a death.
+    for seed in 0..40 {
+        let mut rng = plinth_journal::sim::SeededRng::new(seed);
+        let mut sim = Sim::new(seed, 256 << 10, 24, options_of(seed));
+        for stripe in 0..150 {
+            let content = Content::new(stripe, 20_000 + rng.below(120_000) as usize);
+            match sim.put_now(&content) {
+                Ok(()) if rng.below(5) == 0 => assert_eq!(sim.delete_now(&[content.id()]), Ok(1)),
+                Ok(()) => {}
+                Err(failure) => assert_eq!(failure.kind, FailureKind::Full, "seed {seed}"),
+            }
+            sim.settle();
+        }
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The runs that have found faults. They must pass now. Faults that are easy to set up have direct tests in `sim` instead.
+//! The runs that have found faults. They must pass now. Faults that are easy to set up have direct tests instead.
 
 use std::process::Command;
 
@@ -6,11 +6,6 @@ fn passes(run: &str) {
     let output = Command::new(env!("CARGO_BIN_EXE_plinth-swarm")).arg("run").args(run.split(' ')).output();
     let output = output.expect("the program starts");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
-}
-
-#[test]
-fn an_access_key_works_that_is_created_while_the_leader_starts() {
-    passes("1 --off=narrow-stripes,key-rotation,erasures --without=1,2,3,4 --no-clients");
 }
 
 #[test]
@@ -24,11 +19,6 @@ fn a_drain_keeps_deleted_data_until_it_is_backed_up() {
 }
 
 #[test]
-fn a_put_does_not_wait_for_a_compaction_that_nothing_starts() {
-    passes("9074 --without=8");
-}
-
-#[test]
 fn an_agent_that_loses_shards_during_its_first_backup_reports_no_lost_stripe() {
     passes("7003");
 }
@@ -36,11 +26,6 @@ fn an_agent_that_loses_shards_during_its_first_backup_reports_no_lost_stripe() {
 #[test]
 fn a_shred_ends_whose_last_gate_only_a_further_set_remembers() {
     passes("95");
-}
-
-#[test]
-fn the_abandoned_copy_of_a_moved_shard_does_not_come_back() {
-    passes("104");
 }
 
 #[test]

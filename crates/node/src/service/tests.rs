@@ -4,7 +4,11 @@ use super::*;
 use plinth_protocol::access::{FIRST_OPERATOR, OperatorRole, OperatorRow, Security};
 use plinth_protocol::bucket::BucketRules;
 use plinth_protocol::cluster::map::ClusterMap;
-use plinth_protocol::meta::{BucketAttempt, BucketCommand, BucketsPage, LearnRules, Mutation, OpenWithRules, Reply};
+use plinth_protocol::iam::secrets::{VERSION_IN_TRANSIT, join_version};
+use plinth_protocol::meta::{
+    AccessKeyRow, BucketAttempt, BucketCommand, BucketsPage, Command, IamCommand, LearnRules, Mutation, OpenWithRules,
+    Reply,
+};
 use plinth_protocol::object::{BucketRow, BucketState};
 use plinth_protocol::storage::{DeleteFragments, IoClass, ListDamaged, ListFragments, ReadFrames};
 use plinth_protocol::stripe::{Code, FragmentHeader, StripeRef};
@@ -104,6 +108,26 @@ async fn no_storage_node_reads_lists_or_deletes_what_another_keeps() {
     }
 }
 
+fn request_of_operator() -> Request {
+    let caller = Identity { cluster: CLUSTER, node: NodeId(2), roles: vec![Role::Admin], incarnation: Incarnation(1) };
+    let (header, payload, deadline) = (Bytes::new(), Bytes::new(), Instant::now() + Duration::from_secs(30));
+    Request { caller, certificate: None, source: None, method: Method::Meta, header, payload, deadline }
+}
+
+fn mutation(group: GroupId, command: Command) -> MetaRequest {
+    MetaRequest::Mutate(Mutation {
+        group,
+        request: RequestId(1),
+        writer: None,
+        token: None,
+        command,
+        issued: None,
+        seen: None,
+        actor: None,
+        is_room_sought: false,
+    })
+}
+
 #[tokio::test]
 async fn an_operator_carries_only_the_rules_of_the_system_group_to_a_shard() {
     let (role, name) = (OperatorRole::Emergency, FIRST_OPERATOR.into());
@@ -129,9 +153,7 @@ async fn an_operator_carries_only_the_rules_of_the_system_group_to_a_shard() {
     let client = fake::client_of(map, |_| unreachable!(), page).await;
     parts.peers.get_or_init(|| PeerCheck::of_node(folder.path())).set_client(client);
 
-    let caller = Identity { cluster: CLUSTER, node: NodeId(2), roles: vec![Role::Admin], incarnation: Incarnation(1) };
-    let (header, payload, deadline) = (Bytes::new(), Bytes::new(), Instant::now() + Duration::from_secs(30));
-    let request = Request { caller, certificate: None, source: None, method: Method::Meta, header, payload, deadline };
+    let request = request_of_operator();
     let forged = BucketRules { atomic: true, ..known.clone() };
     let conflict = Some(FailureKind::Conflict);
     for (bucket, rules, wanted) in [(5, &known, None), (5, &forged, conflict), (6, &known, conflict)] {
@@ -139,18 +161,23 @@ async fn an_operator_carries_only_the_rules_of_the_system_group_to_a_shard() {
         let change = BucketAttempt { bucket, attempt: 1 };
         let opening = BucketCommand::OpenWithRules(OpenWithRules { change, rules: rules.clone() });
         for command in [opening, BucketCommand::LearnRules(LearnRules { bucket, rules })] {
-            let mut asked = MetaRequest::Mutate(Mutation {
-                group: GroupId(1),
-                request: RequestId(1),
-                writer: None,
-                token: None,
-                command: command.into(),
-                issued: None,
-                seen: None,
-                actor: None,
-                is_room_sought: false,
-            });
+            let mut asked = mutation(GroupId(1), command.into());
             assert_eq!(parts.vouch(&mut asked, &request).await.err().map(|it| it.kind), wanted, "{asked:?}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_node_without_its_client_passes_no_handed_secret_on() {
+    let wrapped_secret = join_version(VERSION_IN_TRANSIT, Bytes::from_static(&[9; 48])).into();
+    let key = AccessKeyRow {
+        id: "key".into(),
+        wrapped_secret,
+        account: "root".into(),
+        created: HybridTime(1),
+        description: None,
+    };
+    let mut asked = mutation(GROUP_SYSTEM, IamCommand::CreateAccessKey(key).into());
+    let refused = Parts::default().vouch(&mut asked, &request_of_operator()).await;
+    assert_eq!(refused.map_err(|failure| failure.kind), Err(FailureKind::Unavailable));
 }
