@@ -109,10 +109,8 @@ impl<T, A> Bodies<T, A> {
 
     /// Takes note that much of a body waits; an unknown id is passed over.
     pub fn handle_crowded(&mut self, id: BodyId) {
-        if let Some(body) = self.bodies.get_mut(&id).filter(|body| body.is_ripe)
-            && !std::mem::replace(&mut body.is_crowded, true)
-        {
-            self.crowded += 1;
+        if let Some(body) = self.bodies.get_mut(&id).filter(|body| body.is_ripe) {
+            self.crowded += usize::from(!std::mem::replace(&mut body.is_crowded, true));
             self.end_patience_with_company();
         }
     }
@@ -154,10 +152,13 @@ impl<T, A> Bodies<T, A> {
             let Some(id) = self.ripe.pop_front() else { break };
             let mut body = self.bodies.remove(&id).expect("ripe bodies are there");
             body.is_ripe = false;
-            self.crowded -= usize::from(std::mem::take(&mut body.is_crowded));
             if body.align() {
+                // It stays crowded: the passes may end before its connection has room, and that connection asks only once.
                 chosen.push((id, body));
-            } else if let Some(answer) = body.answer.take() {
+                continue;
+            }
+            self.crowded -= usize::from(std::mem::take(&mut body.is_crowded));
+            if let Some(answer) = body.answer.take() {
                 done.push((answer, body.finish()));
             } else {
                 body.is_due = false;
@@ -246,6 +247,7 @@ mod tests {
     use super::*;
     use md5::Digest as _;
     use proptest::prelude::*;
+    use std::collections::BTreeSet;
     use std::sync::Arc;
 
     #[derive(Clone, Debug)]
@@ -283,6 +285,8 @@ mod tests {
             let mut names: BTreeMap<u64, u64> = BTreeMap::new();
             let mut want: BTreeMap<u64, md5::Md5> = BTreeMap::new();
             let (mut next, mut ended, mut found) = (0u64, BTreeMap::new(), BTreeMap::new());
+            // The bodies whose last word was that they are crowded.
+            let mut blocked = BTreeSet::new();
             for step in steps {
                 match step {
                     Step::Piece(id, size) => {
@@ -290,6 +294,7 @@ mod tests {
                         let piece: Vec<u8> = (0..size).map(|i| (i as u64 * 13 + id) as u8).collect();
                         want.entry(id).or_default().update(&piece);
                         bodies.handle_piece(id, piece.into(), ());
+                        blocked.remove(&id);
                     }
                     Step::End(id) => {
                         let id = names.remove(&id).unwrap_or_else(|| { next += 1; next });
@@ -305,11 +310,18 @@ mod tests {
                     }
                     Step::Crowded(id) => if let Some(id) = names.get(&id) {
                         bodies.handle_crowded(*id);
+                        blocked.insert(*id);
                     }
                     Step::PatienceOver => bodies.handle_patience_over(),
                     Step::Pass => found.extend(bodies.poll_pass()),
                 }
             }
+            bodies.handle_patience_over();
+            while bodies.is_pass_due() {
+                found.extend(bodies.poll_pass());
+            }
+            let holds_room = |id: &u64| bodies.bodies.get(id).is_some_and(|body| !body.pieces.is_empty());
+            prop_assert!(!blocked.iter().any(holds_room), "a crowded body gets its room back");
             (1..=next).for_each(|id| bodies.handle_due(id));
             while bodies.is_pass_due() {
                 found.extend(bodies.poll_pass());
@@ -338,6 +350,28 @@ mod tests {
         assert!(!bodies.is_pass_due(), "nothing of it has come");
         bodies.handle_piece(5, vec![1; 64].into(), ());
         assert!(bodies.is_pass_due());
+    }
+
+    #[test]
+    fn a_crowded_body_is_hashed_although_it_took_part_in_the_passes_of_another() {
+        let mut bodies: Bodies<Arc<()>, ()> = Bodies::new();
+        let room = Arc::new(());
+        for id in [0, 1] {
+            bodies.handle_piece(id, vec![1; 1 << 20].into(), room.clone());
+        }
+        bodies.handle_piece(2, vec![1; 64].into(), Arc::default());
+        // The two connections now wait for room, and send nothing more.
+        bodies.handle_crowded(0);
+        bodies.handle_crowded(1);
+        bodies.handle_end(2, (), Arc::default());
+        bodies.handle_due(2);
+        while bodies.is_pass_due() || bodies.has_crowded() {
+            if !bodies.is_pass_due() {
+                bodies.handle_patience_over();
+            }
+            bodies.poll_pass();
+        }
+        assert_eq!(Arc::strong_count(&room), 1, "both have their room back");
     }
 
     /// Sends `bytes` of each body, the one after the other, as few workers do; returns how many lanes each pass had.
