@@ -15,25 +15,27 @@ fn a_snapshot_that_the_recovery_of_a_set_has_lost_can_be_deleted() {
 
 #[test]
 fn a_drain_keeps_deleted_data_until_it_is_backed_up() {
-    passes("5221");
+    passes("5221 --without=1,2,3,4,10,11,12,13,14,15,16,17,18,19,20,21,22,23,24");
 }
 
 #[test]
 fn an_agent_that_loses_shards_during_its_first_backup_reports_no_lost_stripe() {
-    passes("7003");
+    passes("7003 --off=versions,erasures,drains,restores --without=0,1,2,3,4,8,13,14,17,27,28,30 --no-weather");
 }
 
 #[test]
 fn a_shred_ends_whose_last_gate_only_a_further_set_remembers() {
-    passes("95");
+    passes("95 --without=2,6,7,10,20,21,25,26,27,28,31");
 }
 
 #[test]
 fn writes_go_on_and_losses_are_named_after_a_recovery_that_has_missed_new_placement_groups() {
-    passes("166");
+    passes("166 --without=0,1,3,7,10,11,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28,29,30,32");
 }
 
 #[test]
 fn an_old_copy_stays_although_its_version_has_moved_to_another_row() {
-    passes("10031");
+    passes(
+        "10031 --off=quotas,restores --without=1,2,3,4,5,7,8,9,10,15,17,18,20,22,23,24,26,27,28,29,30,31,32,34,35,36,37,39,40",
+    );
 }
