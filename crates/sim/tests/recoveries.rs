@@ -103,6 +103,16 @@ fn on_two_sets() -> World {
     world
 }
 
+/// Makes the log of the shard much longer than that of a voter which is down.
+fn write_many(world: &mut World) {
+    ask(world, "objects are written", async |client| {
+        let bucket = bucket(&client).await;
+        for number in 0..100 {
+            put(&client, bucket, &format!("o{number}"), b"rows").await;
+        }
+    });
+}
+
 #[test]
 fn the_abandoned_copy_of_a_moved_shard_does_not_come_back() {
     let mut world = with_two_sets();
@@ -111,13 +121,7 @@ fn the_abandoned_copy_of_a_moved_shard_does_not_come_back() {
     let mut copies = 0;
     miss(&mut world, |world| {
         move_to_second_set(world);
-        // The abandoned copy gets the longer log, so the other nodes would accept its rows.
-        ask(world, "objects are written", async |client| {
-            let bucket = bucket(&client).await;
-            for number in 0..100 {
-                put(&client, bucket, &format!("o{number}"), b"rows").await;
-            }
-        });
+        write_many(world);
         // Its leader learns of the recovery last, and calls nodes that have dropped their replicas.
         let leader = world.raft_status(second_set[0], GroupId(1)).unwrap().leader.unwrap();
         world.hold(leader, Duration::from_secs(30));
@@ -126,6 +130,35 @@ fn the_abandoned_copy_of_a_moved_shard_does_not_come_back() {
     world.wait(Duration::from_secs(60));
     assert_eq!(RarePath::ShardCopied.visits(), copies);
     assert!(second_set.iter().all(|node| world.raft_status(*node, GroupId(1)).is_none()));
+}
+
+#[test]
+fn a_move_ends_although_its_destination_has_entries_that_a_recovery_has_missed() {
+    let mut world = on_two_sets();
+    let shard = GroupId(1);
+    let mut first_set = world.nodes_with(Role::Meta);
+    let second_set = first_set.split_off(3);
+    let move_back = AdminRequest::MoveShard(PlanMove { group: shard, set: 1, reason: String::new() });
+    world.crash(second_set[0]);
+    write_many(&mut world);
+    world.request(move_back.clone());
+    let deadline = world.elapsed() + Duration::from_secs(60);
+    while first_set.iter().all(|node| world.raft_status(*node, shard).is_none()) {
+        assert!(world.elapsed() < deadline, "no node has copied the shard");
+        world.wait(Duration::from_millis(10));
+    }
+    world.lose(second_set[1]);
+    world.lose(second_set[2]);
+    world.recover_from(second_set[0]).unwrap();
+    world.restart(second_set[0]);
+    // The recovery takes the move back.
+    world.wait(Duration::from_secs(15));
+    world.request(move_back);
+    world.wait(Duration::from_secs(30));
+    for node in first_set {
+        let status = world.raft_status(node, shard).expect("the node has the shard");
+        assert!(status.stopped.is_none() && status.voters.contains(&node), "{status:?}");
+    }
 }
 
 #[test]

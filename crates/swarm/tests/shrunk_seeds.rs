@@ -39,3 +39,8 @@ fn an_old_copy_stays_although_its_version_has_moved_to_another_row() {
         "10031 --off=quotas,restores --without=1,2,3,4,5,7,8,9,10,15,17,18,20,22,23,24,26,27,28,29,30,31,32,34,35,36,37,39,40",
     );
 }
+
+#[test]
+fn a_learner_that_is_ahead_of_a_recovered_voter_does_not_stop() {
+    passes("5100 --without=2,3,5,6,7,8,10,12,13,14,16,18,19,20,21,22,23,26,27,28,29 --no-clients --no-weather");
+}

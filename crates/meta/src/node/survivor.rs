@@ -6,7 +6,7 @@
 //! membership change.
 //!
 //! Among several sets a recovery concerns the voter's own. The others may hold entries that it lacks: as learners of the system
-//! group, or by a move. So the terms skip ahead, and so does the system group's log, which sends its learners a snapshot.
+//! group, or by a move. So the terms skip ahead, and so does each group's log, which then sends such nodes a snapshot.
 //!
 //! Old voters may come back, and two of three are a majority. They must be refused even before the entries are applied,
 //! so the voter file lists them. The file is written before the first log changes, with a flag that a recovery is under
@@ -291,7 +291,7 @@ async fn go_on_alone(
     let recovery = Recovery { node: config.node, lost, at_ms: (config.env.clock)(), groups: shards.collect() };
     for group in found.groups.iter().map(|held| held.group) {
         let last = go_on_in_group(config, group, &log.group(group), &recovery, found.set.is_some()).await?;
-        if group == GROUP_SYSTEM && found.set.is_some() {
+        if found.set.is_some() {
             let mut entries = unapplied(config, group, &log.group(group)).await?;
             let id = LogId { index: last.index + ENTRIES_SKIPPED, ..last };
             entries.push(LogEntry { id, kind: EntryKind::Blank, payload: Bytes::new() });
