@@ -272,6 +272,11 @@ fn forget_since(scene: &Scene, since_ms: u64) {
     for bucket in scene.shadow.all() {
         if bucket.made_ms.get().1 >= since_ms && bucket.standing.get() == Standing::Open {
             bucket.standing.set(Standing::Uncertain);
+            // The histories of its keys begin after its making, so they can't judge the requests that are under way.
+            for entry in bucket.entries("").iter().filter(|entry| entry.turn.try_lock().is_err()) {
+                entry.is_given_up.set(true);
+                scene.excuse(Exemption::ForgottenByRecovery, &entry.path());
+            }
         }
         for entry in bucket.entries("") {
             let mut history = entry.history.borrow_mut();
