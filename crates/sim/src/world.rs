@@ -152,6 +152,8 @@ pub struct World {
     rng: SeededRng,
     /// What clients will do from the next step on.
     clients: Vec<LocalFuture>,
+    /// How many hosts have run clients. Several may start at the same time, so this number names them.
+    client_hosts: u64,
     /// The KMS of all metadata nodes.
     pub kms: Arc<crate::MemoryKms>,
     /// Nodes whose start has failed, and when they are started again.
@@ -205,6 +207,7 @@ impl World {
             rotten_fragments: 0,
             rng,
             clients: Vec::new(),
+            client_hosts: 0,
             failed: Rc::default(),
             kms: Arc::default(),
             setup: Rc::new(setup),
@@ -505,7 +508,8 @@ impl World {
         if clients.is_empty() {
             return;
         }
-        self.sim.client(format!("clients{}", self.elapsed().as_millis()), async move {
+        self.client_hosts += 1;
+        self.sim.client(format!("clients{}", self.client_hosts), async move {
             let running: Vec<_> = clients.into_iter().map(tokio::task::spawn_local).collect();
             for client in running {
                 client.await??;
