@@ -343,17 +343,19 @@ class TestPacks:
         cluster, s3 = started(new_cluster, SHORT_GARBAGE_DAY)
         objects = fill(s3, [30_000] * 10)
         pack_and_recover_without_it(cluster, move_rows_of_packs(cluster, ["m2", "m3", "m4"]))
-        counts = pack(cluster)
-        assert (counts["packs"], counts["packed_objects"]) == (0, len(objects))
         assert_has(s3, objects)
+        until(lambda: "M118" not in combined.reasons(cluster), "the census that gateways start has checked the recovery")
+        counts = packing(cluster)
+        assert (counts["packs"], counts["packed_objects"]) == (0, 0)
         condemn_orphans(cluster)
-        assert packing(cluster)["packed_objects"] == 0
         assert_has(s3, objects)
 
     def test_a_census_rescues_objects_whose_switch_a_recovery_has_lost(self, new_cluster):
         cluster, s3 = started(new_cluster, SHORT_GARBAGE_DAY, meta=3)
         objects = fill(s3, [30_000] * 10)
         pack_and_recover_without_it(cluster, cluster.of_role("meta"))
+        until(lambda: "M118" not in combined.reasons(cluster), "the census that gateways start has checked the recovery")
+        assert_has(s3, objects)
         condemn_orphans(cluster)
         assert_has(s3, objects)
 
@@ -369,7 +371,6 @@ class TestPacks:
             pack(cluster)
         delete(s3, objects, sorted(objects)[::3])
         await_garbage(cluster)
-        # The job has a result while it waits for room, too.
         job = cluster.command("job", "start", "pack")["id"]
         watch(lambda: cluster.command("job", "show", job), lambda it: it["state"] == "done", "the job ends", 180, every=0.5)
         await_garbage(cluster)

@@ -188,7 +188,7 @@ operations! { operator, it:
         ShowJob => Job, jobs::show(operator, it.job);
         WatchJob => Job, jobs::watch(operator, it.job);
         PauseJob => JobChange, jobs::steer(operator, it.job, JobRequest::Pause, &it.reason);
-        ResumeJob => JobChange, jobs::steer(operator, it.job, JobRequest::Resume, &it.reason);
+        ResumeJob => JobChange, jobs::steer(operator, it.job, if it.urgent { JobRequest::Urge } else { JobRequest::Resume }, &it.reason);
         CancelJob => JobChange, jobs::steer(operator, it.job, JobRequest::Cancel, &it.reason);
         ThrottleJob => JobChange, jobs::steer(operator, it.job, JobRequest::Throttle(it.rate.0), &it.reason);
 

@@ -99,6 +99,14 @@ impl Client {
 
     /// Returns the stripes of the row that fragments with this owner belong to, if it still exists.
     pub(crate) async fn stripes_of(&self, group: GroupId, owner: Owner) -> Result<Vec<StripeRef>, Failure> {
+        match self.body_of(group, owner).await? {
+            Some(Body::Stripes(stripes)) => Ok(stripes),
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    /// Returns the body of that row.
+    pub(crate) async fn body_of(&self, group: GroupId, owner: Owner) -> Result<Option<Body>, Failure> {
         let (bucket, key, part) = (owner.bucket, owner.key.clone(), owner.part);
         let query = match owner.upload.zip(part) {
             Some((upload, from)) => Query::Parts(PartsQuery { bucket, key, upload, from, limit: 1 }),
@@ -114,10 +122,7 @@ impl Client {
             Reply::Absent(_) => None,
             _ => return Err(unexpected("Object or Parts")),
         };
-        match body {
-            Some(Body::Stripes(stripes)) => Ok(stripes),
-            _ => Ok(Vec::new()),
-        }
+        Ok(body)
     }
 
     /// Writes a fragment anew that its disk does not have, although a row says so.

@@ -11,6 +11,8 @@ use crate::keys::kek_cache::{Entry, Keks};
 use crate::read::cache::FrameCache;
 use crate::read::readers::Readers;
 use crate::read::shared::SharedReads;
+use crate::rewrites::attempts::Abandoned;
+use crate::rewrites::tally::Tally;
 use crate::rng::SharedRng;
 use crate::route::group_times::GroupTimes;
 use crate::share::{Shared, Tenant};
@@ -85,6 +87,10 @@ pub(crate) struct Inner {
     pub(crate) writer: WriterSlot,
     /// Until when the last answer holds, and whether every backup agent can read stripes that skip slots.
     pub(crate) agents_read_skips: tokio::sync::Mutex<Option<(Instant, bool)>>,
+    pub(crate) rewrites: Mutex<Tally>,
+    /// Held while the cluster is surveyed for rewrites.
+    pub(crate) surveying: tokio::sync::Mutex<()>,
+    pub(crate) abandoned: Arc<Mutex<Abandoned>>,
     pub(crate) write_budget: Shared,
     pub(crate) gather_budget: Shared,
     pub(crate) read_budget: Shared,
@@ -300,6 +306,9 @@ impl Inner {
             directory: DirectoryCopy::default(),
             keks: Keks::default(),
             writer: WriterSlot::default(),
+            rewrites: Mutex::default(),
+            surveying: Default::default(),
+            abandoned: Arc::default(),
             agents_read_skips: Default::default(),
             write_budget: Shared::new(config.write_bytes_max),
             gather_budget: Shared::new(config.gather_bytes_max),

@@ -14,6 +14,7 @@
 use bytes::Bytes;
 use plinth_protocol::cluster::pools::Striping;
 use plinth_protocol::frame::{FRAME_BYTES, FRAME_PAYLOAD_BYTES, fragment_bytes, frame_bytes, frame_count};
+use plinth_protocol::packs::fragment_disk_bytes;
 use plinth_protocol::stripe::{Code, FRAGMENT_BYTES_MAX, StripeRef};
 use std::ops::Range;
 
@@ -133,6 +134,11 @@ pub(crate) fn payload_slices(frames: &Bytes, wanted: Range<usize>) -> impl Itera
 }
 
 /// Returns the striping of a default pool.
+/// Returns what a new stripe with so many bytes takes on the disks of a pool.
+pub fn stripe_disk_bytes(striping: Striping, bytes: u64) -> u64 {
+    StripeShape::choose(striping, Some(bytes)).fragment_sizes(striping.code).map(fragment_disk_bytes).sum()
+}
+
 #[cfg(test)]
 pub(crate) fn striping(code: Code, fragment_bytes_max: u32) -> Striping {
     Striping { code, fragment_bytes_max, split_bytes: plinth_protocol::cluster::pools::SPLIT_BYTES }

@@ -27,6 +27,7 @@ mod packs;
 mod read;
 mod repair;
 mod replication;
+pub mod rewrites;
 mod rng;
 mod route;
 mod share;
@@ -55,7 +56,8 @@ pub use config::{
     WRITE_BYTES_MAX, WRITER_AGE_MAX, WRITER_ROTATION,
 };
 pub use counters::{CALL_TIME_BOUNDS_US, CallTimes, CounterSnapshot};
-pub use packs::{Copied, Listed, PackPlan, RowlessPack, stripe_disk_bytes};
+pub use geometry::stripe_disk_bytes;
+pub use packs::{Copied, Listed, PackPlan, RowlessPack};
 pub use plinth_iam::secret::WrappingKey;
 pub use read::ObjectReader;
 pub use read::decode::decode_stripe;

@@ -6,7 +6,7 @@ mod rescue;
 mod write;
 
 pub use rescue::{Listed, RowlessPack};
-pub use write::{Copied, PackPlan, stripe_disk_bytes};
+pub use write::{Copied, PackPlan};
 
 use crate::client::{Client, unexpected};
 use plinth_iam::secret::sha256;

@@ -13,6 +13,7 @@ use crate::client::Client;
 use crate::config::{SHORT_STRIPES_MAX, SLOW_STRIPE, STAGED_BYTES_MAX, STRIPES_IN_FLIGHT_MAX};
 use crate::geometry::StripeShape;
 use crate::keys::sealing::{DataKey, FramePlace};
+use crate::rewrites::attempts::Attempts;
 use crate::share::Share;
 use crate::task::Task;
 use bytes::Bytes;
@@ -29,6 +30,7 @@ use plinth_protocol::stripe::{Code, Owner, Sealing, StripeRef};
 use plinth_protocol::{Failure, FailureKind};
 use send::{Destination, Label, Sent};
 use std::collections::VecDeque;
+use std::sync::Arc;
 use tokio::time::Instant;
 
 /// What happens to an object's bytes before they are erasure-coded.
@@ -59,6 +61,7 @@ impl Client {
             pool: None,
             io_class: IoClass::Write,
             may_narrow: true,
+            attempts: None,
             client: self.clone(),
             owner: Owner { ordinal: 0, offset: 0, ..owner },
             size_hint,
@@ -95,6 +98,8 @@ pub struct ObjectWriter {
     pub(crate) io_class: IoClass,
     /// False for a rewrite of stored bytes, which can wait until a rack is back.
     pub(crate) may_narrow: bool,
+    /// Where a rewrite records its stripes, so that those which are not committed can be deleted.
+    pub(crate) attempts: Option<Arc<Attempts>>,
     /// Bytes that have come since the last stripe, while they are too few to open one for: all of them may yet go into
     /// the row, or their sender may be slow.
     staged: Vec<u8>,
@@ -372,7 +377,14 @@ impl ObjectWriter {
         self.owner.ordinal += 1;
         self.owner.offset += payload as u64;
         let pool = self.pool.expect("a stripe was opened");
-        Destination { io_class: self.io_class, pool, owner, label, may_narrow: self.may_narrow }
+        Destination {
+            io_class: self.io_class,
+            pool,
+            owner,
+            label,
+            may_narrow: self.may_narrow,
+            attempts: self.attempts.clone(),
+        }
     }
 
     /// Makes the rest durable; returns where the bytes are. Nothing refers to them until the caller

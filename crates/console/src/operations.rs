@@ -363,7 +363,7 @@ pub const OPERATIONS: &[Operation] = operations! {
     resume_job: "POST /jobs/{job}/resume", "reason", Some(Operator), Unguarded, JobChange,
         "Resumes a job.",
         command!("job resume", it => ResumeJob {
-            job: it.read("job", str::parse)?, reason: it.read("reason", reason::any)?
+            job: it.read("job", str::parse)?, urgent: false, reason: it.read("reason", reason::any)?
         });
     pools: "GET /pools", "", Some(Technical), Unguarded, PoolList,
         "The pools, and the storage classes that use them.",

@@ -36,7 +36,10 @@ pub mod offline;
 mod orphans;
 mod packs;
 mod parts;
+mod patience;
+mod recovery;
 mod report;
+mod requests;
 mod sample;
 mod stripe_file;
 mod worker;
@@ -44,13 +47,15 @@ mod worker;
 pub use fragment_list::{FragmentList, ListedDisk, write_list};
 pub use plinth_protocol::meta::ANY_ORPHANS;
 pub use report::{CensusReport, FragmentCounts, LostObject, StripeCounts, Unclaimed, UncountedDisk};
+pub use requests::RECOVERY_REASON;
 pub use stripe_file::StripeFileWriter;
 pub use worker::CensusWorker;
 
-use compare::{Batch, Judged, Mark, Place, Seen, Verdict, judge, place_of};
+use compare::{Batch, Mark, Place, Seen, Verdict, judge, place_of};
 use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use orphans::{Orphans, Referred};
+use patience::{META_TIMEOUT, RETRY_AFTER, patiently};
 use plinth_client::Client;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, Query, Reply, StripeHolder, StripesQuery, StripesRow};
@@ -59,7 +64,6 @@ use plinth_protocol::storage::{FragmentPage, LIST_FRAGMENTS_MAX};
 use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::{BucketId, DiskId, Failure, FailureKind, FragmentId, GroupId, StripeId, WriterId};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::time::Duration;
 use tokio::time::Instant;
 
 /// Fragments that are read from all disks together at a time: they are sorted in one go.
@@ -76,12 +80,6 @@ const LOOKS_MAX: usize = 3;
 const RECORDS_AT_A_TIME: usize = 32;
 /// Missing fragments that are written anew at a time: clients come first.
 const HEALS_AT_A_TIME: usize = 4;
-/// How long a shard may be away before the census fails.
-const SHARD_PATIENCE: Duration = Duration::from_secs(300);
-/// Pause before somebody who did not answer is asked again.
-const RETRY_AFTER: Duration = Duration::from_secs(2);
-/// How long one request to a group may take.
-const META_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a census may take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -124,8 +122,10 @@ pub fn run<'a>(
         let mut census = Census::new(client, limits);
         census.total = fragment_counts(client).await.into_iter().map(|(_, count)| count).fold(0, u64::saturating_add);
         let sampled = sample::verify(client, DISKS_AT_A_TIME).await;
-        census.count(StripeId(0), None, report).await?;
+        let recovered_ms = census.count_and_check(StripeId(0), None, report).await?;
         sampled.unmark(client, |disk| !census.silent.contains_key(disk)).await;
+        census.name_silent_disks();
+        recovery::settle(client, recovered_ms, &mut census.found).await?;
         let orphans = std::mem::take(&mut census.orphans);
         orphans.condemn(client, limits.orphans_percent_max, census.referred, &mut census.found).await;
         census.finish().await
@@ -155,6 +155,8 @@ struct Census<'a> {
     /// The buckets of the lost objects that the report names.
     buckets_of_lost: Vec<BucketId>,
     orphans: Orphans,
+    /// Present while it checks a recovery.
+    check: Option<recovery::Check>,
     /// The condemned stripes of a batch, each with its shard.
     condemned: Vec<(GroupId, StripeId)>,
     /// What the rows of all shards refer to.
@@ -175,11 +177,29 @@ impl<'a> Census<'a> {
             left_out: Vec::new(),
             buckets_of_lost: Vec::new(),
             orphans: Orphans::default(),
+            check: None,
             condemned: Vec::new(),
             referred: Referred::default(),
             done: 0,
             total: 0,
         }
+    }
+
+    /// As [`Census::count`], and checks what a recovery has missed if there was one. Returns the time of that recovery.
+    async fn count_and_check(
+        &mut self,
+        from: StripeId,
+        end: Option<StripeId>,
+        report: &mut (dyn FnMut(u64, Option<u64>) + Send),
+    ) -> Result<Option<u64>, Failure> {
+        self.check = recovery::Check::begin(self.client, self.limits.orphans_percent_max >= 100).await?;
+        if let Some(check) = self.check.as_ref().filter(|_| from == StripeId(0)) {
+            check.search_packs(self.client, &mut self.found).await?;
+        }
+        self.count(from, end, report).await?;
+        let Some(check) = self.check.take() else { return Ok(None) };
+        check.end(self.client, &mut self.found).await;
+        Ok(check.recovered_ms)
     }
 
     /// Counts and heals the stripes with ids from `from` up to `end`, which is excluded. It notes orphans, and condemns none.
@@ -204,6 +224,11 @@ impl<'a> Census<'a> {
             self.restore_needed(&batch).await?;
             self.leftovers(&batch, fence).await;
             self.orphans.end_batch();
+            if let Some(check) = &mut self.check {
+                for orphan in check.end_batch(client, &mut self.found).await {
+                    self.name_lost(&orphan.owner, &orphan.stripe, 0);
+                }
+            }
             self.done += batch.len() as u64;
             match batch.to.filter(|to| Some(*to) != end) {
                 Some(to) => next = to,
@@ -381,7 +406,8 @@ impl<'a> Census<'a> {
                     damaged.push((row.owner(), stripe.clone()));
                 }
                 if judged.verdict() == Verdict::Lost {
-                    self.name_lost(&row, stripe, &judged);
+                    tracing::warn!(stripe = %stripe.stripe, "too few fragments are left of a stripe");
+                    self.name_lost(&row.owner(), stripe, judged.there.count_ones());
                 } else {
                     let absent = stripe.indexes().filter(|index| judged.missing >> index & 1 == 1);
                     missing.extend(absent.map(|index| (stripe.clone(), index)));
@@ -419,8 +445,8 @@ impl<'a> Census<'a> {
         looked
     }
 
-    fn name_lost(&mut self, row: &StripesRow, stripe: &StripeRef, judged: &Judged) {
-        tracing::warn!(stripe = %stripe.stripe, "too few fragments are left of a stripe");
+    /// Names an object of whose stripe only so many fragments are found.
+    fn name_lost(&mut self, row: &Owner, stripe: &StripeRef, found: u32) {
         let is_named = |(bucket, lost): (&BucketId, &LostObject)| *bucket == row.bucket && lost.key == row.key;
         if self.found.lost.len() >= self.limits.examples_max
             || self.buckets_of_lost.iter().zip(&self.found.lost).any(is_named)
@@ -433,8 +459,8 @@ impl<'a> Census<'a> {
             key: row.key.clone(),
             part: row.part,
             stripe: stripe.stripe.to_string(),
-            found: judged.there.count_ones(),
-            needed: judged.needed,
+            found,
+            needed: stripe.data_count().into(),
         });
     }
 
@@ -483,6 +509,9 @@ impl<'a> Census<'a> {
             let is_there =
                 |leftover: &&compare::Leftover| looked.get(&(leftover.disk, leftover.fragment)) == Some(&true);
             for leftover in leftovers.iter().filter(is_there) {
+                if let Some(check) = self.check.as_mut().filter(|_| leftover.mark != Mark::Misplaced) {
+                    check.note(leftover.disk, leftover.fragment);
+                }
                 match leftover.mark {
                     Mark::Misplaced => self.found.misplaced += 1,
                     _ if leftover.fragment.stripe.writer() < fence => {
@@ -496,6 +525,13 @@ impl<'a> Census<'a> {
         }
     }
 
+    fn name_silent_disks(&mut self) {
+        let map = self.client.map();
+        let name = |disk: &DiskId| map.disk(*disk).map_or_else(|| disk.to_string(), |disk| disk.name.clone());
+        let not_counted = self.silent.iter().map(|(disk, why)| UncountedDisk { name: name(disk), why: why.clone() });
+        self.found.disks_not_counted = not_counted.collect();
+    }
+
     /// Puts names to ids, and ends the report.
     async fn finish(mut self) -> Result<CensusReport, Failure> {
         let names = self.bucket_names().await?;
@@ -504,10 +540,8 @@ impl<'a> Census<'a> {
                 lost.bucket.clone_from(name);
             }
         }
+        self.name_silent_disks();
         let map = self.client.map();
-        let name = |disk: &DiskId| map.disk(*disk).map_or_else(|| disk.to_string(), |disk| disk.name.clone());
-        let not_counted = self.silent.iter().map(|(disk, why)| UncountedDisk { name: name(disk), why: why.clone() });
-        self.found.disks_not_counted = not_counted.collect();
         let counted =
             Batch::new(&map, StripeId(0)).asked().iter().filter(|(_, disk)| !self.silent.contains_key(disk)).count();
         self.found.disks_counted = counted as u64;
@@ -572,20 +606,4 @@ async fn still_there(client: &Client, disk: DiskId, wanted: &[FragmentId]) -> Re
         rest = &rest[known..];
     }
     Ok(there)
-}
-
-/// Asks the metadata until it answers: an election, or a voter that is rebuilt, does not end a census.
-async fn patiently<T, F: Future<Output = Result<T, Failure>>>(mut ask: impl FnMut() -> F) -> Result<T, Failure> {
-    let until = Instant::now() + SHARD_PATIENCE;
-    loop {
-        match ask().await {
-            Err(failure)
-                if Instant::now() < until && !matches!(failure.kind, FailureKind::Invalid | FailureKind::Denied) =>
-            {
-                tracing::debug!(%failure, "a shard is asked again");
-                tokio::time::sleep(RETRY_AFTER).await;
-            }
-            answer => return answer,
-        }
-    }
 }

@@ -2,6 +2,7 @@
 //! the rate limit of repair.
 
 use plinth_client::Client;
+use plinth_client::rewrites::time_of;
 use plinth_protocol::GROUP_SYSTEM;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{JobKind, JobRow, JobState, JobsQuery, Query, Reply};
@@ -21,8 +22,6 @@ const FIRST_ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 const GARBAGE_AGE_MAX: Duration = Duration::from_secs(30);
 /// How far repair may be ahead of its rate before it rests.
 const AHEAD_MAX: Duration = Duration::from_secs(1);
-/// Longest time that one step may count for, whatever its bytes and its rate.
-const STEP_TIME_MAX: Duration = Duration::from_secs(3600);
 
 /// The controls, as last known.
 #[derive(Default)]
@@ -102,12 +101,6 @@ impl Controls {
     }
 }
 
-/// Returns how long so many bytes take at a rate in bytes a second.
-pub(crate) fn time_of(bytes: u64, rate: u64) -> Duration {
-    let micros = u128::from(bytes) * 1_000_000 / u128::from(rate.max(1));
-    Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX)).min(STEP_TIME_MAX)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -170,8 +163,8 @@ mod tests {
     #[test]
     fn no_size_and_no_rate_is_too_large() {
         assert_eq!(time_of(3 << 20, 1 << 20), Duration::from_secs(3));
-        assert_eq!(time_of(u64::MAX, 1), STEP_TIME_MAX);
-        assert_eq!(time_of(u64::MAX, 0), STEP_TIME_MAX);
+        assert_eq!(time_of(u64::MAX, 1), Duration::from_secs(3600));
+        assert_eq!(time_of(u64::MAX, 0), Duration::from_secs(3600));
         assert_eq!(time_of(0, u64::MAX), Duration::ZERO);
     }
 }

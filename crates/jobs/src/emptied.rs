@@ -44,11 +44,19 @@ async fn keeps_data_for_backups(client: &Client, deadline: Instant) -> Result<bo
     Ok(client.grants(GROUP_SYSTEM, deadline).await?.rows.iter().any(|row| row.following.is_some()))
 }
 
+/// Whether the end of the moves would give up fragments on disks that serve. After a recovery, some may be last copies.
+fn empties_disks(map: &ClusterMap) -> bool {
+    map.has_copies_to_delete() || map.disks.iter().any(|disk| disk.leaving && disk.state == State::Up)
+}
+
 /// Asks all shards whether these moves are over for them.
 async fn are_over(client: &Client, shards: &BTreeSet<GroupId>, moves: u64, deadline: Instant) -> Result<bool, Failure> {
     let has_copies = client.map().has_copies_to_delete() || keeps_data_for_backups(client, deadline).await?;
     for &shard in shards {
         match client.query(shard, Query::ShardStat, deadline).await? {
+            Reply::ShardStat(stat) if stat.unchecked_recovery_ms.is_some() && empties_disks(&client.map()) => {
+                return Ok(false);
+            }
             Reply::ShardStat(stat) if is_over(&stat, moves, has_copies) => {}
             _ => return Ok(false),
         }
@@ -122,6 +130,7 @@ mod tests {
             incomplete_snapshots: Vec::new(),
             narrow: None,
             wrong_index: None,
+            unchecked_recovery_ms: None,
             packs: None,
         };
         let is_over = |stat: &ShardStat| [false, true].map(|has_copies| super::is_over(stat, 3, has_copies));

@@ -5,10 +5,10 @@
 //! meanwhile.
 
 use crate::bucket_scan::{self, Stop};
-use crate::controls::time_of;
 use crate::runner::{Next, Progress, Step, Worker};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, try_join_all};
+use plinth_client::rewrites::{Purpose, Rewriter};
 use plinth_client::{Client, Resealing};
 use plinth_protocol::keys::encryption::{Encryption, KekScope};
 use plinth_protocol::keys::reseal::{EncryptCursor, EncryptPlace};
@@ -17,8 +17,6 @@ use plinth_protocol::object::BucketRow;
 use plinth_protocol::object::versions::{VersionEntry, VersionsQuery};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind};
-use std::sync::{Mutex, PoisonError};
-use tokio::time::Instant;
 
 /// Most objects of one step. They are written at the same time.
 const OBJECTS_AT_A_TIME: usize = 32;
@@ -46,7 +44,8 @@ impl Worker for EncryptWorker {
             let has_more = match bucket_scan::bucket(client, None, &mut cursor.bucket_scan).await? {
                 Some(Stop::At(bucket)) if cursor.is_for_all && is_shredded(client, &bucket).await => false,
                 Some(Stop::At(bucket)) => {
-                    let pass = Pass { client, bucket: &bucket, progress, due: Mutex::new(Instant::now()) };
+                    let rewriter = Rewriter::new(client, Purpose::Reseal, progress);
+                    let pass = Pass { client, bucket: &bucket, progress, rewriter: &rewriter };
                     let page = match cursor.place.is_at_versions {
                         true => pass.versions(&mut cursor).await,
                         false => pass.upload(&mut cursor).await.map(|()| true),
@@ -97,18 +96,12 @@ struct Pass<'a> {
     client: &'a Client,
     bucket: &'a BucketRow,
     progress: &'a Progress,
-    /// When the bytes so far are paid for, at the job's rate.
-    due: Mutex<Instant>,
+    rewriter: &'a Rewriter<'a>,
 }
 
 impl<'a> Pass<'a> {
-    fn resealing(&self, is_for_all: bool) -> Resealing<'a, impl Fn(u64) -> tokio::time::Sleep + '_> {
-        let pace = |bytes| {
-            let mut due = self.due.lock().unwrap_or_else(PoisonError::into_inner);
-            *due += self.progress.rate().map(|rate| time_of(bytes, rate)).unwrap_or_default();
-            tokio::time::sleep_until(*due)
-        };
-        Resealing { client: self.client, bucket: self.bucket.bucket, is_for_all, pace }
+    fn resealing(&self, is_for_all: bool) -> Resealing<'a> {
+        Resealing { rewriter: self.rewriter, bucket: self.bucket.bucket, is_for_all }
     }
 
     /// Does the next open upload.
@@ -144,9 +137,11 @@ impl<'a> Pass<'a> {
             limit: if cursor.place.is_dense { 2 * OBJECTS_AT_A_TIME as u32 } else { LIST_ENTRIES_MAX },
         };
         let page = self.client.versions(query).await?;
+        // A step that fails is repeated as a whole. If it took several backups, it might never end.
+        let bytes_max = STEP_BYTES.min(self.client.rewrite_survey().await?.batch_bytes_max());
         let (mut chosen, mut bytes, mut passed) = (Vec::new(), 0u64, 0);
         for entry in &page.entries {
-            if chosen.len() == OBJECTS_AT_A_TIME || bytes >= STEP_BYTES {
+            if chosen.len() == OBJECTS_AT_A_TIME || bytes >= bytes_max {
                 break;
             }
             passed += 1;

@@ -46,8 +46,7 @@ pub use inventory::{INVENTORY_FILE_ROWS, InventoryWorker};
 pub use lifecycle::LifecycleWorker;
 pub use maintenance::Maintenance;
 pub use packs::PackWorker;
-pub use repair::repack::{RepackWorker, check_target as check_repack_target};
-pub use repair::widening::check_widening_target;
+pub use repair::repack::RepackWorker;
 pub use runner::{Daily, Next, Parts, Progress, Runner, Step, Worker};
 pub use snapshots::{CloneWorker, RecoverWorker};
 

@@ -182,6 +182,9 @@ fn result(cursor: &LifecycleCursor) -> String {
     if let Some(unmoved) = cursor.unmoved {
         text += &format!("; {unmoved} {UNMOVED_TEXT}, see transition_failed in the log");
     }
+    if let Some(what) = &cursor.awaited {
+        text += &format!("; some of these wait for {what}");
+    }
     if cursor.held > 0 {
         text += &format!("; {} buckets wait until their shard's time is confirmed, see plinth status", cursor.held);
     }

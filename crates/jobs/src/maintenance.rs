@@ -92,6 +92,9 @@ impl Rounds {
         if let Err(failure) = crate::emptied::end_moves(&self.client).await {
             tracing::debug!(%failure, "emptied disks are looked for in the next round");
         }
+        if let Err(failure) = self.client.discard_abandoned().await {
+            tracing::info!(%failure, "the stripes of failed rewrites are discarded in the next round");
+        }
         if let Err(failure) = self.resume_buckets().await {
             tracing::info!(%failure, "interrupted bucket changes are retried in the next round");
         }

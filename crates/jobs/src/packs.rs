@@ -7,7 +7,9 @@
 
 mod conditions;
 mod filling;
-mod room;
+mod lost;
+mod phase;
+mod postponing;
 mod run;
 mod schedule;
 mod visiting;
@@ -16,14 +18,15 @@ use crate::bucket_scan::time_ms;
 use crate::runner::{Next, Progress, Step, Worker};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use phase::{Action, Phase};
 use plinth_client::Client;
+use plinth_client::rewrites::{Purpose, Rewriter};
 use plinth_protocol::meta::JobKind;
 use plinth_protocol::packs::PackCursor;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, GROUP_SYSTEM};
 use run::Run;
 use std::time::Duration;
-use visiting::Visit;
 
 /// Longest pause of a step that waits for room, or for a pack to become old enough.
 const WAIT_MAX: Duration = Duration::from_secs(2);
@@ -51,7 +54,10 @@ impl Worker for PackWorker {
     ) -> BoxFuture<'a, Result<Step, Failure>> {
         Box::pin(async move {
             let cursor = cursor.map_or(Ok(PackCursor::default()), |bytes| PackCursor::decode(&bytes))?;
-            let mut run = Run { client, progress, day_ms: self.day_ms, cursor, bytes: 0, retention_ms: 0 };
+            let writing = &Rewriter::new(client, Purpose::Pack, progress);
+            let switching = &Rewriter::new(client, Purpose::Switch, progress);
+            let mut run =
+                Run { client, progress, writing, switching, day_ms: self.day_ms, cursor, bytes: 0, retention_ms: 0 };
             let next = if run.advance().await? { Next::GoOn(run.cursor.to_bytes()) } else { end(&run.cursor) };
             Ok(Step { bytes: run.bytes, next })
         })
@@ -66,35 +72,25 @@ impl Run<'_> {
             self.cursor.began_ms = time_ms(self.client, GROUP_SYSTEM)?;
         }
         self.cursor.has_searched |= !self.cursor.is_requested && !self.client.map().pools().packs_daily;
-        self.cursor.is_waiting = false;
         let visit = self.visit_packs().await?;
-        // Objects whose earlier pack waits for its switch would be packed a second time.
-        self.cursor.has_caught_up |= visit == Visit::AllDone;
-        if let Some((key, pool)) = self.cursor.postponed.clone().filter(|_| visit == Visit::AllDone) {
-            if self.ends_wait_for_room(pool)? {
-                self.cursor.postponed = None;
-                self.cursor.packs_from = key;
-            } else {
+        let action = Phase::of(&self.cursor).action(visit);
+        self.cursor.is_waiting = matches!(action, Action::AwaitAge(_));
+        match action {
+            Action::GoOn | Action::End => {}
+            Action::CatchUp => self.cursor.has_caught_up = true,
+            Action::Search => self.search_buckets().await?,
+            Action::AwaitAge(time) => tokio::time::sleep(time.min(WAIT_MAX)).await,
+            Action::AwaitRoom(pool) => {
                 tokio::time::sleep(WAIT_MAX).await;
+                self.end_postponement(pool).await?;
             }
-            return Ok(true);
         }
-        let may_search = self.cursor.has_caught_up && self.cursor.postponed.is_none();
-        match visit {
-            Visit::Worked => {}
-            _ if may_search && !self.cursor.has_searched => self.search_buckets().await?,
-            Visit::TooYoung(time) => {
-                self.cursor.is_waiting = true;
-                tokio::time::sleep(time.min(WAIT_MAX)).await;
-            }
-            Visit::AllDone => {}
-        }
-        let PackCursor { has_searched, has_caught_up, copied, switched, .. } = self.cursor;
-        if has_searched || !has_caught_up {
+        // While the job searches, its progress is that of the search.
+        if self.cursor.has_searched || !self.cursor.has_caught_up {
+            let PackCursor { copied, switched, .. } = self.cursor;
             self.progress.tell(switched, Some(copied.max(switched)), "objects switched to their packs");
         }
-        // The last search may have written a pack since the visit.
-        Ok(visit != Visit::AllDone || !has_searched || self.bytes > 0)
+        Ok(action != Action::End)
     }
 }
 

@@ -8,16 +8,16 @@
 //! If there are other gateways, a worker may divide its job. Each gateway then takes one part after the other in the same
 //! way. The holder of the job's lease does so too, adds up the parts' progress, and ends the job after the last part.
 
-use crate::controls::time_of;
 use crate::lanes;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use plinth_client::Client;
+use plinth_client::rewrites::{Steering, time_of};
 use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{
     Command, DivideJob, JOB_CURSOR_BYTES_MAX, JOB_RESULT_BYTES_MAX, JOB_TEXT_BYTES_MAX, JobCommand, JobEnd, JobKind,
-    JobProgress, JobRow, JobState, JobsQuery, LeaseJob, Outcome, Query, Reply, ReportJob,
+    JobProgress, JobRow, JobState, JobsQuery, LeaseJob, Outcome, Query, Reply, ReportJob, STUCK_WAITING_FOR, WAITS_FOR,
 };
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, HybridTime, JobId};
 use std::cmp::Reverse;
@@ -116,6 +116,7 @@ pub struct Progress {
     rate: AtomicU64,
     /// Why the steps keep failing, of the job or of one of its parts.
     failure: Mutex<Option<String>>,
+    failing_since: Mutex<Option<Instant>>,
 }
 
 impl Progress {
@@ -124,9 +125,21 @@ impl Progress {
         *self.lock() = Some(JobProgress { done, total, unit: unit.into() });
     }
 
-    /// Returns the job's limit in bytes a second, for workers whose steps are too long to rest only after them.
-    pub fn rate(&self) -> Option<u64> {
-        Some(self.rate.load(Ordering::Relaxed)).filter(|rate| *rate > 0)
+    /// Notes why a step has failed, or with nothing that the job goes on. The job's row shows a wait at once, and a failure
+    /// only if it lasts.
+    fn note_failure(&self, failure: Option<&Failure>) {
+        let mut since = self.failing_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let wait = failure.and_then(|failure| failure.text.strip_prefix(WAITS_FOR));
+        let is_ordinary = failure.is_none_or(|failure| wait.is_some() && failure.kind == FailureKind::Busy);
+        *since = (!is_ordinary).then(|| since.unwrap_or_else(Instant::now));
+        let lasts = since.is_some_and(|since| since.elapsed() >= FAILING_TIME_MAX);
+        let mut text = match (failure, wait) {
+            (Some(_), Some(what)) if lasts => Some(format!("{STUCK_WAITING_FOR}{what}")),
+            (Some(_), None) if !lasts => return,
+            (failure, _) => failure.map(|failure| failure.text.clone()),
+        };
+        text.iter_mut().for_each(|text| text.truncate(text.floor_char_boundary(JOB_TEXT_BYTES_MAX)));
+        *self.failure() = text;
     }
 
     fn failure(&self) -> MutexGuard<'_, Option<String>> {
@@ -135,6 +148,16 @@ impl Progress {
 
     fn lock(&self) -> MutexGuard<'_, Option<JobProgress>> {
         self.told.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Steering for Progress {
+    fn rate(&self) -> Option<u64> {
+        Some(self.rate.load(Ordering::Relaxed)).filter(|rate| *rate > 0)
+    }
+
+    fn note_wait(&self, wait: Option<&Failure>) {
+        self.note_failure(wait);
     }
 }
 
@@ -346,7 +369,6 @@ struct Held<'a> {
     /// When another gateway may have the job, unless a report comes through before.
     ends_at: Instant,
     report_at: Instant,
-    failing_since: Option<Instant>,
     /// The job is ending with a result that names something left undone.
     is_partial: bool,
 }
@@ -363,7 +385,7 @@ async fn carry_out(mut held: Held<'_>, worker: &dyn Worker) -> Result<(), Stoppe
             }
             Err(failure) => return held.end(JobEnd::Failed(failure.to_string())).await,
         };
-        (held.failing_since, *progress.failure()) = (None, None);
+        progress.note_failure(None);
         match step.next {
             Next::GoOn(cursor) if cursor.len() <= JOB_CURSOR_BYTES_MAX => held.cursor = Some(cursor),
             Next::GoOn(cursor) => {
@@ -403,12 +425,12 @@ impl<'a> Held<'a> {
             progress: Arc::new(Progress {
                 told: Mutex::new(row.progress),
                 failure: Mutex::new(row.result),
+                failing_since: Mutex::default(),
                 rate: AtomicU64::new(row.rate.map_or(0, |rate| rate.bytes)),
             }),
             cursor: row.cursor,
             ends_at: sent + LEASE,
             report_at: sent + REPORT_EVERY,
-            failing_since: None,
             is_partial: false,
         })
     }
@@ -423,11 +445,11 @@ impl<'a> Held<'a> {
     }
 
     async fn wait_after(&mut self, failure: &Failure) -> Result<(), Stopped> {
-        tracing::info!(job = %self.job, %failure, "a step is done again");
-        if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= FAILING_TIME_MAX {
-            *self.progress.failure() =
-                Some(failure.text[..failure.text.floor_char_boundary(JOB_TEXT_BYTES_MAX)].into());
+        // A wait may last for days.
+        if !failure.text.starts_with(WAITS_FOR) || self.progress.failure().is_none() {
+            tracing::info!(job = %self.job, %failure, "a step is done again");
         }
+        self.progress.note_failure(Some(failure));
         self.during(tokio::time::sleep(RETRY_AFTER)).await
     }
 

@@ -63,7 +63,7 @@ async fn look(client: &Client, running_for: Duration) -> Result<(), Failure> {
 }
 
 /// Makes a job, unless one of its kind has ended within `idle_ms`.
-async fn request(client: &Client, kind: JobKind, reason: &str, idle_ms: u64) -> Result<(), Failure> {
+pub(crate) async fn request(client: &Client, kind: JobKind, reason: &str, idle_ms: u64) -> Result<(), Failure> {
     let map = client.map();
     let own = client.config().node;
     let create = CreateJob {

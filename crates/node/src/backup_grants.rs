@@ -5,7 +5,8 @@
 use futures_util::future::join_all;
 use plinth_client::Client;
 use plinth_meta::MetaNode;
-use plinth_protocol::backup::archive::{ArchiveCommand, Grant, GrantLimits, GrantRow, Grants};
+use plinth_protocol::backup::archive::{ArchiveCommand, GrantLimits, GrantRow, Grants};
+use plinth_protocol::backup::backlog::{Backlogs, Holding};
 use plinth_protocol::backup::span::ShardSpan;
 use plinth_protocol::cluster::map::{Feature, ShardRecord};
 use plinth_protocol::{Failure, GROUP_SYSTEM, GroupId, NodeId};
@@ -17,9 +18,6 @@ use tokio::time::Instant;
 const ROUND_EVERY: Duration = Duration::from_secs(5);
 /// While no group has a grant, the shards are asked only in one round of so many.
 const IDLE_ROUNDS: u64 = 12;
-
-/// The bytes of deleted objects that wait for an agent in each shard.
-type Holding = BTreeMap<GroupId, u64>;
 
 /// Watches for ever.
 pub(crate) async fn watch(meta: &MetaNode, client: &Client) {
@@ -45,18 +43,15 @@ async fn round(client: &Client, was_idle: bool) -> Result<bool, Failure> {
     // After the shards: a new grant reaches the system group first.
     let system = ask(GROUP_SYSTEM).await?;
     let map = client.map();
-    for (group, command) in due(&system, &shards, &map.shards, GrantLimits::default_hold_bytes(&map)) {
+    let backlogs = Backlogs { system, shards, shared_bytes_max: GrantLimits::default_hold_bytes(&map) };
+    for (group, command) in due(&backlogs, &map.shards) {
         client.change_archive(group, command).await?;
     }
-    Ok(system.rows.is_empty() && shards.len() == groups.len())
+    Ok(backlogs.system.rows.is_empty() && backlogs.shards.len() == groups.len())
 }
 
-fn due(
-    system: &Grants,
-    shards: &[(GroupId, Grants)],
-    records: &[ShardRecord],
-    bytes_max: u64,
-) -> Vec<(GroupId, ArchiveCommand)> {
+fn due(backlogs: &Backlogs, records: &[ShardRecord]) -> Vec<(GroupId, ArchiveCommand)> {
+    let Backlogs { system, shards, shared_bytes_max } = backlogs;
     let needs = BTreeMap::from_iter(system.rows.iter().map(|row| (row.grant.domain, needed(row, system, records))));
     let mut due = Vec::new();
     let mut by_agent: BTreeMap<NodeId, Holding> = BTreeMap::new();
@@ -67,19 +62,13 @@ fn due(
             if !needs.get(&domain).is_some_and(|spans| spans.iter().any(|span| span.has_shard(record))) {
                 due.push((*group, ArchiveCommand::RevokeGrant(domain)));
             } else if let Some(following) = copy.following {
-                let bytes = grants.archive.totals.deleted_bytes.saturating_sub(following.totals.deleted_bytes);
+                let bytes = following.backlog(grants.archive.totals).deleted_bytes;
                 by_agent.entry(domain).or_default().insert(*group, bytes);
             }
         }
     }
-    for Grant { domain, limits, .. } in system.rows.iter().map(|row| &row.grant) {
-        // Older grants don't record that their limit was chosen, but no default is that large.
-        if limits.is_hold_chosen || limits.hold_bytes > bytes_max {
-            by_agent.remove(domain);
-        }
-    }
-    for (domain, holding) in excessive(by_agent, bytes_max) {
-        due.extend(holding.into_keys().map(|group| (group, ArchiveCommand::DropAgent((domain, bytes_max)))));
+    for (domain, holding) in backlogs.beyond_shared_limit(by_agent) {
+        due.extend(holding.into_keys().map(|group| (group, ArchiveCommand::DropAgent((domain, *shared_bytes_max)))));
     }
     due
 }
@@ -95,36 +84,12 @@ fn needed(row: &GrantRow, system: &Grants, records: &[ShardRecord]) -> Vec<Shard
     saved.into_iter().chain([span]).collect()
 }
 
-fn total_bytes(holding: &Holding) -> u64 {
-    holding.values().copied().fold(0, u64::saturating_add)
-}
-
-/// Returns the agents for which the shared limit has no room. Those that hold the least get their room first.
-fn excessive(by_agent: BTreeMap<NodeId, Holding>, bytes_max: u64) -> Vec<(NodeId, Holding)> {
-    let mut agents = Vec::from_iter(by_agent);
-    agents.sort_by_cached_key(|(_, holding)| total_bytes(holding));
-    let mut admitted = Holding::new();
-    let mut excessive = Vec::new();
-    for (domain, holding) in agents {
-        // Two agents in one shard hold the same deleted objects, so only the larger amount counts.
-        let mut together = admitted.clone();
-        for (group, bytes) in &holding {
-            let held = together.entry(*group).or_default();
-            *held = (*held).max(*bytes);
-        }
-        if total_bytes(&together) <= bytes_max {
-            admitted = together;
-        } else {
-            excessive.push((domain, holding));
-        }
-    }
-    excessive
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use plinth_protocol::backup::archive::{ArchiveState, ArchiveTotals, Following, RepositoryReport, SavedPeriod};
+    use plinth_protocol::backup::archive::{
+        ArchiveState, ArchiveTotals, Following, Grant, RepositoryReport, SavedPeriod,
+    };
     use plinth_protocol::cluster::map::ShardStart;
     use plinth_protocol::{BucketId, HybridTime, Role};
 
@@ -181,7 +146,8 @@ mod tests {
         };
         let shards = Vec::from_iter((1..).zip(shards).map(answer));
         let system = Grants { rows: rows.to_vec(), archive: ArchiveState::default() };
-        due(&system, &shards, &records(), BYTES_MAX).into_iter().map(|(group, command)| (group.0, command)).collect()
+        let backlogs = Backlogs { system, shards, shared_bytes_max: BYTES_MAX };
+        due(&backlogs, &records()).into_iter().map(|(group, command)| (group.0, command)).collect()
     }
 
     #[test]

@@ -80,6 +80,11 @@ impl JobKind {
         matches!(self, JobKind::Lifecycle | JobKind::Inventory | JobKind::Pack)
     }
 
+    /// Returns whether the job writes stored data anew. Relocation does so when it widens narrow stripes.
+    pub fn rewrites(self) -> bool {
+        matches!(self, JobKind::Relocation | JobKind::Lifecycle | JobKind::Encrypt | JobKind::Repack | JobKind::Pack)
+    }
+
     /// Returns the id under which standing work is controlled.
     pub fn standing_id(self) -> Option<JobId> {
         self.is_standing().then_some(JobId(self as u64))
@@ -192,6 +197,13 @@ record! {
     }
 }
 
+/// How the failure of a step begins if the job only waits. A worker reports it at once, and it is no reason for a warning.
+pub const WAITS_FOR: &str = "it waits for ";
+/// How it begins once the job has long waited for something that needs an operator.
+pub const STUCK_WAITING_FOR: &str = "it can't go on, and waits for ";
+/// For how long standing work stays urgent, in milliseconds.
+pub const STANDING_URGENCY_MS: u64 = 24 * 60 * 60 * 1000;
+
 record! {
     /// A job.
     pub struct JobRow {
@@ -214,6 +226,8 @@ record! {
         11 => is_divided: bool,
         /// Set by the last report, from feature level 20 on. Read it with [`JobRow::has_left_work`].
         12 -> is_partial: bool,
+        /// When an operator has made it urgent. Read it with [`JobRow::is_urgent`].
+        13 -> urged: Option<HybridTime>,
     }
 }
 
@@ -235,7 +249,20 @@ impl JobRow {
             result: None,
             is_divided: false,
             is_partial: false,
+            urged: None,
         }
+    }
+
+    /// Returns whether the job rewrites stored data without waiting for backups or garbage collection. Standing work never
+    /// ends, so it is urgent only for [`STANDING_URGENCY_MS`].
+    pub fn is_urgent(&self, now: HybridTime) -> bool {
+        self.urged.is_some_and(|at| !self.kind.is_standing() || now < at.after(STANDING_URGENCY_MS))
+    }
+
+    /// Returns what the worker of a running job has reported that it waits for.
+    pub fn wait(&self) -> Option<&str> {
+        let text = self.result.as_deref().filter(|_| self.state == JobState::Running)?;
+        text.strip_prefix(WAITS_FOR).or_else(|| text.strip_prefix(STUCK_WAITING_FOR))
     }
 
     /// Returns whether the job is done, but its result names something that it left undone. Rows that were written below

@@ -53,6 +53,7 @@ fn messages() -> Samples {
     samples::moves::copies_in_use(&mut samples);
     samples::snapshots::rediscovery(&mut samples);
     samples::moves::open_groups(&mut samples);
+    samples::jobs::rewrites(&mut samples);
     samples
 }
 

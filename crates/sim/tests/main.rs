@@ -13,6 +13,7 @@ mod objects;
 mod packs;
 mod pull;
 mod recoveries;
+mod rewrites;
 mod rotating;
 mod s3;
 mod scale;

@@ -41,12 +41,16 @@ fn world(seed: u64, metas: u64) -> World {
 
 /// These tests take the job's steps themselves. A paused job keeps the gateway from ordering the daily one.
 async fn hold_daily_job_off(operator: Client) {
-    use plinth_protocol::meta::{ControlJob, CreateJob, JobCommand, JobKind, JobRequest, Outcome};
+    hold_job_off(operator, plinth_protocol::meta::JobKind::Pack).await;
+}
+
+async fn hold_job_off(operator: Client, kind: plinth_protocol::meta::JobKind) {
+    use plinth_protocol::meta::{ControlJob, CreateJob, JobCommand, JobRequest, Outcome};
     let send = async |command: JobCommand| {
         operator.mutate(plinth_protocol::GROUP_SYSTEM, command.into(), None, deadline()).await
     };
     let (by, reason) = (String::from("test"), String::from("by hand"));
-    let create = CreateJob { kind: JobKind::Pack, by: by.clone(), reason: reason.clone(), idle_ms: None, cursor: None };
+    let create = CreateJob { kind, by: by.clone(), reason: reason.clone(), idle_ms: None, cursor: None };
     let Ok(Outcome::Job(job)) = send(JobCommand::CreateJob(create)).await else { panic!("no job is made") };
     let paused = send(JobCommand::ControlJob(ControlJob { job: job.id, request: JobRequest::Pause, by, reason })).await;
     assert!(matches!(paused, Ok(Outcome::Job(_))), "{paused:?}");
@@ -164,7 +168,7 @@ fn switches_may_be_lost_repeated_and_late() {
             run_job(&client, Some(waiting)).await,
             Next::Done("3 objects moved into packs; 0 packs rewritten".into())
         );
-        assert_eq!(client.switch_pack(&first, &table, HybridTime(u64::MAX)).await, Ok(0));
+        assert_eq!(client.switch_pack(&[], &first, &table, HybridTime(u64::MAX)).await, Ok(0));
         sleep(SETTLE).await;
         assert_eq!(audit(&client, bucket, &objects).await, 3);
 
@@ -173,7 +177,7 @@ fn switches_may_be_lost_repeated_and_late() {
             run_job(&client, requested(true)).await,
             Next::Done("3 objects moved into packs; 1 packs rewritten".into())
         );
-        assert_eq!(client.switch_pack(&first, &table, HybridTime(u64::MAX)).await, Ok(0));
+        assert_eq!(client.switch_pack(&[], &first, &table, HybridTime(u64::MAX)).await, Ok(0));
         delete(&client, bucket, &objects, "k2").await;
         delete(&client, bucket, &objects, "k3").await;
         sleep(SETTLE).await;

@@ -226,9 +226,18 @@ impl<V: View> Apply<'_, V> {
         let change = JobChange { by: control.by.clone(), at: self.now, reason: control.reason.clone() };
         let state = match control.request {
             JobRequest::Pause => JobState::Paused,
-            JobRequest::Resume if job.state != JobState::Paused => job.state,
-            JobRequest::Resume if job.kind.is_standing() || job.lease.is_some() => JobState::Running,
-            JobRequest::Resume => JobState::Queued,
+            JobRequest::Urge if !job.kind.rewrites() => {
+                let text = format!("{} rewrites no stored data, so it can't be made urgent", job.kind);
+                return Ok(refuse(RefusalKind::Invalid, text));
+            }
+            JobRequest::Resume | JobRequest::Urge => {
+                job.urged = (control.request == JobRequest::Urge).then_some(self.now);
+                match job.state {
+                    JobState::Paused if job.kind.is_standing() || job.lease.is_some() => JobState::Running,
+                    JobState::Paused => JobState::Queued,
+                    state => state,
+                }
+            }
             JobRequest::Cancel if job.kind.is_standing() => {
                 let text = format!("{} is standing work: it can be paused, not cancelled", job.kind);
                 return Ok(refuse(RefusalKind::Invalid, text));

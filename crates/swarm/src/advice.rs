@@ -4,7 +4,7 @@ use crate::agents::{Agents, Coverage};
 use crate::clients::buckets::{delete_ballast, set_versioning};
 use crate::commands::{Printed, operation, text};
 use crate::dice::Dice;
-use crate::findings::{Exemption, KnownFailure, Oracle};
+use crate::findings::{Exemption, Oracle};
 use crate::lost::{entries_of, lost_objects};
 use crate::names::{KEPT, MIXED, PLAIN};
 use crate::oracle::restores::{self, RESTORER};
@@ -166,6 +166,7 @@ impl<'a> Advisor<'a> {
     }
 
     pub(crate) async fn follow(&self, status: &Printed) {
+        self.end_waits(status).await;
         let codes = BTreeSet::from_iter(status.list("reasons").iter().map(|reason| text(reason, "code")));
         for code in codes {
             let looks = *self.looks.borrow_mut().entry(code.into()).and_modify(|looks| *looks += 1).or_insert(1);
@@ -187,7 +188,10 @@ impl<'a> Advisor<'a> {
                         agent.back_up(self.scene, PullOptions { is_full, is_anew, bytes_per_s: None }).await;
                     }
                 }
-                "J602" if looks.is_multiple_of(2 * PATIENCE_LOOKS) => self.stop_rewrites_without_room(&reasons).await,
+                "J602" if is_due && reasons.iter().any(|it| text(it, "text").contains("room in the pool")) => {
+                    self.add_room(status).await;
+                    self.repeat_jobs(&reasons).await;
+                }
                 "J602" if is_due => self.repeat_jobs(&reasons).await,
                 "J603" => self.delete_incomplete_snapshots().await,
                 "K702" => {}
@@ -196,6 +200,19 @@ impl<'a> Advisor<'a> {
                 "B805" | "B806" | "B807" => self.end_restores(&reasons).await,
                 _ if is_due || code.starts_with('J') => self.paste(&reasons).await,
                 _ => {}
+            }
+        }
+    }
+
+    /// Makes the backups that jobs wait for.
+    async fn end_waits(&self, status: &Printed) {
+        let waits = status.list("waiting").iter().chain(status.list("widening_waits_for"));
+        let waits = Vec::from_iter(waits.filter_map(Value::as_str));
+        for agent in self.agents.all() {
+            let texts =
+                [format!("the next backup by {},", agent.name), format!("agent {} to make its next", agent.name)];
+            if waits.iter().any(|wait| texts.iter().any(|text| wait.contains(text))) {
+                agent.back_up(self.scene, PullOptions::default()).await;
             }
         }
     }
@@ -319,17 +336,6 @@ impl<'a> Advisor<'a> {
                 _ => continue,
             };
             let _ = self.scene.site.plinth(&line).await;
-        }
-    }
-
-    /// Reports and cancels a rewrite that goes on failing although disks were added. A census finds what its tries have left.
-    async fn stop_rewrites_without_room(&self, reasons: &[&Value]) {
-        if reasons.iter().any(|reason| text(reason, "text").starts_with("encrypt keeps failing: the disk is full")) {
-            let text = "the job encrypt goes on writing to full disks, and each try leaves fragments behind";
-            self.scene.find_caused(Oracle::WayOut, Some(KnownFailure::RewriteTakesAllRoom), text.into());
-            for line in ["job cancel encrypt --reason full", "census run --any-orphans"] {
-                let _ = self.scene.site.plinth(line).await;
-            }
         }
     }
 

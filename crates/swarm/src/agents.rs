@@ -25,8 +25,6 @@ use std::time::Duration;
 const PACK_BYTES: usize = 1 << 20;
 /// How often a scheduled backup is a full one.
 const FULL_EVERY: Duration = Duration::from_secs(70);
-/// How much later than its schedule a backup may begin, and still count as punctual.
-const LATENESS_MAX: Duration = Duration::from_secs(3);
 
 /// A repository with its files.
 #[derive(Clone)]
@@ -55,6 +53,8 @@ pub(crate) struct Agent {
     turn: tokio::sync::Mutex<()>,
     /// When its last backup began, unless one has failed since.
     last_began_ms: Cell<Option<u64>>,
+    /// When the last backup began that has succeeded.
+    saved_ms: Cell<Option<u64>>,
     first_ended_ms: Cell<Option<u64>>,
     /// Whether something has happened that may leave a gap before its next full backup.
     may_have_gap: Cell<bool>,
@@ -93,6 +93,7 @@ impl Agent {
             stores,
             turn: tokio::sync::Mutex::new(()),
             last_began_ms: Cell::new(None),
+            saved_ms: Cell::new(None),
             first_ended_ms: Cell::new(None),
             may_have_gap: Cell::new(false),
             hold_bytes: Cell::new(0),
@@ -166,7 +167,7 @@ impl Agent {
         };
         // A backup that has failed may have heard of a drop, and the cluster tells that only once.
         if why.contains("has dropped") || why.contains("has not kept") && self.last_began_ms.get().is_none() {
-            self.judge_drop(scene, &why, began_ms);
+            self.judge_drop(scene, &why);
         }
         match &pulled {
             Ok(pulled) => {
@@ -184,6 +185,7 @@ impl Agent {
             Err(error) => scene.find(Oracle::Restores, format!("the backup by {} fails: {error}", self.name)),
         }
         self.last_began_ms.set(pulled.is_ok().then_some(began_ms));
+        self.saved_ms.set(self.last_began_ms.get().or(self.saved_ms.get()));
         pulled.is_ok()
     }
 
@@ -208,7 +210,9 @@ impl Agent {
             Err(PullError::Cluster(failure))
                 if failure.text.contains("no such grant") && scene.forgotten_ms.get().is_some() =>
             {
-                // It may have lost the shards of the range too.
+                // The new grant protects nothing of the earlier backups.
+                self.saved_ms.set(None);
+                // The recovery may have lost the shards of the range too.
                 if self.grant(scene, self.range.get(), true).await.is_err() {
                     let _ = self.grant(scene, None, true).await;
                 }
@@ -218,17 +222,15 @@ impl Agent {
         }
     }
 
-    /// Judges a drop of which a backup has heard that began at this time.
-    fn judge_drop(&self, scene: &Scene, reason: &str, began_ms: u64) {
+    /// Judges a drop of which a backup has heard.
+    fn judge_drop(&self, scene: &Scene, reason: &str) {
         self.may_have_gap.set(true);
         if ["recovered", "meanwhile"].iter().any(|word| reason.contains(word)) && scene.forgotten_ms.get().is_some() {
             return scene.excuse(Exemption::ForgottenByRecovery, &self.name);
         }
-        let due_ms = (scene.plan.backup_every + LATENESS_MAX).as_millis() as u64;
-        let punctual_since_ms = self.last_began_ms.get().filter(|last_ms| last_ms + due_ms >= began_ms);
         room::judge_drop(
             scene,
-            room::Drop { name: &self.name, reason, punctual_since_ms, hold_bytes: self.hold_bytes.get() },
+            room::Drop { name: &self.name, reason, saved_ms: self.saved_ms.get(), hold_bytes: self.hold_bytes.get() },
         );
     }
 }

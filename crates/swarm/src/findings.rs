@@ -74,16 +74,11 @@ table! {
         ErasedSince => "A restore leaves out the versions of a key that was erased since (backup-restore.md, Erased versions).",
         UndetectedDamage => "After a stop that `stop-check` has allowed, a key may be unreadable whose damage nothing had found by then, and writes may stop if that damage makes a disk fail (repair.md, Data on a disk is damaged).",
         DisksFull => "A PUT may get 507 when what clients have written comes near the write stop, or while a disk is out of service (limits.md).",
-        AgentBehind => "An agent may be dropped when it is late, or when clients have deleted half of its limit since its last backup (backup-source.md).",
+        AgentBehind => "An agent may be dropped when clients have deleted half of its limit since its last backup (backup-source.md).",
     }
 }
 
 table! {
     /// Faults of the product that wait for their fix. A finding is one of them only if the log shows its cause.
-    KnownFailure {
-        RewriteTakesAllRoom => "A job that rewrites stored data fills the disks with replaced stripes, so that PUTs get 507.",
-        RewriteDropsAgent => "The stripes that a rewrite replaces count against a backup agent's limit, so that a punctual agent is dropped.",
-        UnusedPackBlocksRepair => "A lost pack that no object uses counts as lost data, and nothing removes it.",
-        RecoveryMissedRewrite => "After `raft recover`, a key is unreadable if the voter has missed a rewrite of its stripes.",
-    }
+    KnownFailure {}
 }

@@ -74,7 +74,7 @@ pub struct Plan {
     pub backup_every: Duration,
     /// Most bytes a second that an agent reads while incidents last. A slow backup meets more of the other work.
     pub backup_rate: Option<u64>,
-    /// The deleted data that may wait for an agent. With the default limit, most rewrites get it dropped.
+    /// The deleted data that may wait for an agent. With the default limit, most rewrites have to wait for it.
     pub hold_bytes: Option<u64>,
     /// Whether requests of background work are held back, while a client changes their keys.
     pub has_ambush: bool,

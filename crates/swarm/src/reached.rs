@@ -9,10 +9,8 @@ pub use operations::{EXEMPT_OPERATIONS, EXEMPT_PAIRS, ExemptOperations};
 
 use crate::feature::Feature;
 use plinth_protocol::keys::encryption::KekScope;
-use plinth_protocol::meta::{
-    Command, ImportCommand, JobCommand, JobKind, JobState, KeyCommand, ObjectCommand, Outcome,
-};
-use plinth_protocol::packs::{PACKS, PackCommand};
+use plinth_protocol::meta::{Command, ImportCommand, JobCommand, KeyCommand, ObjectCommand, Outcome};
+use plinth_protocol::packs::PackCommand;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{BucketId, StripeId};
 use plinth_sim::Trace;
@@ -25,8 +23,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub(crate) struct Rewrite {
     pub(crate) at_ms: u64,
     pub(crate) by: Feature,
-    bucket: BucketId,
-    key: String,
     pub(crate) bytes: u64,
 }
 
@@ -45,13 +41,6 @@ pub(crate) struct Applied {
     rewrites: Vec<Rewrite>,
     /// When KEK versions were added.
     added_keks: Vec<(u64, KekScope)>,
-    /// When a job last may have taken room without a rewrite to show for it: it stored a pack, or was re-encrypting, whose failed tries
-    /// leave fragments behind.
-    pub(crate) last_uncommitted_ms: Option<u64>,
-    /// The bytes of each pack, and when it has last released an entry.
-    packs: BTreeMap<String, (u64, u64)>,
-    /// The keys that were switched to each pack. A repack of the pack rewrites them all.
-    members: BTreeMap<String, Vec<(BucketId, String)>>,
     /// The parity of each key's stripes, by the stripe.
     parities: BTreeMap<StripeId, u8>,
     /// The rewrites that have left a key with less redundancy.
@@ -98,9 +87,6 @@ impl Applied {
                 self.added_keks.push((now_ms, add.scope));
             }
             self.judge_parity(&mutation.command, outcome);
-            if matches!(outcome, Outcome::Job(job) if job.kind == JobKind::Encrypt && job.state == JobState::Running) {
-                self.last_uncommitted_ms = Some(now_ms);
-            }
             if let Some(feature) = self.feature_of(&mutation.command) {
                 self.note_stir(feature);
                 self.spans.entry(feature).or_insert((now_ms, now_ms)).1 = now_ms;
@@ -129,26 +115,14 @@ impl Applied {
     }
 
     fn note_effects(&mut self, command: &Command, by: Feature, at_ms: u64) {
-        let mut rewrite =
-            |bucket, key: &String, bytes| self.rewrites.push(Rewrite { at_ms, by, bucket, key: key.clone(), bytes });
+        let mut rewrite = |bytes| self.rewrites.push(Rewrite { at_ms, by, bytes });
         match command {
             Command::Job(JobCommand::Repack(it)) | Command::Import(ImportCommand::ReplaceLost(it)) => {
-                rewrite(it.owner.bucket, &it.owner.key, it.size_bytes);
-                let members = self.members.get(&it.owner.key).filter(|_| it.owner.bucket == PACKS);
-                members.into_iter().flatten().for_each(|(bucket, key)| rewrite(*bucket, key, 0));
+                rewrite(it.size_bytes)
             }
-            Command::Job(JobCommand::Reseal(it)) => rewrite(it.bucket, &it.key, it.size_bytes),
+            Command::Job(JobCommand::Reseal(it)) => rewrite(it.size_bytes),
             Command::Job(JobCommand::Pack(PackCommand::Switch(it))) => {
-                it.members.iter().for_each(|member| rewrite(it.bucket, &member.key, member.bytes));
-                let members = it.members.iter().map(|member| (it.bucket, member.key.clone()));
-                self.members.entry(it.pack.clone()).or_default().extend(members);
-            }
-            Command::Job(JobCommand::Pack(PackCommand::Create(it))) => {
-                self.last_uncommitted_ms = Some(at_ms);
-                self.packs.insert(it.key.clone(), (it.body.stripes().iter().map(|it| it.payload_bytes).sum(), 0));
-            }
-            Command::Job(JobCommand::Pack(PackCommand::Release(all))) => {
-                all.iter().for_each(|it| _ = self.packs.entry(it.at.pack.clone()).and_modify(|pack| pack.1 = at_ms));
+                rewrite(it.members.iter().map(|member| member.bytes).sum())
             }
             Command::Key(KeyCommand::CondemnKeks(it)) => self.condemned_keks.push((at_ms, it.scope)),
             _ => self.narrow_stripes.extend(commands::narrow_stripes(command)),
@@ -187,18 +161,6 @@ impl Applied {
     /// Returns the rewrites since a time.
     pub(crate) fn rewrites_since(&self, since_ms: u64) -> impl Iterator<Item = &Rewrite> {
         self.rewrites.iter().filter(move |rewrite| rewrite.at_ms >= since_ms)
-    }
-
-    /// Returns the bytes of the packs that have released an entry since a time. A pack is deleted with its last entry.
-    pub(crate) fn pack_bytes_released(&self, since_ms: u64) -> u64 {
-        self.packs.values().filter(|(_, at_ms)| *at_ms >= since_ms).map(|(bytes, _)| bytes).sum()
-    }
-
-    /// Returns whether a key was rewritten within some time. Snapshots and clones share the stripes of their source's key.
-    pub(crate) fn was_rewritten(&self, buckets: &[String], key: &str, (from_ms, to_ms): (u64, u64)) -> bool {
-        let is_meant =
-            |it: &Rewrite| buckets.iter().any(|name| self.bucket_id(name) == Some(it.bucket)) && it.key == key;
-        self.rewrites_since(from_ms).any(|rewrite| rewrite.at_ms <= to_ms && is_meant(rewrite))
     }
 
     /// Returns whether the KEK of a bucket, or any KEK, has got a new version since a time.

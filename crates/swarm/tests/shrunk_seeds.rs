@@ -44,3 +44,13 @@ fn an_old_copy_stays_although_its_version_has_moved_to_another_row() {
 fn a_learner_that_is_ahead_of_a_recovered_voter_does_not_stop() {
     passes("5100 --without=2,3,5,6,7,8,10,12,13,14,16,18,19,20,21,22,23,26,27,28,29 --no-clients --no-weather");
 }
+
+#[test]
+fn a_stripe_that_is_copied_back_from_a_returned_disk_no_longer_counts_as_lost() {
+    passes("3");
+}
+
+#[test]
+fn a_re_encryption_that_takes_several_backups_keeps_its_progress() {
+    passes("12");
+}

@@ -23,7 +23,7 @@ use plinth_protocol::cluster::map::{ClusterMap, Feature};
 use plinth_protocol::keys::reseal::EncryptCursor;
 use plinth_protocol::meta::{
     ControlJob, CreateJob, JobChange, JobCommand as JobChanges, JobKind, JobRequest, JobRow, JobState, JobsQuery,
-    Outcome, Query, Reply, ShardStat,
+    Outcome, Query, Reply, ShardStat, WAITS_FOR,
 };
 use plinth_protocol::object::{BucketState, KEY_BYTES_MAX};
 use plinth_protocol::packs::PackCursor;
@@ -290,7 +290,8 @@ impl Shown {
             ("CREATED", told(&self.row.created)),
             ("CHANGED", told(&self.row.changed)),
             ("NODE", self.node.clone()),
-            ("RESULT", result_of(&self.row).map(|(text, _)| text)),
+            ("URGENT", self.row.urged.and_then(|at| when(at.millis())).map(|at| format!("since {at}"))),
+            ("RESULT", result_of(&self.row).filter(|_| self.row.wait().is_none()).map(|(text, _)| text)),
         ];
         lines.iter().filter_map(|(name, text)| Some(format!("{name:<9} {}\n", text.as_ref()?))).collect()
     }
@@ -313,7 +314,8 @@ impl Shown {
 
 /// Returns what came of a job, for people in one line and for programs. A census keeps its whole report as JSON.
 fn result_of(row: &JobRow) -> Option<(String, answers::JobResult)> {
-    let text = row.result.as_ref()?;
+    // A wait is no result, and is shown as what the job waits for.
+    let text = row.result.as_ref().filter(|text| !text.starts_with(WAITS_FOR))?;
     let report = (row.kind == JobKind::Census).then(|| serde_json::from_str::<CensusReport>(text).ok()).flatten();
     Some(match report {
         Some(report) => (report.summary(), answers::JobResult::Census(Box::new(report))),
@@ -469,7 +471,10 @@ pub(crate) async fn steer(
     request: JobRequest,
     reason: &str,
 ) -> Result<Report<answers::JobChange>, Error> {
-    look(operator).await?;
+    let map = look(operator).await?.map;
+    if request == JobRequest::Urge {
+        require(&map, Feature::UrgentJobs)?;
+    }
     let job = find(rows(operator, true, deadline()).await?, name)?.id;
     let by = operator.name();
     let control = ControlJob { job, request: request.clone(), by, reason: reason.to_string() };
@@ -482,6 +487,12 @@ pub(crate) async fn steer(
         JobRequest::Resume if kind == JobKind::Upgrade => "the pause is lifted; to go on: plinth upgrade start".into(),
         JobRequest::Pause => format!("{kind} is paused within seconds; to go on: plinth job resume {kind}"),
         JobRequest::Resume => format!("{kind} goes on"),
+        JobRequest::Urge => {
+            let time = if kind.is_standing() { " for a day" } else { "" };
+            format!(
+                "{kind} does not wait for backups or garbage collection{time}; to take that back: plinth job resume {kind}"
+            )
+        }
         JobRequest::Cancel => format!("{kind} {} is cancelled", row.id),
         JobRequest::Throttle(None) => format!("{kind} has no limit"),
         JobRequest::Throttle(Some(rate)) if kind.is_standing() => {

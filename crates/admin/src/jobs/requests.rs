@@ -65,6 +65,10 @@ pub struct PauseJob {
 pub struct ResumeJob {
     /// Kind or id.
     pub job: JobName,
+    /// Lets the job rewrite stored data without waiting for backups or garbage collection. Backup agents may then be dropped,
+    /// which loses restore points, and clients' writes may be refused. Resuming without this option takes it back.
+    #[arg(long)]
+    pub urgent: bool,
     /// Why.
     #[arg(long, default_value = "", value_parser = reason::any)]
     pub reason: String,

@@ -48,10 +48,13 @@ pub(crate) async fn show(operator: &Operator) -> Result<Report<answers::Census>,
     last_report(operator).await
 }
 
-/// Requests a census. One that the cluster has requested because of damage is no conflict: it is the answer for a
+/// Requests a census. One that the cluster has requested because of damage or a recovery is no conflict: it is the answer for a
 /// caller who does not wait, and is waited for otherwise.
 async fn begin(operator: &Operator, create: CreateJob, waits: bool) -> Result<JobRow, Error> {
-    let is_own = |row: &JobRow| row.kind == JobKind::Census && row.created.reason == CENSUS_REASON;
+    let is_own = |row: &JobRow| {
+        row.kind == JobKind::Census
+            && [CENSUS_REASON, plinth_jobs::census::RECOVERY_REASON].contains(&&*row.created.reason)
+    };
     let mut waited_for = None;
     loop {
         let refusal = match operator.change(Change::Job(JobCommand::CreateJob(create.clone()))).await {

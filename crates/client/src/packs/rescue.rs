@@ -3,16 +3,17 @@
 use super::write::label_in;
 use super::{META_TIMEOUT, digest};
 use crate::client::Client;
+use crate::rewrites::Permit;
 use crate::write::send::Label;
 use bytes::Bytes;
 use plinth_protocol::bucket::lifecycle::Transition;
-use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::meta::{ObjectQuery, Orphan, Query, Reply};
+use plinth_protocol::object::Body;
 use plinth_protocol::packs::{
     Member, PackEntry, PackTable, PackView, Release, SmallObject, SmallSelection, pack_owner,
 };
 use plinth_protocol::stripe::{Owner, StripeRef};
-use plinth_protocol::{BucketId, DiskId, Failure, FailureKind, FragmentId, GroupId, HybridTime, StripeId, VersionId};
+use plinth_protocol::{BucketId, DiskId, Failure, FailureKind, FragmentId, HybridTime, StripeId, VersionId};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
@@ -38,9 +39,8 @@ impl Client {
     /// Writes a member as a stripe of its own in a pool, for a transition.
     pub(crate) async fn unpack_into(
         &self,
-        group: GroupId,
+        permit: &Permit<'_>,
         (owner, member): (Owner, &Member),
-        pool: PoolId,
         transition: &Transition,
     ) -> Result<(), Failure> {
         let label = match self.pack(&member.at.pack).await? {
@@ -48,25 +48,96 @@ impl Client {
             None => Label::default(),
         };
         let blocks = self.read_member(member).await?;
-        self.write_own_stripe(group, (owner, &member.original), &blocks, (pool, label), Some(transition)).await
+        let original = std::slice::from_ref(&member.original);
+        let mut stored = self.write_stored(owner.clone(), original, None, false)?;
+        permit.direct(&mut stored.writer);
+        stored.writer.label = Some(label);
+        stored.write(&blocks).await?;
+        self.commit_rewrite(permit.group(), (owner, original), stored.writer, Some(transition)).await
     }
 
-    /// Writes the blocks of an object's original stripe anew, and has its row refer to the new stripe.
-    async fn write_own_stripe(
-        &self,
-        group: GroupId,
-        (owner, original): (Owner, &StripeRef),
-        blocks: &[u8],
-        (pool, label): (PoolId, Label),
-        transition: Option<&Transition>,
-    ) -> Result<(), Failure> {
-        let original = std::slice::from_ref(original);
+    /// Writes the blocks of an object in a table as a stripe of its own, and has its row refer to that. It is repair, so it
+    /// needs no permit.
+    async fn rescue(&self, table: &PackTable, number: u16, object: SmallObject, blocks: &[u8]) -> Result<(), Failure> {
+        let original = object.body.stored_stripes();
+        let owner = Owner { bucket: table.bucket, version: object.id, ..pack_owner(&object.key) };
         let mut stored = self.write_stored(owner.clone(), original, None, false)?;
-        stored.writer.pool = Some(pool);
-        stored.writer.label = Some(label);
+        stored.writer.pool = Some(self.map().pool_of_body(&object.body).unwrap_or_default());
+        stored.writer.label = Some(label_in(table, number));
         stored.writer.may_narrow = false;
         stored.write(blocks).await?;
-        self.commit_rewrite(group, (owner, original), stored.writer, transition).await
+        self.commit_rewrite(self.group_of(table.home, &object.key), (owner, original), stored.writer, None).await
+    }
+
+    /// Finds the objects whose bytes a pack holds, but whose rows name a place that is destroyed or released, because a recovery
+    /// has missed their switch. They are switched again, or get stripes of their own. Returns how many they were.
+    pub async fn rescue_from(&self, pack: &PackView) -> Result<usize, Failure> {
+        let table = self.read_table(pack).await?;
+        let entries = table.located(pack.row.facts.table_bytes);
+        let by_stripe = BTreeMap::from_iter(entries.map(|it| (it.1.original.stripe, it)));
+        let mut needy = Vec::new();
+        for object in self.find_in_table(&table, SmallSelection::Any).await? {
+            if let Some(found) = by_stripe.get(&object.body.stored_stripes()[0].stripe)
+                && !self.has_sound_place(&object.body, pack).await?
+            {
+                needy.push((object, found));
+            }
+        }
+        let count = needy.len();
+        let is_sound = count > 0 && self.check_pack(pack).await.is_ok();
+        let mut needs_switch = false;
+        for (object, (number, entry, range)) in needy {
+            // A switch needs no room.
+            if is_sound && !pack.row.is_released(*number) && object.body.place().as_ref() == Some(&entry.place) {
+                needs_switch = true;
+                continue;
+            }
+            let copy = Member {
+                at: PackEntry { pack: pack.key.clone(), entry: *number },
+                offset: range.start,
+                original: entry.original.clone(),
+                digest: entry.digest,
+                pool: pack.row.facts.pool,
+                hint: pack.stripes.clone(),
+                hint_offset: 0,
+            };
+            self.rescue(&table, *number, object, &self.read_member(&copy).await?).await?;
+        }
+        // The switch comes last, because it releases the entries of the other objects.
+        if needs_switch {
+            self.switch_pack(&[], pack, &table, HybridTime(0)).await?;
+        }
+        Ok(count)
+    }
+
+    /// Returns whether a small object can be read, and will stay so. `known` is a pack that it may be a member of.
+    async fn has_sound_place(&self, body: &Body, known: &PackView) -> Result<bool, Failure> {
+        let Some(Member { at, .. }) = body.member() else {
+            return Ok(self.read_stored(body, &body.stored_stripes()[0]).await.is_ok());
+        };
+        if at.pack == known.key {
+            return Ok(!known.row.is_released(at.entry));
+        }
+        Ok(self.pack(&at.pack).await?.is_some_and(|pack| !pack.row.is_released(at.entry)))
+    }
+
+    /// Returns whether the row that an orphan's fragments name exists, and has lost its data. The orphan may then be the result
+    /// of a rewrite that a recovery has missed, and the last copy.
+    pub async fn has_lost_data(&self, owner: &Owner) -> Result<bool, Failure> {
+        let body = self.body_of(self.group_of(owner.bucket, &owner.key), owner.clone()).await?;
+        let Some(body) = body else { return Ok(false) };
+        if let Some(member) = body.member() {
+            return match self.pack(&member.at.pack).await? {
+                Some(pack) => self.is_pack_lost(&pack).await,
+                None => Ok(true),
+            };
+        }
+        for stripe in body.stripes() {
+            if self.is_destroyed(stripe).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Finds out whether objects need the stripes of one pack that a census has found without a row, as they do if a
@@ -81,8 +152,11 @@ impl Client {
         listed: &Listed,
         is_vouched_for: bool,
     ) -> Result<RowlessPack, Failure> {
-        // These are the stripes of a failed repack. Members that have hints to them find the pack by its row.
-        if self.pack(key).await?.is_some() {
+        // These are the stripes of a failed repack, unless a recovery has missed that it succeeded. Members that have hints
+        // to them find the pack by its row.
+        if let Some(pack) = self.pack(key).await?
+            && !self.is_pack_lost(&pack).await?
+        {
             return Ok(RowlessPack::Unneeded);
         }
         self.refresh_map().await?;
@@ -97,22 +171,20 @@ impl Client {
         };
         let by_stripe = BTreeMap::from_iter(table.located(table_bytes).map(|it| (it.1.original.stripe, it)));
         let mut rescued = 0;
-        for SmallObject { key: name, id, body } in self.find_in_table(&table, SmallSelection::Any).await? {
+        for object in self.find_in_table(&table, SmallSelection::Any).await? {
+            let body = &object.body;
             let original = &body.stored_stripes()[0];
             let Some((number, entry, range)) = by_stripe.get(&original.stripe) else { continue };
             let is_member = body.member().is_some_and(|member| member.at.pack == key);
-            if !is_member && self.read_stored(&body, original).await.is_ok() {
+            if !is_member && self.read_stored(body, original).await.is_ok() {
                 continue;
             }
             let found = bytes.get(range.start as usize..range.end as usize).filter(|it| digest(it) == entry.digest);
             let blocks = match found {
                 Some(blocks) => Bytes::copy_from_slice(blocks),
-                None => self.read_stored(&body, original).await?,
+                None => self.read_stored(body, original).await?,
             };
-            let group = self.group_of(table.home, &name);
-            let owner = Owner { bucket: table.bucket, key: name, version: id, ..pack_owner(key) };
-            let target = (self.map().pool_of_body(&body).unwrap_or_default(), label_in(&table, *number));
-            self.write_own_stripe(group, (owner, original), &blocks, target, None).await?;
+            self.rescue(&table, *number, object, &blocks).await?;
             rescued += 1;
         }
         Ok(if rescued == 0 { RowlessPack::Unneeded } else { RowlessPack::Rescued(rescued) })

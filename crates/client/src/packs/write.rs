@@ -2,18 +2,18 @@
 
 use super::{META_TIMEOUT, digest};
 use crate::client::{Client, unexpected};
-use crate::geometry::StripeShape;
+use crate::geometry::{StripeShape, stripe_disk_bytes};
+use crate::rewrites::Permit;
 use crate::write::Storing;
 use crate::write::send::Label;
 use bytes::Bytes;
-use plinth_protocol::cluster::pools::{PoolId, Striping};
+use plinth_protocol::cluster::pools::Striping;
 use plinth_protocol::object::Body;
 use plinth_protocol::packs::{
     CreatePack, PACK_ENTRIES_MAX, PACKS, PackCommand, PackFacts, PackTable, PackView, SWITCHES_MAX, SmallObject,
-    SwitchMember, SwitchToPack, Switched, TABLE_ENTRY_BYTES, TableEntry, disk_bytes, fragment_disk_bytes, pack_owner,
-    packed_bytes,
+    SwitchMember, SwitchToPack, Switched, TABLE_ENTRY_BYTES, TableEntry, disk_bytes, pack_owner, packed_bytes,
 };
-use plinth_protocol::stripe::StripeRef;
+use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::{BucketId, Failure, FailureKind, HybridTime};
 
 /// Largest pack in bytes, however large a stripe of its pool is. A job holds two copies of it in memory.
@@ -28,12 +28,25 @@ pub struct PackPlan {
     bytes: u64,
     /// What the objects take on the disks as stripes of their own.
     own_disk_bytes: u64,
+    bytes_max: u64,
 }
 
 impl PackPlan {
-    /// Plans an empty pack.
-    pub fn new(striping: Striping) -> Self {
-        PackPlan { striping, entries: 0, bytes: 0, own_disk_bytes: 0 }
+    /// Plans an empty pack. It is no larger than a batch of rewrites, because one permit must cover its whole switch.
+    pub fn new(striping: Striping, batch_bytes_max: u64) -> Self {
+        let stripe_bytes = PACK_BYTES_MAX.min(StripeShape::choose(striping, None).payload_max as u64);
+        let bytes_max = stripe_bytes.min(batch_bytes_max);
+        PackPlan { striping, entries: 0, bytes: 0, own_disk_bytes: 0, bytes_max }
+    }
+
+    /// Returns the estimated length of the pack.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Returns the length of a full pack.
+    pub fn bytes_max(&self) -> u64 {
+        self.bytes_max
     }
 
     /// Returns the plan with one more object; nothing if that does not fit. The first object always fits.
@@ -46,19 +59,13 @@ impl PackPlan {
             own_disk_bytes: self.own_disk_bytes + stripes.iter().map(disk_bytes).sum::<u64>(),
             ..self
         };
-        let bytes_max = PACK_BYTES_MAX.min(StripeShape::choose(self.striping, None).payload_max as u64);
-        (self.entries == 0 || next.entries <= PACK_ENTRIES_MAX && next.bytes <= bytes_max).then_some(next)
+        (self.entries == 0 || next.entries <= PACK_ENTRIES_MAX && next.bytes <= self.bytes_max).then_some(next)
     }
 
     /// Returns whether the pack takes less space on the disks than its objects do as stripes of their own.
     pub fn saves_space(&self) -> bool {
         self.entries > 1 && stripe_disk_bytes(self.striping, self.bytes) < self.own_disk_bytes
     }
-}
-
-/// Returns what a new stripe with so many bytes takes on the disks of a pool.
-pub fn stripe_disk_bytes(striping: Striping, bytes: u64) -> u64 {
-    StripeShape::choose(striping, Some(bytes)).fragment_sizes(striping.code).map(fragment_disk_bytes).sum()
 }
 
 /// The blocks of an object, read for a new pack.
@@ -109,9 +116,15 @@ fn table_of((bucket, home): (BucketId, BucketId), copies: &[Copied]) -> Result<P
 
 impl Client {
     /// Reads an object that has a stripe of its own, for a pack.
-    pub async fn copy_unpacked(&self, object: SmallObject) -> Result<Copied, Failure> {
+    pub async fn copy_unpacked(&self, bucket: BucketId, object: SmallObject) -> Result<Copied, Failure> {
         let stripe = object.body.packable().ok_or_else(|| unexpected("an object that can't be packed"))?;
-        let blocks = self.read_against_parity(stripe).await?;
+        let blocks = self.read_against_parity(stripe).await;
+        if blocks.is_err() {
+            // Without a record, the status would go on counting the stripe as whole.
+            let owner = Owner { bucket, version: object.id, ..pack_owner(&object.key) };
+            self.record_damage_of_read(&owner, stripe.stripe).await.ok();
+        }
+        let blocks = blocks?;
         let label = self.label_of(object.body.stripes()).await.unwrap_or_default();
         Ok(Copied { object, blocks, label })
     }
@@ -138,9 +151,20 @@ impl Client {
     /// Fails with `Conflict` if a disk has not taken its fragment.
     pub async fn write_pack(
         &self,
+        permit: Permit<'_>,
         key: &str,
         (bucket, home): (BucketId, BucketId),
-        pool: PoolId,
+        copies: Vec<Copied>,
+    ) -> Result<(), Failure> {
+        let outcome = self.create_pack(&permit, key, (bucket, home), copies).await;
+        permit.conclude(outcome)
+    }
+
+    async fn create_pack(
+        &self,
+        permit: &Permit<'_>,
+        key: &str,
+        (bucket, home): (BucketId, BucketId),
         mut copies: Vec<Copied>,
     ) -> Result<(), Failure> {
         copies.sort_by(|one, other| (&one.object.key, one.object.id).cmp(&(&other.object.key, other.object.id)));
@@ -152,7 +176,7 @@ impl Client {
             home,
             first_key: first.key.clone(),
             last_key: last.key.clone(),
-            pool,
+            pool: permit.pool(),
             entries: table.entries.len() as u16,
             table_bytes: head.len() as u64,
             table_digest: digest(&head),
@@ -160,8 +184,7 @@ impl Client {
         let size_bytes = facts.table_bytes + copies.iter().map(Copied::bytes).sum::<u64>();
         let mut writer = self.write(pack_owner(key), Some(size_bytes), Storing::default());
         writer.keep_out_of_row();
-        writer.pool = Some(pool);
-        writer.may_narrow = false;
+        permit.direct(&mut writer);
         let unpacked = copies.iter().map(|copy| &copy.object.body).filter(|body| body.member().is_none());
         let parity_min = unpacked.map(Body::parity).max().unwrap_or(0);
         writer.write(&head).await?;
@@ -171,6 +194,7 @@ impl Client {
         let body: Body = self.finish_whole(writer).await?.body;
         if body.stripes().iter().any(|stripe| stripe.code.m < parity_min) {
             // Its switch would be refused for ever.
+            permit.abandon(&pack_owner(key), &body);
             return Err(Failure::new(FailureKind::Conflict, "the pool's code has changed while a pack was written"));
         }
         let create = PackCommand::Create(Box::new(CreatePack { key: key.into(), facts, body }));
@@ -207,8 +231,15 @@ impl Client {
     }
 
     /// Switches all unreleased entries of a checked pack, and records that in its row with `since`. Returns how many objects
-    /// have become its members.
-    pub async fn switch_pack(&self, pack: &PackView, table: &PackTable, since: HybridTime) -> Result<u64, Failure> {
+    /// have become its members. `_permits` has one permit for each shard of the entries, unless the switch
+    /// rescues objects.
+    pub async fn switch_pack(
+        &self,
+        _permits: &[Permit<'_>],
+        pack: &PackView,
+        table: &PackTable,
+        since: HybridTime,
+    ) -> Result<u64, Failure> {
         let PackFacts { bucket, home, pool, table_bytes, .. } = pack.row.facts;
         let mut members = Vec::new();
         for (number, entry, range) in table.located(table_bytes).filter(|(number, ..)| !pack.row.is_released(*number)) {

@@ -9,14 +9,13 @@ use crate::geometry::pieces;
 use crate::read::check_stripe;
 use crate::read::fetch::Rows;
 use crate::read::opening::blocks;
+use crate::rewrites::Permit;
 use crate::write::send::Label;
 use crate::write::{ObjectWriter, Storing};
 use plinth_protocol::bucket::lifecycle::Transition;
-use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::frame::FRAME_PAYLOAD_BYTES;
 use plinth_protocol::meta::{JobCommand, ObjectView, Outcome, Repack, StripesRow};
 use plinth_protocol::object::{Body, Content, Etag, ObjectBody, ObjectRow, StoredHeaders};
-use plinth_protocol::storage::IoClass;
 use plinth_protocol::stripe::{Owner, Sealing, StripeRef};
 use plinth_protocol::{Failure, FailureKind, GroupId, HybridTime, RequestId};
 use std::time::Duration;
@@ -34,59 +33,38 @@ fn as_object(stripes: &[StripeRef], size_bytes: u64) -> ObjectView {
 }
 
 impl Client {
-    /// Writes the bytes of a row anew within their pool, and has the row refer to them. `row` has all of its stripes;
-    /// `pace` is awaited after each piece, with its bytes.
+    /// Writes the bytes of a row anew, and has the row refer to them. `row` has all of its stripes.
     ///
     /// Fails with `Conflict` where the row has changed meanwhile, or would lose redundancy.
-    pub async fn repack<F: Future<Output = ()>>(
-        &self,
-        group: GroupId,
-        row: &StripesRow,
-        pace: impl Fn(u64) -> F,
-    ) -> Result<(), Failure> {
-        self.repack_as(group, row, IoClass::Write, pace).await
+    pub async fn repack(&self, permit: Permit<'_>, row: &StripesRow) -> Result<(), Failure> {
+        let outcome = self.rewrite_stripes(&permit, (row.owner(), &row.stripes), None).await;
+        permit.conclude(outcome)
     }
 
-    /// As [`Client::repack`], with a class for the writes. Disks take those of `IoClass::Repair` beyond their write stop.
-    pub async fn repack_as<F: Future<Output = ()>>(
+    /// As [`Client::repack`], which may be part of a transition.
+    pub(super) async fn rewrite_stripes(
         &self,
-        group: GroupId,
-        row: &StripesRow,
-        io_class: IoClass,
-        pace: impl Fn(u64) -> F,
-    ) -> Result<(), Failure> {
-        let pool = self.map().pool_of(&row.stripes).ok_or_else(|| unexpected("a stripe in no placement group"))?;
-        self.rewrite_stripes(group, (row.owner(), &row.stripes), (pool, io_class), None, pace).await
-    }
-
-    /// As [`Client::repack`], into any pool.
-    pub(super) async fn rewrite_stripes<F: Future<Output = ()>>(
-        &self,
-        group: GroupId,
+        permit: &Permit<'_>,
         (owner, stripes): (Owner, &[StripeRef]),
-        (pool, io_class): (PoolId, IoClass),
         transition: Option<&Transition>,
-        pace: impl Fn(u64) -> F,
     ) -> Result<(), Failure> {
         let size_bytes = stripes.iter().map(StripeRef::object_bytes).fold(0, u64::saturating_add);
         let mut writer = self.write(owner.clone(), Some(size_bytes), Storing::default());
         writer.keep_out_of_row();
-        writer.pool = Some(pool);
-        writer.io_class = io_class;
-        writer.may_narrow = false;
+        permit.direct(&mut writer);
         writer.label = self.label_of(stripes).await;
         match stripes.first().and_then(|stripe| stripe.sealing) {
-            Some(sealing) => self.move_blocks(stripes, sealing, &mut writer, pace).await?,
+            Some(sealing) => self.move_blocks(stripes, sealing, &mut writer, permit).await?,
             None => {
                 let mut reader =
                     self.open(owner.bucket, &owner.key, &as_object(stripes, size_bytes), 0..size_bytes, None);
                 while let Some(bytes) = reader.next().await.transpose()? {
                     writer.write(&bytes).await?;
-                    pace(bytes.len() as u64).await;
+                    permit.pace(bytes.len() as u64).await;
                 }
             }
         }
-        self.commit_rewrite(group, (owner, stripes), writer, transition).await
+        self.commit_rewrite(permit.group(), (owner, stripes), writer, transition).await
     }
 
     /// Finishes a write of the bytes that some stripes have, and has the owner's row refer to the new stripes.
@@ -133,12 +111,12 @@ impl Client {
         Some(label)
     }
 
-    async fn move_blocks<F: Future<Output = ()>>(
+    async fn move_blocks(
         &self,
         stripes: &[StripeRef],
         sealing: Sealing,
         writer: &mut ObjectWriter,
-        pace: impl Fn(u64) -> F,
+        permit: &Permit<'_>,
     ) -> Result<(), Failure> {
         stripes.iter().try_for_each(check_stripe)?;
         for run in stripes.split_inclusive(|stripe| !stripe.payload_bytes.is_multiple_of(FRAME_PAYLOAD_BYTES as u64)) {
@@ -151,21 +129,23 @@ impl Client {
                         writer.write_sealed(sealing, block, left).await?;
                         left -= block.0.len() as u64;
                     }
-                    pace(piece.wanted.len() as u64).await;
+                    permit.pace(piece.wanted.len() as u64).await;
                 }
             }
         }
         Ok(())
     }
 
-    /// Finishes a write whose stripes are to replace others.
+    /// Finishes a write whose stripes are to replace others. The caller must send their commit next.
     pub(crate) async fn finish_whole(&self, writer: ObjectWriter) -> Result<Content, Failure> {
+        let attempts = writer.attempts.clone();
         let mut content = writer.finish().await?;
         if let Body::Stripes(stripes) = &mut content.body {
             for stripe in stripes {
                 self.make_whole(stripe).await;
             }
         }
+        attempts.iter().for_each(|attempts| attempts.hand_over(&content.body));
         Ok(content)
     }
 

@@ -2,12 +2,12 @@
 //! its class. Nothing else of the version changes, and a transition that was cut short goes on where it stopped.
 
 use crate::client::{Client, unexpected};
+use crate::rewrites::{Rewriter, stored_bytes_of};
 use plinth_protocol::bucket::lifecycle::Transition;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::meta::{JobCommand, ObjectQuery, Outcome, PartsQuery, Query, Reply};
 use plinth_protocol::object::Body;
-use plinth_protocol::storage::IoClass;
 use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::{Failure, GroupId};
 use std::time::Duration;
@@ -20,12 +20,12 @@ const PARTS_AT_A_TIME: u32 = 8;
 
 impl Client {
     /// Carries out a transition into a pool. Returns false if the version or the bucket's rules have changed since they
-    /// were judged, or its bytes are shared. `pace` is awaited after each piece, with its bytes.
-    pub async fn transition<F: Future<Output = ()>>(
+    /// were judged, or its bytes are shared. It fails with a [`Wait`](crate::rewrites::Wait) if a body or a part is not admitted.
+    pub async fn transition(
         &self,
+        rewriter: &Rewriter<'_>,
         transition: &Transition,
         pool: PoolId,
-        pace: impl Fn(u64) -> F,
     ) -> Result<bool, Failure> {
         let (bucket, judged) = (transition.bucket, &transition.version);
         let group = self.group_of(bucket, &judged.key);
@@ -44,14 +44,18 @@ impl Client {
             if stripes.iter().all(|stripe| map.pg(stripe.pg).is_some_and(|pg| pg.pool == pool)) {
                 return Ok(());
             }
-            self.rewrite_stripes(group, (owner, stripes), (pool, IoClass::Write), Some(transition), &pace).await
+            let permit = rewriter.admit(group, pool, stored_bytes_of(stripes)).await?;
+            let outcome = self.rewrite_stripes(&permit, (owner, stripes), Some(transition)).await;
+            permit.conclude(outcome)
         };
         let of_body = Owner { version: row.body_id(), ..owner.clone() };
         match &body.body {
             Body::Stripes(stripes) => move_stripes(of_body, stripes).await?,
             Body::Packed(member) if member.pool != pool => {
-                self.unpack_into(group, (of_body, member), pool, transition).await?;
-                pace(member.original.payload_bytes).await;
+                let permit = rewriter.admit(group, pool, member.original.payload_bytes).await?;
+                let outcome = self.unpack_into(&permit, (of_body, member), transition).await;
+                permit.pace(member.original.payload_bytes).await;
+                permit.conclude(outcome)?;
             }
             Body::Packed(_) | Body::Inline(_) | Body::Sealed(_) | Body::Parts(_) => {}
         }

@@ -3,6 +3,7 @@
 use crate::client::Client;
 use crate::cluster::view::{ClusterView, Location};
 use crate::keys::sealing::DataKey;
+use crate::rewrites::attempts::Attempts;
 use crate::write::filling::ClosedStripe;
 use crate::write::skipping::{depends_on_one_rack, slots_to_skip};
 use futures_util::StreamExt;
@@ -58,6 +59,7 @@ pub(crate) struct Destination {
     pub(crate) label: Label,
     /// The stripe may be split into narrow ones.
     pub(crate) may_narrow: bool,
+    pub(crate) attempts: Option<Arc<Attempts>>,
 }
 
 impl Label {
@@ -207,7 +209,7 @@ impl Client {
     async fn try_stripe(
         &self,
         closed: &ClosedStripe,
-        Destination { io_class, owner, label, .. }: &Destination,
+        Destination { io_class, owner, label, attempts, .. }: &Destination,
         Target { view, pg, skipped }: Target<'_>,
         tries: &mut Tries,
     ) -> Result<StripeRef, Failure> {
@@ -237,6 +239,7 @@ impl Client {
             return Err(unavailable(format!("too many disks are down for the code {}", closed.code)));
         }
         self.refuse_narrow_on_full(closed, &locations, 0, tries)?;
+        attempts.iter().for_each(|attempts| attempts.note(owner, &reference));
         let spared = self.spared(&locations, locations.len() - quorum);
         let made = label.made.unwrap_or_else(|| self.made());
         let puts: FuturesUnordered<_> = (closed.fragments.iter().zip(&locations).enumerate())

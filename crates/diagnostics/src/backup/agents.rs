@@ -8,6 +8,7 @@ use plinth_client::Client;
 use plinth_protocol::backup::archive::{
     Attempts, BACKUP_INCOMPLETE, GrantRow, Grants, REPOSITORY_WARNING_PERCENT, SavedPeriod, Setback,
 };
+use plinth_protocol::backup::backlog::Backlogs;
 use plinth_protocol::backup::span::ShardSpan;
 use plinth_protocol::cluster::map::{Feature, ShardRecord};
 use plinth_protocol::{Failure, GROUP_SYSTEM, GroupId, HybridTime, Role};
@@ -15,6 +16,7 @@ use prometheus::proto::MetricFamily;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use tokio::time::Instant;
 
 /// A grant for backups or restores.
@@ -65,6 +67,8 @@ pub struct Agent {
     handing_over: Vec<ShardSpan>,
     /// What its repository can restore, with the newest backup last.
     periods: Vec<Period>,
+    /// The answers of all groups, which the agents share.
+    groups: Arc<[(GroupId, Grants)]>,
 }
 
 /// Asks all groups at once. Fails if the system group does not answer.
@@ -89,19 +93,20 @@ pub async fn ask(client: &Client, deadline: Instant) -> Result<Vec<Agent>, Failu
 /// Joins the answers of groups, of which the system group's is the first. `shards` are those of the map.
 fn join(groups: &[(GroupId, Grants)], shards: &[ShardRecord], now: HybridTime) -> Vec<Agent> {
     let rows = groups.first().map_or(&[][..], |(_, system)| &system.rows);
-    let mut agents = Vec::from_iter(rows.iter().map(|row| agent_of(row, groups, shards, now)));
+    let shared = Arc::from(groups);
+    let mut agents = Vec::from_iter(rows.iter().map(|row| agent_of(row, &shared, shards, now)));
     agents.sort_by(|a, b| a.name().cmp(b.name()));
     agents
 }
 
-fn agent_of(row: &GrantRow, groups: &[(GroupId, Grants)], shards: &[ShardRecord], now: HybridTime) -> Agent {
+fn agent_of(row: &GrantRow, groups: &Arc<[(GroupId, Grants)]>, shards: &[ShardRecord], now: HybridTime) -> Agent {
     let span = row.span(shards);
     let mut handing_over = row.handing_over(&groups[0].1.rows, shards).unwrap_or_default();
     let mut watermarks = Vec::new();
     let mut saved = Vec::new();
     let mut dropped = None;
     let mut archive_bytes = 0u64;
-    for (id, group) in groups {
+    for (id, group) in groups.iter() {
         let known = group.rows.iter().find(|known| known.grant.domain == row.grant.domain);
         let following = known.and_then(|known| known.following);
         watermarks.extend(following.map(|it| it.copied));
@@ -135,6 +140,7 @@ fn agent_of(row: &GrantRow, groups: &[(GroupId, Grants)], shards: &[ShardRecord]
         span,
         handing_over,
         periods: row.periods().into_iter().filter_map(period).collect(),
+        groups: groups.clone(),
     }
 }
 
@@ -146,6 +152,12 @@ impl Agent {
     /// Returns the name of its backup domain.
     pub fn name(&self) -> &str {
         &self.row.grant.name
+    }
+
+    /// Returns the backlogs of all agents.
+    pub(crate) fn backlogs(&self, map: &plinth_protocol::cluster::map::ClusterMap) -> Backlogs {
+        let shared_bytes_max = plinth_protocol::backup::archive::GrantLimits::default_hold_bytes(map);
+        Backlogs { system: self.groups[0].1.clone(), shards: self.groups[1..].to_vec(), shared_bytes_max }
     }
 
     /// Returns whether gateways write no narrow stripes because its program may be too old to read them.

@@ -533,6 +533,11 @@ impl Votes {
             );
             found.warn("M114", text, collected.command("clock confirm"));
         }
+        if collected.shards.into_iter().flatten().any(|shard| shard.unchecked_recovery_ms.is_some()) {
+            let text = "no census has finished checking what a recovery has missed, so objects may be unreadable that are not \
+                        counted as lost. Rewrites, drains and rebalances wait";
+            found.warn("M118", text.into(), collected.command("census run --wait"));
+        }
         let conditions: Vec<_> = conditions(collected).filter(|it| !self.absent.contains_key(&it.node)).collect();
         // Growth goes on as long as the leader and a majority have room.
         let short = conditions.iter().filter(|it| it.lacks_room);

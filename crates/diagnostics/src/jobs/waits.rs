@@ -4,11 +4,12 @@
 use crate::health::verdict::Collected;
 use crate::repair::redundancy::Redundancy;
 use crate::wording::{names_text, span_text};
+use plinth_client::rewrites::{Admitted, PoolRoom, Purpose, Rewrite, Survey, Wait};
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, PlacementGroup, State};
-use plinth_protocol::meta::{JobKind, JobRow, JobState, RepackCursor, ShardStat};
+use plinth_protocol::meta::{JobKind, JobRow, JobState, ShardStat};
 use plinth_protocol::packs::PackCursor;
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{DiskId, Role};
+use plinth_protocol::{DiskId, HybridTime, Role};
 use plinth_state::cluster::replacement;
 use std::collections::BTreeSet;
 
@@ -46,32 +47,26 @@ impl Waits<'_> {
             JobKind::Relocation if self.is_relocating() => self.relocation(),
             JobKind::Repair | JobKind::Garbage | JobKind::Relocation | JobKind::Buckets => return Vec::new(),
             JobKind::Rebalance => self.rebalance(),
-            JobKind::Repack => self.kms().into_iter().chain(self.room(job)).collect(),
+            JobKind::Repack => Vec::from_iter(self.kms()),
             JobKind::Encrypt | JobKind::Inventory => self.kms().into_iter().chain(self.writes()).collect(),
             JobKind::Clone | JobKind::Recover | JobKind::Resync => {
                 self.kms().into_iter().chain(self.queues()).collect()
             }
             JobKind::Lifecycle => Vec::from_iter(self.queues()),
-            JobKind::Pack => self.packing(job),
-            JobKind::Census => Vec::new(),
+            JobKind::Pack if job.wait().is_none() => Vec::from_iter(self.packing(job)),
+            JobKind::Pack | JobKind::Census => Vec::new(),
         };
-        self.gateway().into_iter().chain(self.shards()).chain(own).collect()
+        self.gateway().into_iter().chain(self.shards()).chain(own).chain(job.wait().map(String::from)).collect()
     }
 
-    /// Returns what a pack job waits for. Its row names any other obstacle after a minute.
-    fn packing(&self, job: &JobRow) -> Vec<String> {
+    /// Returns what a pack job waits for, by its cursor.
+    fn packing(&self, job: &JobRow) -> Option<String> {
         let cursor = PackCursor::decode(job.cursor.as_deref().unwrap_or_default()).unwrap_or_default();
         if cursor.is_waiting {
-            return vec!["the retention period, after which it switches the objects to their new packs".into()];
+            return Some("the retention period, after which it switches the objects to their new packs".into());
         }
-        if let Some((_, pool)) = cursor.postponed {
-            return vec![format!(
-                "room in the pool {}, on disks that accept writes",
-                self.collected.map.pools().name(pool)
-            )];
-        }
-        let writing = self.resumption(JobKind::Garbage).filter(|_| !cursor.has_searched);
-        self.confirmation().filter(|_| cursor.since.is_none()).into_iter().chain(writing).collect()
+        let name = self.collected.map.pools().name(cursor.postponed?.1);
+        Some(format!("room in the pool {name}, on disks that accept writes: plinth gc status, plinth disk list"))
     }
 
     /// Returns what the moves of a plan will wait for, beyond the copying and the retention period.
@@ -91,7 +86,24 @@ impl Waits<'_> {
             return Vec::new();
         }
         let waits = [self.gateway(), self.kms(), self.resumption(JobKind::Relocation), self.whole_group()];
-        waits.into_iter().chain([self.earlier_parity()]).flatten().collect()
+        waits.into_iter().chain([self.earlier_parity(), self.admission_of_widening()]).flatten().collect()
+    }
+
+    /// Returns why the admission of rewrites refuses a shard's narrow rows of mean size. Widening has no worker to report that.
+    fn admission_of_widening(&self) -> Option<String> {
+        let Collected { map, jobs, backups, .. } = self.collected;
+        let backlogs = backups.first().map(|agent| agent.backlogs(map));
+        let survey = Survey::new(map, (jobs, HybridTime::from_millis(self.now_ms)), self.stats(), 0, backlogs);
+        let pool = map.pgs.iter().find(|pg| pg.code.skips(2))?.pool;
+        // The counts name no shard, so they can be told apart only if all shards have answered.
+        let shards = map.shards.iter().zip(self.stats()).filter(|_| self.stats().len() == map.shards.len());
+        let mut waits = shards.filter_map(|(shard, stat)| {
+            let bytes = stat.narrow.map(|narrow| narrow.bytes / narrow.rows.max(1))?;
+            let rewrite = Rewrite { purpose: Purpose::Widening, group: shard.group, pool, bytes };
+            survey.judge(rewrite, &Admitted::default()).err()
+        });
+        let wait = waits.find(|wait| !wait.is_about_pool())?;
+        Some(format!("{wait} (meanwhile narrow stripes keep their extra room, but are as safe as others)"))
     }
 
     /// Says that objects of an earlier code with more parity can't be widened, because no rewrite lowers redundancy.
@@ -111,8 +123,7 @@ impl Waits<'_> {
         let is_whole = |pg: &PlacementGroup| pg.disks.iter().all(|disk| !gone.contains(disk));
         let pools = BTreeSet::from_iter(open().filter(|pg| pg.code.skips(2)).map(|pg| pg.pool));
         let pool = pools.into_iter().find(|pool| {
-            !open().any(|pg| pg.pool == *pool && is_whole(pg))
-                || plinth_jobs::check_widening_target(map, *pool).is_err()
+            !open().any(|pg| pg.pool == *pool && is_whole(pg)) || PoolRoom::of(map, *pool).widening_bytes == 0
         })?;
         let code = map.striping(pool).code;
         let down = self.collected.down_domains().into_iter().map(|domain| format!("; {} is down", domain.name));
@@ -210,13 +221,6 @@ impl Waits<'_> {
         Some(format!("writes to resume: {}", reason.text))
     }
 
-    fn room(&self, job: &JobRow) -> Option<String> {
-        let pool =
-            RepackCursor::decode(job.cursor.as_deref().unwrap_or_default()).map(|it| it.pool).unwrap_or_default();
-        let failure = plinth_jobs::check_repack_target(self.collected.map, pool).err()?;
-        Some(format!("disks: {}", failure.text))
-    }
-
     fn resumption(&self, kind: JobKind) -> Option<String> {
         let is_paused = self.collected.jobs.iter().any(|job| job.kind == kind && job.state == JobState::Paused);
         is_paused.then(|| format!("the paused job {kind}: plinth job resume {kind}"))
@@ -262,6 +266,12 @@ impl Waits<'_> {
     }
 
     fn relocation(&self) -> Vec<String> {
+        let is_unchecked = self.stats().iter().any(|shard| shard.unchecked_recovery_ms.is_some());
+        is_unchecked.then(|| Wait::Census.to_string()).into_iter().chain(self.copies()).collect()
+    }
+
+    /// Returns what keeps fragments from being copied to their new disks, or from being deleted on the old ones.
+    fn copies(&self) -> Vec<String> {
         let moves = self.collected.map.slot_moves();
         // A shard that has not counted the latest moves yet reports nothing to copy.
         let is_copied = self.stats().iter().all(|it| it.moves.unwrap_or(0) >= moves && it.away.unwrap_or(0) == 0);

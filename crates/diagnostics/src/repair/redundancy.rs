@@ -35,6 +35,9 @@ pub struct Redundancy {
     pub lost: u64,
     /// Whether all stripes are counted. Otherwise the figures are those of the rows that were read.
     pub complete: bool,
+    /// Lost stripes of packs that no object uses. They hold no data, and are in none of the other figures.
+    #[serde(skip)]
+    pub unused: u64,
 }
 
 impl Redundancy {
@@ -211,14 +214,32 @@ impl<'a> Question<'a> {
             });
             let deadline = until.unwrap_or_else(|| Instant::now() + PAGE_TIME_MAX);
             let Ok(Reply::Stripes(page)) = client.query(group, query, deadline).await else { break };
-            let mut survey = survey.lock().await;
-            page.rows.into_iter().for_each(|row| self.take(row, &mut survey));
+            for row in page.rows {
+                match self.lost_stripes_of_unused_pack(client, &row, deadline).await {
+                    0 => self.take(row, &mut *survey.lock().await),
+                    unused => survey.lock().await.counts.unused += unused,
+                }
+            }
             after = page.next.filter(|next| next.holder < StripeHolder::Deleted);
             if after.is_none() {
                 return true;
             }
         }
         false
+    }
+
+    /// Counts the lost stripes of a row if it is a pack that no object names, such as one before its switch. It has only copies.
+    async fn lost_stripes_of_unused_pack(&self, client: &Client, row: &StripesRow, deadline: Instant) -> u64 {
+        let mut alone = Survey::default();
+        if row.bucket == PACKS {
+            self.take(row.clone(), &mut alone);
+        }
+        let is_unused = async {
+            let Ok(Some(pack)) = client.pack(&row.key).await else { return false };
+            client.members_in_range(&pack).await.is_ok_and(|members| members.is_empty())
+        };
+        let is_spare = alone.counts.lost > 0 && tokio::time::timeout_at(deadline, is_unused).await == Ok(true);
+        if is_spare { alone.counts.lost } else { 0 }
     }
 
     /// Returns the figures: from the counters if they tell them, or else from the rows that can be read in time.

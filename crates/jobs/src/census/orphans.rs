@@ -7,16 +7,18 @@
 //!   failed uploads. Then none is condemned until an operator lifts the limit. Stripes that earlier censuses condemned
 //!   count too, so several censuses condemn no more than one would.
 //! - Nothing is condemned while garbage collection is paused, or while a recovery or a jump of time is unconfirmed.
+//! - No orphan is condemned while its object has lost its data. It may be the result of a rewrite that a recovery has missed.
 //! - Each census checks the stripes that earlier ones condemned, and releases any to which a row refers after all.
 //!
 //! A storage node may invent fragments. So stripes that two nodes list are condemned first, and a disk that lists too many
 //! without a row is not asked for more.
 
-use super::report::CensusReport;
+use super::report::{CensusReport, LAST_COPIES};
 use crate::controls::Controls;
 use futures_util::future::join_all;
 use plinth_client::Client;
 use plinth_protocol::meta::{CONDEMNED_AT_A_TIME_MAX, JobKind, Orphan, Query, Reply, StripeHolder, StripesQuery};
+use plinth_protocol::packs::PACKS;
 use plinth_protocol::storage::DAMAGED_FRAGMENTS_MAX;
 use plinth_protocol::{DiskId, Failure, FailureKind, FragmentId, GroupId, NodeId, StripeId, WriterId, record};
 use std::collections::{BTreeMap, BTreeSet};
@@ -216,7 +218,7 @@ impl Orphans {
         for orphan in std::mem::take(&mut self.damaged_orphans) {
             described.entry(client.group_of(orphan.owner.bucket, &orphan.owner.key)).or_default().push(orphan);
         }
-        super::packs::keep_needed(client, &mut described, &self.stripes, percent_max >= 100, found).await;
+        self.keep_needed(client, &mut described, percent_max >= 100, found).await;
         for (group, mut orphans) in described {
             for orphan in &mut orphans {
                 let found = self.stripes.get(&orphan.stripe.stripe).map_or(&[][..], Vec::as_slice);
@@ -248,12 +250,40 @@ impl Orphans {
         }
     }
 
+    /// Takes the orphans out that objects may need: packs that have members, and the stripes of objects that have lost their data.
+    async fn keep_needed(
+        &self,
+        client: &Client,
+        described: &mut BTreeMap<GroupId, Vec<Orphan>>,
+        takes_any: bool,
+        found: &mut CensusReport,
+    ) {
+        let all = described.values().flatten().collect();
+        let packs = super::packs::rescue(client, all, &self.stripes, takes_any, found).await;
+        if let Some((pack, why)) = packs.last_key_value() {
+            found.not_condemned = Some(format!("the pack {pack} has no row, and stays: {why}"));
+        }
+        for orphans in described.values_mut() {
+            orphans.retain(|orphan| orphan.owner.bucket != PACKS || !packs.contains_key(&orphan.owner.key));
+            for some in std::mem::take(orphans).chunks(DESCRIBED_AT_A_TIME) {
+                let asked = Vec::from_iter(some.iter().map(|orphan| client.has_lost_data(&orphan.owner)));
+                for (orphan, has_lost_data) in some.iter().zip(join_all(asked).await) {
+                    match has_lost_data {
+                        Ok(false) => orphans.push(orphan.clone()),
+                        Ok(true) => found.not_condemned = Some(LAST_COPIES.into()),
+                        Err(failure) => found.not_condemned = Some(format!("objects may need some of them: {failure}")),
+                    }
+                }
+            }
+        }
+    }
+
     /// Asks the disks whose the orphans are that were kept; returns them by the shards of their keys.
     async fn describe(&self, client: &Client) -> BTreeMap<GroupId, Vec<Orphan>> {
         let mut of_shards: BTreeMap<GroupId, Vec<Orphan>> = BTreeMap::new();
         let stripes: Vec<&Vec<(DiskId, FragmentId)>> = self.stripes.values().collect();
         for some in stripes.chunks(DESCRIBED_AT_A_TIME) {
-            let described = join_all(some.iter().map(|fragments| describe(client, fragments))).await;
+            let described = join_all(some.iter().map(|fragments| describe_one(client, fragments))).await;
             for orphan in described.into_iter().flatten() {
                 let group = client.group_of(orphan.owner.bucket, &orphan.owner.key);
                 of_shards.entry(group).or_default().push(orphan);
@@ -335,7 +365,7 @@ fn too_many(of: &str, percent_max: u64) -> String {
 ///
 /// A fragment that repair has written may lack the version id that the others have. Garbage collection keeps a stripe that was
 /// condemned without that id, so such a fragment is believed last.
-async fn describe(client: &Client, fragments: &[(DiskId, FragmentId)]) -> Option<Orphan> {
+pub(super) async fn describe_one(client: &Client, fragments: &[(DiskId, FragmentId)]) -> Option<Orphan> {
     let mut without_id = None;
     for (disk, fragment) in fragments {
         match client.describe_orphan(*disk, *fragment).await {

@@ -73,6 +73,8 @@ record! {
         5 => silent: Vec<u32>,
         /// Further disks have not answered.
         6 => has_more_silent: bool,
+        /// The time of the recovery that it has checked, in milliseconds.
+        7 -> recovered_ms: Option<u64>,
     }
 }
 
@@ -156,7 +158,7 @@ pub(super) async fn count(
 ) -> Result<PartCursor, Failure> {
     let mut census = Census::new(client, limits);
     census.total = part.fragments;
-    census.count(part.from, part.to, report).await?;
+    let recovered_ms = census.count_and_check(part.from, part.to, report).await?;
     report(census.done, Some(census.done));
     let findings = Findings {
         report: String::new(),
@@ -165,6 +167,7 @@ pub(super) async fn count(
         orphans: census.orphans.spans().to_vec(),
         silent: census.silent.keys().take(SILENT_DISKS_MAX).map(|disk| short_id(*disk)).collect(),
         has_more_silent: census.silent.len() > SILENT_DISKS_MAX,
+        recovered_ms,
     };
     Ok(with_findings(part, findings, census.finish().await?))
 }
@@ -191,6 +194,7 @@ pub(super) async fn sum_up(
     let mut referred = Referred::default();
     let mut silent = SilentDisks::default();
     let mut spans = Vec::new();
+    let mut recoveries = Vec::new();
     for mut part in parts {
         if part.findings.is_none() {
             // A gateway of release 0.4.0 ends a part without findings. Its stripes must not pass for counted.
@@ -202,14 +206,17 @@ pub(super) async fn sum_up(
         found.add(&report, limits.examples_max);
         referred.needed = referred.needed.saturating_add(findings.needed);
         referred.condemned = referred.condemned.saturating_add(findings.condemned);
+        recoveries.push(findings.recovered_ms);
         silent.add(&findings, report.disks_not_counted);
         spans.extend(findings.orphans.iter().map(|span| (*span, findings.silent.clone())));
     }
     sampled.unmark(client, |disk| silent.has_answered(*disk)).await;
+    silent.report(client, &mut found);
+    // A part that began before the recovery has not checked it.
+    super::recovery::settle(client, recoveries.into_iter().min().flatten(), &mut found).await?;
     if may_condemn(limits.orphans_percent_max, referred, &mut found) {
         condemn(client, limits, referred, spans, &mut found).await?;
     }
-    silent.report(client, &mut found);
     found.finished_ms = client.now().millis();
     Ok(found)
 }
@@ -314,6 +321,7 @@ mod tests {
             orphans: vec![OrphanSpan { first: id, last: id, count: large }; SPANS_MAX],
             silent: vec![u32::MAX; SILENT_DISKS_MAX],
             has_more_silent: true,
+            recovered_ms: None,
         };
         let key = "\u{1}".repeat(1024);
         let lost = LostObject { bucket: "b".into(), key, part: None, stripe: id.to_string(), found: 1, needed: 3 };
@@ -340,6 +348,7 @@ mod tests {
             orphans: vec![OrphanSpan { first: StripeId(7), last: StripeId(8), count: 2 }],
             silent: vec![9],
             has_more_silent: true,
+            recovered_ms: None,
         };
         let part = PartCursor {
             from: StripeId(1),

@@ -5,6 +5,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// What an operator can do about stripes of which nothing can be found out.
+pub(super) const VOUCH: &str = "If failed writes have left it: plinth census run --any-orphans";
+/// Why stripes stay whose objects have lost their data.
+pub(super) const LAST_COPIES: &str = "stripes without a row may be the last copies of lost objects. Restore these objects, \
+    rescue them with plinth recover scan, or delete them";
+
 /// The result of a census.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -31,6 +37,10 @@ pub struct CensusReport {
     pub not_condemned: Option<String>,
     /// Condemned stripes that were needed after all, and are kept: always a bug.
     pub restored: u64,
+    /// Objects that a recovery had left unreadable, and that have got their bytes back from packs.
+    pub rescued: u64,
+    /// Why this census could not make sure that a recovery has left no last copy without a row.
+    pub recovery_unchecked: Option<String>,
     /// Fragments that nothing refers to, but whose gateway may still run: uploads that are under way are among them.
     pub unpublished: Unclaimed,
     /// Some of the objects that can't be read.
@@ -159,6 +169,7 @@ impl CensusReport {
             (&mut self.orphan_stripes, other.orphan_stripes),
             (&mut self.condemned, other.condemned),
             (&mut self.restored, other.restored),
+            (&mut self.rescued, other.rescued),
             (&mut self.unpublished.fragments, other.unpublished.fragments),
             (&mut self.unpublished.bytes, other.unpublished.bytes),
         ];
@@ -166,6 +177,7 @@ impl CensusReport {
             *sum = sum.saturating_add(count);
         }
         self.not_condemned = self.not_condemned.take().or_else(|| other.not_condemned.clone());
+        self.recovery_unchecked = self.recovery_unchecked.take().or_else(|| other.recovery_unchecked.clone());
         for lost in &other.lost {
             let is_named = self.lost.iter().any(|named| named.bucket == lost.bucket && named.key == lost.key);
             if !is_named && self.lost.len() < examples_max {
@@ -183,6 +195,12 @@ impl CensusReport {
                 return text;
             }
         }
+    }
+
+    /// Notes why a recovery stays unchecked, unless there is a reason already. No orphan is condemned then.
+    pub(super) fn note_unchecked(&mut self, why: String) {
+        self.not_condemned.get_or_insert_with(|| "a recovery is not checked yet".into());
+        self.recovery_unchecked.get_or_insert(why);
     }
 
     /// Counts a stripe.
@@ -256,6 +274,12 @@ impl fmt::Display for CensusReport {
         }
         if let Some(why) = &self.not_condemned {
             writeln!(f, "orphans were left: {why}")?;
+        }
+        if self.rescued > 0 {
+            writeln!(f, "rescued: {} objects have got their bytes back from packs", self.rescued)?;
+        }
+        if let Some(why) = &self.recovery_unchecked {
+            writeln!(f, "the recovery is not checked yet: {why}")?;
         }
         if self.restored > 0 {
             writeln!(

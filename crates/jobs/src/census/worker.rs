@@ -33,6 +33,10 @@ impl Worker for CensusWorker {
         JobKind::Census
     }
 
+    fn accompany<'a>(&'a self, client: &'a Client) -> BoxFuture<'a, ()> {
+        Box::pin(super::requests::run_after_recoveries(client))
+    }
+
     fn resumes_by_parts(&self) -> bool {
         true
     }
@@ -66,7 +70,10 @@ impl Worker for CensusWorker {
                 // The findings of a part outlive it only in its cursor, so they are stored by a step before the last.
                 Some(cursor) => match PartCursor::decode(cursor)? {
                     part if part.findings.is_some() => Next::Done(String::new()),
-                    part => Next::GoOn(parts::count(client, self.limits, part, &mut tell).await?.to_bytes()),
+                    part => {
+                        let limits = self.limits_for(job_cursor(client).await?.as_deref());
+                        Next::GoOn(parts::count(client, limits, part, &mut tell).await?.to_bytes())
+                    }
                 },
             };
             Ok(Step { bytes: 0, next })

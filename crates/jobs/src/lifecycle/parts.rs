@@ -84,6 +84,7 @@ pub(super) fn sum(cursors: &[Bytes]) -> Result<LifecycleCursor, Failure> {
         (all.held, all.unsteady) = (all.held.saturating_add(part.held), all.unsteady.saturating_add(part.unsteady));
         (all.moved, all.moved_bytes) = (add(all.moved, part.moved), add(all.moved_bytes, part.moved_bytes));
         all.unmoved = add(all.unmoved, part.unmoved);
+        all.awaited = part.awaited.or(all.awaited);
     }
     Ok(all)
 }

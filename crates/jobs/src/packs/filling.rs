@@ -5,12 +5,14 @@ use super::run::Run;
 use crate::bucket_scan::{self, Stop, time_ms};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
+use plinth_client::rewrites::Permit;
 use plinth_client::{Copied, PackPlan};
 use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::packs::{BodyPosition, PackCursor, SmallObject, SmallQuery, SmallSelection};
 use plinth_protocol::{BucketId, Failure, GROUP_SYSTEM, HybridTime, VersionId};
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 /// Pages that one step searches at most, if it finds too few objects to fill a pack.
 const PAGES_MAX: usize = 1_000;
@@ -65,19 +67,26 @@ impl<'a> Run<'a> {
         let before = self.cursor.clone();
         let Found { home, mut batches, next } = self.find(bucket.bucket).await?;
         batches.retain(|pool, batch| batch.plan.saves_space() && !self.has_given_up(*pool));
-        for pool in batches.keys() {
-            if !self.has_room(*pool).await {
-                let rooms = std::mem::take(&mut self.cursor.rooms);
-                self.cursor = PackCursor { postponed: self.cursor.postponed.take(), rooms, ..before };
+        let mut admitted = Vec::new();
+        for (pool, batch) in batches {
+            let Some(permit) = self.admit_pack(pool, batch.plan.bytes(), &before.packs_from).await? else {
+                self.cursor = PackCursor { postponed: self.cursor.postponed.take(), ..before };
                 return Ok(Some(self.cursor.position.clone()));
-            }
+            };
+            admitted.push((permit, batch));
         }
         let client = self.client;
-        for (pool, batch) in batches {
-            let copy = |object| Box::pin(client.copy_unpacked(object)) as BoxFuture<'_, _>;
-            self.write_pack((bucket.bucket, home), pool, batch.objects, copy).await?;
+        for (permit, batch) in admitted {
+            let copy = |object| Box::pin(client.copy_unpacked(bucket.bucket, object)) as BoxFuture<'_, _>;
+            self.write_pack(permit, (bucket.bucket, home), batch.objects, copy).await?;
         }
         Ok(next)
+    }
+
+    /// Plans an empty pack for a pool.
+    pub(super) async fn new_plan(&self, pool: PoolId) -> Result<PackPlan, Failure> {
+        let batch_bytes_max = self.client.rewrite_survey().await?.batch_bytes_max();
+        Ok(PackPlan::new(self.client.map().striping(pool), batch_bytes_max))
     }
 
     async fn find(&mut self, bucket: BucketId) -> Result<Found, Failure> {
@@ -99,8 +108,13 @@ impl<'a> Run<'a> {
                     BodyPosition { key: object.key.clone(), after: Some(object.id.unwrap_or(VersionId::NULL)) };
                 let pool = map.pool_of_body(&object.body);
                 if let Some(pool) = pool.filter(|pool| object.body.parity() <= map.striping(*pool).code.m) {
-                    let new = || Batch { plan: PackPlan::new(map.striping(pool)), objects: Vec::new() };
-                    if found.batches.entry(pool).or_insert_with(new).add(object).is_err() {
+                    let batch = match found.batches.entry(pool) {
+                        Entry::Occupied(batch) => batch.into_mut(),
+                        Entry::Vacant(place) => {
+                            place.insert(Batch { plan: self.new_plan(pool).await?, objects: Vec::new() })
+                        }
+                    };
+                    if batch.add(object).is_err() {
                         bucket_scan::advance(&mut self.cursor.bucket_scan, taken, self.progress);
                         return Ok(found);
                     }
@@ -119,12 +133,12 @@ impl<'a> Run<'a> {
     /// Reads objects with `copy`, and writes a pack of those that can be read.
     pub(super) async fn write_pack<'c>(
         &mut self,
+        permit: Permit<'_>,
         (bucket, home): (BucketId, BucketId),
-        pool: PoolId,
         objects: Vec<SmallObject>,
         copy: impl Fn(SmallObject) -> BoxFuture<'c, Result<Copied, Failure>>,
     ) -> Result<(), Failure> {
-        conditions::before_writing(self.client, pool).await?;
+        conditions::check_new_pack(self.client).await?;
         let keys = Vec::from_iter(objects.iter().map(|object| object.key.clone()));
         let reads = Vec::from_iter(objects.into_iter().map(copy));
         let reads: Vec<_> = futures_util::stream::iter(reads).buffered(READS_AT_A_TIME).collect().await;
@@ -139,15 +153,14 @@ impl<'a> Run<'a> {
                 }
             }
         }
-        let bytes = copies.iter().map(Copied::bytes).sum::<u64>();
-        self.bytes += bytes;
-        self.take_room(pool, bytes);
+        self.bytes += copies.iter().map(Copied::bytes).sum::<u64>();
+        self.cursor.short_since_ms = None;
         self.cursor.copied += copies.len() as u64;
-        self.client.write_pack(&self.new_key()?, (bucket, home), pool, copies).await
+        self.client.write_pack(permit, &self.new_key()?, (bucket, home), copies).await
     }
 
     /// Returns the key of a new pack. It sorts after the packs that the job has visited, even if the time has gone back.
-    fn new_key(&self) -> Result<String, Failure> {
+    pub(super) fn new_key(&self) -> Result<String, Failure> {
         let visited = self.cursor.packs_from.get(..TIME_DIGITS).and_then(|time| u64::from_str_radix(time, 16).ok());
         let time = time_ms(self.client, GROUP_SYSTEM)?.max(visited.map_or(0, |time| time + 1));
         Ok(format!("{time:012x}{:020x}", self.client.draw() >> 48))

@@ -2,6 +2,7 @@
 
 use crate::runner::Progress;
 use plinth_client::Client;
+use plinth_client::rewrites::Rewriter;
 use plinth_protocol::Failure;
 use plinth_protocol::packs::PackCursor;
 
@@ -12,6 +13,9 @@ const OBSTACLE_BYTES_MAX: usize = 500;
 pub(super) struct Run<'a> {
     pub(super) client: &'a Client,
     pub(super) progress: &'a Progress,
+    /// Admit the writing of packs, and their switches.
+    pub(super) writing: &'a Rewriter<'a>,
+    pub(super) switching: &'a Rewriter<'a>,
     pub(super) day_ms: u64,
     pub(super) cursor: PackCursor,
     /// The bytes that the step has read.

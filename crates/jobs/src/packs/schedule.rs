@@ -1,5 +1,5 @@
-//! The continuous work beside the pack job: it has the shards count their small objects, and requests the daily job. Only
-//! the first gateway that is up does it.
+//! The continuous work beside the pack job: it has the shards count their small objects, requests the daily job, and removes
+//! packs that were lost before their switch. Only the first gateway that is up does it.
 
 use crate::bucket_scan::shard_stat;
 use crate::first_gateway::await_turn;
@@ -36,8 +36,10 @@ pub(super) async fn run(client: &Client, day_ms: u64) {
 
 async fn look(client: &Client, day_ms: u64) -> Result<(), Failure> {
     let mut has_packs = false;
+    let mut may_have_lost_pack = false;
     for group in client.each_shard() {
-        let mut counts = shard_stat(client, group).await?.packs;
+        let stat = shard_stat(client, group).await?;
+        let mut counts = stat.packs;
         if !counts.is_some_and(|counts| counts.is_complete) {
             while client.count_small_objects(group).await? {
                 tokio::time::sleep(COUNT_PAUSE).await;
@@ -45,6 +47,11 @@ async fn look(client: &Client, day_ms: u64) -> Result<(), Failure> {
             counts = shard_stat(client, group).await?.packs;
         }
         has_packs |= counts.is_some_and(|counts| counts.packs.count > 0);
+        let has_lost_stripes = stat.lost.max(stat.damaged_lost) > Some(0);
+        may_have_lost_pack |= has_lost_stripes && counts.is_some_and(|counts| counts.unswitched > 0);
+    }
+    if may_have_lost_pack {
+        super::lost::abandon_unswitched(client).await?;
     }
     // Packs with deleted members are rewritten whatever the setting is.
     if has_packs || client.map().pools().packs_daily {

@@ -2,6 +2,7 @@
 
 use super::conditions;
 use super::filling::Batch;
+use super::phase::Visit;
 use super::run::Run;
 use crate::bucket_scan::time_ms;
 use futures_util::future::BoxFuture;
@@ -19,22 +20,13 @@ const SPARSE_PARTS: u64 = 4;
 const LESS_PARITY: &str =
     "it has more parity than the code of its pool. To rewrite it with less: plinth job start pack --rewrite";
 
-/// What a visit has come to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Visit {
-    /// It has gone on, and further packs may follow.
-    Worked,
-    /// The next pack may be switched after this time.
-    TooYoung(Duration),
-    /// No further pack exists.
-    AllDone,
-}
-
 /// The members of consecutive sparse packs of one bucket and pool, which go into one new pack.
 struct Survivors {
     first: PackView,
     tables: BTreeMap<String, PackTable>,
     batch: Batch,
+    /// The sparse packs whose last members are among them.
+    emptied: u64,
 }
 
 fn name(pack: &PackView) -> String {
@@ -111,9 +103,9 @@ impl Run<'_> {
     /// Checks a pack and switches its entries. Returns false if the pack has to stay as it is.
     async fn switch(&mut self, pack: &PackView) -> Result<bool, Failure> {
         let since = self.cursor.since.unwrap_or(HybridTime(0));
-        conditions::before_switching(self.client, &pack.row.facts).await?;
+        let permits = conditions::admit_switch(self.client, self.switching, pack).await?;
         let switched = match self.client.check_pack(pack).await {
-            Ok(table) => self.client.switch_pack(pack, &table, since).await,
+            Ok(table) => self.client.switch_pack(&permits, pack, &table, since).await,
             Err(_) if self.client.abandon_if_lost(pack, since).await? => {
                 Err(Failure::new(FailureKind::Conflict, "it is lost: plinth repair queue --below 0"))
             }
@@ -151,13 +143,12 @@ impl Run<'_> {
         if survivors.as_ref().is_some_and(|known| members.iter().try_fold(known.batch.plan, PackPlan::with).is_none()) {
             return Ok(false);
         }
-        if survivors.is_none() && !self.has_room(facts.pool).await {
-            return Ok(true);
-        }
+        let plan = self.new_plan(facts.pool).await?;
         let new = || Survivors {
             first: pack.clone(),
             tables: BTreeMap::from([(pack.key.clone(), table.clone())]),
-            batch: Batch { plan: PackPlan::new(striping), objects: Vec::new() },
+            batch: Batch { plan, objects: Vec::new() },
+            emptied: 0,
         };
         survivors.get_or_insert_with(new).tables.insert(pack.key.clone(), table.clone());
         for member in members {
@@ -167,7 +158,7 @@ impl Run<'_> {
                 assert!(survivors.insert(new()).batch.add(member).is_ok(), "the first object always fits");
             }
         }
-        self.cursor.rewritten += 1;
+        survivors.get_or_insert_with(new).emptied += 1;
         Ok(true)
     }
 
@@ -189,13 +180,15 @@ impl Run<'_> {
     }
 
     async fn rewrite(&mut self, survivors: Option<Survivors>) -> Result<(), Failure> {
-        let Some(Survivors { first, tables, batch }) = survivors else { return Ok(()) };
+        let Some(Survivors { first, tables, batch, emptied }) = survivors else { return Ok(()) };
         let facts = &first.row.facts;
+        let Some(permit) = self.admit_pack(facts.pool, batch.plan.bytes(), &first.key).await? else { return Ok(()) };
+        self.cursor.rewritten += emptied;
         let client = self.client;
         let copy = |object: SmallObject| {
             let table = &tables[&object.body.member().expect("the query selects members").at.pack];
             Box::pin(client.copy_member(object, table)) as BoxFuture<'_, _>
         };
-        self.write_pack((facts.bucket, facts.home), facts.pool, batch.objects, copy).await
+        self.write_pack(permit, (facts.bucket, facts.home), batch.objects, copy).await
     }
 }

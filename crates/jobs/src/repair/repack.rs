@@ -6,25 +6,22 @@
 //!
 //! Several gateways divide the job by ranges of shards. A part has all shards that start in its range, also those of later splits.
 
-use crate::controls::time_of;
 use crate::runner::{Next, Parts, Progress, Step, Worker};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use plinth_client::Client;
+use plinth_client::rewrites::{Purpose, Rewriter, stored_bytes_of};
 use plinth_env::Backoff;
-use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, Feature, ShardStart, State};
-use plinth_protocol::cluster::pools::PoolId;
+use plinth_protocol::cluster::map::{ClusterMap, Feature, ShardStart};
 use plinth_protocol::meta::{
-    JOB_PARTS_MAX, JobKind, JobProgress, Query, REPACK_RATE_BYTES, RepackCursor, Reply, StripeHolder, StripesQuery,
-    StripesRow,
+    JOB_PARTS_MAX, JobKind, JobProgress, Query, RepackCursor, Reply, StripeHolder, StripesQuery, StripesRow,
 };
 use plinth_protocol::stripe::{Code, StripeRef};
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{DiskId, Failure, FailureKind, GroupId, StripeId};
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
+use plinth_protocol::{Failure, FailureKind, GroupId, StripeId};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -37,9 +34,6 @@ const ROWS_IN_FLIGHT_MAX: usize = 8;
 const FRUITLESS_PASSES_MAX: u64 = 10;
 /// Pauses between passes: 1 s after the first such pass. Together they outlast a restart.
 const FRUITLESS_BACKOFF: Backoff = Backoff::unbounded(500);
-/// Share of each disk, as one part in so many, that is left to clients: old stripes go only after the retention period.
-/// Several times the steps in which disks report their used bytes.
-const HEADROOM_PARTS: u64 = 25;
 /// Longest description of a row that failed, in bytes: the cursor holds it.
 const OBSTACLE_BYTES_MAX: usize = 1_500;
 /// How long a shard may take to tell its size.
@@ -154,51 +148,6 @@ fn bytes_of(row: &StripesRow) -> u64 {
     row.stripes.iter().map(StripeRef::object_bytes).fold(0, u64::saturating_add)
 }
 
-/// Fails with `Unavailable` while no placement group of a pool can take a whole stripe.
-pub fn check_target(map: &ClusterMap, pool: PoolId) -> Result<(), Failure> {
-    check_group(map, pool, used_max)
-}
-
-fn used_max(disk: &DiskRecord) -> u64 {
-    disk.write_stop().saturating_sub(disk.size_bytes / HEADROOM_PARTS)
-}
-
-/// Returns how many bytes, without parity, a job could write to a pool at least before [`check_target`] fails.
-///
-/// Each disk's room is divided among its open placement groups, and a group takes as much as its smallest share allows. So
-/// one large empty disk adds nothing if every stripe also needs a full one.
-pub(crate) fn free_bytes(map: &ClusterMap, pool: PoolId) -> u64 {
-    let open = || map.pgs.iter().filter(|pg| pg.pool == pool && map.is_open(pg));
-    let mut groups = BTreeMap::<DiskId, u64>::new();
-    for disk in open().flat_map(|pg| &pg.disks) {
-        *groups.entry(*disk).or_default() += 1;
-    }
-    let share = |disk: &DiskRecord| {
-        let free = used_max(disk).saturating_sub(disk.used_bytes.unwrap_or(0));
-        Some((disk.disk, free / groups.get(&disk.disk)?))
-    };
-    let shares = BTreeMap::from_iter(map.disks.iter().filter(|disk| disk.state == State::Up).filter_map(share));
-    let smallest = open().filter_map(|pg| pg.disks.iter().filter_map(|disk| shares.get(disk).copied()).min());
-    smallest.fold(0, u64::saturating_add).saturating_mul(map.striping(pool).code.k.into())
-}
-
-/// Fails unless a pool has an open placement group whose disks are all up, and have used no more bytes than `used_max` allows.
-pub(super) fn check_group(map: &ClusterMap, pool: PoolId, used_max: fn(&DiskRecord) -> u64) -> Result<(), Failure> {
-    let takes = |disk: &&DiskRecord| {
-        disk.state == State::Up
-            && map.node(disk.node).is_some_and(|node| node.state == State::Up)
-            && disk.used_bytes.unwrap_or(0) <= used_max(disk)
-    };
-    let taking: BTreeSet<DiskId> = map.disks.iter().filter(takes).map(|disk| disk.disk).collect();
-    if map.pgs.iter().any(|pg| pg.pool == pool && map.is_open(pg) && pg.disks.iter().all(|disk| taking.contains(disk)))
-    {
-        return Ok(());
-    }
-    let code = map.striping(pool).code;
-    let text = format!("no open placement group of code {code} has all its disks up and with room");
-    Err(Failure::new(FailureKind::Unavailable, text))
-}
-
 /// Rewrites the next rows of a shard.
 async fn rewrite_some(
     client: &Client,
@@ -221,9 +170,8 @@ async fn rewrite_some(
         if map.striping(cursor.pool).code != cursor.code {
             return Err(Failure::new(FailureKind::Unavailable, format!("new stripes don't get code {}", cursor.code)));
         }
-        check_target(&map, cursor.pool)?;
         cursor.found = true;
-        count = rewrite(client, shard, &rows[..count], cursor, progress).await;
+        count = rewrite(client, shard, &rows[..count], cursor, progress).await?;
     }
     if count >= rows.len() {
         (cursor.after, cursor.skipped) = (page.next.filter(|next| next.holder != StripeHolder::Deleted), 0);
@@ -232,31 +180,31 @@ async fn rewrite_some(
     Ok(())
 }
 
-/// Rewrites rows at the job's rate, and returns how many it has tried. After a failure it begins no more: the
-/// next step looks at the disks first.
+/// Rewrites rows, and returns how many it has tried. It begins no more after a failure, or once one is not admitted. It fails
+/// if the first one is not.
 async fn rewrite(
     client: &Client,
     shard: GroupId,
     rows: &[StripesRow],
     cursor: &mut RepackCursor,
     progress: &Progress,
-) -> usize {
-    let due = Mutex::new(Instant::now());
-    let pace = |bytes| {
-        let mut due = due.lock().unwrap_or_else(PoisonError::into_inner);
-        *due += time_of(bytes, progress.rate().unwrap_or(REPACK_RATE_BYTES));
-        tokio::time::sleep_until(*due)
-    };
-    let (mut running, mut begun, skipped) = (FuturesUnordered::new(), 0, cursor.skipped);
+) -> Result<usize, Failure> {
+    let rewriter = Rewriter::new(client, Purpose::Repack, progress);
+    let mut running = FuturesUnordered::new();
+    let (mut begun, mut may_begin) = (0, true);
     loop {
-        while let Some(row) =
-            rows.get(begun).filter(|_| running.len() < ROWS_IN_FLIGHT_MAX && cursor.skipped == skipped)
-        {
-            running.push(async move { (row, client.repack(shard, row, pace).await) });
-            begun += 1;
+        while let Some(row) = rows.get(begun).filter(|_| may_begin && running.len() < ROWS_IN_FLIGHT_MAX) {
+            match rewriter.admit(shard, cursor.pool, stored_bytes_of(&row.stripes)).await {
+                Ok(permit) => {
+                    running.push(async move { (row, client.repack(permit, row).await) });
+                    begun += 1;
+                }
+                Err(wait) if begun == 0 => return Err(wait.into()),
+                Err(_) => may_begin = false,
+            }
         }
         match running.next().await {
-            None => return begun,
+            None => return Ok(begun),
             Some((row, Ok(()))) => {
                 (cursor.bytes, cursor.fruitless) = (cursor.bytes.saturating_add(bytes_of(row)), 0);
                 progress.tell(cursor.bytes, cursor.total.max(Some(cursor.bytes)), "bytes");
@@ -266,6 +214,7 @@ async fn rewrite(
                 let mut text = format!("{:?} in bucket {}: {failure}", row.key, row.bucket);
                 text.truncate(text.floor_char_boundary(OBSTACLE_BYTES_MAX));
                 (cursor.obstacle, cursor.skipped) = (Some(text), cursor.skipped + 1);
+                may_begin = false;
             }
         }
     }

@@ -4,22 +4,20 @@
 //! repair if there is one. Gateways share each shard's queue by lanes (`lanes.rs`).
 //!
 //! An outage may have filled the other racks up to their write stop. Widening is what frees that room, but it writes before it
-//! frees. So it may use a small part of the reserve that disks keep for repair.
+//! frees. So the admission of rewrites lets it use a small part of the reserve that disks keep for repair.
 
-use super::repack::{check_group, check_target};
-use crate::controls::{Controls, time_of};
+use crate::controls::Controls;
 use crate::lanes;
 use futures_util::future::join_all;
 use plinth_client::Client;
+use plinth_client::rewrites::{Admitted, PoolRoom, Purpose, Rewrite, Rewriter, stored_bytes_of};
 use plinth_env::{RarePath, reached};
 use plinth_protocol::cluster::map::{ClusterMap, Feature};
 use plinth_protocol::cluster::pools::PoolId;
-use plinth_protocol::meta::{JobKind, REPACK_RATE_BYTES, StripesPlace, StripesRow};
-use plinth_protocol::storage::IoClass;
+use plinth_protocol::meta::{JobKind, StripesPlace, StripesRow};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, GroupId};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -32,19 +30,6 @@ const ROWS_IN_FLIGHT_MAX: usize = 8;
 /// Turns of the lanes that count as one here. The next gateway of a lane would begin again with a large row that is under way.
 const TURNS_AS_ONE: u64 = 60;
 
-/// How far widening may fill a disk beyond its write stop, as one part in so many. The rest of the reserve is left to repair.
-const RESERVE_PARTS: u64 = 100;
-
-/// Fails unless a pool has a placement group that takes widened stripes.
-pub fn check_widening_target(map: &ClusterMap, pool: PoolId) -> Result<(), Failure> {
-    check_group(map, pool, |disk| disk.write_stop().saturating_add(disk.write_stop() / RESERVE_PARTS))
-}
-
-/// Returns whether a pool has room for widened stripes only near or beyond the write stop.
-fn needs_reserve(map: &ClusterMap, pool: PoolId) -> bool {
-    check_target(map, pool).is_err()
-}
-
 /// Rounds of widening, and where the next one goes on.
 pub(crate) struct Widening {
     client: Client,
@@ -53,8 +38,6 @@ pub(crate) struct Widening {
     steady_since: BTreeMap<PoolId, Instant>,
     /// Where each shard's next page begins, so that rows which always fail hold no others up.
     places: BTreeMap<GroupId, StripesPlace>,
-    /// When all that has been rewritten would be done at the rate.
-    due: Mutex<Instant>,
 }
 
 impl Widening {
@@ -64,7 +47,6 @@ impl Widening {
             controls: Controls::default(),
             steady_since: BTreeMap::new(),
             places: BTreeMap::new(),
-            due: Mutex::new(Instant::now()),
         }
     }
 
@@ -106,54 +88,62 @@ impl Widening {
         self.places.extend(page.next.map(|place| (group, place)));
         page.rows.retain(|row| lane.has(&row.owner().to_wire()));
         let mut count = 0;
-        // Rows that fail for lack of room leave orphans, so the reserve takes one row at a time.
-        let is_tight = self.steady_since.keys().any(|pool| needs_reserve(&self.client.map(), *pool));
-        for rows in page.rows.chunks(if is_tight { 1 } else { ROWS_IN_FLIGHT_MAX }) {
-            let pools = self.steady_pools();
+        for rows in page.rows.chunks(ROWS_IN_FLIGHT_MAX) {
+            let pools = self.admitting_pools(group).await?;
             if pools.is_empty() || !self.controls.allow(&self.client, JobKind::Relocation).await {
                 break;
             }
+            let rate = self.controls.repair_rate();
+            let rewriter = Rewriter::new(&self.client, Purpose::Widening, &rate);
             let mut work = Vec::new();
             for row in rows {
-                work.push(self.widen(group, row, &pools));
+                work.push(self.widen(&rewriter, group, row, &pools));
             }
             let results = join_all(work).await;
             count += results.iter().filter(|result| **result == Ok(true)).count();
             // The rack may be down again before the map says so. A single row may fail for reasons of its own.
             let blames_disks =
                 |result: &Result<_, Failure>| result.as_ref().is_err_and(|it| it.kind != FailureKind::Fenced);
-            if results.iter().all(blames_disks) && !is_tight {
+            if results.iter().all(blames_disks) {
                 self.steady_since.clear();
             }
         }
         Ok(count)
     }
 
+    /// Returns the steady pools into which the least row of a shard would be admitted.
+    async fn admitting_pools(&mut self, group: GroupId) -> Result<BTreeSet<PoolId>, Failure> {
+        let survey = self.client.rewrite_survey().await?;
+        let least = |pool| Rewrite { purpose: Purpose::Widening, group, pool, bytes: 1 };
+        let mut pools = self.steady_pools();
+        pools.retain(|pool| survey.judge(least(*pool), &Admitted::default()).is_ok());
+        Ok(pools)
+    }
+
     /// Returns the pools that have taken whole stripes for long enough.
     fn steady_pools(&mut self) -> BTreeSet<PoolId> {
         let map = self.client.map();
         let pools = BTreeSet::from_iter(map.disks.iter().map(|disk| disk.pool));
-        let whole = pools.into_iter().filter(|pool| check_widening_target(&map, *pool).is_ok());
+        let whole = pools.into_iter().filter(|pool| PoolRoom::of(&map, *pool).has_whole_group);
         let since = |pool| (pool, self.steady_since.get(&pool).copied().unwrap_or_else(Instant::now));
         self.steady_since = whole.map(since).collect();
         self.steady_since.iter().filter(|(_, since)| since.elapsed() >= STEADY_FOR).map(|(pool, _)| *pool).collect()
     }
 
     /// Rewrites a row if it still has narrow stripes. Returns whether it has done so.
-    async fn widen(&self, group: GroupId, row: &StripesRow, pools: &BTreeSet<PoolId>) -> Result<bool, Failure> {
+    async fn widen(
+        &self,
+        rewriter: &Rewriter<'_>,
+        group: GroupId,
+        row: &StripesRow,
+        pools: &BTreeSet<PoolId>,
+    ) -> Result<bool, Failure> {
         let row = StripesRow { stripes: self.client.stripes_now(group, row).await?, ..row.clone() };
         let map = self.client.map();
-        if !can_be_widened(&map, &row, pools) {
-            return Ok(false);
-        }
-        let is_tight = map.pool_of(&row.stripes).is_some_and(|pool| needs_reserve(&map, pool));
-        let io_class = if is_tight { IoClass::Repair } else { IoClass::Write };
-        let pace = |bytes| {
-            let mut due = self.due.lock().unwrap_or_else(PoisonError::into_inner);
-            *due = Instant::now().max(*due) + time_of(bytes, self.controls.repair_rate().unwrap_or(REPACK_RATE_BYTES));
-            tokio::time::sleep_until(*due)
-        };
-        self.client.repack_as(group, &row, io_class, pace).await.inspect_err(|failure| {
+        let Some(pool) = pool_to_widen_in(&map, &row).filter(|pool| pools.contains(pool)) else { return Ok(false) };
+        // A smaller row may still be admitted.
+        let Ok(permit) = rewriter.admit(group, pool, stored_bytes_of(&row.stripes)).await else { return Ok(false) };
+        self.client.repack(permit, &row).await.inspect_err(|failure| {
             tracing::info!(bucket = %row.bucket, %failure, "an object keeps its narrow stripes until the next pass");
         })?;
         reached(RarePath::RowWidened);
@@ -161,9 +151,10 @@ impl Widening {
     }
 }
 
-/// Returns whether a repack would be accepted. A shard refuses one that lowers the number of parity fragments.
-fn can_be_widened(map: &ClusterMap, row: &StripesRow, pools: &BTreeSet<PoolId>) -> bool {
-    let Some(pool) = map.pool_of(&row.stripes).filter(|pool| pools.contains(pool)) else { return false };
+/// Returns the pool of a row whose repack would be accepted. A shard refuses one that lowers the number of parity fragments.
+fn pool_to_widen_in(map: &ClusterMap, row: &StripesRow) -> Option<PoolId> {
+    let pool = map.pool_of(&row.stripes)?;
     let parity = map.striping(pool).code.m;
-    row.stripes.iter().any(|stripe| stripe.is_narrow) && row.stripes.iter().all(|stripe| stripe.code.m <= parity)
+    let is_narrow = row.stripes.iter().any(|stripe| stripe.is_narrow);
+    (is_narrow && row.stripes.iter().all(|stripe| stripe.code.m <= parity)).then_some(pool)
 }

@@ -210,6 +210,8 @@ record! {
         /// In a part of a job that begins or ends inside a bucket: the key before its first one, and its last one.
         10 => after: Option<PartBound>,
         11 => upto: Option<PartBound>,
+        /// What the last of the unmoved versions that were not admitted waits for.
+        12 -> awaited: Option<String>,
     }
 }
 

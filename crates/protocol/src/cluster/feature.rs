@@ -270,5 +270,9 @@ features! {
         LateClones,
         /// An agent that comes too late to join a joint restore does not begin another one.
         LateJoins,
+        /// Shards follow [`RULES_REWRITES`](crate::meta::RULES_REWRITES), and a census checks what a recovery has missed.
+        CheckedRecoveries,
+        /// An operator can make a job urgent, so that it does not wait for backups or garbage collection.
+        UrgentJobs,
     }
 }

@@ -54,6 +54,9 @@ record! {
         48 -> narrow: Option<NarrowCount>,
         /// Absent until the shard has begun to count its small objects.
         49 -> packs: Option<crate::packs::PackCounts>,
+        /// The time of a recovery that no census has checked, in milliseconds. The shard may not know of some rewrites, so
+        /// a stripe without a row may be the last copy of an object.
+        50 -> unchecked_recovery_ms: Option<u64>,
     }
 }
 

@@ -96,6 +96,8 @@ choice! {
         /// As `FillIn`, for at most [`FILL_INS_MAX`] stripes.
         880 => FillInMany(Vec<FilledIn>),
         890 => Pack(crate::packs::PackCommand),
+        /// Records that a census has found no last copy without a row, since the recoveries up to this time in milliseconds.
+        900 => SettleRecovery(u64),
     }
 }
 
@@ -273,6 +275,8 @@ choice! {
         3 => Cancel,
         /// Limits its bytes a second, or lifts the limit.
         4 => Throttle(Option<u64>),
+        /// As `Resume`, and makes the job [urgent](crate::meta::JobRow::is_urgent). A later `Resume` takes that back.
+        5 => Urge,
     }
 }
 
@@ -290,7 +294,7 @@ impl CreateJob {
         check_length(self.by.len(), JOB_TEXT_BYTES_MAX, "by")?;
         check_length(self.reason.len(), JOB_TEXT_BYTES_MAX, "reason")?;
         check_length(self.cursor.as_ref().map_or(0, Bytes::len), JOB_CURSOR_BYTES_MAX, "cursor")?;
-        let is_frequent = self.kind.is_daily() || self.kind == JobKind::Resync;
+        let is_frequent = self.kind.is_daily() || matches!(self.kind, JobKind::Resync | JobKind::Census);
         let idle_ms_min = if is_frequent { DAILY_IDLE_MS_MIN } else { JOB_IDLE_MS_MIN };
         match self.idle_ms {
             Some(idle_ms) if idle_ms < idle_ms_min => Err(WireError::OutOfRange("idle_ms")),

@@ -35,6 +35,7 @@ pub fn job() -> JobRow {
         cursor: Some(Bytes::from_static(b"\x00row 1")),
         result: Some("nothing is missing".into()),
         is_divided: false,
+        urged: None,
         is_partial: false,
     }
 }
@@ -104,4 +105,14 @@ pub fn samples(samples: &mut Samples) {
         JobRequest::Throttle(Some(50 << 20)),
         JobRequest::Throttle(None),
     ]);
+}
+
+pub fn rewrites(samples: &mut Samples) {
+    const WHEN: &str = "with the admission of rewrites";
+    samples.families([Command::Job(JobCommand::SettleRecovery(300))]);
+    samples.choice([JobRequest::Urge]);
+    samples.grown(WHEN, JobRow { urged: Some(plinth_protocol::HybridTime(7)), ..job() });
+    samples.grown(WHEN, ShardStat { unchecked_recovery_ms: Some(300), ..super::queries::shard_stat() });
+    let cursor = plinth_protocol::bucket::lifecycle::LifecycleCursor::default();
+    samples.grown(WHEN, plinth_protocol::bucket::lifecycle::LifecycleCursor { awaited: Some("room".into()), ..cursor });
 }

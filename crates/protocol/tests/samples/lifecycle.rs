@@ -72,6 +72,7 @@ fn rules(samples: &mut Samples) {
         unmoved: None,
         after: None,
         upto: None,
+        awaited: None,
     }]);
     samples.record([bucket_scan()]);
     samples.record([place]);

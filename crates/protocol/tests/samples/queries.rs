@@ -222,6 +222,7 @@ pub fn shard_stat() -> ShardStat {
         incomplete_snapshots: Vec::new(),
         narrow: None,
         wrong_index: None,
+        unchecked_recovery_ms: None,
         packs: None,
     }
 }

@@ -43,6 +43,8 @@ fn rescue(is_moved: bool) {
         limits.writer_age_ms = WRITER_AGE.as_millis() as u64;
     });
     world.operator_client(hold_daily_job_off);
+    // The census of the test is to be the first one after the recovery.
+    world.operator_client(|operator| hold_job_off(operator, plinth_protocol::meta::JobKind::Census));
     ask(&mut world, "objects are written", async |client| {
         let bucket = bucket(&client).await;
         for number in 0..OBJECTS {

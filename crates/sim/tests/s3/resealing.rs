@@ -4,6 +4,7 @@ use crate::s3::callers::with_md5;
 use crate::s3::client::{Server, request};
 use crate::s3::lifecycle::{own_bucket_scan, run_job};
 use crate::s3::versions::versioning;
+use plinth_client::rewrites::{Purpose, Rewriter, Steering};
 use plinth_client::{CustomerKey, Protection, Resealing};
 use plinth_jobs::EncryptWorker;
 use plinth_protocol::keys::reseal::EncryptCursor;
@@ -204,15 +205,33 @@ async fn what_is_in_clear_stays_readable_and_a_job_encrypts_it() {
     assert!(server.send(request("GET", "/bucket/open")).await.body == content(90_000));
 }
 
+/// Tells when a rewrite has read its first bytes, which then rests for a while.
+#[derive(Default)]
+struct Reading(tokio::sync::Notify);
+
+impl Steering for Reading {
+    fn rate(&self) -> Option<u64> {
+        self.0.notify_one();
+        Some(50_000)
+    }
+}
+
 #[tokio::test]
 async fn an_object_that_is_replaced_while_it_is_sealed_anew_stays_replaced() {
     let server = Server::with_bucket().await;
     let rows = Rows::of(&server).await;
     for size in [100, 70_000] {
         rows.put("key", size, None).await;
-        let pace = |_| async { drop(server.send(request("PUT", "/bucket/key").body(vec![1; size])).await) };
-        let resealing = Resealing { client: &server.client, bucket: rows.bucket, is_for_all: false, pace };
-        assert_eq!(resealing.object("key", VersionId::NULL).await.unwrap_err().kind, FailureKind::Conflict);
+        let reading = Reading::default();
+        let rewriter = Rewriter::new(&server.client, Purpose::Reseal, &reading);
+        let resealing = Resealing { rewriter: &rewriter, bucket: rows.bucket, is_for_all: false };
+        let mut sealing = std::pin::pin!(resealing.object("key", VersionId::NULL));
+        tokio::select! {
+            biased;
+            () = reading.0.notified() => drop(server.send(request("PUT", "/bucket/key").body(vec![1; size])).await),
+            ended = &mut sealing => panic!("{ended:?}"),
+        }
+        assert_eq!(sealing.await.unwrap_err().kind, FailureKind::Conflict);
         assert!(server.send(request("GET", "/bucket/key")).await.body == vec![1; size]);
     }
 }
@@ -237,7 +256,9 @@ async fn a_repack_moves_blocks_that_only_a_customer_can_open() {
         version: None,
         damage: vec![],
     };
-    client.repack(client.group_of(bucket, "key"), &row, |_| async {}).await.unwrap();
+    let rewriter = Rewriter::new(client, Purpose::Repack, &None);
+    let permit = rewriter.admit(client.group_of(bucket, "key"), Default::default(), size as u64).await.unwrap();
+    client.repack(permit, &row).await.unwrap();
 
     let view = rows.view("key", None).await;
     assert_ne!(view.body.as_ref().unwrap().body.stripes()[0].stripe, row.stripes[0].stripe);

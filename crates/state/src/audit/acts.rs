@@ -343,7 +343,9 @@ impl Words<'_> {
             | Condemn(_) | SettleMoves(_) | LeaseJob(_) | ReportJob(_) | IssueToken(_) | MarkMissing(_)
             | RecordDamage(_) | AdvanceSafePoint(_) | HoldRead(_) | ReleaseRead(_) | ParkDeletes(_)
             | LearnQuotas(_) | Reseal(_) | QueueCopies(_) | FillClone(_) | ReportUpgrade(_) | IndexStripes
-            | DivideJob(_) | DistrustIndex | SettleKeys(_) | FillInMany(_) | Pack(_) => return None,
+            | DivideJob(_) | DistrustIndex | SettleKeys(_) | FillInMany(_) | Pack(_) | SettleRecovery(_) => {
+                return None;
+            }
             RebuildIndex => act("RebuildIndex", cluster(), ""),
         })
     }

@@ -51,17 +51,13 @@ fn lag(following: &Following, shard: &ShardRow, now: HybridTime) -> (u64, bool) 
 
 /// Returns why a domain must be dropped at this time of the group. A jump of time that nobody has confirmed drops none.
 fn excess(row: &GrantRow, shard: &ShardRow, now: HybridTime) -> Option<String> {
-    let (following, totals, limits) = (row.following?, shard.archive?.totals, row.grant.limits);
+    let following = row.following?;
     let (lag_ms, holds) = lag(&following, shard, now);
-    if lag_ms > limits.hold_ms {
-        Some(format!("it had copied nothing for more than {} s", limits.hold_ms / 1000))
-    } else if totals.archived_bytes.saturating_sub(following.totals.archived_bytes) > limits.archive_bytes {
-        Some(format!("more than {} bytes of the archive waited for it", limits.archive_bytes))
-    } else if holds && totals.deleted_bytes.saturating_sub(following.totals.deleted_bytes) > limits.hold_bytes {
-        Some(format!("more than {} bytes of deleted objects waited for it", limits.hold_bytes))
-    } else {
-        None
+    let mut backlog = following.backlog(shard.archive?.totals);
+    if !holds {
+        backlog.deleted_bytes = 0;
     }
+    row.grant.limits.excess(lag_ms, backlog)
 }
 
 /// Returns whether [`ArchiveCommand::TrimArchive`] would change anything at the group's present time.

@@ -11,7 +11,7 @@ use crate::store::rows::{Kept, MapHeader, NodeRow};
 use crate::store::{Family, View};
 use plinth_protocol::cluster::map::{Feature, PlacementGroup, State};
 use plinth_protocol::cluster::sets::{FIRST_SET, MetaSet, set_of};
-use plinth_protocol::meta::{LOST_LOG, Outcome, Recovery, VoterRecord};
+use plinth_protocol::meta::{LOST_LOG, Outcome, RULES_REWRITES, Recovery, VoterRecord};
 use plinth_protocol::{Epoch, GROUP_SYSTEM, NodeId, PgId, Role, WriterId};
 use std::collections::BTreeSet;
 
@@ -48,7 +48,18 @@ impl<V: View> Apply<'_, V> {
         self.shard.record.recovered = Some(recovery.clone());
         // The new counts get a later time, by which the pack job knows that it must repeat all switches.
         self.shard.record.packing = None;
+        if self.group != GROUP_SYSTEM && self.follows(RULES_REWRITES) {
+            // A census that began before this recovery must not settle it, even if the clock has gone back.
+            let unchecked = &mut self.shard.record.unchecked_recovery_ms;
+            *unchecked = Some(recovery.at_ms.max(unchecked.map_or(0, |earlier| earlier.saturating_add(1))));
+        }
         Ok(Outcome::Done)
+    }
+
+    /// Forgets a recovery that a census has checked.
+    pub(crate) fn settle_recovery(&mut self, checked_ms: u64) -> Outcome {
+        self.shard.record.unchecked_recovery_ms.take_if(|recovered_ms| *recovered_ms <= checked_ms);
+        Outcome::Done
     }
 
     fn go_on_alone(&mut self, mut header: Kept<MapHeader>, recovery: &Recovery) -> Result<(), StateError> {

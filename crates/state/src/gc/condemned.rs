@@ -48,7 +48,8 @@ impl<V: View> Apply<'_, V> {
     pub(crate) fn condemn(&mut self, condemn: &Condemn) -> Result<Outcome, StateError> {
         // Rows that a recovery has lost may be missed by somebody, and a date by a wrong clock is none. Until an
         // operator has looked, nothing is an orphan.
-        if self.shard.record.recovered.is_some() || self.shard.record.expiry_held_ms.is_some() {
+        let shard = &self.shard.record;
+        if shard.recovered.is_some() || shard.unchecked_recovery_ms.is_some() || shard.expiry_held_ms.is_some() {
             return Ok(Outcome::Changed(0));
         }
         let (mut referred, mut condemned) = (Referred::default(), 0);

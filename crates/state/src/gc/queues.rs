@@ -186,6 +186,7 @@ impl<V: View> Apply<'_, V> {
         }
         if is_held {
             self.leave_copies(holder, &before, &after)?;
+            self.forget_salvaged(&before, &after)?;
             self.clear_damage(&after, filled.fragments & !(after.missing.unwrap_or(0) | after.away.unwrap_or(0)))?;
         }
         if is_held && after.has_work() {

@@ -13,7 +13,7 @@ use plinth_protocol::bucket::BucketRules;
 use plinth_protocol::bucket::quotas::RoomWanted;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::events::{Event, QueueName};
-use plinth_protocol::meta::{Outcome, RULES_SITE_CHECKS, RULES_STRICT, Refusal, RefusalKind};
+use plinth_protocol::meta::{Outcome, RULES_REWRITES, RULES_STRICT, Refusal, RefusalKind};
 use plinth_protocol::object::lock::ObjectLock;
 use plinth_protocol::wire::{Record, Wire};
 use plinth_protocol::{BucketId, GROUP_SYSTEM, GroupId, HybridTime, WriterId};
@@ -210,7 +210,7 @@ impl<'a, V: View> Apply<'a, V> {
     /// Decides by later rules from the next mutation on. Entries before it keep theirs, so that a
     /// replica that applies an old log again decides as those that have flushed it long ago.
     pub(crate) fn raise_rules(&mut self, rules: u32) -> Outcome {
-        if rules > RULES_SITE_CHECKS {
+        if rules > RULES_REWRITES {
             return refuse(RefusalKind::Invalid, format!("rules {rules} are not known here"));
         }
         let known = &mut self.shard.record.rules;
@@ -382,6 +382,7 @@ pub(crate) const EMPTY_SHARD: ShardRow = ShardRow {
     left_at: None,
     safe_point: None,
     recovered: None,
+    unchecked_recovery_ms: None,
     indexes_skipped: None,
     condemned: None,
     damaged: None,

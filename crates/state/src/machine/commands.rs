@@ -249,6 +249,7 @@ commands! { apply, request, whole:
         IndexStripes => Shards, NOBODY, StripeIndex, apply.fill_index();
         DistrustIndex => Shards, NOBODY, IndexRebuilds, Ok(apply.distrust_index());
         RebuildIndex => Shards, OPERATORS, IndexRebuilds, Ok(apply.rebuild_index());
+        SettleRecovery(checked_ms) => Shards, GATEWAYS, CheckedRecoveries, Ok(apply.settle_recovery(*checked_ms));
         SettleMoves(moves) => Shards, GATEWAYS, SlotMoves, Ok(apply.settle_moves(*moves));
         Condemn(condemn) => Shards, GATEWAYS, Jobs, apply.condemn(condemn);
         // A census takes back what it finds needed after all. Keeping garbage harms nobody.
@@ -263,7 +264,7 @@ commands! { apply, request, whole:
         DivideJob(divide) => System, GATEWAYS, JobParts, apply.divide_job(divide);
         ReportJob(report) => System, GATEWAYS, report_feature(report, Jobs), apply.report_job(report);
         ReportUpgrade(report) => System, OPERATORS, report_feature(report, ManagedUpgrades), apply.report_upgrade(report);
-        ControlJob(control) => System, OPERATORS, Jobs, apply.control_job(control);
+        ControlJob(control) => System, OPERATORS, if control.request == plinth_protocol::meta::JobRequest::Urge { UrgentJobs } else { Jobs }, apply.control_job(control);
         Reseal(reseal) => Shards, GATEWAYS, Encryption, apply.reseal(reseal);
         Pack(command) => Shards, GATEWAYS, Packs, apply.pack_command(command);
     }
@@ -339,6 +340,7 @@ commands! { apply, request, whole:
 /// Returns the rules that shards follow at a feature level.
 pub fn rules_at(level: u32) -> u32 {
     match level {
+        _ if level >= Feature::CheckedRecoveries.level() => plinth_protocol::meta::RULES_REWRITES,
         _ if level >= Feature::SiteChecks.level() => RULES_SITE_CHECKS,
         _ if level >= Feature::SplitSafeRules.level() => RULES_SPLIT_SAFE,
         _ if level >= Feature::Metering.level() => RULES_METERED,

@@ -467,6 +467,7 @@ fn shard_stat<V: View>(view: &V, group: GroupId) -> Answered {
         away: shard.as_ref().and_then(|shard| shard.away),
         unsettled: shard.as_ref().and_then(|shard| shard.unsettled),
         leftovers: deletes::has_leftovers(view, shard.as_ref().and_then(|shard| shard.left_at))?,
+        unchecked_recovery_ms: shard.as_ref().and_then(|shard| shard.unchecked_recovery_ms),
         recovered: shard.as_ref().and_then(|shard| shard.recovered.clone()),
         condemned: shard.as_ref().and_then(|shard| shard.condemned),
         damaged: shard.as_ref().and_then(|shard| shard.damaged),

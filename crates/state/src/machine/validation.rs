@@ -611,6 +611,7 @@ fn check_job(command: &JobCommand) -> Checked {
         JobCommand::ReportJob(report) | JobCommand::ReportUpgrade(report) => report.check(),
         JobCommand::ControlJob(control) => control.check(),
         JobCommand::TakeApart | JobCommand::ScanMoved | JobCommand::IndexStripes | JobCommand::SettleMoves(_) => Ok(()),
+        JobCommand::SettleRecovery(_) => Ok(()),
         JobCommand::DistrustIndex | JobCommand::RebuildIndex => Ok(()),
     }
 }

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 
 /// Returns whether a shard can tell that it has no stripe in a group. After a recovery it may lack rows.
 fn can_tell(shard: &ShardRow) -> bool {
-    shard.is_indexed == Some(true) && shard.recovered.is_none()
+    shard.is_indexed == Some(true) && shard.recovered.is_none() && shard.unchecked_recovery_ms.is_none()
 }
 
 /// Returns those of these groups that no row of a shard refers to, and that it has sealed if that is asked.

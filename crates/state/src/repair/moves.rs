@@ -21,7 +21,7 @@ use crate::store::row_keys;
 use crate::store::rows::{self, Kept, MissingFragments, MoveSearch, MovedSlots};
 use crate::store::{Family, View};
 use plinth_protocol::cluster::map::{FragmentPlace, MovedSlot, fragments_moved, place_fragment};
-use plinth_protocol::meta::{Outcome, RefusalKind, SlotMoves};
+use plinth_protocol::meta::{Outcome, RULES_REWRITES, RefusalKind, SlotMoves};
 use plinth_protocol::object::{Body, ObjectBody, PartRow};
 use plinth_protocol::repair::MarkMissing;
 use plinth_protocol::stripe::StripeRef;
@@ -191,6 +191,15 @@ impl<V: View> Apply<'_, V> {
                 let lost = self.shard.record.lost.unwrap_or(0).saturating_sub(1);
                 self.shard.record.lost = Some(lost).filter(|lost| *lost > 0);
             }
+        }
+        Ok(())
+    }
+
+    /// No longer counts a stripe as lost if enough of its fragments have been copied back from a disk that has returned.
+    pub(crate) fn forget_salvaged(&mut self, before: &StripeRef, after: &StripeRef) -> Result<(), StateError> {
+        let is_counted = self.follows(RULES_REWRITES) && self.shard.record.lost.is_some();
+        if is_counted && !matches!(judge(after, &self.moved_slots(after.pg)?), Since::Lost) {
+            self.forget_lost(std::slice::from_ref(before))?;
         }
         Ok(())
     }

@@ -273,6 +273,8 @@ record! {
         170 => narrow: Option<plinth_protocol::meta::NarrowCount>,
         /// Absent until the first count of small objects, and again after a recovery.
         180 => packing: Option<PackCounting>,
+        /// The time of a recovery that no census has checked, in milliseconds.
+        190 => unchecked_recovery_ms: Option<u64>,
     }
 }
 

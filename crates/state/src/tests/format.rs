@@ -188,6 +188,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         left_at: None,
         safe_point: None,
         recovered: None,
+        unchecked_recovery_ms: None,
         indexes_skipped: None,
         condemned: None,
         damaged: None,

@@ -32,8 +32,7 @@ pub(crate) async fn in_good_weather(scene: &Scene, work: impl Future<Output = ()
 
 /// Returns a path of a sample that can't be read, and its answer.
 async fn try_reads(scene: &Scene, dice: &Dice) -> Option<(String, String)> {
-    let entries =
-        Vec::from_iter(scene.shadow.open_entries().into_iter().filter(|it| data::cause_of_loss(scene, it).is_none()));
+    let entries = scene.shadow.open_entries();
     let sample = Vec::from_iter((0..SAMPLE_KEYS).filter_map(|_| dice.choose(&entries)));
     let reads = sample.iter().map(async |entry| Some((entry.path(), data::insist(scene, entry).await.err()?)));
     let (path, answer) = futures_util::future::join_all(reads).await.into_iter().flatten().next()?;

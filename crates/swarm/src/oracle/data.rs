@@ -1,7 +1,7 @@
 //! The oracle of data: every acknowledged version reads as the shadow history says, and nothing is unreadable unless the
 //! cluster has reported it as lost.
 
-use crate::findings::{Exemption, KnownFailure, Oracle};
+use crate::findings::{Exemption, Oracle};
 use crate::objects::{REQUESTS_AT_ONCE, Seen};
 use crate::s3::Answer;
 use crate::scene::{NOTICE_TIME, Scene};
@@ -81,19 +81,13 @@ pub(crate) fn excuse_loss(scene: &Scene, entry: &Entry) -> bool {
     true
 }
 
-/// Returns the known failure that explains why a key's data is gone, if the log shows its cause.
-pub(crate) fn cause_of_loss(scene: &Scene, entry: &Entry) -> Option<KnownFailure> {
-    let was_rewritten = scene.logs.applied().was_rewritten(&homes(scene, entry), &entry.key, scene.forgotten_ms.get()?);
-    was_rewritten.then_some(KnownFailure::RecoveryMissedRewrite)
-}
-
 /// Reads keys while nothing keeps the cluster from answering. `oracle` has demanded it, for a `reason`.
 pub(crate) async fn demand(scene: &Scene, entries: Vec<Rc<Entry>>, oracle: Oracle, reason: &str) {
     let check = async |entry: Rc<Entry>| {
         if let Err(answer) = insist(scene, &entry).await {
             entry.is_given_up.set(true);
             let text = format!("{} is unreadable ({}), although {reason}", entry.path(), answer.summary());
-            scene.find_caused(oracle, cause_of_loss(scene, &entry), text);
+            scene.find(oracle, text);
         }
     };
     stream::iter(entries).for_each_concurrent(REQUESTS_AT_ONCE, check).await;
@@ -119,7 +113,7 @@ pub(crate) async fn demand_if_calm(scene: &Scene, entry: &Entry) {
     {
         entry.is_given_up.set(true);
         let text = format!("{} is unreadable ({}) between two incidents", entry.path(), answer.summary());
-        scene.find_caused(Oracle::Data, cause_of_loss(scene, entry), text);
+        scene.find(Oracle::Data, text);
     }
 }
 

@@ -201,7 +201,7 @@ async fn compare(scene: &Scene, request: &RestoreRequest, at_ms: u64, keys: Vec<
         };
         if let Some(flaw) = flaw.filter(|_| !data::excuse_loss(scene, entry)) {
             let text = format!("restored in place to {:.3} s, {} {flaw}", scene.seconds(at_ms), entry.path());
-            scene.find_caused(Oracle::Restores, data::cause_of_loss(scene, entry), text);
+            scene.find(Oracle::Restores, text);
         }
     }
 }

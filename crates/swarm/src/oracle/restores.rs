@@ -105,7 +105,7 @@ pub(crate) fn judge_key(scene: &Scene, seen: Result<Vec<Seen>, Answer>, entry: &
             scene.seconds(at_ms),
             entry.path()
         );
-        scene.find_caused(Oracle::Restores, data::cause_of_loss(scene, entry), text);
+        scene.find(Oracle::Restores, text);
     }
 }
 

@@ -1,8 +1,8 @@
 //! The part of the oracle of a way out that judges while a run is active: no job makes a PUT fail for lack of room, and no
-//! agent that keeps its schedule is dropped. It counts bytes itself, and does not ask the cluster how full it is.
+//! job gets a backup agent dropped, however late that is. It counts bytes itself, and does not ask the cluster how full it is.
 
 use crate::feature::Feature;
-use crate::findings::{Exemption, KnownFailure, Oracle};
+use crate::findings::{Exemption, Oracle};
 use crate::plan::RETENTION;
 use crate::s3::{Answer, Request};
 use crate::scene::Scene;
@@ -12,8 +12,6 @@ use std::time::Duration;
 const FULL_PERCENT: u64 = 85;
 /// How long after an incident a disk may still count as down.
 const RETURN_TIME: Duration = Duration::from_secs(10);
-/// For how long after its last commit a job may go on trying, and leave fragments behind each time, in milliseconds.
-const RETRY_MS: u64 = 45_000;
 /// The jobs that write new bytes before the old ones are freed, but for the widening of narrow stripes.
 const REWRITERS: [Feature; 4] = [Feature::Reencryption, Feature::Repacks, Feature::Transitions, Feature::Packs];
 
@@ -30,21 +28,16 @@ pub(crate) fn judge_lack_of_room(scene: &Scene, target: &str) {
     if written > room * FULL_PERCENT / 100 || scene.disks_taken.get() > 0 || !scene.is_calm_for(RETURN_TIME) {
         return scene.excuse(Exemption::DisksFull, target);
     }
-    // The cause is present if the rewrites account for the missing room, or one is under way and has more that is not committed.
     let rewrites =
         Vec::from_iter(scene.logs.applied().rewrites_since(0).filter(|it| REWRITERS.contains(&it.by)).cloned());
     let rewritten: u64 = rewrites.iter().map(|rewrite| scene.plan.stored_bytes_max(rewrite.bytes)).sum();
-    let last_ms = rewrites.last().map(|last| last.at_ms).max(scene.logs.applied().last_uncommitted_ms);
-    let is_under_way = last_ms.is_some_and(|last_ms| last_ms + RETRY_MS >= scene.now_ms());
-    let known =
-        (is_under_way || written + rewritten > room * FULL_PERCENT / 100).then_some(KnownFailure::RewriteTakesAllRoom);
     let jobs = std::collections::BTreeSet::from_iter(rewrites.iter().map(|rewrite| rewrite.by));
     let text = format!(
         "PUT {target} found no room, although all that clients have ever written takes {} % of the room. {jobs:?} have rewritten {} %",
         written * 100 / room,
         rewritten * 100 / room
     );
-    scene.find_caused(Oracle::WayOut, known, text);
+    scene.find(Oracle::WayOut, text);
 }
 
 /// What is known of an agent that the cluster has dropped.
@@ -52,15 +45,15 @@ pub(crate) struct Drop<'a> {
     pub(crate) name: &'a str,
     /// The reason that `plinth status` gives.
     pub(crate) reason: &'a str,
-    /// When its last backup began, if it has kept its schedule since.
-    pub(crate) punctual_since_ms: Option<u64>,
+    /// When the last of its backups began that have succeeded.
+    pub(crate) saved_ms: Option<u64>,
     /// The bytes of deleted data that may wait for it in one shard.
     pub(crate) hold_bytes: u64,
 }
 
 /// Judges the drop of a backup agent.
-pub(crate) fn judge_drop(scene: &Scene, Drop { name, reason, punctual_since_ms, hold_bytes }: Drop) {
-    let Some(since_ms) = punctual_since_ms.map(|ms| ms - RETENTION.as_millis() as u64) else {
+pub(crate) fn judge_drop(scene: &Scene, Drop { name, reason, saved_ms, hold_bytes }: Drop) {
+    let Some(since_ms) = saved_ms.map(|ms| ms - RETENTION.as_millis() as u64) else {
         return scene.excuse(Exemption::AgentBehind, name);
     };
     let freed: u64 = scene.freed.borrow().iter().filter(|(at_ms, _)| *at_ms >= since_ms).map(|(_, bytes)| bytes).sum();
@@ -69,12 +62,10 @@ pub(crate) fn judge_drop(scene: &Scene, Drop { name, reason, punctual_since_ms, 
     }
     let rewrites = Vec::from_iter(scene.logs.applied().rewrites_since(since_ms).cloned());
     let rewritten: u64 = rewrites.iter().map(|rewrite| rewrite.bytes).sum();
-    let rewritten = rewritten + scene.logs.applied().pack_bytes_released(since_ms);
-    let known = (freed + rewritten > hold_bytes / 2).then_some(KnownFailure::RewriteDropsAgent);
     let jobs = std::collections::BTreeSet::from_iter(rewrites.iter().map(|rewrite| rewrite.by));
     let text = format!(
-        "the agent {name} was dropped ({reason}), although it has kept its schedule, and clients have deleted only {freed} bytes \
+        "the agent {name} was dropped ({reason}), although clients have deleted only {freed} bytes \
          of its limit of {hold_bytes}. {jobs:?} have rewritten {rewritten} bytes"
     );
-    scene.find_caused(Oracle::WayOut, known, text);
+    scene.find(Oracle::WayOut, text);
 }

@@ -1,11 +1,10 @@
 //! The oracle of a way out: once the faults are healed and the advice is followed, background work ends and the status is OK.
 //! When everything is then deleted, the disks become empty, which accounts for every used byte.
 
-use super::data;
 use crate::advice::Advisor;
 use crate::agents::Agents;
 use crate::commands::{Printed, text};
-use crate::findings::{KnownFailure, Oracle};
+use crate::findings::Oracle;
 use crate::plan::{CONDEMNED, WRITER_AGE};
 use crate::scene::Scene;
 use std::time::Duration;
@@ -72,29 +71,8 @@ pub(crate) async fn settle(scene: &Scene, agents: &Agents) -> Option<Printed> {
         tokio::time::sleep(LOOK_EVERY).await;
     }
     let text = format!("{SETTLE_TIME_MAX:?} after the last fault, and with all advice followed: {}", left.join("; "));
-    scene.find_caused(Oracle::WayOut, cause(scene, &left).await, text);
+    scene.find(Oracle::WayOut, text);
     None
-}
-
-/// Returns the known failure that keeps a cluster from becoming healthy, if its cause is present.
-async fn cause(scene: &Scene, left: &[String]) -> Option<KnownFailure> {
-    // Stripes that are gone can be neither rewritten nor repaired.
-    let is_about_stripes = |reason: &String| {
-        ["narrow_objects", "owed_stripes", "lost_stripes", "R30"].iter().any(|it| reason.starts_with(it))
-            || reason.contains(r#""job":"repack""#)
-    };
-    if left.iter().all(is_about_stripes) {
-        for entry in scene.shadow.open_entries() {
-            let cause = data::cause_of_loss(scene, &entry);
-            if cause.is_some() && data::insist(scene, &entry).await.is_err() {
-                return cause;
-            }
-        }
-    }
-    let lost = crate::lost::lost_objects(scene).await?;
-    // The queue names a pack only if no object is in it.
-    let is_unused_pack = |path: &String| path.starts_with("_packs/");
-    (!lost.is_empty() && lost.iter().all(is_unused_pack)).then_some(KnownFailure::UnusedPackBlocksRepair)
 }
 
 /// Says what the disks in service still have. Nobody cleans a disk that was declared lost.

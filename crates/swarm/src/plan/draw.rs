@@ -1,6 +1,6 @@
 //! Draws the features and the cluster of a plan from its seed.
 
-use super::{FRAGMENT_BYTES, Plan, SEGMENT_BYTES, VOTERS, incidents, steps};
+use super::{Act, FRAGMENT_BYTES, Plan, SEGMENT_BYTES, Step, VOTERS, incidents, steps};
 use crate::dice::Dice;
 use crate::feature::Feature;
 use plinth_protocol::NodeId;
@@ -11,6 +11,12 @@ use std::time::Duration;
 
 /// Of the runs without `raft recover`, one in so many loses more disks than its code tolerates.
 const DISASTER_ONE_IN: u64 = 6;
+
+/// One seed in so many is crowded: two of the jobs that rewrite stored data run on unequal disks that are 40 to 90 % full, beside
+/// an agent that has the default limits and is late.
+const CROWDED_ONE_IN: u64 = 8;
+const REWRITERS: [Feature; 5] =
+    [Feature::Packs, Feature::Repacks, Feature::Transitions, Feature::NarrowStripes, Feature::Reencryption];
 
 /// A limit of agents that is beyond what the disks of any run hold.
 const HOLD_BYTES: u64 = 256 << 20;
@@ -24,9 +30,26 @@ impl Plan {
         let mut features = draw_features(seed, &dice);
         let has_disaster = dice.one_in(DISASTER_ONE_IN) && !features.contains(&Feature::RaftRecover);
         features.extend(has_disaster.then_some(Feature::Replacements));
+        let is_crowded = seed % CROWDED_ONE_IN == 1;
+        let crowding = Dice::new(seed, 7);
+        if is_crowded {
+            let first = crowding.pick(REWRITERS);
+            let others = Vec::from_iter(REWRITERS.into_iter().filter(|other| *other != first));
+            features.extend([first, Feature::Backups].into_iter().chain(crowding.choose(&others)));
+        }
         let mut plan = Plan::draw_cluster(seed, features, &dice);
+        if is_crowded {
+            plan.sizes.disk_bytes = crowding.pick([[10, 12, 11], [10, 10, 16]]).map(|mib| mib << 20).into();
+            plan.fill_percent = crowding.within(40..91);
+            plan.hold_bytes = None;
+        }
         plan.incidents = incidents::draw(&mut plan, has_disaster, &dice);
         plan.steps = steps::draw(&plan, &dice);
+        if is_crowded {
+            let (number, begins) = (plan.incidents.len() + plan.steps.len(), crowding.seconds(0..40));
+            let (feature, act) = (Feature::Backups, Act::DelayAgent);
+            plan.steps.push(Step { number, feature, awaits: None, begins, cut_off_after: None, act });
+        }
         plan
     }
 

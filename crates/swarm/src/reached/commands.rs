@@ -87,7 +87,7 @@ kinds! {
         ImportTombstones => SITES,
     }
     Job(JobCommand) {
-        FillIn | FinishDeletes | TakeApart | Repack | LearnMoves | ScanMoved | Condemn | SettleMoves | Restore |
+        FillIn | FinishDeletes | TakeApart | Repack | LearnMoves | ScanMoved | Condemn | SettleMoves | SettleRecovery | Restore |
         CreateJob | LeaseJob | ReportJob | ControlJob | IssueToken | MarkMissing | RecordDamage | AdvanceSafePoint |
         HoldRead | ReleaseRead | ParkDeletes | LearnQuotas | Expire | Transition | Reseal | FillClone | RecoverKeys |
         IndexStripes | DivideJob | RebuildIndex | FillInMany | Pack => Drawn,

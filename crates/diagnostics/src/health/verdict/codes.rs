@@ -62,6 +62,7 @@ pub const CODES: &[(&str, &[&str])] = &[
     ("M115", &["WARN", "CRITICAL"]),
     ("M116", &["WARN"]),
     ("M117", &["WARN"]),
+    ("M118", &["WARN"]),
     ("N201", &["WARN"]),
     ("N202", &["WARN"]),
     ("N203", &["WARN"]),

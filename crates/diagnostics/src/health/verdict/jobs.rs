@@ -28,7 +28,9 @@ fn failing(jobs: &[JobRow]) -> impl Iterator<Item = (String, String)> {
         let mut ended = jobs.iter().rev().filter(|job| job.kind == *kind && job.state.is_finished());
         ended.next().filter(has_failed).filter(|_| ended.next().filter(has_failed).is_some())
     });
-    jobs.iter().filter(|job| job.state == JobState::Running).chain(twice).filter_map(|job| {
+    let only_waits =
+        |job: &JobRow| job.result.as_ref().is_some_and(|text| text.starts_with(plinth_protocol::meta::WAITS_FOR));
+    jobs.iter().filter(move |job| job.state == JobState::Running && !only_waits(job)).chain(twice).filter_map(|job| {
         Some((format!("{} keeps failing: {}", job.kind, job.result.as_ref()?), format!("job show {}", job.id)))
     })
 }

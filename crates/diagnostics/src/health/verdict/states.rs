@@ -17,6 +17,8 @@ impl Collected<'_> {
         let (exposed, lost) = (total(|shard| shard.exposed), total(|shard| shard.lost.max(shard.damaged_lost)));
         let Some(stripes) = self.stripes else { return (exposed, lost) };
         let counted = stripes.remaining.get(&0).copied().unwrap_or(0);
+        // The counters include the lost packs that no object uses.
+        let lost = if stripes.complete { lost.saturating_sub(stripes.unused) } else { lost };
         (if stripes.complete { counted } else { counted.max(exposed) }, stripes.lost.max(lost))
     }
 

@@ -8,6 +8,7 @@ use plinth_protocol::meta::{NodeReason, RaftStatus, Recovery};
 use plinth_protocol::stripe::MATRIX_VANDERMONDE;
 use plinth_protocol::{BucketId, ClusterId, DiskId, Epoch, Incarnation, PgId, WriterId};
 
+mod admission;
 mod margins;
 mod outage;
 mod states;
@@ -133,6 +134,7 @@ fn scene(storage: u64, k: u8, m: u8) -> Scene {
         incomplete_snapshots: Vec::new(),
         narrow: None,
         wrong_index: None,
+        unchecked_recovery_ms: None,
         packs: None,
     };
     Scene { map, answers, shards: vec![stat], confirmed: true }

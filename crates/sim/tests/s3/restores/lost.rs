@@ -3,6 +3,7 @@
 use super::*;
 use crate::s3::snapshots::derive;
 use plinth_client::Resealing;
+use plinth_client::rewrites::{Purpose, Rewriter};
 use plinth_protocol::meta::PartsQuery;
 use plinth_protocol::storage::{DeleteFragments, IoClass, StorageAction, StorageRequest};
 use plinth_protocol::stripe::StripeRef;
@@ -108,7 +109,8 @@ async fn a_lost_version_that_was_encrypted_since_the_backup_is_named_and_stops_n
     }
     old.back_up().await;
     let bucket = s3.row("bucket").await.bucket;
-    let resealing = Resealing { client: &s3.client, bucket, is_for_all: true, pace: |_| async {} };
+    let rewriter = Rewriter::new(&s3.client, Purpose::Reseal, &None);
+    let resealing = Resealing { rewriter: &rewriter, bucket, is_for_all: true };
     assert!(resealing.object("a", VersionId::NULL).await.unwrap());
     assert_eq!(s3.lose("bucket", "").await, 2);
     let done = old.restore(s3, RestoreRequest { only_lost: true, ..old.bucket("bucket", None, None) }).await.unwrap();

@@ -71,13 +71,12 @@ fn a_job_that_waits_says_for_what() {
     fn moving(scene: &mut Scene) {
         scene.map.pgs[0].moved = vec![MovedSlot { slot: 0, since: 2, from: Some(DiskId(16)), settled: false }];
     }
-    let rows: [(JobKind, Hurt, &str); 9] = [
+    let rows: [(JobKind, Hurt, &str); 8] = [
         (JobKind::Census, |scene| scene.kill("g1"), "a gateway"),
         (JobKind::Lifecycle, |scene| scene.shards.clear(), "1 object shards"),
         (JobKind::Rebalance, |scene| scene.down(&["s1"]), "s1/d0 does not serve"),
         (JobKind::Rebalance, moving, "retention period"),
         (JobKind::Relocation, |scene| scene.map.disks[0].leaving = true, "a free failure domain"),
-        (JobKind::Repack, |scene| scene.down(&["s1", "s2"]), "no open placement group"),
         (JobKind::Encrypt, |scene| scene.down(&["s1", "s2", "s3", "s4"]), "writes to resume"),
         (
             JobKind::Repair,
