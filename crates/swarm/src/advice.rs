@@ -181,7 +181,11 @@ impl<'a> Advisor<'a> {
                 "R303" if is_due => restore_or_delete_lost(self.scene, self.agents).await,
                 "B801" | "B802" | "B803" | "B808" if is_due => {
                     let is_full = reasons.iter().any(|reason| text(reason, "next").contains("--full"));
+                    let has_gap = reasons.iter().any(|reason| text(reason, "text").ends_with("have no backup agent"));
                     for agent in self.agents.all() {
+                        if has_gap && self.scene.forgotten_ms.get().is_some() {
+                            agent.grant_again(self.scene).await;
+                        }
                         let is_anew = reasons
                             .iter()
                             .any(|it| text(it, "text").contains(&agent.name) && text(it, "text").contains("--anew"));

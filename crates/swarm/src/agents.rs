@@ -132,6 +132,14 @@ impl Agent {
         Ok(())
     }
 
+    /// Repeats its last grant, which a recovery has forgotten.
+    pub(crate) async fn grant_again(&self, scene: &Scene) {
+        // The recovery may have lost the shards of the range too.
+        if self.grant(scene, self.range.get(), true).await.is_err() {
+            let _ = self.grant(scene, None, true).await;
+        }
+    }
+
     /// Keeps it from backing up for a while.
     pub(crate) async fn delay(&self, time: Duration) {
         let _turn = self.turn.lock().await;
@@ -212,10 +220,7 @@ impl Agent {
             {
                 // The new grant protects nothing of the earlier backups.
                 self.saved_ms.set(None);
-                // The recovery may have lost the shards of the range too.
-                if self.grant(scene, self.range.get(), true).await.is_err() {
-                    let _ = self.grant(scene, None, true).await;
-                }
+                self.grant_again(scene).await;
                 Err(failure.into())
             }
             pulled => pulled,
