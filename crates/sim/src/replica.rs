@@ -3,6 +3,7 @@
 use crate::{World, rows};
 use plinth_protocol::cluster::map::{DiskRecord, PlacementGroup, ShardRecord};
 use plinth_protocol::cluster::ranges::ShardRange;
+use plinth_protocol::packs::PACKS;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{DiskId, FragmentId, GROUP_SYSTEM, GroupId, NodeId, Role, StripeId, WriterId};
@@ -171,6 +172,18 @@ impl World {
         self.foremost().values().flat_map(Replica::live_stripes).collect()
     }
 
+    /// Returns the stripes of the packs that no object names.
+    pub fn unused_pack_stripes(&self) -> BTreeSet<StripeId> {
+        let shards = self.foremost();
+        let stripes_at = |place: rows::Place| {
+            let stripes = shards.values().flat_map(|shard| rows::stripes_at(&shard.rows, &place));
+            BTreeSet::from_iter(stripes.map(|stripe| stripe.stripe))
+        };
+        let named = BTreeSet::from_iter(shards.values().flat_map(|shard| rows::named_packs(&shard.rows)));
+        let used = BTreeSet::from_iter(named.iter().flat_map(|pack| stripes_at(rows::Place::object(PACKS, pack))));
+        &stripes_at(rows::Place::bucket(PACKS)) - &used
+    }
+
     /// Returns the stripes of deleted data that wait for garbage collection.
     pub fn doomed_stripes(&self) -> Vec<StripeRef> {
         self.foremost()
@@ -207,7 +220,15 @@ impl World {
     pub(crate) fn foremost(&self) -> BTreeMap<GroupId, Replica> {
         let mut foremost: BTreeMap<GroupId, Replica> = BTreeMap::new();
         let applied = |replica: &Replica| replica.applied().map_or(0, |applied| applied.position.index);
-        for replica in self.replicas() {
+        // A recovered set may have an old replica of a shard that has since moved to another set. Nothing reads that.
+        let map = self.has_recovered.then(|| self.current_map()).flatten();
+        let has_left = |replica: &Replica| {
+            let Some((map, set)) = map.as_ref().and_then(|map| Some((map, map.set_of(replica.node)?))) else {
+                return false;
+            };
+            map.shards.iter().any(|it| it.group == replica.group && it.set() != set && it.destination() != set)
+        };
+        for replica in self.replicas().into_iter().filter(|replica| !has_left(replica)) {
             let is_ahead = foremost.get(&replica.group).is_none_or(|known| applied(known) < applied(&replica));
             if is_ahead {
                 foremost.insert(replica.group, replica);

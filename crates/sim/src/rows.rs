@@ -49,6 +49,11 @@ impl Place {
         Place::object(owner.bucket, &owner.key)
     }
 
+    /// Returns the rows of all keys of a bucket.
+    pub(crate) fn bucket(bucket: BucketId) -> Place {
+        Place(KeyRange::of_prefix(&bucket.0.to_be_bytes()))
+    }
+
     pub(crate) fn object(bucket: BucketId, key: &str) -> Place {
         Place(KeyRange::of_prefix(&row_keys::object(bucket, key)))
     }
@@ -66,6 +71,12 @@ pub(crate) fn stripes_at(rows: &MemoryStore, Place(range): &Place) -> Vec<Stripe
     let bodies = records::<ObjectBody>(rows, Family::Bodies, range).into_iter().map(|(_, body)| body.body);
     let parts = records::<PartRow>(rows, Family::Parts, range).into_iter().map(|(_, part)| part.body);
     bodies.chain(parts).flat_map(stripes).collect()
+}
+
+/// Returns the key of the pack of each packed version.
+pub(crate) fn named_packs(rows: &MemoryStore) -> Vec<String> {
+    let bodies = records::<ObjectBody>(rows, Family::Bodies, &KeyRange::default());
+    bodies.iter().filter_map(|(_, body)| Some(body.body.member()?.at.pack.clone())).collect()
 }
 
 /// Returns the stripes that objects and parts refer to.

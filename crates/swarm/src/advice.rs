@@ -198,6 +198,7 @@ impl<'a> Advisor<'a> {
                 }
                 "J602" if is_due => self.repeat_jobs(&reasons).await,
                 "J603" => self.delete_incomplete_snapshots().await,
+                "M118" if is_due => self.check_recovery().await,
                 "K702" => {}
                 "R306" if looks.is_multiple_of(3 * PATIENCE_LOOKS) => self.drain_damaged_disks().await,
                 "K703" => self.remove_buckets_without_kek(&reasons).await,
@@ -218,6 +219,14 @@ impl<'a> Advisor<'a> {
             if waits.iter().any(|wait| texts.iter().any(|text| wait.contains(text))) {
                 agent.back_up(self.scene, PullOptions::default()).await;
             }
+        }
+    }
+
+    /// Runs a census, and another one if its report asks the operator to vouch for what failed writes have left.
+    async fn check_recovery(&self) {
+        let Ok(report) = self.scene.site.plinth("census run --wait").await else { return };
+        if text(&report.json, "recovery_unchecked").ends_with("--any-orphans") {
+            let _ = self.scene.site.plinth("census run --any-orphans --wait").await;
         }
     }
 

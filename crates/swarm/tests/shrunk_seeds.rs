@@ -54,3 +54,8 @@ fn a_stripe_that_is_copied_back_from_a_returned_disk_no_longer_counts_as_lost() 
 fn a_re_encryption_that_takes_several_backups_keeps_its_progress() {
     passes("12");
 }
+
+#[test]
+fn a_lost_pack_that_no_object_names_is_no_lost_data() {
+    passes("20070");
+}

@@ -173,7 +173,9 @@ pub(super) async fn recover_prefix(actor: &Actor, prefix: &str) {
         return drop(actor.give(&format!("{line} --dry-run")).await);
     }
     let erased = Vec::from_iter(entries.iter().filter(|entry| entry.is_erased.get()).cloned());
-    let roll_back = RollBack::begin(actor, &entries, times);
+    // For the times that it has forgotten, a recovered cluster knows the state from before them.
+    let forgotten_from_ms = forgotten.filter(|(_, to_ms)| times.0 <= *to_ms).map_or(u64::MAX, |(from_ms, _)| from_ms);
+    let roll_back = RollBack::begin(actor, &entries, (times.0.min(forgotten_from_ms), times.1));
     let told = actor.interruptible(scene.site.plinth(&line)).await;
     let is_done = match &told {
         Some(Ok(job)) => {

@@ -34,6 +34,11 @@ fn has_versions(stack: &mut Stack, seen: &[Seen]) -> bool {
 pub(crate) async fn read(scene: &Scene, entry: &Entry, all_versions: bool) -> Result<(), Answer> {
     let (began_ms, all_versions) = (scene.now_ms(), all_versions && entry.is_versioned);
     let seen = scene.site.fetch(&entry.bucket, &entry.key, all_versions).await?;
+    // One part of the answer may be from before a recovery, and another from after it.
+    if scene.forgotten_ms.get().is_some_and(|(_, recovered_ms)| began_ms <= recovered_ms) {
+        scene.excuse(Exemption::ForgottenByRecovery, &entry.path());
+        return Ok(());
+    }
     let content = seen.last().and_then(|seen| seen.content);
     let agrees = |stack: &mut Stack| if all_versions { has_versions(stack, &seen) } else { current(stack) == content };
     let mut history = entry.history.borrow_mut();

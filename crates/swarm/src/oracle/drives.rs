@@ -22,18 +22,23 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// The stripes that rows refer to, and the disks that have their fragments.
 pub(crate) struct Drives {
     pub(crate) stripes: Vec<StripeRef>,
+    /// Those of packs that no object names. They have only copies, so their loss is no loss of data.
+    unused: BTreeSet<plinth_protocol::StripeId>,
     holders: BTreeMap<FragmentId, Vec<DiskRecord>>,
 }
 
 impl Drives {
     /// Looks at the disks of a map.
     pub(crate) async fn of(scene: &Scene, map: &ClusterMap) -> Drives {
-        let (stripes, stored) = scene.site.with_world(|world| (world.live_stripes(), world.stored_fragments())).await;
+        let (stripes, unused, stored) = scene
+            .site
+            .with_world(|world| (world.live_stripes(), world.unused_pack_stripes(), world.stored_fragments()))
+            .await;
         let mut holders = BTreeMap::<_, Vec<_>>::new();
         for (disk, fragment) in stored {
             holders.entry(fragment).or_default().extend(map.disk(disk).cloned());
         }
-        Drives { stripes, holders }
+        Drives { stripes, unused, holders }
     }
 
     /// Returns how many fragments of a stripe are on none of the disks that count.
@@ -158,7 +163,8 @@ impl Watcher {
             ));
         }
         let claimed = &answer["stripes"];
-        let unreadable = drives.stripes.iter().find(|it| !drives.is_readable(it, counts));
+        let unreadable =
+            drives.stripes.iter().find(|it| !drives.is_readable(it, counts) && !drives.unused.contains(&it.stripe));
         if let Some(stripe) = unreadable.filter(|_| claimed["complete"] == true && claimed["lost"] == 0) {
             return Some(format!("the status counts no lost stripe, but {} can't be read", stripe.stripe));
         }

@@ -308,7 +308,7 @@ impl Key {
 
     /// Returns the states that one pending change can lead to.
     fn apply(&self, state: &Possible, number: u64, now_ms: u64) -> Vec<Possible> {
-        let Pending { change, began_ms, .. } = &self.changes[&number];
+        let Pending { change, began_ms, yields_after_ms, .. } = &self.changes[&number];
         let mut pending = state.pending.clone();
         pending.remove(&number);
         let mut outlooks = vec![pending.clone()];
@@ -318,14 +318,19 @@ impl Key {
         }
         if let Change::Write(version) = change {
             // A roll-back leaves a key alone that was written since its start. A DELETE without versioning leaves no trace.
-            let leaves_trace = self.is_versioned || version.content.is_some();
+            // A version may yet be deleted for good, so the roll-back looks for those itself.
+            let leaves_trace = !self.is_versioned && version.content.is_some();
             let has_begun = |other: &u64| self.changes[other].yields_after_ms.is_some_and(|after| after <= *began_ms);
             outlooks[0].retain(|other| !(leaves_trace && has_begun(other)));
             pending.retain(|other| !matches!(self.changes[other].change, Change::RollBack(_)));
             outlooks.push(pending);
         }
         let new = Version { serial: number, written_ms: *began_ms, ..Version::default() };
-        let stacks = self.changed(&state.stack, change, new, now_ms);
+        let has_newer = yields_after_ms.zip(state.stack.last()).is_some_and(|(after, last)| after <= last.written_ms);
+        let stacks = match self.is_versioned && has_newer {
+            true => vec![state.stack.clone()],
+            false => self.changed(&state.stack, change, new, now_ms),
+        };
         let states =
             |stack: Stack| outlooks.iter().map(move |it| Possible { stack: stack.clone(), pending: it.clone() });
         stacks.into_iter().flat_map(states).collect()
