@@ -27,6 +27,9 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
+/// The length of a nonce of AES-GCM.
+const NONCE_BYTES: usize = 12;
+
 /// How long a run may take in simulated time, and a restore into a new cluster.
 const RUN_TIME_MAX: Duration = Duration::from_secs(1_800);
 const RESTORE_TIME_MAX: Duration = Duration::from_secs(300);
@@ -68,8 +71,12 @@ struct Run {
 impl Plan {
     /// Runs the plan. The same plan gives the same trace, in a new process.
     pub fn run(&self, trace: Trace) -> Outcome {
-        let dice = Dice::new(self.seed, 1);
-        plinth_env::seed_secrets(move |bytes| bytes.fill_with(|| dice.draw() as u8));
+        // Nonces have dice of their own, so that the number of sealed blocks changes no key and no name.
+        let (secrets, nonces) = (Dice::new(self.seed, 1), Dice::new(self.seed, 8));
+        plinth_env::seed_secrets(move |bytes| {
+            let dice = if bytes.len() == NONCE_BYTES { &nonces } else { &secrets };
+            bytes.fill_with(|| dice.draw() as u8);
+        });
         plinth_sim::listening(&trace.clone(), || self.run_on(trace))
     }
 

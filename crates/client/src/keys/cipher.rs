@@ -57,7 +57,8 @@ impl Cipher {
     /// Encrypts a block in place, under a random nonce.
     pub(super) fn seal(&self, kernel: Kernel, associated: &[u8], bytes: &mut [u8]) -> Seal {
         const BELOW_LIMIT: &str = "a block is far below the limit of GCM";
-        match kernel {
+        // AWS-LC draws its nonces itself, so a simulated run that must be repeatable seals with `ring`.
+        match if plinth_env::fill_seeded(&mut []) { Kernel::Ring } else { kernel } {
             Kernel::AwsLc => {
                 let new = || RandomizedNonceKey::new(&AES_256_GCM, self.key.expose()).expect("the length is AES-256's");
                 let sealed = self.sealing.get_or_init(new).seal_in_place_separate_tag(Aad::from(associated), bytes);
