@@ -24,6 +24,10 @@ def try_command(cluster, *words):
     return cluster.offline("--profile", cluster.profile, *words)
 
 
+def census(cluster, *options):
+    return try_command(cluster, "census", "run", "--wait", *options)[1]
+
+
 def fill_share(cluster, s3, share, size):
     """Writes objects until the disks have this share of what they take."""
     nodes = cluster.of_role("storage")
@@ -241,18 +245,14 @@ class TestRewrites:
         await_garbage(cluster)
         survivor = recover_from_last_voter(cluster)
         cluster.command("clock", "confirm")
-
-        def census():
-            return try_command(cluster, "census", "run", "--wait", "--any-orphans")[1]
-
-        found = watch(census, lambda it: it.get("orphan_stripes") == 3, "the writer of the new stripes is fenced", 150, every=2)
+        found = watch(lambda: census(cluster, "--any-orphans"), lambda it: it.get("orphan_stripes") == 3, "the writer of the new stripes is fenced", 150, every=2)
         assert found["condemned"] == 0 and "last copies" in found["recovery_unchecked"]
         assert {"M118", "R303"} <= combined.reasons(cluster).keys()
         assert scan(cluster) == objects
         cluster.start([survivor, *cluster.of_role("storage"), *cluster.of_role("gateway")])
         for key, body in objects.items():
             s3.put_object(Bucket=BUCKET, Key=key, Body=body)
-        watch(census, lambda it: it.get("condemned") == 3, "the stripes without rows are condemned", 60, every=2)
+        watch(lambda: census(cluster, "--any-orphans"), lambda it: it.get("condemned") == 3, "the stripes without rows are condemned", 60, every=2)
         assert "M118" not in combined.reasons(cluster)
         assert_has(s3, objects)
 
@@ -271,3 +271,59 @@ class TestRewrites:
         watch(lambda: shown(cluster, job), lambda it: it["state"] == "done", "the job ends", 90, every=0.5)
         assert packing(cluster)["packed_objects"] == len(objects)
         assert_has(s3, objects)
+
+    def test_a_pack_stays_that_has_the_last_copies_of_objects_whose_rewrite_was_missed_too(self, new_cluster):
+        cluster, s3 = started(new_cluster, SHORT_GARBAGE_DAY, meta=3, storage=4, options=["--segment-mib", SEGMENT_MIB, "--code", "2+1"])
+        objects = fill(s3, [50_000] * 10)
+        await_equal_voters(cluster)
+        cluster.of_role("meta")[-1].stop()
+        run_job(cluster, "job", "start", "encrypt", "--new-keys")
+        pack(cluster)
+        recover_from_last_voter(cluster)
+        cluster.command("clock", "confirm")
+        assert "last cop" in census(cluster)["recovery_unchecked"] and "M118" in combined.reasons(cluster)
+        # An operator who can't delete the lost objects, because they are locked, has this way out.
+        assert census(cluster, "--accept-losses")["recovery_unchecked"] is None and "M118" not in combined.reasons(cluster)
+        found = watch(lambda: census(cluster, "--any-orphans"), lambda it: it.get("orphan_stripes") == 1, "the pack's writer is fenced", 150, every=2)
+        assert found["condemned"] == 0 and "last copy" in found["not_condemned"]
+        assert scan(cluster) == objects
+
+    def test_repair_does_not_wait_for_the_end_of_a_rebalance(self, new_cluster):
+        cluster, s3 = started(new_cluster, storage=4, options=["--segment-mib", SEGMENT_MIB, "--code", "2+2"])
+        objects = fill(s3, [300_000] * 40)
+        cluster.restrain("gc", "pause", "--reason", "a test")
+        cluster.join("s5", "storage")
+        until(lambda: [disk["state"] for disk in cluster.command("disk", "list")["items"]] == ["UP"] * 5, "the new disk")
+        cluster.command("layout", "plan", "--rebalance", "--apply")
+        until(lambda: "plinth job resume garbage" in str(cluster.command("status")["waiting"]), "the moves wait for garbage collection", 60, every=1)
+        cluster.node("s2").kill()
+        until(lambda: "DOWN" in [it["state"] for it in cluster.command("node", "list")["items"]], "the node is down")
+        cluster.command("disk", "replace", "s2/d0")
+        until(lambda: cluster.command("status")["stripes"]["full"] == len(objects), "all stripes are whole", 60, every=1)
+        cluster.command("gc", "resume")
+        until(lambda: not cluster.command("status")["waiting"], "the moves end", 60, every=1)
+        await_garbage(cluster)
+        assert census(cluster)["stripes"]["whole"] == len(objects)
+        for name in "s1", "s5":
+            cluster.node(name).kill()
+        assert_has(s3, objects)
+
+    def test_the_packs_of_a_cancelled_job_hold_up_no_other_rewrite(self, new_cluster):
+        cluster, s3 = started(new_cluster, storage=4, options=["--segment-mib", 16, "--capacity-mib", 192, "--code", "2+1"])
+        cluster.set_retention(900)
+        fill_share(cluster, s3, 0.6, 200_000)
+        job = cluster.command("job", "start", "pack")["id"]
+        until(lambda: "retention period" in str(shown(cluster, job)["waits_for"]), "the packs are written")
+        cluster.command("job", "cancel", job, "--reason", "a test")
+        cluster.set_retention(1)
+        s3.put_object(Bucket=BUCKET, Key="more", Body=random.randbytes(20_000_000))
+        job = cluster.command("job", "start", "encrypt", "--new-keys")["id"]
+        watch(lambda: shown(cluster, job), lambda it: it["progress"] and it["progress"]["done"] > 100, "the job goes on", 60)
+
+    def test_the_status_names_a_re_encryption_that_cannot_read(self, new_cluster):
+        cluster, s3 = started(new_cluster, storage=5, options=["--segment-mib", SEGMENT_MIB, "--code", "1+1"])
+        fill(s3, [30_000] * 80)
+        for name in "s1", "s2":
+            cluster.node(name).kill()
+        cluster.command("job", "start", "encrypt", "--new-keys")
+        until(lambda: "J602" in combined.reasons(cluster), "the status names the job", 120, every=2)

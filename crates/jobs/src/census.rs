@@ -45,7 +45,7 @@ mod stripe_file;
 mod worker;
 
 pub use fragment_list::{FragmentList, ListedDisk, write_list};
-pub use plinth_protocol::meta::ANY_ORPHANS;
+pub use plinth_protocol::meta::{ACCEPT_LOSSES, ANY_ORPHANS};
 pub use report::{CensusReport, FragmentCounts, LostObject, StripeCounts, Unclaimed, UncountedDisk};
 pub use requests::RECOVERY_REASON;
 pub use stripe_file::StripeFileWriter;
@@ -93,12 +93,20 @@ pub struct CensusLimits {
     /// Largest share of all stripes, and of those of a shard, in percent, that may be orphans: if there are more, none
     /// is condemned.
     pub orphans_percent_max: u64,
+    /// A recovery counts as checked although the disks may have last copies.
+    pub accepts_losses: bool,
 }
 
 impl Default for CensusLimits {
     /// 96 MiB of fragments.
     fn default() -> Self {
-        CensusLimits { fragments_max: 4 << 20, examples_max: 20, condemned_max: 10_000, orphans_percent_max: 5 }
+        CensusLimits {
+            fragments_max: 4 << 20,
+            examples_max: 20,
+            condemned_max: 10_000,
+            orphans_percent_max: 5,
+            accepts_losses: false,
+        }
     }
 }
 
@@ -125,7 +133,7 @@ pub fn run<'a>(
         let recovered_ms = census.count_and_check(StripeId(0), None, report).await?;
         sampled.unmark(client, |disk| !census.silent.contains_key(disk)).await;
         census.name_silent_disks();
-        recovery::settle(client, recovered_ms, &mut census.found).await?;
+        recovery::settle(client, recovered_ms, limits.accepts_losses, &mut census.found).await?;
         let orphans = std::mem::take(&mut census.orphans);
         orphans.condemn(client, limits.orphans_percent_max, census.referred, &mut census.found).await;
         census.finish().await

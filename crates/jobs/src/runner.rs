@@ -157,7 +157,11 @@ impl Steering for Progress {
     }
 
     fn note_wait(&self, wait: Option<&Failure>) {
-        self.note_failure(wait);
+        // A permit ends a wait. Whether the step's failures have ended shows only at its end.
+        let is_wait = |text: &String| text.starts_with(WAITS_FOR) || text.starts_with(STUCK_WAITING_FOR);
+        if wait.is_some() || self.failure().as_ref().is_some_and(is_wait) {
+            self.note_failure(wait);
+        }
     }
 }
 

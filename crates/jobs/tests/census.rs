@@ -15,7 +15,8 @@ use plinth_protocol::{FailureKind, HybridTime, UploadId};
 use std::sync::atomic::Ordering::Relaxed;
 
 /// So few fragments that a census takes several batches.
-const FEW: CensusLimits = CensusLimits { fragments_max: 8, examples_max: 2, condemned_max: 2, orphans_percent_max: 5 };
+const FEW: CensusLimits =
+    CensusLimits { fragments_max: 8, examples_max: 2, condemned_max: 2, orphans_percent_max: 5, accepts_losses: false };
 
 async fn count_with(client: &Client, limits: CensusLimits) -> CensusReport {
     let mut last = (0, 0);

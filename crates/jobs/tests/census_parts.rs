@@ -18,8 +18,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// So few fragments that a census of 20 objects has several parts.
-const LIMITS: CensusLimits =
-    CensusLimits { fragments_max: 12, examples_max: 20, condemned_max: 100, orphans_percent_max: 20 };
+const LIMITS: CensusLimits = CensusLimits {
+    fragments_max: 12,
+    examples_max: 20,
+    condemned_max: 100,
+    orphans_percent_max: 20,
+    accepts_losses: false,
+};
 const WORKER: CensusWorker = CensusWorker { limits: LIMITS };
 /// How long each count of a part takes in the tests with runners.
 const PART_TIME: Duration = Duration::from_secs(20);

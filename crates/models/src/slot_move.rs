@@ -47,7 +47,7 @@ pub enum Guard {
     CopiedFirst,
     /// Nor before the fragment that it lacks since a loss has been rebuilt there.
     RebuiltFirst,
-    /// A disk from which a slot is being copied gets no other slot of the group.
+    /// A disk from which a slot is being copied gets no other slot of the group, unless that slot's disk is lost.
     OwnDisk,
     /// A slot that moves on keeps the disk from which it is being copied.
     KeepsSource,
@@ -261,10 +261,11 @@ impl SlotMove {
         self.without != Some(guard)
     }
 
-    /// Returns whether a disk may get a slot of a group.
-    pub fn may_take(&self, group: &Group, slot: u8, disk: u8) -> bool {
+    /// Returns whether a disk may get a slot of a group. `lost` has a bit for each lost disk.
+    pub fn may_take(&self, group: &Group, slot: u8, disk: u8, lost: u32) -> bool {
         let is_source = |moved: &Moved| moved.from == Some(disk) && moved.slot != slot && self.has(Guard::OwnDisk);
-        !group.disks.contains(&disk) && !group.moved.iter().any(is_source)
+        let is_rebuilt = has_bit(lost, group.disks[usize::from(slot)]);
+        !group.disks.contains(&disk) && (is_rebuilt || !group.moved.iter().any(is_source))
     }
 
     /// Gives the slots of lost and leaving disks to those that `choose` names, given the group so far and the slot. Returns
@@ -383,7 +384,7 @@ impl SlotMove {
         self.replace(&state.group, state.disks, |group, slot| {
             let is_source = |disk| group.moved.iter().any(|moved| moved.slot == slot && moved.from == Some(disk));
             let mut free = (0..DISKS).filter(|disk| is_source(*disk) == (action == Action::Return));
-            free.find(|disk| !has_bit(barred, *disk) && self.may_take(group, slot, *disk))
+            free.find(|disk| !has_bit(barred, *disk) && self.may_take(group, slot, *disk, state.disks.lost))
         })
     }
 

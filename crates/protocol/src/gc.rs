@@ -11,6 +11,8 @@ pub const RETENTION_MS: u64 = 15 * 60 * 1000;
 pub const HOLD_MS_MAX: u64 = 24 * 60 * 60 * 1000;
 /// The initial cursor of a census that may condemn any number of orphans. Only an operator sets it.
 pub const ANY_ORPHANS: &[u8] = b"any orphans";
+/// The initial cursor of a census that ends the check of a recovery, although the disks may have last copies.
+pub const ACCEPT_LOSSES: &[u8] = b"accept losses";
 
 record! {
     /// How long a shard keeps deleted and condemned stripes.

@@ -59,3 +59,18 @@ fn a_re_encryption_that_takes_several_backups_keeps_its_progress() {
 fn a_lost_pack_that_no_object_names_is_no_lost_data() {
     passes("20070");
 }
+
+#[test]
+fn the_restore_of_lost_objects_gets_no_agent_dropped() {
+    passes("21001");
+}
+
+#[test]
+fn a_bucket_thaws_although_a_recovery_has_missed_the_end_of_its_shred() {
+    passes("21004");
+}
+
+#[test]
+fn a_restore_that_keeps_new_objects_does_not_hide_an_undeleted_one() {
+    passes("21048");
+}

@@ -3,6 +3,7 @@
 
 use super::answers;
 use super::requests::RunCensus;
+use crate::cluster::feature::require;
 use crate::jobs::answers::JobChange;
 use crate::jobs::control::begun;
 use crate::jobs::control::{look, rows, watch};
@@ -12,8 +13,9 @@ use crate::report::Report;
 use bytes::Bytes;
 use plinth_diagnostics::answer::Either;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit};
-use plinth_jobs::census::{ANY_ORPHANS, CensusReport};
+use plinth_jobs::census::{ACCEPT_LOSSES, ANY_ORPHANS, CensusReport};
 use plinth_protocol::JobId;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{Command as Change, CreateJob, JobCommand, JobKind, JobRow, JobState, Outcome, Reply};
 use plinth_protocol::repair::damage::CENSUS_REASON;
 use std::time::Duration;
@@ -26,9 +28,13 @@ pub(crate) async fn run(
     operator: &Operator,
     request: &RunCensus,
 ) -> Result<Report<Either<JobChange, answers::Census>>, Error> {
-    look(operator).await?;
+    let map = look(operator).await?.map;
+    if request.accept_losses {
+        require(&map, Feature::CheckedRecoveries)?;
+    }
     let (by, reason) = (operator.name(), request.reason.clone());
-    let cursor = request.any_orphans.then(|| Bytes::from_static(ANY_ORPHANS));
+    let cursor = request.any_orphans.then_some(ANY_ORPHANS).or(request.accept_losses.then_some(ACCEPT_LOSSES));
+    let cursor = cursor.map(Bytes::from_static);
     let create = CreateJob { kind: JobKind::Census, by, reason, idle_ms: None, cursor };
     let row = begin(operator, create, request.wait).await?;
     if !request.wait {

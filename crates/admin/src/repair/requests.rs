@@ -26,6 +26,10 @@ pub struct RunCensus {
     /// they exceed 5 % of all stripes, because that suggests missing metadata.
     #[arg(long)]
     pub any_orphans: bool,
+    /// Ends the check of a recovery of the metadata although objects are still lost. Drains and rewrites then go on, and may
+    /// destroy the last copies of those objects.
+    #[arg(long, conflicts_with = "any_orphans")]
+    pub accept_losses: bool,
     /// The reason, which `job list` shows.
     #[arg(long, default_value = "", value_parser = reason::any)]
     pub reason: String,

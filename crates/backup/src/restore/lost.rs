@@ -243,7 +243,8 @@ impl Repairer {
             return Ok(false);
         }
         if !living.is_stored_like(&saved) {
-            let text = "it was re-encrypted since that time: name another time, or restore it with --as";
+            let text = "it was re-encrypted since that time: name another time, or restore it with --as. After a recovery of \
+                        the metadata, make a backup first";
             return Err(RestoreError::Damaged(text.into()));
         }
         let (target, is_compressed) = (&self.target, saved.compression.is_some());

@@ -50,6 +50,8 @@ struct Copier {
     has_snapshots: bool,
     /// It is its source for other locations.
     is_original: bool,
+    /// The bucket in the backup, if living objects stay whose keys have none there.
+    keeps_new_of: Option<BucketId>,
     lost: Arc<BTreeSet<(String, HybridTime)>>,
 }
 
@@ -74,6 +76,7 @@ impl Restore {
             may_have_some,
             has_snapshots,
             is_original,
+            keeps_new_of: self.request.keeps_new.then_some(plan.source.bucket),
             lost,
         });
         self.source.each_batch(&plan.selection, |batch| copier.clone().copy(batch)).await?;
@@ -130,6 +133,13 @@ impl Copier {
             return Ok(written);
         }
         let latest = if self.may_have_some || tries > 0 { self.find(key, None).await? } else { None };
+        // Somebody has undone the key's deletion since, and this version would hide the object again.
+        if let Some(bucket) = self.keeps_new_of
+            && latest.as_ref().is_some_and(|latest| !latest.marker && latest.modified < row.modified)
+            && !self.source.rows.has_object(bucket, key)?
+        {
+            return Ok(written);
+        }
         let is_there = match &latest {
             _ if self.has_snapshots => true,
             Some(latest) if !self.has_versions() || latest.version == row.version => true,

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
 /// What the stripes of a pack are good for that no row refers to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RowlessPack {
     /// No object needs them.
     Unneeded,
@@ -26,6 +26,8 @@ pub enum RowlessPack {
     Rescued(usize),
     /// The stripe with its table is not among them, so nothing tells who its members are.
     WithoutTable,
+    /// It has other bytes of this key than the key's row names, and those can't be read. A recovery may have missed a rewrite.
+    LastCopy(String),
 }
 
 /// The fragments that disks have listed for a census, by stripe.
@@ -170,11 +172,17 @@ impl Client {
             return Ok(RowlessPack::Unneeded);
         };
         let by_stripe = BTreeMap::from_iter(table.located(table_bytes).map(|it| (it.1.original.stripe, it)));
-        let mut rescued = 0;
+        let keys = BTreeSet::from_iter(table.entries.iter().map(|entry| &entry.key));
+        let (mut rescued, mut last_copy) = (0, None);
         for object in self.find_in_table(&table, SmallSelection::Any).await? {
             let body = &object.body;
             let original = &body.stored_stripes()[0];
-            let Some((number, entry, range)) = by_stripe.get(&original.stripe) else { continue };
+            let Some((number, entry, range)) = by_stripe.get(&original.stripe) else {
+                if keys.contains(&object.key) && self.read_stored(body, original).await.is_err() {
+                    last_copy = Some(RowlessPack::LastCopy(object.key));
+                }
+                continue;
+            };
             let is_member = body.member().is_some_and(|member| member.at.pack == key);
             if !is_member && self.read_stored(body, original).await.is_ok() {
                 continue;
@@ -187,7 +195,7 @@ impl Client {
             self.rescue(&table, *number, object, &blocks).await?;
             rescued += 1;
         }
-        Ok(if rescued == 0 { RowlessPack::Unneeded } else { RowlessPack::Rescued(rescued) })
+        Ok(if rescued == 0 { last_copy.unwrap_or(RowlessPack::Unneeded) } else { RowlessPack::Rescued(rescued) })
     }
 
     /// Returns references to where the map expects a stripe that a fragment's header describes: the disks that it was written to,

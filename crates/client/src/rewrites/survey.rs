@@ -4,11 +4,11 @@ use super::purpose::Purpose;
 use super::room::{PoolRoom, disk_bytes};
 use super::wait::Wait;
 use plinth_protocol::backup::backlog::{Backlogs, Holding};
-use plinth_protocol::cluster::map::ClusterMap;
+use plinth_protocol::cluster::map::{ClusterMap, State};
 use plinth_protocol::cluster::pools::{PoolId, Striping};
 use plinth_protocol::meta::{JobKind, JobRow, JobState, ShardStat};
 use plinth_protocol::storage::IoClass;
-use plinth_protocol::{GroupId, HybridTime};
+use plinth_protocol::{GroupId, HybridTime, Role};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A batch of rewrites has at most one part in so many of a backup agent's limit on deleted data.
@@ -44,6 +44,8 @@ pub struct Survey {
     recovery: Option<Wait>,
     is_garbage_paused: bool,
     urgent: BTreeSet<JobKind>,
+    /// The gateways that are up. None sees what the others have in flight, so each takes only its share.
+    gateways: u64,
     backlogs: Option<Backlogs>,
 }
 
@@ -57,11 +59,12 @@ struct PoolFacts {
 }
 
 /// Estimates the bytes that await garbage collection or a switch, if they were all in one pool. Shards don't count them by pools.
-fn doomed_bytes(striping: Striping, shards: &[ShardStat], pending_bytes: u64) -> u64 {
+/// Only a running pack job switches packs. Without one, nothing will free their room, so they are just used bytes.
+fn doomed_bytes(striping: Striping, shards: &[ShardStat], pending_bytes: u64, is_packing: bool) -> u64 {
     let deletes = shards.iter().map(|shard| shard.deferred_deletes.saturating_sub(shard.condemned.unwrap_or(0)));
     let deletes = deletes.fold(0, u64::saturating_add).max(1);
     let garbage = disk_bytes(striping, pending_bytes / deletes).saturating_mul(deletes);
-    let counts = shards.iter().filter_map(|shard| shard.packs);
+    let counts = shards.iter().filter_map(|shard| shard.packs).filter(|_| is_packing);
     let unswitched = counts.map(|it| (it.packs.disk_bytes / it.packs.count.max(1)).saturating_mul(it.unswitched));
     unswitched.fold(garbage, u64::saturating_add)
 }
@@ -75,10 +78,13 @@ impl Survey {
         pending_bytes: u64,
         backlogs: Option<Backlogs>,
     ) -> Survey {
+        let is_packing = jobs.iter().any(|job| job.kind == JobKind::Pack && job.state == JobState::Running);
+        let gateways = map.nodes.iter().filter(|node| node.state == State::Up && node.roles.contains(&Role::Gateway));
         let facts = |pool| {
             let striping = map.striping(pool);
             let used = map.disks.iter().filter(|disk| disk.pool == pool).filter_map(|disk| disk.used_bytes);
-            let doomed_bytes = doomed_bytes(striping, shards, pending_bytes).min(used.fold(0, u64::saturating_add));
+            let doomed_bytes =
+                doomed_bytes(striping, shards, pending_bytes, is_packing).min(used.fold(0, u64::saturating_add));
             let name = map.pools().name(pool).to_string();
             (pool, PoolFacts { name, striping, room: PoolRoom::of(map, pool), doomed_bytes })
         };
@@ -91,6 +97,7 @@ impl Survey {
                 .filter(|job| !job.state.is_finished() && job.is_urgent(now))
                 .map(|it| it.kind)
                 .collect(),
+            gateways: gateways.count().max(1) as u64,
             backlogs,
         }
     }
@@ -105,10 +112,20 @@ impl Survey {
         self.backlogs().and_then(Backlogs::hold_bytes_min).map_or(u64::MAX, |bytes| (bytes / HOLD_PARTS).max(1))
     }
 
-    /// Returns the bytes that a rewrite writes to disks.
-    pub(super) fn written_bytes(&self, rewrite: Rewrite) -> u64 {
-        let pool = self.pools.get(&rewrite.pool).filter(|_| rewrite.purpose != Purpose::Switch);
-        pool.map_or(0, |pool| disk_bytes(pool.striping, rewrite.bytes))
+    /// Returns how many gateways may be admitting rewrites of a purpose at the same time. The pack job runs on one.
+    fn sharers(&self, purpose: Purpose) -> u64 {
+        if matches!(purpose, Purpose::Pack | Purpose::Switch) { 1 } else { self.gateways }
+    }
+
+    /// Returns the bytes on disks that a rewrite counts for.
+    pub(super) fn written_bytes(&self, Rewrite { purpose, pool, bytes, .. }: Rewrite) -> u64 {
+        let pool = self.pools.get(&pool).filter(|_| purpose != Purpose::Switch);
+        pool.map_or(0, |pool| disk_bytes(pool.striping, bytes)).saturating_mul(self.sharers(purpose))
+    }
+
+    /// Returns the bytes that a rewrite counts for against the limits of agents.
+    pub(super) fn replaced_bytes(&self, Rewrite { purpose, bytes, .. }: Rewrite) -> u64 {
+        if purpose == Purpose::Pack { 0 } else { bytes.saturating_mul(self.sharers(purpose)) }
     }
 
     /// Returns the class of a rewrite's writes if it may begin. An urgent job waits only for a recovery, disks and room.
@@ -131,10 +148,11 @@ impl Survey {
     }
 
     /// Leaves half of each agent's limits to clients.
-    fn judge_agents(&self, Rewrite { purpose, group, bytes, .. }: Rewrite, admitted: &Admitted) -> Result<(), Wait> {
+    fn judge_agents(&self, rewrite: Rewrite, admitted: &Admitted) -> Result<(), Wait> {
+        let (Rewrite { purpose, group, .. }, bytes) = (rewrite, self.replaced_bytes(rewrite));
         let Some(backlogs) = &self.backlogs else { return Ok(()) };
         if let Some(grant) = backlogs.of_shard(group).find(|grant| bytes > grant.limits.hold_bytes / 2) {
-            return Err(Wait::Limit(purpose, grant.name.clone(), bytes));
+            return Err(Wait::Limit(purpose, grant.name.clone(), bytes.saturating_mul(2)));
         }
         let mut added = admitted.replaced.clone();
         let in_shard = added.entry(group).or_default();

@@ -10,7 +10,7 @@ use plinth_protocol::backup::backlog::Backlogs;
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, Feature, State};
 use plinth_protocol::meta::{JobsQuery, Query, Reply, ShardStat};
 use plinth_protocol::storage::IoClass;
-use plinth_protocol::{Failure, GROUP_SYSTEM, GroupId, HybridTime, Role};
+use plinth_protocol::{Failure, GROUP_SYSTEM, GroupId, HybridTime};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -31,13 +31,10 @@ impl Client {
     }
 
     pub(super) async fn admit_rewrite(&self, rewrite: Rewrite) -> Result<(Charge, IoClass), Wait> {
-        let map = self.map();
-        let gateways = map.nodes.iter().filter(|node| node.state == State::Up && node.roles.contains(&Role::Gateway));
-        let gateways = gateways.count().max(1) as u64;
         let survey = self.rewrite_survey().await?;
         {
             let mut tally = self.tally();
-            let charged = tally.charge(&survey, rewrite, gateways);
+            let charged = tally.charge(&survey, rewrite);
             if charged.is_ok() || tally.ended == Admitted::default() {
                 return charged;
             }
@@ -45,7 +42,7 @@ impl Client {
             tally.survey = None;
         }
         let survey = self.rewrite_survey().await?;
-        self.tally().charge(&survey, rewrite, gateways)
+        self.tally().charge(&survey, rewrite)
     }
 
     /// Returns a recent survey of the cluster.

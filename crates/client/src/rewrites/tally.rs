@@ -71,22 +71,11 @@ impl Tally {
         (at.elapsed() < pause).then(|| Wait::Retry(last.clone()))
     }
 
-    pub(super) fn charge(
-        &mut self,
-        survey: &Survey,
-        rewrite: Rewrite,
-        gateways: u64,
-    ) -> Result<(Charge, IoClass), Wait> {
+    pub(super) fn charge(&mut self, survey: &Survey, rewrite: Rewrite) -> Result<(Charge, IoClass), Wait> {
         self.backoff(rewrite.purpose).map_or(Ok(()), Err)?;
         let io_class = survey.judge(rewrite, &self.admitted())?;
         self.next_number += 1;
-        // Every other gateway may be admitting as much. The permits of one switch must not crowd each other out, though.
-        let replaced_bytes = match rewrite.purpose {
-            Purpose::Pack => 0,
-            Purpose::Switch => rewrite.bytes,
-            _ => rewrite.bytes.saturating_mul(gateways),
-        };
-        let written_bytes = survey.written_bytes(rewrite).saturating_mul(gateways);
+        let (written_bytes, replaced_bytes) = (survey.written_bytes(rewrite), survey.replaced_bytes(rewrite));
         let charge =
             Charge { number: self.next_number, rewrite, written_bytes, replaced_bytes, admitted: Instant::now() };
         self.in_flight.insert(charge.number, charge);

@@ -19,7 +19,7 @@ pub enum Wait {
     Resumption,
     /// The named agent would be beyond half of a limit.
     Backup(Purpose, String),
-    /// The rewrite alone has more bytes than half of the named agent's limit.
+    /// One rewrite alone needs so many bytes as the named agent's limit.
     Limit(Purpose, String, u64),
     /// The named pool has no placement group whose disks are all up.
     Disks(String, Code),
@@ -61,8 +61,8 @@ impl fmt::Display for Wait {
             ),
             Wait::Limit(purpose, agent, bytes) => write!(
                 out,
-                "a higher limit of the backup agent {agent}, since one object would replace {bytes} bytes. Grant it twice \
-                 as many with --hold-bytes, or risk its restore points: {}",
+                "a higher limit of the backup agent {agent}, because of a large object. Grant it at least \
+                 --hold-bytes {bytes}, or risk its restore points: {}",
                 urge(purpose)
             ),
             Wait::Disks(pool, code) => {

@@ -13,7 +13,7 @@
 //! A storage node may invent fragments. So stripes that two nodes list are condemned first, and a disk that lists too many
 //! without a row is not asked for more.
 
-use super::report::{CensusReport, LAST_COPIES};
+use super::report::{CensusReport, LAST_COPIES, REMEDIES};
 use crate::controls::Controls;
 use futures_util::future::join_all;
 use plinth_client::Client;
@@ -270,7 +270,7 @@ impl Orphans {
                 for (orphan, has_lost_data) in some.iter().zip(join_all(asked).await) {
                     match has_lost_data {
                         Ok(false) => orphans.push(orphan.clone()),
-                        Ok(true) => found.not_condemned = Some(LAST_COPIES.into()),
+                        Ok(true) => found.not_condemned = Some(format!("{LAST_COPIES}. {REMEDIES}")),
                         Err(failure) => found.not_condemned = Some(format!("objects may need some of them: {failure}")),
                     }
                 }

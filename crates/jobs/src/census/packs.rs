@@ -3,7 +3,7 @@
 //! The members of a pack are in other shards than its row. So a recovery from one metadata node can lose the row, while
 //! members that name the pack remain.
 
-use super::report::{CensusReport, VOUCH};
+use super::report::{CensusReport, REMEDIES, VOUCH};
 use plinth_client::{Client, Listed, RowlessPack};
 use plinth_protocol::meta::Orphan;
 use plinth_protocol::packs::PACKS;
@@ -38,6 +38,9 @@ pub(super) async fn rescue(
                 );
                 found.rescued += count as u64;
                 format!("{count} objects needed it, and have stripes of their own now. The next census condemns it")
+            }
+            Ok(RowlessPack::LastCopy(key)) => {
+                format!("it may have the last copy of the lost object {key:?}. {REMEDIES}")
             }
             Err(failure) => format!("objects may need it: {failure}"),
         };

@@ -213,7 +213,7 @@ pub(super) async fn sum_up(
     sampled.unmark(client, |disk| silent.has_answered(*disk)).await;
     silent.report(client, &mut found);
     // A part that began before the recovery has not checked it.
-    super::recovery::settle(client, recoveries.into_iter().min().flatten(), &mut found).await?;
+    super::recovery::settle(client, recoveries.into_iter().min().flatten(), limits.accepts_losses, &mut found).await?;
     if may_condemn(limits.orphans_percent_max, referred, &mut found) {
         condemn(client, limits, referred, spans, &mut found).await?;
     }

@@ -4,13 +4,13 @@
 //! a pack, or in stripes to which no row refers. So the shard remembers the recovery until a census has looked at all packs and
 //! at all such stripes, however young. Until then the status warns, no orphan is condemned, rewrites wait, and no disk is emptied.
 //!
-//! The census gives objects their bytes back from packs. Any other possible last copy keeps the recovery unchecked, until an
-//! operator has restored or deleted its object.
+//! The census gives objects their bytes back from packs. Any object that is still lost keeps the recovery unchecked, because its
+//! last copy may be anywhere, even on disks that the recovered map lacks. An operator restores or deletes it, or accepts the loss.
 
 use super::orphans::describe_one;
 use super::packs;
 use super::patience::{META_TIMEOUT, patiently};
-use super::report::{CensusReport, LAST_COPIES, VOUCH};
+use super::report::{CensusReport, REMEDIES, VOUCH};
 use crate::bucket_scan::shard_stat;
 use futures_util::future::join_all;
 use plinth_client::{Client, Listed};
@@ -95,7 +95,7 @@ impl Check {
             }
         }
         if !last_copies.is_empty() {
-            found.note_unchecked(LAST_COPIES.into());
+            found.note_unchecked(lost_objects());
         }
         last_copies
     }
@@ -118,13 +118,27 @@ async fn judge(client: &Client, fragments: &[(DiskId, FragmentId)]) -> Result<Op
     Ok(Some((orphan, has_lost_data)))
 }
 
+fn lost_objects() -> String {
+    format!(
+        "the last copies of lost objects may be on the disks, also on those of nodes that the recovery has forgotten. {REMEDIES}. \
+         To go on without that: plinth census run --accept-losses"
+    )
+}
+
 /// Tells the shards that the recoveries up to a time are checked, unless the finished report has something against that.
 pub(super) async fn settle(
     client: &Client,
     recovered_ms: Option<u64>,
+    accepts_losses: bool,
     found: &mut CensusReport,
 ) -> Result<(), Failure> {
     let Some(recovered_ms) = recovered_ms else { return Ok(()) };
+    if found.stripes.lost > 0 {
+        found.note_unchecked(lost_objects());
+    }
+    if accepts_losses {
+        found.recovery_unchecked = None;
+    }
     if let Some(disk) = found.disks_not_counted.first() {
         found.note_unchecked(format!("the disk {} has not answered. Bring it back, or declare it lost", disk.name));
     }

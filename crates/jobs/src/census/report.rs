@@ -8,8 +8,9 @@ use std::fmt;
 /// What an operator can do about stripes of which nothing can be found out.
 pub(super) const VOUCH: &str = "If failed writes have left it: plinth census run --any-orphans";
 /// Why stripes stay whose objects have lost their data.
-pub(super) const LAST_COPIES: &str = "stripes without a row may be the last copies of lost objects. Restore these objects, \
-    rescue them with plinth recover scan, or delete them";
+pub(super) const LAST_COPIES: &str = "stripes without a row may be the last copies of lost objects";
+/// What an operator can do about lost objects that may have a last copy.
+pub(super) const REMEDIES: &str = "Restore the lost objects, rescue them with plinth recover scan, or delete them";
 
 /// The result of a census.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]

@@ -6,7 +6,7 @@ use crate::runner::{Next, Parts, Progress, Step, Worker};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use plinth_client::Client;
-use plinth_protocol::meta::{ANY_ORPHANS, JOB_RESULT_BYTES_MAX, JobKind, JobsQuery, Query, Reply};
+use plinth_protocol::meta::{ACCEPT_LOSSES, ANY_ORPHANS, JOB_RESULT_BYTES_MAX, JobKind, JobsQuery, Query, Reply};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM};
 use tokio::time::Instant;
@@ -23,6 +23,7 @@ impl CensusWorker {
     fn limits_for(&self, cursor: Option<&[u8]>) -> CensusLimits {
         match cursor {
             Some(ANY_ORPHANS) => CensusLimits { orphans_percent_max: 100, ..self.limits },
+            Some(ACCEPT_LOSSES) => CensusLimits { accepts_losses: true, ..self.limits },
             _ => self.limits,
         }
     }
@@ -63,7 +64,7 @@ impl Worker for CensusWorker {
         Box::pin(async move {
             let mut tell = |done, total| progress.tell(done, total, parts::UNIT);
             let next = match cursor.as_deref() {
-                None | Some(ANY_ORPHANS) => {
+                None | Some(ANY_ORPHANS | ACCEPT_LOSSES) => {
                     let report = run(client, &mut tell, self.limits_for(cursor.as_deref())).await?;
                     Next::Done(report.into_json(JOB_RESULT_BYTES_MAX))
                 }

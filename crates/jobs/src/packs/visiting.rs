@@ -106,9 +106,10 @@ impl Run<'_> {
         let permits = conditions::admit_switch(self.client, self.switching, pack).await?;
         let switched = match self.client.check_pack(pack).await {
             Ok(table) => self.client.switch_pack(&permits, pack, &table, since).await,
-            Err(_) if self.client.abandon_if_lost(pack, since).await? => {
-                Err(Failure::new(FailureKind::Conflict, "it is lost: plinth repair queue --below 0"))
-            }
+            Err(_) if self.client.abandon_if_lost(pack, since).await? => Err(Failure::new(
+                FailureKind::Conflict,
+                "it is lost. Any objects that were switched to it are in: plinth repair queue --below 0",
+            )),
             Err(failure) => Err(Failure::new(FailureKind::Conflict, failure.text)),
         };
         self.bytes += pack.entry_bytes();

@@ -5,19 +5,40 @@ use super::steps::{Steps, tell};
 use crate::queries;
 use crate::service::KekError;
 use plinth_iam::kms::KmsError;
-use plinth_protocol::JobId;
 use plinth_protocol::keys::destruction::{Gate, SetGate, ShredRow, ShredState, ShredStep, StepShred};
 use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::meta::{JobKind, KeyCommand};
+use plinth_protocol::{FailureKind, JobId};
 
 pub(super) async fn run(steps: &Steps) {
+    // The sets of metadata nodes when the gates were last checked. Every recovery changes them.
+    let mut checked = None;
     loop {
         if steps.pause().await {
+            let sets = steps.client.map().all_sets();
+            if sets.len() > 1 && checked.as_ref() != Some(&sets) {
+                checked = thaw_again(steps).await.is_ok().then_some(sets);
+            }
             for job in steps.jobs(JobKind::Shred).await.unwrap_or_default() {
                 tell("shred", carry_on(steps, job.id).await);
             }
         }
     }
+}
+
+/// Opens the gates again that shreds have closed and opened. The recovery of a further set may have missed the opening.
+async fn thaw_again(steps: &Steps) -> Result<(), KekError> {
+    for shred in queries::shreds(&steps.client).await? {
+        let is_open = matches!(shred.state, ShredState::Waiting | ShredState::Cancelled | ShredState::Refused);
+        if is_open && !shred.is_frozen && shred.step > 0 {
+            match set_gates(steps, &shred, None).await {
+                // A later shred has set the gate.
+                Err(KekError::Failed(failure)) if failure.kind == FailureKind::Conflict => {}
+                done => done?,
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Takes steps until the shred has to wait.

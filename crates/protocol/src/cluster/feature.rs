@@ -274,5 +274,7 @@ features! {
         CheckedRecoveries,
         /// An operator can make a job urgent, so that it does not wait for backups or garbage collection.
         UrgentJobs,
+        /// If no other disk is free, a lost slot is rebuilt where another slot of its group is still leaving.
+        RebuildsOnSources,
     }
 }

@@ -152,7 +152,7 @@ impl Moves {
         disks.leaving |= given.map_or(0, |(old, _)| 1 << old);
         *before = MODEL.replace(before, disks, |next, slot| {
             let (old, new) = (before.disks[usize::from(slot)], after.disks[usize::from(slot)]);
-            (old != new && MODEL.may_take(next, slot, new)).then_some(new)
+            (old != new && MODEL.may_take(next, slot, new, disks.lost)).then_some(new)
         });
     }
 

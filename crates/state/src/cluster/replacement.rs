@@ -6,6 +6,10 @@
 //! may come back, and nothing could be rebuilt without them. A moving slot that loses its target disk returns to its
 //! source if no other disk is free.
 //!
+//! The sources of moving slots count as occupied. But a move ends only after garbage collection and backups, for which repair must
+//! not wait. So a lost slot that finds no other disk ignores them. Until the move's copies are made, two fragments of a stripe may
+//! then share a disk, which is never worse than lacking one of them.
+//!
 //! In a group whose disks share failure domains, no domain and no machine gets more slots than the fullest one has. In
 //! a cluster of one failure domain a machine may get as many as the code can lose, and more if a lost disk finds no
 //! other successor: a rebuilt fragment is better than none, and `plinth status` warns of the result.
@@ -141,6 +145,8 @@ struct Planner<'a> {
     targets: BTreeMap<DiskId, Target>,
     /// Whether slots may return to their sources.
     may_return: bool,
+    /// Whether lost slots may go to the sources of other slots.
+    may_use_sources: bool,
 }
 
 impl<'a> Planner<'a> {
@@ -164,7 +170,8 @@ impl<'a> Planner<'a> {
         let lost = map.disks.iter().filter(|disk| is_lost(disk)).map(|disk| disk.disk).collect();
         let leaving = map.disks.iter().filter(|disk| disk.leaving && !is_lost(disk)).map(|disk| disk.disk).collect();
         let may_return = map.has(Feature::SlotReturns);
-        Planner { places, domains, serving, lost, leaving, targets, may_return }
+        let may_use_sources = map.has(Feature::RebuildsOnSources);
+        Planner { places, domains, serving, lost, leaving, targets, may_return, may_use_sources }
     }
 
     /// Returns a group with other disks in the slots of lost ones; none where no slot can move.
@@ -223,11 +230,22 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Chooses the disk for a slot: on the machine with the fewest slots of the group, the one with the fewest for its size.
+    /// Chooses the disk for a slot.
     fn choose(&mut self, pg: &PlacementGroup, slot: usize) -> Option<DiskId> {
+        let is_rebuilt = self.may_use_sources && self.lost.contains(&pg.disks[slot]);
+        let own = || Vec::from_iter(pg.moved.iter().filter(|moved| moved.slot as usize == slot).cloned());
+        let disk =
+            self.best(pg, slot, &pg.moved).or_else(|| is_rebuilt.then(|| self.best(pg, slot, &own())).flatten())?;
+        self.targets.entry(disk).and_modify(|target| target.slots += 1);
+        Some(disk)
+    }
+
+    /// Returns the best disk for a slot, given these moves of its group: on the machine with the fewest slots of the group, the
+    /// one with the fewest for its size.
+    fn best(&self, pg: &PlacementGroup, slot: usize, moves: &[MovedSlot]) -> Option<DiskId> {
         let others = pg.disks.iter().copied().enumerate().filter(|(_, disk)| !self.lost.contains(disk));
         // Older stripes have other fragments on the disks that are being emptied.
-        let sources = pg.moved.iter().filter_map(|moved| Some((moved.slot as usize, moved.from?)));
+        let sources = moves.iter().filter_map(|moved| Some((moved.slot as usize, moved.from?)));
         let (domains, machines) = self.count(others.chain(sources).filter(|(other, _)| *other != slot));
         let crowding = |disk: &DiskId| {
             let (domain, machine) = self.places.get(disk)?;
@@ -236,7 +254,7 @@ impl<'a> Planner<'a> {
         let (per_domain, per_machine) = self.limits(pg, slot);
         // A disk from which fragments of the group are still being copied must not get others of the same stripes.
         let is_in_use =
-            |disk: &DiskId| pg.disks.contains(disk) || pg.moved.iter().any(|moved| moved.from.as_ref() == Some(disk));
+            |disk: &DiskId| pg.disks.contains(disk) || moves.iter().any(|moved| moved.from.as_ref() == Some(disk));
         let is_apart = |disk: &DiskId| {
             crowding(disk).is_some_and(|(machine, domain)| machine < per_machine && domain < per_domain)
         };
@@ -247,11 +265,10 @@ impl<'a> Planner<'a> {
         });
         // The source may be full: it has most of the slot's fragments still.
         let source = pg.moved.iter().filter(|moved| moved.slot as usize == slot).find_map(|moved| moved.from);
-        let stays = |disk: &DiskId| self.serving.contains(disk) && !self.leaving.contains(disk);
+        let stays =
+            |disk: &DiskId| self.serving.contains(disk) && !self.leaving.contains(disk) && !pg.disks.contains(disk);
         let source = source.filter(|disk| self.may_return && stays(disk) && is_apart(disk));
-        let disk = best.map(|(disk, _)| *disk).or(source)?;
-        self.targets.entry(disk).and_modify(|target| target.slots += 1);
-        Some(disk)
+        best.map(|(disk, _)| *disk).or(source)
     }
 }
 
@@ -439,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_of_which_fragments_are_still_copied_gets_no_other_slot_of_the_group() {
+    fn a_disk_of_which_fragments_are_still_copied_gets_no_other_slot_of_the_group_unless_repair_needs_it() {
         let mut map = cluster(6, Code::new(3, 2));
         map.disks[0].leaving = true;
         apply(&mut map);
@@ -450,5 +467,13 @@ mod tests {
             pg.disks.contains(&DiskId(1)) && pg.moved.iter().any(|moved| moved.from == Some(DiskId(1)))
         };
         assert!(!map.pgs.iter().any(is_twice));
+
+        assert!(waiting(&map).count() > 0, "repair waits for the end of the moves");
+        map.feature_level = Feature::RebuildsOnSources.level();
+        apply(&mut map);
+        assert!(waiting(&map).count() == 0 && map.pgs.iter().any(is_twice));
+        // A slot can't return to a source that has got another one.
+        map.disks[2].state = State::Failed;
+        apply(&mut map);
     }
 }

@@ -94,7 +94,12 @@ impl<V: View> Apply<'_, V> {
         let Some(new) = new.filter(|_| is_same) else {
             return self.discard_rewritten(holder, &repack.body);
         };
+        let archive = self.shard.record.archive;
         self.free(holder, body_of(&mut row.record))?;
+        if is_lost && self.follows(plinth_protocol::meta::RULES_REWRITES) {
+            // No agent can copy what is lost, so the restore of lost objects must not get one dropped.
+            self.shard.record.archive = archive;
+        }
         self.track_stripes(holder, &new);
         *body_of(&mut row.record) = new;
         self.batch.put(family, holder.row(), row.encode());

@@ -240,7 +240,10 @@ fn flaw(scene: &Scene, key: &Before, after: &[Seen], request: &RestoreRequest, a
     let wanted = |then: Option<Content>| if request.keeps_new { then.or(top(seen)) } else { then };
     let is_restored = stacks.iter().any(|stack| wanted(current(stack)) == top(after));
     let has_all = |stack: &Stack| {
-        stack.iter().all(|old| old.content.is_none() || after.iter().any(|it| it.content == old.content))
+        let is_left_alone =
+            request.keeps_new && current(stack).is_none() && top(seen).is_some() && top(after) == top(seen);
+        is_left_alone
+            || stack.iter().all(|old| old.content.is_none() || after.iter().any(|it| it.content == old.content))
     };
     let has_snapshots = scene.shadow.all().iter().any(|it| it.source.as_ref() == Some(&entry.bucket));
     let is_restored = is_restored && (!entry.is_versioned || has_snapshots || stacks.iter().any(has_all));

@@ -108,6 +108,17 @@ fn rewrites_leave_clients_half_of_every_limit_of_an_agent() {
 }
 
 #[test]
+fn each_gateway_takes_only_its_share_of_a_limit() {
+    let mut facts = Facts::new(0);
+    facts.add_agent([0, 0], 100);
+    facts.scene.map.nodes.iter_mut().for_each(|node| node.roles.retain(|role| *role != Role::Gateway));
+    facts.scene.map.nodes[..3].iter_mut().for_each(|node| node.roles.push(Role::Gateway));
+    assert_eq!(facts.wait(Purpose::Widening, 16), None);
+    assert_eq!(facts.wait(Purpose::Widening, 17), Some(Wait::Limit(Purpose::Widening, "vault".into(), 102 * MIB)));
+    assert_eq!(facts.wait(Purpose::Switch, 50), None, "one gateway runs the pack job");
+}
+
+#[test]
 fn an_urgent_job_waits_only_for_room_and_for_a_recovery() {
     let mut facts = Facts::new(500);
     facts.add_agent([90, 0], 100);
