@@ -294,31 +294,19 @@ class TestRewrites:
         cluster.restrain("gc", "pause", "--reason", "a test")
         cluster.join("s5", "storage")
         until(lambda: [disk["state"] for disk in cluster.command("disk", "list")["items"]] == ["UP"] * 5, "the new disk")
-        cluster.command("layout", "plan", "--rebalance", "--apply")
+        cluster.command("layout", "plan", "--code", "2+2", "--rebalance", "--apply")
         until(lambda: "plinth job resume garbage" in str(cluster.command("status")["waiting"]), "the moves wait for garbage collection", 60, every=1)
         cluster.node("s2").kill()
         until(lambda: "DOWN" in [it["state"] for it in cluster.command("node", "list")["items"]], "the node is down")
         cluster.command("disk", "replace", "s2/d0")
-        until(lambda: cluster.command("status")["stripes"]["full"] == len(objects), "all stripes are whole", 60, every=1)
+        until(lambda: "has been rebuilt" in str(combined.reasons(cluster).get("D208")), lambda: cluster.command("status")["waiting"], 60, every=1)
         cluster.command("gc", "resume")
-        until(lambda: not cluster.command("status")["waiting"], "the moves end", 60, every=1)
+        until(lambda: not cluster.command("status")["waiting"], lambda: cluster.command("status")["waiting"], 90, every=1)
         await_garbage(cluster)
         assert census(cluster)["stripes"]["whole"] == len(objects)
         for name in "s1", "s5":
             cluster.node(name).kill()
         assert_has(s3, objects)
-
-    def test_the_packs_of_a_cancelled_job_hold_up_no_other_rewrite(self, new_cluster):
-        cluster, s3 = started(new_cluster, storage=4, options=["--segment-mib", 16, "--capacity-mib", 192, "--code", "2+1"])
-        cluster.set_retention(900)
-        fill_share(cluster, s3, 0.6, 200_000)
-        job = cluster.command("job", "start", "pack")["id"]
-        until(lambda: "retention period" in str(shown(cluster, job)["waits_for"]), "the packs are written")
-        cluster.command("job", "cancel", job, "--reason", "a test")
-        cluster.set_retention(1)
-        s3.put_object(Bucket=BUCKET, Key="more", Body=random.randbytes(20_000_000))
-        job = cluster.command("job", "start", "encrypt", "--new-keys")["id"]
-        watch(lambda: shown(cluster, job), lambda it: it["progress"] and it["progress"]["done"] > 100, "the job goes on", 60)
 
     def test_the_status_names_a_re_encryption_that_cannot_read(self, new_cluster):
         cluster, s3 = started(new_cluster, storage=5, options=["--segment-mib", SEGMENT_MIB, "--code", "1+1"])

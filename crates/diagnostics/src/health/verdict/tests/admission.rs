@@ -108,6 +108,18 @@ fn rewrites_leave_clients_half_of_every_limit_of_an_agent() {
 }
 
 #[test]
+fn packs_that_no_job_will_switch_are_not_waited_for() {
+    use plinth_protocol::packs::{PackCounts, Tally};
+    for (state, waits) in [(JobState::Running, true), (JobState::Paused, false), (JobState::Cancelled, false)] {
+        let mut facts = Facts::new(700);
+        let packs = Tally { count: 1, bytes: 1_200 * MIB, disk_bytes: 2_000 * MIB };
+        facts.scene.shards[0].packs = Some(PackCounts { packs, unswitched: 1, ..PackCounts::new(facts.now) });
+        facts.add_job(JobKind::Pack, state, None);
+        assert_eq!(facts.wait(Purpose::Reseal, 10).is_some(), waits, "{state:?}");
+    }
+}
+
+#[test]
 fn each_gateway_takes_only_its_share_of_a_limit() {
     let mut facts = Facts::new(0);
     facts.add_agent([0, 0], 100);
