@@ -11,7 +11,20 @@ from backups import Domain
 from cluster import SEGMENT_MIB
 from combined import outcome, run_job
 from polling import let_pass, until, watch
-from test_packs import BUCKET, SHORT_GARBAGE_DAY, assert_has, await_garbage, delete, fill, move_rows_of_packs, pack, pack_and_recover_without_it, packing, scan, started
+from test_packs import (
+    BUCKET,
+    SHORT_GARBAGE_DAY,
+    assert_has,
+    await_garbage,
+    delete,
+    fill,
+    move_rows_of_packs,
+    pack,
+    pack_and_recover_without_it,
+    packing,
+    scan,
+    started,
+)
 
 pytestmark = pytest.mark.seconds(90)
 
@@ -22,6 +35,19 @@ def shown(cluster, job):
 
 def try_command(cluster, *words):
     return cluster.offline("--profile", cluster.profile, *words)
+
+
+def await_states(cluster, kind, state, count, seconds=60):
+    """Waits until so many nodes or disks have a state."""
+    def states():
+        return [it["state"] for it in cluster.command(kind, "list")["items"]]
+
+    watch(states, lambda found: found.count(state) == count, f"{count} {kind}s are {state}", seconds, every=0.5)
+
+
+def await_census(cluster, count, wanted, seconds):
+    """Runs censuses that may condemn any number of orphans, until a figure of their report has a value."""
+    return watch(lambda: census(cluster, "--any-orphans"), lambda it: it.get(count) == wanted, f"{count} is {wanted}", seconds, every=2)
 
 
 def census(cluster, *options):
@@ -45,6 +71,9 @@ def end_between_backups(cluster, domain, job):
     def needs_backup(row):
         return row["state"] == "done" or any("the next backup by vault" in wait for wait in row["waits_for"])
 
+    def has_gone_on(before, row):
+        return row["state"] == "done" or not needs_backup(row) or row["progress"] != before["progress"]
+
     for waits in range(30):
         row = watch(lambda: shown(cluster, job), needs_backup, "the job waits for a backup, or ends", 90, every=0.5)
         # An agent is dropped only once it holds deleted data back, after the retention period, in a round of the leader.
@@ -55,7 +84,7 @@ def end_between_backups(cluster, domain, job):
         domain.create()
         if row["state"] == "done":
             return waits
-        watch(lambda: shown(cluster, job), lambda it, row=row: it["state"] == "done" or not needs_backup(it) or it["progress"] != row["progress"], "the job goes on", 60)
+        watch(lambda: shown(cluster, job), lambda it, row=row: has_gone_on(row, it), "the job goes on", 60)
     raise AssertionError("the job does not end")
 
 
@@ -138,7 +167,7 @@ class TestRewrites:
         if way == "repack":
             cluster.command("layout", "plan", "--code", "3+1", "--repack", "--apply")
         else:
-            cluster.command("job", "start", *{"encrypt": ["encrypt", "--new-keys"], "pack": ["pack"], "rewrite": ["pack", "--rewrite"]}[way])
+            cluster.command("job", "start", *{"encrypt": "encrypt --new-keys", "pack": "pack", "rewrite": "pack --rewrite"}[way].split())
         assert end_between_backups(cluster, domain, "pack" if way == "rewrite" else way) > 0
         await_garbage_after_backups(cluster, domain)
         domain.restore(cluster, "bucket", BUCKET, "--as", "earlier", "--at", before)
@@ -152,7 +181,7 @@ class TestRewrites:
         rack = [cluster.node("s3"), cluster.node("s6")]
         for node in rack:
             node.kill()
-        until(lambda: [it["state"] for it in cluster.command("node", "list")["items"]].count("DOWN") == 2, "the rack is down")
+        await_states(cluster, "node", "DOWN", 2)
         for number in range(26):
             objects[f"k{number:04}"] = random.randbytes(4 << 20)
             s3.put_object(Bucket=BUCKET, Key=f"k{number:04}", Body=objects[f"k{number:04}"])
@@ -171,9 +200,10 @@ class TestRewrites:
         cluster.restrain("gc", "pause", "--reason", "a test")
         spare = cluster.join("s7", "storage")
         cluster.node("s1").kill()
-        until(lambda: "DOWN" in [it["state"] for it in cluster.command("node", "list")["items"]], "the node is down")
+        await_states(cluster, "node", "DOWN", 1)
         cluster.command("disk", "replace", "s1/d0")
-        until(lambda: sum(spare.metric("plinth_disk_fragments")) and cluster.command("status")["owed_stripes"] == 0, "the disk is rebuilt", 90, every=1)
+        until(lambda: sum(spare.metric("plinth_disk_fragments")), "the repair begins", 90, every=1)
+        until(lambda: cluster.command("status")["owed_stripes"] == 0, "the disk is rebuilt", 90, every=1)
         cluster.command("gc", "resume")
 
         until(lambda: domain.create() and cluster.command("status")["narrow_objects"] == 0, "all stripes are widened", 120, every=3)
@@ -199,9 +229,9 @@ class TestRewrites:
         old = [node.name for node in cluster.of_role("storage")]
         for number in range(5, 8):
             cluster.join(f"s{number}", "storage")
-        until(lambda: [disk["state"] for disk in cluster.command("disk", "list")["items"]] == ["UP"] * 7, "the new disks")
+        await_states(cluster, "disk", "UP", 7)
         cluster.command("disk", "drain", *(f"{name}/d0" for name in old))
-        until(lambda: [disk["state"] for disk in cluster.command("disk", "list")["items"]].count("RETIRED") == 4, "the drain", 120, every=1)
+        await_states(cluster, "disk", "RETIRED", 4, 120)
         assert "M118" not in combined.reasons(cluster)
         for name in old:
             cluster.node(name).kill()
@@ -221,7 +251,7 @@ class TestRewrites:
         for node in holders[:2]:
             node.kill()
             shutil.rmtree(node.folder / "d0")
-        until(lambda: [it["state"] for it in cluster.command("node", "list")["items"]].count("DOWN") == 2, "the nodes are down")
+        await_states(cluster, "node", "DOWN", 2)
         lost = [it["object"] for it in try_command(cluster, "repair", "queue", "--below", 0)[1]["items"]]
         assert all(name.startswith(f"{BUCKET}/") for name in lost), lost
         if lost:
@@ -245,14 +275,14 @@ class TestRewrites:
         await_garbage(cluster)
         survivor = recover_from_last_voter(cluster)
         cluster.command("clock", "confirm")
-        found = watch(lambda: census(cluster, "--any-orphans"), lambda it: it.get("orphan_stripes") == 3, "the writer of the new stripes is fenced", 150, every=2)
+        found = await_census(cluster, "orphan_stripes", 3, 150)
         assert found["condemned"] == 0 and "last copies" in found["recovery_unchecked"]
         assert {"M118", "R303"} <= combined.reasons(cluster).keys()
         assert scan(cluster) == objects
         cluster.start([survivor, *cluster.of_role("storage"), *cluster.of_role("gateway")])
         for key, body in objects.items():
             s3.put_object(Bucket=BUCKET, Key=key, Body=body)
-        watch(lambda: census(cluster, "--any-orphans"), lambda it: it.get("condemned") == 3, "the stripes without rows are condemned", 60, every=2)
+        await_census(cluster, "condemned", 3, 60)
         assert "M118" not in combined.reasons(cluster)
         assert_has(s3, objects)
 
@@ -284,7 +314,7 @@ class TestRewrites:
         assert "last cop" in census(cluster)["recovery_unchecked"] and "M118" in combined.reasons(cluster)
         # An operator who can't delete the lost objects, because they are locked, has this way out.
         assert census(cluster, "--accept-losses")["recovery_unchecked"] is None and "M118" not in combined.reasons(cluster)
-        found = watch(lambda: census(cluster, "--any-orphans"), lambda it: it.get("orphan_stripes") == 1, "the pack's writer is fenced", 150, every=2)
+        found = await_census(cluster, "orphan_stripes", 1, 150)
         assert found["condemned"] == 0 and "last copy" in found["not_condemned"]
         assert scan(cluster) == objects
 
@@ -293,13 +323,13 @@ class TestRewrites:
         objects = fill(s3, [300_000] * 40)
         cluster.restrain("gc", "pause", "--reason", "a test")
         cluster.join("s5", "storage")
-        until(lambda: [disk["state"] for disk in cluster.command("disk", "list")["items"]] == ["UP"] * 5, "the new disk")
+        await_states(cluster, "disk", "UP", 5)
         cluster.command("layout", "plan", "--code", "2+2", "--rebalance", "--apply")
-        until(lambda: "plinth job resume garbage" in str(cluster.command("status")["waiting"]), "the moves wait for garbage collection", 60, every=1)
+        until(lambda: "plinth job resume garbage" in str(cluster.command("status")["waiting"]), "the moves wait", 60, every=1)
         cluster.node("s2").kill()
-        until(lambda: "DOWN" in [it["state"] for it in cluster.command("node", "list")["items"]], "the node is down")
+        await_states(cluster, "node", "DOWN", 1)
         cluster.command("disk", "replace", "s2/d0")
-        until(lambda: "has been rebuilt" in str(combined.reasons(cluster).get("D208")), lambda: cluster.command("status")["waiting"], 60, every=1)
+        watch(lambda: cluster.command("status"), lambda it: "has been rebuilt" in str(it["reasons"]), "the disk is rebuilt", 60, every=1)
         cluster.command("gc", "resume")
         until(lambda: not cluster.command("status")["waiting"], lambda: cluster.command("status")["waiting"], 90, every=1)
         await_garbage(cluster)
