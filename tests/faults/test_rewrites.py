@@ -343,5 +343,9 @@ class TestRewrites:
         fill(s3, [30_000] * 80)
         for name in "s1", "s2":
             cluster.node(name).kill()
-        cluster.command("job", "start", "encrypt", "--new-keys")
+        cluster.restrain("gc", "pause", "--reason", "a test")
+        job = cluster.command("job", "start", "encrypt", "--new-keys")["id"]
+        cluster.command("job", "throttle", job, "50MiB")
+        cluster.command("job", "resume", job, "--urgent")
         until(lambda: "J602" in combined.reasons(cluster), "the status names the job", 120, every=2)
+        assert cluster.command("status")["deferred_deletes"] < 80, "no object is written again and again"

@@ -28,7 +28,7 @@ use plinth_protocol::cluster::pools::PoolId;
 use plinth_protocol::object::Body;
 use plinth_protocol::storage::IoClass;
 use plinth_protocol::stripe::{Owner, StripeRef};
-use plinth_protocol::{Failure, GroupId};
+use plinth_protocol::{Failure, FailureKind, GroupId};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -54,7 +54,7 @@ pub trait Steering: Sync {
     /// Returns the rate that an operator has set, in bytes a second.
     fn rate(&self) -> Option<u64>;
 
-    /// Learns what the job waits for in the middle of a step, or that it goes on.
+    /// Learns what holds the job up in the middle of a step, or that it has got a permit.
     fn note_wait(&self, _wait: Option<&Failure>) {}
 }
 
@@ -106,6 +106,19 @@ impl<'a> Rewriter<'a> {
             tokio::time::sleep(ASK_AGAIN_AFTER).await;
         }
         admitted.ok()
+    }
+
+    /// Returns whether a rewrite within such a step is done. After a failure that may pass, it tells the job and pauses.
+    pub(crate) async fn is_done_or_pause(&self, outcome: Result<(), Failure>) -> Result<bool, Failure> {
+        use FailureKind::{Busy, Fenced, Full, NotLeader, Unavailable, Unknown};
+        match outcome {
+            Err(failure) if matches!(failure.kind, Busy | Fenced | Full | NotLeader | Unavailable | Unknown) => {
+                self.steering.note_wait(Some(&failure));
+                tokio::time::sleep(ASK_AGAIN_AFTER).await;
+                Ok(false)
+            }
+            outcome => outcome.map(|()| true),
+        }
     }
 }
 

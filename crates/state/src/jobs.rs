@@ -224,6 +224,7 @@ impl<V: View> Apply<'_, V> {
             return Ok(refuse(RefusalKind::Invalid, text));
         }
         let change = JobChange { by: control.by.clone(), at: self.now, reason: control.reason.clone() };
+        let reseals = job.kind == JobKind::Encrypt && self.has_feature(Feature::UrgentJobs)?;
         let state = match control.request {
             JobRequest::Pause => JobState::Paused,
             JobRequest::Urge if !job.kind.rewrites() => {
@@ -244,7 +245,9 @@ impl<V: View> Apply<'_, V> {
             }
             JobRequest::Cancel => JobState::Cancelled,
             JobRequest::Throttle(_)
-                if !(matches!(job.kind, JobKind::Repair | JobKind::Repack | JobKind::Pack) || moves_versions) =>
+                if !(matches!(job.kind, JobKind::Repair | JobKind::Repack | JobKind::Pack)
+                    || moves_versions
+                    || reseals) =>
             {
                 let text =
                     format!("{} has no rate of its own; repair has one, which holds for relocation, too", job.kind);

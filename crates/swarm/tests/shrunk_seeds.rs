@@ -74,3 +74,8 @@ fn a_bucket_thaws_although_a_recovery_has_missed_the_end_of_its_shred() {
 fn a_restore_that_keeps_new_objects_does_not_hide_an_undeleted_one() {
     passes("21048");
 }
+
+#[test]
+fn a_destroyed_pack_whose_row_a_recovery_has_brought_back_does_not_block_its_check() {
+    passes("22074");
+}

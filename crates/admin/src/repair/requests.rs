@@ -26,7 +26,7 @@ pub struct RunCensus {
     /// they exceed 5 % of all stripes, because that suggests missing metadata.
     #[arg(long)]
     pub any_orphans: bool,
-    /// Ends the check of a recovery of the metadata although objects are still lost. Drains and rewrites then go on, and may
+    /// Ends the check of a recovery of the metadata although objects are still lost. Rewrites and drains may then
     /// destroy the last copies of those objects.
     #[arg(long, conflicts_with = "any_orphans")]
     pub accept_losses: bool,

@@ -24,7 +24,8 @@ const PARTS_AT_A_TIME: u32 = 2;
 
 /// Gives objects of one bucket new DEKs. Each method fails with `Conflict` if its object has changed meanwhile.
 pub struct Resealing<'a> {
-    /// It admits each object and part. Resealing waits for that, since a second try would seal the earlier parts again.
+    /// It admits each object and part. Resealing waits for that, and repeats what fails, since a second try of its
+    /// step would seal the earlier objects and parts again.
     pub rewriter: &'a Rewriter<'a>,
     /// The bucket.
     pub bucket: BucketId,
@@ -51,7 +52,7 @@ impl Resealing<'_> {
             }
             if let Some(permit) = self.admit(key, &body.body).await {
                 let outcome = self.body((key, version), (&view, body), &permit).await;
-                if is_committed(permit.conclude(outcome))? {
+                if self.rewriter.is_done_or_pause(permit.conclude(outcome)).await? {
                     return Ok(true);
                 }
             }
@@ -133,7 +134,7 @@ impl Resealing<'_> {
                 if is_listed && (self.is_for_all || part.envelope.is_none()) {
                     let Some(permit) = self.admit(key, &part.body).await else { continue 'pages };
                     let outcome = self.part(key, (upload, *number), (part, &permit), shared).await;
-                    if !is_committed(permit.conclude(outcome))? {
+                    if !self.rewriter.is_done_or_pause(permit.conclude(outcome)).await? {
                         continue 'pages;
                     }
                 }
@@ -209,11 +210,6 @@ impl Resealing<'_> {
             _ => Err(unexpected("Reseal")),
         }
     }
-}
-
-/// Returns false if a rewrite only has to be repeated under a new writer id. That must not undo the progress of its step.
-fn is_committed(outcome: Result<(), Failure>) -> Result<bool, Failure> {
-    outcome.map(|()| true).or_else(|failure| if failure.kind == FailureKind::Fenced { Ok(false) } else { Err(failure) })
 }
 
 fn changed() -> Failure {

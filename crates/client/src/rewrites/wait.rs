@@ -47,7 +47,11 @@ impl Wait {
 
 impl fmt::Display for Wait {
     fn fmt(&self, out: &mut fmt::Formatter) -> fmt::Result {
-        let urge = |purpose: &Purpose| format!("plinth job resume {} --urgent", purpose.job());
+        // A job that leaves transitions to the next one has ended when its result is read, so it can't be made urgent.
+        let urge = |purpose: &Purpose, risk: &str| match purpose {
+            Purpose::Transition => "Then: plinth job start lifecycle".into(),
+            _ => format!("To go on at the risk of {risk}: plinth job resume {} --urgent", purpose.job()),
+        };
         match self {
             Wait::Answer(failure) => write!(out, "an answer of the metadata: {failure}"),
             Wait::Confirmation => write!(out, "the confirmation of a recovery: plinth clock confirm"),
@@ -55,15 +59,13 @@ impl fmt::Display for Wait {
             Wait::Resumption => write!(out, "garbage collection, which is paused: plinth gc resume"),
             Wait::Backup(purpose, agent) => write!(
                 out,
-                "the next backup by {agent}, which holds back the replaced stripes. To go on at the risk of losing restore \
-                 points: {}",
-                urge(purpose)
+                "the next backup by {agent}, which holds back the replaced stripes. {}",
+                urge(purpose, "losing restore points")
             ),
             Wait::Limit(purpose, agent, bytes) => write!(
                 out,
-                "a higher limit of the backup agent {agent}, because of a large object. Grant it at least \
-                 --hold-bytes {bytes}, or risk its restore points: {}",
-                urge(purpose)
+                "a higher limit of the backup agent {agent}, because of a large object. Grant it at least --hold-bytes {bytes}. {}",
+                urge(purpose, "losing restore points")
             ),
             Wait::Disks(pool, code) => {
                 write!(
@@ -74,9 +76,8 @@ impl fmt::Display for Wait {
             Wait::Room(pool) => write!(out, "room in the pool {pool}. Delete objects, or add disks: plinth disk add"),
             Wait::Garbage(purpose, pool) => write!(
                 out,
-                "room in the pool {pool}, until replaced and deleted data is freed: plinth gc status. To go on at the risk \
-                 of refusing clients' writes: {}",
-                urge(purpose)
+                "room in the pool {pool}, until replaced and deleted data is freed: plinth gc status. {}",
+                urge(purpose, "refusing clients' writes")
             ),
             Wait::Retry(failure) => write!(out, "its next try, because several rewrites have failed: {failure}"),
         }

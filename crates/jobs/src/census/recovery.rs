@@ -17,7 +17,7 @@ use plinth_client::{Client, Listed};
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{JobCommand, Orphan};
 use plinth_protocol::packs::PACKS;
-use plinth_protocol::{DiskId, Failure, FragmentId};
+use plinth_protocol::{DiskId, Failure, FragmentId, HybridTime};
 use tokio::time::Instant;
 
 /// Packs that are asked for at a time.
@@ -59,8 +59,9 @@ impl Check {
             for pack in &page.packs {
                 match client.rescue_from(pack).await {
                     Ok(count) => found.rescued += count as u64,
-                    // The count of stripes names it as lost.
-                    Err(_) if client.is_pack_lost(pack).await == Ok(true) => {}
+                    // The recovery may have brought back the row of a destroyed pack, and the pack job waits for this check.
+                    // If objects name the pack, it stays, and the count of stripes finds it lost.
+                    Err(_) if client.abandon_if_lost(pack, HybridTime(0)).await == Ok(true) => {}
                     Err(failure) => found.note_unchecked(format!("objects may need the pack {}: {failure}", pack.key)),
                 }
             }

@@ -272,7 +272,8 @@ features! {
         LateJoins,
         /// Shards follow [`RULES_REWRITES`](crate::meta::RULES_REWRITES), and a census checks what a recovery has missed.
         CheckedRecoveries,
-        /// An operator can make a job urgent, so that it does not wait for backups or garbage collection.
+        /// An operator can make a job urgent, so that it does not wait for backups or garbage collection, and can throttle
+        /// re-encryption.
         UrgentJobs,
         /// If no other disk is free, a lost slot is rebuilt where another slot of its group is still leaving.
         RebuildsOnSources,

@@ -195,6 +195,11 @@ pub(super) async fn restore_one_of(actor: &Actor, names: &[&str]) {
     for entry in source.entries(prefix) {
         let mut seen = scene.site.fetch(&name, &entry.key, entry.is_versioned).await;
         while seen.as_ref().is_err_and(|answer| answer.status != 404) && scene.is_active.get() {
+            // The operator is about to delete such a copy.
+            let path = format!("{name}/{}", entry.key);
+            if crate::lost::lost_objects(scene).await.is_some_and(|lost| lost.contains(&path)) {
+                return scene.excuse(crate::findings::Exemption::LostWithDisks, &path);
+            }
             tokio::time::sleep(TRY_PAUSE).await;
             seen = scene.site.fetch(&name, &entry.key, entry.is_versioned).await;
         }
