@@ -205,14 +205,13 @@ async fn what_is_in_clear_stays_readable_and_a_job_encrypts_it() {
     assert!(server.send(request("GET", "/bucket/open")).await.body == content(90_000));
 }
 
-/// Tells when a rewrite has read its first bytes, which then rests for a while.
-#[derive(Default)]
-struct Reading(tokio::sync::Notify);
+/// Tells when a rewrite has read its first bytes, which then rests at this rate.
+struct Reading(tokio::sync::Notify, u64);
 
 impl Steering for Reading {
     fn rate(&self) -> Option<u64> {
         self.0.notify_one();
-        Some(50_000)
+        Some(self.1)
     }
 }
 
@@ -222,7 +221,8 @@ async fn an_object_that_is_replaced_while_it_is_sealed_anew_stays_replaced() {
     let rows = Rows::of(&server).await;
     for size in [100, 70_000] {
         rows.put("key", size, None).await;
-        let reading = Reading::default();
+        // The rest counts from the permit, so it must be longer than the read, or the commit would follow at once.
+        let reading = Reading(Default::default(), size as u64 / 3);
         let rewriter = Rewriter::new(&server.client, Purpose::Reseal, &reading);
         let resealing = Resealing { rewriter: &rewriter, bucket: rows.bucket, is_for_all: false };
         let mut sealing = std::pin::pin!(resealing.object("key", VersionId::NULL));
