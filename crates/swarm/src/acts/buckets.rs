@@ -99,7 +99,9 @@ pub(super) async fn clone_of(actor: &Actor, source: Option<&str>) {
         let writer = Writer { scene, dice: &actor.dice, entry };
         if actor.dice.one_in(2) { writer.delete().await } else { drop(writer.put(writer.draw_size()).await) }
     }
-    if actor.await_job(text(&job.json, "id")).await {
+    // Meanwhile the operator may have given the clone up, and deleted it, to get rid of a lost version.
+    let is_kept = || clone.entries("").iter().any(|entry| !entry.is_given_up.get());
+    if actor.await_job(text(&job.json, "id")).await && is_kept() {
         open(actor, &clone);
         // An erasure that began while the clone was filled covers it too.
         let erased = scene
