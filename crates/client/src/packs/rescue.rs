@@ -173,7 +173,8 @@ impl Client {
         };
         let by_stripe = BTreeMap::from_iter(table.located(table_bytes).map(|it| (it.1.original.stripe, it)));
         let keys = BTreeSet::from_iter(table.entries.iter().map(|entry| &entry.key));
-        let (mut rescued, mut last_copy) = (0, None);
+        let mut rescued = 0;
+        let mut last_copy = None;
         for object in self.find_in_table(&table, SmallSelection::Any).await? {
             let body = &object.body;
             let original = &body.stored_stripes()[0];

@@ -41,13 +41,16 @@ pub(super) struct Check {
 impl Check {
     /// Returns a check if some shard has a recovery that is not confirmed, or not checked.
     pub(super) async fn begin(client: &Client, is_vouched_for: bool) -> Result<Option<Check>, Failure> {
-        let (mut recovered_ms, mut is_due) = (None, false);
+        let mut recovered_ms = None;
+        let mut is_due = false;
         for group in client.each_shard() {
             let stat = patiently(|| shard_stat(client, group)).await?;
             recovered_ms = recovered_ms.max(stat.unchecked_recovery_ms);
             is_due |= stat.recovered.is_some() || stat.unchecked_recovery_ms.is_some();
         }
-        let (unclaimed, of_packs, pack_fragments) = Default::default();
+        let unclaimed = Listed::new();
+        let of_packs = Vec::new();
+        let pack_fragments = Listed::new();
         Ok(is_due.then_some(Check { recovered_ms, is_vouched_for, unclaimed, of_packs, pack_fragments }))
     }
 

@@ -191,7 +191,8 @@ async fn rewrite(
 ) -> Result<usize, Failure> {
     let rewriter = Rewriter::new(client, Purpose::Repack, progress);
     let mut running = FuturesUnordered::new();
-    let (mut begun, mut may_begin) = (0, true);
+    let mut begun = 0;
+    let mut may_begin = true;
     loop {
         while let Some(row) = rows.get(begun).filter(|_| may_begin && running.len() < ROWS_IN_FLIGHT_MAX) {
             match rewriter.admit(shard, cursor.pool, stored_bytes_of(&row.stripes)).await {
