@@ -59,7 +59,7 @@ async fn destroy_due(steps: &Steps, ring: &KekRing, state: &Destructions) -> Res
     let old = OldKeks { scope: ring.scope, below };
     // A gateway can have the system group remove a bucket that is not empty, and an operator can forge a job's cursor.
     if let KekScope::Bucket(bucket) = ring.scope
-        && is_needed(steps, bucket, below).await?
+        && is_needed(steps, ring, bucket, below).await?
     {
         tracing::error!(event = "kek_needed", bucket = ring.bucket, below, "rows need retired versions: they are kept");
         return steps.decide(KeyCommand::RetireKeks(old)).await.map(drop);
@@ -68,8 +68,9 @@ async fn destroy_due(steps: &Steps, ring: &KekRing, state: &Destructions) -> Res
     steps.destroy(&steps.ring(ring.scope).await?).await
 }
 
-/// Returns whether any row has an envelope below a version. If none has, none will.
-async fn is_needed(steps: &Steps, bucket: BucketId, below: u32) -> Result<bool, Failure> {
+/// Returns whether any row has an envelope below a version. If none has, none will. An envelope whose version is destroyed
+/// already, which a recovery can bring back, needs none of the others.
+async fn is_needed(steps: &Steps, ring: &KekRing, bucket: BucketId, below: u32) -> Result<bool, Failure> {
     steps.tell_shards(bucket, KeyCommand::RaiseMinKekVersion(MinKekVersion { bucket, version: below })).await?;
     let mut last = None;
     while let Some(shard) = steps.client.next_shard_of(bucket, last).await? {
@@ -77,7 +78,7 @@ async fn is_needed(steps: &Steps, bucket: BucketId, below: u32) -> Result<bool, 
         let mut after = None;
         loop {
             let page = queries::envelopes(&steps.client, shard, EnvelopesQuery { bucket, below, after }).await?;
-            if !page.rows.is_empty() {
+            if page.rows.iter().any(|(_, envelope)| ring.versions.iter().any(|it| it.number == envelope.kek)) {
                 return Ok(true);
             }
             after = page.next;
