@@ -79,3 +79,13 @@ fn a_restore_that_keeps_new_objects_does_not_hide_an_undeleted_one() {
 fn a_destroyed_pack_whose_row_a_recovery_has_brought_back_does_not_block_its_check() {
     passes("22074");
 }
+
+#[test]
+fn a_census_removes_the_rest_of_a_pack_whose_table_was_never_written_in_full() {
+    passes("24018");
+}
+
+#[test]
+fn rows_under_a_destroyed_kek_keep_no_later_version_from_being_destroyed() {
+    passes("24019");
+}

@@ -164,7 +164,10 @@ impl Client {
         self.refresh_map().await?;
         let bytes = self.read_rowless(orphans, listed, is_vouched_for).await;
         let Ok((table, table_bytes)) = PackTable::from_head(&bytes) else {
-            for Orphan { stripe, .. } in orphans {
+            // The table goes on in the stripes that were not read. Without those it is gone for good, but objects may
+            // still name the other stripes, so an operator has to vouch for that.
+            let may_matter = |orphan: &&&Orphan| !is_vouched_for || orphan.owner.offset == bytes.len() as u64;
+            for Orphan { stripe, .. } in orphans.iter().filter(may_matter) {
                 if !self.is_rowless_destroyed(stripe, listed_of(listed, stripe), is_vouched_for).await? {
                     return Ok(RowlessPack::WithoutTable);
                 }

@@ -3,9 +3,9 @@
 
 use super::attempts::lock;
 use crate::client::Client;
-use plinth_protocol::Failure;
 use plinth_protocol::meta::{JobCommand, Outcome, Repack};
 use plinth_protocol::object::Body;
+use plinth_protocol::{Failure, FailureKind};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -25,6 +25,9 @@ impl Client {
             match self.mutate(group, JobCommand::Repack(repack).into(), None, Instant::now() + META_TIMEOUT).await {
                 Ok(Outcome::Refused(refusal)) => {
                     tracing::info!(stripe = %stripe.stripe, why = refusal.text, "an abandoned stripe is left to the census");
+                }
+                Err(failure) if failure.kind == FailureKind::Fenced => {
+                    tracing::info!(stripe = %stripe.stripe, %failure, "an abandoned stripe is left to the census");
                 }
                 Ok(_) => {}
                 Err(failure) => {

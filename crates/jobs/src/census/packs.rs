@@ -27,7 +27,6 @@ pub(super) async fn rescue(
     for (pack, stripes) in by_pack {
         let why = match client.rescue_rowless(pack, &stripes, listed, takes_any).await {
             Ok(RowlessPack::Unneeded) => continue,
-            Ok(RowlessPack::WithoutTable) if takes_any && stripes.iter().all(|it| it.owner.offset > 0) => continue,
             Ok(RowlessPack::WithoutTable) => format!("its table can't be read, so objects may need it. {VOUCH}"),
             Ok(RowlessPack::Rescued(count)) => {
                 tracing::warn!(
