@@ -266,6 +266,46 @@ class TestRewrites:
         until(is_repaired, "all stripes are whole, and the pack is gone", 120, every=1)
         assert_has(s3, objects)
 
+    def test_lost_versions_under_a_lock_block_neither_repair_nor_drains(self, new_cluster):
+        cluster, s3 = started(new_cluster, storage=6, options=["--segment-mib", SEGMENT_MIB, "--code", "2+1"])
+        s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+        lock = {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": time.time() + 86_400}
+        objects = {f"k{number}": random.randbytes(300_000) for number in range(80)}
+        for key, body in objects.items():
+            s3.put_object(Bucket="locked", Key=key, Body=body, **lock)
+        # The second disk dies while the first one's stripes wait for repair.
+        cluster.restrain("job", "pause", "repair", "--reason", "a test")
+        cluster.node("s1").kill()
+        await_states(cluster, "node", "DOWN", 1)
+        cluster.command("disk", "replace", "s1/d0")
+        cluster.node("s2").kill()
+        await_states(cluster, "node", "DOWN", 2)
+        cluster.command("job", "resume", "repair")
+
+        def lost_keys():
+            return {it["object"].split("/")[1] for it in try_command(cluster, "repair", "queue", "--below", 0)[1]["items"]}
+
+        lost = lost_keys()
+        assert 0 < len(lost) < len(objects)
+        assert "--accept-losses" in str(try_command(cluster, "disk", "replace", "s2/d0"))
+        cluster.command("disk", "replace", "s2/d0", "--accept-losses")
+        cluster.command("disk", "drain", "s3/d0")
+        until(lambda: "census run --accept-losses" in str(cluster.command("status")["waiting"]), "the drain says why it waits", 60, every=1)
+
+        def is_drained():
+            census(cluster, "--accept-losses")
+            return cluster.command("disk", "show", "s3/d0")["state"] == "RETIRED"
+
+        until(is_drained, "the drain ends", 120, every=3)
+        assert "--accept-losses" in str(try_command(cluster, "disk", "retire", "s1/d0", "--confirm", "s1/d0"))
+        for node in "s1", "s2":
+            cluster.command("disk", "retire", f"{node}/d0", "--confirm", f"{node}/d0", "--accept-losses")
+            cluster.command("node", "remove", node)
+        assert lost_keys() == lost and "R303" in combined.reasons(cluster)
+        cluster.node("s4").kill()
+        for key in objects.keys() - lost:
+            assert s3.get_object(Bucket="locked", Key=key)["Body"].read() == objects[key]
+
     def test_the_last_copy_of_an_object_whose_rewrite_a_recovery_has_missed_stays(self, new_cluster):
         cluster, s3 = started(new_cluster, SHORT_GARBAGE_DAY, meta=3, storage=4, options=["--segment-mib", SEGMENT_MIB, "--code", "2+1"])
         objects = fill(s3, [300_000] * 3)

@@ -139,9 +139,9 @@ operations! { operator, it:
         ShowDisk => Disk, disks::show(operator, &it.name);
         CorruptDisk => DiskChange, corrupt::corrupt(operator, &it.name, it.part, it.count);
         AddDisk => DiskChange, disks::add(operator, &it.node, &it.path, it.create);
-        ReplaceDisk => DiskChange, disks::replace(operator, it.name.as_deref(), it.domain.as_deref());
+        ReplaceDisk => DiskChange, disks::replace(operator, it);
         Drain => DiskChange, disks::drain(operator, it);
-        RetireDisk => DiskChange, disks::retire(operator, &it.name, it.confirm.as_deref());
+        RetireDisk => DiskChange, disks::retire(operator, it);
         LocateDisk => DiskPlace, disks::locate(operator, &it.name);
         WipeDisk => DiskChange, disks::wipe(operator, &it.name, it.confirm.as_deref());
         ReturnDisk => DiskChange, disks::take_back(operator, it.name.as_deref(), it.domain.as_deref());

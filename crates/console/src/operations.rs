@@ -348,7 +348,7 @@ pub const OPERATIONS: &[Operation] = operations! {
         command!("disk show", it => cluster::ShowDisk { name: it.text("name") });
     replace_disk: "POST /disks/{name}/replace", "confirm!", Some(Operator), Guarded, DiskChange,
         "Declares that a disk which is down is lost, so that its data is rebuilt.",
-        command!("disk replace", it => cluster::ReplaceDisk { name: Some(it.text("name")), domain: None });
+        command!("disk replace", it => cluster::ReplaceDisk { name: Some(it.text("name")), domain: None, accept_losses: false });
     site: "GET /site", "", Some(Technical), Unguarded, SiteStatus,
         "Whether the standby site could take over, and what it lacks.",
         command!("site status", _ => ShowSite { keys: false });

@@ -32,6 +32,7 @@
 
 mod compare;
 mod fragment_list;
+mod losses;
 pub mod offline;
 mod orphans;
 mod packs;
@@ -93,7 +94,7 @@ pub struct CensusLimits {
     /// Largest share of all stripes, and of those of a shard, in percent, that may be orphans: if there are more, none
     /// is condemned.
     pub orphans_percent_max: u64,
-    /// A recovery counts as checked although the disks may have last copies.
+    /// Lost stripes are written off, and a recovery counts as checked although the disks may have last copies.
     pub accepts_losses: bool,
 }
 

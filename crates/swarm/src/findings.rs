@@ -70,6 +70,7 @@ table! {
         DeletedAndLost => "A backup may lack a stripe that had a fragment on the drives that died in such a disaster, although its version was deleted and so was never named (backup-restore.md, Lost disks).",
         ForgottenByRecovery => "After `raft recover`, a key may be as it was at any time since the surviving voter went down, and agents begin anew (repair.md).",
         RevivedByRecovery => "A version that `raft recover` has brought back may be unreadable, because its data was collected after its deletion (limits.md, After a recovery).",
+        NotRescuedYet => "A restore to a time between `raft recover` and the rescue of a key from its pack may lack that key (limits.md, After a recovery).",
         KekLostByRecovery => "A bucket may be unusable if its KEK was destroyed while the surviving voter was down or, with several sets, rotated (limits.md, After a recovery).",
         ErasedSince => "A restore leaves out the versions of a key that was erased since (backup-restore.md, Erased versions).",
         UndetectedDamage => "After a stop that `stop-check` has allowed, a key may be unreadable whose damage nothing had found by then, and writes may stop if that damage makes a disk fail (repair.md, Data on a disk is damaged).",

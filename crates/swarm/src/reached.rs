@@ -49,6 +49,10 @@ pub(crate) struct Applied {
     pub(crate) restores: u64,
     /// When KEK versions were condemned.
     condemned_keks: Vec<(u64, KekScope)>,
+    /// When keys got other stripes or a place in a pack.
+    rewritten_keys: Vec<(u64, String)>,
+    /// When a shard last learned that a census had checked a recovery.
+    checked_ms: u64,
 }
 
 /// Follows the logs. Clones are the same.
@@ -87,12 +91,29 @@ impl Applied {
                 self.added_keks.push((now_ms, add.scope));
             }
             self.judge_parity(&mutation.command, outcome);
+            self.note_rescue(&mutation.command, now_ms);
             if let Some(feature) = self.feature_of(&mutation.command) {
                 self.note_stir(feature);
                 self.spans.entry(feature).or_insert((now_ms, now_ms)).1 = now_ms;
                 self.note_effects(&mutation.command, feature, now_ms);
             }
         }
+    }
+
+    fn note_rescue(&mut self, command: &Command, now_ms: u64) {
+        match command {
+            Command::Job(JobCommand::Repack(it)) => self.rewritten_keys.push((now_ms, it.owner.key.clone())),
+            Command::Job(JobCommand::Pack(PackCommand::Switch(it))) => {
+                self.rewritten_keys.extend(it.members.iter().map(|member| (now_ms, member.key.clone())))
+            }
+            Command::Job(JobCommand::SettleRecovery(_)) => self.checked_ms = now_ms,
+            _ => {}
+        }
+    }
+
+    /// Returns whether the check of a recovery gave a key its bytes back after some time. No other rewrite runs until its end.
+    pub(crate) fn was_rescued_after(&self, key: &str, after_ms: u64) -> bool {
+        self.rewritten_keys.iter().any(|(at_ms, of)| of == key && (after_ms..=self.checked_ms).contains(at_ms))
     }
 
     /// Demands that a rewrite commits only whole stripes, with no less parity than those that it replaces.

@@ -5,7 +5,7 @@ use super::answers;
 use crate::cluster::disk_view::{self, DiskFacts, MissingCount};
 use crate::cluster::feature::require;
 use crate::cluster::nodes;
-use crate::cluster::requests::Drain;
+use crate::cluster::requests::{Drain, ReplaceDisk, RetireDisk};
 use crate::columns::table;
 use crate::operator::leader::unexpected_answer;
 use crate::operator::look::Look;
@@ -69,15 +69,13 @@ fn several(disks: Vec<String>, message: String) -> Report<answers::DiskChange> {
 }
 
 /// Declares a disk lost, or all disks of a node or a failure domain that are down.
-pub(crate) async fn replace(
-    operator: &Operator,
-    name: Option<&str>,
-    domain: Option<&str>,
-) -> Result<Report<answers::DiskChange>, Error> {
+pub(crate) async fn replace(operator: &Operator, request: &ReplaceDisk) -> Result<Report<answers::DiskChange>, Error> {
+    let name = request.name.as_deref();
+    let domain = request.domain.as_deref();
     let look = operator.look_confirmed().await?;
     let map = &look.map;
     let Some(nodes) = named_nodes(map, name, domain)? else {
-        return replace_one(operator, &look, name.unwrap_or_default()).await;
+        return replace_one(operator, &look, name.unwrap_or_default(), request.accept_losses).await;
     };
     let is_down = |disk: &&DiskRecord| disk.state != State::Retired && !plinth_meta::serves(map, disk);
     let disks = Vec::from_iter(map.disks.iter().filter(|disk| nodes.contains(&disk.node)).filter(is_down));
@@ -93,7 +91,7 @@ pub(crate) async fn replace(
     for disk in disks {
         // A disk that is declared lost already is named again while it has slots: they may be free to move now.
         if disk.state != State::Failed || map.groups_of(disk.disk) > 0 {
-            let replaced = replace_one(operator, &look, &disk.name).await;
+            let replaced = replace_one(operator, &look, &disk.name, request.accept_losses).await;
             replaced.map_err(|error| after_steps(error, &disk.name, &done, "declared lost"))?;
         }
         done.push(disk.name.clone());
@@ -109,7 +107,12 @@ pub(crate) async fn replace(
 
 /// Declares a disk lost. The leader judges by placement groups alone. If these can't tell, because a group is short of
 /// disks or fragments are damaged, the rows of the stripes decide.
-async fn replace_one(operator: &Operator, look: &Look, name: &str) -> Result<Report<answers::DiskChange>, Error> {
+async fn replace_one(
+    operator: &Operator,
+    look: &Look,
+    name: &str,
+    accepts_losses: bool,
+) -> Result<Report<answers::DiskChange>, Error> {
     let map = &look.map;
     let by_groups = AdminRequest::ReplaceDisk(name.into());
     let disk = find_disk(map, name)?;
@@ -121,7 +124,7 @@ async fn replace_one(operator: &Operator, look: &Look, name: &str) -> Result<Rep
     if !is_damaged && !disk.is_failing() && plinth_meta::groups_that_need(map, disk.disk) == 0 {
         return change(operator, name, by_groups).await;
     }
-    let without = stripes::require_unneeded(operator, look, disk).await?;
+    let without = stripes::require_unneeded(operator, look, disk, accepts_losses).await?;
     change(operator, name, AdminRequest::ReplaceUnneeded(ReplaceUnneeded { disk: disk.disk, without })).await
 }
 
@@ -234,16 +237,16 @@ fn check_confirmation(name: &str, confirm: Option<&str>) -> Result<(), Error> {
 }
 
 /// Retires a disk that no stripe needs; without a confirmation it only checks.
-pub(crate) async fn retire(
-    operator: &Operator,
-    name: &str,
-    confirm: Option<&str>,
-) -> Result<Report<answers::DiskChange>, Error> {
+pub(crate) async fn retire(operator: &Operator, request: &RetireDisk) -> Result<Report<answers::DiskChange>, Error> {
+    let name = &request.name;
+    let confirm = request.confirm.as_deref();
     check_confirmation(name, confirm)?;
     let look = operator.look_confirmed().await?;
     require(&look.map, Feature::StateNotes)?;
     let disk = find_disk(&look.map, name)?;
-    stripes::guard(operator, &look, disk).await?;
+    if !request.accept_losses || look.map.groups_of(disk.disk) > 0 {
+        stripes::guard(operator, &look, disk).await?;
+    }
     change(operator, name, AdminRequest::RetireDisk(RetireRequest { disk: disk.disk, dry_run: confirm.is_none() }))
         .await
 }

@@ -190,6 +190,10 @@ pub struct ReplaceDisk {
     /// All disks of this failure domain that are down.
     #[arg(long, value_name = "RACK", conflicts_with = "name")]
     pub domain: Option<String>,
+    /// Goes on although objects can't be read without the disk, for example because a lock forbids their deletion. They stay
+    /// listed as lost, and the other data is rebuilt.
+    #[arg(long)]
+    pub accept_losses: bool,
 }
 
 /// The request of `plinth disk retire`.
@@ -200,6 +204,9 @@ pub struct RetireDisk {
     /// The disk's name again, to confirm. A retired disk can't return to service.
     #[arg(long, value_name = "NAME")]
     pub confirm: Option<String>,
+    /// Retires a disk that other disks have replaced, although it may hold the last fragments of lost objects.
+    #[arg(long)]
+    pub accept_losses: bool,
 }
 
 /// The request of `plinth disk locate`.

@@ -26,8 +26,8 @@ pub struct RunCensus {
     /// they exceed 5 % of all stripes, because that suggests missing metadata.
     #[arg(long)]
     pub any_orphans: bool,
-    /// Ends the check of a recovery of the metadata although objects are still lost. Rewrites and drains may then
-    /// destroy the last copies of those objects.
+    /// Lets drains, rebalances and the check of a recovery of the metadata end although objects are still lost, for example
+    /// because a lock forbids their deletion. What is left of those objects may then be destroyed.
     #[arg(long, conflicts_with = "any_orphans")]
     pub accept_losses: bool,
     /// The reason, which `job list` shows.

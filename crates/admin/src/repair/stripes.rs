@@ -148,20 +148,23 @@ pub(crate) async fn guard(operator: &Operator, look: &Look, disk: &DiskRecord) -
         if lost == 0 {
             return Ok(());
         }
-        let text =
-            format!("{lost} stripes are lost, and {name} may hold their last fragments: plinth repair queue --below 0");
+        let text = format!(
+            "{lost} stripes are lost, and {name} may hold their last fragments: plinth repair queue --below 0. To give those up: \
+             plinth disk retire {name} --accept-losses"
+        );
         (without(operator, look, BTreeSet::new(), 0).await, text)
     };
     let examples = names(operator, &survey).await?;
     Err(Error::new(ErrorCode::Conflict, format!("{text}. Worst off: {examples:?}. Nothing was changed")))
 }
 
-/// Reads all rows, and refuses to declare a disk lost if a stripe with a fragment there would have too few. Returns the
-/// other disks that were not counted on.
+/// Reads all rows, and refuses to declare a disk lost if a stripe with a fragment there would have too few, unless the
+/// operator accepts that. Returns the other disks that were not counted on.
 pub(crate) async fn require_unneeded(
     operator: &Operator,
     look: &Look,
     disk: &DiskRecord,
+    accepts_losses: bool,
 ) -> Result<Vec<DiskId>, Error> {
     let (collected, name) = (look.collected(None), &disk.name);
     let refuse = |text: String| Err(Error::new(ErrorCode::Conflict, format!("{text}. Nothing was changed")));
@@ -174,11 +177,14 @@ pub(crate) async fn require_unneeded(
     let gone = &collected.gone_disks() | &touching;
     let question = Question { map: &look.map, gone, touching, below: 0, names_max: EXAMPLES_MAX };
     let survey = question.ask(&operator.client, None).await;
-    if let lost @ 1.. = survey.counts.lost {
+    if let lost @ 1.. = survey.counts.lost
+        && !accepts_losses
+    {
         let examples = names(operator, &survey).await?;
         return refuse(format!(
             "{lost} stripes have too few other disks to rebuild {name} from, such as those of {examples:?}: bring disks \
-             back (plinth disk list), or restore or delete the objects (plinth repair queue --below 0)"
+             back (plinth disk list), or restore or delete the objects (plinth repair queue --below 0). If a lock forbids \
+             that: plinth disk replace {name} --accept-losses"
         ));
     }
     if !survey.counts.complete {

@@ -11,7 +11,7 @@ use plinth_protocol::cluster::map::{DiskMark, Feature};
 use plinth_protocol::meta::{
     ClusterCommand, Command, JobCommand, Outcome, Query, Reply, StripesPage, StripesPlace, StripesRow,
 };
-use plinth_protocol::repair::damage::{BadFragment, MarkDisk, RecordDamage, Verification};
+use plinth_protocol::repair::damage::{BadFragment, MarkDisk, RecordDamage, Verification, WriteOff};
 use plinth_protocol::storage::{StorageAction, StorageReply};
 use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::{DiskId, Failure, FailureKind, GROUP_SYSTEM, GroupId, StripeId};
@@ -185,6 +185,28 @@ impl Client {
         match self.mutate(group, Command::Job(record), None, Instant::now() + META_TIMEOUT).await? {
             Outcome::Changed(count) => Ok(count > 0),
             _ => Err(unexpected("RecordDamage")),
+        }
+    }
+
+    /// Gives up the repair of a stripe if its disks confirm that it is lost. Returns whether it did.
+    pub async fn write_off(&self, owner: &Owner, stripe: &StripeRef) -> Result<bool, Failure> {
+        let view = self.view_for(stripe).await?;
+        let Some(pg) = view.map.pg(stripe.pg) else { return Ok(false) };
+        let Examined { mut bad, unknown, .. } = self.examine(stripe).await?;
+        let is_gone = |index: &u8| stripe.is_missing(*index) || view.fragment_location(stripe, *index).is_none();
+        let at_its_place = |index| Some(BadFragment { index, disk: view.fragment_place(stripe, index)?.disk });
+        bad.extend(stripe.indexes().filter(is_gone).filter_map(at_its_place));
+        bad.sort_by_key(|bad| bad.index);
+        bad.dedup_by_key(|bad| bad.index);
+        if bad.len() <= usize::from(stripe.code.m) {
+            return Ok(false);
+        }
+        let found = RecordDamage { owner: owner.clone(), stripe: stripe.clone(), bad, unknown };
+        let command = JobCommand::WriteOff(WriteOff { found, generation: pg.generation });
+        let group = self.group_of(owner.bucket, &owner.key);
+        match self.mutate(group, Command::Job(command), None, Instant::now() + META_TIMEOUT).await? {
+            Outcome::Changed(count) => Ok(count > 0),
+            _ => Err(unexpected("WriteOff")),
         }
     }
 

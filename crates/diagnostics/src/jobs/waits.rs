@@ -259,10 +259,13 @@ impl Waits<'_> {
         backups.chain(self.confirmation()).chain(self.silent_disks()).collect()
     }
 
-    /// A lost stripe can't be copied, so it keeps its disks from being emptied.
+    /// A lost stripe can't be copied or rebuilt, so it keeps the moves of slots from ending.
     fn lost_objects(&self) -> Option<String> {
-        let is_held = self.stats().iter().any(|it| it.away.unwrap_or(0) > 0 && it.damaged_lost.unwrap_or(0) > 0);
-        is_held.then(|| "lost objects to be restored or deleted: plinth repair queue --below 0".into())
+        let is_held =
+            |stat: &ShardStat| stat.away.max(stat.unsettled) > Some(0) && stat.lost.max(stat.damaged_lost) > Some(0);
+        let text = "lost objects to be restored or deleted: plinth repair queue --below 0. To go on without that: \
+                    plinth census run --accept-losses";
+        self.stats().iter().any(is_held).then(|| text.into())
     }
 
     fn relocation(&self) -> Vec<String> {

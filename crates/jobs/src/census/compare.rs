@@ -272,7 +272,8 @@ impl Batch {
         }
         let begin = self.held.partition_point(|held| held.stripe() < stripe);
         let of_stripe = self.held[begin..].iter().take_while(|held| held.stripe() == stripe);
-        let wanted = of_stripe.filter(|held| judged.owed.checked_shr(held.index.into()).is_some_and(|it| it & 1 == 1));
+        let lacking = judged.owed | judged.missing;
+        let wanted = of_stripe.filter(|held| lacking.checked_shr(held.index.into()).is_some_and(|it| it & 1 == 1));
         wanted.map(|held| (held.index, self.disks.ids[usize::from(held.disk)])).collect()
     }
 

@@ -130,12 +130,16 @@ fn lost_objects() -> String {
 }
 
 /// Tells the shards that the recoveries up to a time are checked, unless the finished report has something against that.
+/// Accepted losses are written off first, also without a recovery.
 pub(super) async fn settle(
     client: &Client,
     recovered_ms: Option<u64>,
     accepts_losses: bool,
     found: &mut CensusReport,
 ) -> Result<(), Failure> {
+    if accepts_losses {
+        super::losses::write_off(client).await?;
+    }
     let Some(recovered_ms) = recovered_ms else { return Ok(()) };
     if found.stripes.lost > 0 {
         found.note_unchecked(lost_objects());

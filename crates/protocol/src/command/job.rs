@@ -98,6 +98,8 @@ choice! {
         890 => Pack(crate::packs::PackCommand),
         /// Records that a census has found no last copy without a row, since the recoveries up to this time in milliseconds.
         900 => SettleRecovery(u64),
+        /// Gives up the repair of a lost stripe.
+        901 => WriteOff(crate::repair::damage::WriteOff),
     }
 }
 

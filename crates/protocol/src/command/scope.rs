@@ -39,6 +39,7 @@ impl Command {
             Command::Job(FillInMany(all)) => all.iter().for_each(|one| visit(one.owner.bucket, &one.owner.key)),
             Command::Job(MarkMissing(it)) => visit(it.owner.bucket, &it.owner.key),
             Command::Job(RecordDamage(it)) => visit(it.owner.bucket, &it.owner.key),
+            Command::Job(WriteOff(it)) => visit(it.found.owner.bucket, &it.found.owner.key),
             Command::Job(HoldRead(it) | ReleaseRead(it)) => visit(it.bucket, &it.key),
             Command::Job(Transition(it)) => visit(it.bucket, &it.version.key),
             Command::Job(Reseal(it)) => visit(it.bucket, &it.key),

@@ -42,6 +42,16 @@ record! {
 }
 
 record! {
+    /// Gives up the repair of a lost stripe. Its damage record then lists all that it lacks, and no move of slots waits for it.
+    pub struct WriteOff {
+        /// Here `bad` also has the fragments that the row knows as missing.
+        1 => found: RecordDamage,
+        /// The generation of the placement group by which the disks were asked.
+        2 => generation: u32,
+    }
+}
+
+record! {
     /// The damage record of one stripe.
     pub struct StripeDamage {
         1 => stripe: StripeId,

@@ -4,7 +4,8 @@ use super::Samples;
 use super::object::TIME;
 use bytes::Bytes;
 use plinth_protocol::meta::*;
-use plinth_protocol::{JobId, NodeId};
+use plinth_protocol::repair::damage::{BadFragment, RecordDamage, WriteOff};
+use plinth_protocol::{DiskId, JobId, NodeId};
 
 fn change() -> JobChange {
     JobChange { by: "mai".into(), at: TIME, reason: "maintenance window".into() }
@@ -110,6 +111,12 @@ pub fn samples(samples: &mut Samples) {
 pub fn rewrites(samples: &mut Samples) {
     const WHEN: &str = "with the admission of rewrites";
     samples.families([Command::Job(JobCommand::SettleRecovery(300))]);
+    let seen = super::repair::damaged();
+    let bad = vec![BadFragment { index: 3, disk: DiskId(7) }];
+    let lost =
+        WriteOff { found: RecordDamage { owner: seen.owner, stripe: seen.stripe, bad, unknown: 2 }, generation: 4 };
+    samples.record([lost.clone()]);
+    samples.families([Command::Job(JobCommand::WriteOff(lost))]);
     samples.choice([JobRequest::Urge]);
     samples.grown(WHEN, JobRow { urged: Some(plinth_protocol::HybridTime(7)), ..job() });
     samples.grown(WHEN, ShardStat { unchecked_recovery_ms: Some(300), ..super::queries::shard_stat() });

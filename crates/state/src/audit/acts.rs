@@ -341,7 +341,7 @@ impl Words<'_> {
             }
             FillIn(_) | FinishDeletes(_) | TakeApart | Repack(_) | Transition(_) | LearnMoves(_) | ScanMoved
             | Condemn(_) | SettleMoves(_) | LeaseJob(_) | ReportJob(_) | IssueToken(_) | MarkMissing(_)
-            | RecordDamage(_) | AdvanceSafePoint(_) | HoldRead(_) | ReleaseRead(_) | ParkDeletes(_)
+            | RecordDamage(_) | WriteOff(_) | AdvanceSafePoint(_) | HoldRead(_) | ReleaseRead(_) | ParkDeletes(_)
             | LearnQuotas(_) | Reseal(_) | QueueCopies(_) | FillClone(_) | ReportUpgrade(_) | IndexStripes
             | DivideJob(_) | DistrustIndex | SettleKeys(_) | FillInMany(_) | Pack(_) | SettleRecovery(_) => {
                 return None;

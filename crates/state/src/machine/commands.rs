@@ -231,6 +231,7 @@ commands! { apply, request, whole:
         IssueToken(scope) => System, GATEWAYS, RepairTokens, apply.issue_token(scope);
         MarkMissing(damaged) => Shards, GATEWAYS, RepairQueue, apply.mark_missing(damaged);
         RecordDamage(found) => Shards, GATEWAYS, DamageRecords, apply.record_damage(found);
+        WriteOff(lost) => Shards, GATEWAYS, CheckedRecoveries, apply.write_off(lost);
         FinishDeletes(finish) => Shards, GATEWAYS, Base, apply.finish_deletes(finish);
         ParkDeletes(park) => Shards, GATEWAYS, ParkedDeletes, apply.park_deletes(park);
         AdvanceSafePoint(periods) => Shards, NOBODY, SafePoint, apply.advance_safe_point(periods);

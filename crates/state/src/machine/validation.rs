@@ -31,6 +31,7 @@ use plinth_protocol::object::{
     TAG_BYTES_MAX, Tags, check_key,
 };
 use plinth_protocol::packs::{PACKS, PackCommand};
+use plinth_protocol::repair::damage::WriteOff;
 use plinth_protocol::replication::{COPIES_MAX, ChangeCopies, CopyChange, Replica};
 use plinth_protocol::stripe::{Code, Owner, WIDTH_MAX};
 use plinth_protocol::usage::USAGE_LINES_MAX;
@@ -591,7 +592,7 @@ fn check_job(command: &JobCommand) -> Checked {
         JobCommand::CreateJob(create) => create.check(),
         JobCommand::IssueToken(scope) => scope.check(),
         JobCommand::MarkMissing(damaged) => check_owner(&damaged.owner).and(damaged.stripe.check()),
-        JobCommand::RecordDamage(found) => {
+        JobCommand::RecordDamage(found) | JobCommand::WriteOff(WriteOff { found, .. }) => {
             check_owner(&found.owner).and(found.stripe.check())?;
             let is_stored = |index| found.stripe.indexes().any(|stored| stored == index);
             let is_sorted = found.bad.is_sorted_by(|one, next| one.index < next.index);

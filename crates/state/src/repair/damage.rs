@@ -15,9 +15,9 @@ use crate::store::rows::{self, DamageRow, ShardRow};
 use crate::store::{Family, KeyRange, View};
 use bytes::Bytes;
 use plinth_env::{InjectedFault, injected};
-use plinth_protocol::meta::{Outcome, StripeHolder, StripesPage, StripesPlace, StripesRow};
+use plinth_protocol::meta::{FilledIn, Outcome, StripeHolder, StripesPage, StripesPlace, StripesRow};
 use plinth_protocol::object::{ObjectBody, ObjectRow, PartRow};
-use plinth_protocol::repair::damage::{BadFragment, RecordDamage, StripeDamage, bits_of};
+use plinth_protocol::repair::damage::{BadFragment, RecordDamage, StripeDamage, WriteOff, bits_of};
 use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::{BucketId, StripeId};
 
@@ -47,6 +47,21 @@ impl<V: View> Apply<'_, V> {
         bad.sort_by_key(|bad| bad.index);
         let row = self.damage_row(owner(holder, 0, 0), stripe, bad)?;
         Ok(Outcome::Changed(self.replace_damage(stripe.stripe, known, row).into()))
+    }
+
+    /// Moves what a lost stripe lacks from the queue of repair to its damage record. Does nothing if the row has changed since the
+    /// disks were asked, or if the stripe can be rebuilt.
+    pub(crate) fn write_off(&mut self, lost: &WriteOff) -> Result<Outcome, StateError> {
+        let RecordDamage { owner, stripe, bad, .. } = &lost.found;
+        let holder = version_lookup::holder_of(self, owner)?;
+        if stripe_of(self, holder, stripe.stripe)?.as_ref() != Some(stripe) || bad.len() <= usize::from(stripe.code.m) {
+            return Ok(Outcome::Changed(0));
+        }
+        let generation = Some(lost.generation);
+        self.fill_in(&FilledIn { owner: owner.clone(), stripe: stripe.stripe, fragments: bits_of(bad), generation })?;
+        let Some(stripe) = stripe_of(self, holder, stripe.stripe)? else { return Ok(Outcome::Changed(0)) };
+        self.record_damage(&RecordDamage { stripe, ..lost.found.clone() })?;
+        Ok(Outcome::Changed(1))
     }
 
     /// Takes fragments, as bits, out of a stripe's record: repair has written them.

@@ -2,6 +2,7 @@
 
 use super::*;
 use plinth_protocol::cluster::map::{FragmentPlace, MovedSlot, place_fragment};
+use plinth_protocol::repair::damage::{BadFragment, RecordDamage, WriteOff};
 
 /// Large enough to stand in stripes.
 const BYTES: u64 = 60_000;
@@ -176,6 +177,30 @@ fn stripes_with_no_fragment_to_spare_are_told_and_lost_ones_left_alone() {
     assert_eq!((before.generation, before.missing.unwrap().count_ones()), (3, 2), "its row stays as it is");
     // A new one is refused, and its gateway writes it again.
     assert_refused(put(&mut shard, "late", vec![stripe(2, BYTES)]), RefusalKind::StaleEpoch);
+}
+
+#[test]
+fn a_stripe_that_is_written_off_stays_lost_and_holds_up_no_moves() {
+    let mut shard = shard();
+    put(&mut shard, "k", vec![stripe(1, BYTES)]);
+    learn(&mut shard, 1, &[(0, 2)]);
+    search(&mut shard);
+    learn(&mut shard, 2, &[(0, 2), (1, 3), (2, 3)]);
+    search(&mut shard);
+    assert_refused(settle(&mut shard, 2), RefusalKind::StaleEpoch);
+    let row = shard.lacking().remove(0);
+    let mut write_off = |slots: usize| {
+        let gone = row.stripe.indexes().filter(|index| row.stripe.slot(*index) < slots);
+        let bad = gone.map(|index| BadFragment { index, disk: DiskId(1) }).collect();
+        let found = RecordDamage { owner: row.owner.clone(), stripe: row.stripe.clone(), bad, unknown: 0 };
+        shard.run(Command::Job(JobCommand::WriteOff(WriteOff { found, generation: 3 })))
+    };
+    assert_eq!(write_off(2), Outcome::Changed(0), "it could be rebuilt");
+    assert_eq!(write_off(3), Outcome::Changed(1));
+    assert_eq!(write_off(3), Outcome::Changed(0), "its row has changed");
+    shard.assert_counters();
+    assert_eq!((shard.stat().lost, shard.stat().damaged_lost, shard.lacking()), (None, Some(1), vec![]));
+    assert_eq!(settle(&mut shard, 2), Outcome::Done);
 }
 
 const EMPTIED: DiskId = DiskId(5);

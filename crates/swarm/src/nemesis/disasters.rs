@@ -166,6 +166,13 @@ pub(super) async fn lose_drives(scene: &Scene, agents: &Agents, dice: &Dice, las
         add_disk(scene, scene.site.name(*node), "replacement").await;
     }
     let _ = scene.site.insist("layout plan --skip-down --apply").await;
+    // An operator whose lost objects are locked repairs the others first.
+    if dice.one_in(3) {
+        for node in &nodes {
+            let _ = scene.site.insist(&format!("disk replace {} --accept-losses", scene.site.name(*node))).await;
+        }
+        let _ = scene.site.plinth("census run --accept-losses --wait").await;
+    }
     advice::restore_or_delete_lost(scene, agents).await;
     for node in &nodes {
         let _ = scene.site.insist(&format!("disk replace {}", scene.site.name(*node))).await;

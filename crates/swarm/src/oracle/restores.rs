@@ -83,6 +83,12 @@ fn is_restored(stack: &Stack, seen: &[Seen], all_versions: bool) -> bool {
     }
 }
 
+/// Returns whether a recovery had left a key unreadable at some time, until a census rescued it.
+fn awaited_rescue(scene: &Scene, entry: &Entry, at_ms: u64) -> bool {
+    let is_after_recovery = scene.forgotten_ms.get().is_some_and(|(_, recovered_ms)| recovered_ms <= at_ms);
+    is_after_recovery && scene.logs.applied().was_rescued_after(&entry.key, at_ms)
+}
+
 /// Judges what a restore to a time has made of a key.
 pub(crate) fn judge_key(scene: &Scene, seen: Result<Vec<Seen>, Answer>, entry: &Entry, at_ms: u64) {
     let stacks = entry.history.borrow_mut().stacks_at(at_ms, scene.now_ms());
@@ -96,6 +102,8 @@ pub(crate) fn judge_key(scene: &Scene, seen: Result<Vec<Seen>, Answer>, entry: &
             return scene.excuse(Exemption::ErasedSince, &entry.path());
         } else if stacks.iter().any(is_part) && data::excuse_loss(scene, entry) {
             return;
+        } else if stacks.iter().any(is_part) && awaited_rescue(scene, entry, at_ms) {
+            return scene.excuse(Exemption::NotRescuedYet, &entry.path());
         }
     }
     if !entry.is_given_up.get() {

@@ -88,7 +88,7 @@ kinds! {
     }
     Job(JobCommand) {
         FillIn | FinishDeletes | TakeApart | Repack | LearnMoves | ScanMoved | Condemn | SettleMoves | SettleRecovery | Restore |
-        CreateJob | LeaseJob | ReportJob | ControlJob | IssueToken | MarkMissing | RecordDamage | AdvanceSafePoint |
+        CreateJob | LeaseJob | ReportJob | ControlJob | IssueToken | MarkMissing | RecordDamage | WriteOff | AdvanceSafePoint |
         HoldRead | ReleaseRead | ParkDeletes | LearnQuotas | Expire | Transition | Reseal | FillClone | RecoverKeys |
         IndexStripes | DivideJob | RebuildIndex | FillInMany | Pack => Drawn,
         DistrustIndex => Exempt("only a bug makes an index differ from its rows, and invariant V16 looks for that"),
