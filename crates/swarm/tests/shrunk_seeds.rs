@@ -89,3 +89,8 @@ fn a_census_removes_the_rest_of_a_pack_whose_table_was_never_written_in_full() {
 fn rows_under_a_destroyed_kek_keep_no_later_version_from_being_destroyed() {
     passes("24019");
 }
+
+#[test]
+fn a_stop_check_promises_no_reads_while_a_recovery_is_being_checked() {
+    passes("24139");
+}

@@ -207,7 +207,8 @@ pub(crate) async fn stop_check(operator: &Operator, named: &[String]) -> Result<
     let disks: BTreeSet<DiskId> = disks.map(|disk| disk.disk).collect();
     // Slots and counters assume the worst of stripes that lack fragments. Their rows know.
     let is_silent = shards.len() < look.map.shards.len();
-    if !disks.is_empty() && (is_silent || answer.stops.iter().any(|(what, _)| *what == "reads")) {
+    let can_rows_tell = !disks.is_empty() && !collected.has_unchecked_recovery();
+    if can_rows_tell && (is_silent || answer.stops.iter().any(|(what, _)| *what == "reads")) {
         let survey = without(operator, &look, disks, 0).await;
         if survey.counts.complete {
             answer = verdict::stop_together(&look.collected(None), &nodes);
@@ -227,6 +228,11 @@ pub(crate) async fn stop_check(operator: &Operator, named: &[String]) -> Result<
     let together = if named.len() > 1 { " together" } else { "" };
     let now = verdict::judge(&collected);
     let text = match is_safe {
+        true if now.reads() && now.writes() && collected.has_unchecked_recovery() => {
+            format!(
+                "{list} may stop{together}: nothing more stops, but some reads may have stopped already; see plinth status\n"
+            )
+        }
         true if now.reads() && now.writes() => format!("{list} may stop{together}: reads, writes and service go on\n"),
         true => {
             let stopped = if now.reads() { "writes" } else { "reads" };

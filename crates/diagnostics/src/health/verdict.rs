@@ -533,7 +533,7 @@ impl Votes {
             );
             found.warn("M114", text, collected.command("clock confirm"));
         }
-        if collected.shards.into_iter().flatten().any(|shard| shard.unchecked_recovery_ms.is_some()) {
+        if collected.has_unchecked_recovery() {
             let text = "no census has finished checking what a recovery has missed, so objects may be unreadable that are not \
                         counted as lost. Rewrites, drains and rebalances wait";
             found.warn("M118", text.into(), collected.command("census run --wait"));

@@ -6,6 +6,7 @@ use plinth_protocol::cluster::map::{DiskRecord, MovedSlot, PlacementGroup, State
 use plinth_protocol::meta::{ClusterCommand, Command, FilledIn, JobCommand, ObjectCommand, Outcome, SlotMoves};
 use plinth_protocol::object::Body;
 use plinth_protocol::repair::MarkMissing;
+use plinth_protocol::repair::damage::{RecordDamage, WriteOff, bits_of};
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{DiskId, GROUP_SYSTEM, GroupId, PgId, StripeId};
 use plinth_state::store::row_keys;
@@ -271,6 +272,7 @@ impl Shard {
                 Command::Job(JobCommand::ScanMoved) => self.search(&mut step),
                 Command::Job(JobCommand::MarkMissing(damaged)) => self.mark_missing(damaged, &mut step),
                 Command::Job(JobCommand::FillIn(filled)) => self.fill_in(filled, &mut step),
+                Command::Job(JobCommand::WriteOff(lost)) => self.write_off(lost, &mut step),
                 Command::Job(JobCommand::FillInMany(all)) => all.iter().for_each(|one| self.fill_in(one, &mut step)),
                 Command::Job(JobCommand::SettleMoves(moves)) => {
                     if *moves != self.moves.unwrap_or(0) {
@@ -356,6 +358,21 @@ impl Shard {
         // A fragment's header names a version even where its row has none. The command then finds no row, and repair repeats it.
         allowed.extend(before.into_iter().filter(|_| filled.owner.version.is_some()));
         step.places.push(Place::of(&filled.owner));
+    }
+
+    /// The row of a lost stripe may change as if what it lacks had been written. Its damage record then tells the truth.
+    fn write_off(&self, lost: &WriteOff, step: &mut Step) {
+        let RecordDamage { owner, stripe, bad, .. } = &lost.found;
+        let Some(known) = self.stripes.get(&stripe.stripe).filter(|_| bad.len() as u32 > parity(stripe)) else {
+            return;
+        };
+        let unchanged = step.allowed.get(&stripe.stripe).cloned().unwrap_or_else(|| vec![row_of(known)]);
+        let generation = Some(lost.generation);
+        self.fill_in(
+            &FilledIn { owner: owner.clone(), stripe: stripe.stripe, fragments: bits_of(bad), generation },
+            step,
+        );
+        step.allowed.entry(stripe.stripe).or_default().extend(unchanged);
     }
 
     /// A damaged fragment may become missing, as far as the code bears it.

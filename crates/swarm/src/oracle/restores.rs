@@ -152,16 +152,23 @@ impl Trial {
             includes_erased,
             ..RestoreRequest::new(Scope::Cluster { is_beside: true })
         };
-        if let Err(error) = restore(target, &repositories, &request).await {
-            let text = format!("{claim} says that {:.3} s can be restored, but: {error}", scene.seconds(at_ms));
-            return scene.find(Oracle::Restores, text);
-        }
+        let lost = match restore(target, &repositories, &request).await {
+            Ok(lost) => lost,
+            Err(error) => {
+                let text = format!("{claim} says that {:.3} s can be restored, but: {error}", scene.seconds(at_ms));
+                return scene.find(Oracle::Restores, text);
+            }
+        };
         target.await_access().await;
         // Snapshots are not restored, and the keys of a shredded bucket may be gone.
         let is_whole =
             |it: &Rc<Bucket>| it.kind != Kind::Snapshot && it.made_ms.get().1.saturating_add(CLOCK_SLACK_MS) <= at_ms;
         let entries = scene.shadow.open().into_iter().filter(is_whole).flat_map(|bucket| bucket.entries(""));
         let judge = async |entry: Rc<Entry>| {
+            let subject = format!("{}: ", entry.path());
+            if lost.iter().any(|loss| loss.starts_with(&subject) && scene.excuse_struck_stripe(loss)) {
+                return;
+            }
             judge_key(scene, target.fetch(&entry.bucket, &entry.key, entry.is_versioned).await, &entry, at_ms);
         };
         stream::iter(entries).for_each_concurrent(REQUESTS_AT_ONCE, judge).await;

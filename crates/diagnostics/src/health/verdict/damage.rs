@@ -36,9 +36,17 @@ impl Collected<'_> {
         Some(self.command(&format!("disk replace {}", disk.name)))
     }
 
-    /// Says why storage nodes must not stop while the damage of another node's disk is being counted.
+    /// Returns whether the rows may be wrong about fragments, because no census has checked what a recovery has missed.
+    pub fn has_unchecked_recovery(&self) -> bool {
+        self.shards.into_iter().flatten().any(|shard| shard.unchecked_recovery_ms.is_some())
+    }
+
+    /// Says why storage nodes must not stop while a recovery is being checked, or the damage of another node's disk is being counted.
     pub(super) fn uncounted_damage(&self, stopping: &BTreeSet<NodeId>) -> Option<(&'static str, String)> {
         let serving = || self.map.disks.iter().filter(|disk| self.disk_serves(disk));
+        if self.has_unchecked_recovery() && serving().any(|disk| stopping.contains(&disk.node)) {
+            return Some(("reads", "no census has finished checking what a recovery has missed".into()));
+        }
         let mut damaged = self.map.disks.iter().filter(|disk| disk.has_uncounted_damage() && self.disk_serves(disk));
         let damaged = damaged.find(|disk| !stopping.contains(&disk.node))?;
         serving().find(|disk| stopping.contains(&disk.node))?;
