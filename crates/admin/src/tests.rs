@@ -83,6 +83,7 @@ impl Voter {
                 repaired: None,
                 pace: None,
                 kms: None,
+                stalled_disks: vec![],
             };
             return Ok(AdminReply::Report(Box::new(report)).to_bytes());
         }
@@ -115,8 +116,13 @@ impl Voter {
         if !is_timed {
             return Ok(reply.to_bytes());
         }
-        let timed =
-            TimedReply { time: HybridTime::from_millis(GROUP_MS), reply: reply.to_bytes(), no_room: None, child: None };
+        let timed = TimedReply {
+            time: HybridTime::from_millis(GROUP_MS),
+            reply: reply.to_bytes(),
+            no_room: None,
+            child: None,
+            wall_ms: None,
+        };
         Ok(Reply::Timed(timed).to_bytes())
     }
 }

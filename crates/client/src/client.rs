@@ -248,10 +248,14 @@ impl Client {
     }
 
     /// Returns by how many milliseconds this machine's wall clock is ahead of the cluster's time, behind it where
-    /// negative; nothing before the system group's first answer.
+    /// negative; nothing before the system group's first answer. If that time is away from the voters' wall clocks, the nearer
+    /// of the two counts: nothing says which is right.
     pub fn clock_offset_ms(&self) -> Option<i64> {
         let time = self.group_time(GROUP_SYSTEM)?.millis();
-        Some((self.inner.config.clock)() as i64 - time as i64)
+        let offset_ms = (self.inner.config.clock)() as i64 - time as i64;
+        Some(std::cmp::min_by_key(offset_ms, offset_ms.saturating_sub(self.inner.times.stray_ms()), |ms| {
+            ms.unsigned_abs()
+        }))
     }
 
     pub(crate) fn patience(&self, class: DeviceClass) -> &Patience {

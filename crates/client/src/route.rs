@@ -228,6 +228,9 @@ impl Client {
             let failure = match self.ask_peer(&peer, header.clone(), TRY_MAX.min(deadline - now)).await {
                 Ok((reply, timed)) => {
                     let (time, child) = (timed.as_ref().map(|it| it.time), timed.as_ref().and_then(|it| it.child));
+                    if let Some(timed) = timed.as_ref().filter(|_| group == plinth_protocol::GROUP_SYSTEM) {
+                        self.inner.times.note_wall(timed.time, timed.wall_ms);
+                    }
                     if is_timed {
                         self.inner.times.note(group, time, timed.is_some_and(|it| it.no_room == Some(true)));
                     }

@@ -64,8 +64,14 @@ impl SystemGroup {
             MetaRequest::Mutate(mutation) => Reply::Outcome(self.apply(mutation)),
             MetaRequest::Query(query) => self.machine.lock().unwrap().0.query(&query.query)?,
         };
-        Ok(Reply::Timed(TimedReply { time: self.now(), reply: reply.to_bytes(), no_room: None, child: None })
-            .to_bytes())
+        Ok(Reply::Timed(TimedReply {
+            time: self.now(),
+            reply: reply.to_bytes(),
+            no_room: None,
+            child: None,
+            wall_ms: None,
+        })
+        .to_bytes())
     }
 }
 

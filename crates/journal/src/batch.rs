@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 /// Most records in one batch, end records included. A recovery skips as many sequences, so that
 /// none that a lost batch has used is ever used again.
-pub(crate) const BATCH_RECORDS_MAX: usize = 1024;
+pub const BATCH_RECORDS_MAX: usize = 1024;
 
 /// One record to be appended.
 pub struct Append<'a> {

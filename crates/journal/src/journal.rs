@@ -208,6 +208,8 @@ pub struct Journal {
     is_verifying: bool,
     slot: FloorSlot,
     slot_in_flight: bool,
+    /// Slots that have become durable since the mount.
+    slots_written: u64,
     /// Since when a floor waits to be written to a slot.
     slot_due: Option<Instant>,
     stopping: bool,
@@ -248,6 +250,7 @@ impl Journal {
             is_verifying: false,
             slot,
             slot_in_flight: false,
+            slots_written: 0,
             slot_due: None,
             stopping: false,
             is_closed: false,
@@ -493,6 +496,18 @@ impl Journal {
         Ok(())
     }
 
+    /// Has a slot written, to find out whether the drive finishes writes. It takes no room, so a full journal does it too.
+    pub fn probe(&mut self, now: Instant) {
+        if self.fenced.is_none() && !self.stopping {
+            self.slot_due.get_or_insert(now);
+        }
+    }
+
+    /// Returns how many batches and slots have become durable since the mount.
+    pub fn finished_writes(&self) -> u64 {
+        self.stats.batches + self.slots_written
+    }
+
     /// Returns the next operation for the disk. Writes and syncs go first, and reads never take all of its room: a
     /// steady stream of reads must not keep a batch from starting.
     pub fn poll_disk(&mut self, now: Instant) -> Option<Operation> {
@@ -667,7 +682,10 @@ impl Journal {
                 self.fence(format!("{purpose:?}: {error}"));
             }
             (Purpose::Create(segment), Ok(_)) => self.table.created(segment),
-            (Purpose::Slot, Ok(_)) => self.slot_in_flight = false,
+            (Purpose::Slot, Ok(_)) => {
+                self.slot_in_flight = false;
+                self.slots_written += 1;
+            }
             (Purpose::Super, Ok(_)) if self.fenced.is_none() => {
                 let update = self.super_update.as_mut().expect("its operations belong to an update");
                 update.left -= 1;

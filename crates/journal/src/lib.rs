@@ -23,6 +23,7 @@ mod journal;
 mod little_endian;
 mod mount;
 mod open_segments;
+mod pulse;
 pub mod record;
 mod recovery;
 mod ring;
@@ -36,7 +37,7 @@ mod tail;
 mod uring;
 mod walk;
 
-pub use batch::Append;
+pub use batch::{Append, BATCH_RECORDS_MAX};
 pub use damage::{Cut, Damage, DamagedCopy};
 pub use disk::{
     Action, Area, Completion, Disk, DiskError, Done, Fill, OpId, Operation, SUPER_BYTES, SegmentIndex, Waker,
@@ -46,6 +47,7 @@ pub use event_loop::{Engine, Handle};
 pub use folder::is_disk;
 pub use host::{Disks, Host, UringDisks};
 pub use journal::{Event, Journal, JournalOptions, JournalStats, NewSegments, Placed, ReadToken};
+pub use pulse::{PULSE_EVERY, Pulse};
 pub use record::{
     BODY_BYTES_MAX, Generation, HEAD_BYTES, KIND_CONSUMER_MIN, PAYLOAD_BYTES_MAX, Position, Sequence, Stream,
     head_and_body_bytes, record_bytes,

@@ -24,9 +24,11 @@ mod node;
 mod raft;
 mod retention;
 mod room;
+mod stalls;
 mod stats;
 mod voter_contacts;
 mod voter_registry;
+mod voter_starts;
 
 pub use config::{MetaConfig, MetaLimits};
 pub use env::Env;

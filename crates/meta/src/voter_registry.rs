@@ -4,17 +4,18 @@
 //! its log had reached ([`VoterRecord`]). Every Raft message carries the sender's current values. A voter whose log was
 //! wiped presents another log id; one that was restored from an old image presents an old boot counter or a floor below
 //! the recorded one. Either has forgotten its Raft promises, so its requests and replies are refused before they reach
-//! openraft.
+//! openraft. A start raises counter and floor itself, so a small setback shows only in the voter's [starts](crate::voter_starts).
 //!
 //! The registry also remembers the values that this node has seen, so that a rolled-back voter is refused even if the
 //! system group's floor lags behind. Within one session (one start of the peer's process) the floor may seem to fall,
 //! because messages overtake each other. So it is checked only on the first message of a session.
 
 use crate::voter_contacts::VoterContacts;
+use crate::voter_starts::{self, Start};
 use plinth_protocol::meta::{LOST_LOG, VoterRecord, VoterSight};
 use plinth_protocol::{Failure, FailureCause, FailureKind, NodeId, record};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -34,6 +35,8 @@ record! {
         4 => session: u64,
         /// Every record of the log below this sequence number is durable.
         5 => floor: u64,
+        /// Its last starts, until the system group has recorded the present one.
+        6 -> starts: Vec<Start>,
     }
 }
 
@@ -44,6 +47,9 @@ pub(crate) struct VoterRegistry {
     boot: u64,
     session: u64,
     floor: Arc<AtomicU64>,
+    starts: Vec<Start>,
+    /// Whether the system group has recorded this start.
+    is_recorded: AtomicBool,
     known: Mutex<Known>,
 }
 
@@ -75,7 +81,21 @@ impl Known {
 impl VoterRegistry {
     /// Makes the registry of a node that has just started.
     pub(crate) fn new(node: NodeId, log: u128, boot: u64, session: u64, floor: Arc<AtomicU64>) -> Self {
-        VoterRegistry { node, log, boot, session, floor, known: Mutex::default() }
+        VoterRegistry {
+            node,
+            log,
+            boot,
+            session,
+            floor,
+            starts: Vec::new(),
+            is_recorded: false.into(),
+            known: Mutex::default(),
+        }
+    }
+
+    /// Has this voter show its last starts to the others.
+    pub(crate) fn with_starts(self, starts: Vec<Start>) -> Self {
+        VoterRegistry { starts, ..self }
     }
 
     /// Returns this node's own identity, with its present floor.
@@ -86,6 +106,7 @@ impl VoterRegistry {
             boot: self.boot,
             session: self.session,
             floor: self.floor.load(Ordering::Acquire),
+            starts: if self.is_recorded.load(Ordering::Relaxed) { Vec::new() } else { self.starts.clone() },
         }
     }
 
@@ -102,6 +123,8 @@ impl VoterRegistry {
 
     /// Takes over what group 0 holds.
     pub(crate) fn set_recorded(&self, records: Vec<VoterRecord>) {
+        let is_own = |record: &VoterRecord| (record.node, record.boot) == (self.node, self.boot);
+        self.is_recorded.store(records.iter().any(is_own), Ordering::Relaxed);
         self.lock().recorded = records.into_iter().map(|record| (record.node, record)).collect();
     }
 
@@ -166,7 +189,7 @@ impl VoterRegistry {
             Ok(()) => {
                 let floor = known.heard.get(&from.node).filter(|heard| heard.session == from.session);
                 let floor = floor.map_or(from.floor, |heard| heard.floor.max(from.floor));
-                known.heard.insert(from.node, VoterIdentity { floor, ..from.clone() });
+                known.heard.insert(from.node, VoterIdentity { floor, starts: Vec::new(), ..*from });
                 known.contacts.note_heard(from.node, Instant::now());
                 Ok(())
             }
@@ -329,7 +352,8 @@ fn judge(recorded: Option<&VoterRecord>, heard: Option<&VoterIdentity>, from: &V
     if from.floor < floor {
         return Err(format!("its log ends at {}, below {floor} which it had reached; it was rolled back", from.floor));
     }
-    Ok(())
+    recorded.map_or(Ok(()), |record| voter_starts::check(&from.starts, record.boot, None, record.floor))?;
+    heard.map_or(Ok(()), |heard| voter_starts::check(&from.starts, heard.boot, Some(heard.session), heard.floor))
 }
 
 #[cfg(test)]
@@ -341,7 +365,7 @@ mod tests {
     }
 
     fn voter(log: u128, boot: u64, session: u64, floor: u64) -> VoterIdentity {
-        VoterIdentity { node: NodeId(2), log, boot, session, floor }
+        VoterIdentity { node: NodeId(2), log, boot, session, floor, starts: Vec::new() }
     }
 
     fn record(log: u128, boot: u64, floor: u64) -> VoterRecord {

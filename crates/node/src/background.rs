@@ -58,7 +58,7 @@ async fn keep_keys(client: &Client, parts: &Parts, speed: u64, mut stop: watch::
     }
 }
 
-/// Has a storage node watch its disks for damage, and report them.
+/// Has a storage node watch its disks for damage and stalls, and report them.
 async fn keep_disks(client: &Client, parts: &Parts, work: Option<DiskWork>, stop: watch::Receiver<bool>) {
     let Some((storage, DiskWork { name, memory, requests, has_folders })) = parts.storage.get().zip(work) else {
         return;
@@ -66,7 +66,9 @@ async fn keep_disks(client: &Client, parts: &Parts, work: Option<DiskWork>, stop
     let node = client.config().node;
     let watch = disks::Watch { client: client.clone(), storage: storage.clone(), node, has_folders };
     let reporter = Reporter { client: client.clone(), storage: storage.clone(), memory, node, name };
-    tokio::join!(watch.run(stop.clone()), reporter.run(requests, stop));
+    let mut stop_of_writes = stop.clone();
+    let writes = unless_stopped(&mut stop_of_writes, storage.watch_writes());
+    tokio::join!(watch.run(stop.clone()), reporter.run(requests, stop), writes);
 }
 
 /// The background work of the role gateway.

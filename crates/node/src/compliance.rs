@@ -4,6 +4,7 @@ use crate::config::security_profile::LOCKOUT_SECONDS_MIN;
 use crate::config::{Config, KeysInLogs, RoleName};
 use plinth_diagnostics::inspection::facts::Breach;
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 
 /// Returns whether only private networks reach a listening address. A wildcard may be reached from anywhere.
 fn is_private(address: &str) -> bool {
@@ -39,15 +40,30 @@ pub fn breaches(config: &Config, level: u8) -> Vec<Breach> {
         demand(gateway.lockout_seconds >= LOCKOUT_SECONDS_MIN, Breach::LOCKOUT_TIME, text);
         demand(config.s3.default_block_public_access, "public", "s3.default_block_public_access must be true".into());
     }
-    let disks = config.storage.disks.iter().filter(|_| config.has_role(RoleName::Storage));
-    for folder in [&config.node.data].into_iter().chain(disks).filter(|_| !config.security.self_encrypting_drives) {
-        let text = format!(
-            "{} must be on dm-crypt, unless security.self_encrypting_drives attests the drives",
-            folder.display()
-        );
-        demand(crate::swap::is_encrypted(folder), "drives", text);
+    // A disk whose drive has failed or is not mounted is out of service, and is judged when it comes back.
+    let absent = crate::disks::absent_folders(&config.node.data);
+    let disks = config.storage.disks.iter().filter(|disk| config.has_role(RoleName::Storage) && !absent.contains(disk));
+    for folder in [&config.node.data].into_iter().chain(disks) {
+        found.extend(check_drive(config, folder).err().map(|text| Breach { topic: "drives".into(), text }));
     }
     found
+}
+
+/// Fails unless the drive of a folder is known to be encrypted. Blocks.
+pub(crate) fn check_drive(config: &Config, folder: &Path) -> Result<(), String> {
+    let name = folder.display();
+    match config
+        .security
+        .self_encrypting_drives
+        .then_some(Ok(true))
+        .unwrap_or_else(|| crate::swap::is_encrypted(folder))
+    {
+        Ok(true) => Ok(()),
+        Ok(false) => {
+            Err(format!("{name} must be on dm-crypt, unless security.self_encrypting_drives attests the drives"))
+        }
+        Err(error) => Err(format!("{name} must be on dm-crypt, but its drive can't be looked at: {error}")),
+    }
 }
 
 /// Returns what only the compliance report asks of a node. `status` reads a figure of `/proc/self/status`. Blocks.
@@ -85,5 +101,34 @@ pub fn check(config: &Config, profile: Option<u8>) -> Result<(), String> {
         Ok(())
     } else {
         Err(format!("the cluster enforces the profile vn-l{level}: {}", texts.join("; ")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use plinth_local::files;
+
+    #[test]
+    fn a_drive_that_has_failed_or_is_not_mounted_does_not_keep_its_node_from_starting() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("plinth.toml");
+        files::write_public(&file, crate::config::default_text().as_bytes()).unwrap();
+        let mut config = Config::load(&file, &[]).unwrap();
+        let [failed, unmounted, plain, new] =
+            ["failed", "unmounted", "plain", "new"].map(|name| folder.path().join(name));
+        for made in [&config.node.data, &unmounted, &plain, &new] {
+            files::make_folder(made).unwrap();
+        }
+        files::write_public(&plain.join("superblock"), b"").unwrap();
+        let known = [&failed, &unmounted, &plain]
+            .map(|path| format!("[[disk]]\npath = {path:?}\nid = \"1\"\nincarnation = 1\nadded = false\n"));
+        let memory = format!("version = 1\n{}", known.concat());
+        files::write_public(&config.node.data.join("disks.toml"), memory.as_bytes()).unwrap();
+        config.storage.disks = vec![failed, unmounted, plain, new];
+        let texts = Vec::from_iter(breaches(&config, 3).into_iter().map(|breach| breach.text)).concat();
+        let is_demanded = config.storage.disks.iter().map(|disk| texts.contains(&*disk.to_string_lossy()));
+        let is_plain = !crate::swap::is_encrypted(folder.path()).unwrap();
+        assert_eq!(Vec::from_iter(is_demanded), [false, false, is_plain, is_plain], "{texts}");
     }
 }

@@ -407,6 +407,8 @@ pub enum ConfigError {
     },
 }
 
+/// Most disks that one node registers, including those that were replaced.
+pub const NODE_DISKS_MAX: usize = 512;
 /// Lifetimes of certificates that can be configured, in seconds.
 pub const CERTIFICATE_LIFETIMES: std::ops::RangeInclusive<u64> = 10..=400 * 24 * 3600;
 /// Prefix of environment variables that are a layer of the configuration.

@@ -408,7 +408,7 @@ fn prepare_known(
     path: PathBuf,
 ) -> Result<DiskConfig, Error> {
     let Some(known) = memory.at(&path) else { return prepare_new(host, config, identity, path) };
-    let entries = files::list(&path).map_err(|error| file_error(&path, error))?;
+    let entries = files::device_of(&path).and_then(|_| files::list(&path)).map_err(|error| file_error(&path, error))?;
     if files::is_blank(&entries) {
         folder::require_mounted(&path)?;
         let text = format!(
@@ -450,6 +450,14 @@ fn prepare_new(host: &Host, config: &Config, identity: &Identity, path: PathBuf)
         tracing::info!(%disk, "empty disk folder formatted");
     }
     Ok(DiskConfig { class: class_of(&config.storage, &path), path, expected: None })
+}
+
+/// Returns the folders that have held a disk of the node with this data folder, and are now empty or can't be read. Blocks.
+pub(crate) fn absent_folders(data: &Path) -> Vec<PathBuf> {
+    let known = Memory::load(data).map(|memory| memory.lock().clone()).unwrap_or_default();
+    let is_present =
+        |path: &PathBuf| files::device_of(path).is_ok() && files::list(path).is_ok_and(|all| !files::is_blank(&all));
+    known.into_iter().map(|disk| disk.path).filter(|path| !is_present(path)).collect()
 }
 
 /// Returns the classes of a node's disks: those in its settings, and those that were added by command. Blocks.

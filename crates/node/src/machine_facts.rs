@@ -19,14 +19,22 @@ fn figure(file: &str, name: &str, column: usize) -> Option<u64> {
 
 /// Returns the memory that this process may use: the machine's, or less by the limit of a control group around it.
 pub fn memory_bytes() -> u64 {
-    let groups = text("/proc/self/cgroup");
-    let own = Path::new(groups.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or("/"));
-    // Above `memory.high` the kernel slows a process down so much that it is a limit too.
-    let files = own
-        .ancestors()
-        .flat_map(|group| ["max", "high"].map(|limit| format!("/sys/fs/cgroup{}/memory.{limit}", group.display())));
-    let limits = files.filter_map(|file| figure(&file, "", 0));
+    let limits = limit_files(&text("/proc/self/cgroup")).into_iter().filter_map(|file| figure(&file, "", 0));
     limits.fold(figure("/proc/meminfo", "MemTotal:", 0).unwrap_or(0) << 10, u64::min)
+}
+
+/// Returns the files that may limit the memory of a process, given its lines of `/proc/self/cgroup`.
+fn limit_files(groups: &str) -> Vec<String> {
+    let own = |is_meant: fn(&str) -> bool| {
+        let mut lines = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
+        Path::new(lines.find(|(controllers, _)| is_meant(controllers)).map_or("/", |(_, path)| path)).ancestors()
+    };
+    // Above `memory.high` the kernel slows a process down so much that it is a limit too.
+    let of_v2 = own(str::is_empty)
+        .flat_map(|group| ["max", "high"].map(|limit| format!("/sys/fs/cgroup{}/memory.{limit}", group.display())));
+    let of_v1 = own(|controllers| controllers.split(',').any(|name| name == "memory"))
+        .map(|group| format!("/sys/fs/cgroup/memory{}/memory.limit_in_bytes", group.display()));
+    of_v2.chain(of_v1).collect()
 }
 
 /// Returns the mounts that this process sees; a later one covers an earlier one.
@@ -125,4 +133,23 @@ fn certificate_facts(purpose: &str, file: &Path) -> Option<Certificate> {
         left_seconds,
         life_seconds: until.duration_since(from).ok()?.as_secs(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limits_of_memory_are_looked_for_in_both_versions_of_control_groups() {
+        let files = limit_files("5:cpu,cpuacct:/other\n4:memory:/system.slice/plinth.service\n0::/unified\n");
+        for wanted in [
+            "/sys/fs/cgroup/unified/memory.max",
+            "/sys/fs/cgroup/memory/system.slice/plinth.service/memory.limit_in_bytes",
+            // A container sees its own group as the root.
+            "/sys/fs/cgroup/memory//memory.limit_in_bytes",
+        ] {
+            assert!(files.contains(&wanted.into()), "{wanted} in {files:?}");
+        }
+        assert!(!files.concat().contains("other"));
+    }
 }

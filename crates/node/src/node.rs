@@ -19,7 +19,7 @@ use crate::cluster::connect::{client_config, wire_link};
 use crate::cluster::founding;
 use crate::cluster::voters::Voters;
 use crate::config::inheritance::Inheritance;
-use crate::config::{Config, RoleName, parse_meta_peer};
+use crate::config::{Config, NODE_DISKS_MAX, RoleName, parse_meta_peer};
 use crate::disks::{self, Memory, OwnControl, ReportRequest};
 use crate::iam::issuers::PinnedIssuers;
 use crate::iam::keyring::ClusterKeys;
@@ -47,6 +47,8 @@ use tokio::time::Instant;
 
 /// How long one try to learn the cluster's map may take; what it failed of is told then.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
+/// How long the start of a metadata node outside set 1 waits for the map. That set does not need this node to answer.
+const MAP_AT_START_TIME_MAX: Duration = Duration::from_secs(2);
 /// Pause before a registration that failed is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// How often a gateway records the refusals that it has only counted, and a node looks at the cluster's profile.
@@ -113,6 +115,13 @@ async fn bind(address: &str, what: &str) -> Result<TcpListener, Error> {
 /// Changes nothing.
 pub fn check(config: &Config) -> Result<(), Error> {
     if config.has_role(RoleName::Storage) {
+        if config.storage.disks.len() > NODE_DISKS_MAX {
+            let text = format!(
+                "storage.disks has {} folders, but a node has at most {NODE_DISKS_MAX} disks",
+                config.storage.disks.len()
+            );
+            return Err(Error::new(ErrorCode::Configuration, text));
+        }
         for disk in &config.storage.disks {
             plinth_local::files::list(disk).map_err(|error| file_error(disk, error))?;
         }
@@ -243,11 +252,41 @@ impl Node {
     ) -> Result<(), Error> {
         self.start_storage().await?;
         self.listen(credentials).await?;
+        self.look_for_original(credentials).await;
         self.start_meta(secrets).await?;
         if let Some(control) = control(self) {
             let _ = self.service.parts.control.set(control);
         }
         self.watch().await
+    }
+
+    /// Finds out whether this process is a copy, as far as that is possible without the cluster's map. A voter must know it before
+    /// its first message, or its peers refuse the original.
+    async fn look_for_original(&self, credentials: &Arc<Credentials>) {
+        let Some(own) = self.config.advertised().filter(|_| matches!(self.network, Network::Tls)) else { return };
+        let twins = &self.service.parts.twins;
+        twins.introduce(credentials.clone(), own.clone());
+        twins.look_at(&own).await;
+        if self.config.has_role(RoleName::Meta)
+            && let Some(known) = self.known_address().await.filter(|known| *known != own)
+        {
+            twins.look_at(&known).await;
+        }
+    }
+
+    /// Returns the address that this metadata node last had among the voters of set 1, or else the one in their map.
+    async fn known_address(&self) -> Option<String> {
+        let voters = self.voters.bootstrap(&self.config.cluster.meta);
+        let own = voters
+            .iter()
+            .filter_map(|line| parse_meta_peer(line))
+            .find(|(node, _)| NodeId(*node) == self.identity.node);
+        if let Some((_, address)) = own {
+            return Some(address);
+        }
+        let connecting = Client::connect(client_config(self.identity.node, &voters, None), self.link.clone());
+        let client = tokio::time::timeout(MAP_AT_START_TIME_MAX, connecting).await.ok()?.ok()?;
+        Some(client.map().node(self.identity.node)?.address.clone())
     }
 
     fn audit(&self) -> Arc<Audit> {
@@ -274,7 +313,7 @@ impl Node {
     }
 
     async fn start_meta(&mut self, secrets: &Secrets) -> Result<(), Error> {
-        if !self.config.has_role(RoleName::Meta) {
+        if !self.config.has_role(RoleName::Meta) || self.service.parts.twins.is_copy() {
             return Ok(());
         }
         let config = meta_config(&self.config, &self.identity, &self.voters, self.env.clone())?;
@@ -299,11 +338,12 @@ impl Node {
         let _ = self.service.parts.storage.set(storage.clone());
         let (memory, mut stop) = (self.disks.clone(), self.stop.subscribe());
         let reports = self.config.storage.drive_reports().to_path_buf();
-        let section = self.config.storage.clone();
+        let config = self.config.clone();
+        let peers = self.peers.clone();
         self.tasks.push(tokio::spawn(async move {
             tokio::select! {
                 () = memory.drives.follow(&storage, &reports) => {}
-                () = disks::await_late(&storage, &memory, &section) => {}
+                () = disks::await_late(&storage, &memory, &config, &peers) => {}
                 _ = stop.wait_for(|stop| *stop) => {}
             }
         }));
@@ -347,6 +387,9 @@ impl Node {
         }
         self.tasks.push(tokio::spawn(async move {
             let Some(client) = connect(config, link, &measures, stop.clone()).await else { return };
+            if is_copy(&client, address.as_deref(), &service.parts, stop.clone()).await {
+                return;
+            }
             if own.has_role(RoleName::Meta) {
                 let signers = Signers::new(node, &security, authority);
                 let admission =
@@ -667,6 +710,19 @@ fn open_link(
             (Arc::new(network.link(identity.clone())), None)
         }
     }
+}
+
+/// Asks the registered address whether the node runs there. Returns false at once if it does not; else true when this copy stops.
+async fn is_copy(client: &Client, own_address: Option<&str>, parts: &Parts, mut stop: watch::Receiver<bool>) -> bool {
+    let registered = client.map().node(client.config().node).map(|node| node.address.clone());
+    if let Some(registered) = registered.filter(|registered| Some(registered.as_str()) != own_address) {
+        parts.twins.look_at(&registered).await;
+    }
+    if let Some(meta) = parts.meta.get().filter(|_| parts.twins.is_copy()) {
+        meta.clone().shutdown().await;
+    }
+    crate::stopping::unless_stopped(&mut stop, parts.twins.keep_telling()).await;
+    parts.twins.is_copy()
 }
 
 /// Announces where the node is reached, where its configuration says that.

@@ -84,6 +84,8 @@ pub struct Parts {
     pub leaving: AtomicBool,
     /// Where the registry has the node, where that is another process under the same certificate.
     pub elsewhere: Mutex<Option<String>>,
+    /// What it knows of copies of itself.
+    pub twins: crate::cluster::twins::Twins,
     /// The configuration that the node runs with.
     pub config: OnceLock<crate::config::Config>,
     /// Its metrics.
@@ -179,7 +181,9 @@ impl Parts {
             Method::Ping if self.leaving.load(Ordering::Acquire) => {
                 Err(Failure::new(FailureKind::Unavailable, "the node is stopping"))
             }
-            Method::Ping => Ok(header_only(&FEATURE_LEVEL)),
+            Method::Ping => {
+                self.twins.handle_ping(request.caller.node, &request.header).map(|()| header_only(&FEATURE_LEVEL))
+            }
             Method::Meta => {
                 let meta = started(&self.meta, "metadata")?;
                 let mut asked = MetaRequest::decode(&request.header)?;

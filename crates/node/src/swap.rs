@@ -38,8 +38,8 @@ pub(crate) fn exposed_areas(config: &Config) -> String {
 }
 
 /// Returns whether a folder is on a device that dm-crypt encrypts.
-pub(crate) fn is_encrypted(folder: &Path) -> bool {
-    files::device_of(folder).is_ok_and(|(major, minor)| hides(Path::new(&format!("/sys/dev/block/{major}:{minor}")), 0))
+pub(crate) fn is_encrypted(folder: &Path) -> std::io::Result<bool> {
+    files::device_of(folder).map(|(major, minor)| hides(Path::new(&format!("/sys/dev/block/{major}:{minor}")), 0))
 }
 
 /// Returns the swap areas that this process may use and that are not known to be encrypted.

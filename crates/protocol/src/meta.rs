@@ -611,6 +611,8 @@ record! {
         3 -> no_room: Option<bool>,
         /// The last shard that was split from the group. A program that can't read this would miss that shard's keys.
         4 => child: Option<GroupId>,
+        /// The median of the voters' wall clocks in milliseconds since 1970, if the system group's time is away from it.
+        5 -> wall_ms: Option<u64>,
     }
 }
 

@@ -103,6 +103,8 @@ pub enum Ailment {
     ReadErrors,
     /// One write or sync in ten fails.
     WriteErrors,
+    /// No operation ends, and none fails.
+    Hung,
 }
 
 /// By how much an operation of a slow disk takes longer.
@@ -115,6 +117,7 @@ struct Medium {
     disk: SimDisk,
     is_open: bool,
     is_slow: bool,
+    is_hung: bool,
     /// Whether writes may be on their way.
     is_writing: bool,
 }
@@ -129,6 +132,7 @@ impl Medium {
         };
         self.disk.set_faults(faults);
         self.is_slow = ailment == Some(Ailment::Slow);
+        self.is_hung = ailment == Some(Ailment::Hung);
         let segments = self.disk.segments().len() as u32;
         self.disk.set_segments_max(if ailment == Some(Ailment::Full) { segments } else { SEGMENTS_MAX });
     }
@@ -181,6 +185,11 @@ impl SimDisks {
     /// Whether a disk has taken a write that has not completed yet.
     pub(crate) fn are_writing(&self) -> bool {
         lock(&self.media).values().any(|medium| lock(medium).is_writing)
+    }
+
+    /// Whether the disks hang.
+    pub(crate) fn are_hung(&self) -> bool {
+        lock(&self.media).values().any(|medium| lock(medium).is_hung)
     }
 
     /// Has all disks suffer from this, and from nothing else.
@@ -261,7 +270,8 @@ impl Disks for SimDisks {
         let mut media = lock(&self.media);
         let seed = SeededRng::new(self.seed ^ media.len() as u64).draw();
         let disk = SimDisk::new(seed, SEGMENTS_MAX);
-        let medium = Arc::new(Mutex::new(Medium { disk, is_open: false, is_slow: false, is_writing: false }));
+        let medium =
+            Arc::new(Mutex::new(Medium { disk, is_open: false, is_slow: false, is_hung: false, is_writing: false }));
         media.insert(folder.to_owned(), medium.clone());
         drop(media);
         self.attach(medium)
@@ -337,7 +347,7 @@ impl Disk for Attached {
     /// Whoever waits in here, as recovery does, gets its answer at once: no simulated time passes inside a call.
     fn reap(&mut self, timeout: Option<Duration>, completions: &mut Vec<Completion>) {
         let now = tokio::time::Instant::now().into_std();
-        let is_due = self.busy_until.is_some_and(|until| until <= now);
+        let is_due = self.next_completion().is_some_and(|until| until <= now);
         if self.in_flight == 0 || (timeout == Some(Duration::ZERO) && !is_due) {
             return;
         }
@@ -356,7 +366,7 @@ impl Disk for Attached {
     }
 
     fn next_completion(&self) -> Option<Instant> {
-        self.busy_until.filter(|_| self.in_flight > 0)
+        self.busy_until.filter(|_| self.in_flight > 0 && !lock(&self.medium).is_hung)
     }
 }
 

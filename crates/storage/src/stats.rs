@@ -157,6 +157,8 @@ counters! {
     fragments,
     /// Every record of the log up to this sequence number is durable.
     log_floor,
+    /// Writes of the journal that have become durable.
+    finished_writes,
     /// Quarantined fragments and damage found at start.
     quarantined,
     /// Bytes of records that the scrub has read and found whole.

@@ -11,10 +11,14 @@ use crate::oracle::drives::Drives;
 use crate::plan::{Incident, Woe};
 use crate::scene::{NOTICE_TIME, Scene};
 use plinth_protocol::NodeId;
+use plinth_protocol::cluster::map::State;
 use plinth_sim::{Ailment, Fault};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
+
+/// The manual promises that a hung drive is noticed, and its leader replaced, within this time.
+const HANG_NOTICE_TIME: Duration = Duration::from_secs(10);
 
 /// Does all incidents. Their times count from `start`.
 pub(crate) async fn strike(scene: &Scene, agents: &Agents, start: Instant) {
@@ -44,6 +48,7 @@ pub(crate) async fn strike(scene: &Scene, agents: &Agents, start: Instant) {
                 scene.site.with_world(|world| world.kms.set_down(false)).await;
             }
             Woe::CheckedStop => stop_if_allowed(scene, &dice, lasts).await,
+            Woe::HungDrive(node) => stop_beside_hung_drive(scene, &dice, node, lasts).await,
             Woe::DeadDisk(node) => disasters::lose_drive(scene, &dice, node, lasts).await,
             Woe::LostVoter(node) => disasters::lose_voter(scene, node, lasts).await,
             Woe::WideOutage => disasters::outlast_haste(scene, &dice, lasts).await,
@@ -75,6 +80,28 @@ async fn suffer(scene: &Scene, dice: &Dice, fault: Fault, lasts: Duration) {
     {
         let _ = scene.site.plinth(&format!("disk return {}", scene.site.name(node))).await;
     }
+}
+
+/// Has the drives of a node hang. Demands that the status tells of it, and then tries what it claims and what
+/// `stop-check` allows.
+async fn stop_beside_hung_drive(scene: &Scene, dice: &Dice, node: NodeId, lasts: Duration) {
+    let fault = Fault::SickDisk(node, Ailment::Hung);
+    let name = scene.site.name(node);
+    scene.take_disk();
+    scene.site.with_world(move |world| world.begin(fault, lasts)).await;
+    sleep(HANG_NOTICE_TIME).await;
+    let check = async {
+        let Ok(map) = scene.site.operator().map().await else { return };
+        let has_disk = map.disks.iter().any(|disk| disk.node == node && disk.state == State::Up);
+        let is_needed = has_disk || map.set_of(node).is_some();
+        if is_needed && scene.site.plinth("status").await.is_ok_and(|status| status.json["health"] == "OK") {
+            scene.find(Oracle::Claims, format!("the status is OK, but the drives of {name} hang"));
+        }
+        claims::try_status(scene, dice).await;
+    };
+    in_good_weather(scene, check).await;
+    stop_if_allowed(scene, dice, lasts).await;
+    scene.site.with_world(move |world| world.end(fault)).await;
 }
 
 /// Asks `stop-check` about a few nodes until it allows some, and stops those.

@@ -133,7 +133,9 @@ fn explains(woe: Woe, plan: &Plan, line: &str) -> bool {
         }
         Woe::WideOutage => &["disk_given_up"],
         Woe::LostMajority(_) => &["the KMS has no key", "kek_needed", "backup_lacks_stripe", "object cannot be read"],
-        Woe::Fault(_) | Woe::RackOutage(_) | Woe::CheckedStop if plan.gives_disks_up => &["disk_given_up"],
+        Woe::Fault(_) | Woe::RackOutage(_) | Woe::CheckedStop | Woe::HungDrive(_) if plan.gives_disks_up => {
+            &["disk_given_up"]
+        }
         _ => &[],
     };
     expected.iter().any(|text| line.contains(text))

@@ -298,6 +298,7 @@ impl Operator {
             repaired: None,
             pace: None,
             kms: None,
+            stalled_disks: vec![],
         })
     }
 

@@ -4,7 +4,7 @@
 
 use plinth_protocol::{GroupId, HybridTime};
 use std::collections::{BTreeSet, HashMap};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::time::Instant;
 
@@ -13,6 +13,8 @@ use tokio::time::Instant;
 pub(crate) struct GroupTimes {
     seen: Mutex<Seen>,
     highest: AtomicU64,
+    /// By how many milliseconds the voters' wall clocks are ahead of the system group's time.
+    stray_ms: AtomicI64,
 }
 
 #[derive(Default)]
@@ -34,6 +36,17 @@ impl GroupTimes {
             false => {}
         }
         seen.groups.insert(group, time.map(|time| (time, Instant::now())));
+    }
+
+    /// Takes what an answer of the system group says of its voters' wall clocks.
+    pub(crate) fn note_wall(&self, time: HybridTime, wall_ms: Option<u64>) {
+        let stray_ms = wall_ms.map_or(0, |wall_ms| (wall_ms as i64).saturating_sub(time.millis() as i64));
+        self.stray_ms.store(stray_ms, Ordering::Relaxed);
+    }
+
+    /// Returns by how many milliseconds the voters' wall clocks are ahead of the system group's time.
+    pub(crate) fn stray_ms(&self) -> i64 {
+        self.stray_ms.load(Ordering::Relaxed)
     }
 
     /// Returns whether the group has answered at all.

@@ -112,7 +112,13 @@ impl FakeMeta {
         };
         let time = state.machines[&group].time().max(HybridTime::from_millis(state.now_ms));
         let no_room = self.no_room.load(Ordering::Relaxed).then_some(true);
-        Ok(reply_bytes(&Reply::Timed(TimedReply { time, reply: reply.to_bytes(), no_room, child: None })))
+        Ok(reply_bytes(&Reply::Timed(TimedReply {
+            time,
+            reply: reply.to_bytes(),
+            no_room,
+            child: None,
+            wall_ms: None,
+        })))
     }
 }
 

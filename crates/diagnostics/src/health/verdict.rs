@@ -283,9 +283,10 @@ impl Collected<'_> {
         node.state == State::Up && !self.is_denied(node.node) && self.answers.get(&node.node).is_none_or(Result::is_ok)
     }
 
-    /// Whether a disk serves.
+    /// Whether a disk serves. One whose drive finishes no writes does not.
     pub fn disk_serves(&self, disk: &DiskRecord) -> bool {
-        disk.state == State::Up && self.map.node(disk.node).is_some_and(|node| self.serves(node))
+        let is_stalled = self.report(disk.node).is_some_and(|report| report.stalled_disks.contains(&disk.disk));
+        disk.state == State::Up && !is_stalled && self.map.node(disk.node).is_some_and(|node| self.serves(node))
     }
 
     fn domain_of(&self, node: NodeId) -> Option<&str> {
@@ -380,6 +381,8 @@ struct Group {
     present: BTreeSet<NodeId>,
     /// Those of them that lag, each with the entries that it lacks.
     lagging: BTreeMap<NodeId, u64>,
+    /// Those of them whose drives finish no writes.
+    stalled: BTreeSet<NodeId>,
     led: bool,
 }
 
@@ -419,8 +422,9 @@ impl Votes {
                 None => collected.confirmed && reports(collected).all(|report| group_of(report, id).is_none()),
             };
             let behind = |voter: &NodeId| Some((*voter, collected.entries_behind(id, *voter)?));
-            let lagging = present.iter().filter_map(behind).collect();
-            groups.push(Group { voters: voters.clone(), present, lagging, led });
+            let stalled = BTreeSet::from_iter(present.iter().copied().filter(|voter| collected.is_log_stalled(*voter)));
+            let lagging = present.difference(&stalled).filter_map(behind).collect();
+            groups.push(Group { voters: voters.clone(), present, lagging, stalled, led });
         }
         let spare = |group: &Group| group.current().count().saturating_sub(group.quorum());
         let whole = |voter: &&NodeId| !absent.contains_key(voter) && !missing.contains_key(voter);
@@ -499,6 +503,7 @@ impl Votes {
             found.warn_about(collected.domain_of(*voter), code, text, next);
         }
         self.lag_reasons(collected, found);
+        self.stall_reason(collected, found);
         self.group_reasons(collected, found);
     }
 

@@ -174,6 +174,8 @@ pub(crate) struct Opened<T, R, D> {
     pub(crate) boot: u64,
     /// What was torn at the end and cut.
     pub(crate) cut_records: u32,
+    /// The last sequence number that the log had before this start.
+    pub(crate) log_end: u64,
 }
 
 impl<T, R> RaftLog<T, R> {
@@ -200,6 +202,7 @@ impl<T, R> RaftLog<T, R> {
         let live_records =
             groups.all().into_iter().map(|(group, view)| (group, LiveRecords::of_view(&lock(&view)))).collect();
         let cut_records = recovery.cut().map_or(0, |cut| cut.records);
+        let log_end = recovery.kept().0;
         let (journal, disk) = recovery.resume(now, options).map_err(journal_error)?;
         let superblock = journal.superblock();
         let (log_id, boot) = (superblock.identity.disk.0, u64::from(superblock.mount));
@@ -226,7 +229,7 @@ impl<T, R> RaftLog<T, R> {
             damaged: BTreeSet::new(),
             scrub: LogScrub::default(),
         };
-        Ok(Opened { log, disk, log_id, boot, cut_records })
+        Ok(Opened { log, disk, log_id, boot, cut_records, log_end })
     }
 
     /// Takes a change; [`RaftLog::poll_finished`] tells when it is durable.
@@ -298,6 +301,11 @@ impl<T, R> RaftLog<T, R> {
     /// Returns the journal, for its counters.
     pub(crate) fn journal(&self) -> &Journal {
         &self.journal
+    }
+
+    /// Has the journal write something, to show that the drive finishes writes.
+    pub(crate) fn probe(&mut self, now: Instant) {
+        self.journal.probe(now);
     }
 
     /// Returns whether entries wait for room.

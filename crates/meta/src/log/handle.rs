@@ -13,13 +13,13 @@ use crate::mutex::lock;
 use plinth_env::Ended;
 use plinth_journal::event_loop::{self, Engine, QueueBounds, SendRefused};
 use plinth_journal::{
-    Completion, Disk, DiskIdentity, Format, Handle, Host, JournalOptions, JournalStats, Operation, SegmentState,
+    Completion, Disk, DiskIdentity, Format, Handle, Host, JournalOptions, JournalStats, Operation, Pulse, SegmentState,
 };
 use plinth_protocol::{ClusterId, DiskId, GroupId, HybridTime, Incarnation, NodeId};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -37,12 +37,16 @@ const REQUEST_BYTES_MAX: usize = 256 << 20;
 /// How long a caller waits before it tries a full queue again.
 const QUEUE_RETRY: Duration = Duration::from_millis(1);
 
+/// Stands for the count of finished writes once the journal is fenced.
+const FENCED: u64 = u64::MAX;
+
 /// What other threads ask of the log's thread.
 pub(crate) enum Request {
     Change(Change, Done),
     Read(Place, ReadDone),
     Stat(oneshot::Sender<LogStat>),
     Scrub(oneshot::Sender<(LogScrubStat, JournalStats)>),
+    Probe,
 }
 
 /// Counters of the log since the start.
@@ -77,6 +81,7 @@ pub(crate) struct LogConfig {
 struct LogEngine {
     log: RaftLog<Done, ReadDone>,
     hung_up: bool,
+    finished_writes: Arc<AtomicU64>,
 }
 
 impl LogEngine {
@@ -94,6 +99,10 @@ impl LogEngine {
     }
 
     fn answer(&mut self) {
+        let journal = self.log.journal();
+        // A journal that has failed is reported as that, and not as a stall.
+        let finished_writes = if journal.fenced().is_some() { FENCED } else { journal.finished_writes() };
+        self.finished_writes.store(finished_writes, Ordering::Relaxed);
         for (done, result) in self.log.poll_finished() {
             done(result);
         }
@@ -106,8 +115,9 @@ impl LogEngine {
 impl Engine for LogEngine {
     type Request = Request;
 
-    fn handle_request(&mut self, _now: Instant, request: Request) {
+    fn handle_request(&mut self, now: Instant, request: Request) {
         match request {
+            Request::Probe => self.log.probe(now),
             Request::Change(change, done) => self.log.handle_change(change, done),
             Request::Read(place, done) => self.log.handle_read(place, done),
             Request::Scrub(reply) => {
@@ -159,6 +169,9 @@ pub(crate) struct NodeLog {
     pub(crate) log_id: u128,
     /// Counts the starts.
     pub(crate) boot: u64,
+    /// The last sequence number that the log had before this start.
+    pub(crate) log_end: u64,
+    finished_writes: Arc<AtomicU64>,
 }
 
 impl NodeLog {
@@ -172,11 +185,17 @@ impl NodeLog {
         let opened = event_loop::spawn(executor.as_ref(), "raft-log", bounds, move || {
             open_engine(&config, shared, shared_floor).map_err(Opening::Meta)
         });
-        let (handle, (log_id, boot), ended) = opened.map_err(|opening| match opening {
-            Opening::Meta(error) => error,
-            Opening::Thread(error) => MetaError::io("start the raft log's thread")(error),
-        })?;
-        Ok(NodeLog { handle, groups, ended, floor, log_id, boot })
+        let (handle, Found { log_id, boot, log_end, finished_writes }, ended) =
+            opened.map_err(|opening| match opening {
+                Opening::Meta(error) => error,
+                Opening::Thread(error) => MetaError::io("start the raft log's thread")(error),
+            })?;
+        Ok(NodeLog { handle, groups, ended, floor, log_id, boot, log_end, finished_writes })
+    }
+
+    /// Returns the way to the pulse of the log's drive. It must be dropped before the log is closed.
+    pub(crate) fn drive(&self) -> LogDrive {
+        LogDrive { handle: self.handle.clone(), finished_writes: self.finished_writes.clone() }
     }
 
     /// Returns the groups that the log knows.
@@ -216,6 +235,24 @@ impl NodeLog {
     }
 }
 
+/// The drive of a running log.
+pub(crate) struct LogDrive {
+    handle: Handle<Request>,
+    finished_writes: Arc<AtomicU64>,
+}
+
+impl LogDrive {
+    /// Takes the drive's pulse, and probes the drive if that is due.
+    pub(crate) fn take_pulse(&self, pulse: &mut Pulse) {
+        match self.finished_writes.load(Ordering::Relaxed) {
+            FENCED => *pulse = Pulse::default(),
+            // A full queue has work that counts as well.
+            count if pulse.handle_look(count) => drop(self.handle.send(Request::Probe, 0)),
+            _ => {}
+        }
+    }
+}
+
 /// Why the log's thread did not start.
 enum Opening {
     Meta(MetaError),
@@ -228,7 +265,15 @@ impl From<std::io::Error> for Opening {
     }
 }
 
-type OpenedEngine = (LogEngine, Box<dyn Disk>, (u128, u64));
+/// What the log's thread tells its opener.
+struct Found {
+    log_id: u128,
+    boot: u64,
+    log_end: u64,
+    finished_writes: Arc<AtomicU64>,
+}
+
+type OpenedEngine = (LogEngine, Box<dyn Disk>, Found);
 
 fn open_engine(config: &LogConfig, groups: Arc<Groups>, floor: Arc<AtomicU64>) -> Result<OpenedEngine, MetaError> {
     let disk = match config.format {
@@ -247,12 +292,14 @@ fn open_engine(config: &LogConfig, groups: Arc<Groups>, floor: Arc<AtomicU64>) -
     };
     let options = log_options();
     let now = tokio::time::Instant::now().into_std();
-    let Opened { log, disk, log_id, boot, cut_records } =
+    let Opened { log, disk, log_id, boot, cut_records, log_end } =
         RaftLog::open(now, config.node, disk, groups, floor, options, limits)?;
     if cut_records > 0 {
         tracing::info!(records = cut_records, "torn tail of the raft log cut");
     }
-    Ok((LogEngine { log, hung_up: false }, disk, (log_id, boot)))
+    let finished_writes = Arc::<AtomicU64>::default();
+    let engine = LogEngine { log, hung_up: false, finished_writes: finished_writes.clone() };
+    Ok((engine, disk, Found { log_id, boot, log_end, finished_writes }))
 }
 
 /// Returns how the journal of a log keeps its segments. The reserve is for purges, votes and what a release repeats, and

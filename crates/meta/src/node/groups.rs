@@ -16,6 +16,7 @@ use crate::raft::network::Wires;
 use crate::retention::Retention;
 use crate::room::Room;
 use crate::voter_registry::VoterRegistry;
+use crate::voter_starts::{self, Start};
 use crate::{MetaConfig, MetaError};
 use plinth_protocol::cluster::map::ClusterMap;
 use plinth_protocol::cluster::ranges::Split;
@@ -26,7 +27,7 @@ use plinth_state::{Database, Reader};
 use plinth_transport::Link;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -46,10 +47,17 @@ pub(super) async fn open_node(
 ) -> Result<(Arc<Inner>, BTreeSet<GroupId>), MetaError> {
     let env = config.env.clone();
     let opening = config.clone();
-    let (log, voter) = env.blocking(move || open_log(&opening)).await?;
-    let (lost, absent) = voter.map(|voter| (voter.lost, BTreeMap::from_iter(voter.absent))).unwrap_or_default();
     let session = mix(config.seed ^ 0x5e55);
-    let voter_registry = Arc::new(VoterRegistry::new(config.node, log.log_id, log.boot, session, log.floor.clone()));
+    let open = move || {
+        let (log, voter) = open_log(&opening)?;
+        let start = Start { boot: log.boot, session, log_end: log.log_end, floor: log.floor.load(Ordering::Acquire) };
+        let starts = voter_starts::record(opening.env.files.as_ref(), &opening.folder, start);
+        Ok((log, voter, starts))
+    };
+    let (log, voter, starts) = env.blocking(open).await?;
+    let (lost, absent) = voter.map(|voter| (voter.lost, BTreeMap::from_iter(voter.absent))).unwrap_or_default();
+    let voter_registry = VoterRegistry::new(config.node, log.log_id, log.boot, session, log.floor.clone());
+    let voter_registry = Arc::new(voter_registry.with_starts(starts));
     voter_registry.set_lost(lost);
     let limits = config.limits.clone();
     let clock = Arc::new(NodeClock::new(config.node, env.clock.clone()));
@@ -60,6 +68,7 @@ pub(super) async fn open_node(
         limits,
         clock,
         room: Room::default(),
+        stalls: Default::default(),
         seed: config.seed,
         retention: Retention::default(),
         transfers: AtomicU64::new(0),

@@ -84,7 +84,12 @@ pub(super) async fn watch_room(node: Weak<Inner>) {
         if inner.wires.room.is_short() && given_away.is_none_or(|at| at.elapsed() >= GIVE_AWAY_INTERVAL) {
             given_away = Some(Instant::now());
             for group in inner.open_groups() {
-                group.raft.give_away_to(|voter| !inner.wires.room.is_peer_short(voter)).await;
+                group
+                    .raft
+                    .give_away_to(|voter| {
+                        !inner.wires.room.is_peer_short(voter) && !inner.wires.stalls.is_peer_unsteady(voter)
+                    })
+                    .await;
             }
         }
         drop(inner);

@@ -7,6 +7,7 @@ pub(crate) mod cluster;
 pub mod fsck;
 pub(crate) mod gc;
 mod groups;
+mod hung_drive;
 mod maintenance;
 mod proposer;
 mod questions;
@@ -99,6 +100,9 @@ impl MetaNode {
                 tokio::spawn(cluster::empty_groups::run(Arc::downgrade(&inner))),
                 tokio::spawn(quotas::ask_other_sets(Arc::downgrade(&inner))),
             ]);
+            let drive = inner.log.lock().await.as_ref().map(|log| log.drive());
+            lock(&inner.background)
+                .extend(drive.map(|drive| tokio::spawn(hung_drive::watch(Arc::downgrade(&inner), drive))));
             lock(&inner.background).extend(scrub::start(&inner));
             Ok(MetaNode { inner })
         })
@@ -208,7 +212,8 @@ impl MetaNode {
             let no_room = self.inner.wires.room.is_short();
             let (wall_ms, time) = (Some(clock.wall_ms()), clock.peek(header.group));
             let (from, level) = (self.inner.voter_registry.identity(), Some(FEATURE_LEVEL));
-            let reply = RaftReply { from, body, no_room, wall_ms, time, level };
+            let stalled_ago_ms = self.inner.wires.stalls.own_ago_ms();
+            let reply = RaftReply { from, body, no_room, wall_ms, time, level, stalled_ago_ms };
             Ok(Response { header: reply.to_bytes(), payload })
         })
     }
@@ -352,7 +357,10 @@ impl Inner {
         let open = self.group(group).map_err(|failure| Failure::new(FailureKind::Unknown, failure.text))?;
         let time = self.wires.clock.peek(group).unwrap_or(HybridTime(0));
         let no_room = self.wires.room.check_growth(self.config.node, || open.raft.status().voters).is_err();
-        Ok(Reply::Timed(TimedReply { time, reply, no_room: no_room.then_some(true), child: open.raft.shard().child() }))
+        let stray_ms = if group == GROUP_SYSTEM { open.proposer.stray_ms() } else { 0 };
+        let wall_ms = (stray_ms != 0).then(|| time.millis().saturating_add_signed(stray_ms));
+        let child = open.raft.shard().child();
+        Ok(Reply::Timed(TimedReply { time, reply, no_room: no_room.then_some(true), child, wall_ms }))
     }
 
     /// Says where the leader is that a failure names.

@@ -118,7 +118,9 @@ impl Inner {
     /// Returns the replica that a request is for. Another voter may have it before this one does: a split has just made the group.
     fn asked_group(&self, group: GroupId) -> Result<Arc<OpenGroup>, Failure> {
         self.check_closed(group)?;
-        self.group(group).map_err(|failure| Failure::new(FailureKind::Unavailable, failure.text))
+        let open = self.group(group).map_err(|failure| Failure::new(FailureKind::Unavailable, failure.text))?;
+        // A replica that waits for its drive may never learn that it no longer leads.
+        if self.steps_back_from(&open) { Err(proposer::not_leader(None)) } else { Ok(open) }
     }
 
     /// Returns a group that may be asked, once it has applied everything that was committed before the call.

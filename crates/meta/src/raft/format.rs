@@ -20,7 +20,7 @@ fn vote() -> VoteWords {
 }
 
 fn identity() -> VoterIdentity {
-    VoterIdentity { node: NodeId(2), log: 0x11, boot: 4, session: 5, floor: 600 }
+    VoterIdentity { node: NodeId(2), log: 0x11, boot: 4, session: 5, floor: 600, starts: Vec::new() }
 }
 
 fn snapshot() -> SnapshotWords {
@@ -54,7 +54,7 @@ fn request(call: RaftCall, body: &impl Wire) -> RaftHeader {
 }
 
 fn reply(body: Bytes) -> RaftReply {
-    RaftReply { from: identity(), body, no_room: false, wall_ms: None, time: None, level: None }
+    RaftReply { from: identity(), body, no_room: false, wall_ms: None, time: None, level: None, stalled_ago_ms: None }
 }
 
 #[test]
@@ -125,6 +125,7 @@ fn replies_are_those_of_the_golden_file() {
     let append = |words: AppendReply| words.to_bytes();
     let transfer = |words: TransferReply| words.to_bytes();
     assert_eq!(AppendReply::decode(&append(AppendReply::Partial(id(8)))), Ok(AppendReply::Partial(id(8))));
+    let starts = vec![crate::voter_starts::Start { boot: 4, session: 5, log_end: 7, floor: 1_032 }];
     assert_golden(
         "meta_raft_replies.hex",
         &[
@@ -149,6 +150,8 @@ fn replies_are_those_of_the_golden_file() {
             line("transfer-not-flushed-words", &TransferReply::NotFlushed(behind)),
             line("append-success-timed", &RaftReply { wall_ms, time, ..reply(append(AppendReply::Success)) }),
             line("append-success-with-level", &RaftReply { level: Some(2), ..reply(append(AppendReply::Success)) }),
+            line("change-after-a-stall", &RaftReply { stalled_ago_ms: Some(300), ..reply(nothing()) }),
+            line("change-with-starts", &RaftReply { from: VoterIdentity { starts, ..identity() }, ..reply(nothing()) }),
         ],
     );
 }

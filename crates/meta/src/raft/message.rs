@@ -21,8 +21,8 @@
 //!
 //! A request's header is 1 call, 2 group, 3 from, 4 expected log id, 5 the record, 6 why the receiver is refused, 7 the
 //! sender's address, 20 wall clock, 21 the group's time, 22 the sender's feature level; a reply's is 1 from, 2 the record,
-//! 8 whether the sender has little room, 20 to 22 as a request's.
-//! A vote is 1 term, 2 node, 3 committed; an identity 1 node, 2 log, 3 boot, 4 session, 5 floor; a snapshot 1 last, 2 membership
+//! 8 whether the sender has little room, 20 to 22 as a request's, 23 when its drive has stalled.
+//! A vote is 1 term, 2 node, 3 committed; an identity 1 node, 2 log, 3 boot, 4 session, 5 floor, 6 starts; a snapshot 1 last, 2 membership
 //! (1 at, 2 the membership: 1 configurations, 2 addresses by node); a file 1 name, 2 bytes, 3 CRC-32. All are tag-length
 //! records (`protocol::wire`), held to `tests/format/meta_raft_*.hex`. The payload of an append is the payloads of its entries,
 //! one after the other.
@@ -109,6 +109,8 @@ record! {
         21 -> time: Option<HybridTime>,
         /// The highest feature level that the sender knows, as in a request.
         22 -> level: Option<u32>,
+        /// How long ago the sender's drive has stalled, if it has lately; 0 while it is slow.
+        23 -> stalled_ago_ms: Option<u64>,
     }
 }
 

@@ -15,6 +15,7 @@ use crate::clock::NodeClock;
 use crate::log::record::{ENTRY_HEAD_BYTES, LogEntry, VoteWords, encode_entry_head};
 use crate::retention::Retention;
 use crate::room::Room;
+use crate::stalls::Stalls;
 use crate::voter_registry::VoterRegistry;
 use crate::{Env, MetaError, MetaLimits};
 use bytes::Bytes;
@@ -57,6 +58,7 @@ pub(crate) struct Wires {
     pub(crate) env: Env,
     pub(crate) limits: MetaLimits,
     pub(crate) room: Room,
+    pub(crate) stalls: Stalls,
     pub(crate) retention: Retention,
     pub(crate) clock: Arc<NodeClock>,
     /// A random number of this start's own.
@@ -115,6 +117,7 @@ impl Wires {
             self.clock.follow(group, time);
         }
         self.room.note_peer(peer.node, reply.no_room);
+        self.stalls.note_peer(peer.node, reply.stalled_ago_ms);
         Ok((reply.body, answer.payload))
     }
 

@@ -2,7 +2,9 @@
 //!
 //! Nodes move to other machines and addresses. Once per start, a node compares its entry in the registry with its
 //! configuration, and announces a new address under its certificate; the registry accepts that only from the node
-//! itself. If the registry later names another address, a second process is running under the same certificate. The
+//! itself. A copy of a running node does not get this far (`twins`), unless it can't reach that node.
+//!
+//! If the registry later names another address, a second process is running under the same certificate. The
 //! node then reports that, is not ready, and leaves the entry alone. It announces itself again once the other address
 //! accepts no connections, or the cluster has marked the node as down.
 

@@ -4,4 +4,5 @@ pub mod announce;
 pub mod connect;
 pub mod founding;
 pub mod registry;
+pub mod twins;
 pub mod voters;

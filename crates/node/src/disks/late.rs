@@ -1,20 +1,23 @@
 //! Takes disks into service whose drives are mounted after the node's start, as when a Tang server is late.
 
-use super::{KnownDisk, Memory, at, blocking, class, folder, lock};
-use crate::config::StorageSection;
+use super::{KnownDisk, Memory, Obstacle, at, blocking, class, folder, lock};
+use crate::certificates::peers::PeerCheck;
+use crate::config::Config;
+use plinth_local::files;
 use plinth_storage::{DiskConfig, StorageNode};
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// Pause between two looks at the folders.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// Opens each disk whose folder held none at the start, once the same disk is there. Formats nothing, and never returns.
-pub async fn await_late(storage: &StorageNode, memory: &Memory, section: &StorageSection) {
+pub async fn await_late(storage: &StorageNode, memory: &Memory, config: &Config, peers: &PeerCheck) {
     let mut awaited = std::mem::take(&mut *lock(&memory.unmounted));
     while !awaited.is_empty() {
         tokio::time::sleep(LOOK_EVERY).await;
         for known in std::mem::take(&mut awaited) {
-            if !try_open(storage, memory, section, &known).await {
+            if !try_open(storage, memory, config, peers.security().profile.is_some(), &known).await {
                 awaited.push(known);
             }
         }
@@ -23,15 +26,30 @@ pub async fn await_late(storage: &StorageNode, memory: &Memory, section: &Storag
 }
 
 /// Returns whether the wait for a disk is over.
-async fn try_open(storage: &StorageNode, memory: &Memory, section: &StorageSection, known: &KnownDisk) -> bool {
+async fn try_open(
+    storage: &StorageNode,
+    memory: &Memory,
+    config: &Config,
+    has_profile: bool,
+    known: &KnownDisk,
+) -> bool {
     let (_alone, path) = (memory.adding.lock().await, &known.path);
     let Some((id, _)) = known.identity().filter(|_| at(storage, path).is_none()) else { return true };
-    let (host, section, folder) = (storage.host().clone(), section.clone(), path.clone());
+    let host = storage.host().clone();
+    let config = config.clone();
+    let folder = path.clone();
     let found = blocking(move || {
         let is_there = folder::disk_in(&host, &folder).ok()? == Some(id) && folder::require_accepted(&folder).is_ok();
-        is_there.then(|| DiskConfig { class: class::class_of(&section, &folder), path: folder, expected: None })
+        is_there.then(|| admit(&config, has_profile, folder))
     });
-    let Some(disk) = found.await else { return false };
+    let disk = match found.await {
+        None => return false,
+        Some(Ok(disk)) => disk,
+        Some(Err(why)) => {
+            memory.note_obstacle(path, Obstacle { why, next: Some("plinth disk list".into()) });
+            return false;
+        }
+    };
     // Opening a copy of a disk in service would make it look newer than that.
     if storage.disks().iter().any(|open| open.disk == id) {
         return true;
@@ -45,4 +63,16 @@ async fn try_open(storage: &StorageNode, memory: &Memory, section: &StorageSecti
         Err(error) => memory.note_error(path, &error.to_string()),
     }
     true
+}
+
+/// Returns how the disk in a folder is opened, or why it must wait until its drive is mounted in another way. Blocks.
+fn admit(config: &Config, has_profile: bool, path: PathBuf) -> Result<DiskConfig, String> {
+    if !files::is_writable(&path) {
+        return Err(format!("{} is mounted, but can't be written", path.display()));
+    }
+    // The start has checked the configured folders that held a disk then.
+    if has_profile && config.storage.disks.contains(&path) {
+        crate::compliance::check_drive(config, &path)?;
+    }
+    Ok(DiskConfig { class: class::class_of(&config.storage, &path), path, expected: None })
 }

@@ -14,6 +14,8 @@ use tokio::time::Instant;
 /// How often the group is told how far a disk's log has got: each time costs a commit.
 const FLOOR_EVERY: Duration = Duration::from_secs(300);
 
+const _: () = assert!(DiskBoot::SEQUENCES_SKIPPED == plinth_journal::BATCH_RECORDS_MAX as u64 + 1);
+
 /// What the system group has been told of this node's disks since the process started.
 pub struct Starts {
     /// Tells these starts from those of a copy.

@@ -37,7 +37,7 @@ const OVERVIEW_EVERY_PROBES: u32 = 20;
 /// Shards that one probe asks while all answer. Each question costs its shard a round of heartbeats.
 const PROBED_SHARDS_MAX: usize = 8;
 /// Everything that can keep a node from being ready, with how bad it is. Those below S200 are the cluster's.
-pub const CHECKS: [(&str, &str); 23] = [
+pub const CHECKS: [(&str, &str); 24] = [
     ("M101", "critical"),
     ("M103", "critical"),
     ("L401", "critical"),
@@ -57,6 +57,7 @@ pub const CHECKS: [(&str, &str); 23] = [
     ("S214", "critical"),
     ("S215", "warning"),
     ("S216", "critical"),
+    ("S217", "warning"),
     ("M105", "critical"),
     ("D201", "warning"),
     ("D202", "critical"),
@@ -358,6 +359,7 @@ impl SelfReport for PartMeasures {
         reasons.extend(self.service.parts.audit.get().into_iter().flat_map(|audit| audit.reasons()));
         reasons.extend(self.client().and_then(|client| self.ending_keys()?.reason(&client.map(), node)));
         reasons.extend(self.reasons_of_access().into_iter().chain(self.drive_reasons()));
+        reasons.extend(self.service.parts.twins.warning());
         reasons.extend(lock(&self.unusable_certificate).iter().map(|why| NodeReason {
             code: "S215".into(),
             text: format!("the files of its S3 certificate can't be used, so it would not start again: {why}"),
@@ -375,11 +377,21 @@ impl SelfReport for PartMeasures {
             repaired: None,
             pace: None,
             kms: None,
+            stalled_disks: vec![],
         };
         let report = meta.map_or(none, |meta| self.voter_report(meta));
         let leads = overview::leads(&lock(&self.meta));
         let pace = lock(&self.overview).pace.get().filter(|_| leads);
-        NodeReport { map: map.map(ClusterMap::abridged), reasons, pace, kms, repaired: self.repaired(), ..report }
+        let stalled_disks = self.stalled_disks().into_iter().map(|(disk, _)| disk).collect();
+        NodeReport {
+            map: map.map(ClusterMap::abridged),
+            reasons,
+            pace,
+            kms,
+            repaired: self.repaired(),
+            stalled_disks,
+            ..report
+        }
     }
 }
 
@@ -404,7 +416,24 @@ impl PartMeasures {
     fn drive_reasons(&self) -> Vec<NodeReason> {
         // A drive whose disk has been emptied only waits to be pulled.
         let needed = |id| Some(self.client()?.map().disk(id).filter(|disk| disk.state != State::Retired)?.name.clone());
-        self.disks.get().map(|disks| disks.drives.reasons(needed)).unwrap_or_default()
+        let stalled = self.stalled_disks().into_iter().map(|(disk, time)| NodeReason {
+            code: "D212".into(),
+            text: format!(
+                "the drive of disk {} has finished no write in time for {} s, so the disk does not count",
+                self.disk_name(disk),
+                time.as_secs()
+            ),
+            next: "plinth explain D212".into(),
+        });
+        stalled.chain(self.disks.get().map(|disks| disks.drives.reasons(needed)).unwrap_or_default()).collect()
+    }
+
+    /// Returns the disks whose drives finish no writes, unless they were declared lost.
+    fn stalled_disks(&self) -> Vec<(DiskId, Duration)> {
+        let is_up =
+            |id| self.client().is_some_and(|client| client.map().disk(id).is_some_and(|disk| disk.state == State::Up));
+        let stalled = self.service.parts.storage.get().into_iter().flat_map(|storage| storage.stalled_disks());
+        stalled.filter(|(disk, _)| is_up(*disk)).collect()
     }
 
     /// Returns the access keys that end soon, on a gateway.
@@ -558,6 +587,7 @@ impl PartMeasures {
             repaired: None,
             pace: None,
             kms: None,
+            stalled_disks: vec![],
         };
         lock(&self.lags).add_to(Instant::now(), &mut report);
         report
@@ -597,7 +627,7 @@ impl PartMeasures {
 
     /// Returns what is wrong with this node itself.
     fn own_reasons(&self) -> Vec<NodeReason> {
-        let mut reasons = Vec::new();
+        let mut reasons = Vec::from_iter(self.service.parts.twins.refusal());
         let mut add = |code: &str, text: String, next: &str| {
             reasons.push(NodeReason { code: code.into(), text, next: next.into() });
         };
@@ -679,6 +709,7 @@ impl PartMeasures {
             of_trail
                 .chain(self.reasons_of_access())
                 .chain(self.drive_reasons())
+                .chain(self.service.parts.twins.warning())
                 .chain(self.service.parts.meta.get().into_iter().flat_map(MetaNode::warnings))
                 .map(|reason| (reason.code, "warning".into())),
         );

@@ -3,6 +3,7 @@
 //! Reports go into the cluster map, which every node needs and keeps in memory. So a compromised node must not be able
 //! to fill the map, pass a disk off as another node's, or undo operators' decisions.
 
+use crate::config::NODE_DISKS_MAX;
 use plinth_diagnostics::health::verdict::advice;
 use plinth_meta::MetaNode;
 use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, State};
@@ -11,8 +12,6 @@ use plinth_protocol::{DiskId, Failure, FailureKind, GROUP_SYSTEM, NodeId};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-/// Most disks that one node registers, including those that were replaced.
-const NODE_DISKS_MAX: usize = 512;
 /// Longest name of a disk in bytes: that of a node, `/d` and a number.
 const NAME_BYTES_MAX: usize = 80;
 /// The words with which a report about another node's disk is denied. The self-test looks for them.

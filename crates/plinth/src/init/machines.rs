@@ -6,6 +6,7 @@ use super::keys::KeyArgs;
 use super::shards::SHARDS_MAX;
 use super::{racks, spread};
 use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_node::config::NODE_DISKS_MAX;
 use plinth_node::config::RoleName;
 use plinth_node::config::security_profile::SecurityProfile;
 use plinth_protocol::stripe::Code;
@@ -136,6 +137,7 @@ impl Description {
                 ),
                 (disks.iter().any(|disk| disk.is_relative()), "has a disk whose path does not begin with /"),
                 (BTreeSet::from_iter(disks).len() < disks.len(), "has a disk twice"),
+                (disks.len() > NODE_DISKS_MAX, &format!("has more than {NODE_DISKS_MAX} disks")),
             ];
             if let Some((_, why)) = obstacles.into_iter().find(|(holds, _)| *holds) {
                 return Err(usage(format!("machine {address} {why}")));

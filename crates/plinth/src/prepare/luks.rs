@@ -95,7 +95,11 @@ impl Luks {
         let key = &self.key_file;
         // Debian leaves the target off, and no drive that waits for the network is unlocked without it.
         run_program("systemctl", &["enable", "clevis-luks-askpass.path", "remote-cryptsetup.target"])?;
-        run_program("cryptsetup", &["luksFormat", "--batch-mode", "--type", "luks2", "--key-file", key, device])?;
+        // The label has udev set the drive's I/O scheduler.
+        run_program(
+            "cryptsetup",
+            &["luksFormat", "--batch-mode", "--type", "luks2", "--label", "plinth-luks", "--key-file", key, device],
+        )?;
         run_program("clevis", &["luks", "bind", "-y", "-k", key, "-d", device, self.pin.0, &self.pin.1])?;
         let uuid = run_program("cryptsetup", &["luksUUID", device])?;
         let name = format!("plinth-{uuid}");

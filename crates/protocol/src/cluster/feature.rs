@@ -277,5 +277,7 @@ features! {
         UrgentJobs,
         /// If no other disk is free, a lost slot is rebuilt where another slot of its group is still leaving.
         RebuildsOnSources,
+        /// A disk that may be an older copy of itself counts as incomplete until a census has checked it.
+        DoubtedDisks,
     }
 }

@@ -25,6 +25,8 @@ record! {
         36 -> pace: Option<RepairPace>,
         /// The KMS provider that wraps new KEKs, on metadata nodes.
         110 -> kms: Option<String>,
+        /// The disks whose drives finish no writes.
+        111 -> stalled_disks: Vec<crate::DiskId>,
     }
 }
 

@@ -167,6 +167,11 @@ record! {
     }
 }
 
+impl DiskBoot {
+    /// By how much a start raises the sequence number of a disk's log: past a whole batch, which a power cut may have lost.
+    pub const SEQUENCES_SKIPPED: u64 = 1_025;
+}
+
 record! {
     /// The system group's record of a disk, outside the cluster map.
     pub struct DiskHistory {

@@ -133,6 +133,7 @@ fn report() -> NodeReport {
         repaired: Some(repaired()),
         pace: None,
         kms: None,
+        stalled_disks: vec![],
     }
 }
 
@@ -219,6 +220,8 @@ pub fn samples(samples: &mut Samples) {
     samples.record([corrupt_request()]);
     samples.record([reason()]);
     samples.record([repaired()]);
+    samples
+        .grown("with stalled drives", NodeReport { stalled_disks: vec![plinth_protocol::DiskId(7)], ..lone_report() });
     let with_kms = NodeReport { kms: Some("vault".into()), ..lone_report() };
     samples.record([
         report(),

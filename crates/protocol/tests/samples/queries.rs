@@ -232,7 +232,7 @@ fn buckets_page() -> BucketsPage {
 }
 
 fn timed_reply() -> TimedReply {
-    TimedReply { time: TIME, reply: Reply::MapUnchanged.to_bytes(), no_room: None, child: None }
+    TimedReply { time: TIME, reply: Reply::MapUnchanged.to_bytes(), no_room: None, child: None, wall_ms: None }
 }
 
 fn reply_of_a_full_group() -> TimedReply {

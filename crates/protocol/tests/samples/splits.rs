@@ -43,8 +43,13 @@ fn splits(samples: &mut Samples) {
         LEVEL,
         ShardRecord { group: GroupId(3), start: at, voters, parent, split: Some(split), set: None, moving: None },
     );
+    samples.grown(
+        LEVEL,
+        TimedReply { time: TIME, reply: Bytes::from_static(b"\x01"), no_room: None, child: Some(child), wall_ms: None },
+    );
+    let reply = Bytes::from_static(b"\x01");
     samples
-        .grown(LEVEL, TimedReply { time: TIME, reply: Bytes::from_static(b"\x01"), no_room: None, child: Some(child) });
+        .grown("with wrong clocks", TimedReply { time: TIME, reply, no_room: None, child: None, wall_ms: Some(300) });
     let offsets = vec![(BUCKET, BucketUsage { objects: u64::MAX, bytes: 300 })];
     samples.grown(LEVEL, ShardStat { trimmed: Some(300), offsets, ..super::queries::shard_stat() });
     let queue = QueueRow::new(QueueName { target: "bus".into(), account: "sales".into() });

@@ -20,7 +20,8 @@ impl Bounds {
                 continue;
             };
             let bytes = storage.bytes_in_flight();
-            let since = before.get(node).copied().unwrap_or(now);
+            // What a hung drive has taken can't be given back.
+            let since = before.get(node).copied().filter(|_| !world.machines[node].disks.are_hung()).unwrap_or(now);
             if bytes > storage.bytes_in_flight_max() || now - since > BUSY_MAX {
                 return Err(format!("{bytes} bytes are in flight on {node}, which was last idle at {since:.1?}"));
             }

@@ -6,14 +6,16 @@
 //! lacks fragments that the cluster relies on, and has some that were deleted, so it is refused like an old voter
 //! (`voter_registry`). These records are not in the cluster map: they change often, and only operators read them.
 
+use super::replacement::is_lost;
 use crate::StateError;
 use crate::machine::apply::{Apply, refuse};
 use crate::store::row_keys;
 use crate::store::rows::Kept;
 use crate::store::{Family, View};
-use plinth_protocol::DiskId;
-use plinth_protocol::cluster::map::{DiskRecord, Feature};
+use plinth_protocol::cluster::map::{DiskMark, DiskRecord, Feature};
 use plinth_protocol::meta::{DiskBoot, DiskHistory, Member, Outcome, RefusalKind};
+use plinth_protocol::repair::damage::MarkDisk;
+use plinth_protocol::{DiskId, NodeId};
 
 impl<V: View> Apply<'_, V> {
     fn disk_history(&self, disk: DiskId) -> Result<Kept<DiskHistory>, StateError> {
@@ -42,11 +44,39 @@ impl<V: View> Apply<'_, V> {
         if known.is_some_and(|known| !is_same_start(known, boot)) && self.has_feature(Feature::DiskRestarts)? {
             row.record.restarted = Some(self.now);
         }
+        if row.record.boot.as_ref().is_some_and(|known| may_hide_setback(known, boot)) {
+            self.doubt_disk(boot.disk)?;
+        }
         if row.record.boot != now {
             row.record.boot = now;
             self.rewrite(row_keys::disk_history(boot.disk), &row);
         }
         Ok(Outcome::Done)
+    }
+
+    /// Has a census check the disks of a node that has appeared at another address. Nothing else tells a node that was moved from
+    /// a copy that was made while it ran.
+    pub(crate) fn doubt_disks_of(&mut self, node: NodeId) -> Result<(), StateError> {
+        for disk in self.registered::<DiskRecord>(row_keys::registry::DISK)? {
+            // A disk that has never started holds nothing yet.
+            if disk.node == node && !is_lost(&disk) && self.disk_history(disk.disk)?.record.boot.is_some() {
+                self.doubt_disk(disk.disk)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn doubt_disk(&mut self, disk: DiskId) -> Result<(), StateError> {
+        if self.has_feature(Feature::DoubtedDisks)? {
+            self.mark_disk(&MarkDisk {
+                disk,
+                mark: DiskMark::Incomplete,
+                is_set: true,
+                node: None,
+                reason: String::new(),
+            })?;
+        }
+        Ok(())
     }
 
     /// Takes note of the time where a disk's state has changed.
@@ -65,6 +95,13 @@ impl<V: View> Apply<'_, V> {
 
 fn is_same_start(known: &DiskBoot, boot: &DiskBoot) -> bool {
     (known.incarnation, known.boot, known.session) == (boot.incarnation, boot.boot, boot.session)
+}
+
+/// Returns whether starts that the group has not heard of may have lifted the end of an old image's log above the known one.
+fn may_hide_setback(known: &DiskBoot, boot: &DiskBoot) -> bool {
+    let unheard = boot.boot.saturating_sub(known.boot).saturating_sub(1);
+    let skipped = unheard.saturating_mul(DiskBoot::SEQUENCES_SKIPPED);
+    known.incarnation == boot.incarnation && unheard > 0 && boot.floor < known.floor.saturating_add(skipped)
 }
 
 /// Says why a disk is not the one whose last start is known, where that is so.

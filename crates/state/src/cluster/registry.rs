@@ -224,6 +224,7 @@ impl<V: View> Apply<'_, V> {
             row.record.node.address = announced.address.clone();
             self.rewrite(key, &row);
             self.bump_epoch(header);
+            self.doubt_disks_of(announced.node)?;
         }
         Ok(Outcome::Node(row.record.node))
     }

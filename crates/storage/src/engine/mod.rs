@@ -474,6 +474,7 @@ impl<T: Responder> Engine<T> {
         stats.size_bytes.store(self.journal.size_bytes(), Relaxed);
         stats.write_stop_bytes.store(self.write_stop_bytes(), Relaxed);
         stats.fragments.store(self.index.count() as u64, Relaxed);
+        stats.finished_writes.store(self.journal.finished_writes(), Relaxed);
         stats.log_floor.store(self.journal.durable().0, Relaxed);
         stats.quarantined.store(self.index.quarantined() as u64 + self.damage_count, Relaxed);
         if self.fenced.is_some() && stats.fenced.get().is_none() {
@@ -504,6 +505,7 @@ impl<T: Responder + Send + 'static> plinth_journal::Engine for Engine<T> {
         match command {
             Command::Serve(request) => Engine::handle_request(self, now, request),
             Command::Shutdown => self.handle_shutdown(),
+            Command::Probe => self.journal.probe(now),
         }
     }
 

@@ -43,4 +43,6 @@ pub enum Command<T> {
     Serve(Request<T>),
     /// Finish what has begun, write a checkpoint, stop.
     Shutdown,
+    /// Write something, to show that the drive finishes writes.
+    Probe,
 }

@@ -104,6 +104,8 @@ pub enum Woe {
     KmsOutage,
     /// Some nodes are stopped, if `plinth node stop-check` allows it.
     CheckedStop,
+    /// The same while the drives of a node hang.
+    HungDrive(NodeId),
     /// A node's drive dies, and is replaced.
     DeadDisk(NodeId),
     /// A voter is lost for good, and is replaced.
@@ -120,7 +122,7 @@ impl Woe {
     /// Returns the feature that it belongs to, if any.
     pub fn feature(self) -> Option<Feature> {
         match self {
-            Woe::Fault(_) | Woe::KmsOutage | Woe::CheckedStop => None,
+            Woe::Fault(_) | Woe::KmsOutage | Woe::CheckedStop | Woe::HungDrive(_) => None,
             Woe::RackOutage(_) => Some(Feature::NarrowStripes),
             Woe::DeadDisk(_) | Woe::LostVoter(_) | Woe::LostDisks | Woe::WideOutage => Some(Feature::Replacements),
             Woe::LostMajority(_) => Some(Feature::RaftRecover),

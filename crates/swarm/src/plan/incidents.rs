@@ -10,6 +10,8 @@ use std::time::Duration;
 
 /// Of the nodes' outages, one in so many lasts for up to two minutes.
 const LONG_ONE_IN: u64 = 6;
+/// The number of the dice that draw hung drives.
+const HANG_DICE: u64 = 999;
 
 /// Draws the incidents, and adds the spare metadata nodes that their remedies need.
 pub(super) fn draw(plan: &mut Plan, has_disaster: bool, dice: &Dice) -> Vec<Incident> {
@@ -37,7 +39,26 @@ pub(super) fn draw(plan: &mut Plan, has_disaster: bool, dice: &Dice) -> Vec<Inci
         let voter = dice.choose(&plan.second_set).filter(|_| dice.one_in(2)).unwrap_or(voter);
         wanted.push((Woe::LostMajority(voter), dice.seconds(5..50)));
     }
-    arrange(plan, wanted, dice)
+    let mut incidents = arrange(plan, wanted, dice);
+    hang_drives(plan, &mut incidents);
+    incidents
+}
+
+/// Has drives hang in the place of some checked stops, pauses and sick disks. It has dice of its own, so that the other
+/// incidents of a seed stay as they are.
+fn hang_drives(plan: &Plan, incidents: &mut [Incident]) {
+    let dice = Dice::new(plan.seed, HANG_DICE);
+    for incident in incidents {
+        let node = match incident.woe {
+            Woe::CheckedStop if dice.one_in(2) => NodeId(1 + dice.below(VOTERS)),
+            Woe::Fault(Fault::SickDisk(node, Ailment::Slow | Ailment::Full) | Fault::Pause(node)) if dice.one_in(2) => {
+                node
+            }
+            _ => continue,
+        };
+        incident.woe = Woe::HungDrive(node);
+        incident.lasts = dice.seconds(12..16);
+    }
 }
 
 /// Spreads the incidents of the features over the run, with ordinary faults between them.

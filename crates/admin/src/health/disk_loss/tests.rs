@@ -81,6 +81,7 @@ fn answer(node: u64, bytes: u64, busy_ms: u64) -> (NodeId, Result<NodeReport, St
             repaired,
             pace: None,
             kms: None,
+            stalled_disks: vec![],
         }),
     )
 }

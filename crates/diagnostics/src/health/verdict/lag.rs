@@ -1,12 +1,19 @@
-//! The health verdict's reasons about lagging voters, which answer but lack committed entries. No commit can count on
-//! them until they have caught up.
+//! The health verdict's reasons about voters that answer, but on which no commit can count: they lack committed entries, or
+//! their drives finish no writes.
 
 use super::*;
 
 /// A voter counts as lagging once it has lacked an entry for so many milliseconds.
 const LAG_MS_MAX: u64 = 2_000;
 
+/// The reason with which a voter reports its own stalled drive.
+const LOG_STALLED: &str = "M119";
+
 impl Collected<'_> {
+    pub(super) fn is_log_stalled(&self, voter: NodeId) -> bool {
+        self.report(voter).is_some_and(|report| report.reasons.iter().any(|reason| reason.code == LOG_STALLED))
+    }
+
     /// Returns how many committed entries of a group a voter lacks, if its leader reports it as lagging.
     pub(super) fn entries_behind(&self, id: GroupId, voter: NodeId) -> Option<u64> {
         let report = self.report(leader(self, id)?.0)?;
@@ -18,6 +25,18 @@ impl Collected<'_> {
 }
 
 impl Votes {
+    /// Says so if stalled drives leave a group without a majority. Each such voter has its own reason beside this one.
+    pub(super) fn stall_reason(&self, collected: &Collected<'_>, found: &mut Found) {
+        let is_stopped = |group: &&Group| group.present.len() - group.stalled.len() < group.quorum();
+        let needed = BTreeSet::from_iter(self.groups.iter().filter(is_stopped).flat_map(|group| &group.stalled));
+        if !needed.is_empty() {
+            let names = Vec::from_iter(needed.into_iter().map(|voter| collected.name(*voter))).join(", ");
+            let text =
+                format!("writes wait for the stalled drives of {names}, because the other voters are no majority");
+            found.critical(LOG_STALLED, text, collected.command("explain M119"), Stops::Writes);
+        }
+    }
+
     /// Adds a reason for each voter that lags.
     pub(super) fn lag_reasons(&self, collected: &Collected<'_>, found: &mut Found) {
         let mut behind: BTreeMap<NodeId, (u64, bool)> = BTreeMap::new();
@@ -40,9 +59,9 @@ impl Votes {
 }
 
 impl Group {
-    /// Returns the voters that take part and don't lag.
+    /// Returns the voters that take part and neither lag nor stall.
     pub(super) fn current(&self) -> impl Iterator<Item = &NodeId> {
-        self.present.iter().filter(|voter| !self.lagging.contains_key(voter))
+        self.present.difference(&self.stalled).filter(|voter| !self.lagging.contains_key(voter))
     }
 
     /// Adds what would stop in this group with these nodes; returns whether anything would.
@@ -57,6 +76,9 @@ impl Group {
         };
         for voter in self.lagging.keys().filter(|voter| !nodes.contains(voter)) {
             why += &format!(", since {} lags", collected.name(*voter));
+        }
+        for voter in self.stalled.difference(nodes) {
+            why += &format!(", since the drive of {} is stalled", collected.name(*voter));
         }
         answer.stops.extend([("reads", why.clone()), ("writes", why)]);
         true

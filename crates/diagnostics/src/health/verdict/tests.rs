@@ -168,6 +168,7 @@ fn report(id: NodeId) -> NodeReport {
         repaired: None,
         pace: None,
         kms: None,
+        stalled_disks: vec![],
     }
 }
 
@@ -234,6 +235,22 @@ fn stops(scene: &Scene, name: &str) -> (Vec<&'static str>, String) {
     let view = view::nodes(&scene.collected()).into_iter().find(|view| view.name == name).unwrap();
     assert_eq!(view.safe_to_stop, view.stops.is_empty());
     (view.stops, view.reason)
+}
+
+#[test]
+fn a_voter_or_a_disk_counts_only_while_its_drive_finishes_writes() {
+    let mut scene = scene(6, 4, 2);
+    let stall = NodeReason { code: "M119".into(), text: "stalled".into(), next: "plinth explain M119".into() };
+    scene.report("m1").reasons.push(stall.clone());
+    let verdict = scene.verdict();
+    assert_eq!((codes(&verdict), verdict.metadata.can_lose, verdict.writes()), (vec!["M119"], 0, true));
+    assert!(stops(&scene, "m2").1.contains("the drive of m1 is stalled") && stops(&scene, "m1").0.is_empty());
+    scene.report("m2").reasons.push(stall);
+    assert_eq!((scene.verdict().health(), scene.verdict().writes()), ("CRITICAL", false));
+
+    let disk = scene.map.disks[0].clone();
+    scene.answers.insert(disk.node, Ok(NodeReport { stalled_disks: vec![disk.disk], ..report(disk.node) }));
+    assert_eq!(scene.collected().gone_disks(), BTreeSet::from([disk.disk]));
 }
 
 type Hurt = fn(&mut Scene);

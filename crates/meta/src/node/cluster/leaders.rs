@@ -108,6 +108,7 @@ pub(crate) async fn run(node: Weak<Inner>) {
             inner.voter_registry.silence(voter).is_some_and(|silence| silence <= SILENCE_MAX)
                 && inner.voter_registry.refusal_of(voter).is_none()
                 && !inner.wires.room.is_peer_short(voter)
+                && !inner.wires.stalls.is_peer_unsteady(voter)
         };
         if let Some((group, to)) = balancer.handle_look(Instant::now(), &shards, is_fit)
             && let Ok(open) = inner.group(group)

@@ -5,7 +5,7 @@ use crate::mutex::lock;
 use crate::node::voter::{Condition, Fenced, Inner, OpenGroup, Transit};
 use plinth_protocol::cluster::sets::CopyProgress;
 use plinth_protocol::meta::{NodeReason, RaftGroupStatus, RaftStatus};
-use plinth_protocol::{Failure, FailureKind, GroupId};
+use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -44,7 +44,8 @@ impl Inner {
         RaftStatus { groups, copies: lock(&self.transit).iter().filter_map(copy).collect() }
     }
 
-    /// Warns of the worst stalled database, and of the led shard whose time is furthest from the system group's.
+    /// Warns of the worst stalled database, of the led shard whose time is furthest from the system group's, of a stalled drive
+    /// and of a wrong time.
     pub(crate) fn warnings(&self) -> Vec<NodeReason> {
         let open = self.open_groups();
         let stalled = open.iter().map(|it| (it.raft.shard().reader().store().stalled_for(), it.raft.group)).max();
@@ -66,7 +67,29 @@ impl Inner {
                 next: "plinth explain M116".into(),
             },
         );
-        stalled.into_iter().chain(apart).collect()
+        stalled.into_iter().chain(apart).chain(self.drive_warning()).chain(self.time_warning()).collect()
+    }
+
+    fn drive_warning(&self) -> Option<NodeReason> {
+        let seconds = self.wires.stalls.own()?.as_secs();
+        let text = format!(
+            "the drive of its Raft log has finished no write in time for {seconds} s, so it does not count as a voter"
+        );
+        Some(NodeReason { code: "M119".into(), text, next: "plinth explain M119".into() })
+    }
+
+    /// Warns if this voter leads the system group, whose time is far from the voters' clocks.
+    fn time_warning(&self) -> Option<NodeReason> {
+        let stray_ms = self.group(GROUP_SYSTEM).ok()?.proposer.stray_ms();
+        let minutes = Some(stray_ms.unsigned_abs() / 60_000).filter(|minutes| *minutes > 0)?;
+        let side = if stray_ms < 0 { "ahead of" } else { "behind" };
+        let text = format!(
+            "the cluster's time is {} h {} min {side} the clocks of the metadata nodes. Dates of new objects and the ends of \
+             locks go by the cluster's time",
+            minutes / 60,
+            minutes % 60
+        );
+        Some(NodeReason { code: "M120".into(), text, next: "plinth explain M120".into() })
     }
 
     /// Returns how many replicas answer nothing for now and are being brought back.

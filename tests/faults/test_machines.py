@@ -1,0 +1,247 @@
+"""Machines that misbehave: wrong clocks at boot, clones of running nodes, folders that are set back, and drives that hang."""
+
+import contextlib
+import random
+import re
+import shutil
+import subprocess
+import time
+
+import pytest
+
+import combined
+from cluster import SEGMENT_MIB, Node
+from polling import let_pass, until, watch
+from test_packs import BUCKET, assert_has, fill, started
+
+pytestmark = pytest.mark.seconds(40)
+
+HOUR_MS = 3_600_000
+HAND_OVER_SECONDS_MAX = 10
+
+
+def may_stop(cluster, *names):
+    return cluster.offline("--profile", cluster.profile, "node", "stop-check", *names)[1]["safe_to_stop"]
+
+
+def await_reasons(cluster, present=(), absent=(), seconds=30):
+    def holds(found):
+        return all(code in found for code in present) and not any(code in found for code in absent)
+
+    watch(lambda: combined.reasons(cluster), holds, f"the status has {present} and lacks {absent}", seconds, every=0.3)
+
+
+def put_more(s3, objects, count, size=200_000):
+    for _ in range(count):
+        key = f"more{len(objects)}"
+        objects[key] = random.randbytes(size)
+        s3.put_object(Bucket=BUCKET, Key=key, Body=objects[key])
+
+
+def clone(cluster, node):
+    """Copies the folder of a running node as a snapshot would, and gives the copy other ports."""
+    folder = cluster.folder / f"{node.name}.copy"
+    node.pause()
+    shutil.copytree(node.folder, folder)
+    node.resume()
+    config = folder / "plinth.toml"
+    text = re.sub(r'(?m)^listen = ".*"', lambda _: f'listen = "{cluster.free_address()}"', config.read_text())
+    config.write_text(text)
+    health = re.search(r'\[observability\]\nlisten = "(.*)"', text)[1]
+    return Node(cluster.plinth, cluster.folder, {"name": folder.name, "config": config, "health": f"http://{health}"})
+
+
+@contextlib.contextmanager
+def running(node):
+    node.start()
+    try:
+        yield node
+    finally:
+        if node.is_running():
+            node.kill()
+
+
+def follower(cluster):
+    leaders = {cluster.leader_of_group(0), cluster.leader_of(BUCKET)}
+    return next(node for node in cluster.of_role("meta") if node not in leaders)
+
+
+class TestClones:
+    client = "cloned machines"
+
+    @pytest.mark.parametrize("role", ["storage", "meta", "gateway"])
+    def test_a_copy_is_refused_and_named_while_the_node_runs(self, new_cluster, role):
+        cluster, s3 = started(new_cluster, meta=3, storage=4, options=["--segment-mib", 16, "--code", "2+2"])
+        objects = fill(s3, [200_000] * 5)
+        node = follower(cluster) if role == "meta" else cluster.of_role(role)[0]
+        addresses = {it["name"]: it["address"] for it in cluster.command("node", "list")["items"]}
+        with running(clone(cluster, node)) as copy:
+            await_reasons(cluster, ["S217"])
+            assert "S213" in str(copy.readiness()) and node.is_ready()
+            put_more(s3, objects, 20)
+            assert {it["name"]: it["address"] for it in cluster.command("node", "list")["items"]} == addresses
+            assert copy.stop() == 0
+        until(lambda: cluster.command("status")["health"] == "OK", lambda: str(combined.reasons(cluster)), 30, every=0.5)
+        others = cluster.of_role("storage")[1:3] + [it for it in cluster.of_role("meta") if it is not node][:1]
+        assert may_stop(cluster, others[-1].name)
+        for other in others:
+            other.kill()
+        until(lambda: combined.outcome(s3.head_bucket, Bucket=BUCKET) == 200, "a leader is elected")
+        assert_has(s3, objects)
+
+    def test_a_copy_that_takes_the_place_of_a_stopped_node_is_checked_first(self, new_cluster):
+        cluster, s3 = started(new_cluster, storage=6, options=["--segment-mib", 16, "--code", "4+2"])
+        objects = fill(s3, [300_000] * 5)
+        copy = clone(cluster, cluster.node("s1"))
+        put_more(s3, objects, 30, 300_000)
+        cluster.node("s1").stop()
+        gateway = cluster.node("g1")
+        gateway.stop()
+        with running(copy):
+            await_reasons(cluster, ["D207"])
+            assert not may_stop(cluster, "s2")
+            cluster.start([gateway])
+            until(lambda: cluster.command("status")["health"] == "OK", lambda: str(combined.reasons(cluster)), 90, every=0.5)
+            cluster.node("s2").kill()
+            cluster.node("s3").kill()
+            assert_has(s3, objects)
+
+
+class TestSetbacks:
+    client = "folders that are set back"
+
+    @pytest.mark.parametrize("writes", [5, 60])
+    def test_a_voter_that_was_set_back_a_little_is_refused_at_every_start(self, new_cluster, writes):
+        cluster, s3 = started(new_cluster, meta=3)
+        objects = fill(s3, [100])
+        node = follower(cluster)
+        image = clone(cluster, node).folder / node.meta_folder.relative_to(node.folder)
+        put_more(s3, objects, writes, 100)
+        let_pass(1, "the leader hears how far the follower's log has got")
+        node.kill()
+        folder = node.meta_folder
+        shutil.rmtree(folder)
+        shutil.copytree(image, folder)
+        for _ in range(2):
+            node.start()
+            until(lambda: "S209" in str(node.readiness()), lambda: f"it is refused: {node.readiness()}", 20)
+            await_reasons(cluster, ["M110"])
+            node.kill()
+
+    def test_power_cuts_get_no_voter_refused(self, new_cluster):
+        cluster, s3 = started(new_cluster, meta=3)
+        objects = fill(s3, [100])
+        node = follower(cluster)
+        for pause in 0, 0.05, 0.1, 0.2, 0.4, 0.8:
+            put_more(s3, objects, 5, 100)
+            node.kill()
+            node.start()
+            let_pass(pause, "the start gets some way")
+        until(lambda: cluster.command("status")["health"] == "OK", lambda: str(combined.reasons(cluster)), 30, every=0.5)
+        assert "voter_refused" not in "".join(it.log.read_text() for it in cluster.of_role("meta"))
+
+
+def boot_ahead(cluster, ahead_ms):
+    """Has the voters start with clocks that are ahead, and then corrects the clocks."""
+    voters = cluster.of_role("meta")
+    offset = cluster.folder / "clock"
+    offset.write_text(str(ahead_ms))
+    for node in voters:
+        node.kill()
+        node.settings["PLINTH__TEST__CLOCK_FILE"] = str(offset)
+    for node in voters:
+        node.start()
+    gateway = cluster.node("g1")
+    until(lambda: "S211" in str(gateway.readiness()), "the gateway's clock disagrees with all others", 30)
+    offset.write_text("0")
+
+
+class TestWrongClocks:
+    client = "wrong clocks at boot"
+
+    @pytest.mark.parametrize("hours", [7, 365 * 24])
+    def test_gateways_are_ready_once_the_clocks_are_corrected(self, new_cluster, hours):
+        cluster, s3 = started(new_cluster, meta=3)
+        objects = fill(s3, [200_000])
+        boot_ahead(cluster, hours * HOUR_MS)
+        cluster.wait_ready(cluster.of_role("gateway"), seconds=120)
+        await_reasons(cluster, ["M120"], ["S211", "G501"])
+        status = cluster.command("status")
+        assert status["reads"] and status["writes"] and re.search(f"({hours - 1}|{hours}) h .* ahead of", str(status["reasons"]))
+        put_more(s3, objects, 3)
+        assert_has(s3, objects)
+
+
+@contextlib.contextmanager
+def own_file_system(cluster, folder):
+    """Moves a folder of a stopped node onto a file system of its own. Yields a context in which that is frozen."""
+    image = cluster.folder / f"{folder.parent.name}.img"
+    with image.open("wb") as file:
+        file.truncate(8 << 30)
+    subprocess.run(["/sbin/mkfs.ext4", "-q", "-d", folder, image], check=True)
+    subprocess.run(["mount", "-o", "loop", image, folder], check=True)
+
+    @contextlib.contextmanager
+    def frozen():
+        subprocess.run(["fsfreeze", "--freeze", folder], check=True)
+        try:
+            yield
+        finally:
+            subprocess.run(["fsfreeze", "--unfreeze", folder], check=True)
+
+    try:
+        yield frozen
+    finally:
+        cluster.kill_all()
+        subprocess.run(["umount", "--lazy", folder], check=True)
+
+
+@pytest.mark.system
+class TestHungDrives:
+    client = "hung drives"
+
+    def test_a_leader_whose_drive_hangs_hands_over_and_does_not_count(self, new_cluster):
+        cluster, s3 = started(new_cluster, meta=3)
+        objects = fill(s3, [100])
+        # A leader that stops hands over to the last voter, if their logs are equal.
+        *others, hung = cluster.of_role("meta")
+        hung.stop()
+        with own_file_system(cluster, hung.meta_folder.parent) as frozen:
+            cluster.start([hung])
+            for _ in range(20):
+                if (leader := cluster.leader_of(BUCKET)) is hung:
+                    break
+                leader.stop()
+                cluster.start([leader])
+                until(lambda: cluster.command("status")["health"] == "OK", "all voters take part", every=0.3)
+            assert cluster.leader_of(BUCKET) is hung
+
+            def leaders():
+                rows = cluster.command("raft", "status")["items"]
+                return {it["leader"] for it in rows if it["node"] != hung.name}
+
+            with frozen():
+                began = time.monotonic()
+                until(lambda: not leaders() & {hung.name, "-"}, "other voters lead", 30, every=0.2)
+                assert time.monotonic() - began < HAND_OVER_SECONDS_MAX
+                status = cluster.command("status")
+                assert status["health"] != "OK" and status["can_lose"] == 0, status
+                assert not any(may_stop(cluster, node.name) for node in others) and may_stop(cluster, hung.name)
+                put_more(s3, objects, 10)
+            until(lambda: cluster.command("status")["health"] == "OK", lambda: str(combined.reasons(cluster)), 30, every=0.5)
+            assert_has(s3, objects)
+
+    def test_a_disk_whose_drive_hangs_does_not_count_although_nobody_writes(self, new_cluster):
+        cluster, s3 = started(new_cluster, storage=4, options=["--segment-mib", SEGMENT_MIB, "--code", "2+1"])
+        objects = fill(s3, [300_000] * 10)
+        node = cluster.node("s1")
+        node.stop()
+        with own_file_system(cluster, node.folder / "d0") as frozen:
+            cluster.start([node])
+            until(lambda: may_stop(cluster, "s2"), "the cluster is healthy", 30, every=0.5)
+            with frozen():
+                await_reasons(cluster, ["D212"], seconds=HAND_OVER_SECONDS_MAX)
+                assert not may_stop(cluster, "s2") and may_stop(cluster, "s1")
+                put_more(s3, objects, 10, 300_000)
+            await_reasons(cluster, absent=["D212"])
+            assert_has(s3, objects)
