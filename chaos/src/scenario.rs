@@ -2,6 +2,7 @@
 //! and leaves it healed.
 
 mod clients;
+mod machines;
 mod metadata;
 mod network;
 mod power;
@@ -261,6 +262,15 @@ const SCENARIOS: &[Scenario] = &[
         shape: usual,
     },
     Scenario {
+        name: "hung-drive",
+        play: machines::hung_drive,
+        does: "holds back the flushes of the leader's drive for 20 s each, then those of a storage node's",
+        proves: "a drive counts only while it finishes writes",
+        needs: Needs::Images,
+        tags: &[Tag::Disk],
+        shape: images,
+    },
+    Scenario {
         name: "slow-disk",
         play: power::slow_disk,
         does: "adds 1 s to every request of one drive, then to one in ten, then to those of one region",
@@ -403,6 +413,15 @@ const SCENARIOS: &[Scenario] = &[
         needs: Needs::Own,
         tags: &[Tag::Disk],
         shape: |shape| shape.retention_seconds = 3,
+    },
+    Scenario {
+        name: "wrong-clock-at-boot",
+        play: machines::wrong_clock_at_boot,
+        does: "starts all metadata nodes with clocks that are 7 hours ahead, and then corrects the clocks",
+        proves: "a cluster whose time has run ahead serves, and says so",
+        needs: Needs::Own,
+        tags: &[],
+        shape: |shape| shape.loopback = true,
     },
     Scenario {
         name: "clock-chaos",
