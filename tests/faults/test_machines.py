@@ -1,6 +1,7 @@
 """Machines that misbehave: wrong clocks at boot, clones of running nodes, folders that are set back, and drives that hang."""
 
 import contextlib
+import json
 import random
 import re
 import shutil
@@ -12,7 +13,7 @@ import pytest
 import combined
 from cluster import SEGMENT_MIB, Node
 from polling import let_pass, until, watch
-from test_packs import BUCKET, assert_has, fill, started
+from test_packs import BUCKET, assert_has, connect, fill, started
 
 pytestmark = pytest.mark.seconds(40)
 
@@ -31,6 +32,10 @@ def await_reasons(cluster, present=(), absent=(), seconds=30):
     watch(lambda: combined.reasons(cluster), holds, f"the status has {present} and lacks {absent}", seconds, every=0.3)
 
 
+def await_health(cluster):
+    watch(lambda: combined.reasons(cluster), lambda found: not found, "the cluster is healthy", 90, every=0.3)
+
+
 def put_more(s3, objects, count, size=200_000):
     for _ in range(count):
         key = f"more{len(objects)}"
@@ -39,8 +44,9 @@ def put_more(s3, objects, count, size=200_000):
 
 
 def clone(cluster, node):
-    """Copies the folder of a running node as a snapshot would, and gives the copy other ports."""
+    """Copies the folder of a node as a snapshot would, and gives the copy other ports."""
     folder = cluster.folder / f"{node.name}.copy"
+    # A process that has ended gets no signal.
     node.pause()
     shutil.copytree(node.folder, folder)
     node.resume()
@@ -81,13 +87,45 @@ class TestClones:
             put_more(s3, objects, 20)
             assert {it["name"]: it["address"] for it in cluster.command("node", "list")["items"]} == addresses
             assert copy.stop() == 0
-        until(lambda: cluster.command("status")["health"] == "OK", lambda: str(combined.reasons(cluster)), 30, every=0.5)
+        await_health(cluster)
         others = cluster.of_role("storage")[1:3] + [it for it in cluster.of_role("meta") if it is not node][:1]
         assert may_stop(cluster, others[-1].name)
         for other in others:
             other.kill()
         until(lambda: combined.outcome(s3.head_bucket, Bucket=BUCKET) == 200, "a leader is elected")
         assert_has(s3, objects)
+
+    def test_the_old_folder_of_a_moved_voter_does_not_get_it_refused(self, new_cluster):
+        cluster, s3 = started(new_cluster, meta=3)
+        objects = fill(s3, [100])
+        old = follower(cluster)
+        old.stop()
+        moved = clone(cluster, old)
+        with running(moved):
+            await_health(cluster)
+            old.start()
+            await_reasons(cluster, ["S217"])
+            for end in moved.stop, moved.kill:
+                end()
+                cluster.start([moved])
+                put_more(s3, objects, 5, 100)
+                watch(lambda: set(combined.reasons(cluster)), lambda codes: codes == {"S217"}, "only the copy is wrong", 20, every=0.5)
+
+    def test_a_node_that_has_missed_a_move_finds_the_moved_leader(self, new_cluster):
+        cluster, _ = started(new_cluster, meta=3)
+        late, old = cluster.node("g1"), cluster.node("m3")
+        late.stop()
+        old.stop()
+        with running(clone(cluster, old)) as moved:
+            for _ in range(20):
+                await_reasons(cluster, absent=["M102", "M115"], seconds=60)
+                if (leader := cluster.leader_of_group(0)) is old:
+                    break
+                leader.stop()
+                cluster.start([leader])
+            assert cluster.leader_of_group(0) is old and moved.is_ready()
+            late.start()
+            cluster.wait_ready([late], seconds=20)
 
     def test_a_copy_that_takes_the_place_of_a_stopped_node_is_checked_first(self, new_cluster):
         cluster, s3 = started(new_cluster, storage=6, options=["--segment-mib", 16, "--code", "4+2"])
@@ -101,7 +139,7 @@ class TestClones:
             await_reasons(cluster, ["D207"])
             assert not may_stop(cluster, "s2")
             cluster.start([gateway])
-            until(lambda: cluster.command("status")["health"] == "OK", lambda: str(combined.reasons(cluster)), 90, every=0.5)
+            await_health(cluster)
             cluster.node("s2").kill()
             cluster.node("s3").kill()
             assert_has(s3, objects)
@@ -137,7 +175,7 @@ class TestSetbacks:
             node.kill()
             node.start()
             let_pass(pause, "the start gets some way")
-        until(lambda: cluster.command("status")["health"] == "OK", lambda: str(combined.reasons(cluster)), 30, every=0.5)
+        await_health(cluster)
         assert "voter_refused" not in "".join(it.log.read_text() for it in cluster.of_role("meta"))
 
 
@@ -213,7 +251,7 @@ class TestHungDrives:
                     break
                 leader.stop()
                 cluster.start([leader])
-                until(lambda: cluster.command("status")["health"] == "OK", "all voters take part", every=0.3)
+                await_health(cluster)
             assert cluster.leader_of(BUCKET) is hung
 
             def leaders():
@@ -228,7 +266,7 @@ class TestHungDrives:
                 assert status["health"] != "OK" and status["can_lose"] == 0, status
                 assert not any(may_stop(cluster, node.name) for node in others) and may_stop(cluster, hung.name)
                 put_more(s3, objects, 10)
-            until(lambda: cluster.command("status")["health"] == "OK", lambda: str(combined.reasons(cluster)), 30, every=0.5)
+            await_health(cluster)
             assert_has(s3, objects)
 
     def test_a_disk_whose_drive_hangs_does_not_count_although_nobody_writes(self, new_cluster):
@@ -243,5 +281,71 @@ class TestHungDrives:
                 await_reasons(cluster, ["D212"], seconds=HAND_OVER_SECONDS_MAX)
                 assert not may_stop(cluster, "s2") and may_stop(cluster, "s1")
                 put_more(s3, objects, 10, 300_000)
-            await_reasons(cluster, absent=["D212"])
+                until(lambda: cluster.command("disk", "show", "s1/d0")["state"] == "DOWN", "the disk can be replaced", 90, every=1)
+                assert "D212" in combined.reasons(cluster)
+            await_health(cluster)
             assert_has(s3, objects)
+
+
+@pytest.mark.system
+class TestOtherDrives:
+    client = "full and late drives"
+
+    def test_a_gateway_with_a_full_data_folder_stays_out_until_there_is_room(self, new_cluster):
+        cluster = new_cluster(meta=1, storage=3)
+        gateway = cluster.node("g1")
+        data = gateway.folder / "data"
+        data.mkdir(exist_ok=True)
+        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64m", "data", data], check=True)
+        try:
+            cluster.start(cluster.nodes)
+            s3 = connect(cluster, attempts=1)
+            fill(s3, [100] * 5)
+
+            def is_ready_after_a_request():
+                combined.outcome(s3.put_object, Bucket=BUCKET, Key="probe", Body=b"")
+                return gateway.is_ready()
+
+            (data / "scrap").write_bytes(bytes(1 << 20))
+            with contextlib.suppress(OSError):
+                (data / "ballast").write_bytes(bytes(64 << 20))
+            until(lambda: not is_ready_after_a_request(), "the spool takes no records")
+            (data / "scrap").unlink()
+            for _ in range(10):
+                let_pass(0.5, "the spool tries again")
+                assert not is_ready_after_a_request()
+            (data / "ballast").unlink()
+            until(is_ready_after_a_request, "the gateway serves again")
+        finally:
+            cluster.kill_all()
+            subprocess.run(["umount", "--lazy", data], check=True)
+
+    def test_a_late_drive_that_is_first_mounted_read_only_is_tried_again(self, new_cluster):
+        cluster, _ = started(new_cluster)
+        node = cluster.node("s1")
+        node.stop()
+        folder, drive = node.folder / "d0", node.folder / "drive"
+        folder.rename(drive)
+        folder.mkdir()
+        node.start()
+        await_reasons(cluster, ["D201"])
+        subprocess.run(["mount", "--bind", "-o", "ro", drive, folder], check=True)
+        try:
+            until(lambda: "can't be written" in str(combined.reasons(cluster)), "the status names the obstacle", every=0.5)
+            subprocess.run(["mount", "-o", "remount,bind,rw", folder], check=True)
+            await_reasons(cluster, absent=["D201"])
+        finally:
+            cluster.kill_all()
+            subprocess.run(["umount", "--lazy", folder], check=True)
+
+
+class TestLimits:
+    client = "limits of a machine"
+
+    def test_more_disks_than_a_node_may_have_are_refused(self, new_cluster):
+        cluster = new_cluster(meta=1, storage=3)
+        config = cluster.node("s1").folder / "plinth.toml"
+        disks = json.dumps([f"d{number}" for number in range(513)])
+        config.write_text(re.sub(r"(?m)^disks = .*", f"disks = {disks}", config.read_text()))
+        code, answer = cluster.offline("config", "check", "--offline", "--config", config)
+        assert code != 0 and "at most 512 disks" in str(answer)

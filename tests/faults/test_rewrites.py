@@ -297,6 +297,7 @@ class TestRewrites:
             return cluster.command("disk", "show", "s3/d0")["state"] == "RETIRED"
 
         until(is_drained, "the drain ends", 120, every=3)
+        assert "Keep its drive" in combined.reasons(cluster)["D208"]["text"]
         assert "--accept-losses" in str(try_command(cluster, "disk", "retire", "s1/d0", "--confirm", "s1/d0"))
         for node in "s1", "s2":
             cluster.command("disk", "retire", f"{node}/d0", "--confirm", f"{node}/d0", "--accept-losses")
@@ -305,6 +306,24 @@ class TestRewrites:
         cluster.node("s4").kill()
         for key in objects.keys() - lost:
             assert s3.get_object(Bucket="locked", Key=key)["Body"].read() == objects[key]
+
+    def test_disks_that_return_after_accepted_losses_bring_the_objects_back(self, new_cluster):
+        cluster, s3 = started(new_cluster, storage=8, options=["--segment-mib", 16, "--code", "2+2"])
+        objects = fill(s3, [300_000] * 120)
+        cluster.restrain("job", "pause", "repair", "--reason", "a test")
+        gone = cluster.of_role("storage")[:4]
+        for node in gone:
+            node.stop()
+        for node in gone:
+            cluster.command("disk", "replace", f"{node.name}/d0", "--accept-losses")
+        until(lambda: "R304" not in (found := combined.reasons(cluster)) and "R303" in found, "the losses are counted", every=0.5)
+        cluster.command("job", "resume", "repair")
+        cluster.start(gone[:2])
+        for node in gone[:2]:
+            cluster.command("disk", "return", node.name)
+        watch(lambda: census(cluster)["stripes"], lambda it: it["whole"] == len(objects), "all stripes are whole", 120, every=2)
+        assert cluster.command("status")["lost_stripes"] == 0
+        assert_has(s3, objects)
 
     def test_the_last_copy_of_an_object_whose_rewrite_a_recovery_has_missed_stays(self, new_cluster):
         cluster, s3 = started(new_cluster, SHORT_GARBAGE_DAY, meta=3, storage=4, options=["--segment-mib", SEGMENT_MIB, "--code", "2+1"])

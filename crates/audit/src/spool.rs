@@ -20,6 +20,8 @@ use tokio::sync::watch;
 
 /// How long a record that nobody waits for stays in memory before it is written.
 const COMMIT_EVERY: Duration = Duration::from_millis(40);
+/// Free bytes from which writing resumes on a file system that was full, or a quarter of a small one.
+const RESUME_BYTES_MIN: u64 = 8 << 20;
 /// Pause after a write that has failed.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// Bytes in the queue at which the spool counts as full. At twice as many, records are lost.
@@ -247,7 +249,9 @@ impl Shared {
         while let Some(before) = self.take(&mut fields, head) {
             head = before;
             chain::lines(&fields).for_each(|fields| chain::append(&self.stream, &mut head, fields, &mut lines));
-            while let Err(error) = self.write(before.number + 1, &lines) {
+            let mut was_full = false;
+            while let Err(error) = self.check_room(was_full).and_then(|()| self.write(before.number + 1, &lines)) {
+                was_full = error.kind() == io::ErrorKind::StorageFull;
                 self.publish(|state| state.failure = Some(error.to_string()));
                 let queue = self.wake.wait_timeout_while(lock(&self.queue), RETRY_AFTER, |queue| !queue.is_closed);
                 if queue.unwrap_or_else(PoisonError::into_inner).0.is_closed {
@@ -262,6 +266,18 @@ impl Shared {
                 buffer.clear();
                 buffer.shrink_to(1 << 20);
             }
+        }
+    }
+
+    /// Fails until a file system that was full has more than scraps of room. Otherwise every file that the node replaces there
+    /// would make a gateway ready for a moment.
+    fn check_room(&self, was_full: bool) -> io::Result<()> {
+        let Some(folder) = self.folder.as_deref().filter(|_| was_full) else { return Ok(()) };
+        let space = rustix::fs::statvfs(folder)?;
+        let wanted_bytes = RESUME_BYTES_MIN.min(space.f_blocks.saturating_mul(space.f_frsize) / 4);
+        match space.f_bavail.saturating_mul(space.f_frsize) < wanted_bytes {
+            true => Err(rustix::io::Errno::NOSPC.into()),
+            false => Ok(()),
         }
     }
 

@@ -20,6 +20,7 @@ use plinth_protocol::frame::{FRAME_BYTES, frame_count, write_trailer};
 use plinth_protocol::storage::IoClass;
 use plinth_protocol::stripe::{FragmentHeader, Owner, StripeRef};
 use plinth_protocol::{DiskId, Failure, FailureKind};
+use std::collections::BTreeMap;
 use std::sync::PoisonError;
 use std::time::Duration;
 
@@ -97,15 +98,36 @@ impl Client {
         self.put_fragment(location, IoClass::Repair, header, frames).await?;
         reached(RarePath::FragmentMended);
         if let Some((group, owner)) = lacking {
-            self.record_filled(&view, group, &owner, stripe, index).await?;
+            self.record_filled(&view, group, &owner, stripe, 1 << index).await?;
         }
         Ok(())
     }
 
-    /// Copies a missing fragment to where it belongs, from a disk that the map no longer counts on, and records it. Every
-    /// frame names its fragment, so no other bytes can be taken for it.
-    pub async fn salvage(&self, owner: &Owner, stripe: &StripeRef, index: u8, from: DiskId) -> Result<(), Failure> {
+    /// Copies missing fragments to where they belong, from disks that the map no longer counts on. They are recorded together,
+    /// because a row changes only if its stripe is no longer lost then.
+    pub async fn salvage(
+        &self,
+        owner: &Owner,
+        stripe: &StripeRef,
+        copies: &BTreeMap<u8, DiskId>,
+    ) -> Result<(), Failure> {
         let view = self.view_for(stripe).await?;
+        let mut fragments = 0;
+        let mut outcome = Ok(());
+        for (&index, &from) in copies {
+            match self.copy_back(&view, stripe, index, from).await {
+                Ok(()) => fragments |= 1 << index,
+                Err(failure) => outcome = Err(failure),
+            }
+        }
+        if fragments != 0 {
+            self.record_filled(&view, self.group_of(owner.bucket, &owner.key), owner, stripe, fragments).await?;
+        }
+        outcome
+    }
+
+    /// Every frame names its fragment, so no other bytes can be taken for it.
+    async fn copy_back(&self, view: &ClusterView, stripe: &StripeRef, index: u8, from: DiskId) -> Result<(), Failure> {
         let unavailable = |text| Failure::new(FailureKind::Unavailable, text);
         let location = view.fragment_place(stripe, index).filter(|location| location.up);
         let location = location.ok_or_else(|| unavailable("the fragment's new disk does not serve"))?;
@@ -118,7 +140,7 @@ impl Client {
             let whole = StripeRef { missing: None, away: None, ..stripe.clone() };
             self.put_fragment(location, IoClass::Repair, FragmentHeader { stripe: whole, ..header }, frames).await?;
         }
-        self.record_filled(&view, self.group_of(owner.bucket, &owner.key), owner, stripe, index).await
+        Ok(())
     }
 
     /// Takes note of a time in which stripes were filled in, several at once: with the bytes it tells how fast repair

@@ -400,10 +400,11 @@ struct Search {
 }
 
 impl Hint {
-    /// The map's word goes first. A leader that joined after the map was taken is found by the address that
+    /// The map's word goes first. A leader that has joined or moved since the map was taken is found by the address that
     /// came with its name; its certificate proves that it is the node that was named.
     fn peer(self, client: &Client, view: &ClusterView) -> Option<Arc<Peer>> {
         let Hint { node, address } = self;
+        address.iter().for_each(|address| client.inner.link.learn_address(node, address));
         let named = || address.map(|address| Arc::new(Peer { node, incarnation: None, address }));
         client.find_peer(view, node).or_else(named)
     }

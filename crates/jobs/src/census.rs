@@ -342,7 +342,7 @@ impl<'a> Census<'a> {
                     self.referred.needed += 1;
                     let judged = judge(&map, &stripe, |disk, fragment| batch.seen(disk, fragment));
                     let found = batch.copies_to_salvage(stripe.stripe, &judged);
-                    copies.extend(found.iter().map(|(index, disk)| (owner.clone(), stripe.clone(), *index, *disk)));
+                    copies.extend((!found.is_empty()).then(|| (owner.clone(), stripe.clone(), found.clone())));
                     match !found.is_empty() || judged.is_doubtful() || batch.is_open(&map, &stripe, &judged) {
                         true => stripes.push(stripe),
                         false => self.found.count(&judged),
@@ -577,12 +577,12 @@ impl<'a> Census<'a> {
 }
 
 /// Copies fragments of unreadable stripes back from the disks that still have them.
-async fn salvage(client: &Client, copies: &[(Owner, StripeRef, u8, DiskId)]) {
+async fn salvage(client: &Client, copies: &[(Owner, StripeRef, BTreeMap<u8, DiskId>)]) {
     for some in copies.chunks(HEALS_AT_A_TIME) {
-        let each = some.iter().map(|(owner, stripe, index, disk)| client.salvage(owner, stripe, *index, *disk));
-        for ((_, stripe, index, disk), outcome) in some.iter().zip(join_all(Vec::from_iter(each)).await) {
+        let each = some.iter().map(|(owner, stripe, found)| client.salvage(owner, stripe, found));
+        for ((_, stripe, _), outcome) in some.iter().zip(join_all(Vec::from_iter(each)).await) {
             if let Err(failure) = outcome {
-                tracing::warn!(fragment = %stripe.fragment(*index), %disk, %failure, "fragment not copied back");
+                tracing::warn!(stripe = %stripe.stripe, %failure, "fragment not copied back");
             }
         }
     }

@@ -52,12 +52,10 @@ pub fn breaches(config: &Config, level: u8) -> Vec<Breach> {
 /// Fails unless the drive of a folder is known to be encrypted. Blocks.
 pub(crate) fn check_drive(config: &Config, folder: &Path) -> Result<(), String> {
     let name = folder.display();
-    match config
-        .security
-        .self_encrypting_drives
-        .then_some(Ok(true))
-        .unwrap_or_else(|| crate::swap::is_encrypted(folder))
-    {
+    if config.security.self_encrypting_drives {
+        return Ok(());
+    }
+    match crate::swap::is_encrypted(folder) {
         Ok(true) => Ok(()),
         Ok(false) => {
             Err(format!("{name} must be on dm-crypt, unless security.self_encrypting_drives attests the drives"))

@@ -17,6 +17,7 @@ use crate::clock::wall_clock;
 use crate::cluster::announce::Announcer;
 use crate::cluster::connect::{client_config, wire_link};
 use crate::cluster::founding;
+use crate::cluster::twins;
 use crate::cluster::voters::Voters;
 use crate::config::inheritance::Inheritance;
 use crate::config::{Config, NODE_DISKS_MAX, RoleName, parse_meta_peer};
@@ -47,8 +48,6 @@ use tokio::time::Instant;
 
 /// How long one try to learn the cluster's map may take; what it failed of is told then.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
-/// How long the start of a metadata node outside set 1 waits for the map. That set does not need this node to answer.
-const MAP_AT_START_TIME_MAX: Duration = Duration::from_secs(2);
 /// Pause before a registration that failed is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// How often a gateway records the refusals that it has only counted, and a node looks at the cluster's profile.
@@ -253,6 +252,7 @@ impl Node {
         self.start_storage().await?;
         self.listen(credentials).await?;
         self.look_for_original(credentials).await;
+        self.server.take_if(|_| self.service.parts.twins.is_copy());
         self.start_meta(secrets).await?;
         if let Some(control) = control(self) {
             let _ = self.service.parts.control.set(control);
@@ -260,33 +260,20 @@ impl Node {
         self.watch().await
     }
 
-    /// Finds out whether this process is a copy, as far as that is possible without the cluster's map. A voter must know it before
-    /// its first message, or its peers refuse the original.
+    /// Finds out whether this process is a copy, as far as that is possible without waiting for the cluster. A voter must know it
+    /// before its first message, or its peers refuse the original.
     async fn look_for_original(&self, credentials: &Arc<Credentials>) {
         let Some(own) = self.config.advertised().filter(|_| matches!(self.network, Network::Tls)) else { return };
         let twins = &self.service.parts.twins;
         twins.introduce(credentials.clone(), own.clone());
         twins.look_at(&own).await;
-        if self.config.has_role(RoleName::Meta)
-            && let Some(known) = self.known_address().await.filter(|known| *known != own)
-        {
-            twins.look_at(&known).await;
+        if self.config.has_role(RoleName::Meta) {
+            let voters = self.voters.bootstrap(&self.config.cluster.meta);
+            let known = twins::address_of_voter(self.identity.node, &voters, &*self.link).await;
+            if let Some(known) = known.filter(|known| *known != own) {
+                twins.look_at(&known).await;
+            }
         }
-    }
-
-    /// Returns the address that this metadata node last had among the voters of set 1, or else the one in their map.
-    async fn known_address(&self) -> Option<String> {
-        let voters = self.voters.bootstrap(&self.config.cluster.meta);
-        let own = voters
-            .iter()
-            .filter_map(|line| parse_meta_peer(line))
-            .find(|(node, _)| NodeId(*node) == self.identity.node);
-        if let Some((_, address)) = own {
-            return Some(address);
-        }
-        let connecting = Client::connect(client_config(self.identity.node, &voters, None), self.link.clone());
-        let client = tokio::time::timeout(MAP_AT_START_TIME_MAX, connecting).await.ok()?.ok()?;
-        Some(client.map().node(self.identity.node)?.address.clone())
     }
 
     fn audit(&self) -> Arc<Audit> {
@@ -385,9 +372,10 @@ impl Node {
             let _ = service.parts.trust.set(renewal.trust());
             self.tasks.push(tokio::spawn(renewal.run(self.stop.subscribe())));
         }
+        let close_socket = self.server.as_ref().map(Server::closer);
         self.tasks.push(tokio::spawn(async move {
             let Some(client) = connect(config, link, &measures, stop.clone()).await else { return };
-            if is_copy(&client, address.as_deref(), &service.parts, stop.clone()).await {
+            if is_copy(&client, address.as_deref(), &service.parts, close_socket, stop.clone()).await {
                 return;
             }
             if own.has_role(RoleName::Meta) {
@@ -713,16 +701,27 @@ fn open_link(
 }
 
 /// Asks the registered address whether the node runs there. Returns false at once if it does not; else true when this copy stops.
-async fn is_copy(client: &Client, own_address: Option<&str>, parts: &Parts, mut stop: watch::Receiver<bool>) -> bool {
+async fn is_copy(
+    client: &Client,
+    own_address: Option<&str>,
+    parts: &Parts,
+    close_socket: Option<impl FnOnce()>,
+    mut stop: watch::Receiver<bool>,
+) -> bool {
     let registered = client.map().node(client.config().node).map(|node| node.address.clone());
     if let Some(registered) = registered.filter(|registered| Some(registered.as_str()) != own_address) {
         parts.twins.look_at(&registered).await;
     }
-    if let Some(meta) = parts.meta.get().filter(|_| parts.twins.is_copy()) {
+    if !parts.twins.is_copy() {
+        return false;
+    }
+    // Peers remember earlier addresses of a voter, and would stay connected to this one.
+    close_socket.into_iter().for_each(|close| close());
+    if let Some(meta) = parts.meta.get() {
         meta.clone().shutdown().await;
     }
     crate::stopping::unless_stopped(&mut stop, parts.twins.keep_telling()).await;
-    parts.twins.is_copy()
+    true
 }
 
 /// Announces where the node is reached, where its configuration says that.

@@ -168,6 +168,12 @@ impl Server {
         // The task fails only where its runtime ends first, which is a shutdown as well.
         let _ = (&mut self.listening).await;
     }
+
+    /// Returns a function that closes the socket and all connections at once.
+    pub fn closer(&self) -> impl FnOnce() + Send + use<> {
+        let stop = self.stop.clone();
+        move || _ = stop.send_replace(Some(Duration::ZERO))
+    }
 }
 
 impl Drop for Server {

@@ -133,7 +133,7 @@ impl Client {
                 }
                 self.inner.counters.fill_in_bytes.add(fragment_bytes(stripe.fragment_payload(index)) as u64);
             }
-            Ok(Filled { record: record_of(&view, owner, stripe, index), load })
+            Ok(Filled { record: record_of(&view, owner, stripe, 1 << index), load })
         })
     }
 
@@ -211,16 +211,16 @@ impl Client {
         }
     }
 
-    /// Records that a fragment is durable where this view has its place.
+    /// Records that fragments, as bits, are durable where this view has their places.
     pub(crate) async fn record_filled(
         &self,
         view: &ClusterView,
         group: GroupId,
         owner: &Owner,
         stripe: &StripeRef,
-        index: u8,
+        fragments: u32,
     ) -> Result<(), Failure> {
-        let done = record_of(view, owner, stripe, index);
+        let done = record_of(view, owner, stripe, fragments);
         self.mutate(group, Command::Job(JobCommand::FillIn(done)), None, Instant::now() + META_TIMEOUT).await.map(drop)
     }
 
@@ -275,8 +275,8 @@ impl Client {
     }
 }
 
-/// Returns the statement that a fragment is durable where this view has its place.
-fn record_of(view: &ClusterView, owner: &Owner, stripe: &StripeRef, index: u8) -> FilledIn {
+/// Returns the statement that fragments, as bits, are durable where this view has their places.
+fn record_of(view: &ClusterView, owner: &Owner, stripe: &StripeRef, fragments: u32) -> FilledIn {
     let generation = view.map.pg(stripe.pg).map(|pg| pg.generation);
-    FilledIn { owner: owner.clone(), stripe: stripe.stripe, fragments: 1 << index, generation }
+    FilledIn { owner: owner.clone(), stripe: stripe.stripe, fragments, generation }
 }

@@ -285,8 +285,13 @@ impl Collected<'_> {
 
     /// Whether a disk serves. One whose drive finishes no writes does not.
     pub fn disk_serves(&self, disk: &DiskRecord) -> bool {
-        let is_stalled = self.report(disk.node).is_some_and(|report| report.stalled_disks.contains(&disk.disk));
-        disk.state == State::Up && !is_stalled && self.map.node(disk.node).is_some_and(|node| self.serves(node))
+        disk.state == State::Up
+            && !self.is_stalled(disk)
+            && self.map.node(disk.node).is_some_and(|node| self.serves(node))
+    }
+
+    fn is_stalled(&self, disk: &DiskRecord) -> bool {
+        self.report(disk.node).is_some_and(|report| report.stalled_disks.contains(&disk.disk))
     }
 
     fn domain_of(&self, node: NodeId) -> Option<&str> {

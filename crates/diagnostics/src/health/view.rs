@@ -527,6 +527,7 @@ pub fn disks(collected: &Collected<'_>) -> Vec<DiskView> {
                 node: node.map_or_else(|| disk.node.to_string(), |node| node.name.clone()),
                 state: match serving {
                     true => disk_state_text(disk),
+                    false if node.is_some_and(|node| collected.serves(node)) => "SLOW",
                     false => "NODE DOWN",
                 },
                 incarnation: disk.incarnation.0,

@@ -1,15 +1,18 @@
 //! Keeps a copy of a node, such as a cloned virtual machine, from displacing the process that runs.
 //!
 //! Before a process acts as its node, it pings the addresses at which the cluster expects that node. If another process answers
-//! with the node's certificate, the newcomer is a copy. It then stays up without serving, and goes on pinging, so that the running
+//! with the node's certificate, the newcomer is a copy. It closes its socket, stays up without serving, and goes on pinging, so that the running
 //! process reports the conflict for as long as it lasts. It never takes over by itself, because its data grows older meanwhile.
 
+use crate::config::parse_meta_peer;
 use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use plinth_diagnostics::health::verdict::advice::is_plain;
 use plinth_iam::secret::draw;
-use plinth_protocol::meta::NodeReason;
+use plinth_protocol::meta::{GroupQuery, MetaRequest, NodeReason, Query, Reply};
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{Failure, FailureKind, Method, NodeId, record};
+use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, Method, NodeId, record};
 use plinth_transport::{Call, Credentials, Link, Peer, TlsLink};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -17,6 +20,8 @@ use tokio::time::Instant;
 
 /// How long another process may take to answer.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(3);
+/// How long the start of a metadata node waits for the map.
+const MAP_TIME_MAX: Duration = Duration::from_secs(1);
 /// Pause between two pings of a refused copy.
 const TELL_EVERY: Duration = Duration::from_secs(2);
 /// For how long the running process reports a copy after its last ping.
@@ -123,4 +128,24 @@ impl Twins {
         let text = format!("a copy of it runs at {address}, and is refused: stop that process");
         Some(NodeReason { code: "S217".into(), text, next: "plinth explain S217".into() })
     }
+}
+
+/// Returns where the cluster expects a metadata node: by the map if one of the `voters` leads, and else by that list. Each is asked
+/// once, so that a cluster whose nodes all start together does not wait.
+pub(crate) async fn address_of_voter(node: NodeId, voters: &[String], link: &dyn Link) -> Option<String> {
+    let peers = voters.iter().filter_map(|line| parse_meta_peer(line));
+    let peers = peers.map(|(node, address)| Peer { node: NodeId(node), incarnation: None, address });
+    let (own, others): (Vec<Peer>, Vec<Peer>) = peers.partition(|peer| peer.node == node);
+    let header = MetaRequest::Query(GroupQuery { group: GROUP_SYSTEM, query: Query::Map(None), seen: None }).to_bytes();
+    let mut answers = FuturesUnordered::new();
+    for peer in &others {
+        let call = Call { method: Method::Meta, header: header.clone(), payload: Vec::new(), deadline: MAP_TIME_MAX };
+        answers.push(link.call(peer, call));
+    }
+    while let Some(answer) = answers.next().await {
+        if let Some(Reply::Map(map)) = answer.ok().and_then(|answer| Reply::decode(&answer.header).ok()) {
+            return map.node(node).map(|record| record.address.clone());
+        }
+    }
+    own.into_iter().next().map(|peer| peer.address)
 }

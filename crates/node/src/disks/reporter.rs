@@ -22,6 +22,9 @@ use tokio::time::Instant;
 
 /// How often a storage node reports its disks to the system group.
 const REPORT_EVERY: Duration = Duration::from_secs(10);
+/// After so long a stall a disk is reported as down, so that it can be declared lost. It is no longer read then, although a frozen
+/// file system could be, so this is longer than a snapshot takes.
+const DOWN_AFTER_STALL: Duration = Duration::from_secs(60);
 
 /// What a storage node tells the system group, again and again.
 pub struct Reporter {
@@ -233,6 +236,10 @@ impl Reporter {
             let name = free_name(map, &self.name, position, lock(&self.memory.configured).len());
             return Some(Command::Cluster(ClusterCommand::RegisterDisk(record(name))));
         };
+        if wanted == State::Up && self.hangs(stat.disk) {
+            let down = SetDiskState { disk: stat.disk, state: Some(State::Down), used_bytes: None, quarantined: None };
+            return (known.state == State::Up).then_some(Command::Cluster(ClusterCommand::SetDiskState(down)));
+        }
         let is_back = matches!(known.state, State::Suspect | State::Down);
         let figures = (Some(stat.used_bytes), Some(stat.quarantined));
         // Whether the largest fragment fits is told at once, however little that changes.
@@ -258,6 +265,11 @@ impl Reporter {
             used_bytes,
             quarantined,
         })))
+    }
+
+    /// Returns whether a disk's drive has been stalled for so long that the cluster should do without it.
+    fn hangs(&self, disk: DiskId) -> bool {
+        self.storage.stalled_disks().into_iter().any(|(stalled, time)| stalled == disk && time >= DOWN_AFTER_STALL)
     }
 
     async fn send(&self, command: Command, deadline: Instant) -> Result<(), Failure> {

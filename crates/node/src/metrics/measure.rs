@@ -430,8 +430,11 @@ impl PartMeasures {
 
     /// Returns the disks whose drives finish no writes, unless they were declared lost.
     fn stalled_disks(&self) -> Vec<(DiskId, Duration)> {
-        let is_up =
-            |id| self.client().is_some_and(|client| client.map().disk(id).is_some_and(|disk| disk.state == State::Up));
+        let is_up = |id| {
+            self.client().is_some_and(|client| {
+                client.map().disk(id).is_some_and(|disk| matches!(disk.state, State::Up | State::Down))
+            })
+        };
         let stalled = self.service.parts.storage.get().into_iter().flat_map(|storage| storage.stalled_disks());
         stalled.filter(|(disk, _)| is_up(*disk)).collect()
     }

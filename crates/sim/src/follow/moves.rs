@@ -355,6 +355,9 @@ impl Shard {
         let before = allowed.clone();
         let degraded = allowed.iter_mut().filter(|row| row.missing | row.away != 0);
         degraded.for_each(|row| *row = MODEL.fill_in(&known, *row, parity(stripe), fragments, placed));
+        // Fragments of a lost stripe may have been copied back.
+        let lost = before.iter().filter(|row| MODEL.judge(&known.moved, **row, parity(stripe)).is_none());
+        allowed.extend(lost.map(|row| MODEL.fill_in(&known, *row, parity(stripe), fragments, placed)));
         // A fragment's header names a version even where its row has none. The command then finds no row, and repair repeats it.
         allowed.extend(before.into_iter().filter(|_| filled.owner.version.is_some()));
         step.places.push(Place::of(&filled.owner));

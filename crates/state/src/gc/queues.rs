@@ -165,6 +165,7 @@ impl<V: View> Apply<'_, V> {
         };
         let place = holder.row();
         let lacking = row_keys::fill_in(filled.stripe, &place);
+        self.queue_if_lost(holder, filled.stripe)?;
         let Some(mut degraded) = self.read_kept::<MissingFragments>(Family::FillIns, &lacking)? else {
             return Ok(Outcome::Done);
         };

@@ -204,6 +204,25 @@ impl<V: View> Apply<'_, V> {
         Ok(())
     }
 
+    /// Puts a lost stripe into the queue of repair, because fragments were copied back. One that was whole until it was lost is not
+    /// in that queue, and only what is there can be filled in.
+    pub(crate) fn queue_if_lost(&mut self, holder: Holder<'_>, id: StripeId) -> Result<(), StateError> {
+        if !self.follows(RULES_REWRITES) || self.shard.record.lost.is_none() {
+            return Ok(());
+        }
+        let Some(row) = self.get(holder.family(), &holder.row())? else { return Ok(()) };
+        let body = body_in(holder, &row)?;
+        let stripes = body.stripes();
+        let Some(ordinal) = stripes.iter().position(|stripe| stripe.stripe == id) else { return Ok(()) };
+        let stripe = &stripes[ordinal];
+        if stripe.has_work() || !matches!(judge(stripe, &self.moved_slots(stripe.pg)?), Since::Lost) {
+            return Ok(());
+        }
+        let offset = stripes[..ordinal].iter().map(StripeRef::object_bytes).fold(0, u64::saturating_add);
+        let change = Change { ordinal: ordinal as u32, offset, before: stripe.clone(), after: stripe.clone() };
+        self.record_change(holder, &holder.row(), change)
+    }
+
     /// Returns a stripe after fragments have been placed, as bits, by a generation of its placement group. Those whose slots
     /// have moved since then are as the moves have left them. Unchanged where too few would be there.
     pub(crate) fn after_placing(
@@ -301,11 +320,7 @@ impl<V: View> Apply<'_, V> {
         let holder = version_lookup::holder_of(self, owner)?;
         let family = holder.family();
         let Some(row) = self.get(family, &holder.row())? else { return Ok(Outcome::Changed(0)) };
-        let body = match holder.part {
-            None => rows::decode::<ObjectBody>(family, &row)?.body,
-            Some(_) => rows::decode::<PartRow>(family, &row)?.body,
-        };
-        let Body::Stripes(stripes) = body else { return Ok(Outcome::Changed(0)) };
+        let Body::Stripes(stripes) = body_in(holder, &row)? else { return Ok(Outcome::Changed(0)) };
         let Some(ordinal) = stripes.iter().position(|stripe| stripe.stripe == seen.stripe) else {
             return Ok(Outcome::Changed(0));
         };
@@ -364,6 +379,14 @@ impl<V: View> Apply<'_, V> {
         self.count_degraded();
         Ok(())
     }
+}
+
+/// Returns the body in the row of an object or a part.
+fn body_in(holder: Holder<'_>, row: &[u8]) -> Result<Body, StateError> {
+    Ok(match holder.part {
+        None => rows::decode::<ObjectBody>(holder.family(), row)?.body,
+        Some(_) => rows::decode::<PartRow>(holder.family(), row)?.body,
+    })
 }
 
 /// Takes over from a known list of the same generation which earlier disks are no sources any more.

@@ -3,6 +3,7 @@
 use super::*;
 use plinth_protocol::cluster::map::{FragmentPlace, MovedSlot, place_fragment};
 use plinth_protocol::repair::damage::{BadFragment, RecordDamage, WriteOff};
+use plinth_protocol::stripe::Owner;
 
 /// Large enough to stand in stripes.
 const BYTES: u64 = 60_000;
@@ -182,6 +183,7 @@ fn stripes_with_no_fragment_to_spare_are_told_and_lost_ones_left_alone() {
 #[test]
 fn a_stripe_that_is_written_off_stays_lost_and_holds_up_no_moves() {
     let mut shard = shard();
+    shard.run(Command::Cluster(ClusterCommand::RaiseRules(plinth_protocol::meta::RULES_REWRITES)));
     put(&mut shard, "k", vec![stripe(1, BYTES)]);
     learn(&mut shard, 1, &[(0, 2)]);
     search(&mut shard);
@@ -201,6 +203,27 @@ fn a_stripe_that_is_written_off_stays_lost_and_holds_up_no_moves() {
     shard.assert_counters();
     assert_eq!((shard.stat().lost, shard.stat().damaged_lost, shard.lacking()), (None, Some(1), vec![]));
     assert_eq!(settle(&mut shard, 2), Outcome::Done);
+}
+
+#[test]
+fn a_stripe_that_was_whole_until_it_was_lost_takes_fragments_that_are_copied_back() {
+    let mut shard = shard();
+    shard.run(Command::Cluster(ClusterCommand::RaiseRules(plinth_protocol::meta::RULES_REWRITES)));
+    put(&mut shard, "k", vec![stripe(1, BYTES)]);
+    learn(&mut shard, 1, &[(0, 2), (1, 2), (2, 2), (3, 2)]);
+    search(&mut shard);
+    let lost = stripe_of(&shard, "k");
+    let owner =
+        Owner { bucket: BUCKET, key: "k".into(), upload: None, part: None, ordinal: 0, offset: 0, version: None };
+    let mut copy_back = |fragments| {
+        let filled = FilledIn { owner: owner.clone(), stripe: lost.stripe, fragments, generation: Some(2) };
+        shard.run(Command::Job(JobCommand::FillIn(filled)));
+        shard.assert_counters();
+        (shard.stat().lost, shard.lacking().len())
+    };
+    assert_eq!(copy_back(0), (Some(1), 0));
+    assert_eq!(copy_back(in_slot(&lost, 0) | in_slot(&lost, 1)), (None, 1));
+    assert_eq!(stripe_of(&shard, "k").missing, Some(in_slot(&lost, 2) | in_slot(&lost, 3)));
 }
 
 const EMPTIED: DiskId = DiskId(5);

@@ -6,6 +6,12 @@ impl Collected<'_> {
     /// Says that a dead disk is still part of the cluster.
     pub(super) fn dead_reason(&self, disk: &DiskRecord, found: &mut Found) {
         let name = &disk.name;
+        if self.endangered().1 > 0 {
+            let text = format!(
+                "disk {name} is declared lost. Keep its drive, which may hold the last fragments of lost stripes"
+            );
+            return found.warn_about(self.domain_of(disk.node), "D208", text, self.command("repair queue --below 0"));
+        }
         let text = format!(
             "disk {name} is dead, and its data has been rebuilt on other disks. Retire it once its drive is replaced. Until \
              then, plinth disk locate {name} shows its folder and serial number"

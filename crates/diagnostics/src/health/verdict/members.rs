@@ -29,7 +29,8 @@ impl Collected<'_> {
                 // The node knows its folder, and better what to do.
                 let id = disk.disk.to_string();
                 let reasons = self.report(disk.node).map_or(&[][..], |report| &report.reasons);
-                let is_told = reasons.iter().any(|reason| reason.code == "D201" && reason.text.contains(&id));
+                let is_told = reasons.iter().any(|reason| reason.code == "D201" && reason.text.contains(&id))
+                    || self.is_stalled(disk);
                 let in_use = self.map.pgs.iter().any(|pg| pg.disks.contains(&disk.disk));
                 // Others have its place and all that it held.
                 let is_replaced = disk.state == State::Failed && !in_use && !is_healing;

@@ -96,7 +96,7 @@ impl<'a> Collected<'a> {
     pub(super) fn spare_metadata_node(&self) -> Option<&'a NodeRecord> {
         let is_sound = |node: &NodeRecord| self.report(node.node).is_none_or(|it| it.refused_by.is_empty());
         let spare = of_role(self.map, Role::Meta).filter(|node| self.map.set_of(node.node).is_none());
-        spare.filter(|node| self.serves(node) && is_sound(node)).last()
+        spare.filter(|node| self.serves(node) && is_sound(node) && !self.is_log_stalled(node.node)).last()
     }
 
     /// Returns the one command that takes back all disks of a node that serves, or of its failure domain, if there are
