@@ -6,6 +6,8 @@
 //! completes that was submitted after the write's completion. A write that asks to be `durable` is durable when it
 //! completes itself.
 
+pub(crate) mod stall;
+
 use bytes::Bytes;
 use plinth_memory::buffer::{AlignedBuf, BLOCK_BYTES, is_block_aligned};
 use std::fmt;

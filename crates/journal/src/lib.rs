@@ -23,7 +23,6 @@ mod journal;
 mod little_endian;
 mod mount;
 mod open_segments;
-mod pulse;
 pub mod record;
 mod recovery;
 mod ring;
@@ -39,6 +38,7 @@ mod walk;
 
 pub use batch::{Append, BATCH_RECORDS_MAX};
 pub use damage::{Cut, Damage, DamagedCopy};
+pub use disk::stall::{STALL_CHECK_EVERY, StallDetector};
 pub use disk::{
     Action, Area, Completion, Disk, DiskError, Done, Fill, OpId, Operation, SUPER_BYTES, SegmentIndex, Waker,
 };
@@ -47,7 +47,6 @@ pub use event_loop::{Engine, Handle};
 pub use folder::is_disk;
 pub use host::{Disks, Host, UringDisks};
 pub use journal::{Event, Journal, JournalOptions, JournalStats, NewSegments, Placed, ReadToken};
-pub use pulse::{PULSE_EVERY, Pulse};
 pub use record::{
     BODY_BYTES_MAX, Generation, HEAD_BYTES, KIND_CONSUMER_MIN, PAYLOAD_BYTES_MAX, Position, Sequence, Stream,
     head_and_body_bytes, record_bytes,

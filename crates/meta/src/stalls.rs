@@ -5,7 +5,7 @@
 //! and then don't pass the leadership round.
 
 use crate::mutex::lock;
-use plinth_journal::Pulse;
+use plinth_journal::StallDetector;
 use plinth_protocol::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -42,16 +42,16 @@ struct Known {
 }
 
 impl Stalls {
-    /// Takes the pulse of this voter's drive.
-    pub(crate) fn note_own(&self, now: Instant, pulse: &Pulse) {
+    /// Takes what the detector knows of this voter's drive.
+    pub(crate) fn note_own(&self, now: Instant, detector: &StallDetector) {
         let mut known = lock(&self.known);
-        match (known.own, pulse.stall()) {
+        match (known.own, detector.stall()) {
             (None, Some(_)) => tracing::warn!(event = "log_stalled", "the drive of the Raft log finishes no writes"),
             (Some(_), None) => tracing::info!(event = "log_resumed", "the drive of the Raft log finishes writes again"),
             _ => {}
         }
-        known.own = pulse.stall();
-        known.is_doubtful = known.own.is_some() || pulse.waiting() >= DOUBT_AFTER;
+        known.own = detector.stall();
+        known.is_doubtful = known.own.is_some() || detector.waiting() >= DOUBT_AFTER;
         known.last_own = known.own.map(|_| now).or(known.last_own).filter(|at| now - *at < REMEMBERED);
         self.note_any(&known);
     }
@@ -105,17 +105,17 @@ impl Stalls {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use plinth_journal::PULSE_EVERY;
+    use plinth_journal::STALL_CHECK_EVERY;
 
     #[tokio::test(start_paused = true)]
     async fn a_stalled_voter_prefers_steady_peers_first_and_is_remembered() {
         let stalls = Stalls::default();
-        let mut pulse = Pulse::default();
+        let mut detector = StallDetector::default();
         let mut pass = async |seconds: u32, is_working: bool| {
             for look in 0..seconds * 2 {
-                tokio::time::advance(PULSE_EVERY).await;
-                pulse.handle_look(if is_working { u64::from(look) + 1 } else { 0 });
-                stalls.note_own(Instant::now(), &pulse);
+                tokio::time::advance(STALL_CHECK_EVERY).await;
+                detector.handle_look(if is_working { u64::from(look) + 1 } else { 0 });
+                stalls.note_own(Instant::now(), &detector);
             }
             [1, 2, 3].map(|peer| stalls.prefers(NodeId(peer)))
         };

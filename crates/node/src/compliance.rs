@@ -41,7 +41,7 @@ pub fn breaches(config: &Config, level: u8) -> Vec<Breach> {
         demand(config.s3.default_block_public_access, "public", "s3.default_block_public_access must be true".into());
     }
     // A disk whose drive has failed or is not mounted is out of service, and is judged when it comes back.
-    let absent = crate::disks::absent_folders(&config.node.data);
+    let absent = crate::disks::list::absent_folders(&config.node.data);
     let disks = config.storage.disks.iter().filter(|disk| config.has_role(RoleName::Storage) && !absent.contains(disk));
     for folder in [&config.node.data].into_iter().chain(disks) {
         found.extend(check_drive(config, folder).err().map(|text| Breach { topic: "drives".into(), text }));

@@ -13,6 +13,7 @@ mod class;
 pub mod drive;
 mod folder;
 mod late;
+pub(crate) mod list;
 mod reporter;
 pub mod smart;
 mod starts;
@@ -20,11 +21,13 @@ mod watch;
 mod wipe;
 
 pub use late::await_late;
+pub use list::KnownDisk;
 pub use reporter::Reporter;
 pub use starts::Starts;
 pub use watch::Watch;
 
 use class::class_of;
+use list::{DiskFile, FILE, FILE_VERSION};
 
 use crate::config::Config;
 use crate::service::ProcessControl;
@@ -38,7 +41,6 @@ use plinth_protocol::storage::DiskStat;
 use plinth_protocol::{DiskId, Failure, FailureKind, Incarnation};
 use plinth_storage::{DiskConfig, FormatConfig, StorageConfig, StorageError, StorageNode};
 use plinth_transport::{BoxFuture, Identity};
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -55,43 +57,6 @@ const LOCK_TIME_MAX: Duration = Duration::from_secs(10);
 const LOCK_PAUSE: Duration = Duration::from_millis(100);
 /// Reports that operators wait for at once.
 const WAITING_MAX: usize = 16;
-/// Name of the file in the node's data folder.
-const FILE: &str = "disks.toml";
-/// Version of that file.
-const FILE_VERSION: u32 = 1;
-
-/// A disk that the node has opened once.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct KnownDisk {
-    /// Its folder, absolute.
-    pub path: PathBuf,
-    /// Its id, 32 hexadecimal digits.
-    pub id: String,
-    /// Its incarnation.
-    pub incarnation: u64,
-    /// Whether it was added by command and stands in no configuration.
-    pub added: bool,
-}
-
-impl KnownDisk {
-    fn identity(&self) -> Option<(DiskId, Incarnation)> {
-        Some((DiskId(u128::from_str_radix(&self.id, 16).ok()?), Incarnation(self.incarnation)))
-    }
-}
-
-/// The file `disks.toml`.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct DiskFile {
-    version: u32,
-    /// The cluster's feature level, from 10 on. It stands in this file because programs of lower levels, which check no
-    /// level, refuse to start on a key that they don't know here.
-    needs_feature_level: Option<u32>,
-    #[serde(default)]
-    disk: Vec<KnownDisk>,
-}
-
 /// Why a disk is not in service.
 #[derive(Debug, Clone)]
 struct Obstacle {
@@ -450,14 +415,6 @@ fn prepare_new(host: &Host, config: &Config, identity: &Identity, path: PathBuf)
         tracing::info!(%disk, "empty disk folder formatted");
     }
     Ok(DiskConfig { class: class_of(&config.storage, &path), path, expected: None })
-}
-
-/// Returns the folders that have held a disk of the node with this data folder, and are now empty or can't be read. Blocks.
-pub(crate) fn absent_folders(data: &Path) -> Vec<PathBuf> {
-    let known = Memory::load(data).map(|memory| memory.lock().clone()).unwrap_or_default();
-    let is_present =
-        |path: &PathBuf| files::device_of(path).is_ok() && files::list(path).is_ok_and(|all| !files::is_blank(&all));
-    known.into_iter().map(|disk| disk.path).filter(|path| !is_present(path)).collect()
 }
 
 /// Returns the classes of a node's disks: those in its settings, and those that were added by command. Blocks.

@@ -252,7 +252,9 @@ impl Node {
         self.start_storage().await?;
         self.listen(credentials).await?;
         self.look_for_original(credentials).await;
-        self.server.take_if(|_| self.service.parts.twins.is_copy());
+        if self.service.parts.twins.is_copy() {
+            self.server = None;
+        }
         self.start_meta(secrets).await?;
         if let Some(control) = control(self) {
             let _ = self.service.parts.control.set(control);

@@ -176,14 +176,17 @@ impl Parts {
         plinth_diagnostics::repair::scrub::collect(self.storage.get(), self.meta.get())
     }
 
+    fn answer_ping(&self, request: &Request) -> Result<Response, Failure> {
+        if self.leaving.load(Ordering::Acquire) {
+            return Err(Failure::new(FailureKind::Unavailable, "the node is stopping"));
+        }
+        self.twins.handle_ping(request.caller.node, &request.header)?;
+        Ok(header_only(&FEATURE_LEVEL))
+    }
+
     async fn dispatch(&self, request: Request) -> Result<Response, Failure> {
         match request.method {
-            Method::Ping if self.leaving.load(Ordering::Acquire) => {
-                Err(Failure::new(FailureKind::Unavailable, "the node is stopping"))
-            }
-            Method::Ping => {
-                self.twins.handle_ping(request.caller.node, &request.header).map(|()| header_only(&FEATURE_LEVEL))
-            }
+            Method::Ping => self.answer_ping(&request),
             Method::Meta => {
                 let meta = started(&self.meta, "metadata")?;
                 let mut asked = MetaRequest::decode(&request.header)?;

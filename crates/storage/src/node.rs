@@ -12,7 +12,7 @@ use plinth_env::Ended;
 use plinth_env::{InjectedFault, injected};
 use plinth_journal::event_loop::{QueueBounds, SendRefused, spawn};
 use plinth_journal::{DiskIdentity, Format, Handle, Host, JournalError, Recovery};
-use plinth_journal::{PULSE_EVERY, Pulse};
+use plinth_journal::{STALL_CHECK_EVERY, StallDetector};
 use plinth_memory::budget::{Budget, Permit};
 use plinth_memory::buffer::into_aligned;
 use plinth_memory::pool::BufferPool;
@@ -173,7 +173,7 @@ struct Port {
     stats: Arc<DiskStats>,
     /// Set while the disk is failing.
     refuses_puts: AtomicBool,
-    pulse: Mutex<Pulse>,
+    detector: Mutex<StallDetector>,
     ended: Mutex<Option<Ended>>,
 }
 
@@ -351,10 +351,10 @@ impl StorageNode {
     /// Watches whether the drives finish writes, for [`StorageNode::stalled_disks`]. Never returns.
     pub async fn watch_writes(&self) {
         loop {
-            tokio::time::sleep(PULSE_EVERY).await;
+            tokio::time::sleep(STALL_CHECK_EVERY).await;
             for port in self.ports_now().values() {
-                let mut pulse = port.pulse.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-                if pulse.handle_look(port.stats.finished_writes.load(Relaxed)) {
+                let mut detector = port.detector.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+                if detector.handle_look(port.stats.finished_writes.load(Relaxed)) {
                     // A full queue has work that counts as well.
                     let _ = port.handle.send(Command::Probe, 0);
                 }
@@ -364,7 +364,7 @@ impl StorageNode {
 
     /// Returns the disks whose drives finish no writes, and for how long. A disk that has failed a write is not among them.
     pub fn stalled_disks(&self) -> Vec<(DiskId, std::time::Duration)> {
-        let stall = |port: &Port| port.pulse.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).stall();
+        let stall = |port: &Port| port.detector.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).stall();
         let ports = self.ports_now();
         let unfenced = ports.iter().filter(|(_, port)| port.stats.fenced.get().is_none());
         unfenced.filter_map(|(disk, port)| Some((*disk, stall(port)?))).collect()
@@ -530,7 +530,7 @@ fn open_port(shared: &Shared, config: DiskConfig) -> Result<(Port, RecoveryRepor
             log_end,
             stats,
             refuses_puts: false.into(),
-            pulse: Mutex::default(),
+            detector: Mutex::default(),
             ended: Mutex::new(Some(ended)),
         },
         report,

@@ -13,7 +13,8 @@ use crate::mutex::lock;
 use plinth_env::Ended;
 use plinth_journal::event_loop::{self, Engine, QueueBounds, SendRefused};
 use plinth_journal::{
-    Completion, Disk, DiskIdentity, Format, Handle, Host, JournalOptions, JournalStats, Operation, Pulse, SegmentState,
+    Completion, Disk, DiskIdentity, Format, Handle, Host, JournalOptions, JournalStats, Operation, SegmentState,
+    StallDetector,
 };
 use plinth_protocol::{ClusterId, DiskId, GroupId, HybridTime, Incarnation, NodeId};
 use std::collections::BTreeMap;
@@ -193,7 +194,7 @@ impl NodeLog {
         Ok(NodeLog { handle, groups, ended, floor, log_id, boot, log_end, finished_writes })
     }
 
-    /// Returns the way to the pulse of the log's drive. It must be dropped before the log is closed.
+    /// Returns the way to check the log's drive for stalls. It must be dropped before the log is closed.
     pub(crate) fn drive(&self) -> LogDrive {
         LogDrive { handle: self.handle.clone(), finished_writes: self.finished_writes.clone() }
     }
@@ -242,12 +243,12 @@ pub(crate) struct LogDrive {
 }
 
 impl LogDrive {
-    /// Takes the drive's pulse, and probes the drive if that is due.
-    pub(crate) fn take_pulse(&self, pulse: &mut Pulse) {
+    /// Shows the detector the drive's finished writes, and probes the drive if that is due.
+    pub(crate) fn check(&self, detector: &mut StallDetector) {
         match self.finished_writes.load(Ordering::Relaxed) {
-            FENCED => *pulse = Pulse::default(),
+            FENCED => *detector = StallDetector::default(),
             // A full queue has work that counts as well.
-            count if pulse.handle_look(count) => drop(self.handle.send(Request::Probe, 0)),
+            count if detector.handle_look(count) => drop(self.handle.send(Request::Probe, 0)),
             _ => {}
         }
     }

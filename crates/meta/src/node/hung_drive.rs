@@ -2,7 +2,7 @@
 
 use super::voter::{Inner, OpenGroup};
 use crate::log::handle::LogDrive;
-use plinth_journal::{PULSE_EVERY, Pulse};
+use plinth_journal::{STALL_CHECK_EVERY, StallDetector};
 use plinth_protocol::NodeId;
 use std::sync::Weak;
 use std::time::Duration;
@@ -15,13 +15,13 @@ const HAND_OVER_EVERY: Duration = Duration::from_secs(2);
 
 /// Watches the drive for as long as the voter lives.
 pub(super) async fn watch(node: Weak<Inner>, drive: LogDrive) {
-    let mut pulse = Pulse::default();
+    let mut detector = StallDetector::default();
     let mut handed_over: Option<Instant> = None;
     loop {
-        tokio::time::sleep(PULSE_EVERY).await;
+        tokio::time::sleep(STALL_CHECK_EVERY).await;
         let Some(inner) = node.upgrade() else { return };
-        drive.take_pulse(&mut pulse);
-        inner.wires.stalls.note_own(Instant::now(), &pulse);
+        drive.check(&mut detector);
+        inner.wires.stalls.note_own(Instant::now(), &detector);
         if handed_over.is_some_and(|at| at.elapsed() < HAND_OVER_EVERY) {
             continue;
         }
@@ -30,7 +30,8 @@ pub(super) async fn watch(node: Weak<Inner>, drive: LogDrive) {
             handed_over = Some(Instant::now());
             tracing::warn!(event = "leader_handover", group = %open.raft.group, "a group leaves a voter whose drive is stalled");
             // The replica may be waiting for the drive.
-            let _ = tokio::time::timeout(PULSE_EVERY, open.raft.give_away_to(|voter| inner.may_succeed(voter))).await;
+            let _ =
+                tokio::time::timeout(STALL_CHECK_EVERY, open.raft.give_away_to(|voter| inner.may_succeed(voter))).await;
         }
     }
 }

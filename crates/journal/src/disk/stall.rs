@@ -9,15 +9,15 @@
 use std::time::Duration;
 
 /// Pause between two looks.
-pub const PULSE_EVERY: Duration = Duration::from_millis(500);
+pub const STALL_CHECK_EVERY: Duration = Duration::from_millis(500);
 /// Looks without a finished write after which the drive is probed.
 const QUIET_LOOKS: u32 = 3;
 /// A drive is stalled once a probe has waited for so long.
 const STALL: Duration = Duration::from_secs(3);
 
-/// The recent writes of one drive.
+/// Detects the stalls of one drive.
 #[derive(Debug, Default)]
-pub struct Pulse {
+pub struct StallDetector {
     finished_writes: u64,
     /// Looks since the count has changed.
     quiet_looks: u32,
@@ -27,8 +27,8 @@ pub struct Pulse {
     stalled_looks: Option<u32>,
 }
 
-impl Pulse {
-    /// Takes the journal's count, every [`PULSE_EVERY`]. Returns whether the journal must be probed now.
+impl StallDetector {
+    /// Takes the journal's count, every [`STALL_CHECK_EVERY`]. Returns whether the journal must be probed now.
     pub fn handle_look(&mut self, finished_writes: u64) -> bool {
         self.quiet_looks = self.quiet_looks.saturating_add(1);
         self.waiting_looks = self.waiting_looks.map(|looks| looks.saturating_add(1));
@@ -54,12 +54,12 @@ impl Pulse {
 
     /// Returns for how long the present probe has waited.
     pub fn waiting(&self) -> Duration {
-        PULSE_EVERY * self.waiting_looks.unwrap_or(0)
+        STALL_CHECK_EVERY * self.waiting_looks.unwrap_or(0)
     }
 
     /// Returns for how long the drive has finished no write in time, if it is stalled.
     pub fn stall(&self) -> Option<Duration> {
-        self.stalled_looks.map(|looks| PULSE_EVERY * looks)
+        self.stalled_looks.map(|looks| STALL_CHECK_EVERY * looks)
     }
 }
 
@@ -69,26 +69,26 @@ mod tests {
 
     /// Returns the probes, and whether the drive was stalled at each of 100 looks. A write takes the given number of looks.
     fn watch(looks_of_write: impl Fn(u32) -> u32) -> (u32, Vec<bool>) {
-        let mut pulse = Pulse::default();
+        let mut detector = StallDetector::default();
         let mut finished = 0;
         let mut ends = None;
         let mut probes = 0;
         let mut stalls = Vec::new();
         for look in 0..100 {
             finished += u64::from(ends.take_if(|at| *at <= look).is_some());
-            if pulse.handle_look(finished) {
+            if detector.handle_look(finished) {
                 probes += 1;
                 ends = Some(look + looks_of_write(look));
             }
-            stalls.push(pulse.stall().is_some());
+            stalls.push(detector.stall().is_some());
         }
         (probes, stalls)
     }
 
     #[test]
     fn a_busy_drive_is_never_probed() {
-        let mut pulse = Pulse::default();
-        assert!((1..100).all(|finished| !pulse.handle_look(finished) && pulse.stall().is_none()));
+        let mut detector = StallDetector::default();
+        assert!((1..100).all(|finished| !detector.handle_look(finished) && detector.stall().is_none()));
     }
 
     #[test]
