@@ -11,24 +11,24 @@ use plinth_protocol::meta::JobKind;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Pause between two looks at the map, for shards that splits have added.
+/// Pause between two looks at the map, for shards that have to count anew.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Longest time for which all shards are taken for counted. A recovery makes a shard count anew.
+/// Longest time for which all shards are taken for counted while the map does not change.
 const COUNTED_MAX: Duration = Duration::from_secs(60);
 /// Pause between two commands that count rows, which leaves the shard to clients.
 const COUNT_PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) async fn run(client: &Client, day_ms: u64) {
-    // When all shards were last found counted, and how many they were.
-    let mut counted: Option<(Instant, usize)> = None;
+    // When all shards were last found counted, and by which map. Splits and recoveries reset counts, and both change the map.
+    let mut counted: Option<(Instant, _)> = None;
     loop {
         await_turn(client, Feature::Packs, LOOK_EVERY).await;
-        let shards = client.map().shards.len();
-        if counted.is_some_and(|(at, known)| known == shards && at.elapsed() < daily_pause(day_ms).min(COUNTED_MAX)) {
+        let epoch = client.map().epoch;
+        if counted.is_some_and(|(at, known)| known == epoch && at.elapsed() < daily_pause(day_ms).min(COUNTED_MAX)) {
             continue;
         }
         match look(client, day_ms).await {
-            Ok(()) => counted = Some((Instant::now(), shards)),
+            Ok(()) => counted = Some((Instant::now(), epoch)),
             Err(failure) => tracing::debug!(%failure, "small objects are counted later"),
         }
     }
