@@ -1,4 +1,4 @@
-"""Machines that misbehave: wrong clocks at boot, clones of running nodes, folders that are set back, and drives that hang."""
+"""Machines that misbehave: clones of running nodes, folders that are set back, and drives that hang."""
 
 import contextlib
 import json
@@ -17,7 +17,6 @@ from test_packs import BUCKET, assert_has, connect, fill, started
 
 pytestmark = pytest.mark.seconds(40)
 
-HOUR_MS = 3_600_000
 HAND_OVER_SECONDS_MAX = 10
 
 
@@ -111,6 +110,27 @@ class TestClones:
                 put_more(s3, objects, 5, 100)
                 watch(lambda: set(combined.reasons(cluster)), lambda codes: codes == {"S217"}, "only the copy is wrong", 20, every=0.5)
 
+    def test_a_voter_keeps_the_writes_that_a_majority_with_an_old_folder_lacks(self, new_cluster):
+        cluster, s3 = started(new_cluster, meta=3)
+        objects = fill(s3, [100])
+        keeper, old, late = cluster.of_role("meta")
+        old.stop()
+        late.stop()
+        with running(clone(cluster, old)):
+            until(lambda: combined.outcome(s3.put_object, Bucket=BUCKET, Key="probe", Body=b"") == 200, "two voters serve", 60)
+            objects["probe"] = b""
+            put_more(s3, objects, 5, 100)
+            keeper.kill()
+        cluster.start([old, late])
+        keeper.start()
+        await_reasons(cluster, ["M121"])
+        assert cluster.command("status")["health"] == "CRITICAL"
+
+        cluster.kill_all()
+        assert cluster.offline("raft", "recover", "--config", keeper.config, "--confirm", "plinth")[0] == 0
+        cluster.start([it for it in cluster.nodes if it not in (old, late)])
+        assert_has(s3, objects)
+
     def test_a_node_that_has_missed_a_move_finds_the_moved_leader(self, new_cluster):
         cluster, _ = started(new_cluster, meta=3)
         late, old = cluster.node("g1"), cluster.node("m3")
@@ -177,37 +197,6 @@ class TestSetbacks:
             let_pass(pause, "the start gets some way")
         await_health(cluster)
         assert "voter_refused" not in "".join(it.log.read_text() for it in cluster.of_role("meta"))
-
-
-def boot_ahead(cluster, ahead_ms):
-    """Has the voters start with clocks that are ahead, and then corrects the clocks."""
-    voters = cluster.of_role("meta")
-    offset = cluster.folder / "clock"
-    offset.write_text(str(ahead_ms))
-    for node in voters:
-        node.kill()
-        node.settings["PLINTH__TEST__CLOCK_FILE"] = str(offset)
-    for node in voters:
-        node.start()
-    gateway = cluster.node("g1")
-    until(lambda: "S211" in str(gateway.readiness()), "the gateway's clock disagrees with all others", 30)
-    offset.write_text("0")
-
-
-class TestWrongClocks:
-    client = "wrong clocks at boot"
-
-    @pytest.mark.parametrize("hours", [7, 365 * 24])
-    def test_gateways_are_ready_once_the_clocks_are_corrected(self, new_cluster, hours):
-        cluster, s3 = started(new_cluster, meta=3)
-        objects = fill(s3, [200_000])
-        boot_ahead(cluster, hours * HOUR_MS)
-        cluster.wait_ready(cluster.of_role("gateway"), seconds=120)
-        await_reasons(cluster, ["M120"], ["S211", "G501"])
-        status = cluster.command("status")
-        assert status["reads"] and status["writes"] and re.search(f"({hours - 1}|{hours}) h .* ahead of", str(status["reasons"]))
-        put_more(s3, objects, 3)
-        assert_has(s3, objects)
 
 
 @contextlib.contextmanager
@@ -283,6 +272,18 @@ class TestHungDrives:
                 put_more(s3, objects, 10, 300_000)
                 until(lambda: cluster.command("disk", "show", "s1/d0")["state"] == "DOWN", "the disk can be replaced", 90, every=1)
                 assert "D212" in combined.reasons(cluster)
+            await_health(cluster)
+            assert_has(s3, objects)
+
+    def test_a_drive_that_hangs_at_the_start_does_not_keep_its_node_from_starting(self, new_cluster):
+        cluster, s3 = started(new_cluster)
+        objects = fill(s3, [300_000] * 3)
+        node = cluster.node("s1")
+        node.stop()
+        with own_file_system(cluster, node.folder / "d0") as frozen:
+            with frozen():
+                node.start()
+                until(lambda: "no write since the node's start" in str(combined.reasons(cluster)), "the status names it", 40, every=1)
             await_health(cluster)
             assert_has(s3, objects)
 

@@ -71,6 +71,7 @@ pub(super) fn wrong_clock_at_boot(run: &mut Run) -> Result<()> {
         Some(READY_SECONDS_MAX),
     );
     run.expect("the status says that the cluster's time is ahead", |run| run.reports("M120"))?;
-    run.expected = vec!["M120"];
+    run.operator.insist(&["clock", "correct"])?;
+    run.expect("the correction ends the warning", |run| !run.reports("M120"))?;
     run.writes_resume(ready).map(drop)
 }

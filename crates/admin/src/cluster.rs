@@ -2,6 +2,7 @@
 
 pub mod answers;
 pub mod certificates;
+pub(crate) mod clock;
 pub mod disk_view;
 pub(crate) mod disks;
 pub mod feature;

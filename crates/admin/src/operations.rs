@@ -7,8 +7,8 @@
 use crate::bucket::{answers::*, forgotten, list as buckets, quotas, requests::*, single, snapshots};
 use crate::cluster::feature::require;
 use crate::cluster::{
-    answers::*, certificates, disks, layout, nodes, packs, placement, pools, racks, requests::*, shards, upgrade,
-    voters,
+    answers::*, certificates, clock, disks, layout, nodes, packs, placement, pools, racks, requests::*, shards,
+    upgrade, voters,
 };
 use crate::events::{answers::*, queues, requests::*};
 use crate::gc::{answers::*, condemned, requests::*, status as gc};
@@ -169,7 +169,8 @@ operations! { operator, it:
         ShowRaft => RaftStatus, voters::raft_status(operator);
         AddVoter => VoterChange, voters::add(operator, &it.name, it.set);
         RemoveVoter => VoterChange, voters::voter(operator, &it.name, AdminRequest::RemoveVoter);
-        ConfirmClock => ClockChange, voters::clock_confirm(operator);
+        ConfirmClock => ClockChange, clock::confirm(operator);
+        CorrectClock => ClockCorrection, clock::correct(operator, it.dry_run);
 
         ListCertificates => CertificateList, certificates::list(operator);
         RevokeCertificate => CertificateChange, certificates::revoke(operator, &it.serial);

@@ -27,7 +27,7 @@ pub const COMMAND_TIME_MAX: Duration = Duration::from_secs(30);
 /// An operator: a client under an operator's certificate, and what only operators hold.
 #[derive(Clone)]
 pub struct Operator {
-    /// The cluster's client.
+    /// The cluster's client. Its times are dates: see [`Client::in_dates`].
     pub client: Client,
     /// The same client's link, for calls to one node.
     pub link: Arc<dyn Link>,
@@ -96,7 +96,7 @@ impl Operator {
     /// Returns an operator whose calls name a user of the console, and the reason for a second person.
     pub fn acting_for(&self, person: &str, reason: Option<String>) -> Operator {
         let link = behalf::link(self.link.clone(), &Behalf { person: Some(person.into()), reason });
-        let client = Client::unconnected(self.client.config().clone(), link.clone());
+        let client = Client::unconnected(self.client.config().clone(), link.clone()).in_dates();
         Operator { client, link, acts_for: Some(person.into()), ..self.clone() }
     }
 

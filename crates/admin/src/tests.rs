@@ -60,6 +60,7 @@ pub(crate) fn map() -> ClusterMap {
         pools: None,
         sets: Vec::new(),
         removed_moves: None,
+        calendar: Default::default(),
     }
 }
 

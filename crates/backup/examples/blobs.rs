@@ -33,6 +33,7 @@ fn contents(latest: u64) -> Contents {
         controls: None,
         shards: None,
         agents: Vec::new(),
+        calendar: Default::default(),
     }
 }
 

@@ -9,6 +9,7 @@ use plinth_iam::secret::sha256;
 use plinth_protocol::backup::archive::{ArchivedEntry, Location, RowChange};
 use plinth_protocol::backup::joint::AgentRange;
 use plinth_protocol::backup::span::ShardSpan;
+use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::cluster::ranges::ShardRange;
 use plinth_protocol::keys::destruction::Veto;
 use plinth_protocol::keys::encryption::KekScope;
@@ -131,6 +132,8 @@ record! {
         11 => shards: Option<ShardSpan>,
         /// If any agent had a range: all backup agents of the cluster at about `latest`, including the one that made it.
         12 -> agents: Vec<AgentRange>,
+        /// Gives the dates of all times. An older program would restore another time than the one that is asked for.
+        13 => calendar: Calendar,
     }
 }
 

@@ -4,7 +4,7 @@
 //! different machines and have different keys. So each agent describes its repository as a list of [`Window`]s, and
 //! [`latest_common_ms`] compares the lists.
 
-use crate::repository::{Repository, RepositoryError};
+use crate::repository::{Repository, RepositoryError, calendar_of};
 use plinth_protocol::HybridTime;
 use plinth_protocol::backup::span::{ShardSpan, SpanName};
 
@@ -28,7 +28,8 @@ pub(crate) fn last_whole_ms(time: HybridTime) -> u64 {
 pub async fn windows(repository: &Repository) -> Result<Vec<Window>, RepositoryError> {
     let mut spans: Vec<(Option<SpanName>, ShardSpan)> = vec![(None, ShardSpan::WHOLE)];
     let mut windows: Vec<Window> = Vec::new();
-    for summary in repository.summaries().await? {
+    let summaries = repository.summaries().await?;
+    for summary in calendar_of(&summaries).dated(summaries) {
         let shards = match spans.iter().find(|(name, _)| *name == summary.shards) {
             Some((_, shards)) => shards.clone(),
             None => {

@@ -26,7 +26,7 @@ use tokio::time::Instant;
 pub struct Drilled {
     /// The backup that it has used.
     pub backup: BackupId,
-    /// The time that it has restored.
+    /// The date that it has restored.
     pub at: HybridTime,
     /// All that the backup has at that time.
     pub whole: Forecast,
@@ -72,6 +72,7 @@ pub async fn drill(
     let request =
         RestoreRequest { when: When::Latest, backup, reads_first: false, sample_seed, ..RestoreRequest::new(scope) };
     let restore = Restore::prepare(repository, target, scratch, request, progress).await?;
+    let target = &restore.target;
     let (metadata_time, whole) = (began.elapsed(), restore.forecast.clone());
     if whole.lost > 0 {
         return Err(RestoreError::Damaged(format!(
@@ -104,7 +105,7 @@ pub async fn drill(
     let (objects, bytes, unopened) = (compared.objects.get(), compared.bytes.get(), compared.unopened.get());
     Ok(Drilled {
         backup: restore.backup.id,
-        at: restore.at,
+        at: restore.date(),
         whole,
         objects,
         bytes,

@@ -36,6 +36,7 @@ use plinth_protocol::backup::archive::{
     ArchiveCommand, ArchiveMark, ArchiveQuery, BACKUP_INCOMPLETE, BindGrant, ConfirmCopy, RepositoryReport, SavedPeriod,
 };
 use plinth_protocol::backup::span::ShardSpan;
+use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::cluster::map::{ClusterMap, FEATURE_LEVEL, Feature};
 use plinth_protocol::meta::{Outcome, Query, Reply};
 use plinth_protocol::wire::Wire;
@@ -123,7 +124,12 @@ async fn pull_own_range(
         let last = repository.latest().await?;
         let saved = last.as_ref().map(|last| last.contents.span());
         let span = range::choose(client, saved).await?;
-        let pull = Pull { client, repository, options, progress, recipient: repository.recipient_key(), span };
+        client.refresh_map().await?;
+        let (calendar, recipient) = (client.calendar(), repository.recipient_key());
+        if calendar != last.as_ref().map(|last| last.contents.calendar.clone()).unwrap_or_default() {
+            times::check_calendar(&calendar, &repository.state().await?.backups, repository.now_ms())?;
+        }
+        let pull = Pull { client, repository, options, progress, recipient, span, calendar };
         let pulled = pull.run(last.as_ref()).await;
         let may_restart = restarts < RESTARTS_MAX && matches!(pulled, Err(PullError::Cluster(_)));
         if !may_restart || !range::choose(client, saved).await.is_ok_and(|span| span != pull.span) {
@@ -180,6 +186,8 @@ struct Pull<'a> {
     recipient: RecipientKey,
     /// The shards that it copies.
     span: ShardSpan,
+    /// The source's calendar when the run began.
+    calendar: Calendar,
 }
 
 /// A backup that the archive continues.
@@ -352,7 +360,8 @@ impl Pull<'_> {
                 }
             };
             let marks = try_join_all(groups::within(&map.shards, &self.span).into_iter().map(mark)).await?;
-            marks.iter().try_for_each(|(_, mark)| times::check_mark(mark.time, self.repository.now_ms()))?;
+            let now_ms = self.repository.now_ms();
+            marks.iter().try_for_each(|(_, mark)| times::check_mark(self.calendar.date(mark.time), now_ms))?;
             // By now the client knows of every split before these marks.
             if self.client.map().shards.len() == map.shards.len() {
                 return Ok(Marks { map, marks: BTreeMap::from_iter(marks) });
@@ -393,10 +402,10 @@ impl Pull<'_> {
         let began_ms = self.repository.now_ms();
         let begin = self.marks(continued.map(|parent| parent.kept)).await?;
         // An honest cluster with a wrong clock hears of it before all is copied.
-        times::check_earliest(begin.all_passed(), began_ms)?;
+        times::check_earliest(self.calendar.date(begin.all_passed()), began_ms)?;
         let mut copier = self.copier(None).await?;
         let (groups, earliest) = self.copy_rows(&mut copier, begin).await?;
-        times::check_earliest(earliest, began_ms)?;
+        times::check_earliest(self.calendar.date(earliest), began_ms)?;
         let end = self.marks_after(earliest).await?;
         let (map, latest) = (self.client.map(), end.complete_to());
         let (cluster, cluster_name, keks, unreadable) = (map.cluster, map.name.clone(), Vec::new(), Vec::new());
@@ -414,6 +423,7 @@ impl Pull<'_> {
             controls: None,
             shards: self.span.clone().if_partial(),
             agents: Vec::new(),
+            calendar: self.calendar.clone(),
         };
         self.finish(&mut copier, &mut contents, &end).await?;
         if let Some(parent) = continued
@@ -465,6 +475,7 @@ impl Pull<'_> {
             location,
             epoch: Some(self.client.map().epoch),
             shards: kept.clone().if_partial(),
+            calendar: self.calendar.clone(),
             ..parent.contents.clone()
         };
         self.finish(&mut copier, &mut contents, end).await?;

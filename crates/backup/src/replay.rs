@@ -14,6 +14,7 @@ use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use places::Places;
 use plinth_protocol::backup::archive::{ArchivedEntry, RowChange, RowsQuery};
 use plinth_protocol::bucket::{BucketDocument, DocumentName, DocumentsQuery};
+use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::keys::encryption::{KekRing, KekScope};
 use plinth_protocol::meta::{
     BucketsQuery, LIST_ENTRIES_MAX, ObjectQuery, PartsQuery, Query, RefusalKind, Reply, Tombstone,
@@ -70,7 +71,9 @@ fn extends(later: &Contents, first: &Contents) -> bool {
 ///
 /// Fails with `NotFound`, which names the times that can be restored.
 pub fn choose(backups: &[Manifest], at: Option<HybridTime>) -> Result<(&Manifest, HybridTime)> {
-    let at = covered_time(backups.iter().map(|it| (it.contents.earliest, it.contents.latest)).collect(), at)?;
+    let calendar = backups.last().map(|newest| newest.contents.calendar.clone()).unwrap_or_default();
+    let at =
+        covered_time(backups.iter().map(|it| (it.contents.earliest, it.contents.latest)).collect(), at, &calendar)?;
     let covering = backups.iter().filter(|backup| (backup.contents.earliest..=backup.contents.latest).contains(&at));
     let found = covering.clone().next().and_then(|first| {
         let lost: BTreeSet<_> = first.contents.unreadable.iter().collect();
@@ -84,16 +87,23 @@ pub fn choose(backups: &[Manifest], at: Option<HybridTime>) -> Result<(&Manifest
 /// Returns `at`, or without it the latest time of all backups, given the first and the last time of each backup.
 ///
 /// Fails with `NotFound` unless a backup covers that time. The error names the times that can be restored.
-pub(crate) fn covered_time(all: Vec<(HybridTime, HybridTime)>, at: Option<HybridTime>) -> Result<HybridTime> {
+pub(crate) fn covered_time(
+    all: Vec<(HybridTime, HybridTime)>,
+    at: Option<HybridTime>,
+    calendar: &Calendar,
+) -> Result<HybridTime> {
     let latest = all.iter().map(|(_, latest)| *latest).max();
     let latest = latest.ok_or_else(|| failed(FailureKind::NotFound, "the repository has no backup"))?;
     let at = at.unwrap_or(latest);
     if all.iter().any(|(from, to)| (*from..=*to).contains(&at)) {
         return Ok(at);
     }
-    let time = date_text(at.millis());
+    let time = date_text(calendar.date_ms(at));
     let advice = if at > latest { ". For later times: plinth backup create" } else { "" };
-    let text = format!("no backup covers {time}; the repository can restore {}{advice}", windows(all).join(", "));
+    let text = format!(
+        "no backup covers {time}; the repository can restore {}{advice}",
+        windows(calendar.dated(all)).join(", ")
+    );
     Err(failed(FailureKind::NotFound, text))
 }
 

@@ -33,7 +33,7 @@ mod verify;
 mod writer;
 
 pub use bucket::Bucket;
-pub use chain::{BackupId, State, Successor, Summary};
+pub use chain::{BackupId, State, Successor, Summary, calendar_of};
 pub use copy::Copied;
 pub use error::{Damage, Problem, RepositoryError};
 pub use folder::Folder;

@@ -49,7 +49,8 @@ impl Schedule {
     pub async fn next_backup(&self, repository: &Repository) -> PullOptions {
         // If this fails, so does the pull, which tells the source.
         let backups = repository.state().await.map(|state| state.backups).unwrap_or_default();
-        let age_ms = backups.last().map_or(0, |newest| repository.now_ms().saturating_sub(newest.earliest.millis()));
+        let began_ms = backups.last().map(|newest| newest.calendar.date_ms(newest.earliest));
+        let age_ms = began_ms.map_or(0, |began_ms| repository.now_ms().saturating_sub(began_ms));
         let is_full = u128::from(age_ms) >= self.full_every.as_millis();
         PullOptions { is_full, is_anew: false, bytes_per_s: self.bytes_per_s }
     }

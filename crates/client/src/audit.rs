@@ -214,7 +214,7 @@ impl Client {
                     page.entries.last().map(|it| (it.key.clone(), it.row.modified)).unzip();
                 (seen, more) = (seen + page.entries.len() as u64, page.more);
                 for VersionEntry { key, row, .. } in page.entries {
-                    if row.modified.millis() < before_ms {
+                    if self.calendar().date_ms(row.modified) < before_ms {
                         deleted += u64::from(!matches!(
                             self.delete_version(bucket, key, row.version).await?,
                             Outcome::Refused(_)

@@ -14,6 +14,7 @@ use crate::read::shared::SharedReads;
 use crate::rewrites::attempts::Abandoned;
 use crate::rewrites::tally::Tally;
 use crate::rng::SharedRng;
+use crate::route::axis::Axis;
 use crate::route::group_times::GroupTimes;
 use crate::share::{Shared, Tenant};
 use crate::write::writer_lease::WriterSlot;
@@ -55,6 +56,7 @@ pub struct Client {
     pub(crate) request: Option<(u64, &'static str)>,
     /// The operator for whom a metadata node's clone commits.
     pub(crate) operator: Option<Arc<Actor>>,
+    pub(crate) axis: Axis,
 }
 
 /// What all clones share. What every request reads and few change is in a `ShardedLock`, whose readers on different
@@ -145,13 +147,22 @@ impl Client {
     }
 
     pub(crate) fn own(inner: Arc<Inner>) -> Client {
-        Client { inner, tenant: Tenant::own(), token: None, actor: None, request: None, operator: None }
+        Client {
+            inner,
+            tenant: Tenant::own(),
+            token: None,
+            actor: None,
+            request: None,
+            operator: None,
+            axis: Axis::Stamps,
+        }
     }
 
     /// Returns a clone that works for a tenant: what its readers and writers need of memory and of turns counts as the
     /// tenant's.
     pub fn on_behalf_of(&self, tenant: Tenant) -> Client {
-        Client { inner: self.inner.clone(), tenant, token: None, actor: None, request: None, operator: None }
+        let (inner, axis) = (self.inner.clone(), self.axis.clone());
+        Client { inner, tenant, token: None, actor: None, request: None, operator: None, axis }
     }
 
     /// Has every mutation of this clone name the ARN of the principal that has asked for it, and its address.
@@ -232,9 +243,9 @@ impl Client {
         HybridTime::from_millis((self.inner.config.clock)())
     }
 
-    /// Returns a group's time as last seen and gone on since; nothing before its first answer.
-    pub fn group_time(&self, group: GroupId) -> Option<HybridTime> {
-        self.inner.times.now(group)
+    /// Returns what the wall clocks of the system group's voters say now, in milliseconds; nothing before its first answer.
+    pub fn voters_wall_ms(&self) -> Option<u64> {
+        Some(self.inner.times.now(GROUP_SYSTEM)?.millis().saturating_add_signed(self.inner.times.stray_ms()))
     }
 
     /// Returns whether some group of the metadata took nothing that grows when it answered last: uploads get 507.
@@ -244,18 +255,16 @@ impl Client {
 
     /// Returns the time to be written into the headers of new fragments.
     pub(crate) fn made(&self) -> u64 {
-        self.group_time(GROUP_SYSTEM).unwrap_or_else(|| self.now()).0
+        self.inner.times.now(GROUP_SYSTEM).unwrap_or_else(|| self.now()).0
     }
 
     /// Returns by how many milliseconds this machine's wall clock is ahead of the cluster's time, behind it where
     /// negative; nothing before the system group's first answer. If that time is away from the voters' wall clocks, the nearer
     /// of the two counts: nothing says which is right.
     pub fn clock_offset_ms(&self) -> Option<i64> {
-        let time = self.group_time(GROUP_SYSTEM)?.millis();
-        let offset_ms = (self.inner.config.clock)() as i64 - time as i64;
-        Some(std::cmp::min_by_key(offset_ms, offset_ms.saturating_sub(self.inner.times.stray_ms()), |ms| {
-            ms.unsigned_abs()
-        }))
+        let own_ms = (self.inner.config.clock)() as i64;
+        let offsets_ms = [self.group_date_ms(GROUP_SYSTEM)?, self.voters_wall_ms()?].map(|ms| own_ms - ms as i64);
+        offsets_ms.into_iter().min_by_key(|ms| ms.unsigned_abs())
     }
 
     pub(crate) fn patience(&self, class: DeviceClass) -> &Patience {
@@ -355,6 +364,7 @@ fn empty_map() -> ClusterMap {
         pools: None,
         sets: Vec::new(),
         removed_moves: None,
+        calendar: Default::default(),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Sends metadata commands and queries to the leader of a Raft group. Retries of a command carry the same request id,
 //! so that the group applies it only once.
 
+pub(crate) mod axis;
 pub(crate) mod group_times;
 pub(crate) mod majority;
 mod ranges;
@@ -64,6 +65,21 @@ impl Client {
         token: Option<ClientToken>,
         deadline: Instant,
     ) -> Result<Outcome, Failure> {
+        let Some(conversion) = self.conversion() else {
+            return self.mutate_stamped(group, command, token, deadline).await;
+        };
+        let client = self.in_stamps();
+        let outcome = Box::pin(client.mutate_stamped(group, conversion.inward(command), token, deadline)).await?;
+        Ok(conversion.outward(outcome))
+    }
+
+    async fn mutate_stamped(
+        &self,
+        group: GroupId,
+        command: Command,
+        token: Option<ClientToken>,
+        deadline: Instant,
+    ) -> Result<Outcome, Failure> {
         let writer = writer_of(&command);
         let request = fresh_request((self.inner.config.clock)(), self.inner.rng.u128());
         let issued = self.issue_time(group, deadline).await?;
@@ -102,6 +118,12 @@ impl Client {
     /// Asks a group's leader at a read index: what was committed before the call is seen. A query for a key that the group
     /// has given away goes to its shard.
     pub async fn query(&self, group: GroupId, query: Query, deadline: Instant) -> Result<Reply, Failure> {
+        // All clones share the map.
+        let conversion = self.conversion().filter(|_| !matches!(query, Query::Map(_) | Query::MapChanges(_)));
+        let query = match &conversion {
+            Some(conversion) => conversion.inward(query),
+            None => query,
+        };
         let mut request = MetaRequest::Query(GroupQuery { group, query, seen: self.seen() });
         let mut asked = group;
         let reply = loop {
@@ -121,7 +143,10 @@ impl Client {
         if reply == Reply::Absent(RefusalKind::NoSuchBucket) {
             self.inner.buckets.clear();
         }
-        Ok(reply)
+        Ok(match conversion {
+            Some(conversion) => conversion.outward(reply),
+            None => reply,
+        })
     }
 
     /// Returns whether the cluster's level has a feature.

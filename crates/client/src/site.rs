@@ -96,9 +96,9 @@ impl Client {
         Ok(all)
     }
 
-    /// Returns the system group's time in milliseconds since 1970, or the clock's until that is known.
+    /// Returns the date of the system group's time in milliseconds since 1970, or the clock's until that is known.
     pub fn system_ms(&self) -> u64 {
-        self.group_time(GROUP_SYSTEM).unwrap_or_else(|| self.now()).millis()
+        self.group_date_ms(GROUP_SYSTEM).unwrap_or_else(|| self.now().millis())
     }
 
     /// Commits a change of the pair. A refusal is a `Conflict`.

@@ -10,6 +10,7 @@ use plinth_iam::policy::Action;
 use plinth_protocol::bucket::lifecycle::Lifecycle;
 use plinth_protocol::bucket::quotas::FitQuery;
 use plinth_protocol::bucket::{BucketChange, BucketRules, DocumentKind, DocumentName, DocumentsPage, DocumentsQuery};
+use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::events::{QueueChange, QueueName};
 use plinth_protocol::iam::{BucketAccess, Edit, Entity, EntityKind};
@@ -139,6 +140,11 @@ impl Store {
     /// Has the sizes of written objects counted.
     pub fn counting(self, sizes: prometheus::Histogram) -> Self {
         Store { sizes: Some(sizes), ..self }
+    }
+
+    /// Returns the calendar that gives the dates of the rows' times.
+    pub fn calendar(&self) -> Calendar {
+        self.client.calendar()
     }
 
     /// Draws the id of a new upload. Its first 48 bits are the time, so that a key's uploads are listed oldest first (M8).

@@ -85,11 +85,19 @@ fn has_valid_bucket_names(copy: &SiteCopy) -> bool {
 async fn perform(inner: &Inner, site: &SiteRow, call: SiteCall) -> Result<Vec<u8>, Failure> {
     let client = &inner.client;
     let config = &inner.config;
-    Ok(match call {
-        SiteCall::Hello((position, progress)) => greet(client, site, position, progress).await?.to_wire(),
+    // Each site has its own stamps, so they exchange dates.
+    let calendar = client.calendar();
+    Ok(match calendar.stamped(call) {
+        SiteCall::Hello((position, progress)) => {
+            calendar.dated(greet(client, site, position, progress).await?).to_wire()
+        }
         SiteCall::Copy(copy) if has_valid_bucket_names(&copy) => {
             let own_key = config.wrapping_key.as_ref();
-            Standby { client, site, own_key, event_targets: &config.event_targets, copy: &copy }.take().await?.to_wire()
+            calendar
+                .dated(
+                    Standby { client, site, own_key, event_targets: &config.event_targets, copy: &copy }.take().await?,
+                )
+                .to_wire()
         }
         SiteCall::Compare((bucket, versions)) if versions.len() <= COPIES_MAX => {
             match paired_bucket(client, site, &bucket).await? {
@@ -100,18 +108,18 @@ async fn perform(inner: &Inner, site: &SiteRow, call: SiteCall) -> Result<Vec<u8
         SiteCall::Latest((bucket, keys)) if keys.len() <= KEY_STEPS_MAX => {
             let rows = client.latest_rows(followed_bucket(client, site, &bucket).await?.bucket, &keys).await?;
             let facts = keys.iter().zip(rows).filter_map(|(key, row)| Some(VersionFacts::of(key, &row?)));
-            Vec::from_iter(facts).to_wire()
+            calendar.dated(Vec::from_iter(facts)).to_wire()
         }
         SiteCall::Follow((bucket, keys)) if keys.len() <= KEY_STEPS_MAX => {
             client.follow_keys(&followed_bucket(client, site, &bucket).await?, keys).await?.to_wire()
         }
-        SiteCall::Current((bucket, after)) => {
-            client.current_page(followed_bucket(client, site, &bucket).await?.bucket, &after).await?.to_wire()
-        }
+        SiteCall::Current((bucket, after)) => calendar
+            .dated(client.current_page(followed_bucket(client, site, &bucket).await?.bucket, &after).await?)
+            .to_wire(),
         SiteCall::Digests((bucket, pieces)) if pieces.len() <= PIECES_MAX => {
             client.piece_digests(followed_bucket(client, site, &bucket).await?.bucket, &pieces).await.to_wire()
         }
-        SiteCall::Backlog => backlog(client, site).await?.to_wire(),
+        SiteCall::Backlog => calendar.dated(backlog(client, site).await?).to_wire(),
         SiteCall::LostStripes => client.lost_stripes().await?.to_wire(),
         _ => return Err(conflict("the call names too many versions, or a bucket that can't exist")),
     })

@@ -4,8 +4,10 @@
 use crate::configured::next;
 use crate::runner::Progress;
 use plinth_client::Client;
+use plinth_protocol::HybridTime;
 use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::bucket::lifecycle::BucketScanCursor;
+use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::cluster::map::ShardRecord;
 use plinth_protocol::meta::{Query, Reply, ShardStat};
 use plinth_protocol::object::BucketRow;
@@ -115,7 +117,12 @@ pub(crate) async fn object_counts(client: &Client) -> Result<BTreeMap<BucketId, 
     Ok(usage.into_iter().map(|(bucket, usage)| (bucket, usage.objects)).collect())
 }
 
-/// Returns a group's time in milliseconds since 1970. No clock of this machine counts.
+/// Returns the date of a group's time, in milliseconds since 1970.
+pub(crate) fn date_ms(client: &Client, group: GroupId, calendar: &Calendar) -> Result<u64, Failure> {
+    Ok(calendar.date_ms(HybridTime::from_millis(time_ms(client, group)?)))
+}
+
+/// Returns a group's stamp in milliseconds. No clock of this machine counts.
 pub(crate) fn time_ms(client: &Client, group: GroupId) -> Result<u64, Failure> {
     let unknown = || Failure::new(FailureKind::Unavailable, format!("the time of {group} is not known"));
     Ok(client.group_time(group).ok_or_else(unknown)?.millis())

@@ -131,6 +131,8 @@ mod tests {
             narrow: None,
             wrong_index: None,
             unchecked_recovery_ms: None,
+            gaps: Vec::new(),
+            offset_ms: None,
             packs: None,
         };
         let is_over = |stat: &ShardStat| [false, true].map(|has_copies| super::is_over(stat, 3, has_copies));

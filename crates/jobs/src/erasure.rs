@@ -206,7 +206,7 @@ impl Turn<'_> {
             }
             Some(_) => {
                 // This site has taken the writes since. A generation is the second of a failover.
-                let is_before_failover = written.millis() / 1000 < rules.standing().generation;
+                let is_before_failover = self.client.calendar().date_ms(written) / 1000 < rules.standing().generation;
                 written.after(if is_before_failover { 0 } else { SOURCE_AHEAD_MS_MAX }) <= until
             }
         }

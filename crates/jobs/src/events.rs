@@ -11,6 +11,7 @@ pub use message::Message;
 
 use futures_util::future::{BoxFuture, join_all};
 use plinth_client::Client;
+use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::events::{
     Event, EventsPage, LeaseQueue, QUEUE_TEXT_BYTES_MAX, QueueChange, QueueName, QueueReport, QueueRow,
 };
@@ -180,7 +181,8 @@ impl Queue {
                 tokio::time::sleep(IDLE_PAUSE).await;
                 continue;
             }
-            let (delivered, error) = send(&mut *sink, &page, &mut width, &self.name.account, region).await;
+            let (delivered, error) =
+                send(&mut *sink, &page, &mut width, &self.client.calendar(), &self.name.account, region).await;
             if let Some(error) = &error {
                 tracing::warn!(event = "event_not_delivered", name = target.name, error, "a target has not confirmed");
             }
@@ -201,13 +203,14 @@ async fn send(
     sink: &mut dyn Sink,
     page: &EventsPage,
     width: &mut usize,
+    calendar: &Calendar,
     account: &str,
     region: &str,
 ) -> (u64, Option<String>) {
     let (began, mut rest, mut delivered) = (Instant::now(), &page.events[..], page.first);
     while !rest.is_empty() && began.elapsed() < REPORT_EVERY {
         let (round, later) = rest.split_at(round_length(rest, sink.messages_max().min(*width)));
-        let messages: Vec<Message> = round.iter().map(|event| Message::new(event, account, region)).collect();
+        let messages: Vec<Message> = round.iter().map(|event| Message::new(event, calendar, account, region)).collect();
         let sent = tokio::time::timeout(ROUND_TIME_MAX, sink.send(&messages)).await;
         if let Err(error) = sent.unwrap_or_else(|_| Err(format!("no confirmation within {ROUND_TIME_MAX:?}").into())) {
             let mut reason = error.to_string();

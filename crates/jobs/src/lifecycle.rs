@@ -20,6 +20,7 @@ use plinth_protocol::bucket::lifecycle::{BucketScanCursor, PartBound, UNMOVED_TE
 use plinth_protocol::bucket::lifecycle::{
     JudgedVersion, Lifecycle, LifecycleCursor, LifecyclePlace, LifecycleRule, Transition,
 };
+use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{
     AbortUpload, Command, JobCommand, JobKind, LIST_ENTRIES_MAX, ObjectCommand, Outcome, RefusalKind, UploadsQuery,
@@ -149,7 +150,15 @@ impl LifecycleWorker {
         let left = &mut cursor.bucket_scan.left;
         *left = upto.as_ref().map_or(*left, |upto| upto.objects.min(*left));
         let upto = upto.map(|bound| bound.key);
-        let pass = Pass { client, bucket, lifecycle: &lifecycle, day_ms: self.day_ms, after, upto };
+        let pass = Pass {
+            client,
+            bucket,
+            lifecycle: &lifecycle,
+            day_ms: self.day_ms,
+            after,
+            upto,
+            calendar: client.calendar(),
+        };
         let place = &mut cursor.place;
         match (next_prefix(&lifecycle, place), place.at_uploads) {
             (Some(prefix), false) => pass.versions(prefix, cursor, progress).await,
@@ -221,14 +230,16 @@ struct Pass<'a> {
     /// The keys up to the first of these, and those after the second, belong to other parts of the job.
     after: Option<String>,
     upto: Option<String>,
+    /// Gives the dates that the rules go by.
+    calendar: Calendar,
 }
 
 impl Pass<'_> {
     async fn versions(&self, prefix: &str, cursor: &mut LifecycleCursor, progress: &Progress) -> Result<Page, Failure> {
         let last = cursor.place.version.clone();
         let is_recent = |last: &JudgedVersion| {
-            let now_ms = bucket_scan::time_ms(self.client, self.shard(&last.key));
-            now_ms.is_ok_and(|now_ms| now_ms.saturating_sub(last.judged_ms) <= COUNT_VALID_MS)
+            let now_ms = bucket_scan::date_ms(self.client, self.shard(&last.key), &self.calendar);
+            now_ms.is_ok_and(|now_ms| now_ms.abs_diff(last.judged_ms) <= COUNT_VALID_MS)
         };
         let query = VersionsQuery {
             bucket: self.bucket.bucket,
@@ -248,7 +259,9 @@ impl Pass<'_> {
         let in_shard = page.entries.partition_point(|entry| self.shard(&entry.key) == shard);
         let more = page.more || in_shard < page.entries.len();
         page.entries.truncate(in_shard);
-        let mut judge = Judge::new(self.lifecycle, bucket_scan::time_ms(self.client, shard)?, self.day_ms, last);
+        let mut judge =
+            Judge::new(self.lifecycle, bucket_scan::date_ms(self.client, shard, &self.calendar)?, self.day_ms, last);
+        judge.calendar = self.calendar.clone();
         judge.has_versions = self.bucket.rules().versioning.is_some();
         judge.keeps_current = self.bucket.rules().is_site_standby()
             && self.client.checks_site_keys()
@@ -296,8 +309,10 @@ impl Pass<'_> {
         for entry in &page.uploads {
             let shard = self.shard(&entry.key);
             let known = checked.filter(|(checked, _)| *checked == shard);
-            let now_ms = known.map_or_else(|| bucket_scan::time_ms(self.client, shard), |(_, now_ms)| Ok(now_ms))?;
-            if self.lifecycle.abort(&entry.key, entry.row.initiated, self.day_ms).is_none_or(|(at, _)| at > now_ms) {
+            let now_ms = known
+                .map_or_else(|| bucket_scan::date_ms(self.client, shard, &self.calendar), |(_, now_ms)| Ok(now_ms))?;
+            let initiated = self.calendar.date(entry.row.initiated);
+            if self.lifecycle.abort(&entry.key, initiated, self.day_ms).is_none_or(|(at, _)| at > now_ms) {
                 continue;
             }
             if known.is_none()
@@ -337,7 +352,9 @@ impl Pass<'_> {
             return Ok(Some(stop));
         }
         let stat = bucket_scan::shard_stat(self.client, shard).await?;
-        Ok((stat.expiry_held_ms.is_some() || stat.recovered.is_some()).then_some(Page::Held))
+        // A correction ends the shard's hold, perhaps before this gateway's map has it.
+        let lacks_correction = stat.offset_ms > Some(self.calendar.offset_ms().saturating_add(self.day_ms));
+        Ok((stat.expiry_held_ms.is_some() || stat.recovered.is_some() || lacks_correction).then_some(Page::Held))
     }
 
     /// Commits expiries, and returns how many have taken effect, or why the page ends here.

@@ -107,10 +107,11 @@ pub(crate) async fn request_if_due_today(
     is_needed: impl Future<Output = Result<bool, Failure>>,
 ) -> Result<(), Failure> {
     let query = Query::Jobs(JobsQuery::new(true));
-    let Reply::Jobs(list) = client.query(GROUP_SYSTEM, query, Instant::now() + META_TIMEOUT).await? else {
+    let dated = client.in_dates();
+    let Reply::Jobs(list) = dated.query(GROUP_SYSTEM, query, Instant::now() + META_TIMEOUT).await? else {
         return Ok(());
     };
-    let now = client.group_time(GROUP_SYSTEM).unwrap_or(HybridTime(0));
+    let now = dated.group_time(GROUP_SYSTEM).unwrap_or(HybridTime(0));
     if is_due_today(&list.jobs, kind, now, day_ms) && is_needed.await? {
         return request(client, kind, DAILY_REASON, daily_pause(day_ms).as_millis() as u64).await;
     }

@@ -169,6 +169,7 @@ impl World {
             pools: None,
             sets: Vec::new(),
             removed_moves: None,
+            calendar: Default::default(),
         };
         let machine = Machine::open(MemoryStore::new(), GROUP_SYSTEM).unwrap();
         let system = Arc::new(SystemGroup { machine: Mutex::new((machine, 0)), started: Instant::now() });

@@ -111,6 +111,13 @@ pub fn exists(path: &Path) -> bool {
     path.exists()
 }
 
+/// Makes a durable write to a folder's file system that changes nothing.
+pub fn touch_folder(folder: &Path) -> io::Result<()> {
+    let folder = std::fs::File::open(folder)?;
+    folder.set_modified(folder.metadata()?.modified()?)?;
+    folder.sync_all()
+}
+
 /// Whether this process may make files in a folder.
 pub fn is_writable(folder: &Path) -> bool {
     rustix::fs::access(folder, rustix::fs::Access::WRITE_OK).is_ok()

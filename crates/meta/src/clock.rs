@@ -9,6 +9,8 @@
 //! A shard is slewed towards the system group's time instead, which every metadata node follows. So shards on sets with
 //! different wall clocks agree. While that group is away, its last known time runs on by the monotonic clock.
 //!
+//! Once an operator has corrected a jump, the time is steered towards the median plus the offset of the cluster's calendar.
+//!
 //! | who | does |
 //! | --- | --- |
 //! | every voter | tells its wall clock in every Raft message and reply |
@@ -135,6 +137,10 @@ pub(crate) struct GroupClock {
     cold_start_us: Option<u64>,
     /// Of a shard: the system group's time, if this node knows it.
     system: Option<Median>,
+    /// Whether that time is more than the last stamp of its log.
+    is_system_known: bool,
+    /// Whether steering is off, because it would make the jump that an operator is to correct differ from stamp to stamp.
+    awaits_correction: bool,
     /// Since when the time has been too far from that, and by how many milliseconds at last.
     apart: Option<(u64, u64)>,
 }
@@ -201,11 +207,13 @@ impl GroupClock {
             let settles_until = *self.settles_until_us.get_or_insert(now_us + SETTLE_US);
             if now_us < settles_until || injected(InjectedFault::TrustWallClock) {
                 // A cold start: what the log says is from before it, and the voters' clocks are all there is.
-                time_us = time_us.max(median_us);
-                if median.whole {
+                // Another set may have kept the system group's time, so a shard does not pass that.
+                let kept_us = system_us.filter(|it| self.is_system_known && it + CLOCK_BOUND_MS * 1000 < median_us);
+                time_us = time_us.max(kept_us.unwrap_or(median_us));
+                if median.whole && kept_us.is_none() {
                     self.settles_until_us = Some(now_us);
                 }
-            } else if let Some(target_us) = target_us {
+            } else if let Some(target_us) = target_us.filter(|_| !self.awaits_correction) {
                 let step = now_us.saturating_sub(before.at_us) / SLEW_SHARE;
                 time_us = match target_us > time_us {
                     true => (time_us + step).min(target_us),
@@ -254,6 +262,8 @@ pub(crate) struct NodeClock {
 struct Shared {
     samples: WallSamples,
     groups: BTreeMap<GroupId, GroupTime>,
+    /// By how much the stamps are meant to be ahead of the wall clocks.
+    offset_us: i64,
 }
 
 /// A group's clock, the median that steers it and its last stamp.
@@ -283,6 +293,36 @@ impl NodeClock {
         }
     }
 
+    /// Takes the offset of the cluster's calendar.
+    pub(crate) fn set_offset_ms(&self, offset_ms: u64) {
+        self.lock().offset_us = (offset_ms.min(WALL_MS_MAX) * 1000) as i64;
+    }
+
+    /// Returns by how many milliseconds a group's time is ahead of the median of its voters' wall clocks, if this voter has
+    /// lately computed that as the leader.
+    pub(crate) fn lead_ms(&self, group: GroupId) -> Option<i64> {
+        let (now_us, shared) = (self.now_us(), self.lock());
+        let time = shared.groups.get(&group)?;
+        let (median, _) = time.median.filter(|(_, at_us)| now_us.saturating_sub(*at_us) <= SAMPLE_US_MAX)?;
+        Some(time.clock.peek_ms(now_us)? as i64 - (median.at_us(now_us) / 1000) as i64)
+    }
+
+    /// Switches the steering of the system group's time off or on, while this voter leads it.
+    pub(crate) fn await_correction(&self, awaits: bool) {
+        self.lock().groups.entry(GROUP_SYSTEM).or_default().clock.awaits_correction = awaits;
+    }
+
+    /// Moves a shard's time on to the system group's, by `skipped_ms` at most. A shard whose own voters had the right clocks has
+    /// missed the jump that a correction skips, and its stamps would have no proper dates.
+    pub(crate) fn catch_up(&self, group: GroupId, skipped_ms: u64) {
+        let (now_us, mut shared) = (self.now_us(), self.lock());
+        let Some(system) = shared.groups.get(&GROUP_SYSTEM).and_then(|system| system.clock.anchor) else { return };
+        if let Some(anchor) = shared.groups.get_mut(&group).and_then(|time| time.clock.anchor.as_mut()) {
+            let behind_us = system.at(now_us).saturating_sub(anchor.at(now_us));
+            anchor.time_us += behind_us.min(skipped_ms.saturating_mul(1000));
+        }
+    }
+
     /// Takes a group's time from its leader.
     pub(crate) fn follow(&self, group: GroupId, time: HybridTime) {
         let now_us = self.now_us();
@@ -309,6 +349,13 @@ impl NodeClock {
         shared.groups.get(&group)?.clock.peek_ms(now_us).map(HybridTime::from_millis)
     }
 
+    /// Returns the time that a voter tells the others. A leader that has just started knows only the log's last stamp, and a
+    /// follower that took that for the time would never make up the outage.
+    pub(crate) fn told(&self, group: GroupId) -> Option<HybridTime> {
+        let has_time = self.lock().groups.get(&group)?.clock.settles_until_us.is_some();
+        self.peek(group).filter(|_| has_time)
+    }
+
     /// Returns by how much the voters' median is away from a group's time, in milliseconds, where beyond the bound.
     pub(crate) fn stray_ms(&self, group: GroupId) -> i64 {
         self.lock().groups.get(&group).map_or(0, |time| time.clock.stray_ms())
@@ -332,10 +379,12 @@ impl NodeClock {
     ) -> HybridTime {
         let now_us = self.now_us();
         let mut shared = self.lock();
-        let Shared { samples, groups } = &mut *shared;
+        let Shared { samples, groups, offset_us } = &mut *shared;
         let is_steered = group != GROUP_SYSTEM && !injected(InjectedFault::SteerByOwnSet);
         let system = groups.get(&GROUP_SYSTEM).and_then(|system| system.clock.anchor).filter(|_| is_steered);
+        let is_system_known = groups.get(&GROUP_SYSTEM).is_some_and(|system| system.clock.settles_until_us.is_some());
         let time = groups.entry(group).or_default();
+        time.clock.is_system_known = is_system_known;
         time.clock.system = system.map(|it| Median { offset_us: it.time_us as i64 - it.at_us as i64, whole: true });
         let fresh = time.median.filter(|(_, at_us)| now_us.saturating_sub(*at_us) < MEDIAN_US_MAX);
         if fresh.is_none() {
@@ -347,6 +396,7 @@ impl NodeClock {
             // An empty log: nothing can expire yet.
             median = Some(Median { whole: false, ..Median::whole(now_us, (self.wall)()) });
         }
+        let median = median.map(|median| Median { offset_us: median.offset_us + *offset_us, ..median });
         if let Some(turn) = time.clock.advance(now_us, median, last_stamp) {
             report(group, turn);
         }
@@ -611,5 +661,54 @@ mod tests {
         let last_stamp = last.after(60_000).next();
         assert!(clock.stamp(GroupId(1), last_stamp, voters) > last_stamp);
         assert!(clock.peek(GroupId(2)).is_none(), "each group has its own time");
+    }
+
+    /// Returns a lone voter's clock, whose wall clock is ahead of noon and whose system group has been told that it is noon.
+    fn told_of_noon(wall_ahead_ms: u64) -> NodeClock {
+        let started = Instant::now();
+        let clock = NodeClock::new(
+            NodeId(1),
+            std::sync::Arc::new(move || NOON_MS + wall_ahead_ms + started.elapsed().as_millis() as u64),
+        );
+        clock.follow(GROUP_SYSTEM, HybridTime::from_millis(NOON_MS));
+        clock
+    }
+
+    fn time_ms(clock: &NodeClock, group: GroupId) -> u64 {
+        clock.now(group, HybridTime::from_millis(NOON_MS - 1000), || vec![NodeId(1)], None).millis()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_shard_that_starts_with_wrong_clocks_takes_the_time_that_the_system_group_has_kept() {
+        assert_eq!(time_ms(&told_of_noon(MINUTES_20), GroupId(1)), NOON_MS);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_without_a_median_tells_no_time() {
+        let clock = told_of_noon(0);
+        clock.now(
+            GroupId(1),
+            HybridTime::from_millis(NOON_MS - MINUTES_20),
+            || vec![NodeId(1), NodeId(2), NodeId(3)],
+            None,
+        );
+        assert_eq!((clock.peek(GroupId(1)).is_some(), clock.told(GroupId(1))), (true, None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_jump_keeps_its_size_until_it_is_corrected_and_a_shard_that_has_missed_it_follows() {
+        let clock = told_of_noon(0);
+        assert_eq!(time_ms(&clock, GroupId(1)), NOON_MS);
+        clock.follow(GROUP_SYSTEM, HybridTime::from_millis(NOON_MS + MINUTES_20));
+        clock.await_correction(true);
+        tokio::time::advance(std::time::Duration::from_secs(1000)).await;
+        let jumped_ms = NOON_MS + MINUTES_20 + 1_000_000;
+        assert_eq!((time_ms(&clock, GROUP_SYSTEM), clock.lead_ms(GROUP_SYSTEM)), (jumped_ms, Some(MINUTES_20 as i64)));
+        clock.set_offset_ms(MINUTES_20);
+        clock.catch_up(GroupId(1), MINUTES_20);
+        assert_eq!(
+            [GROUP_SYSTEM, GroupId(1)].map(|group| (time_ms(&clock, group), clock.stray_ms(group))),
+            [(jumped_ms, 0); 2]
+        );
     }
 }

@@ -38,6 +38,6 @@ pub use node::{
     serves, survivor,
 };
 pub use plinth_state::machine::rights::{check_caller, record_actor};
-pub use plinth_state::store::file_system::sim::{Fate, SimFiles};
+pub use plinth_state::store::file_system::sim::{Fate, Moment as FilesImage, SimFiles};
 pub use plinth_state::store::file_system::{Files, SystemFiles};
 pub use stats::{COMMIT_BUCKETS_MS, GroupStats, MetaStats, ReplicaState};

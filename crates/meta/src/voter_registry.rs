@@ -70,6 +70,8 @@ struct Known {
     /// Voters that a recovery has given up, as this voter's own file names them: group 0 says the same once its log is
     /// applied.
     lost: BTreeSet<NodeId>,
+    /// The leader whose log lacks entries that this voter knows to be committed.
+    forked_by: Option<NodeId>,
 }
 
 impl Known {
@@ -181,6 +183,9 @@ impl VoterRegistry {
     /// Checks the sender of a message against what is known; fails with `Denied`.
     pub(crate) fn admit(&self, from: &VoterIdentity) -> Result<(), Failure> {
         let mut known = self.lock();
+        if known.forked_by.is_some() {
+            return Err(forked());
+        }
         let judged = match known.lost.contains(&from.node) {
             true => Err(LOST.to_owned()),
             false => judge(known.recorded.get(&from.node), known.heard.get(&from.node), from),
@@ -199,6 +204,27 @@ impl VoterRegistry {
                 Err(refusal(FailureCause::CallingVoterRefused, from.node, &reason))
             }
         }
+    }
+
+    /// Has this voter hear nobody any more, because a leader's log lacks committed entries. Only a majority with a voter that was
+    /// set back can elect such a leader. Following it would destroy what may be the last copy of acknowledged writes.
+    pub(crate) fn note_fork(&self, leader: NodeId) -> Failure {
+        let mut known = self.lock();
+        if known.forked_by.replace(leader).is_none() {
+            let leader = known.name(leader);
+            tracing::error!(
+                event = "log_forked",
+                leader,
+                "the leader lacks committed entries; this voter does not follow it"
+            );
+        }
+        forked()
+    }
+
+    /// Returns the name of that leader.
+    pub(crate) fn forked_by(&self) -> Option<String> {
+        let known = self.lock();
+        known.forked_by.map(|leader| known.name(leader))
     }
 
     /// Notes what a peer thinks of this voter: why it refuses to hear it, or that it does hear it.
@@ -286,7 +312,13 @@ impl VoterRegistry {
                     heard.boot > record.boot || heard.floor >= record.floor.saturating_add(step)
                 }
             })
-            .map(|heard| VoterRecord { node: heard.node, log: heard.log, boot: heard.boot, floor: heard.floor })
+            .map(|heard| VoterRecord {
+                node: heard.node,
+                log: heard.log,
+                boot: heard.boot,
+                floor: heard.floor,
+                session: Some(heard.session),
+            })
             .collect()
     }
 
@@ -299,6 +331,10 @@ impl VoterRegistry {
 const LOST: &str = "the cluster was recovered without it";
 /// Why a voter with another log than the recorded one is refused.
 const WIPED: &str = "its log is not the one that the cluster knows; it was wiped";
+
+fn forked() -> Failure {
+    Failure::new(FailureKind::Unavailable, "it has committed entries that the leader lacks; see M121")
+}
 
 /// What an operator does about a voter that must not vote again.
 pub(crate) fn remedy(name: &str) -> String {
@@ -337,6 +373,9 @@ fn judge(recorded: Option<&VoterRecord>, heard: Option<&VoterIdentity>, from: &V
         if from.boot < record.boot {
             return Err(format!("boot {} is older than boot {}; it was rolled back", from.boot, record.boot));
         }
+        if from.boot == record.boot && record.session.is_some_and(|session| session != from.session) {
+            return Err(format!("another copy of it has run as boot {}; it was rolled back", from.boot));
+        }
     }
     match heard {
         Some(heard) if heard.log != from.log => {
@@ -352,7 +391,7 @@ fn judge(recorded: Option<&VoterRecord>, heard: Option<&VoterIdentity>, from: &V
     if from.floor < floor {
         return Err(format!("its log ends at {}, below {floor} which it had reached; it was rolled back", from.floor));
     }
-    recorded.map_or(Ok(()), |record| voter_starts::check(&from.starts, record.boot, None, record.floor))?;
+    recorded.map_or(Ok(()), |record| voter_starts::check(&from.starts, record.boot, record.session, record.floor))?;
     heard.map_or(Ok(()), |heard| voter_starts::check(&from.starts, heard.boot, Some(heard.session), heard.floor))
 }
 
@@ -369,7 +408,7 @@ mod tests {
     }
 
     fn record(log: u128, boot: u64, floor: u64) -> VoterRecord {
-        VoterRecord { node: NodeId(2), log, boot, floor }
+        VoterRecord { node: NodeId(2), log, boot, floor, session: None }
     }
 
     #[test]
@@ -461,7 +500,7 @@ mod tests {
     fn leader_records_new_voters_new_boots_and_moved_floors() {
         let voter_registry = voter_registry();
         voter_registry.admit(&voter(7, 1, 1, 10)).unwrap();
-        let own = VoterRecord { node: NodeId(1), log: 11, boot: 1, floor: 5 };
+        let own = VoterRecord { node: NodeId(1), log: 11, boot: 1, floor: 5, session: None };
         assert_eq!(voter_registry.unrecorded(100), vec![own.clone(), record(7, 1, 10)]);
         voter_registry.set_recorded(vec![own, record(7, 1, 10)]);
         assert!(voter_registry.unrecorded(100).is_empty());
@@ -472,7 +511,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_follower_that_never_heard_a_voter_refuses_its_old_image() {
         let (leader, follower) = (voter_registry(), voter_registry());
-        let own = VoterRecord { node: NodeId(1), log: 11, boot: 1, floor: 5 };
+        let own = VoterRecord { node: NodeId(1), log: 11, boot: 1, floor: 5, session: None };
         leader.set_recorded(vec![own, record(7, 2, 10)]);
         leader.admit(&voter(7, 2, 1, 60)).unwrap();
         assert!(leader.unrecorded(100).is_empty());
@@ -487,9 +526,19 @@ mod tests {
     fn node_recognises_its_own_lost_log() {
         let voter_registry = voter_registry();
         voter_registry.check_self(&[]).unwrap();
-        voter_registry.check_self(&[VoterRecord { node: NodeId(1), log: 11, boot: 1, floor: 5 }]).unwrap();
-        assert!(voter_registry.check_self(&[VoterRecord { node: NodeId(1), log: 12, boot: 1, floor: 0 }]).is_err());
-        assert!(voter_registry.check_self(&[VoterRecord { node: NodeId(1), log: 11, boot: 1, floor: 6 }]).is_err());
+        voter_registry
+            .check_self(&[VoterRecord { node: NodeId(1), log: 11, boot: 1, floor: 5, session: None }])
+            .unwrap();
+        assert!(
+            voter_registry
+                .check_self(&[VoterRecord { node: NodeId(1), log: 12, boot: 1, floor: 0, session: None }])
+                .is_err()
+        );
+        assert!(
+            voter_registry
+                .check_self(&[VoterRecord { node: NodeId(1), log: 11, boot: 1, floor: 6, session: None }])
+                .is_err()
+        );
     }
 
     #[test]

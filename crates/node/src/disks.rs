@@ -12,6 +12,7 @@
 mod class;
 pub mod drive;
 mod folder;
+mod hung;
 mod late;
 pub(crate) mod list;
 mod reporter;
@@ -81,6 +82,8 @@ pub struct Memory {
     pub(crate) drives: smart::Drives,
     /// Disks whose folders were empty or absent at the start.
     unmounted: Mutex<Vec<KnownDisk>>,
+    /// The writes that had not ended at the start. Nothing else touches their folders until they have.
+    probes: Mutex<Vec<hung::Probe>>,
     /// The folders of `storage.disks`. A new disk is named by the position of its folder.
     configured: Mutex<Vec<PathBuf>>,
     /// Held while a disk is added: two requests for one folder must not format it at once.
@@ -128,6 +131,7 @@ impl Memory {
             declared_lost,
             drives: Default::default(),
             unmounted: Default::default(),
+            probes: Default::default(),
             configured: Default::default(),
             adding: Default::default(),
         }
@@ -135,6 +139,10 @@ impl Memory {
 
     fn at(&self, path: &Path) -> Option<KnownDisk> {
         self.lock().iter().find(|disk| disk.path == path).cloned()
+    }
+
+    fn hangs(&self, path: &Path) -> bool {
+        lock(&self.probes).iter().any(|probe| probe.folder == path && probe.hangs())
     }
 
     /// Returns the folders of disks that were added by command.
@@ -321,6 +329,13 @@ pub fn prepare(host: &Host, config: &Config, identity: &Identity, memory: &Memor
     }
     let (mut disks, mut last) = (Vec::new(), None);
     for path in paths {
+        if memory.hangs(&path) {
+            lock(&memory.unmounted).extend(memory.at(&path));
+            let why = "its drive has finished no write since the node's start. It is opened once it does".to_owned();
+            tracing::error!(path = %path.display(), reason = why, "disk not in service");
+            memory.note_obstacle(&path, Obstacle { why, next: Some("plinth disk list".into()) });
+            continue;
+        }
         match prepare_known(host, config, identity, memory, path.clone()) {
             Ok(disk) => disks.push(disk),
             Err(error) => {
@@ -431,6 +446,9 @@ pub async fn open(
     identity: &Identity,
     memory: &Arc<Memory>,
 ) -> Result<StorageNode, Error> {
+    let known = Vec::from_iter(memory.lock().iter().map(|disk| disk.path.clone()));
+    let probes = hung::find(known).await;
+    *lock(&memory.probes) = probes;
     let preparing = (host.clone(), config.clone(), identity.clone(), memory.clone());
     let disks = blocking(move || prepare(&preparing.0, &preparing.1, &preparing.2, &preparing.3)).await?;
     let deadline = Instant::now() + LOCK_TIME_MAX;

@@ -535,6 +535,7 @@ fn found_map(plan: &Plan, cluster: ClusterId, disks: Vec<DiskRecord>) -> Result<
         pools: None,
         sets: Vec::new(),
         removed_moves: None,
+        calendar: Default::default(),
     };
     if plan.nvme_domains() > 0 {
         map.pools = Some(Box::new(nvme::pools(plan.nvme_domains(), map.striping(PoolId::DEFAULT))?));

@@ -394,6 +394,7 @@ mod tests {
             pools: None,
             sets: Vec::new(),
             removed_moves: None,
+            calendar: Default::default(),
         };
         JoinReply {
             node,

@@ -98,7 +98,7 @@ impl Session {
         let config = plinth_node::cluster::connect::client_config(identity.node, &known, None);
         let bootstrap = config.peers.clone();
         // The map is learned by the commands: they say more than that nobody answers.
-        let client = Client::unconnected(config, link.clone());
+        let client = Client::unconnected(config, link.clone()).in_dates();
         let now_ms = plinth_node::clock::wall_clock_ms();
         let (serial, certificate) = (certificate.facts().serial, Arc::new(certificate));
         let (acts_for, observer) = (None, Arc::new(Terminal::new(output)));

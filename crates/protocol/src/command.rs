@@ -58,6 +58,10 @@ macro_rules! families {
                 match self { $(Command::$family(command) => command.encode(out),)* }
             }
 
+            fn map_times<F: Fn(crate::HybridTime) -> crate::HybridTime + ?Sized>(&mut self, convert: &F) {
+                match self { $(Command::$family(command) => command.map_times(convert),)* }
+            }
+
             fn decode(input: &[u8]) -> Result<Self, WireError> {
                 let tag = decode_varint(&mut &*input)?;
                 $(if $commands::TAGS.contains(&tag) {

@@ -374,6 +374,7 @@ pub(crate) fn found(
         pools: None,
         sets: Vec::new(),
         removed_moves: None,
+        calendar: Default::default(),
     };
     let mut old = map.clone();
     old.disks.retain(|disk| Some(disk.node) != new);

@@ -88,6 +88,12 @@ pub(crate) struct Machine {
     pub(crate) trace: Trace,
 }
 
+/// What a stopped machine stores, as the image of a virtual machine has it.
+pub struct Image {
+    disks: BTreeMap<PathBuf, plinth_journal::sim::SimDisk>,
+    files: plinth_meta::FilesImage,
+}
+
 impl Machine {
     pub(crate) fn new(seed: u64, speed: Speed, trace: Trace) -> Machine {
         let files = Arc::new(SimFiles::default());
@@ -132,6 +138,17 @@ impl Machine {
         lock(&self.open).clear();
         self.disks.crash();
         self.files.crash(|| [Fate::Lost, Fate::Kept, Fate::Torn][rng.below(3) as usize]);
+    }
+
+    /// Returns a copy of all that the machine stores.
+    pub(crate) fn image(&self) -> Image {
+        Image { disks: self.disks.image(), files: self.files.image() }
+    }
+
+    /// Replaces all that the machine stores by an earlier copy.
+    pub(crate) fn set_back(&self, image: Image) {
+        self.disks.set_back(image.disks);
+        self.files.set_back(image.files);
     }
 
     /// Ends the process: the machine keeps what it has taken.

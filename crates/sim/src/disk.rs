@@ -177,6 +177,20 @@ impl SimDisks {
         lock(&self.media).keys().filter(is_storage).cloned().collect()
     }
 
+    /// Returns a copy of each disk.
+    pub(crate) fn image(&self) -> BTreeMap<PathBuf, SimDisk> {
+        lock(&self.media).iter().map(|(folder, medium)| (folder.clone(), lock(medium).disk.clone())).collect()
+    }
+
+    /// Replaces the disks by earlier copies. One that was added since stays as it is.
+    pub(crate) fn set_back(&self, image: BTreeMap<PathBuf, SimDisk>) {
+        for (folder, disk) in image {
+            if let Some(medium) = lock(&self.media).get(&folder) {
+                lock(medium).disk = disk;
+            }
+        }
+    }
+
     /// Destroys all disks.
     pub(crate) fn destroy(&self) {
         lock(&self.media).clear();

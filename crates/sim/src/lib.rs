@@ -38,6 +38,7 @@ mod world;
 
 pub use bandwidth::Line;
 pub use cluster::{CLIENT_NODE, Cluster, SecondPool, Shape, Sizes};
+pub use computer::Image;
 pub use coverage::Coverage;
 pub use disk::{Ailment, FOLDER, SimDisks, Speed};
 pub use executor::Inline;

@@ -34,7 +34,7 @@ impl<V: View> Apply<'_, V> {
     /// Refuses what the enforced profile forbids.
     pub(crate) fn check_profile(&self, security: &Security, command: &Command) -> Result<(), Refusal> {
         let Some(level) = security.profile else { return Ok(()) };
-        let breach = |entity: &Entity| breach_of_profile(entity, self.now.millis());
+        let breach = |entity: &Entity| breach_of_profile(entity, self.date_ms());
         let found = match command {
             Command::Iam(IamCommand::CreateAccessKey(_)) => Some("a root key must end: add --expires-in 90d".into()),
             Command::Iam(IamCommand::ChangeDirectory(change)) => {
@@ -54,7 +54,7 @@ impl<V: View> Apply<'_, V> {
 
     /// Applies a command. `person` has sent it.
     fn change_access(&mut self, command: &AccessCommand, person: &str) -> Result<Outcome, StateError> {
-        let (mut header, mut security, now_ms) = (decided!(self.header()), self.security()?, self.now.millis());
+        let (mut header, mut security, now_ms) = (decided!(self.header()), self.security()?, self.date_ms());
         security.is_strict = self.has_feature(Feature::StrictAccess)?;
         let approvers = match command {
             AccessCommand::RecoverOfficer(_) if self.has_feature(Feature::LockedOutApprovers)? => {
@@ -127,7 +127,7 @@ impl<V: View> Apply<'_, V> {
     /// Counts the approvers in office who have a valid certificate. One who has lost the key is in office too, but can't
     /// approve a successor.
     fn certified_approvers(&self, security: &Security, revoked: &[RevokedCertificate]) -> Result<usize, StateError> {
-        let now_ms = self.now.millis();
+        let now_ms = self.date_ms();
         let mut valid: Vec<CertificateRow> = self.registered(registry::CERTIFICATE)?;
         valid.retain(|it| it.valid_until_s >= now_ms / 1000 && revoked.iter().all(|other| other.serial != it.serial));
         let is_certified = |row: &&OperatorRow| {
@@ -142,7 +142,7 @@ impl<V: View> Apply<'_, V> {
     fn keep_console(&mut self, row: &ConsoleRow, operator: &str) -> Result<Outcome, StateError> {
         let (mut header, mut security) = (decided!(self.header()), self.security()?);
         let before = security.ended_links.clone();
-        add_ended_links(&mut security.ended_links, &row.ended_links, self.now.millis());
+        add_ended_links(&mut security.ended_links, &row.ended_links, self.date_ms());
         if security.ended_links != before {
             security.is_strict = self.has_feature(Feature::StrictAccess)?;
             header.record.security = Some(Box::new(security));
@@ -152,7 +152,7 @@ impl<V: View> Apply<'_, V> {
         state.consoles.retain(|known| known.url != row.url || known.operator != operator);
         state.consoles.push(ConsoleRow {
             operator: operator.into(),
-            reported_ms: self.now.millis(),
+            reported_ms: self.date_ms(),
             ended_links: Vec::new(),
             ..row.clone()
         });
@@ -166,7 +166,7 @@ impl<V: View> Apply<'_, V> {
         let mut all: Vec<CertificateRow> = self.registered(registry::CERTIFICATE)?;
         all.retain(|it| it.operator.as_deref() == Some(name) && it.roles.contains(&Role::Admin));
         all.retain(|it| {
-            it.valid_until_s >= self.now.millis() / 1000 && roles::lasts_as_a_sign_in(it.valid_from_s, it.valid_until_s)
+            it.valid_until_s >= self.date_ms() / 1000 && roles::lasts_as_a_sign_in(it.valid_from_s, it.valid_until_s)
         });
         Ok(all.iter().map(|it| RevokedCertificate { serial: it.serial, valid_until_s: it.valid_until_s }).collect())
     }
@@ -175,7 +175,7 @@ impl<V: View> Apply<'_, V> {
         let mut found = (!security.has_roles).then(|| "roles must be enforced: plinth access enforce".to_owned());
         self.each(Family::Registry, &KeyRange::of_prefix(&[registry::DIRECTORY_ROW]), |_, row| {
             let DirectoryRow { key, entity, .. } = rows::decode(Family::Registry, row)?;
-            let breach = entity.and_then(|entity| breach_of_profile(&entity, self.now.millis()));
+            let breach = entity.and_then(|entity| breach_of_profile(&entity, self.date_ms()));
             found = found.take().or(breach.map(|why| format!("in the account {}, {why}", key.account)));
             Ok(found.is_none())
         })?;

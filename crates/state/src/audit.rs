@@ -103,7 +103,7 @@ impl<V: View> Apply<'_, V> {
         let ((name, via), act) = (name_actor(actor, details), &details.act);
         let request_id = details.request.as_ref().map(|(id, _)| format!("{id:016X}")).unwrap_or_default();
         let entry = Entry {
-            time_ms: self.now.millis(),
+            time_ms: self.date_ms(),
             actor: &name,
             address: actor.source.as_deref().unwrap_or_default(),
             via: &via,
@@ -139,7 +139,7 @@ impl<V: View> Apply<'_, V> {
         count_up(&mut trail.head.number, NUMBERS_SKIPPED);
         self.put(Family::State, row_keys::TRAIL.to_vec(), &trail);
         let detail = "records that only the lost voters had are gone, and their numbers are left out";
-        let time_ms = self.now.millis();
+        let time_ms = self.date_ms();
         self.append_record(&Entry { time_ms, actor: "cluster", action: "Recover", detail, ..Entry::default() })
     }
 

@@ -203,6 +203,7 @@ fn founding() -> Founding {
         pools: None,
         sets: Vec::new(),
         removed_moves: None,
+        calendar: Default::default(),
     };
     Founding { map, keys: Vec::new() }
 }

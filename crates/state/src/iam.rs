@@ -190,7 +190,7 @@ impl<V: View> Apply<'_, V> {
 
     /// Returns whether a change was decided on the account as it is, and no operator waits for it.
     fn take_turn(&mut self, change: &DirectoryChange) -> Result<bool, StateError> {
-        let (stamp, now_ms) = (self.account_stamp(&change.account)?, self.now.millis());
+        let (stamp, now_ms) = (self.account_stamp(&change.account)?, self.date_ms());
         let is_current = change.seen.history == history(&self.shard.record)
             && (stamp.number..=self.directory_header()?.number).contains(&change.seen.number);
         if !change.has_priority {
@@ -304,7 +304,7 @@ impl<V: View> Apply<'_, V> {
         if name == ACCOUNT_NONE || self.account(name)?.is_some() {
             return Ok(());
         }
-        let account = Entity::Account(AccountRow::new(self.now.millis()));
+        let account = Entity::Account(AccountRow::new(self.date_ms()));
         self.edit_entity(account.key(name), Some(account))
     }
 
@@ -314,12 +314,12 @@ impl<V: View> Apply<'_, V> {
             id: key.id.clone(),
             wrapped_secret: key.wrapped_secret.clone(),
             subject: Subject::Root,
-            created_ms: key.created.millis(),
+            created_ms: self.calendar().date_ms(key.created),
             description: key.description.clone(),
             inactive: false,
             expires_ms: None,
             // Nobody has recorded its use so far.
-            activated_ms: Some(self.now.millis()),
+            activated_ms: Some(self.date_ms()),
         });
         self.edit_entity(entity.key(&key.account), Some(entity))
     }

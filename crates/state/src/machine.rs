@@ -34,7 +34,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 /// The longest step of time between two entries that is taken for granted: 24 h, in milliseconds. A leader writes an
 /// entry every hour though nobody asks, so a longer step means that all voters were down, or that a majority of their
 /// clocks is wrong; only a person can tell which.
-const TIME_GAP_MS_MAX: u64 = 24 * 60 * 60 * 1000;
+pub(crate) const TIME_GAP_MS_MAX: u64 = 24 * 60 * 60 * 1000;
 
 /// How far a replica's rows have come.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -207,6 +207,7 @@ impl<S: Store> Machine<S> {
                 apply.hold_expiry(gap_ms);
             }
             apply.note_gap(gap_ms);
+            apply.remember_gap(gap_ms);
             // No remembered outcome may stand in for it: the new shard is made before the entry is applied here.
             if let Some(split) = ranges::split::of_entry(mutations) {
                 return Ok(vec![apply.split(split)?]);
@@ -417,6 +418,12 @@ impl<S: Store> Reader<S> {
             cursor.step()?;
         }
         Ok(next)
+    }
+
+    /// Returns the last note that a leader has made about the group's time.
+    pub fn clock_note(&self) -> Result<Option<plinth_protocol::cluster::calendar::ClockNote>, StateError> {
+        let shard: Option<ShardRow> = paging::read(&self.store.view(), Family::State, row_keys::SHARD)?;
+        Ok(shard.and_then(|shard| shard.clock).map(|clock| clock.note))
     }
 
     /// Returns whether the archive is to be trimmed, or a backup agent dropped, at the group's present time.

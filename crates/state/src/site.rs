@@ -107,7 +107,7 @@ impl<V: View> Apply<'_, V> {
         // It also keeps its position and its time of pairing.
         let first = Position::first(if new.is_home { SiteRole::Active } else { SiteRole::Standby });
         let position = old.as_ref().map_or(first, |old| old.position);
-        let paired_s = old.as_ref().map_or(self.now.millis() / 1000, |old| old.paired_s);
+        let paired_s = old.as_ref().map_or(self.date_ms() / 1000, |old| old.paired_s);
 
         // Check the accounts that join the pair now.
         for account in new.accounts.iter().filter(|account| old.as_ref().is_none_or(|old| !old.has(account))) {
@@ -125,7 +125,7 @@ impl<V: View> Apply<'_, V> {
         self.write_entity(site_key(), Some(Entity::Site(SiteRow { position, paired_s, ..new.clone() })))?;
         let mut state = self.site_state()?;
         if old.is_none() {
-            state.heard_ms = self.now.millis();
+            state.heard_ms = self.date_ms();
         }
         self.put_site_state(&state)
     }
@@ -222,7 +222,7 @@ impl<V: View> Apply<'_, V> {
         // The source may not breach the standby's security profile, close an account (which can't be undone), or change
         // a publication.
         let is_allowed = |edit: &Edit| match edit {
-            Edit::Put(entity) if has_profile && breach_of_profile(entity, self.now.millis()).is_some() => false,
+            Edit::Put(entity) if has_profile && breach_of_profile(entity, self.date_ms()).is_some() => false,
             Edit::Put(Entity::Account(row)) => row.state != AccountState::Closed,
             _ => edit.key(ACCOUNT_NONE).kind != EntityKind::Publication,
         };
@@ -240,7 +240,7 @@ impl<V: View> Apply<'_, V> {
             SiteReport::Progress(progress) => {
                 state.progress = progress.clone();
                 if progress.error.is_none() {
-                    state.heard_ms = self.now.millis();
+                    state.heard_ms = self.date_ms();
                 }
             }
             SiteReport::BeginCopy(stamp) => {
@@ -297,7 +297,7 @@ impl<V: View> Apply<'_, V> {
             return Ok(refuse(RefusalKind::JobConflict, format!("run the drill at {}, which leads", site.peer)));
         }
         let running = state.drill.take().filter(|drill| drill.ended_ms.is_none() && drill.reads_all >= reads_all);
-        state.drill = running.or(Some(Drill { started_ms: self.now.millis(), reads_all, ..Drill::default() }));
+        state.drill = running.or(Some(Drill { started_ms: self.date_ms(), reads_all, ..Drill::default() }));
         self.put_site_state(&state)
     }
 }

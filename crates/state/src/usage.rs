@@ -61,7 +61,7 @@ pub(crate) fn share_use_key(name: &str) -> Vec<u8> {
 
 impl<V: View> Apply<'_, V> {
     fn today(&self) -> u64 {
-        self.now.millis() / HOUR_MS / DAY_HOURS
+        self.date_ms() / HOUR_MS / DAY_HOURS
     }
 
     pub(crate) fn report_traffic(&mut self, report: &TrafficReport) -> Result<Outcome, StateError> {
@@ -74,7 +74,7 @@ impl<V: View> Apply<'_, V> {
         self.put(Family::Registry, place, &LastReport { number: report.number, day: self.today() });
         for TrafficLine { hour, key, share, usage } in &report.lines {
             // A gateway's clock may be ahead.
-            let hour = (*hour).min(self.now.millis() / HOUR_MS);
+            let hour = (*hour).min(self.date_ms() / HOUR_MS);
             self.add_usage(hour, key, &Usage { byte_ms: 0, ..*usage })?;
             let Some(name) = share else { continue };
             let share = EntityKey { account: key.account.clone(), kind: EntityKind::Share, name: name.clone() };
@@ -90,7 +90,7 @@ impl<V: View> Apply<'_, V> {
     }
 
     pub(crate) fn sample_storage(&mut self, sizes: &[(UsageKey, u64)]) -> Result<Outcome, StateError> {
-        let now_ms = self.now.millis();
+        let now_ms = self.date_ms();
         for (key, bytes) in sizes {
             if let Some(last) = self.read::<Stored>(Family::Registry, &stored_key(key))? {
                 let mut from_ms = last.since_ms.max(now_ms.saturating_sub(GAP_MS_MAX));

@@ -263,9 +263,16 @@ impl<'a> Advisor<'a> {
             return;
         }
         self.added_disks.update(|count| count + 1);
-        add_disk(self.scene, node, &format!("added-{}", self.added_disks.get())).await;
-        if pool != "default" {
-            let _ = self.scene.site.plinth(&format!("pool add {pool} {node}")).await;
+        let (site, bay) = (&self.scene.site, format!("added-{}", self.added_disks.get()));
+        if pool == "default" {
+            return add_disk(self.scene, node, &bay).await;
+        }
+        // As the manual says: a running rebalance would put the new disk to use in the default pool.
+        let is_paused = site.plinth("job pause rebalance --reason drawn").await.is_ok();
+        add_disk(self.scene, node, &bay).await;
+        let _ = site.plinth(&format!("pool add {pool} {node}")).await;
+        if is_paused {
+            let _ = site.insist("job resume rebalance").await;
         }
     }
 

@@ -167,7 +167,9 @@ impl Agent {
         let lifetime = self.killed_after.take().filter(|_| scene.is_active.get()).unwrap_or(Duration::MAX);
         let killed = |_| Err(RepositoryError::Unavailable("the agent is killed".into()).into());
         let pulled = tokio::time::timeout(lifetime, self.pull(scene, options)).await.unwrap_or_else(killed);
-        let told = pulled.as_ref().map(|it| (scene.seconds(it.manifest.contents.latest.millis()), &it.why_full));
+        let told = pulled.as_ref().map(|it| {
+            (scene.seconds(it.manifest.contents.calendar.date_ms(it.manifest.contents.latest)), &it.why_full)
+        });
         scene.site.trace.note(format_args!("backup by {} → {told:?}", self.name));
         let why = match &pulled {
             Ok(pulled) => pulled.why_full.clone().unwrap_or_default(),

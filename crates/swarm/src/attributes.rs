@@ -47,6 +47,11 @@ impl Attributes {
         }
     }
 
+    /// Forgets the headers of the versions, whose dates a correction of the cluster's time has changed.
+    pub(crate) fn forget_dates(&self) {
+        self.versions.borrow_mut().clear();
+    }
+
     /// Says what is wrong with the headers of a GET that has brought this content for a key.
     pub(crate) fn flaw(&self, key: &str, answer: &Answer, content: Content) -> Option<String> {
         let Some(mark) = answer.header(MARK) else { return Some("it has lost its metadata".into()) };

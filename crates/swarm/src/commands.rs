@@ -62,6 +62,7 @@ commands! {
     "raft add" => AddVoter,
     "raft remove" => RemoveVoter,
     "clock confirm" => ConfirmClock,
+    "clock correct" => CorrectClock,
     "job list" => ListJobs,
     "job start" => StartJob,
     "job show" => ShowJob,

@@ -1,6 +1,7 @@
 //! Carries out the incidents of a plan, one after the other, and has the oracle of claims try the longer ones.
 
 mod disasters;
+pub(crate) mod machines;
 
 use crate::agents::Agents;
 use crate::commands::text;
@@ -49,6 +50,8 @@ pub(crate) async fn strike(scene: &Scene, agents: &Agents, start: Instant) {
             }
             Woe::CheckedStop => stop_if_allowed(scene, &dice, lasts).await,
             Woe::HungDrive(node) => stop_beside_hung_drive(scene, &dice, node, lasts).await,
+            Woe::DisplacedStorage(node) => machines::displace_storage_node(scene, &dice, node, lasts).await,
+            Woe::DisplacedVoter(node) => machines::displace_voter(scene, &dice, node, lasts).await,
             Woe::DeadDisk(node) => disasters::lose_drive(scene, &dice, node, lasts).await,
             Woe::LostVoter(node) => disasters::lose_voter(scene, node, lasts).await,
             Woe::WideOutage => disasters::outlast_haste(scene, &dice, lasts).await,

@@ -5,7 +5,7 @@ mod events;
 mod incidents;
 mod steps;
 
-pub use events::{Act, Incident, Step, Woe};
+pub use events::{Act, Incident, Step, Woe, WrongClocks};
 
 use crate::feature::Feature;
 use plinth_protocol::stripe::Code;
@@ -86,6 +86,8 @@ pub struct Plan {
     pub steps: Vec<Step>,
     /// What goes wrong, one thing after the other.
     pub incidents: Vec<Incident>,
+    /// What goes wrong before them.
+    pub wrong_clocks: Option<WrongClocks>,
 }
 
 impl Plan {
@@ -162,6 +164,7 @@ impl fmt::Display for Plan {
         writeln!(out, "  {metas} metadata and {storages} storage nodes in {racks} racks, code {code}")?;
         let sizes = Vec::from_iter(self.sizes.disk_bytes.iter().map(|bytes| bytes >> 20));
         writeln!(out, "  disks of {sizes:?} MiB, {} % full; {:?}", self.fill_percent, self.weather)?;
+        self.wrong_clocks.iter().try_for_each(|wrong| writeln!(out, "  at first: {wrong:?}"))?;
         let aim =
             |awaits: &Option<Feature>| awaits.map(|it| format!(" (or the next log entry of {it})")).unwrap_or_default();
         for Step { number, begins, awaits, cut_off_after, act, .. } in &self.steps {

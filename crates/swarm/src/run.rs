@@ -95,6 +95,7 @@ impl Plan {
         let errors = plinth_sim::take_logged_errors();
         let is_explained = |line: &String| {
             JUDGED_EVENTS.iter().any(|event| line.contains(event))
+                || self.wrong_clocks.is_some() && ["clock_jump", "time_gap"].iter().any(|event| line.contains(event))
                 || self.incidents.iter().any(|it| explains(it.woe, self, line))
         };
         for line in errors.into_iter().filter(|line| !is_explained(line)) {
@@ -131,6 +132,10 @@ fn explains(woe: Woe, plan: &Plan, line: &str) -> bool {
         Woe::DeadDisk(_) | Woe::LostDisks => {
             &["disk_given_up", "disk is missing", "backup_lacks_stripe", "object cannot be read"]
         }
+        Woe::DisplacedStorage(_) => {
+            &["disk_refused", "disk is missing", "disk_given_up", "backup_lacks_stripe", "object cannot be read"]
+        }
+        Woe::DisplacedVoter(_) => &["voter_refused"],
         Woe::WideOutage => &["disk_given_up"],
         Woe::LostMajority(_) => &["the KMS has no key", "kek_needed", "backup_lacks_stripe", "object cannot be read"],
         Woe::Fault(_) | Woe::RackOutage(_) | Woe::CheckedStop | Woe::HungDrive(_) if plan.gives_disks_up => {
@@ -169,6 +174,9 @@ impl Run {
         let dice = Dice::new(scene.plan.seed, 2);
         if let Err(failure) = self.set_up(&dice).await {
             return scene.find(Oracle::WayOut, format!("the set-up fails: {failure}"));
+        }
+        if let Some(wrong) = scene.plan.wrong_clocks {
+            nemesis::machines::boot_with_wrong_clocks(scene, &Dice::new(scene.plan.seed, 997), wrong).await;
         }
         let watched = scene.clone();
         tokio::task::spawn_local(async move { drives::watch(&watched, Dice::new(watched.plan.seed, 5)).await });

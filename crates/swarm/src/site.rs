@@ -122,7 +122,7 @@ impl Site {
         let (config, link) = self.dial(NodeId(OPERATOR_NODE_MIN), Role::Admin);
         Operator {
             bootstrap: config.peers.clone(),
-            client: Client::unconnected(config, link.clone()),
+            client: Client::unconnected(config, link.clone()).in_dates(),
             link,
             demo: false,
             wrapping_key: None,

@@ -15,7 +15,7 @@ use crate::wire::{Wire, WireError};
 use std::fmt;
 
 macro_rules! id {
-    ($(#[$meta:meta])* $name:ident($inner:ty) $format:literal) => {
+    ($(#[$meta:meta])* $name:ident($inner:ty) $format:literal $(, $more:item)?) => {
         $(#[$meta])*
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub struct $name(pub $inner);
@@ -30,6 +30,7 @@ macro_rules! id {
             const MAY_BE_EMPTY: bool = <$inner>::MAY_BE_EMPTY;
             fn encode(&self, out: &mut Vec<u8>) { self.0.encode(out); }
             fn decode(input: &[u8]) -> Result<Self, WireError> { <$inner>::decode(input).map($name) }
+            $($more)?
         }
     };
 }
@@ -64,7 +65,8 @@ id!(/// A request: a wall clock's milliseconds 48 bits, random 80 bits, from the
 id!(/// A stripe: writer 48 bits, sequence 56 bits, random 24 bits, from the top.
     StripeId(u128) "{:032x}");
 id!(/// Hybrid logical time: milliseconds since 1970 in the upper 48 bits, a counter below.
-    HybridTime(u64) "{}");
+    HybridTime(u64) "{}",
+    fn map_times<F: Fn(HybridTime) -> HybridTime + ?Sized>(&mut self, convert: &F) { *self = convert(*self); });
 
 /// The system group: registry, placement, buckets, identities.
 pub const GROUP_SYSTEM: GroupId = GroupId(0);

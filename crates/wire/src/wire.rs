@@ -26,6 +26,7 @@
 //! An absent option, an empty list or map and `false` are not written as fields at all. The bytes
 //! of every record, choice and number of this crate are in `tests/format/protocol_*.hex`.
 
+use crate::ids::HybridTime;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -78,6 +79,10 @@ pub trait Wire: Sized {
     fn absent() -> Option<Self> {
         None
     }
+
+    /// Replaces every [`HybridTime`] within the value.
+    #[allow(unused_variables)]
+    fn map_times<F: Fn(HybridTime) -> HybridTime + ?Sized>(&mut self, convert: &F) {}
 
     /// Returns the value's bytes in a vector of their own.
     fn to_wire(&self) -> Vec<u8> {
@@ -241,6 +246,11 @@ macro_rules! record {
                 $($crate::wire::encode_field($tag, $crate::record!(@ignorable $arrow), &self.$field, out);)*
             }
 
+            #[allow(unused_variables)]
+            fn map_times<F: Fn($crate::ids::HybridTime) -> $crate::ids::HybridTime + ?Sized>(&mut self, convert: &F) {
+                $($crate::wire::Wire::map_times(&mut self.$field, convert);)*
+            }
+
             fn decode(input: &[u8]) -> Result<Self, $crate::wire::WireError> {
                 $(let mut $field: Option<$ty> = None;)*
                 let mut fields = $crate::wire::Fields::new(input);
@@ -287,6 +297,13 @@ macro_rules! choice {
                 }
             }
 
+            #[allow(unused_variables)]
+            fn map_times<F: Fn($crate::ids::HybridTime) -> $crate::ids::HybridTime + ?Sized>(&mut self, convert: &F) {
+                match self {
+                    $($crate::choice!(@pattern $name $variant inner $(($ty))?) => $crate::choice!(@map inner convert $(($ty))?),)*
+                }
+            }
+
             fn decode(input: &[u8]) -> Result<Self, $crate::wire::WireError> {
                 let mut rest = input;
                 match $crate::wire::decode_varint(&mut rest)? {
@@ -300,6 +317,8 @@ macro_rules! choice {
     (@pattern $name:ident $variant:ident $inner:ident) => { $name::$variant };
     (@encode $inner:ident $out:ident ($ty:ty)) => { $crate::wire::Wire::encode($inner, $out) };
     (@encode $inner:ident $out:ident) => {};
+    (@map $inner:ident $convert:ident ($ty:ty)) => { $crate::wire::Wire::map_times($inner, $convert) };
+    (@map $inner:ident $convert:ident) => { () };
     (@decode $name:ident $variant:ident $rest:ident ($ty:ty)) => {
         Ok($name::$variant(<$ty as $crate::wire::Wire>::decode_variant($rest)?))
     };
@@ -410,6 +429,9 @@ impl<const N: usize> Wire for [u8; N] {
 }
 
 impl<T: Wire> Wire for Option<T> {
+    fn map_times<F: Fn(HybridTime) -> HybridTime + ?Sized>(&mut self, convert: &F) {
+        self.iter_mut().for_each(|value| value.map_times(convert));
+    }
     fn encode(&self, out: &mut Vec<u8>) {
         if let Some(value) = self {
             value.encode(out);
@@ -442,6 +464,9 @@ thread_local! {
 }
 
 impl<T: Wire> Wire for Box<T> {
+    fn map_times<F: Fn(HybridTime) -> HybridTime + ?Sized>(&mut self, convert: &F) {
+        (**self).map_times(convert);
+    }
     fn encode(&self, out: &mut Vec<u8>) {
         (**self).encode(out);
     }
@@ -458,6 +483,9 @@ impl<T: Wire> Wire for Box<T> {
 }
 
 impl<T: Wire> Wire for Vec<T> {
+    fn map_times<F: Fn(HybridTime) -> HybridTime + ?Sized>(&mut self, convert: &F) {
+        self.iter_mut().for_each(|item| item.map_times(convert));
+    }
     fn encode(&self, out: &mut Vec<u8>) {
         for item in self {
             encode_counted(item, out);
@@ -481,6 +509,10 @@ impl<T: Wire> Wire for Vec<T> {
 
 /// A pair is two counted values, one after the other.
 impl<A: Wire, B: Wire> Wire for (A, B) {
+    fn map_times<F: Fn(HybridTime) -> HybridTime + ?Sized>(&mut self, convert: &F) {
+        self.0.map_times(convert);
+        self.1.map_times(convert);
+    }
     fn encode(&self, out: &mut Vec<u8>) {
         encode_counted(&self.0, out);
         encode_counted(&self.1, out);
@@ -499,6 +531,9 @@ impl<A: Wire, B: Wire> Wire for (A, B) {
 
 /// A map is the list of its pairs, in key order.
 impl<K: Wire + Ord, V: Wire> Wire for BTreeMap<K, V> {
+    fn map_times<F: Fn(HybridTime) -> HybridTime + ?Sized>(&mut self, convert: &F) {
+        self.values_mut().for_each(|value| value.map_times(convert));
+    }
     fn encode(&self, out: &mut Vec<u8>) {
         for (key, value) in self {
             let start = out.len();

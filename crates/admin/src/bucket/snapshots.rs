@@ -73,7 +73,8 @@ pub(crate) async fn recover(operator: &Operator, args: &RecoverBucket) -> Result
         erased: Default::default(),
     };
     let state = operator.client.recover_keys(first).await?.map_err(|refusal| refused(&refusal))?;
-    let state = RecoveryState { are_tables_checked: args.are_tables_checked, ..state };
+    let state =
+        operator.client.map().calendar.stamped(RecoveryState { are_tables_checked: args.are_tables_checked, ..state });
     request(operator, JobKind::Recover, state.to_bytes(), &args.reason, args.wait || args.dry_run, "").await
 }
 

@@ -26,6 +26,7 @@ plinth_diagnostics::kinds!(
     RaftStatus,
     VoterChange,
     ClockChange,
+    ClockCorrection,
     JoinToken,
     JoinTokenList,
     JoinTokenChange,
@@ -330,6 +331,18 @@ pub struct VoterChange {
 pub struct ClockChange {
     pub time: Time,
     pub groups: usize,
+}
+
+/// The answer of `plinth clock correct`.
+#[derive(Serialize, JsonSchema)]
+pub struct ClockCorrection {
+    /// The cluster's time after the correction.
+    pub time: Time,
+    /// By how much it goes back.
+    pub corrected_ms: u64,
+    /// How far it is still ahead, because no recorded jump explains that.
+    pub ahead_ms: u64,
+    pub dry_run: bool,
 }
 
 /// The answer of `plinth cluster token create`.

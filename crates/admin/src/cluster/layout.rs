@@ -111,7 +111,7 @@ async fn plans(operator: &Operator, id: Option<u64>) -> Result<PlanList, Error> 
 
 async fn ask(operator: &Operator, request: AdminRequest) -> Result<PlanAnswer, Error> {
     match operator.ask_leader(request).await? {
-        AdminReply::Plan(answer) => Ok(*answer),
+        AdminReply::Plan(answer) => Ok(operator.client.map().calendar.dated(*answer)),
         _ => Err(unexpected_answer()),
     }
 }

@@ -307,6 +307,14 @@ pub struct RemoveVoter {
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ConfirmClock;
 
+/// The request of `plinth clock correct`.
+#[derive(Debug, Clone, PartialEq, Eq, Args)]
+pub struct CorrectClock {
+    /// Shows how far the time would go back, and changes nothing.
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
 /// The request of `plinth layout show`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ShowLayout {

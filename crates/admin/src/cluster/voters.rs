@@ -1,15 +1,13 @@
-//! `plinth raft` and `plinth clock`: the state of the Raft groups, changes of their voters, and their time.
+//! `plinth raft`: the state of the Raft groups, and changes of their voters.
 
 use super::answers;
 use crate::columns::table;
 use crate::operator::leader::unexpected_answer;
-use crate::operator::{Operator, deadline, find_node, refused};
+use crate::operator::{Operator, find_node};
 use crate::report::Report;
-use plinth_diagnostics::answer::Time;
 use plinth_diagnostics::error::Error;
-use plinth_protocol::GROUP_SYSTEM;
 use plinth_protocol::cluster::sets::{FIRST_SET, SetMember};
-use plinth_protocol::meta::{AdminReply, AdminRequest, ClusterCommand as ClusterChange, Command as Change, Outcome};
+use plinth_protocol::meta::{AdminReply, AdminRequest};
 
 /// Shows every group as every metadata node sees it.
 pub(crate) async fn raft_status(operator: &Operator) -> Result<Report<answers::RaftStatus>, Error> {
@@ -75,19 +73,4 @@ pub(crate) async fn voter(
         answers::VoterChange { node: name.into(), id: node.0, votes, voters, groups, message: text.clone() },
         text,
     ))
-}
-
-/// Confirms the time of every group.
-pub(crate) async fn clock_confirm(operator: &Operator) -> Result<Report<answers::ClockChange>, Error> {
-    let map = operator.map().await?;
-    for group in std::iter::once(GROUP_SYSTEM).chain(operator.client.each_shard()) {
-        if let Outcome::Refused(refusal) =
-            operator.client.mutate(group, Change::Cluster(ClusterChange::ConfirmTime), None, deadline()).await?
-        {
-            return Err(refused(&refusal));
-        }
-    }
-    let (now, groups) = (Time(operator.cluster_ms()), 1 + map.shards.len());
-    let text = format!("The cluster's time is {now}; expiry follows it again in {groups} groups");
-    Ok(Report::done(answers::ClockChange { time: now, groups }, text))
 }

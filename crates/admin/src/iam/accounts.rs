@@ -44,7 +44,10 @@ pub(crate) async fn revoke_sessions(operator: &Operator, name: &str) -> Result<R
 
 /// Ends all sessions that an account has now.
 pub(super) fn end_sessions(operator: &Operator, row: &mut AccountRow) {
-    row.revoke_before_ms = Some(row.revoke_before_ms.unwrap_or(0).max(operator.cluster_ms()).saturating_add(1));
+    // Gateways date sessions by their wall clocks. A time that is ahead of those would also end the sessions to come.
+    let now_ms =
+        operator.cluster_ms().min(operator.client.voters_wall_ms().max(Some(operator.now_ms)).unwrap_or(u64::MAX));
+    row.revoke_before_ms = Some(row.revoke_before_ms.unwrap_or(0).max(now_ms).saturating_add(1));
 }
 
 fn describe(account: &Account) -> answers::Account {

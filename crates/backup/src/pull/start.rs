@@ -94,6 +94,7 @@ mod tests {
             controls: None,
             shards: None,
             agents: Vec::new(),
+            calendar: Default::default(),
         };
         let follow = |(since, next_entry)| {
             let (since, totals) = (HybridTime(since), ArchiveTotals::default());

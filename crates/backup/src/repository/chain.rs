@@ -10,6 +10,7 @@ use super::signed;
 use super::target::{Listing, REQUESTS_MAX, Stored, Target, first_sound, gather};
 use plinth_iam::secret::sha256;
 use plinth_protocol::backup::span::SpanName;
+use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::wire::{Wire, WireError};
 use plinth_protocol::{ClusterId, HybridTime, choice, record};
@@ -66,6 +67,8 @@ record! {
         10 => lock_ms: Option<u64>,
         /// The range of shards that it has. Absent if it has all of them.
         11 => shards: Option<SpanName>,
+        /// The cluster's calendar when the backup was made. See [`calendar_of`].
+        12 => calendar: Calendar,
     }
 }
 
@@ -122,6 +125,16 @@ record! {
     }
 }
 
+/// Returns the calendar that gives the dates of some backups. A later correction can concern the times of earlier backups.
+pub fn calendar_of(backups: &[Summary]) -> Calendar {
+    backups
+        .iter()
+        .map(|backup| &backup.calendar)
+        .max_by_key(|calendar| calendar.offset_ms())
+        .cloned()
+        .unwrap_or_default()
+}
+
 impl Summary {
     /// Returns the last backup of each wider range that this one continues, newest first. Only they have the shards that the
     /// agent has handed over since the full backup.
@@ -138,12 +151,14 @@ impl Summary {
 }
 
 impl Step {
-    /// Returns whether it names a backup of a range of shards.
-    pub(super) fn has_ranges(&self) -> bool {
-        match self {
-            Step::Add(summary) => summary.shards.is_some(),
-            Step::Whole(state) => state.backups.iter().any(|summary| summary.shards.is_some()),
-        }
+    /// Returns the format that its link needs.
+    pub(super) fn format(&self) -> u16 {
+        let summaries = match self {
+            Step::Add(summary) => std::slice::from_ref(summary),
+            Step::Whole(state) => &state.backups,
+        };
+        let formats = summaries.iter().map(|summary| signed::format_of(summary.shards.is_some(), &summary.calendar));
+        formats.max().unwrap_or(signed::FORMAT)
     }
 }
 

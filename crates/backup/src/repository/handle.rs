@@ -169,7 +169,7 @@ impl Repository {
         let link =
             Link { repository: draw(), previous: [0; 32], time_ms: this.now_ms(), step: Step::Whole(State::default()) };
         let name = chain::name_of(0);
-        target.create_small(&name, signed::sign(&this.0.keys, &name, &link, false), this.lock_ms()).await?;
+        target.create_small(&name, signed::sign(&this.0.keys, &name, &link, signed::FORMAT), this.lock_ms()).await?;
         let chain = this.chain().await?;
         if chain.repository != link.repository {
             return Err(taken());
@@ -376,7 +376,7 @@ impl Repository {
         let step = if is_short && matches!(step, Step::Add(_)) { step } else { Step::Whole(state) };
         let link = Link { repository: chain.repository, previous: chain.head().hash, time_ms: self.now_ms(), step };
         let name = chain::name_of(number);
-        let file = signed::sign(&self.0.keys, &name, &link, link.step.has_ranges());
+        let file = signed::sign(&self.0.keys, &name, &link, link.step.format());
         let hash = sha256(&file);
         // The answer proves nothing: a repeated request finds its own file, and a name may have been pruned or hidden.
         self.target().create_small(&name, file, lock_ms).await?;

@@ -73,7 +73,7 @@ fn parse(file: &str) -> Option<KekName> {
 
 pub(super) fn encode(keys: &Keys, file: &str, owner: &KekOwner, key: &SecretKey) -> Vec<u8> {
     let plain = Zeroizing::new([&key.expose()[..], &owner.to_wire()].concat());
-    signed::sign(keys, file, &Bytes::from(keys.of_file(file).sealed(0, &[], &plain)), false)
+    signed::sign(keys, file, &Bytes::from(keys.of_file(file).sealed(0, &[], &plain)), signed::FORMAT)
 }
 
 impl Repository {

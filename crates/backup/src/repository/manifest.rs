@@ -89,7 +89,7 @@ impl Manifest {
             keys,
             name,
             &ManifestFile { id, parent, root, created_ms, blobs, bytes, sealed },
-            self.contents.shards.is_some(),
+            signed::format_of(self.contents.shards.is_some(), &self.contents.calendar),
         )
     }
 
@@ -106,7 +106,21 @@ impl Manifest {
         let Manifest { id, root, created_ms, blobs, bytes, contents: Contents { earliest, latest, .. }, .. } = *self;
         let manifest_hash = sha256(file);
         let shards = self.contents.shards.as_ref().map(|span| span.name());
-        Summary { id, root, created_ms, earliest, latest, blobs, bytes, manifest, manifest_hash, lock_ms, shards }
+        let calendar = self.contents.calendar.clone();
+        Summary {
+            id,
+            root,
+            created_ms,
+            earliest,
+            latest,
+            blobs,
+            bytes,
+            manifest,
+            manifest_hash,
+            lock_ms,
+            shards,
+            calendar,
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 //! | bytes | content |
 //! | --- | --- |
 //! | 8 | `PLINTHBS` |
-//! | 2 | the format: 1, or 2 for a link or a manifest that has a backup of a range of shards |
+//! | 2 | the format: 1. In a link or a manifest: 2 if it has a backup of a range of shards, and 3 if one has a corrected time |
 //! | 32 | the public key |
 //! | 32 | SHA-256 of the file's name |
 //! | 4 | length of the record |
@@ -13,6 +13,7 @@
 use super::error::{Damage, Result};
 use super::keys::{Keys, PublicKey};
 use plinth_iam::secret::sha256;
+use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::wire::Wire;
 
 const MAGIC: &[u8; 8] = b"PLINTHBS";
@@ -24,6 +25,17 @@ pub(super) const FORMAT: u16 = 1;
 /// The format of the links and manifests that have a backup of a range. The layout is the same. Release 0.4.0 can't read
 /// their records, and without this number it would call them corrupt and advise the operator to skip them.
 const FORMAT_WITH_RANGES: u16 = 2;
+/// The same for those that have a calendar, which release 0.5.0 can't read.
+const FORMAT_WITH_CALENDAR: u16 = 3;
+
+/// Returns the format that the record of a backup needs.
+pub(super) fn format_of(has_range: bool, calendar: &Calendar) -> u16 {
+    match has_range {
+        _ if calendar.offset_ms() > 0 => FORMAT_WITH_CALENDAR,
+        true => FORMAT_WITH_RANGES,
+        false => FORMAT,
+    }
+}
 
 pub(super) const OTHER_KEY: Damage = Damage::Foreign("it was written with another backup key");
 pub(super) const NO_RECORD: Damage = Damage::Corrupt("its record can't be read");
@@ -37,8 +49,7 @@ pub(super) fn check_format(bytes: [u8; 2]) -> Result<(), Damage> {
     }
 }
 
-pub(super) fn sign(keys: &Keys, name: &str, record: &impl Wire, has_ranges: bool) -> Vec<u8> {
-    let format = if has_ranges { FORMAT_WITH_RANGES } else { FORMAT };
+pub(super) fn sign(keys: &Keys, name: &str, record: &impl Wire, format: u16) -> Vec<u8> {
     let record = record.to_wire();
     let length = (record.len() as u32).to_le_bytes();
     let mut file =
@@ -57,7 +68,7 @@ fn check<'a>(key: &PublicKey, name: &str, file: &'a [u8]) -> Result<&'a [u8], Da
     }
     let head: &[u8; HEAD_BYTES] = file.first_chunk().ok_or(Damage::Truncated)?;
     let format = [head[8], head[9]];
-    if format != FORMAT_WITH_RANGES.to_le_bytes() {
+    if ![FORMAT_WITH_RANGES, FORMAT_WITH_CALENDAR].contains(&u16::from_le_bytes(format)) {
         check_format(format)?;
     }
     let length = u32::from_le_bytes([head[74], head[75], head[76], head[77]]) as usize;

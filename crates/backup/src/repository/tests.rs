@@ -62,6 +62,7 @@ fn contents(mark: u64, rows: BlobId) -> Contents {
         controls: None,
         shards: None,
         agents: Vec::new(),
+        calendar: Default::default(),
     }
 }
 

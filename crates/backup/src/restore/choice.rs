@@ -4,13 +4,14 @@
 //! change the choice are read. Normally that is one.
 
 use crate::replay::{choose, covered_time};
+use crate::repository::calendar_of;
 use crate::repository::{Manifest, Repository, Summary};
 use crate::restore_error::Result;
 use plinth_protocol::HybridTime;
 
 /// Returns the time `at`, or without it the latest time of the backups. Fails unless a backup covers that time.
 pub(super) fn time_in(backups: &[Summary], at: Option<HybridTime>) -> Result<HybridTime> {
-    covered_time(backups.iter().map(|backup| (backup.earliest, backup.latest)).collect(), at)
+    covered_time(backups.iter().map(|backup| (backup.earliest, backup.latest)).collect(), at, &calendar_of(backups))
 }
 
 /// Returns the backup that [`choose`] would choose among those with the widest range of shards. One of `backups` must

@@ -83,8 +83,10 @@ impl Restore {
         if self.target.map().has(Feature::Erasures) && !matches!(self.request.scope, Scope::Cluster { .. }) {
             all.extend(self.target.erasures(false).await?.into_iter().map(named));
         }
-        let known =
-            |(name, row)| Arc::new(Known { row, then: then.get(&name).map(|it| it.place.clone()).unwrap_or_default() });
+        let known = |(name, row): (_, ErasureRow)| {
+            let then = then.get(&name).map(|it| it.place.clone()).unwrap_or_default();
+            Arc::new(Known { then, ordered_ms: self.calendar.date_ms(row.ordered.at), row })
+        };
         self.erasures = all.into_iter().map(known).collect();
         // The agents compare these times, and another cluster's erasures say nothing about what they know of the source's.
         let is_foreign = self.record.joint.is_some() && self.target.map().cluster != self.record.source;

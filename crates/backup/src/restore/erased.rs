@@ -18,6 +18,8 @@ pub(super) struct Known {
     pub(super) row: ErasureRow,
     /// Where it stood at the restored time.
     pub(super) then: ErasurePlace,
+    /// The date of its order.
+    pub(super) ordered_ms: u64,
 }
 
 /// The selectors that concern one bucket.
@@ -88,13 +90,13 @@ impl Known {
 
     /// Returns whether the erasure deletes a version that it selects.
     fn deletes(&self, turn: usize, key: &str, row: &ObjectRow) -> bool {
-        let ErasureRow { buckets, selectors, findings, ordered, deleted, .. } = &self.row;
+        let ErasureRow { buckets, selectors, findings, deleted, .. } = &self.row;
         // The markers over a version that stays hide it.
         let name = Remnant::version_name(&buckets[turn / selectors.len()].name, key, row.version);
         let of_key = name.trim_end_matches(|letter| letter != '=');
         let stays = |it: &Remnant| it.name == name || row.marker && it.name.starts_with(of_key);
         let is_locked = row.lock.as_ref().is_some_and(|lock| {
-            lock.legal_hold == Some(LegalHold::On) || lock.retention.is_some_and(|it| it.until_ms > ordered.at.millis())
+            lock.legal_hold == Some(LegalHold::On) || lock.retention.is_some_and(|it| it.until_ms > self.ordered_ms)
         });
         let may_stay_unnamed = (deleted.is_none() || findings.unnamed > 0) && (is_locked || row.marker);
         !may_stay_unnamed && !findings.remnants.iter().filter(|it| it.kind == RemnantKind::Version).any(stays)

@@ -25,6 +25,7 @@ use plinth_protocol::backup::joint::{
 };
 use plinth_protocol::backup::restored_ids::derived_id;
 use plinth_protocol::backup::span::ShardSpan;
+use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::meta::{ImportCommand, Outcome, RestoreRow};
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::{BucketId, FailureKind, GROUP_SYSTEM, HybridTime};
@@ -83,6 +84,7 @@ pub(super) fn time_not_named(
     places: &Places,
     end: HybridTime,
     history: Option<History>,
+    calendar: &Calendar,
 ) -> RestoreError {
     let holders = agents_text(contents.agents.iter().filter(|agent| places.meet(&agent.shards)));
     let mut text = format!(
@@ -90,15 +92,15 @@ pub(super) fn time_not_named(
          each of them to learn their times, and then on each with the same --at TIME.\n\
          For the latest state, use the earliest END of all agents, or see plinth backup coverage. END here: {}",
         contents.span(),
-        date_text(last_whole_ms(end))
+        date_text(last_whole_ms(calendar.date(end)))
     );
     if let Some(history) = history {
         let or_none = |time_ms: Option<u64>| time_ms.map_or("none".into(), date_text);
         text += &format!(
             "\nTo undo deletions, use the earliest BEFORE DELETIONS of all agents, or the latest LAST WRITE if that is \
              later. Keys that were deleted before that time are left out. BEFORE DELETIONS here: {}   LAST WRITE here: {}",
-            or_none(history.deleted.map(|time| time.millis().saturating_sub(1))),
-            or_none(history.written.map(|time| time.millis()))
+            or_none(history.deleted.map(|time| calendar.date_ms(time).saturating_sub(1))),
+            or_none(history.written.map(|time| calendar.date_ms(time)))
         );
     }
     failed(FailureKind::Invalid, text)
@@ -157,7 +159,7 @@ impl Restore {
             let text = format!(
                 "the agents are restoring this to another time. Join them with --at {}, or have the target's operator \
                  abandon that restore (see plinth status)",
-                date_text(other.at.millis())
+                self.date_text(other.at)
             );
             return Err(failed(FailureKind::Conflict, text));
         }

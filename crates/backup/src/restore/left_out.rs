@@ -8,6 +8,7 @@ use crate::replay::{Keys, each_entry};
 use crate::repository::{Repository, Summary};
 use crate::restore_error::Result;
 use plinth_protocol::backup::archive::{ArchivedEntry, RowChange};
+use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::object::ObjectRow;
 use plinth_protocol::{BucketId, GROUP_SYSTEM, HybridTime};
 use plinth_remote::date_text;
@@ -59,14 +60,14 @@ impl LeftOut {
     }
 
     /// Tells it to the operator of a restore to this time.
-    pub(super) fn text(&self, at: HybridTime) -> String {
+    pub(super) fn text(&self, at: HybridTime, calendar: &Calendar) -> String {
         let seconds = at.millis().saturating_sub(self.since_ms).div_ceil(1000).max(1);
         format!(
             "LEFT OUT: {} more keys, or versions of them, were deleted in the {seconds} s before this time. To get {} of them, \
              restore with --at {}, and with --as NAME or --keep-new to keep what was written later",
             self.keys,
             self.run_keys,
-            date_text(self.time_before().millis())
+            date_text(calendar.date_ms(self.time_before()))
         )
     }
 }

@@ -12,7 +12,6 @@ use crate::restore_error::Result;
 use plinth_protocol::HybridTime;
 use plinth_protocol::backup::joint::{Places, agents_text};
 use plinth_protocol::backup::span::ShardSpan;
-use plinth_remote::date_text;
 
 /// Returns the time since which the backups have had the shards of one of them without a gap.
 fn covered_since(backups: &[Summary], contents: &Contents) -> HybridTime {
@@ -96,7 +95,7 @@ impl Restore {
             self.forecast.notes.push(format!(
                 "this repository knows the source's erasures only until {}. If another agent has a later backup, later \
                  erasures are NOT honoured: repeat them after the restore",
-                date_text(time_in(backups, None)?.millis())
+                self.date_text(time_in(backups, None)?)
             ));
         }
         Ok(())
@@ -110,7 +109,7 @@ impl Restore {
         }
         if let Some(time) = before_namesake(&self.repository, backups, &plan.source).await? {
             // `--at` takes all of a millisecond, and the deletions may have begun in this one.
-            let at = date_text(time.millis() - 1);
+            let at = self.date_text(time.before(1));
             let name = &plan.source.name;
             let mut text = format!("an earlier bucket {name} was deleted: --at {at} restores that one");
             if has_ranges(backups) {
@@ -141,8 +140,8 @@ impl Restore {
         let found =
             deleted_before(&self.repository, backups, plan.source.bucket, &plan.selection.keys, self.at).await?;
         if let Some(found) = found.filter(|found| !only_in_midst || found.leads_up_to(self.at)) {
-            self.forecast.notes.push(found.text(self.at));
-            self.forecast.left_out = Some((found.keys, found.time_before()));
+            self.forecast.notes.push(found.text(self.at, &self.calendar));
+            self.forecast.left_out = Some((found.keys, self.calendar.date(found.time_before())));
         }
         Ok(())
     }

@@ -10,6 +10,7 @@ use super::target_cluster::restores;
 use crate::contents::Contents;
 use crate::coverage::last_whole_ms;
 use crate::replay::{Keys, Replayed, Scratch};
+use crate::repository::calendar_of;
 use crate::repository::{Manifest, Repository, Summary};
 use crate::restore_error::{RestoreError, Result, failed};
 use plinth_client::Client;
@@ -72,7 +73,7 @@ async fn with_own_deletions(
 ) -> RestoreError {
     match history_of(repository, backups, scope).await {
         Ok(History { deleted: Some(at), .. }) => {
-            let at = date_text(at.millis());
+            let at = date_text(calendar_of(backups).date_ms(at));
             with_advice(
                 error,
                 &format!("This repository has deletions from {at}: to undo them, add --at before-deletes"),
@@ -159,7 +160,7 @@ async fn replay(
             if history.is_none() && *when != When::Latest && matches!(scope, Scope::Bucket { .. }) {
                 history = Some(history_of(repository, backups, scope).await?);
             }
-            return Err(time_not_named(contents, places, time_in(backups, None)?, history));
+            return Err(time_not_named(contents, places, time_in(backups, None)?, history, &calendar_of(backups)));
         }
         let is_handed_over = !matches!(shared_places(contents, &system, scope), Ok(None));
         let needed = |row: &BucketRow| needed_keys(scope, row).filter(|_| needs_objects);
@@ -175,7 +176,7 @@ async fn replay(
                     let text = format!(
                         "these backups have no such objects, and no write or deletion of them. To restore the empty \
                          state, add --at {}",
-                        date_text(last_whole_ms(at))
+                        date_text(last_whole_ms(calendar_of(backups).date(at)))
                     );
                     return Err(failed(FailureKind::NotFound, text));
                 }
@@ -191,7 +192,7 @@ async fn replay(
 async fn usable_backups(repository: &Repository, request: &RestoreRequest) -> Result<(Vec<Summary>, ClusterId)> {
     let state = repository.state().await?;
     let backups = match request.backup {
-        Some(id) => vec![state.backup(id)?.clone()],
+        Some(id) => vec![Summary { calendar: calendar_of(&state.backups), ..state.backup(id)?.clone() }],
         None => repository.summaries().await?,
     };
     let latest = time_in(&backups, None)?;
@@ -242,6 +243,13 @@ pub(super) async fn plan(
 ) -> Result<Restore> {
     require(target, Feature::Backups)?;
     let (backups, cluster) = usable_backups(repository, &request).await?;
+    let calendar = calendar_of(&backups);
+    // All times of a restore are the source's stamps, also those in what it asks of the target.
+    let target =
+        &if target.map().cluster == cluster { target.in_stamps() } else { target.in_stamps_of(calendar.clone()) };
+    if let When::At(date) = request.when {
+        request.when = When::At(calendar.stamp(date));
+    }
     let asked = request.when;
     let id = request_id(cluster, &request.scope, asked);
     let ids = [When::Unsaid, When::Latest, When::BeforeDeletes].map(|when| request_id(cluster, &request.scope, when));
@@ -271,6 +279,7 @@ pub(super) async fn plan(
         let mut restore = Restore {
             backup: chosen.backup.clone(),
             at: chosen.at,
+            calendar: calendar.clone(),
             forecast,
             source: chosen.source.clone(),
             buckets: Vec::new(),
@@ -327,8 +336,17 @@ impl Restore {
         self.plan_controls(scratch).await
     }
 
+    /// Returns the date that it goes back to.
+    pub fn date(&self) -> HybridTime {
+        self.calendar.date(self.at)
+    }
+
+    pub(super) fn date_text(&self, stamp: HybridTime) -> String {
+        date_text(self.calendar.date_ms(stamp))
+    }
+
     pub(super) fn absent(&self, what: String) -> RestoreError {
-        failed(FailureKind::NotFound, format!("there was no {what} at {}; see --at", date_text(self.at.millis())))
+        failed(FailureKind::NotFound, format!("there was no {what} at {}; see --at", self.date_text(self.at)))
     }
 
     async fn check_empty(&self, succession: Option<RestoreRow>) -> Result<()> {
@@ -341,14 +359,11 @@ impl Restore {
         if map.cluster == self.backup.contents.cluster || has_succeeded || has_accounts || has_buckets {
             let advice = match succession {
                 Some(RestoreRow { source_name, ended: Some(ended), .. }) => {
-                    format!(
-                        "the restore of the cluster {source_name} into it has ended on {}",
-                        date_text(ended.millis())
-                    )
+                    format!("the restore of the cluster {source_name} into it has ended on {}", self.date_text(ended))
                 }
                 Some(RestoreRow { source_name, at, .. }) => format!(
                     "the restore of the cluster {source_name} to {} is unfinished. It resumes with the same --at or none",
-                    date_text(at.millis())
+                    self.date_text(at)
                 ),
                 None => "a cluster is restored into one that was just created".into(),
             };

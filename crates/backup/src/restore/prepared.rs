@@ -5,6 +5,7 @@ use super::request::{Forecast, Progress, RestoreRequest};
 use super::source::{Selection, Source};
 use crate::repository::{Manifest, Repository};
 use plinth_client::Client;
+use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::iam::{AccountRow, BucketAccess, Edit, Entity};
 use plinth_protocol::meta::RestoreRow;
 use plinth_protocol::object::BucketRow;
@@ -17,8 +18,10 @@ use std::sync::{Arc, OnceLock};
 pub struct Restore {
     /// The backup that it uses.
     pub backup: Manifest,
-    /// The time that it goes back to.
+    /// The source's stamp that it goes back to. See [`Restore::date`].
     pub at: HybridTime,
+    /// Gives the dates of the source's stamps.
+    pub(super) calendar: Calendar,
     /// What it is going to do.
     pub forecast: Forecast,
     pub(crate) source: Arc<Source>,
@@ -37,7 +40,8 @@ pub struct Restore {
     /// It writes no objects, and only finishes a joint restore.
     pub(super) only_finishes: bool,
     pub(super) repository: Repository,
-    pub(super) target: Client,
+    /// Its times are the source's stamps.
+    pub(crate) target: Client,
     pub(super) progress: Arc<Progress>,
 }
 

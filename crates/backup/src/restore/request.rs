@@ -41,7 +41,7 @@ pub enum When {
     Latest,
     /// The moment before the deletions that have followed the last write. Only for a bucket or its keys.
     BeforeDeletes,
-    /// All that was committed up to this time.
+    /// All that was committed up to this date.
     At(HybridTime),
 }
 

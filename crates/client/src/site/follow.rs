@@ -198,7 +198,8 @@ impl Standby<'_> {
         let is_local = !rules.may_have_been_paired() && !rules.is_snapshot() && row.state == BucketState::Active;
         // The fence is the time of the last failover, in seconds since 1970.
         let fence = self.site.position.fence;
-        let is_new = fence > 0 && row.created.millis() / 1000 + TWICE_CREATED_AGE_MAX.as_secs() >= fence;
+        let is_new =
+            fence > 0 && self.client.calendar().date_ms(row.created) / 1000 + TWICE_CREATED_AGE_MAX.as_secs() >= fence;
         if !is_local || !is_new || !self.client.checks_site_keys() {
             return None;
         }

@@ -61,7 +61,8 @@ impl CopyReader {
         site: &SiteRow,
         own_key: Option<&WrappingKey>,
     ) -> Result<ReadCopy, Failure> {
-        let read_ms = client.system_ms();
+        // The standby refuses a copy that was read before its last one, so this is a stamp: a date may go back.
+        let read_ms = client.group_time(plinth_protocol::GROUP_SYSTEM).unwrap_or_else(|| client.now()).millis();
         let mut all = client.all_buckets(None).filter(|row| row.exists() && site.has(&row.owner)).await?;
         let directory = client.directory_now().await?;
         let mut accounts = Vec::new();
@@ -99,7 +100,7 @@ impl CopyReader {
             // Add the account's identities, and the policies, labels and shares of the chosen buckets.
             let ids: BTreeSet<BucketId> = own.iter().map(|row| row.bucket).collect();
             let mut entities = entities_of(client, account, &ids, own_key).await?;
-            entities.retain_mut(|entity| adapt_for_standby(site, account, entity, read_ms, &mut gaps));
+            entities.retain_mut(|entity| adapt_for_standby(site, account, entity, client.system_ms(), &mut gaps));
             accounts.push(AccountCopy { name: name.clone(), entities, buckets });
             rows.extend(own);
         }

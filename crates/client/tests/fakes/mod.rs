@@ -256,6 +256,7 @@ fn map_of(shape: &Shape) -> ClusterMap {
         pools: None,
         sets: Vec::new(),
         removed_moves: None,
+        calendar: Default::default(),
     }
 }
 

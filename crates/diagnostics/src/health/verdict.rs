@@ -509,6 +509,7 @@ impl Votes {
         }
         self.lag_reasons(collected, found);
         self.stall_reason(collected, found);
+        self.fork_reason(collected, found);
         self.group_reasons(collected, found);
     }
 
@@ -528,12 +529,16 @@ impl Votes {
         }
         let held_ms =
             collected.shards.into_iter().flatten().filter_map(|shard| shard.expiry_held_ms).max().unwrap_or(0);
+        // While the time is known to be wrong, a confirmation would only do harm.
+        let reasons =
+            collected.map.voters.iter().filter_map(|voter| collected.report(*voter)).flat_map(|it| &it.reasons);
+        let remedy = reasons.filter(|reason| reason.code == "M120").find_map(|it| it.next.strip_prefix("plinth "));
         if held_ms > 0 {
             let text = format!(
                 "time jumped by {} h, so deleted data is kept for as long and lifecycle rules wait; confirm it unless clocks are wrong",
                 held_ms / 3_600_000
             );
-            found.warn("M111", text, collected.command("clock confirm"));
+            found.warn("M111", text, collected.command(remedy.unwrap_or("clock confirm")));
         }
         if let Some(recovery) = collected.shards.into_iter().flatten().find_map(|shard| shard.recovered.as_ref()) {
             let (name, at) = (collected.name(recovery.node), time_text(recovery.at_ms));

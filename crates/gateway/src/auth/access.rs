@@ -15,6 +15,7 @@ use plinth_iam::policy::Action;
 use plinth_iam::principal::Principal;
 use plinth_iam::{Denial, Grant, ObjectAcl, Resource, authorise};
 use plinth_protocol::bucket::names::is_bucket_name;
+use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::iam::{Acl, BucketAccess, DirectoryEpoch, Subject};
 use plinth_protocol::keys::encryption::Envelope;
 use plinth_protocol::meta::{Expectation, ObjectView};
@@ -601,7 +602,12 @@ impl<'a> Access<'a> {
             Found::Nothing => None,
         };
         self.check_may_list(question.bucket, question.key)?;
-        Err(missing(question, S3Context { item: question.item, ..self.context }.version(), marker))
+        Err(missing(
+            question,
+            S3Context { item: question.item, ..self.context }.version(),
+            marker,
+            &self.client.calendar(),
+        ))
     }
 
     /// Returns whether the caller may bypass the governance retention of the granted key. `version` is one from the body.
@@ -680,7 +686,7 @@ async fn find_bucket(client: &Client, name: &str, fresh: bool) -> S3Result<Optio
 const MOVE_IN_LOCATION: &str = "move-in";
 
 /// Returns the error for a version that does not exist or is a delete marker.
-fn missing(question: Question<'_>, version: Option<&str>, marker: Option<ObjectRow>) -> S3Error {
+fn missing(question: Question<'_>, version: Option<&str>, marker: Option<ObjectRow>, calendar: &Calendar) -> S3Error {
     use Action::{DeleteObjectTagging, GetObjectTagging, PutObjectLegalHold, PutObjectRetention, PutObjectTagging};
     let means_marker = version.is_some()
         || matches!(
@@ -697,7 +703,7 @@ fn missing(question: Question<'_>, version: Option<&str>, marker: Option<ObjectR
             S3Error::from(Code::MethodNotAllowed)
                 .element("ResourceType", "DeleteMarker")
                 .header(ALLOW, HeaderValue::from_static("DELETE"))
-                .header(LAST_MODIFIED, Seconds::from_millis(row.modified.millis()).header())
+                .header(LAST_MODIFIED, Seconds::of_stamp(row.modified, calendar).header())
         }
         (None, _) => S3Error::from(Code::NoSuchKey).element("Key", question.key),
         (Some(id), None) => S3Error::from(Code::NoSuchVersion).element("Key", question.key).element("VersionId", id),

@@ -1,6 +1,7 @@
 //! Conditional requests (`If-Match`, `If-None-Match` and the like). The conditions of a read are evaluated here; those
 //! of a write are parsed here and evaluated by its commit.
 
+use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::meta::{Expectation, ExpectationKind};
 use plinth_protocol::object::{Etag, ObjectRow};
 
@@ -43,12 +44,12 @@ fn matches(list: &str, etag: &Etag, weak: bool) -> bool {
 ///
 /// # Errors
 /// `InvalidArgument` where headers contradict their query parameters.
-pub fn judge_read(head: &Head, prefix: &str, row: &ObjectRow, now_ms: u64) -> S3Result<Verdict> {
+pub fn judge_read(head: &Head, prefix: &str, row: &ObjectRow, calendar: &Calendar, now_ms: u64) -> S3Result<Verdict> {
     let header =
         |name: &str| if prefix.is_empty() { head.header(name) } else { head.header(&format!("{prefix}{name}")) };
     // A date that cannot be read counts as absent (RFC 9110, sections 13.1.3 and 13.1.4).
     let date = |name: &str| Ok::<_, S3Error>(header(name)?.and_then(|text| Seconds::parse_http(&text)));
-    let modified = Seconds::from_millis(row.modified.millis());
+    let modified = Seconds::of_stamp(row.modified, calendar);
     // S3 ignores an `If-Modified-Since` in the future. The row's time may be ahead of this gateway's.
     let unchanged = modified..=modified.max(Seconds::from_millis(now_ms));
     if let Some(list) = header(IF_MATCH)? {
@@ -70,10 +71,10 @@ pub fn judge_read(head: &Head, prefix: &str, row: &ObjectRow, now_ms: u64) -> S3
 
 /// Decides whether `If-Range` lets a range through (R3): a strong ETag or a date that match exactly
 /// (RFC 9110, section 13.1.5).
-pub fn range_still_holds(if_range: Option<&str>, row: &ObjectRow) -> bool {
+pub fn range_still_holds(if_range: Option<&str>, row: &ObjectRow, calendar: &Calendar) -> bool {
     let Some(text) = if_range else { return true };
     match Seconds::parse_http(text) {
-        Some(date) => Seconds::from_millis(row.modified.millis()) == date,
+        Some(date) => Seconds::of_stamp(row.modified, calendar) == date,
         None => !text.starts_with("W/") && text.trim_matches('"') == row.etag.to_string(),
     }
 }

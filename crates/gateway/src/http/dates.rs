@@ -3,6 +3,8 @@
 //! All are whole seconds since 1970 (UTC). Milliseconds of commit times are cut off, so that headers, XML and
 //! conditions name the same instant.
 
+use plinth_protocol::HybridTime;
+use plinth_protocol::cluster::calendar::Calendar;
 use time::format_description::StaticFormatDescription;
 use time::macros::format_description;
 use time::{Date, Month, OffsetDateTime, PrimitiveDateTime, Time};
@@ -23,6 +25,11 @@ const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Au
 const PRINTABLE: (i64, i64) = (-62_167_219_200, 253_402_300_799);
 
 impl Seconds {
+    /// Returns the date of one of the cluster's stamps.
+    pub fn of_stamp(stamp: HybridTime, calendar: &Calendar) -> Self {
+        Seconds::from_millis(calendar.date_ms(stamp))
+    }
+
     /// Cuts milliseconds since 1970 to seconds.
     pub fn from_millis(milliseconds: u64) -> Self {
         Seconds((milliseconds / 1000) as i64)

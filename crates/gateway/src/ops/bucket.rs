@@ -219,7 +219,7 @@ pub(super) async fn list(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     for row in &found {
         xml.open("Bucket");
         xml.name("Name", &row.name, UrlEncoded::No);
-        xml.plain("CreationDate", &Seconds::from_millis(row.created.millis()).xml());
+        xml.plain("CreationDate", &Seconds::of_stamp(row.created, &call.store.calendar()).xml());
         xml.text("BucketRegion", row.location.as_deref().unwrap_or(&call.inner.config.region));
         xml.text("BucketArn", &arn(&row.name));
         xml.close("Bucket");

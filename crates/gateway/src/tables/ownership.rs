@@ -117,7 +117,11 @@ pub(super) async fn check_purge(warehouse: &mut Warehouse<'_>, name: &Name, entr
     while let Some(objects) = walk.next(warehouse).await? {
         for (key, row) in objects {
             warehouse.authorise(Action::DeleteObject, &key, None).await?;
-            ages.handle_object(&key[prefix.len()..], row.size_bytes, row.modified.millis());
+            ages.handle_object(
+                &key[prefix.len()..],
+                row.size_bytes,
+                warehouse.inner.client.calendar().date_ms(row.modified),
+            );
         }
     }
     if let Some(path) = ages.foreign() {

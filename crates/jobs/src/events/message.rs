@@ -1,6 +1,7 @@
 //! An event in the JSON form that S3 sends ("Event message structure" in its user guide).
 
 use bytes::Bytes;
+use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::events::{Event, EventKind};
 use plinth_protocol::text::escape_json;
 use serde_json::{Value, json};
@@ -20,20 +21,21 @@ pub struct Message {
 
 impl Message {
     /// Writes the message of an event in a bucket of this account.
-    pub fn new(event: &Event, account: &str, region: &str) -> Self {
+    pub fn new(event: &Event, calendar: &Calendar, account: &str, region: &str) -> Self {
+        let at_ms = calendar.date_ms(event.at);
         let body = match event.kind {
             EventKind::Test => json!({
-                "Service": "Amazon S3", "Event": "s3:TestEvent", "Time": time_text(event), "Bucket": event.bucket,
+                "Service": "Amazon S3", "Event": "s3:TestEvent", "Time": time_text(at_ms), "Bucket": event.bucket,
                 "RequestId": event.request.to_string(), "HostId": "",
             }),
-            _ => json!({ "Records": [record(event, account, region)] }),
+            _ => json!({ "Records": [record(event, at_ms, account, region)] }),
         };
         let key = format!("{}/{}", event.bucket, event.key);
-        Message { key, at_ms: event.at.millis(), body: escape_json(&body.to_string()).into_owned().into() }
+        Message { key, at_ms, body: escape_json(&body.to_string()).into_owned().into() }
     }
 }
 
-fn record(event: &Event, account: &str, region: &str) -> Value {
+fn record(event: &Event, at_ms: u64, account: &str, region: &str) -> Value {
     // The times of a shard's commits only rise.
     let sequencer = format!("{:016X}{:08X}", event.at.0, event.ordinal);
     let mut object = json!({ "key": encoded(&event.key), "sequencer": sequencer });
@@ -48,7 +50,7 @@ fn record(event: &Event, account: &str, region: &str) -> Value {
         "eventVersion": if is_original { "2.1" } else { "2.3" },
         "eventSource": "aws:s3",
         "awsRegion": region,
-        "eventTime": time_text(event),
+        "eventTime": time_text(at_ms),
         "eventName": event.kind.name(),
         "userIdentity": { "principalId": event.principal.as_deref().unwrap_or("s3.amazonaws.com") },
         "requestParameters": { "sourceIPAddress": event.source.as_deref().unwrap_or("s3.amazonaws.com") },
@@ -66,9 +68,9 @@ fn record(event: &Event, account: &str, region: &str) -> Value {
     })
 }
 
-fn time_text(event: &Event) -> String {
+fn time_text(at_ms: u64) -> String {
     let form = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
-    let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(event.at.millis()) * 1_000_000);
+    let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(at_ms) * 1_000_000);
     at.ok().and_then(|at| at.format(form).ok()).unwrap_or_default()
 }
 

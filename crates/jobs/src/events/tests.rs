@@ -41,10 +41,13 @@ impl Sink for Stalling {
 async fn no_round_repeats_a_key_and_only_confirmed_rounds_count() {
     let page = EventsPage { first: 10, events: ["a", "b", "a", "c", "d", "e", "e"].map(event).into() };
     let mut sink = Stalling(9, Vec::new());
-    assert_eq!(send(&mut sink, &page, &mut 8, "sales", "r").await, (17, None));
+    assert_eq!(send(&mut sink, &page, &mut 8, &Default::default(), "sales", "r").await, (17, None));
     assert_eq!(sink.1, ["ab", "acd", "e", "e"]);
     let mut sink = Stalling(1, Vec::new());
-    assert_eq!(send(&mut sink, &page, &mut 8, "sales", "r").await, (12, Some("no confirmation within 10s".into())));
+    assert_eq!(
+        send(&mut sink, &page, &mut 8, &Default::default(), "sales", "r").await,
+        (12, Some("no confirmation within 10s".into()))
+    );
     assert_eq!(sink.1, ["ab", "acd"]);
 }
 
@@ -52,7 +55,7 @@ async fn no_round_repeats_a_key_and_only_confirmed_rounds_count() {
 async fn rounds_grow_from_one_event_after_a_failure() {
     let page = EventsPage { first: 0, events: ["a", "b", "c", "d", "e", "f", "g"].map(event).into() };
     let mut sink = Stalling(9, Vec::new());
-    assert_eq!(send(&mut sink, &page, &mut 1, "sales", "r").await, (7, None));
+    assert_eq!(send(&mut sink, &page, &mut 1, &Default::default(), "sales", "r").await, (7, None));
     assert_eq!(sink.1, ["a", "bc", "def", "g"]);
 }
 
@@ -66,7 +69,8 @@ fn a_target_takes_only_the_queues_of_its_accounts() {
 
 #[test]
 fn a_message_has_the_form_of_s3() {
-    let body: Value = serde_json::from_slice(&Message::new(&event("a b/ü+=.csv"), "sales", "r").body).unwrap();
+    let body: Value =
+        serde_json::from_slice(&Message::new(&event("a b/ü+=.csv"), &Default::default(), "sales", "r").body).unwrap();
     let wanted = json!({ "Records": [{
         "eventVersion": "2.1", "eventSource": "aws:s3", "awsRegion": "r", "eventTime": "2023-11-14T22:13:20.007Z",
         "eventName": "ObjectCreated:Put",

@@ -3,6 +3,7 @@
 use plinth_protocol::VersionId;
 use plinth_protocol::bucket::inventory::{Inventory, InventoryField};
 use plinth_protocol::bucket::lifecycle::Lifecycle;
+use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::keys::encryption::Encryption;
 use plinth_protocol::object::ChecksumAlgorithm;
 use plinth_protocol::object::lock::{LegalHold, RetentionMode};
@@ -47,6 +48,7 @@ pub(super) struct Source {
     pub has_lock: bool,
     pub lifecycle: Option<Arc<Lifecycle>>,
     pub day_ms: u64,
+    pub calendar: Calendar,
 }
 
 /// Returns the columns of a report in S3's order.
@@ -120,7 +122,7 @@ fn optional<'a>(field: InventoryField, source: &'a Source, entry: &'a VersionEnt
     let lock = row.lock.as_deref().copied().unwrap_or_default();
     Some(match field {
         // In whole seconds, as everywhere (T1).
-        Field::LastModifiedDate => Value::Number(row.modified.millis() / 1000 * 1000),
+        Field::LastModifiedDate => Value::Number(source.calendar.date_ms(row.modified) / 1000 * 1000),
         Field::ObjectOwner => {
             text(row.acl.as_ref().filter(|_| source.has_acls).map_or(&source.owner, |acl| &acl.owner))
         }
@@ -156,8 +158,13 @@ fn optional<'a>(field: InventoryField, source: &'a Source, entry: &'a VersionEnt
             ChecksumAlgorithm::Sha512 => "SHA512",
             ChecksumAlgorithm::Md5 => "MD5",
         }),
-        Field::LifecycleExpirationDate => {
-            Value::Number(source.lifecycle.as_ref().filter(|_| entry.latest)?.expiry(&entry.key, row, source.day_ms)?.0)
-        }
+        Field::LifecycleExpirationDate => Value::Number(
+            source
+                .lifecycle
+                .as_ref()
+                .filter(|_| entry.latest)?
+                .expiry(&entry.key, &source.calendar.as_dated(row), source.day_ms)?
+                .0,
+        ),
     })
 }

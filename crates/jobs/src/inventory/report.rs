@@ -124,7 +124,8 @@ impl<'a> Report<'a> {
         if !self.inventory.enabled {
             return Ok(None);
         }
-        let (began_ms, name) = (bucket_scan::time_ms(self.client, GROUP_SYSTEM)?, self.client.draw() as u64);
+        let (began_ms, name) =
+            (bucket_scan::date_ms(self.client, GROUP_SYSTEM, &self.client.calendar())?, self.client.draw() as u64);
         let (id, configuration, digest) = (self.id.clone(), self.configuration, [0; 16]);
         let place = ReportPlace { id, configuration, began_ms, name, files: 0, digest, after: None, is_listed: false };
         let destination = self.client.check_delivery(self.delivery().await?, &self.data_prefix(&place)).await?.bucket;
@@ -172,6 +173,7 @@ impl<'a> Report<'a> {
             has_lock: self.bucket.rules().lock.is_some(),
             lifecycle: self.client.cached_document(self.bucket, DocumentKind::Lifecycle).await?,
             day_ms: self.day_ms,
+            calendar: self.client.calendar(),
         })
     }
 

@@ -5,6 +5,7 @@
 //! its older ones has a fixed size, so a key may have any number of versions and a page may end anywhere.
 
 use plinth_protocol::bucket::lifecycle::{JudgedVersion, Lifecycle, LifecycleRule, NoncurrentExpiration, due_ms};
+use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::object::ObjectRow;
 use plinth_protocol::object::class::StorageClass;
 use plinth_protocol::object::lock::LegalHold;
@@ -29,6 +30,8 @@ pub(super) struct Judge<'a> {
     pub keeps_current: bool,
     /// The expiries that are committed after those transitions.
     pub late_expiries: Vec<Expiry>,
+    /// Gives the dates of the versions.
+    pub calendar: Calendar,
 }
 
 impl<'a> Judge<'a> {
@@ -46,6 +49,7 @@ impl<'a> Judge<'a> {
             has_versions: false,
             keeps_current: false,
             late_expiries: Vec::new(),
+            calendar: Default::default(),
         }
     }
 
@@ -70,7 +74,10 @@ impl<'a> Judge<'a> {
             }
             None => {
                 self.marker = None;
-                let due = self.lifecycle.expiry(&key, &row, self.day_ms).filter(|_| row.marker || !self.keeps_current);
+                let due = self
+                    .lifecycle
+                    .expiry(&key, &self.calendar.as_dated(&row), self.day_ms)
+                    .filter(|_| row.marker || !self.keeps_current);
                 if latest && due.is_some_and(|(at_ms, _)| at_ms <= self.now_ms) {
                     self.marker = row.marker.then_some(self.expiries.len());
                     let moves = self.moves.len();
@@ -102,7 +109,8 @@ impl<'a> Judge<'a> {
         let is_past = |at_ms| at_ms <= self.now_ms;
         let coldest = |rule: &LifecycleRule| match successor {
             None => {
-                let due = rule.transitions.iter().filter(|it| it.due.due_ms(&row, self.day_ms).is_some_and(is_past));
+                let dated = self.calendar.as_dated(&row);
+                let due = rule.transitions.iter().filter(|it| it.due.due_ms(&dated, self.day_ms).is_some_and(is_past));
                 due.map(|it| it.class).max()
             }
             Some(last) => {
@@ -117,8 +125,8 @@ impl<'a> Judge<'a> {
     }
 
     fn has_come(&self, action: NoncurrentExpiration, successor: &JudgedVersion) -> bool {
-        successor.newer >= action.newer.unwrap_or(0)
-            && due_ms(successor.arrived.unwrap_or(successor.modified), action.days, self.day_ms) <= self.now_ms
+        let replaced = self.calendar.date(successor.arrived.unwrap_or(successor.modified));
+        successor.newer >= action.newer.unwrap_or(0) && due_ms(replaced, action.days, self.day_ms) <= self.now_ms
     }
 
     /// Returns whether a noncurrent version goes.

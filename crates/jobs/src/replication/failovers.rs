@@ -72,7 +72,7 @@ async fn ask_all(client: &Client, target: &Target, location: &str, rows: &[&Buck
 async fn ask(client: &Client, target: &Target, location: &str, row: &BucketRow, bucket: &str) {
     let Ok(Some(peer)) = target.probe(bucket).await else { return };
     let (old, now) = (row.rules().standing(), client.group_time(GROUP_SYSTEM).unwrap_or_else(|| client.now()));
-    let Some(new) = follow(&old, &peer, location, now.millis() / 1000) else { return };
+    let Some(new) = follow(&old, &peer, location, client.calendar().date_ms(now) / 1000) else { return };
     let (generation, is_standby) = (new.generation, new.is_standby);
     let change = BucketChange::Replication(ReplicationChange::Stand((old, new)));
     if let Ok(Outcome::Bucket(_)) = client.configure_bucket(row, change).await {

@@ -231,7 +231,8 @@ impl Transfer<'_> {
 
     /// Returns the mode and the end of its retention, as S3 writes them.
     pub fn retention(&self) -> Option<(&'static str, String)> {
-        let now_ms = self.route.client.group_time(self.route.group).map_or(0, |now| now.millis());
+        let now_ms =
+            self.route.client.group_date_ms(self.route.group).min(self.route.client.voters_wall_ms()).unwrap_or(0);
         let retention = self.view.row.lock.as_ref()?.retention.filter(|retention| retention.until_ms > now_ms)?;
         let mode = if retention.mode == RetentionMode::Compliance { "COMPLIANCE" } else { "GOVERNANCE" };
         Some((mode, date_text(retention.until_ms)))
@@ -263,7 +264,8 @@ impl Transfer<'_> {
 
     /// Sends it to a cluster that keeps its id and its time.
     async fn as_replica(&self, is_stored: bool) -> Result<String, Miss> {
-        let (remote, named) = (&self.route.target.remote, self.replica.to_string());
+        let (remote, named) =
+            (&self.route.target.remote, self.route.client.calendar().as_dated(&self.replica).to_string());
         let ended = |result: Result<(), RemoteError>| match result {
             // Whoever has deleted it there has meant it.
             Err(error) if error.code() != Some("VersionDeleted") => Err(error.into()),

@@ -96,7 +96,7 @@ impl Leader {
             self.reader.forget_orders();
         }
         let ReadCopy { copy, rows, mut gaps } = self.reader.read(client, site, own_key).await?;
-        let read_ms = copy.read_ms;
+        let read_ms = client.calendar().date_ms(plinth_protocol::HybridTime::from_millis(copy.read_ms));
         let taken = self.send(peer, copy, greeting).await?;
         gaps.extend(taken.gaps.iter().cloned());
 

@@ -89,9 +89,11 @@ impl<'a> Peer<'a> {
 
     /// Makes one call, without retries.
     pub async fn call<T: Wire>(&self, call: SiteCall) -> Result<T, Failure> {
-        let request = Request::new(Method::PUT, SITE_PATH, "").body(call.to_bytes());
+        // Each site has its own stamps, so they exchange dates.
+        let calendar = self.client.calendar();
+        let request = Request::new(Method::PUT, SITE_PATH, "").body(calendar.dated(call).to_bytes());
         let failed = |error| Failure::new(FailureKind::Unavailable, format!("{}: {error}", self.site.peer));
-        Ok(T::decode(&self.remote.call_once(request).await.map_err(failed)?.body)?)
+        Ok(calendar.stamped(T::decode(&self.remote.call_once(request).await.map_err(failed)?.body)?))
     }
 
     /// Calls once with a question about each of `count` items, and returns one answer for each.

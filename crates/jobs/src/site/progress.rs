@@ -77,7 +77,7 @@ pub(super) async fn measure(peer: &Peer<'_>, mut observed: Observations) -> Resu
             // Notes count as lag only if the sites can check them. Otherwise they are listed as a gap.
             let notes = if observed.checks_keys { queue.count(Lane::Unchecked) } else { Default::default() };
             let since = queue.lags_since().into_iter().chain(notes.since).min();
-            lag_ms = lag_ms.max(since.map_or(0, |since| now_ms(client, *group).saturating_sub(since.millis())));
+            lag_ms = lag_ms.max(since.map_or(0, |since| client.calendar().between_ms(since, now(client, *group))));
             unchecked += notes.versions;
             for count in Lane::PENDING.map(|lane| queue.count(lane)) {
                 progress.pending = progress.pending.saturating_add(count.versions);
@@ -94,7 +94,9 @@ pub(super) async fn measure(peer: &Peer<'_>, mut observed: Observations) -> Resu
     progress.complete_ms = match is_current {
         true => Some(observed.read_ms.saturating_sub(lag_ms)),
         // The previous time stays true if every bucket that is being copied was created after it.
-        false => observed.last_complete_ms.filter(|then_ms| copying.iter().all(|row| row.created.millis() > *then_ms)),
+        false => observed
+            .last_complete_ms
+            .filter(|then_ms| copying.iter().all(|row| client.calendar().date_ms(row.created) > *then_ms)),
     };
     progress.copying = (copying.len() as u64).max(observed.is_partial.into());
     observed.gaps.extend((!observed.checks_keys).then(release_gap));
@@ -104,8 +106,8 @@ pub(super) async fn measure(peer: &Peer<'_>, mut observed: Observations) -> Resu
     Ok((progress, is_caught_up))
 }
 
-fn now_ms(client: &Client, group: GroupId) -> u64 {
-    client.group_time(group).unwrap_or_else(|| client.now()).millis()
+fn now(client: &Client, group: GroupId) -> plinth_protocol::HybridTime {
+    client.group_time(group).unwrap_or_else(|| client.now())
 }
 
 /// Returns the gap of a pair whose sites can't compare keys.
@@ -149,7 +151,8 @@ pub fn queue_gaps(name: &str, queues: &[&(GroupId, CopyQueue)], checks_keys: boo
 fn stuck_gap(client: &Client, name: &str, queues: &[&(GroupId, CopyQueue)]) -> Option<Gap> {
     let (_, queue) = queues.iter().find(|(group, queue)| {
         let since = queue.lags_since().into_iter().chain(queue.old.since).min();
-        queue.error.is_some() && since.is_some_and(|since| now_ms(client, *group) > since.after(STUCK_MS_MIN).millis())
+        queue.error.is_some()
+            && since.is_some_and(|since| client.calendar().between_ms(since, now(client, *group)) > STUCK_MS_MIN)
     })?;
     let count = queues.iter().flat_map(|(_, queue)| Lane::PENDING.map(|lane| queue.count(lane).versions)).sum();
     let text = format!("{count} of its versions wait: {}", queue.error.as_ref()?.reason);

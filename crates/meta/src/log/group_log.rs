@@ -88,6 +88,18 @@ impl Default for HybridTime0 {
 }
 
 impl GroupView {
+    /// Returns whether some entries of a current leader's log prove that it lacks a committed entry. Raft rules that out, so
+    /// openraft takes the entries up to the committed one for equal without a look.
+    pub(crate) fn is_contradicted_by(&self, leader_term: u64, mut ids: impl Iterator<Item = LogId>) -> bool {
+        let is_current = self.vote.as_ref().is_none_or(|vote| vote.term <= leader_term);
+        let Some(committed) = self.committed.filter(|_| is_current) else { return false };
+        ids.any(|id| match id.index.cmp(&committed.index) {
+            std::cmp::Ordering::Less => id.term > committed.term,
+            std::cmp::Ordering::Equal => id != committed,
+            std::cmp::Ordering::Greater => id.term < committed.term,
+        })
+    }
+
     /// Returns the last entry, or the last purged one where none is left.
     pub(crate) fn last(&self) -> Option<LogId> {
         self.slots.back().map(|slot| slot.id).or(self.purged)

@@ -101,7 +101,12 @@ fn first_groups(map: &ClusterMap) -> Result<Vec<GroupId>, Failure> {
     let shards = map.shards.iter().filter(|shard| shard.concerns(FIRST_SET));
     if let Some(shard) = shards.clone().find(|shard| shard.moving.is_some()) {
         let (group, set) = (shard.group, shard.set());
-        let text = format!("{group} is moving: wait, or cancel the move with plinth shard move {group} --to {set}");
+        let cancel = format!("the move with plinth shard move {group} --to {set}");
+        let mut targets = shard.moving.iter().flat_map(|moving| &moving.to.nodes).filter_map(|node| map.node(*node));
+        let text = match targets.find(|node| node.state == State::Down) {
+            Some(node) => format!("{group} is moving, and that can't end while {} is down. Cancel {cancel}", node.name),
+            None => format!("{group} is moving: wait, or cancel {cancel}"),
+        };
         return Err(Failure::new(FailureKind::Conflict, format!("{text}. Nothing was changed")));
     }
     Ok(std::iter::once(GROUP_SYSTEM).chain(shards.map(|shard| shard.group)).collect())

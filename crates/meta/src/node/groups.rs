@@ -249,7 +249,7 @@ pub(super) async fn make_folder(inner: &Inner, group: GroupId) -> Result<PathBuf
 
 async fn open_database(inner: &Arc<Inner>, group: GroupId) -> Result<(PathBuf, Arc<Shard>, ShardMachine), MetaError> {
     let folder = make_folder(inner, group).await?;
-    let hook = (group == GROUP_SYSTEM).then(|| registry_hook(inner.voter_registry.clone()));
+    let hook = (group == GROUP_SYSTEM).then(|| registry_hook(inner.voter_registry.clone(), inner.wires.clock.clone()));
     let (env, database, nursery) = (inner.config.env.clone(), folder.clone(), inner.nursery.clone());
     let opening = move || Shard::open(group, env, database, hook).inspect(|(it, _)| drop(it.nursery.set(nursery)));
     let (shard, machine) = inner.config.env.blocking(opening).await?;
@@ -305,8 +305,8 @@ async fn open_replica(
     })
 }
 
-/// Keeps the voter registry in step with what group 0 holds, as far as this replica has applied it.
-fn registry_hook(voter_registry: Arc<VoterRegistry>) -> RegistryHook {
+/// Keeps the voter registry and the clock in step with what group 0 holds, as far as this replica has applied it.
+fn registry_hook(voter_registry: Arc<VoterRegistry>, clock: Arc<crate::clock::NodeClock>) -> RegistryHook {
     let turn = Mutex::new(());
     Arc::new(move |reader: &Reader<Database>| {
         let _turn = lock(&turn);
@@ -315,6 +315,7 @@ fn registry_hook(voter_registry: Arc<VoterRegistry>) -> RegistryHook {
             voter_registry.set_recorded(records);
         }
         if let Ok(Reply::Map(map)) = reader.query(&Query::Map(None)) {
+            clock.set_offset_ms(map.calendar.offset_ms());
             voter_registry.set_names(map.nodes.iter().map(|node| (node.node, node.name.clone())).collect());
             voter_registry.set_addresses(map.nodes.into_iter().map(|node| (node.node, node.address)).collect());
         }

@@ -178,6 +178,7 @@ pub(super) async fn tend(node: Weak<Inner>, group: GroupId) {
         if inner.level() >= Feature::WriterFences.level() {
             fences.tend(&inner, &open).await;
         }
+        super::calendar::tend(&inner, &open).await;
         super::archive::tend(&inner, &open).await;
         safe_point.tend(&inner, &open).await;
         let wanted = commands::rules_at(inner.level());
@@ -276,6 +277,7 @@ async fn maintain(inner: &Arc<Inner>, leadership: &mut Leadership) {
     }
     record_voters(inner, leadership).await;
     if let Ok(open) = inner.group(GROUP_SYSTEM) {
+        super::calendar::tend(inner, &open).await;
         super::archive::tend(inner, &open).await;
     }
     let interval = Duration::from_millis(inner.config.limits.ping_ms);
@@ -318,7 +320,9 @@ async fn found(inner: &Arc<Inner>) -> bool {
 async fn record_voters(inner: &Arc<Inner>, leadership: &mut Leadership) {
     let due = leadership.recorded.is_none_or(|at| at.elapsed() >= FLOOR_INTERVAL);
     let step = if due { inner.config.limits.floor_step } else { u64::MAX };
-    for record in inner.voter_registry.unrecorded(step) {
+    for mut record in inner.voter_registry.unrecorded(step) {
+        // Older voters would store the record without it.
+        record.session.take_if(|_| inner.level() < Feature::VoterSessions.level());
         leadership.recorded = Some(Instant::now());
         let voter = record.node;
         match inner.command(GROUP_SYSTEM, Command::Cluster(ClusterCommand::RecordVoter(record)), COMMAND_MAX).await {

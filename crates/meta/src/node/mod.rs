@@ -3,6 +3,7 @@
 mod admin;
 mod archive;
 mod audit;
+mod calendar;
 pub(crate) mod cluster;
 pub mod fsck;
 pub(crate) mod gc;
@@ -210,7 +211,7 @@ impl MetaNode {
                 }
             };
             let no_room = self.inner.wires.room.is_short();
-            let (wall_ms, time) = (Some(clock.wall_ms()), clock.peek(header.group));
+            let (wall_ms, time) = (Some(clock.wall_ms()), clock.told(header.group));
             let (from, level) = (self.inner.voter_registry.identity(), Some(FEATURE_LEVEL));
             let stalled_ago_ms = self.inner.wires.stalls.own_ago_ms();
             let reply = RaftReply { from, body, no_room, wall_ms, time, level, stalled_ago_ms };
@@ -357,8 +358,9 @@ impl Inner {
         let open = self.group(group).map_err(|failure| Failure::new(FailureKind::Unknown, failure.text))?;
         let time = self.wires.clock.peek(group).unwrap_or(HybridTime(0));
         let no_room = self.wires.room.check_growth(self.config.node, || open.raft.status().voters).is_err();
-        let stray_ms = if group == GROUP_SYSTEM { open.proposer.stray_ms() } else { 0 };
-        let wall_ms = (stray_ms != 0).then(|| time.millis().saturating_add_signed(stray_ms));
+        let lead_ms = if group == GROUP_SYSTEM { open.proposer.lead_ms() } else { None };
+        let lead_ms = lead_ms.filter(|lead_ms| lead_ms.unsigned_abs() > plinth_protocol::meta::CLOCK_BOUND_MS);
+        let wall_ms = lead_ms.map(|lead_ms| time.millis().saturating_add_signed(-lead_ms));
         let child = open.raft.shard().child();
         Ok(Reply::Timed(TimedReply { time, reply, no_room: no_room.then_some(true), child, wall_ms }))
     }

@@ -186,6 +186,11 @@ impl Proposer {
         if self.group.is_leader() { self.clock.stray_ms(self.group.group) } else { 0 }
     }
 
+    /// Returns how far the group's stamps are ahead of the voters' clocks, if this node leads.
+    pub(crate) fn lead_ms(&self) -> Option<i64> {
+        self.clock.lead_ms(self.group.group).filter(|_| self.group.is_leader())
+    }
+
     /// The latest stamp in the log or in the rows.
     fn last_stamp(&self) -> HybridTime {
         self.group.log().time().max(self.group.shard().time())

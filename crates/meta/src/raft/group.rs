@@ -18,6 +18,7 @@ use super::words::{
     Batch, Callback, Config, RaftEntry, Runtime, SnapshotMeta, from_log_entry, from_raft, from_raft_vote, stopped,
     to_raft, to_raft_vote,
 };
+use plinth_protocol::GROUP_SYSTEM;
 
 use crate::log::LogId;
 use crate::log::handle::GroupLog;
@@ -511,6 +512,14 @@ impl RaftGroup {
             let entry = LogEntry { id, kind, payload: payload.slice(at..at + length) };
             entries.push(from_log_entry(entry)?);
             at += length;
+        }
+        let ids = words.previous.into_iter().chain(entries.iter().map(|entry| from_raft(&entry.log_id)));
+        // After a recovery, a learner may have more than the survivor. Every setback of a voter shows in the system group.
+        if self.group == GROUP_SYSTEM
+            && self.log.with_view(|view| view.is_contradicted_by(words.vote.term, ids))
+            && self.status().voters.contains(&self.node)
+        {
+            return Err(self.wires.voter_registry.note_fork(words.vote.node));
         }
         let request = AppendEntriesRequest {
             vote: to_raft_vote(&words.vote),

@@ -421,7 +421,7 @@ fn step_of((entry, responder): EntryResponder<Config>) -> Step {
     Step { at: position_of(from_raft(&entry.log_id)), work, answer }
 }
 
-/// Whether voters, names or addresses may differ after this mutation.
+/// Whether voters, names, addresses or the calendar may differ after this mutation.
 fn changes_registry(mutation: &Mutation) -> bool {
     mutation.group == GROUP_SYSTEM
         && matches!(
@@ -430,6 +430,7 @@ fn changes_registry(mutation: &Mutation) -> bool {
                 | Command::Cluster(ClusterCommand::RegisterNode(_))
                 | Command::Cluster(ClusterCommand::AdmitNode(_))
                 | Command::Cluster(ClusterCommand::AnnounceAddress(_))
+                | Command::Cluster(ClusterCommand::CorrectTime(_))
                 | Command::Cluster(ClusterCommand::RecordVoter(_))
                 | Command::Cluster(ClusterCommand::SetVoters(_))
                 | Command::Cluster(ClusterCommand::Recover(_))

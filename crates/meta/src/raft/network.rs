@@ -96,7 +96,7 @@ impl Wires {
     ) -> Result<(Bytes, Bytes), Failure> {
         let (from, expected) = (self.voter_registry.identity(), self.voter_registry.expected(peer.node));
         let wall_ms = Some(self.clock.wall_ms());
-        let time = if call == RaftCall::Append { self.clock.peek(group) } else { None };
+        let time = if call == RaftCall::Append { self.clock.told(group) } else { None };
         let (refused, address) =
             (self.voter_registry.refusal_of(peer.node), self.link.own_address().map(str::to_owned));
         let level = Some(FEATURE_LEVEL);
@@ -113,7 +113,7 @@ impl Wires {
         self.voter_registry.note_standing(peer.node, None);
         self.voter_registry.note_level(peer.node, reply.level);
         self.clock.note(peer.node, reply.wall_ms);
-        if let Some(time) = reply.time.filter(|_| self.clock.peek(group).is_none()) {
+        if let Some(time) = reply.time.filter(|_| self.clock.told(group).is_none()) {
             self.clock.follow(group, time);
         }
         self.room.note_peer(peer.node, reply.no_room);

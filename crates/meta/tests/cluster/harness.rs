@@ -192,6 +192,7 @@ impl Cluster {
             pools: None,
             sets: Vec::new(),
             removed_moves: None,
+            calendar: Default::default(),
         };
         Cluster {
             network: LocalNetwork::new(),

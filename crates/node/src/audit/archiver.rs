@@ -181,7 +181,10 @@ impl Archiver {
         let place = |number| StreamPlace { stream: row.stream.clone(), number };
         let before_ms = self.retained_from_ms();
         let segments = self.client.segments(&place(0)).await?;
-        for segment in segments.iter().take_while(|it| it.stored.millis() < before_ms && it.last <= row.archived) {
+        for segment in segments
+            .iter()
+            .take_while(|it| self.client.calendar().date_ms(it.stored) < before_ms && it.last <= row.archived)
+        {
             // The lock does not count jumps of the clock, so it may outlast the date.
             if !self.client.unlock_segment(segment).await? {
                 break;

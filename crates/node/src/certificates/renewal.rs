@@ -129,6 +129,7 @@ impl Renewal {
 
     async fn look(&mut self) {
         self.take_file().await;
+        self.take_back_early_renewal().await;
         self.write().await;
         self.remind();
         let map = self.peers.client().map(plinth_client::Client::map);
@@ -156,6 +157,33 @@ impl Renewal {
             let ends = crate::certificates::identity::moment_text(self.certificate.valid_until());
             tracing::warn!(event = "certificate_not_renewed", %failure, ends, due, "no metadata node signs");
             self.retry = Some(Instant::now() + pause);
+        }
+    }
+
+    /// Returns to the previous certificate if the present one is not valid yet. It was renewed while the clocks were ahead, and
+    /// since their correction no other node accepts it.
+    async fn take_back_early_renewal(&mut self) {
+        if wall_clock() >= self.certificate.valid_from() {
+            return;
+        }
+        let file = self.previous_file();
+        let Ok(Ok(chain)) = tokio::task::spawn_blocking(move || files::read_text(&file)).await else { return };
+        // If that one is not valid either, the node's readiness says what is wrong.
+        if self.take(chain).await.is_ok() {
+            tracing::warn!(event = "renewal_taken_back", "the certificate is not valid yet; the one before it is used");
+        }
+    }
+
+    fn previous_file(&self) -> PathBuf {
+        self.chain_file.with_extension("previous.pem")
+    }
+
+    /// Saves the chain in use before it is replaced. A renewal does not depend on that.
+    async fn keep_previous(&self) {
+        let (file, chain) = (self.previous_file(), self.certificate.chain_pem().to_owned());
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || files::write_public(&file, chain.as_bytes())).await
+        {
+            tracing::warn!(%error, "the certificate before the renewal can't be kept");
         }
     }
 
@@ -229,6 +257,7 @@ impl Renewal {
         let renewed = renewed.trusting(self.certificate.roots())?;
         let chain = renewed.chain_pem().to_owned();
         // What is signed is used even where it cannot be kept yet: a start before it can then finds the old one.
+        self.keep_previous().await;
         self.unwritten = Some(chain);
         self.write().await;
         self.recorded = Some(renewed.facts().serial);

@@ -1,4 +1,4 @@
-//! Takes disks into service whose drives are mounted after the node's start, as when a Tang server is late.
+//! Takes disks into service whose drives are mounted after the node's start, as when a Tang server is late, or have hung then.
 
 use super::{KnownDisk, Memory, Obstacle, at, blocking, class, folder, lock};
 use crate::certificates::peers::PeerCheck;
@@ -33,6 +33,9 @@ async fn try_open(
     has_profile: bool,
     known: &KnownDisk,
 ) -> bool {
+    if memory.hangs(&known.path) {
+        return false;
+    }
     let (_alone, path) = (memory.adding.lock().await, &known.path);
     let Some((id, _)) = known.identity().filter(|_| at(storage, path).is_none()) else { return true };
     let host = storage.host().clone();

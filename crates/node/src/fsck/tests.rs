@@ -262,6 +262,7 @@ fn founding() -> Founding {
         pools: None,
         sets: Vec::new(),
         removed_moves: None,
+        calendar: Default::default(),
     };
     Founding { map, keys: vec![] }
 }

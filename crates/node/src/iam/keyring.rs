@@ -99,7 +99,7 @@ impl ClusterKeys {
     }
 
     fn group_ms(&self) -> u64 {
-        self.client.group_time(GROUP_SYSTEM).unwrap_or_else(|| self.client.now()).millis()
+        self.client.system_ms()
     }
 
     fn keep(&self, id: &str, entry: Cached) -> Found {

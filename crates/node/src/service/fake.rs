@@ -76,6 +76,7 @@ pub fn map(disks: Vec<DiskRecord>) -> ClusterMap {
         pools: None,
         sets: Vec::new(),
         removed_moves: None,
+        calendar: Default::default(),
     }
 }
 

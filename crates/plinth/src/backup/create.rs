@@ -172,7 +172,7 @@ fn notes(done: &Progress) -> String {
 fn report(pulled: &Pulled, fullness: Option<Fullness>, took: Duration) -> Report {
     let Pulled { manifest, why_full, gap_from, progress: done } = pulled;
     let (contents, seconds) = (&manifest.contents, took.as_secs_f64());
-    let (earliest, latest) = (contents.earliest.millis(), contents.latest.millis());
+    let (earliest, latest) = (contents.calendar.date_ms(contents.earliest), contents.calendar.date_ms(contents.latest));
     let kind = why_full.as_ref().map_or_else(|| "incremental".into(), |why| format!("full: {why}"));
     let mut text = format!(
         "Backup {} ({kind}) restores {} to {}.\n{} in {seconds:.1} s.\n",
@@ -187,7 +187,7 @@ fn report(pulled: &Pulled, fullness: Option<Fullness>, took: Duration) -> Report
     ));
     text.extend(contents.shards.iter().map(|span| format!("It has only these shards: {span}\n")));
     if let Some(end) = gap_from {
-        let from = time_text(end.millis());
+        let from = time_text(contents.calendar.date_ms(*end));
         text.push_str(&format!("No backup in this repository has the times from {from} until this one begins.\n"));
     }
     text.push_str(&notes(done));

@@ -151,7 +151,7 @@ async fn tell_source(agent: &Agent, shards: Option<ShardSpan>, failure: Option<&
 
 /// Returns whether so much time has gone by since the source has heard of a drill that passed, and there is a backup.
 async fn is_due(agent: &Agent, every: Duration) -> Result<bool, Error> {
-    let client = source(agent).await?;
+    let client = source(agent).await?.in_dates();
     let grants = client.grants(GROUP_SYSTEM, plinth_admin::operator::deadline()).await?;
     let own =
         grants.rows.iter().find(|row| row.grant.domain == client.config().node && row.backups.succeeded.is_some());

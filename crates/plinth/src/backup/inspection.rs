@@ -5,6 +5,7 @@ use super::answers;
 use clap::Args;
 use plinth_admin::columns::table;
 use plinth_admin::report::Report;
+use plinth_backup::repository::calendar_of;
 use plinth_backup::repository::{BackupId, Folder, PublicKey, State, Summary, Verified, verify_signatures};
 use plinth_backup::seals::verify_seals;
 use plinth_diagnostics::answer::Time;
@@ -40,9 +41,14 @@ pub(super) fn chosen(state: &State, id: Option<BackupId>) -> Result<&Summary, Er
     id.map_or_else(|| state.backups.last().ok_or_else(none), |id| state.backup(id).map_err(repository_error))
 }
 
+/// Replaces the source's stamps by their dates.
+fn dated(state: State) -> State {
+    calendar_of(&state.backups).dated(state)
+}
+
 pub(super) async fn list(agent: &Agent) -> Result<Report, Error> {
     let repository = agent.repository().await?;
-    let state = repository.state().await.map_err(repository_error)?;
+    let state = dated(repository.state().await.map_err(repository_error)?);
     let has_ranges = state.backups.iter().any(|backup| backup.shards.is_some());
     let row = |backup: &Summary| {
         // Both as `--at` takes them, unless the backup covers no whole millisecond.
@@ -86,7 +92,7 @@ pub(super) async fn list(agent: &Agent) -> Result<Report, Error> {
 
 pub(super) async fn show(agent: &Agent, id: Option<BackupId>) -> Result<Report, Error> {
     let repository = agent.repository().await?;
-    let state = repository.state().await.map_err(repository_error)?;
+    let state = dated(repository.state().await.map_err(repository_error)?);
     let summary = chosen(&state, id)?;
     let manifest = repository.backup(summary.id).await.map_err(repository_error)?;
     let contents = &manifest.contents;

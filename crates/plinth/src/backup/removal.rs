@@ -143,7 +143,7 @@ pub(super) async fn prune(agent: &Agent, args: &PruneArgs) -> Result<Report, Err
 /// Says what erased data a purge may have left. An incremental backup has all data of its full backup, however new it is.
 fn purge_text(pruned: &Pruned) -> String {
     let kept = pruned.backups.iter().filter(|(_, reason)| reason.is_some());
-    let mut text = kept.map(|(backup, _)| backup.earliest).min().map_or_else(String::new, |earliest| {
+    let mut text = kept.map(|(backup, _)| backup.calendar.date(backup.earliest)).min().map_or_else(String::new, |earliest| {
         format!(
             "\nThe oldest kept full backup restores from {}. It began earlier, and has whatever was erased after it began.",
             time_text(earliest.millis())

@@ -236,14 +236,14 @@ pub async fn run(agent: &Agent, args: &RestoreArgs) -> Result<Report, Error> {
                 searched if searched > done => {
                     format!("looking for lost data: {searched} of {all} versions, {bytes} written")
                 }
-                _ => format!("restoring to {}: {done} of {all} versions, {bytes} written", exact_text(restore.at)),
+                _ => format!("restoring to {}: {done} of {all} versions, {bytes} written", exact_text(restore.date())),
             }
         };
         let resume =
             |error: Error| Error::new(error.code, format!("{}. The same command resumes the restore", error.text));
         watched(restore.run(), line).await.map_err(resume)?;
     }
-    let rpo_s = began_ms.saturating_sub(restore.at.millis()) as f64 / 1000.0;
+    let rpo_s = began_ms.saturating_sub(restore.date().millis()) as f64 / 1000.0;
     let mut report = report(&restore, &target.map().name, args.only_lost, (!args.dry_run).then_some(&*progress));
     let rto_s = began.elapsed().as_millis() as f64 / 1000.0;
     (report.answer.rpo_seconds, report.answer.rto_seconds) = (rpo_s, (!args.dry_run).then_some(rto_s));
@@ -338,7 +338,7 @@ fn check_time_is_meant(args: &RestoreArgs, restore: &Restore, target: ClusterId)
     let text = format!(
         "{name} exists: say to which time it goes back, by --at TIME, --at before-deletes or --at now ({}). Restore over it with \
          --confirm {name}, or beside it with --as NAME{notes}",
-        exact_text(restore.at)
+        exact_text(restore.date())
     );
     Err(Error::new(ErrorCode::Conflict, text))
 }
@@ -362,7 +362,7 @@ fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Pr
     let Forecast { accounts, buckets, versions, bytes, lost, lost_names, left_out, notes, over, resumes, .. } =
         &restore.forecast;
     let Forecast { erased, not_restored, .. } = &restore.forecast;
-    let (at, backup, source) = (exact_text(restore.at), restore.backup.id, &restore.backup.contents.cluster_name);
+    let (at, backup, source) = (exact_text(restore.date()), restore.backup.id, &restore.backup.contents.cluster_name);
     let verb = verb(only_lost, progress, &restore.forecast);
     let mut text = format!(
         "{verb} {}, {}, {} ({}) {} {target}\n\

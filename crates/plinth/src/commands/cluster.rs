@@ -4,12 +4,12 @@ use super::invocation::commands;
 use super::local::{CertifyOperator, CertifyServer, RecoverCluster, ReissueCertificates};
 use crate::prepare::PrepareArgs;
 use plinth_admin::cluster::requests::{
-    AddDisk, AddToPool, AddVoter, ApplyLayout, CheckStop, CheckUpgrade, ConfirmClock, CordonNode, CorruptDisk,
-    CreatePool, CreateToken, DenyNode, Drain, FinalizeUpgrade, ListCertificates, ListDisks, ListNodes, ListPlans,
-    ListPools, ListShards, ListTokens, LocateDisk, MapClass, MoveShard, PauseUpgrade, PlanLayout, ReindexShard,
-    RemoveNode, RemovePool, RemoveVoter, ReplaceDisk, RetireDisk, ReturnDisk, RevokeCertificate, RevokeToken,
-    SetDailyPacking, SetDomain, ShowDisk, ShowLayout, ShowNode, ShowPacks, ShowPlacement, ShowRaft, ShowUpgrade,
-    SplitShard, StartNode, StartUpgrade, StopNode, UncordonNode, UndenyNode, UnmapClass, WipeDisk,
+    AddDisk, AddToPool, AddVoter, ApplyLayout, CheckStop, CheckUpgrade, ConfirmClock, CordonNode, CorrectClock,
+    CorruptDisk, CreatePool, CreateToken, DenyNode, Drain, FinalizeUpgrade, ListCertificates, ListDisks, ListNodes,
+    ListPlans, ListPools, ListShards, ListTokens, LocateDisk, MapClass, MoveShard, PauseUpgrade, PlanLayout,
+    ReindexShard, RemoveNode, RemovePool, RemoveVoter, ReplaceDisk, RetireDisk, ReturnDisk, RevokeCertificate,
+    RevokeToken, SetDailyPacking, SetDomain, ShowDisk, ShowLayout, ShowNode, ShowPacks, ShowPlacement, ShowRaft,
+    ShowUpgrade, SplitShard, StartNode, StartUpgrade, StopNode, UncordonNode, UndenyNode, UnmapClass, WipeDisk,
 };
 
 commands! {
@@ -231,6 +231,11 @@ commands! {
         /// Run it after all metadata nodes were down for a long time, but never while their clocks are wrong. After
         /// `raft recover`, run it once you have checked that the data you need is there.
         Confirm(ConfirmClock),
+        /// Sets the cluster's time back after the metadata nodes have started with clocks that were ahead.
+        ///
+        /// Correct their clocks first. Everything that was written since the jump gets its true date. No lock ends
+        /// earlier, and versions keep their order. It can't be undone.
+        Correct(CorrectClock),
     }
 
     /// Placement commands.

@@ -279,5 +279,9 @@ features! {
         RebuildsOnSources,
         /// A disk that may be an older copy of itself counts as incomplete until a census has checked it.
         DoubtedDisks,
+        /// Groups remember the gaps in their logs, and an operator can take a jump of the cluster's time out of its dates.
+        CorrectedTime,
+        /// The record of a voter names the session of its boot.
+        VoterSessions,
     }
 }

@@ -319,6 +319,8 @@ record! {
         28 -> sets: Vec<MetaSet>,
         /// The moves of slots in the placement groups that have left the map.
         29 -> removed_moves: Option<u64>,
+        /// Gives the dates of the cluster's stamps.
+        30 -> calendar: super::calendar::Calendar,
     }
 }
 

@@ -1,6 +1,7 @@
 //! Records about the cluster itself: its map, its members, and their reports.
 
 pub mod authorities;
+pub mod calendar;
 pub(crate) mod feature;
 pub mod inspection;
 pub(crate) mod joining;

@@ -57,6 +57,10 @@ record! {
         /// The time of a recovery that no census has checked, in milliseconds. The shard may not know of some rewrites, so
         /// a stripe without a row may be the last copy of an object.
         50 -> unchecked_recovery_ms: Option<u64>,
+        /// The longest gaps in the group's log, oldest first.
+        51 -> gaps: Vec<super::calendar::LogGap>,
+        /// The offset of the calendar that the group knows; absent if that has no corrections.
+        52 -> offset_ms: Option<u64>,
     }
 }
 

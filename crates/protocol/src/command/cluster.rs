@@ -92,6 +92,10 @@ choice! {
         /// Puts nodes into another failure domain.
         177 => SetDomain(SetDomain),
         700 => ChangePools(crate::cluster::pools::PoolChange),
+        /// A leader's note to its own group.
+        902 => NoteClock(crate::cluster::calendar::ClockNote),
+        /// Replaces the cluster's calendar by one with more corrections, each within a gap of the system group's log.
+        903 => CorrectTime(crate::cluster::calendar::Calendar),
     }
 }
 
@@ -242,6 +246,8 @@ record! {
         3 => boot: u64,
         /// Every log record up to this sequence number was durable at the voter.
         4 => floor: u64,
+        /// Drawn at that start. It tells two copies apart that have counted to the same boot. From feature level 22 on.
+        5 -> session: Option<u64>,
     }
 }
 

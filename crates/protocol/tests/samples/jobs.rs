@@ -122,4 +122,5 @@ pub fn rewrites(samples: &mut Samples) {
     samples.grown(WHEN, ShardStat { unchecked_recovery_ms: Some(300), ..super::queries::shard_stat() });
     let cursor = plinth_protocol::bucket::lifecycle::LifecycleCursor::default();
     samples.grown(WHEN, plinth_protocol::bucket::lifecycle::LifecycleCursor { awaited: Some("room".into()), ..cursor });
+    super::clock::add(samples);
 }

@@ -3,6 +3,7 @@
 pub mod admin;
 pub mod archive;
 pub mod audit;
+pub mod clock;
 pub mod commands;
 pub mod controls;
 pub mod damage;

@@ -223,6 +223,8 @@ pub fn shard_stat() -> ShardStat {
         narrow: None,
         wrong_index: None,
         unchecked_recovery_ms: None,
+        gaps: Vec::new(),
+        offset_ms: None,
         packs: None,
     }
 }

@@ -94,6 +94,7 @@ pub fn map() -> ClusterMap {
         pools: None,
         sets: Vec::new(),
         removed_moves: None,
+        calendar: Default::default(),
     }
 }
 
@@ -152,7 +153,13 @@ pub fn revoked() -> RevokedCertificate {
 }
 
 pub fn voter() -> VoterRecord {
-    VoterRecord { node: NodeId(1), log: 0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10, boot: 5, floor: 123_456 }
+    VoterRecord {
+        node: NodeId(1),
+        log: 0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10,
+        boot: 5,
+        floor: 123_456,
+        session: None,
+    }
 }
 
 pub fn disk_boot() -> DiskBoot {

@@ -90,7 +90,9 @@ impl Seen {
         self.condemned.extend(keys.iter().filter(|key| !self.since.contains_key(*key)).filter(is_condemned).cloned());
         for key in keys {
             self.since.entry(key).or_insert_with_key(|key| {
-                let ordered = replica.row::<DeferredDelete>(Family::Deletes, key).map_or(0, |row| row.at.millis());
+                let calendar = replica.shard().map(|shard| shard.calendar().clone()).unwrap_or_default();
+                let ordered =
+                    replica.row::<DeferredDelete>(Family::Deletes, key).map_or(0, |row| calendar.date_ms(row.at));
                 let waited = Duration::from_millis(world.now_ms().saturating_sub(ordered));
                 *first_seen.entry(key.clone()).or_insert(now.saturating_sub(waited.min(COMMIT_MAX)))
             });

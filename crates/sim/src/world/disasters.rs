@@ -1,6 +1,7 @@
 //! Accidents for which a cluster needs its operator: a drive that dies, and the loss of a majority of the voters.
 
 use super::World;
+use crate::computer::Image;
 use crate::disk::FOLDER;
 use crate::node::meta_config;
 use plinth_meta::survivor;
@@ -25,6 +26,19 @@ impl World {
         self.kill(node);
         self.trace.note(format_args!("the drives of {} die", self.name(node)));
         self.machines[&node].disks.destroy();
+        self.restart(node);
+    }
+
+    /// Copies all that a stopped node's machine stores.
+    pub fn image(&self, node: NodeId) -> Image {
+        self.machines[&node].image()
+    }
+
+    /// Starts a node again from an earlier image of its machine.
+    pub fn set_back(&mut self, node: NodeId, image: Image) {
+        self.crash(node);
+        self.trace.note(format_args!("{} is set back", self.name(node)));
+        self.machines[&node].set_back(image);
         self.restart(node);
     }
 

@@ -62,9 +62,8 @@ impl<V: View> Apply<'_, V> {
 
     /// Returns what a command does, if it needs a second person.
     fn statement(&self, security: &Security, command: &Command) -> Result<Option<String>, StateError> {
-        let rounded = |until_ms: u64, unit_ms: u64| {
-            until_ms.saturating_sub(self.now.millis()).saturating_add(unit_ms / 2) / unit_ms
-        };
+        let rounded =
+            |until_ms: u64, unit_ms: u64| until_ms.saturating_sub(self.date_ms()).saturating_add(unit_ms / 2) / unit_ms;
         Ok(Some(match command {
             Command::Access(AccessCommand::PutOperator(row)) => {
                 let (days, how) = (rounded(row.ends_ms, DAY_MS), if row.needs_login { "with" } else { "without" });
@@ -86,7 +85,7 @@ impl<V: View> Apply<'_, V> {
                 format!(
                     "make a join token for {}, valid {} minutes",
                     roles.join(","),
-                    rounded(token.expires.millis(), 60_000)
+                    rounded(self.calendar().date_ms(token.expires), 60_000)
                 )
             }
             Command::Cluster(ClusterCommand::RecordCertificate(row))
@@ -131,7 +130,7 @@ impl<V: View> Apply<'_, V> {
 
     /// Words a lifetime. It is rounded, since each try of a command counts it from its own time.
     pub(crate) fn days_until(&self, end_ms: u64) -> String {
-        format!("up to {} days", end_ms.saturating_sub(self.now.millis() + END_SLACK_MS).div_ceil(DAY_MS))
+        format!("up to {} days", end_ms.saturating_sub(self.date_ms() + END_SLACK_MS).div_ceil(DAY_MS))
     }
 
     /// Returns the pools, and the code of the default one.
@@ -212,7 +211,7 @@ impl<V: View> Apply<'_, V> {
         }
         // Terms have ended, and nobody is left to approve.
         if let Command::Access(AccessCommand::PutOperator(row)) = command
-            && security.approvers(self.now.millis()) < 2
+            && security.approvers(self.date_ms()) < 2
         {
             let is_emergency = security.operator(person).is_some_and(|it| it.role == OperatorRole::Emergency);
             if !security.is_strict || (is_emergency && row.role == OperatorRole::SecurityOfficer) {
@@ -223,11 +222,10 @@ impl<V: View> Apply<'_, V> {
             return Ok(Err(forbidden(text)));
         }
         let Some(statement) = self.statement(security, command)?.map(bounded) else { return Ok(Ok(None)) };
-        let (mut state, now) = (self.access_state()?, self.now);
+        let (mut state, now, date_ms) = (self.access_state()?, self.now, self.date_ms());
         let is_live = |it: &&Proposal| it.by == person && it.ends > now && it.state <= ProposalState::Approved;
         // An approval ends with the office of the approver.
-        let holds_office =
-            |row: &OperatorRow| row.is_active(now.millis()) && (row.role.approves() || !security.is_strict);
+        let holds_office = |row: &OperatorRow| row.is_active(date_ms) && (row.role.approves() || !security.is_strict);
         let counts = |name: &String| security.operator(name).is_some_and(holds_office);
         let own = state
             .proposals
@@ -310,7 +308,7 @@ impl<V: View> Apply<'_, V> {
             return Ok(refuse(RefusalKind::NoSuchAccess, format!("there is no proposal {id}")));
         };
         let may_approve =
-            security.operator(person).is_some_and(|row| row.role.approves() && row.is_active(now.millis()));
+            security.operator(person).is_some_and(|row| row.role.approves() && row.is_active(self.date_ms()));
         let why_not = match (proposal.by == person, verdict) {
             _ if proposal.ends <= now => "it has ended",
             _ if proposal.state >= verdict || proposal.state == ProposalState::Used => "it is decided already",

@@ -85,6 +85,7 @@ pub(crate) fn of_command(command: &Command) -> Permitted {
         ) => &[Operator, SecurityOfficer],
         Command::Cluster(
             ClusterCommand::ConfirmTime
+            | ClusterCommand::CorrectTime(_)
             | ClusterCommand::Cordon(_)
             | ClusterCommand::SetDomain(_)
             | ClusterCommand::ChangePools(_)

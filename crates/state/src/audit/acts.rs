@@ -174,12 +174,20 @@ impl Words<'_> {
         })
     }
 
+    fn date_ms(&self, stamp: plinth_protocol::HybridTime) -> u64 {
+        let header: Option<crate::store::rows::MapHeader> = self.row(&row_keys::header());
+        header.map_or(stamp.millis(), |header| header.calendar.date_ms(stamp))
+    }
+
     fn cluster_command(&self, command: &ClusterCommand) -> Option<Act> {
         use ClusterCommand::*;
         let token = |hash: &[u8; 32]| named("token", hex(&hash[..6]));
         let disks = |ids: &[DiskId]| ids.iter().map(|id| self.disk(*id)).collect::<Vec<_>>().join(" ");
         Some(match command {
             ConfirmTime => act("ConfirmClock", cluster(), ""),
+            CorrectTime(it) => {
+                act("CorrectClock", cluster(), format!("dates are {} s before stamps", it.offset_ms() / 1000))
+            }
             Cordon(it) => {
                 let action = if it.reason.is_some() { "CordonNode" } else { "UncordonNode" };
                 because(it.reason.as_deref().unwrap_or_default(), act(action, self.node(it.node), ""))
@@ -238,9 +246,9 @@ impl Words<'_> {
             SetDiskState(it) => act("SetState", named("disk", self.disk(it.disk)), format!("{:?}", it.state)),
             MarkDisk(it) => act("MarkDisk", named("disk", self.disk(it.disk)), format!("{:?} {}", it.mark, it.is_set)),
             // A recovery is written offline, and records itself.
-            Recover(_) | RaiseFence(_) | RaiseRules(_) | RegisterWriter(_) | Found(_) | RegisterDisk(_)
-            | HintDisk(_) | EndEjection(_) | EndRestrictions(_) | RecordVoter(_) | AnnounceAddress(_)
-            | SettleRebuilt(_) | EndMoves(_) | RecordDisk(_) => return None,
+            NoteClock(_) | Recover(_) | RaiseFence(_) | RaiseRules(_) | RegisterWriter(_) | Found(_)
+            | RegisterDisk(_) | HintDisk(_) | EndEjection(_) | EndRestrictions(_) | RecordVoter(_)
+            | AnnounceAddress(_) | SettleRebuilt(_) | EndMoves(_) | RecordDisk(_) => return None,
         })
     }
 
@@ -336,7 +344,7 @@ impl Words<'_> {
                 format!("{} for {}", variant(&it.change), it.queue.destination),
             ),
             RecoverKeys(it) => {
-                let to = plinth_audit::search::time_text(it.moment.at.millis());
+                let to = plinth_audit::search::time_text(self.date_ms(it.moment.at));
                 act("RecoverBucket", self.bucket(it.moment.bucket), format!("to {to}, below \"{}\"", it.prefix))
             }
             FillIn(_) | FinishDeletes(_) | TakeApart | Repack(_) | Transition(_) | LearnMoves(_) | ScanMoved

@@ -45,7 +45,7 @@ pub(crate) fn all<V: View>(view: &V) -> Result<Grants, StateError> {
 
 /// Returns for how long an agent has copied nothing, and whether deleted data stays for that reason alone.
 fn lag(following: &Following, shard: &ShardRow, now: HybridTime) -> (u64, bool) {
-    let lag_ms = now.before(shard.expiry_held_ms.unwrap_or(0)).millis().saturating_sub(following.copied.millis());
+    let lag_ms = shard.calendar().between_ms(following.copied, now.before(shard.expiry_held_ms.unwrap_or(0)));
     (lag_ms, shard.safe_point.as_ref().is_some_and(|point| lag_ms > point.periods.retention_ms))
 }
 

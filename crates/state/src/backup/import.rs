@@ -258,7 +258,7 @@ impl<V: View> Apply<'_, V> {
         if over.is_none() {
             return Ok(own.map(|lock| Box::new(ObjectLock { jumped_ms: self.confirmed_jumps(), ..lock })));
         }
-        let retention = own.and_then(|lock| lock.retention).filter(|it| it.until_ms > self.expiry_now.millis());
+        let retention = own.and_then(|lock| lock.retention).filter(|it| it.until_ms > self.earliest_date_ms());
         self.new_lock(bucket, Some(&ObjectLock { retention, ..own.unwrap_or_default() }))
     }
 

@@ -17,7 +17,7 @@ const ENDED_AT_ONCE: usize = 100;
 
 impl<V: View> Apply<'_, V> {
     fn now_s(&self) -> u64 {
-        self.now.millis() / 1000
+        self.date_ms() / 1000
     }
 
     /// Writes a certificate down. The first one of a node also tells its key; one of another key is refused.

@@ -31,10 +31,14 @@ impl<V: View> Apply<'_, V> {
         }
         let mut row = self.disk_history(boot.disk)?;
         let known = row.record.boot.as_ref();
+        let registered: Option<DiskRecord> = self.read(Family::Registry, &row_keys::disk(boot.disk))?;
         if let Some(why) = known.and_then(|known| outdated(known, boot)) {
+            // Its next start has a higher count. Only a file on the disk keeps that from being taken, and writing it can fail.
+            if registered.is_some_and(|disk| disk.node == boot.node && !is_lost(&disk)) {
+                self.doubt_disk(boot.disk)?;
+            }
             return Ok(refuse(RefusalKind::OutdatedDisk, why));
         }
-        let registered: Option<DiskRecord> = self.read(Family::Registry, &row_keys::disk(boot.disk))?;
         if let Some(disk) = registered.filter(|disk| disk.node != boot.node) {
             return Ok(refuse(RefusalKind::ForeignDisk, format!("it is {}, a disk of another node", disk.name)));
         }

@@ -1,6 +1,7 @@
 //! The rules for the cluster map: nodes, disks and certificates, and the planners of placement groups.
 
 pub(crate) mod certificates;
+mod clock;
 pub(crate) mod disk_history;
 pub mod exposure;
 pub mod layout;

@@ -403,6 +403,7 @@ mod tests {
             pools: None,
             sets: Vec::new(),
             removed_moves: None,
+            calendar: Default::default(),
         };
         let plan = plan(&map, Code::new(1, 2)).unwrap();
         assert_eq!((plan.code, plan.add[0].code, plan.add[0].disks.len()), (None, Code::new(1, 2), 3));

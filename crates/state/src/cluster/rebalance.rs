@@ -257,6 +257,7 @@ mod tests {
             pools: None,
             sets: Vec::new(),
             removed_moves: None,
+            calendar: Default::default(),
         };
         grow(&mut map, nodes);
         map

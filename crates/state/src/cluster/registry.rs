@@ -107,7 +107,11 @@ impl<V: View> Apply<'_, V> {
             pools: map.pools.clone(),
             sets: map.sets.clone(),
             removed_moves: map.removed_moves,
+            calendar: Default::default(),
         };
+        if map.has(Feature::CorrectedTime) {
+            self.remember_founding();
+        }
         self.put_header(&Kept::new(header));
         for node in &map.nodes {
             let row = NodeRow { node: NodeRecord { public_key: None, ..node.clone() }, public_key: node.public_key };

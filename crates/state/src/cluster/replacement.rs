@@ -312,6 +312,7 @@ mod tests {
             pools: None,
             sets: Vec::new(),
             removed_moves: None,
+            calendar: Default::default(),
         };
         map.pgs = placement::plan(&map, code).unwrap().add;
         map

@@ -59,6 +59,7 @@ pub fn founded(nodes: u64, disks: u64, code: Code) -> ClusterMap {
         pools: None,
         sets: Vec::new(),
         removed_moves: None,
+        calendar: Default::default(),
     };
     map.pgs = placement::plan(&map, code).expect("the test gives enough disks").add;
     map

@@ -101,7 +101,7 @@ impl<V: View> Apply<'_, V> {
 
     /// Has nobody hear a voter again. A node with other roles is denied, which can be taken back: its disks may be sound.
     pub(crate) fn give_voter_up(&mut self, map: &mut MapHeader, node: NodeId) -> Result<(), StateError> {
-        let never = VoterRecord { node, log: LOST_LOG, boot: u64::MAX, floor: u64::MAX };
+        let never = VoterRecord { node, log: LOST_LOG, boot: u64::MAX, floor: u64::MAX, session: None };
         self.put(Family::Registry, row_keys::voter(node), &never);
         self.forget_end_of_denial(node)?;
         let key = row_keys::node(node);

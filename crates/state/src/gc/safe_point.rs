@@ -38,8 +38,8 @@ impl<V: View> Apply<'_, V> {
         let mut point = self.shard.record.safe_point.take().unwrap_or(first);
         point.periods = periods.clone();
         if self.shard.record.recovered.is_none() {
-            let (kept, copied) =
-                (self.expiry_now.before(periods.retention_ms), self.shard.record.archive.and_then(|it| it.copied));
+            let kept = self.calendar().before(self.expiry_now, periods.retention_ms);
+            let copied = self.shard.record.archive.and_then(|it| it.copied);
             point.at = point.at.max(copied.map_or(kept, |copied| copied.min(kept)));
         }
         for (place, row) in self.scan(Family::State, &KeyRange::of_prefix(&[row_keys::HOLD]), HOLDS_MAX)? {

@@ -12,7 +12,7 @@ impl<V: View> Apply<'_, V> {
         if let Err(error) = report.check() {
             return Ok(refuse(RefusalKind::Invalid, error.to_string()));
         }
-        let now_ms = self.now.millis();
+        let now_ms = self.date_ms();
         for one in &report.uses {
             self.change_activity(&one.key, |row| {
                 if one.service.is_some() {

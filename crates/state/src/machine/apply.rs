@@ -383,6 +383,7 @@ pub(crate) const EMPTY_SHARD: ShardRow = ShardRow {
     safe_point: None,
     recovered: None,
     unchecked_recovery_ms: None,
+    clock: None,
     indexes_skipped: None,
     condemned: None,
     damaged: None,

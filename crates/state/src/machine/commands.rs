@@ -144,6 +144,8 @@ commands! { apply, request, whole:
         RaiseFence(writer) => Shards, NOBODY, Base, Ok(apply.raise_fence(*writer));
         RaiseRules(rules) => Shards, NOBODY, match *rules { ..=RULES_STRICT => StrictRules, RULES_METERED => Metering, RULES_SPLIT_SAFE => SplitSafeRules, _ => SiteChecks }, Ok(apply.raise_rules(*rules));
         ConfirmTime => All, OPERATORS, StrictRules, Ok(apply.confirm_time());
+        NoteClock(note) => All, NOBODY, CorrectedTime, Ok(apply.note_clock(note));
+        CorrectTime(calendar) => System, OPERATORS, CorrectedTime, apply.correct_time(calendar);
         Recover(recovery) => All, NOBODY, SurvivorRecovery, apply.recover(recovery);
         RegisterWriter(node) => System, GATEWAYS, Base, apply.register_writer(*node);
         Found(founding) => System, NOBODY, Base, apply.found(founding);

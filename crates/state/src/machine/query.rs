@@ -44,7 +44,8 @@ pub(crate) fn answer<V: View>(view: &OwnRows<V>, group: GroupId, query: &Query) 
     if let Query::Home(bucket) = query {
         return Ok(home_of(view, group, *bucket)?.map_or(Reply::Absent(RefusalKind::NoSuchBucket), Reply::Home));
     }
-    let of_any = matches!(query, Query::Grants | Query::Rows(_) | Query::RowDigests(_) | Query::Archive(_));
+    let of_any =
+        matches!(query, Query::ShardStat | Query::Grants | Query::Rows(_) | Query::RowDigests(_) | Query::Archive(_));
     if !of_any && of_system(query) != (group == GROUP_SYSTEM) {
         return Err(Failure::new(FailureKind::Invalid, "the query is for another kind of group"));
     }
@@ -468,6 +469,8 @@ fn shard_stat<V: View>(view: &V, group: GroupId) -> Answered {
         unsettled: shard.as_ref().and_then(|shard| shard.unsettled),
         leftovers: deletes::has_leftovers(view, shard.as_ref().and_then(|shard| shard.left_at))?,
         unchecked_recovery_ms: shard.as_ref().and_then(|shard| shard.unchecked_recovery_ms),
+        gaps: shard.as_ref().and_then(|shard| Some(shard.clock.as_ref()?.gaps.clone())).unwrap_or_default(),
+        offset_ms: shard.as_ref().map(|shard| shard.calendar().offset_ms()).filter(|offset_ms| *offset_ms > 0),
         recovered: shard.as_ref().and_then(|shard| shard.recovered.clone()),
         condemned: shard.as_ref().and_then(|shard| shard.condemned),
         damaged: shard.as_ref().and_then(|shard| shard.damaged),
@@ -533,6 +536,7 @@ fn bare_map<V: View>(view: &V, header: MapHeader) -> Result<ClusterMap, StateErr
         pools: header.pools,
         sets: header.sets,
         removed_moves: header.removed_moves,
+        calendar: header.calendar,
     })
 }
 

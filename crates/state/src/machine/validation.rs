@@ -268,7 +268,9 @@ fn check_command(command: &Command) -> Checked {
         Command::Cluster(ClusterCommand::AnnounceAddress(announced)) => {
             check_that(announced.address.len() <= ADDRESS_BYTES_MAX, "address")
         }
-        Command::Cluster(ClusterCommand::ConfirmTime | ClusterCommand::EndMoves(_))
+        // A calendar is checked when it is decoded.
+        Command::Cluster(ClusterCommand::NoteClock(_) | ClusterCommand::CorrectTime(_))
+        | Command::Cluster(ClusterCommand::ConfirmTime | ClusterCommand::EndMoves(_))
         | Command::Cluster(ClusterCommand::RaiseFence(_))
         | Command::Cluster(ClusterCommand::RaiseRules(_))
         | Command::Cluster(ClusterCommand::SetNodeState(_))

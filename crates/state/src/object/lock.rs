@@ -10,18 +10,20 @@ use crate::store::row_keys;
 use crate::store::rows::{AppliedRow, ShardRow};
 use crate::store::{Family, View};
 use plinth_env::{InjectedFault, injected};
+use plinth_protocol::cluster::calendar::GAP_MS_MIN;
 use plinth_protocol::meta::{Refusal, RefusalKind, RetentionChange};
 use plinth_protocol::object::ObjectRow;
 use plinth_protocol::object::lock::{LegalHold, ObjectLock, Retention, RetentionMode};
 use plinth_protocol::{BucketId, HybridTime};
 
-/// A longer time between two entries counts as a jump. The leader of a shard writes one each minute, to move the safe point.
-const JUMP_MS_MIN: u64 = 10 * 60 * 1000;
-
 /// Returns the retention of a lock, unless it has ended.
 fn running(lock: &ObjectLock, shard: &ShardRow, now: HybridTime) -> Option<Retention> {
-    let jumps_ms = shard.jumped_ms.unwrap_or(0).saturating_sub(lock.jumped_ms.unwrap_or(0));
-    lock.retention.filter(|retention| now.millis().saturating_sub(jumps_ms) < retention.until_ms)
+    let jumped_before_ms = lock.jumped_ms.unwrap_or(0);
+    let jumps_ms = shard.jumped_ms.unwrap_or(0).saturating_sub(jumped_before_ms);
+    // A correction has taken its part of these jumps out of the date already.
+    let uncorrected_ms = jumps_ms.saturating_sub(shard.corrected_since_ms(jumped_before_ms));
+    let doubted_ms = shard.calendar().offset_ms().saturating_add(uncorrected_ms).max(shard.ahead_ms());
+    lock.retention.filter(|retention| now.millis().saturating_sub(doubted_ms) < retention.until_ms)
 }
 
 fn locked(text: &str) -> Refusal {
@@ -40,7 +42,7 @@ pub(crate) fn still_protects<V: View>(view: &V, lock: &ObjectLock) -> Result<boo
 impl<V: View> Apply<'_, V> {
     /// Takes note of the time since the entry before.
     pub(crate) fn note_gap(&mut self, gap_ms: u64) {
-        if let Some(jumped_ms) = self.shard.record.jumped_ms.as_mut().filter(|_| gap_ms > JUMP_MS_MIN) {
+        if let Some(jumped_ms) = self.shard.record.jumped_ms.as_mut().filter(|_| gap_ms > GAP_MS_MIN) {
             count_up(jumped_ms, gap_ms);
         }
     }
@@ -91,7 +93,7 @@ impl<V: View> Apply<'_, V> {
         let default = rule.default.map(|default| Retention {
             mode: default.mode,
             // From the later of the two times, in case that the jump between them is true.
-            until_ms: self.now.millis().saturating_add(default.period_ms()),
+            until_ms: self.date_ms().saturating_add(default.period_ms()),
         });
         let lock = ObjectLock { retention: named.retention.or(default), jumped_ms: None, ..named };
         Ok((lock != ObjectLock::default()).then(|| Box::new(ObjectLock { jumped_ms: self.confirmed_jumps(), ..lock })))
@@ -118,7 +120,7 @@ impl<V: View> Apply<'_, V> {
     }
 
     fn check_future(&self, retention: Option<Retention>) -> Result<(), Refusal> {
-        match retention.is_some_and(|retention| retention.until_ms <= self.expiry_now.millis()) {
+        match retention.is_some_and(|retention| retention.until_ms <= self.earliest_date_ms()) {
             true => Err(refusal(RefusalKind::RetentionOver, "the retention would end in the past")),
             false => Ok(()),
         }

@@ -285,7 +285,7 @@ impl<V: View> Apply<'_, V> {
             let renew = |time: &mut Option<HybridTime>| *time = Some(now).max(time.map(HybridTime::next));
             let changed = &mut row.replicated.get_or_insert_default().changed;
             renew(&mut changed.tags);
-            if lock.retention.is_some_and(|it| it.until_ms > now.millis()) {
+            if lock.retention.is_some_and(|it| it.until_ms > self.date_ms()) {
                 renew(&mut changed.retention);
             }
             if lock.legal_hold == Some(LegalHold::On) {

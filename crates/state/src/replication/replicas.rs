@@ -245,7 +245,7 @@ impl<V: View> Apply<'_, V> {
 
     /// Returns the lock that a replica names, without a retention that has ended on its way.
     pub(crate) fn running_lock(&self, lock: Option<&ObjectLock>) -> Option<Box<ObjectLock>> {
-        let retention = lock?.retention.filter(|retention| retention.until_ms > self.expiry_now.millis());
+        let retention = lock?.retention.filter(|retention| retention.until_ms > self.earliest_date_ms());
         Some(Box::new(ObjectLock { retention, ..*lock? })).filter(|lock| **lock != ObjectLock::default())
     }
 

@@ -275,6 +275,20 @@ record! {
         180 => packing: Option<PackCounting>,
         /// The time of a recovery that no census has checked, in milliseconds.
         190 => unchecked_recovery_ms: Option<u64>,
+        /// Absent before feature level 22.
+        200 => clock: Option<ClockRow>,
+    }
+}
+
+record! {
+    /// What a group knows about its time.
+    #[derive(Default)]
+    pub struct ClockRow {
+        1 => note: plinth_protocol::cluster::calendar::ClockNote,
+        /// The longest gaps in its log, oldest first.
+        2 => gaps: Vec<plinth_protocol::cluster::calendar::LogGap>,
+        /// For each correction: [`ShardRow::jumped_ms`] when the group took it, and the milliseconds that it skips.
+        3 => corrections: Vec<(u64, u64)>,
     }
 }
 
@@ -515,6 +529,7 @@ record! {
         27 => pools: Option<Box<plinth_protocol::cluster::pools::Pools>>,
         28 -> sets: Vec<plinth_protocol::cluster::sets::MetaSet>,
         29 -> removed_moves: Option<u64>,
+        30 => calendar: plinth_protocol::cluster::calendar::Calendar,
     }
 }
 

@@ -153,6 +153,7 @@ fn forged_registry_never_stops_the_system_group() {
         pools: None,
         sets: Vec::new(),
         removed_moves: None,
+        calendar: Default::default(),
     };
     let found = system.mutation(Command::Cluster(ClusterCommand::Found(Box::new(Founding { map, keys: vec![] }))));
     assert_eq!(check(GROUP_SYSTEM, &found).unwrap_err().kind, FailureKind::Invalid);

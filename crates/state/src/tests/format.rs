@@ -189,6 +189,7 @@ fn shard_rows_are_those_of_the_golden_file() {
         safe_point: None,
         recovered: None,
         unchecked_recovery_ms: None,
+        clock: None,
         indexes_skipped: None,
         condemned: None,
         damaged: None,
@@ -284,6 +285,7 @@ fn shard_rows_are_those_of_the_golden_file() {
                 "discarded-bucket",
                 rows::encode(&DiscardedBucket { at: object.modified, after: Some(Bytes::from_static(b"row")) }),
             ),
+            ("shard-with-clock", rows::encode(&ShardRow { clock: Some(clock_row()), ..shard.clone() })),
             ("shard-timed", rows::encode(&timed)),
             ("shard-recovered", rows::encode(&recovered)),
             ("expiring", rows::encode(&Expiring { issued: Some(HybridTime(22)) })),
@@ -446,6 +448,7 @@ fn full_founding() -> Founding {
         pools: None,
         sets: Vec::new(),
         removed_moves: None,
+        calendar: Default::default(),
     };
     Founding { map, keys: vec![full_access_key()] }
 }
@@ -471,6 +474,7 @@ fn registry_rows_are_those_of_the_golden_file() {
         pools: None,
         sets: Vec::new(),
         removed_moves: None,
+        calendar: Default::default(),
     };
     let bucket = BucketRow {
         bucket: BUCKET,
@@ -494,12 +498,16 @@ fn registry_rows_are_those_of_the_golden_file() {
         &[
             ("header", rows::encode(&header)),
             ("header-guarding-replicas", rows::encode(&MapHeader { guards_replicas: true, ..header.clone() })),
+            (
+                "header-with-calendar",
+                rows::encode(&MapHeader { calendar: clock_row().note.calendar, ..header.clone() }),
+            ),
             ("header-with-pools", rows::encode(&MapHeader { pools: Some(super::pools::cold()), ..header.clone() })),
             ("node", rows::encode(&NodeRow { node: full_node(), public_key: Some([4; 32]) })),
             ("disk", rows::encode(&full_disk())),
             ("pg", rows::encode(&full_pg())),
             ("shard", rows::encode(&full_registry_shard())),
-            ("voter", rows::encode(&VoterRecord { node: NodeId(1), log: 2, boot: 3, floor: 4 })),
+            ("voter", rows::encode(&VoterRecord { node: NodeId(1), log: 2, boot: 3, floor: 4, session: None })),
             ("writer", rows::encode(&WriterRow { node: NodeId(1), at: HybridTime(5) })),
             ("bucket", rows::encode(&bucket)),
             ("bucket-in-attempt", rows::encode(&numbered)),
@@ -653,7 +661,7 @@ fn system_commands_are_those_of_the_golden_file() {
         SetDiskState { disk: DiskId(9), state: Some(State::Up), used_bytes: Some(5), quarantined: Some(3) };
     let token = JoinTokenRow { hash: [7; 32], expires: HybridTime(5), roles: vec![Role::Meta], used: None };
     let register = RegisterNode { node: full_node(), public_key: Some([4; 32]) };
-    let voter = VoterRecord { node: NodeId(1), log: 2, boot: 3, floor: 4 };
+    let voter = VoterRecord { node: NodeId(1), log: 2, boot: 3, floor: 4, session: None };
     let [create_job, lease_job, report_job, control_job] = job_commands();
     assert_golden(
         "meta_system_commands.hex",
@@ -896,4 +904,11 @@ fn rows_of_versions_keep_their_bytes() {
             ("discarded-upload", rows::encode(&DiscardedUpload { at, from: None, version: None, lock })),
         ],
     );
+}
+
+fn clock_row() -> rows::ClockRow {
+    use plinth_protocol::cluster::calendar::{Calendar, ClockNote, Correction, LogGap};
+    let calendar = Calendar(vec![Correction { from_ms: 400, skipped_ms: 800_000 }]);
+    let (note, gaps) = (ClockNote { calendar, lead_ms: Some(900_000) }, vec![LogGap { from_ms: 300, to_ms: 900_000 }]);
+    rows::ClockRow { note, gaps, corrections: vec![(899_700, 800_000)] }
 }

@@ -7,6 +7,7 @@ use super::versions::{
 use super::*;
 use plinth_env::InjectedFault;
 use plinth_protocol::bucket::{BucketRules, Versioning};
+use plinth_protocol::cluster::calendar::{Calendar, ClockNote, LogGap};
 use plinth_protocol::object::lock::RetentionMode::{Compliance, Governance};
 use plinth_protocol::object::lock::{
     DAY_MS, DefaultRetention, LegalHold, LockRule, ObjectLock, Retention, RetentionMode,
@@ -206,4 +207,70 @@ fn a_bucket_without_object_lock_takes_no_lock() {
         assert_refused(shard.run(command.into()), RefusalKind::LockNotEnabled);
     }
     assert_refused(change(&mut shard, ObjectChange::LegalHold(LegalHold::On)), RefusalKind::LockNotEnabled);
+}
+
+const SEVEN_HOURS_MS: u64 = 7 * 3_600_000;
+
+fn note(shard: &mut Shard, calendar: &Calendar, lead_ms: Option<u64>) {
+    let note = ClockNote { calendar: calendar.clone(), lead_ms };
+    assert_eq!(shard.run(ClusterCommand::NoteClock(note).into()), Outcome::Done);
+}
+
+/// Lets the time jump, and returns the calendar that takes a part of that back.
+fn jump(shard: &mut Shard, calendar: &Calendar, jump_ms: u64, corrected_ms: u64) -> Calendar {
+    note(shard, calendar, None);
+    let from_ms = shard.now_ms;
+    advance(shard, jump_ms + 5_000);
+    calendar.corrected(corrected_ms, &[LogGap { from_ms, to_ms: shard.now_ms }])
+}
+
+/// Asserts that the version is locked until shortly before so much time has passed, and free soon after.
+fn assert_ends_after(shard: &mut Shard, ms: u64) {
+    const SLACK_MS: u64 = 20 * 60_000;
+    wait(shard, ms - SLACK_MS);
+    assert_refused(remove(shard, true), RefusalKind::ObjectLocked);
+    wait(shard, 2 * SLACK_MS);
+    assert!(matches!(remove(shard, false), Outcome::Removed(_)));
+}
+
+fn retain_instead_of_holding(shard: &mut Shard, until_ms: u64) {
+    object_row(retain(shard, Some((Compliance, until_ms)), false));
+    object_row(change(shard, ObjectChange::LegalHold(LegalHold::Off)));
+}
+
+#[test]
+fn a_retention_ends_at_its_true_time_whenever_it_is_set_around_a_correction() {
+    for jump_ms in [SEVEN_HOURS_MS, TEN_YEARS_MS] {
+        for set_at in ["before the jump", "before the correction", "after the correction", "without a correction"] {
+            let mut shard = protected(Protection::Held, false);
+            let set_if = |shard: &mut Shard, moments: &[&str]| {
+                if moments.contains(&set_at) {
+                    retain_instead_of_holding(shard, START_MS + 2 * 3_600_000);
+                }
+            };
+            set_if(&mut shard, &["before the jump"]);
+            let calendar = jump(&mut shard, &Calendar::default(), jump_ms, jump_ms);
+            note(&mut shard, &Calendar::default(), Some(jump_ms));
+            set_if(&mut shard, &["before the correction", "without a correction"]);
+            if set_at != "without a correction" {
+                note(&mut shard, &calendar, None);
+            }
+            set_if(&mut shard, &["after the correction"]);
+            assert_ends_after(&mut shard, 2 * 3_600_000);
+        }
+    }
+}
+
+#[test]
+fn a_correction_excuses_no_other_jump() {
+    let mut shard = protected(Protection::Held, false);
+    let first = jump(&mut shard, &Calendar::default(), 5 * DAY_MS, 5 * DAY_MS);
+    note(&mut shard, &first, None);
+    retain_instead_of_holding(&mut shard, UNTIL_MS);
+    let second = jump(&mut shard, &first, TEN_YEARS_MS, 60_000);
+    note(&mut shard, &second, None);
+    shard.run(ClusterCommand::ConfirmTime.into());
+    // Nor does an older calendar take a correction back.
+    note(&mut shard, &Calendar::default(), None);
+    assert_ends_after(&mut shard, 3 * DAY_MS);
 }

@@ -59,7 +59,7 @@ fn the_map_goes_on_with_one_voter_and_gives_the_others_up() {
     assert_eq!(map.denied_nodes, [NodeId(3)], "its disks may be sound: that can be taken back");
     let Reply::Voters(known) = system.query(Query::Voters) else { panic!() };
     assert_eq!(known.voters.iter().map(|voter| (voter.node.0, voter.log)).collect::<Vec<_>>(), [(2, 0), (3, 0)]);
-    let returns = VoterRecord { node: NodeId(2), log: 7, boot: 9, floor: 1_000 };
+    let returns = VoterRecord { node: NodeId(2), log: 7, boot: 9, floor: 1_000, session: None };
     assert_refused(system.run(Command::Cluster(ClusterCommand::RecordVoter(returns))), RefusalKind::VoterRefused);
 }
 

@@ -67,6 +67,7 @@ pub fn founding() -> Founding {
         pools: None,
         sets: Vec::new(),
         removed_moves: None,
+        calendar: Default::default(),
     };
     Founding { map, keys: vec![access_key("first")] }
 }
@@ -302,7 +303,7 @@ fn impossible_placement_groups_are_refused() {
 fn wiped_or_rolled_back_voters_are_refused() {
     let mut system = system();
     let voter = |log, boot, floor| {
-        Command::Cluster(ClusterCommand::RecordVoter(VoterRecord { node: NodeId(1), log, boot, floor }))
+        Command::Cluster(ClusterCommand::RecordVoter(VoterRecord { node: NodeId(1), log, boot, floor, session: None }))
     };
     let mut try_one = |log, boot, floor| matches!(system.run(voter(log, boot, floor)), Outcome::Done);
     assert!(try_one(7, 1, 100));
@@ -314,7 +315,7 @@ fn wiped_or_rolled_back_voters_are_refused() {
     assert!(!try_one(8, 3, 900), "another log");
     assert_refused(system.run(voter(8, 9, 900)), RefusalKind::VoterRefused);
     let Reply::Voters(list) = system.query(Query::Voters) else { panic!() };
-    assert_eq!(list.voters, [VoterRecord { node: NodeId(1), log: 7, boot: 2, floor: 150 }]);
+    assert_eq!(list.voters, [VoterRecord { node: NodeId(1), log: 7, boot: 2, floor: 150, session: None }]);
 }
 
 fn create(id: u64, name: &str, owner: &str) -> Command {

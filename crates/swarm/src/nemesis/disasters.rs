@@ -26,7 +26,7 @@ const LOOKS_MAX: usize = 30;
 const LOOK_PAUSE: Duration = Duration::from_secs(2);
 
 /// Waits until no stripe lacks a fragment, so that the next accident is one that the code tolerates.
-async fn await_redundancy(scene: &Scene) -> bool {
+pub(super) async fn await_redundancy(scene: &Scene) -> bool {
     for _ in 0..LOOKS_MAX {
         let queue = scene.site.plinth("repair queue").await;
         if queue.is_ok_and(|queue| queue.json["stripes"]["complete"] == true && queue.list("items").is_empty()) {
@@ -116,12 +116,14 @@ pub(super) async fn lose_voter(scene: &Scene, node: NodeId, lasts: Duration) {
     remove_voter(scene, node).await;
 }
 
-/// Adds a voter. That is refused while a shard is being split, or while the set's recovery is being recorded.
+/// Adds a voter. That is refused while a shard is being split or moved, or while the set's recovery is being recorded.
 async fn add_voter(scene: &Scene, node: NodeId, set: u32) {
     let line = format!("raft add {} --set {set}", scene.site.name(node));
     for _ in 0..LOOKS_MAX {
-        if scene.site.insist(&line).await.is_ok() {
-            return;
+        let Err(refusal) = scene.site.insist(&line).await else { return };
+        // A move that waits for the lost voter never ends, and the refusal names the command that cancels it.
+        if let Some((_, advice)) = refusal.to_string().split_once("Cancel the move with plinth ") {
+            let _ = scene.site.plinth(advice.split('.').next().unwrap_or_default()).await;
         }
         sleep(LOOK_PAUSE).await;
     }

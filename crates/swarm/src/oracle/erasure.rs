@@ -131,8 +131,10 @@ async fn demand_copies_named(scene: &Scene, order: &Order, what: &str, copies: &
     for (erased, contents) in order.contents.iter().filter(|(entry, _)| entry.bucket == order.bucket) {
         for bucket in scene.shadow.all() {
             let seen = scene.site.fetch(&bucket.name, &erased.key, false).await.unwrap_or_default();
-            let is_named =
-                ["snapshot:", "restored:"].iter().any(|kind| copies.contains(&&*format!("{kind}{}", bucket.name)));
+            // A restore that has overlapped the erasure is named with the time of its start.
+            let mut names = copies.iter().map(|copy| copy.split_once('@').map_or(*copy, |(name, _)| name));
+            let is_named = names
+                .any(|it| ["snapshot:", "restored:"].iter().any(|kind| it.strip_prefix(kind) == Some(&bucket.name)));
             if !is_named && seen.iter().any(|it| it.content.is_some_and(|content| contents.contains(&content))) {
                 let text =
                     format!("{}/{} is readable after {what}, whose copies are {copies:?}", bucket.name, erased.key);

@@ -101,6 +101,7 @@ impl Plan {
             },
             steps: Vec::new(),
             incidents: Vec::new(),
+            wrong_clocks: None,
             features,
         }
     }

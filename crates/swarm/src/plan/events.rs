@@ -106,6 +106,10 @@ pub enum Woe {
     CheckedStop,
     /// The same while the drives of a node hang.
     HungDrive(NodeId),
+    /// A copy of a storage node runs in its place, and then the original returns.
+    DisplacedStorage(NodeId),
+    /// The same with a voter, which is then replaced.
+    DisplacedVoter(NodeId),
     /// A node's drive dies, and is replaced.
     DeadDisk(NodeId),
     /// A voter is lost for good, and is replaced.
@@ -125,9 +129,19 @@ impl Woe {
             Woe::Fault(_) | Woe::KmsOutage | Woe::CheckedStop | Woe::HungDrive(_) => None,
             Woe::RackOutage(_) => Some(Feature::NarrowStripes),
             Woe::DeadDisk(_) | Woe::LostVoter(_) | Woe::LostDisks | Woe::WideOutage => Some(Feature::Replacements),
+            Woe::DisplacedStorage(_) | Woe::DisplacedVoter(_) => Some(Feature::Replacements),
             Woe::LostMajority(_) => Some(Feature::RaftRecover),
         }
     }
+}
+
+/// The voters start with clocks that are ahead, between the set-up and the active part.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct WrongClocks {
+    /// How far.
+    pub ahead: Duration,
+    /// Whether a second set goes on with the right clocks.
+    pub spares_second_set: bool,
 }
 
 /// A woe at its time.

@@ -1,6 +1,6 @@
 //! Draws what goes wrong in a run. One incident lasts at a time, so that only a disaster goes beyond what Plinth survives.
 
-use super::{ACTIVE, Incident, Plan, VOTERS, Woe};
+use super::{ACTIVE, Incident, Plan, VOTERS, Woe, WrongClocks};
 use crate::dice::Dice;
 use crate::feature::Feature;
 use plinth_journal::sim::SeededRng;
@@ -12,6 +12,10 @@ use std::time::Duration;
 const LONG_ONE_IN: u64 = 6;
 /// The number of the dice that draw hung drives.
 const HANG_DICE: u64 = 999;
+/// That of the dice that draw wrong clocks and displaced nodes.
+const MACHINE_DICE: u64 = 998;
+/// One run in so many begins with wrong clocks.
+const WRONG_CLOCKS_ONE_IN: u64 = 4;
 
 /// Draws the incidents, and adds the spare metadata nodes that their remedies need.
 pub(super) fn draw(plan: &mut Plan, has_disaster: bool, dice: &Dice) -> Vec<Incident> {
@@ -41,7 +45,32 @@ pub(super) fn draw(plan: &mut Plan, has_disaster: bool, dice: &Dice) -> Vec<Inci
     }
     let mut incidents = arrange(plan, wanted, dice);
     hang_drives(plan, &mut incidents);
+    let dice = Dice::new(plan.seed, MACHINE_DICE);
+    plan.wrong_clocks = dice.one_in(WRONG_CLOCKS_ONE_IN).then(|| draw_wrong_clocks(plan, &dice));
+    displace_nodes(&mut incidents, &dice);
     incidents
+}
+
+fn draw_wrong_clocks(plan: &Plan, dice: &Dice) -> WrongClocks {
+    // Nothing tells a jump of hours from an outage, and a day of lifecycle rules lasts only seconds here.
+    let has_rules = plan.has(Feature::Expiry) || plan.has(Feature::Transitions);
+    let hours = dice.pick([if has_rules { 48 } else { 7 }, 365 * 24]);
+    WrongClocks {
+        ahead: Duration::from_secs(hours * 3_600),
+        spares_second_set: !plan.second_set.is_empty() && dice.one_in(2),
+    }
+}
+
+/// Has copies displace some of the nodes that would have been lost.
+fn displace_nodes(incidents: &mut [Incident], dice: &Dice) {
+    for incident in incidents {
+        incident.woe = match incident.woe {
+            Woe::DeadDisk(node) if dice.one_in(2) => Woe::DisplacedStorage(node),
+            Woe::LostVoter(node) if dice.one_in(2) => Woe::DisplacedVoter(node),
+            _ => continue,
+        };
+        incident.lasts = dice.seconds(8..20);
+    }
 }
 
 /// Has drives hang in the place of some checked stops, pauses and sick disks. It has dice of its own, so that the other

@@ -62,7 +62,7 @@ kinds! {
         PrepareSnapshot | TakeSnapshot | ReturnRoom | GrantRoom | PauseAttempt => Drawn,
     }
     Cluster(ClusterCommand) {
-        RaiseFence | ConfirmTime | Recover | RegisterWriter | Found | RegisterDisk |
+        RaiseFence | ConfirmTime | NoteClock | CorrectTime | Recover | RegisterWriter | Found | RegisterDisk |
         SetDiskState | ChangePlacement | CreatePlan | CommitPlan | SetVoters | RecordVoter | SetLeaving | EndMoves |
         RecordDisk | SettleRebuilt | DecideState | HintDisk | EndEjection | Cordon | Restrict | EndRestrictions |
         MarkDisk | ChangePools => Drawn,

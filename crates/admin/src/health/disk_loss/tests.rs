@@ -61,6 +61,7 @@ fn cluster(nodes: u64, code: Code) -> ClusterMap {
         pools: None,
         sets: Vec::new(),
         removed_moves: None,
+        calendar: Default::default(),
     };
     map.pgs = placement::plan(&map, code).unwrap().add;
     map

@@ -280,6 +280,7 @@ fn empty_cluster() -> ClusterMap {
         pools: None,
         sets: Vec::new(),
         removed_moves: None,
+        calendar: Default::default(),
     }
 }
 

@@ -115,7 +115,8 @@ pub(crate) async fn run(operator: &Operator, confirm: Option<&str>) -> Result<Re
         Some(_) => drop(operator.change(AccessCommand::ConfirmReview(hash).into()).await?),
         None => {}
     }
-    let review = operator.map().await?.security().review.clone();
+    let map = operator.map().await?;
+    let review = map.calendar.dated(map.security().review.clone());
     let is_confirmed = review.as_ref().is_some_and(|review| review.digest == hash);
     let mut text = columns::many(&["what", "name", "ends", "last_used", "rights"], &items);
     text.extend(

@@ -146,7 +146,7 @@ fn of_backups(agents: &[Agent], seen: &mut Observations) {
 /// Runs all checks. One that can't be run is absent, or has no verdict.
 pub async fn observe(operator: &Operator) -> Result<Observations, Error> {
     let (mut seen, (look, status)) = (Observations::new(), crate::health::status::judge(operator).await?);
-    of_people(look.map.security(), operator.cluster_ms(), &mut seen);
+    of_people(&look.map.calendar.as_dated(look.map.security()), operator.cluster_ms(), &mut seen);
     of_machines(operator, &look, &mut seen).await;
     let failures =
         [of_directory(operator, &mut seen).await, super::accounts_and_data::observe(operator, &mut seen).await];

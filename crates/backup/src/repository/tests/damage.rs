@@ -99,7 +99,7 @@ async fn files_of_another_key_or_format_are_refused() {
         assert!(matches!(refusal(&fork).await, Damage::Foreign(_)), "{name}");
         let at = if folder == "packs/" { bytes.len() - 10 } else { 8 };
         assert_eq!(refusal(&changed(&world, &name, |bytes| bytes[at] = 0)).await, Damage::OlderFormat(0));
-        assert_eq!(refusal(&changed(&world, &name, |bytes| bytes[at] = 3)).await, Damage::NewerFormat(3));
+        assert_eq!(refusal(&changed(&world, &name, |bytes| bytes[at] = 4)).await, Damage::NewerFormat(4));
     }
 }
 

@@ -12,12 +12,13 @@ use super::pack::{OpenPack, Pack, key_of};
 use super::*;
 use plinth_iam::secret::sha256;
 use plinth_protocol::backup::span::{ShardSpan, SpanBound};
+use plinth_protocol::cluster::calendar::{Calendar, Correction};
 use plinth_protocol::cluster::map::ShardStart;
 use plinth_sigv4::hex;
 
 const PACK: [u8; 16] = [3; 16];
 
-async fn written(shards: Option<ShardSpan>) -> Vec<(String, Vec<u8>)> {
+async fn written(shards: Option<ShardSpan>, calendar: Calendar) -> Vec<(String, Vec<u8>)> {
     let keys = Keys::new(&key(0));
     let (mut open, hash) = (OpenPack::default(), sha256(&rows(1)));
     let rows_id = BlobId::Content(keys.content_id(&hash));
@@ -32,7 +33,7 @@ async fn written(shards: Option<ShardSpan>) -> Vec<(String, Vec<u8>)> {
     let pack = Pack::load(&target, &keys, PACK, target.list("").await.unwrap().remove(0), &indexes).await.unwrap();
     let table = Table::new(vec![Arc::new(pack)], None, &folder).unwrap();
     let (root, selection, contents) = (table.root().unwrap(), table.selection().unwrap(), contents(1, rows_id));
-    let contents = Contents { shards, ..contents };
+    let contents = Contents { shards, calendar, ..contents };
     let (id, parent) = (manifest::id_of(&root, &contents), Some(BackupId([4; 8])));
     let manifest = Manifest { id, parent, root, created_ms: START_MS, blobs: 3, bytes: 2206, contents, selection };
     let (manifest_name, kek_name) =
@@ -41,7 +42,7 @@ async fn written(shards: Option<ShardSpan>) -> Vec<(String, Vec<u8>)> {
     let link = |number, previous, step| {
         let name = chain::name_of(number);
         let link = Link { repository: [1; 16], previous, time_ms: START_MS, step };
-        (name.clone(), signed::sign(&keys, &name, &link, link.step.has_ranges()))
+        (name.clone(), signed::sign(&keys, &name, &link, link.step.format()))
     };
     let first = link(0, [0; 32], Step::Whole(state()));
     let second = link(1, sha256(&first.1), Step::Add(manifest.summary(manifest_name.clone(), &manifest_file, Some(9))));
@@ -63,8 +64,9 @@ fn state() -> State {
 }
 
 /// Opens the repository in a golden file, which has a backup of these shards.
-async fn open_golden(file: &str, shards: Option<ShardSpan>) -> Repository {
-    let found: String = written(shards).await.iter().map(|(name, bytes)| format!("{name} {}\n", hex(bytes))).collect();
+async fn open_golden(file: &str, shards: Option<ShardSpan>, calendar: Calendar) -> Repository {
+    let found: String =
+        written(shards, calendar).await.iter().map(|(name, bytes)| format!("{name} {}\n", hex(bytes))).collect();
     let golden = golden::golden(file, &found);
     // The other files depend on the version of zstd.
     assert!(found.lines().take(2).eq(golden.lines().take(2)), "the format has changed");
@@ -79,19 +81,32 @@ async fn open_golden(file: &str, shards: Option<ShardSpan>) -> Repository {
 async fn the_golden_repository_of_a_range_is_restored_and_has_a_format_that_older_programs_call_newer() {
     let start = ShardStart { bucket: BucketId(9), key: "m".into() };
     let span = ShardSpan { from: Some(SpanBound { group: plinth_protocol::GroupId(2), start }), to: None };
-    let repository = open_golden("backup_repository_of_range.hex", Some(span.clone())).await;
+    let repository = open_golden("backup_repository_of_range.hex", Some(span.clone()), Calendar::default()).await;
     assert_sound(&repository, 1).await;
     assert_eq!(repository.summaries().await.unwrap()[0].shards, Some(span.name()));
     let manifest = repository.latest().await.unwrap().unwrap();
     assert_eq!(manifest.contents.span(), &span);
     restore(&repository, &manifest, []).await.unwrap();
-    let formats = Vec::from_iter(written(Some(span)).await.iter().take(4).map(|(_, bytes)| bytes[8]));
+    let formats =
+        Vec::from_iter(written(Some(span), Calendar::default()).await.iter().take(4).map(|(_, bytes)| bytes[8]));
     assert_eq!(formats, [1, 1, 2, 2], "the first link, a KEK, the backup's link, its manifest");
 }
 
 #[tokio::test]
+async fn the_golden_repository_with_a_calendar_is_restored_and_has_a_format_that_older_programs_call_newer() {
+    let calendar = Calendar(vec![Correction { from_ms: 400, skipped_ms: 800_000 }]);
+    let repository = open_golden("backup_repository_with_calendar.hex", None, calendar.clone()).await;
+    assert_sound(&repository, 1).await;
+    assert_eq!(chain::calendar_of(&repository.summaries().await.unwrap()), calendar);
+    let manifest = repository.latest().await.unwrap().unwrap();
+    assert_eq!(manifest.contents.calendar, calendar);
+    restore(&repository, &manifest, []).await.unwrap();
+    assert_eq!(Vec::from_iter(written(None, calendar).await.iter().take(4).map(|(_, bytes)| bytes[8])), [1, 1, 3, 3]);
+}
+
+#[tokio::test]
 async fn the_golden_repository_is_restored() {
-    let repository = open_golden("backup_repository.hex", None).await;
+    let repository = open_golden("backup_repository.hex", None, Calendar::default()).await;
     assert_sound(&repository, 1).await;
     assert_eq!(State { backups: Vec::new(), ..repository.state().await.unwrap() }, state());
     let manifest = repository.latest().await.unwrap().unwrap();

@@ -31,6 +31,8 @@ const FORMS: &[&str] = &[
     "plinth explain M117",
     "plinth explain M119",
     "plinth explain M120",
+    "plinth explain M121",
+    "plinth clock correct",
     "plinth explain S209",
     "plinth explain S217",
     "plinth node list",

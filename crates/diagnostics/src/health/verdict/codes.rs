@@ -66,6 +66,7 @@ pub const CODES: &[(&str, &[&str])] = &[
     ("M118", &["WARN"]),
     ("M119", &["WARN", "CRITICAL"]),
     ("M120", &["WARN"]),
+    ("M121", &["WARN", "CRITICAL"]),
     ("N201", &["WARN"]),
     ("N202", &["WARN"]),
     ("N203", &["WARN"]),

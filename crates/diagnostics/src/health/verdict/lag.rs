@@ -8,6 +8,8 @@ const LAG_MS_MAX: u64 = 2_000;
 
 /// The reason with which a voter reports its own stalled drive.
 const LOG_STALLED: &str = "M119";
+/// The reason with which a voter reports that the leader lacks committed entries.
+const LOG_FORKED: &str = "M121";
 
 impl Collected<'_> {
     pub(super) fn is_log_stalled(&self, voter: NodeId) -> bool {
@@ -34,6 +36,20 @@ impl Votes {
             let text =
                 format!("writes wait for the stalled drives of {names}, because the other voters are no majority");
             found.critical(LOG_STALLED, text, collected.command("explain M119"), Stops::Writes);
+        }
+    }
+
+    /// Says so if the cluster serves without writes that it has acknowledged. The voter that has them gives its own reason too.
+    pub(super) fn fork_reason(&self, collected: &Collected<'_>, found: &mut Found) {
+        let has_fork = |voter: &&NodeId| {
+            collected.report(**voter).is_some_and(|it| it.reasons.iter().any(|it| it.code == LOG_FORKED))
+        };
+        if let Some(voter) = collected.map.voters.iter().find(has_fork) {
+            let name = collected.name(*voter);
+            let text = format!(
+                "a metadata node was started from an old copy, and acknowledged writes are only on {name} now. Do not remove {name}"
+            );
+            found.critical(LOG_FORKED, text, collected.command("explain M121"), Stops::Nothing);
         }
     }
 

@@ -106,6 +106,7 @@ fn scene(storage: u64, k: u8, m: u8) -> Scene {
         pools: None,
         sets: Vec::new(),
         removed_moves: None,
+        calendar: Default::default(),
     };
     let answers = map.nodes.iter().map(|node| (node.node, Ok(report(node.node)))).collect();
     let stat = ShardStat {
@@ -135,6 +136,8 @@ fn scene(storage: u64, k: u8, m: u8) -> Scene {
         narrow: None,
         wrong_index: None,
         unchecked_recovery_ms: None,
+        gaps: Vec::new(),
+        offset_ms: None,
         packs: None,
     };
     Scene { map, answers, shards: vec![stat], confirmed: true }

@@ -7,6 +7,7 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use plinth_protocol::HybridTime;
 use plinth_protocol::bucket::lifecycle::Lifecycle;
 use plinth_protocol::bucket::{DOCUMENT_BYTES_MAX, DocumentKind};
+use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::object::ObjectRow;
 use plinth_protocol::object::lock::DAY_MS;
 use plinth_protocol::wire::Wire;
@@ -60,30 +61,34 @@ fn with_minimum(mut response: Response<Body>, lifecycle: &Lifecycle) -> Response
 }
 
 /// What the rules of its bucket will do to the granted key.
-pub(crate) struct ExpirationRules(Option<(Arc<Lifecycle>, String)>);
+pub(crate) struct ExpirationRules {
+    rules: Option<(Arc<Lifecycle>, String)>,
+    /// Gives the dates that the rules go by.
+    pub calendar: Calendar,
+}
 
 impl ExpirationRules {
     /// Finds the rules, before anything is changed. A request that names a version is told nothing.
     pub async fn of(call: &mut Call<'_>) -> S3Result<ExpirationRules> {
+        let calendar = call.store.calendar();
         if !call.bucket()?.documents.contains(&KIND) || call.head.query.has("versionId") {
-            return Ok(ExpirationRules(None));
+            return Ok(ExpirationRules { rules: None, calendar });
         }
         let lifecycle = Box::pin(call.store.lifecycle(call.grant()?)).await?;
-        Ok(ExpirationRules(lifecycle.map(|lifecycle| (lifecycle, call.head.key().to_owned()))))
+        Ok(ExpirationRules { rules: lifecycle.map(|lifecycle| (lifecycle, call.head.key().to_owned())), calendar })
     }
 
     /// Tells when the current version expires.
     pub fn put_expiration(&self, headers: &mut HeaderMap, row: &ObjectRow) {
-        let Some((at_ms, rule)) = self.0.as_ref().and_then(|(rules, key)| rules.expiry(key, row, DAY_MS)) else {
-            return;
-        };
+        let Some((rules, key)) = &self.rules else { return };
+        let Some((at_ms, rule)) = rules.expiry(key, &self.calendar.as_dated(row), DAY_MS) else { return };
         let text = format!("expiry-date=\"{}\", rule-id=\"{}\"", Seconds::from_millis(at_ms).http(), encoded(&rule.id));
         headers.insert("x-amz-expiration", value(text));
     }
 
-    /// Tells when an upload is aborted.
+    /// Tells when an upload is aborted that was begun at this date.
     pub fn put_abort(&self, headers: &mut HeaderMap, initiated: HybridTime) {
-        let found = self.0.as_ref().and_then(|(rules, key)| rules.abort(key, initiated, DAY_MS));
+        let found = self.rules.as_ref().and_then(|(rules, key)| rules.abort(key, initiated, DAY_MS));
         let Some((at_ms, rule)) = found else { return };
         headers.insert("x-amz-abort-date", value(Seconds::from_millis(at_ms).http()));
         headers.insert("x-amz-abort-rule-id", value(encoded(&rule.id)));

@@ -72,7 +72,9 @@ pub(crate) async fn attributes(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     }
     xml.close("GetObjectAttributesResponse");
     let mut response = reply::xml(xml);
-    response.headers_mut().insert(header::LAST_MODIFIED, Seconds::from_millis(row.modified.millis()).header());
+    response
+        .headers_mut()
+        .insert(header::LAST_MODIFIED, Seconds::of_stamp(row.modified, &call.store.calendar()).header());
     put_read_version(response.headers_mut(), call.bucket()?, row);
     Ok(response)
 }

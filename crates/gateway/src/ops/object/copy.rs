@@ -6,6 +6,7 @@ use http::{HeaderName, HeaderValue, Response};
 use plinth_client::DataKey;
 use plinth_iam::Grant;
 use plinth_iam::policy::Action;
+use plinth_protocol::VersionId;
 use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{
@@ -14,7 +15,6 @@ use plinth_protocol::meta::{
 use plinth_protocol::object::{
     Checksum, ChecksumAlgorithm, Content, Etag, KEY_BYTES_MAX, ObjectBody, ObjectRow, StoredHeaders,
 };
-use plinth_protocol::{HybridTime, VersionId};
 use std::ops::Range;
 
 use super::multipart::{open_upload, part_number, part_row, upload_id, version_of};
@@ -100,7 +100,13 @@ async fn source(call: &mut Call<'_>) -> S3Result<Source> {
     call.note_source(&grant, view.row.class);
     call.note_ancestors(&grant).await?;
     sealed::check_read(call, envelope_of(&view), customer.as_ref())?;
-    match conditions::judge_read(call.head, "x-amz-copy-source-", &view.row, call.access.now_ms())? {
+    match conditions::judge_read(
+        call.head,
+        "x-amz-copy-source-",
+        &view.row,
+        &call.store.calendar(),
+        call.access.now_ms(),
+    )? {
         Verdict::Proceed => {}
         // A copy is no read: what would be "not modified" there is a failed condition here.
         Verdict::NotModified(condition) | Verdict::Failed(condition) => {
@@ -348,14 +354,20 @@ impl Copy {
 fn answer(outcome: Outcome, hidden: Option<&Checksum>, outlook: &ExpirationRules) -> S3Result<Done> {
     let (Outcome::Object(row), replayed) = decided(outcome)? else { return Err(unexpected("Object")) };
     let mut xml = Writer::document(400);
-    write_result(&mut xml, "CopyObjectResult", &row.etag, row.modified, hidden.or(row.checksum.as_ref()));
+    write_result(
+        &mut xml,
+        "CopyObjectResult",
+        &row.etag,
+        Seconds::of_stamp(row.modified, &outlook.calendar),
+        hidden.or(row.checksum.as_ref()),
+    );
     Ok(Done::of_object(xml, replayed, &row, outlook))
 }
 
-fn write_result(xml: &mut Writer, root: &str, etag: &Etag, modified: HybridTime, checksum: Option<&Checksum>) {
+fn write_result(xml: &mut Writer, root: &str, etag: &Etag, modified: Seconds, checksum: Option<&Checksum>) {
     xml.root(root);
     xml.etag("ETag", etag);
-    xml.plain("LastModified", &Seconds::from_millis(modified.millis()).xml());
+    xml.plain("LastModified", &modified.xml());
     if let Some(checksum) = checksum {
         xml.text(checksum::element_name(checksum.algorithm), &checksum::show(checksum));
         xml.plain("ChecksumType", checksum::kind_name(checksum.kind).as_bytes());
@@ -405,7 +417,7 @@ pub(crate) async fn upload_part_copy(call: &mut Call<'_>) -> S3Result<Response<B
             &mut xml,
             "CopyPartResult",
             &etag,
-            row.modified,
+            Seconds::of_stamp(row.modified, &store.calendar()),
             digest.checksum.as_ref().filter(|_| shows_checksum),
         );
         Ok(Done::new(xml, replayed, None))

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 use plinth_client::DataKey;
+use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::meta::ObjectView;
 use plinth_protocol::object::{Body as Place, Checksum, ChecksumKind, ObjectRow, PartSpan};
 use plinth_protocol::{Failure, FailureKind};
@@ -80,12 +81,13 @@ pub(crate) async fn get_object(call: &mut Call<'_>) -> S3Result<Response<Body>> 
         let (envelope, customer) = (envelope_of(&view), customer.as_ref());
         sealed::check_read(call, envelope, customer)?;
         judge(call, &view)?;
+        let calendar = call.store.calendar();
         let slice = match part {
             Some(number) => part_slice(&view, number)?,
-            None => range_slice(call.head, range_header, &view.row)?,
+            None => range_slice(call.head, range_header, &view.row, &calendar)?,
         };
         let mut response = reply::empty(if slice.is_partial { StatusCode::PARTIAL_CONTENT } else { StatusCode::OK });
-        write_headers(call.head, &view, &slice, response.headers_mut())?;
+        write_headers(call.head, &view, &slice, &calendar, response.headers_mut())?;
         put_read_version(response.headers_mut(), call.bucket()?, &view.row);
         properties::write_headers(call, &view.row, response.headers_mut())?;
         outlook.put_expiration(response.headers_mut(), &view.row);
@@ -121,14 +123,14 @@ fn is_gone(failure: &Failure) -> bool {
 
 /// Decides the conditions of a read (C5).
 pub(crate) fn judge(call: &Call<'_>, view: &ObjectView) -> S3Result<()> {
-    let row = &view.row;
-    match conditions::judge_read(call.head, "", row, call.access.now_ms())? {
+    let (row, calendar) = (&view.row, &call.store.calendar());
+    match conditions::judge_read(call.head, "", row, calendar, call.access.now_ms())? {
         Verdict::Proceed => Ok(()),
         Verdict::Failed(condition) => Err(conditions::failed(condition)),
         Verdict::NotModified(_) => {
             let mut error = S3Error::from(Code::NotModified)
                 .header(header::ETAG, etag_value(&row.etag))
-                .header(header::LAST_MODIFIED, Seconds::from_millis(row.modified.millis()).header());
+                .header(header::LAST_MODIFIED, Seconds::of_stamp(row.modified, calendar).header());
             let mut shown = HeaderMap::new();
             view.body.iter().for_each(|body| stored::write(&body.headers, &mut shown));
             // A cache renews its copy's life from these (RFC 9110, section 15.4.5).
@@ -142,13 +144,13 @@ pub(crate) fn judge(call: &Call<'_>, view: &ObjectView) -> S3Result<()> {
     }
 }
 
-fn range_slice(head: &Head, range: Option<&str>, row: &ObjectRow) -> S3Result<Slice> {
+fn range_slice(head: &Head, range: Option<&str>, row: &ObjectRow, calendar: &Calendar) -> S3Result<Slice> {
     let whole = Slice { bytes: 0..row.size_bytes, is_partial: false, part: None };
     let Some(range) = range.and_then(ByteRange::parse) else { return Ok(whole) };
     let if_range = head.header("if-range")?;
     // The tail of an empty object is all of it, and no Content-Range can say so.
     let is_empty_tail = row.size_bytes == 0 && matches!(range, ByteRange::Last(1..));
-    if is_empty_tail || !conditions::range_still_holds(if_range.as_deref(), row) {
+    if is_empty_tail || !conditions::range_still_holds(if_range.as_deref(), row, calendar) {
         return Ok(whole);
     }
     Ok(Slice { bytes: range.resolve(row.size_bytes)?, is_partial: true, part: None })
@@ -180,13 +182,19 @@ fn part_slice(view: &ObjectView, number: u64) -> S3Result<Slice> {
     Ok(Slice { bytes: start..start.saturating_add(span.size_bytes), is_partial: span.size_bytes > 0, part: Some(part) })
 }
 
-fn write_headers(head: &Head, view: &ObjectView, slice: &Slice, out: &mut HeaderMap) -> S3Result<()> {
+fn write_headers(
+    head: &Head,
+    view: &ObjectView,
+    slice: &Slice,
+    calendar: &Calendar,
+    out: &mut HeaderMap,
+) -> S3Result<()> {
     let row = &view.row;
     if let Some(body) = &view.body {
         stored::write(&body.headers, out);
     }
     put_etag(out, &row.etag);
-    out.insert(header::LAST_MODIFIED, Seconds::from_millis(row.modified.millis()).header());
+    out.insert(header::LAST_MODIFIED, Seconds::of_stamp(row.modified, calendar).header());
     out.insert(header::ACCEPT_RANGES, HeaderValue::from_static("bytes"));
     let length = slice.bytes.end - slice.bytes.start;
     out.insert(header::CONTENT_LENGTH, HeaderValue::from(length));

@@ -4,6 +4,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::Response;
+use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::meta::{LIST_ENTRIES_MAX, ListPage, ListQuery};
 use plinth_protocol::object::{ChecksumKind, ObjectRow};
 
@@ -179,7 +180,7 @@ pub(crate) async fn list_v2(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         xml.name("StartAfter", &start_after, terms.encoding);
     }
     xml.number("KeyCount", (page.entries.len() + page.prefixes.len()) as u64);
-    write_page(&mut xml, &page, &terms, owners);
+    write_page(&mut xml, &page, &terms, owners, &call.store.calendar());
     finish(call, xml)
 }
 
@@ -203,7 +204,7 @@ pub(crate) async fn list_v1(call: &mut Call<'_>) -> S3Result<Response<Body>> {
     if let Some(next) = last_shown(&page).filter(|_| page.more && terms.delimiter.is_some()) {
         xml.name("NextMarker", &next.after, terms.encoding);
     }
-    write_page(&mut xml, &page, &terms, Some(call.owners()?));
+    write_page(&mut xml, &page, &terms, Some(call.owners()?), &call.store.calendar());
     finish(call, xml)
 }
 
@@ -226,12 +227,12 @@ fn finish(call: &Call<'_>, mut xml: Writer) -> S3Result<Response<Body>> {
     Ok(response)
 }
 
-fn write_page(xml: &mut Writer, page: &ListPage, terms: &Terms, owners: Option<Owners<'_>>) {
+fn write_page(xml: &mut Writer, page: &ListPage, terms: &Terms, owners: Option<Owners<'_>>, calendar: &Calendar) {
     terms.write(xml, page.more);
     for (key, row) in &page.entries {
         xml.open("Contents");
         xml.name("Key", key, terms.encoding);
-        write_object(xml, row, owners.map(|owners| owners.of(row.acl.as_deref())));
+        write_object(xml, row, owners.map(|owners| owners.of(row.acl.as_deref())), calendar);
         xml.close("Contents");
     }
     write_prefixes(xml, &page.prefixes, terms.encoding);
@@ -246,8 +247,8 @@ pub(crate) fn write_prefixes(xml: &mut Writer, prefixes: &[String], encoding: Ur
 }
 
 /// Writes what a listing shows of an object beside its key.
-pub(crate) fn write_object(xml: &mut Writer, row: &ObjectRow, owner: Option<&str>) {
-    xml.plain("LastModified", &Seconds::from_millis(row.modified.millis()).xml());
+pub(crate) fn write_object(xml: &mut Writer, row: &ObjectRow, owner: Option<&str>, calendar: &Calendar) {
+    xml.plain("LastModified", &Seconds::of_stamp(row.modified, calendar).xml());
     xml.etag("ETag", &row.etag);
     if let Some(checksum) = &row.checksum {
         xml.plain("ChecksumAlgorithm", checksum::value_name(checksum.algorithm).as_bytes());

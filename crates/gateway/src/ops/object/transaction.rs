@@ -360,10 +360,20 @@ fn failed_condition(call: &Call<'_>, named: &Named, row: &ObjectRow) -> S3Result
     if named.etag.as_ref().is_some_and(|etag| !etag.eq_ignore_ascii_case(&row.etag.to_string())) {
         return Ok(Some("SourceIfMatch".into()));
     }
-    Ok(match conditions::judge_read(call.head, "x-amz-rename-source-", row, call.access.now_ms())? {
-        Verdict::Proceed => None,
-        Verdict::NotModified(condition) | Verdict::Failed(condition) => Some(format!("{SOURCE_HEADER}-{condition}")),
-    })
+    Ok(
+        match conditions::judge_read(
+            call.head,
+            "x-amz-rename-source-",
+            row,
+            &call.store.calendar(),
+            call.access.now_ms(),
+        )? {
+            Verdict::Proceed => None,
+            Verdict::NotModified(condition) | Verdict::Failed(condition) => {
+                Some(format!("{SOURCE_HEADER}-{condition}"))
+            }
+        },
+    )
 }
 
 fn checked_key(key: &str) -> S3Result<String> {

@@ -2,6 +2,7 @@
 
 use http::Response;
 use plinth_protocol::UploadId;
+use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::meta::{LIST_ENTRIES_MAX, PartsPage, UploadEntry, UploadsPage, UploadsQuery};
 use plinth_protocol::object::{Etag, UploadRow};
 
@@ -54,10 +55,11 @@ pub(crate) async fn list_parts(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     xml.number("NextPartNumberMarker", last);
     xml.number("MaxParts", u64::from(limit));
     xml.flag("IsTruncated", page.more);
+    let calendar = &call.store.calendar();
     for (number, part) in &page.parts {
         xml.open("Part");
         xml.number("PartNumber", u64::from(*number));
-        xml.plain("LastModified", &Seconds::from_millis(part.modified.millis()).xml());
+        xml.plain("LastModified", &Seconds::of_stamp(part.modified, calendar).xml());
         xml.etag("ETag", &Etag { md5: part.md5, parts: None });
         xml.number("Size", part.size_bytes);
         if let Some(checksum) = part.checksum.as_ref().filter(|_| open.algorithm.is_some()) {
@@ -68,7 +70,7 @@ pub(crate) async fn list_parts(call: &mut Call<'_>) -> S3Result<Response<Body>> 
     }
     xml.close("ListPartsResult");
     let mut response = reply::xml(xml);
-    ExpirationRules::of(call).await?.put_abort(response.headers_mut(), open.initiated);
+    ExpirationRules::of(call).await?.put_abort(response.headers_mut(), calendar.date(open.initiated));
     Ok(response)
 }
 
@@ -125,7 +127,7 @@ pub(crate) async fn list_uploads(call: &mut Call<'_>) -> S3Result<Response<Body>
     xml.number("MaxUploads", u64::from(limit));
     xml.flag("IsTruncated", page.more);
     for entry in &page.uploads {
-        write_upload(&mut xml, entry, owners, encoding);
+        write_upload(&mut xml, entry, owners, encoding, &call.store.calendar());
     }
     for prefix in &page.prefixes {
         xml.open("CommonPrefixes");
@@ -147,13 +149,13 @@ fn write_next_markers(xml: &mut Writer, page: &UploadsPage, encoding: UrlEncoded
 }
 
 /// One `Upload` of a listing.
-fn write_upload(xml: &mut Writer, entry: &UploadEntry, owners: Owners<'_>, encoding: UrlEncoded) {
+fn write_upload(xml: &mut Writer, entry: &UploadEntry, owners: Owners<'_>, encoding: UrlEncoded, calendar: &Calendar) {
     xml.open("Upload");
     xml.name("Key", &entry.key, encoding);
     xml.text("UploadId", &entry.upload.to_string());
     write_initiator_and_owner(xml, &entry.row, owners);
     xml.plain("StorageClass", entry.row.class.name().as_bytes());
-    xml.plain("Initiated", &Seconds::from_millis(entry.row.initiated.millis()).xml());
+    xml.plain("Initiated", &Seconds::of_stamp(entry.row.initiated, calendar).xml());
     write_algorithm(xml, &entry.row);
     xml.close("Upload");
 }

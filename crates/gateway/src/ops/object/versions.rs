@@ -4,6 +4,7 @@ use http::{Response, StatusCode};
 use plinth_protocol::HybridTime;
 use plinth_protocol::VersionId;
 use plinth_protocol::bucket::{BucketChange, Versioning};
+use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::keys::erasure::Selector;
 use plinth_protocol::object::versions::{
     EXACT_TIME_ELEMENT, EXACT_TIMES_HEADER, VersionEntry, VersionsPage, VersionsQuery,
@@ -114,8 +115,10 @@ pub(crate) async fn list(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         write_next(&mut xml, &page, &terms);
     }
     terms.write(&mut xml, page.more);
-    let owners = call.owners()?;
-    page.entries.iter().for_each(|entry| write_entry(&mut xml, entry, terms.encoding, owners, erased.as_deref()));
+    let (owners, calendar) = (call.owners()?, call.store.calendar());
+    for entry in &page.entries {
+        write_entry(&mut xml, entry, terms.encoding, owners, erased.as_deref(), &calendar);
+    }
     list::write_prefixes(&mut xml, &page.prefixes, terms.encoding);
     xml.close("ListVersionsResult");
     Ok(reply::xml(xml))
@@ -138,6 +141,7 @@ fn write_entry(
     encoding: UrlEncoded,
     owners: Owners<'_>,
     erased: Option<&[(Selector, HybridTime)]>,
+    calendar: &Calendar,
 ) {
     let (row, owner) = (&entry.row, owners.of(entry.row.acl.as_deref()));
     let name = if row.marker { "DeleteMarker" } else { "Version" };
@@ -146,13 +150,13 @@ fn write_entry(
     xml.plain("VersionId", version_id::show(row.version_id()).as_bytes());
     xml.flag("IsLatest", entry.latest);
     if row.marker {
-        xml.plain("LastModified", &Seconds::from_millis(row.modified.millis()).xml());
+        xml.plain("LastModified", &Seconds::of_stamp(row.modified, calendar).xml());
         xml.owner(owner);
     } else {
-        list::write_object(xml, row, Some(owner));
+        list::write_object(xml, row, Some(owner), calendar);
     }
     if let Some(erased) = erased {
-        xml.number(EXACT_TIME_ELEMENT, row.shown_from().0);
+        xml.number(EXACT_TIME_ELEMENT, calendar.date(row.shown_from()).0);
         xml.flag("PlinthErased", erased.iter().any(|(it, until)| it.selects(&entry.key) && row.shown_from() <= *until));
     }
     xml.close(name);

@@ -73,6 +73,7 @@ fn map() -> ClusterMap {
         pools: None,
         sets: Vec::new(),
         removed_moves: None,
+        calendar: Default::default(),
     }
 }
 

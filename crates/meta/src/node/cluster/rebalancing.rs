@@ -211,6 +211,7 @@ mod tests {
             pools: None,
             sets: Vec::new(),
             removed_moves: None,
+            calendar: Default::default(),
         }
     }
 

@@ -3,6 +3,8 @@
 
 use crate::mutex::lock;
 use crate::node::voter::{Condition, Fenced, Inner, OpenGroup, Transit};
+use plinth_protocol::cluster::calendar::AHEAD_MS_MIN;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::cluster::sets::CopyProgress;
 use plinth_protocol::meta::{NodeReason, RaftGroupStatus, RaftStatus};
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId};
@@ -44,8 +46,8 @@ impl Inner {
         RaftStatus { groups, copies: lock(&self.transit).iter().filter_map(copy).collect() }
     }
 
-    /// Warns of the worst stalled database, of the led shard whose time is furthest from the system group's, of a stalled drive
-    /// and of a wrong time.
+    /// Warns of the worst stalled database, of the led shard whose time is furthest from the system group's, of a stalled drive,
+    /// of a wrong time and of a fork of the log.
     pub(crate) fn warnings(&self) -> Vec<NodeReason> {
         let open = self.open_groups();
         let stalled = open.iter().map(|it| (it.raft.shard().reader().store().stalled_for(), it.raft.group)).max();
@@ -67,7 +69,20 @@ impl Inner {
                 next: "plinth explain M116".into(),
             },
         );
-        stalled.into_iter().chain(apart).chain(self.drive_warning()).chain(self.time_warning()).collect()
+        stalled
+            .into_iter()
+            .chain(apart)
+            .chain(self.drive_warning())
+            .chain(self.time_warning())
+            .chain(self.fork_warning())
+            .collect()
+    }
+
+    fn fork_warning(&self) -> Option<NodeReason> {
+        let leader = self.voter_registry.forked_by()?;
+        let text =
+            format!("it has acknowledged writes that the leader {leader} lacks, and takes no part so as to keep them");
+        Some(NodeReason { code: "M121".into(), text, next: "plinth explain M121".into() })
     }
 
     fn drive_warning(&self) -> Option<NodeReason> {
@@ -81,15 +96,20 @@ impl Inner {
     /// Warns if this voter leads the system group, whose time is far from the voters' clocks.
     fn time_warning(&self) -> Option<NodeReason> {
         let stray_ms = self.group(GROUP_SYSTEM).ok()?.proposer.stray_ms();
-        let minutes = Some(stray_ms.unsigned_abs() / 60_000).filter(|minutes| *minutes > 0)?;
-        let side = if stray_ms < 0 { "ahead of" } else { "behind" };
-        let text = format!(
-            "the cluster's time is {} h {} min {side} the clocks of the metadata nodes. Dates of new objects and the ends of \
-             locks go by the cluster's time",
-            minutes / 60,
-            minutes % 60
-        );
-        Some(NodeReason { code: "M120".into(), text, next: "plinth explain M120".into() })
+        let minutes = Some(stray_ms.unsigned_abs()).filter(|ms| *ms >= AHEAD_MS_MIN)?.saturating_add(30_000) / 60_000;
+        let (side, effect) = match stray_ms < 0 {
+            true => (
+                "ahead of",
+                "New objects are dated ahead. From 5 minutes on replicas are refused, and from 15 backups fail",
+            ),
+            false => ("behind", "New objects are dated back"),
+        };
+        let (hours, minutes) = (minutes / 60, minutes % 60);
+        let text =
+            format!("the cluster's time is {hours} h {minutes} min {side} the clocks of the metadata nodes. {effect}");
+        let can_correct = stray_ms < 0 && self.level() >= Feature::CorrectedTime.level();
+        let next = if can_correct { "plinth clock correct" } else { "plinth explain M120" };
+        Some(NodeReason { code: "M120".into(), text, next: next.into() })
     }
 
     /// Returns how many replicas answer nothing for now and are being brought back.

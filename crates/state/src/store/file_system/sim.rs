@@ -241,6 +241,16 @@ impl SimFiles {
         *state = State::new(state.now.after_crash(fate));
     }
 
+    /// Returns a copy of the file system, for [`SimFiles::set_back`].
+    pub fn image(&self) -> Moment {
+        self.lock().now.clone()
+    }
+
+    /// Replaces everything by an earlier copy.
+    pub fn set_back(&self, image: Moment) {
+        *self.lock() = State::new(image);
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,0 +1,179 @@
+"""A cluster whose metadata nodes have started with clocks that were ahead, and the correction of its time."""
+
+import datetime
+import re
+import time
+
+import pytest
+
+import combined
+from backups import Domain
+from paired_sites import BUCKET, assert_equal_once_caught_up
+from polling import let_pass, until
+from test_certificates import CertificateTest
+from test_machines import await_health, await_reasons
+from test_packs import started
+
+pytestmark = pytest.mark.seconds(40)
+
+HOUR_MS = 3_600_000
+YEAR_HOURS = 365 * 24
+# Dates have whole seconds.
+SLACK_SECONDS = 3
+
+
+def boot_ahead(cluster, hours):
+    """Has the voters start with clocks that are ahead, and then corrects the clocks."""
+    voters = cluster.of_role("meta") or cluster.nodes
+    offset = cluster.folder / "clock"
+    offset.write_text(str(hours * HOUR_MS))
+    for node in voters:
+        node.kill()
+        node.settings["PLINTH__TEST__CLOCK_FILE"] = str(offset)
+    let_pass(2, "the machines boot")
+    for node in voters:
+        node.start()
+    if gateways := cluster.of_role("gateway"):
+        until(lambda: "S211" in str(gateways[0].readiness()), "the gateway's clock disagrees with all others", 30)
+    else:
+        cluster.wait_ready()
+    offset.write_text("0")
+    cluster.wait_ready(seconds=120)
+    until(lambda: cluster.offline("--profile", cluster.profile, "status")[0] != 3, "early renewals are taken back", 10)
+    await_reasons(cluster, ["M120"], ["S211", "G501"])
+
+
+def correct(cluster, hours):
+    advice = {it["next"] for it in cluster.command("status")["reasons"] if it["code"] in ("M120", "M111")}
+    assert len(advice) == 1 and advice.pop().endswith(" clock correct")
+    done = cluster.command("clock", "correct")
+    assert abs(done["corrected_ms"] - hours * HOUR_MS) < 5_000 and done["ahead_ms"] == 0, done
+    await_reasons(cluster, absent=["M120", "M111"])
+    assert cluster.command("clock", "correct")["corrected_ms"] == 0
+
+
+def put(s3, body, bucket="records", **more):
+    """Writes a version, and returns its id and its true time."""
+    return s3.put_object(Bucket=bucket, Key="k", Body=body, **more)["VersionId"], time.time()
+
+
+def retained(seconds):
+    until_date = datetime.datetime.now(datetime.UTC) + datetime.timedelta(seconds=seconds)
+    return {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": until_date}
+
+
+def assert_dated(s3, written, bucket="records"):
+    """Asserts that the versions are listed newest first, each with its true date."""
+    listed = s3.list_object_versions(Bucket=bucket)["Versions"]
+    assert [it["VersionId"] for it in listed] == [version for version, _ in reversed(written)]
+    for shown, (version, seconds) in zip(listed, reversed(written), strict=True):
+        head = s3.head_object(Bucket=bucket, Key="k", VersionId=version)
+        assert abs(shown["LastModified"].timestamp() - seconds) < SLACK_SECONDS, (shown, seconds)
+        assert head["LastModified"] == shown["LastModified"]
+
+
+@pytest.mark.parametrize("hours", [7, YEAR_HOURS])
+class TestWrongClocks:
+    client = "wrong clocks at boot"
+
+    def test_locks_hold_and_dates_become_true(self, new_cluster, hours):
+        cluster, s3 = started(new_cluster, meta=3)
+        s3.create_bucket(Bucket="records", ObjectLockEnabledForBucket=True)
+        combined.set_rule(s3, "records", NoncurrentVersionExpiration={"NoncurrentDays": 30})
+        written = [put(s3, b"unlocked"), put(s3, b"before", **retained(3600))]
+        boot_ahead(cluster, hours)
+        status = cluster.command("status")
+        assert status["reads"] and status["writes"] and re.search(f"({hours - 1}|{hours}) h .* ahead of", str(status["reasons"]))
+        let_pass(2, "the shard notes how far its time is ahead")
+        written.append(put(s3, b"between", **retained(3600)))
+
+        def assert_locked():
+            assert {combined.outcome(s3.delete_object, Bucket="records", Key="k", VersionId=it) for it, _ in written[1:]} == {403}
+
+        assert_locked()
+        assert cluster.command("clock", "correct", "--dry-run")["dry_run"] and "M120" in combined.reasons(cluster)
+        correct(cluster, hours)
+        written.append(put(s3, b"after", **retained(2 * 3600)))
+        assert_locked()
+        combined.run_job(cluster, "job", "start", "lifecycle")
+        assert_dated(s3, written)
+        short, _ = put(s3, b"short", **retained(4))
+        until(lambda: combined.outcome(s3.delete_object, Bucket="records", Key="k", VersionId=short) == 204, "a lock ends in time", 10)
+
+        cluster.kill_all()
+        let_pass(2 * SLACK_SECONDS, "an outage that the time must make up")
+        cluster.start(cluster.nodes)
+        await_health(cluster)
+        assert_dated(s3, [*written, put(s3, b"restarted")])
+
+    def test_backups_go_on_and_restores_to_a_time_are_right(self, new_cluster, tmp_path, hours):
+        cluster, s3 = started(new_cluster)
+        combined.make_bucket(s3, "records", {})
+        domain, written, moments = Domain(cluster, tmp_path), [], {}
+
+        def write(*bodies):
+            for body in bodies:
+                written.append(put(s3, body))
+                moments[body] = combined.moment()
+
+        write(b"first")
+        domain.create()
+        write(b"before")
+        boot_ahead(cluster, hours)
+        write(b"between", b"later")
+        assert "ahead of" in str(domain.run("create", wanted=6))
+        correct(cluster, hours)
+        write(b"after", b"last")
+        assert not domain.create()["full"]
+        for body in b"before", b"between", b"after":
+            domain.restore(cluster, "bucket", "records", "--as", body.decode(), "--at", moments[body])
+            assert combined.contents(s3, body.decode()) == {"k": body}
+        assert abs(datetime.datetime.fromisoformat(domain.run("list")["items"][-1]["latest"]).timestamp() - time.time()) < 60
+
+        other, other_s3 = started(new_cluster)
+        domain.restore(other, "bucket", "records")
+        assert_dated(other_s3, [*written, put(other_s3, b"elsewhere")])
+        combined.run_job(cluster, "bucket", "recover", "records", "--at", moments[b"between"])
+        assert combined.contents(s3, "records") == {"k": b"between"}
+
+    def test_a_standby_gets_the_true_dates_in_both_directions(self, new_pair, hours):
+        hanoi, saigon = new_pair().begin({"k": b"before"})
+        boot_ahead(hanoi.cluster, hours)
+        hanoi.put("k", b"between")
+        correct(hanoi.cluster, hours)
+        hanoi.put("k", b"after")
+        assert_equal_once_caught_up(hanoi, saigon)
+        saigon.fail_over()
+        saigon.comes_to_take_writes()
+        saigon.put("k", b"at the other site")
+        hanoi.follow()
+        assert_equal_once_caught_up(saigon, hanoi)
+        hanoi.fail_back()
+        hanoi.put("k", b"back")
+        assert_equal_once_caught_up(hanoi, saigon)
+        own, theirs = (site.s3.list_object_versions(Bucket=BUCKET)["Versions"] for site in (hanoi, saigon))
+        assert [(it["VersionId"], it["LastModified"]) for it in own] == [(it["VersionId"], it["LastModified"]) for it in theirs]
+        assert abs(own[0]["LastModified"].timestamp() - time.time()) < 60
+
+
+class TestEarlyRenewal(CertificateTest):
+    client = "certificates renewed under wrong clocks"
+
+    def test_nodes_return_to_their_earlier_certificates(self):
+        cluster = self.cluster_of("10h", meta=1, storage=3)
+        offset = cluster.folder / "clock"
+        offset.write_text(str(7 * HOUR_MS))
+        for node in cluster.nodes:
+            node.settings["PLINTH__TEST__CLOCK_FILE"] = str(offset)
+        cluster.start(cluster.nodes)
+        until(lambda: all(self.renewals(node) for node in cluster.nodes), "all certificates are renewed", 30)
+        cluster.node("s1").kill()
+        offset.write_text("0")
+        cluster.node("s1").start()
+        until(lambda: all("renewal_taken_back" in node.log.read_text() for node in cluster.nodes), "all go back", 30)
+        # The cluster was founded under the wrong clocks.
+        await_reasons(cluster, ["M120"])
+        cluster.command("clock", "correct")
+        cluster.kill_all()
+        cluster.start(cluster.nodes)
+        await_health(cluster)
