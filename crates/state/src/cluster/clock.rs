@@ -5,13 +5,14 @@ use crate::machine::TIME_GAP_MS_MAX;
 use crate::machine::apply::{Apply, decided, refuse};
 use crate::store::View;
 use crate::store::rows::{ClockRow, ShardRow};
+use plinth_protocol::GROUP_SYSTEM;
 use plinth_protocol::cluster::calendar::{CORRECTIONS_MAX, Calendar, ClockNote, GAP_MS_MIN, LogGap};
 use plinth_protocol::meta::{Outcome, RefusalKind};
 
 /// Most gaps that a group remembers.
 const GAPS_MAX: usize = 8;
-/// How far a shard's first stamps may lie before the system group's.
-const FOUNDING_SLACK_MS: u64 = 60_000;
+/// How much earlier than the system group a shard may be founded, or jump.
+const SYSTEM_SLACK_MS: u64 = 60_000;
 
 /// The calendar of a group that has heard of no correction.
 static UNCORRECTED: Calendar = Calendar(Vec::new());
@@ -58,12 +59,17 @@ impl<V: View> Apply<'_, V> {
         if let Some(place) = shortest.filter(|_| clock.gaps.len() >= GAPS_MAX) {
             clock.gaps.remove(place);
         }
-        clock.gaps.push(LogGap { from_ms: self.now.millis() - gap_ms, to_ms: self.now.millis() });
+        // The system group may keep the true time for a moment, until its shards' jump draws it along. Their gaps bound a correction.
+        let slack_ms = if self.group == GROUP_SYSTEM { SYSTEM_SLACK_MS } else { 0 };
+        clock.gaps.push(LogGap {
+            from_ms: self.now.millis().saturating_sub(gap_ms + slack_ms).max(1),
+            to_ms: self.now.millis(),
+        });
     }
 
     /// Remembers that no entry lies before this one, since a cluster can be founded under wrong clocks too.
     pub(crate) fn remember_founding(&mut self) {
-        let gap = LogGap { from_ms: 0, to_ms: self.now.before(FOUNDING_SLACK_MS).millis() };
+        let gap = LogGap { from_ms: 0, to_ms: self.now.before(SYSTEM_SLACK_MS).millis() };
         self.shard.record.clock = Some(ClockRow { gaps: vec![gap], ..ClockRow::default() });
     }
 
