@@ -110,7 +110,8 @@ class TestClones:
                 put_more(s3, objects, 5, 100)
                 watch(lambda: set(combined.reasons(cluster)), lambda codes: codes == {"S217"}, "only the copy is wrong", 20, every=0.5)
 
-    def test_a_voter_keeps_the_writes_that_a_majority_with_an_old_folder_lacks(self, new_cluster):
+    @pytest.mark.parametrize("leader", ["the old folder", "the late voter"])
+    def test_a_voter_keeps_the_writes_that_a_majority_with_an_old_folder_lacks(self, new_cluster, leader):
         cluster, s3 = started(new_cluster, meta=3)
         objects = fill(s3, [100])
         keeper, old, late = cluster.of_role("meta")
@@ -122,6 +123,13 @@ class TestClones:
             put_more(s3, objects, 5, 100)
             keeper.kill()
         cluster.start([old, late])
+        wanted, other = (old, late) if leader == "the old folder" else (late, old)
+        for _ in range(20):
+            if cluster.leader_of_group(0) is wanted:
+                break
+            other.stop()
+            cluster.start([other])
+        assert cluster.leader_of_group(0) is wanted
         keeper.start()
         await_reasons(cluster, ["M121"])
         assert cluster.command("status")["health"] == "CRITICAL"

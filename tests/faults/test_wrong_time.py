@@ -91,6 +91,7 @@ class TestWrongClocks:
             assert {combined.outcome(s3.delete_object, Bucket="records", Key="k", VersionId=it) for it, _ in written[1:]} == {403}
 
         assert_locked()
+        cluster.command("clock", "confirm", wanted=6)
         assert cluster.command("clock", "correct", "--dry-run")["dry_run"] and "M120" in combined.reasons(cluster)
         correct(cluster, hours)
         written.append(put(s3, b"after", **retained(2 * 3600)))
@@ -139,9 +140,13 @@ class TestWrongClocks:
     def test_a_standby_gets_the_true_dates_in_both_directions(self, new_pair, hours):
         hanoi, saigon = new_pair().begin({"k": b"before"})
         boot_ahead(hanoi.cluster, hours)
+        boot_ahead(saigon.cluster, hours)
         hanoi.put("k", b"between")
+        let_pass(3, "the version would be sent")
         correct(hanoi.cluster, hours)
         hanoi.put("k", b"after")
+        let_pass(3, "the versions would arrive before the standby's correction")
+        correct(saigon.cluster, hours)
         assert_equal_once_caught_up(hanoi, saigon)
         saigon.fail_over()
         saigon.comes_to_take_writes()
@@ -152,6 +157,7 @@ class TestWrongClocks:
         hanoi.put("k", b"back")
         assert_equal_once_caught_up(hanoi, saigon)
         own, theirs = (site.s3.list_object_versions(Bucket=BUCKET)["Versions"] for site in (hanoi, saigon))
+        assert len({it["ETag"] for it in own if it["Key"] == "k"}) == 5
         assert [(it["VersionId"], it["LastModified"]) for it in own] == [(it["VersionId"], it["LastModified"]) for it in theirs]
         assert abs(own[0]["LastModified"].timestamp() - time.time()) < 60
 

@@ -221,6 +221,19 @@ impl VoterRegistry {
         forked()
     }
 
+    /// Returns whether the system group's record shows that a voter was set back.
+    pub(crate) fn is_set_back(&self, from: &VoterIdentity) -> bool {
+        let known = self.lock();
+        let record =
+            known.recorded.get(&from.node).filter(|record| record.log == from.log && !known.lost.contains(&from.node));
+        record.is_some() && judge(record, None, from).is_err()
+    }
+
+    /// Fails once this voter has noticed a fork. It then calls nobody either, so that the other side keeps its log too.
+    pub(crate) fn check_not_forked(&self) -> Result<(), Failure> {
+        self.lock().forked_by.map_or(Ok(()), |_| Err(forked()))
+    }
+
     /// Returns the name of that leader.
     pub(crate) fn forked_by(&self) -> Option<String> {
         let known = self.lock();

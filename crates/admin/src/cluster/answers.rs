@@ -340,6 +340,8 @@ pub struct ClockCorrection {
     pub time: Time,
     /// By how much it goes back.
     pub corrected_ms: u64,
+    /// The true time of the jump. Earlier dates stay as they are.
+    pub since: Option<Time>,
     /// How far it is still ahead, because no recorded jump explains that.
     pub ahead_ms: u64,
     pub dry_run: bool,

@@ -8,10 +8,10 @@ use crate::report::Report;
 use plinth_diagnostics::answer::Time;
 use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_diagnostics::wording::hours_text;
-use plinth_protocol::cluster::calendar::{AHEAD_MS_MIN, Calendar, LogGap};
+use plinth_protocol::cluster::calendar::{AHEAD_MS_MIN, Calendar, GAP_MS_MIN, LogGap};
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{ClusterCommand, Outcome, Query, Reply, ShardStat};
-use plinth_protocol::{GROUP_SYSTEM, GroupId};
+use plinth_protocol::{GROUP_SYSTEM, GroupId, HybridTime};
 use std::time::Duration;
 
 /// How far the operator's clock may be from the voters'. It is the only witness that theirs are right.
@@ -37,6 +37,16 @@ async fn stat(operator: &Operator, group: GroupId) -> Result<ShardStat, Error> {
 /// Confirms the time of every group.
 pub(crate) async fn confirm(operator: &Operator) -> Result<Report<answers::ClockChange>, Error> {
     let map = operator.map().await?;
+    let ahead_ms = operator.cluster_ms().saturating_sub(operator.client.voters_wall_ms().unwrap_or(u64::MAX));
+    let may_be_false = ahead_ms > GAP_MS_MIN && map.has(Feature::CorrectedTime);
+    if may_be_false && map.calendar.corrected(ahead_ms, &jumps(operator).await?) != map.calendar {
+        let text = format!(
+            "the cluster's time is {} ahead of the clocks of the metadata nodes, so objects would expire too early. Run plinth \
+             clock correct first, or set those clocks. Nothing was changed",
+            hours_text(ahead_ms)
+        );
+        return Err(Error::new(ErrorCode::Conflict, text));
+    }
     for group in std::iter::once(GROUP_SYSTEM).chain(operator.client.each_shard()) {
         commit(operator, group, ClusterCommand::ConfirmTime).await?;
     }
@@ -49,7 +59,7 @@ pub(crate) async fn confirm(operator: &Operator) -> Result<Report<answers::Clock
 pub(crate) async fn correct(operator: &Operator, is_dry_run: bool) -> Result<Report<answers::ClockCorrection>, Error> {
     let map = operator.map().await?;
     require(&map, Feature::CorrectedTime)?;
-    let gaps = shared_gaps(operator).await?;
+    let jumps = jumps(operator).await?;
     let stamp = operator.client.in_stamps().group_time(GROUP_SYSTEM).ok_or_else(unexpected_answer)?;
     let wall_ms = operator.client.voters_wall_ms().ok_or_else(unexpected_answer)?;
     let ahead_ms = Some(map.calendar.date_ms(stamp).saturating_sub(wall_ms)).filter(|ms| *ms >= AHEAD_MS_MIN);
@@ -63,8 +73,6 @@ pub(crate) async fn correct(operator: &Operator, is_dry_run: bool) -> Result<Rep
         );
         return Err(Error::new(ErrorCode::Conflict, text));
     }
-    // An older founding explains nothing: a correction there would move the dates of the cluster's whole history.
-    let jumps = Vec::from_iter(gaps.into_iter().filter(|gap| gap.from_ms > 0 || gap.to_ms > wall_ms));
     let calendar = map.calendar.corrected(ahead_ms.unwrap_or(0), &jumps);
     let corrected_ms = calendar.offset_ms() - map.calendar.offset_ms();
     if let Some(ahead_ms) = ahead_ms.filter(|_| corrected_ms == 0) {
@@ -80,9 +88,11 @@ pub(crate) async fn correct(operator: &Operator, is_dry_run: bool) -> Result<Rep
         }
         await_shards(operator, &calendar).await?;
     }
+    let first = calendar.0.iter().find(|it| !map.calendar.0.contains(it));
     let answer = answers::ClockCorrection {
         time: Time(calendar.date_ms(stamp)),
         corrected_ms,
+        since: first.map(|it| Time(calendar.date_ms(HybridTime::from_millis(it.from_ms)))),
         ahead_ms: Some(ahead_ms.unwrap_or(0) - corrected_ms).filter(|ms| *ms >= AHEAD_MS_MIN).unwrap_or(0),
         dry_run: is_dry_run,
     };
@@ -90,14 +100,21 @@ pub(crate) async fn correct(operator: &Operator, is_dry_run: bool) -> Result<Rep
     Ok(Report::done(answer, text))
 }
 
-/// Returns the system group's gaps, each cut down to the part in which no shard has an entry.
-async fn shared_gaps(operator: &Operator) -> Result<Vec<LogGap>, Error> {
-    let mut gaps = stat(operator, GROUP_SYSTEM).await?.gaps;
+/// Returns the system group's gaps, each cut down to the part in which no shard has an entry. A shard without such a gap was not
+/// there yet, or has missed the jump. If no shard has it, the system group was only idle.
+async fn jumps(operator: &Operator) -> Result<Vec<LogGap>, Error> {
+    let mut of_shards = Vec::new();
     for group in operator.client.each_shard() {
-        let others = stat(operator, group).await?.gaps;
-        gaps.iter_mut().for_each(|gap| *gap = gap.shared_with(&others));
+        of_shards.push(stat(operator, group).await?.gaps);
     }
-    Ok(gaps)
+    let narrow = |gap: LogGap| {
+        // An older founding explains nothing: a correction there would move the dates of the cluster's whole history.
+        let is_founding = gap.from_ms == 0 && Some(gap.to_ms) > operator.client.voters_wall_ms();
+        let is_shared = gap.from_ms > 0 && of_shards.iter().any(|others| gap.shared_with(others).is_some());
+        (is_founding || is_shared)
+            .then(|| of_shards.iter().fold(gap, |gap, others| gap.shared_with(others).unwrap_or(gap)))
+    };
+    Ok(stat(operator, GROUP_SYSTEM).await?.gaps.into_iter().filter_map(narrow).collect())
 }
 
 async fn await_shards(operator: &Operator, calendar: &Calendar) -> Result<(), Error> {
@@ -117,10 +134,16 @@ async fn await_shards(operator: &Operator, calendar: &Calendar) -> Result<(), Er
 
 fn describe(answer: &answers::ClockCorrection) -> String {
     let (time, amount) = (answer.time, hours_text(answer.corrected_ms));
-    let done = match answer.dry_run {
-        _ if answer.corrected_ms == 0 => format!("The cluster's time, {time}, is not ahead. Nothing was changed"),
-        true => format!("The cluster's time would go back by {amount}, to {time}. Nothing was changed"),
-        false => format!("The cluster's time has gone back by {amount}, to {time}. So have all dates since the jump"),
+    let done = match answer.since {
+        None => format!("The cluster's time, {time}, is not ahead. Nothing was changed"),
+        Some(since) if answer.dry_run => format!(
+            "The cluster's time would go back by {amount}, to {time}, and so would the dates since the metadata nodes' start \
+             at {since}. Nothing was changed"
+        ),
+        Some(since) => format!(
+            "The cluster's time has gone back by {amount}, to {time}, and so have the dates since the metadata nodes' start at \
+             {since}.\nIf they have all been down again since, what was written before that is dated too late by the length of the outage"
+        ),
     };
     match answer.ahead_ms {
         0 => done,

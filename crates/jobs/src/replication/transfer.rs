@@ -8,6 +8,7 @@ use plinth_protocol::keys::encryption::Encryption;
 use plinth_protocol::meta::{ObjectQuery, ObjectView, Query, Reply};
 use plinth_protocol::object::lock::{LegalHold, RetentionMode};
 use plinth_protocol::object::versions::{VersionsPage, VersionsQuery};
+use plinth_protocol::replication::SOURCE_AHEAD_MS_MAX;
 use plinth_protocol::replication::{
     ChangeTimes, CopyChange, CopyEntry, CopyQueue, FENCED, Lane, Origin, Peer, REPLICA_HEADER, REPLICA_SUBRESOURCE,
     Replica,
@@ -264,6 +265,13 @@ impl Transfer<'_> {
 
     /// Sends it to a cluster that keeps its id and its time.
     async fn as_replica(&self, is_stored: bool) -> Result<String, Miss> {
+        let client = &self.route.client;
+        let ChangeTimes { tags, retention, legal_hold } = self.replica.changed;
+        let latest = [tags, retention, legal_hold].into_iter().flatten().fold(self.replica.origin.time, Ord::max);
+        // The destination would refuse it for good, but a correction of this cluster's time gives it its true date.
+        if client.calendar().date(latest) > client.now().after(SOURCE_AHEAD_MS_MAX) {
+            return Err(Miss::Later("its date is ahead of this gateway's clock; see plinth explain M120".into()));
+        }
         let (remote, named) =
             (&self.route.target.remote, self.route.client.calendar().as_dated(&self.replica).to_string());
         let ended = |result: Result<(), RemoteError>| match result {

@@ -96,7 +96,9 @@ impl Leader {
             self.reader.forget_orders();
         }
         let ReadCopy { copy, rows, mut gaps } = self.reader.read(client, site, own_key).await?;
-        let read_ms = client.calendar().date_ms(plinth_protocol::HybridTime::from_millis(copy.read_ms));
+        // Nothing is complete up to a time that has not come yet.
+        let read_ms =
+            client.calendar().date(plinth_protocol::HybridTime::from_millis(copy.read_ms)).min(client.now()).millis();
         let taken = self.send(peer, copy, greeting).await?;
         gaps.extend(taken.gaps.iter().cloned());
 

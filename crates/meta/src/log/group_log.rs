@@ -90,13 +90,15 @@ impl Default for HybridTime0 {
 impl GroupView {
     /// Returns whether some entries of a current leader's log prove that it lacks a committed entry. Raft rules that out, so
     /// openraft takes the entries up to the committed one for equal without a look.
-    pub(crate) fn is_contradicted_by(&self, leader_term: u64, mut ids: impl Iterator<Item = LogId>) -> bool {
-        let is_current = self.vote.as_ref().is_none_or(|vote| vote.term <= leader_term);
+    ///
+    /// One term can have several leaders, which are ordered by their ids.
+    pub(crate) fn is_contradicted_by(&self, leader: &VoteWords, mut ids: impl Iterator<Item = LogId>) -> bool {
+        let is_current = self.vote.as_ref().is_none_or(|own| (own.term, own.node) <= (leader.term, leader.node));
         let Some(committed) = self.committed.filter(|_| is_current) else { return false };
         ids.any(|id| match id.index.cmp(&committed.index) {
-            std::cmp::Ordering::Less => id.term > committed.term,
+            std::cmp::Ordering::Less => id > committed,
             std::cmp::Ordering::Equal => id != committed,
-            std::cmp::Ordering::Greater => id.term < committed.term,
+            std::cmp::Ordering::Greater => id < committed,
         })
     }
 
@@ -276,5 +278,21 @@ impl Groups {
     /// Returns all views, in order of groups.
     pub(crate) fn all(&self) -> Vec<(GroupId, Arc<Mutex<GroupView>>)> {
         lock(&self.map).iter().map(|(group, view)| (*group, view.clone())).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_current_leader_without_a_committed_entry_shows_a_fork() {
+        let id = |term, leader, index| LogId { term, leader: plinth_protocol::NodeId(leader), index };
+        let vote = |term, node| VoteWords { term, node: plinth_protocol::NodeId(node), committed: true };
+        let view = GroupView { vote: Some(vote(1, 4)), committed: Some(id(1, 4, 5)), ..GroupView::default() };
+        let is_fork = |leader, id| view.is_contradicted_by(&leader, std::iter::once(id));
+        assert!(!is_fork(vote(1, 3), id(1, 3, 5)), "a deposed leader of the same term");
+        assert!([id(1, 3, 1), id(1, 4, 5), id(2, 3, 6)].into_iter().all(|id| !is_fork(vote(2, 3), id)));
+        assert!([id(2, 3, 4), id(2, 3, 5), id(1, 3, 6)].into_iter().all(|id| is_fork(vote(2, 3), id)));
     }
 }

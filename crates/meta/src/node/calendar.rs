@@ -2,7 +2,7 @@
 
 use super::voter::{Inner, OpenGroup};
 use plinth_protocol::GROUP_SYSTEM;
-use plinth_protocol::cluster::calendar::{AHEAD_MS_MIN, Calendar, ClockNote, GAP_MS_MIN};
+use plinth_protocol::cluster::calendar::{AHEAD_MS_MIN, Calendar, ClockNote};
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{ClusterCommand, Query, Reply};
 use std::time::Duration;
@@ -16,12 +16,12 @@ fn own_calendar(inner: &Inner) -> Option<Calendar> {
     Some(note.unwrap_or_default().calendar)
 }
 
-/// Returns whether `plinth clock correct` could take back all of the time that the system group is ahead.
+/// Returns whether `plinth clock correct` could take back some of the time that the system group is ahead.
 fn is_correctable(system: &OpenGroup, calendar: &Calendar, ahead_ms: u64) -> bool {
     let Ok(Reply::ShardStat(mut stat)) = system.raft.shard().reader().query(&Query::ShardStat) else { return false };
     stat.gaps.retain(|gap| gap.from_ms > 0);
     let corrected_ms = calendar.corrected(ahead_ms, &stat.gaps).offset_ms() - calendar.offset_ms();
-    ahead_ms > GAP_MS_MIN && corrected_ms + AHEAD_MS_MIN > ahead_ms
+    corrected_ms > 0
 }
 
 /// Writes a note into the log of a group that this voter leads, if the last one is outdated.

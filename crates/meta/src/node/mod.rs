@@ -175,7 +175,16 @@ impl MetaNode {
                 return Err(Failure::new(FailureKind::Denied, format!("{from} speaks for {}", header.from.node)));
             }
             let voter_registry = &self.inner.voter_registry;
-            voter_registry.admit(&header.from)?;
+            voter_registry.admit(&header.from).map_err(|refusal| {
+                // A voter that is refused here can still have been elected by those that don't know better.
+                let is_append = header.call == RaftCall::Append && header.group == GROUP_SYSTEM;
+                let has_led =
+                    || self.inner.group(GROUP_SYSTEM).is_ok_and(|it| it.raft.shows_other_reign(from, &header.body));
+                match is_append && voter_registry.is_set_back(&header.from) && has_led() {
+                    true => voter_registry.note_fork(from),
+                    false => refusal,
+                }
+            })?;
             voter_registry.check_addressee(from, header.expected)?;
             voter_registry.note_standing(from, header.refused.as_deref());
             voter_registry.note_level(from, header.level);

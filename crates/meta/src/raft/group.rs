@@ -18,6 +18,7 @@ use super::words::{
     Batch, Callback, Config, RaftEntry, Runtime, SnapshotMeta, from_log_entry, from_raft, from_raft_vote, stopped,
     to_raft, to_raft_vote,
 };
+use crate::log::group_log::GroupView;
 use plinth_protocol::GROUP_SYSTEM;
 
 use crate::log::LogId;
@@ -496,6 +497,15 @@ impl RaftGroup {
         Ok(Answer { body: body?, payload: Vec::new() })
     }
 
+    /// Returns whether an append shows that its sender has committed entries as a leader whom this replica has not followed.
+    pub(crate) fn shows_other_reign(&self, sender: NodeId, body: &[u8]) -> bool {
+        let Some(theirs) = AppendWords::decode(body).ok().and_then(|words| words.committed) else { return false };
+        let is_other = |view: &GroupView| {
+            view.id_at(theirs.index).map_or(view.purged.is_none_or(|it| it.index < theirs.index), |own| own != theirs)
+        };
+        theirs.leader == sender && self.log.with_view(is_other)
+    }
+
     async fn handle_append(&self, words: AppendWords, payload: Bytes) -> Result<Bytes, Failure> {
         check_term(words.vote.term)?;
         if words.keep_from.is_some() {
@@ -516,7 +526,7 @@ impl RaftGroup {
         let ids = words.previous.into_iter().chain(entries.iter().map(|entry| from_raft(&entry.log_id)));
         // After a recovery, a learner may have more than the survivor. Every setback of a voter shows in the system group.
         if self.group == GROUP_SYSTEM
-            && self.log.with_view(|view| view.is_contradicted_by(words.vote.term, ids))
+            && self.log.with_view(|view| view.is_contradicted_by(&words.vote, ids))
             && self.status().voters.contains(&self.node)
         {
             return Err(self.wires.voter_registry.note_fork(words.vote.node));

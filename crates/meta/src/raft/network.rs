@@ -96,6 +96,7 @@ impl Wires {
     ) -> Result<(Bytes, Bytes), Failure> {
         let (from, expected) = (self.voter_registry.identity(), self.voter_registry.expected(peer.node));
         let wall_ms = Some(self.clock.wall_ms());
+        self.voter_registry.check_not_forked()?;
         let time = if call == RaftCall::Append { self.clock.told(group) } else { None };
         let (refused, address) =
             (self.voter_registry.refusal_of(peer.node), self.link.own_address().map(str::to_owned));

@@ -170,6 +170,8 @@ impl Renewal {
         let Ok(Ok(chain)) = tokio::task::spawn_blocking(move || files::read_text(&file)).await else { return };
         // If that one is not valid either, the node's readiness says what is wrong.
         if self.take(chain).await.is_ok() {
+            // Under the wrong clocks, the cluster may have dropped it from its list as ended.
+            self.recorded = None;
             tracing::warn!(event = "renewal_taken_back", "the certificate is not valid yet; the one before it is used");
         }
     }

@@ -622,7 +622,8 @@ impl PartMeasures {
             reasons.push(NodeReason {
                 code: "S211".into(),
                 text,
-                next: "set the node's clock right (chrony, NTP)".into(),
+                next: "check the clocks of this node and of the metadata nodes, and set the wrong ones (chrony, NTP)"
+                    .into(),
             });
         }
         reasons

@@ -233,7 +233,7 @@ commands! {
         Confirm(ConfirmClock),
         /// Sets the cluster's time back after the metadata nodes have started with clocks that were ahead.
         ///
-        /// Correct their clocks first. Everything that was written since the jump gets its true date. No lock ends
+        /// Correct their clocks first, without restarting them. The dates since the jump go back too. No lock ends
         /// earlier, and versions keep their order. It can't be undone.
         Correct(CorrectClock),
     }

@@ -13,7 +13,7 @@ use std::borrow::Cow;
 pub const CORRECTIONS_MAX: usize = 64;
 /// A longer time between two entries of a log counts as a gap. A shard's leader writes an entry each minute.
 pub const GAP_MS_MIN: u64 = 10 * 60 * 1000;
-/// From this difference on, the cluster's time is reported as ahead of the voters' clocks, and can be corrected.
+/// From this difference on, the cluster's time is reported as ahead of the voters' clocks.
 pub const AHEAD_MS_MIN: u64 = 60 * 1000;
 /// The dates that are left for skipped stamps. Replicas and restored versions can have such stamps, and must keep their order.
 const SQUEEZED_MS: u64 = 1000;
@@ -57,12 +57,11 @@ impl LogGap {
         self.to_ms.saturating_sub(self.from_ms)
     }
 
-    /// Returns the part in which another group's log is empty too. A group without such a gap was not there yet, or has gone on
-    /// by other clocks, so it takes nothing away.
-    pub fn shared_with(self, others: &[LogGap]) -> LogGap {
+    /// Returns the longest part that it has in common with one of another log's gaps.
+    pub fn shared_with(self, others: &[LogGap]) -> Option<LogGap> {
         let shared =
             |other: &LogGap| LogGap { from_ms: self.from_ms.max(other.from_ms), to_ms: self.to_ms.min(other.to_ms) };
-        others.iter().map(shared).filter(|gap| gap.length_ms() > 0).max_by_key(|gap| gap.length_ms()).unwrap_or(self)
+        others.iter().map(shared).filter(|gap| gap.length_ms() > 0).max_by_key(|gap| gap.length_ms())
     }
 
     /// Returns whether a correction lies within it.
@@ -171,21 +170,19 @@ impl Calendar {
 
     /// Returns this calendar with up to `ahead_ms` more left out. It skips only what lies within the gaps, which are oldest first.
     ///
-    /// Nothing says which gap was the jump. It takes the latest one that is long enough, or else the longest ones. The skipped
-    /// range ends with its gap, so the dates before it go on to the true time of the voters' start.
+    /// Nothing says which gap was the jump, so it takes the latest ones first. That never reaches an outage before the jump, whose
+    /// dates were right. What is too short to have left a gap of its own is left to the steering of the clock.
     pub fn corrected(&self, ahead_ms: u64, gaps: &[LogGap]) -> Calendar {
         let (mut calendar, mut left_ms) = (self.clone(), ahead_ms);
-        while left_ms > 0 && calendar.0.len() < CORRECTIONS_MAX {
-            let unused = gaps.iter().map(|gap| calendar.unused_part(*gap));
-            let room_ms = |gap: &LogGap| gap.length_ms().saturating_sub(SQUEEZED_MS);
-            // What is missing to a minute is left to the steering of the clock.
-            let fitting = unused.clone().rfind(|gap| room_ms(gap) + AHEAD_MS_MIN >= left_ms && room_ms(gap) > 0);
-            let Some(gap) = fitting.or(unused.max_by_key(room_ms)).filter(|gap| room_ms(gap) > 0) else { break };
-            let skipped_ms = left_ms.min(room_ms(&gap));
-            calendar.0.push(Correction { from_ms: gap.to_ms - SQUEEZED_MS - skipped_ms, skipped_ms });
-            calendar.0.sort_by_key(|it| it.from_ms);
-            left_ms = Some(left_ms - skipped_ms).filter(|ms| *ms >= AHEAD_MS_MIN).unwrap_or(0);
+        for gap in gaps.iter().rev().map(|gap| self.unused_part(*gap)) {
+            let skipped_ms = left_ms.min(gap.length_ms().saturating_sub(SQUEEZED_MS));
+            if left_ms > GAP_MS_MIN && skipped_ms > 0 && calendar.0.len() < CORRECTIONS_MAX {
+                // The range ends with its gap, so the dates before it go on to the true time of the voters' start.
+                calendar.0.push(Correction { from_ms: gap.to_ms - SQUEEZED_MS - skipped_ms, skipped_ms });
+                left_ms -= skipped_ms;
+            }
         }
+        calendar.0.sort_by_key(|it| it.from_ms);
         calendar
     }
 
@@ -279,16 +276,20 @@ mod tests {
     }
 
     #[test]
-    fn a_short_outage_after_the_jump_is_not_taken_for_it() {
-        let gaps = [gap(NOON, 7 * HOUR + 5000), gap(NOON + 20 * HOUR, HOUR)];
-        assert!(matches!(Calendar::default().corrected(7 * HOUR, &gaps).0[..], [only] if gaps[0].contains(&only)));
+    fn an_outage_before_the_jumps_is_never_taken_for_one() {
+        let outage = gap(NOON, 20 * HOUR);
+        let (first, second) = (gap(NOON + 30 * HOUR, HOUR + 5000), gap(NOON + 32 * HOUR, HOUR + 5000));
+        // Six minutes have left no gap.
+        assert_eq!(Calendar::default().corrected(HOUR / 10, &[outage]), Calendar::default());
+        let calendar = Calendar::default().corrected(2 * HOUR + HOUR / 10, &[outage, first, second]);
+        assert!(matches!(calendar.0[..], [one, other] if first.contains(&one) && second.contains(&other)));
     }
 
     #[test]
     fn a_gap_shrinks_to_what_another_log_has_too() {
         let own = gap(NOON, 8 * HOUR);
-        assert_eq!(own.shared_with(&[gap(0, HOUR), gap(NOON + HOUR, 6 * HOUR)]), gap(NOON + HOUR, 6 * HOUR));
-        assert_eq!(own.shared_with(&[gap(0, HOUR)]), own);
+        assert_eq!(own.shared_with(&[gap(0, HOUR), gap(NOON + HOUR, 6 * HOUR)]), Some(gap(NOON + HOUR, 6 * HOUR)));
+        assert_eq!(own.shared_with(&[gap(0, HOUR)]), None);
     }
 
     #[test]

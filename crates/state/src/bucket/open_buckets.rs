@@ -92,8 +92,8 @@ impl<V: View> Apply<'_, V> {
             self.begin_derived(bucket, origin)?;
         }
         if rules.lock.is_some() {
-            let shard = &mut self.shard.record;
-            shard.jumped_ms.get_or_insert(shard.expiry_held_ms.unwrap_or(0));
+            let doubted_ms = self.shard.record.doubted_jumps_ms();
+            self.shard.record.jumped_ms.get_or_insert(doubted_ms);
         }
         self.set_rules(bucket, rules)?;
         Ok(Outcome::Done)

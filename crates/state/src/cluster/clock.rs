@@ -28,6 +28,19 @@ impl ShardRow {
         self.calendar().offset_ms().max(self.clock.as_ref().and_then(|clock| clock.note.lead_ms).unwrap_or(0))
     }
 
+    /// Returns the length of a jump that is known to be false, and is not corrected yet. Clocks that are behind look the same, so
+    /// no more counts than the log has gaps.
+    pub(crate) fn false_jump_ms(&self) -> u64 {
+        let gaps_ms = self.clock.iter().flat_map(|clock| &clock.gaps).map(|gap| gap.length_ms()).sum();
+        let lead_ms = self.ahead_ms() - self.calendar().offset_ms();
+        if lead_ms > GAP_MS_MIN { lead_ms.min(gaps_ms) } else { 0 }
+    }
+
+    /// Returns how much of the latest jumps a new retention must wait for: they are unconfirmed, or known to be false.
+    pub(crate) fn doubted_jumps_ms(&self) -> u64 {
+        self.false_jump_ms().max(self.expiry_held_ms.unwrap_or(0))
+    }
+
     /// Returns how much of the jumps since a lock was set has been corrected. `jumped_ms` is the sum of jumps at that time.
     pub(crate) fn corrected_since_ms(&self, jumped_ms: u64) -> u64 {
         let corrections = self.clock.iter().flat_map(|clock| &clock.corrections);

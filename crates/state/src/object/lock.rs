@@ -129,6 +129,6 @@ impl<V: View> Apply<'_, V> {
     /// Returns the jumps of time that a new retention need not wait for: clients' dates agree with them.
     pub(crate) fn confirmed_jumps(&self) -> Option<u64> {
         let shard = &self.shard.record;
-        shard.jumped_ms.map(|all| all.saturating_sub(shard.expiry_held_ms.unwrap_or(0))).filter(|ms| *ms > 0)
+        shard.jumped_ms.map(|all| all.saturating_sub(shard.doubted_jumps_ms())).filter(|ms| *ms > 0)
     }
 }

@@ -162,6 +162,7 @@ impl<V: View> Apply<'_, V> {
         };
         let (generation, ChangeTimes { tags, retention, legal_hold }) = (rules.standing().generation, replica.changed);
         let latest = Some(replica.origin.time).max(tags).max(retention).max(legal_hold);
+        let awaits_correction = self.shard.record.false_jump_ms() > 0;
         Ok(Err(match self.bucket(bucket)? {
             Err(refusal) => refusal,
             Ok(_) if rules.versioning != Some(Versioning::Enabled) => {
@@ -173,6 +174,10 @@ impl<V: View> Apply<'_, V> {
             }
             Ok(_) if replica.generation < generation => {
                 refusal(RefusalKind::StaleGeneration, format!("the bucket is in generation {generation}"))
+            }
+            // Its date would get a stamp below those of earlier versions. The sender tries again after a 503.
+            Ok(_) if awaits_correction => {
+                refusal(RefusalKind::TryAgain, "this cluster's time is ahead, and waits for plinth clock correct")
             }
             Ok(_) => match latest > Some(self.now.after(SOURCE_AHEAD_MS_MAX)) {
                 true => refusal(RefusalKind::SourceInFuture, "the source's time is in the future"),

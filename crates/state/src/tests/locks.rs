@@ -262,6 +262,16 @@ fn a_retention_ends_at_its_true_time_whenever_it_is_set_around_a_correction() {
 }
 
 #[test]
+fn a_retention_that_is_set_after_a_false_jump_holds_if_the_clocks_are_wrong_again() {
+    let mut shard = protected(Protection::Held, false);
+    jump(&mut shard, &Calendar::default(), SEVEN_HOURS_MS, 0);
+    note(&mut shard, &Calendar::default(), Some(SEVEN_HOURS_MS));
+    retain_instead_of_holding(&mut shard, START_MS + 2 * 3_600_000);
+    note(&mut shard, &Calendar::default(), None);
+    assert_ends_after(&mut shard, 2 * 3_600_000);
+}
+
+#[test]
 fn a_correction_excuses_no_other_jump() {
     let mut shard = protected(Protection::Held, false);
     let first = jump(&mut shard, &Calendar::default(), 5 * DAY_MS, 5 * DAY_MS);

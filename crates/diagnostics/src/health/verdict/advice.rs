@@ -39,6 +39,7 @@ const FORMS: &[&str] = &[
     "plinth raft remove NODE && plinth cluster token create --roles meta",
     "replace the files of gateway.tls_certificate and gateway.tls_private_key",
     "set the node's clock right (chrony, NTP)",
+    "check the clocks of this node and of the metadata nodes, and set the wrong ones (chrony, NTP)",
     "start the node again",
     "stop the process at WORD this one takes its place within a minute",
     "take it back to its node, or empty its folder and then: plinth disk add NODE WORD",

@@ -47,7 +47,8 @@ impl Votes {
         if let Some(voter) = collected.map.voters.iter().find(has_fork) {
             let name = collected.name(*voter);
             let text = format!(
-                "a metadata node was started from an old copy, and acknowledged writes are only on {name} now. Do not remove {name}"
+                "an old copy of a metadata node has led, and the log of {name} differs from that of the leader. Acknowledged writes may be \
+                 hidden. Remove no voter"
             );
             found.critical(LOG_FORKED, text, collected.command("explain M121"), Stops::Nothing);
         }

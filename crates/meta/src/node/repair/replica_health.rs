@@ -3,7 +3,7 @@
 
 use crate::mutex::lock;
 use crate::node::voter::{Condition, Fenced, Inner, OpenGroup, Transit};
-use plinth_protocol::cluster::calendar::AHEAD_MS_MIN;
+use plinth_protocol::cluster::calendar::{AHEAD_MS_MIN, GAP_MS_MIN};
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::cluster::sets::CopyProgress;
 use plinth_protocol::meta::{NodeReason, RaftGroupStatus, RaftStatus};
@@ -80,8 +80,9 @@ impl Inner {
 
     fn fork_warning(&self) -> Option<NodeReason> {
         let leader = self.voter_registry.forked_by()?;
-        let text =
-            format!("it has acknowledged writes that the leader {leader} lacks, and takes no part so as to keep them");
+        let text = format!(
+            "it and the leader {leader} have each committed what the other lacks. It takes no part, so as to keep its log"
+        );
         Some(NodeReason { code: "M121".into(), text, next: "plinth explain M121".into() })
     }
 
@@ -100,14 +101,14 @@ impl Inner {
         let (side, effect) = match stray_ms < 0 {
             true => (
                 "ahead of",
-                "New objects are dated ahead. From 5 minutes on replicas are refused, and from 15 backups fail",
+                "New objects are dated ahead. From 5 minutes on replication waits, and from 15 backups fail",
             ),
             false => ("behind", "New objects are dated back"),
         };
         let (hours, minutes) = (minutes / 60, minutes % 60);
         let text =
             format!("the cluster's time is {hours} h {minutes} min {side} the clocks of the metadata nodes. {effect}");
-        let can_correct = stray_ms < 0 && self.level() >= Feature::CorrectedTime.level();
+        let can_correct = stray_ms < -(GAP_MS_MIN as i64) && self.level() >= Feature::CorrectedTime.level();
         let next = if can_correct { "plinth clock correct" } else { "plinth explain M120" };
         Some(NodeReason { code: "M120".into(), text, next: next.into() })
     }
