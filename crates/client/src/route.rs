@@ -2,6 +2,7 @@
 //! so that the group applies it only once.
 
 pub(crate) mod axis;
+mod dates;
 pub(crate) mod group_times;
 pub(crate) mod majority;
 mod ranges;

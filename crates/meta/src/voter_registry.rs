@@ -510,10 +510,19 @@ mod tests {
     }
 
     #[test]
+    fn another_copy_that_has_counted_to_the_recorded_boot_is_refused() {
+        let voter_registry = voter_registry();
+        voter_registry.set_recorded(vec![VoterRecord { session: Some(1), ..record(7, 3, 10) }]);
+        assert!(voter_registry.is_set_back(&voter(7, 3, 2, 10)) && voter_registry.admit(&voter(7, 3, 2, 10)).is_err());
+        voter_registry.admit(&voter(7, 3, 1, 10)).unwrap();
+    }
+
+    #[test]
     fn leader_records_new_voters_new_boots_and_moved_floors() {
         let voter_registry = voter_registry();
         voter_registry.admit(&voter(7, 1, 1, 10)).unwrap();
-        let own = VoterRecord { node: NodeId(1), log: 11, boot: 1, floor: 5, session: None };
+        let own = VoterRecord { node: NodeId(1), log: 11, boot: 1, floor: 5, session: Some(voter_registry.session) };
+        let record = |log, boot, floor| VoterRecord { session: Some(boot), ..record(log, boot, floor) };
         assert_eq!(voter_registry.unrecorded(100), vec![own.clone(), record(7, 1, 10)]);
         voter_registry.set_recorded(vec![own, record(7, 1, 10)]);
         assert!(voter_registry.unrecorded(100).is_empty());

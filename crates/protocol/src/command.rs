@@ -58,7 +58,7 @@ macro_rules! families {
                 match self { $(Command::$family(command) => command.encode(out),)* }
             }
 
-            fn map_times<F: Fn(crate::HybridTime) -> crate::HybridTime + ?Sized>(&mut self, convert: &F) {
+            fn map_times<F: Fn(u64) -> u64 + ?Sized>(&mut self, convert: &F) {
                 match self { $(Command::$family(command) => command.map_times(convert),)* }
             }
 

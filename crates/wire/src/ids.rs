@@ -66,7 +66,7 @@ id!(/// A stripe: writer 48 bits, sequence 56 bits, random 24 bits, from the top
     StripeId(u128) "{:032x}");
 id!(/// Hybrid logical time: milliseconds since 1970 in the upper 48 bits, a counter below.
     HybridTime(u64) "{}",
-    fn map_times<F: Fn(HybridTime) -> HybridTime + ?Sized>(&mut self, convert: &F) { *self = convert(*self); });
+    fn map_times<F: Fn(u64) -> u64 + ?Sized>(&mut self, convert: &F) { self.0 = convert(self.0); });
 
 /// The system group: registry, placement, buckets, identities.
 pub const GROUP_SYSTEM: GroupId = GroupId(0);

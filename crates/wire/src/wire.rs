@@ -26,7 +26,6 @@
 //! An absent option, an empty list or map and `false` are not written as fields at all. The bytes
 //! of every record, choice and number of this crate are in `tests/format/protocol_*.hex`.
 
-use crate::ids::HybridTime;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -80,9 +79,9 @@ pub trait Wire: Sized {
         None
     }
 
-    /// Replaces every [`HybridTime`] within the value.
+    /// Replaces the number of every `HybridTime` within the value.
     #[allow(unused_variables)]
-    fn map_times<F: Fn(HybridTime) -> HybridTime + ?Sized>(&mut self, convert: &F) {}
+    fn map_times<F: Fn(u64) -> u64 + ?Sized>(&mut self, convert: &F) {}
 
     /// Returns the value's bytes in a vector of their own.
     fn to_wire(&self) -> Vec<u8> {
@@ -247,7 +246,7 @@ macro_rules! record {
             }
 
             #[allow(unused_variables)]
-            fn map_times<F: Fn($crate::ids::HybridTime) -> $crate::ids::HybridTime + ?Sized>(&mut self, convert: &F) {
+            fn map_times<F: Fn(u64) -> u64 + ?Sized>(&mut self, convert: &F) {
                 $($crate::wire::Wire::map_times(&mut self.$field, convert);)*
             }
 
@@ -298,7 +297,7 @@ macro_rules! choice {
             }
 
             #[allow(unused_variables)]
-            fn map_times<F: Fn($crate::ids::HybridTime) -> $crate::ids::HybridTime + ?Sized>(&mut self, convert: &F) {
+            fn map_times<F: Fn(u64) -> u64 + ?Sized>(&mut self, convert: &F) {
                 match self {
                     $($crate::choice!(@pattern $name $variant inner $(($ty))?) => $crate::choice!(@map inner convert $(($ty))?),)*
                 }
@@ -429,7 +428,7 @@ impl<const N: usize> Wire for [u8; N] {
 }
 
 impl<T: Wire> Wire for Option<T> {
-    fn map_times<F: Fn(HybridTime) -> HybridTime + ?Sized>(&mut self, convert: &F) {
+    fn map_times<F: Fn(u64) -> u64 + ?Sized>(&mut self, convert: &F) {
         self.iter_mut().for_each(|value| value.map_times(convert));
     }
     fn encode(&self, out: &mut Vec<u8>) {
@@ -464,7 +463,7 @@ thread_local! {
 }
 
 impl<T: Wire> Wire for Box<T> {
-    fn map_times<F: Fn(HybridTime) -> HybridTime + ?Sized>(&mut self, convert: &F) {
+    fn map_times<F: Fn(u64) -> u64 + ?Sized>(&mut self, convert: &F) {
         (**self).map_times(convert);
     }
     fn encode(&self, out: &mut Vec<u8>) {
@@ -483,7 +482,7 @@ impl<T: Wire> Wire for Box<T> {
 }
 
 impl<T: Wire> Wire for Vec<T> {
-    fn map_times<F: Fn(HybridTime) -> HybridTime + ?Sized>(&mut self, convert: &F) {
+    fn map_times<F: Fn(u64) -> u64 + ?Sized>(&mut self, convert: &F) {
         self.iter_mut().for_each(|item| item.map_times(convert));
     }
     fn encode(&self, out: &mut Vec<u8>) {
@@ -509,7 +508,7 @@ impl<T: Wire> Wire for Vec<T> {
 
 /// A pair is two counted values, one after the other.
 impl<A: Wire, B: Wire> Wire for (A, B) {
-    fn map_times<F: Fn(HybridTime) -> HybridTime + ?Sized>(&mut self, convert: &F) {
+    fn map_times<F: Fn(u64) -> u64 + ?Sized>(&mut self, convert: &F) {
         self.0.map_times(convert);
         self.1.map_times(convert);
     }
@@ -531,7 +530,7 @@ impl<A: Wire, B: Wire> Wire for (A, B) {
 
 /// A map is the list of its pairs, in key order.
 impl<K: Wire + Ord, V: Wire> Wire for BTreeMap<K, V> {
-    fn map_times<F: Fn(HybridTime) -> HybridTime + ?Sized>(&mut self, convert: &F) {
+    fn map_times<F: Fn(u64) -> u64 + ?Sized>(&mut self, convert: &F) {
         self.values_mut().for_each(|value| value.map_times(convert));
     }
     fn encode(&self, out: &mut Vec<u8>) {

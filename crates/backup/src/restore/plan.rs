@@ -18,6 +18,7 @@ use plinth_protocol::audit::AUDIT_BUCKET;
 use plinth_protocol::backup::joint::{JointRestore, Places};
 use plinth_protocol::backup::restored_ids::{derived_id, has_made};
 use plinth_protocol::bucket::DocumentKind;
+use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::{ACCOUNT_ROOT, AccountState};
 use plinth_protocol::meta::{BucketsQuery, RestoreRow};
@@ -234,6 +235,20 @@ fn record_of(id: u128, chosen: &Chosen, request: &RestoreRequest, resumed: Optio
     record
 }
 
+/// Converts the date that a request names to the source's stamp, and returns a client of the target that speaks in those too.
+fn in_source_stamps(target: &Client, source: ClusterId, calendar: &Calendar, request: &mut RestoreRequest) -> Client {
+    if let When::At(date) = request.when {
+        request.when = When::At(calendar.stamp(date));
+    }
+    if target.map().cluster == source { target.in_stamps() } else { target.in_stamps_of(calendar.clone()) }
+}
+
+/// Returns what is known of a restore before its contents are planned.
+fn first_forecast(chosen: &Chosen, record: &RestoreRow, resumes: bool) -> Forecast {
+    let (shards, joint) = (chosen.backup.contents.shards.clone(), record.joint.as_deref().cloned());
+    Forecast { resumes, shards, joint, ..Forecast::default() }
+}
+
 pub(super) async fn plan(
     repository: &Repository,
     target: &Client,
@@ -244,12 +259,7 @@ pub(super) async fn plan(
     require(target, Feature::Backups)?;
     let (backups, cluster) = usable_backups(repository, &request).await?;
     let calendar = calendar_of(&backups);
-    // All times of a restore are the source's stamps, also those in what it asks of the target.
-    let target =
-        &if target.map().cluster == cluster { target.in_stamps() } else { target.in_stamps_of(calendar.clone()) };
-    if let When::At(date) = request.when {
-        request.when = When::At(calendar.stamp(date));
-    }
+    let target = &in_source_stamps(target, cluster, &calendar, &mut request);
     let asked = request.when;
     let id = request_id(cluster, &request.scope, asked);
     let ids = [When::Unsaid, When::Latest, When::BeforeDeletes].map(|when| request_id(cluster, &request.scope, when));
@@ -270,12 +280,7 @@ pub(super) async fn plan(
     loop {
         let resumed = unfinished.as_ref().filter(|row| row.at == chosen.at);
         let record = record_of(id, &chosen, &request, resumed);
-        let forecast = Forecast {
-            resumes: resumed.is_some(),
-            shards: chosen.backup.contents.shards.clone(),
-            joint: record.joint.as_deref().cloned(),
-            ..Forecast::default()
-        };
+        let forecast = first_forecast(&chosen, &record, resumed.is_some());
         let mut restore = Restore {
             backup: chosen.backup.clone(),
             at: chosen.at,

@@ -105,7 +105,7 @@ impl Correction {
 }
 
 /// One type for both directions, so that the walk through a record is compiled once.
-type Convert<'a> = dyn Fn(HybridTime) -> HybridTime + 'a;
+type Convert<'a> = dyn Fn(u64) -> u64 + 'a;
 
 /// The corrections of a cluster's time, in the order of their stamps.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -145,7 +145,7 @@ impl Calendar {
     /// Replaces every stamp in a record by its date, for people or for another cluster.
     pub fn dated<T: Wire>(&self, mut record: T) -> T {
         if !self.0.is_empty() {
-            record.map_times::<Convert<'_>>(&|stamp| self.date(stamp));
+            record.map_times::<Convert<'_>>(&|stamp| self.date(HybridTime(stamp)).0);
         }
         record
     }
@@ -158,7 +158,7 @@ impl Calendar {
     /// Replaces every date in a record that comes from outside by its stamp.
     pub fn stamped<T: Wire>(&self, mut record: T) -> T {
         if !self.0.is_empty() {
-            record.map_times::<Convert<'_>>(&|date| self.stamp(date));
+            record.map_times::<Convert<'_>>(&|date| self.stamp(HybridTime(date)).0);
         }
         record
     }

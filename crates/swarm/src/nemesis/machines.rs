@@ -1,6 +1,7 @@
 //! Accidents of whole machines: clocks that are wrong at boot, and copies that take a node's place for a while.
 
-use super::{disasters, stop_if_allowed};
+use super::disasters;
+use super::stops::stop_if_allowed;
 use crate::clients::{self, Writer};
 use crate::commands::{Printed, text};
 use crate::dice::Dice;
