@@ -37,6 +37,8 @@ def boot_ahead(cluster, hours):
         until(lambda: "S211" in str(gateways[0].readiness()), "the gateway's clock disagrees with all others", 30)
     else:
         cluster.wait_ready()
+    # A shard whose leader comes only after the clocks are corrected misses the jump, and has no true dates until the correction.
+    let_pass(4, "every shard takes its time from the wrong clocks")
     offset.write_text("0")
     cluster.wait_ready(seconds=120)
     until(lambda: cluster.offline("--profile", cluster.profile, "status")[0] != 3, "early renewals are taken back", 10)

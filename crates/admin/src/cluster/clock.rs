@@ -16,6 +16,8 @@ use std::time::Duration;
 
 /// How far the operator's clock may be from the voters'. It is the only witness that theirs are right.
 const WITNESS_MS_MAX: u64 = 5 * 60_000;
+/// The longest gap of a group that is merely idle. Its leader writes an entry every hour.
+const IDLE_MS_MAX: u64 = 65 * 60_000;
 /// How often the command looks whether a shard has taken a correction, and the pause between two looks.
 const LOOKS_MAX: usize = 100;
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
@@ -101,7 +103,7 @@ pub(crate) async fn correct(operator: &Operator, is_dry_run: bool) -> Result<Rep
 }
 
 /// Returns the system group's gaps, each cut down to the part in which no shard has an entry. A shard without such a gap was not
-/// there yet, or has missed the jump. If no shard has it, the system group was only idle.
+/// there yet, or has missed the jump. If no shard has a short one, the system group was only idle.
 async fn jumps(operator: &Operator) -> Result<Vec<LogGap>, Error> {
     let mut of_shards = Vec::new();
     for group in operator.client.each_shard() {
@@ -110,8 +112,9 @@ async fn jumps(operator: &Operator) -> Result<Vec<LogGap>, Error> {
     let narrow = |gap: LogGap| {
         // An older founding explains nothing: a correction there would move the dates of the cluster's whole history.
         let is_founding = gap.from_ms == 0 && Some(gap.to_ms) > operator.client.voters_wall_ms();
-        let is_shared = gap.from_ms > 0 && of_shards.iter().any(|others| gap.shared_with(others).is_some());
-        (is_founding || is_shared)
+        let is_shared = of_shards.iter().any(|others| gap.shared_with(others).is_some());
+        let is_jump = gap.from_ms > 0 && (is_shared || gap.length_ms() > IDLE_MS_MAX);
+        (is_founding || is_jump)
             .then(|| of_shards.iter().fold(gap, |gap, others| gap.shared_with(others).unwrap_or(gap)))
     };
     Ok(stat(operator, GROUP_SYSTEM).await?.gaps.into_iter().filter_map(narrow).collect())
