@@ -156,6 +156,7 @@ class TestWrongClocks:
         hanoi.follow()
         assert_equal_once_caught_up(saigon, hanoi)
         hanoi.fail_back()
+        hanoi.comes_to_take_writes()
         hanoi.put("k", b"back")
         assert_equal_once_caught_up(hanoi, saigon)
         own, theirs = (site.s3.list_object_versions(Bucket=BUCKET)["Versions"] for site in (hanoi, saigon))
