@@ -263,7 +263,8 @@ impl<'a> Advisor<'a> {
             return;
         }
         self.added_disks.update(|count| count + 1);
-        let (site, bay) = (&self.scene.site, format!("added-{}", self.added_disks.get()));
+        let site = &self.scene.site;
+        let bay = format!("added-{}", self.added_disks.get());
         if pool == "default" {
             return add_disk(self.scene, node, &bay).await;
         }

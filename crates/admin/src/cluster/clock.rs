@@ -52,7 +52,8 @@ pub(crate) async fn confirm(operator: &Operator) -> Result<Report<answers::Clock
     for group in std::iter::once(GROUP_SYSTEM).chain(operator.client.each_shard()) {
         commit(operator, group, ClusterCommand::ConfirmTime).await?;
     }
-    let (now, groups) = (Time(operator.cluster_ms()), 1 + map.shards.len());
+    let now = Time(operator.cluster_ms());
+    let groups = 1 + map.shards.len();
     let text = format!("The cluster's time is {now}; expiry follows it again in {groups} groups");
     Ok(Report::done(answers::ClockChange { time: now, groups }, text))
 }
@@ -136,7 +137,8 @@ async fn await_shards(operator: &Operator, calendar: &Calendar) -> Result<(), Er
 }
 
 fn describe(answer: &answers::ClockCorrection) -> String {
-    let (time, amount) = (answer.time, hours_text(answer.corrected_ms));
+    let time = answer.time;
+    let amount = hours_text(answer.corrected_ms);
     let done = match answer.since {
         None => format!("The cluster's time, {time}, is not ahead. Nothing was changed"),
         Some(since) if answer.dry_run => format!(

@@ -36,7 +36,8 @@ pub(crate) async fn boot_with_wrong_clocks(scene: &Scene, dice: &Dice, wrong: Wr
     sleep(RETENTION * 2).await;
     let mut voters = site.with_world(|world| world.nodes_with(Role::Meta)).await;
     voters.retain(|node| node.0 <= VOTERS || !wrong.spares_second_set);
-    let (nodes, ahead_ms) = (voters.clone(), wrong.ahead.as_millis() as i64);
+    let nodes = voters.clone();
+    let ahead_ms = wrong.ahead.as_millis() as i64;
     site.with_world(move |world| {
         nodes.iter().for_each(|node| world.crash(*node));
         nodes.iter().for_each(|node| world.set_skew(*node, ahead_ms));
