@@ -9,7 +9,7 @@ import pytest
 import combined
 from backups import Domain
 from cluster import SEGMENT_MIB
-from combined import outcome, run_job
+from combined import connect, outcome, run_job
 from polling import let_pass, until, watch
 from test_packs import (
     BUCKET,
@@ -172,6 +172,25 @@ class TestRewrites:
         await_garbage_after_backups(cluster, domain)
         domain.restore(cluster, "bucket", BUCKET, "--as", "earlier", "--at", before)
         assert_has(s3, objects, "earlier")
+
+    def test_a_pack_job_shows_progress_while_switches_hold_its_search_up(self, new_cluster, tmp_path):
+        cluster = new_cluster(meta=1, storage=4, options=["--segment-mib", 16, "--code", "2+1"])
+        # The search writes several packs before the first one may be switched, but does not end.
+        cluster.set_retention(8)
+        cluster.start(cluster.nodes)
+        fill(connect(cluster), [100_000] * 400)
+        domain = Domain(cluster, tmp_path, grant=["--hold-bytes", "8MiB"])
+        domain.create()
+        cluster.command("job", "start", "pack")
+        cluster.restrain("job", "throttle", "pack", "2MiB")
+
+        def progress_at_rest():
+            let_pass(8, "the job switches as many packs as the agent's limit allows")
+            return watch(lambda: shown(cluster, "pack"), lambda it: "next backup" in str(it["waits_for"]), "the job waits", 60)["progress"]
+
+        before = progress_at_rest()
+        domain.create()
+        assert progress_at_rest() != before
 
     def test_widening_gets_no_agent_dropped_and_repair_does_not_wait_for_it(self, new_cluster, tmp_path):
         cluster, s3 = started(new_cluster, storage=6, options=["--segment-mib", 16, "--capacity-mib", 200, "--code", "4+2", "--domains", 3])

@@ -72,6 +72,7 @@ impl Run<'_> {
             self.cursor.began_ms = time_ms(self.client, GROUP_SYSTEM)?;
         }
         self.cursor.has_searched |= !self.cursor.is_requested && !self.client.map().pools().packs_daily;
+        let switched_before = self.cursor.switched;
         let visit = self.visit_packs().await?;
         let action = Phase::of(&self.cursor).action(visit);
         self.cursor.is_waiting = matches!(action, Action::AwaitAge(_));
@@ -85,9 +86,9 @@ impl Run<'_> {
                 self.end_postponement(pool).await?;
             }
         }
-        // While the job searches, its progress is that of the search.
-        if self.cursor.has_searched || !self.cursor.has_caught_up {
-            let PackCursor { copied, switched, .. } = self.cursor;
+        // A step of the search tells its own progress. Switches go first, and can hold the search up for several backups.
+        let PackCursor { copied, switched, has_searched, has_caught_up, .. } = self.cursor;
+        if has_searched || !has_caught_up || switched > switched_before {
             self.progress.tell(switched, Some(copied.max(switched)), "objects switched to their packs");
         }
         Ok(action != Action::End)
