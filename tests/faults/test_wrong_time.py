@@ -22,8 +22,8 @@ YEAR_HOURS = 365 * 24
 SLACK_SECONDS = 3
 
 
-def boot_ahead(cluster, hours):
-    """Has the voters start with clocks that are ahead, and then corrects the clocks."""
+def boot_ahead(cluster, hours, late=()):
+    """Has the voters start with clocks that are ahead, and then corrects the clocks. The `late` ones start only after that."""
     voters = cluster.of_role("meta") or cluster.nodes
     offset = cluster.folder / "clock"
     offset.write_text(str(hours * HOUR_MS))
@@ -31,18 +31,25 @@ def boot_ahead(cluster, hours):
         node.kill()
         node.settings["PLINTH__TEST__CLOCK_FILE"] = str(offset)
     let_pass(2, "the machines boot")
-    for node in voters:
+    for node in set(voters) - set(late):
         node.start()
-    if gateways := cluster.of_role("gateway"):
+    if hours == YEAR_HOURS:
+        # The voters may renew their certificates at once, and then nobody else can ask them.
+        until(lambda: any("time_gap" in node.log.read_text() for node in voters), "the time jumps", 30)
+    elif gateways := cluster.of_role("gateway"):
         until(lambda: "S211" in str(gateways[0].readiness()), "the gateway's clock disagrees with all others", 30)
+        assert "and of the metadata nodes" in str(gateways[0].readiness())
     else:
         cluster.wait_ready()
     # A shard whose leader comes only after the clocks are corrected misses the jump, and has no true dates until the correction.
     let_pass(4, "every shard takes its time from the wrong clocks")
     offset.write_text("0")
+    for node in late:
+        node.start()
+    renewed = [node for node in voters if "certificate_taken" in node.log.read_text()]
+    until(lambda: all("renewal_taken_back" in node.log.read_text() for node in renewed), "early renewals are taken back", 10)
     cluster.wait_ready(seconds=120)
-    until(lambda: cluster.offline("--profile", cluster.profile, "status")[0] != 3, "early renewals are taken back", 10)
-    await_reasons(cluster, ["M120"], ["S211", "G501"])
+    await_reasons(cluster, ["M120"], ["S211", "G501", "M101", "M106"])
 
 
 def correct(cluster, hours):
@@ -109,6 +116,17 @@ class TestWrongClocks:
         await_health(cluster)
         assert_dated(s3, [*written, put(s3, b"restarted")])
 
+    def test_a_jump_that_every_shard_has_missed_is_corrected(self, new_cluster, hours):
+        cluster, s3 = started(new_cluster)
+        combined.make_bucket(s3, "records", {})
+        written = [put(s3, b"before")]
+        second = combined.second_set(cluster)
+        cluster.command("shard", "move", 1, "--to", 2, "--wait")
+        boot_ahead(cluster, hours, late=[second])
+        correct(cluster, hours)
+        assert_dated(s3, [*written, put(s3, b"after")])
+        await_health(cluster)
+
     def test_backups_go_on_and_restores_to_a_time_are_right(self, new_cluster, tmp_path, hours):
         cluster, s3 = started(new_cluster)
         combined.make_bucket(s3, "records", {})
@@ -145,6 +163,7 @@ class TestWrongClocks:
         boot_ahead(saigon.cluster, hours)
         hanoi.put("k", b"between")
         let_pass(3, "the version would be sent")
+        assert datetime.datetime.fromisoformat(hanoi.status()["complete_until"]).timestamp() <= time.time()
         correct(hanoi.cluster, hours)
         hanoi.put("k", b"after")
         let_pass(3, "the versions would arrive before the standby's correction")

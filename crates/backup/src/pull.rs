@@ -125,7 +125,8 @@ async fn pull_own_range(
         let saved = last.as_ref().map(|last| last.contents.span());
         let span = range::choose(client, saved).await?;
         client.refresh_map().await?;
-        let (calendar, recipient) = (client.calendar(), repository.recipient_key());
+        let calendar = client.calendar();
+        let recipient = repository.recipient_key();
         if calendar != last.as_ref().map(|last| last.contents.calendar.clone()).unwrap_or_default() {
             times::check_calendar(&calendar, &repository.state().await?.backups, repository.now_ms())?;
         }

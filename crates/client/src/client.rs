@@ -161,7 +161,8 @@ impl Client {
     /// Returns a clone that works for a tenant: what its readers and writers need of memory and of turns counts as the
     /// tenant's.
     pub fn on_behalf_of(&self, tenant: Tenant) -> Client {
-        let (inner, axis) = (self.inner.clone(), self.axis.clone());
+        let inner = self.inner.clone();
+        let axis = self.axis.clone();
         Client { inner, tenant, token: None, actor: None, request: None, operator: None, axis }
     }
 

@@ -23,12 +23,6 @@ pub fn span_text(seconds: u64) -> String {
     unit.map_or_else(|| format!("{seconds} s"), |(length, name)| format!("{} {name}", (seconds + length / 2) / length))
 }
 
-/// Returns a time in hours and minutes: `7 h 0 min`.
-pub fn hours_text(milliseconds: u64) -> String {
-    let minutes = milliseconds.saturating_add(30_000) / 60_000;
-    format!("{} h {} min", minutes / 60, minutes % 60)
-}
-
 /// Returns a count with its noun, whose plural ends in s: `1 bucket`, `2 buckets`.
 pub fn count_text(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })

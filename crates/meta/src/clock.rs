@@ -301,7 +301,8 @@ impl NodeClock {
     /// Returns by how many milliseconds a group's time is ahead of the median of its voters' wall clocks, if this voter has
     /// lately computed that as the leader.
     pub(crate) fn lead_ms(&self, group: GroupId) -> Option<i64> {
-        let (now_us, shared) = (self.now_us(), self.lock());
+        let now_us = self.now_us();
+        let shared = self.lock();
         let time = shared.groups.get(&group)?;
         let (median, _) = time.median.filter(|(_, at_us)| now_us.saturating_sub(*at_us) <= SAMPLE_US_MAX)?;
         Some(time.clock.peek_ms(now_us)? as i64 - (median.at_us(now_us) / 1000) as i64)
@@ -315,7 +316,8 @@ impl NodeClock {
     /// Moves a shard's time on to the system group's, by `skipped_ms` at most. A shard whose own voters had the right clocks has
     /// missed the jump that a correction skips, and its stamps would have no proper dates.
     pub(crate) fn catch_up(&self, group: GroupId, skipped_ms: u64) {
-        let (now_us, mut shared) = (self.now_us(), self.lock());
+        let now_us = self.now_us();
+        let mut shared = self.lock();
         let Some(system) = shared.groups.get(&GROUP_SYSTEM).and_then(|system| system.clock.anchor) else { return };
         if let Some(anchor) = shared.groups.get_mut(&group).and_then(|time| time.clock.anchor.as_mut()) {
             let behind_us = system.at(now_us).saturating_sub(anchor.at(now_us));

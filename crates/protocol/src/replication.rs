@@ -348,6 +348,9 @@ record! {
         /// The bucket belongs to a pair of sites, and the sender is not the other site. Set from feature level 20 on; not in
         /// the header.
         8 => is_from_outside: bool,
+        /// The offset of the calendar by which the gateway has turned its dates into stamps. Set from feature level 22 on; not
+        /// in the header.
+        9 => offset_ms: Option<u64>,
     }
 }
 
@@ -366,6 +369,7 @@ impl Replica {
             bypass: false,
             announces: false,
             is_from_outside: false,
+            offset_ms: None,
         };
         replica.check().is_ok().then_some(replica)
     }

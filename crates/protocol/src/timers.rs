@@ -10,6 +10,10 @@ use crate::meta::{CLOCK_BOUND_MS, REQUEST_RETENTION_MS, TOKEN_RETENTION_MS};
 
 /// How far a shard's time may be from the system group's before its leader warns, in milliseconds.
 pub const GROUP_OFFSET_MS_WARN: u64 = 100;
+/// How far the last stamp in a group's log may lie back before its leader writes an empty entry, in milliseconds.
+pub const STAMP_GAP_MS_MAX: u64 = 60 * 60 * 1000;
+/// The longest gap in the log of a group that is merely idle. After a longer one, the group has stood still or has jumped.
+pub const IDLE_MS_MAX: u64 = STAMP_GAP_MS_MAX + 5 * 60 * 1000;
 
 const _: () = {
     assert!(GROUP_OFFSET_MS_WARN < CLOCK_BOUND_MS, "the warning comes before a shard ignores another group's time");

@@ -54,7 +54,9 @@ impl<V: View> Apply<'_, V> {
 
     /// Applies a command. `person` has sent it.
     fn change_access(&mut self, command: &AccessCommand, person: &str) -> Result<Outcome, StateError> {
-        let (mut header, mut security, now_ms) = (decided!(self.header()), self.security()?, self.date_ms());
+        let mut header = decided!(self.header());
+        let mut security = self.security()?;
+        let now_ms = self.date_ms();
         security.is_strict = self.has_feature(Feature::StrictAccess)?;
         let approvers = match command {
             AccessCommand::RecoverOfficer(_) if self.has_feature(Feature::LockedOutApprovers)? => {
@@ -87,13 +89,7 @@ impl<V: View> Apply<'_, V> {
                 put_operator(&mut security, row.clone(), now_ms)
             }
             AccessCommand::RevokeOperator(name) => revoke_operator(&mut security, name, now_ms),
-            AccessCommand::EnforceRoles => {
-                let is_officer =
-                    |row: &&OperatorRow| row.role == OperatorRole::SecurityOfficer && row.is_active(now_ms);
-                security.has_roles = true;
-                let has_two = security.operators.iter().filter(is_officer).count() >= 2;
-                if has_two { Ok(()) } else { Err(forbidden("four eyes need two security officers: plinth access add")) }
-            }
+            AccessCommand::EnforceRoles => enforce_roles(&mut security, now_ms),
             AccessCommand::SetProfile(level) => {
                 security.profile = *level;
                 if level.is_some() { self.check_ready_for_profile(&security)? } else { Ok(()) }
@@ -206,6 +202,13 @@ impl<V: View> Apply<'_, V> {
             _ => Ok(refuse(RefusalKind::Invalid, "the command names no operator")),
         }
     }
+}
+
+fn enforce_roles(security: &mut Security, now_ms: u64) -> Result<(), Refusal> {
+    let is_officer = |row: &&OperatorRow| row.role == OperatorRole::SecurityOfficer && row.is_active(now_ms);
+    security.has_roles = true;
+    let has_two = security.operators.iter().filter(is_officer).count() >= 2;
+    if has_two { Ok(()) } else { Err(forbidden("four eyes need two security officers: plinth access add")) }
 }
 
 fn revoke_operator(security: &mut Security, name: &str, now_ms: u64) -> Result<(), Refusal> {

@@ -190,7 +190,8 @@ impl<V: View> Apply<'_, V> {
 
     /// Returns whether a change was decided on the account as it is, and no operator waits for it.
     fn take_turn(&mut self, change: &DirectoryChange) -> Result<bool, StateError> {
-        let (stamp, now_ms) = (self.account_stamp(&change.account)?, self.date_ms());
+        let stamp = self.account_stamp(&change.account)?;
+        let now_ms = self.date_ms();
         let is_current = change.seen.history == history(&self.shard.record)
             && (stamp.number..=self.directory_header()?.number).contains(&change.seen.number);
         if !change.has_priority {

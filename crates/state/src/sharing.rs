@@ -145,7 +145,8 @@ impl<V: View> Apply<'_, V> {
 
     /// Removes the label and the publication of a bucket that is being removed, and ends its shares.
     pub(crate) fn end_sharing(&mut self, row: &BucketRow) -> Result<(), StateError> {
-        let (key, now_ms) = (|kind, name| EntityKey { account: row.owner.clone(), kind, name }, self.date_ms());
+        let key = |kind, name| EntityKey { account: row.owner.clone(), kind, name };
+        let now_ms = self.date_ms();
         self.write_entity(label_key(&row.owner, row.bucket), None)?;
         self.write_entity(key(EntityKind::Publication, row.name.clone()), None)?;
         let shares = row_keys::directory_stamp(&key(EntityKind::Share, format!("{}/", row.bucket.0)));

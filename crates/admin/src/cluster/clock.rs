@@ -7,17 +7,15 @@ use crate::operator::{Operator, deadline, refused};
 use crate::report::Report;
 use plinth_diagnostics::answer::Time;
 use plinth_diagnostics::error::{Error, ErrorCode};
-use plinth_diagnostics::wording::hours_text;
-use plinth_protocol::cluster::calendar::{AHEAD_MS_MIN, Calendar, GAP_MS_MIN, LogGap};
+use plinth_protocol::cluster::calendar::{AHEAD_MS_MIN, Calendar, GAP_MS_MIN, LogGap, hours_text};
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{ClusterCommand, Outcome, Query, Reply, ShardStat};
+use plinth_protocol::timers::IDLE_MS_MAX;
 use plinth_protocol::{GROUP_SYSTEM, GroupId, HybridTime};
 use std::time::Duration;
 
 /// How far the operator's clock may be from the voters'. It is the only witness that theirs are right.
 const WITNESS_MS_MAX: u64 = 5 * 60_000;
-/// The longest gap of a group that is merely idle. Its leader writes an entry every hour.
-const IDLE_MS_MAX: u64 = 65 * 60_000;
 /// How often the command looks whether a shard has taken a correction, and the pause between two looks.
 const LOOKS_MAX: usize = 100;
 const LOOK_PAUSE: Duration = Duration::from_millis(200);

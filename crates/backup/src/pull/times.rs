@@ -73,7 +73,8 @@ mod tests {
             shards: None,
             calendar: Calendar::default(),
         };
-        let (then_ms, jump_ms) = (NOW_MS - 60_000, 12 * 60_000);
+        let then_ms = NOW_MS - 60_000;
+        let jump_ms = 12 * 60_000;
         let is_taken = |from_ms, backup| {
             let calendar = Calendar(vec![Correction { from_ms, skipped_ms: jump_ms }]);
             check_calendar(&calendar, &[backup], NOW_MS).is_ok()

@@ -245,7 +245,8 @@ fn in_source_stamps(target: &Client, source: ClusterId, calendar: &Calendar, req
 
 /// Returns what is known of a restore before its contents are planned.
 fn first_forecast(chosen: &Chosen, record: &RestoreRow, resumes: bool) -> Forecast {
-    let (shards, joint) = (chosen.backup.contents.shards.clone(), record.joint.as_deref().cloned());
+    let shards = chosen.backup.contents.shards.clone();
+    let joint = record.joint.as_deref().cloned();
     Forecast { resumes, shards, joint, ..Forecast::default() }
 }
 

@@ -124,8 +124,8 @@ impl<'a> Report<'a> {
         if !self.inventory.enabled {
             return Ok(None);
         }
-        let (began_ms, name) =
-            (bucket_scan::date_ms(self.client, GROUP_SYSTEM, &self.client.calendar())?, self.client.draw() as u64);
+        let began_ms = bucket_scan::date_ms(self.client, GROUP_SYSTEM, &self.client.calendar())?;
+        let name = self.client.draw() as u64;
         let (id, configuration, digest) = (self.id.clone(), self.configuration, [0; 16]);
         let place = ReportPlace { id, configuration, began_ms, name, files: 0, digest, after: None, is_listed: false };
         let destination = self.client.check_delivery(self.delivery().await?, &self.data_prefix(&place)).await?.bucket;

@@ -179,6 +179,7 @@ impl Route {
             bypass: false,
             announces: false,
             is_from_outside: false,
+            offset_ms: None,
         };
         let lane = entry.from.unwrap_or(lane);
         let transfer = Transfer { route: self, key: &entry.key, view, replica, lane, is_replica };
@@ -272,8 +273,8 @@ impl Transfer<'_> {
         if client.calendar().date(latest) > client.now().after(SOURCE_AHEAD_MS_MAX) {
             return Err(Miss::Later("its date is ahead of this gateway's clock; see plinth explain M120".into()));
         }
-        let (remote, named) =
-            (&self.route.target.remote, self.route.client.calendar().as_dated(&self.replica).to_string());
+        let remote = &self.route.target.remote;
+        let named = self.route.client.calendar().as_dated(&self.replica).to_string();
         let ended = |result: Result<(), RemoteError>| match result {
             // Whoever has deleted it there has meant it.
             Err(error) if error.code() != Some("VersionDeleted") => Err(error.into()),

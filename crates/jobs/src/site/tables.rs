@@ -190,6 +190,7 @@ async fn hide_with_markers(queue: Queue<'_>, losers: &[Loser<'_>]) -> Result<Vec
                 bypass: false,
                 announces: true,
                 is_from_outside: false,
+                offset_ms: None,
             };
             let marker = DeleteObject { replica: Some(Box::new(replica)), ..deletion(queue, version, None) };
             if !commit(queue, version, ObjectCommand::DeleteObject(marker).into()).await? {

@@ -220,7 +220,8 @@ impl MetaNode {
                 }
             };
             let no_room = self.inner.wires.room.is_short();
-            let (wall_ms, time) = (Some(clock.wall_ms()), clock.told(header.group));
+            let wall_ms = Some(clock.wall_ms());
+            let time = clock.told(header.group);
             let (from, level) = (self.inner.voter_registry.identity(), Some(FEATURE_LEVEL));
             let stalled_ago_ms = self.inner.wires.stalls.own_ago_ms();
             let reply = RaftReply { from, body, no_room, wall_ms, time, level, stalled_ago_ms };

@@ -10,6 +10,7 @@ use crate::mutex::lock;
 use crate::raft::group::{ProposeError, RaftGroup};
 use crate::stats::COMMIT_BUCKETS_MS;
 use plinth_protocol::meta::{Mutation, Outcome};
+use plinth_protocol::timers::STAMP_GAP_MS_MAX;
 use plinth_protocol::{Failure, FailureKind, HybridTime, NodeId};
 use plinth_state::machine::log_entry::{BatchBuilder, encode_mutation};
 use std::collections::VecDeque;
@@ -21,9 +22,6 @@ use tokio::time::Instant;
 
 /// How long a leader that may not take proposals yet waits before it tries again.
 const NOT_YET_DELAY: Duration = Duration::from_millis(10);
-/// How far the last stamp in a group's log may lie back, in milliseconds. A longer gap means that the group stood still;
-/// one above a day holds expiry up (`plinth_state::machine`).
-const STAMP_GAP_MS_MAX: u64 = 60 * 60 * 1000;
 /// What a caller is told to wait where the queue is full, in milliseconds.
 const BUSY_RETRY_MS: u64 = 50;
 

@@ -182,7 +182,8 @@ impl Renewal {
 
     /// Saves the chain in use before it is replaced. A renewal does not depend on that.
     async fn keep_previous(&self) {
-        let (file, chain) = (self.previous_file(), self.certificate.chain_pem().to_owned());
+        let file = self.previous_file();
+        let chain = self.certificate.chain_pem().to_owned();
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || files::write_public(&file, chain.as_bytes())).await
         {
             tracing::warn!(%error, "the certificate before the renewal can't be kept");

@@ -22,7 +22,8 @@ impl Probe {
     /// The write has a thread of its own, because the end of the process would wait for one of the runtime's.
     fn start(folder: PathBuf) -> Probe {
         let has_ended = Arc::new(AtomicBool::new(false));
-        let (path, ended) = (folder.clone(), has_ended.clone());
+        let path = folder.clone();
+        let ended = has_ended.clone();
         let writing = std::thread::Builder::new().name("probe".into()).spawn(move || {
             // A failure is an answer too, and opening the disk reports it.
             let _ = files::touch_folder(&path);
@@ -39,8 +40,8 @@ impl Probe {
 
 /// Writes to all folders at once, and returns the writes that have not ended in time.
 pub(super) async fn find(folders: Vec<PathBuf>) -> Vec<Probe> {
-    let (mut probes, deadline) =
-        (Vec::from_iter(folders.into_iter().map(Probe::start)), Instant::now() + ANSWER_TIME_MAX);
+    let mut probes = Vec::from_iter(folders.into_iter().map(Probe::start));
+    let deadline = Instant::now() + ANSWER_TIME_MAX;
     while probes.iter().any(Probe::hangs) && Instant::now() < deadline {
         tokio::time::sleep(LOOK_EVERY).await;
     }

@@ -115,7 +115,8 @@ pub struct Overview {
 impl Overview {
     /// Asks the shards for their counts.
     pub async fn ask(client: &Client, pace: Pace) -> Overview {
-        let (client, mut overview) = (&client.in_dates(), Overview { pace, ..Overview::default() });
+        let client = &client.in_dates();
+        let mut overview = Overview { pace, ..Overview::default() };
         overview.ask_shards(client).await;
         let deadline = Instant::now() + ANSWER_TIME_MAX;
         let query = BucketsQuery { prefix: String::new(), after: None, limit: LIST_ENTRIES_MAX, account: None };

@@ -172,7 +172,8 @@ fn notes(done: &Progress) -> String {
 fn report(pulled: &Pulled, fullness: Option<Fullness>, took: Duration) -> Report {
     let Pulled { manifest, why_full, gap_from, progress: done } = pulled;
     let (contents, seconds) = (&manifest.contents, took.as_secs_f64());
-    let (earliest, latest) = (contents.calendar.date_ms(contents.earliest), contents.calendar.date_ms(contents.latest));
+    let earliest = contents.calendar.date_ms(contents.earliest);
+    let latest = contents.calendar.date_ms(contents.latest);
     let kind = why_full.as_ref().map_or_else(|| "incremental".into(), |why| format!("full: {why}"));
     let mut text = format!(
         "Backup {} ({kind}) restores {} to {}.\n{} in {seconds:.1} s.\n",

@@ -362,7 +362,9 @@ fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Pr
     let Forecast { accounts, buckets, versions, bytes, lost, lost_names, left_out, notes, over, resumes, .. } =
         &restore.forecast;
     let Forecast { erased, not_restored, .. } = &restore.forecast;
-    let (at, backup, source) = (exact_text(restore.date()), restore.backup.id, &restore.backup.contents.cluster_name);
+    let at = exact_text(restore.date());
+    let backup = restore.backup.id;
+    let source = &restore.backup.contents.cluster_name;
     let verb = verb(only_lost, progress, &restore.forecast);
     let mut text = format!(
         "{verb} {}, {}, {} ({}) {} {target}\n\

@@ -76,7 +76,17 @@ impl Route {
     ) -> Request {
         let (origin, generation) = (Origin { time, location: LOCATION.into() }, self.generation);
         let (here, bypass, announces) = Default::default();
-        let replica = Replica { version, origin, generation, changed, here, bypass, announces, is_from_outside: false };
+        let replica = Replica {
+            version,
+            origin,
+            generation,
+            changed,
+            here,
+            bypass,
+            announces,
+            is_from_outside: false,
+            offset_ms: None,
+        };
         self.target.request(method, key).header(REPLICA_HEADER, replica.to_string())
     }
 

@@ -20,6 +20,12 @@ const SQUEEZED_MS: u64 = 1000;
 /// The end of all dates that a calendar accepts, so that no sum overflows: the year 6429.
 const DATE_MS_MAX: u64 = 1 << 47;
 
+/// Returns the difference of two clocks in hours and minutes: `7 h 0 min`.
+pub fn hours_text(milliseconds: u64) -> String {
+    let minutes = milliseconds.saturating_add(30_000) / 60_000;
+    format!("{} h {} min", minutes / 60, minutes % 60)
+}
+
 record! {
     /// A time in which a group's log has no entry: its voters were down, or their clocks have jumped.
     #[derive(Copy)]
@@ -173,7 +179,8 @@ impl Calendar {
     /// Nothing says which gap was the jump, so it takes the latest ones first. That never reaches an outage before the jump, whose
     /// dates were right. What is too short to have left a gap of its own is left to the steering of the clock.
     pub fn corrected(&self, ahead_ms: u64, gaps: &[LogGap]) -> Calendar {
-        let (mut calendar, mut left_ms) = (self.clone(), ahead_ms);
+        let mut calendar = self.clone();
+        let mut left_ms = ahead_ms;
         for gap in gaps.iter().rev().map(|gap| self.unused_part(*gap)) {
             let skipped_ms = left_ms.min(gap.length_ms().saturating_sub(SQUEEZED_MS));
             if left_ms > GAP_MS_MIN && skipped_ms > 0 && calendar.0.len() < CORRECTIONS_MAX {
@@ -278,7 +285,8 @@ mod tests {
     #[test]
     fn an_outage_before_the_jumps_is_never_taken_for_one() {
         let outage = gap(NOON, 20 * HOUR);
-        let (first, second) = (gap(NOON + 30 * HOUR, HOUR + 5000), gap(NOON + 32 * HOUR, HOUR + 5000));
+        let first = gap(NOON + 30 * HOUR, HOUR + 5000);
+        let second = gap(NOON + 32 * HOUR, HOUR + 5000);
         // Six minutes have left no gap.
         assert_eq!(Calendar::default().corrected(HOUR / 10, &[outage]), Calendar::default());
         let calendar = Calendar::default().corrected(2 * HOUR + HOUR / 10, &[outage, first, second]);

@@ -88,6 +88,7 @@ fn replicas(samples: &mut Samples) {
         bypass: true,
         announces: false,
         is_from_outside: false,
+        offset_ms: None,
     };
     let state = ReplicaState {
         replica: replica.clone(),

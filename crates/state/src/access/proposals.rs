@@ -222,7 +222,9 @@ impl<V: View> Apply<'_, V> {
             return Ok(Err(forbidden(text)));
         }
         let Some(statement) = self.statement(security, command)?.map(bounded) else { return Ok(Ok(None)) };
-        let (mut state, now, date_ms) = (self.access_state()?, self.now, self.date_ms());
+        let mut state = self.access_state()?;
+        let now = self.now;
+        let date_ms = self.date_ms();
         let is_live = |it: &&Proposal| it.by == person && it.ends > now && it.state <= ProposalState::Approved;
         // An approval ends with the office of the approver.
         let holds_office = |row: &OperatorRow| row.is_active(date_ms) && (row.role.approves() || !security.is_strict);

@@ -423,6 +423,7 @@ fn rules_feature(rules: &BucketRules) -> Feature {
 
 fn replica_feature(replica: &Replica) -> Feature {
     match replica {
+        Replica { offset_ms: Some(_), .. } => Feature::CorrectedTime,
         Replica { is_from_outside: true, .. } => Feature::SiteChecks,
         Replica { announces: true, .. } => Feature::NamedSenders,
         _ => Feature::Replication,

@@ -150,7 +150,23 @@ impl<V: View> Apply<'_, V> {
             },
             _ => return Ok(Ok(())),
         };
-        self.check_writer(bucket, replica)
+        let allowed = self.check_writer(bucket, replica)?;
+        Ok(allowed.and_then(|()| replica.map_or(Ok(()), |replica| self.check_calendar(replica))))
+    }
+
+    /// Refuses a replica whose date would get a stamp below those of earlier versions. Its sender tries again after a 503.
+    fn check_calendar(&self, replica: &Replica) -> Result<(), Refusal> {
+        let text = match replica.offset_ms {
+            None => return Ok(()),
+            Some(_) if self.shard.record.false_jump_ms() > 0 => {
+                "this cluster's time is ahead, and waits for plinth clock correct"
+            }
+            Some(offset_ms) if offset_ms != self.calendar().offset_ms() => {
+                "this cluster's time has just been corrected"
+            }
+            Some(_) => return Ok(()),
+        };
+        Err(refusal(RefusalKind::StaleEpoch, text))
     }
 
     /// Refuses a client on a standby, and a replica that is fenced or from the future.
@@ -162,7 +178,6 @@ impl<V: View> Apply<'_, V> {
         };
         let (generation, ChangeTimes { tags, retention, legal_hold }) = (rules.standing().generation, replica.changed);
         let latest = Some(replica.origin.time).max(tags).max(retention).max(legal_hold);
-        let awaits_correction = self.shard.record.false_jump_ms() > 0;
         Ok(Err(match self.bucket(bucket)? {
             Err(refusal) => refusal,
             Ok(_) if rules.versioning != Some(Versioning::Enabled) => {
@@ -174,10 +189,6 @@ impl<V: View> Apply<'_, V> {
             }
             Ok(_) if replica.generation < generation => {
                 refusal(RefusalKind::StaleGeneration, format!("the bucket is in generation {generation}"))
-            }
-            // Its date would get a stamp below those of earlier versions. The sender tries again after a 503.
-            Ok(_) if awaits_correction => {
-                refusal(RefusalKind::TryAgain, "this cluster's time is ahead, and waits for plinth clock correct")
             }
             Ok(_) => match latest > Some(self.now.after(SOURCE_AHEAD_MS_MAX)) {
                 true => refusal(RefusalKind::SourceInFuture, "the source's time is in the future"),

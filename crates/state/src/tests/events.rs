@@ -141,6 +141,7 @@ fn a_replica_that_changes_tags_leaves_one_event_from_level_eleven_on() {
             bypass: false,
             announces,
             is_from_outside: false,
+            offset_ms: None,
         };
         let state = ReplicaState {
             replica,

@@ -909,6 +909,7 @@ fn rows_of_versions_keep_their_bytes() {
 fn clock_row() -> rows::ClockRow {
     use plinth_protocol::cluster::calendar::{Calendar, ClockNote, Correction, LogGap};
     let calendar = Calendar(vec![Correction { from_ms: 400, skipped_ms: 800_000 }]);
-    let (note, gaps) = (ClockNote { calendar, lead_ms: Some(900_000) }, vec![LogGap { from_ms: 300, to_ms: 900_000 }]);
+    let note = ClockNote { calendar, lead_ms: Some(900_000) };
+    let gaps = vec![LogGap { from_ms: 300, to_ms: 900_000 }];
     rows::ClockRow { note, gaps, corrections: vec![(899_700, 800_000)] }
 }

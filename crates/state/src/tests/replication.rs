@@ -4,6 +4,7 @@ use super::*;
 use crate::check_row;
 use plinth_protocol::bucket::lifecycle::FilterForm;
 use plinth_protocol::bucket::{BucketRules, Versioning};
+use plinth_protocol::cluster::calendar::{Calendar, ClockNote, LogGap};
 use plinth_protocol::object::lock::{LegalHold, LockRule, ObjectLock, Retention, RetentionMode};
 use plinth_protocol::object::versions::{Expire, Expiry, VersionsQuery};
 use plinth_protocol::replication::{Replica, *};
@@ -118,6 +119,7 @@ fn replica(id: u128, time: HybridTime, location: &str) -> Replica {
         bypass: false,
         announces: false,
         is_from_outside: false,
+        offset_ms: None,
     }
 }
 
@@ -262,6 +264,31 @@ fn a_replica_at_the_time_of_a_local_version_is_placed_by_the_names_of_the_locati
         receive(&mut shard, replica(7, own.modified, location));
         assert_eq!((status(&shard, "k") == Some("REPLICA"), versions(&shard).len()), (wins, 2));
     }
+}
+
+#[test]
+fn a_replica_is_taken_only_with_the_calendar_that_gives_it_its_true_stamp() {
+    const HOUR_MS: u64 = 3_600_000;
+    let mut shard = replicating();
+    let note = |shard: &mut Shard, calendar: &Calendar, lead_ms| {
+        shard.run(ClusterCommand::NoteClock(ClockNote { calendar: calendar.clone(), lead_ms }).into())
+    };
+    let uncorrected = Calendar::default();
+    note(&mut shard, &uncorrected, None);
+    let from_ms = shard.now_ms;
+    shard.now_ms += HOUR_MS + 5_000;
+    note(&mut shard, &uncorrected, Some(HOUR_MS));
+    let corrected = uncorrected.corrected(HOUR_MS, &[LogGap { from_ms, to_ms: shard.now_ms }]);
+    let date = HybridTime::from_millis(from_ms + 6_000);
+    let by = |calendar: &Calendar| Replica {
+        offset_ms: Some(calendar.offset_ms()),
+        ..replica(1, calendar.stamp(date), "a")
+    };
+    assert_refused(receive(&mut shard, by(&uncorrected)), RefusalKind::StaleEpoch);
+    assert_refused(receive(&mut shard, by(&corrected)), RefusalKind::StaleEpoch);
+    note(&mut shard, &corrected, None);
+    assert_refused(receive(&mut shard, by(&uncorrected)), RefusalKind::StaleEpoch);
+    assert_eq!(corrected.date(object_row(receive(&mut shard, by(&corrected))).modified), date);
 }
 
 #[test]

@@ -484,6 +484,7 @@ fn snapshots_and_recoveries_go_by_when_a_version_came_although_its_time_is_in_th
             bypass: false,
             announces: false,
             is_from_outside: false,
+            offset_ms: None,
         };
         let put = PutObject { replica: Some(Box::new(replica)), ..put_version(key, number) };
         object_row(shard.run(ObjectCommand::PutObject(put).into()));

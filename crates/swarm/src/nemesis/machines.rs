@@ -56,7 +56,7 @@ pub(crate) async fn boot_with_wrong_clocks(scene: &Scene, dice: &Dice, wrong: Wr
         change_objects(scene, dice).await;
     }
     claims::try_status(scene, dice).await;
-    correct_time(scene).await;
+    correct_time(scene, wrong).await;
     site.attributes.borrow().forget_dates();
 }
 
@@ -71,10 +71,13 @@ async fn change_objects(scene: &Scene, dice: &Dice) {
     }
 }
 
-async fn correct_time(scene: &Scene) {
+async fn correct_time(scene: &Scene, wrong: WrongClocks) {
     let complain = |text: String| scene.find(Oracle::Claims, text);
     let Ok(status) = scene.site.insist("status").await else { return complain("status fails".into()) };
     // A set that has gone on running may have kept the time.
+    if !wrong.spares_second_set && !has_reason(&status, "M120") {
+        return complain("the status does not say that the cluster's time is ahead".into());
+    }
     if let Some(reason) = status.list("reasons").iter().find(|reason| reason["code"] == "M120")
         && let Err(error) = scene.site.insist(text(reason, "next").trim_start_matches("plinth ")).await
     {

@@ -123,7 +123,8 @@ fn is_gone(failure: &Failure) -> bool {
 
 /// Decides the conditions of a read (C5).
 pub(crate) fn judge(call: &Call<'_>, view: &ObjectView) -> S3Result<()> {
-    let (row, calendar) = (&view.row, &call.store.calendar());
+    let row = &view.row;
+    let calendar = &call.store.calendar();
     match conditions::judge_read(call.head, "", row, calendar, call.access.now_ms())? {
         Verdict::Proceed => Ok(()),
         Verdict::Failed(condition) => Err(conditions::failed(condition)),

@@ -115,7 +115,8 @@ pub(crate) async fn list(call: &mut Call<'_>) -> S3Result<Response<Body>> {
         write_next(&mut xml, &page, &terms);
     }
     terms.write(&mut xml, page.more);
-    let (owners, calendar) = (call.owners()?, call.store.calendar());
+    let owners = call.owners()?;
+    let calendar = call.store.calendar();
     for entry in &page.entries {
         write_entry(&mut xml, entry, terms.encoding, owners, erased.as_deref(), &calendar);
     }

@@ -47,7 +47,9 @@ async fn authorised(call: &Call<'_>, action: Action) -> S3Result<Replica> {
     call.store.check_can_replicate()?;
     let text = call.head.header(REPLICA_HEADER)?.unwrap_or_default();
     let replica = Replica::parse(&text).ok_or_else(|| S3Error::argument(REPLICA_HEADER, &text, "It can't be read."))?;
-    let replica = call.store.calendar().stamped(replica);
+    let calendar = call.store.calendar();
+    let offset_ms = call.store.has_feature(Feature::CorrectedTime).then(|| calendar.offset_ms());
+    let replica = Replica { offset_ms, ..calendar.stamped(replica) };
     let others = ["if-match", "if-none-match", "x-amz-client-token", "x-amz-write-offset-bytes"];
     if others.iter().any(|name| call.head.has(name)) || call.head.query.has("versionId") {
         return Code::InvalidRequest.fail("A replica has no condition, token, offset or versionId.");

@@ -3,7 +3,7 @@
 
 use crate::mutex::lock;
 use crate::node::voter::{Condition, Fenced, Inner, OpenGroup, Transit};
-use plinth_protocol::cluster::calendar::{AHEAD_MS_MIN, GAP_MS_MIN};
+use plinth_protocol::cluster::calendar::{AHEAD_MS_MIN, GAP_MS_MIN, hours_text};
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::cluster::sets::CopyProgress;
 use plinth_protocol::meta::{NodeReason, RaftGroupStatus, RaftStatus};
@@ -97,7 +97,7 @@ impl Inner {
     /// Warns if this voter leads the system group, whose time is far from the voters' clocks.
     fn time_warning(&self) -> Option<NodeReason> {
         let stray_ms = self.group(GROUP_SYSTEM).ok()?.proposer.stray_ms();
-        let minutes = Some(stray_ms.unsigned_abs()).filter(|ms| *ms >= AHEAD_MS_MIN)?.saturating_add(30_000) / 60_000;
+        let amount = hours_text(Some(stray_ms.unsigned_abs()).filter(|ms| *ms >= AHEAD_MS_MIN)?);
         let (side, effect) = match stray_ms < 0 {
             true => (
                 "ahead of",
@@ -105,9 +105,7 @@ impl Inner {
             ),
             false => ("behind", "New objects are dated back"),
         };
-        let (hours, minutes) = (minutes / 60, minutes % 60);
-        let text =
-            format!("the cluster's time is {hours} h {minutes} min {side} the clocks of the metadata nodes. {effect}");
+        let text = format!("the cluster's time is {amount} {side} the clocks of the metadata nodes. {effect}");
         let can_correct = stray_ms < -(GAP_MS_MIN as i64) && self.level() >= Feature::CorrectedTime.level();
         let next = if can_correct { "plinth clock correct" } else { "plinth explain M120" };
         Some(NodeReason { code: "M120".into(), text, next: next.into() })
