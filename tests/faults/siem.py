@@ -44,8 +44,9 @@ class Siem:
             check=True,
             capture_output=True,
         )
-        chain = (cluster.folder / "nodes/admin/admin.crt").read_text()
-        (folder / "clients.crt").write_text(chain[chain.rindex("-----BEGIN") :])
+        if (founder := cluster.folder / "nodes/admin/admin.crt").exists():
+            chain = founder.read_text()
+            (folder / "clients.crt").write_text(chain[chain.rindex("-----BEGIN") :])
         text = (SHIPPED / "rsyslog.conf").read_text().replace("/etc/rsyslog.d/plinth", str(folder)).replace("/var/log/plinth", str(folder))
         (folder / "rsyslog.conf").write_text(text.replace('address="*" port="6514"', f'address="{loopback.HOST}" port="{self.port}"'))
         self.settings = {"PLINTH__AUDIT__SYSLOG": loopback.address(self.port), "PLINTH__AUDIT__CA_CERTIFICATE": str(folder / "server.crt")}

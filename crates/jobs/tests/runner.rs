@@ -173,7 +173,7 @@ impl World {
         };
         let machine = Machine::open(MemoryStore::new(), GROUP_SYSTEM).unwrap();
         let system = Arc::new(SystemGroup { machine: Mutex::new((machine, 0)), started: Instant::now() });
-        let founding = Founding { map, keys: vec![] };
+        let founding = Founding::new(map, vec![]);
         assert_eq!(system.run(Command::Cluster(ClusterCommand::Found(Box::new(founding)))), Outcome::Done);
         let network = LocalNetwork::new();
         network.attach(identity(VOTER, Role::Meta), Arc::new(Voter(system.clone())));

@@ -3,8 +3,10 @@
 use crate::config::security_profile::LOCKOUT_SECONDS_MIN;
 use crate::config::{Config, KeysInLogs, RoleName};
 use plinth_diagnostics::inspection::facts::Breach;
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Returns whether only private networks reach a listening address. A wildcard may be reached from anywhere.
 fn is_private(address: &str) -> bool {
@@ -40,22 +42,39 @@ pub fn breaches(config: &Config, level: u8) -> Vec<Breach> {
         demand(gateway.lockout_seconds >= LOCKOUT_SECONDS_MIN, Breach::LOCKOUT_TIME, text);
         demand(config.s3.default_block_public_access, "public", "s3.default_block_public_access must be true".into());
     }
-    // A disk whose drive has failed or is not mounted is out of service, and is judged when it comes back.
-    let absent = crate::disks::list::absent_folders(&config.node.data);
-    let disks = config.storage.disks.iter().filter(|disk| config.has_role(RoleName::Storage) && !absent.contains(disk));
-    for folder in [&config.node.data].into_iter().chain(disks) {
-        found.extend(check_drive(config, folder).err().map(|text| Breach { topic: "drives".into(), text }));
-    }
+    found.extend(plain_drives(config));
     found
 }
 
-/// Fails unless the drive of a folder is known to be encrypted. Blocks.
+/// Returns the folders of a node that are not known to be on encrypted drives. Blocks.
+fn plain_drives(config: &Config) -> Vec<Breach> {
+    let disks = if config.has_role(RoleName::Storage) {
+        crate::disks::list::present_folders(&config.node.data, &config.storage.disks)
+    } else {
+        Ok(BTreeMap::new())
+    };
+    let disks = match disks {
+        Ok(disks) => disks,
+        Err(error) => return vec![Breach { topic: Breach::DRIVES.into(), text: error.text }],
+    };
+    let judge = |(folder, is_added): (PathBuf, bool)| {
+        let topic = if is_added { Breach::ADDED_DRIVES } else { Breach::DRIVES };
+        check_drive(config, &folder).err().map(|text| Breach { topic: topic.into(), text })
+    };
+    [(config.node.data.clone(), false)].into_iter().chain(disks).filter_map(judge).collect()
+}
+
+/// Fails unless the drive of a folder is known to be encrypted. One that is not made yet lies on its parent's. Blocks.
 pub(crate) fn check_drive(config: &Config, folder: &Path) -> Result<(), String> {
     let name = folder.display();
     if config.security.self_encrypting_drives {
         return Ok(());
     }
-    match crate::swap::is_encrypted(folder) {
+    let mut answers = folder.ancestors().map(crate::swap::is_encrypted);
+    match answers
+        .find(|answer| !answer.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound))
+        .unwrap_or(Ok(false))
+    {
         Ok(true) => Ok(()),
         Ok(false) => {
             Err(format!("{name} must be on dm-crypt, unless security.self_encrypting_drives attests the drives"))

@@ -417,14 +417,30 @@ const ENVIRONMENT_PREFIX: &str = "PLINTH__";
 impl Config {
     /// Loads the file, its `conf.d` and the environment's layer, and checks that they fit together.
     pub fn load(file: &Path, environment: &[(String, String)]) -> Result<Config, ConfigError> {
+        let layers = layers(file, environment)?;
+        let config = Config::of_layers(file, layers.iter()).or_else(|error| {
+            // A file of `conf.d` is to blame if the configuration is sound without it.
+            let mut extras =
+                layers.iter().skip(1).map(|(name, _)| name).filter(|name| !name.starts_with(ENVIRONMENT_PREFIX));
+            let is_to_blame =
+                |extra: &&String| Config::of_layers(file, layers.iter().filter(|(name, _)| name != *extra)).is_ok();
+            extras.rfind(is_to_blame).map_or(Err(error), |extra| Config::of_layers(Path::new(extra), layers.iter()))
+        })?;
+        Ok(config.with_absolute_paths(file.parent().unwrap_or(Path::new("."))))
+    }
+
+    /// Merges and checks layers. Errors name `file`.
+    fn of_layers<'a>(
+        file: &Path,
+        layers: impl Iterator<Item = &'a (String, toml::Table)>,
+    ) -> Result<Config, ConfigError> {
         let mut table = toml::Table::new();
-        for (_, layer) in layers(file, environment)? {
-            merge(&mut table, layer);
+        for (_, layer) in layers {
+            merge(&mut table, layer.clone());
         }
         check_required(file, &table)?;
         let config: Config = table.try_into().map_err(|error: toml::de::Error| wrong_value(file, &error))?;
-        config.check(file)?;
-        Ok(config.with_absolute_paths(file.parent().unwrap_or(Path::new("."))))
+        config.check(file).map(|()| config)
     }
 
     /// Whether the node has a role.

@@ -15,6 +15,7 @@ mod folder;
 mod hung;
 mod late;
 pub(crate) mod list;
+pub(crate) mod plain;
 mod reporter;
 pub mod smart;
 mod starts;
@@ -30,6 +31,7 @@ pub use watch::Watch;
 use class::class_of;
 use list::{DiskFile, FILE, FILE_VERSION};
 
+use crate::certificates::peers::PeerCheck;
 use crate::config::Config;
 use crate::service::ProcessControl;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit, file_error};
@@ -94,18 +96,7 @@ impl Memory {
     /// Reads what the node knows; nothing at its first start.
     pub fn load(data: &Path) -> Result<Memory, Error> {
         let file = data.join(FILE);
-        if !files::exists(&file) {
-            return Ok(Memory::new(file, Vec::new()));
-        }
-        let text = files::read_verbatim(&file).map_err(|error| file_error(&file, error))?;
-        let wrong = |what: String| Error::new(ErrorCode::DiskList, format!("{}: {what}", file.display()));
-        let content: DiskFile = toml::from_str(&text).map_err(|error| wrong(error.message().to_string()))?;
-        if content.version != FILE_VERSION {
-            return Err(wrong(format!("version {} is not known here", content.version)));
-        }
-        if let Some(bad) = content.disk.iter().find(|disk| disk.identity().is_none()) {
-            return Err(wrong(format!("\"{}\" is not a disk id", bad.id)));
-        }
+        let content = DiskFile::load(&file)?;
         let level = content.needs_feature_level.unwrap_or(0);
         if level > plinth_protocol::cluster::map::FEATURE_LEVEL {
             let own = plinth_diagnostics::inspection::facts::Version::own();
@@ -532,6 +523,8 @@ pub struct OwnControl {
     pub config: Config,
     /// Its identity.
     pub identity: Identity,
+    /// What it knows of the cluster's profile.
+    pub peers: PeerCheck,
     /// The way to its reports.
     pub reports: mpsc::Sender<ReportRequest>,
 }
@@ -540,6 +533,7 @@ impl ProcessControl for OwnControl {
     fn control(&self, request: AdminRequest) -> BoxFuture<'static, Result<AdminReply, Failure>> {
         let (storage, memory) = (self.storage.clone(), self.memory.clone());
         let (config, identity, reports) = (self.config.clone(), self.identity.clone(), self.reports.clone());
+        let has_profile = self.peers.security().profile.is_some();
         Box::pin(async move {
             let unknown = || Failure::new(FailureKind::NotFound, "this node has no such disk");
             let describe = |disk| memory.describe(&storage, disk).ok_or_else(unknown);
@@ -567,6 +561,9 @@ impl ProcessControl for OwnControl {
                 }
             };
             let path = PathBuf::from(folder.path);
+            if has_profile {
+                require_encrypted(&config, &path).await?;
+            }
             if at(&storage, &path).is_some() {
                 // The disk there may have been declared lost a moment ago.
                 report_now(&reports).await;
@@ -667,6 +664,16 @@ async fn add(
     let remembered = blocking(move || memory.remember(known)).await;
     remembered.map_err(|error| Failure::new(FailureKind::Internal, error.text))?;
     Ok(disk)
+}
+
+/// Refuses a drive that an enforced profile forbids.
+async fn require_encrypted(config: &Config, path: &Path) -> Result<(), Failure> {
+    let config = config.clone();
+    let path = path.to_path_buf();
+    blocking(move || crate::compliance::check_drive(&config, &path)).await.map_err(|why| {
+        let text = format!("the cluster enforces a profile: {why}. See --encrypt in plinth disk prepare --help");
+        Failure::new(FailureKind::Conflict, text)
+    })
 }
 
 /// Refuses a path that does not exist: a folder made in its place would lie on the root disk.

@@ -93,6 +93,7 @@ pub fn look(config: &Config, disks: &[PathBuf]) -> Machine {
                 config.gateway.region.clone(),
             )
         }),
+        s3_issuer: s3.and_then(|file| plinth_transport::certificate::issuer_of(&files::read_text(file).ok()?).ok()),
         plain_s3: (is_gateway && s3.is_none() && is_open).then(|| config.gateway.listen.clone()),
     }
 }

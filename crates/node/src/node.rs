@@ -324,6 +324,7 @@ impl Node {
             return Ok(());
         }
         let storage = disks::open(&self.env.host, &self.config, &self.identity, &self.disks).await?;
+        let bars = disks::plain::bar(&storage, &self.config, &self.peers).await;
         let _ = self.service.parts.storage.set(storage.clone());
         let (memory, mut stop) = (self.disks.clone(), self.stop.subscribe());
         let reports = self.config.storage.drive_reports().to_path_buf();
@@ -333,6 +334,7 @@ impl Node {
             tokio::select! {
                 () = memory.drives.follow(&storage, &reports) => {}
                 () = disks::await_late(&storage, &memory, &config, &peers) => {}
+                () = disks::plain::follow(&storage, &config, &peers, bars) => {}
                 _ = stop.wait_for(|stop| *stop) => {}
             }
         }));
@@ -343,7 +345,7 @@ impl Node {
     fn own_control(&self, reports: mpsc::Sender<ReportRequest>) -> Option<Arc<dyn ProcessControl>> {
         let storage = self.service.parts.storage.get()?.clone();
         let (config, identity, memory) = (self.config.clone(), self.identity.clone(), self.disks.clone());
-        Some(Arc::new(OwnControl { storage, memory, config, identity, reports }))
+        Some(Arc::new(OwnControl { storage, memory, config, identity, peers: self.peers.clone(), reports }))
     }
 
     /// Starts the observability socket.

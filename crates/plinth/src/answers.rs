@@ -227,6 +227,8 @@ pub struct OperatorAccess {
 pub struct ClusterInit {
     /// Set if the loss of one machine or failure domain would lose data.
     pub warning: Option<String>,
+    /// What would keep the cluster of a file from enforcing its security profile.
+    pub lacking: Vec<String>,
     pub s3_ca: Option<PathBuf>,
     pub cluster: String,
     #[schemars(extend("pattern" = CODE))]

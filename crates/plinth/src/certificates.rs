@@ -1,6 +1,7 @@
 //! The certificate commands that write files: creating a new operator's folder, and reissuing expired certificates.
 
 pub mod root;
+pub mod servers;
 
 use crate::answers;
 use crate::profile::{PROFILE_FILE, Profile};
@@ -48,6 +49,7 @@ pub async fn operator(
         (false, _) => None,
     };
     let (file, ends, serial) = issue(operator, own, name, Role::Admin, folder, days, wrapping_key).await?;
+    crate::init::https::pass_on(&own.certificate, folder)?;
     let text = format!(
         "Operator {name}, until {ends}. Hand over {}:\n  plinth --profile {} status\n",
         folder.display(),

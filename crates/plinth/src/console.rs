@@ -10,7 +10,7 @@ use plinth_admin::columns::table;
 use plinth_console::accounts::AccountItem;
 
 use crate::output::OutputFormat;
-use crate::profile::{Choice, PROFILE_FILE, Profile};
+use crate::profile::{Choice, PROFILE_FILE};
 use crate::{certificates, init};
 use clap::{Args, Subcommand};
 use plinth_admin::report::Report;
@@ -252,8 +252,8 @@ async fn lay_out(folder: &Path, url: &str, choice: &Choice) -> Result<Report, Er
     if !has_profile {
         operate::run(&file, choice.demo, OutputFormat::Table, Some("console init".into()), certify).await?;
     }
-    let signed = init::https::run(&file, &Profile::load(&file)?.cluster, &names, folder)?;
-    let (config, authority) = (folder.join("console.toml"), signed.answer.s3_ca);
+    let authority = certificates::servers::certify_console(choice, names.into(), folder).await?;
+    let config = folder.join("console.toml");
     let text = format!(
         "listen = \"{host}:{port}\"\nurl = \"{}\"\nprofile = \"profile/{PROFILE_FILE}\"\ndata = \"data\"\n\
          tls_certificate = \"{}\"\ntls_private_key = \"{}\"\n",

@@ -6,18 +6,20 @@ pub mod https;
 mod keys;
 mod machines;
 pub mod nvme;
+mod operators;
 mod plan;
+mod profile_needs;
 mod racks;
 pub mod shards;
 pub mod spread;
+mod summary;
 
-pub use plan::{Plan, PlannedNode};
+pub use plan::{Laid, Plan, PlannedNode};
 
-use crate::answers;
 use crate::profile::{PROFILE_FILE, Profile};
 use clap::{Args, Subcommand};
 use https::Https;
-use plan::Racks;
+use plan::{Racks, Safeguards};
 use plinth_admin::report::Report;
 use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_iam::kms::SecretKey;
@@ -29,7 +31,7 @@ use plinth_node::cluster::founding;
 use plinth_node::config::*;
 use plinth_protocol::cluster::map::*;
 use plinth_protocol::cluster::pools::PoolId;
-use plinth_protocol::meta::{AccessKeyRow, Founding};
+use plinth_protocol::meta::{AccessKeyRow, CertificateRow, Founding};
 use plinth_protocol::storage::DeviceClass;
 use plinth_protocol::stripe::Code;
 use plinth_protocol::*;
@@ -37,7 +39,6 @@ use plinth_state::cluster::placement;
 use plinth_storage::FormatConfig;
 use plinth_transport::Identity;
 use plinth_transport::authority::Authority;
-use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -52,10 +53,6 @@ const FRAGMENT_BYTES_EMBEDDED: u32 = 1 << 20;
 pub const FRAGMENT_BYTES_CLUSTER: u32 = 4 << 20;
 /// Segment size of embedded clusters in bytes.
 pub const SEGMENT_BYTES_EMBEDDED: u64 = 64 << 20;
-
-/// What is said of clusters whose code bears no loss.
-pub const NO_REDUNDANCY: &str =
-    "WARNING      one disk, no redundancy: data does not survive its loss. Add nodes (plinth join) or disks (--disk)";
 
 /// Options of `plinth init`. Without any it asks.
 #[derive(Debug, Args)]
@@ -206,19 +203,6 @@ pub fn require_disks(disks: &[PathBuf]) -> Result<(), Error> {
     }
 }
 
-/// A cluster that has been laid out.
-#[derive(Debug, Clone)]
-pub struct Laid {
-    /// Its nodes with their configuration files.
-    pub nodes: Vec<(PlannedNode, PathBuf)>,
-    /// The operator's profile.
-    pub profile: PathBuf,
-    /// The first access key's id.
-    pub access_key: String,
-    /// The first access key's secret: shown once.
-    pub secret_key: Hidden<String>,
-}
-
 /// Lays out what the options or the answers ask for.
 pub fn run(args: InitArgs) -> Result<Report, Error> {
     match args {
@@ -249,7 +233,7 @@ fn found(plan: Plan) -> Result<Report, Error> {
             let _ = files::remove_tree(&plan.folder);
         }
     })?;
-    Ok(report(&plan, &laid))
+    Ok(summary::report(&plan, &laid))
 }
 
 fn plan_single(args: SingleArgs) -> Result<Plan, Error> {
@@ -287,6 +271,7 @@ fn plan_single(args: SingleArgs) -> Result<Plan, Error> {
         keys: args.keys.settings()?,
         https: Https::Off,
         domains: Racks::default(),
+        safeguards: Safeguards::default(),
     })
 }
 
@@ -323,9 +308,13 @@ fn plan_machines(description: &machines::Description, base: &Path) -> Result<Pla
         capacity_bytes: 0,
         deferred_delete_seconds: GatewaySection::default().deferred_delete_seconds,
         certificate_life: Duration::from_secs(SecuritySection::CERTIFICATE_LIFETIME_SECONDS),
-        keys: keys.settings()?,
+        keys: description.shared(keys.settings()?, base)?,
         https: https.settings()?,
         domains,
+        safeguards: Safeguards {
+            has_attested_drives: description.self_encrypting_drives.unwrap_or(false),
+            operators: operators::read(&description.operator, base)?,
+        },
     })
 }
 
@@ -384,6 +373,7 @@ fn plan_cluster(args: ClusterArgs) -> Result<Plan, Error> {
         certificate_life: args.certificate_lifetime,
         keys: args.keys.settings()?,
         https: args.https.settings()?,
+        safeguards: Safeguards::default(),
     })
 }
 
@@ -411,10 +401,11 @@ pub fn lay(plan: &Plan) -> Result<Laid, Error> {
         created: HybridTime::from_millis(plinth_node::clock::wall_clock_ms()),
         description: Some("made by plinth init".into()),
     };
-    let founding = Founding { map, keys: vec![key] };
     if matches!(plan.https, Https::Own(_)) {
-        https::create_authority(&plan.operators_folder(), &plan.name)?;
+        https::create_authority(&plan.operators_folder(), &format!("{} {}", https::AUTHORITY_NAME, plan.name))?;
     }
+    let certificates = write_operators(plan, &authority)?;
+    let founding = Founding { map, keys: vec![key], keys_end_ms: plan.first_key_end_ms(), certificates };
     let (mut nodes, root_key) = (Vec::new(), SecretKey::draw());
     for (index, node) in plan.nodes.iter().enumerate() {
         let id = NodeId(index as u64 + 1);
@@ -531,7 +522,7 @@ fn found_map(plan: &Plan, cluster: ClusterId, disks: Vec<DiskRecord>) -> Result<
         revoked_certificates: vec![],
         next_pg: None,
         guards_replicas: true,
-        security: None,
+        security: operators::security(&plan.safeguards.operators),
         pools: None,
         sets: Vec::new(),
         removed_moves: None,
@@ -570,6 +561,7 @@ fn write_node(
         write_secret(&folder.join("founding"), &founding::encode(founding))?;
         write_secret(&folder.join("wrapping.key"), wrapping_key)?;
     }
+    plan.keys.write_siem_ca(&folder)?;
     let mut config = node_config(plan, node, &folder, meta_peers(plan));
     if let Some(s3) = node.s3.filter(|_| !matches!(plan.https, Https::Off)) {
         write_https(plan, s3.ip(), &folder)?;
@@ -610,10 +602,11 @@ fn node_config(plan: &Plan, node: &PlannedNode, folder: &Path, meta: Vec<String>
             wrapping_key: is_meta.then(|| "wrapping.key".into()),
             certificate_lifetime_seconds: plan.certificate_life.as_secs(),
             profile: plan.keys.profile,
+            self_encrypting_drives: plan.safeguards.has_attested_drives,
             ..SecuritySection::of_new_node()
         },
         cluster: ClusterSection { meta, founding: is_meta.then(|| "founding".into()) },
-        location: Default::default(),
+        location: plan.keys.location.clone(),
         meta: MetaSection {
             cache_bytes: plan.cache_bytes,
             retention_seconds: plan.deferred_delete_seconds,
@@ -639,7 +632,7 @@ fn node_config(plan: &Plan, node: &PlannedNode, folder: &Path, meta: Vec<String>
         },
         observability: ObservabilitySection { listen: node.health.to_string() },
         log: LogSection::default(),
-        audit: Default::default(),
+        audit: plan.keys.audit(),
         tracing: Default::default(),
         s3: Default::default(),
         scrub: Default::default(),
@@ -658,6 +651,27 @@ fn write_profile(plan: &Plan, authority: &Authority, cluster: ClusterId) -> Resu
     let identity =
         Identity { cluster, node: NodeId(u64::MAX >> 1), roles: vec![Role::Admin], incarnation: Incarnation(1) };
     write_certificate(authority, &identity, OPERATOR_CERTIFICATE_LIFE, &folder, "admin")?;
+    write_profile_file(plan, &folder)
+}
+
+/// Writes what each named operator is handed, and returns the rows of their certificates.
+fn write_operators(plan: &Plan, authority: &Authority) -> Result<Vec<CertificateRow>, Error> {
+    let mut rows = Vec::new();
+    for operator in &plan.safeguards.operators {
+        let folder = plan.folder_for(&operator.row.name);
+        files::make_folder(&folder).map_err(|error| file_error(&folder, error))?;
+        if let Some((chain, row)) = operator.certify(authority)? {
+            let file = folder.join("admin.crt");
+            files::write_public(&file, chain.as_bytes()).map_err(|error| file_error(&file, error))?;
+            rows.push(row);
+        }
+        https::pass_on(&plan.operators_folder().join("admin.crt"), &folder)?;
+        write_profile_file(plan, &folder)?;
+    }
+    Ok(rows)
+}
+
+fn write_profile_file(plan: &Plan, folder: &Path) -> Result<PathBuf, Error> {
     let profile = Profile {
         cluster: plan.name.clone(),
         meta: meta_peers(plan),
@@ -682,90 +696,6 @@ fn write_certificate(
     let chain = folder.join(format!("{name}.crt"));
     files::write_public(&chain, issued.chain_pem().as_bytes()).map_err(|error| file_error(&chain, error))?;
     write_secret(&folder.join(format!("{name}.key")), issued.key_pem().as_bytes())
-}
-
-fn report(plan: &Plan, laid: &Laid) -> Report {
-    let count = plan.nodes.len();
-    let nodes_text = if count == 1 { "1 node".to_owned() } else { format!("{count} nodes") };
-    let shards_text =
-        if plan.shards == 1 { "1 object shard".to_owned() } else { format!("{} object shards", plan.shards) };
-    let mut text = format!("Cluster {}: {nodes_text}, {shards_text}, code {}\n", plan.name, plan.code);
-    let racks = racks::Summary::of(plan);
-    text.push_str(&racks.table());
-    let scheme = if matches!(plan.https, Https::Off) { "http" } else { "https" };
-    let (mut nodes, url) = (Vec::new(), |address| format!("{scheme}://{address}"));
-    for (node, file) in &laid.nodes {
-        if !plan.is_for_other_machines() {
-            text.push_str(&format!("  plinth server --config {}\n", file.display()));
-        }
-        nodes.push(answers::LaidNode {
-            name: node.name.clone(),
-            config: file.clone(),
-            address: node.listen.to_string(),
-            health: format!("http://{}", node.health),
-            s3: node.s3.map(url),
-        });
-    }
-    if plan.is_for_other_machines() {
-        text.push_str(&next_steps(plan));
-    }
-    let endpoints: Vec<String> = plan.nodes.iter().filter_map(|node| node.s3).map(url).collect();
-    let s3 = endpoints.first().cloned().unwrap_or_default();
-    text.push_str(&format!(
-        "\nS3 endpoint  {}\nAccess key   {}\nSecret key   {}   (shown once)\n",
-        endpoints.join("  "),
-        laid.access_key,
-        *laid.secret_key
-    ));
-    let authority = matches!(plan.https, Https::Own(_)).then(|| plan.operators_folder());
-    text.extend(authority.iter().map(|folder| format!("Trust        {}\n", https::trust_line(folder))));
-    text.push_str(&format!("Operator     plinth --profile {} status\n", laid.profile.display()));
-    if plan.code.m == 0 {
-        text.push_str(&format!("{}\n", NO_REDUNDANCY));
-    }
-    let warning = spread::warning(&spread::of_plan(plan), plan.code);
-    text.extend(warning.iter().filter(|_| plan.code.m > 0).map(|warning| format!("WARNING      {warning}\n")));
-    text.extend(racks.warnings.iter().map(|warning| format!("WARNING      {warning}\n")));
-    text.extend(racks.advice.iter().map(|advice| format!("Cheaper code {advice}\n")));
-    let answer = answers::ClusterInit {
-        cluster: plan.name.clone(),
-        code: plan.code.to_string(),
-        shards: plan.shards,
-        nodes,
-        s3,
-        access_key: laid.access_key.clone(),
-        secret_key: laid.secret_key.to_string(),
-        profile: laid.profile.clone(),
-        warning,
-        s3_ca: authority.map(|folder| folder.join(https::AUTHORITY_FILE)),
-        domains: racks.domains,
-        domain_warnings: racks.warnings,
-        cheaper_code: racks.cheaper_code.map(|code| code.to_string()),
-    };
-    Report::of(answer, text)
-}
-
-/// Says what goes to which machine.
-fn next_steps(plan: &Plan) -> String {
-    let mut machines: BTreeMap<IpAddr, (Vec<&str>, Vec<String>)> = BTreeMap::new();
-    for node in &plan.nodes {
-        let (names, disks) = machines.entry(node.listen.ip()).or_default();
-        names.push(&node.name);
-        disks.extend(node.disks.iter().map(|disk| disk.display().to_string()));
-    }
-    let row = |(address, (names, disks)): (IpAddr, (Vec<&str>, Vec<String>))| {
-        vec![address.to_string(), names.join(" "), disks.join(" ")]
-    };
-    let rows: Vec<Vec<String>> = machines.into_iter().map(row).collect();
-    let nvme = if plan.nvme_domains() > 0 { " && plinth layout plan --pool nvme --apply" } else { "" };
-    format!(
-        "{}\n1. On each machine, for each disk: plinth disk prepare FOLDER --drive DEVICE\n\
-         2. Move each node's folder from {} to /var/lib/plinth of its machine, for the user plinth\n\
-         3. There, for each node: systemctl enable --now plinth@NODE\n\
-         4. When plinth disk list shows all disks: plinth layout plan --apply{nvme}\n",
-        plinth_admin::columns::table(&["MACHINE", "NODES", "DISKS"], &rows),
-        plan.folder.display()
-    )
 }
 
 fn write_secret(file: &Path, content: &[u8]) -> Result<(), Error> {

@@ -35,6 +35,9 @@ pub const CONSOLE_URL_BYTES_MAX: usize = 300;
 pub const ENDED_LINKS_MAX: usize = 200;
 /// How long each is kept: the 15 minutes of a link, and as many by which a console's clock may differ.
 const ENDED_LINKS_MS: u64 = 30 * 60_000;
+/// The edition of a profile's demands. An upgrade must not stop a cluster, so later demands only fail the compliance report until
+/// an officer enforces the profile again. The second edition covers the disks that were added by command.
+pub const PROFILE_EDITION: u8 = 2;
 /// The name under which the certificate of `plinth init` acts, which carries none.
 pub const FIRST_OPERATOR: &str = "admin";
 
@@ -121,6 +124,8 @@ record! {
         9 -> flaws: Vec<crate::audit::TrailFlaw>,
         /// The latest [`ConsoleRow::ended_links`] of all consoles.
         10 -> ended_links: Vec<(u64, String)>,
+        /// The [`PROFILE_EDITION`] at the time when an officer last enforced the profile. Absent for the first edition.
+        11 -> edition: Option<u8>,
     }
 }
 
@@ -137,7 +142,18 @@ impl Security {
         unapproved: Vec::new(),
         flaws: Vec::new(),
         ended_links: Vec::new(),
+        edition: None,
     };
+
+    /// Returns whether disks on drives that are not encrypted must take no more data.
+    pub fn bars_plain_drives(&self) -> bool {
+        self.profile.is_some() && self.edition.is_some()
+    }
+
+    /// Returns how many security officers are in office at a time. Unlike emergency certificates, they are persons.
+    pub fn officers(&self, now_ms: u64) -> usize {
+        self.operators.iter().filter(|row| row.role == OperatorRole::SecurityOfficer && row.is_active(now_ms)).count()
+    }
 
     /// Returns how many operators can approve a proposal at a time.
     pub fn approvers(&self, now_ms: u64) -> usize {

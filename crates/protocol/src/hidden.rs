@@ -66,6 +66,7 @@ mod tests {
             address: String::new(),
             domain: None,
             level: None,
+            breaches: Vec::new(),
         };
         let answer: Answer<Reply> = Ok(Reply::AccessKey(key.clone()));
         let shown = format!("{answer:?} {:?} {join:?}", Command::Iam(IamCommand::CreateAccessKey(key)));

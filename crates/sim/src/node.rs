@@ -157,7 +157,7 @@ pub(crate) fn meta_config(
         cluster: map.cluster,
         node,
         folder: folder.join(node.to_string()),
-        found: Some(Founding { map, keys: Vec::new() }),
+        found: Some(Founding::new(map, Vec::new())),
         peers: Vec::new(),
         env,
         seed,

@@ -133,6 +133,8 @@ pub struct World {
     lost_machines: Vec<NodeId>,
     /// Whether the metadata was recovered from one voter.
     pub(crate) has_recovered: bool,
+    /// How often each node has been started from an earlier image.
+    pub(crate) set_backs: BTreeMap<NodeId, u32>,
     sim: turmoil::Sim<'static>,
     /// The cluster as it was founded.
     pub map: Arc<ClusterMap>,
@@ -196,6 +198,7 @@ impl World {
             next_look: LOOK_EVERY,
             lost_machines: Vec::new(),
             has_recovered: false,
+            set_backs: BTreeMap::new(),
             map: Arc::new(map),
             network: LocalNetwork::new(),
             trace,

@@ -25,6 +25,9 @@ fn forbidden(text: impl Into<String>) -> Refusal {
     refusal(RefusalKind::Forbidden, text)
 }
 
+const LAST_OFFICERS: &str = "fewer than two persons could approve: add a successor first. Until then: plinth cert revoke SERIAL. \
+    If nobody can approve the successor: plinth explain A907";
+
 impl<V: View> Apply<'_, V> {
     /// Returns the security settings. Only the system group has any.
     pub(crate) fn security(&self) -> Result<Security, StateError> {
@@ -64,6 +67,7 @@ impl<V: View> Apply<'_, V> {
             }
             _ => security.approvers(now_ms),
         };
+        let has_editions = self.has_feature(Feature::ProfileEditions)?;
         let lacks_approvers = security.has_roles && approvers < 2;
         let changed = match command {
             AccessCommand::Approve(id) => return self.decide_proposal(*id, person, ProposalState::Approved),
@@ -88,10 +92,13 @@ impl<V: View> Apply<'_, V> {
                 }
                 put_operator(&mut security, row.clone(), now_ms)
             }
-            AccessCommand::RevokeOperator(name) => revoke_operator(&mut security, name, now_ms),
+            AccessCommand::RevokeOperator(name) => {
+                revoke_operator(&mut security, has_editions.then_some(person), name, now_ms)
+            }
             AccessCommand::EnforceRoles => enforce_roles(&mut security, now_ms),
             AccessCommand::SetProfile(level) => {
                 security.profile = *level;
+                security.edition = level.filter(|_| has_editions).map(|_| PROFILE_EDITION);
                 if level.is_some() { self.check_ready_for_profile(&security)? } else { Ok(()) }
             }
             AccessCommand::ExemptReads((name, is_exempt)) => self.exempt_reads(&mut security, name, *is_exempt)?,
@@ -205,13 +212,25 @@ impl<V: View> Apply<'_, V> {
 }
 
 fn enforce_roles(security: &mut Security, now_ms: u64) -> Result<(), Refusal> {
-    let is_officer = |row: &&OperatorRow| row.role == OperatorRole::SecurityOfficer && row.is_active(now_ms);
     security.has_roles = true;
-    let has_two = security.operators.iter().filter(is_officer).count() >= 2;
+    let has_two = security.officers(now_ms) >= 2;
     if has_two { Ok(()) } else { Err(forbidden("four eyes need two security officers: plinth access add")) }
 }
 
-fn revoke_operator(security: &mut Security, name: &str, now_ms: u64) -> Result<(), Refusal> {
+/// Returns whether an officer's revocation of a name would leave fewer than two officers. Only an emergency certificate, whose
+/// use raises an alarm, may do that.
+fn leaves_one_officer(security: &Security, by: &str, name: &str, now_ms: u64) -> bool {
+    let is_officer = |name| {
+        security.operator(name).is_some_and(|row| row.role == OperatorRole::SecurityOfficer && row.is_active(now_ms))
+    };
+    security.has_roles && is_officer(by) && is_officer(name) && security.officers(now_ms) <= 2
+}
+
+/// Revokes a name. `by` is absent below the feature level at which it matters.
+fn revoke_operator(security: &mut Security, by: Option<&str>, name: &str, now_ms: u64) -> Result<(), Refusal> {
+    if by.is_some_and(|by| leaves_one_officer(security, by, name, now_ms)) {
+        return Err(forbidden(LAST_OFFICERS));
+    }
     // A name without a row may be in certificates from before the roles.
     let (name, role) = (name.into(), OperatorRole::Operator);
     let unknown = OperatorRow { name, role, key: [0; 32], ends_ms: 0, needs_login: false, is_revoked: true };
@@ -241,9 +260,7 @@ fn put_operator(security: &mut Security, row: OperatorRow, now_ms: u64) -> Resul
         Err(at) => security.operators.insert(at, row),
     }
     if security.has_roles && security.approvers(now_ms) < before.min(2) {
-        let text = "fewer than two persons could approve: add a successor first. Until then: plinth cert revoke SERIAL. \
-            If nobody can approve the successor: plinth explain A907";
-        return Err(forbidden(text));
+        return Err(forbidden(LAST_OFFICERS));
     }
     Ok(())
 }

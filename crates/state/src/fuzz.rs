@@ -205,7 +205,7 @@ fn founding() -> Founding {
         removed_moves: None,
         calendar: Default::default(),
     };
-    Founding { map, keys: Vec::new() }
+    Founding::new(map, Vec::new())
 }
 
 fn node(node: NodeId) -> NodeRecord {

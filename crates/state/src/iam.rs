@@ -192,7 +192,7 @@ impl<V: View> Apply<'_, V> {
     fn take_turn(&mut self, change: &DirectoryChange) -> Result<bool, StateError> {
         let stamp = self.account_stamp(&change.account)?;
         let now_ms = self.date_ms();
-        let is_current = change.seen.history == history(&self.shard.record)
+        let is_current = change.seen.history == history_of(&self.shard.record)
             && (stamp.number..=self.directory_header()?.number).contains(&change.seen.number);
         if !change.has_priority {
             return Ok(is_current && stamp.reserved_until_ms.is_none_or(|until_ms| until_ms <= now_ms));
@@ -292,11 +292,11 @@ impl<V: View> Apply<'_, V> {
     }
 
     /// Begins the directory with the root account and the access keys that operators have made so far.
-    pub(crate) fn found_directory(&mut self) -> Result<(), StateError> {
+    pub(crate) fn found_directory(&mut self, keys_end_ms: Option<u64>) -> Result<(), StateError> {
         self.adopt_account(ACCOUNT_ROOT)?;
         let range = KeyRange::of_prefix(&[row_keys::registry::ACCESS_KEY]);
         for (_, row) in self.scan(Family::Registry, &range, usize::MAX)? {
-            self.adopt_key(&rows::decode(Family::Registry, &row)?)?;
+            self.adopt_key(&rows::decode(Family::Registry, &row)?, keys_end_ms)?;
         }
         Ok(())
     }
@@ -309,7 +309,7 @@ impl<V: View> Apply<'_, V> {
         self.edit_entity(account.key(name), Some(account))
     }
 
-    fn adopt_key(&mut self, key: &AccessKeyRow) -> Result<(), StateError> {
+    fn adopt_key(&mut self, key: &AccessKeyRow, expires_ms: Option<u64>) -> Result<(), StateError> {
         self.adopt_account(&key.account)?;
         let entity = Entity::Key(KeyRow {
             id: key.id.clone(),
@@ -318,7 +318,7 @@ impl<V: View> Apply<'_, V> {
             created_ms: self.calendar().date_ms(key.created),
             description: key.description.clone(),
             inactive: false,
-            expires_ms: None,
+            expires_ms,
             // Nobody has recorded its use so far.
             activated_ms: Some(self.date_ms()),
         });
@@ -337,7 +337,7 @@ impl<V: View> Apply<'_, V> {
         decided!(self.check_new_secrets(std::slice::from_ref(&key.wrapped_secret)));
         let key = AccessKeyRow { created: self.now, ..key.clone() };
         if self.has_feature(Feature::Iam)? {
-            self.adopt_key(&key)?;
+            self.adopt_key(&key, None)?;
         }
         self.put(Family::Registry, place, &key);
         Ok(Outcome::Done)
@@ -358,15 +358,20 @@ fn closed(account: &str) -> Outcome {
     refuse(RefusalKind::NoSuchAccount, format!("the account {account} was deleted; its name is not used again"))
 }
 
-fn history(shard: &ShardRow) -> u64 {
+fn history_of(shard: &ShardRow) -> u64 {
     shard.indexes_skipped.unwrap_or(0)
+}
+
+/// Returns a number that every recovery of the directory changes.
+pub(crate) fn history<V: View>(view: &V) -> Result<u64, StateError> {
+    let shard: Option<ShardRow> = read(view, Family::State, row_keys::SHARD)?;
+    Ok(shard.as_ref().map_or(0, history_of))
 }
 
 /// Returns a page of what has changed after a number.
 pub(crate) fn changes<V: View>(view: &V, after: u64) -> Result<DirectoryPage, StateError> {
     let header: DirectoryHeader = read(view, Family::Registry, &row_keys::directory_header())?.unwrap_or_default();
-    let shard: Option<ShardRow> = read(view, Family::State, row_keys::SHARD)?;
-    let epoch = DirectoryEpoch { history: shard.as_ref().map_or(0, history), number: header.number };
+    let epoch = DirectoryEpoch { history: history(view)?, number: header.number };
     let mut page = DirectoryPage { epoch, horizon: header.horizon, rows: Vec::new(), more: false };
     if after < header.number {
         let mut range = KeyRange::of_prefix(&[row_keys::registry::DIRECTORY_ROW]);

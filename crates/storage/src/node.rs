@@ -173,6 +173,8 @@ struct Port {
     stats: Arc<DiskStats>,
     /// Set while the disk is failing.
     refuses_puts: AtomicBool,
+    /// Set while the disk may get no new data. It then counts as full.
+    is_barred: AtomicBool,
     detector: Mutex<StallDetector>,
     ended: Mutex<Option<Ended>>,
 }
@@ -307,6 +309,9 @@ impl StorageNode {
         if matches!(action, StorageAction::Put(_)) && port.refuses_puts.load(Relaxed) {
             return Err(Failure::new(FailureKind::Unavailable, format!("disk {disk} is failing, and takes no writes")));
         }
+        if matches!(action, StorageAction::Put(_)) && port.is_barred.load(Relaxed) {
+            return Err(Failure::new(FailureKind::Full, format!("disk {disk} may get no new data")));
+        }
         let changes = matches!(action, StorageAction::Put(_) | StorageAction::Delete(_));
         // A read takes the memory for its frames when it begins: only its disk knows how many there are.
         let bytes = REQUEST_BYTES + payload.len();
@@ -339,6 +344,18 @@ impl StorageNode {
             Err(_) if changes => Err(unknown("time ran out")),
             Err(_) => Err(Failure::new(FailureKind::Unavailable, "time ran out")),
         }
+    }
+
+    /// Has a sound disk count as full, or as what it is again.
+    pub fn bar(&self, disk: DiskId, is_barred: bool) {
+        if let Some(port) = self.port(disk) {
+            port.is_barred.store(is_barred, Relaxed);
+        }
+    }
+
+    /// Returns the disks that are barred.
+    pub fn barred(&self) -> Vec<DiskId> {
+        self.ports_now().iter().filter(|(_, port)| port.is_barred.load(Relaxed)).map(|(disk, _)| *disk).collect()
     }
 
     /// Has a disk refuse all puts, or take them again. Reads and deletes go on.
@@ -443,6 +460,7 @@ async fn stop(ports: Vec<Arc<Port>>) {
 
 impl Port {
     fn stat(&self) -> DiskStat {
+        let write_stop_bytes = if self.is_barred.load(Relaxed) { 0 } else { self.stats.write_stop_bytes.load(Relaxed) };
         DiskStat {
             disk: self.identity.disk,
             incarnation: self.identity.incarnation,
@@ -451,7 +469,7 @@ impl Port {
             fragments: self.stats.fragments.load(Relaxed),
             fenced: self.stats.fenced.get().cloned(),
             quarantined: self.stats.quarantined.load(Relaxed),
-            write_stop_bytes: Some(self.stats.write_stop_bytes.load(Relaxed)),
+            write_stop_bytes: Some(write_stop_bytes),
         }
     }
 }
@@ -530,6 +548,7 @@ fn open_port(shared: &Shared, config: DiskConfig) -> Result<(Port, RecoveryRepor
             log_end,
             stats,
             refuses_puts: false.into(),
+            is_barred: false.into(),
             detector: Mutex::default(),
             ended: Mutex::new(Some(ended)),
         },

@@ -79,6 +79,7 @@ fn is_derived(name: &str) -> bool {
 fn distrust(scene: &Scene, is_meant: impl Fn(&str) -> bool) {
     for bucket in scene.shadow.all().iter().filter(|bucket| is_meant(&bucket.name)) {
         bucket.standing.set(Standing::Uncertain);
+        bucket.is_given_up.set(true);
         for entry in bucket.entries("") {
             entry.is_given_up.set(true);
             scene.count_freed(entry.history.borrow_mut().bytes_max(scene.now_ms()));
@@ -89,7 +90,8 @@ fn distrust(scene: &Scene, is_meant: impl Fn(&str) -> bool) {
 /// Deletes some buckets that clients have used so far.
 async fn give_up_buckets(scene: &Scene, is_meant: impl Fn(&str) -> bool) {
     distrust(scene, &is_meant);
-    let _ = remove_buckets(scene, is_meant).await;
+    let is_newer = |name: &str| scene.shadow.all().iter().any(|it| it.name == name && !it.is_given_up.get());
+    let _ = remove_buckets(scene, |name| is_meant(name) && !is_newer(name)).await;
 }
 
 /// Returns whether a bucket may need the KEK of another one, or is that one.

@@ -78,6 +78,8 @@ pub(crate) struct Bucket {
     /// For a snapshot or a clone: the bucket whose stripes and KEKs it shares.
     pub(crate) source: Option<String>,
     pub(crate) standing: Cell<Standing>,
+    /// The operator has decided to delete it, possibly while it was being made.
+    pub(crate) is_given_up: Cell<bool>,
     /// When its creation was ordered, and when it had ended.
     pub(crate) made_ms: Cell<(u64, u64)>,
     entries: RefCell<BTreeMap<String, Rc<Entry>>>,
@@ -129,6 +131,7 @@ impl Shadow {
             kind,
             source: source.map(Into::into),
             standing: Cell::new(Standing::Uncertain),
+            is_given_up: Cell::new(false),
             made_ms: Cell::new((now_ms, u64::MAX)),
             entries: RefCell::default(),
         });

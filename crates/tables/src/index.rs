@@ -9,7 +9,7 @@
 use crate::error::{Error, Result, ensure};
 use crate::json;
 use crate::location::Location;
-use crate::names::{Kind, Name, Namespace, ascii_folder_of, check_name, folder_of, share_a_path};
+use crate::names::{Kind, Name, Namespace, are_twins, ascii_folder_of, check_name, folder_of, share_a_path};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -28,6 +28,7 @@ const ASCII_LOCATION_BYTES_MAX: usize = 360;
 /// The property of a namespace that says where its new tables are.
 pub const LOCATION_PROPERTY: &str = "location";
 const SAME_PATH: &str = "Another name differs from this one only in spaces and plus signs, which clients send alike.";
+const TWIN: &str = "Another name looks the same, and differs from this one only in how its accents are encoded.";
 
 /// The properties of a namespace.
 pub type Properties = BTreeMap<String, String>;
@@ -235,6 +236,7 @@ impl Index {
         for missing in std::iter::successors(Some(namespace.clone()), Namespace::parent) {
             let is_new = !self.namespaces.contains_key(&missing);
             ensure!(!is_new || !self.namespaces().any(|it| it.shares_a_path_with(&missing)), "{SAME_PATH}");
+            ensure!(!is_new || !self.namespaces().any(|it| it.is_twin_of(&missing)), "{TWIN}");
             self.namespaces.entry(missing).or_default();
         }
         self.set_properties(namespace, properties)
@@ -287,6 +289,7 @@ impl Index {
             return Err(Error::Exists(format!("The {kind} {name}")));
         }
         ensure!(!self.entries(&name.namespace)?.keys().any(|known| share_a_path(known, &name.name)), "{SAME_PATH}");
+        ensure!(!self.entries(&name.namespace)?.keys().any(|known| are_twins(known, &name.name)), "{TWIN}");
         Ok(())
     }
 

@@ -3,6 +3,7 @@
 use crate::error::{Error, Result, ensure};
 use serde::{Deserialize, Serialize};
 use std::fmt::{self, Write};
+use unicode_normalization::UnicodeNormalization;
 
 /// Longest name of a table or a view, and of a namespace with all its levels, in bytes.
 const NAME_BYTES_MAX: usize = 255;
@@ -50,6 +51,11 @@ pub(crate) fn ascii_folder_of(name: &str) -> String {
 pub(crate) fn share_a_path(one: &str, other: &str) -> bool {
     let as_space = |byte: u8| if byte == b'+' { b' ' } else { byte };
     one != other && one.bytes().map(as_space).eq(other.bytes().map(as_space))
+}
+
+/// Returns whether two different names are the same text: keyboards write a Vietnamese accent in two ways.
+pub(crate) fn are_twins(one: &str, other: &str) -> bool {
+    one != other && !(one.is_ascii() && other.is_ascii()) && one.nfc().eq(other.nfc())
 }
 
 fn spell(name: &str, is_plain: fn(char) -> bool) -> String {
@@ -119,6 +125,10 @@ impl Namespace {
 
     pub(crate) fn shares_a_path_with(&self, other: &Namespace) -> bool {
         share_a_path(&self.0, &other.0)
+    }
+
+    pub(crate) fn is_twin_of(&self, other: &Namespace) -> bool {
+        are_twins(&self.0, &other.0)
     }
 
     /// Returns the key that stands for it in policies, with a slash at the end. Its new tables are below that, unless it has a

@@ -17,7 +17,7 @@ use rustls::server::ParsedCertificate;
 use std::fmt;
 use std::str::FromStr;
 use std::time::{Duration, SystemTime};
-use x509_parser::prelude::{FromDer, X509Certificate};
+use x509_parser::prelude::{FromDer, ParsedExtension, X509Certificate};
 
 /// A certificate is valid from this long before it was made, for clocks that are behind.
 pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(300);
@@ -142,6 +142,17 @@ pub fn validity(pem: &str) -> Result<(SystemTime, SystemTime), TransportError> {
     let (_, leaf) = X509Certificate::from_der(&certificates[0]).map_err(refuse_x509)?;
     let (from, until) = validity_of(&leaf);
     Ok((SystemTime::UNIX_EPOCH + Duration::from_secs(from), SystemTime::UNIX_EPOCH + Duration::from_secs(until)))
+}
+
+/// Returns the name of the CA that has signed the first certificate of a PEM text, and the id of its key if that is stated.
+pub fn issuer_of(pem: &str) -> Result<(String, String), TransportError> {
+    let certificates = parse_certificates(pem)?;
+    let (_, leaf) = X509Certificate::from_der(&certificates[0]).map_err(refuse_x509)?;
+    let key = leaf.extensions().iter().find_map(|extension| match extension.parsed_extension() {
+        ParsedExtension::AuthorityKeyIdentifier(authority) => authority.key_identifier.as_ref(),
+        _ => None,
+    });
+    Ok((leaf.issuer().to_string(), key.map(|key| HEXLOWER.encode(key.0)).unwrap_or_default()))
 }
 
 fn validity_of(certificate: &X509Certificate<'_>) -> (u64, u64) {

@@ -94,9 +94,7 @@ pub async fn of_cluster(operator: &Operator, look: &Look) -> Report<answers::Doc
             }
         }
         for (node, machine) in machines.iter().filter_map(|(node, it)| Some((node, it.as_ref().ok()?))) {
-            for breach in machine.breaches.iter().flatten() {
-                found.add(Advice, "security", &node.name, breach.text.clone(), "change that, then restart the node");
-            }
+            judge_breaches(&mut found, &node.name, machine, security.profile.is_some());
         }
     }
     let answered = || machines.iter().filter_map(|(node, it)| Some((node, it.as_ref().ok()?)));
@@ -105,7 +103,9 @@ pub async fn of_cluster(operator: &Operator, look: &Look) -> Report<answers::Doc
             judge_workload(&mut found, &node.name, bytes, machine.scrub_every_seconds);
         }
     }
-    judge_schemes(&mut found, &Vec::from_iter(answered().map(|(node, machine)| (&*node.name, machine))));
+    let named = Vec::from_iter(answered().map(|(node, machine)| (&*node.name, machine)));
+    judge_schemes(&mut found, &named);
+    judge_issuers(&mut found, &named);
     judge_layout(&mut found, operator, look).await;
     if look.confirmed {
         super::exports::check(operator, &look.map, &mut found).await;
@@ -181,6 +181,33 @@ fn judge_schemes(found: &mut Findings, machines: &[(&str, &Machine)]) {
             let text = format!("S3 is plain HTTP at {address}, although {secure} speaks HTTPS");
             found.add(Advice, "tls", node, text, PLAIN_HTTP_FIX);
         }
+    }
+}
+
+/// Tells where clients that trust the CA of one gateway would fail at another.
+fn judge_issuers(found: &mut Findings, machines: &[(&str, &Machine)]) {
+    let mut issuers = machines.iter().filter_map(|(node, machine)| Some((*node, machine.s3_issuer.as_ref()?)));
+    let Some((first, usual)) = issuers.next() else { return };
+    for (node, issuer @ (name, key)) in issuers.filter(|(_, issuer)| *issuer != usual) {
+        let text = format!("its S3 certificate is from another CA than that of {first}: {name}, with the key {key}");
+        // A public CA has several signers, with different names.
+        let severity = if issuer.0 == usual.0 { Problem } else { Advice };
+        found.add(severity, "tls", node, text, "have one CA sign for all gateways: plinth cert s3 --ca-dir FOLDER");
+    }
+}
+
+/// Tells what a profile forbids of a node. Its plain drives make one finding.
+fn judge_breaches(found: &mut Findings, node: &str, machine: &Machine, is_enforced: bool) {
+    let (drives, others): (Vec<_>, Vec<_>) = machine.breaches.iter().flatten().partition(|it| it.is_of_drive());
+    for breach in others {
+        found.add(Advice, "security", node, breach.text.clone(), "change that, then restart the node");
+    }
+    if let Some((first, more)) = drives.split_first() {
+        let more =
+            if more.is_empty() { String::new() } else { format!(". So must {} more of its folders", more.len()) };
+        let severity = if is_enforced { Problem } else { Advice };
+        let fix = "use encrypted drives: see --encrypt in plinth disk prepare --help";
+        found.add(severity, "security", node, format!("{}{more}", first.text), fix);
     }
 }
 

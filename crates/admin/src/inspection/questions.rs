@@ -40,6 +40,26 @@ impl Operator {
         })
     }
 
+    /// Returns the names of the CAs that have signed the gateways' certificates. Fails unless every gateway tells.
+    pub async fn s3_issuers(&self) -> Result<Vec<String>, Error> {
+        use plinth_diagnostics::inspection::facts::Machine;
+        let look = self.look().await?;
+        let machines = self.inspect_all::<Machine>(&look, INSPECTION_TIME_MAX, |_| Inspection::Machine).await;
+        let mut issuers = Vec::new();
+        for (node, machine) in
+            machines.into_iter().filter(|(node, _)| node.roles.contains(&plinth_protocol::Role::Gateway))
+        {
+            match machine? {
+                Machine { s3_issuer: Some((name, _)), .. } => issuers.push(name),
+                Machine { s3: Some((url, _)), .. } if url.starts_with("http://") => {}
+                _ => {
+                    return Err(Error::new(ErrorCode::UnexpectedAnswer, format!("{} does not name its CA", node.name)));
+                }
+            }
+        }
+        Ok(issuers)
+    }
+
     /// Asks one node. One of a version that does not know the question fails with `UnexpectedAnswer`.
     pub async fn inspect<T: DeserializeOwned>(
         &self,

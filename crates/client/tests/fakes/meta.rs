@@ -151,7 +151,7 @@ impl State {
         for node in (0..4).map(|number| NodeId(GATEWAY.0 + number)) {
             map.nodes.push(NodeRecord { node, roles: vec![Role::Gateway], ..map.nodes[0].clone() });
         }
-        state.run(GROUP_SYSTEM, ClusterCommand::Found(Box::new(Founding { map, keys: vec![] })).into());
+        state.run(GROUP_SYSTEM, ClusterCommand::Found(Box::new(Founding::new(map, vec![]))).into());
         state.run_in_shards(ClusterCommand::RaiseRules(RULES_STRICT).into());
         state.run_in_shards(BucketCommand::OpenBucket(BUCKET).into());
         state.step_safe_points();

@@ -944,7 +944,8 @@ fn is_full(map: &ClusterMap, disk: &DiskRecord) -> bool {
 fn full_reason(map: &ClusterMap, disk: &DiskRecord) -> Option<(bool, String)> {
     let (used, stop) = (disk.used_bytes.unwrap_or(0), disk.write_stop());
     let near = stop.saturating_sub(disk.size_bytes / 100 * WRITE_STOP_NEAR_PERCENT);
-    if (used < near && !is_full(map, disk)) || disk.size_bytes == 0 {
+    // A disk without any write stop is barred by its node, which says why.
+    if (used < near && !is_full(map, disk)) || disk.size_bytes == 0 || stop == 0 {
         return None;
     }
     let percent = full_percent(disk);

@@ -80,6 +80,8 @@ pub struct Machine {
     pub plain_s3: Option<String>,
     /// A gateway's URL, with the address that it listens on, and its region. Absent from an older program.
     pub s3: Option<(String, String)>,
+    /// The name and the key id of the CA that has signed a gateway's certificate. Absent from an older program.
+    pub s3_issuer: Option<(String, String)>,
     /// What an enforced profile of level 3 would forbid. Absent from an older program.
     pub breaches: Option<Vec<Breach>>,
     /// What fails the compliance report, but stops no node. Absent from an older program.
@@ -106,10 +108,19 @@ pub struct Breach {
 impl Breach {
     /// The topic of a lockout that is too short.
     pub const LOCKOUT_TIME: &str = "lockout-time";
+    /// The topic of a folder in the node's settings that is not on an encrypted drive.
+    pub const DRIVES: &str = "drives";
+    /// The same for a disk that was added by command.
+    pub const ADDED_DRIVES: &str = "added-drives";
 
-    /// Returns whether a node refuses to start with it. Released nodes have started with a short lockout.
+    /// Returns whether a node refuses to start with it. Released nodes have started with a short lockout, and with plain added drives.
     pub fn stops_start(&self) -> bool {
-        self.topic != Breach::LOCKOUT_TIME
+        ![Breach::LOCKOUT_TIME, Breach::ADDED_DRIVES].contains(&&*self.topic)
+    }
+
+    /// Returns whether it is a drive that is not encrypted.
+    pub fn is_of_drive(&self) -> bool {
+        [Breach::DRIVES, Breach::ADDED_DRIVES].contains(&&*self.topic)
     }
 }
 

@@ -198,7 +198,7 @@ impl Cluster {
             network: LocalNetwork::new(),
             limits,
             root: tempfile::tempdir().unwrap(),
-            founding: Founding { map, keys: vec![] },
+            founding: Founding::new(map, vec![]),
             voters: Mutex::default(),
             requests: AtomicU64::new(1),
             seeds: AtomicU64::new(1),

@@ -57,8 +57,8 @@ pub(super) struct Work {
     pub lost_until: Option<u64>,
     pub archive_failure: Option<String>,
     refusals: Tally,
-    /// The last use of an emergency certificate.
-    emergency: Option<(Instant, String)>,
+    /// The last alarm about each emergency certificate.
+    emergency: BTreeMap<String, Instant>,
 }
 
 /// Runs work that blocks.
@@ -150,8 +150,8 @@ impl Audit {
     /// Raises the alarm about the use of an emergency certificate.
     pub fn record_emergency(&self, entry: Entry<'_>) {
         let mut work = self.work();
-        if work.emergency.as_ref().is_none_or(|(at, actor)| at.elapsed() >= ALARM_EVERY || actor != entry.actor) {
-            work.emergency = Some((Instant::now(), entry.actor.into()));
+        if work.emergency.get(entry.actor).is_none_or(|at| at.elapsed() >= ALARM_EVERY) {
+            work.emergency.insert(entry.actor.into(), Instant::now());
             tracing::error!(event = "emergency_access", actor = entry.actor, "an emergency certificate is in use");
             self.spool.add(&Entry { action: "EmergencyAccess", ..entry });
         }
@@ -190,16 +190,17 @@ impl Audit {
             None => (lost > 0).then(|| format!("{lost} audit records have found no room since its start")),
         };
         let syslog = work.syslog_failure.as_ref().map(|why| format!("the syslog server gets no audit records: {why}"));
-        let alarm = work.emergency.as_ref().filter(|(at, _)| at.elapsed() < ALARM_TIME);
+        let used = work.emergency.iter().filter(|(_, at)| at.elapsed() < ALARM_TIME);
+        let alarm = match Vec::from_iter(used.map(|(actor, _)| actor.as_str()))[..] {
+            [] => None,
+            [only] => Some(format!("the emergency certificate {only} was used")),
+            ref all => Some(format!("the emergency certificates {} were used", all.join(", "))),
+        };
         let archive = work.archive_failure.as_ref().map(|why| format!("audit records can't be archived: {why}"));
         let all = [
             ("A902", spool, "plinth audit status"),
             ("A903", syslog, "bring the server back, or correct [audit] of this node"),
-            (
-                "A904",
-                alarm.map(|(_, actor)| format!("the emergency certificate {actor} was used")),
-                "plinth audit search --action EmergencyAccess",
-            ),
+            ("A904", alarm, "plinth audit search --action EmergencyAccess"),
             ("A905", archive, "plinth audit status"),
         ];
         let reason = |(code, text, next): (&str, Option<String>, &str)| {

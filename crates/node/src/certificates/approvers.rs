@@ -20,9 +20,9 @@ pub fn reasons(map: &ClusterMap, own: NodeId, now_ms: u64) -> Vec<NodeReason> {
         return found;
     }
     let mut warn = |code: &str, text, next: &str| found.push(NodeReason { code: code.into(), text, next: next.into() });
-    if security.approvers(now_ms) < 2 {
+    if security.officers(now_ms) < 2 {
         warn("A907", "fewer than two persons can approve".into(), "plinth explain A907");
-    } else if security.approvers(now_ms + WARN_DAYS * DAY_MS) < 2 {
+    } else if security.officers(now_ms + WARN_DAYS * DAY_MS) < 2 {
         warn("A907", format!("within {WARN_DAYS} days, fewer than two persons can approve"), "plinth access list");
     }
     if !security.unapproved.is_empty() {

@@ -167,9 +167,10 @@ impl Admission {
         }
         self.check_address(&request, public_key, deadline).await?;
         self.check_domain(&request, deadline).await?;
+        check_profile(&request, &self.map(deadline).await?)?;
         // Before the token is used up.
         let authority = self.authority(&known, true).await?;
-        let packed = self.inheritance.pack(request.roles.contains(&Role::Meta));
+        let packed = self.inheritance.pack(request.roles.contains(&Role::Meta), request.level.unwrap_or(0));
         let (settings, key_files) = packed.map_err(|error| Failure::new(FailureKind::Internal, error.text))?;
         let node = NodeRecord {
             node: NodeId(0),
@@ -413,6 +414,28 @@ impl Admission {
     }
 }
 
+/// Refuses a node that says that it could not start under the enforced profile.
+fn check_profile(request: &JoinRequest, map: &ClusterMap) -> Result<(), Failure> {
+    let Some(level) = map.security().profile.filter(|_| !request.breaches.is_empty()) else { return Ok(()) };
+    let breaches = request.breaches.join("; ");
+    let text = format!("the cluster enforces the profile vn-l{level}: {breaches}. The token is still good");
+    Err(Failure::new(FailureKind::Conflict, text))
+}
+
+/// Returns the registry's row for a certificate that the founding CA has signed.
+pub fn certificate_row(owner: &Identity, facts: &CertificateFacts) -> CertificateRow {
+    CertificateRow {
+        signer: None,
+        serial: facts.serial,
+        node: owner.node,
+        roles: owner.roles.clone(),
+        valid_from_s: facts.valid_from_s,
+        valid_until_s: facts.valid_until_s,
+        public_key: facts.public_key.0,
+        operator: facts.operator.clone(),
+    }
+}
+
 async fn write_down(
     client: &Client,
     owner: &Identity,
@@ -421,16 +444,7 @@ async fn write_down(
 ) -> Result<(), Failure> {
     let (map, first) = (client.map(), facts.issuers.serials.first().copied());
     let is_signer = map.security().authorities.iter().flat_map(|all| all.generations()).any(|it| it.has(first));
-    let row = CertificateRow {
-        signer: first.filter(|_| is_signer),
-        serial: facts.serial,
-        node: owner.node,
-        roles: owner.roles.clone(),
-        valid_from_s: facts.valid_from_s,
-        valid_until_s: facts.valid_until_s,
-        public_key: facts.public_key.0,
-        operator: facts.operator.clone(),
-    };
+    let row = CertificateRow { signer: first.filter(|_| is_signer), ..certificate_row(owner, facts) };
     match client.mutate(GROUP_SYSTEM, Command::Cluster(ClusterCommand::RecordCertificate(row)), None, deadline).await? {
         Outcome::Done => Ok(()),
         other => Err(refused(other)),

@@ -107,6 +107,12 @@ impl PeerCheck {
         PeerCheck { client: Arc::default(), file: file.into(), last: Arc::new(last) }
     }
 
+    /// Writes the file of a node that has just joined, so that its first start and `plinth config check` know the profile.
+    pub fn found(data: &Path, map: &ClusterMap) -> std::io::Result<()> {
+        files::make_folder(data)?;
+        files::write_public(&data.join(FILE), Denied::of(map).text().as_bytes())
+    }
+
     /// Keeps the file up to date until the node stops.
     pub async fn keep(&self, client: Client, mut stop: watch::Receiver<bool>) {
         let mut written = (*self.last).clone();

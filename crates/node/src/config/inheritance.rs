@@ -1,18 +1,25 @@
-//! The settings that a joining node inherits from the node that admits it: the security profile, the accepted signature
-//! versions, whether fragments are sealed once and, for a metadata node, the KMS.
+//! The settings that all nodes share. `plinth init` gives them to the first nodes, and a joining node inherits them from the node
+//! that admits it: the security profile, the accepted signature versions, whether fragments are sealed once, the location, the
+//! SIEM and, for a metadata node, the KMS.
 //!
 //! Key files of which every metadata node has a copy are passed on too. PINs and tokens never are.
 
+use crate::audit::settings::AuditSection;
 use crate::config::Config;
+use crate::config::residency::LocationSection;
 use crate::config::security_profile::{LOCKOUT_SECONDS_MIN, SecurityProfile};
 use bytes::Bytes;
 use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_keys::kms::settings::{KmsSection, is_key_name};
 use plinth_local::files;
 use plinth_protocol::Hidden;
+use plinth_protocol::cluster::map::Feature;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 use zeroize::Zeroizing;
+
+/// The file of the SIEM's CA in a new node's folder.
+const SIEM_CA_FILE: &str = "siem-ca.crt";
 
 /// Keys by their names.
 pub type KeyFiles = Vec<(String, Hidden<Bytes>)>;
@@ -31,6 +38,38 @@ pub struct Inheritance {
     pub sealed_once: bool,
     /// `[kms]`.
     pub kms: KmsSection,
+    /// `[location]`.
+    #[serde(skip_serializing_if = "LocationSection::is_default")]
+    pub location: LocationSection,
+    /// The server of `[audit]`.
+    pub siem: Option<Siem>,
+}
+
+/// The syslog server that gets the audit records of all nodes. Each node shows it a certificate of its own.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Siem {
+    /// `audit.syslog`.
+    pub address: String,
+    /// The content of `audit.ca_certificate`.
+    pub ca_pem: String,
+    /// `audit.place`.
+    pub place: Option<String>,
+    /// `audit.allow_tls12`.
+    pub allow_tls12: bool,
+}
+
+impl Siem {
+    /// Reads the server of a node whose start has checked its files. Blocks.
+    fn of(audit: &AuditSection) -> Option<Siem> {
+        let ca_pem = files::read_text(audit.ca_certificate.as_ref()?).ok()?;
+        Some(Siem {
+            address: audit.syslog.clone()?,
+            ca_pem,
+            place: audit.place.clone(),
+            allow_tls12: audit.allow_tls12,
+        })
+    }
 }
 
 fn failed(error: impl ToString) -> Error {
@@ -45,7 +84,38 @@ impl Inheritance {
             signature_v2: config.gateway.signature_v2,
             sealed_once: config.transport.sealed_once,
             kms: config.kms.clone(),
+            location: config.location.clone(),
+            siem: Siem::of(&config.audit),
         }
+    }
+
+    /// Checks the location and the SIEM, as the start of a node would.
+    pub fn check(&self) -> Result<(), String> {
+        self.location.check()?;
+        self.audit().check()?;
+        let Some(siem) = &self.siem else { return Ok(()) };
+        self.location.judge(siem.place.as_deref()).map_err(|why| format!("the SIEM: {why}"))?;
+        let tls = plinth_remote::connection::connector(&siem.ca_pem, siem.allow_tls12);
+        tls.map(drop).map_err(|error| format!("the SIEM's CA: {error}"))
+    }
+
+    /// Returns `[audit]` for a new node.
+    pub fn audit(&self) -> AuditSection {
+        let Some(siem) = self.siem.clone() else { return AuditSection::default() };
+        AuditSection {
+            syslog: Some(siem.address),
+            ca_certificate: Some(SIEM_CA_FILE.into()),
+            place: siem.place,
+            allow_tls12: siem.allow_tls12,
+            ..AuditSection::default()
+        }
+    }
+
+    /// Writes the file that [`Inheritance::audit`] names into a new node's folder.
+    pub fn write_siem_ca(&self, folder: &Path) -> Result<(), Error> {
+        let Some(siem) = &self.siem else { return Ok(()) };
+        let file = folder.join(SIEM_CA_FILE);
+        files::write_public(&file, siem.ca_pem.as_bytes()).map_err(|error| file_error(&file, error))
     }
 
     /// Returns `gateway.lockout_seconds` for a new node.
@@ -56,8 +126,8 @@ impl Inheritance {
         }
     }
 
-    /// Returns the settings as TOML, and the keys, for a new node.
-    pub fn pack(&self, is_meta: bool) -> Result<(String, KeyFiles), Error> {
+    /// Returns the settings as TOML, and the keys, for a new node whose program knows a feature level.
+    pub fn pack(&self, is_meta: bool, level: u32) -> Result<(String, KeyFiles), Error> {
         let (mut kms, mut keys) = (if is_meta { self.kms.clone() } else { KmsSection::default() }, Vec::new());
         match &mut kms.file {
             // The way to it may lead through this node's folder.
@@ -76,7 +146,13 @@ impl Inheritance {
             }
             None => {}
         }
-        Ok((toml::to_string(&Inheritance { kms, ..*self }).map_err(failed)?, keys))
+        let mut packed = Inheritance { kms, ..self.clone() };
+        if level < Feature::ProfileEditions.level() {
+            // Earlier programs refuse keys that they don't know.
+            packed.location = LocationSection::default();
+            packed.siem = None;
+        }
+        Ok((toml::to_string(&packed).map_err(failed)?, keys))
     }
 
     /// Reads the settings, and writes the keys below the new node's folder.

@@ -156,3 +156,18 @@ fn an_injected_fault_must_have_a_known_name() {
     assert_eq!(load("SkipSync").unwrap().test.inject, "SkipSync");
     assert!(load("SkipSink").unwrap_err().to_string().contains("SkipSync: "));
 }
+
+#[test]
+fn a_bad_value_is_blamed_on_the_file_that_has_it() {
+    let (folder, file) = write(&default_text());
+    plinth_local::files::make_folder(&folder.path().join("conf.d")).unwrap();
+    let extra = |name: &str, text: &str| {
+        plinth_local::files::write_public(&folder.path().join("conf.d").join(name), text.as_bytes()).unwrap()
+    };
+    extra("20.toml", "[log]\nlevel = \"debug\"\n");
+    for bad in ["[scrub]\nevery_seconds = 0\n", "[s3]\ndefault_object_ownership = \"nobody\"\n"] {
+        extra("10.toml", bad);
+        let error = Config::load(&file, &[]).unwrap_err().to_string();
+        assert!(error.contains("conf.d/10.toml") && !error.contains("plinth.toml"), "{error}");
+    }
+}

@@ -1,6 +1,6 @@
 //! Takes disks into service whose drives are mounted after the node's start, as when a Tang server is late, or have hung then.
 
-use super::{KnownDisk, Memory, Obstacle, at, blocking, class, folder, lock};
+use super::{KnownDisk, Memory, Obstacle, at, blocking, class, folder, lock, plain};
 use crate::certificates::peers::PeerCheck;
 use crate::config::Config;
 use plinth_local::files;
@@ -17,7 +17,7 @@ pub async fn await_late(storage: &StorageNode, memory: &Memory, config: &Config,
     while !awaited.is_empty() {
         tokio::time::sleep(LOOK_EVERY).await;
         for known in std::mem::take(&mut awaited) {
-            if !try_open(storage, memory, config, peers.security().profile.is_some(), &known).await {
+            if !try_open(storage, memory, config, peers, &known).await {
                 awaited.push(known);
             }
         }
@@ -30,7 +30,7 @@ async fn try_open(
     storage: &StorageNode,
     memory: &Memory,
     config: &Config,
-    has_profile: bool,
+    peers: &PeerCheck,
     known: &KnownDisk,
 ) -> bool {
     if memory.hangs(&known.path) {
@@ -39,11 +39,12 @@ async fn try_open(
     let (_alone, path) = (memory.adding.lock().await, &known.path);
     let Some((id, _)) = known.identity().filter(|_| at(storage, path).is_none()) else { return true };
     let host = storage.host().clone();
-    let config = config.clone();
+    let settings = config.clone();
+    let has_profile = peers.security().profile.is_some();
     let folder = path.clone();
     let found = blocking(move || {
         let is_there = folder::disk_in(&host, &folder).ok()? == Some(id) && folder::require_accepted(&folder).is_ok();
-        is_there.then(|| admit(&config, has_profile, folder))
+        is_there.then(|| admit(&settings, has_profile, folder))
     });
     let disk = match found.await {
         None => return false,
@@ -59,6 +60,7 @@ async fn try_open(
     }
     match storage.add_disk(disk).await {
         Ok(_) => {
+            plain::bar(storage, config, peers).await;
             lock(&memory.obstacles).remove(path);
             tracing::info!(disk = %id, "disk is mounted and in service");
         }
@@ -73,7 +75,7 @@ fn admit(config: &Config, has_profile: bool, path: PathBuf) -> Result<DiskConfig
     if !files::is_writable(&path) {
         return Err(format!("{} is mounted, but can't be written", path.display()));
     }
-    // The start has checked the configured folders that held a disk then.
+    // The start has checked the configured folders that held a disk then. A plain disk that was added by command is only barred.
     if has_profile && config.storage.disks.contains(&path) {
         crate::compliance::check_drive(config, &path)?;
     }

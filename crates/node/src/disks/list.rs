@@ -1,8 +1,10 @@
 //! The file `disks.toml`, which lists every disk that a node has opened, with its folder.
 
+use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_local::files;
 use plinth_protocol::{DiskId, Incarnation};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// Name of the file in the node's data folder.
@@ -42,11 +44,33 @@ pub(super) struct DiskFile {
     pub(super) disk: Vec<KnownDisk>,
 }
 
-/// Returns the folders that have held a disk of the node with this data folder, and are now empty or can't be read. Blocks.
-pub(crate) fn absent_folders(data: &Path) -> Vec<PathBuf> {
-    let text = files::read_verbatim(&data.join(FILE)).unwrap_or_default();
-    let known = toml::from_str::<DiskFile>(&text).unwrap_or_default().disk;
+impl DiskFile {
+    /// Reads and checks the file. A node has none before its first start. Blocks.
+    pub(super) fn load(file: &Path) -> Result<DiskFile, Error> {
+        if !files::exists(file) {
+            return Ok(DiskFile::default());
+        }
+        let text = files::read_verbatim(file).map_err(|error| file_error(file, error))?;
+        let wrong = |what: String| Error::new(ErrorCode::DiskList, format!("{}: {what}", file.display()));
+        let content: DiskFile = toml::from_str(&text).map_err(|error| wrong(error.message().to_string()))?;
+        if content.version != FILE_VERSION {
+            return Err(wrong(format!("version {} is not known here", content.version)));
+        }
+        if let Some(bad) = content.disk.iter().find(|disk| disk.identity().is_none()) {
+            return Err(wrong(format!("\"{}\" is not a disk id", bad.id)));
+        }
+        Ok(content)
+    }
+}
+
+/// Returns the folders of a node's disks, and for each whether it was added by command. Leaves out those that have held a disk,
+/// and are now empty or can't be read: they are judged when their drives come back. Blocks.
+pub(crate) fn present_folders(data: &Path, configured: &[PathBuf]) -> Result<BTreeMap<PathBuf, bool>, Error> {
+    let known = DiskFile::load(&data.join(FILE))?.disk;
+    let added = known.iter().filter(|disk| disk.added).map(|disk| (disk.path.clone(), true));
+    let mut folders = BTreeMap::from_iter(added.chain(configured.iter().map(|path| (path.clone(), false))));
     let is_present =
-        |path: &PathBuf| files::device_of(path).is_ok() && files::list(path).is_ok_and(|all| !files::is_blank(&all));
-    known.into_iter().map(|disk| disk.path).filter(|path| !is_present(path)).collect()
+        |path: &Path| files::device_of(path).is_ok() && files::list(path).is_ok_and(|all| !files::is_blank(&all));
+    folders.retain(|path, _| known.iter().all(|disk| disk.path != *path) || is_present(path));
+    Ok(folders)
 }

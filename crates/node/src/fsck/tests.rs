@@ -264,7 +264,7 @@ fn founding() -> Founding {
         removed_moves: None,
         calendar: Default::default(),
     };
-    Founding { map, keys: vec![] }
+    Founding::new(map, vec![])
 }
 
 /// Sends a command to the shard until it is decided.

@@ -425,7 +425,16 @@ impl PartMeasures {
             ),
             next: "plinth explain D212".into(),
         });
-        stalled.chain(self.disks.get().map(|disks| disks.drives.reasons(needed)).unwrap_or_default()).collect()
+        let barred = self.service.parts.storage.get().map(|storage| storage.barred()).unwrap_or_default();
+        let barred = barred.into_iter().filter_map(needed).map(|name| NodeReason {
+            code: "D213".into(),
+            text: format!("disk {name} takes no data, because its drive is not encrypted"),
+            next: "plinth explain D213".into(),
+        });
+        stalled
+            .chain(barred)
+            .chain(self.disks.get().map(|disks| disks.drives.reasons(needed)).unwrap_or_default())
+            .collect()
     }
 
     /// Returns the disks whose drives finish no writes, unless they were declared lost.

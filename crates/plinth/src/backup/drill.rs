@@ -70,6 +70,7 @@ fn found(folder: &Path) -> Result<init::Laid, Error> {
         keys: Inheritance { kms: KmsSection::of_root_file(), ..Inheritance::default() },
         https: Default::default(),
         domains: Default::default(),
+        safeguards: Default::default(),
     })
 }
 

@@ -137,6 +137,7 @@ pub async fn add(session: &Session, args: &AddOperator) -> Result<Report, Error>
         OperatorRow { name: name.clone(), role: *role, key, ends_ms, needs_login: *with_login, is_revoked: false };
     let chain = operators::add(&session.operator, row, csr, *days).await?;
     chain.iter().try_for_each(|chain| write_public(&chain_file, chain))?;
+    crate::init::https::pass_on(&session.profile.certificate, dir)?;
     if known.is_none() {
         let profile = Profile {
             certificate: CERTIFICATE_FILE.into(),
@@ -184,6 +185,15 @@ fn ask(question: &str) -> Result<Zeroizing<String>, Error> {
     }
 }
 
+/// Returns the error of a sign-in that the console or the cluster can't serve, with a way that needs neither.
+fn unavailable(why: &str) -> Error {
+    let text = format!(
+        "the console: {why}. A sign-in needs the console, and a majority of the metadata nodes. Without them, unseal an \
+         emergency certificate and run: plinth --profile EMERGENCY/{PROFILE_FILE} status"
+    );
+    Error::new(ErrorCode::Unreachable, text)
+}
+
 /// Carries out `plinth login`: trades the console's password and code for a certificate of the profile's key.
 pub async fn sign_in(args: &SignIn, file: &Path) -> Result<Report, Error> {
     let profile = Profile::load(file)?;
@@ -198,17 +208,13 @@ pub async fn sign_in(args: &SignIn, file: &Path) -> Result<Report, Error> {
         let request = request.header("content-type", "application/json").body(body.to_string().into());
         let request = request.map_err(|error| Error::new(ErrorCode::CommandLine, format!("--console: {error}")))?;
         let answer = connection::exchange(request, Some(&tls), CONSOLE_TIME_MAX).await;
-        let (status, body) =
-            answer.map_err(|error| Error::new(ErrorCode::Unreachable, format!("the console: {error}")))?;
+        let (status, body) = answer.map_err(|error| unavailable(&error.to_string()))?;
         let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
-        let (code, said) = (
-            if status.is_server_error() { ErrorCode::Unreachable } else { ErrorCode::Denied },
-            answer["message"].as_str(),
-        );
-        if status.is_success() {
-            Ok(answer)
-        } else {
-            Err(Error::new(code, format!("the console: {}", said.unwrap_or(status.as_str()))))
+        let said = answer["message"].as_str().unwrap_or(status.as_str());
+        match status {
+            _ if status.is_success() => Ok(answer),
+            _ if status.is_server_error() => Err(unavailable(said)),
+            _ => Err(Error::new(ErrorCode::Denied, format!("the console: {said}"))),
         }
     };
     let (password, code) = (ask("Password")?, ask("One-time code")?);

@@ -1,7 +1,8 @@
 //! The commands for nodes, disks, pools, layout plans, voters, certificates and upgrades.
 
 use super::invocation::commands;
-use super::local::{CertifyOperator, CertifyServer, RecoverCluster, ReissueCertificates};
+use super::local::{CertifyOperator, RecoverCluster, ReissueCertificates};
+use crate::certificates::servers::CertifyServer;
 use crate::prepare::PrepareArgs;
 use plinth_admin::cluster::requests::{
     AddDisk, AddToPool, AddVoter, ApplyLayout, CheckStop, CheckUpgrade, ConfirmClock, CordonNode, CorrectClock,
@@ -68,8 +69,8 @@ commands! {
         ///
         /// Example: plinth cert operator mai --out mai && plinth --profile mai/profile.toml status
         Operator(CertifyOperator),
-        /// Creates a certificate for HTTPS, for a gateway or the console. The CA's key is beside the profile; the first
-        /// call creates it.
+        /// Creates a certificate for HTTPS, for a gateway or the console. The CA's key is beside the profile, or in
+        /// --ca-dir. In a cluster without such a CA, the first call creates it.
         ///
         /// Example: plinth cert s3 --name s3.example.com --name 10.0.0.4 --out g4
         S3(CertifyServer),

@@ -1,12 +1,12 @@
 //! The operators' commands that read or write the files of this machine, with or without a cluster.
 
 use super::invocation::{Invocation, Run};
+use crate::certificates::servers::{self, CertifyServer};
 use crate::diag::BundleArgs;
 use crate::prepare::PrepareArgs;
 use crate::process::{self, runtime, workers_of};
-use crate::profile::Profile;
 use crate::settings::load;
-use crate::{census_files, certificates, diag, doctor, env, init, prepare, recover};
+use crate::{census_files, certificates, diag, doctor, env, prepare, recover};
 use clap::Args;
 use plinth_admin::inspection::requests::CheckMachines;
 use plinth_admin::report::Report;
@@ -28,17 +28,6 @@ pub struct CertifyOperator {
     /// Copies the file wrapping.key too, which `key create` needs while nodes of a version before encryption run.
     #[arg(long)]
     pub with_wrapping_key: bool,
-}
-
-/// The options of `plinth cert s3`.
-#[derive(Debug, Args)]
-pub struct CertifyServer {
-    /// A host name or address under which clients reach the server; repeatable.
-    #[arg(long, required = true)]
-    pub name: Vec<String>,
-    /// The folder for s3.crt and s3.key. Files of these names are replaced.
-    #[arg(long, value_name = "FOLDER")]
-    pub to: PathBuf,
 }
 
 /// The options of `plinth cert reissue`.
@@ -113,8 +102,7 @@ impl Run for CertifyOperator {
 
 impl Run for CertifyServer {
     fn run(&self, invocation: &Invocation) -> Result<Report, Error> {
-        let file = invocation.choice.file()?;
-        init::https::run(&file, &Profile::load(&file)?.cluster, &self.name, &self.to).map(Report::untyped)
+        runtime(process::processors())?.block_on(servers::certify(self, &invocation.choice)).map(Report::untyped)
     }
 }
 

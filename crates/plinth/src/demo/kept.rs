@@ -62,6 +62,7 @@ pub fn find(folder: &Path) -> Result<Option<Kept>, Error> {
         keys: Default::default(),
         https: Default::default(),
         domains: Default::default(),
+        safeguards: Default::default(),
     };
     Ok(Some(Kept { plan, laid: Laid { nodes, profile, access_key: String::new(), secret_key: String::new().into() } }))
 }

@@ -95,6 +95,7 @@ pub async fn plan(folder: &Path, shards: u64) -> Result<Plan, Error> {
         },
         https: Default::default(),
         domains: Default::default(),
+        safeguards: Default::default(),
     })
 }
 

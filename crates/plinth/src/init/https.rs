@@ -3,9 +3,7 @@
 //!
 //! That CA is separate from the one for traffic between nodes. Clients trust it, and its key stays with the operator.
 
-use crate::answers;
 use clap::Args;
-use plinth_admin::report::Report;
 use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_local::files;
 use rcgen::{
@@ -16,16 +14,19 @@ use std::path::{Path, PathBuf};
 use time::{Duration, OffsetDateTime};
 use zeroize::Zeroizing;
 
-/// The files of the CA, in the operator's folder.
+/// The certificate of the CA, in the operator's folder.
 pub const AUTHORITY_FILE: &str = "s3-ca.crt";
-const AUTHORITY_KEY_FILE: &str = "s3-ca.key";
+/// Its key.
+pub const AUTHORITY_KEY_FILE: &str = "s3-ca.key";
+/// How the name of the CA of S3 begins. The cluster's name follows.
+pub const AUTHORITY_NAME: &str = "Plinth S3 CA of";
 /// The files of a server.
 pub const CERTIFICATE_FILE: &str = "s3.crt";
 /// Its key.
 pub const KEY_FILE: &str = "s3.key";
 const AUTHORITY_LIFE: Duration = Duration::days(3650);
 /// The longest life that browsers accept.
-const CERTIFICATE_LIFE: Duration = Duration::days(397);
+pub const CERTIFICATE_LIFE: Duration = Duration::days(397);
 
 /// How the gateways of a new cluster are reached.
 #[derive(Debug, Clone, Default)]
@@ -70,15 +71,19 @@ impl HttpsArgs {
         match (self.plain_http, &self.s3_certificate, &self.s3_private_key, self.s3_name.is_empty()) {
             (true, None, None, true) => Ok(Https::Off),
             (false, None, None, _) => check_names(&self.s3_name).map(|()| Https::Own(self.s3_name.clone())),
-            (false, Some(chain), Some(key), true) => {
-                let (chain_pem, key_pem) = (read(chain)?, Zeroizing::new(read(key)?));
-                let checked = plinth_node::certificates::https::check(&chain_pem, key_pem.as_bytes());
-                checked.map_err(|text| failed(format!("{}: {text}", chain.display())))?;
-                Ok(Https::Given(chain_pem, key_pem))
-            }
+            (false, Some(chain), Some(key), true) => given(chain, key),
             _ => Err(failed("choose one: plain HTTP, names for the cluster's own CA, or a certificate with its key")),
         }
     }
+}
+
+/// Reads a certificate chain and its key, and checks that they go together.
+pub fn given(chain: &Path, key: &Path) -> Result<Https, Error> {
+    let chain_pem = read(chain)?;
+    let key_pem = Zeroizing::new(read(key)?);
+    let checked = plinth_node::certificates::https::check(&chain_pem, key_pem.as_bytes());
+    checked.map_err(|text| failed(format!("{}: {text}", chain.display())))?;
+    Ok(Https::Given(chain_pem, key_pem))
 }
 
 /// Refuses what is neither an address nor the name of a host.
@@ -110,8 +115,8 @@ pub fn write(folder: &Path, [chain_file, key_file]: [&str; 2], chain: &str, key:
 }
 
 /// Makes a CA in a folder.
-pub fn create_authority(folder: &Path, cluster: &str) -> Result<(), Error> {
-    let mut parameters = parameters(Vec::new(), &format!("Plinth S3 CA of {cluster}"), AUTHORITY_LIFE)?;
+pub fn create_authority(folder: &Path, name: &str) -> Result<(), Error> {
+    let mut parameters = parameters(Vec::new(), name, AUTHORITY_LIFE)?;
     parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let key = KeyPair::generate().map_err(failed)?;
@@ -138,30 +143,13 @@ pub fn trust_line(authority: &Path) -> String {
     format!("export AWS_CA_BUNDLE={}", authority.join(AUTHORITY_FILE).display())
 }
 
-/// Carries out `plinth cert s3`. The CA is beside the profile; the first time, it is made.
-pub fn run(
-    profile: &Path,
-    cluster: &str,
-    names: &[String],
-    to: &Path,
-) -> Result<Report<answers::ServerCertificate>, Error> {
-    let profile = std::path::absolute(profile).map_err(|error| file_error(profile, error))?;
-    let authority = profile.parent().unwrap_or(&profile);
-    check_names(names)?;
-    if ![AUTHORITY_FILE, AUTHORITY_KEY_FILE].iter().any(|name| files::exists(&authority.join(name))) {
-        create_authority(authority, cluster)?;
+/// Gives a new operator's folder the certificate of the CA that lies beside the certificate of another, if any does.
+pub fn pass_on(own_certificate: &Path, to: &Path) -> Result<(), Error> {
+    let own = own_certificate.with_file_name(AUTHORITY_FILE);
+    // A folder with the key of a CA keeps that CA's certificate.
+    if !files::exists(&own) || files::exists(&to.join(AUTHORITY_KEY_FILE)) {
+        return Ok(());
     }
-    issue(authority, names.to_vec(), to)?;
-    let [certificate, key] = [CERTIFICATE_FILE, KEY_FILE].map(|name| to.join(name));
-    let text = format!(
-        "{} and {} are valid for {} days. Copy them into the gateway's folder, for its user.\n\
-         A gateway that speaks HTTPS takes them within 10 s. Another one needs a restart, with these lines under [gateway]:\n  \
-         tls_certificate = \"{CERTIFICATE_FILE}\"\n  tls_private_key = \"{KEY_FILE}\"\nClients: {}",
-        certificate.display(),
-        key.display(),
-        CERTIFICATE_LIFE.whole_days(),
-        trust_line(authority)
-    );
-    let answer = answers::ServerCertificate { certificate, private_key: key, s3_ca: authority.join(AUTHORITY_FILE) };
-    Ok(Report::done(answer, text))
+    let file = to.join(AUTHORITY_FILE);
+    files::write_public(&file, read(&own)?.as_bytes()).map_err(|error| file_error(&file, error))
 }

@@ -49,7 +49,7 @@ impl KeyArgs {
         kms.check().and_then(|()| self.security_profile.check_kms(&kms)).map_err(usage)?;
         let profile = self.security_profile;
         let has_none = profile == SecurityProfile::None;
-        Ok(Inheritance { profile, signature_v2: has_none, sealed_once: has_none, kms })
+        Ok(Inheritance { profile, signature_v2: has_none, sealed_once: has_none, kms, ..Inheritance::default() })
     }
 }
 

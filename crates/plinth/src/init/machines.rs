@@ -5,9 +5,12 @@ use super::https::{self, HttpsArgs};
 use super::keys::KeyArgs;
 use super::shards::SHARDS_MAX;
 use super::{racks, spread};
-use plinth_diagnostics::error::{Error, ErrorCode};
+use plinth_diagnostics::error::{Error, ErrorCode, file_error};
+use plinth_local::files;
 use plinth_node::config::NODE_DISKS_MAX;
 use plinth_node::config::RoleName;
+use plinth_node::config::inheritance::{Inheritance, Siem};
+use plinth_node::config::residency::LocationSection;
 use plinth_node::config::security_profile::SecurityProfile;
 use plinth_protocol::stripe::Code;
 use serde::{Deserialize, Serialize};
@@ -41,8 +44,41 @@ pub struct Description {
     plain_http: Option<bool>,
     kms: Option<PathBuf>,
     security_profile: Option<SecurityProfile>,
+    /// Attests that all drives encrypt themselves, so that an enforced profile does not ask for dm-crypt.
+    pub self_encrypting_drives: Option<bool>,
+    /// What other clusters call this one, as `location.name`.
+    location: Option<String>,
+    /// Where it stands, such as `VN/hanoi`.
+    place: Option<String>,
+    /// The places to which data may go, such as `["VN"]`.
+    allowed_places: Option<Vec<String>>,
+    /// `<host>:<port>` of the syslog server for the audit trail. With a security profile, the first access key then ends after 90 days.
+    siem: Option<String>,
+    /// The CAs that may have signed that server's certificate, PEM.
+    siem_ca_certificate: Option<PathBuf>,
+    /// Where that server stands; `place` without it.
+    siem_place: Option<String>,
+    /// The first operators with roles.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub operator: Vec<FirstOperator>,
     /// Machine number N gets the nodes gN, mN and sN.
     pub machine: Vec<Machine>,
+}
+
+/// A person, or a sealed certificate, that has a role from the cluster's first start.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FirstOperator {
+    /// The name, as for `plinth access add`.
+    pub name: String,
+    /// The role.
+    pub role: String,
+    /// The file that the person has made with `plinth access request`.
+    pub request: PathBuf,
+    /// Days until the term expires: 1 to 400; 365 without it.
+    pub days: Option<u64>,
+    /// The person gets certificates only from `plinth login`.
+    pub with_login: Option<bool>,
 }
 
 /// One machine.
@@ -109,6 +145,27 @@ impl Description {
         };
         let security_profile = self.security_profile.unwrap_or_default();
         (https, KeyArgs { kms: file(&self.kms), kms_folder: None, security_profile })
+    }
+
+    /// Adds the location and the SIEM to the settings that all nodes share.
+    pub fn shared(&self, keys: Inheritance, base: &Path) -> Result<Inheritance, Error> {
+        let siem = match (&self.siem, &self.siem_ca_certificate) {
+            (Some(address), Some(file)) => {
+                let file = base.join(file);
+                let ca_pem = files::read_text(&file).map_err(|error| file_error(&file, error))?;
+                let place = self.siem_place.clone().or(self.place.clone());
+                Some(Siem { address: address.clone(), ca_pem, place, allow_tls12: false })
+            }
+            (None, None) if self.siem_place.is_none() => None,
+            _ => return Err(usage("siem and siem_ca_certificate go together, and siem_place needs them")),
+        };
+        let location = LocationSection {
+            name: self.location.clone(),
+            place: self.place.clone(),
+            allowed_places: self.allowed_places.clone(),
+        };
+        let shared = Inheritance { location, siem, ..keys };
+        shared.check().map(|()| shared).map_err(usage)
     }
 
     /// Checks that the machines make a cluster, and returns its code.

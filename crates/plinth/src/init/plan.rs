@@ -3,6 +3,8 @@
 use super::https::Https;
 use plinth_node::config::RoleName;
 use plinth_node::config::inheritance::Inheritance;
+use plinth_protocol::Hidden;
+use plinth_protocol::access::OperatorRow;
 use plinth_protocol::stripe::Code;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -53,12 +55,34 @@ pub struct Plan {
     pub deferred_delete_seconds: u64,
     /// How long nodes' certificates are valid.
     pub certificate_life: Duration,
-    /// The security profile and the KMS.
+    /// The settings that all nodes share.
     pub keys: Inheritance,
     /// How its gateways are reached.
     pub https: Https,
     /// Where its nodes stand.
     pub domains: Racks,
+    /// What only a cluster file can say about its security.
+    pub safeguards: Safeguards,
+}
+
+/// An operator of a new cluster.
+#[derive(Debug, Clone)]
+pub struct Appointment {
+    /// The entry in the cluster's map.
+    pub row: OperatorRow,
+    /// The person's certificate request.
+    pub request_pem: String,
+    /// How long the role lasts.
+    pub term: Duration,
+}
+
+/// The attestation and the people with which a cluster begins.
+#[derive(Debug, Clone, Default)]
+pub struct Safeguards {
+    /// `security.self_encrypting_drives`.
+    pub has_attested_drives: bool,
+    /// The operators with roles.
+    pub operators: Vec<Appointment>,
 }
 
 impl Plan {
@@ -81,10 +105,34 @@ impl Plan {
         if self.is_for_other_machines() { &[] } else { &self.nodes }
     }
 
+    /// Returns when the first access key ends. An enforced profile takes no root key without an end.
+    pub(super) fn first_key_end_ms(&self) -> Option<u64> {
+        let is_to_be_enforced = self.keys.profile.level() > 0 && self.keys.siem.is_some();
+        is_to_be_enforced.then(|| plinth_node::clock::wall_clock_ms() + plinth_protocol::access::ROOT_KEY_MS_MAX)
+    }
+
+    /// Returns the folder with the files that are handed to a named operator.
+    pub(super) fn folder_for(&self, operator: &str) -> PathBuf {
+        self.folder.join("operators").join(operator)
+    }
+
     /// Returns the folder of the first operator's profile.
     pub(super) fn operators_folder(&self) -> PathBuf {
         self.folder.join("admin")
     }
+}
+
+/// A cluster that has been laid out.
+#[derive(Debug, Clone)]
+pub struct Laid {
+    /// Its nodes with their configuration files.
+    pub nodes: Vec<(PlannedNode, PathBuf)>,
+    /// The operator's profile.
+    pub profile: PathBuf,
+    /// The first access key's id.
+    pub access_key: String,
+    /// The first access key's secret: shown once.
+    pub secret_key: Hidden<String>,
 }
 
 /// Where the nodes of a new cluster stand.

@@ -19,8 +19,8 @@ pub fn check_names(names: &[String]) -> Result<(), String> {
     for (index, name) in names.iter().enumerate() {
         if let Some(earlier) = names[..index].iter().find(|earlier| are_confusable(name, earlier)) {
             return Err(format!(
-                "the domains {earlier:?} and {name:?} differ only in case or blanks, and would count as two racks: \
-                 write them alike, or choose different names"
+                "the domains {earlier:?} and {name:?} differ only in case or blanks, or in how their accents are encoded, \
+                 and would count as two racks: write them alike, or choose different names"
             ));
         }
     }

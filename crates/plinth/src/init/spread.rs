@@ -28,6 +28,9 @@ pub fn code(disks: &[Candidate], chosen: Option<Code>) -> Result<Code, String> {
     let code = chosen.unwrap_or(Code::for_domains(domains));
     match Spread::of(disks, code) {
         Some(spread) if spread.is_allowed(code) => Ok(code),
+        _ if disks.len() < code.width() => {
+            Err(format!("code {code} needs {} disks, and there are {}", code.width(), disks.len()))
+        }
         _ => Err(format!("code {code} needs more than {domains} failure domains")),
     }
 }

@@ -83,6 +83,7 @@ async fn only_a_metadata_node_that_has_started_can_be_recovered_from() {
         keys: Default::default(),
         https: Default::default(),
         domains: Default::default(),
+        safeguards: Default::default(),
     };
     let laid = lay(&plan).unwrap();
     for ((_, file), expected) in laid.nodes.iter().zip(["holds no voter", "does not have the role meta"]) {

@@ -18,6 +18,8 @@ record! {
         6 => domain: Option<String>,
         /// The feature level that its program knows; none = 9 or less.
         7 -> level: Option<u32>,
+        /// What an enforced profile would forbid of the new node. Such a cluster refuses it before the token is used up.
+        8 -> breaches: Vec<String>,
     }
 }
 

@@ -104,6 +104,10 @@ record! {
     pub struct Founding {
         1 => map: ClusterMap,
         2 => keys: Vec<AccessKeyRow>,
+        /// When these keys end, in milliseconds since 1970.
+        3 -> keys_end_ms: Option<u64>,
+        /// The certificates of the map's operators.
+        4 -> certificates: Vec<CertificateRow>,
     }
 }
 
@@ -286,5 +290,12 @@ impl CommitPlan {
         check_that(self.steps.drain.len() + self.steps.replace.len() <= LEAVING_DISKS_MAX, "disks")?;
         check_that(self.approval.by.len() <= JOB_TEXT_BYTES_MAX, "by")?;
         check_that(self.approval.reason.len() <= JOB_TEXT_BYTES_MAX, "reason")
+    }
+}
+
+impl Founding {
+    /// Makes the record of a cluster without operators, whose first keys never end.
+    pub fn new(map: ClusterMap, keys: Vec<AccessKeyRow>) -> Founding {
+        Founding { map, keys, keys_end_ms: None, certificates: Vec::new() }
     }
 }

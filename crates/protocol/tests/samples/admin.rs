@@ -62,7 +62,7 @@ fn status() -> RaftStatus {
     RaftStatus { groups: vec![group(), lone_group()], copies: Vec::new() }
 }
 
-fn join_request() -> JoinRequest {
+pub fn join_request() -> JoinRequest {
     JoinRequest {
         token: String::from("plj-0123456789").into(),
         csr: "-----BEGIN CERTIFICATE REQUEST-----".into(),
@@ -71,6 +71,7 @@ fn join_request() -> JoinRequest {
         address: "node-7.example:7400".into(),
         domain: Some("rack-1".into()),
         level: None,
+        breaches: Vec::new(),
     }
 }
 

@@ -82,6 +82,7 @@ fn access(samples: &mut Samples) {
         unapproved: Vec::new(),
         flaws: Vec::new(),
         ended_links: Vec::new(),
+        edition: None,
     };
     let [statement, by, reason] = ["make a token", "nam", "a new rack"].map(String::from);
     let (ends, state) = (HybridTime(8), ProposalState::Approved);

@@ -123,4 +123,5 @@ pub fn rewrites(samples: &mut Samples) {
     let cursor = plinth_protocol::bucket::lifecycle::LifecycleCursor::default();
     samples.grown(WHEN, plinth_protocol::bucket::lifecycle::LifecycleCursor { awaited: Some("room".into()), ..cursor });
     super::clock::add(samples);
+    super::editions::add(samples);
 }

@@ -8,6 +8,7 @@ pub mod commands;
 pub mod controls;
 pub mod damage;
 pub mod destruction;
+pub mod editions;
 pub mod encryption;
 pub mod events;
 pub mod fragment;

@@ -178,7 +178,7 @@ pub fn disk_history() -> DiskHistory {
 }
 
 pub fn founding() -> Founding {
-    Founding { map: map(), keys: vec![access_key()] }
+    Founding::new(map(), vec![access_key()])
 }
 
 pub fn samples(samples: &mut Samples) {
@@ -213,5 +213,5 @@ pub fn samples(samples: &mut Samples) {
         DiskHistory { boot: None, since: None, restarted: None },
         DiskHistory { restarted: Some(TIME), ..disk_history() },
     ]);
-    samples.record([founding(), Founding { map: bare_map(), keys: vec![] }]);
+    samples.record([founding(), Founding::new(bare_map(), vec![])]);
 }

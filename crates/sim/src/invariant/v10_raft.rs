@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 /// What all voters have shown so far.
 #[derive(Default)]
 pub(super) struct Raft {
-    /// Term and id of the last leader that each voter followed.
-    leaders: BTreeMap<(GroupId, NodeId), (u64, NodeId)>,
+    /// Term and id of the last leader that each voter followed. An earlier image of a voter can't know what came after it, so
+    /// the key counts how often the voter was set back.
+    leaders: BTreeMap<(GroupId, NodeId, u32), (u64, NodeId)>,
     entries: BTreeMap<(GroupId, u64), (u64, NodeId)>,
 }
 
@@ -18,10 +19,11 @@ impl Raft {
     pub(super) fn look(&mut self, world: &World) -> Result<(), String> {
         let services = world.services.borrow();
         for (node, meta) in services.iter().filter_map(|(node, service)| Some((node, service.parts.meta.get()?))) {
+            let set_backs = world.set_backs.get(node).copied().unwrap_or(0);
             for status in meta.report().raft.groups {
                 let Some(leader) = status.leader else { continue };
                 let leader = (status.term, leader);
-                let before = self.leaders.insert((status.group, *node), leader).unwrap_or(leader);
+                let before = self.leaders.insert((status.group, *node, set_backs), leader).unwrap_or(leader);
                 if leader < before {
                     return Err(format!("{} on {node} follows {leader:?} after {before:?}", status.group));
                 }

@@ -39,6 +39,7 @@ impl World {
         self.crash(node);
         self.trace.note(format_args!("{} is set back", self.name(node)));
         self.machines[&node].set_back(image);
+        *self.set_backs.entry(node).or_default() += 1;
         self.restart(node);
     }
 

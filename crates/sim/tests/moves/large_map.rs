@@ -90,7 +90,7 @@ fn with_cluster(change: impl FnOnce(&mut ClusterMap), test: impl AsyncFnOnce(&Vo
     change(&mut map);
     let machine = Machine::open(MemoryStore::new(), GROUP_SYSTEM).unwrap();
     let voter = Arc::new(Voter(Mutex::new(System { machine, sent: 0, meanwhile: Vec::new(), is_old: false })));
-    voter.with(|system| system.run(ClusterCommand::Found(Box::new(Founding { map: map.clone(), keys: vec![] }))));
+    voter.with(|system| system.run(ClusterCommand::Found(Box::new(Founding::new(map.clone(), vec![])))));
     tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap().block_on(async {
         let identity =
             |node, role| Identity { cluster: map.cluster, node, roles: vec![role], incarnation: Incarnation(1) };

@@ -27,6 +27,8 @@ pub type Plan = Vec<(GroupId, LearnQuotas)>;
 /// The accounts that have quotas, as of a change of the IAM directory.
 #[derive(Default)]
 pub struct QuotaPlanner {
+    /// The directory's history, which a recovery replaces, and the last change of it that was read.
+    history: u64,
     number: u64,
     as_of: Option<HybridTime>,
     accounts: BTreeMap<String, AccountLimits>,
@@ -79,6 +81,13 @@ impl QuotaPlanner {
         let system = replicas.get(&GROUP_SYSTEM).ok_or_else(unknown)?;
         self.as_of = Some(system.applied()?.time);
         let view = system.view();
+        let history = crate::iam::history(&view)?;
+        if history != self.history {
+            // The nodes of further sets outlive a recovery, which forgets changes and uses their numbers again.
+            self.history = history;
+            self.number = 0;
+            self.accounts.clear();
+        }
         let start = row_keys::directory_row(self.number.saturating_add(1));
         let range = KeyRange { start, ..KeyRange::of_prefix(&[row_keys::registry::DIRECTORY_ROW]) };
         Ok(scan(&view, Family::Registry, &range, |_, row| {

@@ -13,6 +13,7 @@ use plinth_protocol::meta::{Outcome, RefusalKind, SetDomain};
 use plinth_protocol::{NodeId, Role};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use unicode_normalization::UnicodeNormalization;
 
 /// What printed commands have where the operator must write a rack's name.
 pub const PLACEHOLDER: &str = "RACK";
@@ -117,9 +118,21 @@ pub fn names(map: &ClusterMap) -> BTreeSet<&str> {
     map.nodes.iter().filter(|node| node.state != State::Retired).map(|node| node.domain.as_str()).collect()
 }
 
-/// Returns whether two names are different, but only in case or blanks.
+/// Returns two names in use that look alike. They count as two racks, although they probably mean one.
+pub fn twins(map: &ClusterMap) -> Option<(&str, &str)> {
+    let mut seen = BTreeMap::new();
+    names(map).into_iter().find_map(|name| Some((seen.insert(folded(name), name)?, name)))
+}
+
+/// Returns a name without what the eye does not tell apart. Keyboards write a Vietnamese accent in two ways.
+fn folded(name: &str) -> String {
+    let is_seen =
+        |letter: &char| !letter.is_whitespace() && !matches!(letter, '\u{200b}'..='\u{200d}' | '\u{2060}' | '\u{feff}');
+    name.to_lowercase().chars().filter(is_seen).nfkc().collect()
+}
+
+/// Returns whether two names are different, but only in case, blanks or the encoding of accents.
 pub fn are_confusable(one: &str, other: &str) -> bool {
-    let folded = |name: &str| name.split_whitespace().collect::<String>().to_lowercase();
     one != other && folded(one) == folded(other)
 }
 
@@ -132,8 +145,8 @@ pub fn check_name(name: &str, known: &BTreeSet<&str>) -> Result<(), String> {
     }
     if let Some(similar) = known.iter().find(|known| are_confusable(name, known)) {
         return Err(format!(
-            "the failure domain {name:?} differs from {similar:?} only in case or blanks: write {similar:?}, or choose \
-             another name"
+            "the failure domain {name:?} differs from {similar:?} only in case or blanks, or in how its accents are \
+             encoded: write {similar:?} as plinth node list prints it, or choose another name"
         ));
     }
     if name == PLACEHOLDER {

@@ -53,7 +53,7 @@ impl<V: View> Apply<'_, V> {
         }
         if header.record.feature_level < level {
             if header.record.feature_level < Feature::Iam.level() && level >= Feature::Iam.level() {
-                self.found_directory()?;
+                self.found_directory(None)?;
             }
             header.record.feature_level = level;
             if let Some(security) = &mut header.record.security {
@@ -130,7 +130,10 @@ impl<V: View> Apply<'_, V> {
             self.put(Family::Registry, row_keys::access_key(&key.id), key);
         }
         if map.has(Feature::Iam) {
-            self.found_directory()?;
+            self.found_directory(founding.keys_end_ms)?;
+        }
+        for certificate in &founding.certificates {
+            self.put(Family::Registry, row_keys::certificate(certificate.serial), certificate);
         }
         Ok(Outcome::Done)
     }

@@ -155,7 +155,7 @@ fn forged_registry_never_stops_the_system_group() {
         removed_moves: None,
         calendar: Default::default(),
     };
-    let found = system.mutation(Command::Cluster(ClusterCommand::Found(Box::new(Founding { map, keys: vec![] }))));
+    let found = system.mutation(Command::Cluster(ClusterCommand::Found(Box::new(Founding::new(map, vec![])))));
     assert_eq!(check(GROUP_SYSTEM, &found).unwrap_err().kind, FailureKind::Invalid);
     assert_eq!(system.apply_one(found), Outcome::Done);
     let register =

@@ -450,7 +450,7 @@ fn full_founding() -> Founding {
         removed_moves: None,
         calendar: Default::default(),
     };
-    Founding { map, keys: vec![full_access_key()] }
+    Founding::new(map, vec![full_access_key()])
 }
 
 #[test]

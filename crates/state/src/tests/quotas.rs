@@ -207,6 +207,20 @@ fn a_leader_whose_system_group_lags_lifts_no_quota() {
 }
 
 #[test]
+fn a_node_that_outlives_a_recovery_plans_by_the_recovered_quotas() {
+    let mut cluster = Cluster::new(&[BUCKET]);
+    cluster.set(None, bytes(1));
+    cluster.set(None, None);
+    let mut survivor = Cluster::new(&[BUCKET]);
+    survivor.set(None, bytes(1));
+    let recovery = Recovery { node: NodeId(1), lost: vec![], at_ms: cluster.groups[0].now_ms, groups: Vec::new() };
+    assert_eq!(survivor.groups[0].run(ClusterCommand::Recover(recovery).into()), Outcome::Done);
+    std::mem::swap(&mut cluster.groups[0], &mut survivor.groups[0]);
+    cluster.round();
+    assert!(!cluster.put(BUCKET, "a", 2), "the quota that the recovery has brought back counts");
+}
+
+#[test]
 fn rows_of_quotas_keep_their_bytes() {
     let (quota, used) = (Quota { bytes: Some(300), objects: Some(2) }, QuotaUsage { bytes: 4, objects: 1 });
     let own = rows::BucketQuota {

@@ -69,7 +69,7 @@ pub fn founding() -> Founding {
         removed_moves: None,
         calendar: Default::default(),
     };
-    Founding { map, keys: vec![access_key("first")] }
+    Founding::new(map, vec![access_key("first")])
 }
 
 fn access_key(id: &str) -> AccessKeyRow {

@@ -55,7 +55,8 @@ fn derive(new: &Bucket, source: &Bucket, stacks_of: impl Fn(&Entry) -> BTreeSet<
 fn open(actor: &Actor, new: &Bucket) {
     new.made_ms.set((new.made_ms.get().0, actor.scene.now_ms()));
     // A recovery of the metadata may have forgotten it already.
-    if actor.scene.forgotten_ms.get().is_none_or(|(_, until_ms)| until_ms < new.made_ms.get().0) {
+    let is_remembered = actor.scene.forgotten_ms.get().is_none_or(|(_, until_ms)| until_ms < new.made_ms.get().0);
+    if is_remembered && !new.is_given_up.get() {
         new.standing.set(Standing::Open);
     }
 }

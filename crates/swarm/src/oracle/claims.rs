@@ -21,6 +21,9 @@ const LEARN_TIME: Duration = Duration::from_secs(3);
 const SAMPLE_KEYS: usize = 16;
 /// How often a write is tried.
 const WRITE_TRIES: usize = 3;
+/// The pause after a failed write, as its `Retry-After` asks. A gateway avoids a disk for a moment if a message to it was lost just
+/// before the weather became good.
+const RETRY_AFTER: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// Does some work while no message is lost or delayed, so that a failure can only be the outage's.
 pub(crate) async fn in_good_weather(scene: &Scene, work: impl Future<Output = ()>) {
@@ -55,6 +58,7 @@ pub(crate) async fn try_write(scene: &Scene, dice: &Dice) -> Option<String> {
             return None;
         }
         failure = Some(format!("PUT {} gets {}", entry.path(), answer.summary()));
+        tokio::time::sleep(RETRY_AFTER).await;
     }
     if scene.forgotten_ms.get().is_some() && data::excuse_loss(scene, &entry) {
         return None;

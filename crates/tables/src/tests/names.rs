@@ -47,3 +47,15 @@ fn two_names_with_one_path_are_never_both_created() {
     index.add(&name("a+b.c d"), entry("x")).unwrap();
     assert!(matches!(index.add(&name("a+b.c+d"), entry("y")), Err(Error::Invalid(_))));
 }
+
+#[test]
+fn a_name_that_differs_from_another_only_in_the_encoding_of_accents_is_refused() {
+    let [composed, combining] = ["b\u{1ea3}ng", "ba\u{309}ng"];
+    let mut index = empty();
+    let entry =
+        |path: &str| Entry { kind: Kind::Table, uuid: uuid_of(1), location: path.to_owned().try_into().unwrap() };
+    index.add_namespace(&namespace(&[composed]), Properties::new()).unwrap();
+    assert!(matches!(index.add_namespace(&namespace(&[combining]), Properties::new()), Err(Error::Invalid(_))));
+    index.add(&name(&format!("{composed}.{composed}")), entry("x")).unwrap();
+    assert!(matches!(index.add(&name(&format!("{composed}.{combining}")), entry("y")), Err(Error::Invalid(_))));
+}

@@ -70,7 +70,7 @@ async fn of_machines(operator: &Operator, look: &Look, seen: &mut Observations) 
                 .iter()
                 .chain(&it.weaknesses)
                 .flatten()
-                .filter(|it| it.topic == topic)
+                .filter(|it| it.topic == topic || (topic == Breach::DRIVES && it.is_of_drive()))
                 .map(move |it| format!("{name}: {}", it.text))
         });
         let mut observed = none_of(breaches.collect(), otherwise);

@@ -30,6 +30,15 @@ impl Collected<'_> {
             );
             found.warn("L405", text, self.command(&racks::naming_command(first)));
         }
+        if let Some((one, other)) = racks::twins(self.map) {
+            let nodes = self.map.nodes.iter().filter(|node| node.domain == other && node.state != State::Retired);
+            let text = format!(
+                "the racks {one:?} and {other:?} look alike, but count as two. If they are one, its loss can lose data. The \
+                 second has {}",
+                names_text(nodes.map(|node| &*node.name))
+            );
+            found.warn("L406", text, "plinth explain L406".into());
+        }
     }
 
     /// Returns what is worth knowing about the layout, and is no reason of the verdict.

@@ -37,6 +37,7 @@ fn request(token: &JoinToken) -> JoinRequest {
         address: "127.0.0.1:7009".into(),
         domain: None,
         level: Some(plinth_protocol::cluster::map::FEATURE_LEVEL),
+        breaches: Vec::new(),
     }
 }
 

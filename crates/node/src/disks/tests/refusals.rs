@@ -29,7 +29,7 @@ impl Cluster {
         for (node, name) in [(fake::ASKER, "s1"), (OTHER, "s2")] {
             map.nodes.push(NodeRecord { node, name: name.into(), ..map.nodes[0].clone() });
         }
-        let found = Command::Cluster(ClusterCommand::Found(Box::new(Founding { map, keys: vec![] })));
+        let found = Command::Cluster(ClusterCommand::Found(Box::new(Founding::new(map, vec![]))));
         assert_eq!(cluster.decide(found), Outcome::Done);
         cluster
     }

@@ -274,3 +274,12 @@ fn a_machine_without_a_rack_is_a_warning_with_its_command() {
     scene.map.nodes.push(node(17, "s7".into(), Role::Storage));
     assert_eq!(reason(&scene.verdict(), "L405").next, "plinth node set-domain s7 RACK");
 }
+
+#[test]
+fn racks_whose_names_look_alike_are_a_warning() {
+    let mut scene = racks(4, 2);
+    for (old, new) in [("rack1", "T\u{1ee7} 1"), ("rack2", "Tu\u{309} 1")] {
+        scene.map.nodes.iter_mut().filter(|node| node.domain == old).for_each(|node| node.domain = new.into());
+    }
+    assert!(reason(&scene.verdict(), "L406").text.contains("look alike"));
+}
