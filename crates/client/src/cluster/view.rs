@@ -270,7 +270,7 @@ impl ClusterView {
             let draw = rng.below(open.last()?.1);
             Some(&self.map.pgs[open[open.partition_point(|&(_, sum)| sum <= draw)].0])
         });
-        drawn.filter(move |pg| self.bad_disks(pg, now_ms, shunned) == (0, 0))
+        drawn.filter(move |pg| self.bad_disks(pg, now_ms, shunned) == (0, 0, 0))
     }
 
     /// Looks at every open group, from a random one on, for the fewest bad disks and then the least load.
@@ -286,14 +286,14 @@ impl ClusterView {
         groups.min_by_key(|pg| (self.bad_disks(pg, now_ms, shunned), self.load(pg)))
     }
 
-    /// Counts the disks that would fail a write, and those that are only marked: a mark never makes a group lose to
-    /// one that can't be written.
-    fn bad_disks(&self, pg: &PlacementGroup, now_ms: u64, shunned: &[DiskId]) -> (usize, usize) {
-        pg.disks.iter().fold((0, 0), |(bad, marked), disk| {
+    /// Counts the disks that may fail a write, those of them that surely would, and those that are only marked. A disk that was
+    /// full may have room again, and a mark never makes a group lose to one that can't be written.
+    fn bad_disks(&self, pg: &PlacementGroup, now_ms: u64, shunned: &[DiskId]) -> (usize, usize, usize) {
+        pg.disks.iter().fold((0, 0, 0), |(bad, surely_bad, marked), disk| {
             let location = &self.locations[disk];
-            let is_bad =
-                shunned.contains(disk) || !location.up || location.failing || !location.health.takes_stripes(now_ms);
-            (bad + usize::from(is_bad), marked + usize::from(location.marked))
+            let is_surely_bad = shunned.contains(disk) || !location.up || location.failing;
+            let is_bad = is_surely_bad || !location.health.takes_stripes(now_ms);
+            (bad + usize::from(is_bad), surely_bad + usize::from(is_surely_bad), marked + usize::from(location.marked))
         })
     }
 

@@ -46,6 +46,8 @@ pub struct Survey {
     urgent: BTreeSet<JobKind>,
     /// The gateways that are up. None sees what the others have in flight, so each takes only its share.
     gateways: u64,
+    /// How many shards the map had. The survey knows nothing of the agents of a later one.
+    pub(super) shards: usize,
     backlogs: Option<Backlogs>,
 }
 
@@ -98,6 +100,7 @@ impl Survey {
                 .map(|it| it.kind)
                 .collect(),
             gateways: gateways.count().max(1) as u64,
+            shards: map.shards.len(),
             backlogs,
         }
     }

@@ -31,10 +31,11 @@ impl Client {
     }
 
     pub(super) async fn admit_rewrite(&self, rewrite: Rewrite) -> Result<(Charge, IoClass), Wait> {
+        let shards = self.map().shards.len();
         let survey = self.rewrite_survey().await?;
         {
             let mut tally = self.tally();
-            let charged = tally.charge(&survey, rewrite);
+            let charged = tally.charge(&survey, rewrite, shards);
             if charged.is_ok() || tally.ended == Admitted::default() {
                 return charged;
             }
@@ -42,13 +43,17 @@ impl Client {
             tally.survey = None;
         }
         let survey = self.rewrite_survey().await?;
-        self.tally().charge(&survey, rewrite)
+        self.tally().charge(&survey, rewrite, shards)
     }
 
     /// Returns a recent survey of the cluster.
     pub async fn rewrite_survey(&self) -> Result<Arc<Survey>, Wait> {
         let _turn = self.inner.surveying.lock().await;
-        if let Some((survey, _)) = self.tally().survey.as_ref().filter(|(_, until)| Instant::now() < *until) {
+        let shards = self.map().shards.len();
+        if let Some((survey, until)) = &self.tally().survey
+            && Instant::now() < *until
+            && !survey.as_ref().is_ok_and(|survey| survey.shards < shards)
+        {
             return survey.clone();
         }
         self.tally().ended_lately = Admitted::default();

@@ -4,8 +4,8 @@ use super::purpose::Purpose;
 use super::survey::{Admitted, Rewrite, Survey};
 use super::wait::Wait;
 use plinth_env::Backoff;
-use plinth_protocol::Failure;
 use plinth_protocol::storage::IoClass;
+use plinth_protocol::{Failure, GroupId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -23,6 +23,8 @@ pub(super) struct Charge {
     /// What it counts for until a survey shows it.
     written_bytes: u64,
     replaced_bytes: u64,
+    /// How many shards there were when its own was chosen.
+    shards: usize,
     pub(super) admitted: Instant,
 }
 
@@ -57,10 +59,15 @@ impl Admitted {
 }
 
 impl Tally {
-    /// Returns what the last survey may not show.
-    fn admitted(&self) -> Admitted {
+    /// Returns what a survey may not show. A rewrite from before a split may end in the new shard, so it counts for `group` too.
+    fn admitted(&self, survey: &Survey, group: GroupId) -> Admitted {
         let mut all = self.ended.clone();
-        self.in_flight.values().for_each(|charge| all.add(charge));
+        for charge in self.in_flight.values() {
+            all.add(charge);
+            if charge.shards < survey.shards && charge.rewrite.group != group {
+                all.add(&Charge { rewrite: Rewrite { group, ..charge.rewrite }, written_bytes: 0, ..*charge });
+            }
+        }
         all
     }
 
@@ -71,13 +78,25 @@ impl Tally {
         (at.elapsed() < pause).then(|| Wait::Retry(last.clone()))
     }
 
-    pub(super) fn charge(&mut self, survey: &Survey, rewrite: Rewrite) -> Result<(Charge, IoClass), Wait> {
+    /// Admits a rewrite whose shard was chosen from so many.
+    pub(super) fn charge(
+        &mut self,
+        survey: &Survey,
+        rewrite: Rewrite,
+        shards: usize,
+    ) -> Result<(Charge, IoClass), Wait> {
         self.backoff(rewrite.purpose).map_or(Ok(()), Err)?;
-        let io_class = survey.judge(rewrite, &self.admitted())?;
+        let io_class = survey.judge(rewrite, &self.admitted(survey, rewrite.group))?;
         self.next_number += 1;
         let (written_bytes, replaced_bytes) = (survey.written_bytes(rewrite), survey.replaced_bytes(rewrite));
-        let charge =
-            Charge { number: self.next_number, rewrite, written_bytes, replaced_bytes, admitted: Instant::now() };
+        let charge = Charge {
+            number: self.next_number,
+            rewrite,
+            written_bytes,
+            replaced_bytes,
+            shards,
+            admitted: Instant::now(),
+        };
         self.in_flight.insert(charge.number, charge);
         Ok((charge, io_class))
     }
