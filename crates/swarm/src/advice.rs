@@ -107,6 +107,7 @@ pub(crate) fn distrust_bucket(scene: &Scene, owner: &str) {
 /// Deletes such a bucket, with the snapshots and clones that keep it.
 pub(crate) async fn remove_without_kek(scene: &Scene, owner: &str) {
     scene.excuse(Exemption::KekLostByRecovery, owner);
+    scene.without_kek.borrow_mut().insert(owner.into());
     give_up_buckets(scene, |name| shares_kek(name, owner)).await;
 }
 

@@ -33,6 +33,8 @@ const NONCE_BYTES: usize = 12;
 /// How long a run may take in simulated time, and a restore into a new cluster.
 const RUN_TIME_MAX: Duration = Duration::from_secs(1_800);
 const RESTORE_TIME_MAX: Duration = Duration::from_secs(300);
+/// How long a new cluster takes for its own first entries. A restore that finds nothing to do ends sooner.
+const FOUNDING_TIME: Duration = Duration::from_secs(2);
 /// How long the steps may go on after the last incident, before the operator begins to follow the advice.
 const STEPS_TIME_MAX: Duration = Duration::from_secs(30);
 
@@ -68,6 +70,12 @@ struct Run {
     trials: Rc<RefCell<Vec<Trial>>>,
 }
 
+/// Returns whether a line of the log says that a rotation has met an object whose KEK a recovery has lost.
+fn tells_of_lost_kek(scene: &Scene, line: &str) -> bool {
+    let bucket = line.split_once("event=\"rekey_failed\" bucket=\"").and_then(|(_, rest)| rest.split('"').next());
+    line.contains("does not open") && bucket.is_some_and(|bucket| scene.without_kek.borrow().contains(bucket))
+}
+
 impl Plan {
     /// Runs the plan. The same plan gives the same trace, in a new process.
     pub fn run(&self, trace: Trace) -> Outcome {
@@ -97,6 +105,7 @@ impl Plan {
             JUDGED_EVENTS.iter().any(|event| line.contains(event))
                 || self.wrong_clocks.is_some() && ["clock_jump", "time_gap"].iter().any(|event| line.contains(event))
                 || self.incidents.iter().any(|it| explains(it.woe, self, line))
+                || tells_of_lost_kek(&scene, line)
         };
         for line in errors.into_iter().filter(|line| !is_explained(line)) {
             scene.find(Oracle::Invariants, format!("V15: {line}"));
@@ -158,7 +167,11 @@ fn restore_into_new_cluster(scene: &Rc<Scene>, trial: Trial, number: u64, now_ms
     target.signer.replace(scene.site.signer.borrow().clone());
     target.attributes.replace(scene.site.attributes.borrow().clone());
     let (judged, site) = (scene.clone(), target.clone());
-    if !target.drive(&mut world, async move { trial.run(&judged, &site).await }, RESTORE_TIME_MAX) {
+    let work = async move {
+        tokio::time::sleep(FOUNDING_TIME).await;
+        trial.run(&judged, &site).await
+    };
+    if !target.drive(&mut world, work, RESTORE_TIME_MAX) {
         scene.find(Oracle::Restores, format!("restore {number} has not ended after {RESTORE_TIME_MAX:?}"));
     }
     world

@@ -51,6 +51,8 @@ pub(crate) struct Scene {
     pub(crate) calm_since_ms: Cell<u64>,
     /// When drives were last destroyed or damaged. The cluster takes a while to notice that.
     pub(crate) drives_died_ms: Cell<u64>,
+    /// The buckets that were given up because a recovery had lost their KEK.
+    pub(crate) without_kek: RefCell<std::collections::BTreeSet<String>>,
     /// The stripes of deleted versions that had a fragment on the drives that a disaster has taken.
     pub(crate) struck_stripes: RefCell<BTreeSet<StripeId>>,
     /// Whether a disk that was taken back has fragments which the cluster has not found yet.
@@ -86,6 +88,7 @@ impl Scene {
             is_active: Cell::new(true),
             calm_since_ms: Cell::new(0),
             drives_died_ms: Cell::new(0),
+            without_kek: RefCell::default(),
             struck_stripes: RefCell::default(),
             has_uncounted_fragments: Cell::new(false),
             disks_taken: Cell::new(0),

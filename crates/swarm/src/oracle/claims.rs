@@ -51,6 +51,8 @@ pub(crate) async fn try_write(scene: &Scene, dice: &Dice) -> Option<String> {
         .find(|it| it.name == PLAIN)?
         .add_empty(&format!("{BALLAST}{:08x}", dice.draw() as u32), None);
     let _turn = entry.turn.lock().await;
+    let is_full = async || scene.site.with_world(|world| world.has_full_drive(LARGE_BYTES.start)).await;
+    let mut was_full = false;
     let mut failure = None;
     for _ in 0..WRITE_TRIES {
         let answer = Writer { scene, dice, entry: &entry }.put(LARGE_BYTES.start as usize).await;
@@ -58,13 +60,14 @@ pub(crate) async fn try_write(scene: &Scene, dice: &Dice) -> Option<String> {
             return None;
         }
         failure = Some(format!("PUT {} gets {}", entry.path(), answer.summary()));
+        was_full |= is_full().await;
         tokio::time::sleep(RETRY_AFTER).await;
     }
     if scene.forgotten_ms.get().is_some() && data::excuse_loss(scene, &entry) {
         return None;
     }
     // Where some groups are full and the others lack a disk, the answer is 503.
-    if scene.site.with_world(|world| world.has_full_drive(LARGE_BYTES.start)).await {
+    if was_full {
         room::judge_lack_of_room(scene, &entry.path());
         return None;
     }
