@@ -189,7 +189,7 @@ class TestFourEyes:
         people = enforce_roles(cluster, long="operator")
         an = people["an"]
         assert "officer" in attest(people["long"]) and "empty" in attest(an, file="empty")
-        assert "a year" in attest(an, days=400) and "lacks" in attest(an, "C59")
+        assert "a year" in attest(an, days=400)
         attest(an, wanted=0)
         report = an.command("compliance", "report", "--out", tmp_path / "report", "--attestations", tmp_path / "signed", wanted=8)
         items = {it["id"]: it for it in report["items"]}

@@ -89,6 +89,10 @@ class Service(Cluster):
                 code, answer = self.type(each, line)
             if "--because" in line:
                 self.proposal = answer["message"].split()[1]
+            if line == "doctor":
+                # The file system of the test's machine may be nearly full.
+                assert {it["check"] for it in answer["items"] if it["severity"] == "problem"} <= {"file systems"}, answer
+                continue
             # The report fails what the page leaves for later, such as the second factor.
             assert code == (4 if "--because" in line else 8 if line.startswith("compliance report") else 0), (line, answer)
             if line.startswith("init "):
@@ -195,3 +199,40 @@ def test_init_says_what_the_profile_lacks_and_refuses_racks_that_look_alike(plin
         assert twins.returncode == 2 and "would count as two racks" in twins.stderr
         printed = init("T\u1ee7 1", "T\u1ee7 2", "T\u1ee7 3").stdout
     assert all(text in printed for text in ("siem and", "need HTTPS", "allowed_places", "two security officers", "--encrypt"))
+
+
+def test_twenty_nodes_join_with_one_approval(service):
+    long, names = service.of("long"), [f"s{number}" for number in range(4, 24)]
+    token = approved(long, service.of("an"), "cluster", "token", "create", "--roles", "storage", "--names", ",".join(names))
+    assert " ".join(names) in service.of("an").command("access", "proposals")["items"][-1]["statement"]
+    (service.folder / "token").write_text(token["token"])
+
+    def join(name, folder, wanted=0):
+        health = service.free_address()
+        words = ["join", "--token-file", service.folder / "token", "--meta", token["meta"], "--roles", "storage", "--name", name]
+        words += ["--data", service.folder / folder, "--listen", service.free_address(), "--health", health, "--domain", "rack1"]
+        answer = long.command(*words, "--segment-mib", SEGMENT_MIB, "--self-encrypting-drives", wanted=wanted)
+        return answer | {"name": name, "health": f"http://{health}"}
+
+    joined = [Node(service.plinth, service.folder, join(name, name)) for name in names]
+    assert "other names" in join("s99", "unnamed", wanted=4)["message"]
+    assert "has admitted another node" in join("s4", "again", wanted=4)["message"]
+    service.nodes += joined
+    service.start(joined)
+    assert long.command("cluster", "token", "list")["items"][0]["admitted"] == ",".join(names)
+
+
+def test_changed_settings_are_taken_by_a_restart_in_turn(service):
+    long, restart = service.of("long"), ["upgrade", "start", "--settings", "--settle", "0s", "--accept", "B804"]
+    assert "nothing to restart" in str(long.command(*restart, wanted=8)["items"])
+    changed = [node for node in service.nodes if node.name != "g3"]
+    for node in changed:
+        (node.folder / "conf.d").mkdir()
+        (node.folder / "conf.d/scrub.toml").write_text("[scrub]\nevery_seconds = 100000\n")
+    forbidden = service.node("g2").folder / "conf.d/lockout.toml"
+    forbidden.write_text("[gateway]\nlockout_failures = 0\n")
+    assert "enforces the profile" in str(long.command(*restart, wanted=8)["items"])
+    forbidden.unlink()
+    long.command(*restart)
+    assert [node for node in service.nodes if node.log.read_text().count('"node_started"') == 2] == changed
+    assert "nothing to restart" in str(long.command(*restart, wanted=8)["items"])

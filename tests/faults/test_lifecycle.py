@@ -228,5 +228,6 @@ class TestJumpOfTime(FaultTest):
         meta.settings["PLINTH__TEST__CLOCK_OFFSET_MS"] = str(7 * 24 * 3600 * 1000)
         self.cluster.start([meta])
         assert self.apply_rules().startswith("0 versions expired, 0 uploads aborted; 2 buckets wait")
-        self.cluster.command("clock", "confirm")
+        assert "ahead of this machine's clock" in self.cluster.command("clock", "confirm", wanted=6)["message"]
+        self.cluster.command("clock", "confirm", "--accept-ahead")
         assert self.apply_rules() == "1 versions expired, 1 uploads aborted"

@@ -290,7 +290,7 @@ def test_breaking_a_control_fails_exactly_its_line(new_cluster, tmp_path):
     probes = ["--s3", url, "--s3-ca", authority, "--owner-key", tmp_path / "owner", "--other-key", tmp_path / "other", "--canary"]
     first = results(cluster, out, *probes, "canary/a/locked")
     assert [first[it] for it in ("C09", "C11", "C17", "C28", "C34", "C47")] == ["pass"] * 6
-    assert [first[it] for it in ("C13", "C15", "C23", "C35", "C40", "C59", "C06")] == ["fail"] * 4 + ["external", "missing", "not-checked"]
+    assert [first[it] for it in ("C13", "C15", "C23", "C35", "C40", "C59", "C06")] == ["fail"] * 4 + ["external", "external", "not-checked"]
 
     def difference(*options, canary="canary/a/locked"):
         return changed(first, results(cluster, out, *probes, canary, *options))

@@ -184,6 +184,38 @@ class TestWrongClocks:
         assert abs(own[0]["LastModified"].timestamp() - time.time()) < 60
 
 
+class TestLongJumps:
+    client = "long jumps of the time"
+
+    def test_no_certificate_is_forgotten_and_no_revocation_undone(self, new_cluster, tmp_path):
+        cluster, _ = started(new_cluster)
+        made = {name: cluster.command("cert", "operator", name, "--days", 30, "--out", tmp_path / name) for name in ("mai", "lan")}
+        other = cluster.command("cert", "operator", "chi", "--days", 300, "--out", tmp_path / "chi")
+        cluster.command("cert", "revoke", made["lan"]["serial"])
+        boot_ahead(cluster, YEAR_HOURS)
+        cluster.command("cert", "revoke", other["serial"])
+        correct(cluster, YEAR_HOURS)
+        states = {it["serial"]: it["state"] for it in cluster.command("cert", "list")["items"]}
+        assert [states.get(it["serial"]) for it in made.values()] == ["VALID", "REVOKED"]
+
+    def test_a_set_that_starts_first_with_wrong_clocks_does_not_jump_alone(self, new_cluster):
+        cluster, s3 = started(new_cluster)
+        combined.make_bucket(s3, "records", {})
+        written = [put(s3, b"before")]
+        second = combined.second_set(cluster)
+        cluster.command("shard", "move", 1, "--to", 2, "--wait")
+        cluster.kill_all()
+        offset = cluster.folder / "clock"
+        offset.write_text(str(40 * 24 * HOUR_MS))
+        second.settings["PLINTH__TEST__CLOCK_FILE"] = str(offset)
+        second.start()
+        let_pass(4, "its shard would take the time from its clock")
+        cluster.start([node for node in cluster.nodes if node is not second])
+        offset.write_text("0")
+        await_health(cluster)
+        assert_dated(s3, [*written, put(s3, b"after")])
+
+
 class TestEarlyRenewal(CertificateTest):
     client = "certificates renewed under wrong clocks"
 

@@ -169,12 +169,12 @@ operations! { operator, it:
         ShowRaft => RaftStatus, voters::raft_status(operator);
         AddVoter => VoterChange, voters::add(operator, &it.name, it.set);
         RemoveVoter => VoterChange, voters::voter(operator, &it.name, AdminRequest::RemoveVoter);
-        ConfirmClock => ClockChange, clock::confirm(operator);
+        ConfirmClock => ClockChange, clock::confirm(operator, it.accept_ahead);
         CorrectClock => ClockCorrection, clock::correct(operator, it.dry_run);
 
         ListCertificates => CertificateList, certificates::list(operator);
         RevokeCertificate => CertificateChange, certificates::revoke(operator, &it.serial);
-        CreateToken => JoinToken, certificates::token_create(operator, &it.roles, it.minutes);
+        CreateToken => JoinToken, certificates::token_create(operator, it);
         ListTokens => JoinTokenList, certificates::token_list(operator);
         RevokeToken => JoinTokenChange, certificates::token_revoke(operator, &it.id);
 

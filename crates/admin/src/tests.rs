@@ -168,7 +168,7 @@ async fn what_an_operator_makes_is_dated_by_the_clusters_time_not_by_a_clock_her
     let years_ms = Duration::from_secs(20 * 365 * 24 * 3600).as_millis() as u64;
     for own_ms in [0, GROUP_MS - years_ms, GROUP_MS + years_ms] {
         let (operator, commits) = operator(own_ms).await;
-        CreateToken { roles: vec![RoleChoice::Storage], minutes: 10 }.run(&operator).await.unwrap();
+        CreateToken { roles: vec![RoleChoice::Storage], minutes: 10, names: Vec::new() }.run(&operator).await.unwrap();
         let new = CreateKey { account: "a".into(), yes: true, ..CreateKey::default() };
         new.run(&operator).await.unwrap();
         let commits = std::mem::take(&mut *commits.lock().unwrap());

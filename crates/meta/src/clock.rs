@@ -7,7 +7,8 @@
 //! off by more than [`STRAY_MS_MAX`] is ignored. A shard that a split makes goes on from its parent's time.
 //!
 //! A shard is slewed towards the system group's time instead, which every metadata node follows. So shards on sets with
-//! different wall clocks agree. While that group is away, its last known time runs on by the monotonic clock.
+//! different wall clocks agree. While that group is away, its last known time runs on by the monotonic clock. After
+//! a long outage a shard takes no entry until it knows that time, because a jump of one shard alone could never be taken back.
 //!
 //! Once an operator has corrected a jump, the time is steered towards the median plus the offset of the cluster's calendar.
 //!
@@ -19,6 +20,7 @@
 //!
 //! The module reads no clock. Its arguments are this process's monotonic microseconds, and samples of wall clocks.
 
+use plinth_protocol::cluster::calendar::GAP_MS_MIN;
 use plinth_protocol::meta::CLOCK_BOUND_MS;
 use plinth_protocol::timers::GROUP_OFFSET_MS_WARN;
 use plinth_protocol::{GROUP_SYSTEM, GroupId, HybridTime, NodeId};
@@ -273,6 +275,8 @@ struct GroupTime {
     /// The last median, and when it was computed.
     median: Option<(Median, u64)>,
     stamped: Option<HybridTime>,
+    /// Whether it would jump after a cold start, and waits for the system group's time instead.
+    awaits_system: bool,
 }
 
 impl NodeClock {
@@ -399,6 +403,10 @@ impl NodeClock {
             median = Some(Median { whole: false, ..Median::whole(now_us, (self.wall)()) });
         }
         let median = median.map(|median| Median { offset_us: median.offset_us + *offset_us, ..median });
+        let is_cold = time.clock.settles_until_us.is_none() && last_stamp != HybridTime(0);
+        let would_jump = median.is_some_and(|median| median.at_us(now_us) / 1000 > last_stamp.millis() + GAP_MS_MIN);
+        time.awaits_system = is_steered && !is_system_known && is_cold && would_jump;
+        let median = median.filter(|_| !time.awaits_system);
         if let Some(turn) = time.clock.advance(now_us, median, last_stamp) {
             report(group, turn);
         }
@@ -408,20 +416,22 @@ impl NodeClock {
         HybridTime::from_millis(time.clock.peek_ms(now_us).unwrap_or(0)).max(last_stamp)
     }
 
-    /// As [`NodeClock::now`], later than every stamp before.
+    /// As [`NodeClock::now`], later than every stamp before. There is none while a shard waits for the system group's time.
     pub(crate) fn stamp(
         &self,
         group: GroupId,
         last_stamp: HybridTime,
         voters: impl FnOnce() -> Vec<NodeId>,
-    ) -> HybridTime {
+    ) -> Option<HybridTime> {
         let now = self.now(group, last_stamp, voters, None);
         let mut shared = self.lock();
-        let stamped = &mut shared.groups.entry(group).or_default().stamped;
+        let GroupTime { stamped, awaits_system: false, .. } = shared.groups.entry(group).or_default() else {
+            return None;
+        };
         let last = stamped.unwrap_or(HybridTime(0)).max(last_stamp);
         let stamp = now.max(last.next());
         *stamped = Some(stamp);
-        stamp
+        Some(stamp)
     }
 
     fn now_us(&self) -> u64 {
@@ -645,23 +655,23 @@ mod tests {
         clock.inherit(GroupId(1), GroupId(3));
         assert_eq!(minutes_ahead(3), -20, "an entry that is applied again changes nothing");
         clock.inherit(GroupId(4), GroupId(5));
-        assert!(minutes_ahead(5) > 0, "after a cold start, the wall clock is all there is");
+        assert_eq!(minutes_ahead(5), -20, "after a cold start, it waits for the system group's time");
     }
 
     #[test]
     fn stamps_are_later_than_each_other_and_than_the_log() {
         let clock = NodeClock::new(NodeId(1), std::sync::Arc::new(|| NOON_MS));
         let voters = || vec![NodeId(1)];
-        let first = clock.stamp(GroupId(1), HybridTime(0), voters);
+        let first = clock.stamp(GroupId(1), HybridTime(0), voters).unwrap();
         assert!(first >= HybridTime::from_millis(NOON_MS));
         let mut last = first;
         for _ in 0..1_000 {
-            let stamp = clock.stamp(GroupId(1), HybridTime(0), voters);
+            let stamp = clock.stamp(GroupId(1), HybridTime(0), voters).unwrap();
             assert!(stamp > last);
             last = stamp;
         }
         let last_stamp = last.after(60_000).next();
-        assert!(clock.stamp(GroupId(1), last_stamp, voters) > last_stamp);
+        assert!(clock.stamp(GroupId(1), last_stamp, voters).unwrap() > last_stamp);
         assert!(clock.peek(GroupId(2)).is_none(), "each group has its own time");
     }
 
@@ -683,6 +693,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_shard_that_starts_with_wrong_clocks_takes_the_time_that_the_system_group_has_kept() {
         assert_eq!(time_ms(&told_of_noon(MINUTES_20), GroupId(1)), NOON_MS);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_shard_that_starts_first_with_wrong_clocks_does_not_jump_alone() {
+        let clock = NodeClock::new(NodeId(1), std::sync::Arc::new(|| NOON_MS + MINUTES_20));
+        let stamp = || clock.stamp(GroupId(1), HybridTime::from_millis(NOON_MS - 1000), || vec![NodeId(1)]);
+        assert_eq!(stamp(), None);
+        clock.follow(GROUP_SYSTEM, HybridTime::from_millis(NOON_MS));
+        assert_eq!(stamp().map(HybridTime::millis), Some(NOON_MS));
     }
 
     #[tokio::test(start_paused = true)]

@@ -2,7 +2,7 @@
 //! two.
 
 use crate::config::Config;
-use plinth_diagnostics::inspection::facts::{Programs, Version};
+use plinth_diagnostics::inspection::facts::{Programs, SettingsState, Version};
 use plinth_local::files;
 use plinth_protocol::cluster::map::Feature;
 use serde::Deserialize;
@@ -33,11 +33,19 @@ pub struct Launch {
     /// The configuration file.
     pub config: PathBuf,
     stamp: Option<Stamp>,
+    /// What the files of the settings held.
+    settings: Option<Layers>,
     start: u64,
 }
 
 /// Inode, size and time of change of a file.
 type Stamp = (u64, u64, i64);
+
+type Layers = Vec<(String, toml::Table)>;
+
+fn settings_of(config: &Path) -> Option<Layers> {
+    crate::config::layers(config, &[]).ok()
+}
 
 fn stamp_of(file: &Path) -> Option<Stamp> {
     file.metadata().ok().map(|found| (found.ino(), found.size(), found.mtime()))
@@ -49,6 +57,7 @@ impl Launch {
         let (program, config) = (std::env::current_exe()?, std::path::absolute(config)?);
         Ok(Launch {
             stamp: stamp_of(&program),
+            settings: settings_of(&config),
             program,
             config,
             start: u64::from(u32::from_le_bytes(plinth_iam::secret::draw())),
@@ -57,15 +66,31 @@ impl Launch {
 
     /// Returns what runs, without a look at what is installed.
     pub fn running(&self) -> Programs {
-        Programs { running: Version::own(), start: self.start, staged: None, obstacle: None, written_level: 0 }
+        Programs {
+            running: Version::own(),
+            start: self.start,
+            staged: None,
+            obstacle: None,
+            written_level: 0,
+            settings: None,
+        }
     }
 
     /// Looks at what is installed. Another program is asked for its version, and whether the node would start with it.
     /// One that does not meet a `demand` is not run at all.
     pub async fn look(&self, demand: Option<crate::release::Demand>) -> Programs {
         let program = self.program.clone();
+        let config = self.config.clone();
+        let has_settings = spawn_blocking(move || settings_of(&config)).await.is_ok_and(|now| now == self.settings);
         if spawn_blocking(move || stamp_of(&program)).await.is_ok_and(|stamp| stamp == self.stamp) {
-            return self.running();
+            let settings = match has_settings {
+                true => SettingsState::Current,
+                false => self
+                    .check_settings(Instant::now() + ANSWER_TIME_MAX)
+                    .await
+                    .map_or(SettingsState::Changed, SettingsState::Unsound),
+            };
+            return Programs { settings: Some(settings), ..self.running() };
         }
         let program = self.program.clone();
         let checked = spawn_blocking(move || demand.map_or(Ok(()), |demand| demand.check(&program))).await;
@@ -79,13 +104,17 @@ impl Launch {
             Err(why) => Some(why.clone()),
             // It does not know the question, and is never started on request.
             Ok(staged) if staged.feature_level < Feature::ManagedUpgrades.level() => None,
-            Ok(_) => {
-                let words = ["config", "check", "--offline", "--config"].map(OsStr::new);
-                self.ask(&[&words[..], &[self.config.as_ref()]].concat(), deadline).await.err()
-            }
+            Ok(_) => self.check_settings(deadline).await,
         };
         let obstacle = obstacle.map(|why| format!("{}: {why}", self.program.display()));
-        Programs { staged: version.ok(), obstacle, ..self.running() }
+        let settings = Some(if has_settings { SettingsState::Current } else { SettingsState::Changed });
+        Programs { staged: version.ok(), obstacle, settings, ..self.running() }
+    }
+
+    /// Returns why the installed program would not start with the files of the settings.
+    async fn check_settings(&self, deadline: Instant) -> Option<String> {
+        let words = ["config", "check", "--offline", "--config"].map(OsStr::new);
+        self.ask(&[&words[..], &[self.config.as_ref()]].concat(), deadline).await.err()
     }
 
     async fn ask(&self, words: &[&OsStr], deadline: Instant) -> Result<Value, String> {

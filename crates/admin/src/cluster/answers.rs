@@ -372,8 +372,10 @@ pub struct JoinTokenItem {
     #[schemars(extend("items" = role_name()))]
     pub roles: Vec<String>,
     pub expires: Time,
-    /// The node that has used it.
+    /// The node that has used it. Several have commas between them.
     pub admitted: Option<String>,
+    /// The nodes that it admits; empty for one node of any name.
+    pub names: Vec<String>,
 }
 
 /// The answer of `plinth cluster token revoke`.

@@ -1,6 +1,7 @@
 //! The operators' commands for certificates, the deny list of nodes, and join tokens.
 
 use super::answers;
+use super::requests::CreateToken;
 use super::requests::RoleChoice;
 use crate::columns::table;
 use crate::operator::look::admitting;
@@ -10,11 +11,13 @@ use plinth_diagnostics::answer::Time;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use plinth_iam::secret::JoinToken;
 use plinth_protocol::HybridTime;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::cluster::map::{ClusterMap, NodeRecord, State};
 use plinth_protocol::meta::{
     AdminReply, AdminRequest, CertificateList, CertificateRow, CertifyOperator, CertifyRequest,
     ClusterCommand as ClusterChange, Command as Change, DenyNode, JoinTokenRow, OPERATOR_NODE_MIN, Query, Reply,
 };
+use plinth_protocol::meta::{TOKEN_NAMES_BYTES_MAX, TOKEN_NAMES_MAX, are_token_names};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{GROUP_SYSTEM, Method, Role};
 use plinth_state::cluster::racks::{self, PLACEHOLDER};
@@ -202,12 +205,21 @@ pub(crate) async fn token_list(operator: &Operator) -> Result<Report<answers::Jo
     for token in tokens(operator).await?.iter().filter(|token| token.expires.millis() > operator.cluster_ms()) {
         let roles: Vec<String> = token.roles.iter().map(Role::to_string).collect();
         let name = |node| map.node(node).map_or_else(|| node.to_string(), |node| node.name.clone());
-        let used = token.used.as_ref().map(|used| name(used.node));
+        let uses = token.used.iter().chain(token.admitted.iter().map(|(_, used)| used));
+        let used = Some(Vec::from_iter(uses.map(|used| name(used.node))).join(",")).filter(|all| !all.is_empty());
+        let names = token.names.clone();
+        let whom = if names.is_empty() { "one node".into() } else { names.join(",") };
         let (id, expires) = (token_id(&token.hash), Time::from(token.expires));
-        rows.push(vec![id.clone(), roles.join(","), expires.to_string(), used.clone().unwrap_or_else(|| "-".into())]);
-        items.push(answers::JoinTokenItem { id, roles, expires, admitted: used });
+        rows.push(vec![
+            id.clone(),
+            roles.join(","),
+            expires.to_string(),
+            used.clone().unwrap_or_else(|| "-".into()),
+            whom,
+        ]);
+        items.push(answers::JoinTokenItem { id, roles, expires, admitted: used, names });
     }
-    let text = table(&["TOKEN", "ROLES", "EXPIRES", "ADMITTED"], &rows);
+    let text = table(&["TOKEN", "ROLES", "EXPIRES", "ADMITTED", "FOR"], &rows);
     Ok(Report::done(answers::JoinTokenList { items }, text))
 }
 
@@ -226,10 +238,19 @@ pub(crate) async fn token_revoke(operator: &Operator, id: &str) -> Result<Report
 /// Creates a join token.
 pub(crate) async fn token_create(
     operator: &Operator,
-    roles: &[RoleChoice],
-    minutes: u64,
+    CreateToken { roles, minutes, names }: &CreateToken,
 ) -> Result<Report<answers::JoinToken>, Error> {
+    if !are_token_names(names) {
+        let text = format!(
+            "--names takes up to {TOKEN_NAMES_MAX} names of {TOKEN_NAMES_BYTES_MAX} bytes in all, each of letters, digits and dashes"
+        );
+        return Err(Error::new(ErrorCode::Invalid, text));
+    }
     let look = operator.look_confirmed().await?;
+    if !names.is_empty() {
+        super::feature::require(&look.map, Feature::ProfileEditions)?;
+    }
+    let whom = if names.is_empty() { "one node".into() } else { names.join(", ") };
     let authorities = look.map.security().authorities.as_ref();
     let token = JoinToken::new(authorities.map_or(operator.ca_fingerprint, |all| all.signing(true).root.fingerprint));
     let expires = operator.cluster_ms().saturating_add(minutes.saturating_mul(60_000));
@@ -238,13 +259,15 @@ pub(crate) async fn token_create(
         expires: HybridTime::from_millis(expires),
         roles: roles.iter().map(|&role| Role::from(role)).collect(),
         used: None,
+        names: names.clone(),
+        admitted: Vec::new(),
     };
     operator.change(Change::Cluster(ClusterChange::CreateJoinToken(row))).await?;
     let address = admitting(&look).map(|node| node.address.clone()).unwrap_or_default();
     let are_racks_shared = racks::are_shared(&look.map);
     let join = join_line(roles, &address, are_racks_shared);
     let mut text = format!(
-        "Token (admits one node, expires {}):\n  {}\nOn the new node, with the token in FILE:\n  {join}\n",
+        "Token (admits {whom}, expires {}):\n  {}\nOn the new node, with the token in FILE:\n  {join}\n",
         Time(expires),
         token.text()
     );

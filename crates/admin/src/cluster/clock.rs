@@ -34,18 +34,29 @@ async fn stat(operator: &Operator, group: GroupId) -> Result<ShardStat, Error> {
     }
 }
 
+/// Refuses if the time of any group is ahead of this machine's clock, which is the only witness while the voters' are wrong.
+async fn check_not_ahead(operator: &Operator) -> Result<(), Error> {
+    for group in std::iter::once(GROUP_SYSTEM).chain(operator.client.each_shard()) {
+        stat(operator, group).await?;
+        let date_ms = operator.client.group_date_ms(group).ok_or_else(unexpected_answer)?;
+        let ahead_ms = date_ms.saturating_sub(operator.client.now().millis());
+        if ahead_ms > GAP_MS_MIN {
+            let text = format!(
+                "the time of {group} is {} ahead of this machine's clock, so objects would expire too early. Set the wrong clocks, \
+                 and run plinth clock correct. If that can't take the jump back, add --accept-ahead. Nothing was changed",
+                hours_text(ahead_ms)
+            );
+            return Err(Error::new(ErrorCode::Conflict, text));
+        }
+    }
+    Ok(())
+}
+
 /// Confirms the time of every group.
-pub(crate) async fn confirm(operator: &Operator) -> Result<Report<answers::ClockChange>, Error> {
+pub(crate) async fn confirm(operator: &Operator, accepts_ahead: bool) -> Result<Report<answers::ClockChange>, Error> {
     let map = operator.map().await?;
-    let ahead_ms = operator.cluster_ms().saturating_sub(operator.client.voters_wall_ms().unwrap_or(u64::MAX));
-    let may_be_false = ahead_ms > GAP_MS_MIN && map.has(Feature::CorrectedTime);
-    if may_be_false && map.calendar.corrected(ahead_ms, &jumps(operator).await?) != map.calendar {
-        let text = format!(
-            "the cluster's time is {} ahead of the clocks of the metadata nodes, so objects would expire too early. Run plinth \
-             clock correct first, or set those clocks. Nothing was changed",
-            hours_text(ahead_ms)
-        );
-        return Err(Error::new(ErrorCode::Conflict, text));
+    if !accepts_ahead {
+        check_not_ahead(operator).await?;
     }
     for group in std::iter::once(GROUP_SYSTEM).chain(operator.client.each_shard()) {
         commit(operator, group, ClusterCommand::ConfirmTime).await?;

@@ -268,6 +268,9 @@ pub struct CreateToken {
     /// Minutes until the token expires: 1 to 1440.
     #[arg(long, default_value_t = 60, value_parser = Unit::Minutes.within::<u64>(1..=1440))]
     pub minutes: u64,
+    /// Has the token admit each node of these names once, so that one approval covers several machines.
+    #[arg(long, value_name = "NODE", value_delimiter = ',')]
+    pub names: Vec<String>,
 }
 
 /// The request of `plinth cluster token list`.
@@ -305,7 +308,11 @@ pub struct RemoveVoter {
 
 /// The request of `plinth clock confirm`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
-pub struct ConfirmClock;
+pub struct ConfirmClock {
+    /// Confirms it although it is ahead of this machine's clock. Objects then expire early by as much.
+    #[arg(long)]
+    pub accept_ahead: bool,
+}
 
 /// The request of `plinth clock correct`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
@@ -572,6 +579,9 @@ pub struct Conditions {
     /// Also restarts a node without which reads, writes or service stop, such as the only gateway.
     #[arg(long)]
     pub allow_outage: bool,
+    /// Also restarts the nodes whose plinth.toml or conf.d has changed. No new program is needed then.
+    #[arg(long)]
+    pub settings: bool,
 }
 
 /// The request of `plinth upgrade start`.

@@ -24,7 +24,7 @@ use plinth_diagnostics::answer::Either;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use plinth_diagnostics::health::verdict;
 use plinth_diagnostics::health::view::{self, StatusView};
-use plinth_diagnostics::inspection::facts::{Programs, Version};
+use plinth_diagnostics::inspection::facts::{Programs, SettingsState, Version};
 use plinth_protocol::cluster::inspection::Inspection;
 use plinth_protocol::cluster::map::{Feature, NodeRecord};
 use plinth_protocol::meta::{
@@ -103,12 +103,24 @@ async fn findings(operator: &Operator, conditions: &Conditions) -> Result<Findin
     Ok(found)
 }
 
+/// Returns whether a node is still to be restarted.
+fn is_due(programs: &Programs, conditions: &Conditions) -> bool {
+    let has_new_settings = programs.settings.as_ref().is_some_and(|state| *state != SettingsState::Current);
+    programs.staged.is_some() || programs.obstacle.is_some() || (conditions.settings && has_new_settings)
+}
+
 fn check_programs(found: &mut Findings, nodes: &Inspected<'_, Programs>, level: u32, conditions: &Conditions) {
     let target = nodes.iter().find_map(|(_, it)| it.as_ref().ok()?.staged.as_ref());
     let install = "install the same package on every machine";
-    if nodes.iter().all(|(_, it)| it.as_ref().is_ok_and(|it| it.staged.is_none() && it.obstacle.is_none())) {
-        let text = "nothing to upgrade: every node runs the program that is installed";
-        found.add(Problem, "programs", "", text.into(), "install the new package on every machine first");
+    if nodes.iter().all(|(_, it)| it.as_ref().is_ok_and(|it| !is_due(it, conditions))) {
+        let (text, fix) = match conditions.settings {
+            true => ("nothing to restart: every node runs with the settings in its files", "change the files first"),
+            false => (
+                "nothing to upgrade: every node runs the program that is installed",
+                "install the new package on every machine first. For changed settings, add --settings",
+            ),
+        };
+        found.add(Problem, "programs", "", text.into(), fix);
     }
     for (node, programs) in nodes {
         let (text, fix) = match programs {
@@ -118,6 +130,12 @@ fn check_programs(found: &mut Findings, nodes: &Inspected<'_, Programs>, level: 
             }
             Err(error) => (error.text.clone(), "restart it by hand"),
             Ok(Programs { obstacle: Some(obstacle), .. }) => (obstacle.clone(), "correct the package or the settings"),
+            Ok(Programs { settings: Some(SettingsState::Unsound(why)), .. }) if conditions.settings => {
+                (why.clone(), "correct the settings")
+            }
+            Ok(Programs { settings: None, staged: None, .. }) if conditions.settings => {
+                ("its program can't tell whether its settings have changed".into(), "restart it by hand")
+            }
             Ok(Programs { running, staged, .. }) => match staged.as_ref().unwrap_or(running) {
                 next if next.feature_level < level => {
                     (format!("{next} is installed, and feature level {level} is final"), "install a newer package")
@@ -298,7 +316,7 @@ pub(crate) async fn start(
     }
     let ended = tokio::select! {
         ended = driver.drive() => ended,
-        _ = tokio::signal::ctrl_c() => Err(Error::new(ErrorCode::Interrupted, "to go on: plinth upgrade start")),
+        _ = tokio::signal::ctrl_c() => Err(Error::new(ErrorCode::Interrupted, format!("to go on: {}", repetition(args)))),
     };
     let end = matches!(ended, Ok(true)).then(|| JobEnd::Done("all nodes run the program that is installed".into()));
     // Lets go of the job, so that the next run need not wait for the lease.
@@ -306,6 +324,11 @@ pub(crate) async fn start(
     let is_done = ended?;
     released?;
     Ok(Report { exit: if is_done { Exit::Done } else { Exit::Partial }, ..show(operator).await? }.second())
+}
+
+/// Returns the command that goes on with a run.
+fn repetition(args: &StartUpgrade) -> &'static str {
+    if args.conditions.settings { "plinth upgrade start --settings" } else { "plinth upgrade start" }
 }
 
 /// One run of `upgrade start`.
@@ -339,7 +362,7 @@ impl Driver<'_> {
             match next {
                 Next::End => return Ok(true),
                 Next::Wait(why) if waits_since.elapsed() > self.args.patience => {
-                    let text = format!("the upgrade has stopped: {why}. To go on: plinth upgrade start");
+                    let text = format!("the upgrade has stopped: {why}. To go on: {}", repetition(self.args));
                     return Err(Error::new(ErrorCode::Unreachable, text));
                 }
                 Next::Wait(why) => match self.tell(format!("waits: {why}"), false).await {
@@ -369,7 +392,7 @@ impl Driver<'_> {
         let (nodes, mut left) = (programs(operator, &look).await, Vec::new());
         for (node, answer) in &nodes {
             match answer {
-                Ok(it) if it.staged.is_some() || it.obstacle.is_some() => left.push(*node),
+                Ok(it) if is_due(it, conditions) => left.push(*node),
                 Ok(_) => {}
                 Err(error) => return Ok(Next::Wait(format!("{}: {}", node.name, error.text))),
             }
@@ -406,7 +429,7 @@ impl Driver<'_> {
         for (node, before) in nodes.iter().zip(starts) {
             while !start_of(node).await.is_ok_and(|now| now.start != before && now.start != 0) {
                 if since.elapsed() > self.args.patience {
-                    let text = format!("{} is not back: read its log. To go on: plinth upgrade start", node.name);
+                    let text = format!("{} is not back: read its log. To go on: {}", node.name, repetition(self.args));
                     return Err(Error::new(ErrorCode::Unreachable, text));
                 }
                 self.pause().await;

@@ -56,6 +56,19 @@ pub struct Programs {
     pub obstacle: Option<String>,
     /// The feature level that it has written down: programs of lower ones don't start on its data. 0 for none.
     pub written_level: u32,
+    /// Whether the files of its settings have changed since its start. Absent from an older program.
+    pub settings: Option<SettingsState>,
+}
+
+/// What a restart would do to a node's settings.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SettingsState {
+    /// It runs with those in its files.
+    Current,
+    /// It would take new ones.
+    Changed,
+    /// It would not start with them, for this reason.
+    Unsound(String),
 }
 
 /// A node's machine and settings.

@@ -158,6 +158,13 @@ fn date(text: &str) -> Option<i128> {
     if let Ok(seconds) = text.parse::<i64>() {
         return Some(i128::from(seconds) * 1_000_000_000);
     }
+    // `date +%z` writes the zone without its colon.
+    if let Some((start, zone)) = text.len().checked_sub("+0000".len()).and_then(|at| text.split_at_checked(at))
+        && start.contains('T')
+        && zone.strip_prefix(['+', '-']).is_some_and(|digits| digits.bytes().all(|it| it.is_ascii_digit()))
+    {
+        return date(&format!("{start}{}:{}", &zone[..3], &zone[3..]));
+    }
     let time = match text.split_at_checked("2000-01-01T00:00".len()) {
         Some((_, rest)) if rest.starts_with(':') => OffsetDateTime::parse(text, &Rfc3339),
         Some((minute, zone)) => OffsetDateTime::parse(&format!("{minute}:00{zone}"), &Rfc3339),
@@ -182,5 +189,16 @@ pub fn is_in_network((address, (network, prefix)): (IpAddr, (IpAddr, u32))) -> b
         (IpAddr::V4(left), IpAddr::V4(right)) => (left.to_bits() ^ right.to_bits()).leading_zeros() >= prefix,
         (IpAddr::V6(left), IpAddr::V6(right)) => (left.to_bits() ^ right.to_bits()).leading_zeros() >= prefix,
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_zone_of_a_date_needs_no_colon() {
+        assert_eq!(date("2031-05-04T07:00:00+0700"), date("2031-05-04T00:00:00Z"));
+        assert!(date("2031-05-04T00:00-0130").is_some() && date("2031-05-04T00:00+07x0").is_none());
     }
 }

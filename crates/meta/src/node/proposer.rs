@@ -158,19 +158,23 @@ impl Proposer {
     }
 
     async fn propose(self: &Arc<Self>, batch: Vec<Waiting>) {
+        let Some(stamp) = self.stamp() else {
+            tokio::time::sleep(NOT_YET_DELAY).await;
+            return self.put_back(batch);
+        };
         let bytes = batch.iter().map(|waiting| waiting.encoded.len()).sum();
         let mut builder = BatchBuilder::with_capacity(bytes);
         for waiting in &batch {
             builder.push(&waiting.encoded);
         }
-        let payload = builder.finish(self.stamp());
+        let payload = builder.finish(stamp);
         self.in_flight.fetch_add(1, Ordering::AcqRel);
         let proposer = self.clone();
         self.group.propose(payload, move |result| proposer.finish(batch, result)).await;
     }
 
-    /// Returns a time after every entry of the log.
-    fn stamp(&self) -> HybridTime {
+    /// Returns a time after every entry of the log, unless the group does not know the time yet.
+    fn stamp(&self) -> Option<HybridTime> {
         self.clock.stamp(self.group.group, self.last_stamp(), || self.group.status().voters)
     }
 

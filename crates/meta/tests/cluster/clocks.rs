@@ -215,6 +215,8 @@ fn join_tokens_end_by_the_groups_time_whatever_the_leaders_clock_says() {
                 expires,
                 roles: vec![Role::Storage],
                 used: None,
+                names: Vec::new(),
+                admitted: Vec::new(),
             }))
         };
         let consume = |hash: u8| {

@@ -24,6 +24,7 @@ use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::cluster::map::{ClusterMap, NodeRecord, State};
 use plinth_protocol::iam::Actor;
 use plinth_protocol::keys::destruction;
+use plinth_protocol::meta::is_node_name;
 use plinth_protocol::meta::*;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::*;
@@ -159,7 +160,7 @@ impl Admission {
         if root.or(self.signers.founding().map(|it| it.fingerprint().0)).is_some_and(|it| it != token.ca_fingerprint) {
             return Err(denied("the token is for another cluster, or for a CA that is replaced"));
         }
-        self.check_token(&token, &request.roles, public_key, deadline).await?;
+        self.check_token(&token, &request, public_key, deadline).await?;
         let level = self.client.map().feature_level;
         if request.level.unwrap_or(Feature::ManagedUpgrades.level() - 1) < level {
             let text = format!("the cluster is at feature level {level}, which this program is too old for");
@@ -227,7 +228,7 @@ impl Admission {
     async fn check_token(
         &self,
         token: &JoinToken,
-        roles: &[Role],
+        request: &JoinRequest,
         public_key: [u8; 32],
         deadline: Instant,
     ) -> Result<(), Failure> {
@@ -236,10 +237,8 @@ impl Admission {
             Reply::Absent(_) => return Err(denied("the token is unknown, withdrawn or expired")),
             other => return Err(unexpected(&other)),
         };
-        if row.used.is_some_and(|used| used.public_key != public_key) {
-            return Err(denied("the token has admitted another node"));
-        }
-        if !roles.iter().all(|role| row.roles.contains(role)) {
+        row.earlier_use(&request.name, public_key).map_err(denied)?;
+        if !request.roles.iter().all(|role| row.roles.contains(role)) {
             let names: Vec<String> = row.roles.iter().map(Role::to_string).collect();
             return Err(denied(&format!("the token is for the roles {}", names.join(", "))));
         }
@@ -479,9 +478,7 @@ fn key_of(csr: &str) -> Result<[u8; 32], Failure> {
 
 /// Checks what an unauthenticated peer sends before anything is asked of the cluster.
 fn check_request(request: &JoinRequest) -> Result<(), Failure> {
-    let name_ok = (1..=63).contains(&request.name.len())
-        && request.name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
-    if !name_ok {
+    if !is_node_name(&request.name) {
         return Err(Failure::new(FailureKind::Invalid, "a node's name is 1 to 63 letters, digits and dashes"));
     }
     if request.domain.as_ref().is_some_and(|domain| domain.len() > DOMAIN_BYTES_MAX) {

@@ -4,6 +4,7 @@ use super::Parts;
 use crate::disks::Memory;
 use crate::logging::recent;
 use plinth_diagnostics::inspection::facts::Machine;
+use plinth_diagnostics::inspection::facts::SettingsState;
 use plinth_diagnostics::inspection::facts::{Programs, Version};
 use plinth_protocol::cluster::inspection::Inspection;
 use plinth_protocol::cluster::map::Feature;
@@ -58,9 +59,14 @@ impl Parts {
             Inspection::Program => {
                 let programs = match self.launch.get() {
                     Some(launch) => launch.look(self.release_demand()).await,
-                    None => {
-                        Programs { running: Version::own(), start: 0, staged: None, obstacle: None, written_level: 0 }
-                    }
+                    None => Programs {
+                        running: Version::own(),
+                        start: 0,
+                        staged: None,
+                        obstacle: None,
+                        written_level: 0,
+                        settings: None,
+                    },
                 };
                 let written = move || Memory::load(&config.node.data).map_or(0, |memory| memory.level());
                 document(move || Programs { written_level: written(), ..programs }).await?
@@ -82,9 +88,9 @@ impl Parts {
     pub(super) async fn restart(&self) -> Result<String, Failure> {
         let refuse = |text: String| Err(Failure::new(FailureKind::Conflict, text));
         let Some(launch) = self.launch.get() else { return refuse("a demo is not upgraded".into()) };
-        let Programs { running, staged, obstacle, .. } = launch.look(self.release_demand()).await;
-        if let Some(obstacle) = obstacle {
-            return refuse(obstacle);
+        let Programs { running, staged, obstacle, settings, .. } = launch.look(self.release_demand()).await;
+        if let (Some(why), _) | (_, Some(SettingsState::Unsound(why))) = (obstacle, settings) {
+            return refuse(why);
         }
         let next = staged.unwrap_or(running);
         let level = self.peers.get().and_then(|peers| Some(peers.client()?.map().feature_level));

@@ -283,8 +283,8 @@ features! {
         CorrectedTime,
         /// The record of a voter names the session of its boot.
         VoterSessions,
-        /// Enforcing a profile records its edition, an officer can't revoke the only other one, and a cluster can be founded with
-        /// operators.
+        /// Enforcing a profile records its edition, an officer can't revoke the only other one, a cluster can be founded with
+        /// operators, and a join token can name several nodes.
         ProfileEditions,
     }
 }

@@ -12,6 +12,22 @@ pub const REVOKED_CERTIFICATES_MAX: usize = 4096;
 /// First node id of operators: above every id that the registry assigns to nodes.
 pub const OPERATOR_NODE_MIN: u64 = 1 << 62;
 
+/// Most nodes that one join token names, and the most bytes of all their names: the approver must be shown them all.
+pub const TOKEN_NAMES_MAX: usize = 100;
+/// See [`TOKEN_NAMES_MAX`].
+pub const TOKEN_NAMES_BYTES_MAX: usize = 700;
+
+/// Returns whether a text can be the name of a node that joins.
+pub fn is_node_name(name: &str) -> bool {
+    (1..=63).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+}
+
+/// Returns whether a join token can name these nodes.
+pub fn are_token_names(names: &[String]) -> bool {
+    let bytes: usize = names.iter().map(String::len).sum();
+    names.len() <= TOKEN_NAMES_MAX && bytes <= TOKEN_NAMES_BYTES_MAX && names.iter().all(|name| is_node_name(name))
+}
+
 record! {
     /// A join token: only its hash is kept.
     pub struct JoinTokenRow {
@@ -21,6 +37,32 @@ record! {
         3 => roles: Vec<Role>,
         /// The node that the token has admitted.
         16 -> used: Option<UsedToken>,
+        /// The nodes that it admits, each once. Without any, it admits one node of any name.
+        17 -> names: Vec<String>,
+        /// Those of them that it has admitted.
+        18 -> admitted: Vec<(String, UsedToken)>,
+    }
+}
+
+impl JoinTokenRow {
+    /// Returns the node that the token has already admitted under this name and key, or why it can't admit that node.
+    pub fn earlier_use(&self, name: &str, public_key: [u8; 32]) -> Result<Option<NodeId>, &'static str> {
+        if !self.names.is_empty() && !self.names.iter().any(|named| named == name) {
+            return Err("the token is for nodes of other names");
+        }
+        let named = self.admitted.iter().find(|(admitted, _)| admitted == name).map(|(_, used)| used);
+        match named.or(self.used.as_ref()) {
+            Some(used) if used.public_key != public_key => Err("the token has admitted another node"),
+            used => Ok(used.map(|used| used.node)),
+        }
+    }
+
+    /// Records the admission of a node.
+    pub fn note_use(&mut self, name: &str, used: UsedToken) {
+        match self.names.is_empty() {
+            true => self.used = Some(used),
+            false => self.admitted.push((name.into(), used)),
+        }
     }
 }
 

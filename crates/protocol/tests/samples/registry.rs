@@ -128,6 +128,8 @@ pub fn join_token() -> JoinTokenRow {
         expires: TIME,
         roles: vec![Role::Gateway, Role::Storage],
         used: Some(used_token()),
+        names: Vec::new(),
+        admitted: Vec::new(),
     }
 }
 

@@ -82,8 +82,13 @@ impl<V: View> Apply<'_, V> {
             }
             Command::Cluster(ClusterCommand::CreateJoinToken(token)) => {
                 let roles: Vec<String> = token.roles.iter().map(ToString::to_string).collect();
+                let names = if token.names.is_empty() {
+                    String::new()
+                } else {
+                    format!(", that admits {}", token.names.join(" "))
+                };
                 format!(
-                    "make a join token for {}, valid {} minutes",
+                    "make a join token for {}, valid {} minutes{names}",
                     roles.join(","),
                     rounded(self.calendar().date_ms(token.expires), 60_000)
                 )

@@ -91,6 +91,11 @@ fn cluster() -> About {
     ("cluster".into(), String::new())
 }
 
+/// Returns the roles of a join token, and the nodes that it names.
+fn token_rights(token: &plinth_protocol::meta::JoinTokenRow) -> String {
+    std::iter::once(list(&token.roles)).chain(token.names.iter().cloned()).collect::<Vec<_>>().join(" ")
+}
+
 impl Words<'_> {
     fn row<T: Wire>(&self, key: &[u8]) -> Option<T> {
         rows::decode(Family::Registry, &(self.registry)(key)?).ok()
@@ -203,7 +208,7 @@ impl Words<'_> {
                 act("SetDomain", first, format!("to {}{others}", it.domain))
             }
             DenyNode(it) => act(if it.denied { "DenyNode" } else { "UndenyNode" }, self.node(it.node), ""),
-            CreateJoinToken(it) => act("CreateJoinToken", token(&it.hash), list(&it.roles)),
+            CreateJoinToken(it) => act("CreateJoinToken", token(&it.hash), token_rights(it)),
             RevokeJoinToken(hash) => act("RevokeJoinToken", token(hash), ""),
             ConsumeJoinToken(it) => act("UseJoinToken", token(&it.hash), list(&it.roles)),
             AdmitNode(it) => {

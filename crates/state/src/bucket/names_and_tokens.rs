@@ -258,7 +258,7 @@ impl<V: View> Apply<'_, V> {
             return Ok(refuse(RefusalKind::AlreadyExists, "the token exists"));
         }
         self.drop_expired_tokens()?;
-        self.put(Family::Registry, place, &JoinTokenRow { used: None, ..token.clone() });
+        self.put(Family::Registry, place, &JoinTokenRow { used: None, admitted: Vec::new(), ..token.clone() });
         Ok(Outcome::Done)
     }
 
@@ -285,7 +285,7 @@ impl<V: View> Apply<'_, V> {
     pub(crate) fn consume_join_token(&mut self, consume: &ConsumeJoinToken) -> Result<Outcome, StateError> {
         let place = row_keys::join_token(&consume.hash);
         let token: Option<JoinTokenRow> = self.read(Family::Registry, &place)?;
-        let valid = token.filter(|token| token.expires > self.now && token.used.is_none());
+        let valid = token.filter(|token| token.expires > self.now && token.used.is_none() && token.names.is_empty());
         let Some(token) = valid else {
             return Ok(refuse(RefusalKind::InvalidToken, "the token is unknown, used or expired"));
         };
@@ -308,19 +308,22 @@ impl<V: View> Apply<'_, V> {
         let Some(mut token) = token.filter(|token| token.record.expires > self.now) else {
             return invalid("the token is unknown, withdrawn or expired");
         };
-        if let Some(used) = &token.record.used {
-            let node: Option<NodeRow> = self.read(Family::Registry, &row_keys::node(used.node))?;
-            return match node.filter(|_| used.public_key == public_key) {
-                Some(row) => Ok(Outcome::Node(row.node)),
-                None => invalid("the token has admitted another node"),
-            };
+        let name = &admit.register.node.name;
+        match token.record.earlier_use(name, public_key) {
+            Err(why) => return invalid(why),
+            Ok(Some(node)) => {
+                let row: Option<NodeRow> = self.read(Family::Registry, &row_keys::node(node))?;
+                return row
+                    .map_or_else(|| invalid("the token has admitted another node"), |row| Ok(Outcome::Node(row.node)));
+            }
+            Ok(None) => {}
         }
         if !admit.register.node.roles.iter().all(|role| token.record.roles.contains(role)) {
             return invalid("the token is for other roles");
         }
         let outcome = self.register_node(&admit.register)?;
         if let Outcome::Node(node) = &outcome {
-            token.record.used = Some(UsedToken { node: node.node, public_key });
+            token.record.note_use(name, UsedToken { node: node.node, public_key });
             self.batch.put(Family::Registry, place, token.encode());
         }
         Ok(outcome)

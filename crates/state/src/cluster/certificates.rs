@@ -4,10 +4,12 @@
 //! number leaves it once its certificate would have ended.
 
 use crate::StateError;
+use crate::machine::TIME_GAP_MS_MAX;
 use crate::machine::apply::{Apply, decided, refuse};
 use crate::store::row_keys;
 use crate::store::rows::{self, NodeRow};
 use crate::store::{Family, KeyRange, View};
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{
     CertificateRow, DenyNode, OPERATOR_NODE_MIN, Outcome, REVOKED_CERTIFICATES_MAX, RefusalKind, RevokedCertificate,
 };
@@ -16,8 +18,13 @@ use plinth_protocol::meta::{
 const ENDED_AT_ONCE: usize = 100;
 
 impl<V: View> Apply<'_, V> {
-    fn now_s(&self) -> u64 {
-        self.date_ms() / 1000
+    /// Returns the time before which certificates have surely ended. A false jump of the time must not undo a revocation, and one
+    /// of up to a day is not held.
+    fn ended_before_s(&self) -> Result<u64, StateError> {
+        Ok(match self.has_feature(Feature::CorrectedTime)? {
+            true => self.earliest_date_ms().saturating_sub(TIME_GAP_MS_MAX) / 1000,
+            false => self.date_ms() / 1000,
+        })
     }
 
     /// Writes a certificate down. The first one of a node also tells its key; one of another key is refused.
@@ -52,9 +59,10 @@ impl<V: View> Apply<'_, V> {
 
     fn drop_ended_certificates(&mut self) -> Result<(), StateError> {
         let range = KeyRange::of_prefix(&[row_keys::registry::CERTIFICATE]);
+        let ended_before_s = self.ended_before_s()?;
         for (place, row) in self.scan(Family::Registry, &range, ENDED_AT_ONCE)? {
             let certificate: CertificateRow = rows::decode(Family::Registry, &row)?;
-            if certificate.valid_until_s < self.now_s() {
+            if certificate.valid_until_s < ended_before_s {
                 self.batch.delete(Family::Registry, place);
             }
         }
@@ -66,12 +74,12 @@ impl<V: View> Apply<'_, V> {
         let Some(row) = self.read::<CertificateRow>(Family::Registry, &row_keys::certificate(serial))? else {
             return Ok(refuse(RefusalKind::NoSuchCertificate, format!("there is no certificate {serial:032x}")));
         };
-        let now_s = self.now_s();
+        let ended_before_s = self.ended_before_s()?;
         let revoked = &mut header.record.revoked;
         if revoked.iter().any(|known| known.serial == serial) {
             return Ok(Outcome::Done);
         }
-        revoked.retain(|known| known.valid_until_s >= now_s);
+        revoked.retain(|known| known.valid_until_s >= ended_before_s);
         if revoked.len() >= REVOKED_CERTIFICATES_MAX {
             return Ok(refuse(RefusalKind::Invalid, "4,096 certificates are revoked already; deny their nodes"));
         }

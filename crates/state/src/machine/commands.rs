@@ -169,7 +169,7 @@ commands! { apply, request, whole:
         CommitPlan(commit) => System, NOBODY, LayoutPlans, apply.commit_plan(commit);
         RecordVoter(voter) => System, NOBODY, Base, apply.record_voter(voter);
         AnnounceAddress(announced) => System, NODES, AnnouncedAddresses, apply.announce_address(announced);
-        CreateJoinToken(token) => System, OPERATORS, Base, apply.create_join_token(token);
+        CreateJoinToken(token) => System, OPERATORS, if token.names.is_empty() { Base } else { ProfileEditions }, apply.create_join_token(token);
         ConsumeJoinToken(consume) => System, METADATA, Base, apply.consume_join_token(consume);
         AdmitNode(admit) => System, METADATA, RecordedCertificates, apply.admit_node(admit);
         RevokeJoinToken(hash) => System, OPERATORS, RecordedCertificates, apply.revoke_join_token(hash);

@@ -236,8 +236,14 @@ mod tests {
             created: HybridTime::from_millis(1),
             description: None,
         };
-        let token =
-            JoinTokenRow { hash: [0; 32], expires: HybridTime::from_millis(1), roles: vec![Role::Gateway], used: None };
+        let token = JoinTokenRow {
+            hash: [0; 32],
+            expires: HybridTime::from_millis(1),
+            roles: vec![Role::Gateway],
+            used: None,
+            names: Vec::new(),
+            admitted: Vec::new(),
+        };
         for command in [
             Command::Iam(IamCommand::CreateAccessKey(key)),
             Command::Cluster(ClusterCommand::CreateJoinToken(token)),

@@ -16,6 +16,7 @@ use plinth_protocol::iam::secrets::NEW_SECRETS_MAX;
 use plinth_protocol::iam::{ACTOR_BYTES_MAX, Acl, ENTITY_BYTES_MAX, ENTITY_NAME_BYTES_MAX};
 use plinth_protocol::keys::destruction::SHRED_BUCKETS_MAX;
 use plinth_protocol::keys::rotation::ENVELOPES_MAX;
+use plinth_protocol::meta::are_token_names;
 use plinth_protocol::meta::{
     ADDRESS_BYTES_MAX, BucketCommand, CONDEMNED_AT_A_TIME_MAX, ChangePlacement, ClusterCommand, Command,
     CompleteUpload, Condemn, CopyStep, CreateBucket, ErasureCommand, FILL_INS_MAX, FINISHED_DELETES_MAX, FilledIn,
@@ -234,6 +235,7 @@ fn check_command(command: &Command) -> Checked {
         // The id of a grant is not counted up. Apply takes only a node or a grant that it knows.
         Command::Cluster(ClusterCommand::RegisterWriter(_)) => Ok(()),
         Command::Cluster(ClusterCommand::Found(founding)) => check_founding(founding),
+        Command::Cluster(ClusterCommand::CreateJoinToken(token)) => check_that(are_token_names(&token.names), "names"),
         Command::Cluster(ClusterCommand::RegisterNode(register)) => check_node(register),
         Command::Cluster(ClusterCommand::AdmitNode(admit)) => check_node(&admit.register),
         Command::Cluster(ClusterCommand::RecordCertificate(row)) => {
@@ -275,7 +277,6 @@ fn check_command(command: &Command) -> Checked {
         | Command::Cluster(ClusterCommand::RaiseRules(_))
         | Command::Cluster(ClusterCommand::SetNodeState(_))
         | Command::Cluster(ClusterCommand::SetVoters(_))
-        | Command::Cluster(ClusterCommand::CreateJoinToken(_))
         | Command::Cluster(ClusterCommand::ConsumeJoinToken(_))
         | Command::Cluster(ClusterCommand::RevokeJoinToken(_))
         | Command::Cluster(ClusterCommand::RevokeCertificate(_))

@@ -491,7 +491,14 @@ fn registry_rows_are_those_of_the_golden_file() {
     };
     let numbered = BucketRow { attempt: Some(3 << 16 | 1), reopening: true, ..bucket.clone() };
     let used = Some(UsedToken { node: NodeId(1), public_key: [4; 32] });
-    let token = JoinTokenRow { hash: [7; 32], expires: HybridTime(5), roles: vec![Role::Meta], used: None };
+    let token = JoinTokenRow {
+        hash: [7; 32],
+        expires: HybridTime(5),
+        roles: vec![Role::Meta],
+        used: None,
+        names: Vec::new(),
+        admitted: Vec::new(),
+    };
     let used_token = JoinTokenRow { used, ..token.clone() };
     assert_golden(
         "meta_registry_rows.hex",
@@ -659,7 +666,14 @@ fn system_commands_are_those_of_the_golden_file() {
     };
     let disk_state =
         SetDiskState { disk: DiskId(9), state: Some(State::Up), used_bytes: Some(5), quarantined: Some(3) };
-    let token = JoinTokenRow { hash: [7; 32], expires: HybridTime(5), roles: vec![Role::Meta], used: None };
+    let token = JoinTokenRow {
+        hash: [7; 32],
+        expires: HybridTime(5),
+        roles: vec![Role::Meta],
+        used: None,
+        names: Vec::new(),
+        admitted: Vec::new(),
+    };
     let register = RegisterNode { node: full_node(), public_key: Some([4; 32]) };
     let voter = VoterRecord { node: NodeId(1), log: 2, boot: 3, floor: 4, session: None };
     let [create_job, lease_job, report_job, control_job] = job_commands();

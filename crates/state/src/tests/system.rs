@@ -581,6 +581,8 @@ fn join_tokens_work_once_before_their_expiry_for_their_roles() {
         expires: HybridTime::from_millis(ms),
         roles: vec![Role::Storage, Role::Meta],
         used: None,
+        names: Vec::new(),
+        admitted: Vec::new(),
     };
     let consume = |hash: u8, role| {
         Command::Cluster(ClusterCommand::ConsumeJoinToken(ConsumeJoinToken { hash: [hash; 32], roles: vec![role] }))

@@ -15,6 +15,8 @@ fn token(system: &Replica<MemoryStore>) -> Command {
         expires,
         roles: vec![Role::Storage],
         used: None,
+        names: Vec::new(),
+        admitted: Vec::new(),
     }))
 }
 
@@ -121,9 +123,13 @@ fn the_first_certificate_tells_a_nodes_key_and_another_key_is_refused() {
     let operator = CertificateRow { operator: Some("mai".into()), ..certificate(4, OPERATOR_NODE_MIN + 3, 6) };
     assert_eq!(record(&mut system, operator), Outcome::Done);
     assert_eq!(listed(&system).certificates.iter().map(|row| row.serial).collect::<Vec<_>>(), [1, 2, 4]);
-    system.now_ms += (DAY_S + 1) * 1000;
     let later = CertificateRow { valid_until_s: START_MS / 1000 + 9 * DAY_S, ..certificate(5, 2, 5) };
-    record(&mut system, later);
+    // An ended one stays for another day, which a false jump of the time could explain.
+    for (step_s, count) in [(DAY_S - 60, 4), (DAY_S - 60, 4), (180, 1)] {
+        system.now_ms += step_s * 1000;
+        record(&mut system, later.clone());
+        assert_eq!(listed(&system).certificates.len(), count);
+    }
     assert_eq!(listed(&system).certificates.iter().map(|row| row.serial).collect::<Vec<_>>(), [5], "ended ones go");
 }
 
@@ -136,9 +142,11 @@ fn a_revoked_serial_number_reaches_every_node_with_the_map_until_it_would_have_e
     assert_eq!((outcome, bumps, map(&system).revoked_certificates), (Outcome::Done, 1, vec![1]));
     assert_eq!(moved(&mut system, Command::Cluster(ClusterCommand::RevokeCertificate(1))).1, 0, "twice is once");
     assert_eq!(listed(&system).revoked.len(), 1);
-    system.now_ms += (DAY_S + 1) * 1000;
     let later = CertificateRow { valid_until_s: START_MS / 1000 + 9 * DAY_S, ..certificate(2, 3, 6) };
-    record(&mut system, later);
+    for _ in 0..3 {
+        system.now_ms += (DAY_S - 60) * 1000;
+        record(&mut system, later.clone());
+    }
     system.run(Command::Cluster(ClusterCommand::RevokeCertificate(2)));
     assert_eq!(map(&system).revoked_certificates, [2]);
 }

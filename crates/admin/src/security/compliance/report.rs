@@ -123,10 +123,10 @@ fn show(report: ComplianceReport, last: &str) -> Report<ComplianceReport> {
         Exit::Done
     };
     let row = |item: &ControlItem| {
-        let why = if matches!(item.result, ControlResult::Fail | ControlResult::NotChecked) {
-            item.evidence.join("; ")
-        } else {
-            String::new()
+        let why = match item.result {
+            ControlResult::Fail | ControlResult::NotChecked => item.evidence.join("; "),
+            ControlResult::Pass | ControlResult::Attested => String::new(),
+            _ => item.lacks.clone(),
         };
         vec![item.id.clone(), page::words(item.result)[0].into(), item.title.clone(), why]
     };

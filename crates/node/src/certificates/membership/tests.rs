@@ -61,6 +61,8 @@ async fn admission(authority: Authority, token: Option<JoinToken>) -> (Admission
                 expires: HybridTime::from_millis(u64::MAX >> 16),
                 roles: vec![Role::Storage],
                 used: None,
+                names: Vec::new(),
+                admitted: Vec::new(),
             }),
             _ => Reply::Absent(RefusalKind::InvalidToken),
         })
