@@ -156,7 +156,7 @@ class TestInit:
             (sound.replace("10.0.0.1", "10.0.0"), ["cluster.toml:4"]),
             (sound.replace('"meta", ', ""), ["1, 3 or 5"]),
             (sound.replace("/d0", "d0"), ["does not begin with /"]),
-            ('code = "4+2"\n' + sound, ["failure domains"]),
+            ('code = "4+2"\n' + sound, ["needs 6 disks"]),
         ):
             (shell.home / "cluster.toml").write_text(text)
             message = shell.json("init", "--file", "cluster.toml", wanted=2)["message"]
