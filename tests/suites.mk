@@ -74,7 +74,7 @@ rust-clients: build-packages ## Build the driver of the aws-sdk-s3 and object_st
 faults: $(if $(ARGS),programs client-tools lance-tools system-tools,faults-shared faults-alone faults-system system-alone) ## Kill processes of a real cluster under load, count what was acknowledged, trace the disk path
 	$(if $(ARGS),$(call faults-with,alone or not alone))
 
-faults-shared: programs client-tools lance-tools
+faults-shared: programs client-tools lance-tools monitoring-tools
 	$(call faults-with,not system and not alone) -n $(WORKERS)
 
 faults-alone: programs $(VENV)/ready

@@ -72,7 +72,8 @@ const FOLDER_FILES_MAX: usize = 25;
 const FUNCTION_LINES_MAX: usize = 70;
 
 /// The only files that may say `unsafe`, each with what it needs it for.
-const UNSAFE_FILES: [(&str, &str); 9] = [
+const UNSAFE_FILES: [(&str, &str); 10] = [
+    ("crates/node/src/clock.rs", "the state of the kernel's clock, which no crate in use wraps"),
     ("crates/node/src/usage.rs", "counters in a mapped file"),
     ("crates/memory/src/buffer.rs", "block-aligned memory"),
     ("crates/gateway/src/hashing/lanes.rs", "vector instructions, after asking whether the processor has them"),

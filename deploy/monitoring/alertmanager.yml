@@ -26,6 +26,9 @@ inhibit_rules:
   - source_matchers: ['alertname="PlinthNodeDown"']
     target_matchers: ['alertname="PlinthHealthCheck"', 'code=~"M108|R301"']
     equal: [cluster]
+  - source_matchers: ['alertname="PlinthDomainDown"']
+    target_matchers: ['alertname="PlinthHealthCheck"', 'code="N204"']
+    equal: [cluster]
   # Without a quorum, gateways fail and nothing is repaired.
   - source_matchers: ['alertname="PlinthMetadataQuorumLost"']
     target_matchers: ['alertname=~"Plinth(S3ErrorsHigh|S3LatencyHigh|MetadataQuorumAtRisk|MetadataSlow|RepairStalled)"']

@@ -77,6 +77,7 @@ OVERVIEW = {
         names("Codes of plinth status", value("health_check", "code, severity") + " == 1", "none"),
         names("Alerts", value("ALERTS", "alertname, cause, instance", 'alertstate="firing"'), "none"),
         graph("Nodes", "short", f"sum by (state) ({value('node_state', 'node, state')}) > 0", scraped=total("up")),
+        names("Failure domains that are down", value("domain_down", "domain") + " == 1", "none"),
         graph("Disks", "short", value("disks", "state") + " > 0"),
         graph("Nodes that are ready", "short", total("node_ready", "mode")),
     ],

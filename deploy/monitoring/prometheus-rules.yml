@@ -107,6 +107,15 @@ groups:
           summary: "{{ $labels.instance }} is down: the cluster tolerates fewer further failures"
           runbook_url: docs/operations/runbooks.md#plinthnodedown
 
+      - alert: PlinthDomainDown
+        expr: max by (cluster, domain) (plinth_domain_down) == 1
+        for: 3m
+        keep_firing_for: 1m
+        labels: { severity: warning, code: N204 }
+        annotations:
+          summary: "The failure domain {{ $labels.domain }} is down: the loss of another one may stop reads and writes"
+          runbook_url: docs/operations/runbooks.md#plinthdomaindown
+
       - alert: PlinthDiskFailed
         expr: max by (cluster, instance, disk) (plinth_disk_state{state="fenced"}) == 1
         for: 3m

@@ -13,6 +13,7 @@ alerting:
 scrape_configs:
   # Rules and dashboards expect this name. More clusters go into the same job.
   - job_name: plinth
+    # With `observability.tls_certificate`, add `scheme: https` and `tls_config: { ca_file: s3-ca.crt }`.
     # Every node's `observability.listen`, with the names that `plinth status` and `plinth node list` print.
     static_configs:
       - { targets: ["10.0.0.1:9102"], labels: { cluster: plinth, instance: g1 } }

@@ -125,13 +125,14 @@ class Programs:
         )
 
     @contextlib.contextmanager
-    def prometheus(self, targets, rules, alertmanager=None):
+    def prometheus(self, targets, rules, alertmanager=None, **job):
         """The configuration that ships, with these addresses by node, these rules, and a scrape every second."""
         config = read("prometheus.yml")
         config["global"] = {"scrape_interval": "1s", "evaluation_interval": "1s"}
         config["scrape_configs"][0]["static_configs"] = [
             {"targets": [address], "labels": {"cluster": CLUSTER, "instance": name}} for name, address in targets.items()
         ]
+        config["scrape_configs"][0] |= job
         config["alerting"]["alertmanagers"][0]["static_configs"][0]["targets"] = [alertmanager] if alertmanager else []
         self.write(config["rule_files"][0], {"groups": [{"name": "plinth", "rules": rules}]})
         words = [f"--config.file={self.write('prometheus.yml', config)}", f"--storage.tsdb.path={self.folder / 'series'}"]

@@ -20,7 +20,7 @@ from monitoring import FOLDER, ROOT, fetch, metrics_in, queries, without_variabl
 
 ALERTS = (
     "DataUnrecoverable MetadataQuorumLost MetadataQuorumAtRisk RedundancyCritical RepairStalled S3ErrorsHigh S3LatencyHigh NodeDown "
-    "DiskFailed CapacityLow IntegrityErrors MetadataSlow SafetyNetStale ScrapeAbsent HealthCheck"
+    "DomainDown DiskFailed CapacityLow IntegrityErrors MetadataSlow SafetyNetStale ScrapeAbsent HealthCheck"
 )
 # The machine may be busy with other tests. Alertmanager forgets an alert after 300 s.
 until = functools.partial(polling.until, seconds=280)

@@ -188,6 +188,18 @@ class TestProvoked(monitoring.WithPrograms):
             self.cluster.start(self.nodes("s1", "s2", "s3"))
             self.resolves(*self.wanted)
 
+    @provokes("DomainDown")
+    def test_a_rack_goes_down(self):
+        self.found(storage=4)
+        self.start()
+        for name in "s3", "s4":
+            self.cluster.command("node", "set-domain", name, "rack2")
+        for node in self.nodes("s3", "s4"):
+            node.kill()
+        self.fires("DomainDown", domain="rack2")
+        self.cluster.start(self.nodes("s3", "s4"))
+        self.resolves("DomainDown")
+
     @provokes("MetadataQuorumAtRisk", "MetadataQuorumLost")
     @pytest.mark.parametrize("survivor", ["leader", "follower"])
     def test_voters_die_and_somebody_is_paged(self, survivor):

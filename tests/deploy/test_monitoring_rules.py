@@ -80,6 +80,7 @@ CASES = [
     Case("S3LatencyHigh", None, first_bytes("GetObject", "+2", ("+2", "+0"))),
     Case("S3LatencyHigh", None, first_bytes("PutObject", "+100", ("+100", "+0"))),
     Case("NodeDown", 3, {'plinth_node_state{node="s1", state="down", instance="m1"}': (0, 1)}, S1),
+    Case("DomainDown", 3, {'plinth_domain_down{domain="rack2", instance="m1"}': (0, 1)}, {"domain": "rack2"}),
     Case("NodeDown", None, {'plinth_node_state{node="s1", state="retired", instance="m1"}': (0, 1)}),
     Case("DiskFailed fenced", 3, {'plinth_disk_state{state="fenced", instance="s1", disk="s1/d0"}': (0, 1)}, DISK),
     Case("DiskFailed missing", 3, {'plinth_disks{state="down"}': (0, 1), 'plinth_disks{state="node_down"}': (1, 1)}),

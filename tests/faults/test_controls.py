@@ -24,7 +24,9 @@ from test_kms import seeing_swap, write_secret
 
 CATALOGUE = tomllib.loads((pathlib.Path(__file__).parents[2] / "crates/admin/src/security/compliance/controls.toml").read_text())
 # By the test that breaks them.
-PEOPLE, NODES, REQUESTS, AGES = "C01 C02 C03 C05 C08 C15 C45", "C07 C24 C29 C34 C35 C41 C43", "C09 C10 C11 C17 C28 C47 C51", "C12 C21"
+PEOPLE, NODES, REQUESTS, AGES = "C01 C02 C03 C05 C08 C15 C45", "C07 C24 C29 C34 C41 C43", "C09 C10 C11 C17 C28 C47 C51", "C12 C21"
+# test_profile_demands.py breaks these.
+DEMANDS = "C23 C36"
 
 
 def report(operator, *options):
@@ -40,7 +42,7 @@ def expect(operator, result, controls, *options):
 
 def test_no_control_passes_without_a_test_that_breaks_it():
     can_pass = {name for name, it in CATALOGUE.items() if "checks" in it and "lacks" not in it}
-    assert can_pass == set(f"{PEOPLE} {NODES} {REQUESTS} {AGES}".split())
+    assert can_pass == set(f"{PEOPLE} {NODES} {REQUESTS} {AGES} {DEMANDS}".split())
 
 
 @pytest.mark.seconds(30)
@@ -81,7 +83,8 @@ def test_the_controls_of_nodes(new_cluster, request, tmp_path):
         domain.run("drill")
         archive(cluster)
         expect(cluster, "pass", NODES)
-        expect(cluster, "partial", "C36 C37")
+        expect(cluster, "pass", "C36")
+        expect(cluster, "partial", "C35 C37")
     expect(cluster, "fail", "C35")
     connect(cluster).put_object(Bucket="lake", Key="true")
     gateway.stop()

@@ -10,8 +10,10 @@ import shutil
 import subprocess
 
 import pytest
+import yaml
 
 import loopback
+import monitoring
 from cluster import SEGMENT_MIB, Cluster, Node, answer_of
 from daemons import needs_address
 from people import approved, attempt, by
@@ -37,7 +39,14 @@ class Service(Cluster):
         self.host, self.ports_given = loopback.HOST, 0
         self.base_port = free_ports(MACHINES[0])
         self.siem = Siem(tools, self)
+        self.siem_process = contextlib.ExitStack()
         self.proposal = None
+        self.authority = folder / "cluster/admin/s3-ca.crt"
+        # The nodes run a link to the program, which an upgrade can replace.
+        self.installed = folder / "plinth"
+        subprocess.run(["cp", "--link", plinth, self.installed], capture_output=True)
+        if not self.installed.exists():
+            shutil.copy(plinth, self.installed)
 
     def home(self, person):
         return self.folder / "homes" / person
@@ -65,11 +74,15 @@ class Service(Cluster):
         self.access_key, self.profile = facts["access_key"], facts["profile"]
         for name, folder in self.key_folders():
             shutil.copytree(self.folder / "cluster/operators" / name, folder, dirs_exist_ok=True)
-        self.nodes = [Node(self.plinth, self.folder, node) for node in facts["nodes"]]
+        self.nodes = [Node(str(self.installed), self.folder, node) for node in facts["nodes"]]
         for node in self.nodes:
             node.settings = {"PLINTH__STORAGE__SEGMENT_BYTES": str(SEGMENT_MIB << 20)}
             node.start()
         until(lambda: len(attempt(self.of("long"), "disk", "list")[1].get("items", [])) == 3, "all disks are listed", 60)
+
+    def restart_siem(self):
+        self.siem_process.close()
+        self.siem_process.enter_context(self.siem.running())
 
     def type(self, person, line):
         """Runs a command of the page, and returns its exit code and its JSON."""
@@ -97,11 +110,14 @@ class Service(Cluster):
             assert code == (4 if "--because" in line else 8 if line.startswith("compliance report") else 0), (line, answer)
             if line.startswith("init "):
                 self.begin(answer)
+            elif line.startswith("key create") and code == 0:
+                self.key = answer["access_key"], answer["secret_key"]
             elif line.startswith("layout plan"):
                 self.wait_ready()
             elif line.startswith("ca status"):
                 shutil.copy(self.folder / "clients.crt", self.siem.folder)
-                stack.enter_context(self.siem.running())
+                stack.enter_context(self.siem_process)
+                self.restart_siem()
 
 
 @pytest.fixture
@@ -109,6 +125,7 @@ def service(plinth, request, tmp_path, monkeypatch):
     needs_address(MACHINES[0], "machines need addresses of their own")
     with configured(SoftHsm(tmp_path, monkeypatch), tmp_path), contextlib.ExitStack() as stack:
         cluster = Service(plinth, tmp_path, request.config.getoption("tools"))
+        monkeypatch.setenv("SSL_CERT_FILE", str(cluster.authority))
         stack.callback(cluster.kill_all)
         cluster.follow_page(stack)
         yield cluster
@@ -127,6 +144,21 @@ def test_the_page_leads_to_a_signed_report_without_a_restart(service):
     owners = str([it["owner"] for it in officer.command("cert", "list")["items"]])
     assert all(name in owners for name, _ in service.key_folders())
     until(lambda: "SetProfile" in json.dumps(service.siem.messages()), "the SIEM has the records", 30)
+
+
+def test_prometheus_scrapes_every_node_as_the_page_says(service, request):
+    folder = service.folder / "prometheus"
+    folder.mkdir()
+    shutil.copy(service.authority, folder)
+    job = yaml.safe_load(PAGE.split("```yaml\n")[1].split("```")[0])
+    targets = {node.name: node.health.removeprefix("https://") for node in service.nodes}
+    programs = monitoring.Programs(request.config.getoption("tools"), folder)
+    with programs.prometheus(targets, list(monitoring.rules().values()), **job) as prometheus:
+        until(lambda: len(prometheus.query("up == 1")) == len(targets), "all nodes are scraped", 30)
+        until(lambda: len(prometheus.query("plinth_domain_down == 0")) == len(MACHINES), "all racks are up", 30)
+        for name in "m2", "s2", "g2":
+            service.node(name).kill()
+        until(lambda: "rack2 is down" in json.dumps(prometheus.ask("alerts")), "an alert about the rack is pending", 90)
 
 
 def test_a_gateway_joins_with_the_first_ca_and_the_shared_settings(service):
@@ -224,6 +256,8 @@ def test_twenty_nodes_join_with_one_approval(service):
 
 def test_changed_settings_are_taken_by_a_restart_in_turn(service):
     long, restart = service.of("long"), ["upgrade", "start", "--settings", "--settle", "0s", "--accept", "B804"]
+    # The page starts the nodes before the syslog server trusts them, and they try again after a pause.
+    until(lambda: "A903" not in codes(long), "the nodes reach the syslog server", 60)
     assert "nothing to restart" in str(long.command(*restart, wanted=8)["items"])
     changed = [node for node in service.nodes if node.name != "g3"]
     for node in changed:

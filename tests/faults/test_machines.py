@@ -118,7 +118,9 @@ class TestClones:
         old.stop()
         late.stop()
         with running(clone(cluster, old)):
-            until(lambda: combined.outcome(s3.put_object, Bucket=BUCKET, Key="probe", Body=b"") == 200, "two voters serve", 60)
+            # A request that was waiting can succeed a second before the gateway's next ping finds the majority, and lets new ones in.
+            for _ in range(2):
+                until(lambda: combined.outcome(s3.put_object, Bucket=BUCKET, Key="probe", Body=b"") == 200, "two voters serve", 60)
             objects["probe"] = b""
             put_more(s3, objects, 5, 100)
             keeper.kill()

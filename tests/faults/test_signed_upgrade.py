@@ -50,3 +50,26 @@ def test_only_a_signed_program_is_run(new_cluster, plinth, tmp_path):
     assert code == 8 and "not the program that" in str(answer) and not mark.exists()
     install(program)
     assert obstacle() is None and mark.exists()
+
+
+@pytest.mark.seconds(10)
+def test_a_replaced_release_key_counts_without_a_restart(new_cluster, plinth, tmp_path):
+    cluster, sums, installed = new_cluster(single=True), tmp_path / "SHA256SUMS", tmp_path / "plinth"
+    (node,) = cluster.nodes
+    node.plinth = shutil.copy(plinth, installed)
+    (node.folder / "conf.d").mkdir()
+
+    def trust(name):
+        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", tmp_path / name], check=True)
+        key = (tmp_path / f"{name}.pub").read_text().strip()
+        (node.folder / "conf.d/release.toml").write_text(f'[security]\nrelease_key = "{key}"\nrelease_checksums = "{sums}"\n')
+
+    trust("old")
+    cluster.start([node])
+    installed.unlink()
+    shutil.copy(plinth, installed)
+    trust("new")
+    sums.write_text(f"{hashlib.sha256(installed.read_bytes()).hexdigest()}  plinth\n")
+    for signer, is_refused in ("old", True), ("new", False):
+        sign(tmp_path / signer, sums)
+        assert ("is not signed" in str(cluster.command("upgrade", "status")["items"])) == is_refused

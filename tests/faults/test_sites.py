@@ -401,6 +401,8 @@ def test_a_standby_follows_nothing_that_its_enforced_profile_forbids(new_cluster
     hanoi.command("account", "set", "sales", "--key-lifetime-days", 0)
     endless = hanoi.command("key", "create", "--account", "sales")
     endless = endless["access_key"], endless["secret_key"]
+    # The profile takes a user's key only if it ends in time.
+    hanoi.command("account", "set", "sales", "--key-lifetime-days", 90)
     s3, user = client_of(hanoi, endless), new_user(iam_of(hanoi, endless), "loader")
     combined.make_bucket(s3, "open", {"k": b"k", "denied": b"d"})
     s3.delete_public_access_block(Bucket="open")

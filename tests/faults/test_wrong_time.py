@@ -187,6 +187,27 @@ class TestWrongClocks:
 class TestLongJumps:
     client = "long jumps of the time"
 
+    def test_an_outage_before_the_correction_lets_no_unsent_version_cover_a_newer_one(self, new_pair):
+        hanoi, saigon = new_pair().begin({"k": b"before"})
+        boot_ahead(hanoi.cluster, 7)
+        hanoi.put("k", b"unsent")
+        hanoi.put("new", b"unsent too")
+        hanoi.cluster.kill_all()
+        saigon.fail_over("--incomplete")
+        saigon.comes_to_take_writes()
+        saigon.put("k", b"newer")
+        let_pass(15, "the outage makes the unsent versions seem so much later")
+        hanoi.cluster.start(hanoi.cluster.nodes)
+        await_reasons(hanoi.cluster, ["M120"])
+        hanoi.cluster.command("clock", "correct")
+        hanoi.follow()
+        hanoi.fail_back()
+        hanoi.comes_to_take_writes()
+        saigon.comes_to_serve(hanoi.contents())
+        assert (hanoi.get("k"), hanoi.get("new")) == (b"newer", b"unsent too")
+        (hidden,) = hanoi.status("--keys")["unsent"]
+        assert hanoi.get("k", VersionId=hidden.split("versionId=")[1]) == b"unsent"
+
     def test_no_certificate_is_forgotten_and_no_revocation_undone(self, new_cluster, tmp_path):
         cluster, _ = started(new_cluster)
         made = {name: cluster.command("cert", "operator", name, "--days", 30, "--out", tmp_path / name) for name in ("mai", "lan")}

@@ -12,6 +12,7 @@ pub(crate) mod packs;
 pub(crate) mod placement;
 pub(crate) mod pools;
 pub(crate) mod racks;
+mod remains;
 pub mod requests;
 pub(crate) mod shards;
 pub(crate) mod upgrade;

@@ -131,7 +131,7 @@ operations! { operator, it:
         StopNode => NodeChange, nodes::demo_node(operator, AdminRequest::StopNode(it.name.clone()));
         StartNode => NodeChange, nodes::demo_node(operator, AdminRequest::StartNode(it.name.clone()));
         CheckStop => StopCheck, stripes::stop_check(operator, &it.names);
-        RemoveNode => NodeChange, disks::node_remove(operator, &it.name, &it.more);
+        RemoveNode => NodeChange, disks::node_remove(operator, it);
         DenyNode => NodeChange, certificates::node_deny(operator, &it.name, true, it.lasts);
         UndenyNode => NodeChange, certificates::node_deny(operator, &it.name, false, None);
 

@@ -68,6 +68,8 @@ pub struct PullOptions {
     pub is_anew: bool,
     /// Most bytes a second that are read from the cluster.
     pub bytes_per_s: Option<u64>,
+    /// Whether the agent's keys are on an encrypted drive, for the cluster's compliance report.
+    pub is_encrypted: Option<bool>,
 }
 
 /// Makes one backup, and tells the cluster how that has ended. `client` needs a grant of the role `backup`.
@@ -88,7 +90,7 @@ pub async fn pull_with_progress(
     let is_full = matches!(pulled, Err(PullError::Repository(RepositoryError::Full(_))));
     // After another failure, the repository may be unreachable, or hold another cluster.
     if (pulled.is_ok() || is_full)
-        && let Err(error) = report_repository(client, repository, is_full).await
+        && let Err(error) = report_repository(client, repository, is_full, options.is_encrypted).await
     {
         tracing::warn!(%error, "the cluster was not told what the repository has");
     }
@@ -141,13 +143,19 @@ async fn pull_own_range(
 }
 
 /// Tells the cluster which shards and times the repository can restore, and how full it is.
-async fn report_repository(client: &Client, repository: &Repository, is_full: bool) -> Result<(), PullError> {
+async fn report_repository(
+    client: &Client,
+    repository: &Repository,
+    is_full: bool,
+    is_encrypted: Option<bool>,
+) -> Result<(), PullError> {
     if !client.map().has(Feature::BackupRanges) {
         return Ok(());
     }
     let periods = periods_of(repository).await?;
     let used_percent = if is_full { Some(100) } else { repository.fullness().map(|fullness| fullness.percent()) };
-    send_report(client, RepositoryReport { periods, used_percent }).await
+    let is_encrypted = is_encrypted.filter(|_| client.map().has(Feature::ProfileEditions));
+    send_report(client, RepositoryReport { periods, used_percent, is_encrypted }).await
 }
 
 /// Tells the cluster which times a repository can still restore after a prune. Only a backup measures how full it is.
@@ -238,7 +246,7 @@ impl Pull<'_> {
         self.report_level(&standings).await?;
         // Without a report, the cluster takes a confirmed backup for one of all shards.
         if !self.span.is_whole() && standings.iter().all(|(_, row)| row.repository.is_none()) {
-            report_repository(self.client, self.repository, false).await?;
+            report_repository(self.client, self.repository, false, self.options.is_encrypted).await?;
         }
         let (manifest, why_full) = match last {
             None => (self.full(None).await?, Some("it is the first backup".into())),

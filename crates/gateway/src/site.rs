@@ -7,6 +7,7 @@ use http_body::Body as _;
 use hyper::body::Incoming;
 use plinth_client::{Client, Standby};
 use plinth_protocol::bucket::names::is_bucket_name;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::replication::COPIES_MAX;
 use plinth_protocol::site::calls::{
@@ -136,7 +137,9 @@ async fn greet(client: &Client, site: &SiteRow, theirs: Position, progress: Site
     }
     let SiteState { accepted, peer_paired_s, .. } = client.site(false).await?.state;
     let position = site.position.shown();
+    let map = client.map();
     Ok(Greeting {
+        profile: map.has(Feature::ProfileEditions).then(|| map.security().profile.unwrap_or(0)),
         position,
         accepted,
         paired_s: site.paired_s,

@@ -6,6 +6,7 @@
 //! completes that was submitted after the write's completion. A write that asks to be `durable` is durable when it
 //! completes itself.
 
+pub mod fuzz;
 pub(crate) mod stall;
 
 use bytes::Bytes;

@@ -51,7 +51,7 @@ pub(crate) const KIND_MOUNT: u8 = 2;
 pub(crate) const MOUNT_BODY_BYTES: usize = 8;
 pub(crate) const RECORD_MAGIC: [u8; 8] = *b"PLNREC1\n";
 pub(crate) const RECORD_VERSION: u16 = 1;
-const HEAD_CRC_OFFSET: usize = 124;
+pub(crate) const HEAD_CRC_OFFSET: usize = 124;
 
 /// The place of a record in the one order of its disk: unique, ascending, with gaps at mounts.
 /// 0 stands before the first record.

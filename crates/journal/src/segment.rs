@@ -38,7 +38,7 @@ pub const SEGMENT_BYTES_MAX: u32 = 1 << 30;
 
 const SEGMENT_MAGIC: [u8; 8] = *b"PLNSEG1\n";
 const SEGMENT_VERSION: u16 = 1;
-const CRC_OFFSET: usize = 124;
+pub(crate) const CRC_OFFSET: usize = 124;
 const NO_SEGMENT: u32 = u32::MAX;
 
 /// Returns where records must end in a segment of `segment_bytes`: before the second head.

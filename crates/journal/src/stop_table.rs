@@ -77,7 +77,17 @@ pub(crate) fn encode(
 /// Reads the table of this mount from the super area: the last durable sequence, and what the segments' heads would say.
 pub(crate) fn decode(area: &[u8], superblock: &Superblock) -> Option<(Sequence, BTreeMap<SegmentIndex, Found>)> {
     let table: Vec<u8> = stretches().into_iter().flat_map(|stretch| &area[stretch]).copied().collect();
-    let table = table.get(..HEAD_BYTES + u32_at(&table, 32) as usize * ROW_BYTES)?;
+    decode_table(&table, superblock)
+}
+
+/// Returns the length that a table's head states.
+pub(crate) fn length(table: &[u8]) -> usize {
+    HEAD_BYTES + u32_at(table, 32) as usize * ROW_BYTES
+}
+
+/// As [`decode`], from the joined stretches.
+pub(crate) fn decode_table(table: &[u8], superblock: &Superblock) -> Option<(Sequence, BTreeMap<SegmentIndex, Found>)> {
+    let table = table.get(..length(table))?;
     let is_valid = table[4..12] == MAGIC
         && u32_at(table, 0) == crc32fast::hash(&table[4..])
         && (u32_at(table, 12), u64_at(table, 16)) == (superblock.mount, superblock.stamp);

@@ -73,12 +73,12 @@ pub const FEATURES_INCOMPATIBLE_KNOWN: u64 = 0;
 /// Read-only compatible features that this version knows.
 pub const FEATURES_RO_COMPATIBLE_KNOWN: u64 = 0;
 
-const MAGIC: [u8; 8] = *b"PLNSUPR1";
+pub(crate) const MAGIC: [u8; 8] = *b"PLNSUPR1";
 const SLOT_MAGIC: [u8; 8] = *b"PLNFLOR1";
 /// Version of the format of a disk.
 pub const VERSION: u16 = 1;
-const CRC_OFFSET: usize = BLOCK_BYTES - 4;
-const SLOT_CRC_OFFSET: usize = 508;
+pub(crate) const CRC_OFFSET: usize = BLOCK_BYTES - 4;
+pub(crate) const SLOT_CRC_OFFSET: usize = 508;
 const NO_SEGMENT: u32 = u32::MAX;
 
 /// Most bytes of a checkpoint's or a floor slot's note.

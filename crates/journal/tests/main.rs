@@ -5,10 +5,13 @@
 mod crash_states;
 mod faults;
 mod format;
+mod fuzz;
 #[path = "../../../tests/format/golden.rs"]
 mod golden;
 mod harness;
 mod model;
+#[path = "../../../tests/format/mutate.rs"]
+mod mutate;
 mod rot;
 mod stop_table;
 mod uring;

@@ -232,15 +232,27 @@ impl Unit {
     }
 
     fn setting<'de, D: Deserializer<'de>, T: DeserializeOwned>(self, from: D) -> Result<T, D::Error> {
-        let value = match toml::Value::deserialize(from)? {
-            toml::Value::String(text) => {
-                let count = self.read(&text).map_err(D::Error::custom)?;
-                toml::Value::Integer(count.try_into().map_err(|_| D::Error::custom(format!("{text} is too large")))?)
-            }
-            other => other,
-        };
-        value.try_into().map_err(|error: toml::de::Error| D::Error::custom(error.message()))
+        number_or_text(from, |text| self.read(text))
     }
+}
+
+/// Deserialises a plain number, also one in quotation marks.
+pub fn count<'de, D: Deserializer<'de>, T: DeserializeOwned>(from: D) -> Result<T, D::Error> {
+    number_or_text(from, |text| text.trim().parse().map_err(|_| format!("expected a number, not {text:?}")))
+}
+
+fn number_or_text<'de, D: Deserializer<'de>, T: DeserializeOwned>(
+    from: D,
+    read: impl Fn(&str) -> Result<u64, String>,
+) -> Result<T, D::Error> {
+    let value = match toml::Value::deserialize(from)? {
+        toml::Value::String(text) => {
+            let count = read(&text).map_err(D::Error::custom)?;
+            toml::Value::Integer(count.try_into().map_err(|_| D::Error::custom(format!("{text} is too large")))?)
+        }
+        other => other,
+    };
+    value.try_into().map_err(|error: toml::de::Error| D::Error::custom(error.message()))
 }
 
 /// Deserialises a setting in bytes from a number or a size.

@@ -56,3 +56,15 @@ pub(crate) fn follow_offset(file: PathBuf) {
 pub fn wall_clock_ms() -> u64 {
     wall_clock().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
 }
+
+/// Fails unless the kernel says that a time service keeps its clock synchronised.
+#[allow(unsafe_code)]
+pub fn check_synchronised() -> Result<(), String> {
+    // SAFETY: the record is plain numbers, and lives during the call. With no mode set, the call only reads.
+    let state = unsafe { libc::adjtimex(&mut std::mem::zeroed::<libc::timex>()) };
+    match state {
+        -1 => Err(format!("it may not ask the kernel about its clock ({})", std::io::Error::last_os_error())),
+        libc::TIME_ERROR => Err("the kernel's clock is not synchronised: see timedatectl".into()),
+        _ => Ok(()),
+    }
+}

@@ -64,17 +64,25 @@ fn plain_drives(config: &Config) -> Vec<Breach> {
     [(config.node.data.clone(), false)].into_iter().chain(disks).filter_map(judge).collect()
 }
 
-/// Fails unless the drive of a folder is known to be encrypted. One that is not made yet lies on its parent's. Blocks.
+/// Returns whether a file or a folder is on dm-crypt. One that is not made yet lies on its parent's drive.
+fn is_encrypted(path: &Path) -> std::io::Result<bool> {
+    let path = std::path::absolute(path)?;
+    let mut answers = path.ancestors().map(crate::swap::is_encrypted);
+    answers.find(|answer| !answer.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound)).unwrap_or(Ok(false))
+}
+
+/// Returns whether the files and folders of a console or a backup agent are all known to be on dm-crypt. Blocks.
+pub fn are_encrypted<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> bool {
+    paths.into_iter().all(|path| is_encrypted(path).unwrap_or(false))
+}
+
+/// Fails unless the drive of a folder is known to be encrypted. Blocks.
 pub(crate) fn check_drive(config: &Config, folder: &Path) -> Result<(), String> {
     let name = folder.display();
     if config.security.self_encrypting_drives {
         return Ok(());
     }
-    let mut answers = folder.ancestors().map(crate::swap::is_encrypted);
-    match answers
-        .find(|answer| !answer.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound))
-        .unwrap_or(Ok(false))
-    {
+    match is_encrypted(folder) {
         Ok(true) => Ok(()),
         Ok(false) => {
             Err(format!("{name} must be on dm-crypt, unless security.self_encrypting_drives attests the drives"))
@@ -87,6 +95,8 @@ pub(crate) fn check_drive(config: &Config, folder: &Path) -> Result<(), String> 
 pub fn weaknesses(config: &Config, status: impl Fn(&str) -> Option<u64>) -> Vec<Breach> {
     let is_set = |name| status(name).is_some_and(|figure| figure > 0);
     let sends_data = config.has_role(RoleName::Gateway) || config.has_role(RoleName::Meta);
+    let observability = &config.observability;
+    let time_service = crate::clock::check_synchronised();
     let demands = [
         (
             crate::swap::exposed_areas(config).is_empty() || is_set("VmLck:"),
@@ -95,6 +105,12 @@ pub fn weaknesses(config: &Config, status: impl Fn(&str) -> Option<u64>) -> Vec<
         ),
         (config.log.keys != KeysInLogs::Full, "log", "log.keys puts the names of objects into the log"),
         (!sends_data || config.location.allowed_places.is_some(), "places", "location.allowed_places is not set"),
+        (
+            observability.tls_certificate.is_some() || crate::config::is_loopback(&observability.listen),
+            "health-tls",
+            "its health port is plain HTTP: set observability.tls_certificate",
+        ),
+        (time_service.is_ok(), "time-service", time_service.as_ref().err().map_or("", String::as_str)),
         (is_set("Uid:"), "service", "it runs as root"),
         (
             is_set("NoNewPrivs:") && is_set("Seccomp:"),

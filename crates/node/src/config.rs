@@ -318,11 +318,24 @@ impl Default for ScrubSection {
 pub struct ObservabilitySection {
     /// Address and port of `/metrics` and `/health/*`.
     pub listen: String,
+    /// Certificate and key for HTTPS, PEM; without them the socket speaks plain HTTP.
+    pub tls_certificate: Option<PathBuf>,
+    /// See `tls_certificate`.
+    pub tls_private_key: Option<PathBuf>,
+}
+
+impl ObservabilitySection {
+    /// Returns the section of a new node. `files` are those of its certificate and key, if it speaks HTTPS.
+    pub fn new(listen: String, files: Option<[&str; 2]>) -> Self {
+        let [tls_certificate, tls_private_key] =
+            files.map_or([None, None], |files| files.map(|file| Some(file.into())));
+        ObservabilitySection { listen, tls_certificate, tls_private_key }
+    }
 }
 
 impl Default for ObservabilitySection {
     fn default() -> Self {
-        ObservabilitySection { listen: "127.0.0.1:9002".into() }
+        ObservabilitySection::new("127.0.0.1:9002".into(), None)
     }
 }
 
@@ -533,6 +546,9 @@ impl Config {
         if self.gateway.tls_certificate.is_some() != self.gateway.tls_private_key.is_some() {
             return Err("gateway.tls_certificate and gateway.tls_private_key go together");
         }
+        if self.observability.tls_certificate.is_some() != self.observability.tls_private_key.is_some() {
+            return Err("observability.tls_certificate and observability.tls_private_key go together");
+        }
         Ok(())
     }
 
@@ -607,6 +623,8 @@ impl Config {
             &mut self.cluster.founding,
             &mut self.gateway.tls_certificate,
             &mut self.gateway.tls_private_key,
+            &mut self.observability.tls_certificate,
+            &mut self.observability.tls_private_key,
             &mut self.audit.ca_certificate,
             &mut self.audit.certificate,
             &mut self.audit.private_key,
@@ -630,6 +648,13 @@ pub fn layers(file: &Path, environment: &[(String, String)]) -> Result<Vec<(Stri
         }
     }
     Ok(layers)
+}
+
+/// Returns the variables of the environment.
+pub fn environment() -> Vec<(String, String)> {
+    std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+        .collect()
 }
 
 /// Reads another TOML file than a node's. An unknown key is refused with its line and the nearest known one.
@@ -756,7 +781,7 @@ pub fn default_text() -> String {
             }],
             ..GatewaySection::default()
         },
-        observability: ObservabilitySection::default(),
+        observability: ObservabilitySection::new(ObservabilitySection::default().listen, Some(["s3.crt", "s3.key"])),
         log: LogSection::default(),
         audit: AuditSection::example(),
         tracing: TracingSection::example(),

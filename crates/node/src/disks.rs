@@ -21,6 +21,7 @@ pub mod smart;
 mod starts;
 mod watch;
 mod wipe;
+pub mod wiped;
 
 pub use late::await_late;
 pub use list::KnownDisk;
@@ -159,6 +160,11 @@ impl Memory {
 
     fn drives_file(&self) -> PathBuf {
         self.file.with_file_name(drive::FILE)
+    }
+
+    /// Remembers the encrypted drive of a disk that was wiped, for `plinth disk erase`. Blocks.
+    fn note_wiped(&self, disk: DiskId, folder: &Path) -> Result<(), Error> {
+        wiped::note(self.file.parent().unwrap_or(Path::new(".")), disk, folder)
     }
 
     fn write(&self, disks: &[KnownDisk], level: u32) -> Result<(), Error> {

@@ -2,7 +2,7 @@
 //! fact that cannot be determined is absent.
 
 use crate::config::{Config, RoleName, parse_meta_peer};
-use plinth_diagnostics::inspection::facts::{Certificate, Folder, Machine, Mount, Route};
+use plinth_diagnostics::inspection::facts::{Certificate, Folder, HEALTH_PURPOSE, Machine, Mount, Route};
 use plinth_local::files;
 use rustix::net::{AddressFamily, SocketType, sockopt};
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -71,7 +71,11 @@ pub fn look(config: &Config, disks: &[PathBuf]) -> Machine {
     let (mounts, is_gateway) = (mounts(), config.has_role(RoleName::Gateway));
     let data = config.has_role(RoleName::Meta).then(|| folder_facts(&mounts, &config.node.data, false));
     let s3 = config.gateway.tls_certificate.as_ref().filter(|_| is_gateway);
-    let certificates = [("node", Some(&config.security.certificate)), ("s3", s3)];
+    let certificates = [
+        ("node", Some(&config.security.certificate)),
+        ("s3", s3),
+        (HEALTH_PURPOSE, config.observability.tls_certificate.as_ref()),
+    ];
     let is_open = !crate::config::is_loopback(&config.gateway.listen) && config.gateway.trusted_proxies.is_empty();
     Machine {
         kernel: text("/proc/sys/kernel/osrelease").trim().into(),
@@ -83,6 +87,7 @@ pub fn look(config: &Config, disks: &[PathBuf]) -> Machine {
         certificates: certificates.into_iter().filter_map(|(what, file)| certificate_facts(what, file?)).collect(),
         breaches: Some(crate::compliance::breaches(config, 3)),
         weaknesses: Some(crate::compliance::weaknesses(config, |name| figure("/proc/self/status", name, 0))),
+        edition: plinth_protocol::access::PROFILE_EDITION,
         profile: config.security.profile.level(),
         scrub_every_seconds: config.scrub.every_seconds,
         lacks_cache: is_gateway && config.gateway.cache_bytes == 0,

@@ -143,6 +143,7 @@ pub fn check(config: &Config) -> Result<(), Error> {
             plinth_local::files::real_path(path).map_err(|error| file_error(path, error))?;
         }
     }
+    https::open_for_health(config)?;
     if config.has_role(RoleName::Gateway) {
         https::open(config)?;
         PinnedIssuers::open(&config.gateway.oidc_issuers)?;
@@ -352,7 +353,10 @@ impl Node {
     async fn watch(&mut self) -> Result<(), Error> {
         let listener = bind(&self.config.observability.listen, "observability.listen").await?;
         let observed: Arc<dyn Observed> = self.measures.clone();
-        self.tasks.push(tokio::spawn(observe::serve(listener, observed, self.stop.subscribe())));
+        let tls = https::open_for_health(&self.config)?;
+        let acceptor = tls.as_ref().map(https::Https::acceptor);
+        self.tasks.extend(tls.map(|https| tokio::spawn(https.watch(self.measures.clone(), self.stop.subscribe()))));
+        self.tasks.push(tokio::spawn(observe::serve(listener, acceptor, observed, self.stop.subscribe())));
         self.tasks.push(tokio::spawn(self.measures.clone().probe(self.stop.subscribe())));
         Ok(())
     }

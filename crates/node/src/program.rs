@@ -2,6 +2,7 @@
 //! two.
 
 use crate::config::Config;
+use crate::release::Demand;
 use plinth_diagnostics::inspection::facts::{Programs, SettingsState, Version};
 use plinth_local::files;
 use plinth_protocol::cluster::map::Feature;
@@ -47,6 +48,13 @@ fn settings_of(config: &Path) -> Option<Layers> {
     crate::config::layers(config, &[]).ok()
 }
 
+/// Takes the release key from the settings as they are now, if they have one. The node could not restart to learn a new key,
+/// because that would run the unchecked program. Blocks.
+fn refreshed(demand: Demand, config: &Path) -> Demand {
+    let written = crate::config::Config::load(config, &crate::config::environment()).ok();
+    written.and_then(|it| Demand::of(it.security.release_key, it.security.release_checksums, false)).unwrap_or(demand)
+}
+
 fn stamp_of(file: &Path) -> Option<Stamp> {
     file.metadata().ok().map(|found| (found.ino(), found.size(), found.mtime()))
 }
@@ -78,7 +86,7 @@ impl Launch {
 
     /// Looks at what is installed. Another program is asked for its version, and whether the node would start with it.
     /// One that does not meet a `demand` is not run at all.
-    pub async fn look(&self, demand: Option<crate::release::Demand>) -> Programs {
+    pub async fn look(&self, demand: Option<Demand>) -> Programs {
         let program = self.program.clone();
         let config = self.config.clone();
         let has_settings = spawn_blocking(move || settings_of(&config)).await.is_ok_and(|now| now == self.settings);
@@ -93,7 +101,8 @@ impl Launch {
             return Programs { settings: Some(settings), ..self.running() };
         }
         let program = self.program.clone();
-        let checked = spawn_blocking(move || demand.map_or(Ok(()), |demand| demand.check(&program))).await;
+        let config = self.config.clone();
+        let checked = spawn_blocking(move || demand.map_or(Ok(()), |it| refreshed(it, &config).check(&program))).await;
         if let Err(why) = checked.unwrap_or_else(|error| Err(error.to_string())) {
             return Programs { obstacle: Some(format!("{}: {why}", self.program.display())), ..self.running() };
         }

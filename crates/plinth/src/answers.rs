@@ -572,6 +572,15 @@ pub struct DiskPrepared {
     pub prepared: bool,
 }
 
+/// The answer of `plinth disk erase`.
+#[derive(Serialize, JsonSchema)]
+pub struct DriveErased {
+    pub disk: String,
+    pub drive: String,
+    pub serial: String,
+    pub erased: bool,
+}
+
 /// The answer of `plinth console init`.
 #[derive(Serialize, JsonSchema)]
 pub struct ConsoleInit {
@@ -651,6 +660,7 @@ plinth_diagnostics::kinds!(
     NetBench,
     DiagBundle,
     DiskPrepared,
+    DriveErased,
     ConsoleInit,
     ConsoleUser,
     ConsoleUserList,
@@ -690,6 +700,7 @@ pub fn describe(schemas: &mut plinth_diagnostics::schema::Schemas) {
     NetBench::describe(schemas);
     DiagBundle::describe(schemas);
     DiskPrepared::describe(schemas);
+    DriveErased::describe(schemas);
     ConsoleInit::describe(schemas);
     ConsoleUser::describe(schemas);
     ConsoleUserList::describe(schemas);

@@ -112,13 +112,15 @@ struct Target {
     chain: PathBuf,
     key: PathBuf,
     incarnation: Incarnation,
+    is_of_node: bool,
 }
 
 /// Makes certificates anew that have ended, with the CA's key in a metadata node's folder. Asks no other node.
 pub fn reissue(config_file: &Path, nodes: &[PathBuf], days: Option<u64>, root: Option<&Path>) -> Result<Report, Error> {
     let config = Config::load(config_file, &[]).map_err(|error| usage(error.to_string()))?;
     let secrets = Secrets::load(&config).map_err(|error| usage(error.to_string()))?;
-    let all = PeerCheck::of_node(&config.node.data).security().authorities;
+    let security = PeerCheck::of_node(&config.node.data).security();
+    let all = security.authorities.clone();
     let (node, cluster) = (secrets.identity.node, secrets.identity.cluster);
     let authority = match root {
         Some(folder) => root::open(folder, cluster, false)?.into(),
@@ -139,7 +141,9 @@ pub fn reissue(config_file: &Path, nodes: &[PathBuf], days: Option<u64>, root: O
     let (mut text, mut items) = (String::new(), Vec::new());
     for path in targets {
         let target = target_of(path)?;
-        let renewed = reissue_one(&authority, all.as_ref(), &target, Duration::from_secs(seconds))?;
+        let wanted = Duration::from_secs(seconds);
+        let life = if target.is_of_node { security.node_certificate_life(wanted) } else { wanted };
+        let renewed = reissue_one(&authority, all.as_ref(), &target, life)?;
         let ends = moment_text(renewed.valid_until());
         text.push_str(&format!("{}: until {ends}\n", target.chain.display()));
         items.push(answers::ReissuedCertificate {
@@ -163,7 +167,7 @@ fn target_of(path: &Path) -> Result<Target, Error> {
     if profile.file_name().is_some_and(|name| name == PROFILE_FILE) && files::exists(&profile) {
         let profile = Profile::load(&profile)?;
         let incarnation = Incarnation(1);
-        return Ok(Target { chain: profile.certificate, key: profile.private_key, incarnation });
+        return Ok(Target { chain: profile.certificate, key: profile.private_key, incarnation, is_of_node: false });
     }
     let config = Config::load(&in_folder("plinth.toml"), &[]).map_err(|error| usage(error.to_string()))?;
     let security = config.security;
@@ -171,6 +175,7 @@ fn target_of(path: &Path) -> Result<Target, Error> {
         chain: security.certificate,
         key: security.private_key,
         incarnation: Incarnation(config.node.incarnation),
+        is_of_node: true,
     })
 }
 

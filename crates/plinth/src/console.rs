@@ -324,7 +324,11 @@ fn open(settings: Settings, is_demo: bool) -> Result<(Console, impl Future<Outpu
     let (commands, accounts) = (cluster.clone(), Accounts::of(&settings, Arc::new(OwnFiles)));
     let (world, url) =
         (World { commands, files: Arc::new(OwnFiles), clock: Arc::new(wall_clock_ms), issuers }, settings.url.clone());
-    Ok((Console::open(settings, world).map_err(failed)?, async move { cluster.relay(&url, accounts).await }))
+    let is_encrypted = plinth_node::compliance::are_encrypted([&settings.data, &settings.profile]);
+    Ok((
+        Console::open(settings, world).map_err(failed)?,
+        async move { cluster.relay(&url, accounts, is_encrypted).await },
+    ))
 }
 
 /// The files of this machine.

@@ -39,6 +39,7 @@ use plinth_state::cluster::placement;
 use plinth_storage::FormatConfig;
 use plinth_transport::Identity;
 use plinth_transport::authority::Authority;
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -312,6 +313,7 @@ fn plan_machines(description: &machines::Description, base: &Path) -> Result<Pla
         https: https.settings()?,
         domains,
         safeguards: Safeguards {
+            has_health_tls: description.observability_tls.unwrap_or(false),
             has_attested_drives: description.self_encrypting_drives.unwrap_or(false),
             operators: operators::read(&description.operator, base)?,
         },
@@ -399,7 +401,7 @@ pub fn lay(plan: &Plan) -> Result<Laid, Error> {
         wrapped_secret: secret::wrap(&wrapping_key, &fresh.secret).map_err(failed)?.into(),
         account: "root".into(),
         created: HybridTime::from_millis(plinth_node::clock::wall_clock_ms()),
-        description: Some("made by plinth init".into()),
+        description: Some(plinth_protocol::iam::FIRST_KEY_DESCRIPTION.into()),
     };
     if matches!(plan.https, Https::Own(_)) {
         https::create_authority(&plan.operators_folder(), &format!("{} {}", https::AUTHORITY_NAME, plan.name))?;
@@ -563,8 +565,9 @@ fn write_node(
     }
     plan.keys.write_siem_ca(&folder)?;
     let mut config = node_config(plan, node, &folder, meta_peers(plan));
-    if let Some(s3) = node.s3.filter(|_| !matches!(plan.https, Https::Off)) {
-        write_https(plan, s3.ip(), &folder)?;
+    let sockets = node.s3.into_iter().chain(plan.safeguards.has_health_tls.then_some(node.health));
+    write_https(plan, node.s3.is_some(), sockets.map(|socket| socket.ip()).collect(), &folder)?;
+    if node.s3.is_some() && !matches!(plan.https, Https::Off) {
         config.gateway.tls_certificate = Some(https::CERTIFICATE_FILE.into());
         config.gateway.tls_private_key = Some(https::KEY_FILE.into());
     }
@@ -574,13 +577,21 @@ fn write_node(
     Ok(file)
 }
 
-fn write_https(plan: &Plan, address: IpAddr, folder: &Path) -> Result<(), Error> {
+/// Writes a node's certificate for HTTPS at these addresses, if it has any. Only a gateway's has the names of S3.
+fn write_https(plan: &Plan, is_gateway: bool, addresses: BTreeSet<IpAddr>, folder: &Path) -> Result<(), Error> {
     match &plan.https {
+        _ if addresses.is_empty() => Ok(()),
         Https::Off => Ok(()),
-        Https::Given(chain, key) => https::write(folder, [https::CERTIFICATE_FILE, https::KEY_FILE], chain, key),
+        Https::Given(chain, key) => https::write(folder, https::FILES, chain, key),
         Https::Own(names) => {
-            let local = (address.is_loopback() || address.is_unspecified()).then(|| "localhost".to_owned());
-            let names = names.iter().cloned().chain([address.to_string()]).chain(local);
+            let is_local = addresses.iter().any(|address| address.is_loopback() || address.is_unspecified());
+            let local = is_local.then(|| "localhost".to_owned());
+            let names = names
+                .iter()
+                .filter(|_| is_gateway)
+                .cloned()
+                .chain(addresses.iter().map(IpAddr::to_string))
+                .chain(local);
             https::issue(&plan.operators_folder(), names.collect(), folder)
         }
     }
@@ -630,7 +641,10 @@ fn node_config(plan: &Plan, node: &PlannedNode, folder: &Path, meta: Vec<String>
             lockout_seconds: plan.keys.lockout_seconds(),
             ..GatewaySection::of_new_node(node.roles.contains(&RoleName::Gateway))
         },
-        observability: ObservabilitySection { listen: node.health.to_string() },
+        observability: ObservabilitySection::new(
+            node.health.to_string(),
+            plan.safeguards.has_health_tls.then_some(https::FILES),
+        ),
         log: LogSection::default(),
         audit: plan.keys.audit(),
         tracing: Default::default(),

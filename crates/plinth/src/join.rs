@@ -31,6 +31,9 @@ use tokio::time::Instant;
 /// How long a node waits for its admission.
 const ADMISSION_TIME_MAX: Duration = Duration::from_secs(30);
 
+/// Where the package keeps the folders of nodes.
+pub const PACKAGE_FOLDER: &str = "/var/lib/plinth";
+
 /// Pause before the question is asked again where the cluster was busy or the answer was lost.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(500);
 
@@ -61,7 +64,9 @@ pub async fn run(mut args: JoinArgs) -> Result<Report, Error> {
     }
     options::check_args(&args)?;
     let given = args.s3_certificate.as_deref().zip(args.s3_private_key.as_deref());
-    let https = given.map_or(Ok(Https::Off), |(chain, key)| https::given(chain, key))?;
+    let for_health = args.health_certificate.as_deref().zip(args.health_private_key.as_deref());
+    let read = |files: Option<(&Path, &Path)>| files.map_or(Ok(Https::Off), |(chain, key)| https::given(chain, key));
+    let https = [read(given)?, read(for_health)?];
     let token = read_token(&args.token_file)?;
     let failed = |error: plinth_transport::TransportError| Error::new(ErrorCode::NotLaidOut, error.to_string());
     let key = NodeKey::generate().map_err(failed)?;
@@ -92,11 +97,11 @@ pub async fn run(mut args: JoinArgs) -> Result<Report, Error> {
     let warning = rack_warning(&admitted);
     let warning_line = warning.as_ref().map(|warning| format!("WARNING: {warning}\n")).unwrap_or_default();
     let text = format!(
-        "Joined {} as {} ({}). Start it:\n  plinth server --config {}\n{s3}{notes}{warning_line}",
+        "Joined {} as {} ({}). Start it:\n  {}\n{s3}{notes}{warning_line}",
         admitted.map.name,
         admitted.node.name,
         admitted.node.node,
-        file.display()
+        start_command(&file)
     );
     let answer = answers::Joined {
         cluster: admitted.map.name.clone(),
@@ -109,6 +114,15 @@ pub async fn run(mut args: JoinArgs) -> Result<Report, Error> {
         s3: endpoint,
     };
     Ok(Report::of(answer, text))
+}
+
+/// Returns the command that starts a new node: the package's unit, if the node's folder is where that looks for it.
+fn start_command(config: &Path) -> String {
+    let folder = config.parent().filter(|folder| folder.parent() == Some(Path::new(PACKAGE_FOLDER)));
+    match folder.and_then(Path::file_name) {
+        Some(name) => format!("systemctl enable --now plinth@{}", name.display()),
+        None => format!("plinth server --config {}", config.display()),
+    }
 }
 
 /// Returns a warning if other machines share racks, and the new node's machine has none.

@@ -3,6 +3,7 @@
 //! All safety checks run before anything is written, and no option skips one. The command never erases a signature on
 //! the drive: to destroy a drive's contents, use `wipefs`.
 
+pub mod erase;
 mod luks;
 mod system;
 
@@ -147,6 +148,19 @@ fn check_mount_point(folder: &Path, fstab: &Path) -> Result<(), Error> {
     }
 }
 
+/// Returns the first of some attributes that a device has in sysfs.
+fn attribute(system: &Path, names: &[&str]) -> Option<String> {
+    let texts = names.iter().filter_map(|name| files::read_verbatim(&system.join(name)).ok());
+    texts.map(|text| text.trim().to_owned()).find(|text| !text.is_empty())
+}
+
+/// Returns a drive's serial number as one word, or the name of its device if it has none.
+fn serial_of(system: &Path, device: &Path) -> String {
+    let name = || device.file_name().unwrap_or_default().to_string_lossy().into();
+    let serial = attribute(system, &["serial", "device/serial", "wwid", "device/wwid"]).unwrap_or_else(name);
+    Vec::from_iter(serial.split_whitespace()).join("_")
+}
+
 /// A drive that has passed the guards.
 struct Drive {
     device: String,
@@ -165,10 +179,7 @@ impl Drive {
         }
         let (major, minor) = files::device_of(&path).map_err(|error| file_error(&path, error))?;
         let system = PathBuf::from(format!("/sys/dev/block/{major}:{minor}"));
-        let read = |names: &[&str]| {
-            let texts = names.iter().filter_map(|name| files::read_verbatim(&system.join(name)).ok());
-            texts.map(|text| text.trim().to_owned()).find(|text| !text.is_empty())
-        };
+        let read = |names: &[&str]| attribute(&system, names);
         let bytes = read(&["size"]).and_then(|sectors| sectors.parse::<u64>().ok()).unwrap_or(0).saturating_mul(512);
         let has_partitions =
             files::list(&system).unwrap_or_default().iter().any(|it| files::exists(&it.join("partition")));
@@ -186,9 +197,7 @@ impl Drive {
             return refuse(format!("{device} {why}"));
         }
         check_blank(&device)?;
-        let name = path.file_name().unwrap_or_default().to_string_lossy().into();
-        let serial = read(&["serial", "device/serial", "wwid", "device/wwid"]).unwrap_or(name);
-        let serial = serial.split_whitespace().collect::<Vec<_>>().join("_");
+        let serial = serial_of(&system, &path);
         Ok(Drive { model: read(&["device/model"]).unwrap_or("no model".into()), device, serial, bytes })
     }
 

@@ -129,7 +129,7 @@ fn recovered_text(found: &Survivor, file: &Path) -> String {
     let mut text = format!(
         "{name} is the only voter of {groups} groups now. Next:\n\
          1. Never start {others} again as they are. Join new metadata nodes in their place.\n\
-         2. Restart the gateways, and start {name}: plinth server --config {file}\n\
+         2. Restart the gateways, and start {name}: systemctl start plinth@{name}, or plinth server --config {file}\n\
          3. Add voters: plinth cluster token create --roles meta, then plinth raft add{set}\n\
          4. Bring back what only some shards remember: plinth bucket rediscover\n\
          5. Check the data, until the status no longer shows M118: plinth census run --wait\n\

@@ -9,6 +9,7 @@ use plinth_admin::report::Report;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use plinth_node::certificates::identity;
 use plinth_node::cluster::registry;
+pub use plinth_node::config::environment;
 use plinth_node::config::{self, Config};
 use plinth_node::{budgets, clock, machine_facts, node};
 use plinth_protocol::cluster::inspection::Inspection;
@@ -56,13 +57,6 @@ pub enum ConfigCommand {
         /// Another one.
         other: String,
     },
-}
-
-/// Returns the variables of the environment.
-pub fn environment() -> Vec<(String, String)> {
-    std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-        .collect()
 }
 
 /// Makes the error of a configuration that can't be used.

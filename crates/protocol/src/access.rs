@@ -3,9 +3,10 @@
 //! The settings stand in the cluster map, so every node can judge an operator without asking the metadata.
 
 use crate::cluster::authorities::{Authorities, BeginRotation};
-use crate::ids::{HybridTime, NodeId};
+use crate::ids::{DiskId, HybridTime, NodeId};
 use crate::object::lock::DAY_MS;
 use crate::{choice, numbered, record};
+use std::time::Duration;
 
 /// Most operators, revoked ones included.
 pub const OPERATORS_MAX: usize = 500;
@@ -19,8 +20,14 @@ pub const OWN_PROPOSALS_MAX: usize = 20;
 pub const PROPOSAL_MS: u64 = DAY_MS;
 /// How long the certificate of a sign-in is valid.
 pub const LOGIN_SECONDS: u64 = 8 * 3600;
-/// Longest life of an account's own access key under a profile.
-pub const ROOT_KEY_MS_MAX: u64 = 90 * DAY_MS;
+/// Longest life of an access key under a profile.
+pub const KEY_MS_MAX: u64 = 90 * DAY_MS;
+/// Longest life of a node's certificate under a profile.
+pub const NODE_CERTIFICATE_LIFE_MAX: Duration = Duration::from_millis(90 * DAY_MS);
+/// Longest term of an identity for automation, in days.
+pub const AUTOMATION_DAYS_MAX: u64 = 7;
+/// For how long an approved disk may be wiped.
+pub const WIPE_WITHIN_MS: u64 = 3_600_000;
 /// By how much the end of a key may exceed its limit: its sender's clock is a little off.
 pub const END_SLACK_MS: u64 = 60_000;
 /// Longest name of a console's user, in bytes.
@@ -36,7 +43,8 @@ pub const ENDED_LINKS_MAX: usize = 200;
 /// How long each is kept: the 15 minutes of a link, and as many by which a console's clock may differ.
 const ENDED_LINKS_MS: u64 = 30 * 60_000;
 /// The edition of a profile's demands. An upgrade must not stop a cluster, so later demands only fail the compliance report until
-/// an officer enforces the profile again. The second edition covers the disks that were added by command.
+/// an officer enforces the profile again. The second edition covers the disks that were added by command, bounds the
+/// lives of all access keys and of nodes' certificates, and has a second person approve each wipe.
 pub const PROFILE_EDITION: u8 = 2;
 /// The name under which the certificate of `plinth init` acts, which carries none.
 pub const FIRST_OPERATOR: &str = "admin";
@@ -56,6 +64,8 @@ numbered! {
         Emergency = 5,
         /// A console: acts with the role of the person that it names, and approves nothing.
         Console = 6,
+        /// A script that adds nodes and replaces drives, as the playbooks do. Its term is at most [`AUTOMATION_DAYS_MAX`].
+        Automation = 7,
     }
 }
 
@@ -63,6 +73,11 @@ impl OperatorRole {
     /// Returns whether the role approves proposals.
     pub const fn approves(self) -> bool {
         matches!(self, OperatorRole::SecurityOfficer | OperatorRole::Emergency)
+    }
+
+    /// Returns whether the role's holder is a person, who can sign in with a second factor.
+    pub const fn is_personal(self) -> bool {
+        !matches!(self, OperatorRole::Emergency | OperatorRole::Console | OperatorRole::Automation)
     }
 
     /// Returns the role as people type it.
@@ -74,6 +89,7 @@ impl OperatorRole {
             OperatorRole::SecurityOfficer => "security-officer",
             OperatorRole::Emergency => "emergency",
             OperatorRole::Console => "console",
+            OperatorRole::Automation => "automation",
         }
     }
 }
@@ -126,6 +142,8 @@ record! {
         10 -> ended_links: Vec<(u64, String)>,
         /// The [`PROFILE_EDITION`] at the time when an officer last enforced the profile. Absent for the first edition.
         11 -> edition: Option<u8>,
+        /// The disks that a second person has allowed to be wiped, each with the date until which that holds.
+        12 -> wipes: Vec<(DiskId, u64)>,
     }
 }
 
@@ -143,16 +161,33 @@ impl Security {
         flaws: Vec::new(),
         ended_links: Vec::new(),
         edition: None,
+        wipes: Vec::new(),
     };
 
-    /// Returns whether disks on drives that are not encrypted must take no more data.
-    pub fn bars_plain_drives(&self) -> bool {
+    /// Returns whether a profile is enforced with the demands of the second [`PROFILE_EDITION`].
+    pub fn has_second_edition(&self) -> bool {
         self.profile.is_some() && self.edition.is_some()
+    }
+
+    /// Returns for how long a node's certificate is made valid, if its signer's settings ask for `wanted`.
+    pub fn node_certificate_life(&self, wanted: Duration) -> Duration {
+        if self.has_second_edition() { wanted.min(NODE_CERTIFICATE_LIFE_MAX) } else { wanted }
+    }
+
+    /// Returns whether wiping a disk still needs the approval of a second person.
+    pub fn holds_back_wipe(&self, disk: DiskId, now_ms: u64) -> bool {
+        self.has_second_edition()
+            && !self.wipes.iter().any(|(allowed, until_ms)| *allowed == disk && now_ms < *until_ms)
     }
 
     /// Returns how many security officers are in office at a time. Unlike emergency certificates, they are persons.
     pub fn officers(&self, now_ms: u64) -> usize {
         self.operators.iter().filter(|row| row.role == OperatorRole::SecurityOfficer && row.is_active(now_ms)).count()
+    }
+
+    /// Returns whether a security officer has acknowledged a flaw that covers these records of the audit trail.
+    pub fn has_acknowledged(&self, stream: &str, first: u64, last: u64) -> bool {
+        self.flaws.iter().any(|flaw| flaw.is_acknowledged && flaw.covers(stream, first) && last <= flaw.last)
     }
 
     /// Returns how many operators can approve a proposal at a time.
@@ -213,6 +248,8 @@ choice! {
         830 => AcknowledgeFlaws(String),
         /// Replaces the list of the sending console's accounts.
         831 => ReportConsole(ConsoleRow),
+        /// Lets a disk's node wipe it within [`WIPE_WITHIN_MS`].
+        832 => AllowWipe(DiskId),
     }
 }
 
@@ -271,6 +308,8 @@ record! {
         /// When accounts were deleted or reset, in milliseconds by the console's clock, each with the name. What was signed
         /// for the name until then is refused. The system group moves them into [`Security`].
         6 -> ended_links: Vec<(u64, String)>,
+        /// Whether its folders are on dm-crypt. Absent below feature level 22.
+        7 -> is_encrypted: Option<bool>,
     }
 }
 

@@ -3,7 +3,7 @@
 //! and `make fuzz` under libFuzzer.
 
 use crate::cluster::map::{ClusterMap, DiskRecord};
-use crate::frame::{fragment_bytes, verify_frames};
+use crate::frame::{fragment_bytes, verify_and_sum, verify_frames};
 use crate::meta::{MetaRequest, Reply};
 use crate::object::{Body, PartRow};
 use crate::storage::{DiskStat, StorageReply, StorageRequest};
@@ -23,16 +23,21 @@ pub fn stripe_reference(data: &[u8]) {
     if let Some(stripe) = round_trip::<StripeRef>(data) {
         use_stripe(&stripe);
     }
-    if let Some(header) = round_trip::<FragmentHeader>(data) {
-        use_stripe(&header.stripe);
-        let _ = verify_frames(data, header.fragment, u16::MAX);
-    }
+    fragment(data);
     if let Some(Body::Stripes(stripes)) = round_trip::<Body>(data) {
         stripes.iter().for_each(use_stripe);
     }
     if let Some(part) = round_trip::<PartRow>(data) {
         let _ = part.body.check(part.size_bytes);
     }
+}
+
+/// The header of a fragment on a disk, and the same bytes as its frames. Returns whether they are a header.
+pub fn fragment(data: &[u8]) -> bool {
+    let Some(header) = round_trip::<FragmentHeader>(data) else { return false };
+    use_stripe(&header.stripe);
+    let _ = (verify_frames(data, header.fragment, u16::MAX), verify_and_sum(data, header.fragment));
+    true
 }
 
 fn use_stripe(stripe: &StripeRef) {

@@ -7,7 +7,7 @@
 pub mod key_activity;
 pub mod secrets;
 
-use crate::access::{END_SLACK_MS, ROOT_KEY_MS_MAX};
+use crate::access::{END_SLACK_MS, KEY_MS_MAX, Security};
 use crate::bucket::quotas::Quota;
 use crate::hidden::Hidden;
 use crate::ids::NodeId;
@@ -325,6 +325,9 @@ choice! {
     }
 }
 
+/// The description of the access key that `plinth init` prints.
+pub const FIRST_KEY_DESCRIPTION: &str = "made by plinth init";
+
 record! {
     /// An access key. The secret is wrapped as [`secrets`](secrets) describes.
     pub struct KeyRow {
@@ -403,14 +406,19 @@ impl BucketAccess {
     }
 }
 
-/// Says why an enforced profile forbids an entity.
-pub fn breach_of_profile(entity: &Entity, now_ms: u64) -> Option<String> {
-    let last_ms = now_ms.saturating_add(ROOT_KEY_MS_MAX + END_SLACK_MS);
+/// Says why the enforced profile forbids an entity.
+pub fn breach_of_profile(security: &Security, entity: &Entity, now_ms: u64) -> Option<String> {
+    security.profile?;
+    let last_ms = now_ms.saturating_add(KEY_MS_MAX + END_SLACK_MS);
     match entity {
-        Entity::Key(key) if key.subject == Subject::Root && !key.inactive => {
-            let is_endless = key.expires_ms.is_none_or(|ends_ms| ends_ms > last_ms);
-            is_endless.then(|| format!("the root key {} must end within 90 days", key.id))
+        Entity::Key(key) if key.inactive || key.expires_ms.is_some_and(|ends_ms| ends_ms <= last_ms) => None,
+        Entity::Key(key) if key.subject == Subject::Root => {
+            Some(format!("the root key {} must end within 90 days", key.id))
         }
+        Entity::Key(key) if security.has_second_edition() => Some(format!(
+            "the access key {} must end within 90 days. New keys do after plinth account set ACCOUNT --key-lifetime-days 90",
+            key.id
+        )),
         Entity::Bucket(access) if access.public_access != BucketAccess::private(access.bucket).public_access => {
             Some("every bucket must block all public access".into())
         }

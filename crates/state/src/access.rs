@@ -14,12 +14,14 @@ use crate::store::{Family, KeyRange, View, rows};
 use plinth_protocol::Role;
 use plinth_protocol::access::*;
 use plinth_protocol::bucket::{BucketChange, Versioning};
+use plinth_protocol::cluster::authorities::RotationStep;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::{DirectoryRow, Edit, Entity, breach_of_profile};
 use plinth_protocol::meta::{
     BucketCommand, CertificateRow, Command, IamCommand, Outcome, Refusal, RefusalKind, RevokedCertificate,
 };
 use plinth_protocol::object::BucketRow;
+use plinth_protocol::object::lock::DAY_MS;
 
 fn forbidden(text: impl Into<String>) -> Refusal {
     refusal(RefusalKind::Forbidden, text)
@@ -37,7 +39,7 @@ impl<V: View> Apply<'_, V> {
     /// Refuses what the enforced profile forbids.
     pub(crate) fn check_profile(&self, security: &Security, command: &Command) -> Result<(), Refusal> {
         let Some(level) = security.profile else { return Ok(()) };
-        let breach = |entity: &Entity| breach_of_profile(entity, self.date_ms());
+        let breach = |entity: &Entity| breach_of_profile(security, entity, self.date_ms());
         let found = match command {
             Command::Iam(IamCommand::CreateAccessKey(_)) => Some("a root key must end: add --expires-in 90d".into()),
             Command::Iam(IamCommand::ChangeDirectory(change)) => {
@@ -77,6 +79,11 @@ impl<V: View> Apply<'_, V> {
                 security.flaws.iter_mut().for_each(|flaw| flaw.is_acknowledged = true);
                 Ok(())
             }
+            AccessCommand::AllowWipe(disk) => {
+                security.wipes.retain(|(known, until_ms)| known != disk && now_ms < *until_ms);
+                security.wipes.push((*disk, now_ms + WIPE_WITHIN_MS));
+                Ok(())
+            }
             AccessCommand::RecoverOfficer(_) if !lacks_approvers => Err(forbidden(
                 "no approver is lacking: use plinth access add. If one has lost the key: plinth explain A907",
             )),
@@ -84,12 +91,7 @@ impl<V: View> Apply<'_, V> {
                 if security.is_strict && lacks_approvers && !security.unapproved.contains(&row.name) {
                     security.unapproved.push(row.name.clone());
                 }
-                if security.is_strict
-                    && row.needs_login
-                    && !security.operator(&row.name).is_some_and(|it| it.needs_login)
-                {
-                    header.record.revoked.extend(self.short_certificates(&row.name)?);
-                }
+                header.record.revoked.extend(self.outdated_certificates(&security, row)?);
                 put_operator(&mut security, row.clone(), now_ms)
             }
             AccessCommand::RevokeOperator(name) => {
@@ -133,10 +135,21 @@ impl<V: View> Apply<'_, V> {
         let now_ms = self.date_ms();
         let mut valid: Vec<CertificateRow> = self.registered(registry::CERTIFICATE)?;
         valid.retain(|it| it.valid_until_s >= now_ms / 1000 && revoked.iter().all(|other| other.serial != it.serial));
+        let asks_closely = self.has_feature(Feature::ProfileEditions)?;
+        let rotated = security.authorities.as_ref().filter(|all| all.step == RotationStep::Done);
+        // A certificate also ends with its signer, and a long one once its holder must sign in.
+        let is_refused = |row: &OperatorRow, it: &CertificateRow| {
+            rotated.is_some_and(|all| !all.current.has(it.signer))
+                || (row.needs_login && !roles::lasts_as_a_sign_in(it.valid_from_s, it.valid_until_s))
+        };
+        let admits = |row: &OperatorRow, it: &CertificateRow| {
+            it.operator.as_ref() == Some(&row.name)
+                && it.public_key == row.key
+                && !(asks_closely && is_refused(row, it))
+        };
         let is_certified = |row: &&OperatorRow| {
-            // The certificate of a recovered officer is not in the registry.
-            security.unapproved.contains(&row.name)
-                || valid.iter().any(|it| it.operator.as_ref() == Some(&row.name) && it.public_key == row.key)
+            // Earlier releases did not put the certificate of a recovered officer into the registry.
+            (!asks_closely && security.unapproved.contains(&row.name)) || valid.iter().any(|it| admits(row, it))
         };
         let in_office = security.operators.iter().filter(|row| row.role.approves() && row.is_active(now_ms));
         Ok(in_office.filter(is_certified).count())
@@ -164,8 +177,16 @@ impl<V: View> Apply<'_, V> {
         Ok(Outcome::Done)
     }
 
-    /// Returns a person's valid certificates that are so short that they would pass for those of a sign-in.
-    fn short_certificates(&self, name: &str) -> Result<Vec<RevokedCertificate>, StateError> {
+    /// If a row first demands a sign-in, returns the person's valid certificates that would pass for those of one.
+    fn outdated_certificates(
+        &self,
+        security: &Security,
+        row: &OperatorRow,
+    ) -> Result<Vec<RevokedCertificate>, StateError> {
+        let name = row.name.as_str();
+        if !security.is_strict || !row.needs_login || security.operator(name).is_some_and(|it| it.needs_login) {
+            return Ok(Vec::new());
+        }
         let mut all: Vec<CertificateRow> = self.registered(registry::CERTIFICATE)?;
         all.retain(|it| it.operator.as_deref() == Some(name) && it.roles.contains(&Role::Admin));
         all.retain(|it| {
@@ -178,7 +199,7 @@ impl<V: View> Apply<'_, V> {
         let mut found = (!security.has_roles).then(|| "roles must be enforced: plinth access enforce".to_owned());
         self.each(Family::Registry, &KeyRange::of_prefix(&[registry::DIRECTORY_ROW]), |_, row| {
             let DirectoryRow { key, entity, .. } = rows::decode(Family::Registry, row)?;
-            let breach = entity.and_then(|entity| breach_of_profile(&entity, self.date_ms()));
+            let breach = entity.and_then(|entity| breach_of_profile(security, &entity, self.date_ms()));
             found = found.take().or(breach.map(|why| format!("in the account {}, {why}", key.account)));
             Ok(found.is_none())
         })?;
@@ -243,6 +264,10 @@ fn revoke_operator(security: &mut Security, by: Option<&str>, name: &str, now_ms
 /// Adds or replaces an operator. Under roles, two who can approve must remain: one could never add another.
 fn put_operator(security: &mut Security, row: OperatorRow, now_ms: u64) -> Result<(), Refusal> {
     let (before, name) = (security.approvers(now_ms), row.name.clone());
+    let outlasts_scripts = row.ends_ms > now_ms + AUTOMATION_DAYS_MAX * DAY_MS + END_SLACK_MS;
+    if row.role == OperatorRole::Automation && !row.is_revoked && outlasts_scripts {
+        return Err(forbidden(format!("the role automation is given for at most {AUTOMATION_DAYS_MAX} days")));
+    }
     if !row.is_revoked && security.operators.iter().any(|other| other.key == row.key && other.name != name) {
         return Err(refusal(RefusalKind::AlreadyExists, "another operator has this key"));
     }

@@ -22,7 +22,7 @@ use crate::store::rows::{self, Kept, ShardRow, VersionRow};
 use crate::store::{Family, KeyRange, View, row_keys};
 use plinth_env::{InjectedFault, injected};
 use plinth_protocol::BucketId;
-use plinth_protocol::meta::{Outcome, RETENTION_MS, RULES_REWRITES};
+use plinth_protocol::meta::{Outcome, RETENTION_MS};
 use plinth_protocol::object::{ObjectBody, ObjectRow, StoredHeaders};
 use plinth_protocol::packs::{
     CreatePack, PACKS, PackCommand, PackEntry, PackRow, PackView, PacksPage, PacksQuery, Release,
@@ -145,12 +145,8 @@ impl<V: View> Apply<'_, V> {
         let holder = holder(&at.pack);
         let place = holder.row();
         let body: ObjectBody = self.read(Family::Bodies, &place)?.ok_or_else(without_body)?;
-        let archive = self.shard.record.archive;
-        self.free(holder, &body.body)?;
-        if self.follows(RULES_REWRITES) {
-            // The shards of the members have counted these bytes against the limits of the agents, which have copied them since.
-            self.shard.record.archive = archive;
-        }
+        // The shards of the members have counted these bytes against the limits of the agents, which have copied them since.
+        self.free_of_charge(|apply| apply.free(holder, &body.body))?;
         self.count_pack_row(&place, &row, count_down);
         self.batch.delete(Family::State, row_key(&place));
         self.batch.delete(Family::Versions, row_keys::index(&place));

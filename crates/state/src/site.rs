@@ -218,11 +218,11 @@ impl<V: View> Apply<'_, V> {
     pub(crate) fn follow_account(&mut self, follow: &FollowAccount) -> Result<Outcome, StateError> {
         let site = decided!(self.paired());
         decided!(self.check_copy(&site, follow.copy));
-        let has_profile = self.security()?.profile.is_some();
+        let security = self.security()?;
         // The source may not breach the standby's security profile, close an account (which can't be undone), or change
         // a publication.
         let is_allowed = |edit: &Edit| match edit {
-            Edit::Put(entity) if has_profile && breach_of_profile(entity, self.date_ms()).is_some() => false,
+            Edit::Put(entity) if breach_of_profile(&security, entity, self.date_ms()).is_some() => false,
             Edit::Put(Entity::Account(row)) => row.state != AccountState::Closed,
             _ => edit.key(ACCOUNT_NONE).kind != EntityKind::Publication,
         };

@@ -6,7 +6,7 @@ use crate::commands::{Printed, operation, text};
 use crate::dice::Dice;
 use crate::findings::{Exemption, Oracle};
 use crate::lost::{entries_of, lost_objects};
-use crate::names::{KEPT, MIXED, PLAIN};
+use crate::names::{KEPT, LAKE, MIXED, PLAIN};
 use crate::oracle::restores::{self, RESTORER};
 use crate::plan::Act;
 use crate::s3::Request;
@@ -39,6 +39,12 @@ pub(crate) async fn note_lost(scene: &Scene) -> Option<BTreeSet<String>> {
     Some(lost)
 }
 
+/// Notes which of some keys the cluster names as lost, after a recovery has missed their rewrite.
+pub(crate) async fn note_lost_among(scene: &Scene, keys: &BTreeSet<String>) {
+    let lost = entries_of(scene, &lost_objects(scene).await.unwrap_or_default());
+    lost.iter().filter(|entry| keys.contains(&entry.key)).for_each(|entry| entry.was_lost.set(true));
+}
+
 /// Restores the lost data that the backups have, and deletes the objects that are still lost.
 pub(crate) async fn restore_or_delete_lost(scene: &Scene, agents: &Agents) {
     note_lost(scene).await;
@@ -56,7 +62,8 @@ pub(crate) async fn restore_or_delete_lost(scene: &Scene, agents: &Agents) {
             }
         }
     }
-    let Some(lost) = note_lost(scene).await else { return };
+    let Some(mut lost) = note_lost(scene).await else { return };
+    add_renamed(scene, &mut lost).await;
     for entry in entries_of(scene, &lost) {
         entry.is_given_up.set(true);
         scene.count_freed(entry.history.borrow_mut().bytes_max(scene.now_ms()));
@@ -67,6 +74,17 @@ pub(crate) async fn restore_or_delete_lost(scene: &Scene, agents: &Agents) {
     }
     for bucket in BTreeSet::from_iter(lost.iter().filter_map(|path| Some(path.split_once('/')?.0))) {
         let _ = scene.site.wipe(bucket, |key| lost.contains(&format!("{bucket}/{key}"))).await;
+    }
+}
+
+/// Finds the lost objects that were renamed by reading them, because the cluster gives their first names (limits.md, Known defects).
+async fn add_renamed(scene: &Scene, lost: &mut BTreeSet<String>) {
+    let is_named = lost.iter().any(|path| path.starts_with(&format!("{LAKE}/")));
+    let Some(bucket) = scene.shadow.get(LAKE).filter(|_| is_named) else { return };
+    for entry in bucket.entries("").iter().filter(|entry| entry.was_lost.get()) {
+        if scene.site.fetch(LAKE, &entry.key, false).await.is_err() {
+            lost.insert(entry.path());
+        }
     }
 }
 
@@ -192,7 +210,7 @@ impl<'a> Advisor<'a> {
                         let is_anew = reasons
                             .iter()
                             .any(|it| text(it, "text").contains(&agent.name) && text(it, "text").contains("--anew"));
-                        agent.back_up(self.scene, PullOptions { is_full, is_anew, bytes_per_s: None }).await;
+                        agent.back_up(self.scene, PullOptions { is_full, is_anew, ..PullOptions::default() }).await;
                     }
                 }
                 "J602" if is_due && reasons.iter().any(|it| text(it, "text").contains("room in the pool")) => {

@@ -103,5 +103,6 @@ async fn stop_beside_hung_drive(scene: &Scene, dice: &Dice, node: NodeId, lasts:
     };
     in_good_weather(scene, check).await;
     stop_if_allowed(scene, dice, lasts).await;
+    scene.drives_woke_ms.set(scene.now_ms());
     scene.site.with_world(move |world| world.end(fault)).await;
 }

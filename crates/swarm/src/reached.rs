@@ -51,6 +51,8 @@ pub(crate) struct Applied {
     condemned_keks: Vec<(u64, KekScope)>,
     /// When keys got other stripes or a place in a pack.
     rewritten_keys: Vec<(u64, String)>,
+    /// When a job other than packing replaced the stripes of keys.
+    restriped_keys: Vec<(u64, String)>,
     /// When a shard last learned that a census had checked a recovery.
     checked_ms: u64,
 }
@@ -102,7 +104,11 @@ impl Applied {
 
     fn note_rescue(&mut self, command: &Command, now_ms: u64) {
         match command {
-            Command::Job(JobCommand::Repack(it)) => self.rewritten_keys.push((now_ms, it.owner.key.clone())),
+            Command::Job(JobCommand::Repack(it)) => {
+                self.rewritten_keys.push((now_ms, it.owner.key.clone()));
+                self.restriped_keys.push((now_ms, it.owner.key.clone()));
+            }
+            Command::Job(JobCommand::Reseal(it)) => self.restriped_keys.push((now_ms, it.key.clone())),
             Command::Job(JobCommand::Pack(PackCommand::Switch(it))) => {
                 self.rewritten_keys.extend(it.members.iter().map(|member| (now_ms, member.key.clone())))
             }
@@ -177,6 +183,12 @@ impl Applied {
     /// Returns the id that a bucket got last.
     pub(crate) fn bucket_id(&self, name: &str) -> Option<BucketId> {
         self.buckets.get(name).copied()
+    }
+
+    /// Returns the keys whose stripes a job other than packing has replaced within some time.
+    pub(crate) fn restriped_between(&self, from_ms: u64, to_ms: u64) -> BTreeSet<String> {
+        let within = self.restriped_keys.iter().filter(|(at_ms, _)| (from_ms..to_ms).contains(at_ms));
+        within.map(|(_, key)| key.clone()).collect()
     }
 
     /// Returns the rewrites since a time.

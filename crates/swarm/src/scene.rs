@@ -51,6 +51,8 @@ pub(crate) struct Scene {
     pub(crate) calm_since_ms: Cell<u64>,
     /// When drives were last destroyed or damaged. The cluster takes a while to notice that.
     pub(crate) drives_died_ms: Cell<u64>,
+    /// When hung drives last went on. They then carry out the deletions that they had got before.
+    pub(crate) drives_woke_ms: Cell<u64>,
     /// The buckets that were given up because a recovery had lost their KEK.
     pub(crate) without_kek: RefCell<std::collections::BTreeSet<String>>,
     /// The stripes of deleted versions that had a fragment on the drives that a disaster has taken.
@@ -88,6 +90,7 @@ impl Scene {
             is_active: Cell::new(true),
             calm_since_ms: Cell::new(0),
             drives_died_ms: Cell::new(0),
+            drives_woke_ms: Cell::new(0),
             without_kek: RefCell::default(),
             struck_stripes: RefCell::default(),
             has_uncounted_fragments: Cell::new(false),

@@ -13,6 +13,7 @@ mod creation;
 mod error;
 mod expiry;
 mod folder;
+pub mod fuzz;
 mod index;
 pub mod json;
 mod location;

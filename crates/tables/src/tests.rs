@@ -1,6 +1,8 @@
 //! Tests of the documents through the crate's public items.
 
 mod history;
+#[path = "../../../tests/format/mutate.rs"]
+mod mutate;
 mod names;
 mod references;
 
@@ -240,4 +242,14 @@ fn an_index_keeps_names_and_locations_apart_and_knows_its_bucket() {
     assert_eq!(document, format!(r#"{{"bucket":"lake","namespaces":{{{namespaces}}}}}"#));
     assert_eq!(Index::parse("lake", document.as_bytes()), Ok(index));
     assert!(Index::parse("copy", document.as_bytes()).is_err());
+}
+
+#[test]
+fn the_fuzz_targets_accept_their_samples_and_changed_ones_never_panic() {
+    let check = |target: fn(&[u8]) -> bool, samples: Vec<Vec<u8>>| {
+        assert!(samples.iter().all(|sample| target(sample) && !target(&sample[..sample.len() / 2])));
+        mutate::each_change(&samples, 400, |bytes| _ = target(bytes));
+    };
+    check(fuzz::metadata, fuzz::metadata_samples());
+    check(fuzz::avro, fuzz::avro_samples());
 }

@@ -11,6 +11,7 @@ use plinth_diagnostics::answer::Time;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use plinth_iam::secret::JoinToken;
 use plinth_protocol::HybridTime;
+use plinth_protocol::cluster::authorities::RotationStep;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::cluster::map::{ClusterMap, NodeRecord, State};
 use plinth_protocol::meta::{
@@ -21,6 +22,7 @@ use plinth_protocol::meta::{TOKEN_NAMES_BYTES_MAX, TOKEN_NAMES_MAX, are_token_na
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{GROUP_SYSTEM, Method, Role};
 use plinth_state::cluster::racks::{self, PLACEHOLDER};
+use plinth_transport::certificate::{pem_of, validity};
 use plinth_transport::{Call, Peer};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -85,6 +87,33 @@ pub async fn listed(operator: &Operator) -> Result<CertificateList, Error> {
     }
 }
 
+/// Returns whether a finished replacement of the CA has revoked a certificate with its signer. One without a signer is the
+/// founding CA's, or was reissued with a root. So it counts as revoked only if it is no newer than the present root.
+pub(crate) fn is_revoked_with_its_signer(map: &ClusterMap, row: &CertificateRow) -> bool {
+    let Some(all) = map.security().authorities.as_ref().filter(|all| all.step == RotationStep::Done) else {
+        return false;
+    };
+    if row.signer.is_some() {
+        return !all.current.has(row.signer);
+    }
+    let issued = std::time::UNIX_EPOCH + std::time::Duration::from_secs(row.valid_from_s);
+    validity(&pem_of(&all.current.root.certificate)).is_ok_and(|(root_from, _)| issued <= root_from)
+}
+
+/// Returns whether a certificate is refused because its node is removed, or its operator is revoked, has another key or must
+/// sign in.
+fn has_holder_left(map: &ClusterMap, row: &CertificateRow) -> bool {
+    let name = row.operator.as_deref().filter(|_| row.roles.contains(&Role::Admin));
+    let is_long = !plinth_state::access::roles::lasts_as_a_sign_in(row.valid_from_s, row.valid_until_s);
+    let holder = name.and_then(|name| map.security().operator(name));
+    holder.is_some_and(|it| it.is_revoked || it.key != row.public_key || (it.needs_login && is_long))
+        || map.node(row.node).is_some_and(|node| node.state == State::Retired)
+}
+
+/// `cert reissue` signs without the cluster, so no list can be known to be complete.
+const UNLISTED: &str = "Certificates from plinth cert reissue may be missing here. To shut a holder out for \
+                        certain: plinth node deny, or plinth access revoke.\n";
+
 /// Lists the certificates that have not ended.
 pub(crate) async fn list(operator: &Operator) -> Result<Report<answers::CertificateList>, Error> {
     let map = operator.map().await?;
@@ -94,7 +123,9 @@ pub(crate) async fn list(operator: &Operator) -> Result<Report<answers::Certific
     list.certificates.sort_by_key(|row| (row.node, row.valid_until_s));
     let (mut rows, mut items) = (Vec::new(), Vec::new());
     for row in &list.certificates {
-        let revoked = list.revoked.iter().any(|revoked| revoked.serial == row.serial);
+        let revoked = list.revoked.iter().any(|revoked| revoked.serial == row.serial)
+            || is_revoked_with_its_signer(&map, row)
+            || has_holder_left(&map, row);
         let denied = map.denied_nodes.contains(&row.node);
         let state = match (revoked, denied) {
             (true, _) => "REVOKED",
@@ -117,7 +148,7 @@ pub(crate) async fn list(operator: &Operator) -> Result<Report<answers::Certific
             own: row.serial == operator.serial,
         });
     }
-    let text = table(&["OWNER", "ROLES", "STATE", "ENDS", "LEFT", "SERIAL"], &rows);
+    let text = table(&["OWNER", "ROLES", "STATE", "ENDS", "LEFT", "SERIAL"], &rows) + UNLISTED;
     Ok(Report::done(answers::CertificateList { items }, text))
 }
 

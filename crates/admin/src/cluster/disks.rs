@@ -16,6 +16,7 @@ use plinth_diagnostics::answer::Document;
 use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_diagnostics::health::view;
 use plinth_diagnostics::jobs::waits;
+use plinth_protocol::access::AccessCommand;
 use plinth_protocol::cluster::map::{ClusterMap, DiskMark, DiskRecord, Feature, NodeRecord, State};
 use plinth_protocol::meta::{
     AdminReply, AdminRequest, Cause, DiskDetails, DiskFolder, DrainRequest, DueQuery, LIST_ENTRIES_MAX, Member, Query,
@@ -185,10 +186,10 @@ pub(crate) async fn drain(operator: &Operator, args: &Drain) -> Result<Report<an
 /// Removes nodes for good, one after another. The answer is about the first, and its message about all.
 pub(crate) async fn node_remove(
     operator: &Operator,
-    first: &str,
-    more: &[String],
+    request: &super::requests::RemoveNode,
 ) -> Result<Report<answers::NodeChange>, Error> {
-    let names = || std::iter::once(first).chain(more.iter().map(String::as_str));
+    let first = request.name.as_str();
+    let names = || std::iter::once(first).chain(request.more.iter().map(String::as_str));
     // A mistyped name must not leave the command half done.
     let map = operator.map().await?;
     if let Some(name) = names().find(|name| map.nodes.iter().all(|node| node.name != *name)) {
@@ -201,6 +202,8 @@ pub(crate) async fn node_remove(
     if let Some(disk) = map.disks.iter().find(|disk| is_named(disk) && is_unplaced(disk)) {
         stripes::guard(operator, &operator.look_confirmed().await?, disk).await?;
     }
+    let leaving = Vec::from_iter(map.nodes.iter().filter(|node| names().any(|name| name == node.name)));
+    let remains = super::remains::of_nodes(operator, &map, &leaving, request.lose_records).await?;
     let mut done = Vec::new();
     let mut messages = Vec::new();
     for name in names() {
@@ -211,6 +214,7 @@ pub(crate) async fn node_remove(
         done.push(name.to_owned());
         messages.push(text);
     }
+    messages.extend(remains);
     Ok(nodes::changed(first, messages.join("\n")))
 }
 
@@ -307,8 +311,13 @@ pub(crate) async fn wipe(
         return Err(Error::new(ErrorCode::FixedInDemo, "a demo's disks are fixed"));
     }
     stripes::guard(operator, &look, disk).await?;
-    let request = WipeRequest { disk: disk.disk, dry_run: confirm.is_none() };
-    match operator.ask(node, &AdminRequest::WipeDisk(request), COMMAND_TIME_MAX).await? {
+    let request = |dry_run| AdminRequest::WipeDisk(WipeRequest { disk: disk.disk, dry_run });
+    if confirm.is_some() && look.map.security().holds_back_wipe(disk.disk, operator.cluster_ms()) {
+        // The second person is asked only about a disk that can be wiped.
+        operator.ask(node, &request(true), COMMAND_TIME_MAX).await?;
+        operator.change(AccessCommand::AllowWipe(disk.disk).into()).await?;
+    }
+    match operator.ask(node, &request(confirm.is_none()), COMMAND_TIME_MAX).await? {
         AdminReply::Done(mut text) => {
             if confirm.is_none() {
                 text.push_str(&format!("; to destroy what is on it: plinth disk wipe {name} --confirm {name}"));

@@ -115,6 +115,9 @@ pub struct RemoveNode {
     pub name: String,
     /// More nodes to remove.
     pub more: Vec<String>,
+    /// Under an enforced security profile, also removes a node that has audit records which are not archived.
+    #[arg(long)]
+    pub lose_records: bool,
 }
 
 /// The request of `plinth node deny`.

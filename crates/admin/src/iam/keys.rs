@@ -197,7 +197,8 @@ pub(crate) async fn rotate(
         // No limit of the account ends a root key, so one that expires passes its lifetime on.
         let lifetime_ms =
             old.expires_ms.filter(|_| old.subject == Subject::Root).map(|at| at.saturating_sub(old.created_ms));
-        let create = call("CreateAccessKey").with_some("Description", old.description.as_ref());
+        let description = old.description.as_ref().filter(|it| *it != plinth_protocol::iam::FIRST_KEY_DESCRIPTION);
+        let create = call("CreateAccessKey").with_some("Description", description);
         calls.push(create.with_some("DurationSeconds", lifetime_ms.map(|ms| ms.div_ceil(1000).to_string())));
         let (mut edits, answer) = decide(operator, directory, &name, &calls, Some(&wrapping_key))?;
         if let Some(grace) = grace {

@@ -172,8 +172,8 @@ pub(crate) async fn start_until(
     until: Option<plinth_protocol::HybridTime>,
 ) -> Result<Report<Either<ErasureCheck, Erasure>>, Error> {
     let args = &mut args.clone();
-    for (file, list) in [(&args.file, &mut args.key), (&args.prefix_file, &mut args.prefix)] {
-        list.extend(file.as_deref().map(key_lists::read).transpose()?.unwrap_or_default());
+    for (file, heading, list) in [(&args.file, "key", &mut args.key), (&args.prefix_file, "prefix", &mut args.prefix)] {
+        list.extend(file.as_deref().map(|file| key_lists::read(file, heading)).transpose()?.unwrap_or_default());
     }
     let (selectors, row) = (selectors(args)?, find_of_account(operator, &args.bucket).await?);
     if row.rules().is_snapshot() {

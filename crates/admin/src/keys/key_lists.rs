@@ -1,13 +1,48 @@
-//! Reads a list of object keys from a file, as an editor or a spreadsheet saves one column.
+//! Reads a list of object keys from a file, as an editor or a spreadsheet saves it.
 
 use crate::iam::calls::invalid;
 use plinth_diagnostics::error::{Error, file_error};
 use std::path::Path;
 
-/// Returns the keys of a file.
-pub(super) fn read(file: &Path) -> Result<Vec<String>, Error> {
+/// What spreadsheets put between columns.
+const SEPARATORS: [char; 3] = ['\t', ';', ','];
+
+/// Returns the keys of a file. `heading` names their column in a table: `key` or `prefix`.
+pub(super) fn read(file: &Path, heading: &str) -> Result<Vec<String>, Error> {
     let text = plinth_local::files::read_text(file).map_err(|error| file_error(file, error))?;
-    parse(&text).map_err(|why| invalid(format!("{}: {why}. Nothing was changed", file.display())))
+    // In any other file, a separator may be a part of a key.
+    let is_table = file.extension().is_some_and(|end| ["csv", "tsv"].iter().any(|it| end.eq_ignore_ascii_case(it)));
+    let text = if is_table { column(&text, heading) } else { Ok(text) };
+    text.and_then(|text| parse(&text)).map_err(|why| invalid(format!("{}: {why}. Nothing was changed", file.display())))
+}
+
+/// Splits a row at the separators outside quotes.
+fn cells(row: &str, separator: char) -> Vec<&str> {
+    let mut is_quoted = false;
+    let is_end = |letter| {
+        is_quoted ^= letter == '"';
+        letter == separator && !is_quoted
+    };
+    row.split(is_end).map(str::trim).collect()
+}
+
+/// Returns the lines of the column with a heading, or else of the first one. Text that is no table of several columns stays as it is.
+fn column(text: &str, heading: &str) -> Result<String, String> {
+    let mut rows = text.lines().filter(|row| !row.trim().is_empty());
+    let Some(first) = rows.next() else { return Ok(String::new()) };
+    let splits_evenly = |separator: &char| {
+        let width = cells(first, *separator).len();
+        width > 1 && rows.clone().all(|row| cells(row, *separator).len() == width)
+    };
+    let Some(separator) = SEPARATORS.into_iter().find(splits_evenly) else { return Ok(text.into()) };
+    let named = cells(first, separator).iter().position(|cell| cell.trim_matches('"').eq_ignore_ascii_case(heading));
+    // A wrong column of keys matches nothing, but one of row numbers would be prefixes of other people's objects.
+    if named.is_none() && heading != "key" {
+        return Err(format!("it has several columns, and none has the heading {heading}"));
+    }
+    let cell = |row| cells(row, separator).get(named.unwrap_or(0)).copied().unwrap_or_default();
+    let wanted = text.lines().map(|row| if named.is_some() && std::ptr::eq(row, first) { "" } else { cell(row) });
+    Ok(Vec::from_iter(wanted).join("\n"))
 }
 
 fn parse(text: &str) -> Result<Vec<String>, String> {
@@ -35,6 +70,15 @@ fn cell(line: &str) -> Result<String, &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_keys_of_a_table_are_in_the_named_column_or_the_first() {
+        let read = |text, heading| column(text, heading).and_then(|text| parse(&text));
+        assert_eq!(read("a/1,An\r\n\"b,2\",\"Lê, B\"\r\n,\r\n", "key").unwrap(), ["a/1", "b,2"]);
+        assert_eq!(read("No;Prefix\n1;a/\n2;b/\n", "prefix").unwrap(), ["a/", "b/"]);
+        assert!(read("1;a/\n2;b/\n", "prefix").unwrap_err().contains("the heading prefix"));
+        assert!(read("a/1,An\nb/2\n", "key").unwrap_err().starts_with("line 1 has a comma"));
+    }
 
     #[test]
     fn a_column_is_read_and_a_table_is_refused() {

@@ -366,13 +366,13 @@ fn nobody(bootstrap: &[Peer], failures: &BTreeMap<NodeId, Failure>) -> Error {
         }
     }
     let (code, remedy) = if any_has(FailureCause::CertificateRevoked) {
-        let remedy = "This profile's certificate is revoked: have another operator run plinth cert operator NAME --dir DIR, \
+        let remedy = "This profile's certificate is revoked. If you sign in, run plinth login again. Otherwise have another operator run plinth cert operator NAME --dir DIR, \
              or with roles plinth access add";
         (ErrorCode::CertificateRefused, remedy)
     } else if any_has(FailureCause::OperatorRefused) {
         (ErrorCode::CertificateRefused, "A security officer gives roles and terms: plinth access add")
     } else if all_have(FailureCause::CallerExpired) {
-        let remedy = "This profile's certificate has expired. On a metadata node: plinth cert reissue --config \
+        let remedy = "This profile's certificate has expired. If you sign in, run plinth login again. Otherwise, on a metadata node: plinth cert reissue --config \
                       ITS_PLINTH_TOML --node FOLDER_OF_THE_PROFILE";
         (ErrorCode::CertificateRefused, remedy)
     } else if all_have(FailureCause::CalleeExpired) {
@@ -388,7 +388,10 @@ fn nobody(bootstrap: &[Peer], failures: &BTreeMap<NodeId, Failure>) -> Error {
     } else if failures.len() < bootstrap.len() {
         (ErrorCode::Unreachable, "A majority of the metadata nodes must run: start those that are missing")
     } else {
-        (ErrorCode::Unreachable, "Are their processes running?")
+        (
+            ErrorCode::Unreachable,
+            "If they have been replaced, name the new ones as `meta` in the profile. Are their processes running?",
+        )
     };
     let text = format!("no metadata node of the profile knows the cluster: {}. {remedy}", said.join("; "));
     Error::new(code, text)

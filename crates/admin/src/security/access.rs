@@ -4,3 +4,4 @@ pub mod answers;
 pub mod operators;
 pub mod requests;
 pub mod review;
+pub mod terms;

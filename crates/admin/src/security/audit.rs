@@ -6,6 +6,7 @@
 pub mod answers;
 pub mod control;
 pub mod export;
+pub(crate) mod forecast;
 mod reader;
 pub mod requests;
 pub mod search;

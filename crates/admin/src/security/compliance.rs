@@ -5,6 +5,7 @@
 mod accounts_and_data;
 pub mod answers;
 mod checks;
+mod equipment;
 mod observation;
 mod page;
 mod probes;

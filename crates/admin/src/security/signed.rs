@@ -7,6 +7,7 @@ use plinth_local::files;
 use plinth_protocol::Role;
 use plinth_protocol::access::FIRST_OPERATOR;
 use plinth_transport::authority::NodeCertificate;
+use plinth_transport::certificate::CertificateFacts;
 use plinth_transport::signature::Signature;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -25,6 +26,14 @@ pub fn write(file: &Path, document: &impl Serialize, signer: &NodeCertificate) -
 
 /// Returns the document of a file, and the operator who has signed it under one of the CAs in a PEM text.
 pub fn read<T: DeserializeOwned>(file: &Path, authorities: &str) -> Result<(T, String), Error> {
+    read_with_certificate(file, authorities).map(|(document, by, _)| (document, by))
+}
+
+/// As [`read`], with the signer's certificate, which may have been revoked since.
+pub fn read_with_certificate<T: DeserializeOwned>(
+    file: &Path,
+    authorities: &str,
+) -> Result<(T, String, CertificateFacts), Error> {
     let text = files::read_verbatim(file).map_err(|error| file_error(file, error))?;
     let unsound = |why: &dyn std::fmt::Display| Error::new(ErrorCode::Unsound, format!("{}: {why}", file.display()));
     let parts = || {
@@ -38,5 +47,6 @@ pub fn read<T: DeserializeOwned>(file: &Path, authorities: &str) -> Result<(T, S
     if !signer.roles.contains(&Role::Admin) {
         return Err(unsound(&"its signer is not an operator"));
     }
-    Ok((serde_json::from_str(json).map_err(|error| unsound(&error))?, facts.operator.unwrap_or(FIRST_OPERATOR.into())))
+    let by = facts.operator.clone().unwrap_or(FIRST_OPERATOR.into());
+    Ok((serde_json::from_str(json).map_err(|error| unsound(&error))?, by, facts))
 }

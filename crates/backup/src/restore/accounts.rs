@@ -9,8 +9,10 @@ use super::source::as_loss;
 use super::target_cluster::{ask, unexpected};
 use crate::restore_error::{RestoreError, Result, damaged, failed};
 use plinth_iam::secret::WrappingKey;
+use plinth_protocol::access::KEY_MS_MAX;
 use plinth_protocol::iam::secrets::split_version;
 use plinth_protocol::iam::*;
+use plinth_protocol::iam::{BucketAccess, breach_of_profile};
 use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::meta::{Query, Reply};
 use plinth_protocol::{BucketId, FailureKind, GROUP_SYSTEM};
@@ -78,6 +80,19 @@ impl Restore {
             Scope::Account(name) if self.accounts.is_empty() => Err(self.absent(format!("account {name}"))),
             _ => Ok(accesses),
         }
+    }
+
+    /// Blocks the public access to a bucket if the target's profile would refuse the bucket otherwise.
+    pub(super) fn within_profile(&mut self, bucket: &str, mut rights: Rights) -> Rights {
+        let map = self.target.map();
+        let now_ms = self.target.now().millis();
+        if let Some(access) = &mut rights.access
+            && breach_of_profile(map.security(), &Entity::Bucket(access.clone()), now_ms).is_some()
+        {
+            access.public_access = BucketAccess::private(access.bucket).public_access;
+            self.forecast.notes.push(format!("{bucket} blocks all public access, as this cluster's profile demands"));
+        }
+        rights
     }
 
     async fn plan_account(&mut self, name: &str, row: &AccountRow, old: &Entities, living: &Entities) -> Result<()> {
@@ -157,6 +172,13 @@ impl Restore {
             for secret in entity.secrets_mut() {
                 let (old, new) = (self.secrets_kek(secret).await?, self.target.wrapping_key(None, None).await?);
                 secret.0 = new.rewrap(&old, secret).map_err(damaged)?;
+            }
+            // The target's profile would refuse the whole account for one key that lasts too long.
+            let now_ms = self.target.now().millis();
+            if breach_of_profile(self.target.map().security(), &entity, now_ms).is_some()
+                && let Entity::Key(key) = &mut entity
+            {
+                key.expires_ms = Some(now_ms + KEY_MS_MAX);
             }
             edits.push(Edit::Put(entity));
         }

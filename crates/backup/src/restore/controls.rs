@@ -105,9 +105,9 @@ impl Restore {
     fn plan_unsettled(&mut self, last: &Replayed) -> Result<()> {
         let mut open = Vec::new();
         if let Some(controls) = &self.backup.contents.controls {
-            open.extend(
-                controls.has_roles.then_some(Control::Roles).into_iter().chain(controls.profile.map(Control::Profile)),
-            );
+            let map = self.target.map();
+            open.extend((controls.has_roles && !map.security().has_roles).then_some(Control::Roles));
+            open.extend(controls.profile.filter(|level| map.security().profile < Some(*level)).map(Control::Profile));
             open.extend(
                 controls.vetoes.iter().filter(|it| it.placed.at > self.at).map(|it| Control::Veto(it.name.clone())),
             );

@@ -410,7 +410,7 @@ impl Restore {
                 },
                 name: new_name.clone().unwrap_or_else(|| source.name.clone()),
                 owner: new_owner.clone().unwrap_or_else(|| source.owner.clone()),
-                rights: accesses.remove(&source.bucket).unwrap_or_default(),
+                rights: self.within_profile(&source.name, accesses.remove(&source.bucket).unwrap_or_default()),
                 home,
                 is_incomplete: self.record.joint.is_some() && self.is_incomplete(&source, home)?,
                 source,

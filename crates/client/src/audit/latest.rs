@@ -43,6 +43,7 @@ pub async fn find(
     let latest =
         Arc::new(Latest { search: Search::new(filter), since_ms, before, keeps, start, found: Mutex::default() });
     let (streams, mut silent) = reader.streams().await?;
+    silent.extend(reader.lost_ends(&streams));
     for stream in &streams {
         let done = unless_denied(search_stream(reader, stream, &latest).await)?;
         silent.extend(done.err().map(|why| format!("{}: {why}", stream.row.stream)));

@@ -129,6 +129,17 @@ impl Reader<'_> {
         Ok((all.into_values().collect(), silent))
     }
 
+    /// Names the signed records that have gone with their node's folder, until a security officer has acknowledged that.
+    pub fn lost_ends(&self, streams: &[Stream]) -> Vec<String> {
+        let orphaned = streams.iter().filter(|it| it.live.is_none() && !it.is_silent);
+        let ends = orphaned.map(|Stream { row, .. }| (&row.stream, row.archived + 1, row.signed.number));
+        ends.filter(|(stream, first, last)| {
+            first <= last && !self.map.security().has_acknowledged(stream, *first, *last)
+        })
+        .map(|(stream, first, last)| format!("{stream}: the records {first}-{last} are lost; see plinth audit verify"))
+        .collect()
+    }
+
     /// Says what a writer's silence means. The transport knows a node only by its id, which people don't.
     fn silence_text(&self, writer: Writer, why: &str) -> String {
         let name = self.name_of(writer);

@@ -360,8 +360,9 @@ impl Standby<'_> {
         entity: &'e Entity,
         gaps: &mut Vec<Gap>,
     ) -> Option<Cow<'e, Entity>> {
-        let breach = |level| Some((level, breach_of_profile(entity, self.client.now().millis())?));
-        let Some((level, why)) = self.client.map().security().profile.and_then(breach) else {
+        let map = self.client.map();
+        let breach = breach_of_profile(map.security(), entity, self.client.now().millis());
+        let Some((level, why)) = map.security().profile.zip(breach) else {
             return Some(Cow::Borrowed(entity));
         };
         let text = format!("the standby enforces the profile vn-l{level}: {why}");

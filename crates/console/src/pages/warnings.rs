@@ -112,7 +112,14 @@ pub fn layout(view: &View, status: &Value) -> Block {
             let next = "plinth cluster token create --roles gateway";
             Notice { tone: "warn", badge, title, text, next, ..Notice::default() }
         }
-        None if status["writes"] == false || !items(&status["down_domains"]).is_empty() => {
+        None if !items(&status["down_domains"]).is_empty() => {
+            let title = view.t(
+                "A failure domain is down. Until it is back or rebuilt, don't count on surviving the loss of another one",
+                "Một miền lỗi đang ngừng hoạt động. Cho đến khi miền đó trở lại hoặc được dựng lại, cụm có thể không chịu được việc mất thêm một miền",
+            );
+            Notice { tone: "warn", badge, title, ..Notice::default() }
+        }
+        None if status["writes"] == false => {
             let title = view.t(
                 "Once all disks take writes and repair is done, the layout tolerates the loss of any one failure domain",
                 "Khi mọi ổ đĩa đều nhận ghi và việc sửa chữa đã xong, bố trí này chịu được việc mất một miền lỗi bất kỳ",

@@ -160,6 +160,11 @@ impl Agent {
         Backlogs { system: self.groups[0].1.clone(), shards: self.groups[1..].to_vec(), shared_bytes_max }
     }
 
+    /// Returns whether its keys were on dm-crypt at its last backup. Absent before the first one, and none if it has not said so.
+    pub fn is_encrypted(&self) -> Option<Option<bool>> {
+        self.row.repository.as_ref().map(|report| report.is_encrypted)
+    }
+
     /// Returns whether gateways write no narrow stripes because its program may be too old to read them.
     pub fn prevents_narrow_stripes(&self) -> bool {
         self.row.prevents_narrow_stripes()
@@ -429,7 +434,11 @@ pub(crate) mod tests {
             let mut row = group(100, |_| ()).rows.remove(0);
             row.grant.domain = NodeId(domain);
             row.grant.shards = Some(range.parse().unwrap());
-            row.repository = Some(RepositoryReport { periods: saved.iter().map(period).collect(), used_percent: None });
+            row.repository = Some(RepositoryReport {
+                is_encrypted: None,
+                periods: saved.iter().map(period).collect(),
+                used_percent: None,
+            });
             row
         };
         let answer = |id: u64| {
@@ -468,7 +477,7 @@ pub(crate) mod tests {
     #[test]
     fn a_repository_is_warned_of_from_three_quarters_of_a_limit() {
         let texts = |percent| {
-            let report = RepositoryReport { periods: Vec::new(), used_percent: Some(percent) };
+            let report = RepositoryReport { is_encrypted: None, periods: Vec::new(), used_percent: Some(percent) };
             let agents = join(&[group(100, |row| row.repository = Some(report))], at(101));
             Vec::from_iter(agents[0].warnings().into_iter().map(|(code, text, _)| format!("{code} {text}")))
         };

@@ -319,7 +319,9 @@ impl Collected<'_> {
     fn start(&self, name: &str) -> String {
         match self.demo {
             true => format!("plinth --demo node start {name}"),
-            false => format!("start {name} (on its machine: plinth server --config FILE)"),
+            false => {
+                format!("start {name} (on its machine: systemctl start plinth@{name}, or plinth server --config FILE)")
+            }
         }
     }
 

@@ -99,6 +99,8 @@ pub struct Machine {
     pub breaches: Option<Vec<Breach>>,
     /// What fails the compliance report, but stops no node. Absent from an older program.
     pub weaknesses: Option<Vec<Breach>>,
+    /// The edition of the profile's demands by which it has judged itself; 0 from an older program.
+    pub edition: u8,
     /// The level of its `security.profile`; 0 for none.
     pub profile: u8,
     /// Its settings attest self-encrypting drives.
@@ -108,6 +110,9 @@ pub struct Machine {
     /// It is a gateway that could have a cache, and has none.
     pub lacks_cache: bool,
 }
+
+/// The purpose of the observability socket's certificate, in metrics and in `plinth doctor`.
+pub const HEALTH_PURPOSE: &str = "health";
 
 /// Something of a node that a profile forbids.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -15,6 +15,7 @@ use aws_lc_rs::digest;
 use futures_util::future::try_join_all;
 use plinth_client::{Client, CopyReader, ReadCopy};
 use plinth_protocol::bucket::BucketChange;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{CreateJob, DAILY_IDLE_MS_MIN, JobCommand, JobKind};
 use plinth_protocol::object::{BucketRow, BucketState};
 use plinth_protocol::replication::Twin;
@@ -163,7 +164,8 @@ impl Leader {
             queues,
             gaps,
         };
-        let (progress, is_caught_up) = progress::measure(peer, observed).await?;
+        let (mut progress, is_caught_up) = progress::measure(peer, observed).await?;
+        progress.standby_profile = greeting.profile.filter(|_| client.map().has(Feature::ProfileEditions));
         let has_losses = progress.gaps.iter().any(|gap| gap.is_loss);
         self.is_drained = is_caught_up && (greeting.position.leaves_gaps || !has_losses);
         // The standby receives the progress with the next greeting. If its readiness or the number of gaps has changed,

@@ -9,6 +9,8 @@
 //!   `clashes` finds the exceptions.
 //! - An unsent delete marker is removed if it hides an object that the active site serves, because a table there may
 //!   still name that file.
+//! - At a site whose time has been corrected, an unsent version of any key is hidden if it covers one that the active site has
+//!   written since. An outage before the correction makes the dates of such versions too late, by a time that nobody knows.
 //!
 //! The active site may write to a table at any time, so the check is repeated until the failback. It never compares the
 //! clocks of different sites. A replica counts as the active site's later work if it arrived here after the unsent
@@ -19,6 +21,7 @@ mod versions;
 
 use super::queue::Queue;
 use crate::bucket_scan::META_TIMEOUT;
+use futures_util::future::try_join_all;
 use plinth_protocol::meta::{Command, DeleteObject, ErasureCommand, ObjectCommand, Outcome, RefusalKind};
 use plinth_protocol::replication::{CATALOG_KEY, CopiesPage, CopyEnd, CopyEntry, CopyResult, Lane, Origin, Replica};
 use plinth_protocol::site::keys::{HIDING_LOCATION, KeyAction, KeyResult, KeyStep};
@@ -67,6 +70,25 @@ fn losers(versions: &[Version], has_clash: bool) -> Vec<Loser<'_>> {
     all
 }
 
+/// Returns the unsent versions of one key that cover what the active site has written since.
+fn covering(versions: &[Version]) -> Vec<Loser<'_>> {
+    let mut all = losers(versions, false);
+    all.retain(|it| it.winner.is_some_and(|winner| winner.modified < it.version.modified));
+    all
+}
+
+/// Hides those versions of the entries' keys that are [`covering`]. Commits are left to the rules for tables.
+async fn hide_covering(queue: Queue<'_>, entries: &[CopyEntry], settled: &mut Settled) -> Result<(), Failure> {
+    let plain = entries.iter().filter(|entry| entry.table_scope().is_none());
+    let keys = Vec::from_iter(BTreeSet::from_iter(plain.map(|entry| &entry.key)));
+    for some in keys.chunks(VERSIONS_AT_A_TIME) {
+        for versions in try_join_all(some.iter().map(|key| list(queue, key, false))).await? {
+            hide(queue, &covering(&versions), settled).await?;
+        }
+    }
+    Ok(())
+}
+
 /// What one pass has done.
 #[derive(Default)]
 pub(super) struct Settled {
@@ -87,9 +109,13 @@ pub(super) async fn settle(queue: Queue<'_>, is_last: bool) -> Result<Settled, F
         return Ok(settled);
     }
     let mut handled = BTreeSet::new();
+    let are_dates_doubtful = queue.peer.client.calendar().offset_ms() > 0;
     for lane in Lane::UNSENT {
         let mut after = None;
         while let CopiesPage { entries, last: Some(last) } = queue.page(lane, after).await? {
+            if are_dates_doubtful {
+                hide_covering(queue, &entries, &mut settled).await?;
+            }
             for entry in &entries {
                 let versions = match entry.table_scope() {
                     // Each folder of commits, and the catalog, is handled as a whole, at its first entry.
@@ -267,6 +293,14 @@ mod tests {
             ("2.json", Unsent, 95, 95),
         ];
         assert_eq!(hidden(&all), [(1, 50), (3, 50)]);
+    }
+
+    #[test]
+    fn only_a_version_above_the_active_sites_later_work_covers_it() {
+        let covers = |all| covering(&versions(all)).len();
+        assert_eq!(covers(&[("k", Unsent, 90, 90), ("k", Theirs, 50, 100)]), 1);
+        assert_eq!(covers(&[("k", Theirs, 95, 100), ("k", Unsent, 90, 90)]), 0);
+        assert_eq!(covers(&[("k", Unsent, 90, 90), ("k", Theirs, 50, 60)]), 0);
     }
 
     #[test]

@@ -6,9 +6,10 @@ use crate::queries::{self, deadline};
 use crate::service::KekError;
 use plinth_protocol::keys::destruction::{Destructions, OldKeks};
 use plinth_protocol::keys::encryption::{KekRing, KekScope, MinKekVersion};
-use plinth_protocol::keys::rotation::{EnvelopesQuery, KeyTarget, RingsQuery};
+use plinth_protocol::keys::rotation::{EnvelopesQuery, KeyTarget, RekeyCursor, RingsQuery};
 use plinth_protocol::meta::{CreateJob, JobCommand, JobKind, KeyCommand, LIST_ENTRIES_MAX};
 use plinth_protocol::object::lock::DAY_MS;
+use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, Failure, GROUP_SYSTEM};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -62,10 +63,25 @@ async fn destroy_due(steps: &Steps, ring: &KekRing, state: &Destructions) -> Res
         && is_needed(steps, ring, bucket, below).await?
     {
         tracing::error!(event = "kek_needed", bucket = ring.bucket, below, "rows need retired versions: they are kept");
-        return steps.decide(KeyCommand::RetireKeks(old)).await.map(drop);
+        steps.decide(KeyCommand::RetireKeks(old)).await?;
+        return rotate_again(steps, ring, bucket).await;
     }
     steps.decide(KeyCommand::CondemnKeks(old)).await?;
     steps.destroy(&steps.ring(ring.scope).await?).await
+}
+
+/// Orders a rotation for rows that have missed one, as after a recovery. Without it, an erasure would wait for ever.
+async fn rotate_again(steps: &Steps, ring: &KekRing, bucket: BucketId) -> Result<(), KekError> {
+    if ring.is_deleted || ring.shred.is_some() {
+        return Ok(());
+    }
+    let cursor = Some(RekeyCursor::new(KeyTarget::Bucket(bucket), 0).to_bytes());
+    let by = "the cluster".into();
+    let reason = format!("rows of {} have missed a rotation", ring.bucket);
+    // While another rotation runs this is refused, and is ordered again after the next waiting period.
+    let create = CreateJob { kind: JobKind::Rekey, by, reason, idle_ms: None, cursor };
+    steps.meta.command(GROUP_SYSTEM, JobCommand::CreateJob(create).into(), deadline()).await?;
+    Ok(())
 }
 
 /// Returns whether any row has an envelope below a version. If none has, none will. An envelope whose version is destroyed

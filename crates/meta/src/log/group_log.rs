@@ -107,6 +107,12 @@ impl GroupView {
         self.slots.back().map(|slot| slot.id).or(self.purged)
     }
 
+    /// Returns the last entry that is no later than an id. A stored committed position can be ahead of the durable entries, and a
+    /// recovery then appends entries of a later term below it.
+    pub(crate) fn last_up_to(&self, id: LogId) -> Option<LogId> {
+        self.slots.iter().rev().map(|slot| slot.id).find(|own| *own <= id).or(self.purged.min(Some(id)))
+    }
+
     /// Returns the number of the first entry that is still there, or of the next to come.
     pub(crate) fn first_index(&self) -> u64 {
         self.slots.front().map_or(self.next_index(), |slot| slot.id.index)
@@ -284,6 +290,17 @@ impl Groups {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_committed_position_beyond_the_entries_of_its_term_counts_up_to_the_last_of_them() {
+        let id = |term, index| LogId { term, leader: plinth_protocol::NodeId(1), index };
+        let mut view = GroupView::default();
+        for id in [id(3, 0), id(3, 1), id(4, 2)] {
+            view.append(&LogEntry { id, kind: EntryKind::Blank, payload: Bytes::new() }, None).unwrap();
+        }
+        let found = [id(2, 0), id(3, 0), id(3, 5), id(4, 9)].map(|hint| view.last_up_to(hint));
+        assert_eq!(found, [None, Some(id(3, 0)), Some(id(3, 1)), Some(id(4, 2))]);
+    }
 
     #[test]
     fn only_a_current_leader_without_a_committed_entry_shows_a_fork() {

@@ -87,7 +87,7 @@ impl Replay {
             let mut view = lock(&view);
             (view.vote, view.purged, view.time) = (gathered.vote, gathered.purged, gathered.time);
             view.restore(gathered.slots.into_values());
-            view.committed = gathered.committed.min(view.last());
+            view.committed = gathered.committed.and_then(|hint| view.last_up_to(hint));
         }
         Ok(())
     }

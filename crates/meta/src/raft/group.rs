@@ -19,7 +19,6 @@ use super::words::{
     to_raft, to_raft_vote,
 };
 use crate::log::group_log::GroupView;
-use plinth_protocol::GROUP_SYSTEM;
 
 use crate::log::LogId;
 use crate::log::handle::GroupLog;
@@ -524,9 +523,9 @@ impl RaftGroup {
             at += length;
         }
         let ids = words.previous.into_iter().chain(entries.iter().map(|entry| from_raft(&entry.log_id)));
-        // After a recovery, a learner may have more than the survivor. Every setback of a voter shows in the system group.
-        if self.group == GROUP_SYSTEM
-            && self.log.with_view(|view| view.is_contradicted_by(&words.vote, ids))
+        // After a recovery, a learner may have more than the survivor. Every setback of a voter shows in the system group too, but a
+        // shard's leader may call first.
+        if self.log.with_view(|view| view.is_contradicted_by(&words.vote, ids))
             && self.status().voters.contains(&self.node)
         {
             return Err(self.wires.voter_registry.note_fork(words.vote.node));

@@ -1,5 +1,6 @@
 //! The warnings for security officers: too few approvers, officers who were appointed without one, and flaws of the trail.
 
+use plinth_protocol::access::OperatorRole;
 use plinth_protocol::cluster::map::{ClusterMap, State};
 use plinth_protocol::meta::NodeReason;
 use plinth_protocol::object::lock::DAY_MS;
@@ -24,6 +25,14 @@ pub fn reasons(map: &ClusterMap, own: NodeId, now_ms: u64) -> Vec<NodeReason> {
         warn("A907", "fewer than two persons can approve".into(), "plinth explain A907");
     } else if security.officers(now_ms + WARN_DAYS * DAY_MS) < 2 {
         warn("A907", format!("within {WARN_DAYS} days, fewer than two persons can approve"), "plinth access list");
+    }
+    // Officers who sign in need the console, and an emergency certificate when they can't.
+    let lasting =
+        security.operators.iter().filter(|row| matches!(row.role, OperatorRole::Console | OperatorRole::Emergency));
+    let ending = lasting.filter(|row| row.is_active(now_ms) && !row.is_active(now_ms + WARN_DAYS * DAY_MS));
+    let names = Vec::from_iter(ending.map(|row| row.name.as_str()));
+    if !names.is_empty() {
+        warn("A907", format!("within {WARN_DAYS} days, these terms end: {}", names.join(", ")), "plinth access list");
     }
     if !security.unapproved.is_empty() {
         let text = format!("appointed without a second person: {}", security.unapproved.join(", "));

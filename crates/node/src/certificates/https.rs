@@ -1,8 +1,9 @@
-//! HTTPS for the S3 socket: loads the certificate and its key from files, and reloads them when they change.
+//! HTTPS for the S3 socket and the observability socket: loads the certificate and its key from files, and reloads them when they change.
 
 use crate::config::Config;
 use crate::metrics::measure::Measures;
 use plinth_diagnostics::error::{Error, ErrorCode, file_error};
+use plinth_diagnostics::inspection::facts::HEALTH_PURPOSE;
 use plinth_local::files;
 use plinth_transport::tls_provider;
 use rustls::ServerConfig;
@@ -29,8 +30,12 @@ impl ResolvesServerCert for Shown {
     }
 }
 
-/// HTTPS of a gateway.
+/// The purpose of the S3 socket's certificate.
+const S3_PURPOSE: &str = "s3";
+
+/// HTTPS of one socket.
 pub struct Https {
+    purpose: &'static str,
     chain_file: PathBuf,
     key_file: PathBuf,
     read: Files,
@@ -49,11 +54,19 @@ fn failed(error: impl ToString) -> Error {
     Error::new(ErrorCode::Start, error.to_string())
 }
 
-/// Opens HTTPS where the configuration names a certificate.
+/// Opens HTTPS for S3, if the configuration names a certificate.
 pub fn open(config: &Config) -> Result<Option<Https>, Error> {
-    let (Some(chain_file), Some(key_file)) = (&config.gateway.tls_certificate, &config.gateway.tls_private_key) else {
-        return Ok(None);
-    };
+    open_files(S3_PURPOSE, config.gateway.tls_certificate.as_ref().zip(config.gateway.tls_private_key.as_ref()))
+}
+
+/// Opens HTTPS for health and metrics, if the configuration names a certificate.
+pub fn open_for_health(config: &Config) -> Result<Option<Https>, Error> {
+    let section = &config.observability;
+    open_files(HEALTH_PURPOSE, section.tls_certificate.as_ref().zip(section.tls_private_key.as_ref()))
+}
+
+fn open_files(purpose: &'static str, files: Option<(&PathBuf, &PathBuf)>) -> Result<Option<Https>, Error> {
+    let Some((chain_file, key_file)) = files else { return Ok(None) };
     let (chain_file, key_file) = (chain_file.clone(), key_file.clone());
     let read = read(&chain_file, &key_file)?;
     let shown = Arc::new(Shown(RwLock::new(certified(&read).map_err(|text| at(&chain_file, text))?)));
@@ -64,7 +77,7 @@ pub fn open(config: &Config) -> Result<Option<Https>, Error> {
         .with_no_client_auth()
         .with_cert_resolver(shown.clone());
     tls.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(Some(Https { chain_file, key_file, read, shown, config: Arc::new(tls) }))
+    Ok(Some(Https { purpose, chain_file, key_file, read, shown, config: Arc::new(tls) }))
 }
 
 fn at(file: &std::path::Path, text: String) -> Error {
@@ -110,17 +123,24 @@ impl Https {
             let (chain_file, key_file) = (self.chain_file.clone(), self.key_file.clone());
             let Ok(found) = tokio::task::spawn_blocking(move || read(&chain_file, &key_file)).await else { return };
             let taken = found.map_err(|error| error.text).and_then(|found| self.take(found));
-            measures.set_unusable_certificate(taken.clone().err());
+            let purpose = self.purpose;
+            if purpose == S3_PURPOSE {
+                measures.set_unusable_certificate(taken.clone().err());
+            }
             match taken {
                 Ok(false) => refused = None,
                 Ok(true) => {
                     refused = None;
                     self.measure(&measures);
-                    tracing::info!(event = "certificate_taken", "another S3 certificate is in use");
+                    tracing::info!(event = "certificate_taken", purpose, "another certificate for HTTPS is in use");
                 }
                 Err(text) if refused.as_ref() == Some(&text) => {}
                 Err(text) => {
-                    tracing::error!(reason = text, "the S3 certificate's files can't be used; the last good one stays");
+                    tracing::error!(
+                        reason = text,
+                        purpose,
+                        "the certificate's files can't be used; the last good one stays"
+                    );
                     refused = Some(text);
                 }
             }
@@ -140,7 +160,7 @@ impl Https {
 
     fn measure(&self, measures: &Measures) {
         if let Ok((from, until)) = plinth_transport::certificate::validity(&self.read.chain_pem) {
-            measures.set_certificate("s3", from, until);
+            measures.set_certificate(self.purpose, from, until);
         }
     }
 }
@@ -188,7 +208,8 @@ mod tests {
             .with_no_client_auth()
             .with_cert_resolver(shown.clone());
         let (chain_file, key_file) = (PathBuf::new(), PathBuf::new());
-        let mut https = Https { chain_file, key_file, read: first.clone(), shown, config: Arc::new(tls) };
+        let mut https =
+            Https { purpose: S3_PURPOSE, chain_file, key_file, read: first.clone(), shown, config: Arc::new(tls) };
         let leaf = |https: &Https| https.shown.0.read().unwrap().cert[0].clone();
         let before = leaf(&https);
         assert_eq!(https.take(first.clone()), Ok(false));

@@ -386,7 +386,8 @@ impl Admission {
         let invalid = |error: TransportError| Failure::new(FailureKind::Invalid, error.to_string());
         let chain = match operator {
             Some(name) => authority.issue_for_operator(identity, name, csr, lifetime, now),
-            None => authority.issue_for_request(identity, csr, lifetime, now),
+            None if is_outside(&identity.roles) => authority.issue_for_request(identity, csr, lifetime, now),
+            None => authority.issue_for_request(identity, csr, map.security().node_certificate_life(lifetime), now),
         };
         let mut chain = chain.map_err(invalid)?;
         for root in map.security().authorities.iter().flat_map(|all| all.trusted()).map(|it| pem_of(&it.certificate)) {
@@ -435,7 +436,8 @@ pub fn certificate_row(owner: &Identity, facts: &CertificateFacts) -> Certificat
     }
 }
 
-async fn write_down(
+/// Has the cluster list a certificate that this metadata node has signed.
+pub async fn write_down(
     client: &Client,
     owner: &Identity,
     facts: &CertificateFacts,
@@ -463,7 +465,7 @@ pub fn grant_id(name: &str) -> NodeId {
 }
 
 /// Returns for how long a certificate was made valid.
-fn life_of(certificate: &CertificateFacts) -> Duration {
+pub(super) fn life_of(certificate: &CertificateFacts) -> Duration {
     let seconds = certificate.valid_until_s.saturating_sub(certificate.issued_s());
     Duration::from_secs(seconds).min(NODE_VALIDITY_MAX)
 }

@@ -148,7 +148,9 @@ impl Renewal {
             return;
         }
         let facts = self.certificate.facts();
-        let due = wall_clock() >= due_at(facts, self.certificate.node());
+        let life = super::membership::life_of(facts);
+        let outlasts_profile = map.is_some_and(|map| map.security().node_certificate_life(life) < life);
+        let due = outlasts_profile || wall_clock() >= due_at(facts, self.certificate.node());
         if !due && self.recorded == Some(facts.serial) {
             return;
         }

@@ -5,7 +5,7 @@ use crate::config::SecuritySection;
 use plinth_diagnostics::wording::time_text;
 use plinth_local::files;
 use plinth_protocol::cluster::authorities::{Authorities, Generation, RotationStep};
-use plinth_protocol::cluster::map::{ClusterMap, State};
+use plinth_protocol::cluster::map::{ClusterMap, NodeRecord, State};
 use plinth_protocol::meta::NodeReason;
 use plinth_protocol::{NodeId, Role};
 use plinth_transport::authority::{Authority, NodeKey, key_of_request};
@@ -83,6 +83,10 @@ pub fn reason(map: &ClusterMap, own: NodeId, now_ms: u64) -> Option<NodeReason> 
     let ends_ms = all.generations().flat_map(|it| &it.signers).map(|row| row.ends_s.saturating_mul(1000)).min()?;
     let text = if now_ms + WARN_DAYS * 86_400_000 >= ends_ms {
         format!("a signer of the CA expires at {}, and with it all certificates that it has signed", time_text(ends_ms))
+    } else if all.current.signers.iter().all(|row| map.removed_signers().any(|node| node.node == row.node)) {
+        "only removed nodes have signers, so no certificate is renewed and no node can join: plinth ca rotate --root FOLDER".into()
+    } else if let Some(NodeRecord { name, .. }) = map.removed_signers().next() {
+        format!("{name} is removed, but its signer is still trusted: plinth ca deny {name}")
     } else if all.step == RotationStep::Done {
         return None;
     } else {

@@ -15,7 +15,7 @@ use plinth_local::files;
 use plinth_protocol::Hidden;
 use plinth_protocol::cluster::map::Feature;
 use serde::{Deserialize, Serialize};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 /// The file of the SIEM's CA in a new node's folder.
@@ -57,6 +57,9 @@ pub struct Siem {
     pub place: Option<String>,
     /// `audit.allow_tls12`.
     pub allow_tls12: bool,
+    /// `audit.ca_certificate` of a running node. The file may be replaced without a restart.
+    #[serde(skip)]
+    pub ca_file: Option<PathBuf>,
 }
 
 impl Siem {
@@ -68,6 +71,7 @@ impl Siem {
             ca_pem,
             place: audit.place.clone(),
             allow_tls12: audit.allow_tls12,
+            ca_file: audit.ca_certificate.clone(),
         })
     }
 }
@@ -147,6 +151,11 @@ impl Inheritance {
             None => {}
         }
         let mut packed = Inheritance { kms, ..self.clone() };
+        if let Some(Siem { ca_pem, ca_file: Some(file), .. }) = &mut packed.siem {
+            *ca_pem = files::read_text(file).map_err(|error| file_error(file, error))?;
+            plinth_remote::connection::connector(ca_pem, false)
+                .map_err(|error| failed(format!("{}: {error}", file.display())))?;
+        }
         if level < Feature::ProfileEditions.level() {
             // Earlier programs refuse keys that they don't know.
             packed.location = LocationSection::default();

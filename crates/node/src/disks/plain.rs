@@ -13,7 +13,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// Judges the drives of all open disks, and bars the plain ones. Returns whether the profile demands that.
 pub async fn bar(storage: &StorageNode, config: &Config, peers: &PeerCheck) -> bool {
-    let is_demanded = peers.security().bars_plain_drives();
+    let is_demanded = peers.security().has_second_edition();
     for open in storage.metrics() {
         let config = config.clone();
         let is_plain =
@@ -27,7 +27,7 @@ pub async fn bar(storage: &StorageNode, config: &Config, peers: &PeerCheck) -> b
 pub async fn follow(storage: &StorageNode, config: &Config, peers: &PeerCheck, mut is_demanded: bool) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        if peers.security().bars_plain_drives() != is_demanded {
+        if peers.security().has_second_edition() != is_demanded {
             is_demanded = bar(storage, config, peers).await;
         }
     }

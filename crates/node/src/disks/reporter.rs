@@ -3,7 +3,7 @@
 
 use super::{
     Memory, Obstacle, REPORT_TIME_MAX, ReportRequest, Starts, add_command, blocking, folder, lock, replace_command,
-    wipe,
+    wipe, wiped,
 };
 use crate::stopping::unless_stopped;
 use plinth_client::Client;
@@ -14,7 +14,7 @@ use plinth_protocol::storage::DiskStat;
 use plinth_protocol::{DiskId, Failure, FailureKind, GROUP_SYSTEM, NodeId};
 use plinth_storage::{DiskMetrics, StorageNode};
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -139,6 +139,10 @@ impl Reporter {
         if request.dry_run {
             return Ok(format!("{what} can be wiped: the cluster needs nothing of it. Nothing was changed"));
         }
+        if map.security().holds_back_wipe(request.disk, self.client.now().millis()) {
+            let text = format!("to wipe {what} takes a second person. Nothing was changed");
+            return Err(Failure::new(FailureKind::Denied, text));
+        }
         let was_open = self.storage.close_disk(request.disk).await;
         if !was_open {
             // Somebody may have mounted another one there.
@@ -156,7 +160,19 @@ impl Reporter {
             return Err(Failure::new(FailureKind::NotFound, text));
         }
         tracing::warn!(event = "disk_wiped", disk = %request.disk, path = details.path, "disk wiped by order");
-        Ok(format!("{what} is wiped; to use the folder again: {}", add_command(&self.name, Path::new(&details.path))))
+        let memory = self.memory.clone();
+        let id = request.disk;
+        let path = PathBuf::from(&details.path);
+        let mut text = format!("{what} is wiped; to use the folder again: {}", add_command(&self.name, &path));
+        let noted = blocking(move || memory.note_wiped(id, &path).map(|()| wiped::mapping_of(&path).is_some())).await;
+        if noted.map_err(|error| failed(format!("{what} is wiped, but: {}", error.text)))? {
+            let folder = plinth_diagnostics::wording::shell_word(&details.path);
+            text += &format!(
+                "\nTo retire its drive, as root on its machine: plinth disk erase {folder} --node {}",
+                self.name
+            );
+        }
+        Ok(text)
     }
 
     /// Has the system group record a disk's start, or how far its log has got. Returns whether the disk may be

@@ -13,6 +13,7 @@ use crate::service::{NodeService, SelfReport};
 use crate::stopping::unless_stopped;
 use plinth_client::Client;
 use plinth_diagnostics::health::verdict::{self, Answers, Collected, Stops, Verdict};
+use plinth_diagnostics::inspection::facts::HEALTH_PURPOSE;
 use plinth_diagnostics::wording;
 use plinth_meta::{MetaNode, MetaStats, VoterReport};
 use plinth_protocol::cluster::map::ShardRecord;
@@ -651,6 +652,9 @@ impl PartMeasures {
             let ended = crate::certificates::identity::moment_text(*until);
             let remedy = match *purpose {
                 "node" => "plinth cert reissue --config A_METADATA_NODES_PLINTH_TOML --node THIS_NODES_FOLDER",
+                HEALTH_PURPOSE => {
+                    "replace the files of observability.tls_certificate and observability.tls_private_key"
+                }
                 _ => "replace the files of gateway.tls_certificate and gateway.tls_private_key",
             };
             add("S210", format!("the {purpose} certificate expired on {ended}"), remedy);

@@ -17,8 +17,10 @@ use serde_json::json;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
+use tokio_rustls::TlsAcceptor;
 
 /// Connections that the socket serves at once; more wait.
 const CONNECTIONS_MAX: usize = 64;
@@ -80,7 +82,12 @@ pub trait Observed: Send + Sync + 'static {
 }
 
 /// Serves the socket until `stop` turns true.
-pub async fn serve(listener: TcpListener, node: Arc<dyn Observed>, mut stop: watch::Receiver<bool>) {
+pub async fn serve(
+    listener: TcpListener,
+    tls: Option<TlsAcceptor>,
+    node: Arc<dyn Observed>,
+    mut stop: watch::Receiver<bool>,
+) {
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
         let accepted = tokio::select! {
@@ -97,17 +104,14 @@ pub async fn serve(listener: TcpListener, node: Arc<dyn Observed>, mut stop: wat
         };
         let Ok(place) = places.clone().acquire_owned().await else { return };
         let node = node.clone();
+        let tls = tls.clone();
         tokio::spawn(async move {
-            let service = service_fn(move |request| {
-                let node = node.clone();
-                async move { Ok::<_, Infallible>(answer(&*node, &request).await) }
-            });
-            let connection = hyper::server::conn::http1::Builder::new()
-                .timer(TokioTimer::new())
-                .header_read_timeout(HEAD_TIME_MAX)
-                // One request a connection: who holds connections idle keeps no place from a health check.
-                .keep_alive(false)
-                .serve_connection(TokioIo::new(stream), service);
+            let connection = async {
+                match tls {
+                    Some(tls) => converse(tokio::time::timeout(HEAD_TIME_MAX, tls.accept(stream)).await??, node).await,
+                    None => converse(stream, node).await,
+                }
+            };
             match tokio::time::timeout(CONNECTION_TIME_MAX, connection).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => tracing::debug!(%error, "observability connection broke"),
@@ -116,6 +120,20 @@ pub async fn serve(listener: TcpListener, node: Arc<dyn Observed>, mut stop: wat
             drop(place);
         });
     }
+}
+
+async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, node: Arc<dyn Observed>) -> std::io::Result<()> {
+    let service = service_fn(move |request| {
+        let node = node.clone();
+        async move { Ok::<_, Infallible>(answer(&*node, &request).await) }
+    });
+    let connection = hyper::server::conn::http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEAD_TIME_MAX)
+        // One request a connection: who holds connections idle keeps no place from a health check.
+        .keep_alive(false)
+        .serve_connection(TokioIo::new(stream), service);
+    connection.await.map_err(std::io::Error::other)
 }
 
 async fn answer(node: &dyn Observed, request: &Request<Incoming>) -> Response<Full<Bytes>> {
@@ -217,7 +235,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (stop, stopped) = watch::channel(false);
-        let serving = tokio::spawn(serve(listener, Arc::new(Fake::default()), stopped));
+        let serving = tokio::spawn(serve(listener, None, Arc::new(Fake::default()), stopped));
         assert!(ask(address, "/health/live").await.starts_with("HTTP/1.1 200"));
         let ready = ask(address, "/health/ready").await;
         assert!(ready.starts_with("HTTP/1.1 503") && ready.contains("retry-after: 2"), "{ready}");

@@ -16,7 +16,7 @@ use plinth_protocol::cluster::shard_usage::{NarrowCount, usage_of};
 use plinth_protocol::meta::{BucketsQuery, JobRow, JobsQuery, LIST_ENTRIES_MAX, NodeReport, Query, Reply, ShardStat};
 use plinth_protocol::{BucketId, GROUP_SYSTEM, GroupId, NodeId};
 use prometheus::proto::MetricFamily;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -205,6 +205,7 @@ impl Overview {
                 healths(status.health),
             ),
             gauge("plinth_node_state", "State of each node: 1 for the current state.", node_states(map)),
+            gauge("plinth_domain_down", "Whether all nodes of a failure domain are down.", domain_states(map, &status)),
             gauge(
                 "plinth_pool_usable_bytes",
                 "Object bytes that fit until the write stop.",
@@ -305,6 +306,12 @@ impl Overview {
 fn healths(health: &str) -> Vec<(Vec<(&'static str, String)>, f64)> {
     let one = |state: &str| (vec![("state", state.to_lowercase())], f64::from(u8::from(state == health)));
     ["OK", "WARN", "CRITICAL"].map(one).to_vec()
+}
+
+fn domain_states(map: &ClusterMap, status: &view::StatusView) -> Vec<(Vec<(&'static str, String)>, f64)> {
+    let names = BTreeSet::from_iter(map.nodes.iter().filter(|node| node.state != State::Retired).map(|it| &it.domain));
+    let is_down = |name: &String| status.down_domains.iter().any(|down| down.name == *name);
+    names.into_iter().map(|name| (vec![("domain", name.clone())], f64::from(u8::from(is_down(name))))).collect()
 }
 
 fn node_states(map: &ClusterMap) -> Vec<(Vec<(&'static str, String)>, f64)> {

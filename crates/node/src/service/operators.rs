@@ -279,8 +279,7 @@ impl Parts {
         // The simulator's nodes have no spool.
         let Some(audit) = self.audit.get().filter(|_| changes) else { return work.await };
         let recorded = audit.record_first(&Entry { outcome: Outcome::Begun, ..sender.entry(action, detail) }).await;
-        // The requests of the role `operator` are those that repair a cluster.
-        recorded.or_else(|failure| if permitted == [OperatorRole::Operator] { Ok(()) } else { Err(failure) })?;
+        recorded.or_else(|failure| if roles::is_of_operations(permitted) { Ok(()) } else { Err(failure) })?;
         let done = work.await;
         let (outcome, error) = match &done {
             Ok(_) => (Outcome::Done, ""),

@@ -123,8 +123,8 @@ pub async fn create(agent: &Agent, args: &CreateArgs) -> Result<Report, Error> {
     let _alone = alone(agent).await?;
     let client = connect(agent).await?;
     check_place(agent, &client).await?;
-    let options = PullOptions { is_full: args.full, is_anew: args.anew, bytes_per_s: args.rate };
-    back_up(&client, &open(agent, &client).await?, options).await
+    let options = PullOptions { is_full: args.full, is_anew: args.anew, bytes_per_s: args.rate, is_encrypted: None };
+    back_up(agent, &client, &open(agent, &client).await?, options).await
 }
 
 fn progress_text(done: &Progress) -> String {
@@ -138,7 +138,14 @@ fn progress_text(done: &Progress) -> String {
     format!("{} rows ({rows}) read, {} stripes ({copied}) copied, {kept} were there already", done.rows, done.stripes)
 }
 
-async fn back_up(client: &Client, repository: &Repository, options: PullOptions) -> Result<Report, Error> {
+async fn back_up(
+    agent: &Agent,
+    client: &Client,
+    repository: &Repository,
+    options: PullOptions,
+) -> Result<Report, Error> {
+    let keys = [&agent.settings.key_file].into_iter().chain(&agent.settings.source);
+    let options = PullOptions { is_encrypted: Some(plinth_node::compliance::are_encrypted(keys)), ..options };
     let (progress, began) = (watch::Sender::default(), Instant::now());
     let mut pull = std::pin::pin!(pull_with_progress(client, repository, options, &progress));
     loop {
@@ -270,5 +277,5 @@ async fn take_turn(agent: &Agent, schedule: &Schedule, repository: &mut Option<R
         Some(open) => open,
         None => repository.insert(open(agent, &client).await?),
     };
-    back_up(&client, repository, schedule.next_backup(repository).await).await
+    back_up(agent, &client, repository, schedule.next_backup(repository).await).await
 }

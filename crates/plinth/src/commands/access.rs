@@ -7,12 +7,13 @@ use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use plinth_admin::report::Report;
 use plinth_admin::security::access::operators;
+use plinth_admin::security::access::terms::{TERM_DAYS, TERM_DAYS_DEFAULT, check_appointment, role_named};
 use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_local::files;
 use plinth_local::quantities::Unit;
 use plinth_node::certificates::identity::moment_text;
 use plinth_node::cluster::voters::Voters;
-use plinth_protocol::access::{OperatorRole, OperatorRow, is_operator_name};
+use plinth_protocol::access::{OperatorRole, OperatorRow};
 use plinth_protocol::object::lock::DAY_MS;
 use plinth_remote::connection;
 use plinth_transport::authority::{NodeCertificate, NodeKey, key_of_request};
@@ -42,13 +43,13 @@ pub struct AddOperator {
     /// The person's name: letters, digits, dots, dashes, underlines, @.
     name: String,
     /// The role.
-    #[arg(long, value_parser = PossibleValuesParser::new(OperatorRole::ALL.iter().map(|role| role.name())).try_map(role))]
+    #[arg(long, value_parser = PossibleValuesParser::new(OperatorRole::ALL.iter().map(|role| role.name())).try_map(|name| role_named(&name)))]
     role: OperatorRole,
     /// The folder with the person's request.pem, or an operator's folder. An empty one gets a new key.
     #[arg(long)]
     dir: PathBuf,
-    /// Days until the term expires: 1 to 400.
-    #[arg(long, default_value_t = 365, value_parser = Unit::Days.within::<u64>(1..=400))]
+    /// Days until the term expires: 1 to 400. The role automation needs 7 or fewer.
+    #[arg(long, default_value_t = TERM_DAYS_DEFAULT, value_parser = Unit::Days.within::<u64>(TERM_DAYS))]
     days: u64,
     /// The person gets certificates only from `plinth login`, for 8 hours each.
     #[arg(long)]
@@ -66,10 +67,6 @@ pub struct SignIn {
     /// The CA of the console's certificate.
     #[arg(long, value_name = "FILE", env = "PLINTH_CONSOLE_CA")]
     ca: PathBuf,
-}
-
-fn role(name: String) -> Result<OperatorRole, &'static str> {
-    OperatorRole::ALL.iter().copied().find(|role| role.name() == name).ok_or("there is no such role")
 }
 
 pub(super) fn unusable(file: &Path, why: impl std::fmt::Display) -> Error {
@@ -112,15 +109,7 @@ pub fn request(args: &RequestAccess) -> Result<Report, Error> {
 /// Carries out `plinth access add`. It can be repeated, as it must be after an approval.
 pub async fn add(session: &Session, args: &AddOperator) -> Result<Report, Error> {
     let AddOperator { name, role, dir, days, with_login } = args;
-    if !is_operator_name(name) {
-        return Err(Error::new(
-            ErrorCode::Invalid,
-            "an operator's name is 1 to 40 letters, digits, dots, dashes, underlines and @",
-        ));
-    }
-    if *with_login && matches!(role, OperatorRole::Console | OperatorRole::Emergency) {
-        return Err(Error::new(ErrorCode::Invalid, format!("the role {} can't sign in at a console", role.name())));
-    }
+    check_appointment(name, *role, *days, *with_login).map_err(|why| Error::new(ErrorCode::Invalid, why))?;
     let (file, asked) = (dir.join(PROFILE_FILE), dir.join(REQUEST_FILE));
     let known = files::exists(&file).then(|| Profile::load(&file)).transpose()?;
     let (chain_file, key_file) = known.as_ref().map_or((dir.join(CERTIFICATE_FILE), dir.join(KEY_FILE)), |it| {

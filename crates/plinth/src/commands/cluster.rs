@@ -4,6 +4,7 @@ use super::invocation::commands;
 use super::local::{CertifyOperator, RecoverCluster, ReissueCertificates};
 use crate::certificates::servers::CertifyServer;
 use crate::prepare::PrepareArgs;
+use crate::prepare::erase::EraseArgs;
 use plinth_admin::cluster::requests::{
     AddDisk, AddToPool, AddVoter, ApplyLayout, CheckStop, CheckUpgrade, ConfirmClock, CordonNode, CorrectClock,
     CorruptDisk, CreatePool, CreateToken, DenyNode, Drain, FinalizeUpgrade, ListCertificates, ListDisks, ListNodes,
@@ -135,6 +136,12 @@ commands! {
         ///
         /// Example: plinth disk wipe s4/d0 --confirm s4/d0
         Wipe(WipeDisk),
+        /// Destroys the keys of an encrypted drive of this machine whose disk is wiped, and records that. Run it as root.
+        ///
+        /// Refused for any other drive. Without --confirm it only tells which drive it is.
+        ///
+        /// Example: plinth disk erase /srv/plinth/s4/d0 --node s4
+        Erase(EraseArgs),
         /// Puts a disk back in service that was declared lost and works again, or is being drained.
         ///
         /// Example: plinth disk return --domain rack1

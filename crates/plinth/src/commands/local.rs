@@ -127,6 +127,12 @@ impl Run for PrepareArgs {
     }
 }
 
+impl Run for prepare::erase::EraseArgs {
+    fn run(&self, _: &Invocation) -> Result<Report, Error> {
+        crate::process::runtime(1)?.block_on(prepare::erase::run(self))
+    }
+}
+
 impl Run for CompareCensusFiles {
     fn run(&self, _: &Invocation) -> Result<Report, Error> {
         census_files::compare(&self.stripes, &self.fragments, self.key_file.as_deref())

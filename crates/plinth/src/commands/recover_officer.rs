@@ -9,7 +9,7 @@ use plinth_admin::report::Report;
 use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_local::files;
 use plinth_node::certificates::identity::Secrets;
-use plinth_node::certificates::membership::operator_id;
+use plinth_node::certificates::membership::{operator_id, write_down};
 use plinth_node::certificates::signers::Signers;
 use plinth_node::cluster::registry::connect_as_node;
 use plinth_node::cluster::voters::Voters;
@@ -75,6 +75,10 @@ async fn recover(RecoverOfficer { name, config: settings, dir }: &RecoverOfficer
     if let Outcome::Refused(refusal) = client.mutate(GROUP_SYSTEM, command, None, Instant::now() + TIME_MAX).await? {
         return Err(Error::new(ErrorCode::Denied, refusal.text));
     }
+    // A replacement of the CA waits only for the certificates that the cluster knows.
+    let facts =
+        plinth_transport::certificate::CertificateFacts::from_pem(&chain).map_err(|error| unusable(settings, error))?;
+    write_down(&client, &identity, &facts, Instant::now() + TIME_MAX).await?;
     write_public(&dir.join(CERTIFICATE_FILE), &chain)?;
     let profile = Profile {
         cluster: map.name.clone(),

@@ -96,12 +96,12 @@ impl Cluster {
     }
 
     /// Reports the console's events and accounts, and follows the cluster's CAs, for ever.
-    pub async fn relay(&self, url: &str, accounts: Accounts) {
-        tokio::join!(self.report(), self.follow(), self.list_accounts(url, accounts));
+    pub async fn relay(&self, url: &str, accounts: Accounts, is_encrypted: bool) {
+        tokio::join!(self.report(), self.follow(), self.list_accounts(url, accounts, is_encrypted));
     }
 
     /// Keeps the cluster's list of the console's accounts current, for `plinth access review` and to end links.
-    async fn list_accounts(&self, url: &str, accounts: Accounts) {
+    async fn list_accounts(&self, url: &str, accounts: Accounts, is_encrypted: bool) {
         let mut last: Option<(Instant, ConsoleRow)> = None;
         loop {
             tokio::time::sleep(ACCOUNTS_EVERY).await;
@@ -111,7 +111,9 @@ impl Cluster {
             let unlisted = all.split_off(all.len().min(CONSOLE_ACCOUNTS_MAX)).len() as u64;
             let ended_links = accounts.ended_links(wall_clock_ms()).unwrap_or_default();
             let accounts = all.into_iter().map(|it| (it.name, it.role.map_or(it.source, Role::name).into())).collect();
-            let row = ConsoleRow { url: url.into(), accounts, unlisted, ended_links, ..ConsoleRow::default() };
+            let is_encrypted = operator.client.map().has(Feature::ProfileEditions).then_some(is_encrypted);
+            let row =
+                ConsoleRow { url: url.into(), accounts, unlisted, ended_links, is_encrypted, ..ConsoleRow::default() };
             let is_known = last.as_ref().is_some_and(|(at, known)| *known == row && at.elapsed() < LIST_EVERY);
             if !is_known && operator.client.map().has(Feature::CheckedTrail) {
                 match operator.change(AccessCommand::ReportConsole(row.clone()).into()).await {

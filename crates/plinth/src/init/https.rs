@@ -24,6 +24,8 @@ pub const AUTHORITY_NAME: &str = "Plinth S3 CA of";
 pub const CERTIFICATE_FILE: &str = "s3.crt";
 /// Its key.
 pub const KEY_FILE: &str = "s3.key";
+/// Both files of a server.
+pub const FILES: [&str; 2] = [CERTIFICATE_FILE, KEY_FILE];
 const AUTHORITY_LIFE: Duration = Duration::days(3650);
 /// The longest life that browsers accept.
 pub const CERTIFICATE_LIFE: Duration = Duration::days(397);

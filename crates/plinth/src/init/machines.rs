@@ -6,7 +6,7 @@ use super::keys::KeyArgs;
 use super::shards::SHARDS_MAX;
 use super::{racks, spread};
 use plinth_diagnostics::error::{Error, ErrorCode, file_error};
-use plinth_local::files;
+use plinth_local::{files, quantities};
 use plinth_node::config::NODE_DISKS_MAX;
 use plinth_node::config::RoleName;
 use plinth_node::config::inheritance::{Inheritance, Siem};
@@ -33,8 +33,10 @@ pub struct Description {
     /// The code as K+M; without it, by the number of failure domains.
     pub code: Option<String>,
     /// Object shards; 1 without it.
+    #[serde(default, deserialize_with = "quantities::count")]
     pub shards: Option<u64>,
     /// The port of S3; 9000 without it. The other sockets are 1, 2, 11, 12, 21 and 22 above it.
+    #[serde(default, deserialize_with = "quantities::count")]
     pub port: Option<u16>,
     /// As the options of `init cluster` with these names.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -46,6 +48,8 @@ pub struct Description {
     security_profile: Option<SecurityProfile>,
     /// Attests that all drives encrypt themselves, so that an enforced profile does not ask for dm-crypt.
     pub self_encrypting_drives: Option<bool>,
+    /// Whether health and metrics speak HTTPS. Every node then gets a certificate like those of the gateways.
+    pub observability_tls: Option<bool>,
     /// What other clusters call this one, as `location.name`.
     location: Option<String>,
     /// Where it stands, such as `VN/hanoi`.
@@ -76,6 +80,7 @@ pub struct FirstOperator {
     /// The file that the person has made with `plinth access request`.
     pub request: PathBuf,
     /// Days until the term expires: 1 to 400; 365 without it.
+    #[serde(default, deserialize_with = "quantities::count")]
     pub days: Option<u64>,
     /// The person gets certificates only from `plinth login`.
     pub with_login: Option<bool>,
@@ -154,7 +159,7 @@ impl Description {
                 let file = base.join(file);
                 let ca_pem = files::read_text(&file).map_err(|error| file_error(&file, error))?;
                 let place = self.siem_place.clone().or(self.place.clone());
-                Some(Siem { address: address.clone(), ca_pem, place, allow_tls12: false })
+                Some(Siem { address: address.clone(), ca_pem, place, ..Siem::default() })
             }
             (None, None) if self.siem_place.is_none() => None,
             _ => return Err(usage("siem and siem_ca_certificate go together, and siem_place needs them")),
@@ -181,6 +186,9 @@ impl Description {
         }
         if !(1..=SHARDS_MAX).contains(&self.shards.unwrap_or(1)) || !(1..=65_500).contains(&self.port.unwrap_or(1)) {
             return Err(usage(format!("shards is 1 to {SHARDS_MAX}, and port 1 to 65500")));
+        }
+        if self.observability_tls == Some(true) && self.plain_http == Some(true) {
+            return Err(usage("observability_tls needs certificates: leave plain_http out"));
         }
         for (index, machine @ Machine { address, roles, .. }) in self.machine.iter().enumerate() {
             let disks = &machine.all_disks();

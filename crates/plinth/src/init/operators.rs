@@ -2,22 +2,18 @@
 
 use super::machines::FirstOperator;
 use super::plan::Appointment;
+use plinth_admin::security::access::terms::{TERM_DAYS_DEFAULT, check_appointment, role_named};
 use plinth_diagnostics::error::{Error, ErrorCode, file_error};
 use plinth_local::files;
 use plinth_node::certificates::membership::{certificate_row, operator_id};
-use plinth_protocol::access::{FIRST_OPERATOR, OPERATORS_MAX, OperatorRole, OperatorRow, Security, is_operator_name};
+use plinth_protocol::access::{FIRST_OPERATOR, OPERATORS_MAX, OperatorRow, Security};
 use plinth_protocol::meta::CertificateRow;
 use plinth_protocol::object::lock::DAY_MS;
 use plinth_protocol::{Incarnation, Role};
 use plinth_transport::authority::{Authority, key_of_request};
 use plinth_transport::{CertificateFacts, Identity};
-use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
-
-/// The days that a term may have, and those that it has by default.
-const TERM_DAYS: RangeInclusive<u64> = 1..=400;
-const TERM_DAYS_DEFAULT: u64 = 365;
 
 fn usage(text: impl Into<String>) -> Error {
     Error::new(ErrorCode::Plan, text)
@@ -29,18 +25,14 @@ impl Appointment {
         base: &Path,
     ) -> Result<Self, Error> {
         let wrong = |why: &str| usage(format!("operator {name:?}: {why}"));
-        if !is_operator_name(name) || name.starts_with('.') || name == FIRST_OPERATOR {
-            return Err(wrong("a name is 1 to 40 letters, digits, dots, dashes, underlines and @, and is not admin"));
+        if name.starts_with('.') || name == FIRST_OPERATOR {
+            return Err(wrong("the name is not admin, and does not begin with a dot"));
         }
-        let roles = Vec::from_iter(OperatorRole::ALL.iter().map(|role| role.name())).join(", ");
-        let role = OperatorRole::ALL.iter().copied().find(|known| known.name() == role);
-        let role = role.ok_or_else(|| wrong(&format!("the role is one of {roles}")))?;
+        let role = role_named(role).map_err(|why| wrong(&why))?;
+        let days = days.unwrap_or(TERM_DAYS_DEFAULT);
         let needs_login = with_login.unwrap_or(false);
-        if needs_login && matches!(role, OperatorRole::Console | OperatorRole::Emergency) {
-            return Err(wrong("this role can't sign in at a console"));
-        }
-        let days = Some(days.unwrap_or(TERM_DAYS_DEFAULT)).filter(|days| TERM_DAYS.contains(days));
-        let term_ms = days.ok_or_else(|| wrong("days is 1 to 400"))? * DAY_MS;
+        check_appointment(name, role, days, needs_login).map_err(|why| wrong(&why))?;
+        let term_ms = days * DAY_MS;
         let file = base.join(request);
         let request_pem = files::read_text(&file).map_err(|error| file_error(&file, error))?;
         let key = key_of_request(&request_pem).map_err(|error| wrong(&format!("{}: {error}", file.display())))?.0;

@@ -76,11 +76,13 @@ pub struct Appointment {
     pub term: Duration,
 }
 
-/// The attestation and the people with which a cluster begins.
+/// The safeguards and the people with which a cluster begins.
 #[derive(Debug, Clone, Default)]
 pub struct Safeguards {
     /// `security.self_encrypting_drives`.
     pub has_attested_drives: bool,
+    /// Whether health and metrics speak HTTPS.
+    pub has_health_tls: bool,
     /// The operators with roles.
     pub operators: Vec<Appointment>,
 }
@@ -108,7 +110,7 @@ impl Plan {
     /// Returns when the first access key ends. An enforced profile takes no root key without an end.
     pub(super) fn first_key_end_ms(&self) -> Option<u64> {
         let is_to_be_enforced = self.keys.profile.level() > 0 && self.keys.siem.is_some();
-        is_to_be_enforced.then(|| plinth_node::clock::wall_clock_ms() + plinth_protocol::access::ROOT_KEY_MS_MAX)
+        is_to_be_enforced.then(|| plinth_node::clock::wall_clock_ms() + plinth_protocol::access::KEY_MS_MAX)
     }
 
     /// Returns the folder with the files that are handed to a named operator.

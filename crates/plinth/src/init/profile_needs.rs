@@ -28,6 +28,9 @@ pub fn lacking(plan: &Plan, nodes: &[(PlannedNode, PathBuf)]) -> Vec<String> {
     if plan.keys.location.allowed_places.is_none() {
         found.insert("the compliance report fails without place and allowed_places".into());
     }
+    if !plan.safeguards.has_health_tls && nodes.iter().any(|(node, _)| !node.health.ip().is_loopback()) {
+        found.insert("the compliance report fails without observability_tls = true".into());
+    }
     let officers = plan.safeguards.operators.iter().filter(|it| it.row.role == OperatorRole::SecurityOfficer);
     if officers.count() < 2 {
         found.insert("four eyes need two security officers: name them under [[operator]], or add them later".into());

@@ -31,7 +31,7 @@ pub fn report(plan: &Plan, laid: &Laid) -> Report {
             name: node.name.clone(),
             config: file.clone(),
             address: node.listen.to_string(),
-            health: format!("http://{}", node.health),
+            health: format!("{}://{}", if plan.safeguards.has_health_tls { "https" } else { "http" }, node.health),
             s3: node.s3.map(url),
         });
     }

@@ -51,6 +51,12 @@ pub struct JoinArgs {
     /// Its private key, PEM.
     #[arg(long, value_name = "FILE", requires = "s3_certificate")]
     pub(super) s3_private_key: Option<PathBuf>,
+    /// A certificate chain with which health and metrics speak HTTPS, PEM, as plinth cert s3 makes it.
+    #[arg(long, value_name = "FILE", requires = "health_private_key")]
+    pub(super) health_certificate: Option<PathBuf>,
+    /// Its private key, PEM.
+    #[arg(long, value_name = "FILE", requires = "health_certificate")]
+    pub(super) health_private_key: Option<PathBuf>,
     /// Attests that this machine's drives encrypt themselves, so that an enforced profile does not ask for dm-crypt.
     #[arg(long)]
     pub(super) self_encrypting_drives: bool,

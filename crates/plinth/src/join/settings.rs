@@ -29,6 +29,16 @@ fn storage(args: &JoinArgs, folder: &Path) -> StorageSection {
     }
 }
 
+/// Returns the files of the health port's certificate and key. They are those that `plinth cert s3` renews, unless S3 has others.
+fn health_files(args: &JoinArgs) -> Option<[&'static str; 2]> {
+    let own = args.health_certificate.as_ref()?;
+    Some(if args.s3_certificate.as_ref().is_some_and(|s3| s3 != own) {
+        ["health.crt", "health.key"]
+    } else {
+        https::FILES
+    })
+}
+
 /// Returns the configuration, apart from what the node's admission tells.
 fn configuration(args: &JoinArgs, folder: &Path, inherited: &Inheritance) -> Config {
     let has_https = args.s3_certificate.is_some();
@@ -57,7 +67,7 @@ fn configuration(args: &JoinArgs, folder: &Path, inherited: &Inheritance) -> Con
             lockout_seconds: inherited.lockout_seconds(),
             ..GatewaySection::of_new_node(args.roles.contains(&RoleName::Gateway))
         },
-        observability: ObservabilitySection { listen: args.health.to_string() },
+        observability: ObservabilitySection::new(args.health.to_string(), health_files(args)),
         log: LogSection::default(),
         audit: inherited.audit(),
         tracing: Default::default(),
@@ -86,7 +96,7 @@ pub(super) fn breaches(args: &JoinArgs, folder: &Path) -> Vec<String> {
 pub(super) fn write_node(
     args: &JoinArgs,
     folder: &Path,
-    (key, https): (&NodeKey, &Https),
+    (key, [s3, health]): (&NodeKey, &[Https; 2]),
     admitted: &JoinReply,
     inherited: &Inheritance,
 ) -> Result<PathBuf, Error> {
@@ -103,8 +113,10 @@ pub(super) fn write_node(
         files::write_public(&file, content).map_err(|error| file_error(&file, error)).map(|()| file)
     };
     public("node.crt", admitted.certificate.as_bytes())?;
-    if let Https::Given(chain, key) = https {
-        https::write(folder, [https::CERTIFICATE_FILE, https::KEY_FILE], chain, key)?;
+    for (given, names) in [(s3, Some(https::FILES)), (health, health_files(args))] {
+        if let (Https::Given(chain, key), Some(names)) = (given, names) {
+            https::write(folder, names, chain, key)?;
+        }
     }
     inherited.write_siem_ca(folder)?;
     let mut config = configuration(args, folder, inherited);

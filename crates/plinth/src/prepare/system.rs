@@ -33,3 +33,13 @@ pub fn add_line(file: &Path, line: &str) -> Result<(), Error> {
         files::real_path(file).and_then(|file| files::rewrite(&file, format!("{table}{gap}{line}\n").as_bytes()));
     written.map_err(|error| file_error(file, error))
 }
+
+/// Removes the lines of a table of the system that have a word in a column, counted from 0.
+pub fn remove_lines(file: &Path, column: usize, word: &str) -> Result<(), Error> {
+    let table = files::read_verbatim(file).map_err(|error| file_error(file, error))?;
+    let kept =
+        String::from_iter(table.split_inclusive('\n').filter(|line| line.split_whitespace().nth(column) != Some(word)));
+    files::real_path(file)
+        .and_then(|file| files::rewrite(&file, kept.as_bytes()))
+        .map_err(|error| file_error(file, error))
+}

@@ -264,6 +264,8 @@ record! {
         1 => periods: Vec<SavedPeriod>,
         /// How near the repository is to a limit. It is 100 if the repository has refused a backup as too large.
         2 => used_percent: Option<u8>,
+        /// Whether the agent's keys are on dm-crypt. Absent below feature level 22.
+        3 -> is_encrypted: Option<bool>,
     }
 }
 

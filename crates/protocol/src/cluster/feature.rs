@@ -284,7 +284,7 @@ features! {
         /// The record of a voter names the session of its boot.
         VoterSessions,
         /// Enforcing a profile records its edition, an officer can't revoke the only other one, a cluster can be founded with
-        /// operators, and a join token can name several nodes.
+        /// operators, a join token can name several nodes, scripts have a role, and wipes and erased drives are recorded.
         ProfileEditions,
     }
 }

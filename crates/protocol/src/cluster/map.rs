@@ -47,6 +47,8 @@ numbered! {
         Incomplete = 5,
         /// The disk's damage exceeds the limit, or its files are gone. It takes no writes, and is drained.
         Failing = 6,
+        /// The disk has left, and the key slots of its encrypted drive are erased.
+        Erased = 7,
     }
 }
 
@@ -334,6 +336,17 @@ impl ClusterMap {
     pub fn security(&self) -> &Security {
         static NONE: Security = Security::NONE;
         self.security.as_deref().unwrap_or(&NONE)
+    }
+
+    /// Returns the removed nodes whose signers are still trusted. Whoever has such a node's folder can create certificates.
+    pub fn removed_signers(&self) -> impl Iterator<Item = &NodeRecord> {
+        self.nodes.iter().filter(|node| node.state == State::Retired && self.has_signer(node.node))
+    }
+
+    /// Returns whether a node has a signer that is trusted. That lasts until a replacement of it is done.
+    pub fn has_signer(&self, node: NodeId) -> bool {
+        let generations = self.security().authorities.iter().flat_map(|all| all.generations());
+        generations.flat_map(|it| &it.signers).any(|row| row.node == node)
     }
 
     /// Returns the pools and storage classes.

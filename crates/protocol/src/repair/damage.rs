@@ -67,7 +67,7 @@ record! {
         3 => is_set: bool,
         /// The disk's node, if that is the sender. Only that node may mark the disk as failing.
         4 => node: Option<NodeId>,
-        /// Why the disk is failing.
+        /// Why the disk is failing, or which drive was erased.
         5 => reason: String,
     }
 }

@@ -100,6 +100,8 @@ record! {
         5 -> checks_keys: bool,
         /// How long its claim still lasts, in milliseconds.
         6 -> claim_ms: Option<u64>,
+        /// The level of the profile that it enforces, or 0 for none. Absent below feature level 22.
+        7 -> profile: Option<u8>,
     }
 }
 

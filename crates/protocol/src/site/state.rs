@@ -33,7 +33,8 @@ pub fn unsent_name(bucket: &str, key: &str, id: VersionId, is_marker: bool) -> S
     let kind = match is_marker {
         true => "delete marker",
         false if is_pointer(key) => "pointer",
-        false => "commit",
+        false if crate::replication::commit_folder(key).is_some() => "commit",
+        false => "version",
     };
     let id = if id == VersionId::NULL { "null".into() } else { id.to_string() };
     format!("{kind}: {bucket}/{key}?versionId={id}")
@@ -58,6 +59,8 @@ record! {
         8 -> accounts: Vec<String>,
         /// The error says why neither site accepts writes. From feature level 20 on.
         9 -> are_writes_stopped: bool,
+        /// The level of the profile that the standby says it enforces, or 0 for none. From feature level 22 at both sites on.
+        10 -> standby_profile: Option<u8>,
     }
 }
 

@@ -72,6 +72,7 @@ fn access(samples: &mut Samples) {
     let review = Review { by: name.clone(), at: HybridTime(5), digest: [2; 32] };
     let (operators, exempt_buckets) = (vec![row.clone()], vec![("lake".into(), BucketId(4))]);
     let security = Security {
+        wipes: Vec::new(),
         operators,
         has_roles: true,
         profile: Some(3),

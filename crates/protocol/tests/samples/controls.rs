@@ -54,6 +54,7 @@ fn of_trail(samples: &mut Samples) {
     let flaw = TrailFlaw { stream: stream(), first: 3, last: 5, is_acknowledged: true };
     let (url, accounts) = ("https://console".into(), vec![("mai".into(), "ldap".into())]);
     let console = ConsoleRow {
+        is_encrypted: None,
         url,
         accounts,
         unlisted: 2,

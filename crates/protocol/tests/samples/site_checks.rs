@@ -156,6 +156,7 @@ fn state(samples: &mut Samples) {
 
 fn calls(samples: &mut Samples, follow: FollowKey) {
     let greeting = Greeting {
+        profile: None,
         position: POSITION,
         accepted: 1,
         paired_s: 5,

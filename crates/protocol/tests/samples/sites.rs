@@ -44,6 +44,7 @@ fn gap() -> Gap {
 
 fn progress() -> SiteProgress {
     SiteProgress {
+        standby_profile: None,
         complete_ms: Some(300),
         buckets: 2,
         copying: 1,
@@ -170,14 +171,7 @@ fn calls(samples: &mut Samples) {
     };
     let compare = SiteCall::Compare(("b".into(), vec![shown(samples, facts)]));
     samples.choice([SiteCall::Hello((POSITION, progress())), SiteCall::Copy(copy), compare]);
-    samples.record([Greeting {
-        position: POSITION,
-        accepted: 1,
-        paired_s: 5,
-        peer_paired_s: Some(6),
-        checks_keys: false,
-        claim_ms: None,
-    }]);
+    samples.record([greeting()]);
     samples.record([CopyTaken {
         held: vec![BUCKET],
         gaps: progress().gaps,
@@ -186,4 +180,16 @@ fn calls(samples: &mut Samples) {
         own_ids: Vec::new(),
     }]);
     samples.numbered(Likeness::ALL);
+}
+
+pub fn greeting() -> Greeting {
+    Greeting {
+        profile: None,
+        position: POSITION,
+        accepted: 1,
+        paired_s: 5,
+        peer_paired_s: Some(6),
+        checks_keys: false,
+        claim_ms: None,
+    }
 }

@@ -10,11 +10,15 @@ use crate::audit::hex;
 use crate::machine::apply::{Apply, Decided, refusal, refuse};
 use crate::store::row_keys;
 use crate::store::{Family, View};
+use plinth_protocol::DiskId;
 use plinth_protocol::access::*;
 use plinth_protocol::backup::archive::{ArchiveCommand, Grant};
+use plinth_protocol::cluster::map::DiskRecord;
 use plinth_protocol::cluster::pools::{PoolChange, PoolId, Pools};
 use plinth_protocol::iam::{DirectoryChange, Edit, Entity, KeyRow, Subject};
-use plinth_protocol::meta::{ClusterCommand, Command, ErasureCommand, IamCommand, KeyCommand, Outcome, RefusalKind};
+use plinth_protocol::meta::{
+    ClusterCommand, Command, ErasureCommand, IamCommand, JoinTokenRow, KeyCommand, Outcome, RefusalKind,
+};
 use plinth_protocol::object::lock::DAY_MS;
 use plinth_protocol::stripe::Code;
 
@@ -42,13 +46,27 @@ fn joined(mut all: Vec<String>) -> Option<String> {
 }
 
 /// Words a pairing for the second person.
-fn pairing(site: &plinth_protocol::site::SiteRow) -> String {
+fn pairing(site: &plinth_protocol::site::SiteRow, security: &Security) -> String {
     let (accounts, peer, url) = (site.accounts.join(", "), &site.peer, &site.url);
     let how = if site.is_home { "send the keys and data of" } else { "take the keys and data of" };
     let pem = site.ca_pem.as_deref().unwrap_or_default();
     let ca = hex(aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, pem.as_bytes()).as_ref());
     let place = site.place.as_deref().unwrap_or("no stated place");
-    format!("pair with {peer} at {url} in {place}, under the CA file with the SHA-256 {ca}, and {how} {accounts}")
+    let caution = match security.has_second_edition() {
+        true => {
+            ". That site may enforce no profile and no roles, and keep its keys in files: ask for its compliance report"
+        }
+        false => "",
+    };
+    format!(
+        "pair with {peer} at {url} in {place}, under the CA file with the SHA-256 {ca}, and {how} {accounts}{caution}"
+    )
+}
+
+fn token_statement(token: &JoinTokenRow, minutes: u64) -> String {
+    let roles = Vec::from_iter(token.roles.iter().map(ToString::to_string)).join(",");
+    let names = if token.names.is_empty() { String::new() } else { format!(", that admits {}", token.names.join(" ")) };
+    format!("make a join token for {roles}, valid {minutes} minutes{names}")
 }
 
 fn certificate_statement(grant: &str) -> String {
@@ -76,22 +94,13 @@ impl<V: View> Apply<'_, V> {
             Command::Access(AccessCommand::ExemptReads((bucket, true))) => {
                 format!("stop recording the reads of {bucket}")
             }
+            Command::Access(AccessCommand::AllowWipe(disk)) => self.wipe_statement(*disk)?,
             // Whoever has the root's key can make any signer, so the root is all that matters.
             Command::Access(AccessCommand::BeginRotation(begin)) => {
                 format!("trust new signers under the root CA {}", hex(&begin.next.root.fingerprint))
             }
             Command::Cluster(ClusterCommand::CreateJoinToken(token)) => {
-                let roles: Vec<String> = token.roles.iter().map(ToString::to_string).collect();
-                let names = if token.names.is_empty() {
-                    String::new()
-                } else {
-                    format!(", that admits {}", token.names.join(" "))
-                };
-                format!(
-                    "make a join token for {}, valid {} minutes{names}",
-                    roles.join(","),
-                    rounded(self.calendar().date_ms(token.expires), 60_000)
-                )
+                token_statement(token, rounded(self.calendar().date_ms(token.expires), 60_000))
             }
             Command::Cluster(ClusterCommand::RecordCertificate(row))
                 if row.roles.iter().any(|role| role.is_granted()) =>
@@ -119,7 +128,7 @@ impl<V: View> Apply<'_, V> {
                 format!("make a root key of the account {} that never ends", key.account)
             }
             Command::Iam(IamCommand::ChangeDirectory(change)) => return self.change_statement(change),
-            Command::Iam(IamCommand::PairSite(site)) => pairing(site),
+            Command::Iam(IamCommand::PairSite(site)) => pairing(site, security),
             Command::Iam(IamCommand::UnpairSite) => {
                 "end the pair of sites, so that its accounts take writes here".into()
             }
@@ -131,6 +140,11 @@ impl<V: View> Apply<'_, V> {
             }
             _ => return Ok(None),
         }))
+    }
+
+    fn wipe_statement(&self, disk: DiskId) -> Result<String, StateError> {
+        let row = self.read::<DiskRecord>(Family::Registry, &row_keys::disk(disk))?;
+        Ok(format!("destroy all data on the disk {} ({disk})", row.map(|row| row.name).unwrap_or_default()))
     }
 
     /// Words a lifetime. It is rounded, since each try of a command counts it from its own time.

@@ -4,7 +4,7 @@
 //! refused to every role.
 
 use plinth_protocol::access::OperatorRole::{
-    self, AccountAdministrator, Auditor, Console, Emergency, Operator, SecurityOfficer,
+    self, AccountAdministrator, Auditor, Automation, Console, Emergency, Operator, SecurityOfficer,
 };
 use plinth_protocol::access::{AccessCommand, ActorDetails, LOGIN_SECONDS, Security};
 use plinth_protocol::audit::{AuditCommand, AuditRequest};
@@ -19,14 +19,16 @@ use plinth_protocol::{Failure, FailureCause};
 /// only where it is named.
 pub type Permitted = &'static [OperatorRole];
 
-const ANYBODY: Permitted = &[Auditor, Operator, AccountAdministrator, SecurityOfficer, Console];
-const ALL_BUT_AUDITORS: Permitted = &[Operator, AccountAdministrator, SecurityOfficer];
+const ANYBODY: Permitted = &[Auditor, Operator, AccountAdministrator, SecurityOfficer, Console, Automation];
+const ALL_BUT_AUDITORS: Permitted = &[Operator, AccountAdministrator, SecurityOfficer, Automation];
 const OPERATORS: Permitted = &[Operator];
+/// Those who add nodes and replace drives.
+const INSTALLERS: Permitted = &[Operator, Automation];
 const ADMINISTRATORS: Permitted = &[AccountAdministrator];
 const OFFICERS: Permitted = &[SecurityOfficer];
 const NOBODY: Permitted = &[];
 /// By how much a certificate may begin before it was made.
-const BACKDATED_SECONDS_MAX: u64 = 600;
+pub const BACKDATED_SECONDS_MAX: u64 = 600;
 
 /// Returns who may send a request to the metadata.
 pub fn of_meta(request: &MetaRequest) -> Permitted {
@@ -80,16 +82,15 @@ pub(crate) fn of_command(command: &Command) -> Permitted {
         }
         Command::Bucket(_) | Command::Job(JobCommand::RecoverKeys(_)) => ADMINISTRATORS,
         Command::Cluster(ClusterCommand::RevokeCertificate(_)) => OFFICERS,
-        Command::Cluster(
-            ClusterCommand::DenyNode(_) | ClusterCommand::Restrict(_) | ClusterCommand::RevokeJoinToken(_),
-        ) => &[Operator, SecurityOfficer],
+        Command::Cluster(ClusterCommand::DenyNode(_) | ClusterCommand::Restrict(_)) => &[Operator, SecurityOfficer],
+        Command::Cluster(ClusterCommand::RevokeJoinToken(_)) => &[Operator, SecurityOfficer, Automation],
+        Command::Cluster(ClusterCommand::CreateJoinToken(_)) => INSTALLERS,
         Command::Cluster(
             ClusterCommand::ConfirmTime
             | ClusterCommand::CorrectTime(_)
             | ClusterCommand::Cordon(_)
             | ClusterCommand::SetDomain(_)
-            | ClusterCommand::ChangePools(_)
-            | ClusterCommand::CreateJoinToken(_),
+            | ClusterCommand::ChangePools(_),
         ) => OPERATORS,
         Command::Iam(IamCommand::ChangeDirectory(change)) if change.account == ACCOUNT_NONE => OFFICERS,
         Command::Iam(IamCommand::ChangeDirectory(change)) if only_ends_sharing(change) => {
@@ -115,6 +116,7 @@ pub(crate) fn of_command(command: &Command) -> Permitted {
             | JobCommand::ChangeCopies(_),
         ) => OPERATORS,
         Command::Access(AccessCommand::Reject(_)) => ALL_BUT_AUDITORS,
+        Command::Access(AccessCommand::AllowWipe(_)) => OPERATORS,
         Command::Access(AccessCommand::RecoverOfficer(_)) => NOBODY,
         Command::Access(AccessCommand::ReportConsole(_)) => &[Console],
         Command::Audit(AuditCommand::NoteFlaw(_)) => &[Auditor, SecurityOfficer],
@@ -151,12 +153,16 @@ pub fn of_request(request: &AdminRequest) -> (Permitted, bool) {
         | Rebalance(RebalanceRequest { dry_run })
         | WipeDisk(WipeRequest { dry_run, .. })
         | RetireDisk(RetireRequest { dry_run, .. }) => (OPERATORS, !dry_run),
-        AddVoter(_) | RemoveVoter(_) | RebuildPlacement | AddDisk(_) | AddDiskFolder(_) | StopNode(_)
-        | StartNode(_) | ReplaceDisk(_) | ReturnDisk(_) | RemoveNode(_) | MakePlan(_) | ApplyPlan(_)
-        | ReplaceUnneeded(_) | Corrupt(_) | Restart | FinalizeUpgrade | SplitShard(_) | AddToSet(_) | MoveShard(_) => {
-            (OPERATORS, true)
-        }
+        AddVoter(_) | AddDisk(_) | AddDiskFolder(_) | ReplaceDisk(_) => (INSTALLERS, true),
+        RemoveVoter(_) | RebuildPlacement | StopNode(_) | StartNode(_) | ReturnDisk(_) | RemoveNode(_)
+        | MakePlan(_) | ApplyPlan(_) | ReplaceUnneeded(_) | Corrupt(_) | Restart | FinalizeUpgrade | SplitShard(_)
+        | AddToSet(_) | MoveShard(_) => (OPERATORS, true),
     }
+}
+
+/// Returns whether a request with these roles is one that repairs a cluster.
+pub fn is_of_operations(permitted: Permitted) -> bool {
+    [OPERATORS, INSTALLERS].contains(&permitted)
 }
 
 /// Returns who may send a request about the audit trail.
@@ -213,7 +219,7 @@ pub fn check(security: &Security, sender: &ActorDetails, permitted: Permitted, n
     let named = person.map(role_of).transpose()?.flatten();
     let Some(own) = own.filter(|_| security.has_roles) else { return Ok(()) };
     let role = match (own, named) {
-        (Console, Some(Console | Emergency)) => return Err("a console acts only for persons".into()),
+        (Console, Some(role)) if !role.is_personal() => return Err("a console acts only for persons".into()),
         (Console, Some(role)) | (role, None) => role,
         (_, Some(_)) => return Err(format!("{holder} is no console, and acts for nobody else")),
     };

@@ -10,6 +10,7 @@ use plinth_protocol::access::{AccessCommand, Act};
 use plinth_protocol::audit::AuditCommand;
 use plinth_protocol::backup::archive::ArchiveCommand;
 use plinth_protocol::bucket::BucketChange;
+use plinth_protocol::cluster::map::DiskMark;
 use plinth_protocol::cluster::map::{DiskRecord, Feature};
 use plinth_protocol::cluster::ranges::ShardCommand;
 use plinth_protocol::iam::{DirectoryChange, Edit, Entity, EntityKind};
@@ -184,6 +185,10 @@ impl Words<'_> {
         header.map_or(stamp.millis(), |header| header.calendar.date_ms(stamp))
     }
 
+    fn of_disk(&self, disk: plinth_protocol::DiskId) -> About {
+        named("disk", self.disk(disk))
+    }
+
     fn cluster_command(&self, command: &ClusterCommand) -> Option<Act> {
         use ClusterCommand::*;
         let token = |hash: &[u8; 32]| named("token", hex(&hash[..6]));
@@ -225,6 +230,7 @@ impl Words<'_> {
             }
             RevokeCertificate(serial) => act("RevokeCertificate", named("certificate", format!("{serial:032x}")), ""),
             RaiseFeatureLevel(level) => act("RaiseFeatureLevel", cluster(), level),
+            MarkDisk(it) if it.mark == DiskMark::Erased => act("EraseDrive", self.of_disk(it.disk), &it.reason),
             // The cluster does these by itself too, which is no act.
             CreatePlan(_) | CommitPlan(_) | ChangePlacement(_) | SetLeaving(_) | SetVoters(_) | DecideState(_)
             | SetNodeState(_) | SetDiskState(_) | MarkDisk(_)
@@ -234,22 +240,20 @@ impl Words<'_> {
             }
             CreatePlan(it) => because(&it.request.reason, act("MakePlan", cluster(), details::plan(&it.request))),
             CommitPlan(it) => because(&it.approval.reason, act("ApplyPlan", named("plan", it.approval.name), "")),
-            ChangePlacement(it) => {
-                act("ChangePlacement", cluster(), format!("{} groups {}", it.add.len(), list(it.code)))
-            }
+            ChangePlacement(it) => act("ChangePlacement", cluster(), placement(it)),
             ChangePools(it) => act("ChangePools", cluster(), details::pools(it)),
             SetLeaving(it) => act(if it.leaving { "DrainDisks" } else { "ReturnDisks" }, cluster(), disks(&it.disks)),
             SetVoters(it) => act("SetVoters", named("group", it.shard.group.0), list(&it.shard.voters)),
             DecideState(it) => {
                 let about = match it.member {
-                    Member::Disk(id) => named("disk", self.disk(id)),
+                    Member::Disk(id) => self.of_disk(id),
                     Member::Node(id) => self.node(id),
                 };
                 because(&it.reason, act("SetState", about, format!("{:?}", it.state)))
             }
             SetNodeState(it) => act("SetState", self.node(it.node), format!("{:?}", it.state)),
-            SetDiskState(it) => act("SetState", named("disk", self.disk(it.disk)), format!("{:?}", it.state)),
-            MarkDisk(it) => act("MarkDisk", named("disk", self.disk(it.disk)), format!("{:?} {}", it.mark, it.is_set)),
+            SetDiskState(it) => act("SetState", self.of_disk(it.disk), format!("{:?}", it.state)),
+            MarkDisk(it) => act("MarkDisk", self.of_disk(it.disk), format!("{:?} {}", it.mark, it.is_set)),
             // A recovery is written offline, and records itself.
             NoteClock(_) | Recover(_) | RaiseFence(_) | RaiseRules(_) | RegisterWriter(_) | Found(_)
             | RegisterDisk(_) | HintDisk(_) | EndEjection(_) | EndRestrictions(_) | RecordVoter(_)
@@ -458,6 +462,10 @@ fn audit_command(command: &AuditCommand) -> Option<Act> {
     }
 }
 
+fn placement(change: &plinth_protocol::meta::ChangePlacement) -> String {
+    format!("{} groups {}", change.add.len(), list(change.code))
+}
+
 fn access_command(command: &AccessCommand) -> Act {
     use AccessCommand::*;
     match command {
@@ -476,6 +484,7 @@ fn access_command(command: &AccessCommand) -> Act {
         SetProfile(level) => act("SetProfile", cluster(), level.map_or("none".into(), |level| format!("vn-l{level}"))),
         ExemptReads((bucket, true)) => act("ExemptReads", (bucket.clone(), String::new()), ""),
         ExemptReads((bucket, false)) => act("RecordReads", (bucket.clone(), String::new()), ""),
+        AllowWipe(disk) => act("AllowWipe", named("disk", disk), ""),
         Approve(id) => act("Approve", named("proposal", id), ""),
         Reject(id) => act("Reject", named("proposal", id), ""),
         ConfirmReview(digest) => act("ConfirmReview", cluster(), hex(digest)),

@@ -79,6 +79,16 @@ impl<V: View> Apply<'_, V> {
         self.shard.record.archive = Some(archive);
     }
 
+    /// Deletes stripes that no backup agent has yet to copy, so that they count against no agent's limit.
+    pub(crate) fn free_of_charge<T>(&mut self, delete: impl FnOnce(&mut Self) -> T) -> T {
+        let archive = self.shard.record.archive;
+        let result = delete(self);
+        if self.follows(plinth_protocol::meta::RULES_REWRITES) {
+            self.shard.record.archive = archive;
+        }
+        result
+    }
+
     /// Counts bytes that are queued for deletion: a domain that holds the safe point back keeps them on the disks.
     pub(crate) fn count_deleted_bytes(&mut self, bytes: u64) {
         if let Some(archive) = &mut self.shard.record.archive {

@@ -221,7 +221,7 @@ impl<V: View> Apply<'_, V> {
         let row = decided!(self.grant_of(domain, &[Role::Backup]));
         // A run that fails early has not seen how full the repository is, which must not end a warning.
         let used_percent = report.used_percent.or(row.repository.as_ref().and_then(|known| known.used_percent));
-        let repository = Some(RepositoryReport { periods: report.periods.clone(), used_percent });
+        let repository = Some(RepositoryReport { used_percent, ..report.clone() });
         self.put_grant(&GrantRow { repository, ..row })
     }
 

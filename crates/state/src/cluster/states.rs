@@ -162,6 +162,9 @@ impl<V: View> Apply<'_, V> {
         let Some(mut disk) = row.filter(|row| command.node.is_none_or(|node| node == row.record.node)) else {
             return Ok(refuse(RefusalKind::NoSuchDisk, format!("disk {} is not registered there", command.disk)));
         };
+        if command.mark == DiskMark::Erased && !matches!(disk.record.state, State::Failed | State::Retired) {
+            return Ok(refuse(RefusalKind::Invalid, format!("{} is a disk of the cluster", disk.record.name)));
+        }
         if disk.record.marks.contains(&command.mark) == command.is_set {
             return Ok(Outcome::Changed(0));
         }

@@ -7,7 +7,7 @@
 use super::apply::Apply;
 use crate::StateError;
 use crate::store::View;
-use plinth_protocol::access::AccessCommand;
+use plinth_protocol::access::{AccessCommand, OperatorRole};
 use plinth_protocol::audit::{AuditCommand, Writer};
 use plinth_protocol::backup::archive::ArchiveCommand;
 use plinth_protocol::bucket::{BucketChange, BucketDocument, BucketRules, DocumentKind};
@@ -158,7 +158,7 @@ commands! { apply, request, whole:
         ChangePools(change) => System, OPERATORS, pool_feature(change), apply.change_pools(change);
         DecideState(decide) => System, NOBODY, StateNotes, apply.decide_state(decide);
         HintDisk(hint) => System, GATEWAYS, SlowDisks, apply.hint_disk(hint);
-        MarkDisk(mark) => System, markers(mark), DamageRecords, apply.mark_disk(mark);
+        MarkDisk(mark) => System, markers(mark), if mark.mark == DiskMark::Erased { ProfileEditions } else { DamageRecords }, apply.mark_disk(mark);
         EndEjection(disk) => System, NOBODY, SlowDisks, apply.end_ejection(*disk);
         Cordon(command) => System, OPERATORS, StateNotes, apply.cordon(command);
         SetDomain(set) => System, OPERATORS, DomainChanges, apply.set_domain(set);
@@ -323,7 +323,7 @@ commands! { apply, request, whole:
         TrimRecords(number) => All, NOBODY, Audit, apply.trim_records(*number);
     }
     Access(AccessCommand) {
-        PutOperator(it) => System, OPERATORS, Operators, apply.access_command(whole);
+        PutOperator(it) => System, OPERATORS, if it.role == OperatorRole::Automation { ProfileEditions } else { Operators }, apply.access_command(whole);
         RecoverOfficer(it) => System, METADATA, StrictAccess, apply.access_command(whole);
         RevokeOperator(it) => System, OPERATORS, Operators, apply.access_command(whole);
         EnforceRoles => System, OPERATORS, Operators, apply.access_command(whole);
@@ -336,6 +336,7 @@ commands! { apply, request, whole:
         AdvanceRotation(it) => System, OPERATORS, Operators, apply.access_command(whole);
         AcknowledgeFlaws(it) => System, OPERATORS, CheckedTrail, apply.access_command(whole);
         ReportConsole(it) => System, OPERATORS, CheckedTrail, apply.access_command(whole);
+        AllowWipe(it) => System, OPERATORS, ProfileEditions, apply.access_command(whole);
         DenySigner(it) => System, OPERATORS, Operators, apply.access_command(whole);
     }
 }

@@ -321,6 +321,7 @@ fn check_access(command: &AccessCommand) -> Checked {
         AccessCommand::SetProfile(level) => check_that(level.is_none_or(|level| (3..=5).contains(&level)), "profile"),
         AccessCommand::ExemptReads((bucket, _)) => check_that(bucket.len() <= ENTITY_NAME_BYTES_MAX, "bucket"),
         AccessCommand::EnforceRoles | AccessCommand::Approve(_) | AccessCommand::Reject(_) => Ok(()),
+        AccessCommand::AllowWipe(_) => Ok(()),
         AccessCommand::ConfirmReview(_) | AccessCommand::AdvanceRotation(_) | AccessCommand::DenySigner(_) => Ok(()),
         AccessCommand::BeginRotation(begin) => {
             use aws_lc_rs::digest::{SHA256, digest};

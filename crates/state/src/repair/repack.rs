@@ -94,11 +94,10 @@ impl<V: View> Apply<'_, V> {
         let Some(new) = new.filter(|_| is_same) else {
             return self.discard_rewritten(holder, &repack.body);
         };
-        let archive = self.shard.record.archive;
-        self.free(holder, body_of(&mut row.record))?;
-        if is_lost && self.follows(plinth_protocol::meta::RULES_REWRITES) {
+        match is_lost {
             // No agent can copy what is lost, so the restore of lost objects must not get one dropped.
-            self.shard.record.archive = archive;
+            true => self.free_of_charge(|apply| apply.free(holder, body_of(&mut row.record)))?,
+            false => self.free(holder, body_of(&mut row.record))?,
         }
         self.track_stripes(holder, &new);
         *body_of(&mut row.record) = new;
@@ -122,7 +121,8 @@ impl<V: View> Apply<'_, V> {
         if self.since_moves(body)? != Ok(None) {
             self.note_left();
         }
-        self.doom(holder, body.stripes().iter().cloned());
+        // No row has named them, and no admission has allowed for them: a write may try several times.
+        self.free_of_charge(|apply| apply.doom(holder, body.stripes().iter().cloned()));
         Ok(Outcome::Changed(0))
     }
 }

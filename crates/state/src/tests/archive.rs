@@ -182,6 +182,19 @@ fn domain_beyond_any_of_its_limits_is_dropped_and_holds_nothing() {
 }
 
 #[test]
+fn the_stripes_of_failed_rewrites_get_no_agent_dropped() {
+    let mut shard = ruled();
+    shard.run(Command::Cluster(ClusterCommand::RaiseRules(plinth_protocol::meta::RULES_REWRITES)));
+    tend(&mut shard, 0);
+    follow(&mut shard, VAULT, GrantLimits { hold_bytes: 100_000, ..GrantLimits::default() });
+    for number in 0..4 {
+        assert_eq!(shard.run(super::repack::repack(None, &[], stripe(number, 60_000))), Outcome::Changed(0));
+    }
+    tend(&mut shard, 3 * RETENTION_MS);
+    catch_up(&mut shard, VAULT);
+}
+
+#[test]
 fn only_a_mark_of_the_present_run_is_confirmed() {
     let mut shard = ruled();
     let old = follow(&mut shard, VAULT, GrantLimits::default());
@@ -241,7 +254,7 @@ fn a_report_without_a_fullness_keeps_the_last_one() {
     let mut system = super::system::system();
     grant(&mut system, VAULT, Role::Backup, GrantLimits::default());
     for used_percent in [Some(80), None] {
-        let report = RepositoryReport { periods: Vec::new(), used_percent };
+        let report = RepositoryReport { periods: Vec::new(), used_percent, is_encrypted: None };
         assert_eq!(system.run(ArchiveCommand::ReportRepository((VAULT, report)).into()), Outcome::Done);
     }
     let rows = crate::backup::grants::all(&system.machine.store().view()).unwrap().rows;

@@ -12,7 +12,7 @@ fn ids(sequences: &[u64]) -> Vec<StripeId> {
     sequences.iter().map(|sequence| stripe(*sequence, 1).stripe).collect()
 }
 
-fn repack(part: Option<u16>, old: &[u64], new: StripeRef) -> Command {
+pub(super) fn repack(part: Option<u16>, old: &[u64], new: StripeRef) -> Command {
     let owner = Owner {
         bucket: BUCKET,
         key: "k".into(),

@@ -231,6 +231,8 @@ pub(super) async fn lose_majority(scene: &Scene, survivor: NodeId, lasts: Durati
         scene.find(Oracle::WayOut, format!("raft recover fails: {error}"));
     }
     forget_since(scene, since_ms);
+    // The stripes that the survivor knows of these keys may have been collected (limits.md, After a recovery).
+    let restriped = scene.logs.applied().restriped_between(since_ms, scene.now_ms() - RETENTION.as_millis() as u64);
     // The manual restarts the gateways in any case. They keep what they have learned only where the manual's reasons don't hold:
     // no KEK is at stake, and no other set can go on serving a shard whose move the recovery has missed.
     let is_rotated = |bucket: &Rc<Bucket>| scene.logs.applied().was_kek_added(Some(&bucket.name), since_ms);
@@ -256,6 +258,9 @@ pub(super) async fn lose_majority(scene: &Scene, survivor: NodeId, lasts: Durati
     if has_other_set && has_new_groups {
         let _ = site.insist("census run --wait").await;
         advice::note_lost(scene).await;
+    } else if !restriped.is_empty() {
+        let _ = site.insist("census run --wait").await;
+        advice::note_lost_among(scene, &restriped).await;
     } else {
         let _ = site.insist("census run").await;
     }

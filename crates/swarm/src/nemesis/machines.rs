@@ -108,7 +108,6 @@ async fn displace(scene: &Scene, node: NodeId, lasts: Duration) {
     let original = scene.site.with_world(stop_and_copy).await;
     sleep(lasts).await;
     scene.site.with_world(move |world| world.set_back(node, original)).await;
-    sleep(NOTICE_TIME).await;
 }
 
 /// Displaces a storage node, whose disks are then refused, and tries what the status and `stop-check` claim. The operator either
@@ -118,8 +117,10 @@ pub(super) async fn displace_storage_node(scene: &Scene, dice: &Dice, node: Node
         return;
     }
     scene.take_disk();
-    scene.drives_died_ms.set(scene.now_ms());
     displace(scene, node, lasts).await;
+    // The drives of the copy go with it.
+    scene.drives_died_ms.set(scene.now_ms());
+    sleep(NOTICE_TIME).await;
     // With one parity fragment, a write that was acknowledged without it has no other copy.
     crate::advice::note_lost(scene).await;
     let is_restarted = dice.one_in(2);
@@ -141,6 +142,7 @@ pub(super) async fn displace_storage_node(scene: &Scene, dice: &Dice, node: Node
 /// Displaces a voter. It must be refused, and is then replaced as the status advises.
 pub(super) async fn displace_voter(scene: &Scene, dice: &Dice, node: NodeId, lasts: Duration) {
     displace(scene, node, lasts).await;
+    sleep(NOTICE_TIME).await;
     let check = async {
         if scene.site.insist("status").await.is_ok_and(|status| !has_reason(&status, "M110")) {
             scene.find(Oracle::Claims, format!("{} was set back, but is not refused", scene.site.name(node)));

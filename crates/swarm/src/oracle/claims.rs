@@ -160,7 +160,7 @@ pub(crate) async fn check_redundancy(scene: &Scene, status: &Printed) {
 pub(crate) async fn demand_no_destruction(scene: &Scene, time: Duration, why: &str) {
     // Gateways learn of a pause within this time.
     tokio::time::sleep(time.min(LEARN_TIME)).await;
-    let incidents = || (scene.drives_died_ms.get(), scene.forgotten_ms.get());
+    let incidents = || (scene.drives_died_ms.get(), scene.drives_woke_ms.get(), scene.forgotten_ms.get());
     let before = incidents();
     let known = scene.site.with_world(|world| [world.live_stripes(), world.doomed_stripes()].concat()).await;
     let stored = async || {

@@ -105,7 +105,8 @@ kinds! {
     }
     Access(AccessCommand) {
         PutOperator | RevokeOperator | EnforceRoles | SetProfile | ExemptReads | Approve | Reject | ConfirmReview |
-        BeginRotation | AdvanceRotation | DenySigner | RecoverOfficer | AcknowledgeFlaws | ReportConsole => ACCESS,
+        BeginRotation | AdvanceRotation | DenySigner | RecoverOfficer | AcknowledgeFlaws | ReportConsole |
+        AllowWipe => ACCESS,
     }
     Shard(ShardCommand) {
         LearnRange | Plan | Split | Publish | SetNodes | PlanMove | EndMove | RecoverSet | TrimRows | SealGroups |

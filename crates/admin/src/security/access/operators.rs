@@ -77,6 +77,7 @@ pub async fn list(operator: &Operator) -> Result<Report<OperatorList>, Error> {
         }
     }
     let mut text = columns::many(&["name", "role", "state", "ends", "needs_login", "last_used"], &items);
+    text += "LAST USED is the last change or sign-in: commands that only read don't count.\n";
     text += if security.has_roles {
         "Roles and four eyes are enforced.\n"
     } else {

@@ -83,6 +83,18 @@ pub struct AuditStatus {
     /// Buckets whose successful reads are not recorded.
     pub exempt_buckets: Vec<String>,
     pub silent: Vec<String>,
+    /// Absent while nothing is archived, or a shard does not answer.
+    pub forecast: Option<AuditForecast>,
+}
+
+/// The size of the archive, without parity.
+#[derive(Serialize, JsonSchema)]
+pub struct AuditForecast {
+    pub archived_bytes: u64,
+    /// The mean over the records that it keeps, and over at least a day.
+    pub bytes_per_day: u64,
+    /// Its size at that rate, once the oldest records expire.
+    pub retained_bytes: u64,
 }
 
 /// Records that are not as they were written.

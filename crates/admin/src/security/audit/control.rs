@@ -46,13 +46,22 @@ async fn describe(reader: &Reader<'_>, mut silent: Vec<String>) -> Result<Report
     text.extend(
         (!exempt_buckets.is_empty()).then(|| format!("Reads are not recorded in: {}\n", exempt_buckets.join(", "))),
     );
-    let answer = AuditStatus { items, retention_days: RETENTION_DAYS, exempt_buckets, silent: silent.clone() };
+    let answer =
+        AuditStatus { items, retention_days: RETENTION_DAYS, exempt_buckets, silent: silent.clone(), forecast: None };
     Ok(with_silent(Report::done(answer, text), &silent))
 }
 
 /// Carries out `plinth audit status`.
 pub(crate) async fn status(operator: &Operator) -> Result<Report<AuditStatus>, Error> {
-    describe(&super::reader::open(operator).await?, Vec::new()).await
+    let mut report = describe(&super::reader::open(operator).await?, Vec::new()).await?;
+    match super::forecast::of_archive(operator).await {
+        Ok(forecast) => {
+            report.text.extend(forecast.iter().map(|it| format!("Forecast: {}.\n", it.text())));
+            report.answer.forecast = forecast;
+        }
+        Err(error) => report.text += &format!("No forecast: {}.\n", error.text),
+    }
+    Ok(report)
 }
 
 /// Has all records so far signed and archived, and waits for that.

@@ -108,6 +108,7 @@ pub(crate) async fn run(operator: &Operator, args: &ExportAudit) -> Result<Repor
     super::control::note_export(&reader, args).await?;
     reader.sign(false).await?;
     let (streams, mut silent) = reader.streams().await?;
+    silent.extend(reader.lost_ends(&streams));
     let ((out, mut pieces), file) = (mpsc::channel::<Option<Vec<u8>>>(1), to.clone());
     let writing = tokio::task::spawn_blocking(move || {
         files::write_secret_by(&file, |file| {

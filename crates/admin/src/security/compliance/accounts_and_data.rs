@@ -8,7 +8,9 @@ use plinth_iam::keys::{KeyState, key_state};
 use plinth_keys::queries;
 use plinth_protocol::BucketId;
 use plinth_protocol::audit::{AUDIT_BUCKET, RETENTION_DAYS};
+use plinth_protocol::bucket::Versioning;
 use plinth_protocol::bucket::snapshots::OriginKind;
+use plinth_protocol::iam::{FIRST_KEY_DESCRIPTION, KeyRow};
 use plinth_protocol::keys::destruction::ShredState;
 use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::keys::rotation::KeyTarget;
@@ -34,13 +36,14 @@ pub(super) fn of_identities(
     seen: &mut Observations,
 ) {
     let [mut first, mut public, mut unshared, mut lasting, mut unlimited] = [const { Vec::new() }; 5];
-    for account in directory.accounts().filter(|it| !it.name.is_empty() && !it.name.starts_with('_')) {
+    for account in directory.accounts().filter(|it| !it.name.is_empty()) {
         let name = &*account.name;
-        let oldest = account
-            .keys
-            .iter()
-            .map(|it| &it.row)
-            .filter(|key| name == "root" && key.created_ms <= account.row.created_ms);
+        // A restore gives the account the age of its source. Earlier releases copied the description to a key's successor.
+        let is_first = |key: &&KeyRow| {
+            key.created_ms <= account.row.created_ms
+                || (key.description.as_deref() == Some(FIRST_KEY_DESCRIPTION) && key.activated_ms.is_some())
+        };
+        let oldest = account.keys.iter().map(|it| &it.row).filter(|_| name == "root").filter(is_first);
         first.extend(
             oldest
                 .filter(|key| key_state(account, key, now_ms) == KeyState::Active)
@@ -74,7 +77,7 @@ pub(super) fn of_identities(
             "sessions",
             none_of(
                 lasting,
-                "the session key is at most a year old, and AdministratorAccess or IAMFullAccess lasts an hour",
+                "the session key is at most a year old, and roles with AdministratorAccess or IAMFullAccess last an hour",
             ),
         ),
         ("rates", none_of(unlimited, "every account has a limit on requests")),
@@ -91,6 +94,11 @@ fn of_buckets(buckets: &[BucketRow], seen: &mut Observations) {
     let has_own_data = |row: &&BucketRow| {
         !row.name.starts_with('_') && row.rules().origin.is_none_or(|it| it.kind != OriginKind::Snapshot)
     };
+    // Some kinds of bucket can't have versioning, which the control states as its lack.
+    let bare = buckets.iter().filter(has_own_data).filter(|row| row.rules().versioning != Some(Versioning::Enabled));
+    let (_, text) =
+        none_of(bare.map(|row| format!("{} has no versioning", row.name)).collect(), "every bucket has versioning");
+    seen.insert("versions", (Some(true), text));
     let (copied, alone): (Vec<_>, Vec<_>) = buckets.iter().filter(has_own_data).partition(|row| {
         row.rules().standing.as_ref().is_some_and(|it| it.is_standby)
             || row.rules().replication.iter().flat_map(|it| &it.rules).any(|rule| rule.enabled)

@@ -61,6 +61,9 @@ pub struct Attestation {
     pub file: String,
     pub sha256: String,
     pub until: String,
+    /// For the control of the audit trail: the acknowledged flaws that it is about, each as `STREAM FIRST-LAST`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub flaws: Vec<String>,
 }
 
 plinth_diagnostics::kinds!(ComplianceReport, Attestation);

@@ -9,9 +9,11 @@ use plinth_diagnostics::backup::coverage::{BackupCoverage, is_drilled};
 use plinth_diagnostics::error::Error;
 use plinth_diagnostics::inspection::facts::{Breach, Machine};
 use plinth_diagnostics::wording::time_text;
-use plinth_protocol::access::{OperatorRole, ROOT_KEY_MS_MAX, Security};
+use plinth_protocol::access::{KEY_MS_MAX, OperatorRole, PROFILE_EDITION, Security};
 use plinth_protocol::cluster::inspection::Inspection;
+use plinth_protocol::cluster::map::State;
 use plinth_protocol::object::lock::DAY_MS;
+use std::sync::PoisonError;
 
 /// Days after which a review is stale at level 3.
 const REVIEW_DAYS_MAX: u64 = 183;
@@ -27,14 +29,18 @@ fn of_people(security: &Security, now_ms: u64, seen: &mut Observations) {
         security.authorities.as_ref().is_some_and(|all| all.generations().all(|it| !it.signers.is_empty()));
     let founding = "the founding CA's key is on every metadata node: plinth ca rotate";
     seen.insert("root", said(is_replaced, "no node has the key of the root CA", founding));
-    let people = security
-        .operators
-        .iter()
-        .filter(|row| row.is_active(now_ms) && !matches!(row.role, OperatorRole::Emergency | OperatorRole::Console));
+    let unapproved = "wiping a disk needs no second person until an officer runs plinth compliance enforce";
+    seen.insert("wipes", said(security.has_second_edition(), "wiping a disk needs a second person", unapproved));
+    let in_office = || security.operators.iter().filter(|row| row.is_active(now_ms));
+    let people = in_office().filter(|row| row.role.is_personal());
     let mut without: Vec<String> =
         people.filter(|row| !row.needs_login).map(|row| format!("{} has no second factor", row.name)).collect();
     without.extend((!security.has_roles).then(|| "certificates without a role are admitted".into()));
-    seen.insert("second-factor", none_of(without, "every person signs in with a second factor"));
+    let (holds, mut text) = none_of(without, "every person signs in with a second factor");
+    for row in in_office().filter(|row| row.role == OperatorRole::Automation) {
+        text += &format!("; {} is an identity for automation until {}", row.name, time_text(row.ends_ms));
+    }
+    seen.insert("second-factor", (holds, text));
     let review = security.review.as_ref().map(|review| {
         let is_fresh = now_ms.saturating_sub(review.at.millis()) <= REVIEW_DAYS_MAX * DAY_MS;
         (Some(is_fresh), format!("access was last reviewed by {} at {}", review.by, time_text(review.at.millis())))
@@ -44,12 +50,11 @@ fn of_people(security: &Security, now_ms: u64, seen: &mut Observations) {
     seen.insert("reads-recorded", none_of(exempt.collect(), "no bucket is exempt from the trail"));
 }
 
-async fn of_machines(operator: &Operator, look: &Look, seen: &mut Observations) {
+/// Judges the nodes by what they tell. Returns whether any attests self-encrypting drives.
+async fn of_machines(operator: &Operator, look: &Look, seen: &mut Observations) -> bool {
     let machines = operator.inspect_all::<Machine>(look, INSPECTION_TIME_MAX, |_| Inspection::Machine).await;
-    let silent = machines
-        .iter()
-        .find(|(_, it)| !it.as_ref().is_ok_and(|it| it.weaknesses.is_some()))
-        .map(|(node, _)| &node.name);
+    let silent = machines.iter().find(|(_, it)| !it.as_ref().is_ok_and(|it| it.edition >= PROFILE_EDITION));
+    let silent = silent.map(|(node, _)| &node.name);
     let known = || machines.iter().filter_map(|(node, it)| Some((&node.name, it.as_ref().ok()?)));
     for (check, topic, otherwise) in [
         ("node-profile", "profile", "every node runs with a security profile"),
@@ -58,6 +63,8 @@ async fn of_machines(operator: &Operator, look: &Look, seen: &mut Observations) 
         ("lockout-time", Breach::LOCKOUT_TIME, "a lockout lasts 12 hours"),
         ("syslog", "syslog", "every node has a syslog server"),
         ("health", "health", "all health ports are on private addresses"),
+        ("health-tls", "health-tls", "every health port has TLS, or is on loopback"),
+        ("time-service", "time-service", "the kernel of every node calls its clock synchronised"),
         ("drives", "drives", "all folders are on dm-crypt"),
         ("public", "public", "new buckets block public access"),
         ("swap", "swap", "no node with keys can swap them as plaintext"),
@@ -84,13 +91,14 @@ async fn of_machines(operator: &Operator, look: &Look, seen: &mut Observations) 
         }
         seen.insert(check, observed);
     }
+    known().any(|(_, it)| it.has_attested_drives)
 }
 
 async fn of_directory(operator: &Operator, seen: &mut Observations) -> Result<(), Error> {
     let (keys, now_ms) = (crate::iam::keys::list(operator, None).await?.answer.items, operator.cluster_ms());
-    let lasting = keys.into_iter().filter(|key| {
-        key.state == "ACTIVE" && key.expires.is_none_or(|ends| ends.0 > now_ms + ROOT_KEY_MS_MAX + DAY_MS)
-    });
+    let lasting = keys
+        .into_iter()
+        .filter(|key| key.state == "ACTIVE" && key.expires.is_none_or(|ends| ends.0 > now_ms + KEY_MS_MAX + DAY_MS));
     seen.insert(
         "keys-end",
         none_of(
@@ -147,17 +155,30 @@ fn of_backups(agents: &[Agent], seen: &mut Observations) {
 pub async fn observe(operator: &Operator) -> Result<Observations, Error> {
     let (mut seen, (look, status)) = (Observations::new(), crate::health::status::judge(operator).await?);
     of_people(&look.map.calendar.as_dated(look.map.security()), operator.cluster_ms(), &mut seen);
-    of_machines(operator, &look, &mut seen).await;
-    let failures =
-        [of_directory(operator, &mut seen).await, super::accounts_and_data::observe(operator, &mut seen).await];
+    let strays = look
+        .map
+        .removed_signers()
+        .map(|node| format!("{0} is removed, but can certify: plinth ca deny {0}", node.name));
+    seen.insert("signers", none_of(strays.collect(), "no removed node has an intermediate CA that is trusted"));
+    let are_nodes_attested = of_machines(operator, &look, &mut seen).await;
+    let failures = [
+        of_directory(operator, &mut seen).await,
+        super::accounts_and_data::observe(operator, &mut seen).await,
+        super::equipment::observe(operator, (&look, &status), are_nodes_attested, &mut seen).await,
+    ];
     seen.extend(failures.into_iter().filter_map(Result::err).map(|error| (UNRUN, (None, error.text))));
     seen.insert("standby", of_standby(&look));
-    let is_anybody_silent = look.answers.values().any(Result::is_err);
+    let mut members = look.map.nodes.iter().filter(|node| node.state != State::Retired);
+    let silent = members.find(|node| look.answers.get(&node.node).is_some_and(Result::is_err));
+    let unasked = look.unchecked.lock().unwrap_or_else(PoisonError::into_inner).first().copied();
+    let doubt = silent
+        .map(|node| format!("{} has not answered", node.name))
+        .or(unasked.map(|what| format!("plinth status could not check this: {what}")));
     for (check, codes) in [
         ("spool", &["A902", "A905"][..]),
         ("exported", &["A903"]),
         ("kms", &["K701", "K703"]),
-        ("clocks", &["M111", "M116", "M120", "S211"]),
+        ("clocks", &["M111", "M116", "M120", "S211", "S212"]),
         ("intact", &["R303", "R306", "M121"]),
         ("margins", &["R301", "R302", "R305", "D201", "D202", "D212", "M102", "M105", "M119"]),
         ("layout", &["L401", "L402", "L406", "M112"]),
@@ -172,30 +193,30 @@ pub async fn observe(operator: &Operator) -> Result<Observations, Error> {
             .filter(|reason| codes.contains(&&*reason.code))
             .map(|it| format!("{} {}", it.code, it.text));
         let (holds, text) = none_of(reasons.collect(), &format!("plinth status has none of {}", codes.join(", ")));
-        seen.insert(
-            check,
-            if holds == Some(true) && is_anybody_silent {
-                (None, "a node has not answered".into())
-            } else {
-                (holds, text)
-            },
-        );
+        seen.insert(check, doubt.clone().filter(|_| holds == Some(true)).map_or((holds, text), |why| (None, why)));
     }
     seen.insert(
         "voters",
         (Some(look.map.voters.len() >= 3), format!("the metadata has {} voters", look.map.voters.len())),
     );
     of_backups(&look.backups, &mut seen);
-    seen.insert(
-        "trail",
-        match crate::security::audit::verify::of_cluster(operator).await {
-            Ok(report) => {
-                let holds =
-                    (report.answer.is_whole || !report.answer.findings.is_empty()).then_some(report.answer.is_whole);
-                (holds, report.text.lines().take(NAMED_MAX).collect::<Vec<_>>().join(" "))
-            }
-            Err(error) => (None, error.text),
-        },
-    );
+    seen.insert("trail", of_trail(operator, look.map.security()).await);
     Ok(seen)
+}
+
+/// Verifies the audit trail. A flaw never heals, so one that an officer has acknowledged leaves the verdict to an attestation.
+async fn of_trail(operator: &Operator, security: &Security) -> Observation {
+    let report = match crate::security::audit::verify::of_cluster(operator).await {
+        Ok(report) => report,
+        Err(error) => return (None, error.text),
+    };
+    let found = &report.answer.findings;
+    let text = report.text.lines().take(NAMED_MAX).collect::<Vec<_>>().join(" ");
+    if found.is_empty() {
+        (report.answer.is_whole.then_some(true), text)
+    } else if found.iter().all(|it| security.has_acknowledged(&it.stream, it.first, it.last)) {
+        (None, format!("{text} A security officer has acknowledged these flaws."))
+    } else {
+        (Some(false), text)
+    }
 }

@@ -22,6 +22,8 @@ pub const NAMES: [&str; 5] = ["old-tls", "anonymous", "signature", "tenant", "lo
 const PROBE_TIME_MAX: Duration = Duration::from_secs(10);
 /// The canary's lock must last at least this much longer before its deletion is tried, in milliseconds.
 const LOCK_LEFT_MS_MIN: u64 = 3_600_000;
+/// Words of the message with which a lock refuses a deletion.
+const LOCK_REFUSAL: &str = "protected by object lock";
 /// The types of TLS records.
 const ALERT: u8 = 21;
 const HANDSHAKE: u8 = 22;
@@ -64,6 +66,8 @@ struct Prober<'a> {
     authority: Option<String>,
     now_ms: u64,
     canary: (&'a str, &'a str),
+    /// The ids of the accounts' root keys.
+    root_keys: Vec<String>,
 }
 
 impl Prober<'_> {
@@ -82,6 +86,11 @@ impl Prober<'_> {
             .map_err(|error| wrong(error.to_string()))
     }
 
+    fn is_root_key(&self, file: Option<&Path>) -> bool {
+        let line = file.and_then(|file| files::read_secret_line(file).ok());
+        line.is_some_and(|line| self.root_keys.iter().any(|id| line.starts_with(&format!("{id}:"))))
+    }
+
     fn request(&self, method: Method) -> Request {
         Request::new(method, self.canary.0, self.canary.1)
     }
@@ -91,6 +100,18 @@ impl Prober<'_> {
             Ok(answer) => Ok(answer.status.as_u16()),
             Err(error) => error.status().ok_or_else(|| error.to_string()),
         }
+    }
+
+    /// Tries to delete a locked version. A refusal says something about locks only if the lock is its reason.
+    async fn try_deletion(owner: &Remote, request: Request) -> Observation {
+        let status = match owner.call_once(request).await {
+            Ok(answer) => Ok(answer.status.as_u16()),
+            Err(error) if error.status() == Some(403) && !error.to_string().contains(LOCK_REFUSAL) => {
+                Err(format!("--owner-key may not delete versions: {error}"))
+            }
+            Err(error) => error.status().ok_or_else(|| error.to_string()),
+        };
+        refused("the deletion of a locked version", status)
     }
 
     async fn anonymous(&self, uri: &Uri) -> Result<u16, AnyError> {
@@ -127,9 +148,15 @@ impl Prober<'_> {
         seen.insert("anonymous", refused("an anonymous read", anonymous.map_err(|error| error.to_string())));
         seen.insert("signature", refused("a wrong signature", Self::status(&forger, self.request(Method::HEAD)).await));
         if let Some(other) = other {
-            let observed = match Self::status(&other, Request::new(Method::GET, "", "")).await {
-                Ok(200) => refused("another account's read", Self::status(&other, self.request(Method::HEAD)).await),
-                other => (None, format!("the other account can't list its own buckets: {other:?}")),
+            let listed = format!("<Name>{}</Name>", self.canary.0);
+            let observed = match other.call_once(Request::new(Method::GET, "", "")).await {
+                Ok(buckets) if String::from_utf8_lossy(&buckets.body).contains(&listed) => {
+                    (None, "--other-key is of the canary's own account".into())
+                }
+                // A user's own policy may be all that refuses the read.
+                Ok(_) if !self.is_root_key(other_key) => (None, "--other-key is not a root key of this cluster".into()),
+                Ok(_) => refused("another account's read", Self::status(&other, self.request(Method::HEAD)).await),
+                Err(error) => (None, format!("the other account can't list its own buckets: {error}")),
             };
             seen.insert("tenant", observed);
         }
@@ -143,7 +170,7 @@ impl Prober<'_> {
         seen.insert(
             "lock",
             match is_locked {
-                true => refused("the deletion of a locked version", Self::status(&owner, delete).await),
+                true => Self::try_deletion(&owner, delete).await,
                 false => {
                     (None, "the canary has no compliance lock for another hour, so its deletion was not tried".into())
                 }
@@ -174,7 +201,9 @@ pub async fn run(operator: &Operator, target: &ProbeTarget, seen: &mut Observati
         .split_once('/')
         .filter(|(bucket, key)| !bucket.is_empty() && !key.is_empty())
         .ok_or_else(|| wrong("--canary is BUCKET/KEY"))?;
-    Prober { url, authority, now_ms: operator.cluster_ms(), canary }
+    let keys = crate::iam::keys::list(operator, None).await?.answer.items.into_iter();
+    let root_keys = keys.filter(|key| key.holder == "root").map(|key| key.access_key).collect();
+    Prober { url, authority, now_ms: operator.cluster_ms(), canary, root_keys }
         .run(&uri, owner_key, target.other_key.as_deref(), seen)
         .await
 }

@@ -37,7 +37,7 @@ pub(crate) async fn enforce(operator: &Operator, name: &str) -> Result<Report<Op
     }
     operator.change(AccessCommand::SetProfile(level).into()).await?;
     let mut report = operators::list(operator).await?;
-    let effect = match operator.map().await?.security().bars_plain_drives() {
+    let effect = match operator.map().await?.security().has_second_edition() {
         true => "It takes no more data: plinth explain D213",
         false => "It takes data until the upgrade is final and the profile is enforced again",
     };

@@ -85,19 +85,34 @@ fn flaw(security: &Security, by: &str, sha256: &str, left_ms: u64) -> Option<&'s
     .find_map(|(applies, why)| applies.then_some(why))
 }
 
+/// Returns the acknowledged flaws of the audit trail, if a control is about it. Each needs an attestation that knows of it.
+fn flaws_under(control: &str, security: &Security) -> Vec<String> {
+    let is_of_trail = catalogue().get(control).is_some_and(|it| it.checks.iter().any(|check| check == "trail"));
+    let acknowledged = security.flaws.iter().filter(|flaw| is_of_trail && flaw.is_acknowledged);
+    acknowledged.map(|flaw| format!("{} {}-{}", flaw.stream, flaw.first, flaw.last)).collect()
+}
+
 fn attestations(
     operator: &Operator,
     folder: &Path,
     cluster_id: &str,
 ) -> Result<BTreeMap<String, (String, bool)>, Error> {
-    let (mut found, security) = (BTreeMap::new(), operator.client.map().security().clone());
+    let mut found = BTreeMap::new();
+    let map = operator.client.map();
+    let security = map.security();
     for file in files::list(folder).map_err(|error| file_error(folder, error))? {
         if file.file_name().is_some_and(|name| name.to_string_lossy().ends_with(".attestation.json")) {
-            let (it, by): (Attestation, _) =
-                signed::read(&file, &crate::security::authorities::rotation::all_roots(operator)?)?;
+            let (it, by, certificate): (Attestation, _, _) =
+                signed::read_with_certificate(&file, &crate::security::authorities::rotation::all_roots(operator)?)?;
             let is_revoked = security.operator(&by).is_some_and(|row| row.is_revoked);
             let until_ms = quantities::moment(&it.until, 0).unwrap_or(0);
-            let flaw = flaw(&security, &by, &it.sha256, until_ms.saturating_sub(operator.cluster_ms()));
+            // Whoever has stolen a key can sign with it at any later time.
+            let is_withdrawn = map.revoked_certificates.contains(&certificate.serial)
+                || security.operator(&by).is_some_and(|row| row.key != certificate.public_key.0);
+            let is_outdated = flaws_under(&it.control, security).iter().any(|flaw| !it.flaws.contains(flaw));
+            let flaw = flaw(security, &by, &it.sha256, until_ms.saturating_sub(operator.cluster_ms()))
+                .or(is_withdrawn.then_some("the certificate is revoked, or its key replaced: attest again"))
+                .or(is_outdated.then_some("the trail has had a flaw since: attest again"));
             let lasts = until_ms > operator.cluster_ms() && flaw.is_none();
             let text = format!(
                 "attested by {by}{} until {}: {}, SHA-256 {}",
@@ -203,7 +218,8 @@ pub(crate) async fn attest(operator: &Operator, args: &AttestControl) -> Result<
         args.out.join(format!("{control}.attestation.json")),
         args.file.file_name().unwrap_or_default().to_string_lossy().into(),
     );
-    let attestation = Attestation { control, cluster_id, file, sha256, until: time_text(until_ms) };
+    let flaws = flaws_under(&control, operator.client.map().security());
+    let attestation = Attestation { control, cluster_id, file, sha256, until: time_text(until_ms), flaws };
     files::make_folder(&args.out).map_err(|error| file_error(&args.out, error))?;
     signed::write(&to, &attestation, operator.signer()?)?;
     Ok(Report::done(attestation, format!("Wrote {}.", to.display())))

@@ -3,6 +3,9 @@
 
 use super::*;
 
+/// The reason with which a node reports the use of an emergency certificate.
+const EMERGENCY: &str = "A904";
+
 impl Collected<'_> {
     /// Whether object shards still lack, or look for, fragments of disks that were declared lost.
     pub(super) fn is_healing(&self) -> bool {
@@ -104,8 +107,27 @@ impl Collected<'_> {
         }
     }
 
+    /// Tells once of each use of emergency certificates, which every node reports that they have called.
+    fn emergency_reasons(&self, found: &mut Found) {
+        let mut witnesses = BTreeMap::<(&str, &str), Vec<&str>>::new();
+        for node in &self.map.nodes {
+            let reasons = self.report(node.node).into_iter().flat_map(|report| &report.reasons);
+            for reason in reasons.filter(|reason| reason.code == EMERGENCY) {
+                witnesses.entry((&reason.text, &reason.next)).or_default().push(&node.name);
+            }
+        }
+        for ((text, next), names) in witnesses {
+            let who = match names[..] {
+                [only] => format!("{only} says"),
+                _ => format!("{} nodes say", names.len()),
+            };
+            found.warn(EMERGENCY, format!("{who}: {text}"), next.replacen("plinth ", &self.command(""), 1));
+        }
+    }
+
     /// What nodes say of themselves, and nodes that don't serve.
     pub(super) fn node_reasons(&self, found: &mut Found) {
+        self.emergency_reasons(found);
         let votes_in_shard = |node| self.map.shards.iter().any(|shard| shard.voters.contains(&node));
         let is_voter = |node| self.map.voters.contains(&node) || votes_in_shard(node);
         // A metadata node that votes nowhere has nothing to do: it was removed, or is to be added.
@@ -117,7 +139,7 @@ impl Collected<'_> {
                     let mut groups = report.raft.iter().flat_map(|raft| &raft.groups);
                     groups.any(|group| group.condition.as_ref() == Some(&reason.text))
                 };
-                for reason in report.reasons.iter().filter(|reason| !is_told(reason)) {
+                for reason in report.reasons.iter().filter(|reason| !is_told(reason) && reason.code != EMERGENCY) {
                     let next = advice::checked(self.map, node, &reason.next);
                     let next = next.replacen("plinth ", &self.command(""), 1);
                     let severity = if reason.code == "K703" { "CRITICAL" } else { "WARN" };

@@ -120,7 +120,7 @@ impl<'a> Collected<'a> {
             let option = domain_option(name);
             let disk_count = self.disks_of(&nodes).len() as u64;
             let mut text = format!("{name} is down, with {} nodes and {}", nodes.len(), count_text(disk_count, "disk"));
-            let mut next = format!("start the nodes of {name} (on each machine: plinth server --config FILE)");
+            let mut next = format!("start the nodes of {name} (on each machine: systemctl start plinth.target)");
             let storage_node = nodes.iter().find(|node| !self.disks_of(&[node]).is_empty());
             match storage_node.filter(|_| self.confirmed) {
                 Some(node) if self.has_only_lost_disks(&nodes) => {
