@@ -44,7 +44,7 @@ packaging: $(UNDER_TEST) packaging-tools ## Lint deploy/ and the package (PLINTH
 	$(if $(PLINTH_FULL),@tests/debian-packages debootstrap iproute2 openssh-client procps)
 	@$(call pack,$(or $(PROGRAM),$(TESTED)),$(PACKAGING)/debian,--fast --compress-type gz)
 	PLINTH_PACKAGING=$(PACKAGING) $(PYTEST_OF_PROGRAM) tests/deploy/test_{packaging,pages,role_scripts}.py \
-		tests/deploy/test_installing.py$(if $(PLINTH_FULL),,::TestPackage)
+		tests/deploy/test_installing.py$(if $(PLINTH_FULL), tests/deploy/test_playbooks_with_roles.py,::TestPackage)
 
 luks: $(UNDER_TEST) ## As root: an encrypted drive in an emulated machine, over a reboot
 	@tests/debian-packages debootstrap e2fsprogs qemu-system-x86 swtpm

@@ -568,7 +568,8 @@ class TestPlaybooks:
         second.sh("systemctl stop plinth@s2; umount /srv/plinth/s2/d0; rm /dev/disk/by-id/wwn*; systemctl start plinth@s2")
         wait(lambda: "no drive seems to be mounted" in machines[0].sh(f"{OPERATOR} disk list"), "missing disk")
         ansible.play("replace_disk", **order)
-        wait_until_healthy(machines[0])
+        # The playbook leaves it to the operator to retire the dead disk.
+        wait_until_healthy(machines[0], accepted=["D208"])
         disks = {disk["state"]: disk for disk in ask(machines[0], "disk list")["items"] if disk["node"] == "s2"}
         assert disks.keys() == {"UP", "FAILED"} and disks["UP"]["groups"] > 0
         assert second.sh("grep --count plinth /etc/fstab") == "1"

@@ -37,8 +37,8 @@ class TestRoleScripts:
 
     def test_a_gateways_https_files_are_written_by_its_user_and_not_by_root(self, tmp_path):
         """Root would follow links that the node's user has made. The stand-in for that user works in a folder of its own."""
-        tasks = [task for step in yaml.safe_load((ROLE / "tasks/certificate.yml").read_text()) for task in step.get("block", [])]
-        (script,) = [task["ansible.builtin.shell"]["cmd"] for task in tasks if "chdir" in task["ansible.builtin.shell"]]
+        tasks = yaml.safe_load((ROLE / "tasks/certificate.yml").read_text())
+        (script,) = [task["ansible.builtin.shell"]["cmd"] for task in tasks if "chdir" in task.get("ansible.builtin.shell", {})]
         by_root, by_user = tmp_path / "by-root", tmp_path / "by-user"
         by_root.mkdir()
         by_user.mkdir()
@@ -51,5 +51,4 @@ class TestRoleScripts:
         given = base64.b64encode(packed.getvalue())
         done = subprocess.run(["/bin/bash", "-c", script], input=given, cwd=by_root, env=environment, capture_output=True, check=False)
         assert (os.listdir(by_root), done.returncode) == ([], 0), done
-        assert sorted(os.listdir(by_user)) == ["conf.d", "s3.crt", "s3.key"]
-        assert 'gateway.tls_certificate = "s3.crt"' in (by_user / "conf.d/15-https.toml").read_text()
+        assert sorted(os.listdir(by_user)) == ["s3.crt", "s3.key"]

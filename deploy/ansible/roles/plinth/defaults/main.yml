@@ -20,8 +20,12 @@ plinth_tpm_pcrs: ""
 plinth_tang_thumbprint: ""
 # A file whose content opens the drives too, on the machine that runs Ansible. It may be in Ansible's vault.
 plinth_recovery_key: ""
+# Attests that the drives encrypt themselves, so that an enforced profile does not ask for dm-crypt. It counts when a node joins.
+plinth_self_encrypting_drives: false
 # Where health and metrics listen. They have no login.
 plinth_health_address: 127.0.0.1
+# Whether they speak HTTPS. It counts when a node is founded or joins, and when a playbook waits for it.
+plinth_health_tls: false
 # More settings as TOML text, by role: meta, storage, gateway.
 plinth_settings: {}
 # The machine's failure domain, such as its rack. It counts when a node is founded or joins.
@@ -36,7 +40,17 @@ plinth_init_settings: {}
 plinth_finalize: false
 # Whether to link /usr/share/plinth/sysctl.conf into /etc/sysctl.d.
 plinth_sysctl: false
-# The machine that runs the operator's commands. Name another one with a metadata node while the first is down.
+# Your own profile.toml, on the machine that runs Ansible, which then runs the operator's commands. Enforced roles need it.
+plinth_profile: ""
+# The folder with s3-ca.key, on the machine that runs the operator's commands. Without it, that of the profile.
+plinth_s3_ca_dir: ""
+# What the security officer reads who is asked to approve new nodes.
+plinth_reason: "Ansible adds nodes"
+# How long to wait for that approval.
+plinth_approval_seconds: 3600
+# How long the token for all new nodes of a run is valid.
+plinth_token_minutes: 60
+# Without plinth_profile: the machine that runs the founder's commands. Name another one with a metadata node while the first is down.
 plinth_operator_host: "{{ plinth_meta_hosts | first }}"
 # Codes of `plinth status` that don't hold up a playbook. M113: an upgrade is not finalized.
 plinth_accepted_codes: [M113]

@@ -1,6 +1,7 @@
 ---
 - name: Prepare the machine
-  ansible.builtin.import_tasks: prepare.yml
+  ansible.builtin.include_tasks: prepare.yml
+  when: plinth_missing is not defined
 
 - name: Join the missing nodes
   ansible.builtin.include_tasks: join.yml
@@ -8,20 +9,14 @@
   loop_control:
     loop_var: plinth_node
 
-- name: Give the gateway a certificate
-  ansible.builtin.include_tasks: certificate.yml
-  loop: "{{ plinth_nodes | select('match', 'g') }}"
-  loop_control:
-    loop_var: plinth_node
-  when: plinth_https | bool
-
 - name: Start the nodes
   ansible.builtin.import_tasks: start.yml
 
 - name: Ask who votes
   ansible.builtin.command: "{{ plinth_command }} raft status"
   register: plinth_raft
-  delegate_to: "{{ plinth_operator_host }}"
+  delegate_to: "{{ plinth_command_host }}"
+  become: "{{ plinth_command_as_root }}"
   changed_when: false
 
 - name: Have the metadata node vote in every group
@@ -33,7 +28,8 @@
   until: plinth_vote.rc == 0
   retries: 5
   delay: 2
-  delegate_to: "{{ plinth_operator_host }}"
+  delegate_to: "{{ plinth_command_host }}"
+  become: "{{ plinth_command_as_root }}"
   changed_when: true
 
 - name: Wait for the cluster

@@ -23,8 +23,22 @@
         mode: "0600"
 
 # Last, since it needs a cluster that answers.
+- name: Collect the cluster's bundle with your own profile
+  # The command overwrites no file, and an earlier bundle stays until the new one is written.
+  ansible.builtin.shell:
+    cmd: |
+      set -eu
+      folder={{ plinth_diag_folder | quote }}
+      rm -f "$folder/new.tar.gz"
+      {{ plinth_command }} diag bundle --to "$folder/new.tar.gz" || [ $? = 9 ]
+      mv "$folder/new.tar.gz" "$folder/bundle.tar.gz"
+  when: plinth_profile != '' and inventory_hostname == ansible_play_hosts[0]
+  delegate_to: localhost
+  become: false
+  changed_when: true
+
 - name: Fetch the cluster's bundle
-  when: inventory_hostname == plinth_operator_host
+  when: plinth_profile == '' and inventory_hostname == plinth_operator_host
   block:
     - name: Collect the bundle
       ansible.builtin.command: "{{ plinth_command }} diag bundle --to /run/plinth-diag.tar.gz"

@@ -28,6 +28,7 @@
       disks: "{{ plinth_main_mounts }}"
       nvme_disks: "{{ plinth_nvme_mounts }}"
       domain: "{{ plinth_domain }}"
+      observability_address: "{{ plinth_health_address if plinth_health_tls | bool else '' }}"
 
 - name: Make keys and settings of all nodes
   ansible.builtin.shell:

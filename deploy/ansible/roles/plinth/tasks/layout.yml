@@ -11,7 +11,8 @@
     )
   retries: "{{ plinth_wait_seconds | int // 2 }}"
   delay: 2
-  delegate_to: "{{ plinth_operator_host }}"
+  delegate_to: "{{ plinth_command_host }}"
+  become: "{{ plinth_command_as_root }}"
   changed_when: false
 
 - name: Apply the first plan of the NVMe pool
@@ -19,11 +20,13 @@
   when:
     - plinth_has_nvme | bool
     - (plinth_listed.stdout | from_json)['items'] | selectattr('groups') | length == 0
-  delegate_to: "{{ plinth_operator_host }}"
+  delegate_to: "{{ plinth_command_host }}"
+  become: "{{ plinth_command_as_root }}"
   changed_when: true
 
 - name: Apply the first plan
   ansible.builtin.command: "{{ plinth_command }} layout plan --apply"
   when: (plinth_listed.stdout | from_json)['items'] | selectattr('groups') | map(attribute='pool', default='default') is not contains 'default'
-  delegate_to: "{{ plinth_operator_host }}"
+  delegate_to: "{{ plinth_command_host }}"
+  become: "{{ plinth_command_as_root }}"
   changed_when: true

@@ -5,11 +5,15 @@
     fail_msg: This gives up a disk and formats a drive. Add -e plinth_confirm=CLUSTER_NAME
     quiet: true
 
+- name: Check the operator's profile
+  ansible.builtin.import_tasks: admitted.yml
+
 - name: Ask for the disk's state and folder
   ansible.builtin.command: "{{ plinth_command }} disk {{ item }}"
   loop: [list, "locate {{ plinth_disk | quote }}"]
   register: plinth_asked
-  delegate_to: "{{ plinth_operator_host }}"
+  delegate_to: "{{ plinth_command_host }}"
+  become: "{{ plinth_command_as_root }}"
   changed_when: false
 
 - name: Note them
@@ -25,7 +29,8 @@
 
 - name: Ask whether the cluster can spare the node
   ansible.builtin.command: "{{ plinth_command }} node stop-check {{ plinth_storage_node }}"
-  delegate_to: "{{ plinth_operator_host }}"
+  delegate_to: "{{ plinth_command_host }}"
+  become: "{{ plinth_command_as_root }}"
   changed_when: false
 
 - name: Exchange the drives
@@ -62,7 +67,8 @@
   until: plinth_order.rc != 3
   retries: "{{ plinth_wait_seconds | int // 2 }}"
   delay: 2
-  delegate_to: "{{ plinth_operator_host }}"
+  delegate_to: "{{ plinth_command_host }}"
+  become: "{{ plinth_command_as_root }}"
   changed_when: true
 
 - name: Say what is left to do

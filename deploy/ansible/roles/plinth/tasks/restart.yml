@@ -5,7 +5,8 @@
 
 - name: Ask whether the cluster can spare {{ plinth_node }}
   ansible.builtin.command: "{{ plinth_command }} node stop-check {{ plinth_node }}"
-  delegate_to: "{{ plinth_operator_host }}"
+  delegate_to: "{{ plinth_command_host }}"
+  become: "{{ plinth_command_as_root }}"
   changed_when: false
 
 - name: Restart {{ plinth_node }}

@@ -4,14 +4,14 @@
 
 # A metadata node has the CA's key anyway.
 - name: Copy the operator's profile to machines with a metadata node
-  when: inventory_hostname in plinth_meta_hosts and inventory_hostname != plinth_operator_host
+  when: plinth_profile == '' and inventory_hostname in plinth_meta_hosts and inventory_hostname != plinth_operator_host
   block:
     - name: Read the profile
       ansible.builtin.slurp:
         src: /etc/plinth/admin/{{ item }}
-      # Without the CA for S3, `plinth cert s3` would make another one there.
+      # `plinth cert s3` needs the CA for S3.
       loop: "{{ ['admin.crt', 'admin.key', 'profile.toml'] + (['s3-ca.crt', 's3-ca.key'] if plinth_https | bool else []) }}"
-      register: plinth_profile
+      register: plinth_founder
       delegate_to: "{{ plinth_operator_host }}"
       no_log: true
 
@@ -26,7 +26,7 @@
         content: "{{ item.content | b64decode }}"
         dest: /etc/plinth/admin/{{ item.item }}
         mode: "0600"
-      loop: "{{ plinth_profile.results }}"
+      loop: "{{ plinth_founder.results }}"
       no_log: true
 
 - name: Start the nodes, now and at every boot

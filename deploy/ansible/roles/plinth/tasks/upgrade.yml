@@ -1,4 +1,7 @@
 ---
+- name: Check the operator's profile
+  ansible.builtin.import_tasks: admitted.yml
+
 - name: Wait for the cluster
   ansible.builtin.import_tasks: healthy.yml
 

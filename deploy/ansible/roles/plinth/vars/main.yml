@@ -17,7 +17,13 @@ plinth_main_mounts: "{{ plinth_mounts | reject('in', plinth_nvme_mounts) }}"
 plinth_has_nvme: "{{ groups['plinth'] | map('extract', hostvars) | map(attribute='plinth_nvme_disks', default=[]) | flatten | length > 0 }}"
 plinth_host: "{{ '[' ~ plinth_address ~ ']' if ':' in plinth_address else plinth_address }}"
 plinth_health_host: "{{ '[' ~ plinth_health_address ~ ']' if ':' in plinth_health_address else plinth_health_address }}"
+plinth_health_scheme: "{{ 'https' if plinth_health_tls | bool else 'http' }}"
 
-plinth_command: plinth --profile /etc/plinth/admin/profile.toml --output json
+# A person's key stays on that person's machine, and is not used as root there.
+plinth_command_host: "{{ 'localhost' if plinth_profile else plinth_operator_host }}"
+plinth_command_as_root: "{{ plinth_profile == '' }}"
+plinth_command: plinth --profile {{ (plinth_profile or '/etc/plinth/admin/profile.toml') | expanduser | quote }} --output json
+# The exit code of a command that is refused, or waits for an approval.
+plinth_denied: 4
 # What `plinth init` makes stays here until every node has its folder, so that an interrupted run can go on.
 plinth_founding_folder: /var/lib/plinth/.founding
