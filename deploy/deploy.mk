@@ -49,6 +49,7 @@ packaging: $(UNDER_TEST) packaging-tools ## Lint deploy/ and the package (PLINTH
 luks: $(UNDER_TEST) ## As root: an encrypted drive in an emulated machine, over a reboot
 	@tests/debian-packages debootstrap e2fsprogs qemu-system-x86 swtpm
 	tests/luks/run $(or $(PROGRAM),$(TESTED)) $(CARGO_TARGET_DIR)/luks
+	@mkdir -p $(RAN); sed -n 's/^RAN //p' $(CARGO_TARGET_DIR)/luks/second.log >$(RAN)/$@.jsonl
 
 monitoring: $(UNDER_TEST) monitoring-tools ## Alert rules, routes, dashboards and runbooks against a real Prometheus (PLINTH_FULL=1: provoke each alert)
 	$(PYTEST_OF_PROGRAM) tests/deploy/test_monitoring*.py

@@ -13,8 +13,8 @@ import sys
 
 # Done, done with findings, and done in part.
 EXITS_OF_SUCCESS = (0, 8, 9)
-# Only root can, and without root its tests are skipped.
-OF_ROOT = {("disk", "prepare")}
+# Only root can, and without root their tests are skipped.
+OF_ROOT = {("disk", "prepare"), ("disk", "erase")}
 
 
 def record(program, file):

@@ -32,7 +32,7 @@ test-ci: quick-packages ## As root: what CI runs after `make test`, with which i
 	@$(call stages,$(CI_STAGES))
 
 test-full: quick-packages ## As root, with micromamba: every test at full volume, about 110 minutes (STAGES='unit sim' for some stages)
-	@$(call stages,--keep-going $(STAGES:%=--only %) $(USER_STAGES) $(SYSTEM_STAGES) warehouse=10 commands=0.5)
+	@$(call stages,--keep-going $(STAGES:%=--only %) $(USER_STAGES) $(SYSTEM_STAGES) warehouse=10 luks=10 commands=0.5)
 
 test-system: quick-packages ## The stages of `make test-full` that need root or micromamba: chaos, browser, brokers, MinIO, Vault, packaging
 	@$(call stages,$(SYSTEM_STAGES))
@@ -98,7 +98,7 @@ caught:
 # Each stage's record of the commands that its last run has carried out.
 RAN := $(CARGO_TARGET_DIR)/totals/commands
 STAGES_WITH_COMMANDS := interfaces clients-shared clients-alone clients-system faults-shared faults-alone faults-system system-alone \
-	console monitoring-scrape packaging minio vault
+	console monitoring-scrape packaging minio vault $(if $(filter 0,$(shell id -u)),luks)
 
 commands: $(STAGES_WITH_COMMANDS:%=$(RAN)/%.jsonl) ## Fail unless the full tier has carried out every command of the program; runs the stages that never ran
 	@$(PYTHON3) tests/ran.py $(TESTED) $^

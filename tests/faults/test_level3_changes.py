@@ -15,6 +15,7 @@ from combined import connect
 from people import add, approved, archive, attempt, by, enforce_roles
 from polling import until
 from test_controls import expect, report
+from test_evidence import look_up
 from test_kms import write_secret
 from test_level3 import codes, service  # noqa: F401
 from test_profile_demands import evidence, new_profiled, started  # noqa: F401
@@ -57,9 +58,11 @@ def test_a_node_leaves_with_its_audit_records_only_on_request(service, tmp_path)
     assert "The trail lacks" in remove(long, "g2", "--lose-records")
     assert "are lost" in str(attempt(an, "audit", "search")[1]["silent"])
     assert attempt(an, "audit", "export", "--out", tmp_path / "trail.zst")[0] == 9
+    assert look_up(service.node("g3"), service.key)[1]["IsComplete"] == "false"
     expect(an, "fail", "C34")
     an.command("audit", "acknowledge", "--reason", "the machine has burnt")
     an.command("audit", "search")
+    until(lambda: look_up(service.node("g3"), service.key)[1]["IsComplete"] == "true", "the gateway knows of it", 10)
     expect(an, "not-checked", "C34")
     assert "NOT whole" in evidence(an, "C34")
     expect(an, "fail", "C34", "--attestations", tmp_path / "attested")

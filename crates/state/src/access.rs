@@ -140,7 +140,8 @@ impl<V: View> Apply<'_, V> {
         // A certificate also ends with its signer, and a long one once its holder must sign in.
         let is_refused = |row: &OperatorRow, it: &CertificateRow| {
             rotated.is_some_and(|all| !all.current.has(it.signer))
-                || (row.needs_login && !roles::lasts_as_a_sign_in(it.valid_from_s, it.valid_until_s))
+                || roles::check_certificate(security, &row.name, &it.public_key, it.valid_from_s, it.valid_until_s)
+                    .is_err()
         };
         let admits = |row: &OperatorRow, it: &CertificateRow| {
             it.operator.as_ref() == Some(&row.name)

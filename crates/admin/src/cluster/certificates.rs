@@ -21,6 +21,7 @@ use plinth_protocol::meta::{
 use plinth_protocol::meta::{TOKEN_NAMES_BYTES_MAX, TOKEN_NAMES_MAX, are_token_names};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{GROUP_SYSTEM, Method, Role};
+use plinth_state::access::roles::check_certificate;
 use plinth_state::cluster::racks::{self, PLACEHOLDER};
 use plinth_transport::certificate::{pem_of, validity};
 use plinth_transport::{Call, Peer};
@@ -104,9 +105,9 @@ pub(crate) fn is_revoked_with_its_signer(map: &ClusterMap, row: &CertificateRow)
 /// sign in.
 fn has_holder_left(map: &ClusterMap, row: &CertificateRow) -> bool {
     let name = row.operator.as_deref().filter(|_| row.roles.contains(&Role::Admin));
-    let is_long = !plinth_state::access::roles::lasts_as_a_sign_in(row.valid_from_s, row.valid_until_s);
     let holder = name.and_then(|name| map.security().operator(name));
-    holder.is_some_and(|it| it.is_revoked || it.key != row.public_key || (it.needs_login && is_long))
+    let check = |name| check_certificate(map.security(), name, &row.public_key, row.valid_from_s, row.valid_until_s);
+    holder.is_some_and(|it| check(&it.name).is_err())
         || map.node(row.node).is_some_and(|node| node.state == State::Retired)
 }
 

@@ -105,7 +105,8 @@ impl Objects {
         let mut items: Vec<AuditRecord> = result.all("Records").flat_map(|all| all.all("member")).map(record).collect();
         items.reverse();
         let holds = |name: &str| result.text_of(name) == Some("true");
-        let silent = Vec::from_iter((!holds("IsComplete")).then(|| "a node has not answered".to_owned()));
+        let silent =
+            Vec::from_iter((!holds("IsComplete")).then(|| "a node has not answered, or records are lost".to_owned()));
         Ok(AuditRecords { items, is_cut: holds("IsTruncated"), silent })
     }
 }

@@ -13,7 +13,7 @@ use plinth_protocol::cluster::map::{ClusterMap, State};
 use plinth_protocol::meta::OPERATOR_NODE_MIN;
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureCause, FailureKind, NodeId, Role};
-use plinth_state::access::roles::{check_holder, lasts_as_a_sign_in};
+use plinth_state::access::roles::check_certificate;
 use plinth_transport::certificate::{CertificateFacts, Issuers};
 use plinth_transport::{Allowed, Identity};
 use std::collections::BTreeSet;
@@ -220,13 +220,7 @@ fn judge_operator(security: &Security, peer: &Identity, certificate: &Certificat
     if !peer.roles.contains(&Role::Admin) {
         return Ok(());
     }
-    check_holder(security, name, &certificate.public_key.0)?;
-    let signs_in = security.is_strict && security.operator(name).is_some_and(|row| row.needs_login);
-    if signs_in && !lasts_as_a_sign_in(certificate.valid_from_s, certificate.valid_until_s) {
-        let text = format!("the operator {name} needs a second factor now");
-        return Err(Failure::denied(FailureCause::SecondFactorNeeded, text));
-    }
-    Ok(())
+    check_certificate(security, name, &certificate.public_key.0, certificate.valid_from_s, certificate.valid_until_s)
 }
 
 /// Says why a peer is not spoken with.

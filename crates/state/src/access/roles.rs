@@ -194,6 +194,23 @@ pub fn check_holder(security: &Security, name: &str, key: &[u8; 32]) -> Result<(
     }
 }
 
+/// Says why an operator's certificate is refused although it is valid: as [`check_holder`], or because its holder must sign in.
+pub fn check_certificate(
+    security: &Security,
+    name: &str,
+    key: &[u8; 32],
+    valid_from_s: u64,
+    valid_until_s: u64,
+) -> Result<(), Failure> {
+    check_holder(security, name, key)?;
+    let signs_in = security.is_strict && security.operator(name).is_some_and(|row| row.needs_login);
+    if signs_in && !lasts_as_a_sign_in(valid_from_s, valid_until_s) {
+        let text = format!("the operator {name} needs a second factor now");
+        return Err(Failure::denied(FailureCause::SecondFactorNeeded, text));
+    }
+    Ok(())
+}
+
 /// Returns whether a certificate is as short as that of a sign-in, which no other command hands to a person who signs in.
 pub fn lasts_as_a_sign_in(valid_from_s: u64, valid_until_s: u64) -> bool {
     valid_until_s.saturating_sub(valid_from_s) <= LOGIN_SECONDS + BACKDATED_SECONDS_MAX
