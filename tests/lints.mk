@@ -13,7 +13,7 @@ tidy: build-packages ## The house rules of tests/tidy.rs
 	$(CARGO) test --workspace --test tidy --quiet -j $(JOBS)
 
 lint: build-packages ## clippy over all targets, every warning an error
-	@compgen -G '$(CARGO_TARGET_DIR)/debug/deps/libtidy-*' >/dev/null || echo "Running clippy (about 6 minutes on 2 cores the first time)"
+	@compgen -G '$(CARGO_TARGET_DIR)/debug/build/plinth-tests/*/out/libtidy-*' >/dev/null || echo "Running clippy (about 6 minutes on 2 cores the first time)"
 	$(CARGO) clippy --workspace --all-targets -j $(JOBS) -- -D warnings
 	@# The one crate with code of its own for builds without debug assertions (tests/tidy.rs).
 	$(CARGO) check --quiet --release -p plinth-env -j $(JOBS)
@@ -23,13 +23,13 @@ lint-scripts: $(VENV)/ready script-linters ## shellcheck over all shell scripts,
 	$(VENV)/bin/ruff check --no-cache
 	$(VENV)/bin/mypy --cache-dir $(CARGO_TARGET_DIR)/mypy
 	@# Biome takes a variable that only `||=` reads for unused. tsc checks that rule instead.
-	cd crates/console && $(WITH_NODE) biome lint --error-on-warnings --skip=correctness/noUnusedVariables scripts
-	$(WITH_NODE) tsc --project crates/console/jsconfig.json
+	cd crates/console && $(WITH_LINTERS) biome lint --error-on-warnings --skip=correctness/noUnusedVariables scripts
+	$(WITH_LINTERS) tsc --project crates/console/jsconfig.json
 
 doc: build-packages ## The API documentation of our crates, every warning an error
 	RUSTDOCFLAGS='-D warnings' $(CARGO) doc --workspace --no-deps -j $(JOBS)
 
-DENY_VERSION := 0.20.2
+DENY_VERSION := 0.22.3
 TOOLS := $(CARGO_TARGET_DIR)/tools-$(DENY_VERSION)
 DENY := $(TOOLS)/bin/cargo-deny
 

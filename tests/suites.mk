@@ -106,7 +106,7 @@ splitting: programs client-tools rust-clients ## The S3 clients and the kill tes
 interfaces: programs $(VENV)/quick ## Released commands, settings, metrics and JSON fields are still there (PLINTH_BLESS=1 lists new ones)
 	$(PYTEST) tests/interfaces
 
-# The sources are unpacked beside the build, so that only the workspace's own crates compile again.
+# The sources are unpacked beside the build, so that the libraries whose versions are equal do not compile again.
 KEPT_RELEASE = $(CARGO_TARGET_DIR)/released/$(COMMIT)
 
 released-program: build-packages ## Build and keep the test build of a release, for comparisons and for PLINTH_OLD (COMMIT=2dff9f30)

@@ -47,7 +47,7 @@ tidy-program: build-packages
 quick-tools: programs $(VENV)/quick
 
 test-programs: programs
-	@compgen -G '$(CARGO_TARGET_DIR)/debug/deps/integration-*' >/dev/null || echo "Compiling the Rust tests (about 6 minutes on 2 cores the first time)"
+	@compgen -G '$(CARGO_TARGET_DIR)/debug/build/plinth*/*/out/integration-*' >/dev/null || echo "Compiling the Rust tests (about 6 minutes on 2 cores the first time)"
 	$(CARGO) test --workspace --tests --no-run -j $(JOBS)
 
 ci-tools: build test-programs client-tools chaos-packages

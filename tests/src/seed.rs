@@ -134,7 +134,7 @@ mod tests {
         let expected = "PLINTH_SEED=18446744073709551615 PLINTH_SEQUENCES=1 cargo test --workspace --lib -- --exact \
                         seed::tests::a_failure_names_the_command_that_replays_it";
         assert_eq!(command, expected);
-        assert_eq!(target(Path::new("/t/deps/crash_states-0123abcd"), "plinth-journal"), "--test crash_states");
+        assert_eq!(target(Path::new("/t/out/crash_states-0123abcd"), "plinth-journal"), "--test crash_states");
     }
 
     #[test]

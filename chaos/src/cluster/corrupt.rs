@@ -59,7 +59,7 @@ pub(crate) fn files(folder: &Path, ending: &str) -> Vec<PathBuf> {
 fn records(folder: &Path, kind: u8, offset: u64) -> Result<Vec<(PathBuf, u64)>> {
     let mut found = Vec::new();
     for file in files(folder, ".seg") {
-        for (index, block) in fs::read(&file)?.chunks_exact(BLOCK_BYTES).enumerate() {
+        for (index, block) in fs::read(&file)?.as_chunks::<BLOCK_BYTES>().0.iter().enumerate() {
             if block.starts_with(MAGIC) && block[KIND_OFFSET] == kind {
                 found.push((file.clone(), (index * BLOCK_BYTES) as u64 + offset));
             }

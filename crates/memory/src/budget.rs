@@ -24,7 +24,7 @@ impl Budget {
     /// Takes `bytes` out of the budget, if so many are left.
     pub fn take(self: &Arc<Self>, bytes: usize) -> Option<Permit> {
         let fits = |used: usize| used.checked_add(bytes).filter(|&sum| sum <= self.bytes_max);
-        self.used.fetch_update(SeqCst, SeqCst, fits).ok()?;
+        self.used.try_update(SeqCst, SeqCst, fits).ok()?;
         Some(Permit { budget: self.clone(), bytes })
     }
 

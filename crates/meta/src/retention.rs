@@ -56,7 +56,7 @@ impl Retention {
         let kept = all.entry(group).or_default();
         kept.wanted_bytes = view.bytes_from(kept.keep_from.unwrap_or(0));
         // Where nobody has told yet who lacks what, everything may be lacked.
-        let needed = kept.keep_from.map_or(0, |first| first);
+        let needed = kept.keep_from.unwrap_or(0);
         let unneeded = ordinary.and_then(|upto| needed.checked_sub(1).map(|last| upto.min(last)));
         let wanted: Vec<u64> = all.values().map(|kept| kept.wanted_bytes).collect();
         let share = share_bytes(wanted, budget_bytes(limits));

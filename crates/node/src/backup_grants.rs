@@ -22,7 +22,7 @@ const IDLE_ROUNDS: u64 = 12;
 /// Watches for ever.
 pub(crate) async fn watch(meta: &MetaNode, client: &Client) {
     let mut is_idle = false;
-    for count in 0u64.. {
+    for count in 0..=u64::MAX {
         tokio::time::sleep(ROUND_EVERY).await;
         if meta.leads(GROUP_SYSTEM) && client.map().has(Feature::WatchedGrants) {
             let ended = round(client, is_idle && count % IDLE_ROUNDS > 0).await;

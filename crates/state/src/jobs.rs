@@ -187,7 +187,7 @@ impl<V: View> Apply<'_, V> {
             (job.state, job.changed) = (state, self.change_by(report.node)?);
         }
         job.lease = Some(JobLease { node: report.node, fence: 0, until: self.now });
-        job.cursor = Some(report.cursor.clone()).filter(|_| result.is_none());
+        job.cursor = result.is_none().then(|| report.cursor.clone());
         (job.progress, job.result) = (Some(report.progress.clone()), result);
         Ok(self.keep_job(row))
     }

@@ -98,7 +98,7 @@ async fn relay(server: &Server, edits: [Option<Edit>; 2]) -> (Peer, Arc<Mutex<Ca
     let shared = capture.clone();
     task.spawn(async move {
         let mut pipes = JoinSet::new();
-        for number in 0.. {
+        for number in 0..=u32::MAX {
             let (from_caller, to_caller) = listener.accept().await.unwrap().0.into_split();
             let (from_callee, to_callee) = TcpStream::connect(target).await.unwrap().into_split();
             let [of_requests, of_answers] = if number < 2 { edits } else { [None; 2] };

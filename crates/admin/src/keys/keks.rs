@@ -177,7 +177,7 @@ fn ring_line(ring: &KekRing, state: &Destructions, now_ms: u64) -> Line<answers:
         KekScope::Bucket(id) => (ring.bucket.clone(), Some(id.to_string())),
     };
     let (last, min_version) =
-        (ring.versions.last(), Some(ring.min_version()).filter(|_| !ring.is_deleted && !ring.is_destroyed()));
+        (ring.versions.last(), (!ring.is_deleted && !ring.is_destroyed()).then(|| ring.min_version()));
     let cells = [
         Some(name),
         Some(ring.account.clone()).filter(|account| !account.is_empty()),

@@ -243,7 +243,8 @@ impl Pack {
         let index = index.ok_or_else(|| damaged(SEAL_FAILS))?;
         let (created, rest) = index.split_first_chunk().ok_or_else(|| damaged(SEAL_FAILS))?;
         let (mut records, mut offset, mut last_offset) = (Vec::with_capacity(rest.len() / SLOT_BYTES), 0, 0);
-        for (number, mut fields) in (0..).zip(rest.chunks_exact(SLOT_BYTES)) {
+        for (number, slot) in (0..).zip(rest.as_chunks::<SLOT_BYTES>().0) {
+            let mut fields = &slot[..];
             let (mut key, mut hash) = ([0; 17], [0; 32]);
             fields.copy_to_slice(&mut key);
             fields.copy_to_slice(&mut hash);

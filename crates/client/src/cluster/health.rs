@@ -231,7 +231,7 @@ impl ExtraShare {
 
     /// Takes the right to one extra request, where there is any.
     pub(crate) fn spend(&self) -> bool {
-        self.hundredths.fetch_update(Relaxed, Relaxed, |stock| stock.checked_sub(100)).is_ok()
+        self.hundredths.try_update(Relaxed, Relaxed, |stock| stock.checked_sub(100)).is_ok()
     }
 }
 

@@ -102,7 +102,7 @@ impl FakeMeta {
                 }
                 let outcome = state.apply(&mutation);
                 let lost =
-                    self.lose_answers.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+                    self.lose_answers.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
                 if lost.is_ok() {
                     self.has_lost.store(true, Ordering::Relaxed);
                     return Err(Failure::new(FailureKind::Unknown, "the answer was lost"));

@@ -235,8 +235,8 @@ impl<T, A> Body<T, A> {
         end[length - 8..length].copy_from_slice(&(self.length_bytes * 8).to_le_bytes());
         lanes::compress_one(&mut self.state, &end[..length]);
         let mut digest = [0; 16];
-        for (bytes, word) in digest.chunks_exact_mut(4).zip(self.state) {
-            bytes.copy_from_slice(&word.to_le_bytes());
+        for (bytes, word) in digest.as_chunks_mut::<4>().0.iter_mut().zip(self.state) {
+            *bytes = word.to_le_bytes();
         }
         digest
     }

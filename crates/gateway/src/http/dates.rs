@@ -109,7 +109,8 @@ impl Seconds {
         let month = |word: &str| MONTHS.iter().position(|name| name.eq_ignore_ascii_case(word)).map(|at| at as i64 + 1);
         let clock = |word: &str| {
             let mut fields = word.split(':').map(|field| number(field.as_bytes()));
-            Some((fields.next()??, fields.next()??, fields.next()??)).filter(|_| fields.next().is_none())
+            let three = (fields.next()??, fields.next()??, fields.next()??);
+            fields.next().is_none().then_some(three)
         };
         match words.as_slice() {
             [_, day, name, year, time, "GMT" | "UTC" | "+0000"] => {

@@ -56,7 +56,7 @@ impl Check {
 
     /// Gives objects their bytes back from the packs that have rows.
     pub(super) async fn search_packs(&self, client: &Client, found: &mut CensusReport) -> Result<(), Failure> {
-        let mut next = Some(String::new()).filter(|_| client.map().has(Feature::Packs));
+        let mut next = client.map().has(Feature::Packs).then(String::new);
         while let Some(from) = next {
             let page = patiently(|| client.packs(&from, PACKS_AT_A_TIME)).await?;
             for pack in &page.packs {

@@ -46,8 +46,8 @@ pub fn payload(seed: u64, blocks: usize) -> Bytes {
     }
     let mut buffer = AlignedBuf::zeroed(blocks * 4096);
     let mut rng = SeededRng::new(seed);
-    for word in buffer.chunks_exact_mut(8) {
-        word.copy_from_slice(&rng.draw().to_le_bytes());
+    for word in buffer.as_chunks_mut::<8>().0 {
+        *word = rng.draw().to_le_bytes();
     }
     buffer.freeze()
 }

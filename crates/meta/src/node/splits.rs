@@ -49,7 +49,7 @@ pub(super) fn may_open(inner: &Inner, group: GroupId, call: RaftCall) -> bool {
     }
     let start = inner.own_shards().iter().find_map(|shard| match &shard.split {
         Some(split) if split.child == group => Some(split.at.clone()),
-        _ => Some(shard.start.clone()).filter(|_| shard.group == group),
+        _ => (shard.group == group).then(|| shard.start.clone()),
     });
     if ranges.is_empty() && start.is_none() {
         return is_data;

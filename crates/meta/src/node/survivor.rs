@@ -171,7 +171,7 @@ async fn survey(config: &MetaConfig, voter: &VoterFile, log: &NodeLog) -> Result
     members.retain(|node, _| *node != config.node && map.set_of(*node).is_none_or(|set| set == own));
     Ok(Survivor {
         name: map.node(config.node).map_or_else(|| config.node.to_string(), |record| record.name.clone()),
-        set: Some(own).filter(|_| !map.sets.is_empty()),
+        set: (!map.sets.is_empty()).then_some(own),
         groups: held,
         others: members.into_iter().map(|(node, address)| other_voter(&map, node, address)).collect(),
         is_alone,

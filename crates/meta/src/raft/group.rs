@@ -29,9 +29,7 @@ use bytes::Bytes;
 use openraft::async_runtime::watch::{Watch, WatchReceiver};
 use openraft::errors::{ClientWriteError, Fatal, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError};
 use openraft::impls::BasicNode;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest};
 use openraft::{AsyncRuntime, ChangeMembers, ReadPolicy, ServerState, SnapshotPolicy};
 use plinth_protocol::meta::{Outcome, RaftGroupStatus};
 use plinth_protocol::wire::Wire;
@@ -39,8 +37,8 @@ use plinth_protocol::{Failure, FailureKind, GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -85,8 +83,6 @@ pub(crate) struct RaftGroup {
     receiver: Arc<Receiver>,
     giver: Arc<Giver>,
     ending: Ending,
-    /// When the replica last accepted a leader's message.
-    leader_heard: Arc<Mutex<Option<Instant>>>,
 }
 
 /// What a replica answers to a peer's call.
@@ -127,24 +123,13 @@ impl RaftGroup {
             raft.run();
             Ok(raft)
         };
-        let started: Result<Raft, Fatal<Config>> = Runtime::scope(wires.seed ^ group.0, starting).await;
+        let started: Result<Raft, RaftError<Config, openraft::ConfigError>> =
+            Runtime::scope(wires.seed ^ group.0, starting).await;
         let raft = started.map_err(|fatal| MetaError::Stopped(format!("{group}: {fatal}")))?;
         let ending = Ending::default();
         let receiver = Arc::new(Receiver::new(group, raft.clone(), ending.clone(), wires.env.clone(), folder.clone()));
         let giver = Arc::new(Giver::new(shard.clone()));
-        Ok(RaftGroup {
-            group,
-            node,
-            raft,
-            shard,
-            log,
-            wires,
-            folder,
-            receiver,
-            giver,
-            ending,
-            leader_heard: Arc::default(),
-        })
+        Ok(RaftGroup { group, node, raft, shard, log, wires, folder, receiver, giver, ending })
     }
 
     /// Founds the group with these voters, where it has not been founded. Every founding voter may call it.
@@ -273,7 +258,7 @@ impl RaftGroup {
             last_log: metrics.last_log_index.unwrap_or(0),
             applied: metrics.last_applied.as_ref().map_or(0, |id| id.index),
             voters: membership.voter_ids().map(NodeId).collect::<BTreeSet<_>>().into_iter().collect(),
-            learners: membership.learner_ids().map(NodeId).collect(),
+            learners: membership.non_write_voter_ids().map(NodeId).collect(),
             matched: matched.map(|(node, id)| (NodeId(*node), id.as_ref().map_or(0, |id| id.index))).collect(),
             stopped,
             condition: None,
@@ -537,24 +522,19 @@ impl RaftGroup {
             leader_commit: words.committed.map(to_raft),
         };
         let reply = match self.ending.guard(pin!(self.raft.append_entries(request))).await?.map_err(fatal_of)? {
-            AppendEntriesResponse::Success => AppendReply::Success,
-            AppendEntriesResponse::Conflict => AppendReply::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => AppendReply::HigherVote(from_raft_vote(&vote)),
-            AppendEntriesResponse::PartialSuccess(Some(last)) => AppendReply::Partial(from_raft(&last)),
-            AppendEntriesResponse::PartialSuccess(None) => {
-                return Err(Failure::new(FailureKind::Internal, "nothing of the entries was appended"));
-            }
+            // A follower takes all entries of a request, or none.
+            Ok(_) => AppendReply::Success,
+            Err(AppendError::Conflict { .. }) => AppendReply::Conflict,
+            Err(AppendError::HigherVote(vote)) => AppendReply::HigherVote(from_raft_vote(&vote)),
         };
-        if !matches!(reply, AppendReply::HigherVote(_)) {
-            self.note_leader();
-        }
         Ok(reply.to_bytes())
     }
 
     async fn handle_ballot(&self, call: RaftCall, words: BallotWords) -> Result<Bytes, Failure> {
         check_term(words.vote.term)?;
         let mut request = VoteRequest::new(to_raft_vote(&words.vote), words.last.map(to_raft));
-        request.leadership_transfer = words.transfer;
+        // The message does not say which leader has handed over, so it overrides any lease. That is safe, since no read relies on one.
+        request.leadership_transfer_from = words.transfer.then(|| to_raft_vote(&self.standing_vote(&words.vote)));
         let response = match call {
             RaftCall::PreVote => self.ending.guard(pin!(self.raft.pre_vote(request))).await?,
             _ => self.ending.guard(pin!(self.raft.vote(request))).await?,
@@ -657,6 +637,8 @@ fn raft_config(group: GroupId, limits: &MetaLimits) -> Result<openraft::Config, 
         election_timeout_min: limits.election_ms_min,
         election_timeout_max: limits.election_ms_max,
         heartbeat_interval: limits.heartbeat_ms,
+        // `RaftGroup::beat` is the timer of heartbeats. Elections have their own.
+        enable_tick: false,
         // Under load appends prove liveness as well.
         heartbeat_min_interval: Some(limits.heartbeat_ms / 2),
         install_snapshot_timeout: SNAPSHOT_TIME_MS,
@@ -667,8 +649,7 @@ fn raft_config(group: GroupId, limits: &MetaLimits) -> Result<openraft::Config, 
         enable_pre_vote: Some(true),
         removed_leader_step_down: openraft::StepDownPolicy::After(STEP_DOWN_MS),
         allow_log_reversion: Some(false),
-        // A leader that came back under its old vote would answer reads from rows that lack what it had acknowledged:
-        // databases are flushed late, the committed position is a hint, and no entry of its own tells what is committed.
+        // A former leader that starts waits like any follower: its election would depose the leader that has followed it.
         enable_leader_restore: Some(false),
         ..openraft::Config::default()
     };

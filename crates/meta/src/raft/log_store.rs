@@ -5,15 +5,11 @@ use super::words::{to_raft, to_raft_vote};
 use crate::MetaError;
 use crate::log::handle::{Done, GroupLog};
 use crate::log::record::LogEntry;
-use futures_util::Stream;
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds, RangeInclusive};
-
-/// Bytes of entries that are read at one time for applying.
-const APPLY_BYTES_MAX: usize = 4 << 20;
 
 /// One group's log, as openraft wants it.
 #[derive(Clone)]
@@ -61,34 +57,6 @@ impl RaftLogReader<Config> for LogStore {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<RaftEntry>, io::Error> {
         to_entries(self.log.read(start..end, self.append_bytes_max).await?)
-    }
-
-    async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<RaftEntry, io::Error>> + OptionalSend
-    where
-        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
-    {
-        // Read piece by piece: after a restart the range may be the whole log.
-        let range = indices(&range);
-        let state = (self.log.clone(), range, Vec::<RaftEntry>::new().into_iter());
-        futures_util::stream::unfold(Some(state), |state| async move {
-            let (log, mut range, mut ready) = state?;
-            if let Some(entry) = ready.next() {
-                return Some((Ok(entry), Some((log, range, ready))));
-            }
-            if range.is_empty() {
-                return None;
-            }
-            let read = log.read(range.clone(), APPLY_BYTES_MAX).await.map_err(io::Error::from).and_then(to_entries);
-            match read {
-                Ok(entries) => {
-                    ready = entries.into_iter();
-                    let entry = ready.next()?;
-                    range.start = entry.log_id.index + 1 + ready.len() as u64;
-                    Some((Ok(entry), Some((log, range, ready))))
-                }
-                Err(error) => Some((Err(error), None)),
-            }
-        })
     }
 
     async fn get_key_log_ids(&mut self, range: RangeInclusive<RaftLogId>) -> Result<Vec<RaftLogId>, io::Error> {

@@ -5,7 +5,7 @@ use super::applier::{Answer, Applier, Step, Work};
 use super::child::Nursery;
 use super::snapshot::{FolderGuard, ShardFolder};
 use super::words::{
-    Config, RaftLeaderId, SnapshotMeta, StoredMembership, decode_stored, encode_stored, from_raft, to_raft,
+    Config, Membership, RaftLeaderId, SnapshotMeta, StoredMembership, decode_stored, encode_stored, from_raft, to_raft,
 };
 use crate::log::LogId;
 use crate::mutex::lock;
@@ -36,7 +36,7 @@ const ROWS_HERE_MAX: usize = 500;
 const BYTES_HERE_MAX: usize = 256 << 10;
 
 /// A snapshot with what it holds.
-pub(crate) type RaftSnapshot = openraft::Snapshot<RaftLeaderId, u64, openraft::impls::BasicNode, SnapshotFolder>;
+pub(crate) type RaftSnapshot = openraft::Snapshot<RaftLeaderId, Membership, SnapshotFolder>;
 
 /// What a snapshot is, from the moment it is made to the moment it is installed.
 pub(crate) enum SnapshotFolder {

@@ -26,8 +26,8 @@ use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError
 use openraft::impls::BasicNode;
 use openraft::network::{RPCOption, RaftNetworkFactory, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+    VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkV2};
 use plinth_protocol::cluster::map::FEATURE_LEVEL;
@@ -205,7 +205,7 @@ impl Network {
         let words = BallotWords {
             vote: from_raft_vote(&rpc.vote),
             last: rpc.last_log_id.as_ref().map(from_raft),
-            transfer: rpc.leadership_transfer,
+            transfer: rpc.leadership_transfer_from.is_some(),
         };
         let body = self.call(call, words.to_bytes(), Vec::new(), option.hard_ttl()).await.map_err(rpc_error)?;
         let reply = BallotReply::decode(&body).map_err(|error| rpc_error(error.into()))?;
@@ -338,7 +338,7 @@ impl RaftNetworkV2<Config> for Network {
         &mut self,
         mut rpc: AppendEntriesRequest<Config>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Config>, RPCError<Config>> {
+    ) -> Result<AppendResult<Config>, RPCError<Config>> {
         let entries: Vec<LogEntry> = std::mem::take(&mut rpc.entries).into_iter().map(to_log_entry).collect();
         let (count, bytes) = self.pace.batch(entries.iter().map(|entry| ENTRY_HEAD_BYTES + entry.payload.len()));
         let mut reply = AppendReply::Success;
@@ -349,13 +349,13 @@ impl RaftNetworkV2<Config> for Network {
             reply = self.append(&rpc, (&entries[..count], bytes), option.hard_ttl()).await.map_err(rpc_error)?;
         }
         match reply {
-            AppendReply::Success if count < entries.len() => {
-                Ok(AppendEntriesResponse::PartialSuccess(Some(to_raft(entries[count - 1].id))))
-            }
-            AppendReply::Success => Ok(AppendEntriesResponse::Success),
-            AppendReply::Conflict => Ok(AppendEntriesResponse::Conflict),
-            AppendReply::HigherVote(vote) => Ok(AppendEntriesResponse::HigherVote(to_raft_vote(&vote))),
-            AppendReply::Partial(last) => Ok(AppendEntriesResponse::PartialSuccess(Some(to_raft(last)))),
+            AppendReply::Success => Ok(Ok(entries[..count].last().map(|entry| to_raft(entry.id)).or(rpc.prev_log_id))),
+            AppendReply::Partial(last) => Ok(Ok(Some(to_raft(last)))),
+            AppendReply::HigherVote(vote) => Ok(Err(AppendError::HigherVote(to_raft_vote(&vote)))),
+            AppendReply::Conflict => match rpc.prev_log_id {
+                Some(log_id) => Ok(Err(AppendError::Conflict { log_id, hint: None })),
+                None => Err(rpc_error(Failure::new(FailureKind::Invalid, "a conflict before the first entry"))),
+            },
         }
     }
 
@@ -363,7 +363,7 @@ impl RaftNetworkV2<Config> for Network {
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Config>, RPCError<Config>>>, RPCError<Config>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Config>, RPCError<Config>>>, RPCError<Config>>>
     where
         S: Stream<Item = AppendEntriesRequest<Config>> + OptionalSend + Unpin + 'static,
     {

@@ -30,7 +30,9 @@ impl RaftTypeConfig for Config {
     type Term = u64;
     type LeaderId = RaftLeaderId;
     type Vote = openraft::Vote<Self::LeaderId>;
-    type Payload = EntryPayload<Batch, u64, BasicNode>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<u64, BasicNode>;
+    type Payload = EntryPayload<Batch, Membership>;
     type Entry = openraft::Entry<Self::LeaderId, Self::Payload>;
     type AsyncRuntime = Runtime;
     type Responder<T>
@@ -47,10 +49,10 @@ impl RaftTypeConfig for Config {
 pub(crate) type RaftLeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 pub(crate) type RaftLogId = openraft::LogId<RaftLeaderId>;
 pub(crate) type RaftVote = openraft::Vote<RaftLeaderId>;
-pub(crate) type RaftEntry = openraft::Entry<RaftLeaderId, EntryPayload<Batch, u64, BasicNode>>;
+pub(crate) type RaftEntry = openraft::Entry<RaftLeaderId, EntryPayload<Batch, Membership>>;
 pub(crate) type Membership = openraft::Membership<u64, BasicNode>;
-pub(crate) type StoredMembership = openraft::StoredMembership<RaftLeaderId, u64, BasicNode>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<RaftLeaderId, u64, BasicNode>;
+pub(crate) type StoredMembership = openraft::StoredMembership<RaftLeaderId, Membership>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<RaftLeaderId, Membership>;
 
 /// The bytes of a batch of mutations (`plinth_state::machine::log_entry`).
 #[derive(Debug, Clone, PartialEq, Eq)]

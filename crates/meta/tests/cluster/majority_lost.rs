@@ -173,7 +173,7 @@ struct Failing {
 impl Failing {
     fn turn(&self) -> io::Result<()> {
         let next = |left: u64| left.checked_sub(1);
-        let took = self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        let took = self.left.try_update(Ordering::Relaxed, Ordering::Relaxed, next);
         took.map(drop).map_err(|_| io::Error::other("the machine has stopped"))
     }
 }

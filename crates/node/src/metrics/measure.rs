@@ -34,7 +34,7 @@ use tokio::time::Instant;
 /// How often a node asks the metadata whether it still answers.
 const PROBE_EVERY: Duration = Duration::from_millis(500);
 /// How often the leader of the system group counts the whole cluster, in probes.
-const OVERVIEW_EVERY_PROBES: u32 = 20;
+const OVERVIEW_EVERY_PROBES: u64 = 20;
 /// Shards that one probe asks while all answer. Each question costs its shard a round of heartbeats.
 const PROBED_SHARDS_MAX: usize = 8;
 /// Everything that can keep a node from being ready, with how bad it is. Those below S200 are the cluster's.
@@ -203,7 +203,7 @@ impl Measures {
     pub async fn probe(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
         let mut told: Option<Vec<String>> = None;
         let probing = async {
-            for count in 0.. {
+            for count in 0..=u64::MAX {
                 self.look_at_groups(count % OVERVIEW_EVERY_PROBES == 0).await;
                 if let Some(client) = self.parts.client() {
                     let (outage, silent_shards) = self.ask_metadata(&client, count as usize).await;

@@ -147,12 +147,12 @@ fn print_coverage(total: &Summary) -> bool {
 /// would be lost with it.
 fn open(path: &Path) -> std::io::Result<File> {
     let mut file = File::options().create(true).read(true).append(true).open(path)?;
-    let mut last = [b'\n'];
+    let mut last = *b"\n";
     if file.metadata()?.len() > 0 {
         file.seek(SeekFrom::End(-1))?;
         file.read_exact(&mut last)?;
     }
-    if last != [b'\n'] {
+    if last != *b"\n" {
         file.write_all(b"\n")?;
     }
     Ok(file)

@@ -347,12 +347,21 @@ async fn over_tls() -> (Server, TlsConnector) {
     let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).expect("a certificate");
     let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
     let chain = vec![made.cert.der().clone()];
-    let config = ServerConfig::builder().with_no_client_auth().with_single_cert(chain.clone(), key).expect("a key");
+    let config = ServerConfig::builder_with_provider(plinth_transport::tls_provider())
+        .with_safe_default_protocol_versions()
+        .expect("TLS versions")
+        .with_no_client_auth()
+        .with_single_cert(chain.clone(), key)
+        .expect("a key");
     let acceptor = TlsAcceptor::from(Arc::new(config));
     let server = Server::start_over(Some(acceptor), |_| ()).await;
     let mut roots = RootCertStore::empty();
     roots.add(chain[0].clone()).expect("a root");
-    let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let config = ClientConfig::builder_with_provider(plinth_transport::tls_provider())
+        .with_safe_default_protocol_versions()
+        .expect("TLS versions")
+        .with_root_certificates(roots)
+        .with_no_client_auth();
     (server, TlsConnector::from(Arc::new(config)))
 }
 

@@ -62,8 +62,12 @@ async fn our_client_trusts_only_its_own_ca() {
     let certified = || rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let (own, other) = (certified(), certified());
     let key = PrivateKeyDer::try_from(own.signing_key.serialize_der()).unwrap();
-    let config =
-        ServerConfig::builder().with_no_client_auth().with_single_cert(vec![own.cert.der().clone()], key).unwrap();
+    let config = ServerConfig::builder_with_provider(plinth_transport::tls_provider())
+        .with_safe_default_protocol_versions()
+        .expect("TLS versions")
+        .with_no_client_auth()
+        .with_single_cert(vec![own.cert.der().clone()], key)
+        .unwrap();
     let server = Server::start_over(Some(TlsAcceptor::from(Arc::new(config))), |_| ()).await;
     for (ca, is_trusted) in [(other, false), (own, true)] {
         let plain = Settings::new(&format!("https://{}", server.address), ACCESS_KEY, SECRET);

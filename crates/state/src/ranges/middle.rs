@@ -61,7 +61,7 @@ pub(crate) fn middle<V: View>(view: &V, range: &ShardRange) -> Result<Option<Sha
     let (mut before, mut border, mut central) = (0, None::<(u128, BucketId)>, None);
     for (&home, &weight) in &weights {
         let smaller = before.min(total - before);
-        border = border.max(Some((smaller, home)).filter(|_| smaller > 0));
+        border = border.max((smaller > 0).then_some((smaller, home)));
         if before <= total / 2 {
             central = Some((home, (total / 2 - before) * SAMPLES_MAX as u128 / u128::from(weight)));
         }

@@ -118,7 +118,7 @@ impl<V: View> View for OwnRows<V> {
         let narrowed = self.narrowed(family, range)?;
         let cursor = self.view.cursor(family, narrowed.as_ref().unwrap_or(range))?;
         let floor = narrowed.map(|range| range.start).unwrap_or_default();
-        let mut cursor = OwnCursor { rows: Some(self).filter(|_| self.hides), family, floor, cursor };
+        let mut cursor = OwnCursor { rows: self.hides.then_some(self), family, floor, cursor };
         cursor.pass_hidden().map(|()| cursor)
     }
 

@@ -164,7 +164,7 @@ pub(crate) async fn run(node: Weak<Inner>) {
 /// Returns an entry at which this node was no member of a shard, by the word of its leader; nothing if it is one.
 async fn left_at(inner: &Arc<Inner>, group: GroupId) -> Result<Option<u64>, Failure> {
     let members: Members = questions::ask(inner, group, Question::Members(group)).await?;
-    Ok(Some(members.applied).filter(|_| !members.nodes.contains(&inner.config.node)))
+    Ok((!members.nodes.contains(&inner.config.node)).then_some(members.applied))
 }
 
 async fn drop_replica(inner: &Arc<Inner>, replica: Arc<OpenGroup>) -> Result<(), Failure> {

@@ -5,7 +5,6 @@
 
 use super::RaftGroup;
 use crate::log::record::VoteWords;
-use crate::mutex::lock;
 use crate::raft::confirmations::Question;
 use crate::raft::message::{Leaderships, RaftCall};
 use crate::raft::network::Wires;
@@ -20,33 +19,22 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::unbounded_channel;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::MissedTickBehavior;
 
 impl RaftGroup {
     /// Sends a leader's heartbeats, for as long as the replica lives. All groups of a node beat at the same instants, so
     /// that they share their wake-ups and their writes to the sockets.
-    ///
-    /// Openraft's own timer wakes a replica five times for each heartbeat. It runs only while no leader is heard, and starts
-    /// long before an election is due.
     pub(crate) async fn beat(self) {
         let period = Duration::from_millis(self.wires.limits.heartbeat_ms);
         let mut beats = tokio::time::interval_at(self.wires.started, period);
         beats.set_missed_tick_behavior(MissedTickBehavior::Skip);
         loop {
             beats.tick().await;
-            let leads = self.is_leader();
-            let follows = lock(&self.leader_heard).is_some_and(|at| at.elapsed() < period * 3 / 2);
-            self.raft.runtime_config().tick(!leads && !follows);
-            if leads {
+            if self.is_leader() {
                 // An error means that the replica has stopped, which its metrics tell.
                 let _ = self.ending.guard(pin!(self.raft.trigger().heartbeat())).await;
             }
         }
-    }
-
-    /// Notes that the replica has accepted a leader's message.
-    pub(super) fn note_leader(&self) {
-        *lock(&self.leader_heard) = Some(Instant::now());
     }
 
     /// Returns whether the replica has this vote, and so has granted no later one.

@@ -133,7 +133,7 @@ impl Site {
             let files = Arc::new(Distant::default());
             let options = Options { clock: self.gateway.config().clock.clone(), ..Options::default() };
             let repository = Repository::create_with(files.clone(), &SecretKey::draw(), options).await.unwrap();
-            let puller = self.granted(&name, Role::Backup, Some(*range).filter(|_| ranges.len() > 1)).await;
+            let puller = self.granted(&name, Role::Backup, (ranges.len() > 1).then_some(*range)).await;
             let restorer = self.granted(&format!("{name}-restores"), Role::Restore, None).await;
             agents.push((files, repository, puller, restorer));
         }
