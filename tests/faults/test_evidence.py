@@ -43,9 +43,11 @@ def spool_of(node):
     return file
 
 
-def look_up(cluster, key, form=""):
+def look_up(cluster, key, form="", authority=None):
     """As the manual does it. Returns the records, and the answer's other elements."""
     line = ["curl", "--silent", "--noproxy", "*", "--aws-sigv4", "aws:amz:us-east-1:iam", "--user", ":".join(key), f"{cluster.endpoint}/"]
+    if authority:
+        line += ["--cacert", authority]
     text = subprocess.check_output([*line, "--data", f"Action=LookupAuditRecords&{form}"], text=True)
     result = ET.fromstring(re.sub(' xmlns="[^"]*"', "", text))[0]
     return [{it.tag: it.text for it in member} for member in result.iter("member")], {it.tag: it.text for it in result}

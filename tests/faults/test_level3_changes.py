@@ -37,6 +37,10 @@ def remove(operator, name, *options):
     return said[-1]
 
 
+def completeness(service):
+    return look_up(service.node("g3"), service.key, authority=service.authority)[1]["IsComplete"]
+
+
 def test_a_node_leaves_with_its_audit_records_only_on_request(service, tmp_path):
     an, long = service.of("an"), service.of("long")
     service.node("g1").stop()
@@ -58,11 +62,11 @@ def test_a_node_leaves_with_its_audit_records_only_on_request(service, tmp_path)
     assert "The trail lacks" in remove(long, "g2", "--lose-records")
     assert "are lost" in str(attempt(an, "audit", "search")[1]["silent"])
     assert attempt(an, "audit", "export", "--out", tmp_path / "trail.zst")[0] == 9
-    assert look_up(service.node("g3"), service.key)[1]["IsComplete"] == "false"
+    assert completeness(service) == "false"
     expect(an, "fail", "C34")
     an.command("audit", "acknowledge", "--reason", "the machine has burnt")
     an.command("audit", "search")
-    until(lambda: look_up(service.node("g3"), service.key)[1]["IsComplete"] == "true", "the gateway knows of it", 10)
+    until(lambda: completeness(service) == "true", "the gateway knows of it", 10)
     expect(an, "not-checked", "C34")
     assert "NOT whole" in evidence(an, "C34")
     expect(an, "fail", "C34", "--attestations", tmp_path / "attested")
