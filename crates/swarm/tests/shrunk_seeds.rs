@@ -94,3 +94,8 @@ fn rows_under_a_destroyed_kek_keep_no_later_version_from_being_destroyed() {
 fn a_stop_check_promises_no_reads_while_a_recovery_is_being_checked() {
     passes("24139");
 }
+
+#[test]
+fn a_shard_whose_split_a_recovery_has_missed_is_entered_on_the_set_that_has_it() {
+    passes("34037");
+}

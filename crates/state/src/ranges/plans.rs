@@ -10,6 +10,7 @@ use crate::store::rows::BucketName;
 use crate::store::{Family, View, row_keys};
 use plinth_protocol::cluster::map::{Feature, ShardRecord, ShardStart};
 use plinth_protocol::cluster::ranges::{PlanSplit, SET_SHARDS_MAX, SHARDS_MAX, Split};
+use plinth_protocol::cluster::sets::MetaSet;
 use plinth_protocol::meta::{Outcome, RefusalKind};
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::packs::PACKS;
@@ -63,17 +64,23 @@ impl<V: View> Apply<'_, V> {
             }
             None => decided!(self.check_room_in_set(parent.set())),
         }
-        // A further set may have a shard whose split the recovery has missed. Until that enters itself, its id looks free.
-        let is_unsure = self.shard.record.recovered.is_some() && !header.record.sets.is_empty();
-        if is_unsure && self.has_feature(Feature::SkippedCounters)? {
-            let text = "no shard is split until the recovery of the metadata is confirmed: plinth clock confirm";
-            return Ok(refuse(RefusalKind::JobConflict, text));
-        }
+        decided!(self.check_shards_known(&header.record.sets));
         let child = GroupId(groups.iter().map(|group| group.0).max().unwrap_or(0).saturating_add(1));
         let split = Box::new(Split { parent: group, child, at });
         self.edit_shard(group, |shard| shard.split = Some(split.clone()))?;
         self.bump_epoch(header);
         Ok(Outcome::Split(split))
+    }
+
+    /// Refuses a split or a move while a further set may have a shard whose split a recovery has missed.
+    ///
+    /// Until that shard enters itself into the map, its id looks free. It is then entered on its parent's set, so the parent must stay.
+    pub(crate) fn check_shards_known(&self, sets: &[MetaSet]) -> Decided<()> {
+        if self.shard.record.recovered.is_none() || sets.is_empty() || !self.has_feature(Feature::SkippedCounters)? {
+            return Ok(Ok(()));
+        }
+        let text = "no shard is split or moved until the recovery of the metadata is confirmed: plinth clock confirm";
+        Ok(Err(refusal(RefusalKind::JobConflict, text)))
     }
 
     /// Refuses a further shard to a set that has its most, planned ones included.

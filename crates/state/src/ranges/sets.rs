@@ -83,6 +83,7 @@ impl<V: View> Apply<'_, V> {
         if shard.split.is_some() {
             return being_split(*group);
         }
+        decided!(self.check_shards_known(&header.record.sets));
         let needed = SET_NODES_MIN.min(shard.voters.len());
         if shard.set() != *set && to.nodes.len() < needed {
             let text = format!("{group} needs {needed} nodes, and set {set} has {}", to.nodes.len());
