@@ -162,12 +162,19 @@ pub(crate) async fn demand_no_destruction(scene: &Scene, time: Duration, why: &s
     tokio::time::sleep(time.min(LEARN_TIME)).await;
     let incidents = || (scene.drives_died_ms.get(), scene.drives_woke_ms.get(), scene.forgotten_ms.get());
     let before = incidents();
-    let known = scene.site.with_world(|world| [world.live_stripes(), world.doomed_stripes()].concat()).await;
+    let mut known = scene.site.with_world(|world| world.live_stripes()).await;
+    let doomed = scene.site.with_world(|world| world.doomed_stripes()).await;
     let stored = async || {
         let fragments = scene.site.with_world(|world| world.stored_fragments()).await;
-        BTreeSet::from_iter(fragments.into_iter().map(|(_, fragment)| fragment.stripe))
+        Vec::from_iter(fragments.into_iter().map(|(_, fragment)| fragment.stripe))
     };
     let had = stored().await;
+    // Where a stripe's deletion began before the promise, a frozen node may yet carry out its part (limits.md, "Known defects").
+    let is_untouched = |it: &StripeRef| {
+        let written = it.indexes().filter(|index| !it.is_missing(*index)).count();
+        had.iter().filter(|id| **id == it.stripe).count() >= written
+    };
+    known.extend(doomed.into_iter().filter(is_untouched));
     tokio::time::sleep(time.saturating_sub(LEARN_TIME)).await;
     let has = stored().await;
     let gone = known.iter().find(|it| had.contains(&it.stripe) && !has.contains(&it.stripe));

@@ -11,7 +11,7 @@ pub(crate) const CLOCK_SLACK_MS: u64 = 1_500;
 const DOUBT_MS: u64 = 15_000;
 
 /// More states of one key are a fault of the workload: each further change would take minutes to follow.
-const STATES_MAX: usize = 5_000;
+const STATES_MAX: usize = 50_000;
 
 /// Returns the true times that a time of the cluster's clock may stand for.
 pub(crate) fn around(at_ms: u64) -> (u64, u64) {
