@@ -2,6 +2,7 @@
 
 use crate::harness::*;
 use plinth_meta::MetaLimits;
+use plinth_protocol::cluster::map::{FEATURE_LEVEL, Feature};
 use plinth_protocol::meta::*;
 use plinth_protocol::*;
 use plinth_state::{Batch, Family, RocksMemory, RocksStore, Store};
@@ -301,33 +302,60 @@ fn lone_voter_that_can_not_apply_a_write_acknowledges_nothing_and_says_why() {
     });
 }
 
-/// The checksums hold here: only the scrub's comparison sees the difference.
+/// Starts one voter that scrubs often, with one object.
+async fn scrubbing_voter(level: u32) -> Cluster {
+    let cluster = Cluster::new(1, MetaLimits { scrub_ms: 2_000, ..quick_limits() }).at_level(level);
+    cluster.start(NodeId(1)).await.unwrap();
+    cluster.open_bucket().await;
+    cluster.put("k", 900).await;
+    cluster
+}
+
+/// Restarts the voter with or without a stray entry in its index. The checksums hold: only the scrub's comparison sees it.
+async fn restart_with_index(cluster: &Cluster, differs: bool) {
+    let node = NodeId(1);
+    cluster.stop(node).await;
+    cluster.wait_unlocked(node).await;
+    // The tag of the index, a placement group, a stripe, and a row that does not exist.
+    let stray = [&[50][..], &[0; 4], &[7; 16], &[1], b"gone"].concat();
+    let mut batch = Batch::new();
+    match differs {
+        true => batch.put(Family::Registry, stray, Vec::new()),
+        false => batch.delete(Family::Registry, stray),
+    }
+    let folder = cluster.folder(node).join("groups").join("1").join("db.1");
+    let store = RocksStore::open(&folder, &RocksMemory::default()).unwrap();
+    store.write(&batch).and_then(|()| store.flush()).unwrap();
+    drop(store);
+    cluster.start(node).await.unwrap();
+    cluster.await_leader(SHARD).await;
+}
+
+/// Below the level of rebuilds, only the replica's status keeps the finding.
 #[test]
 fn an_index_that_differs_from_the_rows_is_told_until_it_agrees_again() {
     on_virtual_time(async {
-        let (cluster, node) = (Cluster::new(1, MetaLimits { scrub_ms: 2_000, ..quick_limits() }), NodeId(1));
-        cluster.start(node).await.unwrap();
-        cluster.open_bucket().await;
-        cluster.put("k", 900).await;
-        // The tag of the index, a placement group, a stripe, and a row that does not exist.
-        let stray = [&[50][..], &[0; 4], &[7; 16], &[1], b"gone"].concat();
+        let cluster = scrubbing_voter(Feature::IndexRebuilds.level() - 1).await;
         for differs in [true, false] {
-            cluster.stop(node).await;
-            cluster.wait_unlocked(node).await;
-            let mut batch = Batch::new();
-            match differs {
-                true => batch.put(Family::Registry, stray.clone(), Vec::new()),
-                false => batch.delete(Family::Registry, stray.clone()),
-            }
-            let folder = cluster.folder(node).join("groups").join("1").join("db.1");
-            let store = RocksStore::open(&folder, &RocksMemory::default()).unwrap();
-            store.write(&batch).and_then(|()| store.flush()).unwrap();
-            drop(store);
-            cluster.start(node).await.unwrap();
-            cluster.await_leader(SHARD).await;
-            let told = until(|| async { cluster.status(node, SHARD).await?.condition }).await;
+            restart_with_index(&cluster, differs).await;
+            let told = until(|| async { cluster.status(NodeId(1), SHARD).await?.condition }).await;
             assert_eq!(told.as_ref().map(|told| told.contains("index of stripes of g1")), differs.then_some(true));
             assert!(cluster.has("k").await, "the replica goes on serving");
         }
+    });
+}
+
+#[test]
+fn the_shard_records_that_its_index_differs_from_the_rows() {
+    on_virtual_time(async {
+        let cluster = scrubbing_voter(FEATURE_LEVEL).await;
+        let wrong_index = || async {
+            let Reply::ShardStat(stat) = cluster.query(SHARD, Query::ShardStat).await else { return None };
+            stat.wrong_index
+        };
+        assert_eq!(until(wrong_index).await, None);
+        restart_with_index(&cluster, true).await;
+        assert_eq!(until(wrong_index).await, Some(SHARD));
+        assert!(cluster.has("k").await, "the replica goes on serving");
     });
 }

@@ -210,9 +210,13 @@ impl Cluster {
 
     /// Makes a cluster that the first version founded.
     pub fn of_level_one(count: u64) -> Cluster {
-        let mut cluster = Cluster::new(count, quick_limits());
-        cluster.founding.map.feature_level = 1;
-        cluster
+        Cluster::new(count, quick_limits()).at_level(1)
+    }
+
+    /// Has the cluster founded at a feature level.
+    pub fn at_level(mut self, level: u32) -> Cluster {
+        self.founding.map.feature_level = level;
+        self
     }
 
     /// Makes a cluster of voters that have started.
