@@ -49,13 +49,20 @@ impl Replica {
         shards
     }
 
+    /// Returns a copy that shows only the rows of a range.
+    pub(crate) fn confined(&self, range: ShardRange) -> Replica {
+        let rows = MemoryStore::new();
+        let mut batch = plinth_state::Batch::new();
+        self.dump().into_iter().for_each(|(family, key, row)| batch.put(family, key, row));
+        rows.write(&batch).and_then(|()| plinth_state::confine(&rows, range)).expect("rows in memory can be written");
+        Replica { node: self.node, group: self.group, rows }
+    }
+
     /// Returns a row that lies outside a range.
     pub(crate) fn foreign_row(&self, range: ShardRange) -> Option<DumpedRow> {
-        let (all, copy, mut batch) = (self.dump(), MemoryStore::new(), plinth_state::Batch::new());
-        all.iter().cloned().for_each(|(family, key, row)| batch.put(family, key, row));
-        copy.write(&batch).and_then(|()| plinth_state::confine(&copy, range)).expect("rows in memory can be written");
-        let own = rows::own(&copy);
-        all.into_iter().find(|(family, key, _)| own.get(*family, key).is_ok_and(|row| row.is_none()))
+        let confined = self.confined(range);
+        let own = rows::own(&confined.rows);
+        self.dump().into_iter().find(|(family, key, _)| own.get(*family, key).is_ok_and(|row| row.is_none()))
     }
 
     /// Returns the keys of one family.

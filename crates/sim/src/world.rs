@@ -28,7 +28,7 @@ use plinth_protocol::{DiskId, FragmentId, GroupId, Incarnation, Method, NodeId, 
 use plinth_transport::{Call, Fault, Identity, Link, LocalNetwork, Passage, Peer};
 use setup::{STALE_MAP, Setup};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -107,6 +107,8 @@ struct Sky {
     lines: crate::bandwidth::Lines,
     /// What disks were told to delete since somebody last asked.
     deletes: Vec<(DiskId, FragmentId)>,
+    /// What disks were ever told to delete.
+    ordered_deletes: BTreeSet<(DiskId, FragmentId)>,
     /// Says for how long a request to a metadata node is held back.
     holder: Option<Box<Holder>>,
 }
@@ -190,6 +192,7 @@ impl World {
             held: BTreeMap::new(),
             lines: Default::default(),
             deletes: Vec::new(),
+            ordered_deletes: BTreeSet::new(),
             holder: None,
         };
         let mut world = World {
@@ -268,6 +271,11 @@ impl World {
     /// Returns the fragments that disks were told to delete since the last call.
     pub(crate) fn take_deletes(&self) -> Vec<(DiskId, FragmentId)> {
         std::mem::take(&mut lock(&self.sky).deletes)
+    }
+
+    /// Returns the fragments that disks have been told to delete so far, whether or not they have done it.
+    pub fn ordered_deletes(&self) -> BTreeSet<(DiskId, FragmentId)> {
+        lock(&self.sky).ordered_deletes.clone()
     }
 
     /// Has the sky decide about each message, and the trace know of it.
@@ -644,7 +652,9 @@ impl Sky {
             && let Ok(StorageRequest { disk, action: StorageAction::Delete(delete), .. }) =
                 Wire::decode(&passage.header)
         {
-            self.deletes.extend(delete.fragments.into_iter().map(|fragment| (disk, fragment)));
+            let ordered = delete.fragments.iter().map(|fragment| (disk, *fragment));
+            self.deletes.extend(ordered.clone());
+            self.ordered_deletes.extend(ordered);
         }
         let until = [passage.from, passage.to].iter().filter_map(|node| self.held.get(node)).max();
         let held = Duration::from_millis(until.map_or(0, |until| until.saturating_sub(now_ms)));

@@ -99,3 +99,8 @@ fn a_stop_check_promises_no_reads_while_a_recovery_is_being_checked() {
 fn a_shard_whose_split_a_recovery_has_missed_is_entered_on_the_set_that_has_it() {
     passes("34037");
 }
+
+#[test]
+fn the_old_rows_of_a_shard_that_has_missed_a_split_hold_back_no_garbage_of_the_other_half() {
+    passes("34035");
+}

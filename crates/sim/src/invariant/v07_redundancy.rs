@@ -3,9 +3,31 @@
 
 use crate::World;
 use crate::replica::Replica;
+use plinth_protocol::cluster::ranges::{ShardRange, range_of};
 use plinth_protocol::stripe::StripeRef;
-use plinth_protocol::{Role, StripeId};
+use plinth_protocol::{GROUP_SYSTEM, Role, StripeId};
 use std::collections::BTreeSet;
+
+/// Returns the rows that clients can reach. A recovered shard that has missed a split holds old rows of the other half until it
+/// splits again. They count unless that half runs as a shard of its own.
+fn owners(world: &World) -> Vec<Replica> {
+    let foremost = world.foremost();
+    let shards = foremost.get(&GROUP_SYSTEM).map(Replica::shards).unwrap_or_default();
+    if !world.has_recovered || shards.iter().any(|shard| !foremost.contains_key(&shard.group)) {
+        return foremost.into_values().collect();
+    }
+    let own_part = |replica: Replica| {
+        let own = replica.shard().and_then(|row| row.range);
+        let is_too_wide = |mapped: &ShardRange| {
+            mapped.end.as_ref().is_some_and(|end| own.as_ref().is_none_or(|own| own.contains(end.place())))
+        };
+        match range_of(&shards, replica.group).filter(is_too_wide) {
+            Some(mapped) => replica.confined(mapped),
+            None => replica,
+        }
+    };
+    foremost.into_values().map(own_part).collect()
+}
 
 /// Judges the deletes that were sent since the last look.
 pub(super) fn look(world: &World) -> Result<(), String> {
@@ -13,8 +35,7 @@ pub(super) fn look(world: &World) -> Result<(), String> {
     if deletes.is_empty() {
         return Ok(());
     }
-    let needed: BTreeSet<StripeId> =
-        world.foremost().values().flat_map(Replica::live_stripes).map(|stripe| stripe.stripe).collect();
+    let needed: BTreeSet<StripeId> = owners(world).iter().flat_map(Replica::live_stripes).map(|it| it.stripe).collect();
     deletes.retain(|(_, fragment)| needed.contains(&fragment.stripe));
     let sent = deletes.clone();
     for other in world.nodes_with(Role::Storage) {

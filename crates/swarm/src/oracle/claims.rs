@@ -9,9 +9,10 @@ use crate::dice::Dice;
 use crate::findings::{Exemption, Oracle};
 use crate::names::{BALLAST, PLAIN};
 use crate::scene::Scene;
+use plinth_protocol::StripeId;
 use plinth_protocol::cluster::map::{DiskRecord, State};
 use plinth_protocol::stripe::StripeRef;
-use plinth_sim::Weather;
+use plinth_sim::{Weather, World};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -162,23 +163,23 @@ pub(crate) async fn demand_no_destruction(scene: &Scene, time: Duration, why: &s
     tokio::time::sleep(time.min(LEARN_TIME)).await;
     let incidents = || (scene.drives_died_ms.get(), scene.drives_woke_ms.get(), scene.forgotten_ms.get());
     let before = incidents();
-    let mut known = scene.site.with_world(|world| world.live_stripes()).await;
-    let doomed = scene.site.with_world(|world| world.doomed_stripes()).await;
-    let stored = async || {
-        let fragments = scene.site.with_world(|world| world.stored_fragments()).await;
-        Vec::from_iter(fragments.into_iter().map(|(_, fragment)| fragment.stripe))
-    };
-    let had = stored().await;
-    // Where a stripe's deletion began before the promise, a frozen node may yet carry out its part (limits.md, "Known defects").
-    let is_untouched = |it: &StripeRef| {
-        let written = it.indexes().filter(|index| !it.is_missing(*index)).count();
-        had.iter().filter(|id| **id == it.stripe).count() >= written
-    };
-    known.extend(doomed.into_iter().filter(is_untouched));
+    let protected = scene.site.with_world(|world| protected_stripes(world)).await;
     tokio::time::sleep(time.saturating_sub(LEARN_TIME)).await;
-    let has = stored().await;
-    let gone = known.iter().find(|it| had.contains(&it.stripe) && !has.contains(&it.stripe));
-    if let Some(gone) = gone.filter(|_| before == incidents()) {
-        scene.find(Oracle::Claims, format!("{} was destroyed, although {why}", gone.stripe));
+    let stored = scene.site.with_world(|world| world.stored_fragments()).await;
+    let has = BTreeSet::from_iter(stored.into_iter().map(|(_, fragment)| fragment.stripe));
+    if let Some(gone) = protected.difference(&has).next().filter(|_| before == incidents()) {
+        scene.find(Oracle::Claims, format!("{gone} was destroyed, although {why}"));
     }
+}
+
+/// Returns the stripes on the drives that a promise made now must keep.
+fn protected_stripes(world: &World) -> BTreeSet<StripeId> {
+    let stored = world.stored_fragments();
+    let ordered = world.ordered_deletes();
+    let present = BTreeSet::from_iter(stored.iter().map(|(_, fragment)| fragment.stripe));
+    // A frozen node carries out the deletions that were sent before the promise (limits.md, "Known defects").
+    let spared = BTreeSet::from_iter(stored.difference(&ordered).map(|(_, fragment)| fragment.stripe));
+    let live = world.live_stripes().into_iter().map(|it| it.stripe).filter(|id| present.contains(id));
+    let doomed = world.doomed_stripes().into_iter().map(|it| it.stripe).filter(|id| spared.contains(id));
+    live.chain(doomed).collect()
 }
