@@ -248,6 +248,15 @@ groups:
           runbook_url: docs/operations/runbooks.md#plinthsafetynetstale
 
       - alert: PlinthSafetyNetStale
+        expr: max by (cluster) (plinth_health_check{code="B810"}) == 1
+        for: 5m
+        keep_firing_for: 1m
+        labels: { severity: warning, cause: routine, code: B810 }
+        annotations:
+          summary: "Backups could not be copied or pruned, or have not passed their verification"
+          runbook_url: docs/operations/runbooks.md#plinthsafetynetstale
+
+      - alert: PlinthSafetyNetStale
         expr: max by (cluster) (plinth_health_check{code="B804"}) == 1
         for: 5m
         keep_firing_for: 1m

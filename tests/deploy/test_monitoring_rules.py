@@ -106,6 +106,7 @@ CASES = [
     Case("MetadataSlow clock", 10, {'plinth_clock_offset_seconds{instance="s1"}': (0.5, -0.6)}, S1),
     Case("SafetyNetStale backup", 5, {health("B802", "warning"): (0, 1)}, {"code": "B802"}),
     Case("SafetyNetStale standby", 5, {health("R733", "warning"): (0, 1)}),
+    Case("SafetyNetStale routine", 5, {health("B810", "warning"): (0, 1)}),
     Case("SafetyNetStale drill", 5, {health("B804", "warning"): (0, 1)}),
     # The tests' time begins at 0.
     Case("SafetyNetStale census", 5, {CENSUS: (-14 * DAY, -15 * DAY), LEADER: (1, 1), STARTED: (-99 * DAY, -99 * DAY)}),

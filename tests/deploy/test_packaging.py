@@ -42,7 +42,7 @@ def check(file, command, right, wrong, env=None):
 class TestUnits:
     client = "systemd"
 
-    @pytest.fixture(params=["plinth@.service", "plinth-console.service"])
+    @pytest.fixture(params=["plinth@.service", "plinth-console.service", "plinth-backup.service"])
     def analyze(self, request, tools, tmp_path):
         root = debian_files(tools, "systemd", "usr/bin/systemd-analyze")
         shutil.copytree(DEPLOY / "linux", tmp_path, dirs_exist_ok=True)

@@ -55,7 +55,7 @@ def running(new_cluster):
 
 def successor(running, domain, old, *options, settings=None):
     new, _ = running(settings)
-    done = domain.restore(new, "cluster", *options)
+    done = domain.restore(new, "cluster", "--replace-source", *options)
     s3 = connect(new, key=(old.access_key, old.secret_key))
     until(lambda: outcome(s3.list_buckets) == 200, "the gateway knows the restored key")
     return new, s3, done

@@ -177,7 +177,7 @@ def test_the_first_key_of_a_restored_cluster_is_still_the_first(new_cluster, tmp
     domain = Domain(source, tmp_path / "agent")
     domain.create()
     target = started(new_cluster)
-    domain.restore(target, "cluster")
+    domain.restore(target, "cluster", "--replace-source")
     assert f"{target.access_key}, works" in evidence(target, "C01")
     target.command("key", "rotate", target.access_key)
     target.command("key", "revoke", target.access_key)

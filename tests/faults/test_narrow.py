@@ -115,7 +115,7 @@ class TestNarrowStripes:
         domain.create()
         target = new_cluster(single=True)
         target.start(target.nodes)
-        domain.restore(target, "cluster")
+        domain.restore(target, "cluster", "--replace-source")
         assert_readable(wire.S3(target.endpoint, cluster.access_key, cluster.secret_key), objects)
 
         cluster.stop_all()

@@ -215,7 +215,7 @@ class TestPacks:
         domain.run("verify")
         target = new_cluster(single=True)
         target.start(target.nodes)
-        domain.restore(target, "cluster")
+        domain.restore(target, "cluster", "--replace-source")
         restored = connect(target, key=(cluster.access_key, cluster.secret_key))
         until(lambda: combined.outcome(restored.list_buckets) == 200, "the gateway knows the restored key")
         assert_has(restored, objects)

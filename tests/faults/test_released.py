@@ -319,7 +319,7 @@ def assert_packs_are_rewritten(cluster, callers, recorded):
 def restore_jointly(domains, target, at):
     """Both repositories are sound. The first agent alone can't complete the restore."""
     assert [domain.run("verify")["ok"] for domain in domains] == [True, True]
-    words = ["restore", "cluster", "--at", at, *domains[0].to(target)]
+    words = ["restore", "cluster", "--replace-source", "--at", at, *domains[0].to(target)]
     assert [domain.run(*words, wanted=code)["joint"]["complete"] for domain, code in zip(domains, [9, 0], strict=True)] == [False, True]
 
 
@@ -345,7 +345,7 @@ def restore(name, plinth, root, new, recorded):
     if "agents" not in recorded:
         domain = ArchivedDomain(plinth, root / "backup")
         domain.run("verify")
-        domain.restore(new, "cluster")
+        domain.restore(new, "cluster", "--replace-source")
         return
     # The repositories in `root` have later backups by now, and with them a later erasure.
     archives.unpack(name, untouched := root.with_name("untouched"))

@@ -182,7 +182,7 @@ class TestLabelledCopies:
         domain.restore(old, "bucket", bucket, "--as", "copy")
         assert [it["state"] for it in old.command("share", "list")["items"]] == ["ENDED"]
         assert [it["class"] for it in old.command("label", "list")["items"]] == ["core", "core"]
-        domain.restore(new, "cluster")
+        domain.restore(new, "cluster", "--replace-source")
         [restored] = new.command("label", "list")["items"]
         assert restored.items() <= labelled.items()
         until(lambda: status_of(client_of(new, tax.key).get_object, Bucket=bucket, Key="a") == 200, "the share is back")

@@ -175,7 +175,7 @@ def test_backups_cover_the_archive_and_a_restored_cluster_keeps_a_trail(new_clus
     # A cluster that has waited for a quarter of an hour has an archive of its own.
     archive(new)
     own = segments(new)
-    domain.restore(new, "cluster")
+    domain.restore(new, "cluster", "--replace-source")
     assert kept > 0 and segments(new) == own + kept
     archive(new)
     assert new.command("audit", "verify")["is_whole"] and records(new, actor="grant/restorer")

@@ -57,7 +57,7 @@ impl Window {
 }
 
 /// Returns the range that a restore to a time takes from a repository: the oldest one, or a later one that includes it.
-fn shards_at(windows: &[Window], time_ms: u64) -> Option<&ShardSpan> {
+pub fn shards_at(windows: &[Window], time_ms: u64) -> Option<&ShardSpan> {
     let covering = windows.iter().filter(|window| window.has(time_ms)).map(|window| &window.shards);
     covering.reduce(|widest, other| if other.includes(widest) { other } else { widest })
 }

@@ -25,7 +25,7 @@ mod times;
 pub use outcome::{Progress, PullError, Pulled};
 
 use crate::contents::{Changes, Contents, Controls, GroupContents};
-use crate::repository::{Limit, Manifest, Repository, RepositoryError};
+use crate::repository::{Limit, Manifest, Repository, RepositoryError, Summary};
 use copier::{Copier, Origin};
 use futures_util::future::try_join_all;
 use outcome::unexpected;
@@ -152,10 +152,10 @@ async fn report_repository(
     if !client.map().has(Feature::BackupRanges) {
         return Ok(());
     }
-    let periods = periods_of(repository).await?;
+    let periods = periods_of(&repository.outside_quarantine(&repository.state().await?).await?);
     let used_percent = if is_full { Some(100) } else { repository.fullness().map(|fullness| fullness.percent()) };
     let is_encrypted = is_encrypted.filter(|_| client.map().has(Feature::ProfileEditions));
-    send_report(client, RepositoryReport { periods, used_percent, is_encrypted }).await
+    send_report(client, RepositoryReport { periods, used_percent, is_encrypted, routine_failure: None }).await
 }
 
 /// Tells the cluster which times a repository can still restore after a prune. Only a backup measures how full it is.
@@ -165,20 +165,45 @@ pub async fn report_prune(client: &Client, repository: &Repository) -> Result<()
     let Some(reported) = range::own_row(client, GROUP_SYSTEM).await?.and_then(|row| row.repository) else {
         return Ok(());
     };
-    let periods = periods_of(repository).await?;
+    let state = repository.state().await?;
     let end = |periods: &[SavedPeriod]| periods.last().map(|period| period.latest);
-    if repository.state().await?.cluster != Some(client.map().cluster) || end(&periods) < end(&reported.periods) {
+    if state.cluster != Some(client.map().cluster) || end(&periods_of(&state.backups)) < end(&reported.periods) {
         return Ok(());
     }
-    send_report(client, RepositoryReport { periods, ..reported }).await
+    let periods = periods_of(&repository.outside_quarantine(&state).await?);
+    send_report(client, RepositoryReport { periods, routine_failure: None, ..reported }).await
 }
 
-async fn periods_of(repository: &Repository) -> Result<Vec<SavedPeriod>, RepositoryError> {
-    Ok(periods::merged(repository.state().await?.backups.iter().map(|backup| SavedPeriod {
+/// Tells the cluster that packs of the agent's first repository have gone into quarantine.
+pub async fn report_quarantine(client: &Client, repository: &Repository) -> Result<(), PullError> {
+    let state = repository.state().await?;
+    let is_newest_sound = repository.outside_quarantine(&state).await?.last() == state.backups.last();
+    if state.cluster == Some(client.map().cluster) && !is_newest_sound {
+        client.report_backup(Some("a verification has found it damaged")).await?;
+    }
+    report_prune(client, repository).await
+}
+
+/// Tells the cluster which steps of the agent's routine have failed, unless it knows. An empty text says that none has.
+pub async fn report_routine(client: &Client, failure: &str) -> Result<(), PullError> {
+    if !client.map().has(Feature::BackupRoutine) {
+        return Ok(());
+    }
+    let failure = &failure[..failure.floor_char_boundary(plinth_protocol::text::REASON_BYTES_MAX)];
+    match range::own_row(client, GROUP_SYSTEM).await?.and_then(|row| row.repository) {
+        Some(reported) if reported.routine_failure.as_deref().unwrap_or_default() != failure => {
+            send_report(client, RepositoryReport { routine_failure: Some(failure.into()), ..reported }).await
+        }
+        _ => Ok(()),
+    }
+}
+
+fn periods_of(backups: &[Summary]) -> Vec<SavedPeriod> {
+    periods::merged(backups.iter().map(|backup| SavedPeriod {
         shards: backup.shards.unwrap_or_default(),
         earliest: backup.earliest,
         latest: backup.latest,
-    })))
+    }))
 }
 
 async fn send_report(client: &Client, report: RepositoryReport) -> Result<(), PullError> {

@@ -26,6 +26,7 @@ mod memory;
 mod pack;
 mod prune;
 mod reader;
+mod retention;
 mod signed;
 mod spill;
 mod target;
@@ -41,11 +42,14 @@ pub use handle::{Options, Repository};
 pub use keks::{Forgotten, KekOwner};
 pub(crate) use key_set::KeySet;
 pub use keys::{PublicKey, from_hex, recipient_of};
-pub use limits::{Fullness, Limit, Limits, MANIFEST_BYTES_MAX, PACK_BYTES_DEFAULT, PACK_BYTES_MAX, PACKS_MAX};
+pub use limits::{
+    Fullness, Limit, Limits, MANIFEST_BYTES_MAX, PACK_BYTES_DEFAULT, PACK_BYTES_MAX, PACKS_MAX, Room, Space,
+};
 pub use manifest::Manifest;
 pub use memory::Memory;
-pub use prune::{Keep, Pruned};
+pub use prune::Pruned;
 pub use reader::Reader;
+pub use retention::Keep;
 pub use target::{Removal, Stored, Target};
 pub use verify::{Verified, verify_signatures};
 pub use writer::{Writer, Written};

@@ -132,11 +132,7 @@ mod tests {
             backups: Default::default(),
             drills: Default::default(),
             level: None,
-            repository: Some(RepositoryReport {
-                is_encrypted: None,
-                periods: saved.iter().map(period).collect(),
-                used_percent: None,
-            }),
+            repository: Some(RepositoryReport { periods: saved.iter().map(period).collect(), ..Default::default() }),
             range_changed: None,
         }
     }

@@ -13,6 +13,8 @@ mod inspection;
 mod ranges;
 mod removal;
 mod restore;
+mod routine;
+mod schedule;
 pub mod settings;
 mod settle;
 mod work;
@@ -65,10 +67,11 @@ enum BackupCommand {
     ///
     /// Example: plinth backup create --full
     Create(create::CreateArgs),
-    /// Pulls one backup after the other, until SIGTERM or Ctrl-C.
+    /// Pulls one backup after the other, until SIGTERM or Ctrl-C. With `[routine]` in the settings, it also copies, prunes and
+    /// verifies.
     ///
     /// Example: plinth backup schedule --every 60s --full-every 7d
-    Schedule(create::ScheduleArgs),
+    Schedule(schedule::ScheduleArgs),
     /// Lists the backups of a repository, oldest first.
     ///
     /// Example: plinth backup list
@@ -87,14 +90,14 @@ enum BackupCommand {
     /// Restores a bucket, some of its keys, an account or the cluster, to any time that a backup covers.
     ///
     /// The backup is checked before the target is touched. After a failure the same command resumes. Exit 9: something was
-    /// left out, and the answer says what. With several agents, run the same command with the same --at on each; all but
-    /// the last to finish exit with 9.
+    /// left out, and the answer says what. With several agents, give `restore cluster` the --settings of all. Or run the same
+    /// command with the same --at on each; all but the last to finish then exit with 9.
     ///
     /// Example: plinth backup restore bucket photos --to grant/profile.toml
     Restore(Box<restore::RestoreArgs>),
     /// Shows which shards a repository restores at which times, and the latest time that several agents can restore.
     ///
-    /// It does not need the cluster. Save its JSON output on each agent, and give it all the files. Exit 8: the files lack
+    /// It does not need the cluster. Give it the --settings of all agents, or files with its JSON output on each. Exit 8: the files lack
     /// shards.
     ///
     /// Example: plinth backup coverage vault-1.json vault-2.json
@@ -134,14 +137,21 @@ pub async fn run(args: BackupArgs, global: Global, environment: &[(String, Strin
         true => Err(Error::new(ErrorCode::FixedInDemo, "a demo's storage nodes can't be reached from outside")),
         false => global.choice.file(),
     };
+    let has_several = args.agent.settings.len() > 1;
+    if has_several && !matches!(args.command, BackupCommand::Restore(_) | BackupCommand::Coverage(_)) {
+        return Err(Error::new(ErrorCode::CommandLine, "only restore and coverage take --settings more than once"));
+    }
     match &args.command {
+        BackupCommand::Restore(restore) if has_several => {
+            Box::pin(restore::several::run(&Agent::load_each(&args.agent, environment)?, restore)).await
+        }
         BackupCommand::Grant(grant) => grants::grant(&profile()?, grant).await,
         BackupCommand::Ranges(ranges) => ranges::run(&profile()?, ranges).await,
         BackupCommand::Revoke(revoke) => grants::revoke(&profile()?, revoke).await,
         BackupCommand::Settle(settle) => settle::run(&profile()?, settle).await,
         BackupCommand::Abandon(abandon) => abandon::run(&profile()?, abandon).await,
         BackupCommand::Create(create) => create::create(&agent()?, create).await,
-        BackupCommand::Schedule(schedule) => create::schedule(&agent()?, schedule, global.output).await,
+        BackupCommand::Schedule(args) => schedule::run(&agent()?, args, global.output).await,
         BackupCommand::Init(init) => init::run(&args.agent, init, environment).await,
         BackupCommand::List => inspection::list(&agent()?).await,
         BackupCommand::Show { id } => inspection::show(&agent()?, *id).await,

@@ -70,7 +70,7 @@ fn obstacles(status: &StatusView, conditions: &Conditions) -> Vec<(String, Strin
     // Nor may a warning that only the new nodes give stop it half-way.
     let harmless = [
         "M113", "D208", "L402", "A901", "A904", "A907", "A908", "A909", "B806", "D210", "D211", "J602", "J603", "M116",
-        "M117", "M120", "R307", "B809", "L406", "D213",
+        "M117", "M120", "R307", "B809", "B810", "L406", "D213",
     ];
     let counts = |code: &String| !harmless.contains(&code.as_str()) && !conditions.accept.contains(code);
     let reasons = status.reasons.iter().filter(|reason| counts(&reason.code));

@@ -5,6 +5,7 @@
 #![allow(clippy::disallowed_methods)]
 
 use super::error::{Damage, RepositoryError, Result};
+use super::limits::Room;
 use super::target::{DRAFTS, KEKS, Removal, Stored, Target};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -154,5 +155,14 @@ impl Target for Folder {
 
     fn lock<'a>(&'a self, _: &'a Stored, _: u64) -> BoxFuture<'a, Result<()>> {
         Box::pin(async { Err(no_lock()) })
+    }
+
+    fn room(&self) -> BoxFuture<'_, Result<Option<Room>>> {
+        Box::pin(self.run("", |root, _| {
+            let stat = rustix::fs::statvfs(root)?;
+            let room = Room { total_bytes: stat.f_blocks * stat.f_frsize, free_bytes: stat.f_bavail * stat.f_frsize };
+            // Some file systems in user space report no size.
+            Ok((room.total_bytes > 0).then_some(room))
+        }))
     }
 }

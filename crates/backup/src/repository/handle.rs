@@ -5,7 +5,7 @@ use super::blob_table::Table;
 use super::chain::{self, BackupId, CHAIN, Chain, Link, State, Step, Successor, Summary};
 use super::error::{Damage, Problem, RepositoryError, Result, judged};
 use super::keys::{Keys, PublicKey, from_hex};
-use super::limits::{Fullness, Limits, PACK_BYTES_DEFAULT, PACK_BYTES_MAX};
+use super::limits::{Fullness, Limits, PACK_BYTES_DEFAULT, PACK_BYTES_MAX, Space};
 use super::manifest::{self, MANIFESTS, Manifest};
 use super::pack::{self, Indexes, PACKS, Pack, PackId, RECORD_BYTES};
 use super::signed;
@@ -80,6 +80,13 @@ impl Loaded {
     }
 }
 
+/// Says by the names of manifests whether their backups need one of some packs. A schedule asks after every backup.
+#[derive(Default)]
+pub(super) struct Rotten {
+    pub quarantined: Vec<PackId>,
+    pub verdicts: HashMap<String, bool>,
+}
+
 pub(super) struct Shared {
     pub target: Arc<dyn Target>,
     pub keys: Keys,
@@ -90,6 +97,8 @@ pub(super) struct Shared {
     locked: Mutex<(u64, HashSet<Stored>)>,
     /// What a writer saw at its last commit or refusal.
     fullness: Mutex<Option<Fullness>>,
+    /// Which backups need a pack in quarantine.
+    pub rotten: Mutex<Rotten>,
 }
 
 /// A repository. Clones share what has been read. Any number of processes may use one at once.
@@ -137,6 +146,7 @@ impl Repository {
             packs,
             locked,
             fullness: Mutex::default(),
+            rotten: Mutex::default(),
         }))
     }
 
@@ -256,13 +266,19 @@ impl Repository {
         self.change(record).await.map(drop)
     }
 
+    /// Removes the record of a successor, so that this cluster is backed up again.
+    pub async fn forget_successor(&self, source: ClusterId) -> Result<()> {
+        self.change(|state| state.check_cluster(source).map(|()| state.successor = None)).await.map(drop)
+    }
+
     /// Returns how full the repository was when this process last committed a backup or a copy, or was refused one.
     pub fn fullness(&self) -> Option<Fullness> {
         *held(&self.0.fullness)
     }
 
-    pub(super) fn note_fullness(&self, packs: u64, manifest_bytes: u64, list_bytes: u64) {
-        *held(&self.0.fullness) = Some(Fullness { packs, manifest_bytes, list_bytes, limits: self.0.options.limits });
+    pub(super) fn note_fullness(&self, packs: u64, manifest_bytes: u64, list_bytes: u64, space: Option<Space>) {
+        let limits = self.0.options.limits;
+        *held(&self.0.fullness) = Some(Fullness { packs, manifest_bytes, list_bytes, limits, space });
     }
 
     /// Returns the size at which packs are closed.

@@ -17,6 +17,25 @@ const LIST_BYTES_MAX: u64 = 63 << 20;
 pub const PACK_BYTES_DEFAULT: usize = 16 << 20;
 /// The largest size at which a pack can be closed, in bytes.
 pub const PACK_BYTES_MAX: usize = 256 << 20;
+/// Backups leave one part in so many of a file system free, but at most so many bytes, because a prune must write too.
+const RESERVE_PARTS: u64 = 20;
+const RESERVE_BYTES_MAX: u64 = 1 << 30;
+
+/// The size of the storage that holds a target, and what is left of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Room {
+    /// Its capacity.
+    pub total_bytes: u64,
+    /// What can still be written.
+    pub free_bytes: u64,
+}
+
+impl Room {
+    /// Returns the free bytes that backups and copies may take.
+    pub(super) fn bytes_for_backups(self) -> u64 {
+        self.free_bytes.saturating_sub((self.total_bytes / RESERVE_PARTS).min(RESERVE_BYTES_MAX))
+    }
+}
 
 /// The limits that a repository's writers enforce. Tests lower them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +63,8 @@ pub enum Limit {
     ManifestBytes(u64),
     /// The size of the list of backups.
     ListBytes(u64),
+    /// The space of the file system.
+    Space,
 }
 
 impl Limit {
@@ -58,6 +79,7 @@ impl Limit {
                  full backup (plinth backup create --full) is not much smaller, divide the shards among more agents"
             }
             Limit::ListBytes(_) => "Keep fewer backups: plinth backup prune",
+            Limit::Space => "Free space with plinth backup prune, or enlarge the file system",
         }
     }
 }
@@ -68,9 +90,19 @@ impl fmt::Display for Limit {
             Limit::Packs(max) => write!(f, "it has reached its limit of {max} packs")?,
             Limit::ManifestBytes(max) => write!(f, "the manifest of this backup would have more than {max} bytes")?,
             Limit::ListBytes(max) => write!(f, "its list of backups has reached the limit of {max} bytes")?,
+            Limit::Space => write!(f, "its file system has only the space left that is kept for a prune")?,
         }
         write!(f, ". Its backups can still be restored. {}", self.advice())
     }
+}
+
+/// What a repository has taken of its file system, and what it can still take.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Space {
+    /// The bytes of its packs.
+    pub used_bytes: u64,
+    /// The bytes that backups may add.
+    pub left_bytes: u64,
 }
 
 /// How close a repository is to its limits.
@@ -84,6 +116,8 @@ pub struct Fullness {
     pub list_bytes: u64,
     /// The limits on these three.
     pub limits: Limits,
+    /// Absent if the target does not tell its size.
+    pub space: Option<Space>,
 }
 
 impl Fullness {
@@ -94,7 +128,9 @@ impl Fullness {
     fn nearest(&self) -> (Limit, u8) {
         let percent = |used: u64, max: u64| (used.saturating_mul(100) / max.max(1)).min(100) as u8;
         let Limits { packs_max, manifest_bytes_max, list_bytes_max } = self.limits;
+        let of_space = self.space.map_or(0, |it| percent(it.used_bytes, it.used_bytes + it.left_bytes));
         let shares = [
+            (Limit::Space, of_space),
             (Limit::ListBytes(list_bytes_max), percent(self.list_bytes, list_bytes_max)),
             (Limit::ManifestBytes(manifest_bytes_max), percent(self.manifest_bytes, manifest_bytes_max)),
             (Limit::Packs(packs_max), percent(self.packs, packs_max)),
@@ -116,6 +152,9 @@ impl Fullness {
                 format!("its newest manifest has {} of at most {max} bytes", self.manifest_bytes)
             }
             Limit::ListBytes(max) => format!("its list of backups has {} of at most {max} bytes", self.list_bytes),
+            Limit::Space => {
+                format!("its file system has {} bytes left for backups", self.space.map_or(0, |it| it.left_bytes))
+            }
         };
         let text = format!("The repository is {percent} % full: {used}. Backups stop at 100 %. {}.", limit.advice());
         (percent >= Fullness::WARNING_PERCENT).then_some(text)

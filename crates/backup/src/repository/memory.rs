@@ -2,6 +2,7 @@
 //! can be damaged and disconnected.
 
 use super::error::{Damage, RepositoryError, Result};
+use super::limits::Room;
 use super::target::{Removal, Stored, Target};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -23,6 +24,7 @@ struct Files {
     now_ms: u64,
     changes_left: Option<u64>,
     listed_max: Option<usize>,
+    capacity_bytes: Option<u64>,
     reads: u64,
     read_bytes: u64,
 }
@@ -31,6 +33,12 @@ impl Files {
     fn add(&mut self, name: &str, bytes: Bytes, lock_ms: u64) {
         self.written += 1;
         self.versions.entry(name.into()).or_default().push(Version { id: self.written.to_string(), bytes, lock_ms });
+    }
+
+    fn room(&self) -> Option<Room> {
+        let total_bytes = self.capacity_bytes?;
+        let used_bytes = self.versions.values().flatten().map(|version| version.bytes.len() as u64).sum();
+        Some(Room { total_bytes, free_bytes: total_bytes.saturating_sub(used_bytes) })
     }
 
     fn find(&mut self, file: &Stored) -> Result<&mut Version> {
@@ -91,6 +99,11 @@ impl Memory {
         self.held().listed_max = Some(files_max);
     }
 
+    /// Refuses files that would take it past a size, as a disk does.
+    pub fn limit_bytes(&self, capacity_bytes: u64) {
+        self.held().capacity_bytes = Some(capacity_bytes);
+    }
+
     /// Returns how many reads there have been, and their bytes.
     pub fn reads(&self) -> (u64, u64) {
         let held = self.held();
@@ -114,6 +127,9 @@ impl Memory {
 impl Target for Memory {
     fn create<'a>(&'a self, name: &'a str, bytes: Bytes, lock_ms: Option<u64>) -> BoxFuture<'a, Result<bool>> {
         Box::pin(self.run(true, move |held| {
+            if held.room().is_some_and(|room| room.free_bytes < bytes.len() as u64) {
+                return Err(RepositoryError::Unavailable("no space is left".into()));
+            }
             let is_free = held.versions.get(name).is_none_or(Vec::is_empty);
             if is_free {
                 held.add(name, bytes, lock_ms.unwrap_or(0));
@@ -161,5 +177,9 @@ impl Target for Memory {
 
     fn lock<'a>(&'a self, file: &'a Stored, until_ms: u64) -> BoxFuture<'a, Result<()>> {
         Box::pin(self.run(true, move |held| held.find(file).map(|found| found.lock_ms = found.lock_ms.max(until_ms))))
+    }
+
+    fn room(&self) -> BoxFuture<'_, Result<Option<Room>>> {
+        Box::pin(async { Ok(self.held().room()) })
     }
 }

@@ -1,8 +1,8 @@
 //! Pruning: drops the backups that no retention rule keeps, and removes the files that no remaining backup needs.
 //!
-//! A prune first copies the live blobs out of wasteful packs. Then one link of the chain drops backups, points the kept
-//! ones at the copies, and condemns the unused packs. Only condemned packs are removed, so a kill or a race at any step
-//! loses nothing. A purge condemns and removes the files of unused KEK versions in the same way.
+//! One link of the chain first drops backups and condemns the unused packs, which needs almost no room. Then each step copies
+//! the live blobs out of some wasteful packs, and a link points the kept backups at the copies. Only condemned packs are
+//! removed, so a kill or a race at any step loses nothing. A purge condemns and removes the files of unused KEK versions in the same way.
 
 use super::blob_table::{Selection, Table};
 use super::chain::{self, BackupId, Chain, State, Step, Summary};
@@ -12,13 +12,10 @@ use super::keks::CONDEMNED_KEKS_MAX;
 use super::limits::{Limits, PACK_BYTES_DEFAULT};
 use super::manifest::{self, MANIFESTS, MANIFESTS_AT_ONCE};
 use super::pack::{self, PACKS, Pack, PackId};
+use super::retention::Keep;
 use super::target::{DRAFTS, REQUESTS_MAX, Removal, Stored, gather};
 use crate::contents::KekName;
-use plinth_protocol::HybridTime;
-use plinth_protocol::backup::span::SpanName;
-use plinth_protocol::object::lock::DAY_MS;
 use plinth_protocol::wire::Wire;
-use plinth_remote::date_text;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,77 +29,17 @@ const SMALL_SHARE: u64 = 16;
 /// Most links that one prune tries to add. They suffice for the most packs that can be listed.
 const ROUNDS_MAX: usize = 16 * TRIES_MAX;
 
+/// Most bytes that a prune copies before it removes their old packs. Each step writes the changed manifests again.
+const STEP_BYTES_MAX: u64 = 64 << 30;
+/// A step takes at most one part in so many of the free space, and leaves the rest to manifests and backups.
+const STEP_ROOM_PARTS: u64 = 2;
+
 /// The bytes that a condemned pack takes in a link.
 const CONDEMNED_ID_BYTES: u64 = size_of::<PackId>() as u64 + 1;
 /// A link has room for one part in so many beyond a full list of backups, so a prune can always condemn some packs.
 const LIST_SLACK_PARTS: u64 = 128;
 
-/// Names the day, week or month of a time.
-type Period = fn(u64) -> String;
-
-/// Which backups a prune keeps: those that any rule keeps, the newest one, and those that are locked. A kept backup also
-/// keeps [those from before its handovers](Summary::before_handovers), so that its times can be restored in all shards.
-///
-/// Times are those of the backup agent's clock, in UTC. Periods without a backup don't count.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Keep {
-    /// So many of the newest.
-    pub last: usize,
-    /// Those that are younger.
-    pub within: Duration,
-    /// The newest one of each of so many days.
-    pub daily: usize,
-    /// The same for weeks, which begin on Monday.
-    pub weekly: usize,
-    /// The same for months.
-    pub monthly: usize,
-    /// Packs that no backup has used yet are kept for so long: a writer may be at work, or resume.
-    pub unfinished: Duration,
-    /// Rewrites or removes every pack that has a blob which no kept backup uses, so that erased data leaves the repository.
-    /// That includes the packs of unfinished backups. It also removes the KEK versions that no kept backup uses.
-    pub purges: bool,
-}
-
-impl Default for Keep {
-    fn default() -> Self {
-        let unfinished = Duration::from_millis(7 * DAY_MS);
-        Keep { last: 1, within: Duration::ZERO, daily: 0, weekly: 0, monthly: 0, unfinished, purges: false }
-    }
-}
-
-impl Keep {
-    /// Returns why each backup is kept, if it is. They are given oldest first.
-    pub fn reasons(&self, backups: &[Summary], now_ms: u64) -> Vec<Option<&'static str>> {
-        let periods: [(&str, usize, Period); 3] = [
-            ("daily", self.daily, |ms| (ms / DAY_MS).to_string()),
-            // 1970 began on a Thursday.
-            ("weekly", self.weekly, |ms| ((ms / DAY_MS + 3) / 7).to_string()),
-            ("monthly", self.monthly, |ms| date_text(ms)[..7].to_owned()),
-        ];
-        let mut seen: [BTreeSet<String>; 3] = Default::default();
-        let mut reasons = Vec::new();
-        // The ranges of the kept backups, by the start of their full backup.
-        let mut ranges: BTreeMap<HybridTime, Vec<Option<SpanName>>> = BTreeMap::new();
-        for (newer, backup) in backups.iter().rev().enumerate() {
-            let age = Duration::from_millis(now_ms.saturating_sub(backup.created_ms));
-            let mut reason = (newer < self.last.max(1)).then_some("last").or((age < self.within).then_some("within"));
-            for ((name, count, period), seen) in periods.iter().zip(&mut seen) {
-                if seen.len() < *count && seen.insert(period(backup.created_ms)) {
-                    reason = reason.or(Some(name));
-                }
-            }
-            reason = reason.or((backup.lock_ms > Some(now_ms)).then_some("locked"));
-            let later = ranges.entry(backup.earliest).or_default();
-            if !later.contains(&backup.shards) {
-                reason = reason.or((!later.is_empty()).then_some("handover"));
-                later.extend(reason.map(|_| backup.shards));
-            }
-            reasons.push(reason);
-        }
-        reasons.reverse();
-        reasons
-    }
-}
+type Packs = BTreeMap<PackId, Arc<Pack>>;
 
 /// What a prune has done, or would do.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -119,6 +56,14 @@ pub struct Pruned {
     pub unpurged: usize,
     /// After a purge, the remaining files of KEK versions that no backup uses.
     pub unpurged_keks: usize,
+}
+
+impl Pruned {
+    /// Returns the backups that were kept only because of object lock. Their data is not wanted.
+    fn only_locked(&self, keep: &Keep, now_ms: u64) -> BTreeSet<BackupId> {
+        let kept = || self.backups.iter().filter_map(|(backup, reason)| reason.map(|_| backup));
+        &BTreeSet::from_iter(kept().map(|backup| backup.id)) - &BTreeSet::from_iter(keep.wanted(kept(), now_ms))
+    }
 }
 
 /// The blobs and KEK versions that backups use.
@@ -139,7 +84,7 @@ impl Repository {
             match self.prune_from(&chain, keep, dry_run).await {
                 // Another prune may have taken it.
                 Err(error) if error.is_missing() && self.has_moved(&chain).await? => {}
-                Ok(pruned) if keep.purges && !dry_run => return self.with_unpurged(pruned).await,
+                Ok(pruned) if keep.purges && !dry_run => return self.with_unpurged(pruned, keep).await,
                 other => return other,
             }
         }
@@ -148,9 +93,9 @@ impl Repository {
 
     /// Counts the packs and KEK files that a purge has missed: other processes may have used or written them meanwhile, a manifest may have
     /// had no room for their copies, or they may be damaged or locked.
-    async fn with_unpurged(&self, pruned: Pruned) -> Result<Pruned> {
+    async fn with_unpurged(&self, pruned: Pruned, keep: &Keep) -> Result<Pruned> {
         let state = self.chain().await?.state;
-        let used = self.used(&state, &BTreeSet::new()).await?;
+        let used = self.used(&state, &pruned.only_locked(keep, self.now_ms())).await?;
         let mut clean = BTreeSet::new();
         for pack in self.usable_packs(&state).await? {
             clean.extend((live_bytes(&pack, &used.kept)? == pack.blobs_bytes).then_some(pack.id));
@@ -186,11 +131,47 @@ impl Repository {
             }
             return Ok(pruned);
         }
-        self.repack(&chain.state, &wasteful, &used.kept).await?;
+        let (mut left, unused): (Packs, Packs) = wasteful.into_iter().partition(|(id, _)| used.kept.0.contains_key(id));
+        self.let_go(&dropped, &unused, keep, &mut pruned).await?;
+        while !left.is_empty() {
+            // Earlier steps may have pointed backups at further blobs of the packs that are left.
+            let state = self.chain().await?.state;
+            let live = self.used(&state, &dropped).await?.kept;
+            let step = self.next_step(&mut left, &live).await?;
+            self.repack(&state, &step, &live).await?;
+            self.let_go(&dropped, &step, keep, &mut pruned).await?;
+        }
+        Ok(pruned)
+    }
+
+    /// Takes as many packs as there is room to rewrite, and at least one.
+    async fn next_step(&self, left: &mut Packs, live: &Selection) -> Result<Packs> {
+        let room = self.target().room().await?;
+        let bytes_max = room.map_or(u64::MAX, |room| room.free_bytes / STEP_ROOM_PARTS).min(STEP_BYTES_MAX);
+        let mut step = Packs::new();
+        let mut bytes = 0;
+        while let Some(next) = left.first_entry() {
+            bytes += live_bytes(next.get(), live)?;
+            if bytes > bytes_max && !step.is_empty() {
+                break;
+            }
+            step.extend([next.remove_entry()]);
+        }
+        Ok(step)
+    }
+
+    /// Drops backups, points the others away from some packs, and removes what nothing needs then.
+    async fn let_go(
+        &self,
+        dropped: &BTreeSet<BackupId>,
+        wasteful: &Packs,
+        keep: &Keep,
+        pruned: &mut Pruned,
+    ) -> Result<()> {
         // A round is repeated if another process has won the link, or if the link had no room for all unused files.
         for _ in 0..ROUNDS_MAX {
             let chain = self.chain().await?;
-            let mut state = self.state_after(&chain, &dropped, &wasteful, keep).await?;
+            let mut state = self.state_after(&chain, dropped, wasteful, keep).await?;
             let is_complete = limit_condemned(&mut state, &chain.state, &self.0.options.limits)
                 && state.condemned_keks.len() < CONDEMNED_KEKS_MAX;
             let is_same = state == chain.state && chain.problems.is_empty();
@@ -200,7 +181,7 @@ impl Repository {
                 pruned.freed_bytes += freed_bytes;
                 pruned.locked_bytes = locked_bytes;
                 if is_complete || freed_bytes == 0 {
-                    return Ok(pruned);
+                    return Ok(());
                 }
             }
         }
@@ -245,7 +226,7 @@ impl Repository {
         Ok(used)
     }
 
-    async fn repack(&self, state: &State, wasteful: &BTreeMap<PackId, Arc<Pack>>, live: &Selection) -> Result<()> {
+    async fn repack(&self, state: &State, wasteful: &Packs, live: &Selection) -> Result<()> {
         if wasteful.is_empty() {
             return Ok(());
         }
@@ -264,7 +245,7 @@ impl Repository {
         &self,
         chain: &Chain,
         dropped: &BTreeSet<BackupId>,
-        wasteful: &BTreeMap<PackId, Arc<Pack>>,
+        wasteful: &Packs,
         keep: &Keep,
     ) -> Result<State> {
         let mut state = chain.state.clone();
@@ -364,7 +345,7 @@ fn limit_condemned(state: &mut State, before: &State, limits: &Limits) -> bool {
 }
 
 /// Returns a state in which no writer uses these packs.
-fn without(state: &State, packs: &BTreeMap<PackId, Arc<Pack>>) -> State {
+fn without(state: &State, packs: &Packs) -> State {
     State { condemned: state.condemned.iter().chain(packs.keys()).copied().collect(), ..state.clone() }
 }
 
@@ -374,12 +355,7 @@ fn live_bytes(pack: &Pack, live: &Selection) -> Result<u64> {
 
 /// Returns the packs that are used and less than half live, and the small ones if there are many. With `purges`, it
 /// returns every pack that is not wholly live. Even an unused one counts then, or live blobs could be moved onto it.
-fn wasteful(
-    packs: &[Arc<Pack>],
-    live: &Selection,
-    pack_bytes: u64,
-    purges: bool,
-) -> Result<BTreeMap<PackId, Arc<Pack>>> {
+fn wasteful(packs: &[Arc<Pack>], live: &Selection, pack_bytes: u64, purges: bool) -> Result<Packs> {
     let used = || packs.iter().filter(|pack| live.0.contains_key(&pack.id));
     let is_small = |pack: &Pack| pack.file.bytes * SMALL_SHARE < pack_bytes;
     let merges = used().filter(|pack| is_small(pack)).count() >= SMALL_PACKS_MAX;
@@ -395,7 +371,7 @@ fn wasteful(
 }
 
 /// Returns a selection of the same blobs that avoids some packs as far as others have the blobs too.
-fn moved(selection: &Selection, from: &BTreeMap<PackId, Arc<Pack>>, others: &Table) -> Result<Selection> {
+fn moved(selection: &Selection, from: &Packs, others: &Table) -> Result<Selection> {
     let mut moved = selection.clone();
     moved.0.retain(|id, _| !from.contains_key(id));
     for pack in from.values() {

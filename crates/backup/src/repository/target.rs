@@ -1,7 +1,7 @@
 //! The `Target` trait: the storage that holds a repository's files, such as a folder or an S3 bucket.
 
 use super::error::{Damage, RepositoryError, Result, judged};
-use super::limits::MANIFEST_BYTES_MAX;
+use super::limits::{MANIFEST_BYTES_MAX, Room};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
@@ -55,6 +55,11 @@ pub trait Target: Send + Sync + 'static {
 
     /// Locks a version at least until a time.
     fn lock<'a>(&'a self, file: &'a Stored, until_ms: u64) -> BoxFuture<'a, Result<()>>;
+
+    /// Returns its room, if it can tell. S3 has no request for that.
+    fn room(&self) -> BoxFuture<'_, Result<Option<Room>>> {
+        Box::pin(async { Ok(None) })
+    }
 }
 
 /// The versions of each name, oldest first.

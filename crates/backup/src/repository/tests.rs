@@ -4,6 +4,7 @@ mod damage;
 mod format;
 mod limits;
 mod races;
+mod years;
 
 use super::*;
 use crate::contents::{BlobId, Contents, GroupContents, KekName, StripeName};

@@ -1,8 +1,8 @@
 //! Verifying backups: every byte with the backup key, or the signatures with the public key alone.
 
-use super::chain::{BackupId, Chain, Summary};
+use super::chain::{BackupId, Chain, State, Summary};
 use super::error::{Damage, Problem, Result, judged};
-use super::handle::{Repository, TRIES_MAX, contended, read_unnoted_chain};
+use super::handle::{Repository, Rotten, TRIES_MAX, contended, held, read_unnoted_chain};
 use super::keys::PublicKey;
 use super::manifest::{self, MANIFESTS, MANIFESTS_AT_ONCE, Manifest};
 use super::pack::{self, Pack, PackId, key_of};
@@ -58,6 +58,32 @@ struct Checked {
 }
 
 impl Repository {
+    /// Returns the backups that need no pack in quarantine. It reads manifests only while there is such a pack.
+    pub async fn outside_quarantine(&self, state: &State) -> Result<Vec<Summary>> {
+        if state.quarantined.is_empty() {
+            return Ok(state.backups.clone());
+        }
+        let mut rotten = std::mem::take(&mut *held(&self.0.rotten));
+        if rotten.quarantined != state.quarantined {
+            rotten = Rotten { quarantined: state.quarantined.clone(), ..Rotten::default() };
+        }
+        let is_new = |backup: &&Summary| !rotten.verdicts.contains_key(&backup.manifest);
+        let unread = Vec::from_iter(state.backups.iter().filter(is_new).cloned());
+        let listing = self.target().listing(MANIFESTS).await?;
+        for summaries in unread.chunks(MANIFESTS_AT_ONCE) {
+            for (summary, read) in summaries.iter().zip(self.manifests(&listing, summaries).await?) {
+                // A backup whose manifest is refused gets no verdict, and does not count.
+                let Ok(manifest) = read else { continue };
+                let is_rotten = state.quarantined.iter().any(|id| manifest.selection.0.contains_key(id));
+                rotten.verdicts.insert(summary.manifest.clone(), is_rotten);
+            }
+        }
+        let is_sound = |backup: &&Summary| rotten.verdicts.get(&backup.manifest) == Some(&false);
+        let sound = state.backups.iter().filter(is_sound).cloned().collect();
+        *held(&self.0.rotten) = rotten;
+        Ok(sound)
+    }
+
     /// Reads all that one backup needs, or that all do: opens every seal, and recomputes every hash and the Merkle root.
     pub async fn verify(&self, only: Option<BackupId>) -> Result<Verified> {
         for _ in 0..TRIES_MAX {

@@ -7,7 +7,7 @@ use super::handle::{Repository, TRIES_MAX, contended, held};
 use super::keks::{KekOwner, prefix_of};
 use super::key_set::KeySet;
 use super::keys::SEAL_BYTES;
-use super::limits::Limit;
+use super::limits::{Limit, Room, Space};
 use super::manifest::{self, Manifest};
 use super::pack::{
     self, BLOB_BYTES_MAX, BlobKey, OpenPack, Pack, SLOT_BYTES, SLOTS_MAX, Slot, blob_text, is_content, key_of,
@@ -71,6 +71,8 @@ struct Work {
     owners: BTreeMap<KekScope, KekOwner>,
     /// The repository's packs: those that were listed at the start, and those that this writer has begun.
     packs: u64,
+    /// The bytes that it may still add, if they are limited.
+    left_bytes: Option<u64>,
     open: OpenPack,
     /// The budget that the open pack holds.
     permit: Option<OwnedSemaphorePermit>,
@@ -86,6 +88,15 @@ impl Work {
             Ok(bytes) => self.written.stored_bytes += bytes,
             Err(error) => self.failure = self.failure.take().or(Some(error)),
         }
+    }
+
+    /// Counts the bytes of a blob, or refuses it. The writer must then never commit, because the blob is wanted.
+    fn take_space(&mut self, bytes: usize) -> Result<()> {
+        match self.left_bytes.map(|left| left.checked_sub(bytes as u64)) {
+            Some(None) => self.failure = Some(RepositoryError::Full(Limit::Space)),
+            left => self.left_bytes = left.flatten(),
+        }
+        self.check()
     }
 
     fn check(&mut self) -> Result<()> {
@@ -123,7 +134,8 @@ impl Repository {
         let (usable, packs) = self.usable_and_all_packs(state).await?;
         let found = Table::new(usable, None, self.index_folder())?;
         let wanted = Mutex::new(Wanted { kept: vec![0; found.count.div_ceil(8) as usize], added: self.key_set() });
-        let mut work = Work { packs, ..Work::default() };
+        let left_bytes = self.target().room().await?.map(Room::bytes_for_backups);
+        let mut work = Work { packs, left_bytes, ..Work::default() };
         for (name, kek) in self.keks(&state.condemned_keks).await? {
             work.keks.insert(name, kek.key);
             work.owners.entry(name.scope).or_insert(kek.owner);
@@ -144,7 +156,9 @@ impl Repository {
 
     /// Returns a writer for the packs that a prune rewrites. It has no limit, because a full repository must be able to shrink.
     pub(super) async fn repacking_writer(&self, state: &State) -> Result<Writer> {
-        Ok(Writer { packs_max: u64::MAX, ..self.writer_for(state, None).await? })
+        let writer = self.writer_for(state, None).await?;
+        held(&writer.work).left_bytes = None;
+        Ok(Writer { packs_max: u64::MAX, ..writer })
     }
 
     /// Returns an empty set for as many blobs as the repository may have.
@@ -289,6 +303,7 @@ impl Writer {
         if !held(&self.wanted).added.insert(&key)? {
             return Ok(());
         }
+        work.take_space(stored.len() + SEAL_BYTES + SLOT_BYTES)?;
         // A stripe is a little larger than its data. Without the slack, two stripes of 8 MiB would not share a pack of 16 MiB.
         let bytes_max = pack_bytes + pack_bytes / PACK_SLACK_PARTS;
         if work.open.bytes.len() + stored.len() > bytes_max || work.open.slots.len() == SLOTS_MAX {
@@ -315,7 +330,7 @@ impl Writer {
     /// Counts a pack that is about to be begun, or refuses it if the repository is full.
     fn count_new_pack(&self, work: &mut Work) -> Result<()> {
         if work.packs >= self.packs_max {
-            self.repository.note_fullness(work.packs, 0, 0);
+            self.repository.note_fullness(work.packs, 0, 0, None);
             // The blob is wanted and will not be stored, so this writer must never commit.
             work.failure = Some(RepositoryError::Full(Limit::Packs(self.packs_max)));
             return work.check();
@@ -487,6 +502,9 @@ impl Writer {
     ) -> Result<Option<Manifest>> {
         let repository = &self.repository;
         let (usable, packs) = repository.usable_and_all_packs(&chain.state).await?;
+        let used_bytes = usable.iter().map(|pack| pack.file.bytes).sum();
+        let room = repository.target().room().await?;
+        let space = room.map(|room| Space { used_bytes, left_bytes: room.bytes_for_backups() });
         let (mut manifest, mut files) = self.assemble(chain, usable, contents).await?;
         if let Some(original) = original {
             if original.root != manifest.root {
@@ -503,7 +521,7 @@ impl Writer {
             if let Ok((same, file)) = judged(repository.one_manifest(known).await)? {
                 manifest.parent = same.parent;
                 if same == manifest && known.lock_ms >= lock_ms && chain.problems.is_empty() {
-                    repository.note_fullness(packs, file.bytes, list_bytes);
+                    repository.note_fullness(packs, file.bytes, list_bytes, space);
                     return Ok(Some(manifest));
                 }
             }
@@ -511,12 +529,12 @@ impl Writer {
         }
         let list_bytes_max = repository.0.options.limits.list_bytes_max;
         if list_bytes >= list_bytes_max {
-            repository.note_fullness(packs, 0, list_bytes);
+            repository.note_fullness(packs, 0, list_bytes, space);
             return Err(RepositoryError::Full(Limit::ListBytes(list_bytes_max)));
         }
         let written = repository.write_manifest(chain, &manifest, lock_ms).await;
         if let Ok((_, bytes)) | Err(RepositoryError::Full(Limit::ManifestBytes(bytes))) = &written {
-            repository.note_fullness(packs, *bytes, list_bytes);
+            repository.note_fullness(packs, *bytes, list_bytes, space);
         }
         let (summary, bytes) = written?;
         held(&self.work).written.stored_bytes += bytes;

@@ -8,6 +8,7 @@ use super::request::Scope;
 use super::source::as_loss;
 use super::target_cluster::{ask, unexpected};
 use crate::restore_error::{RestoreError, Result, damaged, failed};
+use plinth_iam::directory::Directory;
 use plinth_iam::secret::WrappingKey;
 use plinth_protocol::access::KEY_MS_MAX;
 use plinth_protocol::iam::secrets::split_version;
@@ -18,14 +19,19 @@ use plinth_protocol::meta::{Query, Reply};
 use plinth_protocol::{BucketId, FailureKind, GROUP_SYSTEM};
 use std::collections::{BTreeMap, BTreeSet};
 
-type Entities = BTreeMap<(String, EntityKind, String), Entity>;
+type Place = (String, EntityKind, String);
+type Entities = BTreeMap<Place, Entity>;
+
+/// The keys of the entities that a directory has or has had.
+type Seen = BTreeSet<Place>;
 
 /// Adds a page of the directory; returns where the next one begins.
-fn handle_page(all: &mut Entities, reply: Reply) -> Result<Option<u64>> {
+fn handle_page(all: &mut Entities, seen: &mut Seen, reply: Reply) -> Result<Option<u64>> {
     let Reply::Directory(page) = reply else { return Err(unexpected()) };
     let next = page.rows.last().map(|last| last.number).filter(|_| page.more);
     for DirectoryRow { key, entity, .. } in page.rows {
         let key = (key.account, key.kind, key.name);
+        seen.insert(key.clone());
         match entity {
             Some(entity) => all.insert(key, entity),
             None => all.remove(&key),
@@ -46,16 +52,64 @@ fn of_account<'a>(all: &'a Entities, name: &'a str) -> impl Iterator<Item = (Ent
     own.filter(|(key, _)| is_identity(key.1)).map(move |(_, entity)| (entity.key(name), entity))
 }
 
+/// Returns the limits of an account while it is being restored. It may have had more than its own limits allow.
+fn lifted(limits: &AccountLimits) -> AccountLimits {
+    AccountLimits { buckets: None, directory_bytes: Some(DIRECTORY_BYTES_MAX), ..limits.clone() }
+}
+
+impl AccountPlan {
+    /// Leaves out what an earlier run has written into a new cluster. Any difference there is a newer decision.
+    fn leave_written(&mut self, living: &Entities, seen: &Seen) {
+        let place = (self.name.clone(), EntityKind::Account, String::new());
+        // The root account exists before the restore, with another time.
+        self.is_written =
+            matches!(living.get(&place), Some(Entity::Account(now)) if now.created_ms == self.row.created_ms);
+        self.entities.retain(|entity| {
+            let key = entity.key(&self.name);
+            !self.is_written || !seen.contains(&(key.account, key.kind, key.name))
+        });
+    }
+
+    /// Returns the row with which the account is opened. It lifts no suspension, and takes no revocation of sessions back.
+    fn first_row(&self, now: Option<&AccountRow>) -> AccountRow {
+        if self.row.state == AccountState::Closed {
+            return self.row.clone();
+        }
+        let is_suspended = now.is_some_and(|now| now.state == AccountState::Suspended);
+        AccountRow {
+            state: if is_suspended { AccountState::Suspended } else { self.row.state },
+            limits: lifted(&self.row.limits),
+            revoke_before_ms: self.row.revoke_before_ms.max(now.and_then(|now| now.revoke_before_ms)),
+            ..self.row.clone()
+        }
+    }
+
+    /// Returns the row with the backup's value in each lifted limit that nobody has set since.
+    fn last_row(&self, now: &AccountRow) -> AccountRow {
+        let lifted = lifted(&now.limits);
+        let mut row = now.clone();
+        if row.limits.buckets == lifted.buckets {
+            row.limits.buckets = self.row.limits.buckets;
+        }
+        if row.limits.directory_bytes == lifted.directory_bytes {
+            row.limits.directory_bytes = self.row.limits.directory_bytes;
+        }
+        row
+    }
+}
+
 impl Restore {
     /// Plans the accounts; returns who may use each bucket of the backup.
     pub(super) async fn plan_accounts(&mut self) -> Result<BTreeMap<BucketId, Rights>> {
         let (mut old, mut living, mut next) = (Entities::new(), Entities::new(), Some(0));
         while let Some(after) = next {
-            next = handle_page(&mut old, self.source.rows.ask(&Query::Directory(after))?)?;
+            next = handle_page(&mut old, &mut Seen::new(), self.source.rows.ask(&Query::Directory(after))?)?;
         }
+        let mut seen = Seen::new();
         next = Some(0);
         while let Some(after) = next {
-            next = handle_page(&mut living, ask(&self.target, GROUP_SYSTEM, Query::Directory(after)).await?)?;
+            next =
+                handle_page(&mut living, &mut seen, ask(&self.target, GROUP_SYSTEM, Query::Directory(after)).await?)?;
         }
         let (scope, mut accesses) = (self.request.scope.clone(), BTreeMap::<_, Rights>::new());
         for ((name, ..), entity) in &old {
@@ -74,6 +128,9 @@ impl Restore {
                 }
                 _ => {}
             }
+        }
+        if self.forecast.resumes && matches!(scope, Scope::Cluster { .. }) {
+            self.accounts.iter_mut().for_each(|plan| plan.leave_written(&living, &seen));
         }
         self.forecast.accounts = self.accounts.len() as u64;
         match scope {
@@ -96,7 +153,13 @@ impl Restore {
     }
 
     async fn plan_account(&mut self, name: &str, row: &AccountRow, old: &Entities, living: &Entities) -> Result<()> {
-        let mut plan = AccountPlan { name: name.into(), row: row.clone(), entities: Vec::new(), newer: Vec::new() };
+        let mut plan = AccountPlan {
+            name: name.into(),
+            row: row.clone(),
+            entities: Vec::new(),
+            newer: Vec::new(),
+            is_written: false,
+        };
         let is_alone = matches!(self.request.scope, Scope::Account(_));
         match living.get(&(name.into(), EntityKind::Account, String::new())) {
             Some(Entity::Account(AccountRow { state: AccountState::Closed, .. })) if is_alone => {
@@ -105,8 +168,11 @@ impl Restore {
             }
             Some(Entity::Account(AccountRow { state: AccountState::Closed, .. })) => return Ok(()),
             Some(Entity::Account(now)) if is_alone => {
-                // A restore takes no revocation of sessions back.
-                plan.row.revoke_before_ms = plan.row.revoke_before_ms.max(now.revoke_before_ms);
+                if now.state == AccountState::Suspended {
+                    self.forecast
+                        .notes
+                        .push(format!("the account {name} stays suspended: plinth account resume {name}"));
+                }
                 self.forecast.over = (!self.forecast.resumes).then(|| name.into());
             }
             _ => {}
@@ -157,16 +223,21 @@ impl Restore {
         self.target.change_directory(account, |_| Ok::<_, RestoreError>((edits.clone(), ()))).await
     }
 
-    /// Writes an account with all its identities. It may have had more than its limits allow, so these wait.
-    pub(super) async fn open_account(&self, plan: &AccountPlan) -> Result<()> {
-        let limits =
-            AccountLimits { buckets: None, directory_bytes: Some(DIRECTORY_BYTES_MAX), ..plan.row.limits.clone() };
-        let row = if plan.row.state == AccountState::Closed {
-            plan.row.clone()
-        } else {
-            AccountRow { limits, ..plan.row.clone() }
+    /// Replaces the row of an account by one that is made from the present one.
+    async fn change_row(&self, name: &str, change: impl Fn(Option<&AccountRow>) -> Option<AccountRow>) -> Result<()> {
+        let decide = |directory: &Directory| {
+            let now = directory.account(name).map(|account| &account.row);
+            let row = change(now).filter(|row| Some(row) != now);
+            Result::Ok((Vec::from_iter(row.map(|row| Edit::Put(Entity::Account(row)))), ()))
         };
-        self.edit(&plan.name, vec![Edit::Put(Entity::Account(row))]).await?;
+        self.target.change_directory(name, decide).await
+    }
+
+    /// Writes an account with all its identities.
+    pub(super) async fn open_account(&self, plan: &AccountPlan) -> Result<()> {
+        if !plan.is_written {
+            self.change_row(&plan.name, |now| Some(plan.first_row(now))).await?;
+        }
         let mut edits = Vec::new();
         for mut entity in plan.entities.clone() {
             for secret in entity.secrets_mut() {
@@ -188,10 +259,9 @@ impl Restore {
         Ok(())
     }
 
+    /// Gives an account the limits that were lifted for the restore.
     pub(super) async fn finish_account(&self, plan: &AccountPlan) -> Result<()> {
-        match plan.row.state {
-            AccountState::Closed => Ok(()),
-            _ => self.edit(&plan.name, vec![Edit::Put(Entity::Account(plan.row.clone()))]).await,
-        }
+        let is_open = |now: &&AccountRow| now.state != AccountState::Closed;
+        self.change_row(&plan.name, |now| now.filter(is_open).map(|now| plan.last_row(now))).await
     }
 }

@@ -124,13 +124,16 @@ impl Restore {
         accepted(self.target.configure_bucket(bucket, change).await?).map(drop)
     }
 
-    /// Gives a bucket the rest of its configuration. Versioning and object lock of a living one stay as they are.
+    /// Gives a bucket the rest of its configuration. Versioning and object lock of a living one stay as they are, and so does
+    /// what clients have set since the restore has created the bucket, or has deleted its lifecycle rules.
     pub(super) async fn finish_bucket(&self, plan: &BucketPlan) -> Result<()> {
         if !self.configures(plan) || self.request.sample_seed.is_some() {
             return Ok(());
         }
         let bucket = self.target.bucket_now(&plan.name).await?.ok_or_else(unexpected)?;
         let mut wanted = self.source.rows.documents(&plan.source)?;
+        wanted.retain(|it| plan.is_over || !is_passive(it.name.kind));
+        let is_newer = |kind| !plan.is_over || kind == DocumentKind::Lifecycle;
         for &kind in &bucket.documents {
             let mut from = Some(DocumentName { kind, id: String::new() });
             while let Some(first) = from.take() {
@@ -140,8 +143,9 @@ impl Restore {
                 from = last.map(|last| DocumentName { kind, id: format!("{}\0", last.name.id) });
                 for has in page.documents {
                     match wanted.iter().position(|it| it.name == has.name) {
-                        Some(at) if wanted[at] == has => drop(wanted.swap_remove(at)),
+                        Some(at) if wanted[at] == has || is_newer(kind) => drop(wanted.swap_remove(at)),
                         Some(_) => {}
+                        None if is_newer(kind) => {}
                         None => self.configure(&bucket, BucketChange::DeleteDocument(has.name)).await?,
                     }
                 }
@@ -154,13 +158,15 @@ impl Restore {
             return Ok(());
         }
         let (old, now) = (plan.source.rules(), bucket.rules());
-        if old.notifications != now.notifications {
+        if old.notifications != now.notifications && (plan.is_over || now.notifications.is_none()) {
             let none = || Notifications { bucket: plan.name.clone(), account: plan.owner.clone(), rules: Vec::new() };
             let notifications = old.notifications.as_deref().cloned().unwrap_or_else(none);
             self.configure(&bucket, BucketChange::Notifications(notifications)).await?;
         }
         let replication = owners_replication(old);
-        if replication != owners_replication(now) && now.versioning == Some(Versioning::Enabled) {
+        let present = owners_replication(now);
+        if replication != present && (plan.is_over || present.is_none()) && now.versioning == Some(Versioning::Enabled)
+        {
             let change = replication.map_or(ReplicationChange::Remove, ReplicationChange::Configure);
             self.configure(&bucket, BucketChange::Replication(change)).await?;
         }

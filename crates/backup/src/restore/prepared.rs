@@ -53,6 +53,8 @@ pub(super) struct AccountPlan {
     pub(super) entities: Vec<Entity>,
     /// What the living account has and the backup lacks.
     pub(super) newer: Vec<Edit>,
+    /// An earlier run has written its row.
+    pub(super) is_written: bool,
 }
 
 /// Who may use a bucket of the backup.

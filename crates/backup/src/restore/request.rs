@@ -139,6 +139,8 @@ pub struct Progress {
     pub removed: Count,
     /// The Iceberg tables among them that a catalog may still name, each as `BUCKET/FOLDER/`.
     pub removed_tables: Mutex<Vec<String>>,
+    /// Why the repository could not record that the target replaces its cluster.
+    pub unrecorded: OnceLock<String>,
     /// Set when this agent has done its part of a joint restore. The restore as a whole may be unfinished.
     pub joint: OnceLock<JointOutcome>,
 }

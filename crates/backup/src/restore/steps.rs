@@ -5,7 +5,7 @@ use super::prepared::{BucketPlan, Restore};
 use super::request::{Forecast, Progress, RestoreRequest, Scope};
 use super::target_cluster::{accepted, ask, commit, unexpected, with_tries};
 use crate::replay::Scratch;
-use crate::repository::Repository;
+use crate::repository::{Repository, RepositoryError};
 use crate::restore_error::{RestoreError, Result, failed};
 use plinth_client::Client;
 use plinth_protocol::meta::{ImportCommand, Outcome, Query, RestoreRow};
@@ -82,8 +82,7 @@ impl Restore {
             }
         };
         if record.succeeds.is_some() {
-            let map = target.map();
-            self.repository.record_successor(map.cluster, &map.name, self.backup.id).await?;
+            self.record_successor().await?;
         }
         // What clients have written since the first try stays.
         let over = if self.forecast.resumes { record.began } else { now };
@@ -94,6 +93,18 @@ impl Restore {
         let opened = self.open(&record, false).await?;
         self.copy_all(&opened, record.began, over).await?;
         self.finish_alone(&record, &opened).await
+    }
+
+    /// Records in the repository that the target replaces its cluster. A repository that is full or read-only stops no restore.
+    async fn record_successor(&self) -> Result<()> {
+        let map = self.target.map();
+        match self.repository.record_successor(map.cluster, &map.name, self.backup.id).await {
+            Err(error @ (RepositoryError::Denied(_) | RepositoryError::Unavailable(_))) => {
+                self.progress.unrecorded.get_or_init(|| error.to_string());
+                Ok(())
+            }
+            recorded => Ok(recorded?),
+        }
     }
 
     /// Writes the accounts and opens the buckets. Returns each bucket's row in the target. With `is_opened`, another

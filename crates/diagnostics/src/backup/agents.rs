@@ -303,6 +303,10 @@ impl Agent {
             warn("B804", format!("no drill of {name} has passed since {}", date(drilled)), "drill");
         }
         found.extend(self.fullness_warning());
+        if let Some(steps) = row.repository.as_ref().and_then(|report| report.routine_failure.as_ref()) {
+            let text = format!("the routine of backup agent {name} has failed: {}", steps.escape_debug());
+            found.push(("B810", text, format!("on {name}: read the output of plinth backup schedule")));
+        }
         found
     }
 
@@ -434,11 +438,8 @@ pub(crate) mod tests {
             let mut row = group(100, |_| ()).rows.remove(0);
             row.grant.domain = NodeId(domain);
             row.grant.shards = Some(range.parse().unwrap());
-            row.repository = Some(RepositoryReport {
-                is_encrypted: None,
-                periods: saved.iter().map(period).collect(),
-                used_percent: None,
-            });
+            row.repository =
+                Some(RepositoryReport { periods: saved.iter().map(period).collect(), ..Default::default() });
             row
         };
         let answer = |id: u64| {
@@ -477,7 +478,7 @@ pub(crate) mod tests {
     #[test]
     fn a_repository_is_warned_of_from_three_quarters_of_a_limit() {
         let texts = |percent| {
-            let report = RepositoryReport { is_encrypted: None, periods: Vec::new(), used_percent: Some(percent) };
+            let report = RepositoryReport { used_percent: Some(percent), ..Default::default() };
             let agents = join(&[group(100, |row| row.repository = Some(report))], at(101));
             Vec::from_iter(agents[0].warnings().into_iter().map(|(code, text, _)| format!("{code} {text}")))
         };

@@ -18,7 +18,7 @@ use std::sync::Arc;
 pub struct AgentArgs {
     /// The backup agent's settings [default: backup.toml beside the default profile].
     #[arg(long, global = true, env = "PLINTH_BACKUP", value_name = "FILE")]
-    pub settings: Option<PathBuf>,
+    pub settings: Vec<PathBuf>,
     /// A repository of the settings [default: the first].
     #[arg(long, global = true, value_name = "NAME")]
     pub repository: Option<String>,
@@ -31,7 +31,10 @@ pub struct AgentArgs {
 impl AgentArgs {
     /// Returns the settings file.
     pub fn file(&self, environment: &[(String, String)]) -> PathBuf {
-        self.settings.clone().unwrap_or_else(|| Profile::default_file(environment).with_file_name("backup.toml"))
+        self.settings
+            .first()
+            .cloned()
+            .unwrap_or_else(|| Profile::default_file(environment).with_file_name("backup.toml"))
     }
 
     /// Reads the settings.
@@ -68,6 +71,18 @@ impl Agent {
         let settings = args.read(environment)?;
         let section = settings.repository(args.repository.as_deref())?.clone();
         Ok(Agent { key: read_key(&settings.key_file)?, settings, section, skip_damaged: args.skip_damaged })
+    }
+
+    /// Reads the settings and the key of each agent that the command line names, and returns each with its file.
+    pub(super) fn load_each(
+        args: &AgentArgs,
+        environment: &[(String, String)],
+    ) -> Result<Vec<(PathBuf, Agent)>, Error> {
+        let load = |file: &PathBuf| {
+            let named = AgentArgs { settings: vec![file.clone()], ..args.clone() };
+            Ok((file.clone(), Agent::load(&named, environment)?))
+        };
+        args.settings.iter().map(load).collect()
     }
 
     /// Opens the repository that the command line names.

@@ -9,18 +9,20 @@ use super::settings::{RepositorySection, invalid};
 use clap::Args;
 use plinth_admin::columns::table;
 use plinth_admin::report::Report;
-use plinth_backup::repository::{BackupId, Summary};
+use plinth_backup::repository::{BackupId, Keep, Repository, Summary};
 use plinth_diagnostics::error::{Error, Exit};
 use plinth_diagnostics::wording::{bytes_text, time_text};
 use plinth_local::quantities::duration;
 use plinth_node::clock;
+use plinth_protocol::object::lock::DAY_MS;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// What `plinth backup copy` is told.
 #[derive(Debug, Args)]
 pub struct CopyArgs {
-    /// The backup [default: the newest]. If its agent has handed shards over, the last backup with those shards is copied too.
+    /// The backup [default: the newest]. If its agent has handed shards over, the last backup with those shards is copied too. The newest
+    /// backup of a range comes with those that restore the last two midnights in UTC, which all agents have in common.
     id: Option<BackupId>,
     /// All backups.
     #[arg(long, conflicts_with = "id")]
@@ -42,7 +44,11 @@ pub struct CopiesArgs {
 }
 
 pub(super) async fn copy(agent: &Agent, args: &CopyArgs) -> Result<Report, Error> {
-    let named = AgentArgs { settings: args.to_settings.clone(), repository: None, skip_damaged: agent.skip_damaged };
+    let named = AgentArgs {
+        settings: Vec::from_iter(args.to_settings.clone()),
+        repository: None,
+        skip_damaged: agent.skip_damaged,
+    };
     let other = args.to_settings.is_some().then(|| Agent::load(&named, &[])).transpose()?;
     let receiver = other.as_ref().unwrap_or(agent);
     let section = receiver.settings.repository(Some(&args.to))?;
@@ -51,24 +57,52 @@ pub(super) async fn copy(agent: &Agent, args: &CopyArgs) -> Result<Report, Error
     }
     let (from, to) = (agent.repository().await?, receiver.open(section).await?);
     let state = from.state().await.map_err(repository_error)?;
-    let backups = match args.all {
-        true => Vec::from_iter(&state.backups),
-        false => {
-            let backup = chosen(&state, args.id)?;
-            backup.before_handovers(&state.backups).into_iter().rev().chain([backup]).collect()
+    let backups = match (args.all, args.id) {
+        (true, _) => state.backups.iter().map(|backup| backup.id).collect(),
+        (false, id) => {
+            let backup = chosen(&state, id)?;
+            let with_midnights = Keep { step: Duration::from_millis(DAY_MS), ..Keep::default() };
+            match id {
+                None => with_midnights.wanted(&state.backups, clock::wall_clock_ms()),
+                Some(_) => {
+                    backup.before_handovers(&state.backups).into_iter().rev().chain([backup]).map(|it| it.id).collect()
+                }
+            }
         }
     };
-    for backup in &backups {
-        section.check_place(from.backup(backup.id).await.map_err(repository_error)?.contents.location.as_ref())?;
+    copy_these(agent, &from, section, &to, &backups).await
+}
+
+/// Copies the backups that the rules want, and that a repository lacks or has only with damage.
+pub(super) async fn copy_wanted(agent: &Agent, section: &RepositorySection, keep: &Keep) -> Result<Report, Error> {
+    let sound = async |repository: &Repository| repository.outside_quarantine(&repository.state().await?).await;
+    let from = agent.repository().await?;
+    let to = agent.open(section).await?;
+    let present = BTreeSet::from_iter(sound(&to).await.map_err(repository_error)?.iter().map(|backup| backup.id));
+    let mut wanted = keep.wanted(&sound(&from).await.map_err(repository_error)?, clock::wall_clock_ms());
+    wanted.retain(|id| !present.contains(id));
+    copy_these(agent, &from, section, &to, &wanted).await
+}
+
+/// Copies backups, which are given oldest first.
+async fn copy_these(
+    agent: &Agent,
+    from: &Repository,
+    section: &RepositorySection,
+    to: &Repository,
+    backups: &[BackupId],
+) -> Result<Report, Error> {
+    for &id in backups {
+        section.check_place(from.backup(id).await.map_err(repository_error)?.contents.location.as_ref())?;
     }
     let (mut rows, mut items) = (Vec::new(), Vec::new());
     let mut has_warned = false;
     // The newest first: it matters most if the rest fails.
-    for backup in backups.iter().rev() {
-        let copied = from.copy(backup.id, &to).await.map_err(repository_error)?;
+    for &id in backups.iter().rev() {
+        let copied = from.copy(id, to).await.map_err(repository_error)?;
         // The cluster does not know this repository, so `plinth status` can't warn of it.
         if !has_warned && let Some(warning) = to.fullness().and_then(|fullness| fullness.warning()) {
-            eprintln!("backup: {}: {warning}", args.to);
+            eprintln!("backup: {}: {warning}", section.name);
             has_warned = true;
         }
         let (root, bytes) = (plinth_sigv4::hex(&copied.manifest.root), copied.written.stored_bytes);
@@ -79,7 +113,7 @@ pub(super) async fn copy(agent: &Agent, args: &CopyArgs) -> Result<Report, Error
         });
         rows.push(vec![copied.manifest.id.to_string(), bytes_text(bytes), root]);
     }
-    let answer = answers::BackupCopy { from: agent.section.name.clone(), to: args.to.clone(), items };
+    let answer = answers::BackupCopy { from: agent.section.name.clone(), to: section.name.clone(), items };
     Ok(Report::of(answer, table(&["BACKUP", "MOVED", "ROOT"], &rows)))
 }
 
@@ -146,6 +180,12 @@ pub(super) async fn catalogue(agent: &Agent, args: &CopiesArgs) -> Result<Report
     let age = |backup: &Summary| Duration::from_millis(clock::wall_clock_ms().saturating_sub(backup.created_ms));
     let is_met = safe.is_some_and(|backup| age(backup) <= args.within);
     let verdict = match safe {
+        Some(backup @ Summary { shards: Some(shards), .. }) if is_met => format!(
+            "3-2-1 is met for the shards {shards} by {} of {}. To check the whole cluster, compare the copies of all agents \
+             with plinth backup coverage.",
+            backup.id,
+            time_text(backup.created_ms)
+        ),
         Some(backup) if is_met => format!("3-2-1 is met by {} of {}.", backup.id, time_text(backup.created_ms)),
         Some(backup) => format!("3-2-1 is NOT met since {}. See plinth backup copy.", time_text(backup.created_ms)),
         None => "3-2-1 is NOT met by any backup. See plinth backup init and plinth backup copy.".into(),

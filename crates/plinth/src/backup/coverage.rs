@@ -26,7 +26,12 @@ pub struct CoverageArgs {
 /// Describes the agent's own repository, or compares the descriptions in some files.
 pub async fn run(named: &AgentArgs, args: &CoverageArgs, environment: &[(String, String)]) -> Result<Report, Error> {
     let mut repositories = Vec::new();
-    if args.files.is_empty() {
+    let has_several = named.settings.len() > 1;
+    if has_several {
+        for (file, agent) in Agent::load_each(named, environment)? {
+            repositories.push(CoveredRepository { repository: file.display().to_string(), ..describe(&agent).await? });
+        }
+    } else if args.files.is_empty() {
         repositories.push(describe(&Agent::load(named, environment)?).await?);
     }
     for file in &args.files {
@@ -34,7 +39,7 @@ pub async fn run(named: &AgentArgs, args: &CoverageArgs, environment: &[(String,
         let named = |it: CoveredRepository| CoveredRepository { repository: file.display().to_string(), ..it };
         repositories.extend(read(file)?.into_iter().map(named));
     }
-    compare(repositories, args.files.is_empty())
+    compare(repositories, args.files.is_empty() && !has_several)
 }
 
 async fn describe(agent: &Agent) -> Result<CoveredRepository, Error> {

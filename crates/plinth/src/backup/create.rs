@@ -1,19 +1,16 @@
-//! `plinth backup create` and `schedule`: make one backup of the source cluster, or make backups periodically.
+//! `plinth backup create`: makes one backup of the source cluster.
 
 use super::agent::{Agent, repository_error};
 use super::answers;
 use super::settings::invalid;
-use crate::output::OutputFormat;
 use clap::Args;
 use plinth_admin::health::requests::bytes_a_second;
 use plinth_admin::report::Report;
 use plinth_backup::pull::{Progress, PullError, PullOptions, Pulled, pull_with_progress};
 use plinth_backup::repository::{Fullness, Repository};
-use plinth_backup::schedule::{Schedule, Turn};
 use plinth_client::Client;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit, file_error};
 use plinth_diagnostics::wording::{bytes_text, time_text};
-use plinth_local::quantities::duration;
 use plinth_protocol::Role;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -33,36 +30,12 @@ pub struct CreateArgs {
     /// Make a full backup although the cluster does not know of the last one, because that one was forged.
     #[arg(long)]
     anew: bool,
+    /// Back the cluster up again although a restore has replaced it, because that was a rehearsal.
+    #[arg(long)]
+    not_replaced: bool,
     /// Most bytes a second to read from the cluster, such as 100MiB.
     #[arg(long, value_name = "SIZE", value_parser = bytes_a_second)]
     rate: Option<u64>,
-}
-
-/// What `plinth backup schedule` is told.
-#[derive(Debug, Args)]
-pub struct ScheduleArgs {
-    /// How often a backup begins.
-    #[arg(long, value_name = "TIME", value_parser = period, default_value = "5m")]
-    every: Duration,
-    /// How often it is a full one.
-    #[arg(long, value_name = "TIME", value_parser = period, default_value = "7d")]
-    full_every: Duration,
-    /// How often a drill is made, beside the backups.
-    #[arg(long, value_name = "TIME", value_parser = period, default_value = "7d")]
-    drill_every: Duration,
-    /// Makes no drills.
-    #[arg(long, conflicts_with = "drill_every")]
-    no_drills: bool,
-    /// Most bytes a second to read from the cluster, such as 100MiB.
-    #[arg(long, value_name = "SIZE", value_parser = bytes_a_second)]
-    rate: Option<u64>,
-}
-
-fn period(text: &str) -> Result<Duration, String> {
-    let year = Duration::from_secs(366 * 24 * 3600);
-    Some(duration(text)?)
-        .filter(|span| !span.is_zero() && *span <= year)
-        .ok_or_else(|| "expected a time from 1s to 366d".into())
 }
 
 pub(super) fn pull_error(error: PullError) -> Error {
@@ -80,7 +53,7 @@ pub(super) async fn connect(agent: &Agent) -> Result<Client, Error> {
 }
 
 /// Refuses a repository that stands where the source's data may not go, and tells the source.
-async fn check_place(agent: &Agent, client: &Client) -> Result<(), Error> {
+pub(super) async fn check_place(agent: &Agent, client: &Client) -> Result<(), Error> {
     let judged = agent.section.check_place(Some(&client.location().await?));
     if judged.is_err() {
         // The error below says more than this one could.
@@ -90,7 +63,7 @@ async fn check_place(agent: &Agent, client: &Client) -> Result<(), Error> {
 }
 
 /// Opens the repository, or tells the source that there will be no backup.
-async fn open(agent: &Agent, client: &Client) -> Result<Repository, Error> {
+pub(super) async fn open(agent: &Agent, client: &Client) -> Result<Repository, Error> {
     let opened = agent.repository().await;
     if let Err(error) = &opened {
         // The error below says more than this one could.
@@ -102,7 +75,7 @@ async fn open(agent: &Agent, client: &Client) -> Result<Repository, Error> {
 /// Waits until no other process of this domain pulls: each would confirm what the other still needs. The lock ends with the file.
 // A lock needs the open file.
 #[allow(clippy::disallowed_methods, clippy::disallowed_types)]
-async fn alone(agent: &Agent) -> Result<std::fs::File, Error> {
+pub(super) async fn alone(agent: &Agent) -> Result<std::fs::File, Error> {
     let (folder, path) = (&agent.settings.state, agent.settings.state.join("pull.lock"));
     let file = std::fs::create_dir_all(folder).and_then(|()| std::fs::File::create(&path));
     let (file, mut is_told) = (file.map_err(|error| file_error(&path, error))?, false);
@@ -124,7 +97,11 @@ pub async fn create(agent: &Agent, args: &CreateArgs) -> Result<Report, Error> {
     let client = connect(agent).await?;
     check_place(agent, &client).await?;
     let options = PullOptions { is_full: args.full, is_anew: args.anew, bytes_per_s: args.rate, is_encrypted: None };
-    back_up(agent, &client, &open(agent, &client).await?, options).await
+    let repository = open(agent, &client).await?;
+    if args.not_replaced {
+        repository.forget_successor(client.map().cluster).await.map_err(repository_error)?;
+    }
+    Ok(back_up(agent, &client, &repository, options).await?.untyped())
 }
 
 fn progress_text(done: &Progress) -> String {
@@ -138,12 +115,12 @@ fn progress_text(done: &Progress) -> String {
     format!("{} rows ({rows}) read, {} stripes ({copied}) copied, {kept} were there already", done.rows, done.stripes)
 }
 
-async fn back_up(
+pub(super) async fn back_up(
     agent: &Agent,
     client: &Client,
     repository: &Repository,
     options: PullOptions,
-) -> Result<Report, Error> {
+) -> Result<Report<answers::BackupCreated>, Error> {
     let keys = [&agent.settings.key_file].into_iter().chain(&agent.settings.source);
     let options = PullOptions { is_encrypted: Some(plinth_node::compliance::are_encrypted(keys)), ..options };
     let (progress, began) = (watch::Sender::default(), Instant::now());
@@ -176,7 +153,7 @@ fn notes(done: &Progress) -> String {
     text
 }
 
-fn report(pulled: &Pulled, fullness: Option<Fullness>, took: Duration) -> Report {
+fn report(pulled: &Pulled, fullness: Option<Fullness>, took: Duration) -> Report<answers::BackupCreated> {
     let Pulled { manifest, why_full, gap_from, progress: done } = pulled;
     let (contents, seconds) = (&manifest.contents, took.as_secs_f64());
     let earliest = contents.calendar.date_ms(contents.earliest);
@@ -228,54 +205,5 @@ fn report(pulled: &Pulled, fullness: Option<Fullness>, took: Duration) -> Report
         repository_used_percent: fullness.map(|fullness| fullness.percent()),
         seconds,
     };
-    Report { exit: if lost > 0 { Exit::Partial } else { Exit::Done }, ..Report::of(answer, text) }
-}
-
-/// Prints what one turn of a schedule has come to.
-fn print(outcome: &Result<Report, Error>, output: OutputFormat) {
-    // A reader that has gone is no reason to stop backing up.
-    match outcome {
-        Ok(report) => drop(crate::output::print_one_of_many(report, output)),
-        Err(error) => crate::output::print_error(error, output),
-    }
-}
-
-/// Backs up until SIGTERM or Ctrl-C, or until a failure that no later try can mend.
-pub async fn schedule(agent: &Agent, args: &ScheduleArgs, output: OutputFormat) -> Result<Report, Error> {
-    tokio::select! {
-        error = keep_backing_up(agent, args, output) => Err(error),
-        () = super::drill::keep_drilling(agent, args.drill_every, args.every, |outcome| print(outcome, output)), if !args.no_drills => {
-            Ok(Report::printed(Exit::Done))
-        }
-        signal = crate::process::wait_for_signal() => signal.map(|()| Report::printed(Exit::Done)),
-    }
-}
-
-async fn keep_backing_up(agent: &Agent, args: &ScheduleArgs, output: OutputFormat) -> Error {
-    let schedule = Schedule { every: args.every, full_every: args.full_every, bytes_per_s: args.rate };
-    let mut repository = None;
-    let turn = async || match take_turn(agent, &schedule, &mut repository).await {
-        Err(error) if is_final(&error) => Turn::Final(error),
-        outcome => {
-            print(&outcome, output);
-            if outcome.is_ok() { Turn::Done } else { Turn::Failed }
-        }
-    };
-    schedule.run(turn).await
-}
-
-fn is_final(error: &Error) -> bool {
-    error.exit() == Exit::Usage || matches!(error.code, ErrorCode::SourceWentBack | ErrorCode::ClusterSucceeded)
-}
-
-/// It connects anew each time, and so uses a certificate that was renewed. The repository stays open: it remembers its packs.
-async fn take_turn(agent: &Agent, schedule: &Schedule, repository: &mut Option<Repository>) -> Result<Report, Error> {
-    let _alone = alone(agent).await?;
-    let client = connect(agent).await?;
-    check_place(agent, &client).await?;
-    let repository = match repository {
-        Some(open) => open,
-        None => repository.insert(open(agent, &client).await?),
-    };
-    back_up(agent, &client, repository, schedule.next_backup(repository).await).await
+    Report { exit: if lost > 0 { Exit::Partial } else { Exit::Done }, ..Report::done(answer, text) }
 }

@@ -162,7 +162,13 @@ async fn is_due(agent: &Agent, every: Duration) -> Result<bool, Error> {
 
 /// Makes a drill whenever one is due, until Ctrl-C. The source remembers the last one, so a restart changes nothing. A
 /// source that lies can't put them off for longer than `every`.
-pub async fn keep_drilling(agent: &Agent, every: Duration, pause: Duration, print: impl Fn(&Result<Report, Error>)) {
+pub async fn keep_drilling(
+    agent: &Agent,
+    every: Duration,
+    pause: Duration,
+    pruning: &tokio::sync::Mutex<()>,
+    print: impl Fn(&Result<Report, Error>),
+) {
     let mut last = Instant::now();
     loop {
         tokio::time::sleep(pause.min(every)).await;
@@ -170,7 +176,10 @@ pub async fn keep_drilling(agent: &Agent, every: Duration, pause: Duration, prin
         if last.elapsed() < every && !is_due(agent, every).await.unwrap_or(false) {
             continue;
         }
-        let outcome = Box::pin(run(agent, &DrillArgs::default())).await;
+        let outcome = {
+            let _no_prune = pruning.lock().await;
+            Box::pin(run(agent, &DrillArgs::default())).await
+        };
         if outcome.as_ref().is_err_and(|error| error.code == ErrorCode::Interrupted) {
             return;
         }

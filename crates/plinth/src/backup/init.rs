@@ -120,7 +120,7 @@ impl InitArgs {
             // Two agents in one folder would take each other's notes of their repositories for signs of a rollback.
             let state = format!("{}-state", file.file_stem().unwrap_or_default().to_string_lossy()).into();
             let repositories = Vec::new();
-            return toml_text(&Settings { key_file, source, state, allowed_places: None, repositories });
+            return toml_text(&Settings { key_file, source, state, allowed_places: None, routine: None, repositories });
         }
         if self.source.is_some() || self.key_file.is_some() {
             let advice = "change them there, or name new settings by --settings FILE, as another cluster needs";

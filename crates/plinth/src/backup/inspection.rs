@@ -2,11 +2,14 @@
 
 use super::agent::{Agent, AgentArgs, repository_error};
 use super::answers;
+use super::create::{connect, pull_error};
+use super::settings::RepositorySection;
 use clap::Args;
 use plinth_admin::columns::table;
 use plinth_admin::report::Report;
+use plinth_backup::pull::report_quarantine;
 use plinth_backup::repository::calendar_of;
-use plinth_backup::repository::{BackupId, Folder, PublicKey, State, Summary, Verified, verify_signatures};
+use plinth_backup::repository::{BackupId, Folder, PublicKey, Repository, State, Summary, Verified, verify_signatures};
 use plinth_backup::seals::verify_seals;
 use plinth_diagnostics::answer::Time;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit};
@@ -147,10 +150,20 @@ pub(super) async fn verify(
         )
         .untyped());
     }
-    let repository = Agent::load(named, environment)?.repository().await?;
+    let agent = Agent::load(named, environment)?;
+    verify_all(&agent, &agent.section, args.id).await
+}
+
+/// Reads all that one backup of a repository needs, or that all do, and puts damaged packs into quarantine.
+pub(super) async fn verify_all(
+    agent: &Agent,
+    section: &RepositorySection,
+    id: Option<BackupId>,
+) -> Result<Report, Error> {
+    let repository = agent.open(section).await?;
     // A repository without a backup does not pass.
-    chosen(&repository.state().await.map_err(repository_error)?, args.id)?;
-    let mut verified = repository.verify(args.id).await.map_err(repository_error)?;
+    chosen(&repository.state().await.map_err(repository_error)?, id)?;
+    let mut verified = repository.verify(id).await.map_err(repository_error)?;
     let opened = verify_seals(&repository, &mut verified).await.map_err(repository_error)?;
     let remedy = "Repair them from a sound copy with plinth backup copy --all, or make a new backup.";
     let end = match repository.quarantine(&verified.problems).await {
@@ -160,12 +173,25 @@ pub(super) async fn verify(
             opened.stripes,
             opened.unopened
         ),
-        Ok(packs) => format!("Packs in quarantine: {packs}. {remedy}"),
+        Ok(packs) => {
+            format!("Packs in quarantine: {packs}. {remedy}{}", tell_source(agent, section, &repository).await)
+        }
         Err(error) => format!("The damaged packs are not in quarantine, so later backups may use them: {error}"),
     };
     let mut report = verdict(&verified, "everything", &end);
     (report.answer.opened_stripes, report.answer.unopened_stripes) = (Some(opened.stripes), Some(opened.unopened));
     Ok(report.untyped())
+}
+
+/// Tells the cluster that backups are damaged, unless they are copies. Returns a warning if that fails.
+async fn tell_source(agent: &Agent, section: &RepositorySection, repository: &Repository) -> String {
+    if agent.settings.source.is_none() || agent.settings.repositories.first() != Some(section) {
+        return String::new();
+    }
+    let told = async { report_quarantine(&connect(agent).await?, repository).await.map_err(pull_error) };
+    told.await.err().map_or_else(String::new, |error| {
+        format!("\nWARNING: the cluster was not told ({error}). Until the next backup, plinth status counts the damaged ones.")
+    })
 }
 
 fn verdict(verified: &Verified, checked: &'static str, end: &str) -> Report<answers::BackupVerification> {

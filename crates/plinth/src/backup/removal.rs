@@ -3,6 +3,7 @@
 use super::agent::{Agent, repository_error};
 use super::answers;
 use super::create::{connect, pull_error};
+use super::settings::RepositorySection;
 use super::work::WorkFolder;
 use clap::{ArgGroup, Args, Subcommand};
 use plinth_admin::columns::table;
@@ -90,6 +91,7 @@ pub(super) async fn prune(agent: &Agent, args: &PruneArgs) -> Result<Report, Err
         daily: args.keep_daily.unwrap_or(0),
         weekly: args.keep_weekly.unwrap_or(0),
         monthly: args.keep_monthly.unwrap_or(0),
+        step: Duration::ZERO,
         purges: args.purge,
         unfinished: args.keep_unfinished,
     };
@@ -97,8 +99,18 @@ pub(super) async fn prune(agent: &Agent, args: &PruneArgs) -> Result<Report, Err
         // Making a work folder removes those of killed drills and restores, which have rows in plaintext.
         WorkFolder::make(&agent.settings.state)?;
     }
-    let repository = agent.repository().await?;
-    let pruned = repository.prune(&keep, args.dry_run).await.map_err(repository_error)?;
+    prune_by(agent, &agent.section, &keep, args.dry_run).await
+}
+
+/// Prunes one repository of the agent.
+pub(super) async fn prune_by(
+    agent: &Agent,
+    section: &RepositorySection,
+    keep: &Keep,
+    dry_run: bool,
+) -> Result<Report, Error> {
+    let repository = agent.open(section).await?;
+    let pruned = repository.prune(keep, dry_run).await.map_err(repository_error)?;
     let (mut rows, mut items) = (Vec::new(), Vec::new());
     for (backup, reason) in &pruned.backups {
         let fate = reason.map_or("DROPPED".into(), |reason| format!("kept: {reason}"));
@@ -106,28 +118,28 @@ pub(super) async fn prune(agent: &Agent, args: &PruneArgs) -> Result<Report, Err
         items.push(answers::PrunedBackup { backup: backup.into(), kept: reason.as_ref().map(ToString::to_string) });
     }
     let (freed, locked) = (bytes_text(pruned.freed_bytes), bytes_text(pruned.locked_bytes));
-    let end = match (args.dry_run, pruned.locked_bytes) {
+    let end = match (dry_run, pruned.locked_bytes) {
         (true, _) => format!("Nothing was changed. Only the dropped backups need {freed}."),
         (false, 0) => format!("Removed {freed}."),
         (false, _) => format!("Removed {freed}. Object lock keeps {locked} for a later prune."),
     };
     let answer = answers::BackupPrune {
-        repository: agent.section.name.clone(),
-        dry_run: args.dry_run,
+        repository: section.name.clone(),
+        dry_run,
         items,
         repacked_packs: pruned.repacked,
         freed_bytes: pruned.freed_bytes,
         locked_bytes: pruned.locked_bytes,
-        unpurged_packs: (args.purge && !args.dry_run).then_some(pruned.unpurged),
-        unpurged_keys: (args.purge && !args.dry_run).then_some(pruned.unpurged_keks),
+        unpurged_packs: (keep.purges && !dry_run).then_some(pruned.unpurged),
+        unpurged_keys: (keep.purges && !dry_run).then_some(pruned.unpurged_keks),
     };
     let mut report = Report::of(answer, format!("{}{end}", table(&["BACKUP", "CREATED", "FATE"], &rows)));
-    if args.purge {
+    if keep.purges {
         report.text += &purge_text(&pruned);
         report.exit = if pruned.unpurged + pruned.unpurged_keks > 0 { Exit::Partial } else { Exit::Done };
     }
     // With ranges, the time to which the whole cluster can be restored may be in a backup that this prune has dropped.
-    if !args.dry_run && pruned.backups.iter().any(|(backup, _)| backup.shards.is_some()) {
+    if !dry_run && *section == agent.section && pruned.backups.iter().any(|(backup, _)| backup.shards.is_some()) {
         let told = async { report_prune(&connect(agent).await?, &repository).await.map_err(pull_error) };
         report.text += &match told.await {
             Ok(()) => "\nplinth status shows whether the agents still have a time in common.".into(),

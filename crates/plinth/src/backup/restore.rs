@@ -1,15 +1,18 @@
 //! `plinth backup restore`: restores from a backup into a running cluster, or shows the plan for that, and reports its
 //! progress.
 
+pub(super) mod several;
+
 use super::agent::{Agent, repository_error};
 use super::answers;
 use super::work::WorkFolder;
 use clap::{Args, Subcommand};
 use plinth_admin::health::requests::bytes_a_second;
 use plinth_admin::report::Report;
-use plinth_backup::replay::Keys;
+use plinth_backup::replay::{Keys, Scratch};
 use plinth_backup::repository::BackupId;
 use plinth_backup::restore::{Forecast, JointOutcome, Progress, Restore, RestoreError, RestoreRequest, Scope, When};
+use plinth_client::Client;
 use plinth_diagnostics::backup::restores::exact_text;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use plinth_diagnostics::wording::{bytes_text, count_text};
@@ -28,6 +31,8 @@ use tokio::time::Instant;
 
 /// Time between two lines of progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
+/// How long a restore that replaces the source waits for an answer from it.
+const SOURCE_TIME_MAX: Duration = Duration::from_secs(3);
 /// Tables that the text names. The JSON has all.
 const TABLES_NAMED_MAX: usize = 10;
 
@@ -120,6 +125,9 @@ enum What {
         /// and sends no events.
         #[arg(long)]
         beside: bool,
+        /// Replaces the source although it still answers. Its backups end.
+        #[arg(long, conflicts_with = "beside")]
+        replace_source: bool,
     },
 }
 
@@ -166,7 +174,7 @@ impl RestoreArgs {
             What::Prefix { path, naming } => of_bucket(&path.0, keys(&path.1, false), naming),
             What::Object { path, naming } => of_bucket(&path.0, keys(&path.1, true), naming),
             What::Account { name } => Scope::Account(name.clone()),
-            What::Cluster { beside } => Scope::Cluster { is_beside: *beside },
+            What::Cluster { beside, .. } => Scope::Cluster { is_beside: *beside },
         };
         RestoreRequest {
             when: self.at.unwrap_or_default(),
@@ -209,27 +217,101 @@ pub(super) async fn watched<T>(
 
 /// Restores, or says what that would do.
 pub async fn run(agent: &Agent, args: &RestoreArgs) -> Result<Report, Error> {
+    let start = Start::now();
+    let target = connect_target(agent, args).await?;
+    let work = WorkFolder::make(args.work.as_ref().unwrap_or(&agent.settings.state))?;
+    let part = Part::prepare(agent, args, args.request(), &target, &*work.scratch()).await?;
+    if !args.dry_run {
+        part.check_consent(args, &target)?;
+        part.write().await?;
+    }
+    let mut report = part.report(args, &target);
+    start.add_times(&part.restore, &mut report);
+    match (part.progress.joint.get(), &part.restore.forecast.joint) {
+        (Some(outcome), _) => report_joint(outcome, &mut report),
+        (None, Some(record)) => forecast_joint(record, &mut report),
+        (None, None) => {}
+    }
+    Ok(report.untyped())
+}
+
+/// Connects to the cluster that is written to, unless the agent's data may not go there.
+async fn connect_target(agent: &Agent, args: &RestoreArgs) -> Result<Client, Error> {
     let advice =
         "name the cluster to write to: --to DIR/profile.toml, from plinth backup grant NAME --restore --out DIR";
     let profile = args.to.as_ref().ok_or_else(|| Error::new(ErrorCode::CommandLine, advice))?;
+    check_place(agent, args)?;
+    crate::grants::connect(profile, Role::Restore).await
+}
+
+fn check_place(agent: &Agent, args: &RestoreArgs) -> Result<(), Error> {
     let rule = LocationSection { allowed_places: agent.settings.allowed_places.clone(), ..LocationSection::default() };
     let refuse = |why| Error::new(ErrorCode::Denied, format!("the target is refused: {why}; see --place"));
-    rule.judge(args.place.as_deref()).map_err(refuse)?;
-    let (began, began_ms, progress) = (Instant::now(), wall_clock_ms(), Arc::<Progress>::default());
-    let (repository, target) = (agent.repository().await?, crate::grants::connect(profile, Role::Restore).await?);
-    let work = WorkFolder::make(args.work.as_ref().unwrap_or(&agent.settings.state))?;
-    let scratch = work.scratch();
-    let prepare = Restore::prepare(&repository, &target, &*scratch, args.request(), progress.clone());
-    let restore = watched(prepare, || format!("checking the backup: {} versions", progress.checked.get())).await?;
-    if let Some(source) = &restore.backup.contents.location {
-        let cluster = format!("the cluster {}", target.map().name);
-        let advice = "A cluster states its place with location.place in the settings of its nodes";
-        check_egress(source, &cluster, target.location().await?.place.as_deref())
-            .map_err(|error| Error::new(error.code, format!("{}. {advice}", error.text)))?;
+    rule.judge(args.place.as_deref()).map_err(refuse)
+}
+
+/// When the command began.
+struct Start {
+    instant: Instant,
+    wall_ms: u64,
+}
+
+impl Start {
+    fn now() -> Start {
+        Start { instant: Instant::now(), wall_ms: wall_clock_ms() }
     }
-    if !args.dry_run {
-        check_time_is_meant(args, &restore, target.map().cluster)?;
-        restore.check_consent().map_err(restore_error)?;
+
+    fn add_times(&self, restore: &Restore, report: &mut Report<answers::Restore>) {
+        let rpo_s = self.wall_ms.saturating_sub(restore.date().millis()) as f64 / 1000.0;
+        let rto_s = self.instant.elapsed().as_millis() as f64 / 1000.0;
+        report.answer.rpo_seconds = rpo_s;
+        if !report.answer.dry_run {
+            report.answer.rto_seconds = Some(rto_s);
+            report.text +=
+                &format!("RPO {rpo_s:.1} s (from that time to the start of this command)   RTO {rto_s:.1} s\n");
+        }
+    }
+}
+
+/// What one agent's repository contributes to a restore.
+struct Part {
+    restore: Restore,
+    progress: Arc<Progress>,
+}
+
+impl Part {
+    /// Plans it, and checks the backup. Nothing is changed.
+    async fn prepare(
+        agent: &Agent,
+        args: &RestoreArgs,
+        request: RestoreRequest,
+        target: &Client,
+        scratch: &Scratch,
+    ) -> Result<Part, Error> {
+        let repository = agent.repository().await?;
+        let progress = Arc::<Progress>::default();
+        let prepare = Restore::prepare(&repository, target, scratch, request, progress.clone());
+        let prepare = async { Ok(tokio::join!(prepare, answering_source(agent, args))) };
+        let line = || format!("checking the backup: {} versions", progress.checked.get());
+        let (restore, answering) = watched(prepare, line).await?;
+        let restore = restore.map_err(restore_error)?;
+        if let Some(source) = &restore.backup.contents.location {
+            let cluster = format!("the cluster {}", target.map().name);
+            let advice = "A cluster states its place with location.place in the settings of its nodes";
+            check_egress(source, &cluster, target.location().await?.place.as_deref())
+                .map_err(|error| Error::new(error.code, format!("{}. {advice}", error.text)))?;
+        }
+        check_source_is_gone(&restore, answering)?;
+        Ok(Part { restore, progress })
+    }
+
+    fn check_consent(&self, args: &RestoreArgs, target: &Client) -> Result<(), Error> {
+        check_time_is_meant(args, &self.restore, target.map().cluster)?;
+        self.restore.check_consent().map_err(restore_error)
+    }
+
+    async fn write(&self) -> Result<(), Error> {
+        let Part { restore, progress } = self;
         let line = || {
             let (done, all, bytes) = (progress.done.get(), restore.forecast.versions, bytes_text(progress.bytes.get()));
             match progress.searched.get() {
@@ -241,21 +323,35 @@ pub async fn run(agent: &Agent, args: &RestoreArgs) -> Result<Report, Error> {
         };
         let resume =
             |error: Error| Error::new(error.code, format!("{}. The same command resumes the restore", error.text));
-        watched(restore.run(), line).await.map_err(resume)?;
+        watched(restore.run(), line).await.map_err(resume)
     }
-    let rpo_s = began_ms.saturating_sub(restore.date().millis()) as f64 / 1000.0;
-    let mut report = report(&restore, &target.map().name, args.only_lost, (!args.dry_run).then_some(&*progress));
-    let rto_s = began.elapsed().as_millis() as f64 / 1000.0;
-    (report.answer.rpo_seconds, report.answer.rto_seconds) = (rpo_s, (!args.dry_run).then_some(rto_s));
-    if !args.dry_run {
-        report.text += &format!("RPO {rpo_s:.1} s (from that time to the start of this command)   RTO {rto_s:.1} s\n");
+
+    fn report(&self, args: &RestoreArgs, target: &Client) -> Report<answers::Restore> {
+        report(&self.restore, &target.map().name, args.only_lost, (!args.dry_run).then_some(&*self.progress))
     }
-    match (progress.joint.get(), &restore.forecast.joint) {
-        (Some(outcome), _) => report_joint(outcome, &mut report),
-        (None, Some(record)) => forecast_joint(record, &mut report),
-        (None, None) => {}
+}
+
+/// Returns the agent's source if it answers, and the restore would replace it without the operator saying so.
+async fn answering_source(agent: &Agent, args: &RestoreArgs) -> Option<ClusterId> {
+    if args.only_lost || !matches!(args.what, What::Cluster { beside: false, replace_source: false }) {
+        return None;
     }
-    Ok(report.untyped())
+    let client = tokio::time::timeout(SOURCE_TIME_MAX, super::create::connect(agent)).await.ok()?.ok()?;
+    Some(client.map().cluster)
+}
+
+/// Refuses to begin what is probably a rehearsal, because it would end the backups of a cluster that is in service.
+fn check_source_is_gone(restore: &Restore, answering: Option<ClusterId>) -> Result<(), Error> {
+    let contents = &restore.backup.contents;
+    if restore.forecast.resumes || answering != Some(contents.cluster) {
+        return Ok(());
+    }
+    let text = format!(
+        "the cluster {} still answers, and this restore would end its backups. For a rehearsal, add --beside. To replace \
+         it, add --replace-source",
+        contents.cluster_name.escape_debug()
+    );
+    Err(Error::new(ErrorCode::Conflict, text))
 }
 
 fn joint_answer(record: &JointRestore) -> answers::JointRestore {
@@ -411,7 +507,10 @@ fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Pr
         }
         (None, None) => {}
     }
-    text.extend(notes.iter().map(|note| format!("note: {note}\n")));
+    answer.notes.extend(progress.and_then(|progress| progress.unrecorded.get()).map(|why| {
+        format!("the repository has not recorded that {target} replaces {source}, and still takes its backups: {why}")
+    }));
+    text.extend(answer.notes.iter().map(|note| format!("note: {note}\n")));
     text.extend((!not_restored.is_empty()).then(|| format!("Not restored: {}.\n", not_restored.join("; "))));
     text.extend((*lost > 0).then(|| format!("LOST: {lost}, among them:\n  {}\n", lost_names.join("\n  "))));
     let unrepaired = progress.map_or(0, |progress| report_repairs(progress, &mut answer, &mut text));

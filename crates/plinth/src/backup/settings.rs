@@ -15,6 +15,8 @@ use std::sync::Arc;
 
 /// The longest lock, in days. Nobody can shorten one, so a slip of the finger must not make it a century.
 const LOCK_DAYS_MAX: u32 = 3660;
+/// The longest period of a routine.
+const PERIOD_SECONDS_MAX: u64 = 366 * 24 * 3600;
 /// The smallest value of `pack_bytes`.
 const PACK_BYTES_MIN: usize = 1 << 20;
 
@@ -30,9 +32,51 @@ pub struct Settings {
     pub state: PathBuf,
     /// The places where repositories may be, each with all places within it. Without the setting they may be anywhere.
     pub allowed_places: Option<Vec<String>>,
+    /// What `plinth backup schedule` does beside backups and drills. Without it, nothing is copied, pruned or verified.
+    pub routine: Option<RoutineSection>,
     /// The first one is used unless another is named.
     #[serde(default, rename = "repository", skip_serializing_if = "Vec::is_empty")]
     pub repositories: Vec<RepositorySection>,
+}
+
+/// The routine of a schedule. Without a rule that keeps backups, nothing is pruned.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RoutineSection {
+    /// Keeps the backups that are younger than this, such as `7d`.
+    #[serde(default, deserialize_with = "plinth_local::quantities::seconds")]
+    pub keep_within: Option<u64>,
+    /// Keeps a backup for each of this many days.
+    pub keep_daily: Option<usize>,
+    /// Keeps a backup for each of this many weeks.
+    pub keep_weekly: Option<usize>,
+    /// Keeps a backup for each of this many months.
+    pub keep_monthly: Option<usize>,
+    /// The names of the repositories that get copies.
+    #[serde(default)]
+    pub copy_to: Vec<String>,
+    /// How often backups are copied and pruned, instead of `1d`. Give all agents of a cluster the same value.
+    #[serde(default, deserialize_with = "plinth_local::quantities::seconds")]
+    pub every: Option<u64>,
+    /// How often each of these repositories is read in full, instead of `7d`.
+    #[serde(default, deserialize_with = "plinth_local::quantities::seconds")]
+    pub verify_every: Option<u64>,
+}
+
+impl RoutineSection {
+    fn check(&self, repositories: &[RepositorySection]) -> Result<(), String> {
+        let counts = [self.keep_daily, self.keep_weekly, self.keep_monthly];
+        if self.keep_within == Some(0) || counts.contains(&Some(0)) {
+            return Err("a rule that keeps nothing would drop all but the newest backup: leave it out".into());
+        }
+        if [self.every, self.verify_every].iter().flatten().any(|seconds| !(1..=PERIOD_SECONDS_MAX).contains(seconds)) {
+            return Err("every and verify_every must be 1s to 366d".into());
+        }
+        match self.copy_to.iter().find(|name| repositories.iter().all(|section| section.name != **name)) {
+            Some(name) => Err(format!("copy_to names {name:?}, and there is no such repository")),
+            None => Ok(()),
+        }
+    }
 }
 
 /// A repository: a folder, or a bucket.
@@ -121,6 +165,11 @@ impl Settings {
                 .check(&settings.repositories[..at])
                 .and_then(|()| rule.judge(section.place.as_deref()))
                 .map_err(refuse)?;
+        }
+        if let Some(routine) = &settings.routine {
+            routine
+                .check(&settings.repositories)
+                .map_err(|text| invalid(format!("{}: routine: {text}", file.display())))?;
         }
         Ok(settings)
     }
@@ -237,6 +286,9 @@ mod tests {
         let second = "folder = 'x'\n[[repository]]\nmedium = 'tape'\n";
         for (rest, reason) in [
             ("folder = 'x'\nsecret_key = 'canary'".to_owned(), "backup.toml:7: unknown key `secret_key`"),
+            ("folder = 'x'\n[routine]\nkeep_daily = 0".into(), "keeps nothing"),
+            ("folder = 'x'\n[routine]\nevery = '0s'".into(), "1s to 366d"),
+            ("folder = 'x'\n[routine]\ncopy_to = ['tape']".into(), "no such repository"),
             (String::new(), "either folder or s3"),
             ("folder = 'x'\nlock_days = 3".into(), "no object lock"),
             ("folder = 'x'\npack_bytes = '257MiB'".into(), "pack_bytes must be 1MiB to 256MiB"),

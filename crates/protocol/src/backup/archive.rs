@@ -266,6 +266,9 @@ record! {
         2 => used_percent: Option<u8>,
         /// Whether the agent's keys are on dm-crypt. Absent below feature level 22.
         3 -> is_encrypted: Option<bool>,
+        /// The copies, prunes and verifications of its schedule whose last runs have failed. A report without it changes
+        /// nothing, and an empty one ends the warning. Absent below feature level 22.
+        4 -> routine_failure: Option<String>,
     }
 }
 
@@ -396,7 +399,8 @@ impl ArchiveCommand {
                 (report.failure.as_ref().is_none_or(|text| text.len() <= REASON_BYTES_MAX), "failure")
             }
             ArchiveCommand::ReportRepository((_, report)) => {
-                (report.periods.len() <= PERIODS_MAX && report.used_percent <= Some(100), "repository")
+                let is_short = report.routine_failure.as_ref().is_none_or(|text| text.len() <= REASON_BYTES_MAX);
+                (is_short && report.periods.len() <= PERIODS_MAX && report.used_percent <= Some(100), "repository")
             }
             _ => return Ok(()),
         };

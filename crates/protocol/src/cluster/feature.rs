@@ -286,5 +286,7 @@ features! {
         /// Enforcing a profile records its edition, an officer can't revoke the only other one, a cluster can be founded with
         /// operators, a join token can name several nodes, scripts have a role, and wipes and erased drives are recorded.
         ProfileEditions,
+        /// A backup agent reports the failed steps of its routine.
+        BackupRoutine,
     }
 }

@@ -140,7 +140,7 @@ fn ranges(samples: &mut Samples, row: &GrantRow) {
     let span = ShardSpan { from: Some(bound(3, "a")), to: Some(bound(7, "m")) };
     let shards: SpanName = span.name();
     let period = SavedPeriod { shards, earliest: TIME, latest: TIME };
-    let report = RepositoryReport { periods: vec![period], used_percent: Some(80), is_encrypted: None };
+    let report = RepositoryReport { periods: vec![period], used_percent: Some(80), ..Default::default() };
     samples.record([bound(3, "a")]);
     samples.record([span]);
     samples.record([shards]);

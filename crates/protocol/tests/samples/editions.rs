@@ -25,7 +25,8 @@ pub fn add(samples: &mut Samples) {
     };
     samples.grown(WHEN, script);
     samples.grown(WHEN, ConsoleRow { is_encrypted: Some(false), ..ConsoleRow::default() });
-    samples.grown(WHEN, RepositoryReport { periods: Vec::new(), used_percent: None, is_encrypted: Some(true) });
+    samples.grown(WHEN, RepositoryReport { is_encrypted: Some(true), ..Default::default() });
+    samples.grown("with a routine", RepositoryReport { routine_failure: Some("a copy".into()), ..Default::default() });
     samples.grown(WHEN, SiteProgress { standby_profile: Some(3), ..SiteProgress::default() });
     samples.grown(WHEN, Greeting { profile: Some(3), ..super::sites::greeting() });
     let disk = DiskId(5);

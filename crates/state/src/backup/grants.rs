@@ -221,7 +221,9 @@ impl<V: View> Apply<'_, V> {
         let row = decided!(self.grant_of(domain, &[Role::Backup]));
         // A run that fails early has not seen how full the repository is, which must not end a warning.
         let used_percent = report.used_percent.or(row.repository.as_ref().and_then(|known| known.used_percent));
-        let repository = Some(RepositoryReport { used_percent, ..report.clone() });
+        let known_failure = row.repository.as_ref().and_then(|known| known.routine_failure.clone());
+        let routine_failure = report.routine_failure.clone().or(known_failure).filter(|steps| !steps.is_empty());
+        let repository = Some(RepositoryReport { used_percent, routine_failure, ..report.clone() });
         self.put_grant(&GrantRow { repository, ..row })
     }
 

@@ -254,7 +254,7 @@ fn a_report_without_a_fullness_keeps_the_last_one() {
     let mut system = super::system::system();
     grant(&mut system, VAULT, Role::Backup, GrantLimits::default());
     for used_percent in [Some(80), None] {
-        let report = RepositoryReport { periods: Vec::new(), used_percent, is_encrypted: None };
+        let report = RepositoryReport { used_percent, ..Default::default() };
         assert_eq!(system.run(ArchiveCommand::ReportRepository((VAULT, report)).into()), Outcome::Done);
     }
     let rows = crate::backup::grants::all(&system.machine.store().view()).unwrap().rows;

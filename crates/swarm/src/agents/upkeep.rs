@@ -17,8 +17,16 @@ use std::time::Duration;
 const BACKUP_TRIES: usize = 3;
 
 /// What the manual's purge keeps.
-const PURGE: Keep =
-    Keep { last: 1, within: Duration::ZERO, daily: 0, weekly: 0, monthly: 0, unfinished: Duration::ZERO, purges: true };
+const PURGE: Keep = Keep {
+    last: 1,
+    within: Duration::ZERO,
+    daily: 0,
+    weekly: 0,
+    monthly: 0,
+    step: Duration::ZERO,
+    unfinished: Duration::ZERO,
+    purges: true,
+};
 
 /// Flips a bit in a file of a folder, or removes the file. Returns its name.
 fn damage(files: &Memory, folder: &str, removes: bool, dice: &Dice) -> Option<String> {

@@ -275,3 +275,46 @@ async fn raising_the_size_of_packs_does_not_have_a_prune_rewrite_the_older_ones(
     world.options.pack_bytes = PACK_BYTES_MAX;
     assert_eq!(world.open().await.prune(&Keep::default(), true).await.unwrap().repacked, 0);
 }
+
+#[tokio::test]
+async fn a_prune_frees_a_disk_that_has_no_room_for_one_pack() {
+    let world = World::new(None).await;
+    let repository = world.open().await;
+    back_up(&repository, 1, 0..440).await.unwrap();
+    // Only a few packs become unused, so the others can't be rewritten at once.
+    let kept = back_up(&repository, 2, (0..400).step_by(3)).await.unwrap();
+    let before = world.bytes("");
+    world.target.limit_bytes(before as u64 + 2000);
+    repository.prune(&keep_newest(), false).await.unwrap();
+    assert!(world.bytes("") < before * 2 / 5, "{} of {before}", world.bytes(""));
+    restore(&repository, &kept, (0..400).step_by(3)).await.unwrap();
+    assert_sound(&repository, 1).await;
+}
+
+#[tokio::test]
+async fn backups_warn_of_a_filling_disk_and_leave_room_for_a_prune() {
+    let world = World::new(None).await;
+    world.target.limit_bytes(400_000);
+    let repository = world.open().await;
+    back_up(&repository, 1, 0..150).await.unwrap();
+    assert_eq!(repository.fullness().unwrap().warning(), None);
+    back_up(&repository, 2, 150..300).await.unwrap();
+    assert!(repository.fullness().unwrap().warning().unwrap().contains("file system"));
+    assert_eq!(back_up(&repository, 3, 300..450).await.unwrap_err(), RepositoryError::Full(Limit::Space));
+    assert!(world.bytes("") < 390_000);
+    repository.prune(&keep_newest(), false).await.unwrap();
+    back_up(&repository, 3, 300..450).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_purge_is_incomplete_while_a_lock_keeps_a_backup_that_no_rule_wants() {
+    let world = World::new(Some(3)).await;
+    let repository = world.open().await;
+    back_up(&repository, 1, 0..PACK_STRIPES).await.unwrap();
+    back_up(&repository, 2, 100..100 + PACK_STRIPES).await.unwrap();
+    let purge = Keep { purges: true, ..keep_newest() };
+    assert!(repository.prune(&purge, false).await.unwrap().unpurged > 0);
+    assert_eq!(repository.prune(&Keep { last: 2, ..purge }, false).await.unwrap().unpurged, 0);
+    world.pass_days(5);
+    assert_eq!(repository.prune(&purge, false).await.unwrap().unpurged, 0);
+}

@@ -21,6 +21,7 @@ pub const CODES: &[(&str, &[&str])] = &[
     ("B807", &["WARN"]),
     ("B808", &["WARN"]),
     ("B809", &["WARN"]),
+    ("B810", &["WARN"]),
     ("D201", &["WARN"]),
     ("D202", &["CRITICAL"]),
     ("D203", &["WARN"]),

@@ -1,0 +1,152 @@
+//! The rules that say which backups a prune keeps, and which ones are copied.
+//!
+//! Several agents restore a cluster only at a time that all of them have. They agree by the calendar: each keeps the backups
+//! that restore the start of a day, a week or a month in UTC, so no agent needs to ask another.
+
+use super::chain::{BackupId, Summary, calendar_of};
+use crate::coverage::last_whole_ms;
+use plinth_protocol::HybridTime;
+use plinth_protocol::backup::span::SpanName;
+use plinth_protocol::object::lock::DAY_MS;
+use plinth_remote::date_text;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+/// Returns the start of the day, week or month of a time.
+type Period = fn(u64) -> u64;
+
+/// Which backups a prune keeps: those that any rule keeps, the newest one, and those that are locked. A kept backup also
+/// keeps [those from before its handovers](Summary::before_handovers), so that its times can be restored in all shards.
+///
+/// Times are those of the backup agent's clock, in UTC. Periods without a backup don't count. Of the backups of a range, each
+/// period also keeps those that restore its start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Keep {
+    /// So many of the newest.
+    pub last: usize,
+    /// Those that are younger.
+    pub within: Duration,
+    /// The newest one of each of so many days.
+    pub daily: usize,
+    /// The same for weeks, which begin on Monday.
+    pub weekly: usize,
+    /// The same for months.
+    pub monthly: usize,
+    /// For backups of ranges: those that restore the last multiple of this time, unless it is zero. Copies have it in common.
+    pub step: Duration,
+    /// Packs that no backup has used yet are kept for so long: a writer may be at work, or resume.
+    pub unfinished: Duration,
+    /// Rewrites or removes every pack that has a blob which no kept backup uses, so that erased data leaves the repository.
+    /// That includes the packs of unfinished backups. It also removes the KEK versions that no kept backup uses.
+    pub purges: bool,
+}
+
+impl Default for Keep {
+    fn default() -> Self {
+        let unfinished = Duration::from_millis(7 * DAY_MS);
+        Keep {
+            last: 1,
+            within: Duration::ZERO,
+            daily: 0,
+            weekly: 0,
+            monthly: 0,
+            step: Duration::ZERO,
+            unfinished,
+            purges: false,
+        }
+    }
+}
+
+impl Keep {
+    /// Returns why each backup is kept, if it is. They are given oldest first.
+    pub fn reasons(&self, backups: &[Summary], now_ms: u64) -> Vec<Option<&'static str>> {
+        let periods: [(&str, usize, Period); 3] = [
+            ("daily", self.daily, day_start),
+            ("weekly", self.weekly, week_start),
+            ("monthly", self.monthly, month_start),
+        ];
+        let mut seen: [BTreeSet<u64>; 3] = Default::default();
+        let ranged = Ranged::of(backups);
+        let step_ms = self.step.as_millis() as u64;
+        let mut common = ranged.at_starts(usize::from(step_ms > 0), |ms| ms - ms % step_ms);
+        common.extend(periods.iter().flat_map(|(_, count, start_of)| ranged.at_starts(*count, start_of)));
+        let mut reasons = Vec::new();
+        // The ranges of the kept backups, by the start of their full backup.
+        let mut ranges: BTreeMap<HybridTime, Vec<Option<SpanName>>> = BTreeMap::new();
+        for (newer, backup) in backups.iter().rev().enumerate() {
+            let age = Duration::from_millis(now_ms.saturating_sub(backup.created_ms));
+            let mut reason = (newer < self.last.max(1)).then_some("last").or((age < self.within).then_some("within"));
+            for ((name, count, period), seen) in periods.iter().zip(&mut seen) {
+                if seen.len() < *count && seen.insert(period(backup.created_ms)) {
+                    reason = reason.or(Some(name));
+                }
+            }
+            reason = reason.or(common.contains(&(backups.len() - 1 - newer)).then_some("common time"));
+            reason = reason.or((backup.lock_ms > Some(now_ms)).then_some("locked"));
+            let later = ranges.entry(backup.earliest).or_default();
+            if !later.contains(&backup.shards) {
+                reason = reason.or((!later.is_empty()).then_some("handover"));
+                later.extend(reason.map(|_| backup.shards));
+            }
+            reasons.push(reason);
+        }
+        reasons.reverse();
+        reasons
+    }
+
+    /// Returns the backups that a rule wants, whatever their locks, oldest first.
+    pub fn wanted<'a>(&self, backups: impl IntoIterator<Item = &'a Summary>, now_ms: u64) -> Vec<BackupId> {
+        let unlocked = Vec::from_iter(backups.into_iter().map(|backup| Summary { lock_ms: None, ..backup.clone() }));
+        let judged = unlocked.iter().zip(self.reasons(&unlocked, now_ms));
+        judged.filter_map(|(backup, reason)| reason.map(|_| backup.id)).collect()
+    }
+}
+
+fn day_start(ms: u64) -> u64 {
+    ms - ms % DAY_MS
+}
+
+fn week_start(ms: u64) -> u64 {
+    // 1970 began on a Thursday.
+    day_start(ms).saturating_sub((ms / DAY_MS + 3) % 7 * DAY_MS)
+}
+
+fn month_start(ms: u64) -> u64 {
+    let day: u64 = date_text(ms)[8..10].parse().unwrap_or(1);
+    day_start(ms).saturating_sub(day.saturating_sub(1) * DAY_MS)
+}
+
+/// The backups of ranges: each one's position among all backups, its shards, and the dates that it restores.
+struct Ranged(Vec<(usize, SpanName, RangeInclusive<u64>)>);
+
+impl Ranged {
+    fn of(backups: &[Summary]) -> Ranged {
+        let calendar = calendar_of(backups);
+        let dates = |it: &Summary| calendar.date_ms(it.earliest)..=last_whole_ms(calendar.date(it.latest));
+        Ranged(backups.iter().enumerate().filter_map(|(at, it)| Some((at, it.shards?, dates(it)))).collect())
+    }
+
+    /// Returns the oldest backup of each range that restores the start of a period, for the last periods that have one.
+    ///
+    /// It takes one start more than `count`, because another agent may not have passed the newest one yet.
+    fn at_starts(&self, count: usize, start_of: impl Fn(u64) -> u64) -> BTreeSet<usize> {
+        let mut chosen = BTreeSet::new();
+        let mut left = if count == 0 { 0 } else { count.saturating_add(1) };
+        let mut before_ms = u64::MAX;
+        while left > 0 {
+            let earlier = self.0.iter().filter(|(.., dates)| *dates.start() < before_ms);
+            let Some(last_ms) = earlier.map(|(.., dates)| (before_ms - 1).min(*dates.end())).max() else { break };
+            before_ms = start_of(last_ms);
+            let mut ranges = Vec::new();
+            for (position, shards, _) in self.0.iter().filter(|(.., dates)| dates.contains(&before_ms)) {
+                if !ranges.contains(shards) {
+                    ranges.push(*shards);
+                    chosen.insert(*position);
+                }
+            }
+            left -= usize::from(!ranges.is_empty());
+        }
+        chosen
+    }
+}
