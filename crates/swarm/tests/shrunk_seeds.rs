@@ -104,3 +104,8 @@ fn a_shard_whose_split_a_recovery_has_missed_is_entered_on_the_set_that_has_it()
 fn the_old_rows_of_a_shard_that_has_missed_a_split_hold_back_no_garbage_of_the_other_half() {
     passes("34035");
 }
+
+#[test]
+fn an_erasure_claims_nothing_of_a_clone_that_was_deleted_before_it() {
+    passes("34146");
+}

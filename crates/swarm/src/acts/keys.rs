@@ -144,8 +144,10 @@ async fn order(actor: &Actor, bucket: &Bucket, entries: Vec<Rc<Entry>>) -> Order
         contents.push((entry.clone(), certain_contents(&entry, actor.scene.now_ms())));
     }
     let stolen = rings.iter().find(|ring| ring.bucket == bucket.name).cloned();
-    let is_of_clone =
-        |ring: &KekRing| ring.bucket != bucket.name && contents.iter().any(|(it, _)| it.bucket == ring.bucket);
+    // An erasure names no bucket that was deleted before it, and claims nothing of its KEK.
+    let is_of_clone = |ring: &KekRing| {
+        ring.bucket != bucket.name && !ring.is_deleted && contents.iter().any(|(it, _)| it.bucket == ring.bucket)
+    };
     let stolen_of_clones = rings.into_iter().filter(is_of_clone).collect();
     let now_ms = actor.scene.now_ms();
     Order {

@@ -100,11 +100,12 @@ async fn yields(site: &Site, entry: &Rc<Entry>, contents: &BTreeSet<Content>) ->
 }
 
 async fn demand_destroyed(scene: &Scene, order: &Order, what: &str) {
-    for version in order.stolen.iter().chain(&order.stolen_of_clones).flat_map(|ring| &ring.versions) {
+    let rings = order.stolen.iter().chain(&order.stolen_of_clones);
+    for (ring, version) in rings.flat_map(|ring| ring.versions.iter().map(move |version| (ring, version))) {
         if opens(scene, version).await {
             let text = format!(
                 "{what} says that its keys are destroyed, but the KMS opens version {} of {}",
-                version.number, order.bucket
+                version.number, ring.bucket
             );
             scene.find(Oracle::Erasure, text);
         }
