@@ -158,8 +158,10 @@ class TestRemovals:
         saigon.catch_up()
         saigon.fail_over()
         hanoi.follow()
-        assert hanoi.get("report") == saigon.get("report") == b"rescued"
+        # A standby's own deletion is a gap, and not lag, until the active site has sent the version again.
+        assert_equal_or_listed(saigon, hanoi)
         hanoi.comes_to_list_no_loss()
+        assert hanoi.get("report") == saigon.get("report") == b"rescued"
 
 
 class TestDefaultsAndQuotas:

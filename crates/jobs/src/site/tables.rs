@@ -150,11 +150,18 @@ pub(super) async fn settle_alone(queue: Queue<'_>) -> Result<(), Failure> {
     let asked = BTreeSet::from_iter(contested.iter().map(|entry| (entry.key.as_str(), entry.version)));
     for scope in BTreeSet::from_iter(contested.iter().filter_map(CopyEntry::table_scope)) {
         let versions = list(queue, scope, scope != CATALOG_KEY).await?;
-        let mut losers = losers(&versions, clashes::exists(queue, scope, &versions).await?);
-        losers.retain(|loser| asked.contains(&(loser.version.key.as_str(), loser.version.id)));
+        let losers = losers(&versions, clashes::exists(queue, scope, &versions).await?);
+        let losers = known_unsent(losers, |version| asked.contains(&(version.key.as_str(), version.id)));
         hide(queue, &losers, &mut Settled::default()).await?;
     }
     Ok(())
+}
+
+/// Returns the losers that the peer lacks. Commits are sent in order, so it also lacks those after one that it was asked about.
+fn known_unsent<'a>(mut losers: Vec<Loser<'a>>, is_asked: impl Fn(&Version) -> bool) -> Vec<Loser<'a>> {
+    let first = losers.iter().filter(|it| is_asked(it.version)).map(|it| it.version.arrived).min();
+    losers.retain(|it| first.is_some_and(|first| it.version.arrived >= first));
+    losers
 }
 
 /// Adds versions to the list that `plinth site status --keys` shows.
@@ -293,6 +300,23 @@ mod tests {
             ("2.json", Unsent, 95, 95),
         ];
         assert_eq!(hidden(&all), [(1, 50), (3, 50)]);
+    }
+
+    #[test]
+    fn a_site_that_is_alone_keeps_no_commit_on_top_of_one_that_it_hides() {
+        let all = [
+            ("0.json", Unsent, 10, 10),
+            ("1.json", Unsent, 20, 20),
+            ("1.json", Theirs, 15, 50),
+            ("2.json", Unsent, 30, 30),
+        ];
+        let all = versions(&all);
+        let hidden = |asked: &str| {
+            let known = known_unsent(losers(&all, false), |version| version.key == asked);
+            Vec::from_iter(known.iter().map(|loser| loser.version.key.as_str()))
+        };
+        assert_eq!(hidden("1.json"), ["1.json", "2.json"]);
+        assert!(hidden("none").is_empty());
     }
 
     #[test]
