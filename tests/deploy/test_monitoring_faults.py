@@ -370,6 +370,22 @@ class TestProvoked(monitoring.WithPrograms):
         domain.run("drill")
         self.resolves("SafetyNetStale drill")
 
+    @provokes("SafetyNetStale routine")
+    def test_the_repository_of_the_copies_is_not_mounted(self, tmp_path):
+        cluster = self.found(storage=1)
+        self.start()
+        domain = Domain(cluster, tmp_path / "domain")
+        domain.run("init", "--repository", "far", "--folder", tmp_path / "far")
+        domain.settings.write_text(domain.settings.read_text() + '[routine]\ncopy_to = ["far"]\nevery = "2s"\nverify_every = "2s"\n')
+        (tmp_path / "far").rename(tmp_path / "away")
+        with domain.start("schedule", "--every", "2s", "--no-drills") as schedule:
+            try:
+                self.fires("SafetyNetStale routine")
+                (tmp_path / "away").rename(tmp_path / "far")
+                self.resolves("SafetyNetStale routine")
+            finally:
+                schedule.kill()
+
     @provokes("SafetyNetStale standby")
     def test_a_standby_never_hears_of_its_source(self, tmp_path):
         cluster = self.found(storage=1)
