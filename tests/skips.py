@@ -15,7 +15,7 @@ ON_REQUEST = {
         "faults/test_kms.py::TestKms::test_an_earlier_version",
         "faults/test_kms.py::TestSecrets::test_an_upgraded_cluster",
         "faults/test_narrow.py::TestNarrowStripes::test_none_is_written_while",
-        "faults/test_profile_drives.py::test_a_plain_drive_is_refused_or_takes_no_data[an earlier release]",
+        "faults/test_profile_drives.py::test_a_plain_drive_is_refused_or_takes_no_data",
         "faults/test_rebuilds.py::TestRebuilds::test_the_gateway_waits_for_nodes_of_an_earlier",
         "faults/test_site_upgrade.py",
         "faults/test_upgrade.py",
