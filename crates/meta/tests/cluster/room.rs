@@ -147,6 +147,8 @@ fn database_that_found_no_space_is_opened_again_without_a_restart() {
                     match put_once(&cluster, NodeId(1), &key, 60_000).await {
                         Ok(Reply::Outcome(Outcome::Object(_))) => written.push(key),
                         _ if name == "before" => panic!("{key}"),
+                        // Closing the database can free enough space to open it again at once.
+                        _ if cluster.status(NodeId(1), SHARD).await.is_some_and(|it| it.condition.is_none()) => {}
                         _ => break,
                     }
                 }
