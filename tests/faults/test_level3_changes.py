@@ -74,6 +74,26 @@ def test_a_node_leaves_with_its_audit_records_only_on_request(service, tmp_path)
     expect(an, "attested", "C34", "--attestations", tmp_path / "attested")
 
 
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_the_trail_is_not_called_whole_after_a_killed_node_is_removed(service, tmp_path, is_restarted):
+    an, long = service.of("an"), service.of("long")
+    if is_restarted:
+        service.node("g1").stop()
+        service.start([service.node("g1")])
+    archive(an)
+    look_up(service.node("g1"), service.key, authority=service.authority)
+    service.node("g1").kill()
+    assert "was killed" in long.command("node", "remove", "g1", wanted=6)["message"]
+    remove(long, "g1", "--lose-records")
+    found = an.command("audit", "verify", wanted=9)
+    assert not found["is_whole"] and not found["findings"]
+    assert ["g1 has not signed its end" in line for line in found["unchecked"]] == [True]
+    expect(an, "not-checked", "C34")
+    an.command("audit", "export", "--out", tmp_path / "trail.zst")
+    code, copy = attempt(an, "audit", "verify", tmp_path / "trail.zst", "--ca", service.home("an") / "plinth/admin.crt")
+    assert code == 9 and copy["unchecked"] == found["unchecked"]
+
+
 @pytest.mark.parametrize("way", ["deny", "rotate"])
 def test_the_signer_of_a_removed_node_is_named_until_it_is_refused(new_cluster, tmp_path, way):
     cluster = started(new_cluster, single=False, meta=3, storage=1, options=["--segment-mib", SEGMENT_MIB])

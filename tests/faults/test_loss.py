@@ -81,6 +81,28 @@ class TestThreeAtOnce(LossTest):
         self.replace_unneeded("s2", "s3", "s4")
         assert all(self.read(key) == objects[key] for key in objects.keys() - reported)
 
+    def test_a_lost_object_that_was_renamed_is_named_by_its_present_key(self):
+        command = self.cluster.command
+        s3 = self.s3()
+        s3.request("PUT", "/loss", headers={"x-plinth-bucket-scope": "atomic"})
+        keys = [f"o/{index:02}" for index in range(24)]
+        for index, key in enumerate(keys):
+            s3.put("loss", "staged", body("loss", index, 300_000))
+            if index % 2:
+                s3.put("loss", "staged", body("more", index, 300_000), {"x-amz-write-offset-bytes": "300000"})
+            s3.request("PUT", f"/loss/{key}", {"renameObject": ""}, headers={"x-amz-rename-source": "staged"})
+        s3.put("loss", "staged", b"it needs no disk")
+        until(lambda: self.status()["owed_stripes"] == 0, "nothing is owed", HEALED_SECONDS_MAX, EVERY)
+        assert "loss/o/" in command("node", "stop-check", "s2", "s3", "s4", wanted=8)["reason"]
+
+        self.lose("s2", "s3", "s4")
+        unreadable = {key for key in keys if self.read(key) is None}
+        queue = command("repair", "queue", "--below", 0, wanted=8)
+        assert unreadable and {item["object"].removeprefix("loss/") for item in queue["items"]} == unreadable
+        for key in unreadable:
+            s3.delete("loss", key)
+        assert command("repair", "queue", "--below", 0)["items"] == []
+
     def replace_unneeded(self, *names):
         """Once no stripe is lost with them, disks can go although their groups have too few others."""
         command = self.cluster.command

@@ -6,6 +6,7 @@
 pub(crate) mod damage;
 pub(crate) mod examine;
 pub(crate) mod fill_in;
+mod renamed;
 pub(crate) mod repack;
 mod transition;
 

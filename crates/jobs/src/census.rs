@@ -62,6 +62,7 @@ use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{BucketsQuery, LIST_ENTRIES_MAX, Query, Reply, StripeHolder, StripesQuery, StripesRow};
 use plinth_protocol::packs::{PACKS, PACKS_NAME};
 use plinth_protocol::storage::{FragmentPage, LIST_FRAGMENTS_MAX};
+use plinth_protocol::repair::renamed::BodyName;
 use plinth_protocol::stripe::{Owner, StripeRef};
 use plinth_protocol::{BucketId, DiskId, Failure, FailureKind, FragmentId, GroupId, StripeId, WriterId};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -161,8 +162,8 @@ struct Census<'a> {
     silent: BTreeMap<DiskId, String>,
     /// Disks that are not asked for their lists.
     left_out: Vec<DiskId>,
-    /// The buckets of the lost objects that the report names.
-    buckets_of_lost: Vec<BucketId>,
+    /// The buckets and bodies of the lost objects that the report names.
+    bodies_of_lost: Vec<(BucketId, BodyName)>,
     orphans: Orphans,
     /// Present while it checks a recovery.
     check: Option<recovery::Check>,
@@ -184,7 +185,7 @@ impl<'a> Census<'a> {
             found,
             silent: BTreeMap::new(),
             left_out: Vec::new(),
-            buckets_of_lost: Vec::new(),
+            bodies_of_lost: Vec::new(),
             orphans: Orphans::default(),
             check: None,
             condemned: Vec::new(),
@@ -456,13 +457,11 @@ impl<'a> Census<'a> {
 
     /// Names an object of whose stripe only so many fragments are found.
     fn name_lost(&mut self, row: &Owner, stripe: &StripeRef, found: u32) {
-        let is_named = |(bucket, lost): (&BucketId, &LostObject)| *bucket == row.bucket && lost.key == row.key;
-        if self.found.lost.len() >= self.limits.examples_max
-            || self.buckets_of_lost.iter().zip(&self.found.lost).any(is_named)
-        {
+        let body = (row.bucket, BodyName::of(row));
+        if self.found.lost.len() >= self.limits.examples_max || self.bodies_of_lost.contains(&body) {
             return;
         }
-        self.buckets_of_lost.push(row.bucket);
+        self.bodies_of_lost.push(body);
         self.found.lost.push(LostObject {
             bucket: row.bucket.to_string(),
             key: row.key.clone(),
@@ -544,11 +543,15 @@ impl<'a> Census<'a> {
     /// Puts names to ids, and ends the report.
     async fn finish(mut self) -> Result<CensusReport, Failure> {
         let names = self.bucket_names().await?;
-        for (bucket, lost) in self.buckets_of_lost.iter().zip(&mut self.found.lost) {
+        let keys = patiently(|| self.client.present_keys(&self.bodies_of_lost, None)).await?;
+        for (((bucket, _), key), lost) in self.bodies_of_lost.iter().zip(keys).zip(&mut self.found.lost) {
+            lost.key = key;
             if let Some(name) = names.get(bucket) {
                 lost.bucket.clone_from(name);
             }
         }
+        let mut named = BTreeSet::new();
+        self.found.lost.retain(|lost| named.insert((lost.bucket.clone(), lost.key.clone())));
         self.name_silent_disks();
         let map = self.client.map();
         let counted =
@@ -563,10 +566,11 @@ impl<'a> Census<'a> {
         let client = self.client;
         let mut names = HashMap::from([(PACKS, PACKS_NAME.to_owned())]);
         let mut query = BucketsQuery { prefix: String::new(), after: None, limit: LIST_ENTRIES_MAX, account: None };
-        while self.buckets_of_lost.iter().any(|bucket| !names.contains_key(bucket)) {
+        let wanted = BTreeSet::from_iter(self.bodies_of_lost.iter().map(|(bucket, _)| *bucket));
+        while wanted.iter().any(|bucket| !names.contains_key(bucket)) {
             let page = patiently(|| client.buckets(query.clone())).await?;
             query.after = page.buckets.last().map(|row| row.name.clone());
-            let of_lost = page.buckets.into_iter().filter(|row| self.buckets_of_lost.contains(&row.bucket));
+            let of_lost = page.buckets.into_iter().filter(|row| wanted.contains(&row.bucket));
             names.extend(of_lost.map(|row| (row.bucket, row.name)));
             if !page.more || query.after.is_none() {
                 break;

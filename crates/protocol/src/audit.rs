@@ -117,6 +117,8 @@ record! {
         3 => line: String,
         /// The records up to here are to be archived now.
         4 => closes: bool,
+        /// From feature level 22 on: the node that has signed it goes on running, and may write further records.
+        5 -> is_open: bool,
     }
 }
 
@@ -136,6 +138,8 @@ record! {
         7 => checkpoints: u64,
         /// The hash of the last archived record, if it is known.
         8 -> archived_hash: Option<[u8; 32]>,
+        /// Its node has not signed its end, so there may be records after the last checkpoint.
+        9 -> is_open: bool,
     }
 }
 

@@ -344,6 +344,8 @@ choice! {
         131 => Repairs(RepairsQuery),
         /// The stripes with damage records, after a row key; answered as `Stripes`.
         132 => DamagedStripes(Option<StripesPlace>),
+        /// Of an object shard, from feature level 22 on.
+        133 => PresentKeys(crate::repair::renamed::PresentKeysQuery),
         /// The changes of the map. Below feature level 4 it is answered with the whole map.
         140 => MapChanges(MapCursor),
         /// One layout plan by its number, or all without their forecasts.
@@ -552,6 +554,7 @@ choice! {
         120 => Disk(DiskHistory),
         130 => Token(RepairToken),
         131 => Repairs(RepairsPage),
+        133 => PresentKeys(crate::repair::renamed::PresentKeysPage),
         140 => MapChanges(Box<MapPage>),
         150 => Plans(PlanList),
         160 => Garbage(GarbageStat),

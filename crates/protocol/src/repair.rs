@@ -5,6 +5,7 @@
 //! other nodes under a repair token from the system group, and writes only to its own disk.
 
 pub mod damage;
+pub mod renamed;
 pub mod scrub;
 
 use crate::ids::{DiskId, HybridTime, Incarnation, NodeId, PgId, StripeId};

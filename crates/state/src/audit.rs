@@ -157,7 +157,7 @@ impl<V: View> Apply<'_, V> {
         Ok(Outcome::Changed(trail.trimmed))
     }
 
-    /// Keeps a checkpoint. One that is not beyond the stream's last checkpoint can only close a segment.
+    /// Keeps a checkpoint. One that is not beyond the stream's last checkpoint can only close a segment, or end the stream.
     pub(crate) fn add_checkpoint(&mut self, checkpoint: &Checkpoint) -> Result<Outcome, StateError> {
         let (stream, number) = (&checkpoint.stream, checkpoint.head.number);
         let mut row = match self.read::<StreamRow>(Family::Registry, &stream_key(stream))? {
@@ -173,6 +173,9 @@ impl<V: View> Apply<'_, V> {
             self.put(Family::Registry, checkpoint_key(stream, number), checkpoint);
             count_up(&mut row.checkpoints, 1);
             (row.signed, row.signed_at) = (checkpoint.head, Some(self.now));
+        }
+        if number == row.signed.number {
+            row.is_open = checkpoint.is_open;
         }
         row.closed = if checkpoint.closes { row.signed.number } else { row.closed };
         self.put(Family::Registry, stream_key(stream), &row);

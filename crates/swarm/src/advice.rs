@@ -62,8 +62,7 @@ pub(crate) async fn restore_or_delete_lost(scene: &Scene, agents: &Agents) {
             }
         }
     }
-    let Some(mut lost) = note_lost(scene).await else { return };
-    add_renamed(scene, &mut lost).await;
+    let Some(lost) = note_lost(scene).await else { return };
     for entry in entries_of(scene, &lost) {
         entry.is_given_up.set(true);
         scene.count_freed(entry.history.borrow_mut().bytes_max(scene.now_ms()));
@@ -74,17 +73,6 @@ pub(crate) async fn restore_or_delete_lost(scene: &Scene, agents: &Agents) {
     }
     for bucket in BTreeSet::from_iter(lost.iter().filter_map(|path| Some(path.split_once('/')?.0))) {
         let _ = scene.site.wipe(bucket, |key| lost.contains(&format!("{bucket}/{key}"))).await;
-    }
-}
-
-/// Finds the lost objects that were renamed by reading them, because the cluster gives their first names (limits.md, Known defects).
-async fn add_renamed(scene: &Scene, lost: &mut BTreeSet<String>) {
-    let is_named = lost.iter().any(|path| path.starts_with(&format!("{LAKE}/")));
-    let Some(bucket) = scene.shadow.get(LAKE).filter(|_| is_named) else { return };
-    for entry in bucket.entries("").iter().filter(|entry| entry.was_lost.get()) {
-        if scene.site.fetch(LAKE, &entry.key, false).await.is_err() {
-            lost.insert(entry.path());
-        }
     }
 }
 

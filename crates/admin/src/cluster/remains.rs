@@ -22,9 +22,11 @@ pub(super) async fn of_nodes(
         let at_stake = own().filter(|row| !security.has_acknowledged(&row.stream, row.archived + 1, row.signed.number));
         let count = at_stake.map(|row| row.signed.number.saturating_sub(row.archived)).sum();
         let records = count_text(count, "audit record");
-        if count > 0 && security.has_second_edition() && !may_lose_records {
+        let is_open = own().any(|row| row.is_open);
+        if (count > 0 || is_open) && security.has_second_edition() && !may_lose_records {
+            let has = if count > 0 { format!("has {records}") } else { "was killed, and may have audit records".into() };
             let text = format!(
-                "{name} has {records} that the archive lacks. Run plinth audit archive while it runs, and then stop it. \
+                "{name} {has} that the archive lacks. Run plinth audit archive while it runs, and then stop it. \
                  If it is lost for good, add --lose-records. Nothing was changed"
             );
             return Err(Error::new(ErrorCode::Conflict, text));

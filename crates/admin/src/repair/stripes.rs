@@ -16,9 +16,11 @@ use plinth_protocol::DiskId;
 use plinth_protocol::cluster::map::{DiskRecord, State};
 use plinth_protocol::meta::ShardStat;
 use plinth_protocol::packs::PACKS;
+use plinth_protocol::repair::renamed::BodyName;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// How long `status` reads rows.
 const STATUS_TIME_MAX: Duration = Duration::from_secs(2);
@@ -44,7 +46,7 @@ async fn with_members(operator: &Operator, mut survey: Survey, names_max: usize)
         if !survey.worst.contains(&pack) {
             continue;
         }
-        let Ok(Some(view)) = operator.client.pack(&pack.key).await else { continue };
+        let Ok(Some(view)) = operator.client.pack(&pack.body.key).await else { continue };
         let members = operator.client.members_in_range(&view).await.unwrap_or_default();
         if members.is_empty() {
             continue;
@@ -53,7 +55,8 @@ async fn with_members(operator: &Operator, mut survey: Survey, names_max: usize)
         survey.hurt_packs -= 1;
         survey.hurt += members.len() as u64 - 1;
         let bucket = view.row.facts.bucket;
-        survey.worst.extend(members.into_iter().map(|member| HurtObject { bucket, key: member.key, ..pack.clone() }));
+        let bodies = members.into_iter().map(|member| BodyName { key: member.key, id: member.id });
+        survey.worst.extend(bodies.map(|body| HurtObject { bucket, body, ..pack.clone() }));
         while survey.worst.len() > names_max {
             survey.worst.pop_last();
         }
@@ -61,12 +64,14 @@ async fn with_members(operator: &Operator, mut survey: Survey, names_max: usize)
     survey
 }
 
-/// Returns `bucket/key` for each of the worst objects.
-async fn names(operator: &Operator, survey: &Survey) -> Result<Vec<String>, Error> {
+/// Returns `bucket/key` for each of the worst objects. The search for renamed ones takes at most `time`.
+async fn names(operator: &Operator, survey: &Survey, time: Option<Duration>) -> Result<Vec<String>, Error> {
     let buckets = if survey.worst.is_empty() { HashMap::new() } else { bucket_names(operator).await? };
-    let named = survey.worst.iter().map(|object| match buckets.get(&object.bucket) {
-        Some(bucket) => format!("{bucket}/{}", object.key),
-        None => format!("{}/{}", object.bucket, object.key),
+    let bodies = Vec::from_iter(survey.worst.iter().map(|object| (object.bucket, object.body.clone())));
+    let keys = operator.client.present_keys(&bodies, time.map(|time| Instant::now() + time)).await?;
+    let named = survey.worst.iter().zip(keys).map(|(object, key)| match buckets.get(&object.bucket) {
+        Some(bucket) => format!("{bucket}/{key}"),
+        None => format!("{}/{key}", object.bucket),
     });
     Ok(named.collect())
 }
@@ -82,7 +87,12 @@ pub(crate) async fn queue(
     let question = Question { below: below.map_or(all.below, i16::from), names_max: limit as usize, ..all };
     let survey = with_members(operator, question.ask(&operator.client, None).await, question.names_max).await;
     let (mut rows, mut items) = (Vec::new(), Vec::new());
-    for (object, name) in survey.worst.iter().zip(names(operator, &survey).await?) {
+    let mut listed = BTreeSet::new();
+    for (object, name) in survey.worst.iter().zip(names(operator, &survey, None).await?) {
+        // Versions of one key that are equally badly off share a line.
+        if !listed.insert((object.remaining, object.part, name.clone())) {
+            continue;
+        }
         let is_lost = object.remaining < 0;
         items.push(answers::Endangered {
             object: name.clone(),
@@ -93,7 +103,7 @@ pub(crate) async fn queue(
         let remaining = if is_lost { "lost".into() } else { object.remaining.to_string() };
         rows.push(vec![remaining, object.part.map_or("-".into(), |part| part.to_string()), name]);
     }
-    let more = survey.hurt - rows.len() as u64;
+    let more = survey.hurt - survey.worst.len() as u64;
     let more_packs = survey.hurt_packs - survey.worst.iter().filter(|object| object.bucket == PACKS).count() as u64;
     let figures = Redundancy { complete: true, ..survey.counts.clone() }.text();
     let mut text = format!("STRIPES  {figures}\n{}", table(&["REMAINING", "PART", "OBJECT"], &rows));
@@ -154,7 +164,7 @@ pub(crate) async fn guard(operator: &Operator, look: &Look, disk: &DiskRecord) -
         );
         (without(operator, look, BTreeSet::new(), 0).await, text)
     };
-    let examples = names(operator, &survey).await?;
+    let examples = names(operator, &survey, Some(GUARD_TIME_MAX)).await?;
     Err(Error::new(ErrorCode::Conflict, format!("{text}. Worst off: {examples:?}. Nothing was changed")))
 }
 
@@ -180,7 +190,7 @@ pub(crate) async fn require_unneeded(
     if let lost @ 1.. = survey.counts.lost
         && !accepts_losses
     {
-        let examples = names(operator, &survey).await?;
+        let examples = names(operator, &survey, Some(GUARD_TIME_MAX)).await?;
         return refuse(format!(
             "{lost} stripes have too few other disks to rebuild {name} from, such as those of {examples:?}: bring disks \
              back (plinth disk list), or restore or delete the objects (plinth repair queue --below 0). If a lock forbids \
@@ -216,7 +226,7 @@ pub(crate) async fn stop_check(operator: &Operator, named: &[String]) -> Result<
             answer.stops.push(("reads", "some object shards don't tell what their stripes lack".into()));
         }
         if let lost @ 1.. = survey.counts.lost {
-            let examples = names(operator, &survey).await?;
+            let examples = names(operator, &survey, Some(GUARD_TIME_MAX)).await?;
             answer
                 .stops
                 .push(("reads", format!("{lost} stripes would have too few fragments, such as those of {examples:?}")));

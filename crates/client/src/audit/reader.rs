@@ -25,6 +25,13 @@ pub struct Stream {
     pub is_silent: bool,
 }
 
+impl Stream {
+    /// Returns whether its writer has been removed, or has lost the folder.
+    fn is_orphaned(&self) -> bool {
+        self.live.is_none() && !self.is_silent
+    }
+}
+
 /// A part of a stream.
 pub enum Part {
     /// A segment, with its compressed bytes.
@@ -131,13 +138,26 @@ impl Reader<'_> {
 
     /// Names the signed records that have gone with their node's folder, until a security officer has acknowledged that.
     pub fn lost_ends(&self, streams: &[Stream]) -> Vec<String> {
-        let orphaned = streams.iter().filter(|it| it.live.is_none() && !it.is_silent);
+        let orphaned = streams.iter().filter(|it| it.is_orphaned());
         let ends = orphaned.map(|Stream { row, .. }| (&row.stream, row.archived + 1, row.signed.number));
         ends.filter(|(stream, first, last)| {
             first <= last && !self.map.security().has_acknowledged(stream, *first, *last)
         })
         .map(|(stream, first, last)| format!("{stream}: the records {first}-{last} are lost; see plinth audit verify"))
         .collect()
+    }
+
+    /// Names the streams whose node was killed and has not come back with its folder. Nobody knows how many records they lack.
+    pub fn unsigned_ends(&self, streams: &[Stream]) -> Vec<String> {
+        let orphaned = streams.iter().filter(|it| it.is_orphaned()).map(|it| &it.row);
+        let text = |row: &StreamRow| {
+            let name = Writer::of(&row.stream).map(|writer| self.name_of(writer)).unwrap_or_default();
+            format!(
+                "{}: {name} has not signed its end, so any records after {} are only in its folder and at the SIEM",
+                row.stream, row.signed.number
+            )
+        };
+        orphaned.filter(|row| row.is_open && row.expired < row.signed.number).map(text).collect()
     }
 
     /// Says what a writer's silence means. The transport knows a node only by its id, which people don't.

@@ -9,6 +9,7 @@ use plinth_protocol::cluster::map::{ClusterMap, FragmentPlace, PlacementGroup, p
 use plinth_protocol::meta::{Query, Reply, ShardStat, StripeHolder, StripesQuery, StripesRow};
 use plinth_protocol::packs::PACKS;
 use plinth_protocol::repair::damage::BadFragment;
+use plinth_protocol::repair::renamed::BodyName;
 use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{BucketId, DiskId, GroupId, PgId, StripeId};
 use schemars::JsonSchema;
@@ -94,8 +95,8 @@ pub struct HurtObject {
     pub remaining: i16,
     /// The bucket.
     pub bucket: BucketId,
-    /// The key.
-    pub key: String,
+    /// The name under which its bytes are stored. [`Client::present_keys`] finds its key.
+    pub body: BodyName,
     /// The part, if the stripe belongs to one.
     pub part: Option<u16>,
 }
@@ -169,7 +170,8 @@ impl<'a> Question<'a> {
         if least < self.below {
             survey.hurt += 1;
             survey.hurt_packs += u64::from(row.bucket == PACKS);
-            survey.worst.insert(HurtObject { remaining: least, bucket: row.bucket, key: row.key, part: row.part });
+            let body = BodyName::of(&row.owner());
+            survey.worst.insert(HurtObject { remaining: least, bucket: row.bucket, body, part: row.part });
             if survey.worst.len() > self.names_max {
                 survey.worst.pop_last();
             }

@@ -52,11 +52,15 @@ impl Keeper {
         let spool = &self.audit.spool;
         let close_bytes = SEGMENT_BYTES.min(spool.capacity_bytes() / 4);
         // The bytes that this process had written when it last closed a segment.
-        let (mut signed_at, mut closed_at, mut has_resumed) = (Instant::now(), None, false);
+        let mut closed_at = None;
+        let mut signed_at = Instant::now();
+        let mut has_resumed = false;
+        let mut is_announced = false;
         loop {
             self.audit.record_counts(crate::clock::wall_clock_ms());
             if self.client.map().has(Feature::Audit) {
                 has_resumed = has_resumed || self.resume().await.is_ok();
+                is_announced = is_announced || (has_resumed && self.announce().await);
                 let state = spool.state();
                 let is_large = state.held_bytes >= close_bytes;
                 let closes =
@@ -77,6 +81,16 @@ impl Keeper {
             }
             tokio::time::sleep(TICK).await;
         }
+    }
+
+    /// Tells the cluster by a first checkpoint that the node's stream goes on. Returns whether the cluster knows it now.
+    async fn announce(&self) -> bool {
+        if !self.client.map().has(Feature::OpenStreams) {
+            return false;
+        }
+        // Only durable records are signed, and the record of the start may be the first.
+        self.audit.spool.flush().await;
+        self.sign(false, false).await.is_ok()
     }
 
     /// Goes on behind the last checkpoint if the folder is older than that, as after a restore of the machine.
@@ -104,6 +118,7 @@ impl Keeper {
     /// Signs the records of a node that stops, so that nobody can cut them off unseen. Without a majority, only the syslog
     /// server gets the checkpoint.
     pub async fn sign_last(&self) {
+        self.audit.work().has_ended = true;
         let signing = async {
             self.audit.spool.flush().await;
             self.sign_stream(Writer::Node(self.audit.node), &[], false).await
@@ -133,7 +148,11 @@ impl Keeper {
         let RecordsPage { stream, head, held_bytes, .. } = self.audit.records(&self.client, writer, u64::MAX).await?;
         let closes = closes || (matches!(writer, Writer::Group(_)) && held_bytes >= GROUP_CLOSE_BYTES);
         let row = rows.iter().find(|row| row.stream == stream);
-        if head.number <= row.map_or(0, |row| if closes { row.closed } else { row.signed.number }) {
+        let is_open = matches!(writer, Writer::Node(_))
+            && self.client.map().has(Feature::OpenStreams)
+            && !self.audit.work().has_ended;
+        let is_known = head.number <= row.map_or(0, |row| if closes { row.closed } else { row.signed.number });
+        if is_known && row.is_none_or(|row| row.is_open == is_open) {
             return Ok(());
         }
         let statement = chain::statement(self.client.map().cluster, &stream, &head, self.client.now().millis());
@@ -144,7 +163,7 @@ impl Keeper {
             let signature = own.sign_document(&statement).map_err(|error| error.to_string())?;
             Ok::<_, String>(chain::checkpoint(&statement, &signature.value, &signature.certificate))
         });
-        let checkpoint = Checkpoint { stream, head, line: line.await?, closes };
+        let checkpoint = Checkpoint { stream, head, line: line.await?, closes, is_open };
         self.offer_to_syslog(&checkpoint);
         self.client.change_audit(AuditCommand::AddCheckpoint(checkpoint)).await
     }

@@ -52,6 +52,8 @@ pub(super) struct Work {
     /// The task that sends to it, and whether it is to end once it has sent everything.
     pub sender: Option<tokio::task::JoinHandle<()>>,
     pub is_closing: bool,
+    /// Whether the node serves no more, so that its next checkpoint is the end of its stream.
+    pub has_ended: bool,
     /// Whether the spool has been compared with its last checkpoint, and the signed record that it has lost, until the cluster knows.
     pub is_resumed: bool,
     pub lost_until: Option<u64>,

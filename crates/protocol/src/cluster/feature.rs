@@ -288,5 +288,9 @@ features! {
         ProfileEditions,
         /// A backup agent reports the failed steps of its routine.
         BackupRoutine,
+        /// Shards tell the present keys of renamed objects, so that reports of lost objects name those.
+        PresentKeys,
+        /// The system group knows whether a node has signed the end of its audit stream.
+        OpenStreams,
     }
 }

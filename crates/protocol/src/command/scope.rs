@@ -106,6 +106,7 @@ impl Query {
             Query::List(it) | Query::Snapshot(it) => Some(it.bucket),
             Query::Uploads(it) => Some(it.bucket),
             Query::Versions(it) => Some(it.bucket),
+            Query::PresentKeys(it) => Some(it.bucket),
             Query::Matches((bucket, _)) => Some(*bucket),
             Query::Derivation(bucket) => Some(*bucket),
             _ => None,

@@ -17,10 +17,11 @@ pub fn samples(samples: &mut Samples) {
 fn trail(samples: &mut Samples) {
     let (stream, head) = (|| node_stream(NodeId(7), 0xab), Head { number: 9, hash: [3; 32] });
     let place = StreamPlace { stream: stream(), number: 8 };
-    let checkpoint = Checkpoint { stream: stream(), head, line: "{}".into(), closes: true };
+    let checkpoint = Checkpoint { stream: stream(), head, line: "{}".into(), closes: true, is_open: false };
     let signed_at = Some(HybridTime(5));
     let row = StreamRow {
         archived_hash: None,
+        is_open: false,
         stream: stream(),
         signed: head,
         signed_at,

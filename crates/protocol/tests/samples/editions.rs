@@ -3,6 +3,7 @@
 use super::Samples;
 use super::registry::{certificate, founding, join_token};
 use plinth_protocol::access::{AccessCommand, ConsoleRow, OperatorRole, OperatorRow, Security};
+use plinth_protocol::audit::{Checkpoint, StreamRow};
 use plinth_protocol::backup::archive::RepositoryReport;
 use plinth_protocol::cluster::map::DiskMark;
 use plinth_protocol::meta::{Command, Founding, JoinRequest, JoinTokenRow};
@@ -37,4 +38,9 @@ pub fn add(samples: &mut Samples) {
     let admitted = Vec::from_iter(join_token().used.map(|used| ("s7".into(), used)));
     samples.grown(WHEN, JoinTokenRow { used: None, names: vec!["s7".into()], admitted, ..join_token() });
     samples.grown(WHEN, JoinRequest { breaches: vec!["no TLS".into()], ..super::admin::join_request() });
+    let row = StreamRow { is_open: true, ..StreamRow::default() };
+    let checkpoint = Checkpoint { stream: "node-7".into(), head: row.signed, line: "{}".into(), closes: false, is_open: true };
+    samples.grown("with open streams", row);
+    samples.grown("with open streams", checkpoint);
+    super::repair::add_present_keys(samples);
 }

@@ -47,3 +47,16 @@ pub fn samples(samples: &mut Samples) {
     samples.record([query()]);
     samples.record([page(), RepairsPage::EMPTY]);
 }
+
+pub fn add_present_keys(samples: &mut Samples) {
+    use plinth_protocol::repair::renamed::{BodyName, PresentKeysPage, PresentKeysQuery};
+    let body = BodyName { key: "staged".into(), id: Some(plinth_protocol::VersionId(9)) };
+    let bucket = plinth_protocol::BucketId(7);
+    let query = PresentKeysQuery { bucket, bodies: vec![body.clone()], after: Some("a".into()) };
+    let page = PresentKeysPage { found: vec![(0, "b".into())], next: Some("c".into()) };
+    samples.record([body]);
+    samples.record([query.clone()]);
+    samples.record([page.clone()]);
+    samples.choice([plinth_protocol::meta::Query::PresentKeys(query)]);
+    samples.choice([plinth_protocol::meta::Reply::PresentKeys(page)]);
+}

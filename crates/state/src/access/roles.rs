@@ -56,7 +56,7 @@ fn of_query(query: &Query) -> Permitted {
         Documents(query) if query.from.kind == DocumentKind::Inventory => ANYBODY,
         Documents(_) => ADMINISTRATORS,
         // It names object keys too, but `status` counts the stripes of a damaged cluster with it.
-        Stripes(_) | Packs(_) | SmallObjects(_) => ANYBODY,
+        Stripes(_) | Packs(_) | SmallObjects(_) | PresentKeys(_) => ANYBODY,
         FillIns(_) | ShardStat | Map(_) | Bucket(_) | Buckets(_) | Voters | JoinTokens | Certificates | Jobs(_)
         | Disk(_) | MapChanges(_) | Plans(_) | Garbage | State(_) | Quotas(_) | Queues(_) | KekRing(_)
         | KekRings(_) | Destructions | Shreds(_) | Survey(_) | Grants | Restores | CopyQueues(_) | Derivation(_)

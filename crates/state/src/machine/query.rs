@@ -127,7 +127,7 @@ fn of_system(query: &Query) -> bool {
         | DueDeletes(_) | ParkedDeletes(_) | KeptParts(_) | Fit(_) | Quotas(_) | Garbage | Grants | Rows(_)
         | RowDigests(_) | Archive(_) | Queues(_) | Events(_) | CopyQueues(_) | Copies(_) | FillIns(_) | Exposed(_)
         | Repairs(_) | Stripes(_) | DamagedStripes(_) | Envelopes(_) | Survey(_) | Derivation(_) | Snapshot(_)
-        | AuditRecords(_) | Home(_) | ClassBytes | Matches(_) | NarrowRows(_) | ShardStat | Packs(_)
+        | AuditRecords(_) | Home(_) | ClassBytes | Matches(_) | NarrowRows(_) | PresentKeys(_) | ShardStat | Packs(_)
         | SmallObjects(_) | Rules(_) => false,
     }
 }
@@ -214,6 +214,7 @@ fn answer_of_shard<V: View>(view: &V, group: GroupId, query: &Query) -> Answered
         Query::Stripes(query) => census::stripes(view, query).map(Reply::Stripes),
         Query::DamagedStripes(after) => crate::repair::damage::page(view, after.as_ref()).map(Reply::Stripes),
         Query::NarrowRows(after) => crate::repair::narrow::page(view, after.as_ref()).map(Reply::Stripes),
+        Query::PresentKeys(query) => crate::repair::renamed::page(view, query).map(Reply::PresentKeys),
         Query::Packs(query) => crate::packs::page(view, query).map(Reply::Packs),
         Query::SmallObjects(query) => crate::packs::search::page(view, query).map(Reply::SmallObjects),
         Query::ShardStat => shard_stat(view, group),

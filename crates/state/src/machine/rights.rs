@@ -41,7 +41,7 @@ const fn askers(query: &Query) -> &'static [Role] {
         Query::ShardStat => &[Role::Gateway, Role::Meta, Role::Admin, Role::Backup],
         // A backup agent reads members, and `repair queue` names those of a damaged pack.
         Query::Packs(_) => &[Role::Gateway, Role::Admin, Role::Backup],
-        Query::SmallObjects(_) => &[Role::Gateway, Role::Admin],
+        Query::SmallObjects(_) | Query::PresentKeys(_) => &[Role::Gateway, Role::Admin],
         Query::Token(_) => &[Role::Storage],
         Query::Bucket(_) | Query::Derivation(_) | Query::Documents(_) => &[Role::Gateway, Role::Admin],
         Query::State(_) | Query::Rules(_) => &[Role::Admin],

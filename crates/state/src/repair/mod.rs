@@ -5,6 +5,7 @@ pub(crate) mod empty_groups;
 pub(crate) mod moves;
 pub(crate) mod narrow;
 pub mod rebuilt;
+pub(crate) mod renamed;
 pub(crate) mod repack;
 pub(crate) mod search;
 pub(crate) mod stripe_index;

@@ -156,7 +156,7 @@ fn marks_of_a_stream_never_pass_each_other_and_removed_records_keep_their_number
     let (head, stream) = (page(&system, 0).head, group_stream(GROUP_SYSTEM));
     let place = |number| StreamPlace { stream: stream.clone(), number };
     assert_refused(system.run(AuditCommand::NoteArchived(place(1)).into()), RefusalKind::Invalid);
-    let checkpoint = Checkpoint { stream: stream.clone(), head, line: "{}".into(), closes: false };
+    let checkpoint = Checkpoint { stream: stream.clone(), head, line: "{}".into(), closes: false, is_open: false };
     assert_eq!(system.run(AuditCommand::AddCheckpoint(checkpoint).into()), Outcome::Done);
     assert_refused(system.run(AuditCommand::NoteArchived(place(head.number + 1)).into()), RefusalKind::Invalid);
     assert_refused(system.run(AuditCommand::NoteExpired(place(1)).into()), RefusalKind::Invalid);
@@ -173,7 +173,7 @@ fn rows_are_those_of_the_golden_file() {
     run(&mut system, "an", put("ch\u{ed}", OperatorRole::Auditor));
     run(&mut system, "an", put("chi", OperatorRole::Auditor));
     let checkpoint =
-        Checkpoint { stream: group_stream(GROUP_SYSTEM), head: page(&system, 0).head, line: "{}".into(), closes: true };
+        Checkpoint { stream: group_stream(GROUP_SYSTEM), head: page(&system, 0).head, line: "{}".into(), closes: true, is_open: false };
     system.run(AuditCommand::AddCheckpoint(checkpoint).into());
     let mut rows = dump(&system.machine.store().view()).unwrap();
     rows.retain(|row| {

@@ -9,6 +9,7 @@ use plinth_env::InjectedFault;
 use plinth_protocol::bucket::quotas::{LearnQuotas, Quota};
 use plinth_protocol::bucket::{BucketRules, Versioning};
 use plinth_protocol::object::versions::{Expire, Expiry, VersionEntry, VersionsPage, VersionsQuery};
+use plinth_protocol::repair::renamed::{BodyName, PresentKeysQuery};
 use plinth_protocol::stripe::Owner;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -513,6 +514,31 @@ fn r4_a_reader_holds_an_object_that_is_renamed_and_then_deleted() {
     assert_eq!(shard.doomed(), []);
     shard.run(JobCommand::ReleaseRead(hold).into());
     assert_eq!(shard.doomed(), [stripe(1, BYTES).stripe]);
+}
+
+#[test]
+fn a_body_is_found_under_the_key_that_its_object_has_now() {
+    let mut shard = ruled_by(BucketRules { atomic: true, ..BucketRules::default() });
+    let mut bodies = Vec::new();
+    for (number, key) in (1..).zip(["z", "y", "x", "gone", "staged"]) {
+        let row = object_row(shard.run(ObjectCommand::PutObject(put_version("staged", number)).into()));
+        bodies.push(BodyName { key: "staged".into(), id: row.body_id() });
+        let source = StepSource { key: "staged".into(), request: row.request, modified: row.modified };
+        let steps = vec![Step::Rename(RenameStep { source, key: key.into(), expectation: None, acl: None })];
+        shard.run(ObjectCommand::Transact(Transaction { bucket: BUCKET, steps }).into());
+    }
+    shard.run(ObjectCommand::DeleteObject(delete("gone")).into());
+    let mut query = PresentKeysQuery { bucket: BUCKET, bodies, after: None };
+    let mut found = BTreeMap::new();
+    loop {
+        let Reply::PresentKeys(page) = shard.query(Query::PresentKeys(query.clone())) else { panic!("not a page") };
+        found.extend(page.found);
+        query.after = page.next;
+        if query.after.is_none() {
+            break;
+        }
+    }
+    assert_eq!(found, BTreeMap::from([(0, "z"), (1, "y"), (2, "x"), (4, "staged")].map(|(at, key)| (at, key.into()))));
 }
 
 #[test]

@@ -142,11 +142,9 @@ pub(crate) async fn run(operator: &Operator, args: &ExportAudit) -> Result<Repor
     if let Some(file) = &manifest {
         let (cluster, time) =
             (reader.map.cluster.to_string(), plinth_diagnostics::wording::time_text(operator.cluster_ms()));
-        signed::write(
-            file,
-            &Manifest { cluster, time, streams: expected, silent: silent.clone() },
-            operator.signer()?,
-        )?;
+        // The export has all that the cluster has, but its verification must not call the trail whole.
+        let silent = [silent.clone(), reader.unsigned_ends(&streams)].concat();
+        signed::write(file, &Manifest { cluster, time, streams: expected, silent }, operator.signer()?)?;
         text += &format!(
             "Keep {} beside it. To check it: plinth audit verify {} --ca CERTIFICATE\n",
             file.display(),

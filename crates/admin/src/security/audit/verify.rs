@@ -98,6 +98,7 @@ pub(crate) async fn of_cluster(operator: &Operator) -> Result<Report<AuditVerifi
     // A node that does not sign now is named below if it does not answer either.
     reader.sign(false).await?;
     let (streams, mut unchecked) = reader.streams().await?;
+    unchecked.extend(reader.unsigned_ends(&streams));
     let roots = crate::security::authorities::rotation::all_roots(operator)?;
     let mut verifier = Verifier::new(judge(&roots), false);
     for (at, stream) in streams.iter().enumerate() {

@@ -58,7 +58,7 @@ fn stripes_are_counted_by_the_fragments_that_they_have_on_serving_disks() {
     scene.map.pgs[0].moved = vec![MovedSlot { slot: 4, since: 2, from: None, settled: false }];
     let found = survey(&scene);
     assert_eq!(found.counts.text(), "full 0   -1 1   -2 1   lost 1", "before the rows know of the move");
-    assert_eq!((found.hurt, found.worst.len(), found.worst.first().unwrap().key.as_str()), (3, 1, "owing"));
+    assert_eq!((found.hurt, found.worst.len(), found.worst.first().unwrap().body.key.as_str()), (3, 1, "owing"));
     let verdict = judge(&Collected { stripes: Some(&found.counts), ..scene.collected() });
     assert_eq!(codes(&verdict)[..2], ["R303", "R302"]);
 }
