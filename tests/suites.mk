@@ -135,7 +135,8 @@ minio: programs $(VENV)/ready ## Replication, backups and moving in against a re
 	@[ -x $(CLIENT_TOOLS)/minio/bin/minio ] || micromamba create --quiet --yes --prefix $(CLIENT_TOOLS)/minio --channel conda-forge \
 		minio-server=2025.01.20.14.49.07 minio-client=2025.08.13.08.35.41
 	@tests/debian-unpack $(CLIENT_TOOLS)/proxies nginx haproxy
-	$(PYTEST) tests/minio
+	@$(CARGO) build --workspace --example small_packs -j $(JOBS)
+	PLINTH_SMALL_PACKS=$(CARGO_TARGET_DIR)/debug/examples/small_packs $(PYTEST) tests/minio
 
 VAULT_VERSION := 2.0.1
 VAULT := $(CLIENT_TOOLS)/vault-$(VAULT_VERSION)

@@ -23,6 +23,9 @@ sim-soak: programs ## Simulate clusters with new seeds for HOURS=n, and add the 
 swarm: programs ## Simulate 300 clusters with a few features each, operators and backups (SEEDS=n), or replay one (SEED=7, ARGS=--trace)
 	@$(SWARM) $(if $(SEED),run $(SEED) $(ARGS),seeds $(SEEDS) $(ARGS))
 
+swarm-routine: programs ## Simulate 40 short days of three backup agents' routine, 10 times (ARGS='--first 1000000100': other seeds)
+	@$(SWARM) seeds $(if $(filter command line,$(origin SEEDS)),$(SEEDS),10) $(or $(ARGS),--first 1000000001)
+
 swarm-shrink: programs ## Find the fewest features, steps and incidents with which such a run still fails (SEED=7)
 	@$(SWARM) shrink $(or $(SEED),$(error say which run: make swarm-shrink SEED=7))
 

@@ -40,6 +40,11 @@ class Domain:
         assert process.returncode == wanted, f"plinth backup {words}: exit {process.returncode}: {out}{err}"
         return answer_of(self.plinth, out or err.splitlines()[-1])
 
+    def text(self, *words: object) -> str:
+        """Runs `plinth backup WORDS`, and returns what it tells a person."""
+        line = [self.plinth, "--output", "table", "backup", "--settings", self.settings, *words]
+        return subprocess.check_output([str(word) for word in line], text=True, timeout=COMMAND_SECONDS_MAX)
+
     def create(self, *options):
         return self.run("create", *options)
 
@@ -53,6 +58,12 @@ class Domain:
     def restore(self, target, *words, wanted=0):
         """For example `restore(cluster, "bucket", "photos", "--at", time_text(seconds))`."""
         return self.run("restore", *words, *self.to(target), wanted=wanted)
+
+
+def restore_from(agents: list[Domain], target: object, *words: object, wanted: int = 0) -> dict:
+    """Restores with one command, which gets the settings of all agents."""
+    others = [word for agent in agents[1:] for word in ("--settings", agent.settings)]
+    return agents[0].run(*others, "restore", *words, *agents[0].to(target), wanted=wanted)
 
 
 def time_text(seconds):

@@ -198,6 +198,10 @@ class TestSchedule:
         assert restore(agents)["joint"]["complete"]
         assert {key: client(new).get("photos", key) for key in client(new).keys("photos")} == objects
 
+        new = started()
+        assert restore(agents[:2], "--accept-missing", wanted=9)["joint"]["ended"]
+        assert client(new).keys("photos") == sorted(key for key in objects if key < "6")
+
     def test_a_copy_that_fails_is_in_the_status_until_it_succeeds_and_stops_no_backup(self, started, tmp_path):
         cluster = started()
         fill(cluster)

@@ -83,9 +83,10 @@ def test_the_trail_is_not_called_whole_after_a_killed_node_is_removed(service, t
     archive(an)
     look_up(service.node("g1"), service.key, authority=service.authority)
     service.node("g1").kill()
-    assert "was killed" in long.command("node", "remove", "g1", wanted=6)["message"]
+    refusal = remove(long, "g1")
     remove(long, "g1", "--lose-records")
-    found = an.command("audit", "verify", wanted=9)
+    code, found = attempt(an, "audit", "verify")
+    assert code == 9 and "was killed" in refusal
     assert not found["is_whole"] and not found["findings"]
     assert ["g1 has not signed its end" in line for line in found["unchecked"]] == [True]
     expect(an, "not-checked", "C34")

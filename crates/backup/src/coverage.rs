@@ -4,9 +4,10 @@
 //! different machines and have different keys. So each agent describes its repository as a list of [`Window`]s, and
 //! [`latest_common_ms`] compares the lists.
 
-use crate::repository::{Repository, RepositoryError, calendar_of};
+use crate::repository::{Repository, RepositoryError, Summary, calendar_of};
 use plinth_protocol::HybridTime;
 use plinth_protocol::backup::span::{ShardSpan, SpanName};
+use std::collections::BTreeSet;
 
 /// The times at which a repository can restore a range of shards. Both ends are included, and are valid for `--at`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,12 +25,22 @@ pub(crate) fn last_whole_ms(time: HybridTime) -> u64 {
     HybridTime(time.0.saturating_add(1)).millis().saturating_sub(1)
 }
 
-/// Returns the windows of a repository, in the order of its backups. This reads one manifest for each range of shards.
+/// Returns the windows of a repository's undamaged backups, in their order. This reads one manifest for each range of shards.
 pub async fn windows(repository: &Repository) -> Result<Vec<Window>, RepositoryError> {
+    let undamaged = repository.undamaged(&repository.state().await?).await?;
+    let undamaged = BTreeSet::from_iter(undamaged.iter().map(|backup| backup.id));
+    windows_of(repository, |backup| undamaged.contains(&backup.id)).await
+}
+
+/// As [`windows`], for the backups that count.
+pub(crate) async fn windows_of(
+    repository: &Repository,
+    counts: impl Fn(&Summary) -> bool,
+) -> Result<Vec<Window>, RepositoryError> {
     let mut spans: Vec<(Option<SpanName>, ShardSpan)> = vec![(None, ShardSpan::WHOLE)];
     let mut windows: Vec<Window> = Vec::new();
     let summaries = repository.summaries().await?;
-    for summary in calendar_of(&summaries).dated(summaries) {
+    for summary in calendar_of(&summaries).dated(summaries).into_iter().filter(counts) {
         let shards = match spans.iter().find(|(name, _)| *name == summary.shards) {
             Some((_, shards)) => shards.clone(),
             None => {
@@ -64,9 +75,13 @@ pub fn shards_at(windows: &[Window], time_ms: u64) -> Option<&ShardSpan> {
 
 /// Returns the latest time at which the repositories together have all shards.
 pub fn latest_common_ms(repositories: &[Vec<Window>]) -> Option<u64> {
+    latest_ms(repositories, |spans| ShardSpan::WHOLE.gaps(spans.iter().copied()).is_empty())
+}
+
+/// Returns the latest time at which the ranges of the repositories suffice.
+pub(crate) fn latest_ms(repositories: &[Vec<Window>], suffice: impl Fn(&[&ShardSpan]) -> bool) -> Option<u64> {
     let has_all = |time_ms: &u64| {
-        let spans = repositories.iter().filter_map(|windows| shards_at(windows, *time_ms));
-        ShardSpan::WHOLE.gaps(spans).is_empty()
+        suffice(&Vec::from_iter(repositories.iter().filter_map(|windows| shards_at(windows, *time_ms))))
     };
     // The ranges change only where a window begins or ends.
     let ends = repositories.iter().flatten().flat_map(|window| [window.to_ms, window.from_ms.saturating_sub(1)]);

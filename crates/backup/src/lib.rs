@@ -15,5 +15,6 @@ pub mod replay;
 pub mod repository;
 pub mod restore;
 mod restore_error;
+pub mod routine;
 pub mod schedule;
 pub mod seals;

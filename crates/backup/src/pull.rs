@@ -70,6 +70,8 @@ pub struct PullOptions {
     pub bytes_per_s: Option<u64>,
     /// Whether the agent's keys are on an encrypted drive, for the cluster's compliance report.
     pub is_encrypted: Option<bool>,
+    /// Trust the listing of packs from the last backup through the same [`Repository`], as a schedule does.
+    pub keeps_listing: bool,
 }
 
 /// Makes one backup, and tells the cluster how that has ended. `client` needs a grant of the role `backup`.
@@ -86,7 +88,14 @@ pub async fn pull_with_progress(
     options: PullOptions,
     progress: &watch::Sender<Progress>,
 ) -> Result<Pulled, PullError> {
+    if !options.keeps_listing {
+        repository.forget_listing();
+    }
     let pulled = Box::pin(pull_own_range(client, repository, options, progress)).await;
+    // The listing may be what is wrong, and it lacks the packs whose uploads were not answered.
+    if matches!(pulled, Err(PullError::Repository(_))) {
+        repository.forget_listing();
+    }
     let is_full = matches!(pulled, Err(PullError::Repository(RepositoryError::Full(_))));
     // After another failure, the repository may be unreachable, or hold another cluster.
     if (pulled.is_ok() || is_full)
@@ -152,7 +161,7 @@ async fn report_repository(
     if !client.map().has(Feature::BackupRanges) {
         return Ok(());
     }
-    let periods = periods_of(&repository.outside_quarantine(&repository.state().await?).await?);
+    let periods = periods_of(&repository.undamaged(&repository.state().await?).await?);
     let used_percent = if is_full { Some(100) } else { repository.fullness().map(|fullness| fullness.percent()) };
     let is_encrypted = is_encrypted.filter(|_| client.map().has(Feature::ProfileEditions));
     send_report(client, RepositoryReport { periods, used_percent, is_encrypted, routine_failure: None }).await
@@ -170,14 +179,14 @@ pub async fn report_prune(client: &Client, repository: &Repository) -> Result<()
     if state.cluster != Some(client.map().cluster) || end(&periods_of(&state.backups)) < end(&reported.periods) {
         return Ok(());
     }
-    let periods = periods_of(&repository.outside_quarantine(&state).await?);
+    let periods = periods_of(&repository.undamaged(&state).await?);
     send_report(client, RepositoryReport { periods, routine_failure: None, ..reported }).await
 }
 
-/// Tells the cluster that packs of the agent's first repository have gone into quarantine.
+/// Tells the cluster that a verification has found backups of the agent's first repository damaged.
 pub async fn report_quarantine(client: &Client, repository: &Repository) -> Result<(), PullError> {
     let state = repository.state().await?;
-    let is_newest_sound = repository.outside_quarantine(&state).await?.last() == state.backups.last();
+    let is_newest_sound = repository.undamaged(&state).await?.last() == state.backups.last();
     if state.cluster == Some(client.map().cluster) && !is_newest_sound {
         client.report_backup(Some("a verification has found it damaged")).await?;
     }
@@ -437,6 +446,7 @@ impl Pull<'_> {
         let begin = self.marks(continued.map(|parent| parent.kept)).await?;
         // An honest cluster with a wrong clock hears of it before all is copied.
         times::check_earliest(self.calendar.date(begin.all_passed()), began_ms)?;
+        self.repository.forget_listing();
         let mut copier = self.copier(None).await?;
         let (groups, earliest) = self.copy_rows(&mut copier, begin).await?;
         times::check_earliest(self.calendar.date(earliest), began_ms)?;
@@ -538,7 +548,7 @@ impl Pull<'_> {
     }
 
     async fn copier(&self, parent: Option<&Manifest>) -> Result<Copier<'_>, PullError> {
-        let writer = self.repository.writer(parent).await?;
+        let writer = self.repository.writer_keeping_listing(parent).await?;
         Ok(Copier::new(self.client, &self.recipient, writer, parent, self.options.bytes_per_s, self.progress))
     }
 

@@ -8,6 +8,8 @@
 //! | `plan`, `deletion` | the time, the buckets, and the confirmations that the operator must give |
 //! | `choice` | the backup that is used for a time |
 //! | `joint` | the steps of one agent among several, each of which has a range of shards |
+//! | `several`, `agreement` | one process that runs the parts of several agents, and their time |
+//! | `places` | the keys that a scope needs, and those that missing ranges have |
 //! | `notes` | other times that the operator may have meant, and what other agents may have |
 //! | `left_out` | keys deleted shortly before a time that the operator has not named |
 //! | `check` | checks of the backup before the target is changed |
@@ -19,6 +21,7 @@
 //! | `tombstones` | deleted versions that replication must not bring back |
 
 mod accounts;
+mod agreement;
 mod buckets;
 mod check;
 mod choice;
@@ -30,9 +33,11 @@ mod left_out;
 mod lost;
 mod notes;
 mod objects;
+mod places;
 mod plan;
 mod prepared;
 mod request;
+mod several;
 mod source;
 mod steps;
 mod tables;
@@ -40,7 +45,9 @@ mod target_cluster;
 mod tombstones;
 
 pub use crate::restore_error::RestoreError;
+pub use places::MissingKeys;
 pub use prepared::Restore;
-pub use request::{Count, Forecast, JointOutcome, Progress, RestoreRequest, Scope, When};
+pub use request::{Company, Count, Forecast, JointOutcome, Progress, RestoreRequest, Scope, When};
+pub use several::{Part, PartError, Several};
 pub(crate) use source::Source;
 pub(crate) use target_cluster::ask;

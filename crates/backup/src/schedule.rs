@@ -52,6 +52,6 @@ impl Schedule {
         let began_ms = backups.last().map(|newest| newest.calendar.date_ms(newest.earliest));
         let age_ms = began_ms.map_or(0, |began_ms| repository.now_ms().saturating_sub(began_ms));
         let is_full = u128::from(age_ms) >= self.full_every.as_millis();
-        PullOptions { is_full, bytes_per_s: self.bytes_per_s, ..PullOptions::default() }
+        PullOptions { is_full, bytes_per_s: self.bytes_per_s, keeps_listing: true, ..PullOptions::default() }
     }
 }

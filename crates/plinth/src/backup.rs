@@ -54,7 +54,7 @@ enum BackupCommand {
     Revoke(grants::RevokeArgs),
     /// Run by the cluster's operator: abandons a restore that was interrupted. What it has written stays.
     Abandon(abandon::AbandonArgs),
-    /// Accepts that the controls which a cluster's restore has left out stay off, and ends the warning about them.
+    /// Accepts that the controls or keys which a restore has left out stay out, and ends the warning about them.
     Settle(settle::SettleArgs),
     /// Creates the backup key, the settings and a repository. Run it again to add a repository, or to use one that
     /// exists.
@@ -90,7 +90,7 @@ enum BackupCommand {
     /// Restores a bucket, some of its keys, an account or the cluster, to any time that a backup covers.
     ///
     /// The backup is checked before the target is touched. After a failure the same command resumes. Exit 9: something was
-    /// left out, and the answer says what. With several agents, give `restore cluster` the --settings of all. Or run the same
+    /// left out, and the answer says what. With several agents, give it the --settings of all. Or run the same
     /// command with the same --at on each; all but the last to finish then exit with 9.
     ///
     /// Example: plinth backup restore bucket photos --to grant/profile.toml

@@ -37,6 +37,7 @@ pub(crate) async fn perform(actor: &Actor, act: Act) {
         Act::Cordon => cluster::cordon(actor).await,
         Act::Haste => cluster::be_hasty(actor).await,
         Act::KillBackup => backups::kill(actor),
+        Act::KillRoutine | Act::FillRepository | Act::RotPack => backups::disturb_routine(actor, act).await,
         Act::CutRepository => backups::cut_off(actor).await,
         Act::Reencrypt => keys::reencrypt(actor).await,
         Act::Rotate => keys::rotate(actor).await,

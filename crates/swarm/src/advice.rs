@@ -6,7 +6,7 @@ use crate::commands::{Printed, operation, text};
 use crate::dice::Dice;
 use crate::findings::{Exemption, Oracle};
 use crate::lost::{entries_of, lost_objects};
-use crate::names::{KEPT, LAKE, MIXED, PLAIN};
+use crate::names::{KEPT, MIXED, PLAIN};
 use crate::oracle::restores::{self, RESTORER};
 use crate::plan::Act;
 use crate::s3::Request;

@@ -1,5 +1,6 @@
 //! The backup agents of a run. Each has its own key, two repositories in memory, and the real schedule.
 
+mod routine;
 mod target;
 mod upkeep;
 
@@ -17,6 +18,7 @@ use plinth_node::certificates::membership::grant_id;
 use plinth_protocol::Role;
 use plinth_protocol::backup::span::{ShardSpan, SpanName};
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,6 +67,7 @@ pub(crate) struct Agent {
     range: Cell<Option<SpanName>>,
     /// After what time its next backup is killed.
     pub(crate) killed_after: Cell<Option<Duration>>,
+    routine: routine::State,
 }
 
 /// All agents of a run.
@@ -79,6 +82,9 @@ pub(crate) struct Agents {
     pub(crate) prunes: Cell<(u64, u64)>,
     /// A time that the status has called restorable, and how many prunes had begun then.
     pub(crate) noted: Cell<Option<(u64, u64)>>,
+    /// In a run of the routine: the midnights that the agents have had in common.
+    midnights_ms: RefCell<BTreeSet<u64>>,
+    has_routine_ended: Cell<bool>,
 }
 
 impl Agent {
@@ -100,11 +106,18 @@ impl Agent {
             range: Cell::new(None),
             has_new_stores: Cell::new(false),
             killed_after: Cell::new(None),
+            routine: routine::State::default(),
         }
     }
 
     pub(crate) fn store(&self, which: usize) -> Store {
         self.stores.borrow()[which].clone()
+    }
+
+    /// Opens one of its repositories anew, as each step of a routine does.
+    async fn open_store(&self, which: usize) -> Result<Repository, RepositoryError> {
+        let target = Arc::new(target::Distant::new(self.store(which).files));
+        Repository::open_with(target, &self.key, self.options.clone()).await
     }
 
     /// Makes or changes its grant.
@@ -181,6 +194,8 @@ impl Agent {
         }
         match &pulled {
             Ok(pulled) => {
+                let contents = &pulled.manifest.contents;
+                self.tell_routine(|routine| routine.handle_backup(contents.calendar.date_ms(contents.latest)));
                 self.first_ended_ms.set(self.first_ended_ms.get().or(Some(scene.now_ms())));
                 let is_excused = self.may_have_gap.get() || scene.forgotten_ms.get().is_some();
                 if let Some(end) = pulled.gap_from.filter(|_| !is_excused).map(|end| scene.seconds(end.millis())) {
@@ -191,6 +206,9 @@ impl Agent {
                 }
             }
             Err(PullError::Cluster(_)) => {}
+            Err(PullError::Repository(RepositoryError::Full(_))) if self.routine.is_cramped.get() => {
+                self.tell_routine(|routine| routine.handle_full_repository(scene.now_ms()));
+            }
             Err(PullError::Repository(RepositoryError::Conflict(_) | RepositoryError::Unavailable(_))) => {}
             Err(error) => scene.find(Oracle::Restores, format!("the backup by {} fails: {error}", self.name)),
         }
@@ -257,10 +275,14 @@ impl Agents {
         let agent = Rc::new(Agent::new(scene, &name).await);
         self.all.borrow_mut().push(agent.clone());
         let (agents, scene, scheduled) = (self.clone(), scene.clone(), agent.clone());
+        if scene.plan.has_routine {
+            let (agents, scene, agent) = (agents.clone(), scene.clone(), agent.clone());
+            tokio::task::spawn_local(async move { agent.keep_routine(&scene, &agents).await });
+        }
         tokio::task::spawn_local(async move {
             let schedule = Schedule {
                 every: scene.plan.backup_every,
-                full_every: FULL_EVERY,
+                full_every: if scene.plan.has_routine { routine::WEEK } else { FULL_EVERY },
                 bytes_per_s: scene.plan.backup_rate,
             };
             let take_turn = async || match agents.are_stopped.get() {

@@ -19,6 +19,10 @@ use std::time::Duration;
 pub const ACTIVE: Duration = Duration::from_secs(90);
 /// The length of a day for lifecycle rules and packs.
 pub(crate) const DAY: Duration = Duration::from_secs(10);
+/// The seeds whose runs follow the routine of three backup agents for [`ROUTINE_DAYS`] of this length.
+pub(crate) const ROUTINE_SEEDS: std::ops::Range<u64> = 1_000_000_000..2_000_000_000;
+pub(crate) const ROUTINE_DAY: Duration = Duration::from_secs(5);
+pub(crate) const ROUTINE_DAYS: u32 = 40;
 /// How long deleted data is kept.
 pub(crate) const RETENTION: Duration = Duration::from_secs(10);
 /// After what time a writer is fenced, so that a census may condemn what it has left.
@@ -70,6 +74,10 @@ pub struct Plan {
     pub writes_plaintext: bool,
     /// Whether buckets compress their objects.
     pub compresses: bool,
+    /// How long clients and steps go on.
+    pub active: Duration,
+    /// Whether the agents' schedules also copy, prune and verify.
+    pub has_routine: bool,
     /// How often each backup agent backs up.
     pub backup_every: Duration,
     /// Most bytes a second that an agent reads while incidents last. A slow backup meets more of the other work.

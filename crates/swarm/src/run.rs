@@ -9,7 +9,7 @@ use crate::findings::{Exemption, Finding, Oracle};
 use crate::oracle::erasure::{Forbidden, Orders, without_kept};
 use crate::oracle::restores::Trial;
 use crate::oracle::{claims, data, drives, in_place, way_out};
-use crate::plan::{ACTIVE, Plan, Woe};
+use crate::plan::{Plan, Woe};
 use crate::reached::Logs;
 use crate::scene::Scene;
 use crate::site::Site;
@@ -193,6 +193,10 @@ impl Run {
         }
         let watched = scene.clone();
         tokio::task::spawn_local(async move { drives::watch(&watched, Dice::new(watched.plan.seed, 5)).await });
+        if scene.plan.has_routine {
+            let Run { scene, agents, .. } = self.clone();
+            tokio::task::spawn_local(async move { agents.watch_midnights(&scene).await });
+        }
         self.be_active().await;
         let status = way_out::settle(scene, &self.agents).await;
         scene.logs.applied().is_cleaning_up = true;
@@ -207,7 +211,13 @@ impl Run {
         if let Some(failure) = claims::try_write(scene, &dice).await {
             scene.find(Oracle::WayOut, format!("the status is OK, but {failure}"));
         }
-        let erased = self.plan_restores(&dice).await;
+        let erased = match scene.plan.has_routine {
+            true => {
+                self.plan_promised_restores(&dice).await;
+                None
+            }
+            false => self.plan_restores(&dice).await,
+        };
         if let Some((agent, (coverage, erased))) = dice.choose(&self.agents.all()).zip(erased) {
             agent.verify(scene).await;
             in_place::restore(scene, &self.agents, &dice, &coverage, &erased).await;
@@ -255,7 +265,7 @@ impl Run {
         });
         let steps = join_all(Vec::from_iter(steps));
         let incidents = async {
-            tokio::join!(nemesis::strike(scene, agents, start), sleep_until(start + ACTIVE));
+            tokio::join!(nemesis::strike(scene, agents, start), sleep_until(start + scene.plan.active));
             scene.site.with_world(|world| world.set_weather(Weather::default())).await;
             scene.is_active.set(false);
         };
@@ -267,6 +277,27 @@ impl Run {
         // A step that still waits for a paused job or for room goes on beside the operator's remedies.
         let _ = tokio::time::timeout(STEPS_TIME_MAX, steps).await;
         scene.site.trace.note(format_args!("the active part has ended"));
+    }
+
+    /// Chooses three restores of times that the retention promises: one from the first repositories, and two from the copies alone.
+    async fn plan_promised_restores(&self, dice: &Dice) {
+        let Run { scene, agents, trials, .. } = self;
+        let promised = agents.end_routines(scene).await;
+        for (which, claim) in
+            [(0, "the retention"), (1, "the retention of the copies"), (1, "the retention of the copies")]
+        {
+            let Some(at_ms) = dice.choose(&promised) else {
+                return scene.find(Oracle::Restores, "the retention promises no time".into());
+            };
+            let repositories = agents.fork(which).await;
+            trials.borrow_mut().push(Trial {
+                claim,
+                repositories,
+                at_ms,
+                includes_erased: false,
+                forbidden: Vec::new(),
+            });
+        }
     }
 
     /// Judges erasures and shreds, and chooses up to three restores: of a drawn time, of a time that the status has named,

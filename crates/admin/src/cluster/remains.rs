@@ -24,7 +24,8 @@ pub(super) async fn of_nodes(
         let records = count_text(count, "audit record");
         let is_open = own().any(|row| row.is_open);
         if (count > 0 || is_open) && security.has_second_edition() && !may_lose_records {
-            let has = if count > 0 { format!("has {records}") } else { "was killed, and may have audit records".into() };
+            let has =
+                if count > 0 { format!("has {records}") } else { "was killed, and may have audit records".into() };
             let text = format!(
                 "{name} {has} that the archive lacks. Run plinth audit archive while it runs, and then stop it. \
                  If it is lost for good, add --lose-records. Nothing was changed"

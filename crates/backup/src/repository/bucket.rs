@@ -156,6 +156,20 @@ impl Target for Bucket {
         })
     }
 
+    fn find<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Vec<Stored>>> {
+        Box::pin(async move {
+            let described = self.call(self.request(Method::HEAD, name, None)).await.ok().and_then(|answer| {
+                let bytes = answer.header("content-length")?.parse().ok()?;
+                Some(Stored { name: name.into(), version: answer.header("x-amz-version-id").map(Into::into), bytes })
+            });
+            match described {
+                Some(file) => Ok(vec![file]),
+                // A delete marker may hide it, or the key may read only by version.
+                None => self.list(name).await,
+            }
+        })
+    }
+
     fn read<'a>(&'a self, file: &'a Stored, range: Range<u64>) -> BoxFuture<'a, Result<Bytes>> {
         Box::pin(async move {
             let bytes = (range.end - range.start) as usize;

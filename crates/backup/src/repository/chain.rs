@@ -102,6 +102,8 @@ record! {
         7 => dismissed: Vec<u64>,
         /// Names of the KEK files that a purge removes. No later backup uses them.
         8 -> condemned_keks: Vec<String>,
+        /// Backups of which a verification has refused a file. They do not count until they are repaired.
+        9 -> refused: Vec<BackupId>,
     }
 }
 
@@ -166,6 +168,7 @@ impl State {
     /// Adds a backup, or replaces the one with its id.
     pub(super) fn add(&mut self, summary: Summary) {
         self.backups.retain(|other| other.id != summary.id);
+        self.refused.retain(|id| *id != summary.id);
         let at = self.backups.partition_point(|other| other.created_ms <= summary.created_ms);
         self.backups.insert(at, summary);
     }

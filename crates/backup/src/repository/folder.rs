@@ -144,6 +144,13 @@ impl Target for Folder {
         Box::pin(self.run(prefix, list))
     }
 
+    fn find<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Vec<Stored>>> {
+        Box::pin(self.run(name, |root, name| {
+            let facts = found(fs::metadata(root.join(name)))?;
+            Ok(Vec::from_iter(facts.map(|facts| Stored { name: name.into(), version: None, bytes: facts.len() })))
+        }))
+    }
+
     fn read<'a>(&'a self, file: &'a Stored, range: Range<u64>) -> BoxFuture<'a, Result<Bytes>> {
         let reading = self.run(&file.name, move |root, name| read(&root.join(name), range));
         Box::pin(async move { reading.await?.map_err(|damage| damage.of(&file.name)) })

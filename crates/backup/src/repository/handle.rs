@@ -1,11 +1,13 @@
 //! An open repository (`Repository`): reads and extends its chain, keeps a local note of the newest link seen, and
-//! manages its packs and their object locks.
+//! manages its packs.
 
 use super::blob_table::Table;
 use super::chain::{self, BackupId, CHAIN, Chain, Link, State, Step, Successor, Summary};
 use super::error::{Damage, Problem, RepositoryError, Result, judged};
+use super::kept_listing::KeptListing;
 use super::keys::{Keys, PublicKey, from_hex};
 use super::limits::{Fullness, Limits, PACK_BYTES_DEFAULT, PACK_BYTES_MAX, Space};
+use super::locks::Locks;
 use super::manifest::{self, MANIFESTS, Manifest};
 use super::pack::{self, Indexes, PACKS, Pack, PackId, RECORD_BYTES};
 use super::signed;
@@ -16,7 +18,6 @@ use plinth_iam::kms::SecretKey;
 use plinth_iam::recipient::RecipientKey;
 use plinth_iam::secret::{draw, sha256};
 use plinth_protocol::ClusterId;
-use plinth_protocol::object::lock::DAY_MS;
 use plinth_sigv4::hex;
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -93,8 +94,8 @@ pub(super) struct Shared {
     pub options: Options,
     /// The indexes that have been read.
     packs: Mutex<Loaded>,
-    /// Until when the files of the last backup are known to be locked.
-    locked: Mutex<(u64, HashSet<Stored>)>,
+    pub kept_listing: Mutex<Option<KeptListing>>,
+    pub locks: Mutex<Locks>,
     /// What a writer saw at its last commit or refusal.
     fullness: Mutex<Option<Fullness>>,
     /// Which backups need a pack in quarantine.
@@ -138,13 +139,14 @@ impl Note {
 
 impl Repository {
     fn new(target: Arc<dyn Target>, key: &SecretKey, options: Options) -> Repository {
-        let (packs, locked) = (Mutex::new(Loaded::new(&options.index_folder)), Mutex::default());
+        let packs = Mutex::new(Loaded::new(&options.index_folder));
         Repository(Arc::new(Shared {
             target,
             keys: Keys::new(key),
             options,
             packs,
-            locked,
+            kept_listing: Mutex::default(),
+            locks: Mutex::default(),
             fullness: Mutex::default(),
             rotten: Mutex::default(),
         }))
@@ -184,7 +186,7 @@ impl Repository {
         if chain.repository != link.repository {
             return Err(taken());
         }
-        this.lock(vec![chain.head().file.clone()], this.lock_ms()).await?;
+        this.lock(std::slice::from_ref(&chain.head().file), this.lock_ms()).await?;
         Ok(this)
     }
 
@@ -316,11 +318,6 @@ impl Repository {
 
     pub(crate) fn now_ms(&self) -> u64 {
         (self.0.options.clock)()
-    }
-
-    /// Returns until when what is written now is to be locked.
-    pub(super) fn lock_ms(&self) -> Option<u64> {
-        self.0.options.lock_days.map(|days| (self.now_ms() / DAY_MS + u64::from(days) + 1) * DAY_MS)
     }
 
     async fn note(&self) -> Result<(Option<Note>, Vec<Stored>)> {
@@ -490,16 +487,15 @@ impl Repository {
     /// Returns the packs that a new backup may use. They are listed after the state was read: what it has not condemned
     /// stays until a later link does.
     pub(super) async fn usable_packs(&self, state: &State) -> Result<Vec<Arc<Pack>>> {
-        Ok(self.usable_and_all_packs(state).await?.0)
+        Ok(self.usable_in(&self.pack_listing().await?, state).await?.0)
     }
 
-    /// As [`Repository::usable_packs`], and also returns how many files count against the limit on packs.
-    pub(super) async fn usable_and_all_packs(&self, state: &State) -> Result<(Vec<Arc<Pack>>, u64)> {
-        let listing = self.pack_listing().await?;
+    /// As [`Repository::usable_packs`], for a listing. It also returns how many files count against the limit on packs.
+    pub(super) async fn usable_in(&self, listing: &Listing, state: &State) -> Result<(Vec<Arc<Pack>>, u64)> {
         let files = listing.values().map(|versions| versions.len() as u64).sum();
         let barred: HashSet<&PackId> = state.condemned.iter().chain(&state.quarantined).collect();
         let ids = listing.keys().filter_map(|name| pack::id_of(name)).filter(|id| !barred.contains(id)).collect();
-        Ok((self.packs(&listing, ids).await?.into_iter().flatten().collect(), files))
+        Ok((self.packs(listing, ids).await?.into_iter().flatten().collect(), files))
     }
 
     /// Returns the blobs of a backup, whose root it recomputes from the indexes.
@@ -511,21 +507,6 @@ impl Repository {
             return Err(Damage::Corrupt("its blobs have another Merkle root").of(&format!("backup {}", manifest.id)));
         }
         Ok(table)
-    }
-
-    /// Locks files at least until a time.
-    pub(super) async fn lock(&self, files: Vec<Stored>, until_ms: Option<u64>) -> Result<()> {
-        let Some(until_ms) = until_ms else { return Ok(()) };
-        let mut locks = Vec::new();
-        {
-            let known = held(&self.0.locked);
-            for file in files.iter().filter(|file| known.0 < until_ms || !known.1.contains(file)) {
-                locks.push(self.target().lock(file, until_ms));
-            }
-        }
-        gather(locks, REQUESTS_MAX).await?;
-        *held(&self.0.locked) = (until_ms, files.into_iter().collect());
-        Ok(())
     }
 }
 

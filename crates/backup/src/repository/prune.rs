@@ -4,21 +4,19 @@
 //! the live blobs out of some wasteful packs, and a link points the kept backups at the copies. Only condemned packs are
 //! removed, so a kill or a race at any step loses nothing. A purge condemns and removes the files of unused KEK versions in the same way.
 
-use super::blob_table::{Selection, Table};
-use super::chain::{self, BackupId, Chain, State, Step, Summary};
+use super::blob_table::Selection;
+use super::chain::{self, BackupId, Chain, State, Summary};
 use super::error::{Damage, RepositoryError, Result};
 use super::handle::{Repository, TRIES_MAX, contended};
-use super::keks::CONDEMNED_KEKS_MAX;
-use super::limits::{Limits, PACK_BYTES_DEFAULT};
+use super::limits::PACK_BYTES_DEFAULT;
 use super::manifest::{self, MANIFESTS, MANIFESTS_AT_ONCE};
 use super::pack::{self, PACKS, Pack, PackId};
+use super::prune_link::PruneLink;
 use super::retention::Keep;
 use super::target::{DRAFTS, REQUESTS_MAX, Removal, Stored, gather};
 use crate::contents::KekName;
-use plinth_protocol::wire::Wire;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Small packs are merged once there are so many.
 const SMALL_PACKS_MAX: usize = 16;
@@ -34,12 +32,7 @@ const STEP_BYTES_MAX: u64 = 64 << 30;
 /// A step takes at most one part in so many of the free space, and leaves the rest to manifests and backups.
 const STEP_ROOM_PARTS: u64 = 2;
 
-/// The bytes that a condemned pack takes in a link.
-const CONDEMNED_ID_BYTES: u64 = size_of::<PackId>() as u64 + 1;
-/// A link has room for one part in so many beyond a full list of backups, so a prune can always condemn some packs.
-const LIST_SLACK_PARTS: u64 = 128;
-
-type Packs = BTreeMap<PackId, Arc<Pack>>;
+pub(super) type Packs = BTreeMap<PackId, Arc<Pack>>;
 
 /// What a prune has done, or would do.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -106,8 +99,15 @@ impl Repository {
     }
 
     async fn prune_from(&self, chain: &Chain, keep: &Keep, dry_run: bool) -> Result<Pruned> {
-        let reasons = keep.reasons(&chain.state.backups, self.now_ms());
-        let mut backups: Vec<_> = chain.state.backups.iter().cloned().zip(reasons).collect();
+        // A damaged backup is kept for its repair, but it does not take the place of one that can be restored.
+        let undamaged = self.undamaged(&chain.state).await?;
+        let ids = undamaged.iter().map(|backup| backup.id);
+        let substitutes = BTreeMap::from_iter(ids.zip(keep.reasons(&undamaged, self.now_ms())));
+        let judged = chain.state.backups.iter().zip(keep.reasons(&chain.state.backups, self.now_ms()));
+        let or_substitute = |(backup, reason): (&Summary, Option<_>)| {
+            (backup.clone(), reason.or(substitutes.get(&backup.id).copied().flatten()))
+        };
+        let mut backups: Vec<_> = judged.map(or_substitute).collect();
         if self.0.options.skip_damaged {
             let sound = self.sound_backups(chain).await?;
             // The rules count only backups that can be restored.
@@ -168,21 +168,19 @@ impl Repository {
         keep: &Keep,
         pruned: &mut Pruned,
     ) -> Result<()> {
+        let mut is_contended = false;
         // A round is repeated if another process has won the link, or if the link had no room for all unused files.
         for _ in 0..ROUNDS_MAX {
-            let chain = self.chain().await?;
-            let mut state = self.state_after(&chain, dropped, wasteful, keep).await?;
-            let is_complete = limit_condemned(&mut state, &chain.state, &self.0.options.limits)
-                && state.condemned_keks.len() < CONDEMNED_KEKS_MAX;
-            let is_same = state == chain.state && chain.problems.is_empty();
-            let after = if is_same { Some(chain) } else { self.append(&chain, Step::Whole(state)).await? };
-            if let Some(after) = after {
-                let (freed_bytes, locked_bytes) = self.remove_unneeded(&after).await?;
-                pruned.freed_bytes += freed_bytes;
-                pruned.locked_bytes = locked_bytes;
-                if is_complete || freed_bytes == 0 {
-                    return Ok(());
-                }
+            let link = PruneLink::draft(self, dropped, wasteful, keep, is_contended).await?;
+            let Some(linked) = link.commit().await? else {
+                is_contended = true;
+                continue;
+            };
+            let (freed_bytes, locked_bytes) = self.remove_unneeded(&linked.chain, &linked.replaced).await?;
+            pruned.freed_bytes += freed_bytes;
+            pruned.locked_bytes = locked_bytes;
+            if linked.is_complete || freed_bytes == 0 {
+                return Ok(());
             }
         }
         Err(contended())
@@ -240,67 +238,16 @@ impl Repository {
         writer.flush().await
     }
 
-    /// Writes the manifests that change, and returns the state for the chain's next link.
-    async fn state_after(
-        &self,
-        chain: &Chain,
-        dropped: &BTreeSet<BackupId>,
-        wasteful: &Packs,
-        keep: &Keep,
-    ) -> Result<State> {
-        let mut state = chain.state.clone();
-        let listing = self.pack_listing().await?;
-        let manifests = self.target().listing(MANIFESTS).await?;
-        let others = Table::new(self.usable_packs(&without(&state, wasteful)).await?, None, self.index_folder())?;
-        let (mut before, mut needed) = (BTreeSet::new(), BTreeSet::new());
-        let (mut copies, mut lock_ms) = (BTreeSet::new(), None);
-        let mut needed_keks = BTreeSet::new();
-        state.backups.clear();
-        for summaries in chain.state.backups.chunks(MANIFESTS_AT_ONCE) {
-            for (summary, read) in summaries.iter().zip(self.manifests(&manifests, summaries).await?) {
-                before.extend(read.iter().flat_map(|manifest| manifest.selection.0.keys().copied()));
-                if dropped.contains(&summary.id) {
-                    continue;
-                }
-                let mut manifest = read?;
-                let mut summary = summary.clone();
-                let selection = moved(&manifest.selection, wasteful, &others)?;
-                if selection != manifest.selection {
-                    let old = std::mem::replace(&mut manifest.selection, selection);
-                    match self.write_manifest(chain, &manifest, summary.lock_ms).await {
-                        // The copies would take the manifest past its limit, so the backup keeps its old packs.
-                        Err(RepositoryError::Full(_)) => manifest.selection = old,
-                        written => {
-                            copies.extend(manifest.selection.0.keys().filter(|id| !old.0.contains_key(*id)).copied());
-                            lock_ms = lock_ms.max(summary.lock_ms);
-                            summary = written?.0;
-                        }
-                    }
-                }
-                needed.extend(manifest.selection.0.keys().copied());
-                needed_keks.extend(manifest.contents.keks);
-                state.backups.push(summary);
-            }
-        }
-        let copies = others.packs.iter().filter(|pack| copies.contains(&pack.id)).map(|pack| pack.file.clone());
-        self.lock(copies.collect(), lock_ms.filter(|until_ms| *until_ms > self.now_ms())).await?;
-        let age = |pack: &Pack| Duration::from_millis(self.now_ms().saturating_sub(pack.created_ms));
-        let young = others.packs.iter().filter(|pack| age(pack) < keep.unfinished && !before.contains(&pack.id));
-        needed.extend(young.map(|pack| pack.id));
-        state.condemned =
-            listing.keys().filter_map(|name| pack::id_of(name)).filter(|id| !needed.contains(id)).collect();
-        state.quarantined.retain(|id| needed.contains(id));
-        state.condemned_keks = self.condemn_keks(&chain.state, keep.purges.then_some(&needed_keks)).await?;
-        Ok(state)
-    }
-
-    /// Returns the bytes that it has removed, and those that are locked.
-    async fn remove_unneeded(&self, chain: &Chain) -> Result<(u64, u64)> {
+    /// Returns the bytes that it has removed, and those that are locked. `replaced` are manifests that an earlier link has named.
+    async fn remove_unneeded(&self, chain: &Chain, replaced: &BTreeSet<String>) -> Result<(u64, u64)> {
         let (target, state) = (self.target(), &chain.state);
         let condemned: BTreeSet<String> = state.condemned.iter().map(pack::name_of).collect();
         let named: BTreeSet<&String> = state.backups.iter().map(|backup| &backup.manifest).collect();
         // A manifest for a later link may be a writer's that is about to commit.
-        let is_past = |file: &Stored| manifest::link_of(&file.name).is_some_and(|link| link <= chain.head().number);
+        let is_past = |file: &Stored| {
+            replaced.contains(&file.name)
+                || manifest::link_of(&file.name).is_some_and(|link| link <= chain.head().number)
+        };
         let is_early = |file: &Stored| chain::number_of(&file.name).is_some_and(|link| link < chain.links[0].number);
         let mut files = target.list(DRAFTS).await?;
         files.extend(
@@ -324,28 +271,8 @@ impl Repository {
     }
 }
 
-/// Limits the condemned packs to half of the room that the list of backups leaves in a link, so that later backups fit too,
-/// and to three quarters of the limit on packs. Returns whether all of them fit. Packs that were condemned before always
-/// stay condemned, because a prune may be removing them.
-fn limit_condemned(state: &mut State, before: &State, limits: &Limits) -> bool {
-    let earlier: BTreeSet<&PackId> = before.condemned.iter().collect();
-    let count = state.condemned.len();
-    let earlier_count = state.condemned.iter().filter(|id| earlier.contains(id)).count();
-    let link_bytes_max = limits.list_bytes_max + limits.list_bytes_max / LIST_SLACK_PARTS;
-    let free_bytes = link_bytes_max.saturating_sub(state.backups.to_wire().len() as u64);
-    let condemned_max = (free_bytes / 2 / CONDEMNED_ID_BYTES).min(limits.packs_max - limits.packs_max / 4);
-    let mut room = condemned_max.saturating_sub(earlier_count as u64);
-    state.condemned.retain(|id| {
-        let is_new = !earlier.contains(id);
-        let fits = !is_new || room > 0;
-        room = room.saturating_sub(u64::from(is_new));
-        fits
-    });
-    state.condemned.len() == count
-}
-
 /// Returns a state in which no writer uses these packs.
-fn without(state: &State, packs: &Packs) -> State {
+pub(super) fn without(state: &State, packs: &Packs) -> State {
     State { condemned: state.condemned.iter().chain(packs.keys()).copied().collect(), ..state.clone() }
 }
 
@@ -368,19 +295,4 @@ fn wasteful(packs: &[Arc<Pack>], live: &Selection, pack_bytes: u64, purges: bool
         }
     }
     Ok(wasteful)
-}
-
-/// Returns a selection of the same blobs that avoids some packs as far as others have the blobs too.
-fn moved(selection: &Selection, from: &Packs, others: &Table) -> Result<Selection> {
-    let mut moved = selection.clone();
-    moved.0.retain(|id, _| !from.contains_key(id));
-    for pack in from.values() {
-        for slot in selection.slots(pack)? {
-            match others.find(&slot.key)?.filter(|other| other.slot.hash == slot.hash) {
-                Some(other) => moved.add(other.pack.id, &other.slot),
-                None => moved.add(pack.id, &slot),
-            }
-        }
-    }
-    Ok(moved)
 }

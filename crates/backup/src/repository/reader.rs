@@ -107,11 +107,20 @@ impl Repository {
     }
 
     pub(super) async fn reader_of(&self, id: BackupId) -> Result<Reader> {
+        self.reader_in(id, false).await
+    }
+
+    /// As [`Repository::reader_of`]. With `keeps_listing`, it uses the kept listing of packs.
+    pub(super) async fn reader_in(&self, id: BackupId, keeps_listing: bool) -> Result<Reader> {
         for _ in 0..TRIES_MAX {
             let chain = self.chain().await?;
             let table = async {
                 let (manifest, _) = self.one_manifest(chain.state.backup(id)?).await?;
-                self.table(&self.listing_for(&manifest).await?, &manifest).await
+                let listing = match keeps_listing {
+                    true => self.kept_listing(&chain).await?,
+                    false => Arc::new(self.listing_for(&manifest).await?),
+                };
+                self.table(&listing, &manifest).await
             };
             let table = match table.await {
                 Err(error) if error.is_missing() && self.has_moved(&chain).await? => continue,

@@ -13,7 +13,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// Returns the start of the day, week or month of a time.
+/// The days after which the calendar repeats itself.
+const CALENDAR_DAYS: u64 = 146_097;
+
+/// Returns the first day of the period that a day lies in. Days are counted from 1970.
 type Period = fn(u64) -> u64;
 
 /// Which backups a prune keeps: those that any rule keeps, the newest one, and those that are locked. A kept backup also
@@ -40,6 +43,8 @@ pub struct Keep {
     /// Rewrites or removes every pack that has a blob which no kept backup uses, so that erased data leaves the repository.
     /// That includes the packs of unfinished backups. It also removes the KEK versions that no kept backup uses.
     pub purges: bool,
+    /// The length of a day. The simulator shortens it.
+    pub day_ms: u64,
 }
 
 impl Default for Keep {
@@ -54,6 +59,7 @@ impl Default for Keep {
             step: Duration::ZERO,
             unfinished,
             purges: false,
+            day_ms: DAY_MS,
         }
     }
 }
@@ -62,15 +68,17 @@ impl Keep {
     /// Returns why each backup is kept, if it is. They are given oldest first.
     pub fn reasons(&self, backups: &[Summary], now_ms: u64) -> Vec<Option<&'static str>> {
         let periods: [(&str, usize, Period); 3] = [
-            ("daily", self.daily, day_start),
+            ("daily", self.daily, |day| day),
             ("weekly", self.weekly, week_start),
             ("monthly", self.monthly, month_start),
         ];
+        let start_ms = |period: Period, ms: u64| period(ms / self.day_ms) * self.day_ms;
         let mut seen: [BTreeSet<u64>; 3] = Default::default();
         let ranged = Ranged::of(backups);
         let step_ms = self.step.as_millis() as u64;
         let mut common = ranged.at_starts(usize::from(step_ms > 0), |ms| ms - ms % step_ms);
-        common.extend(periods.iter().flat_map(|(_, count, start_of)| ranged.at_starts(*count, start_of)));
+        common
+            .extend(periods.iter().flat_map(|(_, count, period)| ranged.at_starts(*count, |ms| start_ms(*period, ms))));
         let mut reasons = Vec::new();
         // The ranges of the kept backups, by the start of their full backup.
         let mut ranges: BTreeMap<HybridTime, Vec<Option<SpanName>>> = BTreeMap::new();
@@ -78,7 +86,7 @@ impl Keep {
             let age = Duration::from_millis(now_ms.saturating_sub(backup.created_ms));
             let mut reason = (newer < self.last.max(1)).then_some("last").or((age < self.within).then_some("within"));
             for ((name, count, period), seen) in periods.iter().zip(&mut seen) {
-                if seen.len() < *count && seen.insert(period(backup.created_ms)) {
+                if seen.len() < *count && seen.insert(start_ms(*period, backup.created_ms)) {
                     reason = reason.or(Some(name));
                 }
             }
@@ -95,6 +103,15 @@ impl Keep {
         reasons
     }
 
+    /// Returns whether the rules drop times of a range, and keep none that other agents keep by the calendar.
+    pub fn drops_common_times(&self, backups: &[Summary], now_ms: u64) -> bool {
+        let judged = backups.iter().zip(self.reasons(backups, now_ms));
+        let kept = Vec::from_iter(judged.filter_map(|(backup, reason)| reason.map(|_| backup.clone())));
+        let oldest_ms = |backups: &[Summary]| Ranged::of(backups).0.iter().map(|(.., dates)| *dates.start()).min();
+        let has_midnight = !Ranged::of(&kept).at_starts(1, |ms| ms - ms % self.day_ms).is_empty();
+        self.step.is_zero() && !has_midnight && oldest_ms(&kept) > oldest_ms(backups)
+    }
+
     /// Returns the backups that a rule wants, whatever their locks, oldest first.
     pub fn wanted<'a>(&self, backups: impl IntoIterator<Item = &'a Summary>, now_ms: u64) -> Vec<BackupId> {
         let unlocked = Vec::from_iter(backups.into_iter().map(|backup| Summary { lock_ms: None, ..backup.clone() }));
@@ -103,18 +120,14 @@ impl Keep {
     }
 }
 
-fn day_start(ms: u64) -> u64 {
-    ms - ms % DAY_MS
-}
-
-fn week_start(ms: u64) -> u64 {
+fn week_start(day: u64) -> u64 {
     // 1970 began on a Thursday.
-    day_start(ms).saturating_sub((ms / DAY_MS + 3) % 7 * DAY_MS)
+    day.saturating_sub((day + 3) % 7)
 }
 
-fn month_start(ms: u64) -> u64 {
-    let day: u64 = date_text(ms)[8..10].parse().unwrap_or(1);
-    day_start(ms).saturating_sub(day.saturating_sub(1) * DAY_MS)
+fn month_start(day: u64) -> u64 {
+    let of_month: u64 = date_text(day % CALENDAR_DAYS * DAY_MS)[8..10].parse().unwrap_or(1);
+    day.saturating_sub(of_month.saturating_sub(1))
 }
 
 /// The backups of ranges: each one's position among all backups, its shards, and the dates that it restores.

@@ -47,6 +47,11 @@ pub trait Target: Send + Sync + 'static {
     /// version comes first. Delete markers hide nothing. Fails with `LongListing` if there are too many.
     fn list<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Result<Vec<Stored>>>;
 
+    /// Looks up a file that this process has just written, without the cost of listing its folder.
+    fn find<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Vec<Stored>>> {
+        self.list(name)
+    }
+
     /// Reads exactly a range, which is not empty.
     fn read<'a>(&'a self, file: &'a Stored, range: Range<u64>) -> BoxFuture<'a, Result<Bytes>>;
 

@@ -4,6 +4,7 @@ mod damage;
 mod format;
 mod limits;
 mod races;
+mod scheduled;
 mod years;
 
 use super::*;

@@ -58,17 +58,19 @@ struct Checked {
 }
 
 impl Repository {
-    /// Returns the backups that need no pack in quarantine. It reads manifests only while there is such a pack.
-    pub async fn outside_quarantine(&self, state: &State) -> Result<Vec<Summary>> {
+    /// Returns the backups in which no damage is known. It reads manifests only while a pack is in quarantine.
+    pub async fn undamaged(&self, state: &State) -> Result<Vec<Summary>> {
+        let refused = BTreeSet::from_iter(&state.refused);
+        let backups = || state.backups.iter().filter(|backup| !refused.contains(&backup.id));
         if state.quarantined.is_empty() {
-            return Ok(state.backups.clone());
+            return Ok(backups().cloned().collect());
         }
         let mut rotten = std::mem::take(&mut *held(&self.0.rotten));
         if rotten.quarantined != state.quarantined {
             rotten = Rotten { quarantined: state.quarantined.clone(), ..Rotten::default() };
         }
         let is_new = |backup: &&Summary| !rotten.verdicts.contains_key(&backup.manifest);
-        let unread = Vec::from_iter(state.backups.iter().filter(is_new).cloned());
+        let unread = Vec::from_iter(backups().filter(is_new).cloned());
         let listing = self.target().listing(MANIFESTS).await?;
         for summaries in unread.chunks(MANIFESTS_AT_ONCE) {
             for (summary, read) in summaries.iter().zip(self.manifests(&listing, summaries).await?) {
@@ -79,7 +81,7 @@ impl Repository {
             }
         }
         let is_sound = |backup: &&Summary| rotten.verdicts.get(&backup.manifest) == Some(&false);
-        let sound = state.backups.iter().filter(is_sound).cloned().collect();
+        let sound = backups().filter(is_sound).cloned().collect();
         *held(&self.0.rotten) = rotten;
         Ok(sound)
     }
@@ -99,7 +101,7 @@ impl Repository {
         Err(contended())
     }
 
-    /// Returns the backups whose manifests are sound, and whose packs are listed and not in quarantine. It reads no pack.
+    /// Returns the backups in which no damage is known, and whose manifests and packs are there. It reads no pack.
     pub async fn complete_backups(&self) -> Result<Vec<Summary>> {
         let state = self.state().await?;
         let listing = self.pack_listing().await?;
@@ -108,12 +110,30 @@ impl Repository {
         let mut complete = Vec::new();
         for summaries in state.backups.chunks(MANIFESTS_AT_ONCE) {
             for (summary, read) in summaries.iter().zip(self.manifests(&manifests, summaries).await?) {
-                if read.is_ok_and(|manifest| manifest.selection.0.keys().all(is_there)) {
+                let has_packs = read.is_ok_and(|manifest| manifest.selection.0.keys().all(is_there));
+                if has_packs && !state.refused.contains(&summary.id) {
                     complete.push(summary.clone());
                 }
             }
         }
         Ok(complete)
+    }
+
+    /// Records which backups [`Repository::verify`] has found damaged, and which sound. Returns whether that is news.
+    pub async fn record_verdicts(&self, verdicts: &[(Summary, bool)]) -> Result<bool> {
+        let record = |state: &mut State| {
+            let mut refused = BTreeSet::from_iter(state.refused.drain(..));
+            // A backup that has another manifest by now was repaired or rewritten since it was read.
+            let present = BTreeSet::from_iter(state.backups.iter().map(|backup| &backup.manifest));
+            for (backup, is_sound) in verdicts.iter().filter(|(backup, _)| present.contains(&backup.manifest)) {
+                let _ = if *is_sound { refused.remove(&backup.id) } else { refused.insert(backup.id) };
+            }
+            state.refused = refused.into_iter().collect();
+            Ok(())
+        };
+        let chain = self.chain().await?;
+        // A new link would accept for good what an operator has only skipped.
+        Ok(chain.problems.is_empty() && self.change(record).await?.state.refused != chain.state.refused)
     }
 
     /// Bars the damaged packs among these problems from later backups and copies, which then store their blobs again.

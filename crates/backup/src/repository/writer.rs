@@ -12,7 +12,7 @@ use super::manifest::{self, Manifest};
 use super::pack::{
     self, BLOB_BYTES_MAX, BlobKey, OpenPack, Pack, SLOT_BYTES, SLOTS_MAX, Slot, blob_text, is_content, key_of,
 };
-use super::target::Stored;
+use super::target::{Listing, Stored};
 use crate::contents::{BlobId, Contents, KekName, StripeName};
 use bytes::Bytes;
 use plinth_iam::kms::SecretKey;
@@ -113,6 +113,8 @@ impl Work {
 pub struct Writer {
     repository: Repository,
     parent: Option<BackupId>,
+    /// Whether it uses the repository's kept listing of packs.
+    keeps_listing: bool,
     /// What the repository had at the start.
     found: Table,
     wanted: Mutex<Wanted>,
@@ -130,8 +132,20 @@ impl Repository {
         self.writer_for(&self.state().await?, parent.map(|parent| parent.id)).await
     }
 
+    /// As [`Repository::writer`], but it lists the packs only if it has to. One such writer works at a time.
+    pub(crate) async fn writer_keeping_listing(&self, parent: Option<&Manifest>) -> Result<Writer> {
+        let chain = self.chain().await?;
+        let listing = self.kept_listing(&chain).await?;
+        let writer = self.writer_in(&listing, &chain.state, parent.map(|parent| parent.id)).await?;
+        Ok(Writer { keeps_listing: true, ..writer })
+    }
+
     pub(super) async fn writer_for(&self, state: &State, parent: Option<BackupId>) -> Result<Writer> {
-        let (usable, packs) = self.usable_and_all_packs(state).await?;
+        self.writer_in(&self.pack_listing().await?, state, parent).await
+    }
+
+    async fn writer_in(&self, listing: &Listing, state: &State, parent: Option<BackupId>) -> Result<Writer> {
+        let (usable, packs) = self.usable_in(listing, state).await?;
         let found = Table::new(usable, None, self.index_folder())?;
         let wanted = Mutex::new(Wanted { kept: vec![0; found.count.div_ceil(8) as usize], added: self.key_set() });
         let left_bytes = self.target().room().await?.map(Room::bytes_for_backups);
@@ -144,6 +158,7 @@ impl Repository {
         Ok(Writer {
             repository: self.clone(),
             parent,
+            keeps_listing: false,
             found,
             wanted,
             forgotten: state.forgotten.clone(),
@@ -166,14 +181,14 @@ impl Repository {
         KeySet::new(self.index_folder())
     }
 
-    /// Writes a manifest for the chain's next link, and returns its size too. Fails with `Full` if it is too large.
+    /// Writes a manifest for the link with a number, and returns its size too. Fails with `Full` if it is too large.
     pub(super) async fn write_manifest(
         &self,
-        chain: &Chain,
+        link: u64,
         manifest: &Manifest,
         lock_ms: Option<u64>,
     ) -> Result<(Summary, u64)> {
-        let name = manifest::name_of(chain.next_number(), draw());
+        let name = manifest::name_of(link, draw());
         let file = manifest.encode(&self.0.keys, &name);
         let bytes_max = self.0.options.limits.manifest_bytes_max;
         if file.len() as u64 > bytes_max {
@@ -257,7 +272,7 @@ impl Writer {
     /// Keeps all blobs of the parent. Returns false, and keeps none, if it is gone or lacks one: the backup must be a full one.
     pub async fn inherit(&self) -> Result<bool> {
         let Some(parent) = self.parent else { return Ok(false) };
-        let reader = match self.repository.reader_of(parent).await {
+        let reader = match self.repository.reader_in(parent, self.keeps_listing).await {
             Err(RepositoryError::NotFound(_) | RepositoryError::Damaged(_)) => return Ok(false),
             other => other?,
         };
@@ -348,6 +363,7 @@ impl Writer {
             let bytes = file.len() as u64;
             // If the name is taken, an earlier try has succeeded. The commit reads the index back.
             repository.target().create(&pack::name_of(&id), file.into(), repository.lock_ms()).await?;
+            repository.note_written(id);
             drop(permit);
             Ok(bytes)
         });
@@ -501,11 +517,15 @@ impl Writer {
         original: Option<&Manifest>,
     ) -> Result<Option<Manifest>> {
         let repository = &self.repository;
-        let (usable, packs) = repository.usable_and_all_packs(&chain.state).await?;
+        let listing = match self.keeps_listing {
+            true => repository.kept_listing(chain).await?,
+            false => Arc::new(repository.pack_listing().await?),
+        };
+        let (usable, packs) = repository.usable_in(&listing, &chain.state).await?;
         let used_bytes = usable.iter().map(|pack| pack.file.bytes).sum();
         let room = repository.target().room().await?;
         let space = room.map(|room| Space { used_bytes, left_bytes: room.bytes_for_backups() });
-        let (mut manifest, mut files) = self.assemble(chain, usable, contents).await?;
+        let (mut manifest, files) = self.assemble(chain, usable, contents).await?;
         if let Some(original) = original {
             if original.root != manifest.root {
                 let text = format!("the copy of {} would have another Merkle root", original.id);
@@ -520,7 +540,8 @@ impl Writer {
             manifest.created_ms = known.created_ms;
             if let Ok((same, file)) = judged(repository.one_manifest(known).await)? {
                 manifest.parent = same.parent;
-                if same == manifest && known.lock_ms >= lock_ms && chain.problems.is_empty() {
+                let is_sound = chain.problems.is_empty() && !chain.state.refused.contains(&known.id);
+                if same == manifest && known.lock_ms >= lock_ms && is_sound {
                     repository.note_fullness(packs, file.bytes, list_bytes, space);
                     return Ok(Some(manifest));
                 }
@@ -532,14 +553,22 @@ impl Writer {
             repository.note_fullness(packs, 0, list_bytes, space);
             return Err(RepositoryError::Full(Limit::ListBytes(list_bytes_max)));
         }
-        let written = repository.write_manifest(chain, &manifest, lock_ms).await;
+        let written = repository.write_manifest(chain.next_number(), &manifest, lock_ms).await;
         if let Ok((_, bytes)) | Err(RepositoryError::Full(Limit::ManifestBytes(bytes))) = &written {
             repository.note_fullness(packs, *bytes, list_bytes, space);
         }
         let (summary, bytes) = written?;
         held(&self.work).written.stored_bytes += bytes;
-        files.push(repository.one_manifest(&summary).await?.1);
-        repository.lock(files, lock_ms).await?;
-        Ok(repository.append(chain, Step::Add(summary)).await?.map(|_| manifest))
+        Ok(self.link(chain, summary, files).await?.then_some(manifest))
+    }
+
+    /// Locks the files of a backup, and adds it to the chain. Returns whether its link has won.
+    async fn link(&self, chain: &Chain, summary: Summary, files: Vec<Stored>) -> Result<bool> {
+        let repository = &self.repository;
+        repository.lock(&[repository.one_manifest(&summary).await?.1], summary.lock_ms).await?;
+        repository.lock(&files, summary.lock_ms).await?;
+        repository.note_needed(files);
+        let after = repository.append(chain, Step::Add(summary)).await?;
+        Ok(after.inspect(|after| repository.note_published(chain, after)).is_some())
     }
 }

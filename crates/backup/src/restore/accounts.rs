@@ -8,9 +8,11 @@ use super::request::Scope;
 use super::source::as_loss;
 use super::target_cluster::{ask, unexpected};
 use crate::restore_error::{RestoreError, Result, damaged, failed};
+use plinth_client::Client;
 use plinth_iam::directory::Directory;
 use plinth_iam::secret::WrappingKey;
 use plinth_protocol::access::KEY_MS_MAX;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::secrets::split_version;
 use plinth_protocol::iam::*;
 use plinth_protocol::iam::{BucketAccess, breach_of_profile};
@@ -18,20 +20,51 @@ use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::meta::{Query, Reply};
 use plinth_protocol::{BucketId, FailureKind, GROUP_SYSTEM};
 use std::collections::{BTreeMap, BTreeSet};
+use tokio::sync::Mutex;
 
 type Place = (String, EntityKind, String);
 type Entities = BTreeMap<Place, Entity>;
 
 /// The keys of the entities that a directory has or has had.
-type Seen = BTreeSet<Place>;
+#[derive(Default)]
+struct Seen {
+    places: BTreeSet<Place>,
+    /// The number of the last change that was read.
+    last: u64,
+}
+
+/// The entities that have changed in the target since the restore began. Each is a newer decision, or is restored already.
+pub(super) struct Newer(Mutex<Seen>);
+
+impl Newer {
+    pub(super) fn since(number: u64) -> Newer {
+        Newer(Mutex::new(Seen { places: BTreeSet::new(), last: number }))
+    }
+
+    /// Returns the edits of an account that undo no such change.
+    pub(super) async fn spare(&self, target: &Client, account: &str, mut edits: Vec<Edit>) -> Result<Vec<Edit>> {
+        let mut seen = self.0.lock().await;
+        let mut next = Some(seen.last);
+        while let Some(after) = next {
+            let page = ask(target, GROUP_SYSTEM, Query::Directory(after)).await?;
+            next = handle_page(&mut Entities::new(), &mut seen, page)?;
+        }
+        edits.retain(|edit| {
+            let key = edit.key(account);
+            !seen.places.contains(&(key.account, key.kind, key.name))
+        });
+        Ok(edits)
+    }
+}
 
 /// Adds a page of the directory; returns where the next one begins.
 fn handle_page(all: &mut Entities, seen: &mut Seen, reply: Reply) -> Result<Option<u64>> {
     let Reply::Directory(page) = reply else { return Err(unexpected()) };
     let next = page.rows.last().map(|last| last.number).filter(|_| page.more);
-    for DirectoryRow { key, entity, .. } in page.rows {
+    for DirectoryRow { number, key, entity } in page.rows {
         let key = (key.account, key.kind, key.name);
-        seen.insert(key.clone());
+        seen.places.insert(key.clone());
+        seen.last = number;
         match entity {
             Some(entity) => all.insert(key, entity),
             None => all.remove(&key),
@@ -66,7 +99,7 @@ impl AccountPlan {
             matches!(living.get(&place), Some(Entity::Account(now)) if now.created_ms == self.row.created_ms);
         self.entities.retain(|entity| {
             let key = entity.key(&self.name);
-            !self.is_written || !seen.contains(&(key.account, key.kind, key.name))
+            !self.is_written || !seen.places.contains(&(key.account, key.kind, key.name))
         });
     }
 
@@ -103,13 +136,17 @@ impl Restore {
     pub(super) async fn plan_accounts(&mut self) -> Result<BTreeMap<BucketId, Rights>> {
         let (mut old, mut living, mut next) = (Entities::new(), Entities::new(), Some(0));
         while let Some(after) = next {
-            next = handle_page(&mut old, &mut Seen::new(), self.source.rows.ask(&Query::Directory(after))?)?;
+            next = handle_page(&mut old, &mut Seen::default(), self.source.rows.ask(&Query::Directory(after))?)?;
         }
-        let mut seen = Seen::new();
+        let mut seen = Seen::default();
         next = Some(0);
         while let Some(after) = next {
             next =
                 handle_page(&mut living, &mut seen, ask(&self.target, GROUP_SYSTEM, Query::Directory(after)).await?)?;
+        }
+        self.directory = seen.last;
+        if !self.forecast.resumes && self.target.map().has(Feature::GuardedRestores) {
+            self.record.directory = Some(seen.last);
         }
         let (scope, mut accesses) = (self.request.scope.clone(), BTreeMap::<_, Rights>::new());
         for ((name, ..), entity) in &old {
@@ -174,6 +211,7 @@ impl Restore {
                         .push(format!("the account {name} stays suspended: plinth account resume {name}"));
                 }
                 self.forecast.over = (!self.forecast.resumes).then(|| name.into());
+                self.note_revoked_keys(name, old, living);
             }
             _ => {}
         }
@@ -186,7 +224,8 @@ impl Restore {
                 (Entity::Role(role), Some(Entity::Role(now))) => {
                     role.revoke_before_ms = role.revoke_before_ms.max(now.revoke_before_ms);
                 }
-                (Entity::Key(key), _) => {
+                (Entity::Key(key), now) => {
+                    key.inactive |= matches!(now, Some(Entity::Key(now)) if now.inactive);
                     // Its idle time goes on from its last use, which only gateways report.
                     if let Some(Entity::KeyActivity(seen)) = old.get(&(place.0, EntityKind::KeyActivity, place.2)) {
                         key.activated_ms = key.activated_ms.max(seen.used_ms);
@@ -211,6 +250,23 @@ impl Restore {
         Ok(())
     }
 
+    /// Names the keys of an existing account that worked at the restored time, and don't now.
+    fn note_revoked_keys(&mut self, name: &str, old: &Entities, living: &Entities) {
+        let mut deleted = Vec::new();
+        let mut inactive = Vec::new();
+        for (place, entity) in of_account(old, name).filter(|_| !self.forecast.resumes) {
+            match (entity, living.get(&(place.account, place.kind, place.name))) {
+                (Entity::Key(key), None) if !key.inactive => deleted.push(&*key.id),
+                (Entity::Key(key), Some(Entity::Key(now))) if !key.inactive && now.inactive => inactive.push(&*key.id),
+                _ => {}
+            }
+        }
+        for (ids, fate) in [(deleted, "were deleted or revoked since, and WORK AGAIN"), (inactive, "stay inactive")] {
+            let named = ids[..ids.len().min(LOST_NAMES_MAX)].join(", ");
+            self.forecast.notes.extend((!ids.is_empty()).then(|| format!("{} access keys {fate}: {named}", ids.len())));
+        }
+    }
+
     /// Returns the key of the source that opens a secret.
     async fn secrets_kek(&self, wrapped: &[u8]) -> Result<WrappingKey> {
         let kek = self.source.kek(KekScope::Secrets, split_version(wrapped).0).await?;
@@ -219,7 +275,9 @@ impl Restore {
         Ok(key)
     }
 
-    pub(super) async fn edit(&self, account: &str, edits: Vec<Edit>) -> Result<()> {
+    /// Commits those of some edits that undo nothing newer.
+    pub(super) async fn edit(&self, account: &str, edits: Vec<Edit>, newer: &Newer) -> Result<()> {
+        let edits = newer.spare(&self.target, account, edits).await?;
         self.target.change_directory(account, |_| Ok::<_, RestoreError>((edits.clone(), ()))).await
     }
 
@@ -234,8 +292,9 @@ impl Restore {
     }
 
     /// Writes an account with all its identities.
-    pub(super) async fn open_account(&self, plan: &AccountPlan) -> Result<()> {
-        if !plan.is_written {
+    pub(super) async fn open_account(&self, plan: &AccountPlan, newer: &Newer) -> Result<()> {
+        let row = vec![Edit::Put(Entity::Account(plan.row.clone()))];
+        if !plan.is_written && !newer.spare(&self.target, &plan.name, row).await?.is_empty() {
             self.change_row(&plan.name, |now| Some(plan.first_row(now))).await?;
         }
         let mut edits = Vec::new();
@@ -254,7 +313,7 @@ impl Restore {
             edits.push(Edit::Put(entity));
         }
         for batch in [in_batches(plan.newer.clone()), in_batches(edits)].concat() {
-            self.edit(&plan.name, batch).await?;
+            self.edit(&plan.name, batch, newer).await?;
         }
         Ok(())
     }

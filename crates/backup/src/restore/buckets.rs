@@ -1,6 +1,7 @@
 //! Restores buckets and their configuration. Settings that protect or describe objects are written before the objects,
 //! and rules that act on objects are written last.
 
+use super::accounts::Newer;
 use super::prepared::{BucketPlan, Restore};
 use super::request::Scope;
 use super::target_cluster::{accepted, unexpected};
@@ -37,16 +38,19 @@ impl Restore {
     }
 
     /// Returns the bucket that takes the objects.
-    pub(super) async fn open_bucket(&self, plan: &BucketPlan, record: &RestoreRow) -> Result<BucketRow> {
+    pub(super) async fn open_bucket(&self, plan: &BucketPlan, record: &RestoreRow, newer: &Newer) -> Result<BucketRow> {
         let Some(living) = plan.living.clone() else { return self.create_bucket(plan, record).await };
         if plan.is_over && self.configures(plan) {
             let access = plan.rights.access.clone().unwrap_or(BucketAccess::private(living.bucket));
             let access = Entity::Bucket(BucketAccess { bucket: living.bucket, ..access });
-            self.edit(&plan.owner, vec![Edit::Put(access)]).await?;
+            self.edit(&plan.owner, vec![Edit::Put(access)], newer).await?;
             // Its rules may be what has deleted the objects.
             let name = DocumentName { kind: DocumentKind::Lifecycle, id: String::new() };
             if living.documents.contains(&name.kind) {
                 self.configure(&living, BucketChange::DeleteDocument(name)).await?;
+            }
+            if self.rolls_back_first() {
+                self.restore_rules(plan, |kind| kind != Some(DocumentKind::Lifecycle)).await?;
             }
         }
         Ok(living)
@@ -124,17 +128,30 @@ impl Restore {
         accepted(self.target.configure_bucket(bucket, change).await?).map(drop)
     }
 
-    /// Gives a bucket the rest of its configuration. Versioning and object lock of a living one stay as they are, and so does
-    /// what clients have set since the restore has created the bucket, or has deleted its lifecycle rules.
+    /// Returns whether an existing bucket's configuration is rolled back at the start, so that later changes stay. An older
+    /// target can't record that this was done.
+    fn rolls_back_first(&self) -> bool {
+        self.record.directory.is_some()
+    }
+
+    /// Gives a bucket the rest of its configuration.
     pub(super) async fn finish_bucket(&self, plan: &BucketPlan) -> Result<()> {
+        let is_rolled_back = plan.is_over && self.rolls_back_first();
+        self.restore_rules(plan, |kind| !is_rolled_back || kind == Some(DocumentKind::Lifecycle)).await
+    }
+
+    /// Gives a bucket the due kinds of document, and its notifications and replication if `None` is due. Versioning and object
+    /// lock of a living one stay as they are, and so does what clients have set since the restore has created the bucket, or
+    /// has deleted its lifecycle rules.
+    async fn restore_rules(&self, plan: &BucketPlan, is_due: impl Fn(Option<DocumentKind>) -> bool) -> Result<()> {
         if !self.configures(plan) || self.request.sample_seed.is_some() {
             return Ok(());
         }
         let bucket = self.target.bucket_now(&plan.name).await?.ok_or_else(unexpected)?;
         let mut wanted = self.source.rows.documents(&plan.source)?;
-        wanted.retain(|it| plan.is_over || !is_passive(it.name.kind));
+        wanted.retain(|it| is_due(Some(it.name.kind)) && (plan.is_over || !is_passive(it.name.kind)));
         let is_newer = |kind| !plan.is_over || kind == DocumentKind::Lifecycle;
-        for &kind in &bucket.documents {
+        for &kind in bucket.documents.iter().filter(|kind| is_due(Some(**kind))) {
             let mut from = Some(DocumentName { kind, id: String::new() });
             while let Some(first) = from.take() {
                 let query = DocumentsQuery { bucket: bucket.bucket, from: first, limit: LIST_ENTRIES_MAX };
@@ -154,7 +171,7 @@ impl Restore {
         for document in wanted {
             self.configure(&bucket, BucketChange::PutDocument(document)).await?;
         }
-        if !self.takes_place(plan) {
+        if !self.takes_place(plan) || !is_due(None) {
             return Ok(());
         }
         let (old, now) = (plan.source.rules(), bucket.rules());

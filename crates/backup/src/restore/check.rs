@@ -5,7 +5,7 @@
 //! its stripes are read and verified too. The check cannot rule out that the repository is damaged, or fails,
 //! afterwards.
 
-use super::prepared::Restore;
+use super::prepared::{BucketPlan, Restore};
 use super::request::Count;
 use super::source::{Sample, Selection, Source, as_loss};
 use super::tables::Sightings;
@@ -30,6 +30,8 @@ struct Tally {
     versions: Count,
     objects: Count,
     erased: Count,
+    /// Versions that the existing bucket can't take.
+    dropped: Count,
     /// Versions that an erasure had to leave.
     hidden: Count,
     /// Versions of a storage class that the target has no pool for.
@@ -83,9 +85,9 @@ impl Restore {
     pub(super) async fn check(&mut self) -> Result<()> {
         let mut objects = Vec::new();
         for plan in &self.buckets {
-            let tally = self.check_bucket(&plan.selection).await?;
+            let tally = self.check_bucket(plan).await?;
             let (lost, reasons) = std::mem::take(&mut *tally.lost.lock().unwrap_or_else(PoisonError::into_inner));
-            if plan.selection.keys.is_exact && tally.versions.get() + tally.erased.get() == 0 {
+            if plan.selection.keys.is_exact && tally.versions.get() + tally.erased.get() + tally.dropped.get() == 0 {
                 return Err(self.absent(format!("object {}/{}", plan.source.name, plan.selection.keys.prefix)));
             }
             let seen = std::mem::take(&mut *tally.tables.lock().unwrap_or_else(PoisonError::into_inner));
@@ -95,7 +97,13 @@ impl Restore {
             }
             self.forecast.versions += tally.versions.get();
             self.forecast.erased += tally.erased.get();
+            self.forecast.dropped += tally.dropped.get();
             for (count, what) in [
+                (
+                    tally.dropped.get(),
+                    "are old or delete markers, and are LEFT OUT because the existing bucket has no versioning: enable \
+                     that first, or use --as",
+                ),
                 (tally.erased.get(), "were erased since, and are left out; see --include-erased"),
                 (tally.hidden.get(), "were erased since but had to stay, and are hidden by a delete marker"),
                 (
@@ -131,7 +139,9 @@ impl Restore {
         Ok(())
     }
 
-    async fn check_bucket(&self, selection: &Selection) -> Result<Arc<Tally>> {
+    async fn check_bucket(&self, plan: &BucketPlan) -> Result<Arc<Tally>> {
+        let selection = &plan.selection;
+        let lacks_versioning = plan.is_over && plan.living.as_ref().is_some_and(|it| it.rules().versioning.is_none());
         let (tally, reads) = (Arc::<Tally>::default(), self.request.reads_first && !self.request.only_lost);
         let map = self.target.map();
         let check = |mut batch: Vec<Version>| {
@@ -142,7 +152,9 @@ impl Restore {
                 tables.handle_version(version, is_selected);
                 tally.hidden.add((is_selected && !is_erased && !version.row.marker).into());
                 tally.erased.add(is_erased.into());
-                !is_erased
+                let is_dropped = !is_erased && lacks_versioning && (!version.is_latest || version.row.marker);
+                tally.dropped.add(is_dropped.into());
+                !is_erased && !is_dropped
             });
             tally.unmapped.add(batch.iter().filter(|it| map.pools().mapping(it.row.class).is_none()).count() as u64);
             let (source, tally, progress) = (self.source.clone(), tally.clone(), self.progress.clone());

@@ -17,7 +17,12 @@ pub(super) fn time_in(backups: &[Summary], at: Option<HybridTime>) -> Result<Hyb
 /// Returns the backup that [`choose`] would choose among those with the widest range of shards. One of `backups` must
 /// cover the time.
 pub(super) async fn backup_at(repository: &Repository, backups: &[Summary], at: HybridTime) -> Result<Manifest> {
-    let covering = Vec::from_iter(backups.iter().filter(|backup| (backup.earliest..=backup.latest).contains(&at)));
+    let mut covering = Vec::from_iter(backups.iter().filter(|backup| (backup.earliest..=backup.latest).contains(&at)));
+    // A damaged backup is used only if no other has its shards at that time. It may still restore a part.
+    let undamaged = repository.undamaged(&repository.state().await?).await?;
+    let undamaged = std::collections::BTreeSet::from_iter(undamaged.iter().map(|backup| backup.id));
+    let whole = Vec::from_iter(covering.iter().filter(|it| undamaged.contains(&it.id)).map(|it| it.shards));
+    covering.retain(|backup| undamaged.contains(&backup.id) || !whole.contains(&backup.shards));
     let oldest = oldest_of_widest(repository, &covering).await?;
     if oldest.contents.unreadable.is_empty() {
         return Ok(oldest);

@@ -110,7 +110,7 @@ async fn last_bucket(
 /// What the backups say about some keys of a bucket.
 #[derive(Clone, Copy)]
 pub(super) struct History {
-    bucket: BucketId,
+    pub(super) bucket: BucketId,
     /// The last time before the deletions that have followed the last write.
     pub(super) time: HybridTime,
     /// The last write in any shard.
@@ -123,6 +123,16 @@ impl History {
     /// Returns whether the keys were written or deleted in the times that the backups cover.
     pub(super) fn was_used(&self) -> bool {
         self.written.or(self.deleted).is_some()
+    }
+
+    /// Returns what one repository with the shards of several would have found.
+    pub(super) fn of_all(all: &[History]) -> Option<History> {
+        let bucket = all.iter().max_by_key(|it| (it.was_used(), it.bucket))?.bucket;
+        let own = || all.iter().filter(|it| it.bucket == bucket);
+        let written = own().filter_map(|it| it.written).max();
+        let deleted = own().filter_map(|it| it.deleted).min();
+        let end = own().filter(|it| it.deleted.is_some() == deleted.is_some()).map(|it| it.time).min()?;
+        Some(History { bucket, time: end.max(written.unwrap_or(end)), written, deleted })
     }
 }
 

@@ -12,6 +12,8 @@
 //! restore stays unfinished until its command is run again.
 
 use super::deletion::History;
+use super::left_out::LeftOut;
+use super::places::Needed;
 use super::prepared::{BucketPlan, Restore};
 use super::request::{JointOutcome, RestoreRequest, Scope};
 use super::target_cluster::{accepted, commit, restores, unexpected};
@@ -21,51 +23,26 @@ use crate::replay::Replayed;
 use crate::repository::Summary;
 use crate::restore_error::{RestoreError, Result, failed};
 use plinth_protocol::backup::joint::{
-    AgentRange, CLONES_MAX, HOMES_MAX, JointRestore, LastErasure, Places, RangeReport, agents_text,
+    AgentRange, CLONES_MAX, JointRestore, LastErasure, Places, RangeReport, agents_text,
 };
 use plinth_protocol::backup::restored_ids::derived_id;
 use plinth_protocol::backup::span::ShardSpan;
 use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::meta::{ImportCommand, Outcome, RestoreRow};
 use plinth_protocol::object::BucketRow;
-use plinth_protocol::{BucketId, FailureKind, GROUP_SYSTEM, HybridTime};
+use plinth_protocol::{FailureKind, GROUP_SYSTEM, HybridTime};
 use plinth_remote::date_text;
-use std::collections::{BTreeMap, BTreeSet};
-
-/// Returns the home of each bucket. The home and a key decide the shard. A snapshot or clone has the home of its parent.
-pub(super) fn homes(buckets: &[BucketRow]) -> BTreeMap<BucketId, BucketId> {
-    let parents = BTreeMap::from_iter(buckets.iter().filter_map(|row| Some((row.bucket, row.rules().origin?.parent))));
-    let home = |bucket: BucketId| {
-        let line = std::iter::successors(Some(bucket), |child| parents.get(child).copied());
-        line.take(parents.len() + 1).last().unwrap_or(bucket)
-    };
-    buckets.iter().map(|row| (row.bucket, home(row.bucket))).collect()
-}
 
 /// Returns the places that a scope needs, if some of them are outside the backup's range. Fails if all of them are.
 pub(super) fn shared_places(contents: &Contents, system: &Replayed, scope: &Scope) -> Result<Option<Places>> {
     let Some(own) = &contents.shards else { return Ok(None) };
-    let buckets = system.buckets()?;
-    let homes = homes(&buckets);
-    let (selected, keys): (Vec<_>, _) = match scope {
-        Scope::Cluster { .. } => return Ok(Some(Places::default())),
-        Scope::Account(name) => (buckets.iter().filter(|row| row.owner == *name).collect(), None),
-        Scope::Bucket { name, keys, .. } => (buckets.iter().filter(|row| row.name == *name).collect(), keys.clone()),
-    };
-    let keys = keys.unwrap_or_default();
-    let homes = Vec::from_iter(BTreeSet::from_iter(selected.iter().map(|row| homes[&row.bucket])));
-    let Some(&first_home) = homes.first() else { return Ok(None) };
-    let places = Places { homes: if homes.len() > HOMES_MAX { Vec::new() } else { homes }, prefix: keys.prefix };
-    let has_some = |span: &ShardSpan| match keys.is_exact {
-        true => span.contains((first_home, &places.prefix)),
-        false => places.meet(span),
-    };
-    if !has_some(own) {
-        let holders = Vec::from_iter(contents.agents.iter().filter(|agent| has_some(&agent.shards)));
+    let Some(needed) = Needed::of(system, scope)? else { return Ok(None) };
+    if !needed.meet(own) {
+        let holders = Vec::from_iter(contents.agents.iter().filter(|agent| needed.meet(&agent.shards)));
         return Err(held_elsewhere(own, &holders));
     }
-    let is_shared = !keys.is_exact && !places.outside([own]).is_empty();
-    Ok(is_shared.then_some(places))
+    let is_shared = matches!(scope, Scope::Cluster { .. }) || !needed.outside(&ShardSpan::WHOLE, [own]).is_empty();
+    Ok(is_shared.then_some(needed.places))
 }
 
 fn held_elsewhere(own: &ShardSpan, holders: &[&AgentRange]) -> RestoreError {
@@ -78,18 +55,20 @@ fn held_elsewhere(own: &ShardSpan, holders: &[&AgentRange]) -> RestoreError {
 }
 
 /// Returns the error for a joint restore without `--at TIME`: the other ways to name a time mean another time in each
-/// repository. `end` is the end of this repository, and `history` is what it knows about the keys of a bucket.
+/// repository. `end` is the end of this repository, and `history` is what it knows about the keys of a bucket, and
+/// `earlier` are its deletions before the time that follows from that.
 pub(super) fn time_not_named(
     contents: &Contents,
     places: &Places,
     end: HybridTime,
     history: Option<History>,
+    earlier: Option<LeftOut>,
     calendar: &Calendar,
 ) -> RestoreError {
     let holders = agents_text(contents.agents.iter().filter(|agent| places.meet(&agent.shards)));
     let mut text = format!(
-        "this repository has only the shards {}, so several agents must restore together{holders}. Run the command on \
-         each of them to learn their times, and then on each with the same --at TIME.\n\
+        "this repository has only the shards {}, so several agents must restore together{holders}. Give one command the \
+         --settings of all. Or run it on each of them to learn their times, and then on each with the same --at TIME.\n\
          For the latest state, use the earliest END of all agents, or see plinth backup coverage. END here: {}",
         contents.span(),
         date_text(last_whole_ms(calendar.date(end)))
@@ -101,6 +80,14 @@ pub(super) fn time_not_named(
              later. Keys that were deleted before that time are left out. BEFORE DELETIONS here: {}   LAST WRITE here: {}",
             or_none(history.deleted.map(|time| calendar.date_ms(time).saturating_sub(1))),
             or_none(history.written.map(|time| calendar.date_ms(time)))
+        );
+    }
+    if let Some(earlier) = earlier {
+        text += &format!(
+            "\nLEFT OUT by those times: {} keys that were deleted here before the last write. To get them, use the earliest \
+             such time of all agents, with --as NAME or --keep-new. BEFORE THOSE DELETIONS here: {}",
+            earlier.keys,
+            date_text(calendar.date_ms(earlier.time_before()))
         );
     }
     failed(FailureKind::Invalid, text)
@@ -199,6 +186,9 @@ impl Restore {
     /// Runs the steps after the first one. What was written before `over` gives way to the backup.
     pub(super) async fn run_jointly(&self, record: &RestoreRow, over: HybridTime) -> Result<()> {
         let is_opened = record.joint.as_ref().is_some_and(|joint| joint.buckets.is_some());
+        if self.request.is_follower() && !is_opened {
+            return Err(failed(FailureKind::Conflict, "the restore was abandoned, and has begun anew"));
+        }
         let opened = self.open(record, is_opened).await?;
         // If this agent was so slow that the others have finished, it has just undone their limits and lifecycle rules.
         let (mut row, mut joint) = self.report(record, &opened, None).await?;
@@ -236,6 +226,7 @@ impl Restore {
         let lacks_erasures =
             self.takes_controls() && last_erasure > self.erasures.last().map(|known| known.row.ordered.at);
         let may_end = match self.request.accepts_missing {
+            _ if self.request.is_follower() => false,
             true => has_restored(&joint, self.backup.contents.span()),
             false => joint.missing().is_empty() && !lacks_erasures,
         };
@@ -272,10 +263,12 @@ impl Restore {
     ) -> Result<(RestoreRow, JointRestore)> {
         let ids = Vec::from_iter(opened.iter().flat_map(|(_, bucket)| bucket.bucket.0.to_le_bytes()));
         let incomplete = self.buckets.iter().filter(|plan| plan.is_incomplete).map(|plan| plan.name.clone());
+        // A follower's time may lack some of the buckets.
+        let of_leader = record.joint.as_ref().filter(|_| self.request.is_follower()).and_then(|joint| joint.buckets);
         let report = RangeReport {
             restore: record.id,
             began: record.began,
-            buckets: derived_id(&[&ids]),
+            buckets: of_leader.unwrap_or_else(|| derived_id(&[&ids])),
             restored: restored.cloned(),
             incomplete_clones: incomplete.take(CLONES_MAX).collect(),
             has_losses: restored.is_some() && self.forecast.lost > 0,

@@ -74,13 +74,22 @@ impl LeftOut {
 
 /// The time at which each key was deleted, by the hash of the key.
 #[derive(Default)]
-struct Deletions {
+pub(super) struct Deletions {
     times_ms: BTreeMap<u64, u64>,
     /// The last entry that has made an object. What such an entry removes is replaced, not deleted.
     made_at: Option<HybridTime>,
 }
 
 impl Deletions {
+    /// Adds those that another repository has. After a handover, both may have the same ones.
+    pub(super) fn unite(&mut self, other: Deletions) {
+        self.times_ms.extend(other.times_ms);
+    }
+
+    pub(super) fn left_out(self) -> Option<LeftOut> {
+        LeftOut::of(self.times_ms.into_values().collect())
+    }
+
     fn handle_entry(&mut self, entry: &ArchivedEntry, bucket: BucketId, wanted: &Keys) {
         let mut deleted = Vec::new();
         for RowChange { family, key, value } in &entry.changes {
@@ -118,7 +127,7 @@ pub(super) async fn deleted_before(
     bucket: BucketId,
     wanted: &Keys,
     at: HybridTime,
-) -> Result<Option<LeftOut>> {
+) -> Result<Deletions> {
     let mut read_until = HybridTime::from_millis(at.millis().saturating_sub(WINDOW_MS));
     let mut deletions = Deletions::default();
     for (index, summary) in backups.iter().enumerate() {
@@ -141,7 +150,7 @@ pub(super) async fn deleted_before(
         }
         read_until = until;
     }
-    Ok(LeftOut::of(deletions.times_ms.into_values().collect()))
+    Ok(deletions)
 }
 
 #[cfg(test)]

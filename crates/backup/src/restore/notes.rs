@@ -3,7 +3,7 @@
 use super::choice::time_in;
 use super::deletion::{before_deletion, before_namesake};
 use super::joint::has_ranges;
-use super::left_out::{WINDOW_MS, deleted_before};
+use super::left_out::{LeftOut, WINDOW_MS, deleted_before};
 use super::prepared::Restore;
 use super::request::{Scope, When};
 use crate::contents::Contents;
@@ -26,7 +26,7 @@ fn covered_since(backups: &[Summary], contents: &Contents) -> HybridTime {
 impl Restore {
     /// Names the other agents that a repair needs. `shared` are its places, if this backup has only some of them.
     pub(super) fn note_other_repairs(&mut self, shared: Option<&Places>) {
-        if let Some(places) = shared.filter(|_| self.request.only_lost) {
+        if let Some(places) = shared.filter(|_| self.request.only_lost && self.request.company.is_none()) {
             let contents = &self.backup.contents;
             let others = contents.agents.iter().filter(|it| it.shards != *contents.span() && places.meet(&it.shards));
             self.forecast.notes.push(format!(
@@ -40,6 +40,10 @@ impl Restore {
     /// Notes the other times that the operator may have meant. `is_handed_over` says that the repository's newest backup
     /// lacks some of the restored keys.
     pub(super) async fn note_times(&mut self, backups: &[Summary], asked: When, is_handed_over: bool) -> Result<()> {
+        // With several repositories at hand, one search covers them all.
+        if self.request.company.is_some() {
+            return Ok(());
+        }
         // The time of a joint restore was named by the operator, also if this agent has taken it from the record.
         if self.record.joint.is_some() {
             return self.note_late_joint_time(backups).await;
@@ -125,11 +129,17 @@ impl Restore {
         Ok(())
     }
 
-    /// Notes if a joint restore of a deleted bucket has a time at which this agent's shards were already being emptied. The
-    /// operator may have taken the time from an agent whose keys were deleted later.
+    /// Notes the deletions before the time of a joint restore, if the operator has taken that time from the advice for undoing
+    /// deletions: it is this agent's last write, or this agent's shards of a deleted bucket were already being emptied.
     async fn note_late_joint_time(&mut self, backups: &[Summary]) -> Result<()> {
-        match !self.only_finishes && self.buckets.iter().all(|plan| plan.is_deleted_since) {
-            true => self.note_left_out(backups, true).await,
+        let (Scope::Bucket { name, .. }, [plan], false) = (&self.request.scope, &self.buckets[..], self.only_finishes)
+        else {
+            return Ok(());
+        };
+        let history = before_deletion(&self.repository, backups, name, &plan.selection.keys).await?;
+        let is_last_write = history.and_then(|it| it.written).is_some_and(|it| it.millis() == self.at.millis());
+        match is_last_write || plan.is_deleted_since {
+            true => self.note_left_out(backups, !is_last_write).await,
             false => Ok(()),
         }
     }
@@ -137,12 +147,15 @@ impl Restore {
     /// Notes the deletions before the restored time. With `only_in_midst`, they count only if they lead up to that time.
     async fn note_left_out(&mut self, backups: &[Summary], only_in_midst: bool) -> Result<()> {
         let (Scope::Bucket { .. }, [plan]) = (&self.request.scope, &self.buckets[..]) else { return Ok(()) };
-        let found =
-            deleted_before(&self.repository, backups, plan.source.bucket, &plan.selection.keys, self.at).await?;
-        if let Some(found) = found.filter(|found| !only_in_midst || found.leads_up_to(self.at)) {
-            self.forecast.notes.push(found.text(self.at, &self.calendar));
-            self.forecast.left_out = Some((found.keys, self.calendar.date(found.time_before())));
+        let found = deleted_before(&self.repository, backups, plan.source.bucket, &plan.selection.keys, self.at);
+        if let Some(found) = found.await?.left_out().filter(|found| !only_in_midst || found.leads_up_to(self.at)) {
+            self.note_keys_left_out(&found);
         }
         Ok(())
+    }
+
+    pub(super) fn note_keys_left_out(&mut self, found: &LeftOut) {
+        self.forecast.notes.push(found.text(self.at, &self.calendar));
+        self.forecast.left_out = Some((found.keys, self.calendar.date(found.time_before())));
     }
 }

@@ -148,6 +148,8 @@ impl Copier {
         };
         if !is_there {
             written.push(self.write(version, None, tries).await?);
+        } else if let Some(renamed) = self.displaced_null(version).await? {
+            written.push(self.write(&renamed, None, tries).await?);
         }
         let is_overtaken = is_there || latest.as_ref().is_some_and(|latest| latest.modified > row.modified);
         if let Some(before) = self.over.filter(|_| is_current && is_overtaken)
@@ -156,6 +158,23 @@ impl Copier {
             written.push(self.write(version, Some(before), tries).await?);
         }
         Ok(written)
+    }
+
+    /// Returns an old `null` version with an id of its own, if another `null` version has taken its place and the key lacks it.
+    async fn displaced_null(&self, version: &Version) -> Result<Option<Version>> {
+        let Version { key, row, .. } = version;
+        if row.version.is_some() || version.is_latest {
+            return Ok(None);
+        }
+        let id = VersionId(derived_id(&[key.as_bytes(), &row.request.0.to_le_bytes()]).max(1));
+        let null = self.find(key, Some(VersionId::NULL)).await?;
+        let is_displaced = null.is_some_and(|null| null.modified != row.modified && null.request != row.request);
+        if !is_displaced || self.find(key, Some(id)).await?.is_some() {
+            return Ok(None);
+        }
+        let mut renamed = version.clone();
+        renamed.row = ObjectRow { version: Some(id), replicated: None, ..row.clone() };
+        Ok(Some(renamed))
     }
 
     /// Returns the row that a version gets. All that is not named here is dropped: where its bytes stood, its link to another version,

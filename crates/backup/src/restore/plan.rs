@@ -2,9 +2,11 @@
 
 use super::choice::{backup_at, time_in};
 use super::deletion::{History, before_deletion};
-use super::joint::{has_ranges, homes, only_finishes, shared_places, time_not_named, with_advice, with_other_agents};
+use super::joint::{has_ranges, only_finishes, shared_places, time_not_named, with_advice, with_other_agents};
+use super::left_out::deleted_before;
+use super::places::homes;
 use super::prepared::{BucketPlan, Restore, Rights};
-use super::request::{Forecast, Progress, RestoreRequest, Scope, When};
+use super::request::{Company, Forecast, Progress, RestoreRequest, Scope, When};
 use super::source::{Selection, Source};
 use super::target_cluster::restores;
 use crate::contents::Contents;
@@ -40,7 +42,7 @@ fn subject(scope: &Scope) -> String {
 }
 
 /// Returns the id of a restore. It tells how the time was named, since `now` means another one after the next backup.
-fn request_id(source: ClusterId, scope: &Scope, when: When) -> u128 {
+pub(super) fn request_id(source: ClusterId, scope: &Scope, when: When) -> u128 {
     let time = match when {
         When::Unsaid | When::At(_) => "",
         When::Latest => " to now",
@@ -85,7 +87,7 @@ async fn with_own_deletions(
 }
 
 /// Returns whether the rows lack the bucket that is asked for, or all the objects that are.
-fn is_gone(rows: &Replayed, scope: &Scope) -> Result<bool> {
+pub(super) fn is_gone(rows: &Replayed, scope: &Scope) -> Result<bool> {
     let Scope::Bucket { name, keys, .. } = scope else { return Ok(false) };
     let Some(bucket) = rows.buckets()?.into_iter().find(|row| row.name == *name) else { return Ok(true) };
     let mut versions = rows.versions(bucket.bucket, &keys.clone().unwrap_or_default());
@@ -98,7 +100,7 @@ fn is_gone(rows: &Replayed, scope: &Scope) -> Result<bool> {
 }
 
 /// Returns the keys of a bucket whose rows a scope needs.
-fn needed_keys(scope: &Scope, bucket: &BucketRow) -> Option<Keys> {
+pub(super) fn needed_keys(scope: &Scope, bucket: &BucketRow) -> Option<Keys> {
     match scope {
         Scope::Cluster { .. } => Some(Keys::default()),
         Scope::Account(name) => (bucket.owner == *name).then(Keys::default),
@@ -115,6 +117,24 @@ struct Chosen {
     shared: Option<Places>,
     /// The newest backup of the repository lacks some of those places.
     is_handed_over: bool,
+}
+
+/// Returns the error for a joint restore whose time is not named, with the times that this repository knows.
+async fn advise_times(
+    repository: &Repository,
+    backups: &[Summary],
+    request: &RestoreRequest,
+    contents: &Contents,
+    places: &Places,
+) -> Result<RestoreError> {
+    let mut history = None;
+    let mut earlier = None;
+    if let (Scope::Bucket { keys, .. }, false) = (&request.scope, request.when == When::Latest) {
+        let found = history.insert(history_of(repository, backups, &request.scope).await?);
+        let keys = keys.clone().unwrap_or_default();
+        earlier = deleted_before(repository, backups, found.bucket, &keys, found.time).await?.left_out();
+    }
+    Ok(time_not_named(contents, places, time_in(backups, None)?, history, earlier, &calendar_of(backups)))
 }
 
 /// Replays the time that a request means. Without `needs_objects`, the rows of objects are left out.
@@ -158,10 +178,7 @@ async fn replay(
             shared => shared?,
         };
         if let Some(places) = shared.as_ref().filter(|_| is_joint && !matches!(when, When::At(_))) {
-            if history.is_none() && *when != When::Latest && matches!(scope, Scope::Bucket { .. }) {
-                history = Some(history_of(repository, backups, scope).await?);
-            }
-            return Err(time_not_named(contents, places, time_in(backups, None)?, history, &calendar_of(backups)));
+            return Err(advise_times(repository, backups, request, contents, places).await?);
         }
         let is_handed_over = !matches!(shared_places(contents, &system, scope), Ok(None));
         let needed = |row: &BucketRow| needed_keys(scope, row).filter(|_| needs_objects);
@@ -205,7 +222,8 @@ async fn usable_backups(repository: &Repository, request: &RestoreRequest) -> Re
 }
 
 /// Returns the record of a restore that begins now.
-fn new_record(id: u128, chosen: &Chosen, scope: &Scope) -> RestoreRow {
+fn new_record(id: u128, chosen: &Chosen, request: &RestoreRequest) -> RestoreRow {
+    let scope = &request.scope;
     let contents = &chosen.backup.contents;
     RestoreRow {
         id,
@@ -215,19 +233,21 @@ fn new_record(id: u128, chosen: &Chosen, scope: &Scope) -> RestoreRow {
             Scope::Bucket { new_name: Some(name), .. } => format!("{} as {name}", subject(scope)),
             scope => subject(scope),
         },
-        at: chosen.at,
+        at: request.recorded_time(chosen.at),
         began: HybridTime(0),
         ended: None,
         succeeds: (*scope == Scope::Cluster { is_beside: false }).then_some(contents.epoch.unwrap_or(Epoch(0))),
         erased_until: None,
         unsettled: Vec::new(),
         joint: None,
+        directory: None,
+        is_opened: false,
     }
 }
 
 /// Returns the record with which a restore begins, resumes, or joins the other agents.
 fn record_of(id: u128, chosen: &Chosen, request: &RestoreRequest, resumed: Option<&RestoreRow>) -> RestoreRow {
-    let mut record = resumed.cloned().unwrap_or_else(|| new_record(id, chosen, &request.scope));
+    let mut record = resumed.cloned().unwrap_or_else(|| new_record(id, chosen, request));
     if let Some(needed) = chosen.shared.clone().filter(|_| record.joint.is_none() && request.is_joint_if_shared()) {
         let agents = chosen.backup.contents.agents.clone();
         record.joint = Some(Box::new(JointRestore { needed, agents, ..JointRestore::default() }));
@@ -235,11 +255,8 @@ fn record_of(id: u128, chosen: &Chosen, request: &RestoreRequest, resumed: Optio
     record
 }
 
-/// Converts the date that a request names to the source's stamp, and returns a client of the target that speaks in those too.
-fn in_source_stamps(target: &Client, source: ClusterId, calendar: &Calendar, request: &mut RestoreRequest) -> Client {
-    if let When::At(date) = request.when {
-        request.when = When::At(calendar.stamp(date));
-    }
+/// Returns a client of the target that speaks in the source's stamps.
+pub(super) fn in_source_stamps(target: &Client, source: ClusterId, calendar: &Calendar) -> Client {
     if target.map().cluster == source { target.in_stamps() } else { target.in_stamps_of(calendar.clone()) }
 }
 
@@ -260,7 +277,10 @@ pub(super) async fn plan(
     require(target, Feature::Backups)?;
     let (backups, cluster) = usable_backups(repository, &request).await?;
     let calendar = calendar_of(&backups);
-    let target = &in_source_stamps(target, cluster, &calendar, &mut request);
+    let target = &in_source_stamps(target, cluster, &calendar);
+    if let When::At(date) = request.when {
+        request.when = When::At(calendar.stamp(date));
+    }
     let asked = request.when;
     let id = request_id(cluster, &request.scope, asked);
     let ids = [When::Unsaid, When::Latest, When::BeforeDeletes].map(|when| request_id(cluster, &request.scope, when));
@@ -278,8 +298,9 @@ pub(super) async fn plan(
     let only_finishes = only_finishes(unfinished.as_ref(), &request);
     let chosen = replay(repository, &backups, scratch, &request, !only_finishes).await;
     let chosen = chosen.map_err(|error| with_other_agents(error, &backups))?;
+    let at = request.recorded_time(chosen.at);
     loop {
-        let resumed = unfinished.as_ref().filter(|row| row.at == chosen.at);
+        let resumed = unfinished.as_ref().filter(|row| row.at == at);
         let record = record_of(id, &chosen, &request, resumed);
         let forecast = first_forecast(&chosen, &record, resumed.is_some());
         let mut restore = Restore {
@@ -293,8 +314,10 @@ pub(super) async fn plan(
             request: request.clone(),
             erasures: Vec::new(),
             older: Vec::new(),
-            superseded: unfinished.as_ref().filter(|row| row.at != chosen.at).map(|row| row.id),
+            superseded: unfinished.as_ref().filter(|row| row.at != at).map(|row| row.id),
             last_ended: known.iter().find(|row| row.id == record.id).and_then(|row| row.ended),
+            is_repeated: known.iter().any(|row| is_finished_twin(row, &record)),
+            directory: 0,
             only_finishes,
             record,
             repository: repository.clone(),
@@ -312,10 +335,17 @@ pub(super) async fn plan(
             restore.check_joint(&known)?;
         }
         planned?;
+        restore.plan_warning_of_missing_keys();
         restore.note_other_repairs(chosen.shared.as_ref());
         restore.note_times(&backups, asked, chosen.is_handed_over).await?;
         return Ok(restore);
     }
+}
+
+/// Returns whether a row records a complete joint restore of the same things to the same time.
+fn is_finished_twin(row: &RestoreRow, new: &RestoreRow) -> bool {
+    let is_complete = row.ended.is_some() && row.joint.as_ref().is_some_and(|joint| joint.missing().is_empty());
+    is_complete && new.joint.is_some() && (row.id, row.at) == (new.id, new.at)
 }
 
 fn require(target: &Client, feature: Feature) -> Result<()> {
@@ -337,7 +367,7 @@ impl Restore {
         if matches!(self.request.scope, Scope::Cluster { .. }) && !self.forecast.resumes {
             self.check_empty(known.iter().find(|row| row.succeeds.is_some()).cloned()).await?;
         }
-        let accesses = self.plan_accounts().await?;
+        let accesses = if self.request.is_follower() { Default::default() } else { self.plan_accounts().await? };
         self.plan_buckets(accesses).await?;
         self.plan_controls(scratch).await
     }
@@ -390,6 +420,9 @@ impl Restore {
                 rows.first().ok_or_else(|| self.absent(format!("bucket {name}")))?;
                 (keys, new_name, new_owner) = (some.clone(), other_name.clone(), other_owner.clone());
             }
+        }
+        if let Some(Company::Follower { buckets, .. }) = &self.request.company {
+            rows.retain(|row| buckets.contains(&row.bucket));
         }
         for source in rows {
             let home = homes[&source.bucket];

@@ -37,6 +37,10 @@ pub struct Restore {
     pub(super) superseded: Option<u128>,
     /// When the last restore with the same id had ended, as of the planning.
     pub(super) last_ended: Option<HybridTime>,
+    /// The target has finished the same joint restore before.
+    pub(super) is_repeated: bool,
+    /// The last change of the target's IAM directory, as of the planning.
+    pub(super) directory: u64,
     /// It writes no objects, and only finishes a joint restore.
     pub(super) only_finishes: bool,
     pub(super) repository: Repository,

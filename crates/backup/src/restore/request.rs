@@ -2,9 +2,10 @@
 
 use crate::replay::Keys;
 use crate::repository::BackupId;
-use plinth_protocol::HybridTime;
 use plinth_protocol::backup::joint::JointRestore;
 use plinth_protocol::backup::span::ShardSpan;
+use plinth_protocol::{BucketId, HybridTime};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
 
@@ -45,6 +46,13 @@ pub enum When {
     At(HybridTime),
 }
 
+impl When {
+    /// Returns all of a millisecond: within one, the times of two shards have no order.
+    pub fn at_ms(date_ms: u64) -> When {
+        When::At(HybridTime(HybridTime::from_millis(date_ms + 1).0 - 1))
+    }
+}
+
 /// What an operator has asked for.
 #[derive(Debug, Clone)]
 pub struct RestoreRequest {
@@ -73,6 +81,24 @@ pub struct RestoreRequest {
     pub bytes_per_s: Option<u64>,
     /// A drill: only a sample of the objects, which this number chooses, and no rules that act.
     pub sample_seed: Option<u64>,
+    /// A joint restore that has finished is done once more, over what clients have written since.
+    pub is_again: bool,
+    /// How it belongs to the other parts that the same process restores. [`Several`](super::Several) sets it.
+    pub company: Option<Company>,
+}
+
+/// The place of one agent's part in a restore from several repositories.
+#[derive(Debug, Clone)]
+pub enum Company {
+    /// All parts have the same time.
+    Equal,
+    /// It has another time than the leading part, which writes the accounts and buckets. It only adds its objects.
+    Follower {
+        /// The leading part's time, as a stamp of the source.
+        at: HybridTime,
+        /// The source's buckets that the leading part restores.
+        buckets: BTreeSet<BucketId>,
+    },
 }
 
 impl RestoreRequest {
@@ -91,7 +117,18 @@ impl RestoreRequest {
             accepts_missing: false,
             bytes_per_s: None,
             sample_seed: None,
+            is_again: false,
+            company: None,
         }
+    }
+
+    pub(super) fn is_follower(&self) -> bool {
+        matches!(self.company, Some(Company::Follower { .. }))
+    }
+
+    /// Returns the time in the target's record of a restore to `own`.
+    pub(super) fn recorded_time(&self, own: HybridTime) -> HybridTime {
+        if let Some(Company::Follower { at, .. }) = self.company { at } else { own }
     }
 
     /// Returns whether the request needs the other agents if the backup has only a part of its scope. A repair and a
@@ -187,6 +224,8 @@ pub struct Forecast {
     pub is_time_in_doubt: bool,
     /// Versions and delete markers that are left out because they were erased.
     pub erased: u64,
+    /// Old versions and delete markers that are left out because the existing bucket has no versioning.
+    pub dropped: u64,
     /// The kinds of state that no such restore brings back.
     pub not_restored: Vec<&'static str>,
     /// The Iceberg tables that it touches, each as `BUCKET/FOLDER/`.

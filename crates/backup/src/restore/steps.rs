@@ -1,5 +1,6 @@
 //! The steps of a restore in their order: preparing it, checking the operator's consent, and writing.
 
+use super::accounts::Newer;
 use super::plan;
 use super::prepared::{BucketPlan, Restore};
 use super::request::{Forecast, Progress, RestoreRequest, Scope};
@@ -13,6 +14,15 @@ use plinth_protocol::object::BucketRow;
 use plinth_protocol::{FailureKind, GROUP_SYSTEM, HybridTime};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// Fails with `Damaged` if more or less is lost than a request accepts.
+pub(super) fn check_losses(lost: u64, names: &[String], request: &RestoreRequest) -> Result<()> {
+    if lost == 0 || lost == request.accepted_loss {
+        return Ok(());
+    }
+    let advice = format!("Nothing was changed. --accept-data-loss={lost} restores the rest");
+    Err(RestoreError::Damaged(format!("{lost} can't be restored: {}. {advice}", names.join("; "))))
+}
 
 impl Restore {
     /// Decides what to do and checks the backup. `target` has [`Role::Restore`](plinth_protocol::Role::Restore), and is
@@ -35,22 +45,25 @@ impl Restore {
     /// Fails with `Conflict` if something living would be written over without its name, and with `Damaged` if more or
     /// less is lost than the request accepts.
     pub fn check_consent(&self) -> Result<()> {
-        let Forecast { lost, lost_names, over, .. } = &self.forecast;
+        let Forecast { lost, lost_names, over, notes, .. } = &self.forecast;
+        // An agent that was killed after its last report can't tell that the others have finished.
+        if let Some(ended) = self.last_ended.filter(|_| self.is_repeated && over.is_some() && !self.request.is_again) {
+            let text = format!(
+                "this joint restore was completed on {}. Repeating it would undo what clients have changed since: if you \
+                 mean that, add --again",
+                self.date_text(ended)
+            );
+            return Err(failed(FailureKind::Conflict, text));
+        }
         if let Some(name) = over.as_ref().filter(|name| self.request.confirm.as_ref() != Some(name)) {
             let beside =
                 if matches!(self.request.scope, Scope::Bucket { .. }) { ", or beside it with --as NAME" } else { "" };
-            let text =
-                format!("{name} exists in {}: restore over it with --confirm {name}{beside}", self.target.map().name);
+            let notes = String::from_iter(notes.iter().map(|note| format!("\nnote: {note}")));
+            let target = &self.target.map().name;
+            let text = format!("{name} exists in {target}: restore over it with --confirm {name}{beside}{notes}");
             return Err(failed(FailureKind::Conflict, text));
         }
-        if *lost > 0 && *lost != self.request.accepted_loss {
-            let advice = format!("Nothing was changed. --accept-data-loss={lost} restores the rest");
-            return Err(RestoreError::Damaged(format!(
-                "{lost} can't be restored: {}. {advice}",
-                lost_names.join("; ")
-            )));
-        }
-        Ok(())
+        check_losses(*lost, lost_names, &self.request)
     }
 
     /// Writes. After a failure the same order goes on where this one has stopped.
@@ -73,7 +86,7 @@ impl Restore {
         let begin = ImportCommand::BeginRestore(RestoreRow { began, ..self.record.clone() });
         let begun = accepted(commit(target, GROUP_SYSTEM, begin).await?)?;
         let record = match begun {
-            Outcome::Restore(record) if record.at == self.at => record,
+            Outcome::Restore(record) if record.at == self.record.at => record,
             _ => {
                 return Err(failed(
                     FailureKind::Conflict,
@@ -90,7 +103,11 @@ impl Restore {
             // Another agent may have begun while this one checked its backup.
             return self.run_jointly(&record, over.min(record.began.after(1))).await;
         }
-        let opened = self.open(&record, false).await?;
+        let opened = self.open(&record, record.is_opened).await?;
+        if record.directory.is_some() && !record.is_opened && self.buckets.iter().any(|plan| plan.is_over) {
+            let opened = ImportCommand::BeginRestore(RestoreRow { is_opened: true, ..RestoreRow::clone(&record) });
+            accepted(commit(target, GROUP_SYSTEM, opened).await?)?;
+        }
         self.copy_all(&opened, record.began, over).await?;
         self.finish_alone(&record, &opened).await
     }
@@ -108,10 +125,11 @@ impl Restore {
     }
 
     /// Writes the accounts and opens the buckets. Returns each bucket's row in the target. With `is_opened`, another
-    /// agent has done that, and what exists is left as it is: clients may have changed it since.
+    /// agent or an earlier run has done that, and what exists is left as it is: clients may have changed it since.
     pub(super) async fn open(&self, record: &RestoreRow, is_opened: bool) -> Result<Vec<(&BucketPlan, BucketRow)>> {
+        let newer = &Newer::since(record.directory.unwrap_or(self.directory));
         for account in self.accounts.iter().filter(|_| !is_opened) {
-            with_tries(&self.target, |_| self.open_account(account)).await?;
+            with_tries(&self.target, |_| self.open_account(account, newer)).await?;
         }
         let mut opened = Vec::new();
         for plan in &self.buckets {
@@ -119,7 +137,13 @@ impl Restore {
                 opened.push((plan, living));
                 continue;
             }
-            let bucket = self.open_bucket(plan, record).await?;
+            if self.request.is_follower() {
+                let absent =
+                    || failed(FailureKind::Conflict, format!("the bucket {} was deleted meanwhile", plan.name));
+                opened.push((plan, BucketRow::clone(&*self.target.bucket_now(&plan.name).await?.ok_or_else(absent)?)));
+                continue;
+            }
+            let bucket = self.open_bucket(plan, record, newer).await?;
             self.restore_sharing(plan, bucket.bucket).await?;
             opened.push((plan, bucket));
         }

@@ -5,7 +5,7 @@ use crate::wording::time_text;
 use plinth_client::Client;
 use plinth_keys::queries::unexpected;
 use plinth_protocol::cluster::map::Feature;
-use plinth_protocol::meta::{Query, Reply, RestoreRow};
+use plinth_protocol::meta::{Control, Query, Reply, RestoreRow};
 use plinth_protocol::{Failure, GROUP_SYSTEM, HybridTime};
 use tokio::time::Instant;
 
@@ -45,6 +45,18 @@ pub fn warning(restore: &RestoreRow) -> (&'static str, String, String) {
     // The holder of a grant has chosen these words.
     let [subject, source] = [&restore.subject, &restore.source_name].map(|text| text.escape_debug());
     if restore.ended.is_some() {
+        let (missing, controls): (Vec<_>, Vec<_>) =
+            restore.unsettled.iter().partition(|control| matches!(control, Control::MissingKeys(_)));
+        if let Some(keys) = missing.first() {
+            let more = if controls.is_empty() { "" } else { ". Some controls are not in force either" };
+            let text =
+                format!("the restore of {subject} from {source} has ended without some ranges, and lacks {keys}{more}");
+            let next = format!(
+                "restore those keys from a copy of the lost repository, or to go without them: plinth backup settle {} --reason TEXT",
+                id_text(restore)
+            );
+            return ("B806", text, next);
+        }
         let named =
             Vec::from_iter(restore.unsettled.iter().take(CONTROLS_NAMED_MAX).map(ToString::to_string)).join("; ");
         let text =

@@ -4,6 +4,7 @@ use super::answers;
 use crate::operate::Session;
 use crate::output::OutputFormat;
 use clap::Args;
+use plinth_admin::backup::restores::{self, Abandoned};
 use plinth_admin::operator::Operator;
 use plinth_admin::report::Report;
 use plinth_diagnostics::error::Error;
@@ -25,10 +26,20 @@ pub async fn run(file: &Path, args: &AbandonArgs) -> Result<Report, Error> {
 }
 
 async fn abandon(operator: &Operator, id: &str) -> Result<Report, Error> {
-    let subject = plinth_admin::backup::restores::abandon(operator, id).await?;
-    let text = format!(
+    let Abandoned { subject, without_lifecycle, has_accounts } = restores::abandon(operator, id).await?;
+    let mut text = format!(
         "The restore of {} is abandoned, and can't be resumed. What it has written stays, also its open uploads.\n",
         subject.escape_debug()
     );
-    Ok(Report::of(answers::RestoreAbandoned { id: id.into(), subject }, text))
+    if !without_lifecycle.is_empty() {
+        text += &format!(
+            "A restore removes a bucket's lifecycle rules first, and sets them last. These buckets have none now: {}. Set \
+             them again if they had any. New buckets also lack their notifications, replication and inventories.\n",
+            without_lifecycle.join(", ")
+        );
+    }
+    if has_accounts {
+        text += "The restored accounts have no limit on buckets any more: see plinth account show.\n";
+    }
+    Ok(Report::of(answers::RestoreAbandoned { id: id.into(), subject, without_lifecycle }, text))
 }

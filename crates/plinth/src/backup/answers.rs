@@ -11,6 +11,8 @@ use std::path::PathBuf;
 pub struct RestoreAbandoned {
     pub id: String,
     pub subject: String,
+    /// The buckets that it has written to, and that have no lifecycle rules now.
+    pub without_lifecycle: Vec<String>,
 }
 
 /// The answer of `plinth backup settle`.
@@ -58,6 +60,9 @@ pub struct BackupInit {
     pub key_file: PathBuf,
     pub public_key: String,
     pub recipient: String,
+    /// The repository that gets the copies, if the command has added that too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copy: Option<String>,
 }
 
 /// The answer of `plinth backup create`, and a line of backup schedule.
@@ -308,6 +313,8 @@ pub struct Restore {
     pub lost_names: Vec<String>,
     /// Versions and delete markers that are left out because they were erased.
     pub erased: u64,
+    /// Old versions and delete markers that are left out because an existing bucket has no versioning.
+    pub dropped: u64,
     /// The kinds of state that no such restore brings back.
     pub not_restored: Vec<&'static str>,
     pub notes: Vec<String>,
@@ -337,6 +344,38 @@ pub struct Restore {
     /// Present if several agents restore together.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub joint: Option<JointRestore>,
+    /// The keys that --accept-missing does without.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_keys: Vec<MissingKeys>,
+    /// With several --settings: what comes from each repository.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub parts: Vec<RestorePart>,
+    /// Why the real run would be refused, after a dry run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<String>,
+}
+
+/// The keys of a bucket that lie in a range of shards which is not restored.
+#[derive(Serialize, JsonSchema)]
+pub struct MissingKeys {
+    pub bucket: String,
+    /// The first of them. Absent if they begin with the bucket.
+    pub from: Option<String>,
+    /// The first key after them. Absent if they end with the bucket.
+    pub before: Option<String>,
+}
+
+/// What a restore takes from one agent's repository.
+#[derive(Serialize, JsonSchema)]
+pub struct RestorePart {
+    /// The agent's settings.
+    pub settings: PathBuf,
+    pub shards: String,
+    pub backup: String,
+    /// The parts have different times only with --mix-times.
+    #[schemars(with = "Time")]
+    pub at: String,
+    pub versions: u64,
 }
 
 /// The state of a restore by several agents.

@@ -10,6 +10,7 @@ use clap::Args;
 use plinth_admin::columns::table;
 use plinth_admin::report::Report;
 use plinth_backup::repository::{BackupId, Keep, Repository, Summary};
+use plinth_backup::routine::Routine;
 use plinth_diagnostics::error::{Error, Exit};
 use plinth_diagnostics::wording::{bytes_text, time_text};
 use plinth_local::quantities::duration;
@@ -73,15 +74,16 @@ pub(super) async fn copy(agent: &Agent, args: &CopyArgs) -> Result<Report, Error
     copy_these(agent, &from, section, &to, &backups).await
 }
 
-/// Copies the backups that the rules want, and that a repository lacks or has only with damage.
-pub(super) async fn copy_wanted(agent: &Agent, section: &RepositorySection, keep: &Keep) -> Result<Report, Error> {
-    let sound = async |repository: &Repository| repository.outside_quarantine(&repository.state().await?).await;
+/// Copies the backups that a routine wants in a repository, and that it lacks.
+pub(super) async fn copy_lacked(
+    agent: &Agent,
+    section: &RepositorySection,
+    routine: &Routine,
+) -> Result<Report, Error> {
     let from = agent.repository().await?;
     let to = agent.open(section).await?;
-    let present = BTreeSet::from_iter(sound(&to).await.map_err(repository_error)?.iter().map(|backup| backup.id));
-    let mut wanted = keep.wanted(&sound(&from).await.map_err(repository_error)?, clock::wall_clock_ms());
-    wanted.retain(|id| !present.contains(id));
-    copy_these(agent, &from, section, &to, &wanted).await
+    let lacked = routine.lacked(&from, &to).await.map_err(repository_error)?;
+    copy_these(agent, &from, section, &to, &lacked).await
 }
 
 /// Copies backups, which are given oldest first.

@@ -96,7 +96,8 @@ pub async fn create(agent: &Agent, args: &CreateArgs) -> Result<Report, Error> {
     let _alone = alone(agent).await?;
     let client = connect(agent).await?;
     check_place(agent, &client).await?;
-    let options = PullOptions { is_full: args.full, is_anew: args.anew, bytes_per_s: args.rate, is_encrypted: None };
+    let options =
+        PullOptions { is_full: args.full, is_anew: args.anew, bytes_per_s: args.rate, ..PullOptions::default() };
     let repository = open(agent, &client).await?;
     if args.not_replaced {
         repository.forget_successor(client.map().cluster).await.map_err(repository_error)?;

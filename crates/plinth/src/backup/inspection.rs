@@ -164,20 +164,29 @@ pub(super) async fn verify_all(
     // A repository without a backup does not pass.
     chosen(&repository.state().await.map_err(repository_error)?, id)?;
     let mut verified = repository.verify(id).await.map_err(repository_error)?;
+    // Stripes that the cluster had lost are no damage of the repository, so the seals don't count here.
+    let of_files = verified.backups.clone();
     let opened = verify_seals(&repository, &mut verified).await.map_err(repository_error)?;
     let remedy = "Repair them from a sound copy with plinth backup copy --all, or make a new backup.";
-    let end = match repository.quarantine(&verified.problems).await {
+    let recorded = repository.record_verdicts(&of_files).await;
+    let quarantined = repository.quarantine(&verified.problems).await;
+    let is_news = matches!(recorded, Ok(true)) || matches!(quarantined, Ok(1..));
+    let mut end = match quarantined {
         Ok(0) => format!(
             "Read {}. Opened {} stripes with the keys of their rows; {} have no key here.",
             bytes_text(verified.bytes),
             opened.stripes,
             opened.unopened
         ),
-        Ok(packs) => {
-            format!("Packs in quarantine: {packs}. {remedy}{}", tell_source(agent, section, &repository).await)
-        }
+        Ok(packs) => format!("Packs in quarantine: {packs}. {remedy}"),
         Err(error) => format!("The damaged packs are not in quarantine, so later backups may use them: {error}"),
     };
+    if let Err(error) = recorded {
+        end += &format!("\nWARNING: the repository has not recorded which backups are damaged: {error}");
+    }
+    if is_news {
+        end += &tell_source(agent, section, &repository).await;
+    }
     let mut report = verdict(&verified, "everything", &end);
     (report.answer.opened_stripes, report.answer.unopened_stripes) = (Some(opened.stripes), Some(opened.unopened));
     Ok(report.untyped())

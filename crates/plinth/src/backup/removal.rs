@@ -91,9 +91,9 @@ pub(super) async fn prune(agent: &Agent, args: &PruneArgs) -> Result<Report, Err
         daily: args.keep_daily.unwrap_or(0),
         weekly: args.keep_weekly.unwrap_or(0),
         monthly: args.keep_monthly.unwrap_or(0),
-        step: Duration::ZERO,
         purges: args.purge,
         unfinished: args.keep_unfinished,
+        ..Keep::default()
     };
     if args.purge && !args.dry_run {
         // Making a work folder removes those of killed drills and restores, which have rows in plaintext.
@@ -137,6 +137,11 @@ pub(super) async fn prune_by(
     if keep.purges {
         report.text += &purge_text(&pruned);
         report.exit = if pruned.unpurged + pruned.unpurged_keks > 0 { Exit::Partial } else { Exit::Done };
+    }
+    let all = Vec::from_iter(pruned.backups.iter().map(|(backup, _)| backup.clone()));
+    if keep.drops_common_times(&all, plinth_node::clock::wall_clock_ms()) {
+        report.text += "\nWARNING: the kept backups restore no midnight, so they may have no time in common with those of the \
+                        other agents. Compare with plinth backup coverage, or add --keep-daily.";
     }
     // With ranges, the time to which the whole cluster can be restored may be in a backup that this prune has dropped.
     if !dry_run && *section == agent.section && pruned.backups.iter().any(|(backup, _)| backup.shards.is_some()) {

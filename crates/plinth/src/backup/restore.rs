@@ -1,6 +1,7 @@
 //! `plinth backup restore`: restores from a backup into a running cluster, or shows the plan for that, and reports its
 //! progress.
 
+mod reports;
 pub(super) mod several;
 
 use super::agent::{Agent, repository_error};
@@ -9,21 +10,20 @@ use super::work::WorkFolder;
 use clap::{Args, Subcommand};
 use plinth_admin::health::requests::bytes_a_second;
 use plinth_admin::report::Report;
-use plinth_backup::replay::{Keys, Scratch};
+use plinth_backup::replay::Keys;
 use plinth_backup::repository::BackupId;
-use plinth_backup::restore::{Forecast, JointOutcome, Progress, Restore, RestoreError, RestoreRequest, Scope, When};
+use plinth_backup::restore::{Forecast, Progress, Restore, RestoreError, RestoreRequest, Scope, When};
 use plinth_client::Client;
 use plinth_diagnostics::backup::restores::exact_text;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit};
-use plinth_diagnostics::wording::{bytes_text, count_text};
+use plinth_diagnostics::wording::bytes_text;
 use plinth_local::quantities::moment;
 use plinth_node::clock::wall_clock_ms;
 use plinth_node::config::residency::LocationSection;
 use plinth_node::config::residency::check_egress;
-use plinth_protocol::backup::joint::JointRestore;
 use plinth_protocol::bucket::names::is_name_for_new_bucket;
-use plinth_protocol::{ClusterId, HybridTime, Role};
-use std::collections::BTreeSet;
+use plinth_protocol::{ClusterId, Role};
+use reports::{forecast_joint, report, report_joint};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,8 +33,6 @@ use tokio::time::Instant;
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 /// How long a restore that replaces the source waits for an answer from it.
 const SOURCE_TIME_MAX: Duration = Duration::from_secs(3);
-/// Tables that the text names. The JSON has all.
-const TABLES_NAMED_MAX: usize = 10;
 
 /// What `plinth backup restore` is told.
 #[derive(Debug, Args)]
@@ -71,9 +69,16 @@ pub struct RestoreArgs {
     #[arg(long, global = true, value_name = "COUNT", default_value_t = 0)]
     accept_data_loss: u64,
     /// Ends a restore by several agents without the ranges that are missing, because their repositories are lost. Use it
-    /// on an agent that has restored its own range. Exit 9.
+    /// with the --settings of the others, or on an agent that has restored its own range. Exit 9.
     #[arg(long, global = true, conflicts_with = "only_lost")]
     accept_missing: bool,
+    /// With several --settings that have no time in common: restores each range of shards to the last time that its
+    /// repository has, up to --at. What spans ranges, such as a table, may not fit together. Exit 9.
+    #[arg(long, global = true, conflicts_with = "only_lost")]
+    mix_times: bool,
+    /// Repeats a restore by several agents that has been completed, and so undoes what clients have changed since.
+    #[arg(long, global = true)]
+    again: bool,
     /// Also brings back versions that were erased since, by mistake or by an intruder. Their erasures become incomplete.
     #[arg(long, global = true)]
     include_erased: bool,
@@ -156,8 +161,7 @@ fn when(text: &str) -> Result<When, String> {
         "before-deletes" => return Ok(When::BeforeDeletes),
         _ => moment(text, wall_clock_ms()).map_err(|why| format!("{why}; now and before-deletes are times too"))?,
     };
-    // With all of that millisecond: within one, the times of two shards have no order.
-    Ok(When::At(HybridTime(HybridTime::from_millis(milliseconds + 1).0 - 1)))
+    Ok(When::at_ms(milliseconds))
 }
 
 impl RestoreArgs {
@@ -187,6 +191,7 @@ impl RestoreArgs {
             accepted_loss: self.accept_data_loss,
             accepts_missing: self.accept_missing,
             bytes_per_s: self.rate,
+            is_again: self.again,
             ..RestoreRequest::new(scope)
         }
     }
@@ -218,21 +223,49 @@ pub(super) async fn watched<T>(
 /// Restores, or says what that would do.
 pub async fn run(agent: &Agent, args: &RestoreArgs) -> Result<Report, Error> {
     let start = Start::now();
+    if args.mix_times {
+        return Err(Error::new(ErrorCode::CommandLine, "--mix-times needs the --settings of several agents"));
+    }
     let target = connect_target(agent, args).await?;
     let work = WorkFolder::make(args.work.as_ref().unwrap_or(&agent.settings.state))?;
-    let part = Part::prepare(agent, args, args.request(), &target, &*work.scratch()).await?;
+    let repository = agent.repository().await?;
+    let progress = Arc::<Progress>::default();
+    let scratch = work.scratch();
+    let prepare = Restore::prepare(&repository, &target, &*scratch, args.request(), progress.clone());
+    let prepare = async { Ok(tokio::join!(prepare, answering_source(agent, args))) };
+    let (restore, answering) = watched(prepare, || checking_text(&[&progress])).await?;
+    let restore = restore.map_err(restore_error)?;
+    check_target(&restore, &target, answering).await?;
+    let consent =
+        check_time_is_meant(args, &restore, restore.at == restore.backup.contents.latest, target.map().cluster)
+            .and_then(|()| restore.check_consent().map_err(restore_error));
     if !args.dry_run {
-        part.check_consent(args, &target)?;
-        part.write().await?;
+        consent.clone()?;
+        announce_dropped(restore.forecast.dropped);
+        watched(restore.run(), || writing_text(&[(&restore, &progress)])).await.map_err(resumable)?;
     }
-    let mut report = part.report(args, &target);
-    start.add_times(&part.restore, &mut report);
-    match (part.progress.joint.get(), &part.restore.forecast.joint) {
-        (Some(outcome), _) => report_joint(outcome, &mut report),
+    let mut report = report(&restore, &target.map().name, args.only_lost, (!args.dry_run).then_some(&*progress));
+    start.add_times(&restore, &mut report);
+    match (progress.joint.get(), &restore.forecast.joint) {
+        (Some(outcome), _) => report_joint(outcome, &restore.keys_in(&outcome.record.missing()), &mut report),
         (None, Some(record)) => forecast_joint(record, &mut report),
         (None, None) => {}
     }
+    // Without --confirm, a dry run is how an operator learns that it is needed.
+    if args.confirm.is_some() || restore.forecast.over.is_none() {
+        forecast_refusal(consent, &mut report);
+    }
     Ok(report.untyped())
+}
+
+/// Has a dry run fail if the real run would be refused.
+fn forecast_refusal(consent: Result<(), Error>, report: &mut Report<answers::Restore>) {
+    let Err(refusal) = consent else { return };
+    report.text += &format!("The real run would be REFUSED: {}\n", refusal.text.lines().next().unwrap_or_default());
+    if report.exit == Exit::Done {
+        report.exit = refusal.exit();
+    }
+    report.answer.refusal = Some(refusal.text);
 }
 
 /// Connects to the cluster that is written to, unless the agent's data may not go there.
@@ -273,62 +306,44 @@ impl Start {
     }
 }
 
-/// What one agent's repository contributes to a restore.
-struct Part {
-    restore: Restore,
-    progress: Arc<Progress>,
+/// Refuses a target to which the source's data may not go, or that would replace a source which answers.
+async fn check_target(restore: &Restore, target: &Client, answering: Option<ClusterId>) -> Result<(), Error> {
+    if let Some(source) = &restore.backup.contents.location {
+        let cluster = format!("the cluster {}", target.map().name);
+        let advice = "A cluster states its place with location.place in the settings of its nodes";
+        check_egress(source, &cluster, target.location().await?.place.as_deref())
+            .map_err(|error| Error::new(error.code, format!("{}. {advice}", error.text)))?;
+    }
+    check_source_is_gone(restore, answering)
 }
 
-impl Part {
-    /// Plans it, and checks the backup. Nothing is changed.
-    async fn prepare(
-        agent: &Agent,
-        args: &RestoreArgs,
-        request: RestoreRequest,
-        target: &Client,
-        scratch: &Scratch,
-    ) -> Result<Part, Error> {
-        let repository = agent.repository().await?;
-        let progress = Arc::<Progress>::default();
-        let prepare = Restore::prepare(&repository, target, scratch, request, progress.clone());
-        let prepare = async { Ok(tokio::join!(prepare, answering_source(agent, args))) };
-        let line = || format!("checking the backup: {} versions", progress.checked.get());
-        let (restore, answering) = watched(prepare, line).await?;
-        let restore = restore.map_err(restore_error)?;
-        if let Some(source) = &restore.backup.contents.location {
-            let cluster = format!("the cluster {}", target.map().name);
-            let advice = "A cluster states its place with location.place in the settings of its nodes";
-            check_egress(source, &cluster, target.location().await?.place.as_deref())
-                .map_err(|error| Error::new(error.code, format!("{}. {advice}", error.text)))?;
-        }
-        check_source_is_gone(&restore, answering)?;
-        Ok(Part { restore, progress })
-    }
+fn checking_text(parts: &[&Arc<Progress>]) -> String {
+    format!("checking the backup: {} versions", parts.iter().map(|part| part.checked.get()).sum::<u64>())
+}
 
-    fn check_consent(&self, args: &RestoreArgs, target: &Client) -> Result<(), Error> {
-        check_time_is_meant(args, &self.restore, target.map().cluster)?;
-        self.restore.check_consent().map_err(restore_error)
+fn writing_text(parts: &[(&Restore, &Arc<Progress>)]) -> String {
+    let sum = |count: fn(&Progress) -> u64| parts.iter().map(|(_, progress)| count(progress)).sum::<u64>();
+    let all: u64 = parts.iter().map(|(restore, _)| restore.forecast.versions).sum();
+    let done = sum(|progress| progress.done.get());
+    let bytes = bytes_text(sum(|progress| progress.bytes.get()));
+    let date = parts.last().map(|(restore, _)| exact_text(restore.date())).unwrap_or_default();
+    match sum(|progress| progress.searched.get()) {
+        searched if searched > done => format!("looking for lost data: {searched} of {all} versions, {bytes} written"),
+        _ => format!("restoring to {date}: {done} of {all} versions, {bytes} written"),
     }
+}
 
-    async fn write(&self) -> Result<(), Error> {
-        let Part { restore, progress } = self;
-        let line = || {
-            let (done, all, bytes) = (progress.done.get(), restore.forecast.versions, bytes_text(progress.bytes.get()));
-            match progress.searched.get() {
-                searched if searched > done => {
-                    format!("looking for lost data: {searched} of {all} versions, {bytes} written")
-                }
-                _ => format!("restoring to {}: {done} of {all} versions, {bytes} written", exact_text(restore.date())),
-            }
-        };
-        let resume =
-            |error: Error| Error::new(error.code, format!("{}. The same command resumes the restore", error.text));
-        watched(restore.run(), line).await.map_err(resume)
+/// Says what a restore leaves out while the operator can still interrupt it.
+fn announce_dropped(dropped: u64) {
+    if dropped > 0 {
+        eprintln!(
+            "{dropped} old versions and delete markers are left out, because an existing bucket has no versioning"
+        );
     }
+}
 
-    fn report(&self, args: &RestoreArgs, target: &Client) -> Report<answers::Restore> {
-        report(&self.restore, &target.map().name, args.only_lost, (!args.dry_run).then_some(&*self.progress))
-    }
+fn resumable(error: Error) -> Error {
+    Error::new(error.code, format!("{}. The same command resumes the restore", error.text))
 }
 
 /// Returns the agent's source if it answers, and the restore would replace it without the operator saying so.
@@ -354,81 +369,11 @@ fn check_source_is_gone(restore: &Restore, answering: Option<ClusterId>) -> Resu
     Err(Error::new(ErrorCode::Conflict, text))
 }
 
-fn joint_answer(record: &JointRestore) -> answers::JointRestore {
-    answers::JointRestore {
-        complete: false,
-        ended: false,
-        missing: record.missing().iter().map(ToString::to_string).collect(),
-        awaited: record.awaited().iter().map(|agent| agent.name.clone()).collect(),
-        incomplete_clones: record.incomplete_clones.clone(),
-        has_losses: record.has_losses,
-        may_have_erased: false,
-    }
-}
-
-/// Adds to a dry run which agents the joint restore still needs.
-fn forecast_joint(record: &JointRestore, report: &mut Report<answers::Restore>) {
-    report.text += &match record.missing_text() {
-        Some(missing) => format!("This is one part of a joint restore, which needs {missing}.\n"),
-        None => "All ranges of the joint restore are restored. This command would finish it.\n".into(),
-    };
-    report.answer.joint = Some(joint_answer(record));
-}
-
-/// Adds the state of the whole joint restore. The exit code is 0 only if that is complete, and has left nothing out.
-fn report_joint(outcome: &JointOutcome, report: &mut Report<answers::Restore>) {
-    let record = &outcome.record;
-    let mut warnings = Vec::new();
-    for name in record.incomplete_clones.iter().map(|name| name.escape_debug()) {
-        warnings.push(format!("the clone {name} was still being filled at that time, and lacks objects"));
-    }
-    if record.has_losses {
-        warnings.push("an agent has left out versions that its backup has lost, and has named them".into());
-    }
-    if outcome.may_have_erased {
-        let text = "some agents did not know the latest erasures, and may have restored erased versions. After the \
-                    restore, erase those keys again (see plinth erasure list on the source or on a restored cluster)";
-        warnings.push(text.into());
-    }
-    let informed = record.last_erasure.map(|last| last.known_by).unwrap_or_default();
-    if outcome.lacks_erasures && outcome.has_ended {
-        warnings.push(format!("the erasures that only the agent with the shards {informed} knew are not recorded"));
-    }
-    report.text.extend(warnings.iter().map(|warning| format!("WARNING: {warning}.\n")));
-    let giving_up = match outcome.lacks_erasures {
-        true => format!("the agent with the shards {informed}, which knows the latest erasures, or else on this one"),
-        false => "this agent".into(),
-    };
-    report.text += &match (record.missing_text(), outcome.has_ended) {
-        (None, true) => "The joint restore is complete: all ranges are restored.\n".into(),
-        (Some(missing), true) => format!("The joint restore has ended INCOMPLETE, without {missing}.\n"),
-        (Some(missing), false) => format!(
-            "The joint restore is NOT COMPLETE yet: it lacks {missing}.\n\
-             Run the same command there, unless it is running. The last agent to finish completes the restore.\n\
-             If a repository is lost, wait for the other agents, and then add --accept-missing on {giving_up}.\n"
-        ),
-        (None, false) => format!(
-            "The joint restore is NOT COMPLETE yet. All ranges are restored, but only the agent with the shards \
-             {informed} knows the latest erasures.\n\
-             Run the same command there again, to finish. If that repository is lost, add --accept-missing here.\n"
-        ),
-    };
-    if !outcome.is_complete() || !warnings.is_empty() {
-        report.exit = Exit::Partial;
-    }
-    report.answer.joint = Some(answers::JointRestore {
-        complete: outcome.is_complete(),
-        ended: outcome.has_ended,
-        may_have_erased: outcome.may_have_erased,
-        ..joint_answer(record)
-    });
-}
-
 /// Refuses to write the end of the newest backup over a bucket of its own cluster unless `--at` says so: the backup may well
 /// have the damage that the operator wants to undo.
-fn check_time_is_meant(args: &RestoreArgs, restore: &Restore, target: ClusterId) -> Result<(), Error> {
+fn check_time_is_meant(args: &RestoreArgs, restore: &Restore, is_latest: bool, target: ClusterId) -> Result<(), Error> {
     let (Forecast { over, resumes, notes, .. }, contents) = (&restore.forecast, &restore.backup.contents);
-    let is_said = args.at.is_some() || args.backup.is_some() || *resumes || restore.at != contents.latest;
+    let is_said = args.at.is_some() || args.backup.is_some() || *resumes || !is_latest;
     let Some(name) = over.as_ref().filter(|_| !is_said && contents.cluster == target) else { return Ok(()) };
     let notes: String = notes.iter().map(|note| format!("\nnote: {note}")).collect();
     let text = format!(
@@ -439,137 +384,10 @@ fn check_time_is_meant(args: &RestoreArgs, restore: &Restore, target: ClusterId)
     Err(Error::new(ErrorCode::Conflict, text))
 }
 
-fn verb(only_lost: bool, progress: Option<&Progress>, forecast: &Forecast) -> String {
-    let verb = match (progress, forecast.resumes && forecast.joint.is_none()) {
-        (None, _) if only_lost => "Would look for lost data of",
-        (Some(_), _) if only_lost => "Looked for lost data of",
-        (None, _) => "Would restore",
-        (Some(_), true) => "Resumed and restored",
-        (Some(_), false) => "Restored",
-    };
-    match forecast.shards.as_ref().filter(|_| forecast.joint.is_some()) {
-        Some(shards) => format!("{verb} the shards {shards} of"),
-        None => verb.into(),
-    }
-}
-
-/// Tells what has been done, or without `progress` what would be.
-fn report(restore: &Restore, target: &str, only_lost: bool, progress: Option<&Progress>) -> Report<answers::Restore> {
-    let Forecast { accounts, buckets, versions, bytes, lost, lost_names, left_out, notes, over, resumes, .. } =
-        &restore.forecast;
-    let Forecast { erased, not_restored, .. } = &restore.forecast;
-    let at = exact_text(restore.date());
-    let backup = restore.backup.id;
-    let source = &restore.backup.contents.cluster_name;
-    let verb = verb(only_lost, progress, &restore.forecast);
-    let mut text = format!(
-        "{verb} {}, {}, {} ({}) {} {target}\n\
-         as {source} had them at {at} (backup {backup}).\n",
-        count_text(*accounts, "account"),
-        count_text(*buckets, "bucket"),
-        count_text(*versions, "version"),
-        bytes_text(*bytes),
-        if only_lost { "in" } else { "into" }
-    );
-    let (left_out, earlier) = left_out.map_or((0, None), |(keys, time)| (keys, Some(exact_text(time))));
-    let mut answer = answers::Restore {
-        source: source.to_string(),
-        target: target.into(),
-        backup: backup.to_string(),
-        at: at.clone(),
-        accounts: *accounts,
-        buckets: *buckets,
-        versions: *versions,
-        bytes: *bytes,
-        lost: *lost,
-        erased: *erased,
-        not_restored: not_restored.clone(),
-        lost_names: lost_names.clone(),
-        notes: notes.clone(),
-        over: over.clone(),
-        resumed: *resumes,
-        dry_run: progress.is_none(),
-        left_out,
-        left_out_at: earlier.clone(),
-        time_in_doubt: restore.forecast.is_time_in_doubt,
-        shards: restore.forecast.shards.as_ref().map(ToString::to_string),
-        ..Default::default()
-    };
-    match (progress, over) {
-        (Some(Progress { written, removed, .. }), _) => {
-            (answer.written, answer.removed) = (Some(written.get()), Some(removed.get()));
-            let (written, removed) = (count_text(written.get(), "version"), count_text(removed.get(), "newer object"));
-            text += &format!("{written} written, {removed} deleted or marked.\n");
-        }
-        (None, Some(name)) => {
-            text += &format!("It overwrites existing data, and needs --confirm {name}. ");
-            text += "Objects that were added since are deleted or marked, unless --keep-new is given.\n";
-        }
-        (None, None) => {}
-    }
-    answer.notes.extend(progress.and_then(|progress| progress.unrecorded.get()).map(|why| {
-        format!("the repository has not recorded that {target} replaces {source}, and still takes its backups: {why}")
-    }));
-    text.extend(answer.notes.iter().map(|note| format!("note: {note}\n")));
-    text.extend((!not_restored.is_empty()).then(|| format!("Not restored: {}.\n", not_restored.join("; "))));
-    text.extend((*lost > 0).then(|| format!("LOST: {lost}, among them:\n  {}\n", lost_names.join("\n  "))));
-    let unrepaired = progress.map_or(0, |progress| report_repairs(progress, &mut answer, &mut text));
-    let in_doubt = report_tables(&restore.forecast, progress, &mut answer, &mut text);
-    let exit = match (*lost + unrepaired + in_doubt, progress) {
-        (0, Some(_)) if left_out > 0 || answer.time_in_doubt => Exit::Partial,
-        (0, _) => Exit::Done,
-        (_, Some(_)) => Exit::Partial,
-        (_, None) => Exit::Problem,
-    };
-    Report { exit, ..Report::done(answer, text) }
-}
-
-/// Adds the Iceberg tables that the restore touches; returns how many it may leave unreadable.
-fn report_tables(
-    forecast: &Forecast,
-    progress: Option<&Progress>,
-    answer: &mut answers::Restore,
-    text: &mut String,
-) -> u64 {
-    answer.tables = forecast.tables.clone();
-    answer.tables_in_doubt = forecast.tables_in_doubt.clone();
-    if let Some(progress) = progress {
-        let removed = progress.removed_tables.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        answer.tables.extend_from_slice(&removed);
-        answer.tables_in_doubt.extend_from_slice(&removed);
-    }
-    let mut list = |heading: &str, tables: &[String]| {
-        text.extend(tables.first().map(|_| format!("{heading} ({}):\n", tables.len())));
-        text.extend(tables.iter().take(TABLES_NAMED_MAX).map(|table| format!("  {table:?}\n")));
-    };
-    list("Iceberg tables", &answer.tables);
-    list(
-        "WARNING: tables that may be unreadable, because files were erased or only a part goes back",
-        &answer.tables_in_doubt,
-    );
-    let buckets = BTreeSet::from_iter(answer.tables.iter().filter_map(|table| table.split('/').next()));
-    text.extend(buckets.iter().map(|bucket| format!("To check them: plinth table check {bucket}\n")));
-    answer.tables_in_doubt.len() as u64
-}
-
-/// Adds what has become of living versions whose data was lost; returns how many of them still lack it.
-fn report_repairs(progress: &Progress, answer: &mut answers::Restore, text: &mut String) -> u64 {
-    let (repaired, unrepaired) = (progress.repaired.get(), progress.unrepaired.get());
-    let names = progress.unrepaired_names.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-    (answer.repaired, answer.unrepaired, answer.unrepaired_names) =
-        (Some(repaired), Some(unrepaired), Some(names.clone()));
-    text.extend(
-        (repaired > 0).then(|| format!("{repaired} existing versions had lost their data, and have it again.\n")),
-    );
-    text.extend(
-        (unrepaired > 0).then(|| format!("NOT REPAIRED: {unrepaired}, among them:\n  {}\n", names.join("\n  "))),
-    );
-    unrepaired
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use plinth_protocol::HybridTime;
 
     #[test]
     fn a_time_that_is_printed_is_read_as_all_of_its_millisecond() {

@@ -2,17 +2,19 @@
 
 use super::agent::Agent;
 use super::create::{alone, back_up, check_place, connect, open};
-use super::routine::Routine;
+use super::routine::AgentRoutine;
 use crate::output::OutputFormat;
 use clap::Args;
 use plinth_admin::health::requests::bytes_a_second;
 use plinth_admin::report::Report;
 use plinth_backup::pull::report_routine;
 use plinth_backup::repository::Repository;
+use plinth_backup::routine::Routine;
 use plinth_backup::schedule::{Schedule, Turn};
 use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use plinth_local::quantities::duration;
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// What `plinth backup schedule` is told.
 #[derive(Debug, Args)]
@@ -52,9 +54,11 @@ fn print(outcome: &Result<Report, Error>, output: OutputFormat) {
 
 /// Backs up until SIGTERM or Ctrl-C, or until a failure that no later try can mend.
 pub async fn run(agent: &Agent, args: &ScheduleArgs, output: OutputFormat) -> Result<Report, Error> {
-    let routine = Routine::of(agent);
+    let routine = AgentRoutine::of(agent);
+    let backed_up = watch::Sender::new(None);
     tokio::select! {
-        error = keep_backing_up(agent, args, &routine, output) => Err(error),
+        error = keep_backing_up(agent, args, &routine.routine, &backed_up, output) => Err(error),
+        () = keep_renewing_locks(backed_up.subscribe()) => Ok(Report::printed(Exit::Done)),
         () = routine.run(|outcome| print(outcome, output)) => Ok(Report::printed(Exit::Done)),
         () = super::drill::keep_drilling(agent, args.drill_every, args.every, &routine.pruning, |outcome| print(outcome, output)), if !args.no_drills => {
             Ok(Report::printed(Exit::Done))
@@ -63,13 +67,31 @@ pub async fn run(agent: &Agent, args: &ScheduleArgs, output: OutputFormat) -> Re
     }
 }
 
-async fn keep_backing_up(agent: &Agent, args: &ScheduleArgs, routine: &Routine<'_>, output: OutputFormat) -> Error {
+/// Extends the locks that tomorrow's backups need, after each backup. It never returns.
+async fn keep_renewing_locks(mut backed_up: watch::Receiver<Option<Repository>>) {
+    while backed_up.changed().await.is_ok() {
+        let Some(repository) = backed_up.borrow_and_update().clone() else { continue };
+        // A backup that finds locks too short extends them itself, and the cluster hears if that fails too.
+        if let Err(error) = repository.renew_locks().await {
+            eprintln!("backup: the locks are not extended ahead of time: {error}");
+        }
+    }
+}
+
+async fn keep_backing_up(
+    agent: &Agent,
+    args: &ScheduleArgs,
+    routine: &Routine,
+    backed_up: &watch::Sender<Option<Repository>>,
+    output: OutputFormat,
+) -> Error {
     let schedule = Schedule { every: args.every, full_every: args.full_every, bytes_per_s: args.rate };
     let mut repository = None;
     let turn = async || match take_turn(agent, &schedule, routine, &mut repository).await {
         Err(error) if is_final(&error) => Turn::Final(error),
         outcome => {
             print(&outcome, output);
+            backed_up.send_replace(repository.clone());
             if outcome.is_ok() { Turn::Done } else { Turn::Failed }
         }
     };
@@ -84,7 +106,7 @@ fn is_final(error: &Error) -> bool {
 async fn take_turn(
     agent: &Agent,
     schedule: &Schedule,
-    routine: &Routine<'_>,
+    routine: &Routine,
     repository: &mut Option<Repository>,
 ) -> Result<Report, Error> {
     let _alone = alone(agent).await?;
@@ -97,7 +119,9 @@ async fn take_turn(
     let made = back_up(agent, &client, repository, schedule.next_backup(repository).await).await;
     match &made {
         Ok(report) => routine.handle_backup(report.answer.latest_ms),
-        Err(error) if error.code == ErrorCode::RepositoryFull => routine.handle_full_repository(),
+        Err(error) if error.code == ErrorCode::RepositoryFull => {
+            routine.handle_full_repository(plinth_node::clock::wall_clock_ms())
+        }
         Err(_) => {}
     }
     if let Err(error) = report_routine(&client, &routine.failures()).await {

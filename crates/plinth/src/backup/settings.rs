@@ -40,7 +40,7 @@ pub struct Settings {
 }
 
 /// The routine of a schedule. Without a rule that keeps backups, nothing is pruned.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RoutineSection {
     /// Keeps the backups that are younger than this, such as `7d`.

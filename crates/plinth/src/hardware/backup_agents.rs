@@ -24,6 +24,12 @@ const MANIFEST_BLOB_BYTES: f64 = 0.125;
 const BACKUP_OBJECT_SECONDS: f64 = 12e-6;
 const RESTORE_OBJECT_SECONDS: f64 = 53e-6;
 const INCREMENTAL_BLOB_SECONDS: f64 = 6.5e-6;
+/// The listings of all packs in a day of the routine: two for backups, six for copies, and six for each of two prunes.
+const DAILY_LISTINGS: u64 = 20;
+/// The names in one page of an S3 listing.
+const LISTED_PER_REQUEST: u64 = 1_000;
+/// A lock is read, and then extended.
+const REQUESTS_PER_RENEWAL: u64 = 2;
 
 /// What a full cluster holds, and what is assumed of its agents.
 pub(super) struct Load {
@@ -57,11 +63,16 @@ impl Load {
         bytes / self.bytes_per_second.max(1) as f64 + self.objects * object_seconds
     }
 
-    /// Returns how many repositories with packs of this size hold it all.
-    fn repositories(&self, pack_bytes: usize) -> f64 {
+    /// Returns how many packs of this size hold it all.
+    fn packs(&self, pack_bytes: usize) -> f64 {
         // A stripe is never divided among packs.
         let stripes_in_pack = (pack_bytes as f64 / self.stripe_bytes).floor().max(1.0);
-        let packs = self.stripes / stripes_in_pack + self.small_bytes() / pack_bytes as f64;
+        self.stripes / stripes_in_pack + self.small_bytes() / pack_bytes as f64
+    }
+
+    /// Returns how many repositories with packs of this size hold it all.
+    fn repositories(&self, pack_bytes: usize) -> f64 {
+        let packs = self.packs(pack_bytes);
         let manifest_bytes = self.row_bytes / ROW_BLOB_BYTES * MANIFEST_ROW_BLOB_BYTES
             + packs * MANIFEST_PACK_BYTES
             + self.blobs() * MANIFEST_BLOB_BYTES;
@@ -76,8 +87,12 @@ impl Load {
         while pack_bytes < PACK_BYTES_MAX && self.repositories(pack_bytes) > agents {
             pack_bytes *= 2;
         }
-        let of_one_agent = |seconds: f64| (seconds / agents).ceil() as u64;
+        let of_one_agent = |total: f64| (total / agents).ceil() as u64;
+        let packs = of_one_agent(self.packs(pack_bytes));
         SizedBackup {
+            packs,
+            daily_listing_requests: DAILY_LISTINGS * packs.div_ceil(LISTED_PER_REQUEST),
+            daily_lock_requests: REQUESTS_PER_RENEWAL * packs,
             agents: agents as u64,
             agents_max: GRANTS_MAX as u64,
             pack_bytes: pack_bytes as u64,
@@ -100,6 +115,10 @@ pub(super) fn text(backup: &SizedBackup) -> String {
     let mut text = format!(
         "BACKUP      {agents} when full, with packs of {packs}; the first backup in {first}, later ones in {incremental} plus their changes\n\
          RESTORE     everything in {restore}. Both assume equal ranges of shards, and {rate}/s for each agent\n"
+    );
+    text += &format!(
+        "REPOSITORY  {} packs for each agent. Beside the backups, they cost about {} listing requests a day, and under object lock {} more\n",
+        backup.packs, backup.daily_listing_requests, backup.daily_lock_requests
     );
     if backup.agents > backup.agents_max {
         text.push_str(&format!(

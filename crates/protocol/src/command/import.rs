@@ -152,6 +152,10 @@ record! {
         10 => unsettled: Vec<Control>,
         /// Present if several agents restore one range of shards each. From feature level 20 on.
         11 -> joint: Option<Box<JointRestore>>,
+        /// From feature level 22 on: the last change of the IAM directory before the restore. Later changes win over the backup.
+        12 -> directory: Option<u64>,
+        /// From feature level 22 on: it has rolled the configuration of the existing buckets back, and does not do so again.
+        13 -> is_opened: bool,
     }
 }
 
@@ -166,6 +170,8 @@ choice! {
         3 => Shred(String),
         /// The veto of this name, from after the restored time. An intruder may have placed it.
         4 => Veto(String),
+        /// From feature level 22 on: no control, but the buckets whose keys a joint restore has partly or wholly given up.
+        5 => MissingKeys(String),
     }
 }
 
@@ -176,6 +182,7 @@ impl std::fmt::Display for Control {
             Control::Profile(level) => write!(f, "the profile vn-l{level} (plinth compliance enforce)"),
             Control::Shred(bucket) => write!(f, "the shred of {} (plinth shred bucket)", bucket.escape_debug()),
             Control::Veto(name) => write!(f, "the veto {}, which is newer than the restored time", name.escape_debug()),
+            Control::MissingKeys(buckets) => write!(f, "keys of {}", buckets.escape_debug()),
         }
     }
 }

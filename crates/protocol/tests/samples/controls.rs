@@ -111,6 +111,8 @@ pub fn samples(samples: &mut Samples) {
         erased_until: Some(TIME),
         unsettled: controls.to_vec(),
         joint: None,
+        directory: None,
+        is_opened: false,
     };
     let erasure = ErasureRow {
         id: 1,

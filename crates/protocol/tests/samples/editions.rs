@@ -6,7 +6,7 @@ use plinth_protocol::access::{AccessCommand, ConsoleRow, OperatorRole, OperatorR
 use plinth_protocol::audit::{Checkpoint, StreamRow};
 use plinth_protocol::backup::archive::RepositoryReport;
 use plinth_protocol::cluster::map::DiskMark;
-use plinth_protocol::meta::{Command, Founding, JoinRequest, JoinTokenRow};
+use plinth_protocol::meta::{Command, Control, Founding, JoinRequest, JoinTokenRow, RestoreRow};
 use plinth_protocol::repair::damage::MarkDisk;
 use plinth_protocol::site::calls::Greeting;
 use plinth_protocol::site::state::SiteProgress;
@@ -39,8 +39,12 @@ pub fn add(samples: &mut Samples) {
     samples.grown(WHEN, JoinTokenRow { used: None, names: vec!["s7".into()], admitted, ..join_token() });
     samples.grown(WHEN, JoinRequest { breaches: vec!["no TLS".into()], ..super::admin::join_request() });
     let row = StreamRow { is_open: true, ..StreamRow::default() };
-    let checkpoint = Checkpoint { stream: "node-7".into(), head: row.signed, line: "{}".into(), closes: false, is_open: true };
+    let checkpoint =
+        Checkpoint { stream: "node-7".into(), head: row.signed, line: "{}".into(), closes: false, is_open: true };
     samples.grown("with open streams", row);
     samples.grown("with open streams", checkpoint);
     super::repair::add_present_keys(samples);
+    samples
+        .grown("that is guarded", RestoreRow { directory: Some(40), is_opened: true, ..super::import::restore_row() });
+    samples.choice([Control::MissingKeys("lake".into())]);
 }

@@ -11,7 +11,7 @@ use plinth_protocol::object::Body;
 use plinth_protocol::stripe::Owner;
 use plinth_protocol::{ClusterId, Epoch, GroupId, StripeId, VersionId};
 
-fn restore_row() -> RestoreRow {
+pub fn restore_row() -> RestoreRow {
     RestoreRow {
         id: 0x1d,
         source: ClusterId(0x50),
@@ -24,6 +24,8 @@ fn restore_row() -> RestoreRow {
         erased_until: None,
         unsettled: Vec::new(),
         joint: None,
+        directory: None,
+        is_opened: false,
     }
 }
 

@@ -52,6 +52,8 @@ fn is_open(rows: &impl Rows, control: &Control, restore: &RestoreRow) -> Result<
         Control::Roles => !security()?.has_roles,
         Control::Profile(level) => security()?.profile < Some(*level),
         Control::Veto(name) => destruction::destructions(rows)?.vetoes.iter().all(|veto| veto.name != *name),
+        // The last range may have arrived after all.
+        Control::MissingKeys(_) => restore.joint.as_ref().is_some_and(|joint| !joint.missing().is_empty()),
         Control::Shred(name) => match bucket(rows, name)?.filter(|row| Some(row.created) <= restore.ended) {
             Some(row) => keks::ring(rows, KekScope::Bucket(row.bucket))?
                 .is_some_and(|it| it.shred.is_none() && !it.is_destroyed()),
@@ -147,6 +149,7 @@ impl<V: View> Apply<'_, V> {
             // An agent that asks for another time writes nothing, so it must not change a joint restore.
             if row.at == new.at || row.joint.is_none() && new.joint.is_none() {
                 row.erased_until = row.erased_until.min(new.erased_until);
+                row.is_opened |= new.is_opened;
                 join(&mut row, new);
             }
             if row != *unfinished {

@@ -127,8 +127,8 @@ fn of_system(query: &Query) -> bool {
         | DueDeletes(_) | ParkedDeletes(_) | KeptParts(_) | Fit(_) | Quotas(_) | Garbage | Grants | Rows(_)
         | RowDigests(_) | Archive(_) | Queues(_) | Events(_) | CopyQueues(_) | Copies(_) | FillIns(_) | Exposed(_)
         | Repairs(_) | Stripes(_) | DamagedStripes(_) | Envelopes(_) | Survey(_) | Derivation(_) | Snapshot(_)
-        | AuditRecords(_) | Home(_) | ClassBytes | Matches(_) | NarrowRows(_) | PresentKeys(_) | ShardStat | Packs(_)
-        | SmallObjects(_) | Rules(_) => false,
+        | AuditRecords(_) | Home(_) | ClassBytes | Matches(_) | NarrowRows(_) | PresentKeys(_) | ShardStat
+        | Packs(_) | SmallObjects(_) | Rules(_) => false,
     }
 }
 

@@ -172,8 +172,13 @@ fn rows_are_those_of_the_golden_file() {
     let (before, mut system) = (dump(&system().machine.store().view()).unwrap(), with_roles());
     run(&mut system, "an", put("ch\u{ed}", OperatorRole::Auditor));
     run(&mut system, "an", put("chi", OperatorRole::Auditor));
-    let checkpoint =
-        Checkpoint { stream: group_stream(GROUP_SYSTEM), head: page(&system, 0).head, line: "{}".into(), closes: true, is_open: false };
+    let checkpoint = Checkpoint {
+        stream: group_stream(GROUP_SYSTEM),
+        head: page(&system, 0).head,
+        line: "{}".into(),
+        closes: true,
+        is_open: false,
+    };
     system.run(AuditCommand::AddCheckpoint(checkpoint).into());
     let mut rows = dump(&system.machine.store().view()).unwrap();
     rows.retain(|row| {

@@ -167,6 +167,8 @@ fn a_cluster_succeeds_one_other_and_raises_its_epoch_once() {
             erased_until: None,
             unsettled: Vec::new(),
             joint: None,
+            directory: None,
+            is_opened: false,
         };
         Command::from(ImportCommand::BeginRestore(row))
     };
@@ -208,6 +210,8 @@ fn joining(erasure: u64) -> RestoreRow {
         erased_until: Some(HybridTime(erasure)),
         unsettled: vec![Control::Shred(format!("bucket-{erasure}"))],
         joint: Some(Box::new(JointRestore { last_erasure, ..JointRestore::default() })),
+        directory: None,
+        is_opened: false,
     }
 }
 

@@ -7,6 +7,7 @@ use crate::commands::is_unanswered;
 use crate::findings::Oracle;
 use crate::names::{KEPT, LAKE, PLAIN};
 use crate::oracle::restores::{self, judge_key};
+use crate::plan::Act;
 use crate::shadow::key::{CLOCK_SLACK_MS, Ending, Version, around};
 use crate::shadow::{Bucket, Kind, Standing};
 use plinth_backup::repository::{Keep, Repository, RepositoryError};
@@ -58,6 +59,16 @@ pub(super) async fn verify(actor: &Actor) {
 pub(super) fn kill(actor: &Actor) {
     if let Some(agent) = actor.dice.choose(&actor.agents.all()) {
         agent.killed_after.set(Some(Duration::from_millis(actor.dice.within(100..1_500))));
+    }
+}
+
+pub(super) async fn disturb_routine(actor: &Actor, act: Act) {
+    let Actor { scene, agents, dice, .. } = actor;
+    let Some(agent) = dice.choose(&agents.all()) else { return };
+    match act {
+        Act::FillRepository => agent.cramp(scene, dice).await,
+        Act::RotPack => agent.rot(scene, dice),
+        _ => agent.kill_routine(dice),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use plinth_backup::repository::{Memory, Removal, RepositoryError, Stored, Target};
+use plinth_backup::repository::{Memory, Removal, RepositoryError, Room, Stored, Target};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -51,5 +51,9 @@ impl Target for Distant {
 
     fn lock<'a>(&'a self, file: &'a Stored, until_ms: u64) -> Answer<'a, ()> {
         self.files.lock(file, until_ms)
+    }
+
+    fn room(&self) -> Answer<'_, Option<Room>> {
+        self.files.room()
     }
 }

@@ -26,6 +26,7 @@ const PURGE: Keep = Keep {
     step: Duration::ZERO,
     unfinished: Duration::ZERO,
     purges: true,
+    day_ms: plinth_protocol::object::lock::DAY_MS,
 };
 
 /// Flips a bit in a file of a folder, or removes the file. Returns its name.
@@ -33,10 +34,14 @@ fn damage(files: &Memory, folder: &str, removes: bool, dice: &Dice) -> Option<St
     // Of the chain, only the newest link is needed.
     let mut all = files.files(folder);
     let (name, bytes) = if folder == "chain/" { all.pop() } else { dice.choose(&all) }?;
+    damage_file(files, &name, &bytes, removes, dice);
+    Some(name)
+}
+
+pub(super) fn damage_file(files: &Memory, name: &str, bytes: &[u8], removes: bool, dice: &Dice) {
     let mut flipped = bytes.to_vec();
     flipped[dice.below(bytes.len() as u64) as usize] ^= 1;
-    files.damage(&name, (!removes).then(|| flipped.into()));
-    Some(name)
+    files.damage(name, (!removes).then(|| flipped.into()));
 }
 
 impl Agent {

@@ -11,10 +11,12 @@ use crate::shadow::{Bucket, Entry, Kind};
 use crate::site::Site;
 use futures_util::{StreamExt, stream};
 use plinth_admin::backup::grants::{self, GrantRequest};
+use plinth_backup::replay::Scratch;
 use plinth_backup::repository::Repository;
-use plinth_backup::restore::{Restore, RestoreError, RestoreRequest, Scope, When};
+use plinth_backup::restore::{PartError, Restore, RestoreError, RestoreRequest, Scope, Several, When};
+use plinth_client::Client;
 use plinth_node::certificates::membership::grant_id;
-use plinth_protocol::{GroupId, HybridTime, Role};
+use plinth_protocol::{GroupId, Role};
 use plinth_state::{Database, MemoryStore};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -24,10 +26,11 @@ pub(crate) const RESTORER: &str = "restorer";
 
 /// Returns what `--at` makes of a millisecond.
 pub(crate) fn at(time_ms: u64) -> When {
-    When::At(HybridTime(HybridTime::from_millis(time_ms + 1).0 - 1))
+    When::at_ms(time_ms)
 }
 
-/// Runs a restore on each agent, as the manual says for several. Returns the names of what the backups have lost.
+/// Runs a restore with one command if its time is an even millisecond, and otherwise on each agent. Returns the names of what the
+/// backups have lost.
 pub(crate) async fn restore(
     target: &Site,
     repositories: &[Repository],
@@ -39,6 +42,11 @@ pub(crate) async fn restore(
     };
     grants::grant(&target.operator(), &grant, |_| Ok(())).await.map_err(refused)?;
     let scratch = |_: GroupId| Ok(Database::Memory(MemoryStore::new()));
+    if repositories.len() > 1 && matches!(request.when, When::At(time) if time.millis() % 2 == 0) {
+        let client = target.connect(grant.domain, Role::Restore).await?;
+        target.trace.note(format_args!("restore {:?} at {:?} with one command", request.scope, request.when));
+        return restore_from_all(&client, repositories, &scratch, request.clone()).await.map_err(|part| part.error);
+    }
     let (mut lost, mut is_unfinished) = (Vec::new(), false);
     // The agent that knows the latest erasures may have to come again, to finish.
     for (place, repository) in repositories.iter().chain(repositories).enumerate() {
@@ -69,6 +77,27 @@ pub(crate) async fn restore(
             Err(RestoreError::Damaged("the joint restore is not complete after each agent has run it twice".into()))
         }
         false => Ok(lost),
+    }
+}
+
+async fn restore_from_all(
+    client: &Client,
+    repositories: &[Repository],
+    scratch: &Scratch,
+    mut request: RestoreRequest,
+) -> Result<Vec<String>, PartError> {
+    let progress = Vec::from_iter(repositories.iter().map(|_| Arc::default()));
+    let mut several = Several::prepare(repositories, client, scratch, request.clone(), false, &progress).await?;
+    let lost = Vec::from_iter(several.parts.iter().flat_map(|part| part.restore.forecast.lost_names.clone()));
+    request.accepted_loss = several.parts.iter().map(|part| part.restore.forecast.lost).sum();
+    if request.accepted_loss > 0 {
+        several = Several::prepare(repositories, client, scratch, request, false, &progress).await?;
+    }
+    match several.run().await? {
+        Some(outcome) if !outcome.is_complete() => {
+            Err(RestoreError::Damaged("one command has not completed the joint restore".into()).into())
+        }
+        _ => Ok(lost),
     }
 }
 

@@ -1,6 +1,9 @@
 //! Draws the features and the cluster of a plan from its seed.
 
-use super::{Act, FRAGMENT_BYTES, Plan, SEGMENT_BYTES, Step, VOTERS, incidents, steps};
+use super::{
+    ACTIVE, Act, FRAGMENT_BYTES, Plan, ROUTINE_DAY, ROUTINE_DAYS, ROUTINE_SEEDS, SEGMENT_BYTES, Step, VOTERS,
+    incidents, steps,
+};
 use crate::dice::Dice;
 use crate::feature::Feature;
 use plinth_protocol::NodeId;
@@ -27,6 +30,9 @@ impl Plan {
     /// Draws a run.
     pub fn draw(seed: u64) -> Plan {
         let dice = Dice::new(seed, 0);
+        if ROUTINE_SEEDS.contains(&seed) {
+            return Plan::draw_routine(seed, &dice);
+        }
         let mut features = draw_features(seed, &dice);
         let has_disaster = dice.one_in(DISASTER_ONE_IN) && !features.contains(&Feature::RaftRecover);
         features.extend(has_disaster.then_some(Feature::Replacements));
@@ -50,6 +56,51 @@ impl Plan {
             let (feature, act) = (Feature::Backups, Act::DelayAgent);
             plan.steps.push(Step { number, feature, awaits: None, begins, cut_off_after: None, act });
         }
+        plan
+    }
+
+    /// Draws weeks of three agents' routine, with splits, handovers, kills, full repositories and rotten packs.
+    fn draw_routine(seed: u64, dice: &Dice) -> Plan {
+        let features = BTreeSet::from([Feature::Backups, Feature::SeveralAgents, Feature::Splits]);
+        let drawn = Plan::draw_cluster(seed, features, dice);
+        let mut plan = Plan {
+            active: ROUTINE_DAY * ROUTINE_DAYS,
+            has_routine: true,
+            backup_every: ROUTINE_DAY / 2,
+            backup_rate: None,
+            hold_bytes: Some(HOLD_BYTES),
+            fill_percent: 10,
+            clients: 1,
+            // A run costs its nodes times its seconds, so the cluster is the smallest one.
+            shape: Shape { metas: VOTERS, storages: 4, code: Code::new(2, 1), ..drawn.shape },
+            second_set: Vec::new(),
+            speed: Speed::FLASH,
+            ..drawn
+        };
+        plan.incidents = incidents::draw(&mut plan, false, dice);
+        let days = [
+            (Act::Ranges(3), 0..2),
+            (Act::Ranges(3), 8..18),
+            (Act::Ranges(3), 22..36),
+            (Act::Split, 4..20),
+            (Act::Split, 20..38),
+            (Act::KillRoutine, 3..15),
+            (Act::KillRoutine, 15..28),
+            (Act::KillRoutine, 28..39),
+            (Act::FillRepository, 5..35),
+            (Act::RotPack, 6..20),
+            (Act::RotPack, 20..34),
+        ];
+        let day_ms = ROUTINE_DAY.as_millis() as u64;
+        let step = |(number, (act, days)): (usize, (Act, std::ops::Range<u64>))| Step {
+            number,
+            feature: if act == Act::Split { Feature::Splits } else { Feature::SeveralAgents },
+            begins: Duration::from_millis(dice.within(days.start * day_ms..days.end * day_ms)),
+            awaits: None,
+            cut_off_after: None,
+            act,
+        };
+        plan.steps = (plan.incidents.len()..).zip(days).map(step).collect();
         plan
     }
 
@@ -90,6 +141,8 @@ impl Plan {
             gives_disks_up: dice.one_in(3),
             writes_plaintext: has(Feature::Reencryption) && dice.one_in(3),
             compresses: dice.one_in(3),
+            active: ACTIVE,
+            has_routine: false,
             backup_every: dice.seconds(dice.pick([8..20, 8..20, 20..45])),
             backup_rate: Dice::new(seed, 3).pick([None, None, Some(500_000)]),
             hold_bytes: Dice::new(seed, 6).pick([None, Some(HOLD_BYTES), Some(HOLD_BYTES)]),

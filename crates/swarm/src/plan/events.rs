@@ -56,6 +56,12 @@ pub enum Act {
     Haste,
     /// Kills an agent in the middle of its next backup.
     KillBackup,
+    /// Kills an agent in the middle of its routine.
+    KillRoutine,
+    /// Leaves a repository no room for some days.
+    FillRepository,
+    /// Damages or removes a pack of a repository.
+    RotPack,
     /// Cuts a repository off for a while, in the middle of its next changes.
     CutRepository,
     /// Has an agent prune its repository.

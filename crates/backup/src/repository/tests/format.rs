@@ -60,6 +60,7 @@ fn state() -> State {
         successor: Some(Successor { cluster: ClusterId(2), name: "next".into(), backup: BackupId([4; 8]), time_ms: 5 }),
         dismissed: vec![77],
         condemned_keks: Vec::new(),
+        refused: Vec::new(),
     }
 }
 
@@ -124,6 +125,12 @@ fn a_state_with_condemned_keks_is_that_of_the_golden_file() {
     let condemned_keks = vec![format!("{}{}", keks::prefix_of(KEK), hex(&[6; 16]))];
     let bytes = plinth_protocol::wire::Wire::to_wire(&State { condemned_keks, ..state() });
     golden::assert_golden("backup_condemned_keks.hex", &format!("state {}\n", hex(&bytes)));
+}
+
+#[test]
+fn a_state_with_refused_backups_is_that_of_the_golden_file() {
+    let bytes = plinth_protocol::wire::Wire::to_wire(&State { refused: vec![BackupId([3; 8])], ..state() });
+    golden::assert_golden("backup_refused.hex", &format!("state {}\n", hex(&bytes)));
 }
 
 #[test]

@@ -13,6 +13,7 @@ const KEEP: Keep = Keep {
     step: Duration::from_millis(DAY_MS),
     unfinished: Duration::ZERO,
     purges: false,
+    day_ms: DAY_MS,
 };
 
 /// The lists of backups in an agent's two repositories.
