@@ -285,6 +285,21 @@ class TestHungDrives:
             await_health(cluster)
             assert_has(s3, objects)
 
+    def test_writes_skip_a_hung_disk_once_stop_check_counts_on_that(self, new_cluster):
+        cluster, s3 = started(new_cluster, storage=5, options=["--segment-mib", SEGMENT_MIB, "--code", "3+2"])
+        objects = fill(s3, [600_000])
+        node = cluster.node("s1")
+        node.stop()
+        with own_file_system(cluster, node.folder / "d0") as frozen:
+            cluster.start([node])
+            await_health(cluster)
+            with frozen():
+                await_reasons(cluster, ["D212"], seconds=HAND_OVER_SECONDS_MAX)
+                assert may_stop(cluster, "s2") and "finishes no writes" in str(cluster.command("disk", "show", "s1/d0"))
+                cluster.node("s2").stop()
+                put_more(connect(cluster, attempts=1), objects, 5, 600_000)
+                assert_has(s3, objects)
+
     def test_a_drive_that_hangs_at_the_start_does_not_keep_its_node_from_starting(self, new_cluster):
         cluster, s3 = started(new_cluster)
         objects = fill(s3, [300_000] * 3)

@@ -15,6 +15,8 @@ use tokio::time::Instant;
 
 /// How long a peer's word counts.
 const PEER_WORD_MAX: Duration = Duration::from_secs(10);
+/// A peer that has been silent for longer does not count as one with room.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// Part of the log, one in so many bytes, that growth leaves to deletes and maintenance.
 const LOG_PART_KEPT: u64 = 8;
 /// Once short, a voter wants one in so many bytes more than the least before it takes growth again.
@@ -95,8 +97,14 @@ impl Room {
     }
 
     /// Fails with `Full` where growth must not go on: this voter, the leader, is short, or so many peers are that no
-    /// majority has room.
-    pub(crate) fn check_growth(&self, node: NodeId, voters: impl FnOnce() -> Vec<NodeId>) -> Result<(), Failure> {
+    /// majority has room. Beside a peer that is short, one that is silent counts as short too: growth would use up the room of a
+    /// voter that the majority needs.
+    pub(crate) fn check_growth(
+        &self,
+        node: NodeId,
+        voters: impl FnOnce() -> Vec<NodeId>,
+        silence: impl Fn(NodeId) -> Option<Duration>,
+    ) -> Result<(), Failure> {
         if !self.is_any_short.load(Ordering::Acquire) {
             return Ok(());
         }
@@ -105,7 +113,9 @@ impl Room {
         }
         let voters = voters();
         let short = voters.iter().filter(|voter| self.is_peer_short(**voter)).count();
-        if (voters.len() - short) * 2 <= voters.len() {
+        let is_heard = |voter: NodeId| voter == node || silence(voter).is_some_and(|time| time <= SILENCE_MAX);
+        let with_room = voters.iter().filter(|voter| !self.is_peer_short(**voter) && is_heard(**voter)).count();
+        if short > 0 && with_room * 2 <= voters.len() {
             let text = format!("{short} of {} metadata nodes have no room for growth", voters.len());
             return Err(Failure::new(FailureKind::Full, text));
         }
@@ -199,10 +209,16 @@ mod tests {
     async fn growth_goes_on_while_leader_and_majority_have_room() {
         let room = Room::default();
         let voters = || vec![NodeId(1), NodeId(2), NodeId(3)];
-        let grow = || room.check_growth(NodeId(1), voters).map_err(|failure| failure.kind);
+        let grow = || room.check_growth(NodeId(1), voters, |_| Some(Duration::ZERO)).map_err(|failure| failure.kind);
+        let grow_without_3 = || {
+            let silence = |voter| Some(if voter == NodeId(3) { 2 * SILENCE_MAX } else { Duration::ZERO });
+            room.check_growth(NodeId(1), voters, silence).map_err(|failure| failure.kind)
+        };
+        assert_eq!(grow_without_3(), Ok(()));
         assert_eq!(grow(), Ok(()));
         room.note_peer(NodeId(2), true);
         assert_eq!(grow(), Ok(()), "two of three have room");
+        assert_eq!(grow_without_3(), Err(FailureKind::Full), "the majority needs the voter without room");
         room.note_peer(NodeId(3), true);
         assert_eq!(grow(), Err(FailureKind::Full));
         room.note_peer(NodeId(2), false);

@@ -21,7 +21,7 @@ use plinth_wire::storage::{DeviceClass, DiskStat, StorageAction, StorageReply, S
 use plinth_wire::{Failure, FailureKind};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, RwLock};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -141,6 +141,19 @@ pub fn format_disk(host: &Host, config: &FormatConfig) -> Result<(), StorageErro
 struct Caller {
     sender: oneshot::Sender<Answer>,
     permit: Permit,
+    _held: Option<HeldPut>,
+}
+
+/// Counts the payload of a put as held by its disk, until it is dropped.
+struct HeldPut {
+    held_bytes: Arc<AtomicUsize>,
+    bytes: usize,
+}
+
+impl Drop for HeldPut {
+    fn drop(&mut self) {
+        self.held_bytes.fetch_sub(self.bytes, Relaxed);
+    }
 }
 
 impl Responder for Caller {
@@ -175,6 +188,8 @@ struct Port {
     refuses_puts: AtomicBool,
     /// Set while the disk may get no new data. It then counts as full.
     is_barred: AtomicBool,
+    /// The payloads of the puts that its thread has not answered yet.
+    held_bytes: Arc<AtomicUsize>,
     detector: Mutex<StallDetector>,
     ended: Mutex<Option<Ended>>,
 }
@@ -312,6 +327,14 @@ impl StorageNode {
         if matches!(action, StorageAction::Put(_)) && port.is_barred.load(Relaxed) {
             return Err(Failure::new(FailureKind::Full, format!("disk {disk} may get no new data")));
         }
+        // Writers probe with a stat whether they may skip a disk, and the index would answer it from memory.
+        if matches!(action, StorageAction::Stat(_)) && port.stall().is_some() {
+            return Err(stalled(disk));
+        }
+        let held = match action {
+            StorageAction::Put(_) => Some(self.hold_put(&port, payload.len())?),
+            _ => None,
+        };
         let changes = matches!(action, StorageAction::Put(_) | StorageAction::Delete(_));
         // A read takes the memory for its frames when it begins: only its disk knows how many there are.
         let bytes = REQUEST_BYTES + payload.len();
@@ -328,7 +351,7 @@ impl StorageNode {
             payload: into_aligned(payload),
             arrived: Instant::now().into_std(),
             deadline: deadline.into_std(),
-            responder: Caller { sender, permit },
+            responder: Caller { sender, permit, _held: held },
         };
         match port.handle.send(Command::Serve(request), bytes) {
             Ok(()) => {}
@@ -344,6 +367,20 @@ impl StorageNode {
             Err(_) if changes => Err(unknown("time ran out")),
             Err(_) => Err(Failure::new(FailureKind::Unavailable, "time ran out")),
         }
+    }
+
+    /// Counts a put as held by its disk. A hung drive never gives that memory back, so a disk gets no more once it holds more
+    /// than is left for the others.
+    fn hold_put(&self, port: &Port, bytes: usize) -> Result<HeldPut, Failure> {
+        let free_bytes = self.bytes_in_flight_max().saturating_sub(self.bytes_in_flight());
+        if port.held_bytes.load(Relaxed) as u64 > free_bytes && self.ports_now().len() > 1 {
+            return Err(match port.stall() {
+                Some(_) => stalled(port.identity.disk),
+                None => busy("the disk has its share of the bytes in flight"),
+            });
+        }
+        port.held_bytes.fetch_add(bytes, Relaxed);
+        Ok(HeldPut { held_bytes: port.held_bytes.clone(), bytes })
     }
 
     /// Has a sound disk count as full, or as what it is again.
@@ -381,10 +418,7 @@ impl StorageNode {
 
     /// Returns the disks whose drives finish no writes, and for how long. A disk that has failed a write is not among them.
     pub fn stalled_disks(&self) -> Vec<(DiskId, std::time::Duration)> {
-        let stall = |port: &Port| port.detector.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).stall();
-        let ports = self.ports_now();
-        let unfenced = ports.iter().filter(|(_, port)| port.stats.fenced.get().is_none());
-        unfenced.filter_map(|(disk, port)| Some((*disk, stall(port)?))).collect()
+        self.ports_now().iter().filter_map(|(disk, port)| Some((*disk, port.stall()?))).collect()
     }
 
     /// Returns what the disks run on.
@@ -459,6 +493,12 @@ async fn stop(ports: Vec<Arc<Port>>) {
 }
 
 impl Port {
+    /// Returns for how long the drive has finished no write, unless it has failed one.
+    fn stall(&self) -> Option<std::time::Duration> {
+        let stall = self.detector.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).stall();
+        stall.filter(|_| self.stats.fenced.get().is_none())
+    }
+
     fn stat(&self) -> DiskStat {
         let write_stop_bytes = if self.is_barred.load(Relaxed) { 0 } else { self.stats.write_stop_bytes.load(Relaxed) };
         DiskStat {
@@ -476,6 +516,10 @@ impl Port {
 
 fn busy(text: &str) -> Failure {
     Failure { retry_after_ms: Some(BUSY_RETRY_MS), ..Failure::new(FailureKind::Busy, text) }
+}
+
+fn stalled(disk: DiskId) -> Failure {
+    Failure::new(FailureKind::Unavailable, format!("the drive of disk {disk} finishes no writes"))
 }
 
 fn ended() -> Failure {
@@ -549,6 +593,7 @@ fn open_port(shared: &Shared, config: DiskConfig) -> Result<(Port, RecoveryRepor
             stats,
             refuses_puts: false.into(),
             is_barred: false.into(),
+            held_bytes: Arc::default(),
             detector: Mutex::default(),
             ended: Mutex::new(Some(ended)),
         },

@@ -2,6 +2,7 @@
 
 use crate::sim::Content;
 use bytes::Bytes;
+use plinth_env::{Ended, EventLoop, Executor, MakeLoop, Threads, Work, Worker};
 use plinth_journal::Host;
 use plinth_storage::{DiskConfig, FormatConfig, StorageConfig, StorageNode, format_disk};
 use plinth_wire::storage::{
@@ -9,6 +10,8 @@ use plinth_wire::storage::{
 };
 use plinth_wire::{ClusterId, DiskId, Failure, FailureKind, FragmentId, Incarnation};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -267,4 +270,60 @@ async fn puts_that_were_answered_survive_a_stop_in_their_midst() {
         drop(asker);
         node.shutdown().await;
     }
+}
+
+/// Blocks the thread of the disk `d1` while its flag is set, as a frozen file system does.
+struct Hanging(Arc<AtomicBool>);
+
+struct HangingLoop(Box<dyn EventLoop>, Arc<AtomicBool>);
+
+impl EventLoop for HangingLoop {
+    fn set_waker(&mut self, wake: Arc<dyn Fn() + Send + Sync>) {
+        self.0.set_waker(wake);
+    }
+
+    fn turn(&mut self, now: std::time::Instant) -> Option<Duration> {
+        while self.1.load(SeqCst) {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        self.0.turn(now)
+    }
+
+    fn wait(&mut self, at_most: Duration) {
+        self.0.wait(at_most);
+    }
+}
+
+impl Executor for Hanging {
+    fn block(&self, work: Work) {
+        Threads.block(work);
+    }
+
+    fn worker(&self, name: &str) -> std::io::Result<Worker> {
+        Threads.worker(name)
+    }
+
+    fn drive(&self, name: &str, make: MakeLoop) -> std::io::Result<Ended> {
+        let hangs = if name == "disk-d1" { self.0.clone() } else { Arc::default() };
+        Threads.drive(name, Box::new(move || Some(Box::new(HangingLoop(make()?, hangs)) as Box<dyn EventLoop>)))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hung_drive_leaves_memory_to_the_other_disks() {
+    let root = tempfile::tempdir().unwrap();
+    let hangs = Arc::new(AtomicBool::new(false));
+    let host = Host { executor: Arc::new(Hanging(hangs.clone())), ..Host::system() };
+    let config = StorageConfig::new(CLUSTER, folders(root.path(), 2), host);
+    let node = StorageNode::open(StorageConfig { bytes_in_flight_max: 4 << 20, ..config }).await.unwrap();
+    let [hung, sound] = [1, 2].map(|disk| Asker { node: node.clone(), disk: DiskId(disk) });
+    let contents = Vec::from_iter((0..100).map(|stripe| Content::new(stripe, 100_000)));
+    hangs.store(true, SeqCst);
+    // The writers give up, but their payloads stay with the disk's thread.
+    let _ = tokio::time::timeout(Duration::from_millis(200), join_all(contents.iter().map(|it| hung.put(it)))).await;
+    let (held_bytes, put) = (node.bytes_in_flight(), sound.put(&contents[0]).await);
+    hangs.store(false, SeqCst);
+    assert!(held_bytes > 1 << 20 && put.is_ok(), "{held_bytes} bytes are held: {put:?}");
+    assert_eq!(sound.read(contents[0].id()).await.unwrap(), contents[0].frames());
+    node.shutdown().await;
 }

@@ -160,6 +160,7 @@ fn reason(collected: &Collected<'_>, disk: &DiskRecord, facts: &DiskFacts) -> Op
         State::Failed if is_replaced => Some("it was declared lost, and other disks have its place".into()),
         _ if details.is_some_and(|details| details.obstacle.is_some()) => details?.obstacle.clone(),
         State::Failed => Some("it was declared lost; no other disk can take its place yet".into()),
+        State::Up if collected.is_stalled(disk) => Some("its drive finishes no writes (D212)".into()),
         State::Up if !collected.disk_serves(disk) => Some("its node does not serve".into()),
         _ if disk.leaving && disk.is_failing() => Some("it is failing, and is being emptied".into()),
         _ if disk.leaving => Some("an operator is draining it".into()),

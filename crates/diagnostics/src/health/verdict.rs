@@ -290,7 +290,8 @@ impl Collected<'_> {
             && self.map.node(disk.node).is_some_and(|node| self.serves(node))
     }
 
-    fn is_stalled(&self, disk: &DiskRecord) -> bool {
+    /// Whether a disk's node reports that its drive finishes no writes.
+    pub fn is_stalled(&self, disk: &DiskRecord) -> bool {
         self.report(disk.node).is_some_and(|report| report.stalled_disks.contains(&disk.disk))
     }
 
@@ -390,6 +391,8 @@ struct Group {
     lagging: BTreeMap<NodeId, u64>,
     /// Those of them whose drives finish no writes.
     stalled: BTreeSet<NodeId>,
+    /// Those of them that have no room for growth.
+    short: BTreeSet<NodeId>,
     led: bool,
 }
 
@@ -431,9 +434,10 @@ impl Votes {
             let behind = |voter: &NodeId| Some((*voter, collected.entries_behind(id, *voter)?));
             let stalled = BTreeSet::from_iter(present.iter().copied().filter(|voter| collected.is_log_stalled(*voter)));
             let lagging = present.difference(&stalled).filter_map(behind).collect();
-            groups.push(Group { voters: voters.clone(), present, lagging, stalled, led });
+            let short = present.iter().copied().filter(|voter| collected.lacks_room(id, *voter)).collect();
+            groups.push(Group { voters: voters.clone(), present, lagging, stalled, short, led });
         }
-        let spare = |group: &Group| group.current().count().saturating_sub(group.quorum());
+        let spare = |group: &Group| group.with_room().count().saturating_sub(group.quorum());
         let whole = |voter: &&NodeId| !absent.contains_key(voter) && !missing.contains_key(voter);
         let counted: BTreeSet<&NodeId> = map.voters.iter().chain(all.iter().filter(|_| !map.sets.is_empty())).collect();
         let metadata = Metadata {
@@ -557,8 +561,9 @@ impl Votes {
         }
         let conditions: Vec<_> = conditions(collected).filter(|it| !self.absent.contains_key(&it.node)).collect();
         // Growth goes on as long as the leader and a majority have room.
-        let short = conditions.iter().filter(|it| it.lacks_room);
-        let refused = short.clone().any(|it| it.leads) || short.count() > voters - (voters / 2 + 1).min(voters);
+        let lacks_majority =
+            |group: &Group| !group.short.is_empty() && group.present.len() - group.short.len() < group.quorum();
+        let refused = conditions.iter().any(|it| it.lacks_room && it.leads) || self.groups.iter().any(lacks_majority);
         for Condition { node, why, lacks_room, .. } in conditions {
             let name = collected.name(node);
             let text = format!("node {name}: {why}");

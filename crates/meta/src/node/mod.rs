@@ -362,12 +362,18 @@ impl Inner {
         }
     }
 
+    /// Fails with `Full` if too few voters of a group have room for growth.
+    fn check_growth(&self, open: &OpenGroup) -> Result<(), Failure> {
+        let silence = |voter| self.voter_registry.silence(voter);
+        self.wires.room.check_growth(self.config.node, || open.raft.status().voters, silence)
+    }
+
     /// Puts a reply beside the group's time, and says whether the group takes no growth, and how it has split.
     fn timed(&self, group: GroupId, reply: Bytes) -> Result<Reply, Failure> {
         // Without the replica nothing tells whether the reply was for the whole range that its asker knows.
         let open = self.group(group).map_err(|failure| Failure::new(FailureKind::Unknown, failure.text))?;
         let time = self.wires.clock.peek(group).unwrap_or(HybridTime(0));
-        let no_room = self.wires.room.check_growth(self.config.node, || open.raft.status().voters).is_err();
+        let no_room = self.check_growth(&open).is_err();
         let lead_ms = if group == GROUP_SYSTEM { open.proposer.lead_ms() } else { None };
         let lead_ms = lead_ms.filter(|lead_ms| lead_ms.unsigned_abs() > plinth_protocol::meta::CLOCK_BOUND_MS);
         let wall_ms = lead_ms.map(|lead_ms| time.millis().saturating_add_signed(-lead_ms));

@@ -48,7 +48,7 @@ impl Inner {
             Box::pin(super::cluster::settling::check_end(self, moves)).await?;
         }
         if plinth_state::grows(&mutation.command)
-            && let Err(full) = self.wires.room.check_growth(self.config.node, || group.raft.status().voters)
+            && let Err(full) = self.check_growth(&group)
             && !self.is_of_audit_bucket(&mutation.command)
         {
             return Err(full);

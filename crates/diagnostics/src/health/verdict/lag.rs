@@ -1,5 +1,5 @@
-//! The health verdict's reasons about voters that answer, but on which no commit can count: they lack committed entries, or
-//! their drives finish no writes.
+//! The health verdict's reasons about voters that answer, but on which no commit can count: they lack committed entries or
+//! room, or their drives finish no writes.
 
 use super::*;
 
@@ -14,6 +14,10 @@ const LOG_FORKED: &str = "M121";
 impl Collected<'_> {
     pub(super) fn is_log_stalled(&self, voter: NodeId) -> bool {
         self.report(voter).is_some_and(|report| report.reasons.iter().any(|reason| reason.code == LOG_STALLED))
+    }
+
+    pub(super) fn lacks_room(&self, id: GroupId, voter: NodeId) -> bool {
+        self.report(voter).and_then(|report| group_of(report, id)).is_some_and(RaftGroupStatus::lacks_room)
     }
 
     /// Returns how many committed entries of a group a voter lacks, if its leader reports it as lagging.
@@ -81,11 +85,32 @@ impl Group {
         self.present.difference(&self.stalled).filter(|voter| !self.lagging.contains_key(voter))
     }
 
+    /// Returns the current voters that have room for growth.
+    pub(super) fn with_room(&self) -> impl Iterator<Item = &NodeId> {
+        self.current().filter(|voter| !self.short.contains(voter))
+    }
+
+    /// Adds that writes would stop if the majority came to depend on a voter without room; returns whether they would.
+    fn stop_growth(&self, collected: &Collected<'_>, nodes: &BTreeSet<NodeId>, answer: &mut StopAnswer) -> bool {
+        let left = self.with_room().filter(|voter| !nodes.contains(voter)).count();
+        let would_stop = left < self.quorum() && left < self.with_room().count();
+        if would_stop {
+            let names = Vec::from_iter(self.short.difference(nodes).map(|voter| collected.name(*voter))).join(", ");
+            answer
+                .stops
+                .push(("writes", format!("the majority would need {names}, where there is no room for growth")));
+        }
+        would_stop
+    }
+
     /// Adds what would stop in this group with these nodes; returns whether anything would.
     pub(super) fn stop(&self, collected: &Collected<'_>, nodes: &BTreeSet<NodeId>, answer: &mut StopAnswer) -> bool {
         let (left, quorum) = (self.current().filter(|voter| !nodes.contains(voter)).count(), self.quorum());
-        if left >= quorum || self.present.is_disjoint(nodes) {
+        if self.present.is_disjoint(nodes) {
             return false;
+        }
+        if left >= quorum {
+            return self.stop_growth(collected, nodes, answer);
         }
         let mut why = match &self.voters[..] {
             [only] => format!("{} is the only metadata node", collected.name(*only)),

@@ -522,6 +522,19 @@ fn a_leader_without_room_stops_writes_however_its_condition_is_worded() {
 }
 
 #[test]
+fn a_follower_without_room_does_not_count() {
+    let mut scene = scene(6, 3, 2);
+    for group in &mut scene.report("m3").raft.as_mut().unwrap().groups {
+        group.condition = Some("the volume is nearly full".into());
+        group.is_shortage = Some(true);
+    }
+    assert_eq!((scene.verdict().metadata.can_lose, scene.verdict().writes()), (0, true));
+    assert!(stops(&scene, "m2").1.contains("would need m3") && stops(&scene, "m3").0.is_empty());
+    scene.kill("m2");
+    assert_eq!((scene.verdict().reads(), scene.verdict().writes()), (true, false));
+}
+
+#[test]
 fn a_voter_without_room_is_told_once_with_what_helps() {
     let mut scene = scene(6, 3, 2);
     for name in ["m1", "m2", "m3"] {
