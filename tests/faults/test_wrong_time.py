@@ -26,7 +26,7 @@ def boot_ahead(cluster, hours, late=()):
     """Has the voters start with clocks that are ahead, and then corrects the clocks. The `late` ones start only after that."""
     voters = cluster.of_role("meta") or cluster.nodes
     offset = cluster.folder / "clock"
-    offset.write_text(str(hours * HOUR_MS))
+    offset.write_text(str(round(hours * HOUR_MS)))
     for node in voters:
         node.kill()
         node.settings["PLINTH__TEST__CLOCK_FILE"] = str(offset)
@@ -182,6 +182,48 @@ class TestWrongClocks:
         assert len({it["ETag"] for it in own if it["Key"] == "k"}) == 5
         assert [(it["VersionId"], it["LastModified"]) for it in own] == [(it["VersionId"], it["LastModified"]) for it in theirs]
         assert abs(own[0]["LastModified"].timestamp() - time.time()) < 60
+
+
+class TestUncorrectedJumps:
+    client = "uncorrected jumps of the time"
+
+    def test_a_time_after_the_jump_is_refused_until_it_has_its_true_meaning(self, new_cluster, tmp_path):
+        hours = 0.2
+        cluster, s3 = started(new_cluster)
+        combined.make_bucket(s3, "records", {})
+        domain = Domain(cluster, tmp_path)
+        put(s3, b"first")
+        domain.create()
+        first = combined.moment()
+        let_pass(6, "the system group's gap begins a little before its last entry")
+        put(s3, b"before")
+        boot_ahead(cluster, hours)
+        put(s3, b"between")
+        between = combined.moment()
+        put(s3, b"later")
+        domain.create()
+
+        def restore(moment, name, **more):
+            return str(domain.restore(cluster, "bucket", "records", "--as", name, "--at", moment, **more))
+
+        assert "plinth clock correct" in str(cluster.command("bucket", "recover", "records", "--at", between, wanted=6))
+        assert "plinth clock correct" in restore(between, "between", wanted=6)
+        restore(first, "first")
+        assert [combined.contents(s3, name) for name in ("records", "first")] == [{"k": b"later"}, {"k": b"first"}]
+        correct(cluster, hours)
+        assert "plinth backup create" in restore(between, "between", wanted=6)
+        domain.create()
+        restore(between, "between")
+        assert combined.contents(s3, "between") == {"k": b"between"}
+
+    def test_lifecycle_rules_go_by_the_clocks_while_the_time_is_known_to_be_ahead(self, new_cluster):
+        cluster, s3 = started(new_cluster, settings={"PLINTH__TEST__LIFECYCLE_DAY_SECONDS": "3600"})
+        combined.make_bucket(s3, "records", {})
+        put(s3, b"young")
+        boot_ahead(cluster, 7)
+        combined.set_rule(s3, "records", Expiration={"Days": 2})
+        combined.run_job(cluster, "job", "start", "lifecycle")
+        assert combined.contents(s3, "records") == {"k": b"young"}
 
 
 class TestLongJumps:

@@ -4,6 +4,7 @@
 pub(crate) mod axis;
 mod dates;
 pub(crate) mod group_times;
+mod jumps;
 pub(crate) mod majority;
 mod ranges;
 mod room;

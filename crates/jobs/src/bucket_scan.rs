@@ -7,7 +7,7 @@ use plinth_client::Client;
 use plinth_protocol::HybridTime;
 use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::bucket::lifecycle::BucketScanCursor;
-use plinth_protocol::cluster::calendar::Calendar;
+use plinth_protocol::cluster::calendar::{AHEAD_MS_MIN, Calendar};
 use plinth_protocol::cluster::map::ShardRecord;
 use plinth_protocol::meta::{Query, Reply, ShardStat};
 use plinth_protocol::object::BucketRow;
@@ -120,6 +120,12 @@ pub(crate) async fn object_counts(client: &Client) -> Result<BTreeMap<BucketId, 
 /// Returns the date of a group's time, in milliseconds since 1970.
 pub(crate) fn date_ms(client: &Client, group: GroupId, calendar: &Calendar) -> Result<u64, Failure> {
     Ok(calendar.date_ms(HybridTime::from_millis(time_ms(client, group)?)))
+}
+
+/// Returns the date up to which things may expire. If the voters' clocks are well behind the group's date, theirs counts.
+pub(crate) fn expiry_date_ms(client: &Client, group: GroupId, calendar: &Calendar) -> Result<u64, Failure> {
+    let date_ms = date_ms(client, group, calendar)?;
+    Ok(client.voters_wall_ms().filter(|wall_ms| wall_ms.saturating_add(AHEAD_MS_MIN) <= date_ms).unwrap_or(date_ms))
 }
 
 /// Returns a group's stamp in milliseconds. No clock of this machine counts.

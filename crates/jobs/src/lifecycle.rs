@@ -238,7 +238,7 @@ impl Pass<'_> {
     async fn versions(&self, prefix: &str, cursor: &mut LifecycleCursor, progress: &Progress) -> Result<Page, Failure> {
         let last = cursor.place.version.clone();
         let is_recent = |last: &JudgedVersion| {
-            let now_ms = bucket_scan::date_ms(self.client, self.shard(&last.key), &self.calendar);
+            let now_ms = bucket_scan::expiry_date_ms(self.client, self.shard(&last.key), &self.calendar);
             now_ms.is_ok_and(|now_ms| now_ms.abs_diff(last.judged_ms) <= COUNT_VALID_MS)
         };
         let query = VersionsQuery {
@@ -259,8 +259,12 @@ impl Pass<'_> {
         let in_shard = page.entries.partition_point(|entry| self.shard(&entry.key) == shard);
         let more = page.more || in_shard < page.entries.len();
         page.entries.truncate(in_shard);
-        let mut judge =
-            Judge::new(self.lifecycle, bucket_scan::date_ms(self.client, shard, &self.calendar)?, self.day_ms, last);
+        let mut judge = Judge::new(
+            self.lifecycle,
+            bucket_scan::expiry_date_ms(self.client, shard, &self.calendar)?,
+            self.day_ms,
+            last,
+        );
         judge.calendar = self.calendar.clone();
         judge.has_versions = self.bucket.rules().versioning.is_some();
         judge.keeps_current = self.bucket.rules().is_site_standby()
@@ -309,8 +313,10 @@ impl Pass<'_> {
         for entry in &page.uploads {
             let shard = self.shard(&entry.key);
             let known = checked.filter(|(checked, _)| *checked == shard);
-            let now_ms = known
-                .map_or_else(|| bucket_scan::date_ms(self.client, shard, &self.calendar), |(_, now_ms)| Ok(now_ms))?;
+            let now_ms = known.map_or_else(
+                || bucket_scan::expiry_date_ms(self.client, shard, &self.calendar),
+                |(_, now_ms)| Ok(now_ms),
+            )?;
             let initiated = self.calendar.date(entry.row.initiated);
             if self.lifecycle.abort(&entry.key, initiated, self.day_ms).is_none_or(|(at, _)| at > now_ms) {
                 continue;

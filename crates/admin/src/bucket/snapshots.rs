@@ -51,7 +51,11 @@ pub async fn moment_of(operator: &Operator, args: &RecoverBucket) -> Result<Mome
     check_level(operator).await?;
     let bucket = find(operator, &args.bucket).await?.bucket;
     Ok(match &args.snapshot {
-        None => Moment { bucket, at: HybridTime::from_millis(args.at.unwrap_or_default()), reach: None },
+        None => {
+            let at = HybridTime::from_millis(args.at.unwrap_or_default());
+            operator.client.check_named_date(at).await?;
+            Moment { bucket, at, reach: None }
+        }
         Some(name) => {
             let snapshot = find(operator, name).await?;
             let shown = operator.client.derivation(snapshot.bucket).await?.and_then(|derived| derived.moment);

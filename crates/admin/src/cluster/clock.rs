@@ -7,10 +7,9 @@ use crate::operator::{Operator, deadline, refused};
 use crate::report::Report;
 use plinth_diagnostics::answer::Time;
 use plinth_diagnostics::error::{Error, ErrorCode};
-use plinth_protocol::cluster::calendar::{AHEAD_MS_MIN, Calendar, GAP_MS_MIN, LogGap, hours_text};
+use plinth_protocol::cluster::calendar::{AHEAD_MS_MIN, Calendar, GAP_MS_MIN, hours_text};
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{ClusterCommand, Outcome, Query, Reply, ShardStat};
-use plinth_protocol::timers::IDLE_MS_MAX;
 use plinth_protocol::{GROUP_SYSTEM, GroupId, HybridTime};
 use std::time::Duration;
 
@@ -71,10 +70,10 @@ pub(crate) async fn confirm(operator: &Operator, accepts_ahead: bool) -> Result<
 pub(crate) async fn correct(operator: &Operator, is_dry_run: bool) -> Result<Report<answers::ClockCorrection>, Error> {
     let map = operator.map().await?;
     require(&map, Feature::CorrectedTime)?;
-    let jumps = jumps(operator).await?;
+    let jumps = operator.client.time_jumps().await?;
     let stamp = operator.client.in_stamps().group_time(GROUP_SYSTEM).ok_or_else(unexpected_answer)?;
     let wall_ms = operator.client.voters_wall_ms().ok_or_else(unexpected_answer)?;
-    let ahead_ms = Some(map.calendar.date_ms(stamp).saturating_sub(wall_ms)).filter(|ms| *ms >= AHEAD_MS_MIN);
+    let ahead_ms = Some(operator.client.time_ahead_ms()).filter(|ms| *ms > 0);
     let own_ms = operator.client.now().millis();
     if own_ms.abs_diff(wall_ms) > WITNESS_MS_MAX {
         let text = format!(
@@ -110,24 +109,6 @@ pub(crate) async fn correct(operator: &Operator, is_dry_run: bool) -> Result<Rep
     };
     let text = describe(&answer);
     Ok(Report::done(answer, text))
-}
-
-/// Returns the system group's gaps, each cut down to the part in which no shard has an entry. A shard without such a gap was not
-/// there yet, or has missed the jump. If no shard has a short one, the system group was only idle.
-async fn jumps(operator: &Operator) -> Result<Vec<LogGap>, Error> {
-    let mut of_shards = Vec::new();
-    for group in operator.client.each_shard() {
-        of_shards.push(stat(operator, group).await?.gaps);
-    }
-    let narrow = |gap: LogGap| {
-        // An older founding explains nothing: a correction there would move the dates of the cluster's whole history.
-        let is_founding = gap.from_ms == 0 && Some(gap.to_ms) > operator.client.voters_wall_ms();
-        let is_shared = of_shards.iter().any(|others| gap.shared_with(others).is_some());
-        let is_jump = gap.from_ms > 0 && (is_shared || gap.length_ms() > IDLE_MS_MAX);
-        (is_founding || is_jump)
-            .then(|| of_shards.iter().fold(gap, |gap, others| gap.shared_with(others).unwrap_or(gap)))
-    };
-    Ok(stat(operator, GROUP_SYSTEM).await?.gaps.into_iter().filter_map(narrow).collect())
 }
 
 async fn await_shards(operator: &Operator, calendar: &Calendar) -> Result<(), Error> {

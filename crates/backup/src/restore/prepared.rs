@@ -21,7 +21,7 @@ pub struct Restore {
     /// The source's stamp that it goes back to. See [`Restore::date`].
     pub at: HybridTime,
     /// Gives the dates of the source's stamps.
-    pub(super) calendar: Calendar,
+    pub calendar: Calendar,
     /// What it is going to do.
     pub forecast: Forecast,
     pub(crate) source: Arc<Source>,

@@ -236,6 +236,7 @@ pub async fn run(agent: &Agent, args: &RestoreArgs) -> Result<Report, Error> {
     let (restore, answering) = watched(prepare, || checking_text(&[&progress])).await?;
     let restore = restore.map_err(restore_error)?;
     check_target(&restore, &target, answering).await?;
+    check_named_time(args, &restore, &target).await?;
     let consent =
         check_time_is_meant(args, &restore, restore.at == restore.backup.contents.latest, target.map().cluster)
             .and_then(|()| restore.check_consent().map_err(restore_error));
@@ -315,6 +316,20 @@ async fn check_target(restore: &Restore, target: &Client, answering: Option<Clus
             .map_err(|error| Error::new(error.code, format!("{}. {advice}", error.text)))?;
     }
     check_source_is_gone(restore, answering)
+}
+
+/// Refuses a time in `--at` that means another state to the backups than to the operator, because the source's time has jumped.
+async fn check_named_time(args: &RestoreArgs, restore: &Restore, target: &Client) -> Result<(), Error> {
+    let is_source = restore.backup.contents.cluster == target.map().cluster;
+    let (Some(When::At(date)), true) = (args.at, is_source) else { return Ok(()) };
+    target.check_named_date(date).await?;
+    let corrected = &target.map().calendar;
+    if corrected.includes(&restore.calendar) && corrected.stamp(date) != restore.calendar.stamp(date) {
+        let text = "the cluster's time has been corrected since the last backup, so this time would give an earlier state than it \
+                    means. Run plinth backup create first";
+        return Err(Error::new(ErrorCode::Conflict, text));
+    }
+    Ok(())
 }
 
 fn checking_text(parts: &[&Arc<Progress>]) -> String {

@@ -90,6 +90,7 @@ impl<V: View> Apply<'_, V> {
     pub(crate) fn note_clock(&mut self, note: &ClockNote) -> Outcome {
         self.shard.record.clock.get_or_insert_default().note.lead_ms = note.lead_ms;
         self.adopt(&note.calendar);
+        self.count_false_jump();
         Outcome::Done
     }
 

@@ -271,6 +271,27 @@ fn a_retention_that_is_set_after_a_false_jump_holds_if_the_clocks_are_wrong_agai
     assert_ends_after(&mut shard, 2 * 3_600_000);
 }
 
+/// Returns a shard whose time has been ahead since before its bucket got object lock, which it learns only afterwards.
+fn ahead_from_the_start(lead_ms: u64) -> Shard {
+    let mut shard = ruled_by(with_versioning(Versioning::Enabled));
+    jump(&mut shard, &Calendar::default(), lead_ms, 0);
+    shard.run(ClusterCommand::ConfirmTime.into());
+    assert_eq!(rule(&mut shard, locking(None)), Outcome::Done);
+    object_row(shard.run(ObjectCommand::PutObject(put_version("k", UPLOAD.0 as u64)).into()));
+    note(&mut shard, &Calendar::default(), Some(lead_ms));
+    shard
+}
+
+#[test]
+fn a_retention_holds_if_the_clocks_of_the_founding_return_or_else_is_refused() {
+    let retention = Some((Compliance, START_MS + 2 * 3_600_000));
+    let mut shard = ahead_from_the_start(SEVEN_HOURS_MS);
+    object_row(retain(&mut shard, retention, false));
+    note(&mut shard, &Calendar::default(), None);
+    assert_ends_after(&mut shard, 2 * 3_600_000);
+    assert_refused(retain(&mut ahead_from_the_start(TEN_YEARS_MS), retention, false), RefusalKind::RetentionOver);
+}
+
 #[test]
 fn a_correction_excuses_no_other_jump() {
     let mut shard = protected(Protection::Held, false);

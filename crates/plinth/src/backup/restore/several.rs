@@ -2,8 +2,9 @@
 
 use super::reports::{report, report_joint, report_missing_keys};
 use super::{
-    RestoreArgs, Start, announce_dropped, answering_source, check_place, check_target, check_time_is_meant,
-    checking_text, connect_target, forecast_refusal, restore_error, resumable, watched, writing_text,
+    RestoreArgs, Start, announce_dropped, answering_source, check_named_time, check_place, check_target,
+    check_time_is_meant, checking_text, connect_target, forecast_refusal, restore_error, resumable, watched,
+    writing_text,
 };
 use crate::backup::agent::Agent;
 use crate::backup::answers;
@@ -108,6 +109,9 @@ pub async fn run(agents: &[(PathBuf, Agent)], args: &RestoreArgs) -> Result<Repo
     let several = several.map_err(part_error)?;
     let leader = several.leader();
     check_target(leader, &target, answering.into_iter().flatten().next()).await?;
+    for part in &several.parts {
+        check_named_time(args, &part.restore, &target).await.map_err(in_file(&agents[part.repository].0))?;
+    }
     let consent = check_time_is_meant(args, leader, several.is_time_latest, target.map().cluster)
         .and_then(|()| several.check_consent().map_err(part_error));
 
