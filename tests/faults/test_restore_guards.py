@@ -2,13 +2,12 @@
 
 import os
 import subprocess
-import time
 
 import pytest
 
 import combined
 from backups import Domain, restore_from, time_text
-from polling import until
+from polling import let_pass, until
 from test_backup_routine import client, fill, set_rule, started  # noqa: F401
 
 # ruff: noqa: F811
@@ -119,7 +118,8 @@ class TestOneAgent:
         domain.create()
         for key in s3.keys("photos"):
             s3.delete("photos", key)
-        interrupt(domain, cluster, lambda: has_no_rules(combined.connect(cluster)), "bucket", "photos", "--at", "now", "--confirm", "photos")
+        words = ["bucket", "photos", "--at", "now", "--confirm", "photos"]
+        interrupt(domain, cluster, lambda: has_no_rules(combined.connect(cluster)), *words)
         restore = reasons(cluster)["B805"]["next"].split()[-1]
         assert cluster.command("backup", "abandon", restore)["without_lifecycle"] == ["photos"]
 
@@ -171,7 +171,7 @@ class TestSeveralAgents:
 
     def test_the_time_before_an_accidental_deletion_is_found(self, divided):
         cluster, s3, agents = divided
-        time.sleep(0.01)
+        let_pass(0.01, "the deletions are later than the writes")
         for key in KEYS:
             s3.delete("photos", key)
         for key in ("a/new", "m/new"):

@@ -10,13 +10,13 @@ import shutil
 import subprocess
 
 import pytest
+from test_minio import SECRET, Minio, policy_of, programs_of
 
 import combined
 from backups import Domain
 from cluster import answer_of
 from polling import until
 from test_joint_restore import BUCKET, connect, versions
-from test_minio import SECRET, Minio, policy_of, programs_of
 
 COMMANDS_MAX = 12
 
@@ -34,7 +34,8 @@ def minio(request, tmp_path):
 
 
 def bucket_options(minio, prefix, user="keeper"):
-    return ["--url", minio.url, "--bucket", "vault", "--prefix", prefix, "--access-key", user, "--secret-key-file", minio.folder.parent / "secret"]
+    secret = minio.folder.parent / "secret"
+    return ["--url", minio.url, "--bucket", "vault", "--prefix", prefix, "--access-key", user, "--secret-key-file", secret]
 
 
 @contextlib.contextmanager
@@ -108,7 +109,8 @@ def test_three_agents_need_few_commands_and_one_restores_everything_from_their_c
     named = []
     for number, file in enumerate(settings):
         named += ["--settings", f"{number}.toml"]
-        plinth("backup", "init", *named[-2:], "--key-file", f"{number}.key", *bucket_options(minio, file, "reader"), cluster=new, folder=spare)
+        bucket = bucket_options(minio, file, "reader")
+        plinth("backup", "init", *named[-2:], "--key-file", f"{number}.key", *bucket, cluster=new, folder=spare)
     plinth("backup", "grant", "restorer", "--restore", "--out", "to", cluster=new, folder=spare)
     assert plinth("backup", "restore", "cluster", *named, "--to", "to/profile.toml", cluster=new, folder=spare)["joint"]["complete"]
     assert versions(connect(new, old)) == wanted
@@ -133,23 +135,26 @@ def test_an_incremental_backup_makes_the_same_requests_with_200_and_with_20000_p
     cluster = new_cluster(single=True)
     cluster.start(cluster.nodes)
     combined.make_bucket(combined.connect(cluster), BUCKET, {"k": b"v"})
-    counts = {}
-    for packs in (200, 20_000):
+
+    def count_requests(packs):
         prefix = f"packs-{packs}-of"
         domain = Domain(cluster, tmp_path / prefix, bucket_options(minio, prefix), name=f"agent-{packs}")
         domain.create()
-        keys = {"AWS_ACCESS_KEY_ID": "keeper", "AWS_SECRET_ACCESS_KEY": SECRET, "BACKUP_KEY": (domain.folder / "backup.key").read_text()}
+        key = (domain.folder / "backup.key").read_text()
+        keys = {"AWS_ACCESS_KEY_ID": "keeper", "AWS_SECRET_ACCESS_KEY": SECRET, "BACKUP_KEY": key}
         filler = [os.environ["PLINTH_SMALL_PACKS"], minio.url, "vault", prefix, str(packs)]
         assert int(subprocess.check_output(filler, env=keys, timeout=900)) >= packs
         domain.settings.write_text(domain.settings.read_text().replace("offsite = false", "offsite = false\nlock_days = 1"))
         trace = tmp_path / f"{prefix}.json"
-        schedule = [cluster.plinth, "backup", "--settings", domain.settings, "schedule", "--every", "2s", "--no-drills"]
-        with running(schedule, tmp_path / f"{prefix}.log"):
+        log = tmp_path / f"{prefix}.log"
+        with running([cluster.plinth, "backup", "--settings", domain.settings, "schedule", "--every", "2s", "--no-drills"], log):
             # The first backup of a process reads every pack's index and lock.
-            until(lambda prefix=prefix: "latest_ms" in (tmp_path / f"{prefix}.log").read_text(), "the first backup has ended", 900, every=0.2)
+            until(lambda: "latest_ms" in log.read_text(), "the first backup has ended", 900, every=0.2)
             with running([minio.programs / "mc", "admin", "trace", "--json", "own"], trace, env=minio.environment):
-                until(lambda trace=trace, prefix=prefix: len(requests_of_backups(trace, prefix)) > 4, "more backups have ended", 300, every=1)
-        counts[packs] = requests_of_backups(trace, prefix)[1:5]
+                until(lambda: len(requests_of_backups(trace, prefix)) > 4, "more backups have ended", 300, every=1)
+        return requests_of_backups(trace, prefix)[1:5]
+
+    counts = {packs: count_requests(packs) for packs in (200, 20_000)}
     print(f"    {counts}", flush=True)
     assert all(backup["renewals"] > 100 for backup in counts[20_000]), "the locks are being renewed meanwhile"
     few, many = (sum(backup.total() - backup["renewals"] for backup in counts[packs]) for packs in (200, 20_000))
