@@ -2,6 +2,7 @@
 
 import datetime
 import re
+import subprocess
 import time
 
 import pytest
@@ -22,14 +23,20 @@ YEAR_HOURS = 365 * 24
 SLACK_SECONDS = 3
 
 
+def set_clocks(cluster, nodes, hours):
+    """Sets the clocks of some nodes ahead. The first call takes effect at their next start, and later ones at once."""
+    offset = cluster.folder / "clock"
+    offset.write_text(str(round(hours * HOUR_MS)))
+    for node in nodes:
+        node.settings["PLINTH__TEST__CLOCK_FILE"] = str(offset)
+
+
 def boot_ahead(cluster, hours, late=()):
     """Has the voters start with clocks that are ahead, and then corrects the clocks. The `late` ones start only after that."""
     voters = cluster.of_role("meta") or cluster.nodes
-    offset = cluster.folder / "clock"
-    offset.write_text(str(round(hours * HOUR_MS)))
+    set_clocks(cluster, voters, hours)
     for node in voters:
         node.kill()
-        node.settings["PLINTH__TEST__CLOCK_FILE"] = str(offset)
     let_pass(2, "the machines boot")
     for node in set(voters) - set(late):
         node.start()
@@ -43,7 +50,7 @@ def boot_ahead(cluster, hours, late=()):
         cluster.wait_ready()
     # A shard whose leader comes only after the clocks are corrected misses the jump, and has no true dates until the correction.
     let_pass(4, "every shard takes its time from the wrong clocks")
-    offset.write_text("0")
+    set_clocks(cluster, voters, 0)
     for node in late:
         node.start()
     renewed = [node for node in voters if "certificate_taken" in node.log.read_text()]
@@ -215,6 +222,42 @@ class TestUncorrectedJumps:
         domain.create()
         restore(between, "between")
         assert combined.contents(s3, "between") == {"k": b"between"}
+
+    @pytest.mark.parametrize(("minutes", "wanted", "text"), [(3, 0, "WARNING: the cluster's time is 0 h 3 min"), (12, 6, "clock correct")])
+    def test_the_operators_clock_is_a_witness_while_all_others_are_wrong(self, new_cluster, minutes, wanted, text):
+        cluster, s3 = started(new_cluster)
+        combined.make_bucket(s3, "records", {"k": b"before"})
+        cluster.kill_all()
+        set_clocks(cluster, cluster.nodes, minutes / 60)
+        cluster.start(cluster.nodes)
+        put(s3, b"between")
+        let_pass(2, "the time lies after the start")
+        line = [cluster.plinth, "--profile", cluster.profile, "bucket", "recover", "records", "--dry-run", "--at", combined.moment()]
+        done = subprocess.run(line, capture_output=True, text=True, timeout=60, check=False)
+        assert done.returncode == wanted and text in done.stderr, done
+
+    def test_a_retention_holds_if_the_clocks_of_the_founding_return(self, new_cluster):
+        cluster = new_cluster(meta=1, storage=3)
+        voters = cluster.of_role("meta")
+        set_clocks(cluster, voters, 7)
+        for node in cluster.nodes:
+            node.start()
+        until(lambda: "S211" in str(cluster.of_role("gateway")[0].readiness()), "the cluster is founded", 30)
+        let_pass(4, "every shard takes its time from the wrong clocks")
+        set_clocks(cluster, voters, 0)
+        cluster.wait_ready(seconds=120)
+        await_reasons(cluster, ["M120"])
+        s3 = combined.connect(cluster)
+        s3.create_bucket(Bucket="records", ObjectLockEnabledForBucket=True)
+        let_pass(4, "the shard notes how far its time is ahead")
+        version, _ = put(s3, b"locked", **retained(2 * 3600))
+        cluster.kill_all()
+        set_clocks(cluster, voters, 7)
+        for node in cluster.nodes:
+            node.start()
+        until(lambda: "S211" in str(cluster.of_role("gateway")[0].readiness()), "the cluster runs", 30)
+        let_pass(8, "the shard no longer sees a lead")
+        assert combined.outcome(s3.delete_object, Bucket="records", Key="k", VersionId=version) == 403
 
     def test_lifecycle_rules_go_by_the_clocks_while_the_time_is_known_to_be_ahead(self, new_cluster):
         cluster, s3 = started(new_cluster, settings={"PLINTH__TEST__LIFECYCLE_DAY_SECONDS": "3600"})

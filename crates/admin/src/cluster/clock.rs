@@ -73,7 +73,7 @@ pub(crate) async fn correct(operator: &Operator, is_dry_run: bool) -> Result<Rep
     let jumps = operator.client.time_jumps().await?;
     let stamp = operator.client.in_stamps().group_time(GROUP_SYSTEM).ok_or_else(unexpected_answer)?;
     let wall_ms = operator.client.voters_wall_ms().ok_or_else(unexpected_answer)?;
-    let ahead_ms = Some(operator.client.time_ahead_ms()).filter(|ms| *ms > 0);
+    let ahead_ms = Some(operator.client.time_ahead_ms(wall_ms)).filter(|ms| *ms > 0);
     let own_ms = operator.client.now().millis();
     if own_ms.abs_diff(wall_ms) > WITNESS_MS_MAX {
         let text = format!(

@@ -37,26 +37,36 @@ impl Client {
         Ok(self.log_gaps(GROUP_SYSTEM).await?.into_iter().filter_map(narrow).collect())
     }
 
-    /// Returns how far the cluster's date is ahead of the voters' clocks, or 0 if that is too little to report. The system group
-    /// must have answered before.
-    pub fn time_ahead_ms(&self) -> u64 {
-        let dates = self.group_date_ms(GROUP_SYSTEM).zip(self.voters_wall_ms());
-        dates.map(|(date_ms, wall_ms)| date_ms.saturating_sub(wall_ms)).filter(|ms| *ms >= AHEAD_MS_MIN).unwrap_or(0)
+    /// Returns how far the cluster's date is ahead of a clock, or 0 if that is too little to report. The system group must have
+    /// answered before.
+    pub fn time_ahead_ms(&self, clock_ms: u64) -> u64 {
+        let ahead_ms = self.group_date_ms(GROUP_SYSTEM).map(|date_ms| date_ms.saturating_sub(clock_ms));
+        ahead_ms.filter(|ms| *ms >= AHEAD_MS_MIN).unwrap_or(0)
     }
 
-    /// Fails with `Conflict` if a date that a person has named would mean another state once the cluster's time is corrected.
-    pub async fn check_named_date(&self, date: HybridTime) -> Result<(), Failure> {
+    /// Checks a date that a person has named, if the cluster's time is ahead of the voters' clocks or of this machine's.
+    ///
+    /// Fails with `Conflict` if a correction would give the date another meaning. Returns a warning if none would.
+    pub async fn check_named_date(&self, date: HybridTime) -> Result<Option<String>, Failure> {
         self.log_gaps(GROUP_SYSTEM).await?;
-        let ahead_ms = self.time_ahead_ms();
+        let clock_ms = self.now().millis().min(self.voters_wall_ms().unwrap_or(u64::MAX));
+        let ahead_ms = self.time_ahead_ms(clock_ms);
+        // A date that has not come yet was read from the cluster.
+        if ahead_ms == 0 || date.millis() > clock_ms.saturating_add(AHEAD_MS_MIN) {
+            return Ok(None);
+        }
+        let lead = format!(
+            "the cluster's time is {} ahead of the clock of its metadata nodes or of this machine",
+            hours_text(ahead_ms)
+        );
         let calendar = self.map().calendar.clone();
-        if ahead_ms == 0 || calendar.corrected(ahead_ms, &self.time_jumps().await?).stamp(date) == calendar.stamp(date)
-        {
-            return Ok(());
+        if calendar.corrected(ahead_ms, &self.time_jumps().await?).stamp(date) == calendar.stamp(date) {
+            return Ok(Some(format!(
+                "{lead}. What was written since it ran ahead is dated later by as much: compare --at with the dates of the objects"
+            )));
         }
         let text = format!(
-            "the cluster's time has jumped and is {} ahead of its clocks, so this time would give an earlier state than it means. \
-             Set any wrong clocks, and run plinth clock correct first",
-            hours_text(ahead_ms)
+            "{lead}, so this time would give an earlier state than it means. Set any wrong clocks, and run plinth clock correct first"
         );
         Err(Failure::new(FailureKind::Conflict, text))
     }

@@ -322,7 +322,9 @@ async fn check_target(restore: &Restore, target: &Client, answering: Option<Clus
 async fn check_named_time(args: &RestoreArgs, restore: &Restore, target: &Client) -> Result<(), Error> {
     let is_source = restore.backup.contents.cluster == target.map().cluster;
     let (Some(When::At(date)), true) = (args.at, is_source) else { return Ok(()) };
-    target.check_named_date(date).await?;
+    if let Some(warning) = target.check_named_date(date).await? {
+        eprintln!("WARNING: {warning}.");
+    }
     let corrected = &target.map().calendar;
     if corrected.includes(&restore.calendar) && corrected.stamp(date) != restore.calendar.stamp(date) {
         let text = "the cluster's time has been corrected since the last backup, so this time would give an earlier state than it \

@@ -13,6 +13,9 @@ use plinth_protocol::meta::{Outcome, RefusalKind};
 const GAPS_MAX: usize = 8;
 /// How much earlier than the system group a shard may be founded, or jump.
 const SYSTEM_SLACK_MS: u64 = 60_000;
+/// The most that a lead counts as a jump without a gap in the log. Clocks that are behind look the same, and must not prolong all
+/// locks by years.
+const PRESUMED_JUMP_MS_MAX: u64 = 24 * 3_600_000;
 
 /// The calendar of a group that has heard of no correction.
 static UNCORRECTED: Calendar = Calendar(Vec::new());
@@ -32,13 +35,24 @@ impl ShardRow {
     /// no more counts than the log has gaps.
     pub(crate) fn false_jump_ms(&self) -> u64 {
         let gaps_ms = self.clock.iter().flat_map(|clock| &clock.gaps).map(|gap| gap.length_ms()).sum();
+        self.uncorrected_lead_ms().min(gaps_ms)
+    }
+
+    /// Returns how far the group's dates are ahead of the voters' clocks, if that is as long as a jump.
+    pub(crate) fn uncorrected_lead_ms(&self) -> u64 {
         let lead_ms = self.ahead_ms() - self.calendar().offset_ms();
-        if lead_ms > GAP_MS_MIN { lead_ms.min(gaps_ms) } else { 0 }
+        if lead_ms > GAP_MS_MIN { lead_ms } else { 0 }
+    }
+
+    /// Returns the part of that lead which retentions wait for although the log has no gap: a cluster can be founded under wrong
+    /// clocks.
+    pub(crate) fn presumed_jump_ms(&self) -> u64 {
+        self.uncorrected_lead_ms().min(PRESUMED_JUMP_MS_MAX)
     }
 
     /// Returns how much of the latest jumps a new retention must wait for: they are unconfirmed, or known to be false.
     pub(crate) fn doubted_jumps_ms(&self) -> u64 {
-        self.false_jump_ms().max(self.expiry_held_ms.unwrap_or(0))
+        self.false_jump_ms().max(self.presumed_jump_ms()).max(self.expiry_held_ms.unwrap_or(0))
     }
 
     /// Returns how much of the jumps since a lock was set has been corrected. `jumped_ms` is the sum of jumps at that time.
@@ -90,7 +104,7 @@ impl<V: View> Apply<'_, V> {
     pub(crate) fn note_clock(&mut self, note: &ClockNote) -> Outcome {
         self.shard.record.clock.get_or_insert_default().note.lead_ms = note.lead_ms;
         self.adopt(&note.calendar);
-        self.count_false_jump();
+        self.count_presumed_jump();
         Outcome::Done
     }
 

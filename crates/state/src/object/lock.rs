@@ -13,12 +13,8 @@ use plinth_env::{InjectedFault, injected};
 use plinth_protocol::cluster::calendar::GAP_MS_MIN;
 use plinth_protocol::meta::{Refusal, RefusalKind, RetentionChange};
 use plinth_protocol::object::ObjectRow;
-use plinth_protocol::object::lock::{DAY_MS, LegalHold, ObjectLock, Retention, RetentionMode};
+use plinth_protocol::object::lock::{LegalHold, ObjectLock, Retention, RetentionMode};
 use plinth_protocol::{BucketId, HybridTime};
-
-/// The most that a lead counts as a jump, if the shard has seen none. Clocks that are behind look the same, and must not prolong
-/// all locks by years.
-const UNSEEN_JUMP_MS_MAX: u64 = DAY_MS;
 
 /// Returns the retention of a lock, unless it has ended.
 fn running(lock: &ObjectLock, shard: &ShardRow, now: HybridTime) -> Option<Retention> {
@@ -51,12 +47,11 @@ impl<V: View> Apply<'_, V> {
         }
     }
 
-    /// Counts a known lead as a jump, if it is older than the shard's locks: the cluster may have been founded under wrong clocks.
-    /// So a retention waits for it also when the clocks are wrong again, and the lead no longer shows.
-    pub(crate) fn count_false_jump(&mut self) {
-        let false_ms = self.shard.record.false_jump_ms().min(UNSEEN_JUMP_MS_MAX);
+    /// Counts a known lead as a jump. So a retention waits for it also when the clocks are wrong again, and the lead no longer shows.
+    pub(crate) fn count_presumed_jump(&mut self) {
+        let presumed_ms = self.shard.record.presumed_jump_ms();
         if let Some(jumped_ms) = self.shard.record.jumped_ms.as_mut() {
-            *jumped_ms = false_ms.max(*jumped_ms);
+            *jumped_ms = presumed_ms.max(*jumped_ms);
         }
     }
 
@@ -135,7 +130,7 @@ impl<V: View> Apply<'_, V> {
     fn check_future(&self, retention: Option<Retention>) -> Result<(), Refusal> {
         let shard = &self.shard.record;
         // The part of a lead that is not counted as a jump may vanish with the next wrong clock.
-        let uncounted_ms = shard.false_jump_ms().saturating_sub(shard.jumped_ms.unwrap_or(0));
+        let uncounted_ms = shard.uncorrected_lead_ms().saturating_sub(shard.jumped_ms.unwrap_or(0));
         let earliest_ms = self.earliest_date_ms().saturating_add(uncounted_ms);
         match retention.is_some_and(|retention| retention.until_ms <= earliest_ms) {
             true => Err(refusal(RefusalKind::RetentionOver, "the retention would end in the past")),

@@ -274,7 +274,8 @@ fn a_retention_that_is_set_after_a_false_jump_holds_if_the_clocks_are_wrong_agai
 /// Returns a shard whose time has been ahead since before its bucket got object lock, which it learns only afterwards.
 fn ahead_from_the_start(lead_ms: u64) -> Shard {
     let mut shard = ruled_by(with_versioning(Versioning::Enabled));
-    jump(&mut shard, &Calendar::default(), lead_ms, 0);
+    // Before its first note of the clock, a shard remembers no gap.
+    advance(&mut shard, lead_ms);
     shard.run(ClusterCommand::ConfirmTime.into());
     assert_eq!(rule(&mut shard, locking(None)), Outcome::Done);
     object_row(shard.run(ObjectCommand::PutObject(put_version("k", UPLOAD.0 as u64)).into()));

@@ -12,6 +12,7 @@ use crate::commands::invocation::{Invocation, Run};
 use plinth_admin::bucket::moment_of;
 use plinth_admin::bucket::requests::{RecoverBucket, milliseconds};
 use plinth_admin::operations::AnyOperation;
+use plinth_admin::operator::Operator;
 use plinth_admin::report::Report;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use plinth_diagnostics::wording::{count_text, shell_word};
@@ -182,7 +183,7 @@ impl Run for RecoverTable {
                 reason: self.reason.clone(),
                 are_tables_checked: true,
             };
-            let at = moment_of(&session.operator, &recovery).await?.at;
+            let at = time_of(&session.operator, &recovery).await?;
             let versions = warehouse.versions(&recovery.prefix).await?;
             let then = files_after(&versions, "", at);
             let outside = match verify(&warehouse, &entry, then.clone()).await? {
@@ -238,7 +239,7 @@ pub struct RecoverBucketWithTables {
 impl Run for RecoverBucketWithTables {
     fn run(&self, invocation: &Invocation) -> Result<Report, Error> {
         invocation.on_cluster(async |session| {
-            let at = moment_of(&session.operator, &self.recovery).await?.at;
+            let at = time_of(&session.operator, &self.recovery).await?;
             let foreseen = async {
                 let warehouse = Warehouse::open(&self.recovery.bucket, &self.s3, invocation, session).await?;
                 unreadable_after(&warehouse, &self.recovery.prefix, at).await
@@ -258,6 +259,17 @@ impl Run for RecoverBucketWithTables {
             Ok(report)
         })
     }
+}
+
+/// Returns the time that a recovery goes back to, and warns if the cluster's dates may not mean what the operator does.
+async fn time_of(operator: &Operator, recovery: &RecoverBucket) -> Result<HybridTime, Error> {
+    let at = moment_of(operator, recovery).await?.at;
+    if recovery.snapshot.is_none()
+        && let Some(warning) = operator.client.check_named_date(at).await?
+    {
+        eprintln!("WARNING: {warning}.");
+    }
+    Ok(at)
 }
 
 /// Names the tables that a recovery changes, and returns how many of them it may leave unreadable.
