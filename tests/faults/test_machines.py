@@ -268,6 +268,25 @@ class TestHungDrives:
             await_health(cluster)
             assert_has(s3, objects)
 
+    def test_growth_stops_while_a_hung_voter_leaves_the_majority_to_one_without_room(self, new_cluster):
+        cluster, s3 = started(new_cluster, meta=3)
+        objects = fill(s3, [100])
+        sound, short, hung = cluster.of_role("meta")
+        short.stop()
+        short.settings["PLINTH__META__ROOM_BYTES_MIN"] = str(1 << 50)
+        cluster.start([short])
+        hung.stop()
+        with own_file_system(cluster, hung.meta_folder.parent) as frozen:
+            cluster.start([hung])
+            until(lambda: may_stop(cluster, short.name), "the others take part", 30, every=0.5)
+            assert not may_stop(cluster, sound.name) and not may_stop(cluster, hung.name)
+            with frozen():
+                await_reasons(cluster, ["M105", "M119"])
+                until(lambda: combined.outcome(s3.put_object, Bucket=BUCKET, Key="k", Body=b"") == 507, "growth is refused", 30, every=1)
+                assert not cluster.command("status")["writes"]
+            until(lambda: combined.outcome(s3.put_object, Bucket=BUCKET, Key="k", Body=b"") == 200, "growth goes on", 30, every=1)
+            assert_has(s3, objects | {"k": b""})
+
     def test_a_disk_whose_drive_hangs_does_not_count_although_nobody_writes(self, new_cluster):
         cluster, s3 = started(new_cluster, storage=4, options=["--segment-mib", SEGMENT_MIB, "--code", "2+1"])
         objects = fill(s3, [300_000] * 10)

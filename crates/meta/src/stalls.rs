@@ -91,6 +91,11 @@ impl Stalls {
         lock(&self.known).peers.contains_key(&peer)
     }
 
+    /// Returns whether a peer's drive is slow now.
+    pub(crate) fn is_peer_slow(&self, peer: NodeId) -> bool {
+        lock(&self.known).peers.get(&peer) == Some(&0)
+    }
+
     /// Returns whether this voter's stall is a reason to hand its groups to a peer.
     pub(crate) fn prefers(&self, peer: NodeId) -> bool {
         let known = lock(&self.known);

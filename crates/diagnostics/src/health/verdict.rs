@@ -561,9 +561,8 @@ impl Votes {
         }
         let conditions: Vec<_> = conditions(collected).filter(|it| !self.absent.contains_key(&it.node)).collect();
         // Growth goes on as long as the leader and a majority have room.
-        let lacks_majority =
-            |group: &Group| !group.short.is_empty() && group.present.len() - group.short.len() < group.quorum();
-        let refused = conditions.iter().any(|it| it.lacks_room && it.leads) || self.groups.iter().any(lacks_majority);
+        let refused = conditions.iter().any(|it| it.lacks_room && it.leads)
+            || self.groups.iter().any(|group| group.lacks_room_without(&BTreeSet::new()));
         for Condition { node, why, lacks_room, .. } in conditions {
             let name = collected.name(node);
             let text = format!("node {name}: {why}");

@@ -364,7 +364,8 @@ impl Inner {
 
     /// Fails with `Full` if too few voters of a group have room for growth.
     fn check_growth(&self, open: &OpenGroup) -> Result<(), Failure> {
-        let silence = |voter| self.voter_registry.silence(voter);
+        // A voter whose drive hangs answers, but stores as little as a silent one.
+        let silence = |voter| self.voter_registry.silence(voter).filter(|_| !self.wires.stalls.is_peer_slow(voter));
         self.wires.room.check_growth(self.config.node, || open.raft.status().voters, silence)
     }
 

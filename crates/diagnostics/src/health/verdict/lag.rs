@@ -90,10 +90,15 @@ impl Group {
         self.current().filter(|voter| !self.short.contains(voter))
     }
 
+    /// Returns whether the leader would refuse growth without these nodes, because the majority needs a voter that has no room.
+    pub(super) fn lacks_room_without(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        let storing = self.present.difference(&self.stalled).filter(|voter| !nodes.contains(voter));
+        !self.short.is_subset(nodes) && storing.filter(|voter| !self.short.contains(voter)).count() < self.quorum()
+    }
+
     /// Adds that writes would stop if the majority came to depend on a voter without room; returns whether they would.
     fn stop_growth(&self, collected: &Collected<'_>, nodes: &BTreeSet<NodeId>, answer: &mut StopAnswer) -> bool {
-        let left = self.with_room().filter(|voter| !nodes.contains(voter)).count();
-        let would_stop = left < self.quorum() && left < self.with_room().count();
+        let would_stop = self.lacks_room_without(nodes) && !self.lacks_room_without(&BTreeSet::new());
         if would_stop {
             let names = Vec::from_iter(self.short.difference(nodes).map(|voter| collected.name(*voter))).join(", ");
             answer

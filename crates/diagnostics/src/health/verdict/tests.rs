@@ -530,6 +530,9 @@ fn a_follower_without_room_does_not_count() {
     }
     assert_eq!((scene.verdict().metadata.can_lose, scene.verdict().writes()), (0, true));
     assert!(stops(&scene, "m2").1.contains("would need m3") && stops(&scene, "m3").0.is_empty());
+    let stall = NodeReason { code: "M119".into(), text: "stalled".into(), next: "plinth explain M119".into() };
+    scene.report("m2").reasons.push(stall);
+    assert_eq!((scene.verdict().reads(), scene.verdict().writes()), (true, false));
     scene.kill("m2");
     assert_eq!((scene.verdict().reads(), scene.verdict().writes()), (true, false));
 }
