@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import random
 import re
 import shutil
@@ -233,6 +234,16 @@ def own_file_system(cluster, folder):
         subprocess.run(["umount", "--lazy", folder], check=True)
 
 
+def crowd(folder, left_bytes):
+    """Fills the file system of a folder with another file, which it returns."""
+    filler = folder / "filler"
+    with filler.open("wb") as file:
+        # In steps, because the file system needs some room to record them.
+        while (extra_bytes := shutil.disk_usage(folder).free - left_bytes) > 2 << 20:
+            os.posix_fallocate(file.fileno(), filler.stat().st_size, extra_bytes // 2)
+    return filler
+
+
 @pytest.mark.system
 class TestHungDrives:
     client = "hung drives"
@@ -273,11 +284,12 @@ class TestHungDrives:
         objects = fill(s3, [100])
         sound, short, hung = cluster.of_role("meta")
         short.stop()
-        short.settings["PLINTH__META__ROOM_BYTES_MIN"] = str(1 << 50)
-        cluster.start([short])
         hung.stop()
-        with own_file_system(cluster, hung.meta_folder.parent) as frozen:
-            cluster.start([hung])
+        with own_file_system(cluster, short.meta_folder.parent), own_file_system(cluster, hung.meta_folder.parent) as frozen:
+            cluster.start([short, hung])
+            await_health(cluster)
+            crowd(short.meta_folder.parent, 300 << 20)
+            await_reasons(cluster, ["M105"])
             until(lambda: may_stop(cluster, short.name), "the others take part", 30, every=0.5)
             assert not may_stop(cluster, sound.name) and not may_stop(cluster, hung.name)
             with frozen():
@@ -335,6 +347,22 @@ class TestHungDrives:
 @pytest.mark.system
 class TestOtherDrives:
     client = "full and late drives"
+
+    def test_a_disk_whose_file_system_is_full_of_other_files_does_not_count(self, new_cluster):
+        cluster, s3 = started(new_cluster, storage=5, options=["--segment-mib", SEGMENT_MIB, "--code", "3+2"])
+        objects = fill(s3, [600_000])
+        node = cluster.node("s1")
+        node.stop()
+        with own_file_system(cluster, node.folder / "d0"):
+            cluster.start([node])
+            until(lambda: may_stop(cluster, "s2", "s3"), "the cluster is healthy", 30, every=0.5)
+            filler = crowd(node.folder / "d0", 20 << 20)
+            await_reasons(cluster, ["D204"])
+            assert not may_stop(cluster, "s2", "s3")
+            put_more(s3, objects, 3, 600_000)
+            filler.unlink()
+            await_reasons(cluster, absent=["D204"])
+            assert_has(s3, objects)
 
     def test_a_gateway_with_a_full_data_folder_stays_out_until_there_is_room(self, new_cluster):
         cluster = new_cluster(meta=1, storage=3)

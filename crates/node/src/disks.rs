@@ -10,6 +10,7 @@
 //! counter, until they looked newer than they are.
 
 mod class;
+mod crowding;
 pub mod drive;
 mod folder;
 mod hung;
@@ -83,6 +84,8 @@ pub struct Memory {
     declared_lost: Mutex<BTreeSet<DiskId>>,
     /// What the drives of the disks in service say of themselves.
     pub(crate) drives: smart::Drives,
+    /// The disks whose file systems are nearly full.
+    pub(crate) crowding: crowding::Crowding,
     /// Disks whose folders were empty or absent at the start.
     unmounted: Mutex<Vec<KnownDisk>>,
     /// The writes that had not ended at the start. Nothing else touches their folders until they have.
@@ -122,6 +125,7 @@ impl Memory {
             released,
             declared_lost,
             drives: Default::default(),
+            crowding: crowding::Crowding::default(),
             unmounted: Default::default(),
             probes: Default::default(),
             configured: Default::default(),

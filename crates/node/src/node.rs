@@ -334,6 +334,7 @@ impl Node {
         self.tasks.push(tokio::spawn(async move {
             tokio::select! {
                 () = memory.drives.follow(&storage, &reports) => {}
+                () = memory.crowding.follow(&storage) => {}
                 () = disks::await_late(&storage, &memory, &config, &peers) => {}
                 () = disks::plain::follow(&storage, &config, &peers, bars) => {}
                 _ = stop.wait_for(|stop| *stop) => {}

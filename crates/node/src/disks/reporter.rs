@@ -233,6 +233,7 @@ impl Reporter {
         let wanted = if stat.fenced.is_some() { State::Failed } else { State::Up };
         let open = self.storage.metrics().into_iter().find(|open| open.disk == stat.disk);
         let class = open.map(|open| open.class).filter(|_| map.has(Feature::Pools));
+        let write_stop_bytes = stat.write_stop_bytes.map(|bytes| self.memory.crowding.limit(stat.disk, bytes));
         let record = |name: String| DiskRecord {
             disk: stat.disk,
             node: self.node,
@@ -242,7 +243,7 @@ impl Reporter {
             size_bytes: stat.size_bytes,
             used_bytes: Some(stat.used_bytes),
             quarantined: Some(stat.quarantined),
-            write_stop_bytes: stat.write_stop_bytes.filter(|_| map.has(Feature::WriteStop)),
+            write_stop_bytes: write_stop_bytes.filter(|_| map.has(Feature::WriteStop)),
             leaving: false,
             marks: vec![],
             class,
