@@ -45,9 +45,10 @@ mod target_cluster;
 mod tombstones;
 
 pub use crate::restore_error::RestoreError;
+pub use agreement::PartError;
 pub use places::MissingKeys;
 pub use prepared::Restore;
 pub use request::{Company, Count, Forecast, JointOutcome, Progress, RestoreRequest, Scope, When};
-pub use several::{Part, PartError, Several};
+pub use several::{Part, Several};
 pub(crate) use source::Source;
 pub(crate) use target_cluster::ask;

@@ -1,6 +1,7 @@
 //! The backup agents of a run. Each has its own key, two repositories in memory, and the real schedule.
 
 mod routine;
+mod routine_state;
 mod target;
 mod upkeep;
 
@@ -67,7 +68,7 @@ pub(crate) struct Agent {
     range: Cell<Option<SpanName>>,
     /// After what time its next backup is killed.
     pub(crate) killed_after: Cell<Option<Duration>>,
-    routine: routine::State,
+    routine: routine_state::State,
 }
 
 /// All agents of a run.
@@ -106,7 +107,7 @@ impl Agent {
             range: Cell::new(None),
             has_new_stores: Cell::new(false),
             killed_after: Cell::new(None),
-            routine: routine::State::default(),
+            routine: routine_state::State::default(),
         }
     }
 
@@ -282,7 +283,7 @@ impl Agents {
         tokio::task::spawn_local(async move {
             let schedule = Schedule {
                 every: scene.plan.backup_every,
-                full_every: if scene.plan.has_routine { routine::WEEK } else { FULL_EVERY },
+                full_every: if scene.plan.has_routine { routine_state::WEEK } else { FULL_EVERY },
                 bytes_per_s: scene.plan.backup_rate,
             };
             let take_turn = async || match agents.are_stopped.get() {

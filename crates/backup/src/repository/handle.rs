@@ -4,10 +4,9 @@
 use super::blob_table::Table;
 use super::chain::{self, BackupId, CHAIN, Chain, Link, State, Step, Successor, Summary};
 use super::error::{Damage, Problem, RepositoryError, Result, judged};
-use super::kept_listing::KeptListing;
 use super::keys::{Keys, PublicKey, from_hex};
+use super::known::{KeptListing, Locks};
 use super::limits::{Fullness, Limits, PACK_BYTES_DEFAULT, PACK_BYTES_MAX, Space};
-use super::locks::Locks;
 use super::manifest::{self, MANIFESTS, Manifest};
 use super::pack::{self, Indexes, PACKS, Pack, PackId, RECORD_BYTES};
 use super::signed;

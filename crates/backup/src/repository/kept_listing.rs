@@ -6,6 +6,7 @@
 use super::chain::Chain;
 use super::error::Result;
 use super::handle::{Repository, held};
+use super::known::KeptListing;
 use super::pack::{self, PackId};
 use super::target::{Listing, REQUESTS_MAX, gather};
 use plinth_protocol::object::lock::DAY_MS;
@@ -13,16 +14,6 @@ use std::sync::Arc;
 
 /// How long a listing is used at most.
 const LISTING_MS_MAX: u64 = DAY_MS;
-
-/// The packs as of one link.
-pub(super) struct KeptListing {
-    /// The hash of that link.
-    head: [u8; 32],
-    listed_ms: u64,
-    listing: Arc<Listing>,
-    /// The packs that this process has written since, and has not looked up yet.
-    written: Vec<PackId>,
-}
 
 impl Repository {
     /// Has the next backup list all packs.

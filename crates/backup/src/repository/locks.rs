@@ -7,20 +7,10 @@ use super::error::Result;
 use super::handle::{Repository, held};
 use super::target::{REQUESTS_MAX, Stored, gather};
 use plinth_protocol::object::lock::DAY_MS;
-use std::collections::HashMap;
 use std::sync::Arc;
 
 /// Locks that are renewed at a time. The rest of the target's capacity is left to backups.
 const RENEWALS_AT_ONCE: usize = 4;
-
-/// What this process knows of locks.
-#[derive(Default)]
-pub(super) struct Locks {
-    /// Until when each file is locked at least.
-    until_ms: HashMap<Stored, u64>,
-    /// The files of the last backup, which the next one probably needs too.
-    needed: Arc<Vec<Stored>>,
-}
 
 impl Repository {
     /// Returns until when what is written now is to be locked.

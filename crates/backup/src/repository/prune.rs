@@ -10,8 +10,8 @@ use super::error::{Damage, RepositoryError, Result};
 use super::handle::{Repository, TRIES_MAX, contended};
 use super::limits::PACK_BYTES_DEFAULT;
 use super::manifest::{self, MANIFESTS, MANIFESTS_AT_ONCE};
-use super::pack::{self, PACKS, Pack, PackId};
-use super::prune_link::PruneLink;
+use super::pack::{self, PACKS, Pack};
+use super::prune_link::{Packs, PruneLink, without};
 use super::retention::Keep;
 use super::target::{DRAFTS, REQUESTS_MAX, Removal, Stored, gather};
 use crate::contents::KekName;
@@ -31,8 +31,6 @@ const ROUNDS_MAX: usize = 16 * TRIES_MAX;
 const STEP_BYTES_MAX: u64 = 64 << 30;
 /// A step takes at most one part in so many of the free space, and leaves the rest to manifests and backups.
 const STEP_ROOM_PARTS: u64 = 2;
-
-pub(super) type Packs = BTreeMap<PackId, Arc<Pack>>;
 
 /// What a prune has done, or would do.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -269,11 +267,6 @@ impl Repository {
         }
         Ok((freed_bytes, locked_bytes))
     }
-}
-
-/// Returns a state in which no writer uses these packs.
-pub(super) fn without(state: &State, packs: &Packs) -> State {
-    State { condemned: state.condemned.iter().chain(packs.keys()).copied().collect(), ..state.clone() }
 }
 
 fn live_bytes(pack: &Pack, live: &Selection) -> Result<u64> {

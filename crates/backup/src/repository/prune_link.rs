@@ -11,11 +11,11 @@ use super::keks::CONDEMNED_KEKS_MAX;
 use super::limits::Limits;
 use super::manifest::{MANIFESTS, MANIFESTS_AT_ONCE, Manifest};
 use super::pack::{self, Pack, PackId};
-use super::prune::{Packs, without};
 use super::retention::Keep;
 use crate::contents::KekName;
 use plinth_protocol::wire::Wire;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How many links of backups one draft may follow. Other prunes leave its manifests alone until the chain has come that far.
@@ -25,6 +25,13 @@ const LINKS_AHEAD_MAX: u64 = 1_000;
 const CONDEMNED_ID_BYTES: u64 = size_of::<PackId>() as u64 + 1;
 /// A link has room for one part in so many beyond a full list of backups, so a prune can always condemn some packs.
 const LIST_SLACK_PARTS: u64 = 128;
+
+pub(super) type Packs = BTreeMap<PackId, Arc<Pack>>;
+
+/// Returns a state in which no writer uses these packs.
+pub(super) fn without(state: &State, packs: &Packs) -> State {
+    State { condemned: state.condemned.iter().chain(packs.keys()).copied().collect(), ..state.clone() }
+}
 
 /// A link that is being drafted.
 pub(super) struct PruneLink<'a> {

@@ -5,7 +5,6 @@ use super::deletion::{History, before_deletion};
 use super::places::Needed;
 use super::plan::{in_source_stamps, is_gone, needed_keys, request_id};
 use super::request::{RestoreRequest, Scope, When};
-use super::several::{PartError, in_repository};
 use super::target_cluster::restores;
 use crate::coverage::{Window, latest_ms, shards_at, windows, windows_of};
 use crate::replay::{Replayed, Scratch};
@@ -17,6 +16,25 @@ use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::{ClusterId, FailureKind, HybridTime};
 use plinth_remote::date_text;
 use std::collections::BTreeSet;
+
+/// Why a restore from several repositories has failed.
+#[derive(Debug)]
+pub struct PartError {
+    /// The position of the repository, if the failure concerns one.
+    pub repository: Option<usize>,
+    /// The failure.
+    pub error: RestoreError,
+}
+
+impl From<RestoreError> for PartError {
+    fn from(error: RestoreError) -> PartError {
+        PartError { repository: None, error }
+    }
+}
+
+pub(super) fn in_repository(position: usize) -> impl Fn(RestoreError) -> PartError {
+    move |error| PartError { repository: Some(position), error }
+}
 
 type Result<T> = std::result::Result<T, PartError>;
 

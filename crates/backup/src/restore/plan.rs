@@ -267,6 +267,15 @@ fn first_forecast(chosen: &Chosen, record: &RestoreRow, resumes: bool) -> Foreca
     Forecast { resumes, shards, joint, ..Forecast::default() }
 }
 
+/// Returns the time of an unfinished restore if the request, which has this id, means to resume it. Otherwise it is the asked one.
+fn resumed_time(unfinished: Option<&RestoreRow>, asked: When, id: u128) -> When {
+    match (unfinished, asked) {
+        (Some(row), When::Unsaid) => When::At(row.at),
+        (Some(row), When::Latest | When::BeforeDeletes) if row.id == id => When::At(row.at),
+        _ => asked,
+    }
+}
+
 pub(super) async fn plan(
     repository: &Repository,
     target: &Client,
@@ -290,11 +299,7 @@ pub(super) async fn plan(
     };
     let mut known = restores(target).await?;
     let mut unfinished = find_unfinished(&known);
-    match (&unfinished, asked) {
-        (Some(row), When::Unsaid) => request.when = When::At(row.at),
-        (Some(row), When::Latest | When::BeforeDeletes) if row.id == id => request.when = When::At(row.at),
-        _ => {}
-    }
+    request.when = resumed_time(unfinished.as_ref(), asked, id);
     let only_finishes = only_finishes(unfinished.as_ref(), &request);
     let chosen = replay(repository, &backups, scratch, &request, !only_finishes).await;
     let chosen = chosen.map_err(|error| with_other_agents(error, &backups))?;

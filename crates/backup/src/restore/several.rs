@@ -2,7 +2,7 @@
 //!
 //! It runs the same parts as the agents would, one after the other. It checks every repository before it writes from any.
 
-use super::agreement::{Agreement, Members};
+use super::agreement::{Agreement, Members, PartError, in_repository};
 use super::left_out::{Deletions, deleted_before};
 use super::places::MissingKeys;
 use super::prepared::Restore;
@@ -14,25 +14,6 @@ use plinth_client::Client;
 use plinth_protocol::FailureKind;
 use plinth_protocol::backup::span::ShardSpan;
 use std::sync::Arc;
-
-/// Why a restore from several repositories has failed.
-#[derive(Debug)]
-pub struct PartError {
-    /// The position of the repository, if the failure concerns one.
-    pub repository: Option<usize>,
-    /// The failure.
-    pub error: RestoreError,
-}
-
-impl From<RestoreError> for PartError {
-    fn from(error: RestoreError) -> PartError {
-        PartError { repository: None, error }
-    }
-}
-
-pub(super) fn in_repository(position: usize) -> impl Fn(RestoreError) -> PartError {
-    move |error| PartError { repository: Some(position), error }
-}
 
 /// What one repository contributes.
 pub struct Part {

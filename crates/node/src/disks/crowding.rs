@@ -3,13 +3,13 @@
 //! A disk makes its segments only when it needs them. Its engine would learn of a full file system from the first one that fails,
 //! and until then the cluster would count on the disk for writes.
 
-use super::{blocking, lock};
+use plinth_local::files;
 use plinth_protocol::DiskId;
 use plinth_storage::StorageNode;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::sync::Mutex;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Pause between two looks at the file systems.
@@ -31,10 +31,9 @@ fn write_stop_bytes(folder: &Path) -> io::Result<Option<u64>> {
         return Ok(None);
     }
     let mut sizes = Vec::new();
-    for entry in std::fs::read_dir(folder)? {
-        let entry = entry?;
-        if entry.path().extension().is_some_and(|extension| extension == "seg") {
-            sizes.push(entry.metadata()?.len());
+    for file in files::list(folder)? {
+        if file.extension().is_some_and(|extension| extension == "seg") {
+            sizes.push(file.metadata()?.len());
         }
     }
     let segment_bytes = sizes.iter().copied().max().unwrap_or(0).max(1);
@@ -44,9 +43,13 @@ fn write_stop_bytes(folder: &Path) -> io::Result<Option<u64>> {
 }
 
 impl Crowding {
+    fn stops(&self) -> MutexGuard<'_, BTreeMap<DiskId, u64>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Returns a disk's write stop, lowered to what its file system has room for.
     pub(crate) fn limit(&self, disk: DiskId, planned_bytes: u64) -> u64 {
-        lock(&self.0).get(&disk).map_or(planned_bytes, |bytes| planned_bytes.min(*bytes))
+        self.stops().get(&disk).map_or(planned_bytes, |bytes| planned_bytes.min(*bytes))
     }
 
     /// Looks at the file systems of the open disks. Never returns.
@@ -55,9 +58,10 @@ impl Crowding {
             let stalled = storage.stalled_disks();
             for open in storage.metrics().into_iter().filter(|open| stalled.iter().all(|(disk, _)| *disk != open.disk))
             {
-                match blocking(move || write_stop_bytes(&open.path)).await {
-                    Ok(Some(bytes)) => drop(lock(&self.0).insert(open.disk, bytes)),
-                    Ok(None) => drop(lock(&self.0).remove(&open.disk)),
+                let looked = tokio::task::spawn_blocking(move || write_stop_bytes(&open.path)).await;
+                match looked.map_err(io::Error::other).flatten() {
+                    Ok(Some(bytes)) => drop(self.stops().insert(open.disk, bytes)),
+                    Ok(None) => drop(self.stops().remove(&open.disk)),
                     Err(error) => {
                         tracing::debug!(disk = %open.disk, %error, "the room of a disk's file system is not known")
                     }

@@ -1,5 +1,6 @@
 //! The routine of a backup agent over weeks of short days, with the real [`Routine`], and the times that its retention promises.
 
+use super::routine_state::WEEK;
 use super::upkeep::damage_file;
 use super::{Agent, Agents, Coverage};
 use crate::dice::Dice;
@@ -8,10 +9,9 @@ use crate::plan::ROUTINE_DAY;
 use crate::scene::Scene;
 use plinth_backup::pull::{report_prune, report_quarantine};
 use plinth_backup::repository::{Keep, RepositoryError};
-use plinth_backup::routine::{Ending, Records, Routine, Step, Work};
+use plinth_backup::routine::{Ending, Routine, Step, Work};
 use plinth_node::certificates::membership::grant_id;
 use plinth_protocol::Role;
-use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -28,30 +28,10 @@ const KEEP: Keep = Keep {
     purges: false,
     day_ms: DAY_MS,
 };
-/// How often the routine verifies, and how often a backup is a full one.
-pub(super) const WEEK: Duration = ROUTINE_DAY.saturating_mul(7);
 /// The names of an agent's two repositories.
 const NAMES: [&str; 2] = ["first", "copy"];
 /// Pause between two looks at routines that are finishing.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-
-/// What an agent's routine keeps between its steps.
-#[derive(Default)]
-pub(super) struct State {
-    /// The routine of the agent's present process.
-    running: RefCell<Option<Rc<Routine>>>,
-    records: RefCell<Records>,
-    /// Ends that process.
-    kill: tokio::sync::Notify,
-    /// The packs that its first repository had before the last copy that has succeeded.
-    copied_packs: RefCell<Vec<String>>,
-    /// Whether a repository is short of room, and whether one has a rotten pack.
-    pub(super) is_cramped: Cell<bool>,
-    has_rot: Cell<bool>,
-    /// The times, in milliseconds, at which a verification has found its first repository damaged.
-    found_damaged_ms: RefCell<Vec<u64>>,
-    is_at_work: Cell<bool>,
-}
 
 impl Agent {
     /// Tells the routine how a backup has ended.

@@ -75,18 +75,7 @@ pub(super) fn report(
         shards: restore.forecast.shards.as_ref().map(ToString::to_string),
         ..Default::default()
     };
-    match (progress, over) {
-        (Some(Progress { written, removed, .. }), _) => {
-            (answer.written, answer.removed) = (Some(written.get()), Some(removed.get()));
-            let (written, removed) = (count_text(written.get(), "version"), count_text(removed.get(), "newer object"));
-            text += &format!("{written} written, {removed} deleted or marked.\n");
-        }
-        (None, Some(name)) => {
-            text += &format!("It overwrites existing data, and needs --confirm {name}. ");
-            text += "Objects that were added since are deleted or marked, unless --keep-new is given.\n";
-        }
-        (None, None) => {}
-    }
+    report_changes(over.as_deref(), progress, &mut answer, &mut text);
     answer.notes.extend(progress.and_then(|progress| progress.unrecorded.get()).map(|why| {
         format!("the repository has not recorded that {target} replaces {source}, and still takes its backups: {why}")
     }));
@@ -102,6 +91,22 @@ pub(super) fn report(
         (_, None) => Exit::Problem,
     };
     Report { exit, ..Report::done(answer, text) }
+}
+
+/// Adds what has been written and deleted, or for a dry run, what it would overwrite.
+fn report_changes(over: Option<&str>, progress: Option<&Progress>, answer: &mut answers::Restore, text: &mut String) {
+    match (progress, over) {
+        (Some(Progress { written, removed, .. }), _) => {
+            (answer.written, answer.removed) = (Some(written.get()), Some(removed.get()));
+            let (written, removed) = (count_text(written.get(), "version"), count_text(removed.get(), "newer object"));
+            *text += &format!("{written} written, {removed} deleted or marked.\n");
+        }
+        (None, Some(name)) => {
+            *text += &format!("It overwrites existing data, and needs --confirm {name}. ");
+            *text += "Objects that were added since are deleted or marked, unless --keep-new is given.\n";
+        }
+        (None, None) => {}
+    }
 }
 
 /// Adds the Iceberg tables that the restore touches; returns how many it may leave unreadable.
