@@ -21,7 +21,6 @@ mod keks;
 mod kept_listing;
 mod key_set;
 mod keys;
-mod known;
 mod limits;
 mod locks;
 mod manifest;

@@ -5,7 +5,6 @@ use super::blob_table::Table;
 use super::chain::{self, BackupId, CHAIN, Chain, Link, State, Step, Successor, Summary};
 use super::error::{Damage, Problem, RepositoryError, Result, judged};
 use super::keys::{Keys, PublicKey, from_hex};
-use super::known::{KeptListing, Locks};
 use super::limits::{Fullness, Limits, PACK_BYTES_DEFAULT, PACK_BYTES_MAX, Space};
 use super::manifest::{self, MANIFESTS, Manifest};
 use super::pack::{self, Indexes, PACKS, Pack, PackId, RECORD_BYTES};
@@ -85,6 +84,25 @@ impl Loaded {
 pub(super) struct Rotten {
     pub quarantined: Vec<PackId>,
     pub verdicts: HashMap<String, bool>,
+}
+
+/// The packs as of one link.
+pub(super) struct KeptListing {
+    /// The hash of that link.
+    pub head: [u8; 32],
+    pub listed_ms: u64,
+    pub listing: Arc<Listing>,
+    /// The packs that this process has written since, and has not looked up yet.
+    pub written: Vec<PackId>,
+}
+
+/// What this process knows of locks.
+#[derive(Default)]
+pub(super) struct Locks {
+    /// Until when each file is locked at least.
+    pub until_ms: HashMap<Stored, u64>,
+    /// The files of the last backup, which the next one probably needs too.
+    pub needed: Arc<Vec<Stored>>,
 }
 
 pub(super) struct Shared {

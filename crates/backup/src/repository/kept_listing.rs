@@ -5,8 +5,7 @@
 
 use super::chain::Chain;
 use super::error::Result;
-use super::handle::{Repository, held};
-use super::known::KeptListing;
+use super::handle::{KeptListing, Repository, held};
 use super::pack::{self, PackId};
 use super::target::{Listing, REQUESTS_MAX, gather};
 use plinth_protocol::object::lock::DAY_MS;
