@@ -193,9 +193,11 @@ class Year:
         self.check()
 
     def restart_in_turn(self, *options):
+        # A write leaves out a node that stalls for half a second, and a restart is refused until repair has made up for that.
+        until(lambda: "R301" not in codes(self.long), "nothing is left to repair", 120)
         starts = [node.log.read_text().count('"node_started"') for node in self.cluster.nodes]
         code, answer = attempt(self.long, "upgrade", "start", "--settle", "0s", *options)
-        assert code == 0, answer
+        assert code == 0, str(answer)
         assert [node.log.read_text().count('"node_started"') - 1 for node in self.cluster.nodes] == starts
         self.check()
 
