@@ -129,6 +129,20 @@ def plinth(request):
     return str(pathlib.Path(program).resolve())
 
 
+@pytest.fixture
+def new_cluster(request, plinth):
+    """Makes clusters that end with the test. Their folders are kept if it fails."""
+    clusters, failed_before = [], request.session.testsfailed
+
+    def make(program=plinth, **shape):
+        clusters.append(Cluster(program, **shape))
+        return clusters[-1]
+
+    yield make
+    for cluster in clusters:
+        cluster.close(failed=request.session.testsfailed > failed_before)
+
+
 class Report:
     """Prints a line for each test as it ends, and counts. A run in which nothing passed is a failure."""
 

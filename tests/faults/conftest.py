@@ -1,26 +1,10 @@
-"""Clusters for one test, whose folders are kept when it fails."""
+"""Pairs of sites for one test."""
 
 import functools
 
 import pytest
 
 pytest.register_assert_rewrite("faults")
-
-from cluster import Cluster  # noqa: E402
-
-
-@pytest.fixture
-def new_cluster(request, plinth):
-    """Makes clusters that end with the test."""
-    clusters, failed_before = [], request.session.testsfailed
-
-    def make(program=plinth, **shape):
-        clusters.append(Cluster(program, **shape))
-        return clusters[-1]
-
-    yield make
-    for cluster in clusters:
-        cluster.close(failed=request.session.testsfailed > failed_before)
 
 
 @pytest.fixture
