@@ -10,9 +10,9 @@ import subprocess
 import pytest
 
 import wire
-from backups import Domain
+from backups import Domain, restore_from
 from cluster import answer_of
-from polling import until
+from polling import let_pass, until
 
 
 def set_rule(s3, name):
@@ -61,6 +61,62 @@ class TestRoutine:
         assert domain.run("create", wanted=6)["code"] == "E2067"
         domain.create("--not-replaced")
         assert domain.run("list")["successor"] is None
+
+    def test_a_repair_from_a_copy_that_a_rehearsal_has_marked_stops_no_backup(self, started, tmp_path):
+        cluster = started()
+        domain = Domain(cluster, tmp_path)
+        domain.run("init", "--repository", "far", "--folder", tmp_path / "far")
+        fill(cluster)
+        domain.create()
+        domain.run("copy", "--to", "far")
+        domain.restore(started(), "cluster", "--replace-source", "--repository", "far")
+        domain.create()
+        domain.run("copy", "--all", "--repository", "far", "--to", "local")
+        domain.create()
+        domain.create("--not-replaced")
+        assert domain.run("list", "--repository", "far")["successor"] is None
+
+    def test_a_drill_of_another_clusters_backups_does_not_count(self, started, tmp_path):
+        saved, other = started(), started()
+        domain = Domain(saved, tmp_path)
+        fill(saved)
+        domain.create()
+        grant = other.command("backup", "grant", "vault", "--out", tmp_path / "other")["profile"]
+        domain.settings.write_text(domain.settings.read_text().replace(domain.source, grant))
+        assert not domain.run("drill")["reported"]
+
+    def test_a_backup_that_skips_the_changes_needs_no_room_for_deleted_data(self, started, tmp_path):
+        cluster = started()
+        domain = Domain(cluster, tmp_path)
+        s3 = fill(cluster)
+        domain.create()
+        s3.put("photos", "0", os.urandom(3_000_000))
+        for key in "01234":
+            s3.delete("photos", key)
+        assert domain.create("--skip-changes")["written_bytes"] < 100_000
+        assert domain.run("prune", "--keep-last", 1, "--confirm", "local")["freed_bytes"] > 1_500_000
+        s3.put("photos", "later", b"in an incremental backup")
+        assert not domain.create()["full"]
+        domain.restore(cluster, "bucket", "photos", "--as", "again")
+        assert {key: s3.get("again", key) for key in s3.keys("again")} == {key: s3.get("photos", key) for key in s3.keys("photos")}
+
+    def test_data_that_is_lost_without_parity_stops_no_backup_and_is_not_claimed(self, started, tmp_path):
+        cluster = started()
+        domain = with_routine(Domain(cluster, tmp_path))
+        s3 = fill(cluster)
+        domain.create()
+        s3.put("photos", "lost", os.urandom(12 << 20))
+        cluster.stop_all()
+        for file in cluster.disk_folders()[0].glob("*.seg"):
+            with file.open("r+b") as segment:
+                segment.seek((10 << 20) + 300_000)
+                if any(segment.read(4096)):
+                    segment.write(bytes(4096))
+        cluster.start(cluster.nodes)
+        assert domain.run("create", wanted=9)["lost_stripes"] == 1
+        assert cluster.command("status")["backup_coverage"]["lacks_lost_data"]
+        domain.run("copy", "--to", "far")
+        assert not domain.run("copies", wanted=8)["met"]
 
     def test_a_cluster_is_restored_from_a_repository_that_takes_no_writes(self, started, tmp_path):
         old = started()
@@ -201,6 +257,22 @@ class TestSchedule:
         new = started()
         assert restore(agents[:2], "--accept-missing", wanted=9)["joint"]["ended"]
         assert client(new).keys("photos") == sorted(key for key in objects if key < "6")
+
+    def test_the_last_time_of_an_agent_that_has_stopped_is_not_pruned(self, started, tmp_path):
+        cluster = started()
+        fill(cluster)
+        second = cluster.command("shard", "split", "--bucket", "photos", "--key", "4", "--wait")["new_group"]
+        ranges = {"a": f"..g{second}", "b": f"g{second}.."}
+        running, stopped = (with_routine(Domain(cluster, tmp_path / name, name=name, grant=["--shards", it])) for name, it in ranges.items())
+        for agent in (running, stopped, running):
+            agent.create()
+        common = cluster.command("status")["backup_coverage"]["restorable_to"]
+        with scheduled([running]):
+            let_pass(4, "the schedule makes a full backup")
+            later = running.run("show")["id"]
+            until(lambda: later not in str(running.run("list")), "a later backup is pruned", 90)
+        assert common and cluster.command("status")["backup_coverage"]["restorable_to"] == common
+        assert restore_from([running, stopped], cluster, "bucket", "photos", "--as", "again")["versions"] == 8
 
     def test_a_copy_that_fails_is_in_the_status_until_it_succeeds_and_stops_no_backup(self, started, tmp_path):
         cluster = started()

@@ -1,6 +1,8 @@
 """Restores say what they leave out, undo no newer decision, and take the settings of several agents for any scope."""
 
+import contextlib
 import os
+import signal
 import subprocess
 
 import pytest
@@ -37,6 +39,21 @@ def interrupt(domain, cluster, is_begun, *words):
         until(is_begun, "the restore has begun", 60)
         with pytest.raises(subprocess.TimeoutExpired):
             slow.wait(timeout=2)
+    finally:
+        slow.kill()
+        slow.communicate()
+
+
+@contextlib.contextmanager
+def checking(agents, cluster, *words):
+    """Holds a restore while it checks the backup, before it has written anything."""
+    others = [word for agent in agents[1:] for word in ("--settings", agent.settings)]
+    slow = agents[0].start(*others, "restore", *words, "--rate", "100KiB", *agents[0].to(cluster))
+    try:
+        assert any(line.startswith("checking the backup") for line in slow.stderr)
+        slow.send_signal(signal.SIGSTOP)
+        assert "B805" not in reasons(cluster)
+        yield slow
     finally:
         slow.kill()
         slow.communicate()
@@ -110,6 +127,81 @@ class TestOneAgent:
         assert s3.get_bucket_tagging(Bucket="photos")["TagSet"][0]["Value"] == "meanwhile"
         assert not has_no_rules(s3) and len(bodies(s3)) == 2
 
+    def test_a_user_who_was_disabled_since_stays_disabled(self, started, tmp_path):
+        cluster = started()
+        domain = Domain(cluster, tmp_path)
+        cluster.command("account", "create", "sales")
+        cluster.command("user", "create", "lan", "--account", "sales")
+        domain.create()
+        cluster.command("user", "disable", "lan", "--account", "sales")
+        before = cluster.command("user", "list", "--account", "sales")
+        done = domain.restore(cluster, "account", "sales", "--at", "now", "--confirm", "sales")
+        assert cluster.command("user", "list", "--account", "sales") == before
+        assert "1 users stay disabled until plinth user enable: lan" in done["notes"]
+
+    def test_a_drill_that_meets_a_rotten_pack_ends_the_claim_and_a_copy_repairs_all_backups(self, started, tmp_path):
+        cluster = started()
+        domain = Domain(cluster, tmp_path)
+        domain.run("init", "--repository", "far", "--folder", tmp_path / "far")
+        s3 = fill(cluster)
+        domain.create()
+        domain.run("copy", "--to", "far")
+        pack = max((domain.repository / "packs").iterdir(), key=lambda file: file.stat().st_size)
+        s3.put("photos", "later", b"after the copy")
+        domain.create()
+        data = bytearray(pack.read_bytes())
+        data[len(data) // 2] ^= 1
+        pack.write_bytes(data)
+        domain.run("drill", wanted=8)
+        assert cluster.command("status")["backup_coverage"]["restorable_to"] is None
+        assert len(domain.run("copy", "--all", "--repository", "far", "--to", "local")["repaired"]) == 1
+        assert domain.run("verify")["ok"]
+        domain.restore(cluster, "bucket", "photos", "--as", "again")
+        assert all(s3.get("again", key) == s3.get("photos", key) for key in s3.keys("photos"))
+
+    def test_an_object_whose_public_access_was_withdrawn_stays_private(self, started, tmp_path):
+        cluster = started()
+        domain = Domain(cluster, tmp_path)
+        s3 = combined.connect(cluster)
+        s3.create_bucket(Bucket="photos", ObjectOwnership="ObjectWriter")
+        s3.delete_public_access_block(Bucket="photos")
+        for key in ("closed", "deleted"):
+            s3.put_object(Bucket="photos", Key=key, Body=b"public", ACL="public-read")
+        domain.create()
+        s3.put_object_acl(Bucket="photos", Key="closed", ACL="private")
+        s3.delete_object(Bucket="photos", Key="deleted")
+        done = domain.restore(cluster, "bucket", "photos", "--at", "now", "--confirm", "photos")
+        assert ["AllUsers" in str(s3.get_object_acl(Bucket="photos", Key=key)) for key in ("closed", "deleted")] == [False, True]
+        assert "ACL stays on 1 object" in str(done["notes"])
+
+    def test_the_limit_on_buckets_refuses_a_restore_and_its_dry_run_before_anything_is_written(self, started, tmp_path):
+        cluster = started()
+        domain = Domain(cluster, tmp_path)
+        fill(cluster)
+        domain.create()
+        cluster.command("quota", "set", "--account", "root", "--buckets", 1)
+        words = ["bucket", "photos", "--as", "again"]
+        refusals = {domain.restore(cluster, *words, *options, wanted=6)["message"] for options in (["--dry-run"], [])}
+        assert len(refusals) == 1 and "B805" not in reasons(cluster)
+        cluster.command(*refusals.pop().split("plinth ")[1].split())
+        domain.restore(cluster, *words)
+
+    def test_a_target_that_is_too_small_is_refused_before_anything_is_written(self, started, tmp_path, monkeypatch):
+        old = started()
+        domain = Domain(old, tmp_path)
+        s3 = fill(old)
+        for key in "abcdefghijklmnopqrst":
+            s3.put("photos", key, os.urandom(16 << 20))
+        domain.create()
+        monkeypatch.setenv("PLINTH__STORAGE__CAPACITY_BYTES", str(320 << 20))
+        new = started()
+        until(lambda: new.command("status")["usable_bytes"], "the disk has reported its size")
+        words = ["cluster", "--beside", "--no-read-first"]
+        refusal = domain.restore(new, *words, wanted=6)["message"]
+        assert "add disks" in refusal and domain.restore(new, *words, "--dry-run", wanted=6)["refusal"] == refusal
+        assert not new.command("bucket", "list")["items"]
+        domain.restore(new, "prefix", "photos/a", "--no-read-first")
+
     def test_an_abandoned_restore_names_the_bucket_that_has_lost_its_lifecycle_rules(self, started, tmp_path):
         cluster = started()
         domain = Domain(cluster, tmp_path)
@@ -144,6 +236,45 @@ class TestOneAgent:
         domain.run("verify", wanted=8)
         assert cluster.command("status")["backup_coverage"]["restorable_to"] is None
         assert "B802" in reasons(cluster)
+
+
+@pytest.mark.seconds(40)
+@pytest.mark.parametrize("count", [1, 2], ids=["one agent, resumed", "two agents"])
+def test_what_is_changed_while_a_restore_checks_the_backup_stays(started, tmp_path, count):
+    cluster = started()
+    cluster.command("account", "create", "sales")
+    own, revoked = (cluster.command("key", "create", "--account", "sales") for _ in range(2))
+    s3 = combined.connect(cluster, key=(own["access_key"], own["secret_key"]))
+    s3.create_bucket(Bucket="photos")
+    set_rule(client(cluster, own), "older")
+    second = cluster.command("shard", "split", "--bucket", "photos", "--key", "m", "--wait")["new_group"]
+    ranges = {"a": f"..g{second}", "b": f"g{second}.."} if count == 2 else {"a": "all"}
+    agents = [Domain(cluster, tmp_path / name, name=name, grant=["--shards", shards]) for name, shards in ranges.items()]
+    back_up(agents)
+    for key in KEYS:
+        s3.put_object(Bucket="photos", Key=key, Body=os.urandom(70_000))
+    back_up(agents)
+    s3.delete_objects(Bucket="photos", Delete={"Objects": [{"Key": key} for key in KEYS]})
+    words = ["account", "sales", "--at", "now", "--confirm", "sales"]
+    written = ["a/00", "a/new", "m/00", "m/new"]
+    with checking(agents, cluster, *words) as slow:
+        for key in written:
+            s3.put_object(Bucket="photos", Key=key, Body=b"meanwhile")
+        cluster.command("key", "revoke", revoked["access_key"])
+        s3.put_bucket_tagging(Bucket="photos", Tagging={"TagSet": [{"Key": "set", "Value": "meanwhile"}]})
+        set_rule(client(cluster, own), "newer")
+        slow.send_signal(signal.SIGCONT)
+        if count == 2:
+            assert slow.wait(timeout=120) == 0
+        else:
+            until(lambda: s3.list_objects_v2(Bucket="photos")["KeyCount"] > len(written), "the restore writes objects", 120)
+    if count == 1:
+        assert restore_from(agents, cluster, *words)["resumed"]
+    assert [s3.get_object(Bucket="photos", Key=key)["Body"].read() for key in written] == [b"meanwhile"] * 4
+    assert s3.list_objects_v2(Bucket="photos")["KeyCount"] == len(KEYS) + 2
+    assert revoked["access_key"] not in str(cluster.command("key", "list", "--account", "sales"))
+    assert s3.get_bucket_tagging(Bucket="photos")["TagSet"][0]["Value"] == "meanwhile"
+    assert s3.get_bucket_lifecycle_configuration(Bucket="photos")["Rules"][0]["ID"] == "newer"
 
 
 @pytest.fixture

@@ -147,7 +147,8 @@ def test_an_incremental_backup_makes_the_same_requests_with_200_and_with_20000_p
         domain.settings.write_text(domain.settings.read_text().replace("offsite = false", "offsite = false\nlock_days = 1"))
         trace = tmp_path / f"{prefix}.json"
         log = tmp_path / f"{prefix}.log"
-        with running([cluster.plinth, "backup", "--settings", domain.settings, "schedule", "--every", "2s", "--no-drills"], log):
+        schedule = ["backup", "--settings", domain.settings, "schedule", "--every", "2s", "--no-drills"]
+        with running([cluster.plinth, "--output", "json", *schedule], log):
             # The first backup of a process reads every pack's index and lock.
             until(lambda: "latest_ms" in log.read_text(), "the first backup has ended", 900, every=0.2)
             with running([minio.programs / "mc", "admin", "trace", "--json", "own"], trace, env=minio.environment):

@@ -66,6 +66,8 @@ pub struct PullOptions {
     pub is_full: bool,
     /// Make a full backup even if the cluster does not know of the last one: an operator has found that one forged.
     pub is_anew: bool,
+    /// Make a full backup without extending the last one, which gives up the times between them. It needs no room for deleted data.
+    pub skips_changes: bool,
     /// Most bytes a second that are read from the cluster.
     pub bytes_per_s: Option<u64>,
     /// Whether the agent's keys are on an encrypted drive, for the cluster's compliance report.
@@ -183,6 +185,14 @@ pub async fn report_prune(client: &Client, repository: &Repository) -> Result<()
     send_report(client, RepositoryReport { periods, routine_failure: None, ..reported }).await
 }
 
+/// Returns the date at which the backups of the slowest other agent end, by what the agents have reported.
+pub async fn slowest_agent_ms(client: &Client) -> Result<Option<u64>, PullError> {
+    let rows = client.in_dates().grants(GROUP_SYSTEM, Instant::now() + rows::QUERY_TIME_MAX).await?.rows;
+    let others = rows.into_iter().filter(|row| row.grant.domain != client.config().node);
+    let ends = others.filter_map(|row| row.repository?.periods.iter().map(|period| period.latest).max());
+    Ok(ends.min().map(crate::coverage::last_whole_ms))
+}
+
 /// Tells the cluster that a verification has found backups of the agent's first repository damaged.
 pub async fn report_quarantine(client: &Client, repository: &Repository) -> Result<(), PullError> {
     let state = repository.state().await?;
@@ -290,6 +300,9 @@ impl Pull<'_> {
                 }
                 Start::Refuse(why) => return Err(PullError::Refused(why)),
                 Start::Anew(why) => (self.full(None).await?, Some(why)),
+                Start::Continue(_) if self.options.skips_changes => {
+                    (self.full(None).await?, Some("that was asked for".into()))
+                }
                 Start::Continue(kept) => self.go_on(Parent { manifest: last, kept: &kept }).await?,
             },
         };

@@ -6,6 +6,7 @@
 //! | `manifests/NUMBER-RANDOM` | one for each backup: its Merkle root, its contents, and which blobs are its own | `manifest` |
 //! | `packs/RANDOM` | sealed blobs with their index | `pack` |
 //! | `keks/SCOPE-VERSION-RANDOM` | one sealed KEK version each | `keks` |
+//! | `reserve/BYTES` | zeros, which a prune removes when the file system is full; only in a folder | `prune` |
 //!
 //! No file is ever changed. Every change of the repository is the creation of the chain's next link, which only one process
 //! can win. [`Repository::writer`] makes a backup, [`Repository::reader`] reads one. DESIGN.md has the arguments.

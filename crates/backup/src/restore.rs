@@ -5,6 +5,7 @@
 //!
 //! | module | subject |
 //! | --- | --- |
+//! | `start` | the target when the command began: later changes win over the backup |
 //! | `plan`, `deletion` | the time, the buckets, and the confirmations that the operator must give |
 //! | `choice` | the backup that is used for a time |
 //! | `joint` | the steps of one agent among several, each of which has a range of shards |
@@ -39,6 +40,7 @@ mod prepared;
 mod request;
 mod several;
 mod source;
+mod start;
 mod steps;
 mod tables;
 mod target_cluster;

@@ -104,6 +104,11 @@ impl Routine {
         self.records.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the period of its prunes, if it has a retention.
+    pub fn prune_every(&self) -> Option<Duration> {
+        self.steps.iter().find(|step| step.work == Work::Prune).map(|step| step.every)
+    }
+
     /// Names the steps whose last runs have failed. The cluster is not to learn more, such as where a repository is.
     pub fn failures(&self) -> String {
         let describe = |(name, record): (&String, &Record)| Some(format!("{name} ({})", record.failure.as_ref()?));

@@ -1,7 +1,7 @@
 //! The schedule of a backup agent: when it makes its next backup, and whether that is a full one.
 
 use crate::pull::PullOptions;
-use crate::repository::Repository;
+use crate::repository::{Fullness, Repository};
 use std::time::Duration;
 use tokio::time::MissedTickBehavior;
 
@@ -15,6 +15,9 @@ pub struct Schedule {
     pub every: Duration,
     /// How often it is a full one.
     pub full_every: Duration,
+    /// How often a retention prunes, if there is one. A prune frees no data since the last full backup, so a repository that
+    /// fills up gets a full one that often.
+    pub prune_every: Option<Duration>,
     /// Most bytes a second that are read from the cluster.
     pub bytes_per_s: Option<u64>,
 }
@@ -51,7 +54,9 @@ impl Schedule {
         let backups = repository.state().await.map(|state| state.backups).unwrap_or_default();
         let began_ms = backups.last().map(|newest| newest.calendar.date_ms(newest.earliest));
         let age_ms = began_ms.map_or(0, |began_ms| repository.now_ms().saturating_sub(began_ms));
-        let is_full = u128::from(age_ms) >= self.full_every.as_millis();
+        let is_filling = repository.fullness().is_some_and(|fullness| fullness.percent() >= Fullness::WARNING_PERCENT);
+        let full_every = self.prune_every.filter(|_| is_filling).map_or(self.full_every, |it| it.min(self.full_every));
+        let is_full = u128::from(age_ms) >= full_every.as_millis();
         PullOptions { is_full, bytes_per_s: self.bytes_per_s, keeps_listing: true, ..PullOptions::default() }
     }
 }

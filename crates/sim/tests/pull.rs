@@ -31,8 +31,14 @@ use tokio::time::{Instant, sleep};
 const META: NodeId = NodeId(1);
 /// The bucket that the two shards divide, between the keys `a` and `z`.
 const DIVIDED: BucketId = BucketId(1 << 63);
-const FULL: PullOptions =
-    PullOptions { is_full: true, is_anew: false, bytes_per_s: None, is_encrypted: None, keeps_listing: false };
+const FULL: PullOptions = PullOptions {
+    is_full: true,
+    is_anew: false,
+    skips_changes: false,
+    bytes_per_s: None,
+    is_encrypted: None,
+    keeps_listing: false,
+};
 
 type Objects = BTreeMap<String, Vec<u8>>;
 

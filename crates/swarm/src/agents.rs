@@ -284,6 +284,7 @@ impl Agents {
             let schedule = Schedule {
                 every: scene.plan.backup_every,
                 full_every: if scene.plan.has_routine { routine_state::WEEK } else { FULL_EVERY },
+                prune_every: scene.plan.has_routine.then_some(crate::plan::ROUTINE_DAY),
                 bytes_per_s: scene.plan.backup_rate,
             };
             let take_turn = async || match agents.are_stopped.get() {

@@ -37,7 +37,11 @@ pub enum RepositoryError {
     #[error("the KEK {0} was destroyed by plinth backup forget")]
     Forgotten(String),
     /// The cluster has been restored as another one, and is backed up no more.
-    #[error("this cluster was restored as {name} ({cluster}) at {}; it is no longer backed up", date_text(*time_ms))]
+    #[error(
+        "this cluster was restored as {name} ({cluster}) at {}; it is no longer backed up. If that was a rehearsal, run \
+         plinth backup create --not-replaced",
+        date_text(*time_ms)
+    )]
     Succeeded {
         /// The successor.
         cluster: ClusterId,

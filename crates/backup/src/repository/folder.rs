@@ -5,7 +5,7 @@
 #![allow(clippy::disallowed_methods)]
 
 use super::error::{Damage, RepositoryError, Result};
-use super::limits::Room;
+use super::limits::{Limit, Room};
 use super::target::{DRAFTS, KEKS, Removal, Stored, Target};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -41,6 +41,7 @@ impl Folder {
             let text = format!("{}: {error}", self.0.join(name).display());
             match error.kind() {
                 ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => RepositoryError::Denied(text),
+                ErrorKind::StorageFull => RepositoryError::Full(Limit::Space),
                 _ => RepositoryError::Unavailable(text),
             }
         })

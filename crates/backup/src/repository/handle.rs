@@ -17,7 +17,7 @@ use plinth_iam::recipient::RecipientKey;
 use plinth_iam::secret::{draw, sha256};
 use plinth_protocol::ClusterId;
 use plinth_sigv4::hex;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -117,6 +117,8 @@ pub(super) struct Shared {
     fullness: Mutex<Option<Fullness>>,
     /// Which backups need a pack in quarantine.
     pub rotten: Mutex<Rotten>,
+    /// The damaged packs that readers have met, by their names.
+    pub met: Mutex<BTreeMap<String, Problem>>,
 }
 
 /// A repository. Clones share what has been read. Any number of processes may use one at once.
@@ -166,6 +168,7 @@ impl Repository {
             locks: Mutex::default(),
             fullness: Mutex::default(),
             rotten: Mutex::default(),
+            met: Mutex::default(),
         }))
     }
 

@@ -13,6 +13,8 @@ pub const PACKS_MAX: u64 = 4_000_000;
 pub const MANIFEST_BYTES_MAX: u64 = 64 << 20;
 /// Largest list of backups in bytes. A link of the chain has at most 64 MiB, and holds the rest of the state too.
 const LIST_BYTES_MAX: u64 = 63 << 20;
+/// The bytes that the id of a condemned pack takes in a link.
+pub(super) const CONDEMNED_ID_BYTES: u64 = 17;
 /// The size at which a pack is closed by default, in bytes.
 pub const PACK_BYTES_DEFAULT: usize = 16 << 20;
 /// The largest size at which a pack can be closed, in bytes.
@@ -79,7 +81,10 @@ impl Limit {
                  full backup (plinth backup create --full) is not much smaller, divide the shards among more agents"
             }
             Limit::ListBytes(_) => "Keep fewer backups: plinth backup prune",
-            Limit::Space => "Free space with plinth backup prune, or enlarge the file system",
+            Limit::Space => {
+                "Free space with plinth backup prune. That frees nothing of the last full backup or of the changes since: if \
+                 those fill it, enlarge the file system, or see plinth explain E2068"
+            }
         }
     }
 }
@@ -90,7 +95,7 @@ impl fmt::Display for Limit {
             Limit::Packs(max) => write!(f, "it has reached its limit of {max} packs")?,
             Limit::ManifestBytes(max) => write!(f, "the manifest of this backup would have more than {max} bytes")?,
             Limit::ListBytes(max) => write!(f, "its list of backups has reached the limit of {max} bytes")?,
-            Limit::Space => write!(f, "its file system has only the space left that is kept for a prune")?,
+            Limit::Space => write!(f, "its file system has no space left for backups")?,
         }
         write!(f, ". Its backups can still be restored. {}", self.advice())
     }

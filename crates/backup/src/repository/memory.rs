@@ -128,7 +128,7 @@ impl Target for Memory {
     fn create<'a>(&'a self, name: &'a str, bytes: Bytes, lock_ms: Option<u64>) -> BoxFuture<'a, Result<bool>> {
         Box::pin(self.run(true, move |held| {
             if held.room().is_some_and(|room| room.free_bytes < bytes.len() as u64) {
-                return Err(RepositoryError::Unavailable("no space is left".into()));
+                return Err(RepositoryError::Full(super::limits::Limit::Space));
             }
             let is_free = held.versions.get(name).is_none_or(Vec::is_empty);
             if is_free {

@@ -6,7 +6,7 @@
 
 use super::blob_table::Selection;
 use super::chain::{self, BackupId, Chain, State, Summary};
-use super::error::{Damage, RepositoryError, Result};
+use super::error::{Damage, Problem, RepositoryError, Result};
 use super::handle::{Repository, TRIES_MAX, contended};
 use super::limits::PACK_BYTES_DEFAULT;
 use super::manifest::{self, MANIFESTS, MANIFESTS_AT_ONCE};
@@ -32,6 +32,10 @@ const STEP_BYTES_MAX: u64 = 64 << 30;
 /// A step takes at most one part in so many of the free space, and leaves the rest to manifests and backups.
 const STEP_ROOM_PARTS: u64 = 2;
 
+/// The folder of the file without content that holds room for a prune, and that file's least size.
+const RESERVE: &str = "reserve/";
+const RESERVE_BYTES_MIN: u64 = 32 << 10;
+
 /// What a prune has done, or would do.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Pruned {
@@ -47,6 +51,8 @@ pub struct Pruned {
     pub unpurged: usize,
     /// After a purge, the remaining files of KEK versions that no backup uses.
     pub unpurged_keks: usize,
+    /// The packs that it has found damaged when it was to rewrite them. They are in quarantine now.
+    pub damaged: Vec<Problem>,
 }
 
 impl Pruned {
@@ -70,6 +76,9 @@ impl Repository {
     ///
     /// It fails if the manifest of a kept backup is refused; if the options skip damage, that backup is dropped.
     pub async fn prune(&self, keep: &Keep, dry_run: bool) -> Result<Pruned> {
+        if !dry_run {
+            self.release_reserve().await?;
+        }
         for _ in 0..TRIES_MAX {
             let chain = self.chain().await?;
             match self.prune_from(&chain, keep, dry_run).await {
@@ -80,6 +89,30 @@ impl Repository {
             }
         }
         Err(contended())
+    }
+
+    /// Holds room for a prune's first link of about this size, because other files may fill the file system to the last byte.
+    pub(super) async fn hold_reserve(&self, link_bytes: u64) -> Result<()> {
+        let target = self.target();
+        let Some(room) = target.room().await? else { return Ok(()) };
+        let bytes = (2 * link_bytes).max(RESERVE_BYTES_MIN).next_power_of_two();
+        let held = target.list(RESERVE).await?;
+        if held.iter().all(|file| file.bytes < bytes) && room.bytes_for_backups() >= bytes {
+            target.create(&format!("{RESERVE}{bytes}"), vec![0; bytes as usize].into(), None).await?;
+            for file in &held {
+                target.remove(file).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn release_reserve(&self) -> Result<()> {
+        let target = self.target();
+        let Some(room) = target.room().await? else { return Ok(()) };
+        for file in target.list(RESERVE).await?.iter().filter(|file| room.free_bytes < file.bytes) {
+            target.remove(file).await?;
+        }
+        Ok(())
     }
 
     /// Counts the packs and KEK files that a purge has missed: other processes may have used or written them meanwhile, a manifest may have
@@ -137,6 +170,7 @@ impl Repository {
             let live = self.used(&state, &dropped).await?.kept;
             let step = self.next_step(&mut left, &live).await?;
             self.repack(&state, &step, &live).await?;
+            pruned.damaged.extend(self.quarantine_met().await?);
             self.let_go(&dropped, &step, keep, &mut pruned).await?;
         }
         Ok(pruned)
@@ -223,14 +257,16 @@ impl Repository {
     }
 
     async fn repack(&self, state: &State, wasteful: &Packs, live: &Selection) -> Result<()> {
-        if wasteful.is_empty() {
-            return Ok(());
-        }
         let writer = self.repacking_writer(&without(state, wasteful)).await?;
         for pack in wasteful.values() {
             let lacking = writer.keep_or_lack(live.slots(pack)?)?;
-            if !lacking.is_empty() {
-                self.move_blobs(pack, &lacking, &writer).await?;
+            if lacking.is_empty() {
+                continue;
+            }
+            match self.move_blobs(pack, &lacking, &writer).await {
+                // A rotten pack must not keep the others from being freed. Another prune may have taken a missing one.
+                Err(RepositoryError::Damaged(problem)) if problem.damage != Damage::Missing => {}
+                moved => moved?,
             }
         }
         writer.flush().await

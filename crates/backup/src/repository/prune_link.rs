@@ -8,7 +8,7 @@ use super::chain::{BackupId, Chain, State, Step, Summary};
 use super::error::{RepositoryError, Result};
 use super::handle::Repository;
 use super::keks::CONDEMNED_KEKS_MAX;
-use super::limits::Limits;
+use super::limits::{CONDEMNED_ID_BYTES, Limits};
 use super::manifest::{MANIFESTS, MANIFESTS_AT_ONCE, Manifest};
 use super::pack::{self, Pack, PackId};
 use super::retention::Keep;
@@ -21,8 +21,6 @@ use std::time::Duration;
 /// How many links of backups one draft may follow. Other prunes leave its manifests alone until the chain has come that far.
 const LINKS_AHEAD_MAX: u64 = 1_000;
 
-/// The bytes that a condemned pack takes in a link.
-const CONDEMNED_ID_BYTES: u64 = size_of::<PackId>() as u64 + 1;
 /// A link has room for one part in so many beyond a full list of backups, so a prune can always condemn some packs.
 const LIST_SLACK_PARTS: u64 = 128;
 

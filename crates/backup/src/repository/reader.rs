@@ -124,7 +124,7 @@ impl Repository {
             };
             let table = match table.await {
                 Err(error) if error.is_missing() && self.has_moved(&chain).await? => continue,
-                other => Mutex::new(Arc::new(other?)),
+                other => Mutex::new(Arc::new(self.noting_damage(other)?)),
             };
             let (repository, forgotten) = (self.clone(), chain.state.forgotten);
             return Ok(Reader { repository, id, forgotten, table, windows: Mutex::default() });
@@ -164,7 +164,7 @@ impl Reader {
                 }
                 self.read(&self.table(), key).await
             }
-            other => other,
+            other => self.repository.noting_damage(other),
         }
     }
 

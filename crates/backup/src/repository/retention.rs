@@ -1,7 +1,8 @@
 //! The rules that say which backups a prune keeps, and which ones are copied.
 //!
 //! Several agents restore a cluster only at a time that all of them have. They agree by the calendar: each keeps the backups
-//! that restore the start of a day, a week or a month in UTC, so no agent needs to ask another.
+//! that restore the start of a day, a week or a month in UTC, so no agent needs to ask another. Only when one has stopped do the
+//! others need to know, because its last times would leave their retention.
 
 use super::chain::{BackupId, Summary, calendar_of};
 use crate::coverage::last_whole_ms;
@@ -38,6 +39,9 @@ pub struct Keep {
     pub monthly: usize,
     /// For backups of ranges: those that restore the last multiple of this time, unless it is zero. Copies have it in common.
     pub step: Duration,
+    /// For backups of ranges: the date at which the backups of the slowest other agent end. Those that restore it are kept, and so
+    /// are those of the steps before it, which that agent has copied.
+    pub slowest_ms: Option<u64>,
     /// Packs that no backup has used yet are kept for so long: a writer may be at work, or resume.
     pub unfinished: Duration,
     /// Rewrites or removes every pack that has a blob which no kept backup uses, so that erased data leaves the repository.
@@ -57,6 +61,7 @@ impl Default for Keep {
             weekly: 0,
             monthly: 0,
             step: Duration::ZERO,
+            slowest_ms: None,
             unfinished,
             purges: false,
             day_ms: DAY_MS,
@@ -76,7 +81,12 @@ impl Keep {
         let mut seen: [BTreeSet<u64>; 3] = Default::default();
         let ranged = Ranged::of(backups);
         let step_ms = self.step.as_millis() as u64;
-        let mut common = ranged.at_starts(usize::from(step_ms > 0), |ms| ms - ms % step_ms);
+        let at_steps = |ranged: &Ranged| ranged.at_starts(usize::from(step_ms > 0), |ms| ms - ms % step_ms);
+        let mut common = at_steps(&ranged);
+        if let Some(end_ms) = self.slowest_ms {
+            common.extend(ranged.restoring(end_ms));
+            common.extend(at_steps(&ranged.until(end_ms)));
+        }
         common
             .extend(periods.iter().flat_map(|(_, count, period)| ranged.at_starts(*count, |ms| start_ms(*period, ms))));
         let mut reasons = Vec::new();
@@ -107,7 +117,14 @@ impl Keep {
     pub fn drops_common_times(&self, backups: &[Summary], now_ms: u64) -> bool {
         let judged = backups.iter().zip(self.reasons(backups, now_ms));
         let kept = Vec::from_iter(judged.filter_map(|(backup, reason)| reason.map(|_| backup.clone())));
-        let oldest_ms = |backups: &[Summary]| Ranged::of(backups).0.iter().map(|(.., dates)| *dates.start()).min();
+        let oldest_ms = |backups: &[Summary]| {
+            Ranged::of(backups)
+                .0
+                .iter()
+                .filter(|(_, shards, _)| shards.is_some())
+                .map(|(.., dates)| *dates.start())
+                .min()
+        };
         let has_midnight = !Ranged::of(&kept).at_starts(1, |ms| ms - ms % self.day_ms).is_empty();
         self.step.is_zero() && !has_midnight && oldest_ms(&kept) > oldest_ms(backups)
     }
@@ -130,14 +147,35 @@ fn month_start(day: u64) -> u64 {
     day.saturating_sub(of_month.saturating_sub(1))
 }
 
-/// The backups of ranges: each one's position among all backups, its shards, and the dates that it restores.
-struct Ranged(Vec<(usize, SpanName, RangeInclusive<u64>)>);
+/// Each backup's position, its shards if it has only a range, and the dates that it restores.
+///
+/// Only backups of ranges are chosen. The others count too, so that a range which the agent no longer has ages.
+struct Ranged(Vec<(usize, Option<SpanName>, RangeInclusive<u64>)>);
 
 impl Ranged {
     fn of(backups: &[Summary]) -> Ranged {
         let calendar = calendar_of(backups);
         let dates = |it: &Summary| calendar.date_ms(it.earliest)..=last_whole_ms(calendar.date(it.latest));
-        Ranged(backups.iter().enumerate().filter_map(|(at, it)| Some((at, it.shards?, dates(it)))).collect())
+        Ranged(backups.iter().enumerate().map(|(at, it)| (at, it.shards, dates(it))).collect())
+    }
+
+    /// Returns the same backups without their later dates.
+    fn until(&self, end_ms: u64) -> Ranged {
+        let earlier = self.0.iter().filter(|(.., dates)| *dates.start() <= end_ms);
+        Ranged(earlier.map(|(at, shards, dates)| (*at, *shards, *dates.start()..=end_ms.min(*dates.end()))).collect())
+    }
+
+    /// Returns the oldest backup of each range that restores a date.
+    fn restoring(&self, date_ms: u64) -> Vec<usize> {
+        let mut ranges = Vec::new();
+        let mut positions = Vec::new();
+        for (position, shards, _) in self.0.iter().filter(|(.., dates)| dates.contains(&date_ms)) {
+            if shards.is_some() && !ranges.contains(shards) {
+                ranges.push(*shards);
+                positions.push(*position);
+            }
+        }
+        positions
     }
 
     /// Returns the oldest backup of each range that restores the start of a period, for the last periods that have one.
@@ -151,14 +189,8 @@ impl Ranged {
             let earlier = self.0.iter().filter(|(.., dates)| *dates.start() < before_ms);
             let Some(last_ms) = earlier.map(|(.., dates)| (before_ms - 1).min(*dates.end())).max() else { break };
             before_ms = start_of(last_ms);
-            let mut ranges = Vec::new();
-            for (position, shards, _) in self.0.iter().filter(|(.., dates)| dates.contains(&before_ms)) {
-                if !ranges.contains(shards) {
-                    ranges.push(*shards);
-                    chosen.insert(*position);
-                }
-            }
-            left -= usize::from(!ranges.is_empty());
+            left -= usize::from(self.0.iter().any(|(.., dates)| dates.contains(&before_ms)));
+            chosen.extend(self.restoring(before_ms));
         }
         chosen
     }

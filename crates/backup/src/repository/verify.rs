@@ -1,7 +1,7 @@
 //! Verifying backups: every byte with the backup key, or the signatures with the public key alone.
 
 use super::chain::{BackupId, Chain, State, Summary};
-use super::error::{Damage, Problem, Result, judged};
+use super::error::{Damage, Problem, RepositoryError, Result, judged};
 use super::handle::{Repository, Rotten, TRIES_MAX, contended, held, read_unnoted_chain};
 use super::keys::PublicKey;
 use super::manifest::{self, MANIFESTS, MANIFESTS_AT_ONCE, Manifest};
@@ -101,17 +101,25 @@ impl Repository {
         Err(contended())
     }
 
-    /// Returns the backups in which no damage is known, and whose manifests and packs are there. It reads no pack.
+    /// Returns the backups in which no damage is known, that lack no stripe, and whose files are there. It reads no pack.
     pub async fn complete_backups(&self) -> Result<Vec<Summary>> {
         let state = self.state().await?;
         let listing = self.pack_listing().await?;
         let manifests = self.target().listing(MANIFESTS).await?;
         let is_there = |id: &PackId| listing.contains_key(&pack::name_of(id)) && !state.quarantined.contains(id);
+        let kek_files = self.target().listing(KEKS).await?;
+        let has_kek = |name: &KekName| {
+            let prefix = super::keks::prefix_of(*name);
+            let next = kek_files.range(prefix.clone()..).next();
+            state.forgotten.contains(&name.scope) || next.is_some_and(|(file, _)| file.starts_with(&prefix))
+        };
+        let is_whole = |Manifest { selection, contents, .. }: Manifest| {
+            selection.0.keys().all(is_there) && contents.keks.iter().all(has_kek) && contents.unreadable.is_empty()
+        };
         let mut complete = Vec::new();
         for summaries in state.backups.chunks(MANIFESTS_AT_ONCE) {
             for (summary, read) in summaries.iter().zip(self.manifests(&manifests, summaries).await?) {
-                let has_packs = read.is_ok_and(|manifest| manifest.selection.0.keys().all(is_there));
-                if has_packs && !state.refused.contains(&summary.id) {
+                if read.is_ok_and(is_whole) && !state.refused.contains(&summary.id) {
                     complete.push(summary.clone());
                 }
             }
@@ -149,6 +157,24 @@ impl Repository {
         })
         .await?;
         Ok(packs.len())
+    }
+
+    /// Remembers the pack that a read has failed on, and returns its result. Readers may lack the right to write.
+    pub(super) fn noting_damage<T>(&self, read: Result<T>) -> Result<T> {
+        if let Err(RepositoryError::Damaged(problem)) = &read
+            && pack::id_of(&problem.file).is_some()
+            && !matches!(problem.damage, Damage::NewerFormat(_))
+        {
+            held(&self.0.met).insert(problem.file.clone(), problem.clone());
+        }
+        read
+    }
+
+    /// Puts the damaged packs that a drill, a copy or a prune has met into quarantine, and returns them.
+    pub async fn quarantine_met(&self) -> Result<Vec<Problem>> {
+        let met = Vec::from_iter(std::mem::take(&mut *held(&self.0.met)).into_values());
+        self.quarantine(&met).await?;
+        Ok(met)
     }
 
     async fn verify_once(&self, chain: &Chain, only: Option<BackupId>) -> Result<Verified> {

@@ -7,7 +7,7 @@ use super::handle::{Repository, TRIES_MAX, contended, held};
 use super::keks::{KekOwner, prefix_of};
 use super::key_set::KeySet;
 use super::keys::SEAL_BYTES;
-use super::limits::{Limit, Room, Space};
+use super::limits::{CONDEMNED_ID_BYTES, Limit, Room, Space};
 use super::manifest::{self, Manifest};
 use super::pack::{
     self, BLOB_BYTES_MAX, BlobKey, OpenPack, Pack, SLOT_BYTES, SLOTS_MAX, Slot, blob_text, is_content, key_of,
@@ -272,7 +272,12 @@ impl Writer {
     /// Keeps all blobs of the parent. Returns false, and keeps none, if it is gone or lacks one: the backup must be a full one.
     pub async fn inherit(&self) -> Result<bool> {
         let Some(parent) = self.parent else { return Ok(false) };
-        let reader = match self.repository.reader_in(parent, self.keeps_listing).await {
+        self.keep_all_of(parent).await
+    }
+
+    /// As [`Writer::inherit`], for any backup.
+    pub(super) async fn keep_all_of(&self, backup: BackupId) -> Result<bool> {
+        let reader = match self.repository.reader_in(backup, self.keeps_listing).await {
             Err(RepositoryError::NotFound(_) | RepositoryError::Damaged(_)) => return Ok(false),
             other => other?,
         };
@@ -559,6 +564,7 @@ impl Writer {
         }
         let (summary, bytes) = written?;
         held(&self.work).written.stored_bytes += bytes;
+        repository.hold_reserve(list_bytes + packs * CONDEMNED_ID_BYTES).await?;
         Ok(self.link(chain, summary, files).await?.then_some(manifest))
     }
 

@@ -28,7 +28,8 @@ type Entities = BTreeMap<Place, Entity>;
 /// The keys of the entities that a directory has or has had.
 #[derive(Default)]
 struct Seen {
-    places: BTreeSet<Place>,
+    /// Each with the number of its last change.
+    places: BTreeMap<Place, u64>,
     /// The number of the last change that was read.
     last: u64,
 }
@@ -38,7 +39,7 @@ pub(super) struct Newer(Mutex<Seen>);
 
 impl Newer {
     pub(super) fn since(number: u64) -> Newer {
-        Newer(Mutex::new(Seen { places: BTreeSet::new(), last: number }))
+        Newer(Mutex::new(Seen { places: BTreeMap::new(), last: number }))
     }
 
     /// Returns the edits of an account that undo no such change.
@@ -51,7 +52,7 @@ impl Newer {
         }
         edits.retain(|edit| {
             let key = edit.key(account);
-            !seen.places.contains(&(key.account, key.kind, key.name))
+            !seen.places.contains_key(&(key.account, key.kind, key.name))
         });
         Ok(edits)
     }
@@ -63,7 +64,7 @@ fn handle_page(all: &mut Entities, seen: &mut Seen, reply: Reply) -> Result<Opti
     let next = page.rows.last().map(|last| last.number).filter(|_| page.more);
     for DirectoryRow { number, key, entity } in page.rows {
         let key = (key.account, key.kind, key.name);
-        seen.places.insert(key.clone());
+        seen.places.insert(key.clone(), number);
         seen.last = number;
         match entity {
             Some(entity) => all.insert(key, entity),
@@ -99,7 +100,7 @@ impl AccountPlan {
             matches!(living.get(&place), Some(Entity::Account(now)) if now.created_ms == self.row.created_ms);
         self.entities.retain(|entity| {
             let key = entity.key(&self.name);
-            !self.is_written || !seen.places.contains(&(key.account, key.kind, key.name))
+            !self.is_written || !seen.places.contains_key(&(key.account, key.kind, key.name))
         });
     }
 
@@ -144,9 +145,10 @@ impl Restore {
             next =
                 handle_page(&mut living, &mut seen, ask(&self.target, GROUP_SYSTEM, Query::Directory(after)).await?)?;
         }
-        self.directory = seen.last;
+        // The notes must not name an identity that stays as it is.
+        old.retain(|place, _| !is_identity(place.1) || seen.places.get(place) <= Some(&self.start.directory));
         if !self.forecast.resumes && self.target.map().has(Feature::GuardedRestores) {
-            self.record.directory = Some(seen.last);
+            self.record.directory = Some(self.start.directory);
         }
         let (scope, mut accesses) = (self.request.scope.clone(), BTreeMap::<_, Rights>::new());
         for ((name, ..), entity) in &old {
@@ -211,7 +213,7 @@ impl Restore {
                         .push(format!("the account {name} stays suspended: plinth account resume {name}"));
                 }
                 self.forecast.over = (!self.forecast.resumes).then(|| name.into());
-                self.note_revoked_keys(name, old, living);
+                self.note_revocations(name, old, living);
             }
             _ => {}
         }
@@ -219,6 +221,7 @@ impl Restore {
             let (mut entity, place) = (entity.clone(), (key.account, key.kind, key.name));
             match (&mut entity, living.get(&place)) {
                 (Entity::User(user), Some(Entity::User(now))) => {
+                    user.disabled |= now.disabled;
                     user.revoke_before_ms = user.revoke_before_ms.max(now.revoke_before_ms);
                 }
                 (Entity::Role(role), Some(Entity::Role(now))) => {
@@ -250,20 +253,29 @@ impl Restore {
         Ok(())
     }
 
-    /// Names the keys of an existing account that worked at the restored time, and don't now.
-    fn note_revoked_keys(&mut self, name: &str, old: &Entities, living: &Entities) {
+    /// Names the keys and users of an existing account that worked at the restored time, and don't now.
+    fn note_revocations(&mut self, name: &str, old: &Entities, living: &Entities) {
         let mut deleted = Vec::new();
         let mut inactive = Vec::new();
+        let mut disabled = Vec::new();
         for (place, entity) in of_account(old, name).filter(|_| !self.forecast.resumes) {
             match (entity, living.get(&(place.account, place.kind, place.name))) {
                 (Entity::Key(key), None) if !key.inactive => deleted.push(&*key.id),
                 (Entity::Key(key), Some(Entity::Key(now))) if !key.inactive && now.inactive => inactive.push(&*key.id),
+                (Entity::User(user), Some(Entity::User(now))) if !user.disabled && now.disabled => {
+                    disabled.push(&*user.label.name);
+                }
                 _ => {}
             }
         }
-        for (ids, fate) in [(deleted, "were deleted or revoked since, and WORK AGAIN"), (inactive, "stay inactive")] {
+        let fates = [
+            (deleted, "access keys were deleted or revoked since, and WORK AGAIN"),
+            (inactive, "access keys stay inactive"),
+            (disabled, "users stay disabled until plinth user enable"),
+        ];
+        for (ids, fate) in fates {
             let named = ids[..ids.len().min(LOST_NAMES_MAX)].join(", ");
-            self.forecast.notes.extend((!ids.is_empty()).then(|| format!("{} access keys {fate}: {named}", ids.len())));
+            self.forecast.notes.extend((!ids.is_empty()).then(|| format!("{} {fate}: {named}", ids.len())));
         }
     }
 

@@ -4,19 +4,20 @@
 use super::accounts::Newer;
 use super::prepared::{BucketPlan, Restore};
 use super::request::Scope;
+use super::start::{LIFECYCLE, Setting, documents_of, owners_replication};
 use super::target_cluster::{accepted, unexpected};
 use crate::restore_error::{Result, failed};
 use plinth_client::for_root_alone;
 use plinth_iam::directory::{Account, Directory};
 use plinth_protocol::audit::AUDIT_BUCKET;
 use plinth_protocol::backup::restored_ids::{bucket_ids, has_made};
-use plinth_protocol::bucket::{BucketChange, BucketRules, DocumentKind, DocumentName, DocumentsQuery, Versioning};
+use plinth_protocol::bucket::{BucketChange, DocumentKind, DocumentName, Versioning};
 use plinth_protocol::events::Notifications;
 use plinth_protocol::iam::{BucketAccess, Edit, Entity};
 use plinth_protocol::keys::encryption::KekScope;
-use plinth_protocol::meta::{CreateBucket, LIST_ENTRIES_MAX, Outcome, RefusalKind, RestoreRow};
+use plinth_protocol::meta::{CreateBucket, Outcome, RefusalKind, RestoreRow};
 use plinth_protocol::object::{BucketRow, BucketState};
-use plinth_protocol::replication::{Replication, ReplicationChange};
+use plinth_protocol::replication::ReplicationChange;
 use plinth_protocol::sharing::{BucketLabel, Share};
 use plinth_protocol::{BucketId, FailureKind};
 
@@ -37,6 +38,28 @@ impl Restore {
         !plan.is_copy() && self.request.scope != (Scope::Cluster { is_beside: true })
     }
 
+    /// Refuses a new bucket for an account that has as many as it may. The restore of an account or a cluster lifts that limit.
+    pub(super) async fn check_bucket_quota(&self, owner: &str) -> Result<()> {
+        if !matches!(self.request.scope, Scope::Bucket { .. }) {
+            return Ok(());
+        }
+        let directory = self.target.directory_now().await?;
+        let Some(max) = directory.account(owner).and_then(|account| account.row.limits.buckets) else { return Ok(()) };
+        let mut buckets = self.target.all_buckets(Some(owner.into()));
+        let mut count = 0;
+        while let Some(bucket) = buckets.next().await? {
+            count += u64::from(bucket.owner == owner && bucket.state == BucketState::Active);
+        }
+        if count < max {
+            return Ok(());
+        }
+        let advice = format!("plinth quota set --account {owner} --buckets {}", count + 1);
+        Err(failed(
+            FailureKind::Conflict,
+            format!("the account {owner} may have {max} buckets, and has {count}: {advice}"),
+        ))
+    }
+
     /// Returns the bucket that takes the objects.
     pub(super) async fn open_bucket(&self, plan: &BucketPlan, record: &RestoreRow, newer: &Newer) -> Result<BucketRow> {
         let Some(living) = plan.living.clone() else { return self.create_bucket(plan, record).await };
@@ -44,13 +67,15 @@ impl Restore {
             let access = plan.rights.access.clone().unwrap_or(BucketAccess::private(living.bucket));
             let access = Entity::Bucket(BucketAccess { bucket: living.bucket, ..access });
             self.edit(&plan.owner, vec![Edit::Put(access)], newer).await?;
+            let now = self.target.bucket_now(&plan.name).await?.ok_or_else(unexpected)?;
+            self.start.compare(&self.target, &now, record.joint.is_some() && self.request.company.is_none()).await?;
             // Its rules may be what has deleted the objects.
             let name = DocumentName { kind: DocumentKind::Lifecycle, id: String::new() };
-            if living.documents.contains(&name.kind) {
+            if now.documents.contains(&name.kind) && !self.start.has_changed(now.bucket, LIFECYCLE) {
                 self.configure(&living, BucketChange::DeleteDocument(name)).await?;
             }
             if self.rolls_back_first() {
-                self.restore_rules(plan, |kind| kind != Some(DocumentKind::Lifecycle)).await?;
+                self.restore_rules(plan, |setting| setting != LIFECYCLE).await?;
             }
         }
         Ok(living)
@@ -137,63 +162,51 @@ impl Restore {
     /// Gives a bucket the rest of its configuration.
     pub(super) async fn finish_bucket(&self, plan: &BucketPlan) -> Result<()> {
         let is_rolled_back = plan.is_over && self.rolls_back_first();
-        self.restore_rules(plan, |kind| !is_rolled_back || kind == Some(DocumentKind::Lifecycle)).await
+        self.restore_rules(plan, |setting| !is_rolled_back || setting == LIFECYCLE).await
     }
 
-    /// Gives a bucket the due kinds of document, and its notifications and replication if `None` is due. Versioning and object
-    /// lock of a living one stay as they are, and so does what clients have set since the restore has created the bucket, or
-    /// has deleted its lifecycle rules.
-    async fn restore_rules(&self, plan: &BucketPlan, is_due: impl Fn(Option<DocumentKind>) -> bool) -> Result<()> {
+    /// Gives a bucket the chosen settings of the backup. Versioning and object lock of a living one stay as they are. So does
+    /// what clients have set since the command began, or since the restore has deleted the bucket's lifecycle rules.
+    async fn restore_rules(&self, plan: &BucketPlan, is_chosen: impl Fn(Setting) -> bool) -> Result<()> {
         if !self.configures(plan) || self.request.sample_seed.is_some() {
             return Ok(());
         }
         let bucket = self.target.bucket_now(&plan.name).await?.ok_or_else(unexpected)?;
+        let is_due = |setting| is_chosen(setting) && !self.start.has_changed(bucket.bucket, setting);
         let mut wanted = self.source.rows.documents(&plan.source)?;
-        wanted.retain(|it| is_due(Some(it.name.kind)) && (plan.is_over || !is_passive(it.name.kind)));
-        let is_newer = |kind| !plan.is_over || kind == DocumentKind::Lifecycle;
-        for &kind in bucket.documents.iter().filter(|kind| is_due(Some(**kind))) {
-            let mut from = Some(DocumentName { kind, id: String::new() });
-            while let Some(first) = from.take() {
-                let query = DocumentsQuery { bucket: bucket.bucket, from: first, limit: LIST_ENTRIES_MAX };
-                let page = self.target.documents(query).await?;
-                let last = page.documents.last().filter(|_| page.more);
-                from = last.map(|last| DocumentName { kind, id: format!("{}\0", last.name.id) });
-                for has in page.documents {
-                    match wanted.iter().position(|it| it.name == has.name) {
-                        Some(at) if wanted[at] == has || is_newer(kind) => drop(wanted.swap_remove(at)),
-                        Some(_) => {}
-                        None if is_newer(kind) => {}
-                        None => self.configure(&bucket, BucketChange::DeleteDocument(has.name)).await?,
-                    }
-                }
+        wanted.retain(|it| is_due(Setting::Documents(it.name.kind)) && (plan.is_over || !is_passive(it.name.kind)));
+        let present = documents_of(&self.target, &bucket).await?;
+        for has in present.into_iter().filter(|has| is_due(Setting::Documents(has.name.kind))) {
+            let is_newer = !plan.is_over || has.name.kind == DocumentKind::Lifecycle;
+            match wanted.iter().position(|it| it.name == has.name) {
+                Some(at) if wanted[at] == has || is_newer => drop(wanted.swap_remove(at)),
+                Some(_) => {}
+                None if is_newer => {}
+                None => self.configure(&bucket, BucketChange::DeleteDocument(has.name)).await?,
             }
         }
         for document in wanted {
             self.configure(&bucket, BucketChange::PutDocument(document)).await?;
         }
-        if !self.takes_place(plan) || !is_due(None) {
+        if !self.takes_place(plan) {
             return Ok(());
         }
         let (old, now) = (plan.source.rules(), bucket.rules());
-        if old.notifications != now.notifications && (plan.is_over || now.notifications.is_none()) {
+        let may_replace = |setting, is_set: bool| is_due(setting) && (plan.is_over || !is_set);
+        if old.notifications != now.notifications && may_replace(Setting::Notifications, now.notifications.is_some()) {
             let none = || Notifications { bucket: plan.name.clone(), account: plan.owner.clone(), rules: Vec::new() };
             let notifications = old.notifications.as_deref().cloned().unwrap_or_else(none);
             self.configure(&bucket, BucketChange::Notifications(notifications)).await?;
         }
         let replication = owners_replication(old);
         let present = owners_replication(now);
-        if replication != present && (plan.is_over || present.is_none()) && now.versioning == Some(Versioning::Enabled)
+        if replication != present
+            && may_replace(Setting::Replication, present.is_some())
+            && now.versioning == Some(Versioning::Enabled)
         {
             let change = replication.map_or(ReplicationChange::Remove, ReplicationChange::Configure);
             self.configure(&bucket, BucketChange::Replication(change)).await?;
         }
         Ok(())
     }
-}
-
-/// Returns a bucket's replication without the rule for the other site: a restore neither joins a pair nor leaves one.
-fn owners_replication(rules: &BucketRules) -> Option<Replication> {
-    let mut replication = rules.replication.as_deref()?.clone();
-    replication.rules.retain(|rule| !rule.destination.is_site());
-    Some(replication).filter(|it| !it.rules.is_empty())
 }

@@ -37,6 +37,7 @@ struct Tally {
     /// Versions of a storage class that the target has no pool for.
     unmapped: Count,
     bytes: Count,
+    stripe_bytes: Count,
     tables: Mutex<Sightings>,
     /// The lost ones, and the reasons of the first few.
     lost: Mutex<(LostVersions, Vec<String>)>,
@@ -46,14 +47,18 @@ struct Tally {
 type LostVersions = BTreeSet<(String, HybridTime)>;
 
 impl Source {
-    async fn check_version(&self, version: &Version, reads: bool) -> Result<()> {
-        let Some(body) = &version.body else { return Ok(()) };
+    /// Returns the bytes that the version has in stripes of its own.
+    async fn check_version(&self, version: &Version, reads: bool) -> Result<u64> {
+        let Some(body) = &version.body else { return Ok(0) };
+        let own_bytes = |body: &Body| body.stripes().iter().map(|stripe| u64::from(stripe.payload_bytes)).sum::<u64>();
         self.check_stored(version, &body.body, body.envelope.as_deref(), reads).await?;
+        let mut bytes = own_bytes(&body.body);
         for part in self.parts(version) {
             let (_, part) = part?;
             self.check_stored(version, &part.body, part.envelope.as_deref(), reads).await?;
+            bytes += own_bytes(&part.body);
         }
-        Ok(())
+        Ok(bytes)
     }
 
     async fn check_stored(
@@ -122,6 +127,7 @@ impl Restore {
                 self.forecast.notes.push(format!("if {0} {advice} {0}", plan.name));
             }
             self.forecast.bytes += tally.bytes.get();
+            self.forecast.new_stripe_bytes += if plan.living.is_none() { tally.stripe_bytes.get() } else { 0 };
             self.forecast.lost += lost.len() as u64;
             self.forecast.lost_names.extend(reasons.iter().map(|reason| format!("{}/{reason}", plan.source.name)));
             self.forecast.lost_names.truncate(LOST_NAMES_MAX);
@@ -164,7 +170,7 @@ impl Restore {
                 {
                     tally.objects.add((!row.marker).into());
                     tally.bytes.add(row.size_bytes);
-                    if let Err(reason) = as_loss(result)? {
+                    if let Err(reason) = as_loss(result)?.map(|bytes| tally.stripe_bytes.add(bytes)) {
                         let (lost, reasons) = &mut *tally.lost.lock().unwrap_or_else(PoisonError::into_inner);
                         lost.insert((key.clone(), row.modified));
                         reasons.extend((reasons.len() < LOST_NAMES_MAX).then(|| format!("{key}: {reason}")));

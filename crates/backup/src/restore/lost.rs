@@ -85,7 +85,7 @@ impl Restore {
                 continue;
             }
             let request = RestoreRequest { backup: Some(id), when: When::Latest, ..self.request.clone() };
-            match plan(&self.repository, &self.target, scratch, request, Arc::default()).await {
+            match plan(&self.repository, &self.target, scratch, request, &self.start, Arc::default()).await {
                 Err(RestoreError::Failed(failure)) if failure.kind == FailureKind::NotFound => {}
                 older => self.older.push(older?),
             }

@@ -16,6 +16,7 @@ use plinth_client::Client;
 use plinth_protocol::backup::restored_ids::derived_id;
 use plinth_protocol::backup::span::ShardSpan;
 use plinth_protocol::cluster::map::Feature;
+use plinth_protocol::iam::{Grantee, Permission};
 use plinth_protocol::keys::encryption::{Envelope, KekScope};
 use plinth_protocol::meta::*;
 use plinth_protocol::object::class::StorageClass;
@@ -53,6 +54,22 @@ struct Copier {
     /// The bucket in the backup, if living objects stay whose keys have none there.
     keeps_new_of: Option<BucketId>,
     lost: Arc<BTreeSet<(String, HybridTime)>>,
+}
+
+/// Returns a version without the public grants that the same write has lost since, if there are any. A change of an ACL has no time,
+/// so it may be newer than the restore.
+fn without_withdrawn_grants(version: &Version, now: &ObjectRow) -> Option<Version> {
+    let acl = version.row.acl.as_ref().filter(|_| now.request == version.row.request)?;
+    let stays = |grant: &(Grantee, Permission)| {
+        !matches!(grant.0, Grantee::AllUsers | Grantee::AuthenticatedUsers)
+            || now.acl.as_ref().is_some_and(|now| now.grants.contains(grant))
+    };
+    if acl.grants.iter().all(stays) {
+        return None;
+    }
+    let mut closed = version.clone();
+    closed.row.acl = now.acl.clone();
+    Some(closed)
 }
 
 impl Restore {
@@ -153,9 +170,14 @@ impl Copier {
         }
         let is_overtaken = is_there || latest.as_ref().is_some_and(|latest| latest.modified > row.modified);
         if let Some(before) = self.over.filter(|_| is_current && is_overtaken)
-            && latest.is_none_or(|latest| latest.modified < before && !latest.is_same_state(row))
+            && latest.as_ref().is_none_or(|latest| latest.modified < before)
         {
-            written.push(self.write(version, Some(before), tries).await?);
+            let closed = latest.as_ref().and_then(|latest| without_withdrawn_grants(version, latest));
+            self.progress.kept_private.add(u64::from(closed.is_some() && tries == 0));
+            let version = closed.as_ref().unwrap_or(version);
+            if latest.is_none_or(|latest| !latest.is_same_state(&version.row)) {
+                written.push(self.write(version, Some(before), tries).await?);
+            }
         }
         Ok(written)
     }

@@ -8,6 +8,7 @@ use super::places::homes;
 use super::prepared::{BucketPlan, Restore, Rights};
 use super::request::{Company, Forecast, Progress, RestoreRequest, Scope, When};
 use super::source::{Selection, Source};
+use super::start::Start;
 use super::target_cluster::restores;
 use crate::contents::Contents;
 use crate::coverage::last_whole_ms;
@@ -281,6 +282,7 @@ pub(super) async fn plan(
     target: &Client,
     scratch: &Scratch,
     mut request: RestoreRequest,
+    start: &Arc<Start>,
     progress: Arc<Progress>,
 ) -> Result<Restore> {
     require(target, Feature::Backups)?;
@@ -322,7 +324,7 @@ pub(super) async fn plan(
             superseded: unfinished.as_ref().filter(|row| row.at != at).map(|row| row.id),
             last_ended: known.iter().find(|row| row.id == record.id).and_then(|row| row.ended),
             is_repeated: known.iter().any(|row| is_finished_twin(row, &record)),
-            directory: 0,
+            start: start.clone(),
             only_finishes,
             record,
             repository: repository.clone(),
@@ -522,7 +524,7 @@ impl Restore {
         // The creation of the bucket finishes a deletion that has stopped half-way.
         let living =
             self.target.bucket_now(name).await?.filter(|row| row.state == plinth_protocol::object::BucketState::Active);
-        let Some(living) = living else { return Ok(()) };
+        let Some(living) = living else { return self.check_bucket_quota(owner).await };
         // Anybody can take the name of a deleted bucket.
         if living.owner != *owner {
             return conflict(format!("the bucket {name} belongs to {} now, not to {owner}: use --as", living.owner));

@@ -3,6 +3,7 @@
 use super::erased::Known;
 use super::request::{Forecast, Progress, RestoreRequest};
 use super::source::{Selection, Source};
+use super::start::Start;
 use crate::repository::{Manifest, Repository};
 use plinth_client::Client;
 use plinth_protocol::cluster::calendar::Calendar;
@@ -39,8 +40,7 @@ pub struct Restore {
     pub(super) last_ended: Option<HybridTime>,
     /// The target has finished the same joint restore before.
     pub(super) is_repeated: bool,
-    /// The last change of the target's IAM directory, as of the planning.
-    pub(super) directory: u64,
+    pub(super) start: Arc<Start>,
     /// It writes no objects, and only finishes a joint restore.
     pub(super) only_finishes: bool,
     pub(super) repository: Repository,

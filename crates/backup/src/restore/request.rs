@@ -176,6 +176,8 @@ pub struct Progress {
     pub removed: Count,
     /// The Iceberg tables among them that a catalog may still name, each as `BUCKET/FOLDER/`.
     pub removed_tables: Mutex<Vec<String>>,
+    /// Living objects that were public at the restored time, and keep their present ACL.
+    pub kept_private: Count,
     /// Why the repository could not record that the target replaces its cluster.
     pub unrecorded: OnceLock<String>,
     /// Set when this agent has done its part of a joint restore. The restore as a whole may be unfinished.
@@ -213,6 +215,8 @@ pub struct Forecast {
     pub versions: u64,
     /// The bytes of these.
     pub bytes: u64,
+    /// What the buckets that it creates need at least on the target's disks, without parity.
+    pub new_stripe_bytes: u64,
     /// Versions and access keys that can't be restored.
     pub lost: u64,
     /// Some of them, each with the reason.

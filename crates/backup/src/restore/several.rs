@@ -7,6 +7,7 @@ use super::left_out::{Deletions, deleted_before};
 use super::places::MissingKeys;
 use super::prepared::Restore;
 use super::request::{Company, JointOutcome, Progress, RestoreRequest, Scope, When};
+use super::start::Start;
 use crate::replay::Scratch;
 use crate::repository::Repository;
 use crate::restore_error::{RestoreError, failed};
@@ -50,6 +51,7 @@ impl<'a> Several<'a> {
         if request.backup.is_some() {
             return Err(failed(FailureKind::Invalid, "--backup is for one repository: name a time with --at").into());
         }
+        let start = Start::note(target, &request).await?;
         let members = Members::read(repositories, scratch, &request).await?;
         let Agreement { parts: chosen, is_found, gaps } = match () {
             () if request.only_lost => members.for_repairs().await?,
@@ -66,7 +68,8 @@ impl<'a> Several<'a> {
                 _ => Company::Equal,
             };
             let own = RestoreRequest { when, company: Some(company), accepts_missing: false, ..request.clone() };
-            let prepared = Restore::prepare(&repositories[position], target, scratch, own, progress[position].clone());
+            let progress = progress[position].clone();
+            let prepared = Restore::prepare_since(&start, &repositories[position], target, scratch, own, progress);
             let mut restore = prepared.await.map_err(in_repository(position))?;
             // The operator accepts the sum, which `check_consent` compares.
             restore.request.accepted_loss = restore.forecast.lost;
@@ -150,7 +153,9 @@ impl<'a> Several<'a> {
     async fn finish(&self, leader: &Restore) -> Result<Option<JointOutcome>, RestoreError> {
         let when = When::At(leader.date());
         let request = RestoreRequest { when, accepts_missing: self.request.accepts_missing, ..leader.request.clone() };
-        let mut last = Restore::prepare(&leader.repository, self.target, self.scratch, request, Arc::default()).await?;
+        let Restore { start, repository, .. } = leader;
+        let mut last =
+            Restore::prepare_since(start, repository, self.target, self.scratch, request, Arc::default()).await?;
         if !last.forecast.resumes {
             return Err(failed(FailureKind::Conflict, "the restore was abandoned before it had finished"));
         }

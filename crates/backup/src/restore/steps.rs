@@ -4,12 +4,13 @@ use super::accounts::Newer;
 use super::plan;
 use super::prepared::{BucketPlan, Restore};
 use super::request::{Forecast, Progress, RestoreRequest, Scope};
-use super::target_cluster::{accepted, ask, commit, unexpected, with_tries};
+use super::start::Start;
+use super::target_cluster::{accepted, commit, with_tries};
 use crate::replay::Scratch;
 use crate::repository::{Repository, RepositoryError};
 use crate::restore_error::{RestoreError, Result, failed};
 use plinth_client::Client;
-use plinth_protocol::meta::{ImportCommand, Outcome, Query, RestoreRow};
+use plinth_protocol::meta::{ImportCommand, Outcome, RestoreRow};
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::{FailureKind, GROUP_SYSTEM, HybridTime};
 use std::collections::BTreeMap;
@@ -34,7 +35,20 @@ impl Restore {
         request: RestoreRequest,
         progress: Arc<Progress>,
     ) -> Result<Restore> {
-        let mut restore = plan::plan(repository, target, scratch, request, progress).await?;
+        let start = Start::note(target, &request).await?;
+        Restore::prepare_since(&start, repository, target, scratch, request, progress).await
+    }
+
+    /// As [`Restore::prepare`], for one part of a command that has begun earlier.
+    pub(super) async fn prepare_since(
+        start: &Arc<Start>,
+        repository: &Repository,
+        target: &Client,
+        scratch: &Scratch,
+        request: RestoreRequest,
+        progress: Arc<Progress>,
+    ) -> Result<Restore> {
+        let mut restore = plan::plan(repository, target, scratch, request, start, progress).await?;
         if !restore.only_finishes {
             restore.check().await?;
         }
@@ -79,10 +93,9 @@ impl Restore {
         if let Some(other) = self.superseded {
             accepted(commit(target, GROUP_SYSTEM, ImportCommand::EndRestore(other)).await?)?;
         }
-        // Before the record, whose time is then no earlier than that of any shard.
-        let now = self.target_time().await?;
-        // This value lets the target refuse a joint restore that has ended since the plan was made.
-        let began = self.last_ended.unwrap_or(HybridTime(0)).next();
+        let started = self.start.time(target, self.backup.contents.cluster, &self.calendar);
+        // The target keeps this time for a later try, and refuses a joint restore that has ended since.
+        let began = started.max(self.last_ended.unwrap_or(HybridTime(0)).next());
         let begin = ImportCommand::BeginRestore(RestoreRow { began, ..self.record.clone() });
         let begun = accepted(commit(target, GROUP_SYSTEM, begin).await?)?;
         let record = match begun {
@@ -98,7 +111,7 @@ impl Restore {
             self.record_successor().await?;
         }
         // What clients have written since the first try stays.
-        let over = if self.forecast.resumes { record.began } else { now };
+        let over = if self.forecast.resumes { record.began } else { started };
         if record.joint.is_some() {
             // Another agent may have begun while this one checked its backup.
             return self.run_jointly(&record, over.min(record.began.after(1))).await;
@@ -116,7 +129,7 @@ impl Restore {
     async fn record_successor(&self) -> Result<()> {
         let map = self.target.map();
         match self.repository.record_successor(map.cluster, &map.name, self.backup.id).await {
-            Err(error @ (RepositoryError::Denied(_) | RepositoryError::Unavailable(_))) => {
+            Err(error @ (RepositoryError::Denied(_) | RepositoryError::Unavailable(_) | RepositoryError::Full(_))) => {
                 self.progress.unrecorded.get_or_init(|| error.to_string());
                 Ok(())
             }
@@ -127,7 +140,7 @@ impl Restore {
     /// Writes the accounts and opens the buckets. Returns each bucket's row in the target. With `is_opened`, another
     /// agent or an earlier run has done that, and what exists is left as it is: clients may have changed it since.
     pub(super) async fn open(&self, record: &RestoreRow, is_opened: bool) -> Result<Vec<(&BucketPlan, BucketRow)>> {
-        let newer = &Newer::since(record.directory.unwrap_or(self.directory));
+        let newer = &Newer::since(record.directory.unwrap_or(self.start.directory));
         for account in self.accounts.iter().filter(|_| !is_opened) {
             with_tries(&self.target, |_| self.open_account(account, newer)).await?;
         }
@@ -183,15 +196,5 @@ impl Restore {
             self.finish_account(account).await?;
         }
         Ok(())
-    }
-
-    /// Returns a time after that of every write which the target has acknowledged.
-    async fn target_time(&self) -> Result<HybridTime> {
-        let mut latest = None;
-        for group in self.target.each_shard() {
-            ask(&self.target, group, Query::ShardStat).await?;
-            latest = latest.max(self.target.group_time(group));
-        }
-        latest.map(|time| time.after(1)).ok_or_else(unexpected)
     }
 }

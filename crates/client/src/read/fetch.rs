@@ -126,6 +126,8 @@ impl Client {
             biased;
             frames = &mut plain => match frames {
                 Ok(frames) => return Ok(frames),
+                // Without parity nothing can be rebuilt, and the disk's answer tells whether the data is lost.
+                Err(failure) if rows.stripe.code.m == 0 => return Err(failure),
                 Err(_) => return self.rebuild(&view, rows, IoClass::DegradedRead).await,
             },
             () = self.lose_patience(location) => {}
@@ -133,8 +135,8 @@ impl Client {
         let mut rebuilt = std::pin::pin!(self.rebuild(&view, rows, IoClass::DegradedRead));
         tokio::select! {
             frames = &mut plain => match frames {
-                Ok(frames) => Ok(frames),
-                Err(_) => rebuilt.await,
+                Err(_) if rows.stripe.code.m > 0 => rebuilt.await,
+                frames => frames,
             },
             frames = &mut rebuilt => match frames {
                 Ok(frames) => Ok(frames),

@@ -67,6 +67,9 @@ fn coverage(view: &View, coverage: &Value) -> Block {
         false => Cell::Marked(format!("{} {gaps}", view.t("no; not backed up:", "không; chưa được sao lưu:")), "warn"),
     };
     let time = match coverage["restorable_to"].as_str() {
+        Some(time) if coverage["lacks_lost_data"] == true => {
+            Cell::Marked(format!("{time}, {}", view.t("without lost data (B802)", "trừ dữ liệu đã mất (B802)")), "warn")
+        }
         // Operators pass this time to a restore, so it is not rounded.
         Some(time) => Cell::Word(time.into()),
         None => Cell::Marked(view.t("no time is known", "chưa có thời điểm nào").into(), "warn"),

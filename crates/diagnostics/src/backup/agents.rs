@@ -226,6 +226,11 @@ impl Agent {
         ))
     }
 
+    /// Returns whether its last backup lacks stripes that the cluster could not read.
+    pub fn lacks_stripes(&self) -> bool {
+        self.row.backups.failed.as_ref().is_some_and(|failed| failed.reason.starts_with(BACKUP_INCOMPLETE))
+    }
+
     /// Names its next backup, if deleted fragments are kept until then.
     pub fn next_backup(&self) -> Option<String> {
         Some(format!(

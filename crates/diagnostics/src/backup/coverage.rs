@@ -25,6 +25,8 @@ pub struct BackupCoverage {
     /// milliseconds, because a repository may cover less than a second.
     #[serde(serialize_with = "exactly")]
     pub restorable_to: Option<Time>,
+    /// Whether an agent's last backup lacks data that the cluster had lost (B802). A restore to that time lacks it too.
+    pub lacks_lost_data: bool,
     /// Whether some agent has only a range of the shards.
     #[serde(skip)]
     has_ranges: bool,
@@ -64,6 +66,7 @@ impl BackupCoverage {
             without_agent: names(&without_agent),
             without_backup: names(&without_backup),
             restorable_to: latest_common_time(&periods).map(Time::from),
+            lacks_lost_data: agents.iter().any(|agent| agent.lacks_stripes()),
             has_ranges: agents.iter().any(|agent| agent.is_partial()),
             awaited: awaited.map(|agent| agent.name().to_owned()).collect(),
         })
@@ -85,6 +88,12 @@ impl BackupCoverage {
     /// Returns its line of `plinth status`.
     pub fn line(&self) -> String {
         let time = match self.restorable_to {
+            Some(Time(ms)) if self.lacks_lost_data => {
+                format!(
+                    "all but the data that B802 names can be restored to {}",
+                    exact_text(HybridTime::from_millis(ms))
+                )
+            }
             Some(Time(ms)) => {
                 format!("the whole cluster can be restored to {}", exact_text(HybridTime::from_millis(ms)))
             }

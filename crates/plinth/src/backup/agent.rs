@@ -82,7 +82,14 @@ impl Agent {
             let named = AgentArgs { settings: vec![file.clone()], ..args.clone() };
             Ok((file.clone(), Agent::load(&named, environment)?))
         };
-        args.settings.iter().map(load).collect()
+        let agents: Vec<_> = args.settings.iter().map(load).collect::<Result<_, Error>>()?;
+        let mut locations = std::collections::BTreeSet::new();
+        match agents.iter().find(|(_, agent)| !locations.insert(agent.section.location())) {
+            Some((file, _)) => {
+                Err(Error::new(ErrorCode::CommandLine, format!("{}: its repository is named twice", file.display())))
+            }
+            None => Ok(agents),
+        }
     }
 
     /// Opens the repository that the command line names.

@@ -216,6 +216,8 @@ pub struct BackupCopy {
     pub from: String,
     pub to: String,
     pub items: Vec<CopiedBackup>,
+    /// Further backups of the receiving repository that were damaged, and that the copied data has made whole.
+    pub repaired: Vec<String>,
 }
 
 /// A backup that was copied.
@@ -261,6 +263,8 @@ pub struct BackupPrune {
     pub unpurged_packs: Option<usize>,
     /// After a purge, the remaining files of KEK versions that no kept backup needs. Null without a purge.
     pub unpurged_keys: Option<usize>,
+    /// The packs that were found damaged when they were to be rewritten.
+    pub damaged_packs: Vec<String>,
     pub freed_bytes: u64,
     pub locked_bytes: u64,
 }

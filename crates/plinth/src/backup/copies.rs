@@ -4,7 +4,7 @@
 
 use super::agent::{Agent, AgentArgs, repository_error};
 use super::answers;
-use super::inspection::chosen;
+use super::inspection::{chosen, record_damage};
 use super::settings::{RepositorySection, invalid};
 use clap::Args;
 use plinth_admin::columns::table;
@@ -12,7 +12,7 @@ use plinth_admin::report::Report;
 use plinth_backup::repository::{BackupId, Keep, Repository, Summary};
 use plinth_backup::routine::Routine;
 use plinth_diagnostics::error::{Error, Exit};
-use plinth_diagnostics::wording::{bytes_text, time_text};
+use plinth_diagnostics::wording::{bytes_text, count_text, time_text};
 use plinth_local::quantities::duration;
 use plinth_node::clock;
 use plinth_protocol::object::lock::DAY_MS;
@@ -101,7 +101,10 @@ async fn copy_these(
     let mut has_warned = false;
     // The newest first: it matters most if the rest fails.
     for &id in backups.iter().rev() {
-        let copied = from.copy(id, to).await.map_err(repository_error)?;
+        let copied = match from.copy(id, to).await.map_err(repository_error) {
+            Err(error) => return Err(Error::new(error.code, error.text + &record_damage(agent, from).await)),
+            Ok(copied) => copied,
+        };
         // The cluster does not know this repository, so `plinth status` can't warn of it.
         if !has_warned && let Some(warning) = to.fullness().and_then(|fullness| fullness.warning()) {
             eprintln!("backup: {}: {warning}", section.name);
@@ -115,8 +118,15 @@ async fn copy_these(
         });
         rows.push(vec![copied.manifest.id.to_string(), bytes_text(bytes), root]);
     }
-    let answer = answers::BackupCopy { from: agent.section.name.clone(), to: section.name.clone(), items };
-    Ok(Report::of(answer, table(&["BACKUP", "MOVED", "ROOT"], &rows)))
+    let repaired = Vec::from_iter(to.mend().await.map_err(repository_error)?.iter().map(ToString::to_string));
+    let mut text = table(&["BACKUP", "MOVED", "ROOT"], &rows);
+    if !repaired.is_empty() {
+        text += &format!("That has also repaired {} of {}.", count_text(repaired.len() as u64, "backup"), section.name);
+    }
+    Ok(Report::of(
+        answers::BackupCopy { from: agent.section.name.clone(), to: section.name.clone(), items, repaired },
+        text,
+    ))
 }
 
 /// Returns what these repositories lack to make 3-2-1. The cluster is the first copy; its medium is not counted.

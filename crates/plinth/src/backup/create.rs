@@ -30,6 +30,10 @@ pub struct CreateArgs {
     /// Make a full backup although the cluster does not know of the last one, because that one was forged.
     #[arg(long)]
     anew: bool,
+    /// Make a full backup without saving the changes since the last backup, because the repository has no room for them. The times
+    /// between the two backups can't be restored.
+    #[arg(long)]
+    skip_changes: bool,
     /// Back the cluster up again although a restore has replaced it, because that was a rehearsal.
     #[arg(long)]
     not_replaced: bool,
@@ -91,16 +95,33 @@ pub(super) async fn alone(agent: &Agent) -> Result<std::fs::File, Error> {
     }
 }
 
+/// Removes the mark of a rehearsal from the agent's other repositories, because a copy from them would bring it back.
+async fn forget_successor_in_copies(agent: &Agent, client: &Client) {
+    for section in agent.settings.repositories.iter().filter(|section| **section != agent.section) {
+        let forget =
+            async { agent.open(section).await?.forget_successor(client.map().cluster).await.map_err(repository_error) };
+        if let Err(error) = forget.await {
+            eprintln!("backup: {} may still say that the cluster was replaced: {error}", section.name);
+        }
+    }
+}
+
 /// Makes one backup.
 pub async fn create(agent: &Agent, args: &CreateArgs) -> Result<Report, Error> {
     let _alone = alone(agent).await?;
     let client = connect(agent).await?;
     check_place(agent, &client).await?;
-    let options =
-        PullOptions { is_full: args.full, is_anew: args.anew, bytes_per_s: args.rate, ..PullOptions::default() };
+    let options = PullOptions {
+        is_full: args.full,
+        is_anew: args.anew,
+        skips_changes: args.skip_changes,
+        bytes_per_s: args.rate,
+        ..PullOptions::default()
+    };
     let repository = open(agent, &client).await?;
     if args.not_replaced {
         repository.forget_successor(client.map().cluster).await.map_err(repository_error)?;
+        forget_successor_in_copies(agent, &client).await;
     }
     Ok(back_up(agent, &client, &repository, options).await?.untyped())
 }

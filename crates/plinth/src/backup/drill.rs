@@ -3,6 +3,7 @@
 
 use super::agent::Agent;
 use super::answers;
+use super::inspection::record_damage;
 use super::restore::watched;
 use super::settings::invalid;
 use super::work::WorkFolder;
@@ -108,7 +109,10 @@ async fn drill_in_scratch(agent: &Agent, args: &DrillArgs) -> Result<Drilled, Er
     };
     let drilled = Box::pin(drilled).await;
     cluster.stop().await;
-    drilled
+    match drilled {
+        Err(error) => Err(Error::new(error.code, error.text + &record_damage(agent, &repository).await)),
+        passed => passed,
+    }
 }
 
 /// Makes a drill, and tells the source how it has ended. A drill that fails is a report with exit 8.
@@ -138,6 +142,12 @@ pub async fn run(agent: &Agent, args: &DrillArgs) -> Result<Report, Error> {
 /// only some of those `shards`.
 async fn tell_source(agent: &Agent, shards: Option<ShardSpan>, failure: Option<&str>) -> Result<(), Error> {
     let client = source(agent).await?;
+    // A repository that does not open fails the drill, and the source must hear of that.
+    let held = async { agent.repository().await.ok()?.state().await.ok()?.cluster };
+    let held = held.await;
+    if held != Some(client.map().cluster) && (held.is_some() || failure.is_none()) {
+        return Err(Error::new(ErrorCode::Conflict, "the repository does not hold its backups"));
+    }
     if let Some(drilled) = shards {
         let grants = client.grants(GROUP_SYSTEM, plinth_admin::operator::deadline()).await?;
         client.refresh_map().await?;

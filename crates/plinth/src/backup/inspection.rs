@@ -18,6 +18,9 @@ use plinth_sigv4::hex;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+pub(super) const IN_QUARANTINE: &str =
+    "The damaged packs are in quarantine: plinth backup verify names the backups that need them, and the remedy";
+
 /// What `plinth backup verify` is told.
 #[derive(Debug, Args)]
 pub struct VerifyArgs {
@@ -192,8 +195,17 @@ pub(super) async fn verify_all(
     Ok(report.untyped())
 }
 
+/// Puts the damaged packs that a failed drill or copy has met into quarantine. Returns sentences about them, or nothing.
+pub(super) async fn record_damage(agent: &Agent, repository: &Repository) -> String {
+    match repository.quarantine_met().await {
+        Ok(packs) if packs.is_empty() => String::new(),
+        Ok(_) => format!(". {IN_QUARANTINE}{}", tell_source(agent, &agent.section, repository).await),
+        Err(error) => format!(". The damaged packs are not in quarantine, so later backups may use them: {error}"),
+    }
+}
+
 /// Tells the cluster that backups are damaged, unless they are copies. Returns a warning if that fails.
-async fn tell_source(agent: &Agent, section: &RepositorySection, repository: &Repository) -> String {
+pub(super) async fn tell_source(agent: &Agent, section: &RepositorySection, repository: &Repository) -> String {
     if agent.settings.source.is_none() || agent.settings.repositories.first() != Some(section) {
         return String::new();
     }

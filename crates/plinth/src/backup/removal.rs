@@ -3,6 +3,7 @@
 use super::agent::{Agent, repository_error};
 use super::answers;
 use super::create::{connect, pull_error};
+use super::inspection::{IN_QUARANTINE, tell_source};
 use super::settings::RepositorySection;
 use super::work::WorkFolder;
 use clap::{ArgGroup, Args, Subcommand};
@@ -132,11 +133,18 @@ pub(super) async fn prune_by(
         locked_bytes: pruned.locked_bytes,
         unpurged_packs: (keep.purges && !dry_run).then_some(pruned.unpurged),
         unpurged_keys: (keep.purges && !dry_run).then_some(pruned.unpurged_keks),
+        damaged_packs: pruned.damaged.iter().map(|problem| problem.file.clone()).collect(),
     };
     let mut report = Report::of(answer, format!("{}{end}", table(&["BACKUP", "CREATED", "FATE"], &rows)));
     if keep.purges {
         report.text += &purge_text(&pruned);
         report.exit = if pruned.unpurged + pruned.unpurged_keks > 0 { Exit::Partial } else { Exit::Done };
+    }
+    if !pruned.damaged.is_empty() {
+        report.text.extend(pruned.damaged.iter().map(|problem| format!("\nrefused: {problem}")));
+        report.text += &format!("\n{IN_QUARANTINE}.");
+        report.text += &tell_source(agent, section, &repository).await;
+        report.exit = Exit::Problem;
     }
     let all = Vec::from_iter(pruned.backups.iter().map(|(backup, _)| backup.clone()));
     if keep.drops_common_times(&all, plinth_node::clock::wall_clock_ms()) {

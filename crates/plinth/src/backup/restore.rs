@@ -22,6 +22,7 @@ use plinth_node::clock::wall_clock_ms;
 use plinth_node::config::residency::LocationSection;
 use plinth_node::config::residency::check_egress;
 use plinth_protocol::bucket::names::is_name_for_new_bucket;
+use plinth_protocol::cluster::map::{ClusterMap, DiskRecord, State};
 use plinth_protocol::{ClusterId, Role};
 use reports::{forecast_joint, report, report_joint};
 use std::path::PathBuf;
@@ -239,7 +240,8 @@ pub async fn run(agent: &Agent, args: &RestoreArgs) -> Result<Report, Error> {
     check_named_time(args, &restore, &target).await?;
     let consent =
         check_time_is_meant(args, &restore, restore.at == restore.backup.contents.latest, target.map().cluster)
-            .and_then(|()| restore.check_consent().map_err(restore_error));
+            .and_then(|()| restore.check_consent().map_err(restore_error))
+            .and_then(|()| check_room(&target.map(), restore.forecast.new_stripe_bytes));
     if !args.dry_run {
         consent.clone()?;
         announce_dropped(restore.forecast.dropped);
@@ -257,6 +259,22 @@ pub async fn run(agent: &Agent, args: &RestoreArgs) -> Result<Report, Error> {
         forecast_refusal(consent, &mut report);
     }
     Ok(report.untyped())
+}
+
+/// Refuses a restore that would fill the target, which would stop its clients' writes too.
+fn check_room(map: &ClusterMap, needed_bytes: u64) -> Result<(), Error> {
+    let disks = || map.disks.iter().filter(|disk| ![State::Failed, State::Retired].contains(&disk.state));
+    let room_of = |disk: &DiskRecord| {
+        let code = map.striping(disk.pool).code;
+        disk.write_stop().saturating_sub(disk.used_bytes.unwrap_or(0)) / u64::from(code.k + code.m) * u64::from(code.k)
+    };
+    let room_bytes = disks().map(room_of).fold(0, u64::saturating_add);
+    if needed_bytes <= room_bytes || disks().any(|disk| disk.size_bytes == 0) {
+        return Ok(());
+    }
+    let [needed, room] = [needed_bytes, room_bytes].map(bytes_text);
+    let text = format!("the restore needs at least {needed}, and {} has room for {room}: add disks first", map.name);
+    Err(Error::new(ErrorCode::Conflict, text))
 }
 
 /// Has a dry run fail if the real run would be refused.

@@ -85,7 +85,12 @@ async fn keep_backing_up(
     backed_up: &watch::Sender<Option<Repository>>,
     output: OutputFormat,
 ) -> Error {
-    let schedule = Schedule { every: args.every, full_every: args.full_every, bytes_per_s: args.rate };
+    let schedule = Schedule {
+        every: args.every,
+        full_every: args.full_every,
+        prune_every: routine.prune_every(),
+        bytes_per_s: args.rate,
+    };
     let mut repository = None;
     let turn = async || match take_turn(agent, &schedule, routine, &mut repository).await {
         Err(error) if is_final(&error) => Turn::Final(error),

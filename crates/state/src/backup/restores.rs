@@ -179,7 +179,10 @@ impl<V: View> Apply<'_, V> {
         {
             self.keep_past_restore(earlier)?;
         }
-        let mut row = RestoreRow { began: self.now, ended: None, joint: None, ..new.clone() };
+        // The command has begun before it checked the backup. A later try must spare what clients have written since.
+        let is_guarded = new.directory.is_some() && self.has_feature(Feature::GuardedRestores)?;
+        let began = if is_guarded { new.began.min(self.now) } else { self.now };
+        let mut row = RestoreRow { began, ended: None, joint: None, ..new.clone() };
         join(&mut row, new);
         self.keep_restore(&row)?;
         Ok(Outcome::Restore(Box::new(row)))

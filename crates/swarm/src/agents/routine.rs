@@ -7,7 +7,7 @@ use crate::dice::Dice;
 use crate::findings::Oracle;
 use crate::plan::ROUTINE_DAY;
 use crate::scene::Scene;
-use plinth_backup::pull::{report_prune, report_quarantine};
+use plinth_backup::pull::{report_prune, report_quarantine, slowest_agent_ms};
 use plinth_backup::repository::{Keep, RepositoryError};
 use plinth_backup::routine::{Ending, Routine, Step, Work};
 use plinth_node::certificates::membership::grant_id;
@@ -24,6 +24,7 @@ const KEEP: Keep = Keep {
     weekly: 4,
     monthly: 0,
     step: ROUTINE_DAY,
+    slowest_ms: None,
     unfinished: ROUTINE_DAY.saturating_mul(7),
     purges: false,
     day_ms: DAY_MS,
@@ -86,16 +87,27 @@ impl Agent {
                 let newest = first.state().await?.backups.last().map(|backup| backup.id);
                 let lacked = routine.lacked(&first, repository).await?;
                 for id in lacked.iter().rev() {
-                    first.copy(*id, repository).await?;
+                    let copied = first.copy(*id, repository).await;
+                    if copied.is_err() && !first.quarantine_met().await?.is_empty() {
+                        self.handle_damage(scene, true).await?;
+                    }
+                    copied?;
                 }
+                repository.mend().await?;
                 if newest.is_some_and(|id| lacked.contains(&id)) {
                     self.routine.copied_packs.replace(packs);
                 }
             }
             Work::Prune => {
-                repository.prune(&routine.keep, false).await?;
+                let Some(slowest_ms) = self.ask_for_slowest(scene).await else {
+                    return Ok(Ending::Failed("the cluster does not answer".into()));
+                };
+                let pruned = repository.prune(&Keep { slowest_ms, ..routine.keep }, false).await?;
                 if let Some(client) = client().await {
                     let _ = report_prune(&client, repository).await;
+                }
+                if !pruned.damaged.is_empty() {
+                    return self.handle_damage(scene, is_first).await;
                 }
             }
             Work::Verify => {
@@ -110,6 +122,10 @@ impl Agent {
             }
         }
         Ok(Ending::Done)
+    }
+
+    async fn ask_for_slowest(&self, scene: &Scene) -> Option<Option<u64>> {
+        slowest_agent_ms(&scene.site.connect(grant_id(&self.name), Role::Backup).await.ok()?).await.ok()
     }
 
     /// Does what `backup verify` advises. The routine itself repairs a copy.
@@ -128,6 +144,7 @@ impl Agent {
                     copied => drop(copied?),
                 }
             }
+            first.mend().await?;
         }
         Ok(Ending::Damaged("a pack is rotten".into()))
     }

@@ -24,6 +24,7 @@ const PURGE: Keep = Keep {
     weekly: 0,
     monthly: 0,
     step: Duration::ZERO,
+    slowest_ms: None,
     unfinished: Duration::ZERO,
     purges: true,
     day_ms: plinth_protocol::object::lock::DAY_MS,

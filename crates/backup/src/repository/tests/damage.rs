@@ -196,3 +196,46 @@ async fn a_copy_repairs_a_manifest_and_a_kek_file() {
         assert_sound(&repository, 1).await;
     }
 }
+
+#[tokio::test]
+async fn a_copy_also_repairs_the_later_backups_that_share_its_packs() {
+    let world = World::new(None).await;
+    let first = back_up(&world.open().await, 1, 0..12).await.unwrap();
+    let (copy, packs) = (world.fork().open().await, world.target.files("packs/"));
+    let repository = world.open().await;
+    for (mark, stripes) in [(2, 12..15), (3, 15..18)] {
+        let writer = repository.writer(repository.latest().await.unwrap().as_ref()).await.unwrap();
+        assert!(writer.inherit().await.unwrap());
+        writer.commit(fill(&writer, mark, stripes).await.unwrap()).await.unwrap();
+    }
+    let lost = world.fork();
+    lost.target.damage(&packs[0].0, None);
+    for damaged in [changed(&world, &packs[0].0, |bytes| bytes[0] ^= 1), lost] {
+        let repository = damaged.open().await;
+        let verified = repository.verify(None).await.unwrap();
+        repository.record_verdicts(&verified.backups).await.unwrap();
+        repository.quarantine(&verified.problems).await.unwrap();
+        assert_eq!(repository.mend().await.unwrap(), [], "the data is nowhere yet");
+        copy.copy(first.id, &repository).await.unwrap();
+        assert_eq!(repository.mend().await.unwrap().len(), 2);
+        assert_sound(&repository, 3).await;
+        assert_eq!(repository.complete_backups().await.unwrap().len(), 3);
+        restore(&repository, &repository.latest().await.unwrap().unwrap(), 0..18).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_rotten_pack_does_not_stop_a_prune() {
+    let mut world = World::new(None).await;
+    back_up(&world.open().await, 1, 0..36).await.unwrap();
+    let packs = world.target.files("packs/");
+    back_up(&world.open().await, 2, (0..36).step_by(3)).await.unwrap();
+    let (rotten, _) = packs.iter().max_by_key(|(_, bytes)| bytes.len()).unwrap();
+    world = changed(&world, rotten, |bytes| bytes.iter_mut().take(6000).step_by(500).for_each(|byte| *byte ^= 1));
+    let repository = world.open().await;
+    let pruned = repository.prune(&Keep::default(), false).await.unwrap();
+    assert_eq!(Vec::from_iter(pruned.damaged.iter().map(|problem| &problem.file)), [rotten]);
+    assert!(pruned.freed_bytes > 16_000, "{pruned:?}");
+    assert_eq!(repository.complete_backups().await.unwrap(), []);
+    assert_eq!(repository.prune(&Keep::default(), false).await.unwrap().damaged, []);
+}

@@ -318,3 +318,31 @@ async fn a_purge_is_incomplete_while_a_lock_keeps_a_backup_that_no_rule_wants() 
     world.pass_days(5);
     assert_eq!(repository.prune(&purge, false).await.unwrap().unpurged, 0);
 }
+
+#[tokio::test]
+async fn a_schedule_with_a_retention_makes_full_backups_sooner_when_the_disk_fills() {
+    let world = World::over(Memory::default(), None, 2 * DAY_MS);
+    world.target.limit_bytes(400_000);
+    let repository = Repository::create_with(world.target.clone(), &key(0), world.options.clone()).await.unwrap();
+    let day = Duration::from_millis(DAY_MS);
+    let is_full = async |prune_every| {
+        let schedule = crate::schedule::Schedule { every: day, full_every: 7 * day, prune_every, bytes_per_s: None };
+        schedule.next_backup(&repository).await.is_full
+    };
+    back_up(&repository, 1, 0..150).await.unwrap();
+    assert!(!is_full(Some(day)).await);
+    back_up(&repository, 2, 0..300).await.unwrap();
+    assert_eq!([is_full(Some(day)).await, is_full(Some(3 * day)).await, is_full(None).await], [true, false, false]);
+}
+
+#[tokio::test]
+async fn a_prune_works_after_other_files_have_taken_the_last_byte() {
+    let world = World::new(None).await;
+    world.target.limit_bytes(1 << 20);
+    let repository = world.open().await;
+    back_up(&repository, 1, 0..100).await.unwrap();
+    let kept = back_up(&repository, 2, 100..110).await.unwrap();
+    world.target.limit_bytes(world.bytes("") as u64);
+    assert!(repository.prune(&keep_newest(), false).await.unwrap().freed_bytes > 90_000);
+    restore(&repository, &kept, 100..110).await.unwrap();
+}

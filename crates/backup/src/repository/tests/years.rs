@@ -11,6 +11,7 @@ const KEEP: Keep = Keep {
     weekly: 8,
     monthly: 24,
     step: Duration::from_millis(DAY_MS),
+    slowest_ms: None,
     unfinished: Duration::ZERO,
     purges: false,
     day_ms: DAY_MS,
@@ -96,4 +97,34 @@ fn three_agents_keep_and_copy_every_promised_time_for_three_years() {
             }
         }
     }
+}
+
+#[test]
+fn the_last_times_of_an_agent_that_has_stopped_stay_with_the_others() {
+    let stopped_ms = START_MS + 10 * DAY_MS + 5 * HOUR_MS;
+    let restored = |slowest_ms| {
+        let mut agent = Agent::default();
+        for now_ms in (0..40 * 24).map(|hour| START_MS + hour * HOUR_MS) {
+            agent.add(0, now_ms - HOUR_MS, now_ms);
+            let keep = Keep { daily: 2, weekly: 0, monthly: 0, slowest_ms, ..KEEP };
+            let mut reasons = keep.reasons(&agent.local, now_ms).into_iter();
+            agent.local.retain(|_| reasons.next().unwrap().is_some());
+        }
+        assert!(agent.local.len() < 10);
+        let restores = |ms| agent.local.iter().any(|it| (it.earliest.millis()..it.latest.millis()).contains(&ms));
+        [stopped_ms, START_MS + 10 * DAY_MS, START_MS + 9 * DAY_MS].map(restores)
+    };
+    assert_eq!((restored(None), restored(Some(stopped_ms))), ([false; 3], [true; 3]));
+}
+
+#[test]
+fn the_backups_of_a_range_age_after_the_agent_has_got_all_shards() {
+    let mut agent = Agent::default();
+    for day in 1..40 {
+        let now_ms = START_MS + day * DAY_MS + HOUR_MS;
+        agent.add(0, now_ms - DAY_MS, now_ms);
+        agent.local.last_mut().unwrap().shards.take_if(|_| day > 10);
+    }
+    let kept = Keep { weekly: 0, monthly: 0, ..KEEP }.reasons(&agent.local, START_MS + 40 * DAY_MS);
+    assert!(agent.local.iter().zip(kept).all(|(backup, reason)| backup.shards.is_none() || reason.is_none()));
 }

@@ -76,6 +76,12 @@ pub(super) fn report(
         ..Default::default()
     };
     report_changes(over.as_deref(), progress, &mut answer, &mut text);
+    answer.notes.extend(progress.map(|progress| progress.kept_private.get()).filter(|count| *count > 0).map(|count| {
+        format!(
+            "the present ACL stays on {}, because public access has been withdrawn since",
+            count_text(count, "object")
+        )
+    }));
     answer.notes.extend(progress.and_then(|progress| progress.unrecorded.get()).map(|why| {
         format!("the repository has not recorded that {target} replaces {source}, and still takes its backups: {why}")
     }));

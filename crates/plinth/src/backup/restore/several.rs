@@ -2,7 +2,7 @@
 
 use super::reports::{report, report_joint, report_missing_keys};
 use super::{
-    RestoreArgs, Start, announce_dropped, answering_source, check_named_time, check_place, check_target,
+    RestoreArgs, Start, announce_dropped, answering_source, check_named_time, check_place, check_room, check_target,
     check_time_is_meant, checking_text, connect_target, forecast_refusal, restore_error, resumable, watched,
     writing_text,
 };
@@ -113,7 +113,10 @@ pub async fn run(agents: &[(PathBuf, Agent)], args: &RestoreArgs) -> Result<Repo
         check_named_time(args, &part.restore, &target).await.map_err(in_file(&agents[part.repository].0))?;
     }
     let consent = check_time_is_meant(args, leader, several.is_time_latest, target.map().cluster)
-        .and_then(|()| several.check_consent().map_err(part_error));
+        .and_then(|()| several.check_consent().map_err(part_error))
+        .and_then(|()| {
+            check_room(&target.map(), several.parts.iter().map(|part| part.restore.forecast.new_stripe_bytes).sum())
+        });
 
     let mut outcome = None;
     if !args.dry_run {
