@@ -117,6 +117,10 @@ class TestRoutine:
         assert cluster.command("status")["backup_coverage"]["lacks_lost_data"]
         domain.run("copy", "--to", "far")
         assert not domain.run("copies", wanted=8)["met"]
+        assert domain.run("prune", "--keep-last", 1, "--confirm", "local")["items"][0]["kept"], "the last backup that lacks nothing"
+        domain.repository.rename(tmp_path / "unmounted")
+        domain.run("create", wanted=8)
+        assert cluster.command("status")["backup_coverage"]["lacks_lost_data"]
 
     def test_a_cluster_is_restored_from_a_repository_that_takes_no_writes(self, started, tmp_path):
         old = started()
@@ -273,6 +277,22 @@ class TestSchedule:
             until(lambda: later not in str(running.run("list")), "a later backup is pruned", 90)
         assert common and cluster.command("status")["backup_coverage"]["restorable_to"] == common
         assert restore_from([running, stopped], cluster, "bucket", "photos", "--as", "again")["versions"] == 8
+
+    def test_copies_are_not_pruned_while_another_agent_makes_none(self, started, tmp_path):
+        cluster = started()
+        fill(cluster)
+        second = cluster.command("shard", "split", "--bucket", "photos", "--key", "4", "--wait")["new_group"]
+        ranges = {"a": f"..g{second}", "b": f"g{second}.."}
+        agents = [with_routine(Domain(cluster, tmp_path / name, name=name, grant=["--shards", it])) for name, it in ranges.items()]
+        words = ["bucket", "photos", "--as", "again", "--repository", "far"]
+        with scheduled(agents):
+            let_pass(6, "both agents copy some times")
+            (tmp_path / "b/far").rename(tmp_path / "unmounted")
+            later = agents[0].run("show")["id"]
+            until(lambda: later not in str(agents[0].run("list")), "the retention has passed", 90)
+            let_pass(6, "the copies would be pruned too")
+        (tmp_path / "unmounted").rename(tmp_path / "b/far")
+        assert restore_from(agents, cluster, *words)["versions"] == 8
 
     def test_a_copy_that_fails_is_in_the_status_until_it_succeeds_and_stops_no_backup(self, started, tmp_path):
         cluster = started()

@@ -186,15 +186,15 @@ class TestOneAgent:
         cluster.command(*refusals.pop().split("plinth ")[1].split())
         domain.restore(cluster, *words)
 
-    def test_a_target_that_is_too_small_is_refused_before_anything_is_written(self, started, tmp_path, monkeypatch):
+    def test_a_target_that_is_too_small_is_refused_before_anything_is_written(self, started, new_cluster, tmp_path):
         old = started()
         domain = Domain(old, tmp_path)
         s3 = fill(old)
-        for key in "abcdefghijklmnopqrst":
+        for key in "abcdefghijklmnop":
             s3.put("photos", key, os.urandom(16 << 20))
         domain.create()
-        monkeypatch.setenv("PLINTH__STORAGE__CAPACITY_BYTES", str(320 << 20))
-        new = started()
+        new = new_cluster(meta=1, storage=1, options=["--segment-mib", 16, "--capacity-mib", 256])
+        new.start(new.nodes)
         until(lambda: new.command("status")["usable_bytes"], "the disk has reported its size")
         words = ["cluster", "--beside", "--no-read-first"]
         refusal = domain.restore(new, *words, wanted=6)["message"]
@@ -225,15 +225,16 @@ class TestOneAgent:
             refusal = domain.restore(cluster, "bucket", "photos", *options, wanted=6)["message"]
             assert domain.restore(cluster, "bucket", "photos", *options, "--dry-run", wanted=6)["refusal"] == refusal
 
+    @pytest.mark.parametrize("finder", ["verify", "drill"])
     @pytest.mark.parametrize("folder", ["manifests", "keks"])
-    def test_the_status_counts_no_backup_with_a_refused_file(self, started, tmp_path, folder):
+    def test_the_status_counts_no_backup_with_a_refused_file(self, started, tmp_path, folder, finder):
         cluster = started()
         domain = Domain(cluster, tmp_path)
         fill(cluster)
         domain.create()
         for file in (domain.repository / folder).iterdir():
             file.write_bytes(file.read_bytes()[:-1])
-        domain.run("verify", wanted=8)
+        domain.run(finder, wanted=8)
         assert cluster.command("status")["backup_coverage"]["restorable_to"] is None
         assert "B802" in reasons(cluster)
 
@@ -265,9 +266,11 @@ def test_what_is_changed_while_a_restore_checks_the_backup_stays(started, tmp_pa
         set_rule(client(cluster, own), "newer")
         slow.send_signal(signal.SIGCONT)
         if count == 2:
-            assert slow.wait(timeout=120) == 0
+            report = slow.communicate(timeout=120)[0]
+            assert slow.returncode == 0
+            assert f"NOT ROLLED BACK in any part: Key {revoked['access_key']}" in report
         else:
-            until(lambda: s3.list_objects_v2(Bucket="photos")["KeyCount"] > len(written), "the restore writes objects", 120)
+            assert any(line.rstrip().endswith(" written") for line in slow.stderr)
     if count == 1:
         assert restore_from(agents, cluster, *words)["resumed"]
     assert [s3.get_object(Bucket="photos", Key=key)["Body"].read() for key in written] == [b"meanwhile"] * 4

@@ -118,7 +118,11 @@ pub async fn pull_with_progress(
         Err(PullError::Repository(_)) => Some("its repository has failed, or has refused it".into()),
         Err(error) => Some(error.to_string()),
     };
-    if let Err(failure) = client.report_backup(failure.as_deref()).await {
+    let told = match (&pulled, &failure) {
+        (Err(_), Some(failure)) => report_failure(client, failure).await,
+        _ => client.report_backup(failure.as_deref()).await,
+    };
+    if let Err(failure) = told {
         tracing::warn!(%failure, "the cluster was not told how the backup has ended");
     }
     pulled
@@ -185,12 +189,15 @@ pub async fn report_prune(client: &Client, repository: &Repository) -> Result<()
     send_report(client, RepositoryReport { periods, routine_failure: None, ..reported }).await
 }
 
-/// Returns the date at which the backups of the slowest other agent end, by what the agents have reported.
-pub async fn slowest_agent_ms(client: &Client) -> Result<Option<u64>, PullError> {
-    let rows = client.in_dates().grants(GROUP_SYSTEM, Instant::now() + rows::QUERY_TIME_MAX).await?.rows;
-    let others = rows.into_iter().filter(|row| row.grant.domain != client.config().node);
-    let ends = others.filter_map(|row| row.repository?.periods.iter().map(|period| period.latest).max());
-    Ok(ends.min().map(crate::coverage::last_whole_ms))
+/// Tells the cluster why there is no new backup. If the last one lacks stripes, the status goes on saying so.
+pub async fn report_failure(client: &Client, why: &str) -> Result<(), Failure> {
+    const AFTERWARDS: &str = "; afterwards, ";
+    let earlier = range::own_row(client, GROUP_SYSTEM).await?.and_then(|row| row.backups.failed);
+    let lack = earlier.as_ref().and_then(|failed| failed.reason.split(AFTERWARDS).next());
+    match lack.filter(|lack| lack.starts_with(BACKUP_INCOMPLETE)) {
+        Some(lack) => client.report_backup(Some(&format!("{lack}{AFTERWARDS}{why}"))).await,
+        None => client.report_backup(Some(why)).await,
+    }
 }
 
 /// Tells the cluster that a verification has found backups of the agent's first repository damaged.
@@ -198,7 +205,7 @@ pub async fn report_quarantine(client: &Client, repository: &Repository) -> Resu
     let state = repository.state().await?;
     let is_newest_sound = repository.undamaged(&state).await?.last() == state.backups.last();
     if state.cluster == Some(client.map().cluster) && !is_newest_sound {
-        client.report_backup(Some("a verification has found it damaged")).await?;
+        report_failure(client, "a verification has found it damaged").await?;
     }
     report_prune(client, repository).await
 }

@@ -3,7 +3,10 @@
 //! A step is due once the newest backup has passed the next multiple of its period. So all agents of a cluster copy the same
 //! time, and nothing is pruned while backups fail, unless they lack room.
 
+use crate::coverage::last_whole_ms;
 use crate::repository::{BackupId, Keep, Repository, RepositoryError};
+use plinth_client::Client;
+use plinth_protocol::{Failure, GROUP_SYSTEM};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -12,6 +15,11 @@ use tokio::time::Instant;
 
 /// Longest pause before a step that has failed is tried again, and between two prunes of a full repository.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(3600);
+
+/// How long the cluster may take to list the agents.
+const QUERY_TIME_MAX: Duration = Duration::from_secs(30);
+/// The start of the name of a copy step. Other agents look for it in the reported failures.
+const COPY_TO: &str = "the copy to";
 
 /// A kind of work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +47,7 @@ impl Step {
     pub fn name(&self) -> String {
         let name = &self.repository;
         match self.work {
-            Work::Copy => format!("the copy to {name}"),
+            Work::Copy => format!("{COPY_TO} {name}"),
             Work::Prune => format!("the prune of {name}"),
             Work::Verify => format!("the verification of {name}"),
         }
@@ -76,6 +84,32 @@ struct Newest {
     is_full: bool,
 }
 
+/// What the other agents have reported to the cluster, as far as a prune must respect it.
+#[derive(Debug, Clone, Default)]
+pub struct Others {
+    /// The date at which the backups of the slowest one end.
+    pub slowest_ms: Option<u64>,
+    /// The name of one that has a range, and whose last copy has failed.
+    pub without_copy: Option<String>,
+}
+
+impl Others {
+    /// Asks the cluster.
+    pub async fn ask(client: &Client) -> Result<Others, Failure> {
+        let rows = client.in_dates().grants(GROUP_SYSTEM, Instant::now() + QUERY_TIME_MAX).await?.rows;
+        let mut others = Others::default();
+        for row in rows.into_iter().filter(|row| row.grant.domain != client.config().node) {
+            let Some(report) = row.repository else { continue };
+            let end_ms = report.periods.iter().map(|period| last_whole_ms(period.latest)).max();
+            others.slowest_ms = others.slowest_ms.into_iter().chain(end_ms).min();
+            if row.grant.shards.is_some() && report.routine_failure.is_some_and(|steps| steps.contains(COPY_TO)) {
+                others.without_copy = Some(row.grant.name);
+            }
+        }
+        Ok(others)
+    }
+}
+
 /// The steps of an agent's routine, and their results. The default has no steps.
 #[derive(Default)]
 pub struct Routine {
@@ -107,6 +141,19 @@ impl Routine {
     /// Returns the period of its prunes, if it has a retention.
     pub fn prune_every(&self) -> Option<Duration> {
         self.steps.iter().find(|step| step.work == Work::Prune).map(|step| step.every)
+    }
+
+    /// Returns what a prune keeps, so that the agents go on having a time in common.
+    ///
+    /// Nobody knows where the copies of an agent end while they fail, so the others' copies are not pruned meanwhile. A copy
+    /// that fails too is pruned, because it may lack room.
+    pub fn keep_for(&self, step: &Step, others: &Others) -> Result<Keep, RepositoryError> {
+        let copy = Step { work: Work::Copy, ..step.clone() }.name();
+        let is_working_copy = self.records().get(&copy).is_some_and(|record| record.failure.is_none());
+        match others.without_copy.as_ref().filter(|_| is_working_copy) {
+            Some(name) => Err(RepositoryError::Conflict(format!("it waits until the copy of {name:?} succeeds"))),
+            None => Ok(Keep { slowest_ms: others.slowest_ms, ..self.keep }),
+        }
     }
 
     /// Names the steps whose last runs have failed. The cluster is not to learn more, such as where a repository is.

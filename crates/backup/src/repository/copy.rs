@@ -129,7 +129,7 @@ impl Repository {
     pub(super) async fn move_blobs(&self, pack: &Pack, slots: &[Slot], writer: &Writer) -> Result<()> {
         let file = match self.target().read(&pack.file, 0..pack.file.bytes).await {
             Err(error) if error.is_missing() => return Err(error),
-            read => self.noting_damage(read)?,
+            read => self.noting_damage(self.of_pack(&pack.id, read))?,
         };
         for slot in slots {
             writer.put(slot.key, slot.hash, &self.noting_damage(pack.open_checked(slot, &file))?).await?;

@@ -74,6 +74,9 @@ pub enum Damage {
     /// It has not the length that it was written with.
     #[error("is truncated, or has bytes added")]
     Truncated,
+    /// The target fails whenever it is read, as a store does that has found its own checksum wrong.
+    #[error("can't be read, although other files of the repository can")]
+    Unreadable,
     /// Its signature, a seal or a checksum fails.
     #[error("is corrupt: {0}")]
     Corrupt(&'static str),

@@ -117,8 +117,10 @@ pub(super) struct Shared {
     fullness: Mutex<Option<Fullness>>,
     /// Which backups need a pack in quarantine.
     pub rotten: Mutex<Rotten>,
-    /// The damaged packs that readers have met, by their names.
+    /// The damaged files that readers have met, by their names.
     pub met: Mutex<BTreeMap<String, Problem>>,
+    /// The packs that were in quarantine when the chain was last read.
+    quarantined: Mutex<Vec<PackId>>,
 }
 
 /// A repository. Clones share what has been read. Any number of processes may use one at once.
@@ -169,6 +171,7 @@ impl Repository {
             fullness: Mutex::default(),
             rotten: Mutex::default(),
             met: Mutex::default(),
+            quarantined: Mutex::default(),
         }))
     }
 
@@ -370,7 +373,18 @@ impl Repository {
                 place.remove(file).await?;
             }
         }
+        held(&self.0.quarantined).clone_from(&chain.state.quarantined);
         Ok(chain)
+    }
+
+    /// Returns the result of a read of a pack. A failure names the file, and counts as damage once the pack is in quarantine.
+    pub(super) fn of_pack<T>(&self, id: &PackId, read: Result<T>) -> Result<T> {
+        let Err(RepositoryError::Unavailable(why)) = read else { return read };
+        let name = pack::name_of(id);
+        if held(&self.0.quarantined).contains(id) {
+            return Err(Damage::Unreadable.of(&name));
+        }
+        Err(RepositoryError::Unavailable(if why.contains(&name) { why } else { format!("{name}: {why}") }))
     }
 
     /// Adds the backups whose manifests are sound and whose links are lost.
@@ -438,8 +452,20 @@ impl Repository {
         Ok(self.chain().await?.head().hash != chain.head().hash)
     }
 
+    /// Remembers the file that a read has failed on, and returns its result. Readers may lack the right to write.
+    pub(super) fn noting_damage<T>(&self, read: Result<T>) -> Result<T> {
+        if let Err(RepositoryError::Damaged(problem)) = &read
+            && [PACKS, MANIFESTS, super::target::KEKS].iter().any(|folder| problem.file.starts_with(folder))
+            && !matches!(problem.damage, Damage::NewerFormat(_))
+        {
+            held(&self.0.met).insert(problem.file.clone(), problem.clone());
+        }
+        read
+    }
+
     pub(super) async fn manifest(&self, listing: &Listing, summary: &Summary) -> Result<(Manifest, Stored)> {
-        let (manifest, file) = manifest::read(self.target(), &self.0.keys.public, listing, summary).await?;
+        let read = manifest::read(self.target(), &self.0.keys.public, listing, summary).await;
+        let (manifest, file) = self.noting_damage(read)?;
         Ok((Manifest::open(&self.0.keys, &file.name, manifest)?, file))
     }
 
@@ -487,14 +513,15 @@ impl Repository {
         gather(reads, REQUESTS_MAX).await
     }
 
-    async fn pack(&self, listing: &Listing, id: PackId) -> Result<Arc<Pack>> {
+    pub(super) async fn pack(&self, listing: &Listing, id: PackId) -> Result<Arc<Pack>> {
         if let Some(pack) = held(&self.0.packs).packs.get(&id) {
             return Ok(pack.clone());
         }
         let name = pack::name_of(&id);
         let indexes = held(&self.0.packs).indexes.clone();
         let open = |file| Pack::load(self.target(), &self.0.keys, id, file, &indexes);
-        let pack = Arc::new(first_sound(&name, listing.get(&name).cloned().unwrap_or_default(), open).await?);
+        let loaded = first_sound(&name, listing.get(&name).cloned().unwrap_or_default(), open).await;
+        let pack = Arc::new(self.of_pack(&id, loaded)?);
         held(&self.0.packs).packs.insert(id, pack.clone());
         Ok(pack)
     }

@@ -173,7 +173,7 @@ impl Repository {
         if forgotten.contains(&name.scope) {
             return Err(RepositoryError::Forgotten(prefix[KEKS.len()..prefix.len() - 1].into()));
         }
-        self.kek_in(&self.target().listing(&prefix).await?, name).await
+        self.noting_damage(self.kek_in(&self.target().listing(&prefix).await?, name).await)
     }
 
     /// Opens every KEK version that has a sound file, without the `condemned` files.

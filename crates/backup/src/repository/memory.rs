@@ -19,6 +19,8 @@ struct Version {
 
 #[derive(Clone, Default)]
 struct Files {
+    /// The name of a file whose reads fail.
+    unreadable: Option<String>,
     versions: BTreeMap<String, Vec<Version>>,
     written: u64,
     now_ms: u64,
@@ -77,6 +79,11 @@ impl Memory {
         if let Some(bytes) = bytes {
             held.add(name, bytes, 0);
         }
+    }
+
+    /// Has every read of a file fail.
+    pub fn make_unreadable(&self, name: &str) {
+        self.held().unreadable = Some(name.into());
     }
 
     /// Adds a version, as anybody with the target's credentials can.
@@ -155,6 +162,9 @@ impl Target for Memory {
 
     fn read<'a>(&'a self, file: &'a Stored, range: Range<u64>) -> BoxFuture<'a, Result<Bytes>> {
         Box::pin(self.run(false, move |held| {
+            if held.unreadable.as_ref() == Some(&file.name) {
+                return Err(RepositoryError::Unavailable("the read has broken off".into()));
+            }
             held.reads += 1;
             held.read_bytes += range.end - range.start;
             let bytes = held.find(file)?.bytes.get(range.start as usize..range.end as usize);

@@ -8,7 +8,7 @@ use super::blob_table::Selection;
 use super::chain::{self, BackupId, Chain, State, Summary};
 use super::error::{Damage, Problem, RepositoryError, Result};
 use super::handle::{Repository, TRIES_MAX, contended};
-use super::limits::PACK_BYTES_DEFAULT;
+use super::limits::{Limit, PACK_BYTES_DEFAULT};
 use super::manifest::{self, MANIFESTS, MANIFESTS_AT_ONCE};
 use super::pack::{self, PACKS, Pack};
 use super::prune_link::{Packs, PruneLink, without};
@@ -51,7 +51,7 @@ pub struct Pruned {
     pub unpurged: usize,
     /// After a purge, the remaining files of KEK versions that no backup uses.
     pub unpurged_keks: usize,
-    /// The packs that it has found damaged when it was to rewrite them. They are in quarantine now.
+    /// The files that it has found damaged. The backups that need them no longer count.
     pub damaged: Vec<Problem>,
 }
 
@@ -76,9 +76,6 @@ impl Repository {
     ///
     /// It fails if the manifest of a kept backup is refused; if the options skip damage, that backup is dropped.
     pub async fn prune(&self, keep: &Keep, dry_run: bool) -> Result<Pruned> {
-        if !dry_run {
-            self.release_reserve().await?;
-        }
         for _ in 0..TRIES_MAX {
             let chain = self.chain().await?;
             match self.prune_from(&chain, keep, dry_run).await {
@@ -97,7 +94,7 @@ impl Repository {
         let Some(room) = target.room().await? else { return Ok(()) };
         let bytes = (2 * link_bytes).max(RESERVE_BYTES_MIN).next_power_of_two();
         let held = target.list(RESERVE).await?;
-        if held.iter().all(|file| file.bytes < bytes) && room.bytes_for_backups() >= bytes {
+        if held.iter().all(|file| file.bytes < bytes) && room.free_bytes >= bytes {
             target.create(&format!("{RESERVE}{bytes}"), vec![0; bytes as usize].into(), None).await?;
             for file in &held {
                 target.remove(file).await?;
@@ -106,13 +103,24 @@ impl Repository {
         Ok(())
     }
 
-    async fn release_reserve(&self) -> Result<()> {
-        let target = self.target();
-        let Some(room) = target.room().await? else { return Ok(()) };
-        for file in target.list(RESERVE).await?.iter().filter(|file| room.free_bytes < file.bytes) {
-            target.remove(file).await?;
+    /// As [`Repository::let_go`], which takes the reserve if it finds no room. A prune that changes nothing writes nothing.
+    async fn let_go_with_reserve(
+        &self,
+        dropped: &BTreeSet<BackupId>,
+        unused: &Packs,
+        keep: &Keep,
+        pruned: &mut Pruned,
+    ) -> Result<()> {
+        match self.let_go(dropped, unused, keep, pruned).await {
+            Err(RepositoryError::Full(Limit::Space)) => {}
+            done => return done,
         }
-        Ok(())
+        let held = self.target().list(RESERVE).await?;
+        for file in &held {
+            self.target().remove(file).await?;
+        }
+        self.let_go(dropped, unused, keep, pruned).await?;
+        self.hold_reserve(held.iter().map(|file| file.bytes / 2).max().unwrap_or(0)).await
     }
 
     /// Counts the packs and KEK files that a purge has missed: other processes may have used or written them meanwhile, a manifest may have
@@ -131,7 +139,12 @@ impl Repository {
 
     async fn prune_from(&self, chain: &Chain, keep: &Keep, dry_run: bool) -> Result<Pruned> {
         // A damaged backup is kept for its repair, but it does not take the place of one that can be restored.
-        let undamaged = self.undamaged(&chain.state).await?;
+        let mut undamaged = self.undamaged(&chain.state).await?;
+        // Nor does one that lacks data which the source had lost, unless that data is to go too.
+        if !keep.purges {
+            let lacking = self.backups_where(&undamaged, |manifest| !manifest.contents.unreadable.is_empty()).await?;
+            undamaged.retain(|backup| !lacking.contains(&backup.id));
+        }
         let ids = undamaged.iter().map(|backup| backup.id);
         let substitutes = BTreeMap::from_iter(ids.zip(keep.reasons(&undamaged, self.now_ms())));
         let judged = chain.state.backups.iter().zip(keep.reasons(&chain.state.backups, self.now_ms()));
@@ -163,14 +176,14 @@ impl Repository {
             return Ok(pruned);
         }
         let (mut left, unused): (Packs, Packs) = wasteful.into_iter().partition(|(id, _)| used.kept.0.contains_key(id));
-        self.let_go(&dropped, &unused, keep, &mut pruned).await?;
+        self.let_go_with_reserve(&dropped, &unused, keep, &mut pruned).await?;
         while !left.is_empty() {
             // Earlier steps may have pointed backups at further blobs of the packs that are left.
             let state = self.chain().await?.state;
             let live = self.used(&state, &dropped).await?.kept;
             let step = self.next_step(&mut left, &live).await?;
             self.repack(&state, &step, &live).await?;
-            pruned.damaged.extend(self.quarantine_met().await?);
+            pruned.damaged.extend(self.record_damage().await?);
             self.let_go(&dropped, &step, keep, &mut pruned).await?;
         }
         Ok(pruned)

@@ -183,10 +183,11 @@ impl Reader {
         let stored = match window {
             Some(window) => {
                 let start = (slot.range().start - window.range.start) as usize;
-                window.bytes(&self.repository, pack).await?[start..][..slot.stored_bytes as usize].to_vec()
+                let bytes = window.bytes(&self.repository, pack).await;
+                bytes.map(|bytes| bytes[start..][..slot.stored_bytes as usize].to_vec())
             }
-            None => self.repository.target().read(&pack.file, slot.range()).await?.into(),
+            None => self.repository.target().read(&pack.file, slot.range()).await.map(Into::into),
         };
-        pack.open(&slot, stored)
+        pack.open(&slot, self.repository.of_pack(&pack.id, stored)?)
     }
 }

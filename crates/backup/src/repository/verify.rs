@@ -3,16 +3,18 @@
 use super::chain::{BackupId, Chain, State, Summary};
 use super::error::{Damage, Problem, RepositoryError, Result, judged};
 use super::handle::{Repository, Rotten, TRIES_MAX, contended, held, read_unnoted_chain};
+use super::keks::prefix_of;
 use super::keys::PublicKey;
 use super::manifest::{self, MANIFESTS, MANIFESTS_AT_ONCE, Manifest};
-use super::pack::{self, Pack, PackId, key_of};
+use super::pack::{self, PackId, key_of};
 use super::target::{KEKS, Listing, Target, gather};
 use crate::contents::KekName;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 /// Packs that are in memory at once.
 const PACKS_AT_ONCE: usize = 4;
+/// How often a pack must fail to be read before it counts as damaged.
+const UNREADABLE_TRIES: usize = 3;
 
 /// What a verification has found.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -109,7 +111,7 @@ impl Repository {
         let is_there = |id: &PackId| listing.contains_key(&pack::name_of(id)) && !state.quarantined.contains(id);
         let kek_files = self.target().listing(KEKS).await?;
         let has_kek = |name: &KekName| {
-            let prefix = super::keks::prefix_of(*name);
+            let prefix = prefix_of(*name);
             let next = kek_files.range(prefix.clone()..).next();
             state.forgotten.contains(&name.scope) || next.is_some_and(|(file, _)| file.starts_with(&prefix))
         };
@@ -159,21 +161,35 @@ impl Repository {
         Ok(packs.len())
     }
 
-    /// Remembers the pack that a read has failed on, and returns its result. Readers may lack the right to write.
-    pub(super) fn noting_damage<T>(&self, read: Result<T>) -> Result<T> {
-        if let Err(RepositoryError::Damaged(problem)) = &read
-            && pack::id_of(&problem.file).is_some()
-            && !matches!(problem.damage, Damage::NewerFormat(_))
-        {
-            held(&self.0.met).insert(problem.file.clone(), problem.clone());
+    /// Returns those of some backups whose manifests can be read, and pass a test.
+    pub(super) async fn backups_where(
+        &self,
+        backups: &[Summary],
+        is_meant: impl Fn(&Manifest) -> bool,
+    ) -> Result<BTreeSet<BackupId>> {
+        let listing = self.target().listing(MANIFESTS).await?;
+        let mut meant = BTreeSet::new();
+        for summaries in backups.chunks(MANIFESTS_AT_ONCE) {
+            let manifests = self.manifests(&listing, summaries).await?;
+            meant.extend(manifests.into_iter().flatten().filter(&is_meant).map(|manifest| manifest.id));
         }
-        read
+        Ok(meant)
     }
 
-    /// Puts the damaged packs that a drill, a copy or a prune has met into quarantine, and returns them.
-    pub async fn quarantine_met(&self) -> Result<Vec<Problem>> {
-        let met = Vec::from_iter(std::mem::take(&mut *held(&self.0.met)).into_values());
+    /// Records the damage that a drill, a copy or a prune has met as a verification would, and returns it.
+    pub async fn record_damage(&self) -> Result<Vec<Problem>> {
+        let mut met = Vec::from_iter(std::mem::take(&mut *held(&self.0.met)).into_values());
         self.quarantine(&met).await?;
+        if met.iter().all(|problem| problem.file.starts_with(pack::PACKS)) {
+            return Ok(met);
+        }
+        let backups = self.state().await?.backups;
+        // A prune may have replaced a manifest that was missed.
+        met.retain(|it| !it.file.starts_with(MANIFESTS) || backups.iter().any(|backup| backup.manifest == it.file));
+        let is_met = |name: &KekName| met.iter().any(|it| format!("{}-", it.file).starts_with(&prefix_of(*name)));
+        let without_kek = self.backups_where(&backups, |manifest| manifest.contents.keks.iter().any(is_met)).await?;
+        let is_damaged = |it: &Summary| without_kek.contains(&it.id) || met.iter().any(|met| met.file == it.manifest);
+        self.record_verdicts(&Vec::from_iter(backups.into_iter().filter(is_damaged).map(|it| (it, false)))).await?;
         Ok(met)
     }
 
@@ -202,16 +218,22 @@ impl Repository {
         let new: Vec<PackId> =
             manifest.selection.0.keys().filter(|id| !checked.packs.contains_key(*id)).copied().collect();
         let mut reads = Vec::new();
-        for pack in self.packs(&checked.pack_files, new.clone()).await? {
-            reads.push(async move { judged(self.check_pack(pack).await) });
+        for id in &new {
+            let listing = &checked.pack_files;
+            reads.push(async move { judged(self.judge_pack(listing, *id).await) });
         }
-        for (id, read) in new.into_iter().zip(gather(reads, PACKS_AT_ONCE).await?) {
+        let reads = gather(reads, PACKS_AT_ONCE).await?;
+        for (id, read) in new.into_iter().zip(reads) {
             checked.bytes += read.as_ref().map_or(0, |bytes| *bytes);
             checked.packs.insert(id, read.err());
         }
         let mut problems: Vec<Problem> =
             manifest.selection.0.keys().filter_map(|id| checked.packs[id].clone()).collect();
-        match judged(self.table(&checked.pack_files, manifest).await)? {
+        let table = match problems.iter().find(|problem| problem.damage == Damage::Unreadable) {
+            Some(problem) => Err(problem.clone()),
+            None => judged(self.table(&checked.pack_files, manifest).await)?,
+        };
+        match table {
             Ok(table) => {
                 let named = manifest.contents.groups.iter().flat_map(|group| group.rows.iter().chain(&group.changes));
                 let found: Result<Vec<bool>> = named.map(|id| Ok(table.find(&key_of(*id))?.is_some())).collect();
@@ -231,8 +253,27 @@ impl Repository {
         Ok(problems)
     }
 
-    async fn check_pack(&self, pack: Result<Arc<Pack>, Problem>) -> Result<u64> {
-        let pack = pack?;
+    /// Checks a pack. One that fails again and again while the chain can be read is damaged, and not just out of reach.
+    async fn judge_pack(&self, listing: &Listing, id: PackId) -> Result<u64> {
+        let name = pack::name_of(&id);
+        let checked = self.check_pack(listing, id).await;
+        let (Err(RepositoryError::Unavailable(_)), Some(file)) =
+            (&checked, listing.get(&name).and_then(|all| all.first()))
+        else {
+            return checked;
+        };
+        for _ in 0..UNREADABLE_TRIES {
+            self.chain().await?;
+            // The failure may have passed, or be one of this machine's own disk.
+            if !matches!(self.target().read(file, 0..file.bytes).await, Err(RepositoryError::Unavailable(_))) {
+                return self.check_pack(listing, id).await;
+            }
+        }
+        Err(Damage::Unreadable.of(&name))
+    }
+
+    async fn check_pack(&self, listing: &Listing, id: PackId) -> Result<u64> {
+        let pack = self.pack(listing, id).await?;
         let file = self.target().read(&pack.file, 0..pack.file.bytes).await?;
         pack.slots()?.iter().try_for_each(|slot| pack.open_checked(slot, &file).map(drop))?;
         Ok(pack.file.bytes)

@@ -558,6 +558,11 @@ impl Writer {
             repository.note_fullness(packs, 0, list_bytes, space);
             return Err(RepositoryError::Full(Limit::ListBytes(list_bytes_max)));
         }
+        // Even a backup without new blobs must leave the room of a prune alone.
+        if space.is_some_and(|space| space.left_bytes == 0) {
+            repository.note_fullness(packs, 0, list_bytes, space);
+            return Err(RepositoryError::Full(Limit::Space));
+        }
         let written = repository.write_manifest(chain.next_number(), &manifest, lock_ms).await;
         if let Ok((_, bytes)) | Err(RepositoryError::Full(Limit::ManifestBytes(bytes))) = &written {
             repository.note_fullness(packs, *bytes, list_bytes, space);

@@ -3,7 +3,7 @@
 //! The keys that sign sessions stay the target's own, so no session of the source works in another cluster.
 
 use super::check::LOST_NAMES_MAX;
-use super::prepared::{AccountPlan, Restore, Rights};
+use super::prepared::{AccountPlan, BucketPlan, Restore, Rights};
 use super::request::Scope;
 use super::source::as_loss;
 use super::target_cluster::{ask, unexpected};
@@ -20,7 +20,7 @@ use plinth_protocol::keys::encryption::KekScope;
 use plinth_protocol::meta::{Query, Reply};
 use plinth_protocol::{BucketId, FailureKind, GROUP_SYSTEM};
 use std::collections::{BTreeMap, BTreeSet};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, MutexGuard};
 
 type Place = (String, EntityKind, String);
 type Entities = BTreeMap<Place, Entity>;
@@ -42,14 +42,19 @@ impl Newer {
         Newer(Mutex::new(Seen { places: BTreeMap::new(), last: number }))
     }
 
-    /// Returns the edits of an account that undo no such change.
-    pub(super) async fn spare(&self, target: &Client, account: &str, mut edits: Vec<Edit>) -> Result<Vec<Edit>> {
+    async fn read_on(&self, target: &Client) -> Result<MutexGuard<'_, Seen>> {
         let mut seen = self.0.lock().await;
         let mut next = Some(seen.last);
         while let Some(after) = next {
             let page = ask(target, GROUP_SYSTEM, Query::Directory(after)).await?;
             next = handle_page(&mut Entities::new(), &mut seen, page)?;
         }
+        Ok(seen)
+    }
+
+    /// Returns the edits of an account that undo no such change.
+    pub(super) async fn spare(&self, target: &Client, account: &str, mut edits: Vec<Edit>) -> Result<Vec<Edit>> {
+        let seen = self.read_on(target).await?;
         edits.retain(|edit| {
             let key = edit.key(account);
             !seen.places.contains_key(&(key.account, key.kind, key.name))
@@ -277,6 +282,25 @@ impl Restore {
             let named = ids[..ids.len().min(LOST_NAMES_MAX)].join(", ");
             self.forecast.notes.extend((!ids.is_empty()).then(|| format!("{} {fate}: {named}", ids.len())));
         }
+    }
+
+    /// Names the existing entities that are not rolled back. It is called before the first edit, while all changes are those of others.
+    pub(super) async fn note_spared(&self, newer: &Newer) -> Result<()> {
+        if matches!(self.request.scope, Scope::Cluster { .. }) {
+            return Ok(());
+        }
+        for (account, kind, name) in newer.read_on(&self.target).await?.places.keys() {
+            let is_it = |plan: &&BucketPlan| plan.living.as_ref().is_some_and(|it| it.bucket.0.to_string() == *name);
+            let bucket = self.buckets.iter().filter(|plan| self.configures(plan)).find(is_it);
+            let is_restored = self.accounts.iter().any(|plan| plan.name == *account);
+            self.progress.note_spared(match (kind, bucket) {
+                (EntityKind::Bucket, Some(plan)) => format!("the policy, ACL and public access of {}", plan.name),
+                (EntityKind::Account, _) if is_restored => format!("the state and the limits of {account}"),
+                _ if is_restored && is_identity(*kind) => format!("{kind:?} {}", name.escape_debug()),
+                _ => continue,
+            });
+        }
+        Ok(())
     }
 
     /// Returns the key of the source that opens a secret.

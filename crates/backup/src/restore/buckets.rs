@@ -28,7 +28,7 @@ fn is_passive(kind: DocumentKind) -> bool {
 
 impl Restore {
     /// Returns whether the bucket gets the policy and all rules of the backup.
-    fn configures(&self, plan: &BucketPlan) -> bool {
+    pub(super) fn configures(&self, plan: &BucketPlan) -> bool {
         let is_whole = !matches!(self.request.scope, Scope::Bucket { keys: Some(_), .. });
         !plan.is_copy() && (is_whole || !plan.is_over)
     }

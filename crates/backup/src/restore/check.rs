@@ -50,7 +50,7 @@ impl Source {
     /// Returns the bytes that the version has in stripes of its own.
     async fn check_version(&self, version: &Version, reads: bool) -> Result<u64> {
         let Some(body) = &version.body else { return Ok(0) };
-        let own_bytes = |body: &Body| body.stripes().iter().map(|stripe| u64::from(stripe.payload_bytes)).sum::<u64>();
+        let own_bytes = |body: &Body| body.stripes().iter().map(|stripe| stripe.payload_bytes).sum::<u64>();
         self.check_stored(version, &body.body, body.envelope.as_deref(), reads).await?;
         let mut bytes = own_bytes(&body.body);
         for part in self.parts(version) {

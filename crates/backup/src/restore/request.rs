@@ -7,7 +7,7 @@ use plinth_protocol::backup::span::ShardSpan;
 use plinth_protocol::{BucketId, HybridTime};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock};
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 /// What is restored.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -176,12 +176,29 @@ pub struct Progress {
     pub removed: Count,
     /// The Iceberg tables among them that a catalog may still name, each as `BUCKET/FOLDER/`.
     pub removed_tables: Mutex<Vec<String>>,
+    /// How many identities and access rules were changed during the check, and so are not rolled back.
+    pub spared: Count,
+    /// Some of them.
+    pub spared_names: Mutex<Vec<String>>,
     /// Living objects that were public at the restored time, and keep their present ACL.
     pub kept_private: Count,
     /// Why the repository could not record that the target replaces its cluster.
     pub unrecorded: OnceLock<String>,
     /// Set when this agent has done its part of a joint restore. The restore as a whole may be unfinished.
     pub joint: OnceLock<JointOutcome>,
+}
+
+/// Spared entities that are named.
+const SPARED_NAMES_MAX: usize = 20;
+
+impl Progress {
+    pub(super) fn note_spared(&self, name: String) {
+        self.spared.add(1);
+        let mut names = self.spared_names.lock().unwrap_or_else(PoisonError::into_inner);
+        if names.len() < SPARED_NAMES_MAX {
+            names.push(name);
+        }
+    }
 }
 
 /// The state of a joint restore after one agent has done its part.

@@ -141,6 +141,9 @@ impl Restore {
     /// agent or an earlier run has done that, and what exists is left as it is: clients may have changed it since.
     pub(super) async fn open(&self, record: &RestoreRow, is_opened: bool) -> Result<Vec<(&BucketPlan, BucketRow)>> {
         let newer = &Newer::since(record.directory.unwrap_or(self.start.directory));
+        if !is_opened && !self.forecast.resumes {
+            self.note_spared(newer).await?;
+        }
         for account in self.accounts.iter().filter(|_| !is_opened) {
             with_tries(&self.target, |_| self.open_account(account, newer)).await?;
         }

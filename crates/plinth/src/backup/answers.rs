@@ -263,8 +263,8 @@ pub struct BackupPrune {
     pub unpurged_packs: Option<usize>,
     /// After a purge, the remaining files of KEK versions that no kept backup needs. Null without a purge.
     pub unpurged_keys: Option<usize>,
-    /// The packs that were found damaged when they were to be rewritten.
-    pub damaged_packs: Vec<String>,
+    /// The files that were found damaged.
+    pub damaged_files: Vec<String>,
     pub freed_bytes: u64,
     pub locked_bytes: u64,
 }

@@ -94,6 +94,19 @@ async fn copy_these(
     to: &Repository,
     backups: &[BackupId],
 ) -> Result<Report, Error> {
+    match copy_and_mend(agent, from, section, to, backups).await {
+        Err(error) => Err(Error::new(error.code, error.text + &record_damage(agent, from).await)),
+        copied => copied,
+    }
+}
+
+async fn copy_and_mend(
+    agent: &Agent,
+    from: &Repository,
+    section: &RepositorySection,
+    to: &Repository,
+    backups: &[BackupId],
+) -> Result<Report, Error> {
     for &id in backups {
         section.check_place(from.backup(id).await.map_err(repository_error)?.contents.location.as_ref())?;
     }
@@ -101,10 +114,7 @@ async fn copy_these(
     let mut has_warned = false;
     // The newest first: it matters most if the rest fails.
     for &id in backups.iter().rev() {
-        let copied = match from.copy(id, to).await.map_err(repository_error) {
-            Err(error) => return Err(Error::new(error.code, error.text + &record_damage(agent, from).await)),
-            Ok(copied) => copied,
-        };
+        let copied = from.copy(id, to).await.map_err(repository_error)?;
         // The cluster does not know this repository, so `plinth status` can't warn of it.
         if !has_warned && let Some(warning) = to.fullness().and_then(|fullness| fullness.warning()) {
             eprintln!("backup: {}: {warning}", section.name);

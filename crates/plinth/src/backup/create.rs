@@ -6,7 +6,7 @@ use super::settings::invalid;
 use clap::Args;
 use plinth_admin::health::requests::bytes_a_second;
 use plinth_admin::report::Report;
-use plinth_backup::pull::{Progress, PullError, PullOptions, Pulled, pull_with_progress};
+use plinth_backup::pull::{Progress, PullError, PullOptions, Pulled, pull_with_progress, report_failure};
 use plinth_backup::repository::{Fullness, Repository};
 use plinth_client::Client;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit, file_error};
@@ -61,7 +61,7 @@ pub(super) async fn check_place(agent: &Agent, client: &Client) -> Result<(), Er
     let judged = agent.section.check_place(Some(&client.location().await?));
     if judged.is_err() {
         // The error below says more than this one could.
-        let _ = client.report_backup(Some("its repository is outside the allowed places")).await;
+        let _ = report_failure(client, "its repository is outside the allowed places").await;
     }
     judged
 }
@@ -71,7 +71,7 @@ pub(super) async fn open(agent: &Agent, client: &Client) -> Result<Repository, E
     let opened = agent.repository().await;
     if let Err(error) = &opened {
         // The error below says more than this one could.
-        let _ = client.report_backup(Some(&format!("its repository does not open ({})", error.code.text()))).await;
+        let _ = report_failure(client, &format!("its repository does not open ({})", error.code.text())).await;
     }
     opened
 }

@@ -18,8 +18,8 @@ use plinth_sigv4::hex;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-pub(super) const IN_QUARANTINE: &str =
-    "The damaged packs are in quarantine: plinth backup verify names the backups that need them, and the remedy";
+pub(super) const DAMAGE_RECORDED: &str =
+    "The backups that need the damaged files no longer count: plinth backup verify names them, and the remedy";
 
 /// What `plinth backup verify` is told.
 #[derive(Debug, Args)]
@@ -195,12 +195,12 @@ pub(super) async fn verify_all(
     Ok(report.untyped())
 }
 
-/// Puts the damaged packs that a failed drill or copy has met into quarantine. Returns sentences about them, or nothing.
+/// Records the damaged files that a failed drill or copy has met. Returns sentences about them, or nothing.
 pub(super) async fn record_damage(agent: &Agent, repository: &Repository) -> String {
-    match repository.quarantine_met().await {
-        Ok(packs) if packs.is_empty() => String::new(),
-        Ok(_) => format!(". {IN_QUARANTINE}{}", tell_source(agent, &agent.section, repository).await),
-        Err(error) => format!(". The damaged packs are not in quarantine, so later backups may use them: {error}"),
+    match repository.record_damage().await {
+        Ok(files) if files.is_empty() => String::new(),
+        Ok(_) => format!(". {DAMAGE_RECORDED}{}", tell_source(agent, &agent.section, repository).await),
+        Err(error) => format!(". The repository has not recorded the damage, so those backups still count: {error}"),
     }
 }
 

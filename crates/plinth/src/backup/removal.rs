@@ -3,7 +3,7 @@
 use super::agent::{Agent, repository_error};
 use super::answers;
 use super::create::{connect, pull_error};
-use super::inspection::{IN_QUARANTINE, tell_source};
+use super::inspection::{DAMAGE_RECORDED, tell_source};
 use super::settings::RepositorySection;
 use super::work::WorkFolder;
 use clap::{ArgGroup, Args, Subcommand};
@@ -133,7 +133,7 @@ pub(super) async fn prune_by(
         locked_bytes: pruned.locked_bytes,
         unpurged_packs: (keep.purges && !dry_run).then_some(pruned.unpurged),
         unpurged_keys: (keep.purges && !dry_run).then_some(pruned.unpurged_keks),
-        damaged_packs: pruned.damaged.iter().map(|problem| problem.file.clone()).collect(),
+        damaged_files: pruned.damaged.iter().map(|problem| problem.file.clone()).collect(),
     };
     let mut report = Report::of(answer, format!("{}{end}", table(&["BACKUP", "CREATED", "FATE"], &rows)));
     if keep.purges {
@@ -142,7 +142,7 @@ pub(super) async fn prune_by(
     }
     if !pruned.damaged.is_empty() {
         report.text.extend(pruned.damaged.iter().map(|problem| format!("\nrefused: {problem}")));
-        report.text += &format!("\n{IN_QUARANTINE}.");
+        report.text += &format!("\n{DAMAGE_RECORDED}.");
         report.text += &tell_source(agent, section, &repository).await;
         report.exit = Exit::Problem;
     }

@@ -234,7 +234,7 @@ pub async fn run(agent: &Agent, args: &RestoreArgs) -> Result<Report, Error> {
     let scratch = work.scratch();
     let prepare = Restore::prepare(&repository, &target, &*scratch, args.request(), progress.clone());
     let prepare = async { Ok(tokio::join!(prepare, answering_source(agent, args))) };
-    let (restore, answering) = watched(prepare, || checking_text(&[&progress])).await?;
+    let (restore, answering) = watched(prepare, || checking_text(&[&progress])).await.map_err(unbegun)?;
     let restore = restore.map_err(restore_error)?;
     check_target(&restore, &target, answering).await?;
     check_named_time(args, &restore, &target).await?;
@@ -375,6 +375,11 @@ fn announce_dropped(dropped: u64) {
             "{dropped} old versions and delete markers are left out, because an existing bucket has no versioning"
         );
     }
+}
+
+fn unbegun(error: Error) -> Error {
+    let advice = "This run has changed and recorded nothing, so a new restore also rolls back what clients have changed meanwhile";
+    Error::new(error.code, format!("{}. {advice}", error.text))
 }
 
 fn resumable(error: Error) -> Error {

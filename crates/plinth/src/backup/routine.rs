@@ -3,13 +3,12 @@
 //! A file in the state folder has each step's last result, across restarts.
 
 use super::agent::{Agent, repository_error};
-use super::create::{connect, pull_error};
+use super::create::connect;
 use super::settings::{RepositorySection, RoutineSection};
 use super::{copies, inspection, removal};
 use plinth_admin::report::Report;
-use plinth_backup::pull::slowest_agent_ms;
 use plinth_backup::repository::Keep;
-use plinth_backup::routine::{Ending, Record, Records, Routine, Step, Work};
+use plinth_backup::routine::{Ending, Others, Record, Records, Routine, Step, Work};
 use plinth_diagnostics::error::{Error, ErrorCode, Exit, file_error};
 use plinth_local::files;
 use serde::{Deserialize, Serialize};
@@ -104,8 +103,9 @@ impl<'a> AgentRoutine<'a> {
             Work::Prune => {
                 let _pruning = self.pruning.lock().await;
                 self.check_is_own(section).await?;
-                let slowest_ms = slowest_agent_ms(&connect(agent).await?).await.map_err(pull_error)?;
-                removal::prune_by(agent, section, &Keep { slowest_ms, ..self.routine.keep }, false).await
+                let others = Others::ask(&connect(agent).await?).await?;
+                let keep = self.routine.keep_for(step, &others).map_err(repository_error)?;
+                removal::prune_by(agent, section, &keep, false).await
             }
             Work::Verify => inspection::verify_all(agent, section, None).await,
         }

@@ -7,9 +7,9 @@ use crate::dice::Dice;
 use crate::findings::Oracle;
 use crate::plan::ROUTINE_DAY;
 use crate::scene::Scene;
-use plinth_backup::pull::{report_prune, report_quarantine, slowest_agent_ms};
+use plinth_backup::pull::{report_prune, report_quarantine};
 use plinth_backup::repository::{Keep, RepositoryError};
-use plinth_backup::routine::{Ending, Routine, Step, Work};
+use plinth_backup::routine::{Ending, Others, Routine, Step, Work};
 use plinth_node::certificates::membership::grant_id;
 use plinth_protocol::Role;
 use std::rc::Rc;
@@ -88,7 +88,7 @@ impl Agent {
                 let lacked = routine.lacked(&first, repository).await?;
                 for id in lacked.iter().rev() {
                     let copied = first.copy(*id, repository).await;
-                    if copied.is_err() && !first.quarantine_met().await?.is_empty() {
+                    if copied.is_err() && !first.record_damage().await?.is_empty() {
                         self.handle_damage(scene, true).await?;
                     }
                     copied?;
@@ -99,10 +99,10 @@ impl Agent {
                 }
             }
             Work::Prune => {
-                let Some(slowest_ms) = self.ask_for_slowest(scene).await else {
+                let Some(others) = self.ask_for_others(scene).await else {
                     return Ok(Ending::Failed("the cluster does not answer".into()));
                 };
-                let pruned = repository.prune(&Keep { slowest_ms, ..routine.keep }, false).await?;
+                let pruned = repository.prune(&routine.keep_for(step, &others)?, false).await?;
                 if let Some(client) = client().await {
                     let _ = report_prune(&client, repository).await;
                 }
@@ -124,8 +124,8 @@ impl Agent {
         Ok(Ending::Done)
     }
 
-    async fn ask_for_slowest(&self, scene: &Scene) -> Option<Option<u64>> {
-        slowest_agent_ms(&scene.site.connect(grant_id(&self.name), Role::Backup).await.ok()?).await.ok()
+    async fn ask_for_others(&self, scene: &Scene) -> Option<Others> {
+        Others::ask(&scene.site.connect(grant_id(&self.name), Role::Backup).await.ok()?).await.ok()
     }
 
     /// Does what `backup verify` advises. The routine itself repairs a copy.

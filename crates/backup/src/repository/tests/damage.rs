@@ -239,3 +239,23 @@ async fn a_rotten_pack_does_not_stop_a_prune() {
     assert_eq!(repository.complete_backups().await.unwrap(), []);
     assert_eq!(repository.prune(&Keep::default(), false).await.unwrap().damaged, []);
 }
+
+#[tokio::test]
+async fn a_pack_that_cannot_be_read_is_damaged_once_a_verification_says_so() {
+    let world = World::new(None).await;
+    let manifest = back_up(&world.open().await, 1, 0..12).await.unwrap();
+    let (copy, name) = (world.fork().open().await, world.target.files("packs/").remove(0).0);
+    world.target.make_unreadable(&name);
+    let repository = world.open().await;
+    let failure = restore(&repository, &manifest, 0..12).await;
+    assert!(matches!(failure, Err(RepositoryError::Unavailable(why)) if why.contains(&name)));
+    assert_eq!(repository.record_damage().await.unwrap(), []);
+
+    let problems = repository.verify(None).await.unwrap().problems;
+    assert_eq!(problems, [Problem { file: name, damage: Damage::Unreadable }]);
+    repository.quarantine(&problems).await.unwrap();
+    assert_eq!(restore(&world.open().await, &manifest, 0..12).await, Err(problems[0].clone().into()));
+    assert_eq!(repository.mend().await.unwrap(), []);
+    copy.copy(manifest.id, &repository).await.unwrap();
+    restore(&world.open().await, &manifest, 0..12).await.unwrap();
+}

@@ -343,6 +343,10 @@ async fn a_prune_works_after_other_files_have_taken_the_last_byte() {
     back_up(&repository, 1, 0..100).await.unwrap();
     let kept = back_up(&repository, 2, 100..110).await.unwrap();
     world.target.limit_bytes(world.bytes("") as u64);
+    // Neither a prune that drops nothing nor a backup without changes takes that room.
+    repository.prune(&Keep { last: 2, ..Keep::default() }, false).await.unwrap();
+    assert_eq!(back_up(&repository, 2, 100..109).await.unwrap_err(), RepositoryError::Full(Limit::Space));
     assert!(repository.prune(&keep_newest(), false).await.unwrap().freed_bytes > 90_000);
+    assert_eq!(world.target.files("reserve/").len(), 1);
     restore(&repository, &kept, 100..110).await.unwrap();
 }

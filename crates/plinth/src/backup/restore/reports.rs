@@ -76,12 +76,7 @@ pub(super) fn report(
         ..Default::default()
     };
     report_changes(over.as_deref(), progress, &mut answer, &mut text);
-    answer.notes.extend(progress.map(|progress| progress.kept_private.get()).filter(|count| *count > 0).map(|count| {
-        format!(
-            "the present ACL stays on {}, because public access has been withdrawn since",
-            count_text(count, "object")
-        )
-    }));
+    answer.notes.extend(progress.into_iter().flat_map(notes_of_spared));
     answer.notes.extend(progress.and_then(|progress| progress.unrecorded.get()).map(|why| {
         format!("the repository has not recorded that {target} replaces {source}, and still takes its backups: {why}")
     }));
@@ -239,4 +234,20 @@ pub(super) fn report_missing_keys(missing: &[MissingKeys], report: &mut Report<a
     }
     let item = |MissingKeys { bucket, from, before }| answers::MissingKeys { bucket, from, before };
     report.answer.missing_keys = missing.iter().cloned().map(item).collect();
+}
+
+/// Says what the restore has not rolled back, because it was or may have been decided later.
+fn notes_of_spared(progress: &Progress) -> Vec<String> {
+    let mut notes = Vec::new();
+    if let count @ 1.. = progress.spared.get() {
+        let names = progress.spared_names.lock().unwrap_or_else(std::sync::PoisonError::into_inner).join("; ");
+        notes.push(format!(
+            "{count} changed since the start of this command, and so NOT ROLLED BACK in any part: {names}. Check them, or restore again"
+        ));
+    }
+    if let count @ 1.. = progress.kept_private.get() {
+        let objects = count_text(count, "object");
+        notes.push(format!("the present ACL stays on {objects}, because public access has been withdrawn since"));
+    }
+    notes
 }

@@ -3,7 +3,7 @@
 use super::reports::{report, report_joint, report_missing_keys};
 use super::{
     RestoreArgs, Start, announce_dropped, answering_source, check_named_time, check_place, check_room, check_target,
-    check_time_is_meant, checking_text, connect_target, forecast_refusal, restore_error, resumable, watched,
+    check_time_is_meant, checking_text, connect_target, forecast_refusal, restore_error, resumable, unbegun, watched,
     writing_text,
 };
 use crate::backup::agent::Agent;
@@ -105,7 +105,7 @@ pub async fn run(agents: &[(PathBuf, Agent)], args: &RestoreArgs) -> Result<Repo
     let prepare = Several::prepare(&repositories, &target, &*scratch, args.request(), args.mix_times, &progress);
     let answering = join_all(agents.iter().map(|(_, agent)| answering_source(agent, args)));
     let prepare = async { Ok(tokio::join!(prepare, answering)) };
-    let (several, answering) = watched(prepare, || checking_text(&Vec::from_iter(&progress))).await?;
+    let (several, answering) = watched(prepare, || checking_text(&Vec::from_iter(&progress))).await.map_err(unbegun)?;
     let several = several.map_err(part_error)?;
     let leader = several.leader();
     check_target(leader, &target, answering.into_iter().flatten().next()).await?;
