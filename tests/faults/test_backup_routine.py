@@ -267,7 +267,8 @@ class TestSchedule:
         fill(cluster)
         second = cluster.command("shard", "split", "--bucket", "photos", "--key", "4", "--wait")["new_group"]
         ranges = {"a": f"..g{second}", "b": f"g{second}.."}
-        running, stopped = (with_routine(Domain(cluster, tmp_path / name, name=name, grant=["--shards", it])) for name, it in ranges.items())
+        domains = [Domain(cluster, tmp_path / name, name=name, grant=["--shards", shards]) for name, shards in ranges.items()]
+        running, stopped = map(with_routine, domains)
         for agent in (running, stopped, running):
             agent.create()
         common = cluster.command("status")["backup_coverage"]["restorable_to"]

@@ -40,7 +40,10 @@ pub(crate) async fn strike(scene: &Scene, agents: &Agents, start: Instant) {
                         (scene.plan.room_bytes() * dice.within(2..20) / 100, crate::clients::buckets::LARGE_BYTES);
                     crate::clients::buckets::load(scene, &dice, bytes, sizes).await;
                 };
+                let before = scene.written_bytes.get();
                 tokio::join!(suffer(scene, &dice, Fault::PowerCutOfRack(rack), lasts), load);
+                // A narrow stripe takes a third more, and lies on two racks of three: their disks fill twice as fast.
+                scene.written_bytes.update(|bytes| bytes + (bytes - before));
             }
             Woe::KmsOutage => {
                 scene.site.with_world(|world| world.kms.set_down(true)).await;

@@ -15,6 +15,7 @@ use super::prune_link::{Packs, PruneLink, without};
 use super::retention::Keep;
 use super::target::{DRAFTS, REQUESTS_MAX, Removal, Stored, gather};
 use crate::contents::KekName;
+use plinth_protocol::wire::Wire;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -76,6 +77,21 @@ impl Repository {
     ///
     /// It fails if the manifest of a kept backup is refused; if the options skip damage, that backup is dropped.
     pub async fn prune(&self, keep: &Keep, dry_run: bool) -> Result<Pruned> {
+        match self.prune_in_free_space(keep, dry_run).await {
+            Err(RepositoryError::Full(Limit::Space)) => {}
+            pruned => return pruned,
+        }
+        // Only a prune that has something to write gets here, so one that frees nothing leaves the reserve alone.
+        let held = self.target().list(RESERVE).await?;
+        for file in &held {
+            self.target().remove(file).await?;
+        }
+        let pruned = self.prune_in_free_space(keep, dry_run).await?;
+        self.hold_reserve(held.iter().map(|file| file.bytes / 2).max().unwrap_or(0)).await?;
+        Ok(pruned)
+    }
+
+    async fn prune_in_free_space(&self, keep: &Keep, dry_run: bool) -> Result<Pruned> {
         for _ in 0..TRIES_MAX {
             let chain = self.chain().await?;
             match self.prune_from(&chain, keep, dry_run).await {
@@ -101,26 +117,6 @@ impl Repository {
             }
         }
         Ok(())
-    }
-
-    /// As [`Repository::let_go`], which takes the reserve if it finds no room. A prune that changes nothing writes nothing.
-    async fn let_go_with_reserve(
-        &self,
-        dropped: &BTreeSet<BackupId>,
-        unused: &Packs,
-        keep: &Keep,
-        pruned: &mut Pruned,
-    ) -> Result<()> {
-        match self.let_go(dropped, unused, keep, pruned).await {
-            Err(RepositoryError::Full(Limit::Space)) => {}
-            done => return done,
-        }
-        let held = self.target().list(RESERVE).await?;
-        for file in &held {
-            self.target().remove(file).await?;
-        }
-        self.let_go(dropped, unused, keep, pruned).await?;
-        self.hold_reserve(held.iter().map(|file| file.bytes / 2).max().unwrap_or(0)).await
     }
 
     /// Counts the packs and KEK files that a purge has missed: other processes may have used or written them meanwhile, a manifest may have
@@ -176,12 +172,16 @@ impl Repository {
             return Ok(pruned);
         }
         let (mut left, unused): (Packs, Packs) = wasteful.into_iter().partition(|(id, _)| used.kept.0.contains_key(id));
-        self.let_go_with_reserve(&dropped, &unused, keep, &mut pruned).await?;
+        self.let_go(&dropped, &unused, keep, &mut pruned).await?;
         while !left.is_empty() {
             // Earlier steps may have pointed backups at further blobs of the packs that are left.
             let state = self.chain().await?.state;
             let live = self.used(&state, &dropped).await?.kept;
-            let step = self.next_step(&mut left, &live).await?;
+            let step = self.next_step(&state, &mut left, &live).await?;
+            // What does not fit stays for a later prune, and a purge counts it.
+            if step.is_empty() {
+                break;
+            }
             self.repack(&state, &step, &live).await?;
             pruned.damaged.extend(self.record_damage().await?);
             self.let_go(&dropped, &step, keep, &mut pruned).await?;
@@ -189,15 +189,19 @@ impl Repository {
         Ok(pruned)
     }
 
-    /// Takes as many packs as there is room to rewrite, and at least one.
-    async fn next_step(&self, left: &mut Packs, live: &Selection) -> Result<Packs> {
-        let room = self.target().room().await?;
-        let bytes_max = room.map_or(u64::MAX, |room| room.free_bytes / STEP_ROOM_PARTS).min(STEP_BYTES_MAX);
+    /// Takes as many packs as there is room to rewrite. Any step may also have to write every manifest again, and a link.
+    async fn next_step(&self, state: &State, left: &mut Packs, live: &Selection) -> Result<Packs> {
+        let mut free_bytes = u64::MAX;
+        if let Some(room) = self.target().room().await? {
+            let manifest_bytes: u64 = self.target().list(MANIFESTS).await?.iter().map(|file| file.bytes).sum();
+            free_bytes = room.free_bytes.saturating_sub(manifest_bytes + 2 * state.to_wire().len() as u64);
+        }
+        let bytes_max = (free_bytes / STEP_ROOM_PARTS).min(STEP_BYTES_MAX);
         let mut step = Packs::new();
         let mut bytes = 0;
         while let Some(next) = left.first_entry() {
             bytes += live_bytes(next.get(), live)?;
-            if bytes > bytes_max && !step.is_empty() {
+            if bytes > if step.is_empty() { free_bytes } else { bytes_max } {
                 break;
             }
             step.extend([next.remove_entry()]);

@@ -8,7 +8,7 @@ use super::chain::{BackupId, Chain, State, Step, Summary};
 use super::error::{RepositoryError, Result};
 use super::handle::Repository;
 use super::keks::CONDEMNED_KEKS_MAX;
-use super::limits::{CONDEMNED_ID_BYTES, Limits};
+use super::limits::{CONDEMNED_ID_BYTES, Limit, Limits};
 use super::manifest::{MANIFESTS, MANIFESTS_AT_ONCE, Manifest};
 use super::pack::{self, Pack, PackId};
 use super::retention::Keep;
@@ -116,7 +116,7 @@ impl<'a> PruneLink<'a> {
             let old = std::mem::replace(&mut manifest.selection, selection);
             match self.repository.write_manifest(self.number_max, &manifest, summary.lock_ms).await {
                 // The copies would take the manifest past its limit, so the backup keeps its old packs.
-                Err(RepositoryError::Full(_)) => manifest.selection = old,
+                Err(RepositoryError::Full(Limit::ManifestBytes(_))) => manifest.selection = old,
                 written => {
                     self.copies.extend(manifest.selection.0.keys().filter(|id| !old.0.contains_key(*id)).copied());
                     self.lock_ms = self.lock_ms.max(summary.lock_ms);
