@@ -127,6 +127,39 @@ class TestOneAgent:
         assert s3.get_bucket_tagging(Bucket="photos")["TagSet"][0]["Value"] == "meanwhile"
         assert not has_no_rules(s3) and len(bodies(s3)) == 2
 
+    def test_only_tags_that_were_deleted_before_the_command_come_back(self, started, tmp_path):
+        cluster = started()
+        domain = Domain(cluster, tmp_path)
+        s3 = combined.connect(cluster)
+        s3.create_bucket(Bucket="photos")
+        for key in KEYS:
+            s3.put_object(Bucket="photos", Key=key, Body=os.urandom(70_000))
+        for key in ("before", "during"):
+            s3.put_object(Bucket="photos", Key=key, Body=b"text", Tagging="expires=yes")
+        domain.create()
+        s3.delete_object_tagging(Bucket="photos", Key="before")
+        words = ["bucket", "photos", "--at", "now", "--confirm", "photos"]
+        with checking([domain], cluster, *words) as slow:
+            s3.delete_object_tagging(Bucket="photos", Key="during")
+            slow.send_signal(signal.SIGCONT)
+            assert slow.wait(timeout=120) == 0
+        assert [len(s3.get_object_tagging(Bucket="photos", Key=key)["TagSet"]) for key in ("before", "during")] == [1, 0]
+
+    def test_lifecycle_rules_that_are_deleted_during_a_restore_do_not_come_back(self, started, tmp_path):
+        cluster = started()
+        domain = Domain(cluster, tmp_path)
+        s3 = fill(cluster)
+        set_rule(s3, "older")
+        domain.create()
+        for key in s3.keys("photos"):
+            s3.delete("photos", key)
+        boto = combined.connect(cluster)
+        words = ["bucket", "photos", "--at", "now", "--confirm", "photos"]
+        interrupt(domain, cluster, lambda: has_no_rules(boto), *words)
+        boto.delete_bucket_lifecycle(Bucket="photos")
+        assert domain.restore(cluster, *words)["resumed"]
+        assert s3.keys("photos") and has_no_rules(boto)
+
     def test_a_user_who_was_disabled_since_stays_disabled(self, started, tmp_path):
         cluster = started()
         domain = Domain(cluster, tmp_path)
@@ -170,6 +203,7 @@ class TestOneAgent:
         domain.create()
         s3.put_object_acl(Bucket="photos", Key="closed", ACL="private")
         s3.delete_object(Bucket="photos", Key="deleted")
+        assert "2 versions of photos have a public ACL" in domain.restore(cluster, "bucket", "photos", "--at", "now", wanted=6)["message"]
         done = domain.restore(cluster, "bucket", "photos", "--at", "now", "--confirm", "photos")
         assert ["AllUsers" in str(s3.get_object_acl(Bucket="photos", Key=key)) for key in ("closed", "deleted")] == [False, True]
         assert "ACL stays on 1 object" in str(done["notes"])

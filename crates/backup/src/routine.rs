@@ -4,6 +4,7 @@
 //! time, and nothing is pruned while backups fail, unless they lack room.
 
 use crate::coverage::last_whole_ms;
+use crate::pull::QUERY_TIME_MAX;
 use crate::repository::{BackupId, Keep, Repository, RepositoryError};
 use plinth_client::Client;
 use plinth_protocol::{Failure, GROUP_SYSTEM};
@@ -16,8 +17,6 @@ use tokio::time::Instant;
 /// Longest pause before a step that has failed is tried again, and between two prunes of a full repository.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(3600);
 
-/// How long the cluster may take to list the agents.
-const QUERY_TIME_MAX: Duration = Duration::from_secs(30);
 /// The start of the name of a copy step. Other agents look for it in the reported failures.
 const COPY_TO: &str = "the copy to";
 

@@ -113,6 +113,7 @@ pub fn list_page() -> ListPage {
         home: None,
         lock: None,
         made: None,
+        amended: None,
         marker: false,
         tags: Vec::new(),
         version: None,

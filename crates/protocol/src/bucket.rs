@@ -128,6 +128,18 @@ choice! {
     }
 }
 
+impl BucketChange {
+    /// Returns whether it puts or deletes the lifecycle rules.
+    pub fn is_of_lifecycle(&self) -> bool {
+        match self {
+            BucketChange::PutDocument(BucketDocument { name, .. }) | BucketChange::DeleteDocument(name) => {
+                name.kind == DocumentKind::Lifecycle
+            }
+            _ => false,
+        }
+    }
+}
+
 record! {
     /// A page of a bucket's documents of one kind, in the order of their ids.
     pub struct DocumentsQuery {

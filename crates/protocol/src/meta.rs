@@ -41,8 +41,8 @@ pub const RULES_SPLIT_SAFE: u32 = 3;
 /// The rules by which a shard also notes each key that may differ at the other site of a pair, and holds back the commits of
 /// Hudi, Paimon and Lance.
 pub const RULES_SITE_CHECKS: u32 = 4;
-/// The rules by which a shard also remembers a recovery until a census has checked it, and counts neither an emptied pack nor
-/// the stripes of a failed rewrite against the limits of backup agents.
+/// The rules by which a shard also remembers a recovery until a census has checked it, counts neither an emptied pack nor
+/// the stripes of a failed rewrite against the limits of backup agents, and records when an object's tags or ACL change.
 pub const RULES_REWRITES: u32 = 5;
 /// How far a group's time may be from the median of its voters' wall clocks, and an issue time ahead of the group's
 /// time, in milliseconds.

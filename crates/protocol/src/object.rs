@@ -127,6 +127,8 @@ record! {
         74 => home: Option<Box<Home>>,
         /// When it was first committed, if it has been renamed, appended to or given new metadata since.
         75 -> made: Option<HybridTime>,
+        /// From feature level 22 on: when its tags or its ACL were last changed. A restore that began earlier leaves them alone.
+        76 -> amended: Option<HybridTime>,
         /// The kind of its body's envelope; absent if that has none.
         100 => encryption: Option<Encryption>,
         /// Present if it is a replica, or a rule of replication has selected it.
@@ -158,6 +160,7 @@ impl ObjectRow {
             lock: None,
             home: None,
             made: None,
+            amended: None,
             encryption: None,
             replicated: None,
             link: None,
@@ -465,6 +468,8 @@ record! {
         71 -> documents: Vec<DocumentKind>,
         /// Some shard may not know these rules yet.
         72 -> unsettled: bool,
+        /// From feature level 22 on: when its lifecycle rules were last put or deleted, other than by a restore.
+        73 -> lifecycle_changed: Option<HybridTime>,
     }
 }
 

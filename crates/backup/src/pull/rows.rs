@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// How long a query may take: longer than an election.
-pub(super) const QUERY_TIME_MAX: Duration = Duration::from_secs(30);
+pub(crate) const QUERY_TIME_MAX: Duration = Duration::from_secs(30);
 /// Runs that are read from the repository at a time.
 const RUNS_AT_A_TIME: usize = 16;
 

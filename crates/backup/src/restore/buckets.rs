@@ -149,8 +149,13 @@ impl Restore {
         Err(failed(FailureKind::Conflict, format!("somebody else creates or deletes the bucket {}", plan.name)))
     }
 
+    /// Changes a setting, unless the target knows of a newer change.
     async fn configure(&self, bucket: &BucketRow, change: BucketChange) -> Result<()> {
-        accepted(self.target.configure_bucket(bucket, change).await?).map(drop)
+        let is_guarded = change.is_of_lifecycle();
+        match self.target.roll_back_bucket(bucket, change, self.newer_from()).await? {
+            Outcome::Refused(refusal) if is_guarded && refusal.kind == RefusalKind::PreconditionFailed => Ok(()),
+            outcome => accepted(outcome).map(drop),
+        }
     }
 
     /// Returns whether an existing bucket's configuration is rolled back at the start, so that later changes stay. An older

@@ -5,6 +5,7 @@
 //! its stripes are read and verified too. The check cannot rule out that the repository is damaged, or fails,
 //! afterwards.
 
+use super::objects::is_public;
 use super::prepared::{BucketPlan, Restore};
 use super::request::Count;
 use super::source::{Sample, Selection, Source, as_loss};
@@ -32,6 +33,8 @@ struct Tally {
     erased: Count,
     /// Versions that the existing bucket can't take.
     dropped: Count,
+    /// Versions with a public ACL that go into an existing bucket.
+    public: Count,
     /// Versions that an erasure had to leave.
     hidden: Count,
     /// Versions of a storage class that the target has no pool for.
@@ -109,6 +112,10 @@ impl Restore {
                     "are old or delete markers, and are LEFT OUT because the existing bucket has no versioning: enable \
                      that first, or use --as",
                 ),
+                (
+                    tally.public.get(),
+                    "have a public ACL: those that were deleted or overwritten since are PUBLIC AGAIN",
+                ),
                 (tally.erased.get(), "were erased since, and are left out; see --include-erased"),
                 (tally.hidden.get(), "were erased since but had to stay, and are hidden by a delete marker"),
                 (
@@ -162,6 +169,9 @@ impl Restore {
                 tally.dropped.add(is_dropped.into());
                 !is_erased && !is_dropped
             });
+            let has_public_acl =
+                |it: &&Version| it.row.acl.as_ref().is_some_and(|acl| acl.grants.iter().any(is_public));
+            tally.public.add(batch.iter().filter(|_| plan.is_over).filter(has_public_acl).count() as u64);
             tally.unmapped.add(batch.iter().filter(|it| map.pools().mapping(it.row.class).is_none()).count() as u64);
             let (source, tally, progress) = (self.source.clone(), tally.clone(), self.progress.clone());
             async move {

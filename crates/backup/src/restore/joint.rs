@@ -183,8 +183,8 @@ impl Restore {
         Ok(restores(&self.target).await?.iter().find(|row| row.id == self.record.id).and_then(|row| row.ended))
     }
 
-    /// Runs the steps after the first one. What was written before `over` gives way to the backup.
-    pub(super) async fn run_jointly(&self, record: &RestoreRow, over: HybridTime) -> Result<()> {
+    /// Runs the steps after the first one.
+    pub(super) async fn run_jointly(&self, record: &RestoreRow) -> Result<()> {
         let is_opened = record.joint.as_ref().is_some_and(|joint| joint.buckets.is_some());
         if self.request.is_follower() && !is_opened {
             return Err(failed(FailureKind::Conflict, "the restore was abandoned, and has begun anew"));
@@ -197,7 +197,7 @@ impl Restore {
             self.finish_rules().await?;
         }
         if row.ended.is_none() && !is_covered_by_others && !self.only_finishes {
-            self.copy_all(&opened, record.began, over).await?;
+            self.copy_all(&opened, record.began).await?;
             (row, joint) = self.report(record, &opened, Some(self.backup.contents.span())).await?;
         }
         self.conclude(&row, joint, &opened).await

@@ -56,13 +56,17 @@ struct Copier {
     lost: Arc<BTreeSet<(String, HybridTime)>>,
 }
 
-/// Returns a version without the public grants that the same write has lost since, if there are any. A change of an ACL has no time,
-/// so it may be newer than the restore.
+/// Returns whether a grant makes an object public.
+pub(super) fn is_public(grant: &(Grantee, Permission)) -> bool {
+    matches!(grant.0, Grantee::AllUsers | Grantee::AuthenticatedUsers)
+}
+
+/// Returns a version without the public grants that the same write has lost since, if there are any. A restore does not undo such
+/// a revocation, even if that is older than the command.
 fn without_withdrawn_grants(version: &Version, now: &ObjectRow) -> Option<Version> {
     let acl = version.row.acl.as_ref().filter(|_| now.request == version.row.request)?;
     let stays = |grant: &(Grantee, Permission)| {
-        !matches!(grant.0, Grantee::AllUsers | Grantee::AuthenticatedUsers)
-            || now.acl.as_ref().is_some_and(|now| now.grants.contains(grant))
+        !is_public(grant) || now.acl.as_ref().is_some_and(|now| now.grants.contains(grant))
     };
     if acl.grants.iter().all(stays) {
         return None;

@@ -325,6 +325,7 @@ pub(super) async fn plan(
             last_ended: known.iter().find(|row| row.id == record.id).and_then(|row| row.ended),
             is_repeated: known.iter().any(|row| is_finished_twin(row, &record)),
             start: start.clone(),
+            newer_from: OnceLock::new(),
             only_finishes,
             record,
             repository: repository.clone(),

@@ -41,6 +41,8 @@ pub struct Restore {
     /// The target has finished the same joint restore before.
     pub(super) is_repeated: bool,
     pub(super) start: Arc<Start>,
+    /// See [`Restore::newer_from`]. It is known once the target has recorded the restore.
+    pub(super) newer_from: OnceLock<HybridTime>,
     /// It writes no objects, and only finishes a joint restore.
     pub(super) only_finishes: bool,
     pub(super) repository: Repository,

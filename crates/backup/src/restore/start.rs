@@ -13,7 +13,7 @@ use plinth_protocol::events::Notifications;
 use plinth_protocol::meta::{LIST_ENTRIES_MAX, Query};
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::replication::Replication;
-use plinth_protocol::{BucketId, ClusterId, HybridTime};
+use plinth_protocol::{BucketId, ClusterId, GROUP_SYSTEM, HybridTime};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -59,7 +59,7 @@ impl Configuration {
 /// The target at the start of the command. The default serves a repair, which rolls nothing back.
 #[derive(Default)]
 pub(super) struct Start {
-    /// A stamp of the target after that of every write which it had acknowledged.
+    /// A stamp of the target after that of every change which it had acknowledged.
     time: Option<HybridTime>,
     /// The number of the last change of its IAM directory.
     pub(super) directory: u64,
@@ -114,7 +114,8 @@ impl Start {
 }
 
 async fn time_of(target: &Client) -> Result<HybridTime> {
-    let mut latest = None;
+    ask(target, GROUP_SYSTEM, Query::Restores).await?;
+    let mut latest = target.group_time(GROUP_SYSTEM);
     for group in target.each_shard() {
         ask(target, group, Query::ShardStat).await?;
         latest = latest.max(target.group_time(group));

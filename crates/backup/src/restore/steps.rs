@@ -110,19 +110,28 @@ impl Restore {
         if record.succeeds.is_some() {
             self.record_successor().await?;
         }
-        // What clients have written since the first try stays.
-        let over = if self.forecast.resumes { record.began } else { started };
-        if record.joint.is_some() {
+        self.newer_from.get_or_init(|| match () {
+            // What clients have changed since the first try stays.
+            () if self.forecast.resumes => record.began,
             // Another agent may have begun while this one checked its backup.
-            return self.run_jointly(&record, over.min(record.began.after(1))).await;
+            () if record.joint.is_some() => started.min(record.began.after(1)),
+            () => started,
+        });
+        if record.joint.is_some() {
+            return self.run_jointly(&record).await;
         }
         let opened = self.open(&record, record.is_opened).await?;
         if record.directory.is_some() && !record.is_opened && self.buckets.iter().any(|plan| plan.is_over) {
             let opened = ImportCommand::BeginRestore(RestoreRow { is_opened: true, ..RestoreRow::clone(&record) });
             accepted(commit(target, GROUP_SYSTEM, opened).await?)?;
         }
-        self.copy_all(&opened, record.began, over).await?;
+        self.copy_all(&opened, record.began).await?;
         self.finish_alone(&record, &opened).await
+    }
+
+    /// Returns the time from which changes in the target win over the backup.
+    pub(super) fn newer_from(&self) -> HybridTime {
+        *self.newer_from.get().expect("nothing is written before the restore has begun")
     }
 
     /// Records in the repository that the target replaces its cluster. A repository that is full or read-only stops no restore.
@@ -166,18 +175,13 @@ impl Restore {
         Ok(opened)
     }
 
-    /// Writes the objects and the tombstones. What was written before `over` gives way to the backup.
-    pub(super) async fn copy_all(
-        &self,
-        opened: &[(&BucketPlan, BucketRow)],
-        began: HybridTime,
-        over: HybridTime,
-    ) -> Result<()> {
+    /// Writes the objects and the tombstones.
+    pub(super) async fn copy_all(&self, opened: &[(&BucketPlan, BucketRow)], began: HybridTime) -> Result<()> {
         for (plan, bucket) in opened.iter().filter(|(plan, _)| !plan.is_incomplete) {
             if plan.is_over {
                 self.repair_objects(plan).await?;
             }
-            self.copy_objects(plan, bucket.clone(), began, plan.is_over.then_some(over)).await?;
+            self.copy_objects(plan, bucket.clone(), began, plan.is_over.then(|| self.newer_from())).await?;
         }
         self.copy_tombstones(opened.iter().map(|(plan, bucket)| (*plan, bucket.bucket)).collect()).await
     }

@@ -4,10 +4,11 @@ use crate::bucket::saga;
 use crate::client::{Client, unexpected};
 use crate::share::Tenant;
 use plinth_protocol::bucket::{BucketChange, DocumentKind, DocumentName, DocumentsPage, DocumentsQuery};
-use plinth_protocol::meta::{Outcome, Query, Reply};
+use plinth_protocol::cluster::map::Feature;
+use plinth_protocol::meta::{ConfigureBucket, Outcome, Query, Reply};
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::wire::Wire;
-use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM};
+use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, HybridTime};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -28,7 +29,22 @@ impl Client {
         change: BucketChange,
         revision: Option<u64>,
     ) -> Result<Outcome, Failure> {
-        let configure = plinth_protocol::meta::ConfigureBucket { bucket: bucket.bucket, change, revision };
+        self.send_configuration(bucket, ConfigureBucket { bucket: bucket.bucket, change, revision, over: None }).await
+    }
+
+    /// As [`Client::configure_bucket`], for a restore that began at `before`. A change of the lifecycle rules is refused as
+    /// `PreconditionFailed` if somebody else has changed them since, and the cluster has recorded that.
+    pub async fn roll_back_bucket(
+        &self,
+        bucket: &BucketRow,
+        change: BucketChange,
+        before: HybridTime,
+    ) -> Result<Outcome, Failure> {
+        let over = (change.is_of_lifecycle() && self.has_feature(Feature::GuardedRestores)).then_some(before);
+        self.send_configuration(bucket, ConfigureBucket { bucket: bucket.bucket, change, revision: None, over }).await
+    }
+
+    async fn send_configuration(&self, bucket: &BucketRow, configure: ConfigureBucket) -> Result<Outcome, Failure> {
         let outcome = saga::configure(&self.groups(), configure).await;
         self.inner.buckets.forget(&bucket.name);
         outcome

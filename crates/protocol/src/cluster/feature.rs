@@ -293,6 +293,7 @@ features! {
         /// The system group knows whether a node has signed the end of its audit stream.
         OpenStreams,
         /// The record of a restore says which changes are newer than the restore, and which buckets it has left incomplete.
+        /// Buckets record when their lifecycle rules change.
         GuardedRestores,
     }
 }

@@ -5,7 +5,7 @@
 use crate::bucket::quotas::{GrantRoom, ReturnRoom};
 use crate::bucket::snapshots::SnapshotRound;
 use crate::bucket::{BucketChange, BucketRules};
-use crate::ids::BucketId;
+use crate::ids::{BucketId, HybridTime};
 use crate::{choice, record};
 
 choice! {
@@ -94,6 +94,9 @@ record! {
         2 => change: BucketChange,
         /// Refused as `PreconditionFailed` unless the configuration has this revision. From feature level 11 on.
         3 => revision: Option<u64>,
+        /// Present in a restore's change of the lifecycle rules, from feature level 22 on. It is refused as `PreconditionFailed` if
+        /// somebody else has put or deleted them at this time or later.
+        4 -> over: Option<HybridTime>,
     }
 }
 

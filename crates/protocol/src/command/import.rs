@@ -84,8 +84,8 @@ record! {
         /// Absent: the version is inserted into the key's history by its time, unless the key already has its id.
         ///
         /// Present: the version becomes the key's latest, unless the latest is equal to it or was written at this time
-        /// or later. In a versioned bucket it gets the current time, and nothing is destroyed. In other buckets it
-        /// replaces the object, and a marker deletes the object.
+        /// or later, or is the same write and has been amended since. In a versioned bucket it gets the current time, and
+        /// nothing is destroyed. In other buckets it replaces the object, and a marker deletes the object.
         4 => over: Option<HybridTime>,
         /// Of an object of parts: the MD5 over the `md5` of their rows.
         5 => parts: Option<[u8; 16]>,

@@ -47,4 +47,5 @@ pub fn add(samples: &mut Samples) {
     samples
         .grown("that is guarded", RestoreRow { directory: Some(40), is_opened: true, ..super::import::restore_row() });
     samples.choice([Control::MissingKeys("lake".into())]);
+    super::import::add_times_of_changes(samples);
 }

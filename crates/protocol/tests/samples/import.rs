@@ -5,9 +5,10 @@ use super::encryption::envelope;
 use super::object::*;
 use plinth_protocol::backup::joint::{AgentRange, JointRestore, LastErasure, Places, RangeReport};
 use plinth_protocol::backup::span::{ShardSpan, SpanBound};
+use plinth_protocol::bucket::{BucketChange, DocumentKind, DocumentName};
 use plinth_protocol::cluster::map::ShardStart;
 use plinth_protocol::meta::*;
-use plinth_protocol::object::Body;
+use plinth_protocol::object::{Body, BucketRow, ObjectRow};
 use plinth_protocol::stripe::Owner;
 use plinth_protocol::{ClusterId, Epoch, GroupId, StripeId, VersionId};
 
@@ -60,6 +61,14 @@ pub fn joint(samples: &mut Samples) {
     samples.record([report.clone()]);
     samples.grown("of several agents", RestoreRow { joint: Some(Box::new(joint)), ..restore_row() });
     samples.families([Command::from(ImportCommand::ReportRange(Box::new(report)))]);
+}
+
+/// Adds the times by which a restore tells newer changes from older ones (feature level 22).
+pub fn add_times_of_changes(samples: &mut Samples) {
+    let change = BucketChange::DeleteDocument(DocumentName { kind: DocumentKind::Lifecycle, id: String::new() });
+    samples.grown("that is amended", ObjectRow { amended: Some(TIME), ..bare_object_row() });
+    samples.grown("with changed lifecycle rules", BucketRow { lifecycle_changed: Some(TIME), ..bucket_row() });
+    samples.grown("of a restore", ConfigureBucket { bucket: BUCKET, change, revision: None, over: Some(TIME) });
 }
 
 pub fn samples(samples: &mut Samples) {

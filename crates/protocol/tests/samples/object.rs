@@ -43,6 +43,7 @@ pub fn object_row() -> ObjectRow {
         home: None,
         lock: None,
         made: None,
+        amended: None,
         marker: false,
         tags: Vec::new(),
         version: None,
@@ -129,6 +130,7 @@ pub fn bucket_row() -> BucketRow {
         documents: Vec::new(),
         rules: None,
         unsettled: false,
+        lifecycle_changed: None,
     }
 }
 

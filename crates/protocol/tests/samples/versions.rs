@@ -63,7 +63,7 @@ fn configurations(samples: &mut Samples) {
     let document = BucketDocument { name: name.clone(), content: Bytes::from_static(b"a record") };
     let query = DocumentsQuery { bucket: BUCKET, from: name.clone(), limit: 100 };
     let page = DocumentsPage { documents: vec![document.clone()], more: true, revision: 300 };
-    let configure = ConfigureBucket { bucket: BUCKET, change: BucketChange::Lock(RULE), revision: None };
+    let configure = ConfigureBucket { bucket: BUCKET, change: BucketChange::Lock(RULE), revision: None, over: None };
     let learn = LearnRules { bucket: BUCKET, rules: rules.clone() };
     let settle = SettleRules { bucket: BUCKET, revision: 300 };
     let open = OpenWithRules { change: BucketAttempt { bucket: BUCKET, attempt: 5 }, rules: rules.clone() };

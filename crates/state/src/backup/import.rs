@@ -208,8 +208,10 @@ impl<V: View> Apply<'_, V> {
             });
         };
         let is_equal = current.as_ref().map_or(row.marker, |current| current.is_same_state(row));
+        // The same write differs at most in its tags and its ACL. A tag on another write does not vouch for that write's bytes.
+        let is_amended = current.is_some_and(|it| it.request == row.request && it.amended >= Some(before));
         // Only buckets with versions have object lock.
-        Ok((!is_equal && time < Some(before)).then_some(Place::Latest(succession)))
+        Ok((!is_equal && !is_amended && time < Some(before)).then_some(Place::Latest(succession)))
     }
 
     /// Returns whether another version of the key has the row's id or time.

@@ -71,6 +71,18 @@ impl<V: View> Apply<'_, V> {
         if configure.revision.is_some_and(|revision| revision != rules.revision) {
             return Ok(refuse(RefusalKind::PreconditionFailed, "the bucket's configuration has changed"));
         }
+        if configure.change.is_of_lifecycle() && self.has_feature(Feature::GuardedRestores)? {
+            match configure.over {
+                None => row.record.lifecycle_changed = Some(self.now),
+                Some(before) if row.record.lifecycle_changed >= Some(before) => {
+                    return Ok(refuse(
+                        RefusalKind::PreconditionFailed,
+                        "the lifecycle rules are newer than the restore",
+                    ));
+                }
+                Some(_) => {}
+            }
+        }
         // Shards of other sets may know revisions that a recovery has lost, and would ignore a change with the same number.
         if self.has_feature(Feature::SkippedCounters)? {
             rules.revision = rules.revision.max(self.shard.record.indexes_skipped.unwrap_or(0));

@@ -468,7 +468,11 @@ fn bucket_feature(create: &CreateBucket) -> Feature {
 }
 
 fn configure_feature(configure: &ConfigureBucket) -> Feature {
-    let least = if configure.revision.is_some() { Feature::BucketRevisions } else { Feature::Base };
+    let least = match configure {
+        ConfigureBucket { over: Some(_), .. } => Feature::GuardedRestores,
+        ConfigureBucket { revision: Some(_), .. } => Feature::BucketRevisions,
+        _ => Feature::Base,
+    };
     least.max(change_feature(&configure.change))
 }
 

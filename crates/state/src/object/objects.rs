@@ -7,18 +7,18 @@ use crate::events::Subject;
 use crate::machine::apply::{Apply, Decided, decided, refusal, refuse};
 use crate::store::row_keys;
 use crate::store::{Family, View};
-use plinth_protocol::RequestId;
 use plinth_protocol::events::EventKind;
 use plinth_protocol::keys::encryption::Envelope;
 use plinth_protocol::meta::{
-    ChangeObject, DeleteObject, Expectation, ExpectationKind, ObjectChange, Outcome, PutObject, RULES_STRICT, Refusal,
-    RefusalKind, ReplaceMetadata, SetObjectAcl, WriteKind,
+    ChangeObject, DeleteObject, Expectation, ExpectationKind, ObjectChange, Outcome, PutObject, RULES_REWRITES,
+    RULES_STRICT, Refusal, RefusalKind, ReplaceMetadata, SetObjectAcl, WriteKind,
 };
 use plinth_protocol::object::versions::Removal;
 use plinth_protocol::object::{
     Body, Compression, Etag, INLINE_ROW_BYTES_MAX, ObjectBody, ObjectRow, PartRow, check_key,
 };
 use plinth_protocol::stripe::StripeRef;
+use plinth_protocol::{HybridTime, RequestId};
 
 /// Evaluates a condition (`If-Match`, `If-None-Match`) against the current ETag, as docs/s3.md specifies.
 pub(crate) fn check_expectation(expectation: Option<&Expectation>, current: Option<&Etag>) -> Result<(), Refusal> {
@@ -217,8 +217,13 @@ impl<V: View> Apply<'_, V> {
         };
         decided!(self.announce(set.bucket, &set.key, EventKind::AclPut, Subject::Object(&found.row)));
         let (family, place) = found.place(set.bucket, &set.key);
-        self.put(family, place, &ObjectRow { acl: set.new.clone(), ..found.row });
+        self.put(family, place, &ObjectRow { acl: set.new.clone(), amended: self.amendment_time(), ..found.row });
         Ok(Outcome::Done)
+    }
+
+    /// Returns what [`ObjectRow::amended`] becomes when the row's tags or ACL change.
+    pub(crate) fn amendment_time(&self) -> Option<HybridTime> {
+        self.follows(RULES_REWRITES).then_some(self.now)
     }
 
     pub(crate) fn change_object(&mut self, change: &ChangeObject) -> Result<Outcome, StateError> {
@@ -242,7 +247,7 @@ impl<V: View> Apply<'_, V> {
         let ((family, place), mut row) = (found.place(change.bucket, &change.key), found.row);
         let mut lock = row.lock.as_deref().copied().unwrap_or_default();
         match &change.change {
-            ObjectChange::Tags(tags) => row.tags = tags.clone(),
+            ObjectChange::Tags(tags) => (row.tags, row.amended) = (tags.clone(), self.amendment_time()),
             ObjectChange::Envelope(new) => decided!(self.change_envelope(change, &mut row, new)),
             ObjectChange::LegalHold(hold) => lock.legal_hold = Some(*hold),
             ObjectChange::Retention(new) => lock = decided!(Ok::<_, StateError>(self.change_retention(lock, new))),

@@ -26,7 +26,9 @@ fn with_bucket(changes: Vec<BucketChange>) -> System {
 }
 
 fn configure(system: &mut System, change: BucketChange) -> Outcome {
-    system.run(BucketCommand::ConfigureBucket(ConfigureBucket { bucket: BUCKET, change, revision: None }).into())
+    system.run(
+        BucketCommand::ConfigureBucket(ConfigureBucket { bucket: BUCKET, change, revision: None, over: None }).into(),
+    )
 }
 
 fn inventory(number: usize) -> DocumentName {

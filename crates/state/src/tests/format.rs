@@ -83,6 +83,7 @@ fn full_object() -> ObjectRow {
         home: None,
         lock: None,
         made: None,
+        amended: None,
         marker: false,
         tags: Vec::new(),
         version: None,
@@ -488,6 +489,7 @@ fn registry_rows_are_those_of_the_golden_file() {
         documents: Vec::new(),
         rules: None,
         unsettled: false,
+        lifecycle_changed: None,
     };
     let numbered = BucketRow { attempt: Some(3 << 16 | 1), reopening: true, ..bucket.clone() };
     let used = Some(UsedToken { node: NodeId(1), public_key: [4; 32] });

@@ -72,7 +72,7 @@ fn lock(days: u32) -> LockRule {
 }
 
 fn configuring(change: BucketChange) -> Command {
-    BucketCommand::ConfigureBucket(ConfigureBucket { bucket: ORDERS, change, revision: None }).into()
+    BucketCommand::ConfigureBucket(ConfigureBucket { bucket: ORDERS, change, revision: None, over: None }).into()
 }
 
 fn creating(bucket: BucketId, name: &str, owner: &str, changes: Vec<BucketChange>) -> BucketCommand {

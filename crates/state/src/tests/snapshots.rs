@@ -563,7 +563,8 @@ fn the_system_group_deletes_no_parent_and_derives_only_within_an_account() {
     assert!(!create(CLONE, "root", from(OriginKind::Snapshot, SNAPSHOT)));
     assert!(create(CLONE, "root", from(OriginKind::Clone, SNAPSHOT)));
     let mut configure = |bucket, change| {
-        system.run(BucketCommand::ConfigureBucket(ConfigureBucket { bucket, change, revision: None }).into())
+        system
+            .run(BucketCommand::ConfigureBucket(ConfigureBucket { bucket, change, revision: None, over: None }).into())
     };
     assert_refused(configure(SNAPSHOT, BucketChange::Versioning(Versioning::Enabled)), RefusalKind::ReadOnlyBucket);
     assert_refused(configure(CLONE, from(OriginKind::Snapshot, BUCKET)), RefusalKind::Invalid);

@@ -4,6 +4,7 @@
 use super::erasure::Forbidden;
 use super::{data, restores};
 use crate::agents::{Agents, Coverage};
+use crate::attributes::MARK;
 use crate::clients::Writer;
 use crate::dice::Dice;
 use crate::findings::Oracle;
@@ -175,6 +176,8 @@ async fn roll_back(
     if dice.one_in(3) && restores::restore(&scene.site, repositories, &unconfirmed).await.is_ok() {
         return scene.find(Oracle::Restores, format!("{:?} is restored over without a confirmation", request.scope));
     }
+    let mut amended = Vec::new();
+    let mut without_rules = None;
     if repositories.len() == 1 && dice.one_in(2) && is_interrupted(scene, dice, repositories, request).await {
         // What clients write before it is resumed must stay.
         for key in keys.iter_mut().filter(|it| it.entry.erased_ms.get().is_none() && dice.one_in(2)) {
@@ -185,9 +188,62 @@ async fn roll_back(
                 (key.seen, key.must_stay) = (seen.unwrap_or_default(), true);
             }
         }
+        amended = Amended::make(scene, keys.iter().filter(|_| dice.one_in(2))).await;
+        if let Some(bucket) = request.confirm.as_ref().filter(|_| dice.one_in(2)) {
+            let rules = format!("/{bucket}?lifecycle");
+            without_rules = scene.site.s3(&Request::new("DELETE", &rules)).await.is_done().then_some(rules);
+        }
     }
     if finish(scene, repositories, request).await {
         compare(scene, request, at_ms, keys).await;
+        for object in amended {
+            object.judge(scene).await;
+        }
+        if let Some(rules) = without_rules
+            && scene.site.s3(&Request::new("GET", &rules)).await.is_done()
+        {
+            scene.find(Oracle::Restores, format!("a restore has undone the newer deletion of {rules}"));
+        }
+    }
+}
+
+/// An object that has got another tag during a restore.
+struct Amended {
+    entry: Rc<Entry>,
+    /// The headers that tell its write from others.
+    write: Vec<String>,
+}
+
+impl Amended {
+    const VALUE: &str = "during-the-restore";
+
+    async fn make(scene: &Scene, keys: impl Iterator<Item = &Before>) -> Vec<Amended> {
+        let tags =
+            format!("<Tagging><TagSet><Tag><Key>drawn</Key><Value>{}</Value></Tag></TagSet></Tagging>", Self::VALUE);
+        let mut all = Vec::new();
+        for entry in keys.map(|key| key.entry.clone()) {
+            let Some(write) = Amended::write_of(scene, &entry).await else { continue };
+            let put = Request::new("PUT", format!("/{}?tagging", entry.path())).body(tags.clone()).with_md5();
+            all.extend(scene.site.s3(&put).await.is_done().then_some(Amended { entry, write }));
+        }
+        all
+    }
+
+    async fn write_of(scene: &Scene, entry: &Entry) -> Option<Vec<String>> {
+        let answer = scene.site.s3(&Request::new("HEAD", format!("/{}", entry.path()))).await;
+        // A rename changes only the date. With versions there are no renames, and a restore gives the same write a new date.
+        let names = [MARK, "etag"].into_iter().chain((!entry.is_versioned).then_some("last-modified"));
+        names.map(|name| answer.header(name).map(String::from)).collect()
+    }
+
+    /// Demands the tag, unless the restore has replaced the object by another write.
+    async fn judge(self, scene: &Scene) {
+        let path = self.entry.path();
+        let tags = scene.site.s3(&Request::new("GET", format!("/{path}?tagging"))).await;
+        let is_same = Amended::write_of(scene, &self.entry).await == Some(self.write);
+        if is_same && tags.is_done() && !tags.text().contains(Self::VALUE) {
+            scene.find(Oracle::Restores, format!("a restore has undone the newer tags of {path}"));
+        }
     }
 }
 

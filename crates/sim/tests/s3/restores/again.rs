@@ -76,6 +76,74 @@ async fn a_resumed_restore_keeps_what_clients_wrote_meanwhile() {
 }
 
 #[tokio::test]
+async fn tags_and_grants_go_back_unless_they_are_newer_than_the_restore() {
+    let old = Backed::start().await;
+    let s3 = &old.s3;
+    let granted = format!("id={}", s3.own("account-2"));
+    for (bucket, has_versions) in [("plain", false), ("kept", true)] {
+        s3.done(request("PUT", &format!("/{bucket}"))).await;
+        s3.set(&format!("/{bucket}?ownershipControls"), &ownership("ObjectWriter")).await;
+        if has_versions {
+            s3.keep_versions(bucket, "Enabled").await;
+        }
+        let path = |key: &str| format!("/{bucket}/{key}");
+        let tag = async |key| s3.set(&format!("{}?tagging", path(key)), TAG).await;
+        let grant = async |key| {
+            s3.done(request("PUT", &format!("{}?acl", path(key))).header("x-amz-grant-read", &granted)).await;
+        };
+        for key in ["early", "granted", "harmed", "tagged"] {
+            s3.store(&path(key), 1).await;
+        }
+        old.back_up().await;
+        s3.store(&path("harmed"), 2).await;
+        tag("early").await;
+        grant("early").await;
+        old.restore_until(old.over(bucket), |command| matches!(command, ImportCommand::BeginRestore(_))).await;
+        old.mark().await;
+        grant("granted").await;
+        tag("harmed").await;
+        tag("tagged").await;
+        old.restore(s3, old.over(bucket)).await.unwrap();
+        let mut found = Vec::new();
+        for key in ["early", "granted", "harmed", "tagged"] {
+            let object = s3.done(request("GET", &path(key))).await;
+            let tags = s3.done(request("GET", &format!("{}?tagging", path(key)))).await;
+            let acl = s3.done(request("GET", &format!("{}?acl", path(key)))).await;
+            found.push((object.body.len(), tags.text().contains("zstd"), acl.text().contains(">READ<")));
+        }
+        assert_eq!(found, [(1, false, false), (1, false, true), (1, false, false), (1, true, false)], "{bucket}");
+    }
+}
+
+#[tokio::test]
+async fn lifecycle_rules_come_back_unless_they_were_deleted_during_the_restore() {
+    let old = Backed::start().await;
+    let s3 = &old.s3;
+    for (bucket, is_made_anew, is_deleted_meanwhile) in
+        [("over", false, false), ("over-deleted", false, true), ("anew", true, false), ("anew-deleted", true, true)]
+    {
+        let rules = format!("/{bucket}?lifecycle");
+        s3.done(request("PUT", &format!("/{bucket}"))).await;
+        s3.set(&rules, EXPIRY).await;
+        s3.store(&format!("/{bucket}/k"), 1).await;
+        old.back_up().await;
+        s3.done(request("DELETE", &rules)).await;
+        if is_made_anew {
+            s3.destroy(bucket).await;
+        } else {
+            s3.empty(bucket).await;
+        }
+        old.restore_until(old.over(bucket), |command| matches!(command, ImportCommand::Import(_))).await;
+        old.mark().await;
+        if is_deleted_meanwhile {
+            s3.done(request("DELETE", &rules)).await;
+        }
+        old.restore(s3, old.over(bucket)).await.unwrap();
+        s3.over_tls(request("GET", &rules)).await.expect_status(if is_deleted_meanwhile { 404 } else { 200 });
+    }
+}
+
+#[tokio::test]
 async fn a_bucket_that_a_restore_has_filled_comes_back_as_it_was_before_it_was_emptied_again() {
     let old = Backed::start().await;
     let s3 = &old.s3;

@@ -166,7 +166,11 @@ async fn buckets_that_were_being_created_deleted_or_changed_are_absent_or_whole(
     let create = CreateBucket { bucket, name, owner, location: None, numbered: true, access: None, changes: vec![] };
     s3.step(GROUP_SYSTEM, BucketCommand::CreateBucket(create)).await;
     let (bucket, change) = (s3.row("changed").await.bucket, BucketChange::Versioning(Versioning::Enabled));
-    s3.step(GROUP_SYSTEM, BucketCommand::ConfigureBucket(ConfigureBucket { bucket, change, revision: None })).await;
+    s3.step(
+        GROUP_SYSTEM,
+        BucketCommand::ConfigureBucket(ConfigureBucket { bucket, change, revision: None, over: None }),
+    )
+    .await;
     for name in ["closed", "full"] {
         let bucket = s3.row(name).await.bucket;
         let Outcome::Bucket(row) = s3.step(GROUP_SYSTEM, BucketCommand::BeginDeleteAttempt(bucket)).await else {
