@@ -218,7 +218,7 @@ impl<'a> Advisor<'a> {
         }
     }
 
-    /// Makes the backups that jobs wait for.
+    /// Makes the backups that jobs wait for, and raises the limits that they wait for.
     async fn end_waits(&self, status: &Printed) {
         let waits = status.list("waiting").iter().chain(status.list("widening_waits_for"));
         let waits = Vec::from_iter(waits.filter_map(Value::as_str));
@@ -227,6 +227,14 @@ impl<'a> Advisor<'a> {
                 [format!("the next backup by {},", agent.name), format!("agent {} to make its next", agent.name)];
             if waits.iter().any(|wait| texts.iter().any(|text| wait.contains(text))) {
                 agent.back_up(self.scene, PullOptions::default()).await;
+            }
+            let of_limit = format!("a higher limit of the backup agent {},", agent.name);
+            let asked = |wait: &&str| {
+                let (_, rest) = wait.split_once(&of_limit)?.1.split_once("--hold-bytes ")?;
+                rest.split('.').next()?.parse::<u64>().ok()
+            };
+            if let Some(hold_bytes) = waits.iter().filter_map(asked).max() {
+                agent.raise_limit(self.scene, hold_bytes).await;
             }
         }
     }

@@ -62,6 +62,8 @@ pub(crate) struct Agent {
     /// Whether something has happened that may leave a gap before its next full backup.
     may_have_gap: Cell<bool>,
     hold_bytes: Cell<u64>,
+    /// The higher limit that the operator has given it for a rewrite.
+    raised_hold_bytes: Cell<Option<u64>>,
     /// Whether it has left its first repositories, and their times with them.
     pub(crate) has_new_stores: Cell<bool>,
     /// The range of its last grant.
@@ -104,6 +106,7 @@ impl Agent {
             first_ended_ms: Cell::new(None),
             may_have_gap: Cell::new(false),
             hold_bytes: Cell::new(0),
+            raised_hold_bytes: Cell::new(None),
             range: Cell::new(None),
             has_new_stores: Cell::new(false),
             killed_after: Cell::new(None),
@@ -131,7 +134,7 @@ impl Agent {
         let request = GrantRequest {
             shards,
             skips_handover,
-            hold_bytes: scene.plan.hold_bytes,
+            hold_bytes: self.raised_hold_bytes.get().or(scene.plan.hold_bytes),
             ..GrantRequest::new(&self.name, grant_id(&self.name), Role::Backup)
         };
         let granted = grants::grant(&scene.site.operator(), &request, |_| Ok(())).await;
@@ -152,6 +155,12 @@ impl Agent {
         if self.grant(scene, self.range.get(), true).await.is_err() {
             let _ = self.grant(scene, None, true).await;
         }
+    }
+
+    /// Grants it the same range with a higher limit on held data.
+    pub(crate) async fn raise_limit(&self, scene: &Scene, hold_bytes: u64) {
+        self.raised_hold_bytes.set(self.raised_hold_bytes.get().max(Some(hold_bytes)));
+        let _ = self.grant(scene, self.range.get(), false).await;
     }
 
     /// Keeps it from backing up for a while.
