@@ -296,9 +296,7 @@ pub(super) async fn plan(
     let id = request_id(cluster, &request.scope, asked);
     let ids = [When::Unsaid, When::Latest, When::BeforeDeletes].map(|when| request_id(cluster, &request.scope, when));
     let may_resume = !request.only_lost;
-    let find_unfinished = |known: &[RestoreRow]| {
-        known.iter().find(|row| may_resume && ids.contains(&row.id) && row.ended.is_none()).cloned()
-    };
+    let find_unfinished = |known: &[RestoreRow]| unfinished_among(known, &ids).filter(|_| may_resume);
     let mut known = restores(target).await?;
     let mut unfinished = find_unfinished(&known);
     request.when = resumed_time(unfinished.as_ref(), asked, id);
@@ -348,6 +346,11 @@ pub(super) async fn plan(
         restore.note_times(&backups, asked, chosen.is_handed_over).await?;
         return Ok(restore);
     }
+}
+
+/// Returns the unfinished restore that has one of these ids.
+fn unfinished_among(known: &[RestoreRow], ids: &[u128]) -> Option<RestoreRow> {
+    known.iter().find(|row| ids.contains(&row.id) && row.ended.is_none()).cloned()
 }
 
 /// Returns whether a row records a complete joint restore of the same things to the same time.

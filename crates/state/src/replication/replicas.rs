@@ -360,9 +360,7 @@ impl<V: View> Apply<'_, V> {
         let (has_other_tags, retention_before) = (row.tags != *tags, lock.retention);
         if wins((then.tags, tags), (before.tags, &row.tags)) {
             (row.tags, changed.tags) = (tags.clone(), then.tags);
-            if has_other_tags {
-                row.amended = self.amendment_time();
-            }
+            row.amended = if has_other_tags { self.amendment_time() } else { row.amended };
         }
         let mut refused = None;
         if wins((then.legal_hold, &theirs.legal_hold), (before.legal_hold, &lock.legal_hold)) {
