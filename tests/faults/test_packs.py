@@ -10,6 +10,7 @@ import pytest
 
 import combined
 import paired_sites
+import wire
 from backups import Domain
 from cluster import SEGMENT_MIB
 from combined import COLD, connect, contents, make_bucket, run_job
@@ -138,7 +139,15 @@ def pack_and_lose(site, objects):
                 segment.seek(at)
                 segment.write(b"damaged!")
     site.start()
-    assert site.get("o/0") in (500, 503)
+    until(lambda: read_lost(site, "o/0") == 500, "the object is reported as lost")
+
+
+def read_lost(site, key):
+    """Returns the bytes of an object that the test has destroyed, or the status of the refusal."""
+    try:
+        return wire.S3(site.cluster.endpoint, *site.key, attempts=1, reads_lost_data=True).get(paired_sites.BUCKET, key)
+    except wire.Refused as refusal:
+        return refusal.status
 
 
 def described(s3):
@@ -460,6 +469,7 @@ class TestPacks:
         objects, hanoi, saigon = paired(new_cluster, tmp_path)
         pack_and_lose(saigon, objects)
         hanoi.command("replication", "resync", paired_sites.BUCKET)
+        until(lambda: {key: read_lost(saigon, key) for key in objects} == objects, "the data is back", paired_sites.SETTLE_SECONDS_MAX)
         saigon.comes_to_serve(objects)
 
     def test_a_resync_from_a_lost_pack_leaves_the_standby_its_damaged_replicas(self, new_cluster, tmp_path):
