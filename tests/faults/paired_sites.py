@@ -12,6 +12,7 @@ from typing import Any
 from botocore.exceptions import ClientError
 
 import combined
+import wire
 from agencies import Agency, client_of, status_of
 from archives import BEHIND_PROXY, Callers
 from catalogs import Catalog
@@ -90,6 +91,13 @@ class Site:
             return bytes(self.s3.get_object(Bucket=BUCKET, Key=key, **more)["Body"].read())
         except ClientError as error:
             return int(error.response["ResponseMetadata"]["HTTPStatusCode"])
+
+    def get_lost(self, key: str) -> bytes | int:
+        """As `get`, for an object whose data the test may have destroyed. Status 500 is then a right answer."""
+        try:
+            return bytes(wire.S3(self.cluster.endpoint, *self.key, attempts=1, reads_lost_data=True).get(BUCKET, key))
+        except wire.Refused as refusal:
+            return int(refusal.status)
 
     def contents(self) -> dict[str, bytes | int] | None:
         """What a GET of each listed key answers. None stands for a bucket that can't be listed."""

@@ -10,7 +10,6 @@ import pytest
 
 import combined
 import paired_sites
-import wire
 from backups import Domain
 from cluster import SEGMENT_MIB
 from combined import COLD, connect, contents, make_bucket, run_job
@@ -139,15 +138,7 @@ def pack_and_lose(site, objects):
                 segment.seek(at)
                 segment.write(b"damaged!")
     site.start()
-    until(lambda: read_lost(site, "o/0") == 500, "the object is reported as lost")
-
-
-def read_lost(site, key):
-    """Returns the bytes of an object that the test has destroyed, or the status of the refusal."""
-    try:
-        return wire.S3(site.cluster.endpoint, *site.key, attempts=1, reads_lost_data=True).get(paired_sites.BUCKET, key)
-    except wire.Refused as refusal:
-        return refusal.status
+    until(lambda: site.get_lost("o/0") == 500, "the object is reported as lost")
 
 
 def described(s3):
@@ -469,7 +460,7 @@ class TestPacks:
         objects, hanoi, saigon = paired(new_cluster, tmp_path)
         pack_and_lose(saigon, objects)
         hanoi.command("replication", "resync", paired_sites.BUCKET)
-        until(lambda: {key: read_lost(saigon, key) for key in objects} == objects, "the data is back", paired_sites.SETTLE_SECONDS_MAX)
+        until(lambda: {key: saigon.get_lost(key) for key in objects} == objects, "the data is back", paired_sites.SETTLE_SECONDS_MAX)
         saigon.comes_to_serve(objects)
 
     def test_a_resync_from_a_lost_pack_leaves_the_standby_its_damaged_replicas(self, new_cluster, tmp_path):

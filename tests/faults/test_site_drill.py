@@ -39,7 +39,7 @@ def damage(site):
 
 def read_damaged(site):
     """Has the site find its losses."""
-    assert {key for key in STRIPED if site.get(key) == 503} == set(filter(is_flipped, STRIPED))
+    assert {key for key in STRIPED if site.get_lost(key) == 500} == set(filter(is_flipped, STRIPED))
     until(lambda: site.command("status")["lost_stripes"] == 2 and "R303" in warnings(site.cluster), "the standby knows of its losses")
 
 
@@ -103,7 +103,8 @@ class TestDrill:
         damage(saigon)
         read_damaged(saigon)
         hanoi.command("replication", "resync", BUCKET)
-        until(lambda: saigon.contents() == STRIPED, "the standby serves all objects", 45, every=0.5)
+        until(lambda: {key: saigon.get_lost(key) for key in STRIPED} == STRIPED, "the standby serves all objects", 45, every=0.5)
+        assert saigon.contents() == STRIPED
         saigon.comes_to_list_no_loss()
         report = assert_drill_passes(hanoi, "--all-bytes")
         assert (report["read_versions"], report["read_bytes"]) == (len(STRIPED), sum(map(len, STRIPED.values())))
