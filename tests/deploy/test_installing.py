@@ -219,6 +219,27 @@ class TestRpm:
         machine.sh(f"test -f {folder}/node.crt; test ! -e /usr/bin/plinth")
 
 
+class TestBackupUnit:
+    client = "the unit of a backup agent"
+    machine_count = 1
+
+    def test_it_backs_up_and_drills_within_its_sandbox(self, machines, package):
+        (machine,), node, agent = machines, "/var/lib/plinth/alone", "/var/lib/plinth/backup"
+        operator = f"plinth --profile {node}/admin/profile.toml"
+        install(machine, package)
+        machine.sh(f"plinth init single --data {node}; chown -R plinth: {node}; systemctl start plinth@alone")
+        machine.sh(f"install -d -o plinth -g plinth -m 700 {agent} /srv/plinth-backups")
+        wait(lambda: "HEALTH" in machine.sh(f"{operator} status", code=None), "node")
+        machine.sh(f"{operator} backup grant vault --out {agent}/grant; chown -R plinth: {agent}")
+        init = "plinth backup init --source grant/profile.toml --folder /srv/plinth-backups --keep-within 7d"
+        machine.sh(f"cd {agent}; runuser -u plinth -- {init}; systemctl start plinth-backup")
+        wait(lambda: "Drill passed" in machine.sh("journalctl --unit plinth-backup"), "drill")
+        machine.sh(f"cd {agent}; runuser -u plinth -- plinth backup verify")
+        assert machine.sh("systemctl show --value --property NRestarts plinth-backup") == "0"
+        machine.sh("systemctl stop plinth-backup")
+        assert machine.sh("systemctl show --value --property Result plinth-backup") == "success"
+
+
 class TestByHand:
     client = "by hand"
     machine_count = 4

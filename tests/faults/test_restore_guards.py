@@ -52,7 +52,7 @@ def checking(agents, cluster, *words):
     try:
         assert any(line.startswith("checking the backup") for line in slow.stderr)
         slow.send_signal(signal.SIGSTOP)
-        assert "B805" not in reasons(cluster)
+        assert "is unfinished" not in str(reasons(cluster).get("B805"))
         yield slow
     finally:
         slow.kill()
@@ -314,6 +314,59 @@ def test_what_is_changed_while_a_restore_checks_the_backup_stays(started, tmp_pa
     assert s3.get_bucket_lifecycle_configuration(Bucket="photos")["Rules"][0]["ID"] == "newer"
 
 
+@pytest.mark.seconds(30)
+@pytest.mark.parametrize("count", [1, 2], ids=["the same agent", "another agent"])
+def test_a_restore_counts_from_a_command_that_was_killed_during_its_check(started, tmp_path, count):
+    cluster = started()
+    cluster.command("account", "create", "sales")
+    own, revoked = (cluster.command("key", "create", "--account", "sales") for _ in range(2))
+    s3 = combined.connect(cluster, key=(own["access_key"], own["secret_key"]))
+    s3.create_bucket(Bucket="photos")
+    second = cluster.command("shard", "split", "--bucket", "photos", "--key", "m", "--wait")["new_group"]
+    ranges = {"a": f"..g{second}", "b": f"g{second}.."} if count == 2 else {"a": "all"}
+    agents = [Domain(cluster, tmp_path / name, name=name, grant=["--shards", shards]) for name, shards in ranges.items()]
+    back_up(agents)
+    for key in KEYS:
+        s3.put_object(Bucket="photos", Key=key, Body=os.urandom(140_000))
+    back_up(agents)
+    at = time_text(min(made["latest_ms"] for made in back_up(agents)) / 1000)
+    s3.put_object(Bucket="photos", Key="m/01", Body=b"damage")
+    words = ["account", "sales", "--at", at, "--confirm", "sales"]
+    with checking(agents[:1], cluster, *words):
+        pass
+    written = ["a/00", "m/00", "m/new"]
+    for key in written:
+        s3.put_object(Bucket="photos", Key=key, Body=b"meanwhile")
+    cluster.command("key", "revoke", revoked["access_key"])
+    s3.put_bucket_tagging(Bucket="photos", Tagging={"TagSet": [{"Key": "set", "Value": "meanwhile"}]})
+    done = [agent.restore(cluster, *words, wanted=0 if agent is agents[0] else 9) for agent in reversed(agents)]
+    assert s3.list_objects_v2(Bucket="photos")["KeyCount"] == len(KEYS) + 1
+    assert [s3.get_object(Bucket="photos", Key=key)["Body"].read() for key in written] == [b"meanwhile"] * 3
+    assert s3.head_object(Bucket="photos", Key="m/01")["ContentLength"] == 140_000
+    assert revoked["access_key"] not in str(cluster.command("key", "list", "--account", "sales"))
+    assert s3.get_bucket_tagging(Bucket="photos")["TagSet"][0]["Value"] == "meanwhile"
+    assert "an earlier command has started" in str(done[0]["notes"]) and "B805" not in reasons(cluster)
+
+
+@pytest.mark.seconds(20)
+def test_a_refused_or_abandoned_command_leaves_no_start_behind(started, tmp_path):
+    cluster = started()
+    domain = Domain(cluster, tmp_path)
+    s3 = fill(cluster)
+    domain.create()
+    words = ["bucket", "photos", "--at", "now", "--confirm", "photos"]
+    domain.restore(cluster, *words, "--dry-run")
+    domain.restore(cluster, *words[:2], *words[4:], wanted=6)
+    domain.restore(cluster, "object", "photos/absent", *words[2:], wanted=5)
+    assert "B805" not in reasons(cluster)
+    with checking([domain], cluster, *words):
+        pass
+    s3.put("photos", "0", b"damage")
+    assert cluster.command("backup", "abandon", reasons(cluster)["B805"]["next"].split()[-1])["without_lifecycle"] == []
+    domain.restore(cluster, *words)
+    assert len(s3.get("photos", "0")) == 300_000
+
+
 @pytest.fixture
 def divided(started, tmp_path):
     """A cluster whose bucket lies in the ranges of two agents, each with ten keys."""
@@ -353,6 +406,13 @@ class TestSeveralAgents:
         words[3] = first["left_out_at"]
         assert restore_from(agents, cluster, *words)["joint"]["complete"]
         assert s3.keys("photos") == sorted([*KEYS, "a/new", "m/new"])
+
+    def test_the_dry_run_of_one_agent_says_that_it_has_not_counted_the_room_for_the_others(self, divided):
+        cluster, _, agents = divided
+        at = time_text(min(made["latest_ms"] for made in back_up(agents)) / 1000)
+        words = ["bucket", "photos", "--as", "again", "--at", at, "--dry-run"]
+        assert "NOT COUNTED" in str(agents[0].restore(cluster, *words)["notes"])
+        assert "NOT COUNTED" not in str(restore_from(agents, cluster, *words)["notes"])
 
     def test_a_deleted_bucket_and_one_key_come_back_without_a_time(self, divided):
         cluster, s3, agents = divided

@@ -1,11 +1,11 @@
 //! Restore: writes a backup's state at a point in time into a running cluster, by ordinary commits.
 //!
-//! [`Restore::prepare`] replays the rows, plans the restore and checks the backup. It changes nothing. [`Restore::run`]
-//! writes. Each of its steps is idempotent, so repeating the request resumes a restore that was killed.
+//! [`Restore::prepare`] replays the rows, plans the restore and checks the backup. It only announces its start.
+//! [`Restore::run`] writes. Each of its steps is idempotent, so repeating the request resumes a restore that was killed.
 //!
 //! | module | subject |
 //! | --- | --- |
-//! | `start` | the target when the command began: later changes win over the backup |
+//! | `start`, `announcement` | the target when the command began: later changes win over the backup |
 //! | `plan`, `deletion` | the time, the buckets, and the confirmations that the operator must give |
 //! | `choice` | the backup that is used for a time |
 //! | `joint` | the steps of one agent among several, each of which has a range of shards |
@@ -23,6 +23,7 @@
 
 mod accounts;
 mod agreement;
+mod announcement;
 mod buckets;
 mod check;
 mod choice;

@@ -122,7 +122,7 @@ async fn objects_that_can_not_be_read_are_named() {
         documents: Vec::new(),
         rules: None,
         unsettled: false,
-        lifecycle_changed: None,
+        changed: Vec::new(),
     };
     cluster.meta.state.lock().unwrap().put_bucket(&row);
     puts(&client, 2).await;

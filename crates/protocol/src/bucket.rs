@@ -128,14 +128,28 @@ choice! {
     }
 }
 
+choice! {
+    /// A part of a bucket's configuration that a restore rolls back as a whole.
+    #[derive(Copy, PartialOrd, Ord)]
+    pub enum Setting {
+        1 => Documents(DocumentKind),
+        2 => Notifications,
+        3 => Replication,
+    }
+}
+
 impl BucketChange {
-    /// Returns whether it puts or deletes the lifecycle rules.
-    pub fn is_of_lifecycle(&self) -> bool {
+    /// Returns the setting that it changes, if a restore would roll that back.
+    pub fn setting(&self) -> Option<Setting> {
         match self {
             BucketChange::PutDocument(BucketDocument { name, .. }) | BucketChange::DeleteDocument(name) => {
-                name.kind == DocumentKind::Lifecycle
+                Some(Setting::Documents(name.kind))
             }
-            _ => false,
+            BucketChange::Notifications(_) => Some(Setting::Notifications),
+            BucketChange::Replication(ReplicationChange::Configure(_) | ReplicationChange::Remove) => {
+                Some(Setting::Replication)
+            }
+            _ => None,
         }
     }
 }

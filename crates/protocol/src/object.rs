@@ -468,8 +468,8 @@ record! {
         71 -> documents: Vec<DocumentKind>,
         /// Some shard may not know these rules yet.
         72 -> unsettled: bool,
-        /// From feature level 22 on: when its lifecycle rules were last put or deleted, other than by a restore.
-        73 -> lifecycle_changed: Option<HybridTime>,
+        /// From feature level 22 on: when each setting was last put or deleted, other than by a restore.
+        73 -> changed: Vec<(crate::bucket::Setting, HybridTime)>,
     }
 }
 

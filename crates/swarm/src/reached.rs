@@ -47,6 +47,8 @@ pub(crate) struct Applied {
     pub(crate) weaker_rewrites: Vec<String>,
     /// How many restores have begun.
     pub(crate) restores: u64,
+    /// How many restores have been announced.
+    pub(crate) announcements: u64,
     /// When KEK versions were condemned.
     condemned_keks: Vec<(u64, KekScope)>,
     /// When keys got other stripes or a place in a pack.
@@ -85,7 +87,10 @@ impl Applied {
                 _ => {}
             }
             self.kinds.insert(commands::kind(&mutation.command));
-            self.restores += u64::from(matches!(mutation.command, Command::Import(ImportCommand::BeginRestore(_))));
+            if let Command::Import(ImportCommand::BeginRestore(row)) = &mutation.command {
+                self.restores += u64::from(!row.is_announcement);
+                self.announcements += u64::from(row.is_announcement);
+            }
             if self.is_cleaning_up {
                 continue;
             }

@@ -31,7 +31,7 @@ pub async fn abandon(operator: &Operator, id: &str) -> Result<Abandoned, Error> 
     operator.change(ImportCommand::EndRestore(restore.id).into()).await?;
     Ok(Abandoned {
         without_lifecycle: buckets.into_iter().map(|row| row.name).collect(),
-        has_accounts: restore.bucket_names().is_none(),
+        has_accounts: restore.bucket_names().is_none() && !restore.is_announcement,
         subject: restore.subject,
     })
 }

@@ -151,9 +151,10 @@ impl Restore {
                 handle_page(&mut living, &mut seen, ask(&self.target, GROUP_SYSTEM, Query::Directory(after)).await?)?;
         }
         // The notes must not name an identity that stays as it is.
-        old.retain(|place, _| !is_identity(place.1) || seen.places.get(place) <= Some(&self.start.directory));
+        let directory = self.started().directory;
+        old.retain(|place, _| !is_identity(place.1) || seen.places.get(place) <= Some(&directory));
         if !self.forecast.resumes && self.target.map().has(Feature::GuardedRestores) {
-            self.record.directory = Some(self.start.directory);
+            self.record.directory = Some(directory);
         }
         let (scope, mut accesses) = (self.request.scope.clone(), BTreeMap::<_, Rights>::new());
         for ((name, ..), entity) in &old {

@@ -4,14 +4,14 @@
 use super::accounts::Newer;
 use super::prepared::{BucketPlan, Restore};
 use super::request::Scope;
-use super::start::{LIFECYCLE, Setting, documents_of, owners_replication};
+use super::start::{LIFECYCLE, documents_of, owners_replication};
 use super::target_cluster::{accepted, unexpected};
 use crate::restore_error::{Result, failed};
 use plinth_client::for_root_alone;
 use plinth_iam::directory::{Account, Directory};
 use plinth_protocol::audit::AUDIT_BUCKET;
 use plinth_protocol::backup::restored_ids::{bucket_ids, has_made};
-use plinth_protocol::bucket::{BucketChange, DocumentKind, DocumentName, Versioning};
+use plinth_protocol::bucket::{BucketChange, DocumentKind, DocumentName, Setting, Versioning};
 use plinth_protocol::events::Notifications;
 use plinth_protocol::iam::{BucketAccess, Edit, Entity};
 use plinth_protocol::keys::encryption::KekScope;
@@ -151,9 +151,8 @@ impl Restore {
 
     /// Changes a setting, unless the target knows of a newer change.
     async fn configure(&self, bucket: &BucketRow, change: BucketChange) -> Result<()> {
-        let is_guarded = change.is_of_lifecycle();
         match self.target.roll_back_bucket(bucket, change, self.newer_from()).await? {
-            Outcome::Refused(refusal) if is_guarded && refusal.kind == RefusalKind::PreconditionFailed => Ok(()),
+            Outcome::Refused(refusal) if refusal.kind == RefusalKind::PreconditionFailed => Ok(()),
             outcome => accepted(outcome).map(drop),
         }
     }

@@ -42,6 +42,14 @@ fn subject(scope: &Scope) -> String {
     }
 }
 
+/// Describes a scope with the name that it gets in the target.
+pub(super) fn recorded_subject(scope: &Scope) -> String {
+    match scope {
+        Scope::Bucket { new_name: Some(name), .. } => format!("{} as {name}", subject(scope)),
+        scope => subject(scope),
+    }
+}
+
 /// Returns the id of a restore. It tells how the time was named, since `now` means another one after the next backup.
 pub(super) fn request_id(source: ClusterId, scope: &Scope, when: When) -> u128 {
     let time = match when {
@@ -230,10 +238,7 @@ fn new_record(id: u128, chosen: &Chosen, request: &RestoreRequest) -> RestoreRow
         id,
         source: contents.cluster,
         source_name: contents.cluster_name.clone(),
-        subject: match scope {
-            Scope::Bucket { new_name: Some(name), .. } => format!("{} as {name}", subject(scope)),
-            scope => subject(scope),
-        },
+        subject: recorded_subject(scope),
         at: request.recorded_time(chosen.at),
         began: HybridTime(0),
         ended: None,
@@ -243,6 +248,7 @@ fn new_record(id: u128, chosen: &Chosen, request: &RestoreRequest) -> RestoreRow
         joint: None,
         directory: None,
         is_opened: false,
+        is_announcement: false,
     }
 }
 
@@ -375,6 +381,7 @@ impl Restore {
         if self.request.only_lost {
             return self.plan_buckets(Default::default()).await;
         }
+        self.note_earlier_start();
         if matches!(self.request.scope, Scope::Cluster { .. }) && !self.forecast.resumes {
             self.check_empty(known.iter().find(|row| row.succeeds.is_some()).cloned()).await?;
         }

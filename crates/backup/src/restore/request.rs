@@ -83,6 +83,8 @@ pub struct RestoreRequest {
     pub sample_seed: Option<u64>,
     /// A joint restore that has finished is done once more, over what clients have written since.
     pub is_again: bool,
+    /// It is only checked, so the target gets no announcement of it.
+    pub is_dry_run: bool,
     /// How it belongs to the other parts that the same process restores. [`Several`](super::Several) sets it.
     pub company: Option<Company>,
 }
@@ -118,6 +120,7 @@ impl RestoreRequest {
             bytes_per_s: None,
             sample_seed: None,
             is_again: false,
+            is_dry_run: false,
             company: None,
         }
     }

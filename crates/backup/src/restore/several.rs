@@ -52,6 +52,23 @@ impl<'a> Several<'a> {
             return Err(failed(FailureKind::Invalid, "--backup is for one repository: name a time with --at").into());
         }
         let start = Start::note(target, &request).await?;
+        let prepared =
+            Several::prepare_since(&start, repositories, target, scratch, request, mixes_times, progress).await;
+        if let Err(PartError { error, .. }) = &prepared {
+            start.handle_error(target, error).await;
+        }
+        prepared
+    }
+
+    async fn prepare_since(
+        start: &Arc<Start>,
+        repositories: &[Repository],
+        target: &'a Client,
+        scratch: &'a Scratch,
+        request: RestoreRequest,
+        mixes_times: bool,
+        progress: &[Arc<Progress>],
+    ) -> Result<Several<'a>, PartError> {
         let members = Members::read(repositories, scratch, &request).await?;
         let Agreement { parts: chosen, is_found, gaps } = match () {
             () if request.only_lost => members.for_repairs().await?,
@@ -69,7 +86,7 @@ impl<'a> Several<'a> {
             };
             let own = RestoreRequest { when, company: Some(company), accepts_missing: false, ..request.clone() };
             let progress = progress[position].clone();
-            let prepared = Restore::prepare_since(&start, &repositories[position], target, scratch, own, progress);
+            let prepared = Restore::prepare_since(start, &repositories[position], target, scratch, own, progress);
             let mut restore = prepared.await.map_err(in_repository(position))?;
             // The operator accepts the sum, which `check_consent` compares.
             restore.request.accepted_loss = restore.forecast.lost;
@@ -125,7 +142,10 @@ impl<'a> Several<'a> {
 
     /// Writes all parts. Returns how the joint restore has ended, unless one repository has sufficed or data was only repaired.
     pub async fn run(&self) -> Result<Option<JointOutcome>, PartError> {
-        self.check_consent()?;
+        if let Err(refusal) = self.check_consent() {
+            self.leader().withdraw().await;
+            return Err(refusal);
+        }
         let (leader, others) = self.parts.split_last().expect("an agreement has a part");
         let has_followers = others.iter().any(|part| part.restore.request.is_follower());
         // Followers need the leader's buckets. Otherwise the leader comes last, and ends the restore.

@@ -3,27 +3,20 @@
 //! Checking a backup can take hours, and clients and operators go on meanwhile. So the start is noted first, once for all parts
 //! of a restore, and whatever has changed in the target since then wins over the backup.
 
+use super::announcement::{Announcement, Mark};
+use super::prepared::Restore;
 use super::request::{RestoreRequest, Scope};
 use super::target_cluster::{ask, unexpected};
-use crate::restore_error::Result;
+use crate::restore_error::{RestoreError, Result};
 use plinth_client::Client;
-use plinth_protocol::bucket::{BucketDocument, BucketRules, DocumentKind, DocumentName, DocumentsQuery};
-use plinth_protocol::cluster::calendar::Calendar;
+use plinth_protocol::bucket::{BucketDocument, BucketRules, DocumentKind, DocumentName, DocumentsQuery, Setting};
 use plinth_protocol::events::Notifications;
 use plinth_protocol::meta::{LIST_ENTRIES_MAX, Query};
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::replication::Replication;
-use plinth_protocol::{BucketId, ClusterId, GROUP_SYSTEM, HybridTime};
+use plinth_protocol::{BucketId, GROUP_SYSTEM, HybridTime};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-/// A part of a bucket's configuration that is rolled back as a whole.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Setting {
-    Documents(DocumentKind),
-    Notifications,
-    Replication,
-}
 
 pub(super) const LIFECYCLE: Setting = Setting::Documents(DocumentKind::Lifecycle);
 
@@ -59,14 +52,53 @@ impl Configuration {
 /// The target at the start of the command. The default serves a repair, which rolls nothing back.
 #[derive(Default)]
 pub(super) struct Start {
-    /// A stamp of the target after that of every change which it had acknowledged.
-    time: Option<HybridTime>,
-    /// The number of the last change of its IAM directory.
-    pub(super) directory: u64,
-    /// The existing buckets that the restore may write over.
+    own: Option<Mark>,
+    pub(super) announcement: Option<Announcement>,
+    /// The existing buckets that the restore may write over. Below feature level 22, only these show what has changed.
     configurations: BTreeMap<BucketId, Configuration>,
     /// The settings that others had changed by the time at which the restore opened each bucket.
     changed: Mutex<BTreeMap<BucketId, BTreeSet<Setting>>>,
+}
+
+impl Restore {
+    /// Returns a mark of the target with its time as a stamp of the source.
+    fn in_source_stamps(&self, mark: Mark) -> Mark {
+        let map = self.target.map();
+        match map.cluster == self.backup.contents.cluster {
+            true => mark,
+            false => Mark { time: self.calendar.stamp(map.calendar.date(mark.time)), ..mark },
+        }
+    }
+
+    /// Returns the start of an earlier command that this one continues. A restore to a time after that start is another one.
+    fn earlier_start(&self) -> Option<Mark> {
+        let earlier = self.in_source_stamps(self.start.announcement.as_ref()?.earlier?);
+        (self.record.at < earlier.time).then_some(earlier)
+    }
+
+    /// Returns when the restore has started, in the source's stamps.
+    pub(super) fn started(&self) -> Mark {
+        let own = self.start.own.unwrap_or(Mark { time: HybridTime(0), directory: 0 });
+        self.earlier_start().unwrap_or_else(|| self.in_source_stamps(own))
+    }
+
+    /// Tells the operator if the restore counts from an earlier command.
+    pub(super) fn note_earlier_start(&mut self) {
+        if let Some(earlier) = self.earlier_start().filter(|_| !self.forecast.resumes) {
+            self.forecast.notes.push(format!(
+                "an earlier command has started this restore on {}, so what has changed since then stays. To roll that back \
+                 too, have the target's operator abandon it first (see plinth status)",
+                self.date_text(earlier.time)
+            ));
+        }
+    }
+
+    /// Takes its announcement back, for a caller that refuses it instead of running it.
+    pub async fn withdraw(&self) {
+        if let Some(announcement) = &self.start.announcement {
+            announcement.withdraw(&self.target).await;
+        }
+    }
 }
 
 impl Start {
@@ -74,20 +106,21 @@ impl Start {
         if request.only_lost {
             return Ok(Arc::default());
         }
-        let time = Some(time_of(&target.in_stamps()).await?);
-        let directory = target.directory_now().await?.epoch().number;
+        let time = time_of(&target.in_stamps()).await?;
+        let own = Mark { time, directory: target.directory_now().await?.epoch().number };
         let mut configurations = BTreeMap::new();
         for bucket in existing_buckets(target, &request.scope).await? {
             configurations.insert(bucket.bucket, Configuration::read(target, &bucket).await?);
         }
-        Ok(Arc::new(Start { time, directory, configurations, changed: Mutex::default() }))
+        let announcement = Announcement::find_or_make(&target.in_stamps(), request, own).await?;
+        Ok(Arc::new(Start { own: Some(own), announcement, configurations, changed: Mutex::default() }))
     }
 
-    /// Returns its time as a stamp of the source, which has this calendar.
-    pub(super) fn time(&self, target: &Client, source: ClusterId, calendar: &Calendar) -> HybridTime {
-        let map = target.map();
-        let time = self.time.unwrap_or(HybridTime(0));
-        if map.cluster == source { time } else { calendar.stamp(map.calendar.date(time)) }
+    /// Handles an error that ends the command before the restore has begun.
+    pub(super) async fn handle_error(&self, target: &Client, error: &RestoreError) {
+        if let Some(announcement) = &self.announcement {
+            announcement.withdraw_after(target, error).await;
+        }
     }
 
     fn changed(&self) -> MutexGuard<'_, BTreeMap<BucketId, BTreeSet<Setting>>> {

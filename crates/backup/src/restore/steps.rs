@@ -26,8 +26,8 @@ pub(super) fn check_losses(lost: u64, names: &[String], request: &RestoreRequest
 }
 
 impl Restore {
-    /// Decides what to do and checks the backup. `target` has [`Role::Restore`](plinth_protocol::Role::Restore), and is
-    /// only read.
+    /// Decides what to do and checks the backup. `target` has [`Role::Restore`](plinth_protocol::Role::Restore). It gets
+    /// no more than the announcement of a restore over existing data, so follow this with [`Restore::run`] or [`Restore::withdraw`].
     pub async fn prepare(
         repository: &Repository,
         target: &Client,
@@ -36,7 +36,11 @@ impl Restore {
         progress: Arc<Progress>,
     ) -> Result<Restore> {
         let start = Start::note(target, &request).await?;
-        Restore::prepare_since(&start, repository, target, scratch, request, progress).await
+        let prepared = Restore::prepare_since(&start, repository, target, scratch, request, progress).await;
+        if let Err(error) = &prepared {
+            start.handle_error(target, error).await;
+        }
+        prepared
     }
 
     /// As [`Restore::prepare`], for one part of a command that has begun earlier.
@@ -84,29 +88,21 @@ impl Restore {
     ///
     /// In a joint restore, success means that this agent has done its part. [`Progress::joint`] tells the rest.
     pub async fn run(&self) -> Result<()> {
-        self.check_consent()?;
         if self.request.only_lost {
+            self.check_consent()?;
             return self.repair_all().await;
         }
-        let target = &self.target;
-        self.check_still_open().await?;
-        if let Some(other) = self.superseded {
-            accepted(commit(target, GROUP_SYSTEM, ImportCommand::EndRestore(other)).await?)?;
-        }
-        let started = self.start.time(target, self.backup.contents.cluster, &self.calendar);
-        // The target keeps this time for a later try, and refuses a joint restore that has ended since.
-        let began = started.max(self.last_ended.unwrap_or(HybridTime(0)).next());
-        let begin = ImportCommand::BeginRestore(RestoreRow { began, ..self.record.clone() });
-        let begun = accepted(commit(target, GROUP_SYSTEM, begin).await?)?;
-        let record = match begun {
-            Outcome::Restore(record) if record.at == self.record.at => record,
-            _ => {
-                return Err(failed(
-                    FailureKind::Conflict,
-                    "another process has begun the same restore to another time",
-                ));
+        let (target, started) = (&self.target, self.started().time);
+        let record = match self.begin(started).await {
+            Ok(record) => record,
+            Err(error) => {
+                self.start.handle_error(target, &error).await;
+                return Err(error);
             }
         };
+        if let Some(announcement) = &self.start.announcement {
+            announcement.end(target).await?;
+        }
         if record.succeeds.is_some() {
             self.record_successor().await?;
         }
@@ -129,6 +125,22 @@ impl Restore {
         self.finish_alone(&record, &opened).await
     }
 
+    /// Has the target record the restore, and returns the record that is in effect.
+    async fn begin(&self, started: HybridTime) -> Result<Box<RestoreRow>> {
+        self.check_consent()?;
+        self.check_still_open().await?;
+        if let Some(other) = self.superseded {
+            accepted(commit(&self.target, GROUP_SYSTEM, ImportCommand::EndRestore(other)).await?)?;
+        }
+        // The target keeps this time for a later try, and refuses a joint restore that has ended since.
+        let began = started.max(self.last_ended.unwrap_or(HybridTime(0)).next());
+        let begin = ImportCommand::BeginRestore(RestoreRow { began, ..self.record.clone() });
+        match accepted(commit(&self.target, GROUP_SYSTEM, begin).await?)? {
+            Outcome::Restore(record) if record.at == self.record.at => Ok(record),
+            _ => Err(failed(FailureKind::Conflict, "another process has begun the same restore to another time")),
+        }
+    }
+
     /// Returns the time from which changes in the target win over the backup.
     pub(super) fn newer_from(&self) -> HybridTime {
         *self.newer_from.get().expect("nothing is written before the restore has begun")
@@ -149,7 +161,7 @@ impl Restore {
     /// Writes the accounts and opens the buckets. Returns each bucket's row in the target. With `is_opened`, another
     /// agent or an earlier run has done that, and what exists is left as it is: clients may have changed it since.
     pub(super) async fn open(&self, record: &RestoreRow, is_opened: bool) -> Result<Vec<(&BucketPlan, BucketRow)>> {
-        let newer = &Newer::since(record.directory.unwrap_or(self.start.directory));
+        let newer = &Newer::since(record.directory.unwrap_or(self.started().directory));
         if !is_opened && !self.forecast.resumes {
             self.note_spared(newer).await?;
         }

@@ -42,7 +42,7 @@ pub(super) fn accepted(outcome: Outcome) -> Result<Outcome> {
 }
 
 /// Returns whether the same work may succeed if it is done again.
-fn is_passing(error: &RestoreError) -> bool {
+pub(super) fn is_passing(error: &RestoreError) -> bool {
     use FailureKind::{Busy, Fenced, NotLeader, Unavailable, Unknown};
     match error {
         RestoreError::Failed(failure) => matches!(failure.kind, Busy | Fenced | NotLeader | Unavailable | Unknown),

@@ -32,15 +32,15 @@ impl Client {
         self.send_configuration(bucket, ConfigureBucket { bucket: bucket.bucket, change, revision, over: None }).await
     }
 
-    /// As [`Client::configure_bucket`], for a restore that began at `before`. A change of the lifecycle rules is refused as
-    /// `PreconditionFailed` if somebody else has changed them since, and the cluster has recorded that.
+    /// As [`Client::configure_bucket`], for a restore that began at `before`. It is refused as `PreconditionFailed` if
+    /// somebody else has changed the setting since, and the cluster has recorded that.
     pub async fn roll_back_bucket(
         &self,
         bucket: &BucketRow,
         change: BucketChange,
         before: HybridTime,
     ) -> Result<Outcome, Failure> {
-        let over = (change.is_of_lifecycle() && self.has_feature(Feature::GuardedRestores)).then_some(before);
+        let over = self.has_feature(Feature::GuardedRestores).then_some(before);
         self.send_configuration(bucket, ConfigureBucket { bucket: bucket.bucket, change, revision: None, over }).await
     }
 

@@ -68,6 +68,16 @@ pub fn warning(restore: &RestoreRow) -> (&'static str, String, String) {
         return ("B806", text, next);
     }
     let [at, began] = [restore.at, restore.began].map(|time| time_text(time.millis()));
+    if restore.is_announcement {
+        let text =
+            format!("a restore over {subject} has been checking its backup since {began}, and has written nothing yet");
+        let next = format!(
+            "if it is no longer running, repeat its plinth backup restore, which spares what has changed since then; to abandon it: \
+             plinth backup abandon {}",
+            id_text(restore)
+        );
+        return ("B805", text, next);
+    }
     if let Some(joint) = &restore.joint {
         let state = joint.missing_text().map_or_else(
             || "all ranges are restored, but rules and controls are not".to_owned(),

@@ -157,7 +157,7 @@ impl Trial {
             documents: Vec::new(),
             rules: None,
             unsettled: false,
-            lifecycle_changed: None,
+            changed: Vec::new(),
         });
         ask(object.map_or(Resource::Bucket(bucket), |(_, key)| Resource::Object {
             bucket,

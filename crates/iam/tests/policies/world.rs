@@ -65,7 +65,7 @@ impl World {
             documents: Vec::new(),
             rules: None,
             unsettled: false,
-            lifecycle_changed: None,
+            changed: Vec::new(),
         });
         let mut world = World { directory: Directory::default(), bucket, context: MapContext::default() };
         ["own", "other"].iter().for_each(|account| world.put(account, Entity::Account(AccountRow::new(0))));

@@ -146,7 +146,7 @@ async fn an_operator_carries_only_the_rules_of_the_system_group_to_a_shard() {
         rules: Some(Box::new(known.clone())),
         documents: Vec::new(),
         unsettled: true,
-        lifecycle_changed: None,
+        changed: Vec::new(),
     };
     let map = ClusterMap { security: Some(security.into()), ..fake::map(Vec::new()) };
     let page = move |_| Ok(Reply::Buckets(BucketsPage { buckets: vec![row.clone()], more: false }));

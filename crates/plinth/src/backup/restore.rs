@@ -193,6 +193,7 @@ impl RestoreArgs {
             accepts_missing: self.accept_missing,
             bytes_per_s: self.rate,
             is_again: self.again,
+            is_dry_run: self.dry_run,
             ..RestoreRequest::new(scope)
         }
     }
@@ -236,14 +237,14 @@ pub async fn run(agent: &Agent, args: &RestoreArgs) -> Result<Report, Error> {
     let prepare = async { Ok(tokio::join!(prepare, answering_source(agent, args))) };
     let (restore, answering) = watched(prepare, || checking_text(&[&progress])).await.map_err(unbegun)?;
     let restore = restore.map_err(restore_error)?;
-    check_target(&restore, &target, answering).await?;
-    check_named_time(args, &restore, &target).await?;
+    or_withdraw(&restore, check_target(&restore, &target, answering).await).await?;
+    or_withdraw(&restore, check_named_time(args, &restore, &target).await).await?;
     let consent =
         check_time_is_meant(args, &restore, restore.at == restore.backup.contents.latest, target.map().cluster)
             .and_then(|()| restore.check_consent().map_err(restore_error))
             .and_then(|()| check_room(&target.map(), restore.forecast.new_stripe_bytes));
     if !args.dry_run {
-        consent.clone()?;
+        or_withdraw(&restore, consent.clone()).await?;
         announce_dropped(restore.forecast.dropped);
         watched(restore.run(), || writing_text(&[(&restore, &progress)])).await.map_err(resumable)?;
     }
@@ -251,7 +252,10 @@ pub async fn run(agent: &Agent, args: &RestoreArgs) -> Result<Report, Error> {
     start.add_times(&restore, &mut report);
     match (progress.joint.get(), &restore.forecast.joint) {
         (Some(outcome), _) => report_joint(outcome, &restore.keys_in(&outcome.record.missing()), &mut report),
-        (None, Some(record)) => forecast_joint(record, &mut report),
+        (None, Some(record)) => {
+            forecast_joint(record, &mut report);
+            forecast_shared_room(&target.map(), restore.forecast.new_stripe_bytes, &mut report);
+        }
         (None, None) => {}
     }
     // Without --confirm, a dry run is how an operator learns that it is needed.
@@ -261,17 +265,40 @@ pub async fn run(agent: &Agent, args: &RestoreArgs) -> Result<Report, Error> {
     Ok(report.untyped())
 }
 
-/// Refuses a restore that would fill the target, which would stop its clients' writes too.
-fn check_room(map: &ClusterMap, needed_bytes: u64) -> Result<(), Error> {
+/// Passes on the outcome of a check. A refusal leaves nothing of the restore in the target.
+async fn or_withdraw(restore: &Restore, checked: Result<(), Error>) -> Result<(), Error> {
+    if checked.is_err() {
+        restore.withdraw().await;
+    }
+    checked
+}
+
+/// Returns how many bytes of objects the target can still take, if all its disks have reported their size.
+fn room_of(map: &ClusterMap) -> Option<u64> {
     let disks = || map.disks.iter().filter(|disk| ![State::Failed, State::Retired].contains(&disk.state));
-    let room_of = |disk: &DiskRecord| {
+    let of_disk = |disk: &DiskRecord| {
         let code = map.striping(disk.pool).code;
         disk.write_stop().saturating_sub(disk.used_bytes.unwrap_or(0)) / u64::from(code.k + code.m) * u64::from(code.k)
     };
-    let room_bytes = disks().map(room_of).fold(0, u64::saturating_add);
-    if needed_bytes <= room_bytes || disks().any(|disk| disk.size_bytes == 0) {
-        return Ok(());
-    }
+    disks().all(|disk| disk.size_bytes > 0).then(|| disks().map(of_disk).fold(0, u64::saturating_add))
+}
+
+/// Says that one agent's dry run has not checked whether all ranges fit.
+fn forecast_shared_room(map: &ClusterMap, needed_bytes: u64, report: &mut Report<answers::Restore>) {
+    let Some(room_bytes) = room_of(map).filter(|_| needed_bytes > 0) else { return };
+    let [needed, room] = [needed_bytes, room_bytes].map(bytes_text);
+    let text = format!(
+        "this range needs at least {needed} of the {room} that {} has room for. The other ranges are NOT COUNTED: add up \
+         what all agents need, or give one dry run the --settings of all",
+        map.name
+    );
+    report.text += &format!("note: {text}\n");
+    report.answer.notes.push(text);
+}
+
+/// Refuses a restore that would fill the target, which would stop its clients' writes too.
+fn check_room(map: &ClusterMap, needed_bytes: u64) -> Result<(), Error> {
+    let Some(room_bytes) = room_of(map).filter(|room_bytes| needed_bytes > *room_bytes) else { return Ok(()) };
     let [needed, room] = [needed_bytes, room_bytes].map(bytes_text);
     let text = format!("the restore needs at least {needed}, and {} has room for {room}: add disks first", map.name);
     Err(Error::new(ErrorCode::Conflict, text))
@@ -378,8 +405,7 @@ fn announce_dropped(dropped: u64) {
 }
 
 fn unbegun(error: Error) -> Error {
-    let advice = "This run has changed and recorded nothing, so a new restore also rolls back what clients have changed meanwhile";
-    Error::new(error.code, format!("{}. {advice}", error.text))
+    Error::new(error.code, format!("{}. Nothing has been restored yet: repeat the command", error.text))
 }
 
 fn resumable(error: Error) -> Error {

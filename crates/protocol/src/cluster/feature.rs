@@ -293,7 +293,7 @@ features! {
         /// The system group knows whether a node has signed the end of its audit stream.
         OpenStreams,
         /// The record of a restore says which changes are newer than the restore, and which buckets it has left incomplete.
-        /// Buckets record when their lifecycle rules change.
+        /// A restore announces its start, and buckets record when their settings change.
         GuardedRestores,
     }
 }

@@ -94,8 +94,8 @@ record! {
         2 => change: BucketChange,
         /// Refused as `PreconditionFailed` unless the configuration has this revision. From feature level 11 on.
         3 => revision: Option<u64>,
-        /// Present in a restore's change of the lifecycle rules, from feature level 22 on. It is refused as `PreconditionFailed` if
-        /// somebody else has put or deleted them at this time or later.
+        /// Present in a restore's change of a setting, from feature level 22 on. It is refused as `PreconditionFailed` if
+        /// somebody else has changed that setting at this time or later.
         4 -> over: Option<HybridTime>,
     }
 }

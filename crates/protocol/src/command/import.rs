@@ -156,6 +156,9 @@ record! {
         12 -> directory: Option<u64>,
         /// From feature level 22 on: it has rolled the configuration of the existing buckets back, and does not do so again.
         13 -> is_opened: bool,
+        /// From feature level 22 on: it only holds `began` and `directory` for a restore that is still checking its backup. It has
+        /// no source and no time, and is deleted when it ends.
+        14 -> is_announcement: bool,
     }
 }
 
@@ -210,8 +213,9 @@ impl RestoreRow {
 
     /// Returns whether it may have written into a bucket of an account.
     pub fn may_write(&self, account: &str, bucket: &str) -> bool {
-        self.is_of_cluster()
+        let is_in_scope = self.is_of_cluster()
             || self.subject.strip_prefix("the account ") == Some(account)
-            || self.bucket_names().is_some_and(|(_, target)| target == bucket)
+            || self.bucket_names().is_some_and(|(_, target)| target == bucket);
+        is_in_scope && !self.is_announcement
     }
 }

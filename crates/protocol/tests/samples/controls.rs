@@ -113,6 +113,7 @@ pub fn samples(samples: &mut Samples) {
         joint: None,
         directory: None,
         is_opened: false,
+        is_announcement: false,
     };
     let erasure = ErasureRow {
         id: 1,

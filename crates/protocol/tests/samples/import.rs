@@ -5,7 +5,7 @@ use super::encryption::envelope;
 use super::object::*;
 use plinth_protocol::backup::joint::{AgentRange, JointRestore, LastErasure, Places, RangeReport};
 use plinth_protocol::backup::span::{ShardSpan, SpanBound};
-use plinth_protocol::bucket::{BucketChange, DocumentKind, DocumentName};
+use plinth_protocol::bucket::{BucketChange, DocumentKind, DocumentName, Setting};
 use plinth_protocol::cluster::map::ShardStart;
 use plinth_protocol::meta::*;
 use plinth_protocol::object::{Body, BucketRow, ObjectRow};
@@ -27,6 +27,7 @@ pub fn restore_row() -> RestoreRow {
         joint: None,
         directory: None,
         is_opened: false,
+        is_announcement: false,
     }
 }
 
@@ -67,7 +68,9 @@ pub fn joint(samples: &mut Samples) {
 pub fn add_times_of_changes(samples: &mut Samples) {
     let change = BucketChange::DeleteDocument(DocumentName { kind: DocumentKind::Lifecycle, id: String::new() });
     samples.grown("that is amended", ObjectRow { amended: Some(TIME), ..bare_object_row() });
-    samples.grown("with changed lifecycle rules", BucketRow { lifecycle_changed: Some(TIME), ..bucket_row() });
+    samples.choice([Setting::Documents(DocumentKind::Lifecycle), Setting::Notifications, Setting::Replication]);
+    samples.grown("with changed settings", BucketRow { changed: vec![(Setting::Replication, TIME)], ..bucket_row() });
+    samples.grown("that is announced", RestoreRow { is_announcement: true, ..restore_row() });
     samples.grown("of a restore", ConfigureBucket { bucket: BUCKET, change, revision: None, over: Some(TIME) });
 }
 

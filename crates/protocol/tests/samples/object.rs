@@ -130,7 +130,7 @@ pub fn bucket_row() -> BucketRow {
         documents: Vec::new(),
         rules: None,
         unsettled: false,
-        lifecycle_changed: None,
+        changed: Vec::new(),
     }
 }
 

@@ -76,6 +76,7 @@ impl History {
             return Ok(History::default());
         }
         let mut restores = restores(rows)?;
+        restores.retain(|row| !row.is_announcement);
         restores.sort_by_key(|row| row.began);
         Ok(History { own: header(rows)?.map(|header| header.cluster), restores })
     }
@@ -232,7 +233,11 @@ impl<V: View> Apply<'_, V> {
     }
 
     pub(crate) fn end_restore(&mut self, id: u128) -> Result<Outcome, StateError> {
-        let now = self.now;
+        let (now, key) = (self.now, row_keys::restore(id));
+        if self.read::<RestoreRow>(Family::Registry, &key)?.is_some_and(|row| row.is_announcement) {
+            self.batch.delete(Family::Registry, key);
+            return Ok(Outcome::Done);
+        }
         self.edit_restore(id, |row| {
             row.ended = row.ended.or(Some(now));
             if let Some(joint) = &mut row.joint {

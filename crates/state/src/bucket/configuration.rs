@@ -9,7 +9,6 @@ use crate::machine::paging::read;
 use crate::store::row_keys;
 use crate::store::rows::{self, BucketName};
 use crate::store::{Cursor, Family, KeyRange, View};
-use plinth_protocol::BucketId;
 use plinth_protocol::bucket::{
     BucketChange, BucketRules, DOCUMENT_BYTES_MAX, DOCUMENTS_MAX, DocumentKind, DocumentsPage, DocumentsQuery,
     Versioning,
@@ -17,6 +16,7 @@ use plinth_protocol::bucket::{
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{ConfigureBucket, Outcome, Refusal, RefusalKind, Reply, SettleRules};
 use plinth_protocol::object::{BucketRow, BucketState};
+use plinth_protocol::{BucketId, HybridTime};
 
 /// Changes the rules, or refuses to. Documents only count as a revision.
 fn change_rules(rules: &mut BucketRules, change: &BucketChange) -> Result<(), Refusal> {
@@ -48,6 +48,20 @@ fn change_rules(rules: &mut BucketRules, change: &BucketChange) -> Result<(), Re
     Ok(())
 }
 
+/// Records the time of a change. A restore's change is not recorded, and is refused if the setting has a newer one.
+fn order_change(row: &mut BucketRow, configure: &ConfigureBucket, now: HybridTime) -> Result<(), Refusal> {
+    let Some(setting) = configure.change.setting() else { return Ok(()) };
+    let Some(before) = configure.over else {
+        row.changed.retain(|(other, _)| *other != setting);
+        row.changed.push((setting, now));
+        return Ok(());
+    };
+    match row.changed.iter().any(|&(other, time)| other == setting && time >= before) {
+        true => Err(refusal(RefusalKind::PreconditionFailed, "the setting is newer than the restore")),
+        false => Ok(()),
+    }
+}
+
 /// Returns the rules of a bucket that is created with these changes; none without any.
 pub(crate) fn first_rules(changes: &[BucketChange]) -> Result<Option<Box<BucketRules>>, Refusal> {
     let mut rules = BucketRules::default();
@@ -71,17 +85,10 @@ impl<V: View> Apply<'_, V> {
         if configure.revision.is_some_and(|revision| revision != rules.revision) {
             return Ok(refuse(RefusalKind::PreconditionFailed, "the bucket's configuration has changed"));
         }
-        if configure.change.is_of_lifecycle() && self.has_feature(Feature::GuardedRestores)? {
-            match configure.over {
-                None => row.record.lifecycle_changed = Some(self.now),
-                Some(before) if row.record.lifecycle_changed >= Some(before) => {
-                    return Ok(refuse(
-                        RefusalKind::PreconditionFailed,
-                        "the lifecycle rules are newer than the restore",
-                    ));
-                }
-                Some(_) => {}
-            }
+        if self.has_feature(Feature::GuardedRestores)?
+            && let Err(refusal) = order_change(&mut row.record, configure, self.now)
+        {
+            return Ok(Outcome::Refused(refusal));
         }
         // Shards of other sets may know revisions that a recovery has lost, and would ignore a change with the same number.
         if self.has_feature(Feature::SkippedCounters)? {

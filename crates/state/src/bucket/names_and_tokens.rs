@@ -61,7 +61,7 @@ impl<V: View> Apply<'_, V> {
             attempt: create.numbered.then(|| self.next_attempt()),
             reopening: false,
             unsettled: rules.is_some(),
-            lifecycle_changed: None,
+            changed: Vec::new(),
             rules,
             documents: Vec::new(),
         };

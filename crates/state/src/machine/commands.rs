@@ -224,7 +224,7 @@ commands! { apply, request, whole:
         SettleRestore(it) => System, OPERATORS, RestoredControls, apply.settle_restore(it.0);
         ReportRange(report) => System, &[Role::Restore], BackupRanges, apply.report_range(report);
         BeginRestore(row) => System, &[Role::Restore],
-            if row.joint.is_some() { BackupRanges } else if row.erased_until.is_some() || !row.unsettled.is_empty() { RestoredControls } else { Backups }, apply.begin_restore(row);
+            if row.is_announcement { GuardedRestores } else if row.joint.is_some() { BackupRanges } else if row.erased_until.is_some() || !row.unsettled.is_empty() { RestoredControls } else { Backups }, apply.begin_restore(row);
         EndRestore(id) => System, &[Role::Admin, Role::Restore], Backups, apply.end_restore(*id);
     }
     Job(JobCommand) {

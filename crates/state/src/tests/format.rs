@@ -489,7 +489,7 @@ fn registry_rows_are_those_of_the_golden_file() {
         documents: Vec::new(),
         rules: None,
         unsettled: false,
-        lifecycle_changed: None,
+        changed: Vec::new(),
     };
     let numbered = BucketRow { attempt: Some(3 << 16 | 1), reopening: true, ..bucket.clone() };
     let used = Some(UsedToken { node: NodeId(1), public_key: [4; 32] });

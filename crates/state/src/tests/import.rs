@@ -169,6 +169,7 @@ fn a_cluster_succeeds_one_other_and_raises_its_epoch_once() {
             joint: None,
             directory: None,
             is_opened: false,
+            is_announcement: false,
         };
         Command::from(ImportCommand::BeginRestore(row))
     };
@@ -212,6 +213,7 @@ fn joining(erasure: u64) -> RestoreRow {
         joint: Some(Box::new(JointRestore { last_erasure, ..JointRestore::default() })),
         directory: None,
         is_opened: false,
+        is_announcement: false,
     }
 }
 

@@ -269,11 +269,18 @@ async fn await_restore(scene: &Scene, before: u64) {
     }
 }
 
-/// Begins a restore, and kills it soon after the cluster has recorded it. Returns whether it was unfinished then.
+/// Begins a restore, and kills it soon after the cluster has recorded it or its announcement. Returns whether it was unfinished then.
 async fn is_interrupted(scene: &Scene, dice: &Dice, repositories: &[Repository], request: &RestoreRequest) -> bool {
-    let before = scene.logs.applied().restores;
+    let counts_announcements = dice.one_in(2);
+    let recorded = || {
+        let applied = scene.logs.applied();
+        applied.restores + if counts_announcements { applied.announcements } else { 0 }
+    };
+    let before = recorded();
     let begun = async {
-        await_restore(scene, before).await;
+        while recorded() == before {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
         tokio::time::sleep(Duration::from_millis(dice.below(40))).await;
     };
     tokio::select! {

@@ -65,7 +65,6 @@ pub(crate) async fn restore(
             request.accepted_loss = restore.forecast.lost;
             restore = Restore::prepare(repository, &client, &scratch, request, progress.clone()).await?;
         }
-        restore.check_consent()?;
         restore.run().await?;
         is_unfinished = progress.joint.get().is_some_and(|joint| !joint.has_ended);
         if !is_unfinished {

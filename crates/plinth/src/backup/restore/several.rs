@@ -3,8 +3,8 @@
 use super::reports::{report, report_joint, report_missing_keys};
 use super::{
     RestoreArgs, Start, announce_dropped, answering_source, check_named_time, check_place, check_room, check_target,
-    check_time_is_meant, checking_text, connect_target, forecast_refusal, restore_error, resumable, unbegun, watched,
-    writing_text,
+    check_time_is_meant, checking_text, connect_target, forecast_refusal, or_withdraw, restore_error, resumable,
+    unbegun, watched, writing_text,
 };
 use crate::backup::agent::Agent;
 use crate::backup::answers;
@@ -108,9 +108,10 @@ pub async fn run(agents: &[(PathBuf, Agent)], args: &RestoreArgs) -> Result<Repo
     let (several, answering) = watched(prepare, || checking_text(&Vec::from_iter(&progress))).await.map_err(unbegun)?;
     let several = several.map_err(part_error)?;
     let leader = several.leader();
-    check_target(leader, &target, answering.into_iter().flatten().next()).await?;
+    or_withdraw(leader, check_target(leader, &target, answering.into_iter().flatten().next()).await).await?;
     for part in &several.parts {
-        check_named_time(args, &part.restore, &target).await.map_err(in_file(&agents[part.repository].0))?;
+        let checked = check_named_time(args, &part.restore, &target).await;
+        or_withdraw(leader, checked).await.map_err(in_file(&agents[part.repository].0))?;
     }
     let consent = check_time_is_meant(args, leader, several.is_time_latest, target.map().cluster)
         .and_then(|()| several.check_consent().map_err(part_error))
@@ -120,7 +121,7 @@ pub async fn run(agents: &[(PathBuf, Agent)], args: &RestoreArgs) -> Result<Repo
 
     let mut outcome = None;
     if !args.dry_run {
-        consent.clone()?;
+        or_withdraw(leader, consent.clone()).await?;
         announce_dropped(several.parts.iter().map(|part| part.restore.forecast.dropped).sum());
         let parts = Vec::from_iter(several.parts.iter().map(|part| (&part.restore, &progress[part.repository])));
         let written = watched(async { Ok(several.run().await) }, || writing_text(&parts)).await;

@@ -46,6 +46,30 @@ impl Backed {
     }
 }
 
+fn is_beginning(command: &ImportCommand) -> bool {
+    matches!(command, ImportCommand::BeginRestore(row) if !row.is_announcement)
+}
+
+fn is_announcement(command: &ImportCommand) -> bool {
+    matches!(command, ImportCommand::BeginRestore(row) if row.is_announcement)
+}
+
+#[tokio::test]
+async fn an_interrupted_check_does_not_protect_damage_from_a_restore_to_a_later_time() {
+    let old = Backed::start().await;
+    let s3 = &old.s3;
+    s3.done(request("PUT", "/plain")).await;
+    s3.store("/plain/k", 1).await;
+    old.back_up().await;
+    old.restore_until(old.over("plain"), is_announcement).await;
+    old.mark().await;
+    s3.store("/plain/k", 2).await;
+    old.back_up().await;
+    s3.store("/plain/k", 3).await;
+    old.restore(s3, old.over("plain")).await.unwrap();
+    assert_eq!(s3.done(request("GET", "/plain/k")).await.body.len(), 2);
+}
+
 #[tokio::test]
 async fn a_resumed_restore_keeps_what_clients_wrote_meanwhile() {
     let old = Backed::start().await;
@@ -64,7 +88,7 @@ async fn a_resumed_restore_keeps_what_clients_wrote_meanwhile() {
         old.back_up().await;
         store(["harmed", "ransom"], 2).await;
         old.mark().await;
-        old.restore_until(old.over(bucket), |command| matches!(command, ImportCommand::BeginRestore(_))).await;
+        old.restore_until(old.over(bucket), is_beginning).await;
         old.mark().await;
         store(["rewritten", "new"], 3).await;
         old.mark().await;
@@ -98,7 +122,7 @@ async fn tags_and_grants_go_back_unless_they_are_newer_than_the_restore() {
         s3.store(&path("harmed"), 2).await;
         tag("early").await;
         grant("early").await;
-        old.restore_until(old.over(bucket), |command| matches!(command, ImportCommand::BeginRestore(_))).await;
+        old.restore_until(old.over(bucket), is_beginning).await;
         old.mark().await;
         grant("granted").await;
         tag("harmed").await;

@@ -119,7 +119,7 @@ impl Link for Delayed {
     fn call<'a>(&'a self, peer: &'a Peer, call: Call) -> BoxFuture<'a, Result<plinth_transport::Reply, Failure>> {
         Box::pin(async move {
             if let (Method::Meta, Ok(MetaRequest::Mutate(mutation))) = (call.method, MetaRequest::decode(&call.header))
-                && matches!(mutation.command, Command::Import(ImportCommand::BeginRestore(_)))
+                && matches!(&mutation.command, Command::Import(ImportCommand::BeginRestore(row)) if !row.is_announcement)
             {
                 self.sent.notify_one();
                 self.passes.notified().await;
