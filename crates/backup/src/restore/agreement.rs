@@ -3,8 +3,8 @@
 use super::choice::{backup_at, time_in};
 use super::deletion::{History, before_deletion};
 use super::places::Needed;
-use super::plan::{in_source_stamps, is_gone, needed_keys, request_id};
-use super::request::{RestoreRequest, Scope, When};
+use super::plan::{in_source_stamps, is_gone, needed_keys};
+use super::request::{RestoreRequest, Scope, When, request_id};
 use super::target_cluster::restores;
 use crate::coverage::{Window, latest_ms, shards_at, windows, windows_of};
 use crate::replay::{Replayed, Scratch};

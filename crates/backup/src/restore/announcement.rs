@@ -4,8 +4,7 @@
 //! the same start to a command that is repeated after an interrupted check, and to all agents of a joint restore. It is deleted
 //! once the restore has begun, or when the command that has made it is refused.
 
-use super::plan::{recorded_subject, request_id};
-use super::request::{RestoreRequest, Scope, When};
+use super::request::{RestoreRequest, Scope, When, recorded_subject, request_id};
 use super::target_cluster::{accepted, commit, is_passing, restores, unexpected};
 use crate::restore_error::{RestoreError, Result};
 use plinth_client::Client;

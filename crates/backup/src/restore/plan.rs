@@ -6,7 +6,7 @@ use super::joint::{has_ranges, only_finishes, shared_places, time_not_named, wit
 use super::left_out::deleted_before;
 use super::places::homes;
 use super::prepared::{BucketPlan, Restore, Rights};
-use super::request::{Company, Forecast, Progress, RestoreRequest, Scope, When};
+use super::request::{Company, Forecast, Progress, RestoreRequest, Scope, When, recorded_subject, request_id};
 use super::source::{Selection, Source};
 use super::start::Start;
 use super::target_cluster::restores;
@@ -19,7 +19,7 @@ use crate::restore_error::{RestoreError, Result, failed};
 use plinth_client::Client;
 use plinth_protocol::audit::AUDIT_BUCKET;
 use plinth_protocol::backup::joint::{JointRestore, Places};
-use plinth_protocol::backup::restored_ids::{derived_id, has_made};
+use plinth_protocol::backup::restored_ids::has_made;
 use plinth_protocol::bucket::DocumentKind;
 use plinth_protocol::cluster::calendar::Calendar;
 use plinth_protocol::cluster::map::Feature;
@@ -30,42 +30,6 @@ use plinth_protocol::sharing::OPEN_DATA_BUCKET;
 use plinth_protocol::{BucketId, ClusterId, Epoch, FailureKind, HybridTime};
 use plinth_remote::date_text;
 use std::sync::{Arc, OnceLock};
-
-/// Describes a scope. The cluster shows that to operators, so it has no key. [`RestoreRow`] reads these words.
-fn subject(scope: &Scope) -> String {
-    match scope {
-        Scope::Cluster { is_beside: false } => "the cluster".into(),
-        Scope::Cluster { is_beside: true } => "a copy of the cluster".into(),
-        Scope::Account(name) => format!("the account {name}"),
-        Scope::Bucket { name, keys: None, .. } => format!("the bucket {name}"),
-        Scope::Bucket { name, .. } => format!("keys of the bucket {name}"),
-    }
-}
-
-/// Describes a scope with the name that it gets in the target.
-pub(super) fn recorded_subject(scope: &Scope) -> String {
-    match scope {
-        Scope::Bucket { new_name: Some(name), .. } => format!("{} as {name}", subject(scope)),
-        scope => subject(scope),
-    }
-}
-
-/// Returns the id of a restore. It tells how the time was named, since `now` means another one after the next backup.
-pub(super) fn request_id(source: ClusterId, scope: &Scope, when: When) -> u128 {
-    let time = match when {
-        When::Unsaid | When::At(_) => "",
-        When::Latest => " to now",
-        When::BeforeDeletes => " to before deletes",
-    };
-    let cluster = source.0.to_le_bytes();
-    let subject = subject(scope) + time;
-    let Scope::Bucket { keys, new_name, new_owner, .. } = scope else {
-        return derived_id(&[&cluster, subject.as_bytes()]);
-    };
-    let Keys { prefix, is_exact } = keys.clone().unwrap_or_default();
-    let [name, owner] = [new_name, new_owner].map(|text| text.as_deref().unwrap_or_default().as_bytes());
-    derived_id(&[&cluster, subject.as_bytes(), prefix.as_bytes(), &[is_exact.into()], name, owner])
-}
 
 /// Returns what the backups say about the last write to a scope's keys, and the deletions after it.
 async fn history_of(repository: &Repository, backups: &[Summary], scope: &Scope) -> Result<History> {

@@ -1,5 +1,6 @@
 //! A prepared restore: the plan for each account and bucket, fixed before anything is written.
 
+use super::announcement::Mark;
 use super::erased::Known;
 use super::request::{Forecast, Progress, RestoreRequest};
 use super::source::{Selection, Source};
@@ -49,6 +50,47 @@ pub struct Restore {
     /// Its times are the source's stamps.
     pub(crate) target: Client,
     pub(super) progress: Arc<Progress>,
+}
+
+impl Restore {
+    /// Returns a mark of the target with its time as a stamp of the source.
+    fn in_source_stamps(&self, mark: Mark) -> Mark {
+        let map = self.target.map();
+        match map.cluster == self.backup.contents.cluster {
+            true => mark,
+            false => Mark { time: self.calendar.stamp(map.calendar.date(mark.time)), ..mark },
+        }
+    }
+
+    /// Returns the start of an earlier command that this one continues. A restore to a time after that start is another one.
+    fn earlier_start(&self) -> Option<Mark> {
+        let earlier = self.in_source_stamps(self.start.announcement.as_ref()?.earlier?);
+        (self.record.at < earlier.time).then_some(earlier)
+    }
+
+    /// Returns when the restore has started, in the source's stamps.
+    pub(super) fn started(&self) -> Mark {
+        let own = self.start.own.unwrap_or(Mark { time: HybridTime(0), directory: 0 });
+        self.earlier_start().unwrap_or_else(|| self.in_source_stamps(own))
+    }
+
+    /// Tells the operator if the restore counts from an earlier command.
+    pub(super) fn note_earlier_start(&mut self) {
+        if let Some(earlier) = self.earlier_start().filter(|_| !self.forecast.resumes) {
+            self.forecast.notes.push(format!(
+                "an earlier command has started this restore on {}, so what has changed since then stays. To roll that back \
+                 too, have the target's operator abandon it first (see plinth status)",
+                self.date_text(earlier.time)
+            ));
+        }
+    }
+
+    /// Takes its announcement back, for a caller that refuses it instead of running it.
+    pub async fn withdraw(&self) {
+        if let Some(announcement) = &self.start.announcement {
+            announcement.withdraw(&self.target).await;
+        }
+    }
 }
 
 /// What happens to one account.

@@ -3,8 +3,9 @@
 use crate::replay::Keys;
 use crate::repository::BackupId;
 use plinth_protocol::backup::joint::JointRestore;
+use plinth_protocol::backup::restored_ids::derived_id;
 use plinth_protocol::backup::span::ShardSpan;
-use plinth_protocol::{BucketId, HybridTime};
+use plinth_protocol::{BucketId, ClusterId, HybridTime};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -51,6 +52,42 @@ impl When {
     pub fn at_ms(date_ms: u64) -> When {
         When::At(HybridTime(HybridTime::from_millis(date_ms + 1).0 - 1))
     }
+}
+
+/// Describes a scope. The cluster shows that to operators, so it has no key. [`RestoreRow`](plinth_protocol::meta::RestoreRow) reads these words.
+fn subject(scope: &Scope) -> String {
+    match scope {
+        Scope::Cluster { is_beside: false } => "the cluster".into(),
+        Scope::Cluster { is_beside: true } => "a copy of the cluster".into(),
+        Scope::Account(name) => format!("the account {name}"),
+        Scope::Bucket { name, keys: None, .. } => format!("the bucket {name}"),
+        Scope::Bucket { name, .. } => format!("keys of the bucket {name}"),
+    }
+}
+
+/// Describes a scope with the name that it gets in the target.
+pub(super) fn recorded_subject(scope: &Scope) -> String {
+    match scope {
+        Scope::Bucket { new_name: Some(name), .. } => format!("{} as {name}", subject(scope)),
+        scope => subject(scope),
+    }
+}
+
+/// Returns the id of a restore. It tells how the time was named, since `now` means another one after the next backup.
+pub(super) fn request_id(source: ClusterId, scope: &Scope, when: When) -> u128 {
+    let time = match when {
+        When::Unsaid | When::At(_) => "",
+        When::Latest => " to now",
+        When::BeforeDeletes => " to before deletes",
+    };
+    let cluster = source.0.to_le_bytes();
+    let subject = subject(scope) + time;
+    let Scope::Bucket { keys, new_name, new_owner, .. } = scope else {
+        return derived_id(&[&cluster, subject.as_bytes()]);
+    };
+    let Keys { prefix, is_exact } = keys.clone().unwrap_or_default();
+    let [name, owner] = [new_name, new_owner].map(|text| text.as_deref().unwrap_or_default().as_bytes());
+    derived_id(&[&cluster, subject.as_bytes(), prefix.as_bytes(), &[is_exact.into()], name, owner])
 }
 
 /// What an operator has asked for.

@@ -4,7 +4,6 @@
 //! of a restore, and whatever has changed in the target since then wins over the backup.
 
 use super::announcement::{Announcement, Mark};
-use super::prepared::Restore;
 use super::request::{RestoreRequest, Scope};
 use super::target_cluster::{ask, unexpected};
 use crate::restore_error::{RestoreError, Result};
@@ -52,53 +51,12 @@ impl Configuration {
 /// The target at the start of the command. The default serves a repair, which rolls nothing back.
 #[derive(Default)]
 pub(super) struct Start {
-    own: Option<Mark>,
+    pub(super) own: Option<Mark>,
     pub(super) announcement: Option<Announcement>,
     /// The existing buckets that the restore may write over. Below feature level 22, only these show what has changed.
     configurations: BTreeMap<BucketId, Configuration>,
     /// The settings that others had changed by the time at which the restore opened each bucket.
     changed: Mutex<BTreeMap<BucketId, BTreeSet<Setting>>>,
-}
-
-impl Restore {
-    /// Returns a mark of the target with its time as a stamp of the source.
-    fn in_source_stamps(&self, mark: Mark) -> Mark {
-        let map = self.target.map();
-        match map.cluster == self.backup.contents.cluster {
-            true => mark,
-            false => Mark { time: self.calendar.stamp(map.calendar.date(mark.time)), ..mark },
-        }
-    }
-
-    /// Returns the start of an earlier command that this one continues. A restore to a time after that start is another one.
-    fn earlier_start(&self) -> Option<Mark> {
-        let earlier = self.in_source_stamps(self.start.announcement.as_ref()?.earlier?);
-        (self.record.at < earlier.time).then_some(earlier)
-    }
-
-    /// Returns when the restore has started, in the source's stamps.
-    pub(super) fn started(&self) -> Mark {
-        let own = self.start.own.unwrap_or(Mark { time: HybridTime(0), directory: 0 });
-        self.earlier_start().unwrap_or_else(|| self.in_source_stamps(own))
-    }
-
-    /// Tells the operator if the restore counts from an earlier command.
-    pub(super) fn note_earlier_start(&mut self) {
-        if let Some(earlier) = self.earlier_start().filter(|_| !self.forecast.resumes) {
-            self.forecast.notes.push(format!(
-                "an earlier command has started this restore on {}, so what has changed since then stays. To roll that back \
-                 too, have the target's operator abandon it first (see plinth status)",
-                self.date_text(earlier.time)
-            ));
-        }
-    }
-
-    /// Takes its announcement back, for a caller that refuses it instead of running it.
-    pub async fn withdraw(&self) {
-        if let Some(announcement) = &self.start.announcement {
-            announcement.withdraw(&self.target).await;
-        }
-    }
 }
 
 impl Start {
