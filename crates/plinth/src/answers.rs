@@ -353,6 +353,8 @@ pub struct RaftRecovery {
     pub interrupted: bool,
     pub only_voter: bool,
     pub groups: Vec<HeldGroup>,
+    /// The shards that were moving between sets, and go on from this node only with `--take`.
+    pub moving: Vec<u64>,
     pub others: Vec<OtherVoter>,
 }
 

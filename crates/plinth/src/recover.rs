@@ -12,11 +12,17 @@ use plinth_node::certificates::identity::load_certificate;
 use plinth_node::cluster::voters::Voters;
 use plinth_node::config::{Config, RoleName};
 use plinth_node::node::meta_config;
-use plinth_protocol::{Incarnation, NodeId};
+use plinth_protocol::{GroupId, Incarnation, NodeId};
 use std::path::Path;
 
 /// Looks at a stopped metadata node or, where the cluster's name confirms it, has the cluster go on from it.
-pub async fn run(file: &Path, config: &Config, env: Env, confirm: Option<&str>) -> Result<Report, Error> {
+pub async fn run(
+    file: &Path,
+    config: &Config,
+    env: Env,
+    confirm: Option<&str>,
+    taken: &[GroupId],
+) -> Result<Report, Error> {
     if !config.has_role(RoleName::Meta) {
         let text = format!("{} does not have the role meta: name a metadata node's configuration", file.display());
         return Err(Error::new(ErrorCode::NotRecovered, text));
@@ -25,9 +31,12 @@ pub async fn run(file: &Path, config: &Config, env: Env, confirm: Option<&str>) 
     let (_, identity) = load_certificate(&security.certificate, &security.private_key, incarnation)
         .map_err(|error| Error::new(ErrorCode::Secrets, error.to_string()))?;
     let meta = meta_config(config, &identity, &Voters::of_node(&config.node.data), env)?;
+    if !taken.is_empty() {
+        check_taken(&survivor::look(&meta).await.map_err(failed)?, taken)?;
+    }
     let found = match confirm {
         None => survivor::look(&meta).await,
-        Some(cluster) => survivor::recover(&meta, cluster).await,
+        Some(cluster) => survivor::recover_taking(&meta, cluster, taken).await,
     };
     let found = found.map_err(failed)?;
     let is_changed = confirm.is_some() && !found.is_alone;
@@ -36,6 +45,27 @@ pub async fn run(file: &Path, config: &Config, env: Env, confirm: Option<&str>) 
         false => survey_text(&found, file),
     };
     Ok(Report::of(answer(&found, is_changed), text))
+}
+
+/// Refuses a shard of which the node has no copy. An interrupted recovery may have taken one already.
+fn check_taken(found: &Survivor, taken: &[GroupId]) -> Result<(), Error> {
+    let is_here =
+        |group: &&GroupId| found.moving.contains(group) || found.groups.iter().any(|held| held.group == **group);
+    let Some(absent) = taken.iter().find(|group| !is_here(group)) else { return Ok(()) };
+    Err(Error::new(ErrorCode::NotRecovered, format!("{} has no copy of {absent}. Nothing was changed", found.name)))
+}
+
+/// Tells what the operator must find out about the shards that were moving.
+fn moving_text(found: &Survivor) -> String {
+    let of_shard = |group: &GroupId| {
+        format!(
+            "- {group} was moving between sets. See plinth raft status while the other set runs. If its nodes no longer have \
+             {group}, or name {0} as a voter of it, add --take {group}: otherwise nobody will serve it. If they have it without \
+             {0} as a voter, do not: they have its later writes.\n",
+            found.name
+        )
+    };
+    found.moving.iter().map(of_shard).collect()
 }
 
 fn failed(error: MetaError) -> Error {
@@ -75,6 +105,7 @@ fn answer(found: &Survivor, is_changed: bool) -> answers::RaftRecovery {
         interrupted: found.is_interrupted,
         only_voter: found.is_alone || is_changed,
         groups: found.groups.iter().map(group).collect(),
+        moving: found.moving.iter().map(|group| group.0).collect(),
         others: found.others.iter().map(other).collect(),
     }
 }
@@ -116,8 +147,9 @@ fn survey_text(found: &Survivor, file: &Path) -> String {
          - What only the others have acknowledged is lost. {name} can't know whether there is any.\n\
          - If another metadata node is left, run this command there, too, and compare. Recover from the one with the \
          highest TERM and, if these are equal, the highest LAST.\n\
-         - The others are never accepted again under their old ids. Make sure that they do not run.\n\n\
+         - The others are never accepted again under their old ids. Make sure that they do not run.\n{moving}\n\
          plinth raft recover --config {file} --confirm {cluster}\n",
+        moving = moving_text(found),
         others = addresses.collect::<Vec<_>>().join(", "),
         file = file.display(),
     )

@@ -446,7 +446,8 @@ fn set_number(text: &str) -> Result<u32, String> {
 }
 
 /// Reads a shard's name, or its number alone.
-fn shard_number(text: &str) -> Result<u64, String> {
+/// Parses the name of a shard.
+pub fn shard_number(text: &str) -> Result<u64, String> {
     let number = text.strip_prefix('g').unwrap_or(text).parse();
     number.map_err(|_| "expected a shard as plinth shard list names it, such as g1".into())
 }

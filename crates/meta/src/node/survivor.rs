@@ -54,6 +54,9 @@ pub struct Survivor {
     pub set: Option<u32>,
     /// The groups that go on from it.
     pub groups: Vec<HeldGroup>,
+    /// The shards of which it is only a learner, because a move was bringing them here or taking them away. The other set may
+    /// still serve such a shard, or may have left it to the lost voters. This voter can't tell which.
+    pub moving: Vec<GroupId>,
     /// The other voters and learners.
     pub others: Vec<OtherVoter>,
     /// Whether the voter is the only one of all groups, so that there is nothing to recover.
@@ -96,7 +99,7 @@ pub struct OtherVoter {
 pub fn look(config: &MetaConfig) -> BoxFuture<'_, Result<Survivor, MetaError>> {
     Box::pin(async move {
         let (voter, log) = open(config).await?;
-        let found = survey(config, &voter, &log).await;
+        let found = survey(config, &voter, &log, &[]).await;
         log.close().await;
         found
     })
@@ -105,9 +108,18 @@ pub fn look(config: &MetaConfig) -> BoxFuture<'_, Result<Survivor, MetaError>> {
 /// Makes a stopped voter the only one of its groups, and returns what it was before. Does nothing where it is. `cluster`
 /// must be the cluster's name. After a failure on the way the voter does not start until this has been repeated.
 pub fn recover<'a>(config: &'a MetaConfig, cluster: &'a str) -> BoxFuture<'a, Result<Survivor, MetaError>> {
+    recover_taking(config, cluster, &[])
+}
+
+/// As [`recover`]. Of the [`Survivor::moving`] shards, those in `taken` go on from this voter too.
+pub fn recover_taking<'a>(
+    config: &'a MetaConfig,
+    cluster: &'a str,
+    taken: &'a [GroupId],
+) -> BoxFuture<'a, Result<Survivor, MetaError>> {
     Box::pin(async move {
         let (voter, log) = open(config).await?;
-        let recovered = go_on_alone(config, cluster, voter, &log).await;
+        let recovered = go_on_alone(config, cluster, voter, &log, taken).await;
         log.close().await;
         recovered
     })
@@ -131,7 +143,12 @@ async fn open_rows(config: &MetaConfig, group: GroupId) -> Result<Arc<Shard>, Me
     config.env.blocking(move || Ok(Shard::open(group, env, folder, None)?.0)).await
 }
 
-async fn survey(config: &MetaConfig, voter: &VoterFile, log: &NodeLog) -> Result<Survivor, MetaError> {
+async fn survey(
+    config: &MetaConfig,
+    voter: &VoterFile,
+    log: &NodeLog,
+    taken: &[GroupId],
+) -> Result<Survivor, MetaError> {
     let mut known = existing_groups(config)?;
     known.extend(log.known_groups());
     let map = system_map(config, log).await?;
@@ -140,19 +157,23 @@ async fn survey(config: &MetaConfig, voter: &VoterFile, log: &NodeLog) -> Result
         Some(shard) => !shard.concerns(own),
         None => *group == GROUP_SYSTEM && own != FIRST_SET,
     };
-    known.retain(|group| !is_foreign(group) && voter.absent.iter().all(|(absent, _)| absent != group));
+    known.retain(|group| voter.absent.iter().all(|(absent, _)| absent != group));
+    // The rows of the system group may be older than the move that has brought a shard here.
+    let foreign = BTreeSet::from_iter(known.extract_if(.., is_foreign).filter(|group| *group != GROUP_SYSTEM));
     let shards = needed_groups(&map, own, voter, &known);
     let named = shards.iter().copied();
     if let Some(missing) = { named }.find(|group| !known.contains(group)) {
         let text = format!("this node has nothing of {missing}: recover from another one. Nothing was changed");
         return Err(MetaError::Refused(text));
     }
-    let (mut held, mut members) = (Vec::new(), BTreeMap::new());
-    for group in known {
+    let (mut held, mut moving, mut members) = (Vec::new(), Vec::new(), BTreeMap::new());
+    for id in known.union(&foreign) {
+        let Some((group, membership)) = survey_group(config, *id, &log.group(*id)).await? else { continue };
         // A move may have taken a shard away, or not have brought it yet.
-        if let Some((group, membership)) = survey_group(config, group, &log.group(group)).await?
-            && (map.sets.is_empty() || group.group == GROUP_SYSTEM || group.voters.contains(&config.node))
-        {
+        let is_moving = !map.sets.is_empty() && *id != GROUP_SYSTEM && !group.voters.contains(&config.node);
+        moving.extend(is_moving.then_some(*id));
+        let goes_on = if is_moving { taken.contains(id) } else { known.contains(id) };
+        if goes_on {
             held.push(group);
             members.extend(membership.nodes);
         }
@@ -173,6 +194,7 @@ async fn survey(config: &MetaConfig, voter: &VoterFile, log: &NodeLog) -> Result
         name: map.node(config.node).map_or_else(|| config.node.to_string(), |record| record.name.clone()),
         set: (!map.sets.is_empty()).then_some(own),
         groups: held,
+        moving,
         others: members.into_iter().map(|(node, address)| other_voter(&map, node, address)).collect(),
         is_alone,
         is_interrupted: voter.is_recovering,
@@ -265,8 +287,9 @@ async fn go_on_alone(
     cluster: &str,
     voter: VoterFile,
     log: &NodeLog,
+    taken: &[GroupId],
 ) -> Result<Survivor, MetaError> {
-    let found = survey(config, &voter, log).await?;
+    let found = survey(config, &voter, log, taken).await?;
     if found.cluster != cluster {
         let text = format!("the cluster's name is {}, not {cluster}. Nothing was changed", found.cluster);
         return Err(MetaError::Refused(text));
@@ -284,7 +307,7 @@ async fn go_on_alone(
         let entries = unapplied(config, group, &log.group(group)).await?;
         if entries.iter().any(is_split) {
             apply(config, group, entries).await?;
-            found.groups = survey(config, &begun, log).await?.groups;
+            found.groups = survey(config, &begun, log, taken).await?.groups;
         }
     }
     let shards = found.groups.iter().map(|held| held.group).filter(|it| *it != GROUP_SYSTEM && found.set.is_some());

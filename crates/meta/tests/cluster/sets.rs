@@ -220,6 +220,27 @@ fn a_further_set_goes_on_from_one_node() {
 }
 
 #[test]
+fn a_node_that_has_missed_the_end_of_a_move_takes_the_shard() {
+    on_virtual_time(async {
+        let (cluster, left) = (two_sets().await, SECOND[0]);
+        plan(&cluster, 2).await.unwrap();
+        // The second learner is added once the first one has its copy.
+        while !cluster.status(left, SHARD).await.is_some_and(|status| status.learners.contains(&SECOND[1])) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        kill(&cluster, &[left]).await;
+        await_on(&cluster, &SECOND).await;
+        kill(&cluster, &SECOND[1..]).await;
+        let found = survivor::look(&cluster.config(left)).await.unwrap();
+        assert_eq!((found.moving, found.groups), (vec![SHARD], vec![]));
+        survivor::recover_taking(&cluster.config(left), "test", &[SHARD]).await.unwrap();
+        cluster.start(left).await.unwrap();
+        await_on(&cluster, &[left]).await;
+        assert_serves(&cluster).await;
+    });
+}
+
+#[test]
 fn the_first_set_goes_on_from_one_node_that_is_behind_the_other_sets() {
     on_virtual_time(async {
         let (cluster, left) = (two_sets().await, FIRST[2]);

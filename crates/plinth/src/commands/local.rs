@@ -57,6 +57,9 @@ pub struct RecoverCluster {
     /// The cluster's name: makes this node the only voter. The others are never accepted again as they are.
     #[arg(long, value_name = "CLUSTER_NAME")]
     pub confirm: Option<String>,
+    /// A shard that was moving between sets, and that the other set no longer serves: it goes on from this node's copy.
+    #[arg(long, value_name = "SHARD", value_parser = plinth_admin::cluster::requests::shard_number, requires = "confirm")]
+    pub take: Vec<u64>,
 }
 
 /// The options of `plinth doctor`.
@@ -117,7 +120,14 @@ impl Run for RecoverCluster {
         let config = load(&self.config)?;
         process::keep_files_private();
         let env = env::system(&config);
-        runtime(workers_of(&config))?.block_on(recover::run(&self.config, &config, env, self.confirm.as_deref()))
+        let taken = Vec::from_iter(self.take.iter().copied().map(plinth_protocol::GroupId));
+        runtime(workers_of(&config))?.block_on(recover::run(
+            &self.config,
+            &config,
+            env,
+            self.confirm.as_deref(),
+            &taken,
+        ))
     }
 }
 

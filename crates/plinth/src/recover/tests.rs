@@ -24,11 +24,20 @@ fn found() -> Survivor {
         cluster: "plinth".into(),
         name: "m3".into(),
         groups: vec![held(0, 812), held(1, 9_120)],
+        moving: Vec::new(),
         others: vec![other(1), other(2)],
         is_alone: false,
         is_interrupted: false,
         set: None,
     }
+}
+
+#[test]
+fn only_a_shard_that_the_node_has_can_be_taken() {
+    let found = Survivor { moving: vec![GroupId(7)], ..found() };
+    assert!(survey_text(&found, Path::new("f")).contains("add --take g7"));
+    assert!(check_taken(&found, &[GroupId(7), GroupId(1)]).is_ok());
+    assert!(check_taken(&found, &[GroupId(8)]).unwrap_err().text.contains("no copy of g8"));
 }
 
 #[test]
@@ -89,7 +98,7 @@ async fn only_a_metadata_node_that_has_started_can_be_recovered_from() {
     for ((_, file), expected) in laid.nodes.iter().zip(["holds no voter", "does not have the role meta"]) {
         let config = Config::load(file, &[]).unwrap();
         for confirm in [None, Some("plinth")] {
-            let error = run(file, &config, crate::env::system(&config), confirm).await.unwrap_err();
+            let error = run(file, &config, crate::env::system(&config), confirm, &[]).await.unwrap_err();
             assert_eq!(error.code, ErrorCode::NotRecovered, "{error}");
             assert!(error.text.contains(expected), "{error}");
         }

@@ -5,7 +5,7 @@ use crate::computer::Image;
 use crate::disk::FOLDER;
 use crate::node::meta_config;
 use plinth_meta::survivor;
-use plinth_protocol::NodeId;
+use plinth_protocol::{GroupId, NodeId};
 use std::cell::RefCell;
 use std::path::Path;
 use std::rc::Rc;
@@ -53,9 +53,9 @@ impl World {
         let seed = self.draw();
         let config = meta_config(node, (*self.map).clone(), env, Path::new(FOLDER), seed, self.setup.limits.clone());
         let (cluster, outcome) = (self.map.name.clone(), Rc::new(RefCell::new(None)));
-        let told = outcome.clone();
+        let (told, taken) = (outcome.clone(), self.shards_left_to(node));
         self.spawn(async move {
-            let recovered = survivor::recover(&config, &cluster).await;
+            let recovered = survivor::recover_taking(&config, &cluster, &taken).await;
             told.replace(Some(recovered.map(drop).map_err(|error| error.to_string())));
         });
         let end = self.elapsed() + RECOVERY_TIME_MAX;
@@ -65,5 +65,15 @@ impl World {
         // The command's process ends.
         self.machines[&node].kill();
         outcome.take().unwrap_or_else(|| Err("it does not end".into()))
+    }
+
+    /// Returns the shards that an operator names with `--take`: those that no running node has without this one as a voter.
+    fn shards_left_to(&self, survivor: NodeId) -> Vec<GroupId> {
+        let is_served = |group: &GroupId| {
+            let mut seen = self.machines.keys().filter_map(|node| self.raft_status(*node, *group));
+            seen.any(|status| !status.voters.contains(&survivor))
+        };
+        let shards = self.current_map().into_iter().flat_map(|map| map.shards);
+        shards.map(|shard| shard.group).filter(|group| !is_served(group)).collect()
     }
 }
