@@ -4,7 +4,6 @@
 use super::erasure::Forbidden;
 use super::{data, restores};
 use crate::agents::{Agents, Coverage};
-use crate::attributes::MARK;
 use crate::clients::Writer;
 use crate::dice::Dice;
 use crate::findings::Oracle;
@@ -19,12 +18,18 @@ use plinth_backup::pull::PullOptions;
 use plinth_backup::replay::Keys;
 use plinth_backup::repository::Repository;
 use plinth_backup::restore::{RestoreError, RestoreRequest, Scope, When};
-use plinth_protocol::FailureKind;
+use plinth_node::certificates::membership::grant_id;
+use plinth_protocol::meta::{ObjectQuery, Query, Reply};
+use plinth_protocol::{FailureKind, RequestId, Role};
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// How often it looks whether a restore has begun.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
+
+/// How long the query for an object's row may take.
+const ROW_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Most buckets that are restored beside themselves.
 const BESIDE_MAX: usize = 4;
@@ -210,8 +215,8 @@ async fn roll_back(
 /// An object that has got another tag during a restore.
 struct Amended {
     entry: Rc<Entry>,
-    /// The headers that tell its write from others.
-    write: Vec<String>,
+    /// The request that has written it. Headers don't tell: a recovery to a time writes a new version with the same ones.
+    write: RequestId,
 }
 
 impl Amended {
@@ -229,11 +234,15 @@ impl Amended {
         all
     }
 
-    async fn write_of(scene: &Scene, entry: &Entry) -> Option<Vec<String>> {
-        let answer = scene.site.s3(&Request::new("HEAD", format!("/{}", entry.path()))).await;
-        // A rename changes only the date. With versions there are no renames, and a restore gives the same write a new date.
-        let names = [MARK, "etag"].into_iter().chain((!entry.is_versioned).then_some("last-modified"));
-        names.map(|name| answer.header(name).map(String::from)).collect()
+    async fn write_of(scene: &Scene, entry: &Entry) -> Option<RequestId> {
+        // An operator may not read the rows of objects.
+        let client = scene.site.connect(grant_id(restores::RESTORER), Role::Restore).await.ok()?;
+        let bucket = client.bucket_now(&entry.bucket).await.ok()??.bucket;
+        let query = Query::Object(ObjectQuery { bucket, key: entry.key.clone(), body: false, version: None });
+        match client.query(client.group_of(bucket, &entry.key), query, Instant::now() + ROW_TIME_MAX).await {
+            Ok(Reply::Object(view)) => Some(view.row.request),
+            _ => None,
+        }
     }
 
     /// Demands the tag, unless the restore has replaced the object by another write.
@@ -241,6 +250,7 @@ impl Amended {
         let path = self.entry.path();
         let tags = scene.site.s3(&Request::new("GET", format!("/{path}?tagging"))).await;
         let is_same = Amended::write_of(scene, &self.entry).await == Some(self.write);
+        scene.site.trace.note(format_args!("the tagged {path} is the same write: {is_same}"));
         if is_same && tags.is_done() && !tags.text().contains(Self::VALUE) {
             scene.find(Oracle::Restores, format!("a restore has undone the newer tags of {path}"));
         }
