@@ -231,10 +231,17 @@ class TestBackupUnit:
         machine.sh(f"install -d -o plinth -g plinth -m 700 {agent} /srv/plinth-backups")
         wait(lambda: "HEALTH" in machine.sh(f"{operator} status", code=None), "node")
         machine.sh(f"{operator} backup grant vault --out {agent}/grant; chown -R plinth: {agent}")
-        init = "plinth backup init --source grant/profile.toml --folder /srv/plinth-backups --keep-within 7d"
-        machine.sh(f"cd {agent}; runuser -u plinth -- {init}; systemctl start plinth-backup")
-        wait(lambda: "Drill passed" in machine.sh("journalctl --unit plinth-backup"), "drill")
-        machine.sh(f"cd {agent}; runuser -u plinth -- plinth backup verify")
+        backup = f"runuser -u plinth -- plinth backup --settings {agent}/backup.toml"
+        machine.sh(f"{backup} init --source {agent}/grant/profile.toml --folder /srv/plinth-backups --keep-within 7d")
+        # The first drill would be due after a day.
+        sooner = "s/--every 60s/--every 5s --drill-every 5s/"
+        machine.sh(f"sed '{sooner}' /lib/systemd/system/plinth-backup.service >/etc/systemd/system/plinth-backup.service")
+        machine.sh("systemctl daemon-reload; systemctl start plinth-backup")
+        try:
+            wait(lambda: "Drill passed" in machine.sh("journalctl --unit plinth-backup"), "drill", 90)
+        except AssertionError:
+            pytest.fail(machine.sh("journalctl --unit plinth-backup --output cat --lines 20"))
+        machine.sh(f"{backup} verify")
         assert machine.sh("systemctl show --value --property NRestarts plinth-backup") == "0"
         machine.sh("systemctl stop plinth-backup")
         assert machine.sh("systemctl show --value --property Result plinth-backup") == "success"
