@@ -92,7 +92,8 @@ impl Restore {
             self.check_consent()?;
             return self.repair_all().await;
         }
-        let (target, started) = (&self.target, self.started().time);
+        let target = &self.target;
+        let started = self.started().time;
         let record = match self.begin(started).await {
             Ok(record) => record,
             Err(error) => {

@@ -233,7 +233,8 @@ impl<V: View> Apply<'_, V> {
     }
 
     pub(crate) fn end_restore(&mut self, id: u128) -> Result<Outcome, StateError> {
-        let (now, key) = (self.now, row_keys::restore(id));
+        let now = self.now;
+        let key = row_keys::restore(id);
         if self.read::<RestoreRow>(Family::Registry, &key)?.is_some_and(|row| row.is_announcement) {
             self.batch.delete(Family::Registry, key);
             return Ok(Outcome::Done);
