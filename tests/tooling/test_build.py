@@ -21,9 +21,11 @@ def run(*words, cwd=ROOT, **more):
 @pytest.mark.parametrize("command", ["test --workspace --tests --no-run", "build"])
 def test_plain_cargo_compiles_nothing_after_make(command):
     assert json.loads(run("cargo", "metadata", "--no-deps", "--format-version=1"))["target_directory"] == os.environ["CARGO_TARGET_DIR"]
-    messages = [json.loads(line) for line in run("cargo", *command.split(), "-q", "--message-format=json").splitlines()]
-    built = [it for it in messages if it["reason"] == "compiler-artifact"]
-    assert built and [it["target"]["name"] for it in built if not it["fresh"]] == []
+    words = ["cargo", *command.split(), "--verbose", "--message-format=json"]
+    done = subprocess.run(words, cwd=ROOT, env=PLAIN, check=True, capture_output=True, text=True, timeout=600)
+    built = [it for it in map(json.loads, done.stdout.splitlines()) if it["reason"] == "compiler-artifact"]
+    reasons = [line.strip() for line in done.stderr.splitlines() if "Dirty" in line]
+    assert built and [it["target"]["name"] for it in built if not it["fresh"]] == [], "\n".join(reasons[:5])
 
 
 def test_cargo_run_starts_the_program_that_make_has_built():
