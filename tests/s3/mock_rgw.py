@@ -38,6 +38,7 @@ class Version:
     second: int
     # A delete marker has none.
     body: str | None
+    is_etag_listed: bool = True
 
     @property
     def etag(self) -> str:
@@ -47,7 +48,8 @@ class Version:
         kind = "DeleteMarker" if self.body is None else "Version"
         time = datetime.datetime.fromtimestamp(self.second, datetime.UTC).isoformat()
         fields = f"<Key>{urllib.parse.quote(key, safe='')}</Key><VersionId>{self.id}</VersionId><LastModified>{time}</LastModified>"
-        content = "" if self.body is None else f"<ETag>{self.etag}</ETag><Size>{len(self.body.encode())}</Size>"
+        etag = self.etag if self.is_etag_listed else '""'
+        content = "" if self.body is None else f"<ETag>{etag}</ETag><Size>{len(self.body.encode())}</Size>"
         return f"<{kind}>{fields}{content}{OWNER}</{kind}>"
 
 
@@ -129,6 +131,8 @@ def serving() -> Iterator[Bucket]:
             url = urllib.parse.urlsplit(self.path)
             key = urllib.parse.unquote(url.path[1:].partition("/")[2])
             (status, text), headers = bucket.answer(key, dict(urllib.parse.parse_qsl(url.query, keep_blank_values=True)))
+            if "etag" in headers and self.headers.get("if-match", headers["etag"]) != headers["etag"]:
+                status, text = error(412, "PreconditionFailed")
             body = text.encode()
             self.send_response(status)
             for name, value in {**headers, "content-length": str(len(body)), "connection": "close"}.items():

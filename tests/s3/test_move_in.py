@@ -327,6 +327,12 @@ class TestPropertiesInOtherStores:
         rgw.run()
         assert rgw.run("--check")["present"] == 1
 
+    def test_an_empty_object_arrives_that_is_listed_without_an_etag_as_by_seaweedfs(self, rgw):
+        rgw.old.put("_SUCCESS", "", null=True)
+        rgw.old.keys["_SUCCESS"][0].is_etag_listed = False
+        assert rgw.run()["moved"] == 1 and rgw.keys() == ["_SUCCESS"]
+        assert rgw.run("--check")["present"] == 1
+
     def test_a_later_time_at_the_source_is_no_difference(self, rgw):
         rgw.old.put("key")
         rgw.run()

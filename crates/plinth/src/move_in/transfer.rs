@@ -102,7 +102,11 @@ impl Route {
 
     /// Begins to read a version of the source. The ETag keeps a replaced `null` version out.
     async fn open(&self, version: &Version, narrow: impl FnOnce(Request) -> Request) -> Result<Response, Fault> {
-        let get = request_for(&self.source, Method::GET, version).header("if-match", format!("\"{}\"", version.etag));
+        let mut get = request_for(&self.source, Method::GET, version);
+        // SeaweedFS lists no ETag for an empty object, and no object matches an empty one.
+        if !version.etag.is_empty() {
+            get = get.header("if-match", format!("\"{}\"", version.etag));
+        }
         self.source.remote.send(narrow(get)).await.map_err(|error| self.source.fault(error))
     }
 
